@@ -1,7 +1,7 @@
-//! The client of the admin API: HTTPS that trusts the cluster's own root, a bearer credential, and errors that say what to
-//! try.
+//! Admin API client: HTTPS with the cluster's own root, a bearer credential, and errors that
+//! suggest a fix.
 //!
-//! What is asked and answered is `causeway_gateway::admin::api`.
+//! Request and response types are in `causeway_gateway::admin::api`.
 
 mod request;
 mod roots;
@@ -30,33 +30,33 @@ use ureq::http::{Response, StatusCode};
 use ureq::tls::{Certificate, RootCerts, TlsConfig, TlsProvider};
 use ureq::{Agent, Body};
 
-/// How long a connection may take, with TLS.
+/// Connect timeout, including the TLS handshake.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(3);
-/// How long a request may take in all, unless it says otherwise.
+/// Default timeout for a whole request.
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(10);
-/// Reasons for which a request did not reach anybody.
+/// Error reasons that mean the request never reached a gateway.
 const UNREACHABLE_REASONS: [&str; 4] = ["refused", "connect_timeout", "no_route", "host_not_found"];
-/// The largest answer that is read, in bytes.
+/// Maximum size of a response body.
 const MAX_RESPONSE_BYTES: u64 = 64 << 20;
 
-/// A cluster's admin API.
+/// Client for one cluster's admin API.
 #[derive(Debug)]
 pub(crate) struct AdminClient {
     access: AdminContext,
     agent: Agent,
-    /// The gateways of the context, the first one first.
+    /// Gateway addresses from the context, primary first.
     addresses: Vec<String>,
-    /// The one that is asked first: it answered last.
+    /// Index of the address to try first: the last one that responded.
     current: AtomicUsize,
 }
 
 impl AdminClient {
-    /// The API of the cluster that is meant.
+    /// Creates a client for the cluster selected on the command line.
     pub(crate) fn for_target(target: &ClusterArgs) -> Result<Self> {
         Self::new(target.resolve(|name| std::env::var_os(name))?)
     }
 
-    /// The API of a cluster. Nothing is sent yet.
+    /// Creates a client without connecting.
     pub(crate) fn new(access: AdminContext) -> Result<Self> {
         let agent = agent(&access)?;
         let file = &access.file;
@@ -64,54 +64,54 @@ impl AdminClient {
         Ok(Self { access, agent, addresses, current: AtomicUsize::new(0) })
     }
 
-    /// What the requests go to.
+    /// The context this client uses.
     pub(crate) fn access(&self) -> &AdminContext {
         &self.access
     }
 
-    /// The answer to a request.
+    /// Sends a request and parses the response.
     pub(crate) fn send<T: DeserializeOwned>(&self, request: &AdminRequest) -> Result<T> {
         self.read(self.send_raw(request)?)
     }
 
-    /// The answer to a `GET` of `path`.
+    /// Sends `GET path`.
     pub(crate) fn get<T: DeserializeOwned>(&self, path: &str) -> Result<T> {
         self.send(&AdminRequest::get(path))
     }
 
-    /// The answer to a `POST` of `body`.
+    /// Sends `POST path` with a JSON body.
     pub(crate) fn post<T: DeserializeOwned>(&self, path: &str, body: &impl Serialize) -> Result<T> {
         self.send(&AdminRequest::post(path, body)?)
     }
 
-    /// Deletes what is at `path`.
+    /// Sends `DELETE path`.
     pub(crate) fn delete(&self, path: &str) -> Result<()> {
         self.send::<serde_json::Value>(&AdminRequest::delete(path)).map(drop)
     }
 
-    /// The lines that the gateway sends until it ends or the caller has enough.
+    /// Opens a streaming response.
     pub(crate) fn watch(&self, request: &AdminRequest) -> Result<WatchStream> {
         Ok(WatchStream::new(self.send_raw(&request.clone().without_timeout())?))
     }
 
-    /// The gateway that is asked.
+    /// Address of the current gateway.
     pub(crate) fn address(&self) -> &str {
         self.addresses.get(self.current.load(Relaxed)).map_or("", String::as_str)
     }
 
-    /// Asks the next gateway of the context from now on, if there is another.
+    /// Switches to the next gateway of the context, if there is one.
     pub(crate) fn use_next_gateway(&self) {
         self.current.store((self.current.load(Relaxed) + 1) % self.addresses.len(), Relaxed);
     }
 
-    /// The answer to a request before its body is read. Another gateway of the context is asked when one cannot be reached,
-    /// and so has not heard of the request.
+    /// Sends a request and returns the response with its body unread. Fails over only if a gateway
+    /// is unreachable, so a request is never executed twice.
     pub(crate) fn send_raw(&self, request: &AdminRequest) -> Result<Response<Body>> {
         self.with_failover(|| self.send_to_current(request))
     }
 
-    /// The answer to a request, or what the gateway says in more words than a [`ApiProblem`] has
-    /// when it does not do it.
+    /// Sends a request whose error responses carry a body `E` with more detail than a
+    /// [`ApiProblem`].
     pub(crate) fn send_with_error_body<T: DeserializeOwned, E: DeserializeOwned>(
         &self,
         request: &AdminRequest,
@@ -121,8 +121,12 @@ impl AdminClient {
         if status.is_success() {
             return self.read(response).map(Ok);
         }
-        let error_body =
-            response.body_mut().with_config().limit(MAX_RESPONSE_BYTES).read_json::<serde_json::Value>().ok();
+        let error_body = response
+            .body_mut()
+            .with_config()
+            .limit(MAX_RESPONSE_BYTES)
+            .read_json::<serde_json::Value>()
+            .ok();
         let access = matches!(status, StatusCode::UNAUTHORIZED | StatusCode::FORBIDDEN);
         match error_body.clone().filter(|_| !access).map(serde_json::from_value) {
             Some(Ok(error_body)) => Ok(Err(error_body)),
@@ -135,7 +139,7 @@ impl AdminClient {
         }
     }
 
-    /// What `attempt` gives with the first gateway that can be reached.
+    /// Runs `attempt` against each gateway in turn until one is reachable.
     fn with_failover<R>(&self, attempt: impl Fn() -> Result<R, CliError>) -> Result<R> {
         let mut first: Option<CliError> = None;
         for _ in &self.addresses {
@@ -144,26 +148,33 @@ impl AdminClient {
                 Err(failure) if UNREACHABLE_REASONS.contains(&failure.reason.as_str()) => failure,
                 Err(failure) => return Err(failure.into()),
             };
-            let next_cause = format!("nor can {}: {}", self.address(), failure.causes.join("; "));
+            let next_cause =
+                format!("{} is also unreachable: {}", self.address(), failure.causes.join("; "));
             first = Some(first.map(|first| first.cause(next_cause)).unwrap_or(failure));
             self.use_next_gateway();
         }
-        Err(first.unwrap_or_else(|| CliError::new("unreachable", "the context names no gateway")).into())
+        Err(first
+            .unwrap_or_else(|| CliError::new("unreachable", "the context has no gateway address"))
+            .into())
     }
 
     fn send_to_current(&self, request: &AdminRequest) -> Result<Response<Body>, CliError> {
         let response = self.exchange(request)?;
-        if response.status().is_success() { Ok(response) } else { Err(self.error_from_response(response)) }
+        if response.status().is_success() {
+            Ok(response)
+        } else {
+            Err(self.error_from_response(response))
+        }
     }
 
-    /// The answer of the gateway that is asked, whatever it is.
+    /// Sends the request to the current gateway and returns the response, whatever its status.
     fn exchange(&self, request: &AdminRequest) -> Result<Response<Body>, CliError> {
         let (url, bearer) = (self.url(request), format!("Bearer {}", self.access.file.credential));
         let sent = request.send(&self.agent, &url, &bearer);
         sent.map_err(|error| explain(&url, &self.access.origin, &error))
     }
 
-    /// The body of an answer. What it warns of goes to standard error, whichever command asked.
+    /// Parses a response body and prints any warnings in it to standard error.
     pub(crate) fn read<T: DeserializeOwned>(&self, mut response: Response<Body>) -> Result<T> {
         let read = response.body_mut().with_config().limit(MAX_RESPONSE_BYTES).read_to_vec();
         let parsed = read.and_then(|body| {
@@ -178,35 +189,37 @@ impl AdminClient {
         format!("{}{}", self.address(), request.path())
     }
 
-    /// What a refused request is told as.
+    /// Converts an error response into a [`CliError`].
     fn error_from_response(&self, mut response: Response<Body>) -> CliError {
         let error_body = response.body_mut().with_config().limit(1 << 20).read_json::<ApiProblem>();
         self.status_error(response.status(), error_body.ok())
     }
 
-    /// What a request is told as that was answered with `status` and `told`.
+    /// Builds the error for a response with this status and body.
     fn status_error(&self, status: StatusCode, error_body: Option<ApiProblem>) -> CliError {
         let admin = self.address();
         let failure = match error_body {
             Some(problem) => CliError::new(problem.reason, problem.message),
-            None => CliError::new("not_a_gateway", format!("{admin} answered HTTP {status}"))
-                .cause("that is no answer of an admin API: something else listens there, or a proxy is in between")
-                .fix("give --admin with the address that the gateway's --admin has"),
+            None => CliError::new("not_a_gateway", format!("{admin} returned HTTP {status}"))
+                .cause(
+                    "this is not an admin API response: another program listens there, or a \
+                    proxy is in between",
+                )
+                .fix("set --admin to the gateway's --admin address"),
         };
         match status {
             StatusCode::FORBIDDEN if failure.reason == "role-too-low" => failure,
             StatusCode::UNAUTHORIZED | StatusCode::FORBIDDEN => failure
                 .cause(format!("the credential of {} was not accepted", self.access.origin))
-                .fix("use the context that this gateway's cluster wrote: --context NAME"),
-            StatusCode::NOT_FOUND if is_unknown_path(&failure) => {
-                failure.fix("compare the releases: `causeway --version` here and `causeway status`")
-            }
+                .fix("use the context written by this gateway's cluster: --context NAME"),
+            StatusCode::NOT_FOUND if is_unknown_path(&failure) => failure
+                .fix("compare the releases shown by `causeway --version` and `causeway status`"),
             _ => failure,
         }
     }
 }
 
-/// Whether it is the path that the gateway does not know, and not the thing asked for.
+/// Whether a 404 refers to the route itself rather than the requested resource.
 fn is_unknown_path(failure: &CliError) -> bool {
     failure.reason == "not_a_gateway"
 }
@@ -224,7 +237,7 @@ fn agent(access: &AdminContext) -> Result<Agent> {
         .https_only(true)
         .http_status_as_error(false)
         .max_redirects(0)
-        // a gateway is reached directly; a proxy for the web does not know it
+        // Connect directly: a web proxy cannot reach the gateway.
         .proxy(None)
         .user_agent(concat!("causeway/", env!("CARGO_PKG_VERSION")))
         .timeout_connect(Some(CONNECT_TIMEOUT))

@@ -1,35 +1,22 @@
-//! The command line as a whole: which commands there are and where each one's arguments live.
+//! Top-level command line definition and dispatch.
 
 use crate::{commands, completions, demo, process};
 use anyhow::Result;
 use clap::{Parser, Subcommand};
 use std::process::ExitCode;
 
-const AFTER_HELP: &str = "\
-Start here:
-  causeway demo             two linked clusters here, with commands to try
-  causeway check            is everything fine? if not: why, and what to do
-  causeway COMMAND --help   every flag, its default and examples
+const AFTER_HELP: &str = "Start here:\n  causeway demo             run two linked clusters \
+    locally\n  causeway check            diagnose problems and suggest fixes\n  causeway COMMAND \
+    --help   show flags, defaults and examples\n\nSelecting a cluster:\n  --context NAME, else \
+    $CAUSEWAY_CONTEXT, else the only existing context\n  --admin URL --credential FILE, for a \
+    cluster without a context\n  --kube-context CONTEXT, for a cluster on Kubernetes (uses \
+    kubectl)\n\nOn its first start, `causeway gateway` writes a context to $CAUSEWAY_CONTEXT_DIR, \
+    else $XDG_CONFIG_HOME/causeway/contexts, else ~/.config/causeway/contexts.\n\nValues:\n  \
+    durations need a unit: 15s, 10m, 24h\n  addresses are IP:PORT, for IPv6 [::]:7443\n  services \
+    are SERVICE.NAMESPACE, for example payments.shop\n\nExit codes:\n  0 success\n  1 failure; the \
+    cause and suggested fixes are on standard error\n  2 invalid command line";
 
-Which cluster a command talks to:
-  --context NAME, else $CAUSEWAY_CONTEXT, else the only context there is
-  --admin URL --credential FILE, for a cluster without a context
-  --kube-context CONTEXT, for a cluster on Kubernetes, by kubectl
-
-`causeway gateway` writes a context at its first start, into $CAUSEWAY_CONTEXT_DIR, else \
-$XDG_CONFIG_HOME/causeway/contexts, else ~/.config/causeway/contexts.
-
-Values:
-  durations need a unit: 15s, 10m, 24h
-  addresses are IP:PORT, for IPv6 [::]:7443
-  services are SERVICE.NAMESPACE, for example payments.shop
-
-Exit codes:
-  0 done
-  1 failed; standard error says why, and what to try
-  2 the command line is wrong";
-
-/// Joins the services of many clusters into one mesh, over QUIC, end to end encrypted.
+/// Connects services across clusters into one mesh over QUIC, encrypted end to end.
 #[derive(Debug, Parser)]
 #[command(name = "causeway", version, after_help = AFTER_HELP)]
 pub(crate) struct CausewayCli {
@@ -39,78 +26,78 @@ pub(crate) struct CausewayCli {
 
 #[derive(Debug, Subcommand)]
 enum Command {
-    /// Run a gateway: forwards packets, keeps the registry, holds links
+    /// Run a gateway: forwards packets, stores the registry and maintains links
     Gateway(Box<process::gateway::Args>),
-    /// Run a sidecar beside one workload: proxies its traffic
+    /// Run a sidecar that proxies one workload's traffic
     Sidecar(Box<process::sidecar::Args>),
-    /// Tokens by which workloads and gateways join this cluster
+    /// Manage join tokens for workloads and gateways
     #[command(subcommand)]
     Token(commands::token::Command),
-    /// Links to other clusters
+    /// Manage links to other clusters
     #[command(subcommand)]
     Link(commands::link::Command),
-    /// Write the registry of a cluster to a file
+    /// Back up the cluster's registry to a file
     Backup(commands::backup::BackupArgs),
-    /// Make a new gateway's data directory from a backup
+    /// Create a new gateway's data directory from a backup
     Restore(commands::backup::RestoreArgs),
-    /// The cluster's certificate authority: roots and their rotation
+    /// Manage the cluster's certificate authority and root rotation
     #[command(subcommand)]
     Ca(commands::ca::Command),
-    /// Refuse the certificates of an identity, or of one workload, from now on
+    /// Revoke the certificates of an identity or a single workload
     Revoke(commands::revoke::RevokeArgs),
     /// Accept revoked certificates again
     Reinstate(commands::revoke::ReinstateArgs),
     /// List the revocations of this cluster
     Revocations(commands::revoke::RevocationListArgs),
-    /// Offer a service to linked clusters
+    /// Export a service to linked clusters
     Export(commands::export::ExportArgs),
-    /// Stop offering a service to linked clusters
+    /// Stop exporting a service to linked clusters
     Unexport(commands::export::UnexportArgs),
-    /// List what this cluster exports, and to whom
+    /// List exported services and the clusters they are exported to
     Exports(commands::export::ExportListArgs),
-    /// Make services, access policies, exports and links what files say
+    /// Create or update services, access policies, exports and links from files
     Apply(commands::apply::Args),
     /// Show what applying files would change
     Diff(commands::diff::Args),
     /// Print services, access policies, exports and links as documents that can be applied
     Get(commands::get::Args),
-    /// Delete a service, access policy, export or link, or those that files name
+    /// Delete services, access policies, exports or links by name or from files
     Delete(commands::delete::Args),
-    /// Explain the fields of a kind of document
+    /// Describe the fields of a document kind
     Explain(commands::explain::Args),
-    /// Add a sidecar to the pods in Kubernetes manifests, and print them
+    /// Add a sidecar to the pods in Kubernetes manifests and print the result
     Inject(commands::inject::Args),
     /// Convert the configuration of another mesh
     #[command(subcommand)]
     ImportConfig(commands::import_config::Command),
-    /// Ask what access policies say
+    /// Test access policies and report dry-run denials
     #[command(subcommand, visible_alias = "authz")]
     Policy(commands::policy::Command),
-    /// List services wherever they run, in this cluster and over links
+    /// List services in this cluster and linked clusters
     Services(Box<commands::services::Args>),
     /// List the live workloads of this cluster
     Workloads(commands::workloads::Args),
-    /// List the gateways of this cluster, and take one out of use
+    /// List, drain or remove the gateways of this cluster
     Gateways(commands::gateways::Args),
-    /// Show a service endpoint by endpoint, nearest first
+    /// List the endpoints of a service, nearest first
     Resolve(commands::resolve::Args),
-    /// Who may use these commands, and what for
+    /// Manage admin API credentials and their roles
     #[command(subcommand)]
     Credential(commands::credential::Command),
-    /// List the last changes, and who asked for them
+    /// List recent changes and who requested them
     Audit(commands::audit::Args),
-    /// Show the gateway and its cluster at a glance
+    /// Show a summary of the gateway and its cluster
     Status(commands::status::Args),
-    /// Look for what is wrong, and say what to do about it
+    /// Diagnose problems and suggest fixes
     Check(commands::check::Args),
     /// Run two linked clusters on this machine
     Demo(demo::Args),
-    /// Print the completion script of a shell
+    /// Print a shell completion script
     Completions(completions::Args),
 }
 
 impl CausewayCli {
-    /// Does what was asked. The exit code of a command that did it and found something wrong is not 0.
+    /// Runs the command. A command that completes but finds a problem returns a non-zero exit code.
     pub(crate) fn run(self) -> Result<ExitCode> {
         match self.command {
             Command::Gateway(args) => args.run(),
@@ -203,7 +190,10 @@ mod tests {
             let help = command.get_after_help().map(ToString::to_string).unwrap_or_default();
             let aligned = |line: &&str| line.trim().contains("  ") && !line.contains('#');
             for line in help.lines().filter(aligned) {
-                assert!(line.chars().count() <= 80, "{path}: a narrow terminal breaks this line: {line}");
+                assert!(
+                    line.chars().count() <= 80,
+                    "{path}: a narrow terminal breaks this line: {line}"
+                );
             }
         }
     }
@@ -223,13 +213,17 @@ mod tests {
                 continue;
             }
             for arg in command.get_arguments().filter(|arg| arg.get_action().takes_values()) {
-                let value =
-                    arg.get_value_names().and_then(|names| names.first()).map_or("", |name| name.as_str());
+                let value = arg
+                    .get_value_names()
+                    .and_then(|names| names.first())
+                    .map_or("", |name| name.as_str());
                 let id = arg.get_id().as_str();
-                let named = ARGUMENTS.iter().any(|(of, known, _)| [path, "*"].contains(of) && *known == id);
+                let named =
+                    ARGUMENTS.iter().any(|(of, known, _)| [path, "*"].contains(of) && *known == id);
                 assert!(
                     named != VALUES.contains(&value),
-                    "{path} {id} ({value}) needs either a row in ARGUMENTS, which says what it names, or a value that VALUES has"
+                    "{path} {id} ({value}) needs either a row in ARGUMENTS, which says what it \
+                     names, or a value that VALUES has"
                 );
             }
         }
@@ -246,7 +240,8 @@ mod tests {
     /// Every command that does something, with the words that lead to it.
     fn leaves(command: &clap::Command, path: &str, found: &mut Vec<(String, clap::Command)>) {
         let path = format!("{path}{}", command.get_name());
-        let below: Vec<_> = command.get_subcommands().filter(|sub| sub.get_name() != "help").collect();
+        let below: Vec<_> =
+            command.get_subcommands().filter(|sub| sub.get_name() != "help").collect();
         if below.is_empty() {
             found.push((path.clone(), command.clone()));
         }
@@ -270,8 +265,9 @@ mod tests {
             assert!(help.contains("Example"), "{path} has no example:\n{help}");
             assert!(help.contains(&format!("  {path}")), "{path} does not show itself:\n{help}");
             assert!(command.get_about().is_some(), "{path} does not say what it does");
-            for arg in
-                command.get_arguments().filter(|arg| arg.get_id() != "help" && arg.get_id() != "version")
+            for arg in command
+                .get_arguments()
+                .filter(|arg| arg.get_id() != "help" && arg.get_id() != "version")
             {
                 assert!(arg.get_help().is_some(), "{path} {} has no help", arg.get_id());
             }

@@ -1,5 +1,6 @@
-//! Which arguments of commands take a name, and of what. Tests walk through the commands, so that none is missed: here to see that each has
-//! a row, in `tests/mesh` to see that a misspelled name is told with the one that was meant.
+//! Which arguments of commands take a name, and of what. Tests walk through the commands, so that
+//! none is missed: here to see that each has a row, in `tests/mesh` to see that a misspelled name
+//! is told with the one that was meant.
 
 use Argument::{Existing, New};
 
@@ -21,8 +22,9 @@ const fn existing(misspelled: &'static str, meant: &'static str) -> Argument {
     Existing { misspelled, meant }
 }
 
-/// The command, the argument's id, and what it takes. A test runs the command lines one after the other, in a cluster `iad` that is linked
-/// with `phx`, has a service `orders.shop`, which is exported, and a credential of `ana`.
+/// The command, the argument's id, and what it takes. A test runs the command lines one after the
+/// other, in a cluster `iad` that is linked with `phx`, has a service `orders.shop`, which is
+/// exported, and a credential of `ana`.
 pub(crate) static ARGUMENTS: &[(&str, &str, Argument)] = &[
     ("credential create", "name", New),
     ("credential revoke", "name", existing("credential revoke anna", "ana")),
@@ -32,7 +34,11 @@ pub(crate) static ARGUMENTS: &[(&str, &str, Argument)] = &[
     ("token create", "account", New),
     ("link create", "peer_context", existing("link create --peer-context phz", "phx")),
     ("link invite", "for_cluster", New),
-    ("link accept", "merge_namespaces", existing("link accept {invitation} --merge-namespace shpo", "shop")),
+    (
+        "link accept",
+        "merge_namespaces",
+        existing("link accept {invitation} --merge-namespace shpo", "shop"),
+    ),
     ("link show", "cluster", existing("link show phz", "phx")),
     ("link pause", "cluster", existing("link pause phz", "phx")),
     ("link resume", "cluster", existing("link resume phz", "phx")),
@@ -50,8 +56,16 @@ pub(crate) static ARGUMENTS: &[(&str, &str, Argument)] = &[
     ("delete", "kind", existing("delete exprot orders.shop", "Export")),
     ("delete", "name", existing("delete export orders.shpo", "orders.shop")),
     ("explain", "kind", existing("explain servcie", "Service")),
-    ("policy test", "from", existing("policy test --from shop/oders --to orders.shop:80", "shop/orders")),
-    ("policy test", "to", existing("policy test --from shop/orders --to orders.shpo:80", "orders.shop")),
+    (
+        "policy test",
+        "from",
+        existing("policy test --from shop/oders --to orders.shop:80", "shop/orders"),
+    ),
+    (
+        "policy test",
+        "to",
+        existing("policy test --from shop/orders --to orders.shpo:80", "orders.shop"),
+    ),
     ("services", "name", existing("services orders.shpo", "orders.shop")),
     ("services", "namespace", existing("services --namespace shpo", "shop")),
     ("services", "region", existing("services --region us-ashbrun-1", "us-ashburn-1")),

@@ -1,4 +1,4 @@
-//! The operator's verbs: each asks the admin API for one thing and writes down the answer.
+//! Operator commands. Most call the admin API and print the response.
 
 pub(crate) mod apply;
 pub(crate) mod audit;
@@ -29,7 +29,7 @@ mod spec;
 
 use clap::error::ErrorKind;
 
-/// An error about the command line that only shows when flags are compared.
+/// A usage error for flag combinations that clap cannot check.
 fn usage_error(message: impl std::fmt::Display) -> anyhow::Error {
     clap::Command::new("causeway").error(ErrorKind::ArgumentConflict, message).into()
 }

@@ -1,4 +1,4 @@
-//! Completion scripts of shells.
+//! Shell completion scripts.
 
 use crate::args::CausewayCli;
 use crate::output;
@@ -15,7 +15,7 @@ Examples:
 #[derive(Debug, clap::Args)]
 #[command(after_help = AFTER_HELP)]
 pub(crate) struct Args {
-    /// The shell
+    /// The shell to generate completions for
     #[arg(value_enum)]
     shell: Shell,
 }

@@ -1,6 +1,6 @@
-//! Which cluster a command talks to, and with which credential.
+//! Selects the cluster and credential that a command uses.
 //!
-//! Owns the flags and the order of look-up. The format of context files is the gateway's, which writes them.
+//! This module defines the flags and lookup order. The gateway defines the context file format.
 
 use crate::failure::CliError;
 use crate::kube::{self, KubeClusterArgs, PortForward};
@@ -11,40 +11,40 @@ use std::ffi::OsString;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-/// The largest credential or CA file, in bytes.
+/// Maximum size of a credential or CA file.
 const MAX_FILE_BYTES: u64 = 64 * 1024;
-/// The variable that names a context.
+/// Environment variable that selects a context.
 const CONTEXT_ENV_VAR: &str = "CAUSEWAY_CONTEXT";
 
-/// The flags that say which cluster is meant.
+/// Flags that select the cluster.
 #[derive(Clone, Debug, Default, clap::Args)]
-#[command(next_help_heading = "Which cluster")]
+#[command(next_help_heading = "Cluster selection")]
 pub(crate) struct ClusterArgs {
-    /// The context to use [default: $CAUSEWAY_CONTEXT, else the only one there is]
+    /// The context to use [default: $CAUSEWAY_CONTEXT, else the only existing context]
     #[arg(long, value_name = "NAME", conflicts_with_all = ["admin", "credential", "ca"])]
     context: Option<String>,
-    /// The admin API of a gateway, for a cluster without a context: https://HOST:PORT
+    /// A gateway's admin API, for a cluster without a context: https://HOST:PORT
     #[arg(long, value_name = "URL", requires = "credential")]
     admin: Option<String>,
-    /// A context file, or a file with a bare credential (then --admin and --ca are needed)
+    /// A context file, or a file with a bare credential (which requires --admin and --ca)
     #[arg(long, value_name = "FILE")]
     credential: Option<PathBuf>,
-    /// The cluster's root certificates, PEM [default: those of the context file]
+    /// The cluster's root certificates in PEM format [default: from the context file]
     #[arg(long, value_name = "FILE", requires = "credential")]
     ca: Option<PathBuf>,
     #[command(flatten)]
     kube: KubeClusterArgs,
 }
 
-/// A cluster that is named beside the one that a command is about.
+/// Selects a second cluster, such as the peer of a new link.
 pub(crate) enum ClusterSelector<'a> {
-    /// By a context file.
+    /// By Causeway context name.
     Context(&'a str),
-    /// By a context of the kubeconfig.
+    /// By kubeconfig context.
     Kube {
-        /// It.
+        /// The kubeconfig context.
         context: &'a str,
-        /// The namespace of its gateways.
+        /// The namespace of the gateways.
         namespace: &'a str,
     },
 }
@@ -52,35 +52,41 @@ pub(crate) enum ClusterSelector<'a> {
 impl ClusterSelector<'_> {
     pub(crate) fn resolve(&self) -> Result<AdminContext> {
         match self {
-            Self::Context(name) => load_named_context(&context_dir(|name| std::env::var_os(name))?, name),
+            Self::Context(name) => {
+                load_named_context(&context_dir(|name| std::env::var_os(name))?, name)
+            }
             Self::Kube { context, namespace } => kube::connect(context, namespace),
         }
     }
 }
 
-/// A cluster that was found.
+/// A resolved context: everything needed to reach a cluster's admin API.
 #[derive(Clone, Debug)]
 pub(crate) struct AdminContext {
-    /// Where this comes from, in words: `context iad`.
+    /// Description of the source for messages, such as `context iad`.
     pub(crate) origin: String,
     /// The file that holds the credential.
     pub(crate) path: PathBuf,
     /// Address, credential and roots.
     pub(crate) file: ContextFile,
-    /// What must live for as long as the address is used.
+    /// Keeps the port forward open while the address is in use.
     pub(crate) _forward: Option<Arc<PortForward>>,
 }
 
 impl AdminContext {
-    /// Whether a port of the gateway is forwarded, which may not be reached from here otherwise. There is no context file then.
+    /// Whether the gateway is reached through a port forward. If so, there is no context file and
+    /// the gateway may not be directly reachable.
     pub(crate) fn is_forwarded(&self) -> bool {
         self._forward.is_some()
     }
 }
 
 impl ClusterArgs {
-    /// The cluster that is meant; `variable` looks up an environment variable.
-    pub(crate) fn resolve(&self, variable: impl Fn(&str) -> Option<OsString>) -> Result<AdminContext> {
+    /// Resolves the selected cluster. `variable` looks up an environment variable.
+    pub(crate) fn resolve(
+        &self,
+        variable: impl Fn(&str) -> Option<OsString>,
+    ) -> Result<AdminContext> {
         if let Some(context) = &self.kube.kube_context {
             return kube::connect(context, &self.kube.kube_namespace);
         }
@@ -96,7 +102,7 @@ impl ClusterArgs {
         }
     }
 
-    /// The context of the kubeconfig and the namespace there, if the cluster is named so.
+    /// The kubeconfig context and namespace, if `--kube-context` was given.
     pub(crate) fn kubernetes(&self) -> Option<(&str, &str)> {
         Some((self.kube.kube_context.as_deref()?, &self.kube.kube_namespace))
     }
@@ -106,13 +112,18 @@ impl ClusterArgs {
             None => ContextFile::read(path)?,
             Some(credential) => {
                 let (Some(admin), Some(_)) = (&self.admin, &self.ca) else {
-                    let what = format!("{} holds a bare credential", path.display());
+                    let what = format!("{} contains a bare credential", path.display());
                     return Err(CliError::new("credential_incomplete", what)
-                        .cause("it does not say where the cluster is, nor which certificates to trust")
-                        .fix("give --admin URL and --ca FILE as well, or give a context file")
+                        .cause("it has neither the cluster's address nor its root certificates")
+                        .fix("also pass --admin URL and --ca FILE, or use a context file")
                         .into());
                 };
-                ContextFile { admin: admin.clone(), credential, ca: String::new(), also: Vec::new() }
+                ContextFile {
+                    admin: admin.clone(),
+                    credential,
+                    ca: String::new(),
+                    also: Vec::new(),
+                }
             }
         };
         if let Some(admin) = &self.admin {
@@ -131,7 +142,7 @@ impl ClusterArgs {
     }
 }
 
-/// The credential in a file that holds nothing else; `None` for any other file.
+/// Reads a file that contains only a credential. Returns `None` for any other file.
 fn read_bare_credential(path: &Path) -> Result<Option<String>> {
     let bytes = read_limited(path, MAX_FILE_BYTES)?;
     let text = String::from_utf8_lossy(&bytes);
@@ -140,13 +151,13 @@ fn read_bare_credential(path: &Path) -> Result<Option<String>> {
     Ok(is_bare.then(|| text.to_owned()))
 }
 
-/// `text` as the address of an admin API.
+/// Normalizes `text` to an HTTPS URL.
 fn parse_admin_url(text: &str) -> Result<String> {
     let url = if text.contains("://") { text.to_owned() } else { format!("https://{text}") };
     if !url.starts_with("https://") {
         return Err(CliError::new("admin_url", format!("cannot use --admin {text}"))
-            .cause("a credential goes over HTTPS only")
-            .fix("write https://HOST:PORT")
+            .cause("credentials are only sent over HTTPS")
+            .fix("use https://HOST:PORT")
             .into());
     }
     Ok(url.trim_end_matches('/').to_owned())
@@ -155,16 +166,21 @@ fn parse_admin_url(text: &str) -> Result<String> {
 fn load_named_context(dir: &Path, name: &str) -> Result<AdminContext> {
     let path = context_path(dir, name)?;
     match ContextFile::read(&path) {
-        Ok(file) => Ok(AdminContext { origin: format!("context {name}"), path, file, _forward: None }),
+        Ok(file) => {
+            Ok(AdminContext { origin: format!("context {name}"), path, file, _forward: None })
+        }
         Err(error) if error.is_missing() => {
             let names = context_names(dir)?;
-            let available = if names.is_empty() { "there is none".into() } else { names.join(", ") };
+            let available = if names.is_empty() { "none".into() } else { names.join(", ") };
             Err(CliError::new(
                 "context_unknown",
-                format!("there is no context {name:?} in {}", dir.display()),
+                format!("context {name:?} not found in {}", dir.display()),
             )
-            .cause(format!("the contexts there: {available}"))
-            .fix("give --context NAME with one of them, or copy the gateway's context file there")
+            .cause(format!("available contexts: {available}"))
+            .fix(
+                "select one with --context NAME, or copy the gateway's context file to that \
+                 directory",
+            )
             .into())
         }
         Err(error) => Err(error).with_context(|| format!("cannot use context {name:?}")),
@@ -174,15 +190,23 @@ fn load_named_context(dir: &Path, name: &str) -> Result<AdminContext> {
 fn load_only_context(dir: &Path) -> Result<AdminContext> {
     match context_names(dir)?.as_slice() {
         [name] => load_named_context(dir, name),
-        [] => Err(CliError::new("context_none", "no cluster to talk to")
-            .cause(format!("there is no context in {}", dir.display()))
-            .fix("run `causeway gateway` here: its first start writes one; or `causeway demo`")
-            .fix("copy the context file of a gateway's machine there (mode 0600)")
-            .fix("give --admin URL --credential FILE")
+        [] => Err(CliError::new("context_none", "no cluster configured")
+            .cause(format!("no context found in {}", dir.display()))
+            .fix(
+                "run `causeway gateway` here, which writes one on its first start, or run \
+                `causeway demo`",
+            )
+            .fix("copy a context file from a gateway host to that directory (mode 0600)")
+            .fix("pass --admin URL --credential FILE")
             .into()),
-        names => Err(CliError::new("context_ambiguous", "which cluster is meant?")
-            .cause(format!("there are {} contexts in {}: {}", names.len(), dir.display(), names.join(", ")))
-            .fix(format!("give --context {}, or set {CONTEXT_ENV_VAR}", names[0]))
+        names => Err(CliError::new("context_ambiguous", "no cluster selected")
+            .cause(format!(
+                "there are {} contexts in {}: {}",
+                names.len(),
+                dir.display(),
+                names.join(", ")
+            ))
+            .fix(format!("pass --context {}, or set {CONTEXT_ENV_VAR}", names[0]))
             .into()),
     }
 }
@@ -258,8 +282,12 @@ mod tests {
             ca: Some(ca),
             ..ClusterArgs::default()
         };
-        let expected =
-            ContextFile { admin: "https://h:1".into(), ca: "OTHER".into(), also: vec![], ..file("iad") };
+        let expected = ContextFile {
+            admin: "https://h:1".into(),
+            ca: "OTHER".into(),
+            also: vec![],
+            ..file("iad")
+        };
         assert_eq!(setting.find(&target).unwrap().file, expected);
     }
 
@@ -283,13 +311,18 @@ mod tests {
         let unknown = failure(two.find(&context("fra")));
         assert_eq!(
             (unknown.reason.as_str(), unknown.causes[0].as_str()),
-            ("context_unknown", "the contexts there: iad, phx")
+            ("context_unknown", "available contexts: iad, phx")
         );
         let ambiguous = failure(two.find(&ClusterArgs::default()));
         assert_eq!(ambiguous.reason, "context_ambiguous");
         assert!(ambiguous.causes[0].ends_with(": iad, phx"), "{ambiguous:?}");
-        assert_eq!(failure(Setting::new(&[], None).find(&ClusterArgs::default())).reason, "context_none");
-        assert!(two.find(&context("../x")).unwrap_err().to_string().contains("invalid context name"));
+        assert_eq!(
+            failure(Setting::new(&[], None).find(&ClusterArgs::default())).reason,
+            "context_none"
+        );
+        assert!(
+            two.find(&context("../x")).unwrap_err().to_string().contains("invalid context name")
+        );
     }
 
     #[test]

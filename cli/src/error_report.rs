@@ -1,21 +1,22 @@
-//! How an error is told: `error:`, `cause:` and `try:` lines on standard error, and the exit code.
+//! Prints errors as `error:`, `cause:` and `try:` lines on standard error and selects the exit
+//! code.
 
 use crate::failure::CliError;
 use crate::output::{self, OutputClosed};
 use anyhow::Error;
 use std::process::ExitCode;
 
-/// Tells the error and says with which code to exit: 2 if the command line was wrong, else 1.
+/// Prints the error and returns the exit code: 2 for a usage error, otherwise 1.
 pub(crate) fn report(error: &Error) -> ExitCode {
     let (text, code) = message_and_code(error);
     output::note(&text);
     ExitCode::from(code)
 }
 
-/// What to write to standard error, and the exit code.
+/// Returns the text for standard error and the exit code.
 fn message_and_code(error: &Error) -> (String, u8) {
     if error.is::<OutputClosed>() {
-        // the reader had enough, as `head` does
+        // The reader closed the pipe, as `head` does.
         return (String::new(), 0);
     }
     match error.downcast_ref::<clap::Error>() {
@@ -24,13 +25,13 @@ fn message_and_code(error: &Error) -> (String, u8) {
     }
 }
 
-/// The lines about `error`: the outermost message, every cause that says something new, and what to try.
+/// Formats the outermost message, each distinct cause, and the suggested fixes.
 fn describe(error: &Error) -> String {
     let (mut lines, mut fixes) = (Vec::new(), Vec::new());
     let mut printed = String::new();
     for link in error.chain() {
         let text = link.to_string();
-        // many errors repeat their source's text in their own
+        // Many errors repeat their source's text in their own.
         if !printed.contains(&text) {
             lines.push(line(if lines.is_empty() { "error" } else { "cause" }, &text));
             printed.push_str(&text);
@@ -45,7 +46,7 @@ fn describe(error: &Error) -> String {
     lines.join("\n")
 }
 
-/// `label: text`, with further lines of the text below its first.
+/// Formats `label: text`, indenting continuation lines to match.
 fn line(label: &str, text: &str) -> String {
     let indent = format!("\n{:width$}", "", width = label.len() + 2);
     format!("{label}: {}", output::printable(text.trim_end()).replace('\n', &indent))
@@ -58,11 +59,12 @@ mod tests {
 
     #[test]
     fn a_failure_says_why_and_what_to_try() {
-        let failure =
-            CliError::new("refused", "cannot reach https://h:1").cause("nothing listens").fix("start it");
+        let failure = CliError::new("refused", "cannot reach https://h:1")
+            .cause("nothing listens")
+            .fix("start it");
         let text = describe(&Error::new(failure).context("the link was not made"));
-        let expected = "error: the link was not made\ncause: cannot reach https://h:1\ncause: nothing listens\n\
-                        reason: refused\ntry: start it";
+        let expected = "error: the link was not made\ncause: cannot reach https://h:1\ncause: \
+            nothing listens\nreason: refused\ntry: start it";
         assert_eq!(text, expected);
     }
 
@@ -82,7 +84,8 @@ mod tests {
     fn exit_codes() {
         assert_eq!(message_and_code(&Error::new(OutputClosed)), (String::new(), 0));
         assert_eq!(message_and_code(&anyhow!("x")), ("error: x".into(), 1));
-        let usage = clap::Command::new("causeway").error(clap::error::ErrorKind::ArgumentConflict, "no");
+        let usage =
+            clap::Command::new("causeway").error(clap::error::ErrorKind::ArgumentConflict, "no");
         let (text, code) = message_and_code(&usage.into());
         assert!(code == 2 && text.starts_with("error: no"), "{text}");
     }

@@ -1,33 +1,38 @@
-//! A failure as an operator needs it: what failed, why, and what to try.
+//! The error type shown to operators: what failed, why, and what to try.
 
 use std::fmt;
 
-/// What a command reports when it fails. Displayed as what failed alone; the report shows the rest.
+/// A command failure. `Display` shows only the message, and the error report adds the rest.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct CliError {
-    /// A stable word, the same as in logs and answers.
+    /// Stable identifier, the same as in logs and API responses.
     pub(crate) reason: String,
-    /// What failed: name and value.
+    /// What failed, with the relevant name and value.
     pub(crate) message: String,
-    /// Why, as far as it is known.
+    /// Known causes.
     pub(crate) causes: Vec<String>,
-    /// What to try, best first.
+    /// Suggested fixes, best first.
     pub(crate) fixes: Vec<String>,
 }
 
 impl CliError {
-    /// A failure with a stable word and what failed.
+    /// Creates an error without causes or fixes.
     pub(crate) fn new(reason: impl Into<String>, message: impl Into<String>) -> Self {
-        Self { reason: reason.into(), message: message.into(), causes: Vec::new(), fixes: Vec::new() }
+        Self {
+            reason: reason.into(),
+            message: message.into(),
+            causes: Vec::new(),
+            fixes: Vec::new(),
+        }
     }
 
-    /// Adds why.
+    /// Adds a cause.
     pub(crate) fn cause(mut self, cause: impl Into<String>) -> Self {
         self.causes.push(cause.into());
         self
     }
 
-    /// Adds what to try.
+    /// Adds a suggested fix.
     pub(crate) fn fix(mut self, fix: impl Into<String>) -> Self {
         self.fixes.push(fix.into());
         self

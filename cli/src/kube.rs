@@ -1,8 +1,7 @@
-//! Clusters on Kubernetes, reached through its API server by `kubectl`: with the user's kubeconfig and
-//! nothing else.
+//! Access to clusters on Kubernetes through `kubectl`, using only the user's kubeconfig.
 //!
-//! Which Secret with a credential the user may read is for Kubernetes to decide, and so is whether a port of
-//! a gateway may be forwarded.
+//! Kubernetes RBAC decides which credential Secret the user can read and whether port forwarding is
+//! allowed.
 
 mod credential;
 mod gateway;
@@ -21,22 +20,24 @@ use causeway_gateway::context::ContextFile;
 use std::path::PathBuf;
 use std::sync::Arc;
 
-/// The flags for a cluster on Kubernetes.
+/// Flags that select a cluster on Kubernetes.
 #[derive(Clone, Debug, Default, clap::Args)]
 pub(crate) struct KubeClusterArgs {
-    /// A cluster on Kubernetes, by its context in the kubeconfig: kubectl forwards a port of a gateway
-    #[arg(long, value_name = "CONTEXT", conflicts_with_all = ["context", "admin", "credential", "ca"])]
+    /// The kubeconfig context of a cluster on Kubernetes; uses kubectl to port-forward to a gateway
+    #[arg(
+        long, value_name = "CONTEXT", conflicts_with_all = ["context", "admin", "credential", "ca"]
+    )]
     pub(crate) kube_context: Option<String>,
-    /// The namespace that Causeway is installed in there
+    /// The Kubernetes namespace where Causeway is installed
     #[arg(long, value_name = "NS", default_value = "causeway-system", requires = "kube_context")]
     pub(crate) kube_namespace: String,
 }
 
-/// The mesh cluster that `context` of the kubeconfig leads to.
+/// Reads a credential and opens a port forward to a gateway in the kubeconfig context.
 pub(crate) fn connect(context: &str, namespace: &str) -> Result<AdminContext> {
     let kubectl = Kubectl { context, namespace };
     let gateway = KubectlGatewayPod::find(kubectl)?;
-    // both take a while, so the port is forwarded while the credential is read
+    // Both steps are slow, so start the port forward before reading the credential.
     let forwarding = PortForward::start(kubectl, &gateway.name)?;
     let file = credential::read(kubectl, &gateway.prefix)?;
     let (forward, port) = forwarding.wait_open(kubectl)?;

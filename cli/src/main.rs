@@ -1,7 +1,8 @@
-//! The `causeway` command: every process of the mesh, and the verbs by which operators run one.
+//! The `causeway` binary: runs the mesh processes and the operator commands.
 //!
-//! This crate owns the command line, its help and its output. The processes are their crates' (`causeway-gateway`,
-//! `causeway-sidecar`); what a verb does is the gateway's admin API's.
+//! This crate owns the command line, help and output. The processes are implemented in
+//! `causeway-gateway` and `causeway-sidecar`, and the operator commands call the gateway's admin
+//! API.
 
 #![forbid(unsafe_code)]
 

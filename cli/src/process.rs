@@ -1,6 +1,7 @@
-//! The long-running processes: flags become options, options a configuration, and the configuration a running process.
+//! Commands that run a long-lived process: they turn flags into a configuration and start it.
 //!
-//! Keys, defaults and bounds are the processes' own; this module owns the flags and how a configuration is told.
+//! Keys, defaults and bounds belong to the process crates. This module defines the flags and prints
+//! configurations.
 
 pub(crate) mod gateway;
 pub(crate) mod sidecar;
@@ -8,21 +9,21 @@ pub(crate) mod sidecar;
 use crate::failure::CliError;
 use causeway_runtime::ConfigErrors;
 
-/// What to tell about a configuration with mistakes: all of them.
+/// Builds an error that lists every configuration problem.
 fn config_error(command: &str, errors: &ConfigErrors) -> CliError {
     let count = errors.errors.len();
-    let what = if count == 1 { "a mistake".to_owned() } else { format!("{count} mistakes") };
+    let what = if count == 1 { "an error".to_owned() } else { format!("{count} errors") };
     let mut failure = CliError::new(errors.reason(), format!("the configuration has {what}"));
-    // one mistake a line
+    // One error per line.
     for mistake in errors.to_string().lines() {
         failure = failure.cause(mistake);
     }
     failure.fix(format!(
-        "`causeway {command} --help` tells every flag; the keys of the file have the same names"
+        "see `causeway {command} --help` for all flags; the keys in the file have the same names"
     ))
 }
 
-/// A configuration as the TOML that would give it; keys are written with hyphens, as they are read.
+/// Serializes a configuration as TOML, with hyphenated keys as in the configuration file.
 fn to_toml(table: toml::Table) -> Result<String, toml::ser::Error> {
     toml::to_string(&hyphenated(table))
 }
@@ -47,14 +48,18 @@ mod tests {
         let path = std::path::Path::new("gw.toml");
         let file = causeway_runtime::ConfigReader::parse(path, "a = 1\nb = 2").unwrap();
         let failure = config_error("gateway", &file.finish().unwrap_err());
-        assert_eq!(failure.message, "the configuration has 2 mistakes");
+        assert_eq!(failure.message, "the configuration has 2 errors");
         assert!(failure.causes[0].starts_with("gw.toml:1: a: "), "{failure:?}");
         assert!(failure.causes[1].starts_with("gw.toml:2: b: "), "{failure:?}");
     }
 
     #[test]
     fn keys_are_written_as_they_are_read() {
-        let table: toml::Table = "data_dir = 'd'\n[transport]\ndatagram_size = 1452".parse().unwrap();
-        assert_eq!(to_toml(table).unwrap(), "data-dir = \"d\"\n\n[transport]\ndatagram-size = 1452\n");
+        let table: toml::Table =
+            "data_dir = 'd'\n[transport]\ndatagram_size = 1452".parse().unwrap();
+        assert_eq!(
+            to_toml(table).unwrap(),
+            "data-dir = \"d\"\n\n[transport]\ndatagram-size = 1452\n"
+        );
     }
 }

@@ -1,30 +1,38 @@
-//! Parsers for flags with values of plain types, whose own errors do not say what to write.
+//! Flag value parsers whose errors state the expected format.
 
 use std::fmt::Display;
 use std::net::SocketAddr;
 use std::ops::RangeInclusive;
 use std::str::FromStr;
 
-/// A parser for whole numbers in `allowed`.
-pub(crate) fn integer_in<T>(allowed: RangeInclusive<T>) -> impl Fn(&str) -> Result<T, String> + Clone
+/// A parser for integers in `allowed`.
+pub(crate) fn integer_in<T>(
+    allowed: RangeInclusive<T>,
+) -> impl Fn(&str) -> Result<T, String> + Clone
 where
     T: Copy + Display + PartialOrd + TryFrom<u64>,
 {
     move |text| {
         let number = text.parse::<u64>().ok().and_then(|number| T::try_from(number).ok());
-        let hint = || format!("write a whole number from {} to {}", allowed.start(), allowed.end());
+        let hint = || format!("expected an integer from {} to {}", allowed.start(), allowed.end());
         number.filter(|number| allowed.contains(number)).ok_or_else(hint)
     }
 }
 
-/// A parser for what is checked further with the whole configuration, so that all mistakes are told at once.
-pub(crate) fn with_hint<T: FromStr>(hint: &'static str) -> impl Fn(&str) -> Result<T, &'static str> + Clone {
+/// A parser that checks syntax only. Ranges are validated with the whole configuration, so that all
+/// errors are reported together.
+pub(crate) fn with_hint<T: FromStr>(
+    hint: &'static str,
+) -> impl Fn(&str) -> Result<T, &'static str> + Clone {
     move |text| text.parse().map_err(|_| hint)
 }
 
-/// An IP address with a port.
+/// Parses `IP:PORT`.
 pub(crate) fn socket_addr(text: &str) -> Result<SocketAddr, &'static str> {
-    with_hint("write IP:PORT, an IPv6 address in brackets, for example 127.0.0.1:8080 or [::1]:8080")(text)
+    with_hint(
+        "expected IP:PORT, with an IPv6 address in brackets, for example 127.0.0.1:8080 or \
+         [::1]:8080",
+    )(text)
 }
 
 #[cfg(test)]
@@ -35,22 +43,29 @@ mod tests {
     #[test]
     fn a_mistake_names_the_flag_the_value_and_what_is_allowed() {
         let rows = [
-            ("token create --uses x", "'x' for '--uses <N>': write a whole number from 1 to 100000"),
-            ("token create --uses 0", "'0' for '--uses <N>': write a whole number from 1 to 100000"),
-            ("audit --limit x", "'x' for '--limit <N>': write a whole number from 1 to 1000"),
-            ("services --limit 1001", "'1001' for '--limit <N>': write a whole number from 1 to 1000"),
-            ("demo --gateways=-1", "'-1' for '--gateways <N>': write a whole number from 1 to 5"),
-            ("sidecar --weight x", "'x' for '--weight <N>': write a whole number from 1 to 1000"),
+            ("token create --uses x", "'x' for '--uses <N>': expected an integer from 1 to 100000"),
+            ("token create --uses 0", "'0' for '--uses <N>': expected an integer from 1 to 100000"),
+            ("audit --limit x", "'x' for '--limit <N>': expected an integer from 1 to 1000"),
+            (
+                "services --limit 1001",
+                "'1001' for '--limit <N>': expected an integer from 1 to 1000",
+            ),
+            ("demo --gateways=-1", "'-1' for '--gateways <N>': expected an integer from 1 to 5"),
+            ("sidecar --weight x", "'x' for '--weight <N>': expected an integer from 1 to 1000"),
             (
                 "sidecar --outbound-port 70000",
-                "'70000' for '--outbound-port <PORT>': write a port from 1 to 65535",
+                "'70000' for '--outbound-port <PORT>': expected a port from 1 to 65535",
             ),
-            ("sidecar --telemetry 9090", "'9090' for '--telemetry <IP:PORT>': write IP:PORT"),
-            ("sidecar --delivery-source x", "'x' for '--delivery-source <IP>': write an IP address"),
+            ("sidecar --telemetry 9090", "'9090' for '--telemetry <IP:PORT>': expected IP:PORT"),
+            (
+                "sidecar --delivery-source x",
+                "'x' for '--delivery-source <IP>': expected an IP address",
+            ),
         ];
         for (line, told) in rows {
             let error =
-                CausewayCli::try_parse_from(["causeway"].into_iter().chain(line.split(' '))).unwrap_err();
+                CausewayCli::try_parse_from(["causeway"].into_iter().chain(line.split(' ')))
+                    .unwrap_err();
             assert!(error.to_string().contains(told), "{line}: {error}");
         }
     }
@@ -62,10 +77,12 @@ mod tests {
             "audit --limit 7",
             "services --limit 7",
             "demo --check --gateways 3 --rounds 2",
-            "sidecar --weight 7 --outbound-port 15001 --telemetry 127.0.0.1:9 --delivery-source 127.0.0.6",
+            "sidecar --weight 7 --outbound-port 15001 --telemetry 127.0.0.1:9 --delivery-source \
+             127.0.0.6",
         ] {
             assert!(
-                CausewayCli::try_parse_from(["causeway"].into_iter().chain(line.split(' '))).is_ok(),
+                CausewayCli::try_parse_from(["causeway"].into_iter().chain(line.split(' ')))
+                    .is_ok(),
                 "{line}"
             );
         }

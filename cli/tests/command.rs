@@ -1,4 +1,5 @@
-//! The binary as a shell sees it: exit codes, which stream says what, and that it needs nothing but its arguments.
+//! The binary as a shell sees it: exit codes, which stream says what, and that it needs nothing but
+//! its arguments.
 
 #![expect(clippy::unwrap_used, reason = "a test that cannot go on should say where")]
 
@@ -30,9 +31,13 @@ fn help_and_release_go_to_standard_output() {
 #[test]
 fn a_wrong_command_line_exits_2_and_a_failure_1() {
     let dir = tempfile::tempdir().unwrap();
-    for args in
-        [&["exprot"][..], &["export"], &["export", "Payments"], &["token", "create", "--ttl", "soon"], &[]]
-    {
+    for args in [
+        &["exprot"][..],
+        &["export"],
+        &["export", "Payments"],
+        &["token", "create", "--ttl", "soon"],
+        &[],
+    ] {
         let output = causeway(args, dir.path());
         assert_eq!(output.status.code(), Some(2), "{args:?}: {output:?}");
         assert!(output.stdout.is_empty() && !output.stderr.is_empty(), "{args:?}: {output:?}");
@@ -40,7 +45,10 @@ fn a_wrong_command_line_exits_2_and_a_failure_1() {
     let output = causeway(&["status"], dir.path());
     assert_eq!(output.status.code(), Some(1));
     let told = text(&output.stderr);
-    assert!(told.starts_with("error: no cluster to talk to\ncause: there is no context in "), "{told}");
+    assert!(
+        told.starts_with("error: no cluster configured\ncause: no context found in "),
+        "{told}"
+    );
     assert!(told.contains("\ntry: "), "{told}");
     assert!(!told.contains("stack backtrace"), "{told}");
 }
@@ -49,7 +57,8 @@ fn a_wrong_command_line_exits_2_and_a_failure_1() {
 fn every_mistake_of_a_configuration_is_told_and_nothing_starts() {
     let dir = tempfile::tempdir().unwrap();
     let file = dir.path().join("gateway.toml");
-    std::fs::write(&file, "cluster = \"IAD\"\nregoin = \"r\"\nzone = \"z\"\ndrain = \"soon\"\n").unwrap();
+    std::fs::write(&file, "cluster = \"IAD\"\nregoin = \"r\"\nzone = \"z\"\ndrain = \"soon\"\n")
+        .unwrap();
     let output = causeway(&["gateway", "--config", file.to_str().unwrap(), "--check"], dir.path());
     assert_eq!(output.status.code(), Some(1), "{output:?}");
     let told = text(&output.stderr);
@@ -165,19 +174,26 @@ fn every_example_document_is_right() {
     }
 }
 
-/// The sidecar that `causeway inject` adds to the example for Kubernetes would start, and finds its token where the pod mounts it.
+/// The sidecar that `causeway inject` adds to the example for Kubernetes would start, and finds its
+/// token where the pod mounts it.
 #[test]
 fn the_sidecar_of_an_injected_pod_is_right() {
-    let file = std::path::Path::new(env!("CARGO_MANIFEST_DIR")).join("../deploy/kubernetes/workload.yaml");
+    let file =
+        std::path::Path::new(env!("CARGO_MANIFEST_DIR")).join("../deploy/kubernetes/workload.yaml");
     let dir = tempfile::tempdir().unwrap();
-    let output = causeway(&["inject", "-f", file.to_str().unwrap(), "--image", "causeway:1"], dir.path());
+    let output =
+        causeway(&["inject", "-f", file.to_str().unwrap(), "--image", "causeway:1"], dir.path());
     assert!(output.status.success(), "{output:?}");
     let manifests = text(&output.stdout);
     let (_, deployment) = manifests.split_once("---\n").unwrap();
     let manifest: serde_json::Value = serde_saphyr::from_str(deployment).unwrap();
     let pod = &manifest["spec"]["template"]["spec"];
-    let container =
-        pod["initContainers"].as_array().unwrap().iter().find(|one| one["name"] == "causeway").unwrap();
+    let container = pod["initContainers"]
+        .as_array()
+        .unwrap()
+        .iter()
+        .find(|one| one["name"] == "causeway")
+        .unwrap();
     let args = container["args"].as_array().unwrap().iter().map(|arg| arg.as_str().unwrap());
     let pin = causeway_wire::join_token::ClusterPin {
         cluster: "iad".parse().unwrap(),
@@ -187,8 +203,13 @@ fn the_sidecar_of_an_injected_pod_is_right() {
         gateways: vec!["10.0.0.1:7443".parse().unwrap()],
     };
     let mut command = binary();
-    let output =
-        command.args(args).arg("--check").env_clear().env("CAUSEWAY_PIN", pin.to_string()).output().unwrap();
+    let output = command
+        .args(args)
+        .arg("--check")
+        .env_clear()
+        .env("CAUSEWAY_PIN", pin.to_string())
+        .output()
+        .unwrap();
     assert!(output.status.success(), "{output:?}");
     let token = &pod["volumes"][0]["projected"]["sources"][0]["serviceAccountToken"]["path"];
     let mounted = format!(
@@ -205,8 +226,8 @@ fn the_sidecar_of_an_injected_pod_is_right() {
 fn every_mistake_of_documents_is_told_with_its_line() {
     let dir = tempfile::tempdir().unwrap();
     let file = dir.path().join("mesh.yaml");
-    let documents = "apiVersion: causeway/v1\nkind: Export\nmetadata: { name: a.b }\nspec:\n  to:\n    - PHX\n  too: 1\n\
-                     ---\nkind: Lnik\nmetadata: { name: phx }\n";
+    let documents = "apiVersion: causeway/v1\nkind: Export\nmetadata: { name: a.b }\nspec:\n  \
+        to:\n    - PHX\n  too: 1\n---\nkind: Lnik\nmetadata: { name: phx }\n";
     std::fs::write(&file, documents).unwrap();
     let output = causeway(&["apply", "--check", "-f", file.to_str().unwrap()], dir.path());
     assert_eq!(output.status.code(), Some(1), "{output:?}");

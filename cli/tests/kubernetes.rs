@@ -35,10 +35,13 @@ fn list(items: &[Value]) -> Value {
 /// The pod of a gateway of a release that is called `mesh`.
 fn gateway() -> Value {
     let running = json!({ "running": { "startedAt": "2026-01-01T00:00:05Z" } });
-    let arguments = ["--prefix=mesh-causeway", "--sidecar-image=causeway:7", "--sidecar-cpu=30m", "--agents"];
+    let arguments =
+        ["--prefix=mesh-causeway", "--sidecar-image=causeway:7", "--sidecar-cpu=30m", "--agents"];
     json!({
         "metadata": { "name": "mesh-causeway-gateway-0", "namespace": "causeway-system" },
-        "spec": { "containers": [{ "name": "gateway" }, { "name": "controller", "args": arguments }] },
+        "spec": {
+            "containers": [{ "name": "gateway" }, { "name": "controller", "args": arguments }]
+        },
         "status": {
             "phase": "Running",
             "conditions": [{ "type": "Ready", "status": "True" }],
@@ -63,7 +66,8 @@ fn findings(answers: &[(&str, Value)]) -> Vec<String> {
 #[test]
 fn a_sidecar_is_what_the_installation_says() {
     let workload = Path::new(env!("CARGO_MANIFEST_DIR")).join("../deploy/kubernetes/workload.yaml");
-    let pin = json!({ "metadata": { "name": "mesh-causeway-pin" }, "data": { "pin": "cwp1_of_phx" } });
+    let pin =
+        json!({ "metadata": { "name": "mesh-causeway-pin" }, "data": { "pin": "cwp1_of_phx" } });
     let answers = [(GATEWAYS, list(&[gateway()])), ("get configmap mesh-causeway-pin", pin)];
     let args = ["inject", "--kube-context", "phx", "-f", workload.to_str().unwrap()];
     let output = causeway(&args, &answers);
@@ -84,7 +88,9 @@ fn who_may_see_the_installation_only_is_told_what_is_left_out() {
 #[test]
 fn a_webhook_that_is_not_called_is_told_from_older_pods() {
     let pod = json!({
-        "metadata": { "name": "web-0", "namespace": "shop", "creationTimestamp": "2026-01-01T00:00:00Z" },
+        "metadata": {
+            "name": "web-0", "namespace": "shop", "creationTimestamp": "2026-01-01T00:00:00Z"
+        },
         "spec": { "containers": [{ "name": "app" }] },
         "status": { "phase": "Running" },
     });

@@ -1,8 +1,9 @@
 //! The admin API: HTTPS and JSON for the command line, dashboards and GitOps.
 //!
-//! This module owns what operators may ask and how they are answered; what they ask and get is in [`api`], with a handler
-//! file for each topic. It decides nothing about the cluster itself: intent is changed through the registry, and everything else is
-//! read from the hub. Who may ask is decided by the credential of the request (`authorize.rs`); TLS is the caller's.
+//! This module defines the routes. Request and response types are in [`api`], and each topic has
+//! its own handler file. Handlers change desired state through the registry and read everything
+//! else from the gateway state. `authorize.rs` checks each request's credential; the caller
+//! provides TLS.
 
 mod access;
 pub mod api;
@@ -54,13 +55,13 @@ use std::time::Duration;
 pub(crate) use authorize::shared_credential;
 pub use findings::pluralize;
 
-/// The largest body of a request, in bytes.
+/// Default limit for request bodies.
 const MAX_BODY_BYTES: usize = 64 * 1024;
-/// How long an answer waits for this replica to see the change that was just made.
+/// How long a response waits for the local replica to apply the change it just made.
 const REPLICA_WAIT_TIMEOUT: Duration = Duration::from_secs(2);
 
-/// The admin API of `hub`; `peers` are asked for what only they know. `credential` is the one that gateways write into contexts until it is
-/// replaced.
+/// Builds the admin API router. `peers` is used to query other gateways. `credential` is the
+/// initial shared credential, which gateways write into contexts until it is replaced.
 pub(crate) fn router(state: GatewayState, peers: ClusterPeers, credential: String) -> Router {
     let routes = Router::new()
         .route("/v1/status", get(status::show))
@@ -99,7 +100,10 @@ pub(crate) fn router(state: GatewayState, peers: ClusterPeers, credential: Strin
         .route("/v1/credentials/{name}", delete(credentials::revoke))
         .route("/v1/access/test", post(access::test_access))
         .route("/v1/access/report", get(access::report).with_state((state.clone(), peers)))
-        .route("/v1/apply", post(resources::apply).layer(DefaultBodyLimit::max(resources::MAX_BODY_BYTES)))
+        .route(
+            "/v1/apply",
+            post(resources::apply).layer(DefaultBodyLimit::max(resources::MAX_BODY_BYTES)),
+        )
         .route(
             "/v1/assignments",
             put(assignments::replace)
@@ -120,8 +124,8 @@ pub(crate) fn router(state: GatewayState, peers: ClusterPeers, credential: Strin
     with_common_layers(routes, authorize::authenticator(state, credential))
 }
 
-/// What holds for every request: the credential, the size of bodies, and a [`api::ApiProblem`] for
-/// whatever is not there.
+/// Adds authorization, the body size limit, and [`api::ApiProblem`] responses for unknown paths and
+/// methods.
 fn with_common_layers(routes: Router, identify: AdminAuthenticator) -> Router {
     routes
         .fallback(path_not_found)
@@ -130,10 +134,16 @@ fn with_common_layers(routes: Router, identify: AdminAuthenticator) -> Router {
         .layer(middleware::from_fn_with_state(identify, authorize))
 }
 
-/// Adds to the answer that a name is unknown which one was probably meant.
-async fn suggest_closest_name(State(state): State<GatewayState>, request: Request, next: Next) -> Response {
+/// Middleware that adds a "did you mean" suggestion to unknown-name errors.
+async fn suggest_closest_name(
+    State(state): State<GatewayState>,
+    request: Request,
+    next: Next,
+) -> Response {
     let mut response = next.run(request).await;
-    let Some(unknown) = response.extensions_mut().remove::<UnknownNameError>() else { return response };
+    let Some(unknown) = response.extensions_mut().remove::<UnknownNameError>() else {
+        return response;
+    };
     match NameChecker::new(&state).closest(unknown.kind, &unknown.name) {
         Some(closest) => {
             let mut error = unknown.error;
@@ -144,9 +154,11 @@ async fn suggest_closest_name(State(state): State<GatewayState>, request: Reques
     }
 }
 
-/// Gives memory back to the system after a large request, when its answer is told, which may be as large.
+/// Middleware that returns memory to the system after a large request. It waits until the response
+/// has been sent, since that may be just as large.
 async fn release_memory(request: Request, next: Next) -> Response {
-    let length = request.headers().get(CONTENT_LENGTH).and_then(|length| length.to_str().ok()?.parse().ok());
+    let length =
+        request.headers().get(CONTENT_LENGTH).and_then(|length| length.to_str().ok()?.parse().ok());
     let is_large = length.is_some_and(|length: usize| length > MAX_BODY_BYTES);
     let response = next.run(request).await;
     if is_large { response.map(crate::malloc_trim::trim_after) } else { response }
@@ -155,7 +167,8 @@ async fn release_memory(request: Request, next: Next) -> Response {
 async fn path_not_found(method: Method, uri: Uri) -> ApiError {
     let path: String = uri.path().chars().take(128).collect();
     let message = format!(
-        "this gateway has no {method} {path}: compare the path with the API's description, and its release ({}) with yours",
+        "this gateway has no {method} {path}: check the path against the API reference, and the \
+         gateway's release ({}) against your client's",
         status::release()
     );
     ApiError::new(StatusCode::NOT_FOUND, "no-such-path", message)
@@ -163,12 +176,16 @@ async fn path_not_found(method: Method, uri: Uri) -> ApiError {
 
 async fn method_not_allowed(method: Method, uri: Uri) -> ApiError {
     let path: String = uri.path().chars().take(128).collect();
-    let message = format!("{path} does not take {method}: the header Allow says what it takes");
+    let message =
+        format!("{path} does not support {method}: see the Allow header for supported methods");
     ApiError::new(StatusCode::METHOD_NOT_ALLOWED, "method-not-allowed", message)
 }
 
-/// The registry as one file, as the leader has it.
-async fn backup(State(state): State<GatewayState>, actor: AuditActor) -> Result<Response, ApiError> {
+/// Returns a backup file of the registry, after catching up with the leader.
+async fn backup(
+    State(state): State<GatewayState>,
+    actor: AuditActor,
+) -> Result<Response, ApiError> {
     let current = state.registry.current().await?;
     let _ = state.registry.wait_applied(current.revision(), REPLICA_WAIT_TIMEOUT).await;
     let registry = state.registry.clone();
@@ -176,11 +193,11 @@ async fn backup(State(state): State<GatewayState>, actor: AuditActor) -> Result<
     let bytes = result
         .map_err(|error| ApiError::from_reason("internal", error))?
         .map_err(|error| ApiError::from_reason(error.reason(), error))?;
-    tracing::info!(bytes = bytes.len(), by = actor.0, "a backup was taken");
+    tracing::info!(bytes = bytes.len(), by = actor.0, "backup created");
     Ok(([(CONTENT_TYPE, "application/octet-stream")], bytes).into_response())
 }
 
-/// Makes a change of intent, and waits a little until this replica shows it.
+/// Proposes a change to the desired state and briefly waits for the local replica to apply it.
 async fn propose_change(
     state: &GatewayState,
     by: &AuditActor,
@@ -189,12 +206,16 @@ async fn propose_change(
     propose_command(state, crate::state::command(&by.0, body)).await
 }
 
-/// As [`propose_change`], of a command that is written already.
-async fn propose_command(state: &GatewayState, command: Command) -> Result<CommittedChange, ApiError> {
+/// Like [`propose_change`], for a command that is already built.
+async fn propose_command(
+    state: &GatewayState,
+    command: Command,
+) -> Result<CommittedChange, ApiError> {
     let proposed = state.registry.propose(command).await?;
-    if let Err(lagging) = state.registry.wait_applied(proposed.revision, REPLICA_WAIT_TIMEOUT).await {
-        // the change stands; only what is read here shows it later
-        tracing::debug!(%lagging, "a change was made that this replica does not show yet");
+    if let Err(lagging) = state.registry.wait_applied(proposed.revision, REPLICA_WAIT_TIMEOUT).await
+    {
+        // The change is committed; local reads just see it later.
+        tracing::debug!(%lagging, "change committed but not yet applied by this replica");
     }
     Ok(proposed)
 }

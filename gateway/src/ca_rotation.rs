@@ -1,10 +1,14 @@
-//! The certificate authority over time: a rotation, step by step, by the gateway that leads the registry.
+//! Root CA rotation, driven step by step by the registry leader.
 //!
-//! 1. *Announced*: the new root is in every trust bundle and signs nothing. It begins to sign when every gateway and sidecar of this
-//!    cluster has it, and every linked cluster has said that all of its own have.
-//! 2. *Signing*: gateways sign themselves new SVIDs, and sidecars are asked to renew theirs, spread over some time.
-//! 3. *Kept*: nobody who is connected has a certificate of the old root any more. It stays trusted for as long as the operator
-//!    said, for those who are away, and is dropped.
+//! First the new root is *announced*: it is in every trust bundle but signs nothing. It starts
+//! signing once every gateway and sidecar of this cluster has it and every linked cluster has
+//! confirmed the same.
+//!
+//! While it is *signing*, gateways reissue their own SVIDs and sidecars are asked to renew theirs,
+//! spread over time.
+//!
+//! Once no connected process uses the old root, that root is *kept* for the period the operator
+//! chose, for workloads that are offline, and then dropped.
 
 use crate::node::NodeError;
 use crate::sibling_status::SettleTimer;
@@ -17,22 +21,22 @@ use std::time::{Duration, Instant, SystemTime};
 
 const LOG_TARGET: &str = "causeway_gateway::authority";
 
-/// How often the leader looks whether the next step can be made.
+/// How often the leader checks whether the next step is possible.
 const POLL_INTERVAL: Duration = Duration::from_millis(250);
-/// How many SVIDs a second a gateway is willing to sign for its sidecars when all of them renew.
+/// SVIDs per second that a gateway signs when all its sidecars renew.
 const SIGN_RATE: u32 = 200;
-/// The least time over which sidecars are asked to spread their renewals.
+/// Minimum period over which sidecars spread their renewals.
 const MIN_RENEWAL_SPREAD: Duration = Duration::from_millis(500);
-/// For how long a root stays trusted after its last certificate was replaced, unless the operator says otherwise, in seconds: a
-/// workload that is stopped meanwhile has an SVID for a day.
+/// Default time an old root stays trusted after a rotation, in seconds. A stopped workload's SVID
+/// is valid for a day.
 pub(crate) const DEFAULT_KEEP_SECS: u64 = 25 * 3600;
 
-/// Why a rotation did not begin.
+/// Why a rotation could not start.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum RotateCaError {
     #[error(transparent)]
     Node(#[from] NodeError),
-    #[error("the new certificate authority: {0}")]
+    #[error("cannot set up the new certificate authority: {0}")]
     Identity(#[from] IdentityError),
     #[error(transparent)]
     Propose(#[from] ProposeError),
@@ -48,22 +52,29 @@ impl RotateCaError {
     }
 }
 
-/// Announces a new root: one that is made here, or the operator's own.
+/// Announces a new root, either generated here or supplied by the operator.
 pub(crate) async fn start_rotation(
     state: &GatewayState,
     by: &str,
     own: Option<OperatorCa>,
     keep_secs: u64,
 ) -> Result<[u8; 32], RotateCaError> {
-    let (ca, domain, now) = (state.catalog(), state.node.cluster().trust_domain.clone(), SystemTime::now());
+    let (ca, domain, now) =
+        (state.catalog(), state.node.cluster().trust_domain.clone(), SystemTime::now());
     if let Some(staged) = ca.cluster().and_then(|cluster| cluster.ca.staged.as_ref()) {
         let refusal = causeway_catalog::Refusal::RotationUnderWay { since: staged.at };
         return Err(ProposeError::from(refusal).into());
     }
     let (root_der, chain, key) = match own {
         Some(own) => {
-            // checks that all of it fits together and is good for this trust domain
-            ClusterCa::from_chain(&domain, own.chain.clone(), own.key.clone(), own.root.clone(), now)?;
+            // Checks that chain, key and root match and are valid for this trust domain.
+            ClusterCa::from_chain(
+                &domain,
+                own.chain.clone(),
+                own.key.clone(),
+                own.root.clone(),
+                now,
+            )?;
             (own.root, own.chain, own.key.pkcs8())
         }
         None => {
@@ -77,20 +88,20 @@ pub(crate) async fn start_rotation(
     Ok(root)
 }
 
-/// What a rotation waits for.
+/// What a rotation is waiting for.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum RotationBlocker {
-    /// A gateway of this cluster, or sidecars of one, do not have the announced root yet, or did not a moment ago.
+    /// A gateway or sidecar of this cluster lacks the announced root, or did until just now.
     Members,
-    /// Not everybody in a linked cluster has it.
+    /// A linked cluster has not confirmed the announced root.
     Cluster(String),
-    /// Somebody who is connected still has a certificate of an older root.
+    /// A connected process still has a certificate from an older root.
     Renewals,
-    /// The time for which an older root is kept, until this time in seconds since the Unix epoch.
+    /// The older root is kept until this time, in seconds since the Unix epoch.
     Time(u64),
 }
 
-/// What the rotation under way waits for; nothing when none is.
+/// What the current rotation is waiting for. Empty if none is in progress.
 pub(crate) fn rotation_blockers(
     state: &GatewayState,
     catalog: &Catalog,
@@ -98,9 +109,10 @@ pub(crate) fn rotation_blockers(
 ) -> Vec<RotationBlocker> {
     let Some(ca) = catalog.cluster().map(|cluster| &cluster.ca) else { return Vec::new() };
     if ca.staged.is_some() {
-        let members = (!state.is_trust_applied(now, ca.roots_changed)).then_some(RotationBlocker::Members);
-        let clusters =
-            unconfirmed_links(catalog, ca).map(|link| RotationBlocker::Cluster(link.peer.name.to_string()));
+        let members =
+            (!state.is_trust_applied(now, ca.roots_changed)).then_some(RotationBlocker::Members);
+        let clusters = unconfirmed_links(catalog, ca)
+            .map(|link| RotationBlocker::Cluster(link.peer.name.to_string()));
         return members.into_iter().chain(clusters).collect();
     }
     if ca.roots.len() < 2 {
@@ -108,22 +120,26 @@ pub(crate) fn rotation_blockers(
     }
     let renewals = !is_only_active_root_used(ca, &state.roots_in_use(now));
     let until = ca.activated_at.saturating_add(ca.keep_secs);
-    let time = (until > causeway_runtime::clock::unix_now()).then_some(RotationBlocker::Time(until));
+    let time =
+        (until > causeway_runtime::clock::unix_now()).then_some(RotationBlocker::Time(until));
     renewals.then_some(RotationBlocker::Renewals).into_iter().chain(time).collect()
 }
 
-/// The linked clusters that have not taken the present list of roots.
-fn unconfirmed_links<'a>(catalog: &'a Catalog, ca: &'a CaState) -> impl Iterator<Item = &'a LinkRecord> {
+/// Links whose cluster has not confirmed the current roots.
+fn unconfirmed_links<'a>(
+    catalog: &'a Catalog,
+    ca: &'a CaState,
+) -> impl Iterator<Item = &'a LinkRecord> {
     catalog.links().filter(|link| link.confirmed < ca.roots_changed)
 }
 
-/// Whether the root that signs is the only one in use.
+/// Whether the active root is the only one in use.
 fn is_only_active_root_used(ca: &CaState, in_use: &BTreeSet<RootId>) -> bool {
     let active = ca.active_root_der().map(|root| root_id(&fingerprint(root)));
     in_use.iter().all(|root| Some(*root) == active)
 }
 
-/// Makes the steps of a rotation until the process stops.
+/// Advances rotations until shutdown.
 pub(crate) async fn run(state: GatewayState) {
     let stop = state.tasks.token();
     let (mut announced, mut unused) = (SettleTimer::default(), SettleTimer::default());
@@ -134,44 +150,54 @@ pub(crate) async fn run(state: GatewayState) {
         }
         let catalog = state.catalog();
         let is_leader = state.registry.status().leader == Some(state.node.id());
-        let Some(ca) = catalog.cluster().map(|cluster| &cluster.ca).filter(|_| is_leader) else { continue };
+        let Some(ca) = catalog.cluster().map(|cluster| &cluster.ca).filter(|_| is_leader) else {
+            continue;
+        };
         let blockers = rotation_blockers(&state, &catalog, Instant::now());
         let (now, ready) = (Instant::now(), blockers.is_empty());
         let stepped = match &ca.staged {
             Some(staged) if announced.observe(now, ready) => {
                 tracing::info!(
                     target: LOG_TARGET,
-                    "every gateway, sidecar and linked cluster has the announced root: it signs from now on"
+                    "all gateways, sidecars and linked clusters have the announced root: \
+                     activating it"
                 );
                 announced = SettleTimer::default();
                 state.propose("rotation", ActivateRoot { root_der: staged.root_der.clone() }).await
             }
             None if unused.observe(now, ready && ca.roots.len() > 1) => {
                 let Some(old) = inactive_root(ca) else { continue };
-                tracing::info!(target: LOG_TARGET, "nobody uses the older root any more: it is dropped");
+                tracing::info!(target: LOG_TARGET, "the old root is no longer in use: dropping it");
                 unused = SettleTimer::default();
                 state.propose("rotation", DropRoot { root_der: old }).await
             }
             _ => continue,
         };
         if let Err(error) = stepped {
-            tracing::warn!(target: LOG_TARGET, reason = error.reason(), "the rotation of roots makes no progress: {error}");
+            tracing::warn!(
+                target: LOG_TARGET, reason = error.reason(),
+                "root rotation is stalled: {error}"
+            );
         }
     }
 }
 
-/// A root that does not sign.
+/// A root other than the active one.
 fn inactive_root(ca: &CaState) -> Option<Vec<u8>> {
-    ca.roots.iter().enumerate().find(|(index, _)| *index != ca.active_root).map(|(_, root)| root.clone())
+    ca.roots
+        .iter()
+        .enumerate()
+        .find(|(index, _)| *index != ca.active_root)
+        .map(|(_, root)| root.clone())
 }
 
-/// The root that signs, if a certificate of `root` is to be renewed for it.
+/// The active root, if a certificate issued under `root` must be renewed.
 pub(crate) fn renewal_root(catalog: &Catalog, root: RootId) -> Option<RootId> {
     let active = root_id(&fingerprint(catalog.cluster()?.ca.active_root_der()?));
     (active != root).then_some(active)
 }
 
-/// Over which time `sidecars` are to spread their renewals.
+/// The period over which this many sidecars spread their renewals.
 pub(crate) fn renewal_spread(sidecars: usize) -> Duration {
     let seconds = u32::try_from(sidecars).unwrap_or(u32::MAX) / SIGN_RATE;
     MIN_RENEWAL_SPREAD.max(Duration::from_secs(seconds.into()))
@@ -201,7 +227,10 @@ mod tests {
         let id = |root: &[u8]| root_id(&fingerprint(root));
         assert!(is_only_active_root_used(&ca, &[id(b"new")].into()));
         assert!(!is_only_active_root_used(&ca, &[id(b"new"), id(b"old")].into()));
-        assert!(!is_only_active_root_used(&ca, &[[0; 8]].into()), "of whom it is not known counts as old");
+        assert!(
+            !is_only_active_root_used(&ca, &[[0; 8]].into()),
+            "of whom it is not known counts as old"
+        );
         assert_eq!(inactive_root(&ca), Some(b"old".to_vec()));
     }
 

@@ -1,7 +1,8 @@
-//! `causeway-raft/1`: the other gateways of this cluster.
+//! Connections to the other gateways of this cluster (`causeway-raft/1`).
 //!
-//! Each gateway dials every other one and uses the connection it dialled for its own calls and its own presence; what it
-//! accepts it serves. A pair thus has two connections, and neither side waits for the other to dial.
+//! Each gateway dials every other one. It sends its requests and presence on the connection it
+//! dialed, and serves those it accepts. Each pair thus has two connections, and neither side waits
+//! for the other to dial.
 
 mod ack_timeout;
 mod dial;
@@ -14,9 +15,13 @@ use causeway_model::{GatewayFacts, GatewayName, NodeId, SpiffeRole};
 use causeway_presence::{Incarnation, PresenceMessage};
 use causeway_runtime::Tasks;
 use causeway_store::{RaftCallError, RaftCallFuture, RaftTransport};
-use causeway_transport::{Connection, FrameReader, FrameWriter, close, close_reason_text, peer_identity};
+use causeway_transport::{
+    Connection, FrameReader, FrameWriter, close, close_reason_text, peer_identity,
+};
 use causeway_wire::CloseCode;
-use causeway_wire::peer::{Call, PeerHello, PeerMessage, Presence, RegistryMethod, TellName, UpdateFacts};
+use causeway_wire::peer::{
+    Call, PeerHello, PeerMessage, Presence, RegistryMethod, TellName, UpdateFacts,
+};
 use causeway_wire::view::VersionInfo;
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -25,29 +30,29 @@ use tokio::sync::{Notify, mpsc, watch};
 
 pub(crate) use dial::run_dialer;
 
-/// Presence messages that may wait for one sibling.
+/// Presence messages queued per sibling.
 const PRESENCE_QUEUE: usize = 64;
 
-/// A connection that this gateway dialled.
+/// A connection that this gateway dialed.
 struct SiblingConnection {
     connection: Connection,
     presence: mpsc::Sender<PresenceMessage>,
-    /// The process at the other end, once it has said so.
+    /// The remote process, once known.
     incarnation: Option<Incarnation>,
-    /// Told when there is reason to think that nobody is at the other end.
+    /// Signaled when the connection may be dead.
     suspect: Arc<Notify>,
 }
 
 struct Inner {
     connections: Mutex<BTreeMap<NodeId, SiblingConnection>>,
-    /// Counts changes of `links`, so that a call can wait for a connection.
+    /// Counts changes to `connections`, so that a request can wait for one.
     changed: watch::Sender<u64>,
     tasks: Tasks,
-    /// Wakes the dialling task when the registry knows other gateways.
+    /// Wakes the dialer to check for new gateways.
     pub(crate) redial: Notify,
 }
 
-/// The other gateways; cheap to clone.
+/// Connections to the other gateways. Cheap to clone.
 #[derive(Clone)]
 pub(crate) struct ClusterPeers(Arc<Inner>);
 
@@ -69,7 +74,7 @@ impl ClusterPeers {
         self.connections().get(&node).map(|sibling| sibling.connection.clone())
     }
 
-    /// A connection to `node` stands. What is returned is told when it should be doubted.
+    /// Registers a connection to `node`. Returns the signal that marks it as suspect.
     fn insert(
         &self,
         node: NodeId,
@@ -85,7 +90,8 @@ impl ClusterPeers {
         suspect
     }
 
-    /// `node` dials anew: it has lost the connection that it had dialled, and may have lost ours.
+    /// Marks the connection to `node` as suspect. It has redialed, so it may have lost our
+    /// connection too.
     fn mark_suspect(&self, node: NodeId) {
         if let Some(sibling) = self.connections().get(&node) {
             sibling.suspect.notify_one();
@@ -104,27 +110,27 @@ impl ClusterPeers {
         self.0.changed.send_modify(|count| *count += 1);
     }
 
-    /// `node` says, on a connection that it dialled, which process it is. A connection of ours that leads to an older one is
-    /// closed, so that it is dialled anew now and not when it has been silent for long.
+    /// Records the incarnation that `node` reported. Closes our connection if it leads to an older
+    /// process, so that it is redialed without waiting for a timeout.
     fn record_incarnation(&self, node: NodeId, incarnation: Incarnation) {
         let mut connections = self.connections();
         let Some(sibling) = connections.get_mut(&node) else { return };
         if *sibling.incarnation.get_or_insert(incarnation) != incarnation {
-            close(&sibling.connection, CloseCode::Superseded, "the gateway was started anew");
+            close(&sibling.connection, CloseCode::Superseded, "the gateway restarted");
         }
     }
 
-    /// The siblings that presence can be sent to.
+    /// The connected siblings.
     pub(crate) fn connected(&self) -> Vec<NodeId> {
         self.connections().keys().copied().collect()
     }
 
-    /// Whether another presence message for `node` finds room.
+    /// Whether the presence queue for `node` has room.
     pub(crate) fn has_capacity(&self, node: NodeId) -> bool {
         self.connections().get(&node).is_some_and(|sibling| sibling.presence.capacity() > 0)
     }
 
-    /// Sends presence to a sibling. What does not arrive is repaired by digests.
+    /// Sends presence to a sibling. Digests repair any loss.
     pub(crate) fn send_presence(&self, node: NodeId, message: &PresenceMessage) {
         if let Some(sibling) = self.connections().get(&node) {
             let _ = sibling.presence.try_send(message.clone());
@@ -136,25 +142,26 @@ impl ClusterPeers {
         self.request_update(UpdateFacts { facts: facts.clone() }.into()).await
     }
 
-    /// Asks a connected gateway to record what people call this forwarder.
+    /// Asks a connected gateway to record this forwarder's name.
     pub(crate) async fn publish_name(&self, name: &GatewayName) -> Result<(), String> {
         self.request_update(TellName { name: name.clone() }.into()).await
     }
 
-    /// Has a connected gateway record something for this forwarder, which may not change the registry.
+    /// Sends an update through a connected gateway, because forwarders may not write to the
+    /// registry.
     async fn request_update(&self, message: PeerMessage) -> Result<(), String> {
         let mut cause = "no gateway of the cluster is connected".to_owned();
         for node in self.connected() {
             match self.request(node, message.clone(), Duration::from_secs(5)).await {
                 Ok(PeerMessage::FactsUpdated(_)) => return Ok(()),
-                Ok(_) => cause = format!("gateway {node} answered something else"),
+                Ok(_) => cause = format!("unexpected reply from gateway {node}"),
                 Err(error) => cause = format!("gateway {node}: {error}"),
             }
         }
         Err(cause)
     }
 
-    /// Waits until a connection to `node` stands.
+    /// Waits for a connection to `node`.
     async fn wait_connected(&self, node: NodeId) -> Connection {
         let mut changed = self.0.changed.subscribe();
         loop {
@@ -168,14 +175,14 @@ impl ClusterPeers {
         }
     }
 
-    /// Sends one message on a stream of its own and reads the answer.
+    /// Sends a request on its own stream and reads the reply.
     pub(crate) async fn request(
         &self,
         node: NodeId,
         message: PeerMessage,
         within: Duration,
     ) -> Result<PeerMessage, RaftCallError> {
-        // a connection that is being made is worth a moment: at the start all of them are
+        // Wait briefly for a pending connection. At startup all of them are pending.
         let wait_connected = within.min(Duration::from_millis(500));
         let connection = tokio::time::timeout(wait_connected, self.wait_connected(node))
             .await
@@ -186,9 +193,13 @@ impl ClusterPeers {
     }
 }
 
-async fn exchange(connection: &Connection, message: PeerMessage) -> Result<PeerMessage, RaftCallError> {
+async fn exchange(
+    connection: &Connection,
+    message: PeerMessage,
+) -> Result<PeerMessage, RaftCallError> {
     let lost = |cause: String| RaftCallError::Unreachable(cause);
-    let (send, receive) = connection.open_bi().await.map_err(|error| lost(close_reason_text(&error)))?;
+    let (send, receive) =
+        connection.open_bi().await.map_err(|error| lost(close_reason_text(&error)))?;
     let (mut writer, mut reader) = (FrameWriter::new(send), FrameReader::new(receive));
     writer.send(&message).await.map_err(|error| lost(error.to_string()))?;
     let _ = writer.finish();
@@ -197,13 +208,19 @@ async fn exchange(connection: &Connection, message: PeerMessage) -> Result<PeerM
             Err(RaftCallError::Refused { reason: refusal.reason, message: refusal.message })
         }
         Ok(Some(reply)) => Ok(reply),
-        // it may have been done: the caller must not take this for "not sent"
+        // The request may have been executed, so it must not be reported as unsent.
         Ok(None) | Err(_) => Err(RaftCallError::Timeout),
     }
 }
 
 impl RaftTransport for ClusterPeers {
-    fn call(&self, to: NodeId, method: RegistryMethod, body: Vec<u8>, timeout: Duration) -> RaftCallFuture {
+    fn call(
+        &self,
+        to: NodeId,
+        method: RegistryMethod,
+        body: Vec<u8>,
+        timeout: Duration,
+    ) -> RaftCallFuture {
         let peers = self.clone();
         Box::pin(async move {
             match peers.request(to, Call { method, body }.into(), timeout).await? {
@@ -217,7 +234,8 @@ impl RaftTransport for ClusterPeers {
     }
 }
 
-/// Writes presence, status, what is reached and what is known of links to a sibling until its queue or the connection ends.
+/// Streams presence, status, reachability and link reports to a sibling until the queue or
+/// connection closes.
 async fn write_presence(
     state: GatewayState,
     connection: Connection,
@@ -233,8 +251,9 @@ async fn write_presence(
     let mut next = Some(PeerMessage::from(hello));
     let mut status = tokio::time::interval(STATUS_INTERVAL);
     let mut reach = tokio::time::interval(STATUS_INTERVAL);
-    // a forwarder holds no links
-    let holds_links = peer_identity(&connection).is_ok_and(|id| matches!(id.role(), SpiffeRole::Gateway(_)));
+    // Forwarders hold no links.
+    let holds_links =
+        peer_identity(&connection).is_ok_and(|id| matches!(id.role(), SpiffeRole::Gateway(_)));
     let mut pair_reports = state.pair_reports.subscribe();
     let mut draining = Some(Box::pin(state.drain.started()));
     loop {
@@ -245,13 +264,20 @@ async fn write_presence(
         }
         next = tokio::select! {
             message = queue.recv() => match message {
-                Some(message) => causeway_wire::codec::to_vec(&message).ok().map(|body| Presence { body }.into()),
+                Some(message) => causeway_wire::codec::to_vec(&message).ok().map(
+                    |body| Presence { body }.into()
+                ),
                 None => return,
             },
-            // what is missed is said again in a moment
-            received = pair_reports.recv(), if holds_links => received.ok().map(|reports| PeerMessage::PairReports((*reports).clone())),
-            // who stops says so at once: the others need to know before its votes and its work are shared out
-            () = async { if let Some(draining) = &mut draining { draining.await } }, if draining.is_some() => {
+            // Missed reports are repeated shortly.
+            received = pair_reports.recv(),
+            if holds_links => received.ok().map(
+                |reports| PeerMessage::PairReports((*reports).clone())
+            ),
+            // Report a shutdown immediately, so that siblings know before votes and work are
+            // reassigned.
+            () = async { if let Some(draining) = &mut draining { draining.await } },
+            if draining.is_some() => {
                 draining = None;
                 Some(state.own_status().into())
             }
@@ -261,7 +287,7 @@ async fn write_presence(
     }
 }
 
-/// The gateways that are dialled: all but this one.
+/// All gateways except this one.
 fn others(gateways: &[GatewayFacts], own: NodeId) -> impl Iterator<Item = &GatewayFacts> {
     gateways.iter().filter(move |gateway| gateway.node != own && gateway.node != NodeId::ANY)
 }

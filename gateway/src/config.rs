@@ -1,11 +1,13 @@
-//! How a gateway is configured: flags and a TOML file with the same names, flags first.
+//! Gateway configuration from flags and a TOML file with the same keys. Flags take precedence.
 
 mod admin_name;
 
 pub use admin_name::AdminName;
 
 use causeway_forwarder::{MAX_LISTENERS, MAX_THREADS};
-use causeway_model::{ClusterId, ClusterName, GatewayName, GatewayRole, HostPort, Locality, TrustDomain};
+use causeway_model::{
+    ClusterId, ClusterName, GatewayName, GatewayRole, HostPort, Locality, TrustDomain,
+};
 use causeway_runtime::{ConfigDuration, ConfigErrors, ConfigReader, ConfigSection, LogFormat};
 use causeway_transport::TransportSettings;
 use causeway_wire::join_token::JoinToken;
@@ -15,10 +17,10 @@ use std::path::{Path, PathBuf};
 use std::str::FromStr;
 use std::time::Duration;
 
-/// The longest file with a join token that is read, in bytes.
+/// Maximum size of a join token file.
 const MAX_TOKEN_FILE_BYTES: u64 = 1 << 16;
 
-/// What was given on the command line, as text; nothing was checked.
+/// Raw, unvalidated command-line values.
 #[derive(Clone, Debug, Default)]
 pub struct GatewayOptions {
     /// `--cluster`
@@ -67,23 +69,23 @@ pub struct GatewayOptions {
     pub log_format: Option<String>,
 }
 
-/// Whom an advertised address is told to.
+/// Who an address is advertised to.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum AdvertiseScope {
-    /// Sidecars and gateways of the own cluster, and gateways of linked ones.
+    /// Sidecars and gateways of this cluster, and gateways of linked clusters.
     All,
-    /// Sidecars and gateways of the own cluster.
+    /// Sidecars and gateways of this cluster.
     Cluster,
     /// Gateways of linked clusters.
     Link,
 }
 
-/// An address that is told to others instead of the one listened on: `[cluster=|link=]HOST:PORT`.
+/// An address advertised in place of the listen address: `[cluster=|link=]HOST:PORT`.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct AdvertisedAddr {
-    /// To whom.
+    /// Who it is advertised to.
     pub scope: AdvertiseScope,
-    /// What.
+    /// The address.
     pub addr: HostPort,
 }
 
@@ -95,7 +97,7 @@ impl FromStr for AdvertisedAddr {
             Some(("cluster", addr)) => (AdvertiseScope::Cluster, addr),
             Some(("link", addr)) => (AdvertiseScope::Link, addr),
             Some(_) => {
-                let rule = "write HOST:PORT, cluster=HOST:PORT or link=HOST:PORT";
+                let rule = "expected HOST:PORT, cluster=HOST:PORT or link=HOST:PORT";
                 return Err(causeway_model::ParseError::new("advertised address", text, rule));
             }
             None => (AdvertiseScope::All, text),
@@ -104,47 +106,47 @@ impl FromStr for AdvertisedAddr {
     }
 }
 
-/// How a gateway is set up.
+/// Validated gateway configuration.
 #[derive(Clone, Debug)]
 pub struct GatewayConfig {
     /// The cluster's name.
     pub cluster: ClusterName,
-    /// What people call this gateway; nothing if that was not said and the host's name does not do.
+    /// Display name. `None` if none was given and the host name is not a valid one.
     pub name: Option<GatewayName>,
     /// Where this gateway runs.
     pub locality: Locality,
-    /// Where it keeps its state.
+    /// Directory for persistent state.
     pub data_dir: PathBuf,
     /// The overlay's UDP addresses.
     pub listen: Vec<SocketAddr>,
     /// The admin API's address, if it is served.
     pub admin: Option<SocketAddr>,
-    /// Where operators reach the admin API, the address of their contexts first; nothing means as `admin` and
-    /// `advertise` say.
+    /// Addresses at which operators reach the admin API. Contexts use the first. If empty, they are
+    /// derived from `admin` and `advertise`.
     pub admin_names: Vec<AdminName>,
-    /// The address of metrics and readiness, if they are served.
+    /// Address of the metrics and readiness endpoints, if enabled.
     pub telemetry: Option<SocketAddr>,
-    /// What is told to others instead of `listen`.
+    /// Addresses advertised in place of `listen`.
     pub advertise: Vec<AdvertisedAddr>,
     /// The trust domain, for the first start of a cluster.
     pub trust_domain: Option<TrustDomain>,
     /// The cluster id, for the first start of a cluster.
     pub cluster_id: Option<ClusterId>,
-    /// The token to join with, for the first start of a further gateway.
+    /// Join token, for the first start of an additional gateway.
     pub join: Option<JoinToken>,
-    /// The file that it is in; `-` is standard input.
+    /// File that contains the join token, or `-` for standard input.
     pub join_file: Option<PathBuf>,
-    /// What the gateway does.
+    /// Whether this is a full gateway or a forwarder.
     pub role: GatewayRole,
-    /// The file with the key that seals the certificate authority's key.
+    /// File with the key that seals the CA key.
     pub seal_key_file: Option<PathBuf>,
-    /// The name of the CLI context that is written.
+    /// Name of the CLI context to write.
     pub context: Option<String>,
-    /// Forwarder threads, 0 for one a core.
+    /// Number of forwarder threads, or 0 for one per core.
     pub threads: usize,
     /// QUIC and datagram settings.
     pub transport: TransportSettings,
-    /// How long draining may take.
+    /// Drain timeout.
     pub drain: Duration,
     /// The log filter.
     pub log: Option<String>,
@@ -152,14 +154,14 @@ pub struct GatewayConfig {
     pub log_format: LogFormat,
 }
 
-/// Reads flags and file; every mistake of both is in the error.
+/// Reads the flags and the file. The error lists every problem in both.
 pub fn load(file: Option<&Path>, options: GatewayOptions) -> Result<GatewayConfig, ConfigErrors> {
     let reader = ConfigReader::open(file)?;
     let config = read(&reader, options);
     reader.build(config)
 }
 
-/// A value of a flag, else of the file. A flag that does not parse is a mistake under its own name.
+/// The flag's value, falling back to the file. An invalid flag is reported under the flag's name.
 fn value<T>(section: &ConfigSection, key: &str, flag: Option<String>) -> Option<T>
 where
     T: FromStr<Err: std::fmt::Display> + 'static,
@@ -203,26 +205,30 @@ fn read(reader: &ConfigReader, options: GatewayOptions) -> Option<GatewayConfig>
     let transport = transport(&top.table("transport"), options.datagram_size);
 
     let required = [
-        ("cluster", cluster.is_some(), "the name of the cluster this gateway is of, for example iad"),
+        ("cluster", cluster.is_some(), "the name of this gateway's cluster, for example iad"),
         ("region", region.is_some(), "the region it runs in, for example us-ashburn-1"),
         ("zone", zone.is_some(), "the zone (availability domain) it runs in, for example AD-1"),
-        ("data-dir", data_dir.is_some(), "the directory it keeps its registry and keys in"),
+        ("data-dir", data_dir.is_some(), "the directory for its registry and keys"),
         ("listen", !listen.is_empty(), "the UDP address of the overlay, for example 0.0.0.0:7443"),
     ];
     for (key, given, meaning) in required {
         if !given && !top.is_rejected(key) {
             top.reject(
                 key,
-                format!("required, but missing: give --{key} or write it in the file: {meaning}"),
+                format!("required, but missing: pass --{key} or set it in the file: {meaning}"),
             );
         }
     }
     check_limits(top, &listen, threads, &advertise);
     if !admin_names.is_empty() && admin.is_none() && !top.is_rejected("admin") {
-        top.reject("admin-name", "no admin API is served: also give --admin IP:PORT");
+        top.reject("admin-name", "the admin API is not enabled: also pass --admin IP:PORT");
     }
     if role == GatewayRole::Forwarder && join.is_none() && !has_joined {
-        top.reject("role", "a forwarder cannot be the first gateway of a cluster: give --join with a token of role forwarder");
+        top.reject(
+            "role",
+            "a forwarder cannot be the first gateway of a cluster: pass --join with \
+            a token of role forwarder",
+        );
     }
     Some(GatewayConfig {
         cluster: cluster?,
@@ -253,18 +259,20 @@ fn host_name() -> Option<GatewayName> {
     rustix::system::uname().nodename().to_str().ok()?.parse().ok()
 }
 
-/// The join token is a secret: what was given is never shown. A gateway that `has_joined` needs none, so one that cannot be read is no
-/// mistake: the command in `--join "$(causeway token create ...)"` fails while all gateways are stopped.
+/// Reads the join token. It is a secret, so errors never include it. An invalid token is ignored if
+/// the gateway `has_joined`, because `--join "$(causeway token create ...)"` yields nothing while
+/// all gateways are stopped.
 fn join_token(
     top: &ConfigSection,
     flag: Option<String>,
     file: Option<&Path>,
     has_joined: bool,
 ) -> Option<JoinToken> {
-    let given = flag.or_else(|| top.secret::<String>("join").map(causeway_runtime::Secret::into_exposed));
+    let given =
+        flag.or_else(|| top.secret::<String>("join").map(causeway_runtime::Secret::into_exposed));
     top.has("join");
     if given.is_some() && file.is_some() {
-        top.reject("join-file", "give either join or join-file, not both");
+        top.reject("join-file", "set either join or join-file, not both");
         return None;
     }
     let (key, text) = match file {
@@ -290,33 +298,42 @@ fn read_token(path: &Path) -> Result<String, String> {
         let mut text = String::new();
         source.take(MAX_TOKEN_FILE_BYTES).read_to_string(&mut text).map(|_| text)
     };
-    read().map_err(|error| format!("{} cannot be read: {error}", path.display()))
+    read().map_err(|error| format!("cannot read {}: {error}", path.display()))
 }
 
 fn parse_token(text: &str) -> Result<JoinToken, String> {
     match text.trim() {
-        "" => Err("it is empty: the command that was to make the token has failed; run `causeway token create --role gateway` by itself \
-                   to see why"
+        "" => Err("the token is empty, so the command that creates it probably failed: run \
+            `causeway token create --role gateway` by itself to see why"
             .to_owned()),
         text => text.parse::<JoinToken>().map_err(|error| error.to_string()),
     }
 }
 
-fn check_limits(top: &ConfigSection, listen: &[SocketAddr], threads: usize, advertise: &[AdvertisedAddr]) {
+fn check_limits(
+    top: &ConfigSection,
+    listen: &[SocketAddr],
+    threads: usize,
+    advertise: &[AdvertisedAddr],
+) {
     if listen.len() > MAX_LISTENERS {
-        top.reject("listen", format!("{} addresses: at most {MAX_LISTENERS} are possible", listen.len()));
+        top.reject(
+            "listen",
+            format!("{} addresses: at most {MAX_LISTENERS} are allowed", listen.len()),
+        );
     }
     if threads > MAX_THREADS {
         top.reject(
             "forwarder",
-            format!("threads = {threads}: at most {MAX_THREADS} are possible; 0 means one a core"),
+            format!("threads = {threads}: at most {MAX_THREADS} are allowed; 0 means one per core"),
         );
     }
     if advertise.is_empty()
         && let Some(addr) = listen.iter().find(|addr| addr.ip().is_unspecified())
     {
         let problem = format!(
-            "{addr} is not an address that others can reach: also give --advertise HOST:PORT with the one they can"
+            "{addr} is not an address that others can reach: also pass --advertise HOST:PORT with \
+             a reachable address"
         );
         top.reject("listen", problem);
     }
@@ -328,7 +345,7 @@ fn transport(table: &ConfigSection, datagram_size: Option<String>) -> TransportS
         settings.datagram_size = size;
     }
     for problem in settings.check() {
-        // only the size can be wrong, and the key is named already
+        // Only the size can be invalid, and the error already names the key.
         let rule = problem.split_once(": ").map_or(problem.as_str(), |(_, rule)| rule);
         table.reject("datagram-size", rule);
     }
@@ -352,8 +369,11 @@ mod tests {
             "cluster = \"IAD\"\nregoin = \"us-ashburn-1\"\nzone = \"AD-1\"\ndrain = \"soon\"\n",
         )
         .unwrap();
-        let options =
-            GatewayOptions { listen: text(&["nowhere"]), data_dir: Some("d".into()), ..Default::default() };
+        let options = GatewayOptions {
+            listen: text(&["nowhere"]),
+            data_dir: Some("d".into()),
+            ..Default::default()
+        };
         let errors = load(Some(&path), options).unwrap_err().to_string();
         for part in ["IAD", "regoin", "region", "soon", "nowhere"] {
             assert!(errors.contains(part), "{part} is not in:\n{errors}");
@@ -377,7 +397,8 @@ mod tests {
         let path = dir.path().join("gateway.toml");
         std::fs::write(&path, "cluster = \"IAD\"\nlisten = []\n").unwrap();
         let errors =
-            load(Some(&path), GatewayOptions { cluster: None, listen: Vec::new(), ..wrong }).unwrap_err();
+            load(Some(&path), GatewayOptions { cluster: None, listen: Vec::new(), ..wrong })
+                .unwrap_err();
         let keys: Vec<&str> = errors.errors.iter().map(|mistake| mistake.key.as_str()).collect();
         assert_eq!(keys, ["cluster", "listen"], "{errors}");
         let said = errors.to_string();
@@ -389,7 +410,8 @@ mod tests {
     fn flags_win_over_the_file_and_defaults_fill_the_rest() {
         let dir = tempfile::tempdir().unwrap();
         let path = dir.path().join("gateway.toml");
-        let file = "cluster = \"iad\"\nregion = \"r\"\nzone = \"z\"\ndata-dir = \"d\"\nlisten = [\"127.0.0.1:7443\"]\n";
+        let file = "cluster = \"iad\"\nregion = \"r\"\nzone = \"z\"\ndata-dir = \"d\"\nlisten = \
+            [\"127.0.0.1:7443\"]\n";
         std::fs::write(&path, file).unwrap();
         let options = GatewayOptions { zone: Some("AD-2".into()), ..Default::default() };
         let config = load(Some(&path), options).unwrap();
@@ -412,12 +434,17 @@ mod tests {
                 join_file: file.map(|file| file.display().to_string()),
                 ..Default::default()
             };
-            super::load(None, options).map(|config| config.join.is_some()).map_err(|error| error.to_string())
+            super::load(None, options)
+                .map(|config| config.join.is_some())
+                .map_err(|error| error.to_string())
         };
         let empty = load(Some(""), None).unwrap_err();
-        assert!(empty.contains("join: it is empty") && empty.contains("causeway token create"), "{empty}");
+        assert!(
+            empty.contains("join: the token is empty") && empty.contains("causeway token create"),
+            "{empty}"
+        );
         let unread = load(None, Some(&missing)).unwrap_err();
-        assert!(unread.contains("join-file") && unread.contains("cannot be read"), "{unread}");
+        assert!(unread.contains("join-file") && unread.contains("cannot read"), "{unread}");
         assert!(load(Some("x"), Some(&missing)).unwrap_err().contains("not both"));
         std::fs::create_dir(&data).unwrap();
         std::fs::write(data.join("node.json"), "{}").unwrap();

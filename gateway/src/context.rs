@@ -1,7 +1,7 @@
-//! CLI contexts: what the command line needs to reach a cluster's admin API, one private file a cluster.
+//! CLI contexts: one private file per cluster with what the CLI needs to reach its admin API.
 //!
-//! A gateway writes one at its first start, and the CLI reads them. This module owns the file's format, its place and its
-//! name. Which context a command uses is the CLI's decision.
+//! A gateway writes one on first start. This module defines the file's format, location and name.
+//! The CLI decides which context a command uses.
 
 use causeway_runtime::files::{create_private_dir, read_limited, write_private};
 use causeway_runtime::{ConfigError, ConfigErrors, ConfigReader, DiskError};
@@ -11,16 +11,16 @@ use std::fmt;
 use std::io::ErrorKind;
 use std::path::{Path, PathBuf};
 
-/// The largest context file that is read, in bytes.
+/// Maximum size of a context file.
 const MAX_FILE_BYTES: u64 = 64 * 1024;
-/// The longest name of a context, in characters.
+/// Maximum length of a context name, in characters.
 const MAX_NAME_LEN: usize = 63;
-/// The most gateways that a context names beside the first.
+/// Maximum number of fallback gateways in a context.
 pub(crate) const MAX_FALLBACK_ADDRS: usize = 15;
-/// How context files end.
+/// File extension of contexts.
 const EXTENSION: &str = "toml";
 
-/// How to reach and to trust an admin API. Shows itself without the credential.
+/// How to reach and verify an admin API. `Debug` omits the credential.
 #[derive(Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct ContextFile {
@@ -28,9 +28,9 @@ pub struct ContextFile {
     pub admin: String,
     /// The operator's bearer credential.
     pub credential: String,
-    /// The root certificates that the API's certificate must lead to, as PEM.
+    /// Root certificates that the API's certificate must chain to, as PEM.
     pub ca: String,
-    /// The admin APIs of further gateways of the cluster, for when the first does not answer: `https://HOST:PORT` each.
+    /// Admin APIs of other gateways to try if the first does not respond, each `https://HOST:PORT`.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub also: Vec<String>,
 }
@@ -41,33 +41,34 @@ impl fmt::Debug for ContextFile {
     }
 }
 
-/// Why a context could not be read, written or placed.
+/// Why a context could not be read, written or located.
 #[derive(Debug, thiserror::Error)]
 pub enum ContextError {
-    /// There is no home directory to keep contexts in.
+    /// No directory for contexts is configured.
     #[error(
-        "there is no folder for CLI contexts: none of CAUSEWAY_CONTEXT_DIR, XDG_CONFIG_HOME and HOME is set; \
-         set CAUSEWAY_CONTEXT_DIR to one"
+        "no directory for CLI contexts: none of CAUSEWAY_CONTEXT_DIR, XDG_CONFIG_HOME and HOME is \
+         set; set CAUSEWAY_CONTEXT_DIR"
     )]
     NoDirectory,
-    /// The name would not be a file's.
+    /// The name is not a safe file name.
     #[error(
-        "invalid context name {0:?}: use 1 to 63 letters, digits, '.', '-' and '_', with a letter or digit first"
+        "invalid context name {0:?}: use 1 to 63 letters, digits, '.', '-' and '_', starting with \
+         a letter or digit"
     )]
     Name(String),
-    /// The disk refused.
+    /// A file operation failed.
     #[error(transparent)]
     Disk(#[from] DiskError),
     /// The file is not a context.
     #[error("not a CLI context: {0}")]
     Content(#[from] ConfigErrors),
-    /// The context has no form as text.
-    #[error("the context cannot be written as TOML: {0}")]
+    /// TOML serialization failed.
+    #[error("cannot serialize the context as TOML: {0}")]
     Encode(#[from] toml::ser::Error),
 }
 
 impl ContextError {
-    /// The stable name of this error in logs and answers.
+    /// Stable reason code for logs and responses.
     pub fn reason(&self) -> &'static str {
         match self {
             Self::NoDirectory => "context_folder",
@@ -85,15 +86,15 @@ impl ContextError {
 }
 
 impl ContextFile {
-    /// The context in `text`; `path` is for messages, which never show the credential.
+    /// Parses a context. `path` is only used in error messages, which never include the credential.
     ///
     /// # Errors
-    /// Every mistake in the file at once.
+    /// Reports all problems in the file at once.
     pub fn parse(path: &Path, to_toml: &str) -> Result<Self, ContextError> {
         let file = ConfigReader::parse(path, to_toml)?;
         let admin = file.required::<String>("admin");
         if admin.as_deref().is_some_and(|admin| !admin.starts_with("https://")) {
-            file.reject("admin", "write https://HOST:PORT");
+            file.reject("admin", "expected https://HOST:PORT");
         }
         let credential = file.secret::<String>("credential");
         if credential.as_ref().is_none_or(|credential| credential.expose().trim().is_empty()) {
@@ -101,13 +102,19 @@ impl ContextFile {
         }
         let ca = file.required::<String>("ca");
         let also = file.list::<String>("also");
-        if also.len() > MAX_FALLBACK_ADDRS || also.iter().any(|admin| !admin.starts_with("https://")) {
+        if also.len() > MAX_FALLBACK_ADDRS
+            || also.iter().any(|admin| !admin.starts_with("https://"))
+        {
             file.reject(
                 "also",
-                format!("write a list of up to {MAX_FALLBACK_ADDRS} addresses, each https://HOST:PORT"),
+                format!(
+                    "expected a list of up to {MAX_FALLBACK_ADDRS} addresses, each \
+                     https://HOST:PORT"
+                ),
             );
         }
-        let also: Vec<String> = also.iter().map(|admin| admin.trim_end_matches('/').to_owned()).collect();
+        let also: Vec<String> =
+            also.iter().map(|admin| admin.trim_end_matches('/').to_owned()).collect();
         let parts = admin.zip(credential).zip(ca);
         let context = parts.map(|((admin, credential), ca)| {
             let credential = credential.into_exposed().trim().to_owned();
@@ -116,10 +123,10 @@ impl ContextFile {
         Ok(file.build(context)?)
     }
 
-    /// The context in the file at `path`.
+    /// Reads the context file at `path`.
     ///
     /// # Errors
-    /// The file cannot be read, or is not a context.
+    /// The file cannot be read or is not a valid context.
     pub fn read(path: &Path) -> Result<Self, ContextError> {
         let bytes = read_limited(path, MAX_FILE_BYTES)?;
         match String::from_utf8(bytes) {
@@ -132,18 +139,22 @@ impl ContextFile {
         }
     }
 
-    /// What the file has in it.
+    /// Serializes the context.
     ///
     /// # Errors
-    /// It has no form as TOML.
+    /// TOML serialization failed.
     pub fn to_toml(&self) -> Result<String, ContextError> {
-        Ok(format!("# How to reach and trust a cluster. Keep it secret.\n{}", toml::to_string_pretty(self)?))
+        Ok(format!(
+            "# How to reach and trust a cluster. Keep it secret.\n{}",
+            toml::to_string_pretty(self)?
+        ))
     }
 
-    /// Writes the context to `path` with mode 0600, whole or not at all, and makes the folder that it is in (mode 0700).
+    /// Writes the context to `path` atomically with mode 0600, creating its directory with
+    /// mode 0700.
     ///
     /// # Errors
-    /// The disk refused; an old file is then as it was.
+    /// A file operation failed. An existing file is left unchanged.
     pub fn write(&self, path: &Path) -> Result<(), ContextError> {
         let to_toml = self.to_toml()?;
         if let Some(dir) = path.parent().filter(|dir| !dir.as_os_str().is_empty()) {
@@ -153,9 +164,8 @@ impl ContextFile {
     }
 }
 
-/// The folder of contexts: `CAUSEWAY_CONTEXT_DIR`, else `causeway/contexts` in `XDG_CONFIG_HOME`,
-/// else the same in `~/.config`. `variable` looks up an environment variable; an empty one counts
-/// as unset.
+/// The context directory: `CAUSEWAY_CONTEXT_DIR`, or `causeway/contexts` under `XDG_CONFIG_HOME` or
+/// `~/.config`. `variable` looks up an environment variable. Empty values count as unset.
 ///
 /// # Errors
 /// [`ContextError::NoDirectory`] if none is set.
@@ -164,14 +174,15 @@ pub fn context_dir(variable: impl Fn(&str) -> Option<OsString>) -> Result<PathBu
     if let Some(own) = folder("CAUSEWAY_CONTEXT_DIR") {
         return Ok(own);
     }
-    let config = folder("XDG_CONFIG_HOME").or_else(|| folder("HOME").map(|home| home.join(".config")));
+    let config =
+        folder("XDG_CONFIG_HOME").or_else(|| folder("HOME").map(|home| home.join(".config")));
     config.map(|config| config.join("causeway/contexts")).ok_or(ContextError::NoDirectory)
 }
 
-/// The file of context `name` in the folder `dir`.
+/// Path of the context `name` in `dir`.
 ///
 /// # Errors
-/// [`ContextError::Name`] if the name could lead elsewhere.
+/// [`ContextError::Name`] if the name is not a safe file name.
 pub fn context_path(dir: &Path, name: &str) -> Result<PathBuf, ContextError> {
     let inner = |c: char| c.is_ascii_alphanumeric() || matches!(c, '.' | '-' | '_');
     let valid = name.starts_with(|c: char| c.is_ascii_alphanumeric())
@@ -183,12 +194,12 @@ pub fn context_path(dir: &Path, name: &str) -> Result<PathBuf, ContextError> {
     Ok(dir.join(format!("{name}.{EXTENSION}")))
 }
 
-/// The names of the contexts in the folder `dir`, in order; none if there is no such folder.
+/// Sorted names of the contexts in `dir`. Empty if the directory does not exist.
 ///
 /// # Errors
-/// The folder cannot be read.
+/// The directory cannot be read.
 pub fn context_names(dir: &Path) -> Result<Vec<String>, ContextError> {
-    let failed = |source| DiskError::new("read folder", dir, source);
+    let failed = |source| DiskError::new("read directory", dir, source);
     let entries = match std::fs::read_dir(dir) {
         Ok(entries) => entries,
         Err(error) if error.kind() == ErrorKind::NotFound => return Ok(Vec::new()),
@@ -199,7 +210,7 @@ pub fn context_names(dir: &Path) -> Result<Vec<String>, ContextError> {
         let path = entry.map_err(failed)?.path();
         let named = path.extension().is_some_and(|extension| extension == EXTENSION);
         let name = path.file_stem().and_then(|stem| stem.to_str()).filter(|_| named);
-        // what has another kind of name is no context: an editor's copy, or a file that is being written
+        // Skips editor backups and temporary files.
         names.extend(name.filter(|name| context_path(dir, name).is_ok()).map(str::to_owned));
     }
     names.sort_unstable();
@@ -238,7 +249,7 @@ mod tests {
         let error = ContextFile::parse(Path::new("iad.toml"), text).unwrap_err().to_string();
         for part in [
             "admin = ",
-            "write https://HOST:PORT",
+            "expected https://HOST:PORT",
             "also",
             "credentail",
             "credential: required",
@@ -252,7 +263,8 @@ mod tests {
     #[test]
     fn the_first_variable_that_is_set_wins() {
         let dir = |set: &[(&str, &str)]| {
-            let set: Vec<(String, OsString)> = set.iter().map(|(k, v)| ((*k).into(), v.into())).collect();
+            let set: Vec<(String, OsString)> =
+                set.iter().map(|(k, v)| ((*k).into(), v.into())).collect();
             context_dir(move |name| set.iter().find(|(k, _)| k == name).map(|(_, v)| v.clone()))
         };
         let own = [("CAUSEWAY_CONTEXT_DIR", "/c"), ("XDG_CONFIG_HOME", "/x"), ("HOME", "/h")];
@@ -269,9 +281,16 @@ mod tests {
     #[test]
     fn a_name_cannot_lead_elsewhere() {
         for bad in ["", ".", "../x", "a/b", ".hidden", "-x", "a b", &"x".repeat(64)] {
-            assert_eq!(context_path(Path::new("/c"), bad).unwrap_err().reason(), "context_name", "{bad}");
+            assert_eq!(
+                context_path(Path::new("/c"), bad).unwrap_err().reason(),
+                "context_name",
+                "{bad}"
+            );
         }
-        assert_eq!(context_path(Path::new("/c"), "iad-1.prod").unwrap(), Path::new("/c/iad-1.prod.toml"));
+        assert_eq!(
+            context_path(Path::new("/c"), "iad-1.prod").unwrap(),
+            Path::new("/c/iad-1.prod.toml")
+        );
     }
 
     #[test]

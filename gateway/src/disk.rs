@@ -1,8 +1,7 @@
-//! Whether this gateway can write what it must keep: proved before it says that it is ready, tried again all the time.
+//! Checks that the data directory is writable, at startup and periodically.
 //!
-//! A disk that is full, read-only or stuck is found here before the registry meets it, and withdraws readiness until it works
-//! again. What is written where is not this module's business; `disk/inspect.rs` looks at a data directory whose gateway does not
-//! run.
+//! A full, read-only or hung disk is detected before the registry runs into it, and the gateway is
+//! not ready until it recovers. `disk/inspect.rs` checks the data directory of a stopped gateway.
 
 mod inspect;
 
@@ -18,21 +17,20 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
 use tokio_util::sync::CancellationToken;
 
-/// How often it is tried.
 const PROBE_INTERVAL: Duration = Duration::from_secs(10);
-/// A try that takes longer is a failure: the disk hangs.
+/// A slower probe means that the disk hangs.
 const PROBE_TIMEOUT: Duration = Duration::from_secs(10);
-/// The file that is written and removed.
+/// The file that each probe writes and removes.
 const PROBE_FILE: &str = ".write-test";
-/// Its size in bytes: a few pages of the registry's file.
+/// Size of the probe file: a few pages of the registry database.
 const PROBE_BYTES: usize = 64 * 1024;
-/// What is told of a disk in the list of what keeps a process from being ready.
+/// Name of this check in the readiness report.
 const READINESS_KEY: &str = "disk";
 
-/// Proves that `dir` can be written: a file is written, flushed to the disk and removed. Returns how long that took. Blocks.
+/// Writes, syncs and removes a file in `dir`, and returns how long that took. Blocks.
 ///
 /// # Errors
-/// A step failed; the error names the folder, the cause and what to try.
+/// A step failed. The error names the directory, the cause and a remedy.
 pub(crate) fn check_writable(dir: &Path) -> Result<Duration, DiskError> {
     let (path, started) = (dir.join(PROBE_FILE), Instant::now());
     let write = || {
@@ -55,17 +53,17 @@ pub(crate) fn check_writable(dir: &Path) -> Result<Duration, DiskError> {
     Ok(started.elapsed())
 }
 
-/// The room on a file system, in bytes.
+/// Space on a file system, in bytes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct DiskSpace {
-    /// What this user may still fill.
+    /// Available to this user.
     pub(crate) free: u64,
-    /// All of it.
+    /// Total size.
     pub(crate) total: u64,
 }
 
 impl DiskSpace {
-    /// The room on the file system that `dir` is on.
+    /// Space on the file system that contains `dir`.
     pub(crate) fn of(dir: &Path) -> std::io::Result<Self> {
         let stat = rustix::fs::statvfs(dir)?;
         let bytes = |blocks: u64| blocks.saturating_mul(stat.f_frsize);
@@ -73,16 +71,16 @@ impl DiskSpace {
     }
 }
 
-/// What the tries showed.
+/// Results of the disk probes.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct DiskStatus {
-    /// How long the last good one took.
+    /// Duration of the last successful probe.
     pub(crate) latency: Duration,
-    /// Why the last one failed, and since when they do.
+    /// Why the last probe failed, and when failures began.
     pub(crate) failure: Option<(String, Instant)>,
 }
 
-/// The disk of a data directory, as it is found to be.
+/// Periodically probes the gateway's directories.
 #[derive(Debug)]
 pub(crate) struct DiskMonitor {
     dirs: Vec<PathBuf>,
@@ -99,7 +97,7 @@ impl DiskMonitor {
         self.status.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// What the tries showed so far.
+    /// The latest probe results.
     pub(crate) fn status(&self) -> DiskStatus {
         self.lock().clone()
     }
@@ -109,7 +107,7 @@ impl DiskMonitor {
         self.dirs.first().map_or(Path::new("."), PathBuf::as_path)
     }
 
-    /// Tries until `stop`, and blocks `readiness` while the disk cannot be written.
+    /// Probes until `stop`, and blocks `readiness` while the disk is not writable.
     pub(crate) async fn run(self: Arc<Self>, readiness: Readiness, stop: CancellationToken) {
         loop {
             tokio::select! {
@@ -122,11 +120,12 @@ impl DiskMonitor {
                 Ok(outcome) => outcome,
                 Err(_) => {
                     let cause = format!(
-                        "writing into {} takes longer than {PROBE_TIMEOUT:?}; the disk hangs: see the host's kernel log",
+                        "writing to {} takes longer than {PROBE_TIMEOUT:?}; the disk hangs: check \
+                         the host's kernel log",
                         self.dir().display()
                     );
                     self.record(Err(cause), Instant::now(), &readiness);
-                    // a second try would hang, too
+                    // A second probe would hang too.
                     tokio::select! {
                         outcome = probe => outcome,
                         () = stop.cancelled() => return,
@@ -138,7 +137,7 @@ impl DiskMonitor {
         }
     }
 
-    /// Tries every directory; how long the slowest took, or why one failed. Blocks.
+    /// Probes every directory and returns the slowest time or the first error. Blocks.
     fn probe_all(&self) -> Result<Duration, String> {
         let mut slowest = Duration::ZERO;
         for dir in &self.dirs {
@@ -147,14 +146,14 @@ impl DiskMonitor {
         Ok(slowest)
     }
 
-    /// Takes the outcome of a try; the first of several failures is logged.
+    /// Records a probe result. Only the first of consecutive failures is logged.
     fn record(&self, outcome: Result<Duration, String>, now: Instant, readiness: &Readiness) {
         let mut status = self.lock();
         match outcome {
             Ok(took) => {
                 if let Some((_, since)) = status.failure.take() {
                     let after = now.saturating_duration_since(since);
-                    tracing::info!(?after, "the disk can be written again");
+                    tracing::info!(?after, "the disk is writable again");
                 }
                 status.latency = took;
                 readiness.recover(READINESS_KEY);
@@ -162,7 +161,7 @@ impl DiskMonitor {
             Err(cause) => {
                 let since = status.failure.as_ref().map(|(_, since)| *since);
                 if since.is_none() {
-                    tracing::error!(cause, "this gateway is not ready: its disk cannot be written");
+                    tracing::error!(cause, "this gateway is not ready: its disk is not writable");
                 }
                 readiness.fail(READINESS_KEY, cause.clone());
                 status.failure = Some((cause, since.unwrap_or(now)));
@@ -182,7 +181,8 @@ mod tests {
     fn a_good_disk_is_left_as_it_was() {
         let dir = tempfile::tempdir().unwrap();
         check_writable(dir.path()).unwrap();
-        std::fs::write(dir.path().join(PROBE_FILE), "of a process that was killed meanwhile").unwrap();
+        std::fs::write(dir.path().join(PROBE_FILE), "of a process that was killed meanwhile")
+            .unwrap();
         check_writable(dir.path()).unwrap();
         assert_eq!(std::fs::read_dir(dir.path()).unwrap().count(), 0);
         let space = DiskSpace::of(dir.path()).unwrap();
@@ -216,7 +216,8 @@ mod tests {
 
         fn remount(&self, options: &str) {
             let options = format!("remount,{options}");
-            let done = Command::new("mount").args(["-o", &options]).arg(self.0.path()).status().unwrap();
+            let done =
+                Command::new("mount").args(["-o", &options]).arg(self.0.path()).status().unwrap();
             assert!(done.success());
         }
     }
@@ -236,7 +237,7 @@ mod tests {
         assert!(filled.is_err() && DiskSpace::of(disk.0.path()).unwrap().free < PROBE_BYTES as u64);
         let full = check_writable(disk.0.path()).unwrap_err();
         assert_eq!(full.reason(), "disk_full");
-        assert!(full.to_string().contains("free space on that file system"), "{full}");
+        assert!(full.to_string().contains("free up space on that file system"), "{full}");
         std::fs::remove_file(ballast).unwrap();
         disk.remount("ro");
         let read_only = check_writable(disk.0.path()).unwrap_err();
@@ -271,7 +272,10 @@ mod tests {
         assert_eq!(start().await, "");
         fill();
         let said = start().await;
-        assert!(said.contains(&data.display().to_string()) && said.contains("free space"), "{said}");
+        assert!(
+            said.contains(&data.display().to_string()) && said.contains("free up space"),
+            "{said}"
+        );
         std::fs::remove_file(&ballast).unwrap();
         assert_eq!(start().await, "", "there is room again");
     }
@@ -293,7 +297,11 @@ mod tests {
             .unwrap();
         };
         until(false).await;
-        assert!(readiness.pending()[0].starts_with("disk: cannot write into "), "{:?}", readiness.pending());
+        assert!(
+            readiness.pending()[0].starts_with("disk: cannot write into "),
+            "{:?}",
+            readiness.pending()
+        );
         let (cause, since) = watch.status().failure.unwrap();
         assert!(cause.contains("data"), "{cause}");
         std::fs::create_dir(&data).unwrap();
@@ -301,7 +309,10 @@ mod tests {
         assert_eq!(watch.status().failure, None);
         std::fs::remove_dir(&data).unwrap();
         until(false).await;
-        assert!(watch.status().failure.unwrap().1 >= since, "another failure has a time of its own");
+        assert!(
+            watch.status().failure.unwrap().1 >= since,
+            "another failure has a time of its own"
+        );
         stop.cancel();
         kept.await.unwrap();
     }

@@ -1,12 +1,13 @@
-//! What access policies in dry-run mode would have refused, as sidecars tell this gateway: each refusal is told to one gateway of the
-//! cluster. Pure.
+//! Counts what access policies in dry-run mode would have refused. A sidecar reports each refusal
+//! to one gateway. No I/O.
 //!
-//! It is soft state that ends with the process. What is counted is of the policies of today: when those of a service change, its counts
-//! begin anew.
+//! The counts are lost on restart and only cover the current policies: a service's counts reset
+//! when its policies change.
 
 use causeway_catalog::Catalog;
 use causeway_model::{
-    AccessMode, AccessPolicy, AccessTarget, DryRunRefusal, PolicyName, Revision, ServiceName, SpiffeRole,
+    AccessMode, AccessPolicy, AccessTarget, DryRunRefusal, PolicyName, Revision, ServiceName,
+    SpiffeRole,
 };
 use causeway_policy::DryRunCounter;
 use causeway_wire::control::DryRunReport;
@@ -16,17 +17,17 @@ use std::mem;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-/// The most callers that are told apart of one service.
+/// Maximum number of distinct callers tracked per service.
 const MAX_CALLERS_PER_SERVICE: usize = 256;
 
-/// The counts, and the policies that they are of.
+/// Dry-run counts and the policies they refer to.
 #[derive(Debug)]
 pub(crate) struct DryRunStats {
     tally: DryRunCounter,
-    /// Since when nothing is missing.
+    /// Since when the counts are complete.
     since: Instant,
     revision: Revision,
-    /// Every access policy, and since when it is as it is.
+    /// Every access policy and when it last changed.
     policies: BTreeMap<PolicyName, (Arc<AccessPolicy>, Instant)>,
 }
 
@@ -40,7 +41,7 @@ impl DryRunStats {
         }
     }
 
-    /// The registry is so now.
+    /// Syncs with the catalog and resets the counts of services whose policies changed.
     pub(crate) fn handle_catalog(&mut self, now: Instant, catalog: &Catalog) {
         if catalog.access_revision() <= self.revision {
             return;
@@ -62,12 +63,12 @@ impl DryRunStats {
         self.tally.retain(|service| !changed.iter().any(|target| target.covers(service)));
     }
 
-    /// A gateway was removed from the cluster, and what it had counted with it.
+    /// Records that a gateway was removed, and its counts with it.
     pub(crate) fn handle_gateway_removed(&mut self, now: Instant) {
         self.since = now;
     }
 
-    /// A sidecar that may serve what `serves` says tells what it saw.
+    /// Adds a sidecar's report, limited to the services it `serves`.
     pub(crate) fn handle_report(
         &mut self,
         now: Instant,
@@ -83,14 +84,20 @@ impl DryRunStats {
                 accepted = true;
             }
         }
-        // of what they are, only the others that came with them tell
+        // The overflow count cannot be validated, so it is only accepted along with a valid
+        // refusal.
         if accepted {
             self.tally.add_others(report.others);
         }
     }
 
-    /// Whether the policies that there are now may have said so. A sidecar tells what it saw some seconds ago.
-    fn matches_current_policies(&self, now: Instant, catalog: &Catalog, refusal: &DryRunRefusal) -> bool {
+    /// Whether the current policies could have caused `refusal`. Reports are a few seconds old.
+    fn matches_current_policies(
+        &self,
+        now: Instant,
+        catalog: &Catalog,
+        refusal: &DryRunRefusal,
+    ) -> bool {
         let at = now.checked_sub(Duration::from_millis(refusal.ago_ms));
         let mut dry_run = false;
         for (name, policy) in catalog.access_policies_of(&refusal.service) {
@@ -100,12 +107,13 @@ impl DryRunStats {
             let denies = |(rule, index): &(PolicyName, u16)| {
                 rule == name && usize::from(*index) < policy.rules().len()
             };
-            dry_run |= policy.mode() == AccessMode::DryRun && refusal.rule.as_ref().is_none_or(denies);
+            dry_run |=
+                policy.mode() == AccessMode::DryRun && refusal.rule.as_ref().is_none_or(denies);
         }
         dry_run && matches!(refusal.caller.role(), SpiffeRole::Workload { .. })
     }
 
-    /// What was counted.
+    /// The current counts.
     pub(crate) fn counts(&self, now: Instant) -> DryRunCounts {
         let counting = now.saturating_duration_since(self.since);
         DryRunCounts {
@@ -115,12 +123,13 @@ impl DryRunStats {
         }
     }
 
-    /// The policies in dry-run mode, and for how long each has been as it is.
+    /// The policies in dry-run mode and the time since each last changed.
     pub(crate) fn policies(
         &self,
         now: Instant,
     ) -> impl Iterator<Item = (&PolicyName, &AccessTarget, Duration)> {
-        let dry_run = self.policies.iter().filter(|(_, (policy, _))| policy.mode() == AccessMode::DryRun);
+        let dry_run =
+            self.policies.iter().filter(|(_, (policy, _))| policy.mode() == AccessMode::DryRun);
         dry_run.map(move |(name, (policy, since))| {
             (name, policy.service(), now.saturating_duration_since(*since))
         })
@@ -130,8 +139,12 @@ impl DryRunStats {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use causeway_catalog::{Command, CommandBody, InitCluster, RemoveAccessPolicy, SetAccessPolicy};
-    use causeway_model::{ClusterFacts, ClusterId, Epoch, GatewayFacts, GatewayRole, Locality, NodeId};
+    use causeway_catalog::{
+        Command, CommandBody, InitCluster, RemoveAccessPolicy, SetAccessPolicy,
+    };
+    use causeway_model::{
+        ClusterFacts, ClusterId, Epoch, GatewayFacts, GatewayRole, Locality, NodeId,
+    };
 
     struct World {
         catalog: Catalog,
@@ -163,7 +176,8 @@ mod tests {
                 probe_key: (Epoch(1), [1; 32].into()),
             };
             let start = Instant::now();
-            let mut world = Self { catalog: Catalog::new(), dry_runs: DryRunStats::new(start), start };
+            let mut world =
+                Self { catalog: Catalog::new(), dry_runs: DryRunStats::new(start), start };
             world.change(0, init);
             world
         }
@@ -181,14 +195,20 @@ mod tests {
 
         /// Policy `NAME.shop` with one rule that denies.
         fn policy(&mut self, secs: u64, name: &str, service: &str, mode: &str) {
-            let text = format!(r#"{{"service":"{service}","mode":"{mode}","rules":[{{"action":"deny"}}]}}"#);
+            let text = format!(
+                r#"{{"service":"{service}","mode":"{mode}","rules":[{{"action":"deny"}}]}}"#
+            );
             let policy = serde_json::from_str(&text).unwrap();
-            self.change(secs, SetAccessPolicy { name: format!("{name}.shop").parse().unwrap(), policy });
+            self.change(
+                secs,
+                SetAccessPolicy { name: format!("{name}.shop").parse().unwrap(), policy },
+            );
         }
 
         fn report(&mut self, secs: u64, refusals: &[DryRunRefusal]) {
-            let serves =
-                |service: &ServiceName| ["pay.shop", "db.shop"].contains(&service.to_string().as_str());
+            let serves = |service: &ServiceName| {
+                ["pay.shop", "db.shop"].contains(&service.to_string().as_str())
+            };
             let report = DryRunReport { refusals: refusals.to_vec(), others: 0 };
             self.dry_runs.handle_report(self.at(secs), &self.catalog, serves, report);
         }

@@ -1,34 +1,36 @@
-//! The instances of this cluster that a sidecar or a linked cluster is connected to, and when one counts as gone. Pure.
+//! Tracks the local instances that a sidecar or linked cluster is connected to, and decides when
+//! one is gone. No I/O.
 
 use causeway_model::WorkloadId;
 use std::collections::{BTreeSet, VecDeque};
 use std::time::{Duration, Instant};
 
-/// For how long a gateway that has started does not call an instance gone because it does not know it: until then its
-/// sidecars have attached again, after the idle timeout of their old connections at the latest.
+/// After startup, unknown instances do not count as gone for this long. By then sidecars have
+/// reattached, at the latest after their old connections time out.
 const STARTUP_GRACE: Duration = Duration::from_secs(30);
-/// How long an instance may be unknown before it counts as gone: word of it may still be on its way to this gateway.
+/// How long an instance may be unknown before it counts as gone. Its presence may still be in
+/// flight.
 const UNKNOWN_GRACE: Duration = Duration::from_secs(2);
 
-/// What one session watches, and what it is yet to be told.
+/// The instances that one session watches, and pending notifications.
 #[derive(Debug)]
 pub(crate) struct WatchedInstances {
-    /// Before then nothing is gone only because it is not known: this gateway has just started.
+    /// End of the startup grace period.
     grace_until: Instant,
     instances: BTreeSet<WorkloadId>,
-    /// Those that are not known to live, with the time at which they count as gone; soonest first.
+    /// Instances not known to be alive and when they count as gone, soonest first.
     deadlines: VecDeque<(Instant, WorkloadId)>,
     suspects: BTreeSet<WorkloadId>,
     gone: BTreeSet<WorkloadId>,
 }
 
 impl WatchedInstances {
-    /// Nothing is watched, by a process that has been up for `up`.
+    /// Creates an empty watch for a process with this `uptime`.
     pub(crate) fn with_uptime(now: Instant, uptime: Duration) -> Self {
         Self::new(now + STARTUP_GRACE.saturating_sub(uptime))
     }
 
-    /// Nothing is watched. Until `settled` it proves nothing that an instance is not known.
+    /// Creates an empty watch. Unknown instances do not count as gone before `grace_until`.
     pub(crate) fn new(grace_until: Instant) -> Self {
         Self {
             grace_until,
@@ -39,7 +41,7 @@ impl WatchedInstances {
         }
     }
 
-    /// These instances are watched and no others.
+    /// Replaces the set of watched instances.
     pub(crate) fn set(
         &mut self,
         now: Instant,
@@ -54,24 +56,25 @@ impl WatchedInstances {
         self.check(now, alive);
     }
 
-    /// Looks at every instance anew: some may have gone unnoticed.
+    /// Rechecks every instance, in case a change was missed.
     pub(crate) fn check(&mut self, now: Instant, alive: impl Fn(WorkloadId) -> bool) {
         let due = self.grace_until.max(now + UNKNOWN_GRACE);
         for &instance in &self.instances {
-            if !alive(instance) && !self.gone.contains(&instance) && self.suspects.insert(instance) {
+            if !alive(instance) && !self.gone.contains(&instance) && self.suspects.insert(instance)
+            {
                 self.deadlines.push_back((due, instance));
             }
         }
     }
 
-    /// An instance of this cluster is gone for certain.
+    /// Marks an instance as definitely gone.
     pub(crate) fn handle_gone(&mut self, instance: WorkloadId) {
         if self.instances.contains(&instance) {
             self.gone.insert(instance);
         }
     }
 
-    /// The time of [`Self::poll_timeout`] has come.
+    /// Handles the deadline from [`Self::poll_timeout`].
     pub(crate) fn handle_timeout(&mut self, now: Instant, alive: impl Fn(WorkloadId) -> bool) {
         while let Some((_, instance)) = self.deadlines.pop_front_if(|(due, _)| *due <= now) {
             self.suspects.remove(&instance);
@@ -81,12 +84,12 @@ impl WatchedInstances {
         }
     }
 
-    /// When an instance that is not known to live counts as gone.
+    /// When the next suspect instance counts as gone.
     pub(crate) fn poll_timeout(&self) -> Option<Instant> {
         self.deadlines.front().map(|(due, _)| *due)
     }
 
-    /// The instances that are to be told of as gone; they are not watched any longer.
+    /// Takes the instances to report as gone and stops watching them.
     pub(crate) fn take_gone(&mut self) -> Option<Vec<WorkloadId>> {
         if self.gone.is_empty() {
             return None;
@@ -116,7 +119,11 @@ mod tests {
         assert_eq!(watched.poll_timeout(), Some(start + UNKNOWN_GRACE));
         let later = start + UNKNOWN_GRACE / 2;
         watched.set(later, ids(&[1, 2, 3, 4]), |id| id.0 == 1);
-        assert_eq!(watched.poll_timeout(), Some(start + UNKNOWN_GRACE), "saying it again wins no time");
+        assert_eq!(
+            watched.poll_timeout(),
+            Some(start + UNKNOWN_GRACE),
+            "saying it again wins no time"
+        );
         watched.handle_timeout(start + UNKNOWN_GRACE, |id| id.0 == 3);
         assert_eq!(watched.take_gone(), Some(ids(&[2])));
         assert_eq!(watched.poll_timeout(), Some(later + UNKNOWN_GRACE));

@@ -1,85 +1,86 @@
-//! Join tokens: what a request for one means, and the token and the registry's command that come of it.
+//! Validates join token requests and builds the token and its registry command.
 //!
-//! Pure: identifiers, secrets and the time are arguments. Proposing the command and printing the token is the admin API's
-//! business, checking a token that comes back the control sessions'.
+//! No I/O: ids, secrets and the time are arguments. The admin API proposes the command, and
+//! `sessions` verifies presented tokens.
 
 use crate::admin::api::{CreateTokenRequest as Request, MAX_TOKEN_USES};
 use causeway_catalog::{CreateToken, ServiceDeclaration, TokenKind, Verifier};
 use causeway_model::{
-    ClusterFacts, GatewayFacts, GatewayRole, HostPort, Label, NodeId, ParseError, PortSet, ServiceName,
-    ServicePort, SpiffeId, TrustDomain,
+    ClusterFacts, GatewayFacts, GatewayRole, HostPort, Label, NodeId, ParseError, PortSet,
+    ServiceName, ServicePort, SpiffeId, TrustDomain,
 };
 use causeway_wire::join_token::{JoinScope, JoinToken, MAX_TOKEN, TokenCore};
 
-/// How long a token lives unless the request says otherwise, in seconds.
+/// Default token lifetime.
 const DEFAULT_TTL_SECS: u64 = 3600;
-/// The longest life of a token, in seconds.
+/// Maximum token lifetime.
 pub(crate) const MAX_TTL_SECS: u64 = 30 * 24 * 3600;
-/// The most addresses in a token.
+/// Maximum number of addresses in a token.
 const MAX_ADDRESSES: usize = 16;
-/// The namespace of a workload that serves nothing and was given none.
+/// Namespace of a workload with no services and no explicit namespace.
 const DEFAULT_NAMESPACE: &str = "default";
-/// The account of a workload that serves nothing and was given none.
+/// Account of a workload with no services and no explicit account.
 const DEFAULT_ACCOUNT: &str = "client";
 
-/// Why there is no token.
+/// Why a token could not be created.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub(crate) enum TokenRequestError {
-    /// A name, port or list is not written as it must be.
+    /// A name, port or list is malformed.
     #[error("{error}")]
     Parse {
-        /// Which.
+        /// The request field.
         field: &'static str,
-        /// How.
+        /// The parse error.
         error: ParseError,
     },
-    /// A number is out of bounds.
-    #[error("{given} is out of bounds: give 1 to {max}")]
+    /// A number is out of range.
+    #[error("{given} is out of range: use 1 to {max}")]
     OutOfRange {
-        /// Which.
+        /// The request field.
         field: &'static str,
-        /// What was given.
+        /// The given value.
         given: u64,
-        /// The most.
+        /// The maximum.
         max: u64,
     },
-    /// A service stands there twice.
-    #[error("service {0} is named twice: name it once, with all its ports (NAME:PORT,PORT)")]
+    /// A service is listed twice.
+    #[error("service {0} is listed twice: list it once with all its ports (NAME:PORT,PORT)")]
     DuplicateService(ServiceName),
-    /// A gateway has an identity of its own.
+    /// A workload-only field was set for a gateway or forwarder.
     #[error(
-        "a {role} serves no services and gets its identity from the cluster: leave it out, or ask for role workload"
+        "a {role} serves no services and gets its identity from the cluster: omit this, or use \
+         role workload"
     )]
     WorkloadOnly {
-        /// What was given.
+        /// The request field.
         field: &'static str,
-        /// For whom.
+        /// The requested role.
         role: GatewayRole,
     },
-    /// Nobody could find the cluster.
+    /// The token would contain no address.
     #[error(
-        "no gateway of this cluster says at which address sidecars and gateways reach it: start one with \
+        "no gateway of this cluster has an address for sidecars and other gateways: start one with \
          --advertise HOST:PORT, or with a --listen address that is not a wildcard"
     )]
     NoAddress,
-    /// The registry is empty here.
-    #[error("this gateway has not got its cluster's registry yet: try again in a moment")]
+    /// The local replica is empty.
+    #[error("this gateway has not received the registry yet: try again in a moment")]
     NotReady,
 }
 
 impl TokenRequestError {
-    /// The part of the request that is wrong; nothing when the request is fine.
+    /// The invalid request field, or `None` if the request is not at fault.
     pub(crate) fn field(&self) -> Option<&'static str> {
         match self {
-            Self::Parse { field, .. } | Self::OutOfRange { field, .. } | Self::WorkloadOnly { field, .. } => {
-                Some(field)
-            }
+            Self::Parse { field, .. }
+            | Self::OutOfRange { field, .. }
+            | Self::WorkloadOnly { field, .. } => Some(field),
             Self::DuplicateService(_) => Some("services"),
             Self::NoAddress | Self::NotReady => None,
         }
     }
 
-    /// The stable word.
+    /// Stable reason code.
     pub(crate) fn reason(&self) -> &'static str {
         match self {
             Self::NoAddress => "no-address",
@@ -89,7 +90,7 @@ impl TokenRequestError {
     }
 }
 
-/// A checked request.
+/// A validated request.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct JoinTokenPlan {
     kind: TokenKind,
@@ -97,16 +98,19 @@ pub(crate) struct JoinTokenPlan {
     ttl: u64,
 }
 
-/// What makes a token unique.
+/// The random values and time for a new token.
 pub(crate) struct TokenSeed {
     pub(crate) id: [u8; 8],
     pub(crate) secret: [u8; 32],
-    /// Seconds since 1970.
+    /// Seconds since the Unix epoch.
     pub(crate) now: u64,
 }
 
-/// What `request` means in the cluster of trust domain `own`.
-pub(crate) fn plan(request: &Request, own: &TrustDomain) -> Result<JoinTokenPlan, TokenRequestError> {
+/// Validates `request` for the cluster of trust domain `own`.
+pub(crate) fn plan(
+    request: &Request,
+    own: &TrustDomain,
+) -> Result<JoinTokenPlan, TokenRequestError> {
     let kind = match request.role.as_str() {
         "workload" => workload(request, own)?,
         "gateway" => gateway(request, GatewayRole::Gateway)?,
@@ -121,19 +125,23 @@ pub(crate) fn plan(request: &Request, own: &TrustDomain) -> Result<JoinTokenPlan
 }
 
 fn invalid_role(role: &str) -> TokenRequestError {
-    let error = ParseError::new("role", role, "write workload, gateway or forwarder");
+    let error = ParseError::new("role", role, "expected workload, gateway or forwarder");
     TokenRequestError::Parse { field: "role", error }
 }
 
 fn check_range(field: &'static str, given: u64, max: u64) -> Result<(), TokenRequestError> {
-    if (1..=max).contains(&given) { Ok(()) } else { Err(TokenRequestError::OutOfRange { field, given, max }) }
+    if (1..=max).contains(&given) {
+        Ok(())
+    } else {
+        Err(TokenRequestError::OutOfRange { field, given, max })
+    }
 }
 
 fn workload(request: &Request, own: &TrustDomain) -> Result<TokenKind, TokenRequestError> {
     let mut services: Vec<ServiceDeclaration> = Vec::new();
     for text in &request.services {
-        let service =
-            parse_declaration(text).map_err(|error| TokenRequestError::Parse { field: "services", error })?;
+        let service = parse_declaration(text)
+            .map_err(|error| TokenRequestError::Parse { field: "services", error })?;
         if services.iter().any(|known| known.name == service.name) {
             return Err(TokenRequestError::DuplicateService(service.name));
         }
@@ -146,17 +154,25 @@ fn workload(request: &Request, own: &TrustDomain) -> Result<TokenKind, TokenRequ
         first.map(ServiceName::namespace),
         DEFAULT_NAMESPACE,
     )?;
-    let account =
-        label("account", request.account.as_deref(), first.map(ServiceName::service), DEFAULT_ACCOUNT)?;
+    let account = label(
+        "account",
+        request.account.as_deref(),
+        first.map(ServiceName::service),
+        DEFAULT_ACCOUNT,
+    )?;
     Ok(TokenKind::Workload { identity: SpiffeId::workload(own, &namespace, &account), services })
 }
 
 /// `SERVICE.NAMESPACE` or `SERVICE.NAMESPACE:PORT[/PROTOCOL],...`
 fn parse_declaration(text: &str) -> Result<ServiceDeclaration, ParseError> {
-    let (name, ports) = text.split_once(':').map_or((text, None), |(name, ports)| (name, Some(ports)));
+    let (name, ports) =
+        text.split_once(':').map_or((text, None), |(name, ports)| (name, Some(ports)));
     let ports: Option<Vec<ServicePort>> =
         ports.map(|ports| ports.split(',').map(str::parse).collect()).transpose()?;
-    Ok(ServiceDeclaration { name: name.parse()?, ports: PortSet::try_from(ports.unwrap_or_default())? })
+    Ok(ServiceDeclaration {
+        name: name.parse()?,
+        ports: PortSet::try_from(ports.unwrap_or_default())?,
+    })
 }
 
 fn label(
@@ -185,17 +201,19 @@ fn gateway(request: &Request, role: GatewayRole) -> Result<TokenKind, TokenReque
     }
 }
 
-/// Where who holds a token turns to: the addresses of `own`, then those of the other gateways that can sign, the first address of
-/// each before the second of any.
+/// The addresses for a token: all of `own`, then those of the other signing gateways, interleaved.
 pub(crate) fn addresses(own: NodeId, gateways: &[GatewayFacts]) -> Vec<HostPort> {
     let mut signing: Vec<&GatewayFacts> =
         gateways.iter().filter(|gateway| gateway.role == GatewayRole::Gateway).collect();
     signing.sort_by_key(|gateway| (gateway.node != own, gateway.node));
-    let mine =
-        signing.first().filter(|first| first.node == own).into_iter().flat_map(|first| &first.cluster_addrs);
+    let mine = signing
+        .first()
+        .filter(|first| first.node == own)
+        .into_iter()
+        .flat_map(|first| &first.cluster_addrs);
     let max = signing.iter().map(|gateway| gateway.cluster_addrs.len()).max().unwrap_or(0);
-    let others =
-        (0..max).flat_map(|nth| signing.iter().filter_map(move |gateway| gateway.cluster_addrs.get(nth)));
+    let others = (0..max)
+        .flat_map(|nth| signing.iter().filter_map(move |gateway| gateway.cluster_addrs.get(nth)));
     let mut addresses: Vec<HostPort> = Vec::new();
     for addr in mine.chain(others) {
         if addresses.len() < MAX_ADDRESSES && !addresses.contains(addr) {
@@ -205,7 +223,7 @@ pub(crate) fn addresses(own: NodeId, gateways: &[GatewayFacts]) -> Vec<HostPort>
     addresses
 }
 
-/// The token of `plan`, and the command that tells the registry of it.
+/// Builds the token for `plan` and the command that records it.
 pub(crate) fn mint(
     plan: &JoinTokenPlan,
     cluster: &ClusterFacts,
@@ -241,7 +259,7 @@ pub(crate) fn mint(
         TokenKind::Operator { role, .. } => return Err(invalid_role(&role.to_string())),
     };
     let mut token = JoinToken { core, join };
-    // long names may not all fit into what is read back: the last addresses are the least useful ones
+    // Long names may exceed the maximum token length. The last addresses are the least useful.
     while token.to_string().len() > MAX_TOKEN && token.core.gateways.len() > 1 {
         token.core.gateways.pop();
     }

@@ -1,8 +1,9 @@
-//! A gateway: the control-plane server, the links and the admin API.
+//! The gateway: control-plane server, links and admin API.
 //!
-//! A gateway forwards packets that it cannot read (`causeway-forwarder`), keeps a replica of its cluster's registry, answers its
-//! sidecars (`control`), talks to the cluster's other gateways (`peers`) and to those of linked clusters (`links`), and serves
-//! operators ([`admin`]). What it knows is in one place, the `hub`.
+//! A gateway forwards packets that it cannot decrypt (`causeway-forwarder`) and keeps a replica of
+//! its cluster's registry. It serves sidecars (`sessions`) and operators ([`admin`]), and connects
+//! to the other gateways of its cluster (`cluster_peers`) and of linked clusters (`links`). All of
+//! these share one `state`.
 
 pub mod admin;
 mod ca_rotation;

@@ -12,8 +12,8 @@ use causeway_forwarder::{BoundForwarder, ForwarderCollector, ForwarderConfig, So
 use causeway_identity::{ClientAuth, server_config};
 use causeway_model::GatewayRole;
 use causeway_runtime::{
-    Drain, DrainTrigger, Metrics, Readiness, ReadyGuard, Tasks, TelemetryServer, control_runtime, init_logs,
-    shutdown_signal,
+    Drain, DrainTrigger, Metrics, Readiness, ReadyGuard, Tasks, TelemetryServer, control_runtime,
+    init_logs, shutdown_signal,
 };
 use causeway_store::{Registry, StoreConfig};
 use causeway_transport::gateway::GatewayEndpoint;
@@ -24,17 +24,17 @@ use std::time::Duration;
 
 const LOG_TARGET: &str = "causeway_gateway::start";
 
-/// How long the first round of probes may take.
+/// Timeout for the first round of probes.
 const FIRST_PROBE_TIMEOUT: Duration = Duration::from_millis(400);
-/// How long the other gateways may take to say which workloads they have.
+/// Timeout for the first presence sync with the other gateways.
 const FIRST_PRESENCE_TIMEOUT: Duration = Duration::from_secs(2);
-/// How long nothing may have been forwarded before a gateway that drains stops.
+/// A draining gateway stops after forwarding nothing for this long.
 const DRAIN_IDLE_TIME: Duration = Duration::from_millis(300);
-/// When the registry is told this gateway's addresses again, after it could not be.
+/// Delay before retrying to publish this gateway's addresses.
 const FACTS_RETRY_INTERVAL: Duration = Duration::from_millis(250);
-/// The same for its name, which nothing waits for.
+/// Delay before retrying to publish its name, which is less urgent.
 const NAME_RETRY_INTERVAL: Duration = Duration::from_secs(1);
-/// How long tasks have to end after everything was told to stop.
+/// How long tasks have to finish after shutdown is signaled.
 const SHUTDOWN_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// A running gateway.
@@ -47,7 +47,7 @@ pub struct Gateway {
     telemetry: Option<SocketAddr>,
 }
 
-/// Runs a gateway until it is told to stop.
+/// Runs a gateway until it receives a shutdown signal.
 pub fn run(config: GatewayConfig) -> anyhow::Result<()> {
     init_logs(config.log.as_deref(), config.log_format)?;
     let _ = causeway_runtime::limits::raise_nofile();
@@ -58,7 +58,7 @@ pub fn run(config: GatewayConfig) -> anyhow::Result<()> {
         let gateway = tokio::select! {
             gateway = Gateway::start(config) => gateway?,
             name = &mut signal => {
-                tracing::info!(target: LOG_TARGET, signal = name, "stopped before the gateway was up");
+                tracing::info!(target: LOG_TARGET, signal = name, "stopped during startup");
                 return Ok(());
             }
         };
@@ -88,7 +88,8 @@ impl Gateway {
         let (node, init) = LocalNode::open(&config, &listen).await?;
         disk::check_writable(&config.data_dir)?;
         let (own, sockets) = forwarder.control_io().context("the overlay sockets")?;
-        let forwarder = forwarder.start(node.cluster().id, node.id(), LocalNode::random_secret(), &tasks)?;
+        let forwarder =
+            forwarder.start(node.cluster().id, node.id(), LocalNode::random_secret(), &tasks)?;
         metrics.registry(|registry| {
             registry.register_collector(Box::new(ForwarderCollector(forwarder.clone())))
         });
@@ -110,7 +111,8 @@ impl Gateway {
         if let Some(init) = init {
             init_cluster(&node, &registry, init).await?;
         }
-        // a database that is there may open without a write; not before now, so that no file of ours looks like half a start
+        // An existing database may open without a write. Checked only now, so that the probe file
+        // cannot look like an interrupted start.
         disk::check_writable(&node.registry_dir())?;
         let (drain, drained) = Drain::new();
         let state = GatewayState::new(node, registry, forwarder, endpoint, (tasks, drained));
@@ -160,7 +162,8 @@ impl Gateway {
         Ok(self)
     }
 
-    /// Ready means: it has its tables, and one round of probes has been sent and answered, or has had its time.
+    /// Reports readiness once the tables exist and the first probes and presence sync have
+    /// completed or timed out.
     fn become_ready(&self, booting: ReadyGuard) {
         let state = self.state.clone();
         let tasks = state.tasks.clone();
@@ -184,7 +187,10 @@ impl Gateway {
             }
             state.forwarder.update(|inputs| inputs.ready = true);
             drop(booting);
-            tracing::info!(target: LOG_TARGET, cluster = %state.node.cluster().name, node = %state.node.id(), "the gateway is ready");
+            tracing::info!(
+                target: LOG_TARGET, cluster = %state.node.cluster().name, node = %state.node.id(),
+                "the gateway is ready"
+            );
         });
     }
 
@@ -198,38 +204,41 @@ impl Gateway {
         self.admin
     }
 
-    /// The address of metrics and readiness.
+    /// Address of the metrics and readiness endpoints.
     pub fn telemetry_addr(&self) -> Option<SocketAddr> {
         self.telemetry
     }
 
-    /// Stops: sidecars and gateways are told, get until `grace` to turn to others, then everything ends.
+    /// Notifies sidecars and gateways, gives them up to `grace` to move elsewhere, then shuts down.
     pub async fn stop(self, grace: Duration) -> anyhow::Result<()> {
         let state = self.state;
         let stopping = self.readiness.block("stopping");
-        // probes are answered with "not ready" from now on, and sidecars are told: packets go elsewhere within a round trip,
-        // and those that are on their way are still forwarded
-        // there is nobody to turn to where no other gateway answers: then it forwards until it ends, and does not wait
+        // Probe replies report "not ready" from here on and sidecars are notified, so traffic moves
+        // within a round trip. Packets in flight are still forwarded. Without a live sibling there
+        // is nowhere to move, so the gateway forwards until it exits and does not wait.
         let alone = !state.has_live_sibling();
         let grace = if alone { Duration::ZERO } else { grace };
         state.forwarder.update(|inputs| inputs.draining = !alone);
         let _ = self.drain.drain(Duration::from_millis(100)).await;
         let (quiet, ()) = tokio::join!(wait_until_idle(&state, grace), membership::leave(&state));
         tracing::info!(target: LOG_TARGET, quiet, "drained");
-        state.endpoint.close(CloseCode::GoingAway, "the gateway stops");
+        state.endpoint.close(CloseCode::GoingAway, "the gateway is shutting down");
         let _ = tokio::time::timeout(Duration::from_secs(1), state.endpoint.wait_idle()).await;
         if let Err(error) = state.registry.shutdown().await {
-            tracing::warn!(target: LOG_TARGET, %error, "the registry did not close cleanly; it recovers at the next start");
+            tracing::warn!(
+                target: LOG_TARGET, %error,
+                "the registry did not close cleanly; it recovers at the next start"
+            );
         }
         drop(stopping);
         if let Err(alive) = state.tasks.shutdown(SHUTDOWN_TIMEOUT).await {
-            anyhow::bail!("tasks did not end: {}", alive.join(", "));
+            anyhow::bail!("tasks did not stop: {}", alive.join(", "));
         }
         Ok(())
     }
 }
 
-/// Waits until no packets are forwarded any longer, for `grace` at most.
+/// Waits up to `grace` until no packets are being forwarded.
 async fn wait_until_idle(state: &GatewayState, grace: Duration) -> bool {
     if grace.is_zero() {
         return false;
@@ -246,18 +255,29 @@ async fn wait_until_idle(state: &GatewayState, grace: Duration) -> bool {
     }
 }
 
-/// The first start: makes the registry with the cluster in it, then says on disk that the gateway is complete.
-async fn init_cluster(node: &LocalNode, registry: &Registry, init: InitCluster) -> anyhow::Result<()> {
-    let command =
-        Command { at: causeway_runtime::clock::unix_now(), by: "first start".into(), body: init.into() };
-    registry.initialise(command).await.context("making the registry")?;
+/// On first start, initializes the registry and then marks the data directory as complete.
+async fn init_cluster(
+    node: &LocalNode,
+    registry: &Registry,
+    init: InitCluster,
+) -> anyhow::Result<()> {
+    let command = Command {
+        at: causeway_runtime::clock::unix_now(),
+        by: "first start".into(),
+        body: init.into(),
+    };
+    registry.initialise(command).await.context("creating the registry")?;
     node.finish_first_start()?;
     let cluster = node.cluster();
-    tracing::info!(target: LOG_TARGET, cluster = %cluster.name, id = %cluster.id, trust_domain = %cluster.trust_domain, "cluster founded");
+    tracing::info!(
+        target: LOG_TARGET, cluster = %cluster.name, id = %cluster.id,
+        trust_domain = %cluster.trust_domain,
+        "cluster created"
+    );
     Ok(())
 }
 
-/// A gateway that joined waits for its replica; one that has it goes on at once.
+/// Waits until the local replica contains the cluster. Only a newly joined gateway has to wait.
 async fn wait_for_registry(state: &GatewayState) -> anyhow::Result<()> {
     let mut watch = state.registry.watch();
     let filled = watch.wait_for(|catalog| catalog.cluster().is_some());
@@ -265,22 +285,27 @@ async fn wait_for_registry(state: &GatewayState) -> anyhow::Result<()> {
     tokio::select! {
         lost = forgotten.wait_for(Option::is_some) => {
             let cause = lost.ok().and_then(|cause| cause.clone()).unwrap_or_default();
-            anyhow::bail!("the registry is missing in {}: {cause}", state.node.registry_dir().display())
+            anyhow::bail!(
+                "the registry is missing in {}: {cause}", state.node.registry_dir().display()
+            )
         }
         filled = tokio::time::timeout(Duration::from_secs(30), filled) => match filled {
             Ok(Ok(_)) => Ok(()),
             _ => anyhow::bail!(
-                "the cluster's registry did not arrive within 30 s: the gateway that leads it must reach this one at {}; \
-                 check --advertise and that the UDP port is open between gateways",
-                state.node.facts().cluster_addrs.iter().map(ToString::to_string).collect::<Vec<_>>().join(", ")
+                "the cluster's registry did not arrive within 30 s: the leader must be able to \
+                 reach this gateway at {}; check --advertise and that the UDP port is open between \
+                 gateways",
+                state.node.facts().cluster_addrs.iter().map(
+                    ToString::to_string
+                ).collect::<Vec<_>>().join(", ")
             ),
         },
         () = stop.cancelled() => anyhow::bail!("stopped while waiting for the registry"),
     }
 }
 
-/// Tells the registry when this gateway's addresses differ from what it has. A forwarder may not change the registry: it asks a
-/// gateway to.
+/// Updates this gateway's addresses in the registry when they differ. A forwarder asks a gateway to
+/// do it.
 async fn publish_facts(state: GatewayState, peers: ClusterPeers) {
     let (stop, mut changes) = (state.tasks.token(), state.node.watch_facts());
     let mut warned = false;
@@ -290,7 +315,7 @@ async fn publish_facts(state: GatewayState, peers: ClusterPeers) {
         if state.catalog().gateway(facts.node) == Some(&facts) {
             warned = false;
             tokio::select! {
-                // the node has the sender, so this cannot fail
+                // Cannot fail, because the node holds the sender.
                 _ = changes.changed() => continue,
                 () = stop.cancelled() => return,
             }
@@ -298,7 +323,11 @@ async fn publish_facts(state: GatewayState, peers: ClusterPeers) {
         let outcome = match state.node.role() {
             GatewayRole::Gateway => {
                 let by = format!("gateway {}", facts.node);
-                state.propose(&by, UpdateGateway { facts }).await.map(drop).map_err(|error| error.to_string())
+                state
+                    .propose(&by, UpdateGateway { facts })
+                    .await
+                    .map(drop)
+                    .map_err(|error| error.to_string())
             }
             GatewayRole::Forwarder => peers.publish_facts(&facts).await,
         };
@@ -308,7 +337,7 @@ async fn publish_facts(state: GatewayState, peers: ClusterPeers) {
             tracing::warn!(
                 target: LOG_TARGET,
                 cause,
-                "this gateway's addresses differ from the registry's and could not be told to it yet"
+                "cannot update this gateway's addresses in the registry yet; retrying"
             );
         }
         tokio::select! {
@@ -318,7 +347,8 @@ async fn publish_facts(state: GatewayState, peers: ClusterPeers) {
     }
 }
 
-/// Tells the registry what people call this gateway. That waits until each gateway of the cluster has a release that knows of names.
+/// Records this gateway's name in the registry. Succeeds once every gateway runs a release that
+/// supports names.
 async fn publish_name(state: GatewayState, peers: ClusterPeers) {
     let stop = state.tasks.token();
     let Some(name) = state.node.name() else { return };
@@ -336,7 +366,10 @@ async fn publish_name(state: GatewayState, peers: ClusterPeers) {
             GatewayRole::Forwarder => peers.publish_name(name).await,
         };
         if let Err(cause) = outcome {
-            tracing::debug!(target: LOG_TARGET, cause, "the registry does not have this gateway's name yet");
+            tracing::debug!(
+                target: LOG_TARGET, cause,
+                "the registry does not have this gateway's name yet"
+            );
         }
         tokio::select! {
             () = tokio::time::sleep(NAME_RETRY_INTERVAL) => {}
@@ -345,7 +378,8 @@ async fn publish_name(state: GatewayState, peers: ClusterPeers) {
     }
 }
 
-/// A registry that fails (disk full, damage) ends the process with the cause: it never serves wrong data.
+/// Stops the process if the registry fails (full disk, corruption), so that it never serves wrong
+/// data.
 async fn watch_registry(state: GatewayState) -> anyhow::Result<()> {
     let mut failure = state.registry.failure();
     let stop = state.tasks.token();

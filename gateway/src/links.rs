@@ -1,9 +1,9 @@
-//! Links: how gateways of linked clusters make an agreement and live by it, over `causeway-link/1`.
+//! Links between clusters (`causeway-link/1`).
 //!
-//! `links/pair.rs` makes a link out of a token, `links/serve.rs` takes what other clusters' gateways bring, `links/dial.rs` keeps enough
-//! connections open, `links/session.rs` is what both sides of such a connection do, `links/health.rs` knows which directions work, and
-//! `links/transit.rs` which clusters are reached through others. What to tell and what to believe is decided
-//! by the federation crate; what is known is the hub's; who may connect was decided by TLS.
+//! `pairing` creates a link from a token, `serve` accepts connections, `dial` keeps enough of them
+//! open, and `session` runs both sides of a connection. `health` monitors each direction, and
+//! `transit` tracks routes through other clusters. The federation crate decides what to send and
+//! accept, the gateway state stores it, and TLS decides who may connect.
 
 mod dial;
 mod error;
@@ -25,18 +25,18 @@ pub(crate) use transit::{TransitRouter, handle_sibling_reach, reachable_clusters
 use crate::state::GatewayState;
 use std::time::Duration;
 
-/// How long a connection to one address may take.
+/// Timeout for connecting to one address.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(3);
-/// How long the first frame of a connection may take.
+/// Timeout for the first frame of a connection.
 const HELLO_TIMEOUT: Duration = Duration::from_secs(5);
-/// How long a frame may take to be written: a peer that reads nothing for so long is given up.
+/// Timeout for writing a frame. A peer that reads nothing for this long is disconnected.
 const WRITE_TIMEOUT: Duration = Duration::from_secs(10);
-/// How long the last frame of a connection may take to arrive.
+/// Timeout for delivering the last frame of a connection.
 const CLOSE_TIMEOUT: Duration = Duration::from_secs(2);
-/// The name that is given to TLS. It is not sent, and nobody checks it: identities are SPIFFE IDs.
+/// Placeholder TLS server name. It is neither sent nor checked, because identities are SPIFFE IDs.
 const SERVER_NAME: &str = "causeway";
 
-/// Starts what keeps links going: calling the gateways of linked clusters, telling who hears whom, and who is reached through whom.
+/// Starts the dialer, health monitoring and transit routing.
 pub(crate) fn start(state: &GatewayState) {
     dial::start(state);
     health::start(state);

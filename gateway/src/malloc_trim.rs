@@ -1,5 +1,5 @@
-//! Gives memory back to the system after a request that needed much of it for a moment.
-#![allow(unsafe_code, reason = "no library offers malloc_trim")]
+//! Returns memory to the operating system after a large request.
+#![allow(unsafe_code, reason = "no library wraps malloc_trim")]
 
 use axum::body::{Body, Bytes};
 use http_body::{Frame, SizeHint};
@@ -7,21 +7,21 @@ use std::pin::Pin;
 use std::task::{Context, Poll};
 use tokio::runtime::Handle;
 
-/// Gives back what is free. The allocator keeps it otherwise: small pieces that are in use lie between.
+/// Releases free memory that the allocator would otherwise keep because of fragmentation.
 fn trim() {
     #[cfg(all(target_os = "linux", target_env = "gnu"))]
-    // SAFETY: it takes a number, may be called from any thread, and touches no memory that is in use
+    // SAFETY: `malloc_trim` takes only an integer, is thread-safe, and touches no allocated memory.
     unsafe {
         libc::malloc_trim(0);
     }
 }
 
-/// `body`, after which memory is given back.
+/// Wraps `body` so that memory is trimmed when it is dropped.
 pub(crate) fn trim_after(body: Body) -> Body {
     Body::new(TrimOnDropBody(body))
 }
 
-/// The body of an answer with which the last of a large request goes.
+/// A response body that holds the last allocations of a large request.
 struct TrimOnDropBody(Body);
 
 impl http_body::Body for TrimOnDropBody {
@@ -48,7 +48,7 @@ impl Drop for TrimOnDropBody {
     fn drop(&mut self) {
         self.0 = Body::empty();
         if let Ok(runtime) = Handle::try_current() {
-            // it looks at all that is free
+            // Trimming scans all free memory, so it may block.
             drop(runtime.spawn_blocking(trim));
         }
     }

@@ -1,5 +1,5 @@
-//! Who keeps the registry: the leader sees to it that every gateway follows it, that three or five vote, and that who was
-//! removed is a member no more. And what a gateway does that is drained, removed or stopped itself.
+//! Raft membership. The leader adds every gateway as a learner, keeps three or five voters, and
+//! removes deleted gateways. Also handles this gateway being drained, removed or stopped.
 
 mod leave;
 pub(crate) mod quorum;
@@ -15,14 +15,14 @@ use std::time::{Duration, Instant};
 
 const LOG_TARGET: &str = "causeway_gateway::members";
 
-/// How often the leader looks.
+/// How often membership is checked.
 const POLL_INTERVAL: Duration = Duration::from_millis(500);
-/// How long a removal waits until the node is no member any more.
+/// How long a removal waits for the node to leave the group.
 const REMOVAL_TIMEOUT: Duration = Duration::from_secs(5);
-/// How long a leader that goes waits for another one to take over.
+/// How long a departing leader waits for a successor.
 const HANDOVER_TIMEOUT: Duration = Duration::from_secs(3);
 
-/// Tends the group until the process stops; ends with an error when this gateway was removed.
+/// Maintains membership until shutdown. Fails if this gateway was removed.
 pub(crate) async fn run(state: GatewayState) -> anyhow::Result<()> {
     let (mut watch, stop) = (state.registry.watch(), state.tasks.token());
     let mut tick = tokio::time::interval(POLL_INTERVAL);
@@ -41,7 +41,10 @@ pub(crate) async fn run(state: GatewayState) -> anyhow::Result<()> {
         }
         let now_draining = catalog.is_draining(node);
         if std::mem::replace(&mut draining, now_draining) != now_draining {
-            tracing::info!(target: LOG_TARGET, draining = now_draining, "this gateway is taken out of use, or into use again");
+            tracing::info!(
+                target: LOG_TARGET, draining = now_draining,
+                "this gateway's drain status changed"
+            );
             state.forwarder.update(|inputs| inputs.draining = now_draining);
             state.notify(StateChange::Catalog);
         }
@@ -53,7 +56,7 @@ pub(crate) async fn run(state: GatewayState) -> anyhow::Result<()> {
                 tracing::debug!(
                     target: LOG_TARGET,
                     reason = error.reason(),
-                    "the members of the registry are not as they should be yet: {error}"
+                    "registry membership is not up to date yet: {error}"
                 );
             }
         }
@@ -64,24 +67,29 @@ fn is_leader(state: &GatewayState) -> bool {
     state.registry.status().leader == Some(state.node.id())
 }
 
-/// Lets another voter lead, if there is one and this gateway does.
+/// Transfers leadership if this gateway leads and there is another voter.
 async fn transfer_leadership(state: &GatewayState) {
     let status = state.registry.status();
     if status.leader != Some(state.node.id()) || status.voters.len() < 2 {
         return;
     }
     match tokio::time::timeout(HANDOVER_TIMEOUT, state.registry.transfer_leadership()).await {
-        Ok(Ok(_)) => tracing::info!(target: LOG_TARGET, "another gateway leads the registry now"),
+        Ok(Ok(_)) => {
+            tracing::info!(target: LOG_TARGET, "transferred registry leadership to another gateway")
+        }
         Ok(Err(error)) => {
-            tracing::warn!(target: LOG_TARGET, "no other gateway could take over the registry's lead: {error}")
+            tracing::warn!(target: LOG_TARGET, "cannot transfer registry leadership: {error}")
         }
         Err(_) => {
-            tracing::warn!(target: LOG_TARGET, "no other gateway took over the registry's lead within {HANDOVER_TIMEOUT:?}")
+            tracing::warn!(
+                target: LOG_TARGET,
+                "no other gateway took over registry leadership within {HANDOVER_TIMEOUT:?}"
+            )
         }
     }
 }
 
-/// Makes one step towards the group that should be.
+/// Takes one step toward the desired membership.
 async fn reconcile(state: &GatewayState, catalog: &Catalog) -> Result<(), ProposeError> {
     let status = state.registry.status();
     let members: BTreeSet<NodeId> = status.voters.iter().chain(&status.learners).copied().collect();
@@ -90,7 +98,10 @@ async fn reconcile(state: &GatewayState, catalog: &Catalog) -> Result<(), Propos
     }
     if let Some(&node) = members.iter().find(|node| catalog.gateway(**node).is_none()) {
         state.registry.remove_member(node).await?;
-        tracing::info!(target: LOG_TARGET, gateway = %node, "a removed gateway is no member of the registry any more");
+        tracing::info!(
+            target: LOG_TARGET, gateway = %node,
+            "removed a gateway from the registry's Raft group"
+        );
         return Ok(());
     }
     let unready = state.soft().siblings.unready(Instant::now());
@@ -103,11 +114,11 @@ async fn reconcile(state: &GatewayState, catalog: &Catalog) -> Result<(), Propos
 async fn set_voters(state: &GatewayState, voters: BTreeSet<NodeId>) -> Result<(), ProposeError> {
     let listed = voters.iter().map(ToString::to_string).collect::<Vec<_>>().join(", ");
     state.registry.set_voters(voters).await?;
-    tracing::info!(target: LOG_TARGET, voters = listed, "the voters of the registry changed");
+    tracing::info!(target: LOG_TARGET, voters = listed, "registry voters changed");
     Ok(())
 }
 
-/// Waits until `node` is a member no more; returns whether it is not.
+/// Waits for `node` to leave the group and returns whether it did.
 pub(crate) async fn wait_until_removed(state: &GatewayState, node: NodeId) -> bool {
     let deadline = tokio::time::Instant::now() + REMOVAL_TIMEOUT;
     loop {

@@ -1,13 +1,13 @@
-//! Who this gateway is: its identity, its place in the cluster, and the files it keeps them in.
+//! This gateway's identity, its cluster membership, and the files that store them.
 //!
 //! ```text
 //! DATA-DIR/lock           held while a process runs
-//! DATA-DIR/node.json      cluster, node id, role, roots, the gateways it joined
-//! DATA-DIR/incarnation    the number of the last start
+//! DATA-DIR/node.json      cluster, node id, role, roots, seed gateways
+//! DATA-DIR/incarnation    number of the last start
 //! DATA-DIR/identity.pem   key and SVID (0600)
-//! DATA-DIR/join-key.der   the key that it asks to join with, until it has joined (0600)
-//! DATA-DIR/seal.key       the key that seals the certificate authority's key (0600; not for forwarders)
-//! DATA-DIR/registry/      the registry's replica
+//! DATA-DIR/join-key.der   key for the join request, until it succeeds (0600)
+//! DATA-DIR/seal.key       key that seals the CA key (0600; not on forwarders)
+//! DATA-DIR/registry/      registry replica
 //! ```
 
 mod address_conflict;
@@ -22,7 +22,8 @@ use crate::config::{AdvertiseScope, GatewayConfig};
 use crate::restore::recover_command;
 use address_conflict::{OccupantQuery, find_occupant};
 use causeway_identity::{
-    BundleStore, CaKey, ClusterCa, IdentityError, KeyPair, SealKey, Sealed, Svid, SvidSource, TrustBundle,
+    BundleStore, CaKey, ClusterCa, IdentityError, KeyPair, SealKey, Sealed, Svid, SvidSource,
+    TrustBundle,
 };
 use causeway_model::{
     ClusterFacts, GatewayFacts, GatewayName, GatewayRole, HostPort, Locality, NodeId, SpiffeId,
@@ -35,7 +36,7 @@ use std::sync::Arc;
 use std::time::SystemTime;
 use tokio::sync::watch;
 
-/// What `node.json` holds.
+/// Contents of `node.json`.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub(crate) struct NodeFile {
     pub(crate) cluster: ClusterFacts,
@@ -43,27 +44,27 @@ pub(crate) struct NodeFile {
     pub(crate) role: GatewayRole,
     /// The cluster's root certificates, as hexadecimal DER.
     pub(crate) roots: Vec<String>,
-    /// The gateways that were there when this one joined.
+    /// The cluster's gateways when this one joined.
     pub(crate) seeds: Vec<GatewayFacts>,
 }
 
 impl NodeFile {
-    /// The identity that this node must have: its role is part of it.
+    /// The identity that this node must have, which includes its role.
     pub(crate) fn spiffe_id(&self) -> SpiffeId {
         SpiffeId::node(&self.cluster.trust_domain, self.role, self.node)
     }
 }
 
-/// Why a gateway cannot be who it should be.
+/// Why a gateway cannot load, create or use its identity.
 #[derive(Debug, thiserror::Error)]
 pub enum NodeError {
-    /// The disk refused.
+    /// A file operation failed.
     #[error(transparent)]
     Disk(#[from] causeway_runtime::DiskError),
-    /// Another process has the directory.
+    /// Another process has locked the directory.
     #[error(transparent)]
     Locked(#[from] causeway_runtime::LockError),
-    /// A file is not what it should be.
+    /// A file is missing or corrupt.
     #[error("{path}: {cause}; {fix}")]
     Damaged {
         /// The file.
@@ -75,32 +76,34 @@ pub enum NodeError {
     },
     /// The directory belongs to another cluster.
     #[error(
-        "the data directory {path} belongs to cluster {found}, not to {wanted}: give another --data-dir, or --cluster {found}"
+        "the data directory {path} belongs to cluster {found}, not to {wanted}: use another \
+         --data-dir, or --cluster {found}"
     )]
     OtherCluster {
         /// The directory.
         path: String,
-        /// The cluster in it.
+        /// The cluster it belongs to.
         found: String,
-        /// The cluster that was asked for.
+        /// The configured cluster.
         wanted: String,
     },
     /// The directory belongs to a gateway of another role.
     #[error(
-        "the data directory {path} is that of a {found}, not of a {wanted}: a gateway's role is fixed when it joins; join with a new --data-dir and a new token"
+        "the data directory {path} belongs to a {found}, not to a {wanted}: a gateway's role is \
+         fixed when it joins; join with a new --data-dir and a new token"
     )]
     OtherRole {
         /// The directory.
         path: String,
-        /// The role in it.
+        /// The stored role.
         found: GatewayRole,
-        /// The role that was asked for.
+        /// The configured role.
         wanted: GatewayRole,
     },
-    /// Certificates or keys.
+    /// A certificate or key operation failed.
     #[error("{what}: {source}")]
     Identity {
-        /// What was done.
+        /// The operation.
         what: &'static str,
         /// Why it failed.
         source: IdentityError,
@@ -113,10 +116,11 @@ pub enum NodeError {
         /// Why, and what to do.
         cause: String,
     },
-    /// A first start, though the cluster has a gateway.
+    /// This gateway would create a cluster that already exists.
     #[error(
-        "cluster {cluster} exists already: gateway {} answers at {}, which this gateway advertises, too. Let this one join it: start it \
-         with --join and a token, which `causeway token create --role gateway` makes. If it is to be a cluster of its own, give it another \
+        "cluster {cluster} already exists: gateway {} responds at {}, which this gateway also \
+         advertises. To join that cluster, start this gateway with --join and a token from \
+         `causeway token create --role gateway`. To create a separate cluster, use another \
          --advertise and --cluster",
         occupant.id,
         occupant.addr
@@ -124,12 +128,13 @@ pub enum NodeError {
     Exists {
         /// The cluster.
         cluster: String,
-        /// Who answers.
+        /// The gateway that responded.
         occupant: Box<AddressOccupant>,
     },
-    /// The seal key is not there.
+    /// The seal key is missing or unusable.
     #[error(
-        "cannot sign for cluster {cluster}: {cause}; give the cluster's key with --seal-key-file (it is seal.key in the data directory of every signing gateway)"
+        "cannot sign for cluster {cluster}: {cause}; pass the cluster's key with --seal-key-file \
+         (it is seal.key in the data directory of every signing gateway)"
     )]
     Seal {
         /// The cluster.
@@ -149,7 +154,7 @@ struct Inner {
     file: NodeFile,
     roots: Vec<Vec<u8>>,
     facts: GatewayFacts,
-    /// Where linked clusters reach this gateway now, if that was said since it started.
+    /// Link addresses set at runtime, which override the configured ones.
     link_addrs: watch::Sender<Option<Vec<HostPort>>>,
     name: Option<GatewayName>,
     bundles: BundleStore,
@@ -162,13 +167,13 @@ struct Inner {
     seal_key_file: Option<PathBuf>,
 }
 
-/// This gateway; cheap to clone.
+/// This gateway's identity and keys. Cheap to clone.
 #[derive(Clone)]
 pub(crate) struct LocalNode(Arc<Inner>);
 
 impl LocalNode {
-    /// Opens the data directory, or makes it: the first gateway of a cluster, or one that joins with a token.
-    /// Returns the command that makes the cluster, when this is its first start.
+    /// Opens the data directory. On first start, either joins with a token or creates a new cluster
+    /// and returns the command that initializes it.
     pub(crate) async fn open(
         config: &GatewayConfig,
         listen: &[SocketAddr],
@@ -181,7 +186,7 @@ impl LocalNode {
                 files.check_registry(&file)?;
                 let seal = files.load_seal(config.seal_key_file.as_deref(), file.role)?;
                 let svid = files.load_identity(&file.spiffe_id())?;
-                // of a start that ended just before it would have done this
+                // Left over if a previous start crashed right after joining.
                 files.remove_join_key();
                 (file, svid, seal, None)
             }
@@ -225,7 +230,8 @@ impl LocalNode {
         Ok((Self(Arc::new(inner)), init))
     }
 
-    /// A gateway of another cluster that answers where this one is to be reached. Takes up to 2 s.
+    /// Finds a gateway of another cluster at one of this gateway's advertised addresses. Takes up
+    /// to 2 s.
     pub(crate) async fn find_occupant(&self) -> Option<AddressOccupant> {
         let addrs = self.addresses();
         let own = Some(&self.cluster().trust_domain);
@@ -242,7 +248,7 @@ impl LocalNode {
         self.0.incarnation
     }
 
-    /// Says on disk that the first start is complete.
+    /// Writes `node.json`, which marks the first start as complete.
     pub(crate) fn finish_first_start(&self) -> Result<(), NodeError> {
         self.0.files.save_node(&self.0.file)
     }
@@ -251,12 +257,12 @@ impl LocalNode {
         self.0.files.registry_dir()
     }
 
-    /// What starts the cluster again from this gateway when a majority of the voters is lost for good.
+    /// The command that recovers the cluster from this gateway after permanent loss of quorum.
     pub(crate) fn recover_command(&self) -> String {
         recover_command(self.0.files.dir(), self.0.seal_key_file.as_deref())
     }
 
-    /// The directories that this gateway writes into, the data directory first.
+    /// The directories that this gateway writes to, the data directory first.
     pub(crate) fn dirs(&self) -> Vec<std::path::PathBuf> {
         vec![self.0.files.dir().to_owned(), self.registry_dir()]
     }
@@ -273,7 +279,7 @@ impl LocalNode {
         &self.0.facts.locality
     }
 
-    /// This gateway as others reach it.
+    /// This gateway's role, locality and advertised addresses.
     pub(crate) fn facts(&self) -> GatewayFacts {
         let mut facts = self.0.facts.clone();
         if let Some(link_addrs) = &*self.0.link_addrs.borrow() {
@@ -282,7 +288,7 @@ impl LocalNode {
         facts
     }
 
-    /// Linked clusters reach this gateway at `addrs` from now on.
+    /// Sets the addresses advertised to linked clusters.
     pub(crate) fn advertise_to_links(&self, addrs: Vec<HostPort>) {
         self.0.link_addrs.send_if_modified(|known| {
             let is_new = known.as_ref() != Some(&addrs);
@@ -291,22 +297,22 @@ impl LocalNode {
         });
     }
 
-    /// Told when [`Self::facts`] changes.
+    /// Subscribes to changes of [`Self::facts`].
     pub(crate) fn watch_facts(&self) -> watch::Receiver<Option<Vec<HostPort>>> {
         self.0.link_addrs.subscribe()
     }
 
-    /// Where it is reached, by whomever.
+    /// All advertised addresses.
     pub(crate) fn addresses(&self) -> Vec<HostPort> {
         addresses(&self.facts())
     }
 
-    /// What people call it, if it has a name.
+    /// The display name, if any.
     pub(crate) fn name(&self) -> Option<&GatewayName> {
         self.0.name.as_ref()
     }
 
-    /// The gateways to turn to while the registry's replica is empty.
+    /// The gateways to contact while the replica is empty.
     pub(crate) fn seeds(&self) -> Vec<GatewayFacts> {
         self.0.file.seeds.clone()
     }
@@ -328,7 +334,7 @@ impl LocalNode {
         self.0.seal.as_ref()
     }
 
-    /// SHA-256 of the root that this gateway's SVID chains to; zeros when no root of the bundle does.
+    /// SHA-256 of the root that this gateway's SVID chains to, or zeros if it is not in the bundle.
     pub(crate) fn own_root(&self) -> [u8; 32] {
         let bundle = self.bundles().get(&self.cluster().trust_domain);
         bundle.and_then(|bundle| bundle.root_of(self.svid().current().chain())).unwrap_or_default()
@@ -339,59 +345,74 @@ impl LocalNode {
         self.0.file.spiffe_id()
     }
 
-    /// The operator's credential: the same at every signing gateway, because it is derived from the seal key.
+    /// The shared operator credential. It is derived from the seal key, so all signing gateways
+    /// have the same one.
     pub(crate) fn credential(&self) -> Option<String> {
         self.credential_for(&[])
     }
 
-    /// The one that replaced it, with the id of that replacement.
+    /// The shared credential after the replacement with this id.
     pub(crate) fn credential_for(&self, replacement: &[u8]) -> Option<String> {
         let seal = self.seal()?.to_hex();
-        let key = causeway_wire::derive_key(&hex32(&seal)?, "causeway operator credential", replacement);
+        let key =
+            causeway_wire::derive_key(&hex32(&seal)?, "causeway operator credential", replacement);
         Some(data_encoding::BASE64URL_NOPAD.encode(&key))
     }
 
-    /// What the log holds of a token's verifier, and back: the verifier under a pad of the seal key and the token's id. The log
-    /// reaches forwarders too, and whoever has a verifier can prove its token; a forwarder has no seal key.
-    pub(crate) fn mask_verifier(&self, id: &[u8; 8], verifier: [u8; 32]) -> Result<[u8; 32], NodeError> {
+    /// Masks or unmasks a token verifier with a pad derived from the seal key and the token id. A
+    /// verifier is enough to prove its token, and the log also reaches forwarders, which have no
+    /// seal key.
+    pub(crate) fn mask_verifier(
+        &self,
+        id: &[u8; 8],
+        verifier: [u8; 32],
+    ) -> Result<[u8; 32], NodeError> {
         let no_key = || NodeError::Seal {
             cluster: self.cluster().name.to_string(),
-            cause: "this gateway has no seal key, without which tokens cannot be made or checked".into(),
+            cause: "this gateway has no seal key, which is needed to create and check tokens"
+                .into(),
         };
         let seal = self.seal().ok_or_else(no_key)?.to_hex();
-        let pad = causeway_wire::derive_key(&hex32(&seal).ok_or_else(no_key)?, "causeway token verifier", id);
+        let pad = causeway_wire::derive_key(
+            &hex32(&seal).ok_or_else(no_key)?,
+            "causeway token verifier",
+            id,
+        );
         Ok(std::array::from_fn(|i| verifier[i] ^ pad[i]))
     }
 
-    /// A secret that no other process knows, for cookies.
+    /// A per-process secret for cookies.
     pub(crate) fn random_secret() -> [u8; 32] {
         rand::random()
     }
 
-    /// The cluster's certificate authority, with the key that the registry holds sealed.
+    /// Unseals the CA key stored in the registry.
     pub(crate) fn unseal_ca(&self, ca: &causeway_catalog::CaState) -> Result<ClusterCa, NodeError> {
         let cluster = self.cluster().name.to_string();
         let failed = |cause: String| NodeError::Seal { cluster: cluster.clone(), cause };
         let seal = self.seal().ok_or_else(|| failed("this gateway has no seal key".into()))?;
-        let sealed: Sealed =
-            causeway_wire::codec::from_slice(&ca.sealed_key).map_err(|error| failed(error.to_string()))?;
-        let key =
-            seal.open(&sealed, &seal_context(self.cluster())).map_err(|error| failed(error.to_string()))?;
-        let root =
-            ca.active_root_der().ok_or_else(|| failed("the registry has no root certificate".into()))?;
+        let sealed: Sealed = causeway_wire::codec::from_slice(&ca.sealed_key)
+            .map_err(|error| failed(error.to_string()))?;
+        let key = seal
+            .open(&sealed, &seal_context(self.cluster()))
+            .map_err(|error| failed(error.to_string()))?;
+        let root = ca
+            .active_root_der()
+            .ok_or_else(|| failed("the registry has no root certificate".into()))?;
         let key = CaKey::from_der(&key).map_err(|error| failed(error.to_string()))?;
         let domain = &self.cluster().trust_domain;
         ClusterCa::from_chain(domain, ca.chain.clone(), key, root.to_vec(), SystemTime::now())
             .map_err(|error| failed(error.to_string()))
     }
 
-    /// The private key of a certificate authority (PKCS#8, RFC 5208) as the registry holds it.
+    /// Seals a CA private key (PKCS#8, RFC 5208) for storage in the registry.
     pub(crate) fn seal_ca_key(&self, key: &[u8]) -> Result<Vec<u8>, NodeError> {
         let cluster = self.cluster().name.to_string();
         let failed = |cause: String| NodeError::Seal { cluster: cluster.clone(), cause };
         let seal = self.seal().ok_or_else(|| failed("this gateway has no seal key".into()))?;
-        let sealed =
-            seal.seal(key, &seal_context(self.cluster())).map_err(|error| failed(error.to_string()))?;
+        let sealed = seal
+            .seal(key, &seal_context(self.cluster()))
+            .map_err(|error| failed(error.to_string()))?;
         causeway_wire::codec::to_vec(&sealed).map_err(|error| failed(error.to_string()))
     }
 
@@ -403,10 +424,10 @@ impl LocalNode {
         Ok(())
     }
 
-    /// A new SVID for this gateway, signed with the cluster's key.
+    /// Issues this gateway a new SVID with the cluster's CA.
     pub(crate) fn sign_own(&self, ca: &ClusterCa) -> Result<(), NodeError> {
-        let key = KeyPair::generate().map_err(NodeError::identity("a new key"))?;
-        let csr = key.csr().map_err(NodeError::identity("a certificate request"))?;
+        let key = KeyPair::generate().map_err(NodeError::identity("generating a key"))?;
+        let csr = key.csr().map_err(NodeError::identity("creating a certificate request"))?;
         let ttl = causeway_identity::GATEWAY_SVID_TTL;
         let chain = ca
             .sign_svid(&csr, &self.spiffe_id(), SystemTime::now(), ttl)
@@ -419,28 +440,34 @@ fn hex32(text: &str) -> Option<[u8; 32]> {
     data_encoding::HEXLOWER_PERMISSIVE.decode(text.as_bytes()).ok()?.try_into().ok()
 }
 
-/// What the seal of the certificate authority's key is bound to.
+/// The associated data for sealing the CA key.
 pub(crate) fn seal_context(cluster: &ClusterFacts) -> Vec<u8> {
     format!("causeway ca {}", cluster.trust_domain).into_bytes()
 }
 
 fn check_matches_config(config: &GatewayConfig, file: &NodeFile) -> Result<(), NodeError> {
     let path = config.data_dir.display().to_string();
-    let other = |found: String, wanted: String| NodeError::OtherCluster { path: path.clone(), found, wanted };
+    let other = |found: String, wanted: String| NodeError::OtherCluster {
+        path: path.clone(),
+        found,
+        wanted,
+    };
     if file.cluster.name != config.cluster {
         return Err(other(file.cluster.name.to_string(), config.cluster.to_string()));
     }
     if let Some(token) = &config.join
         && token.core.trust_domain != file.cluster.trust_domain
     {
-        let named =
-            |cluster: &dyn std::fmt::Display, domain: &dyn std::fmt::Display| format!("{cluster} ({domain})");
+        let named = |cluster: &dyn std::fmt::Display, domain: &dyn std::fmt::Display| {
+            format!("{cluster} ({domain})")
+        };
         return Err(other(
             named(&file.cluster.name, &file.cluster.trust_domain),
             named(&token.core.cluster, &token.core.trust_domain),
         ));
     }
-    if let Some(domain) = config.trust_domain.as_ref().filter(|domain| **domain != file.cluster.trust_domain)
+    if let Some(domain) =
+        config.trust_domain.as_ref().filter(|domain| **domain != file.cluster.trust_domain)
     {
         return Err(other(file.cluster.trust_domain.to_string(), domain.to_string()));
     }
@@ -450,14 +477,16 @@ fn check_matches_config(config: &GatewayConfig, file: &NodeFile) -> Result<(), N
     Ok(())
 }
 
-/// Where a gateway is reached, by whomever.
+/// All addresses that a gateway advertises.
 fn addresses(facts: &GatewayFacts) -> Vec<HostPort> {
     let mut addrs = facts.cluster_addrs.clone();
-    addrs.extend(facts.link_addrs.iter().filter(|addr| !facts.cluster_addrs.contains(addr)).cloned());
+    addrs.extend(
+        facts.link_addrs.iter().filter(|addr| !facts.cluster_addrs.contains(addr)).cloned(),
+    );
     addrs
 }
 
-/// Refuses to make a cluster that exists: a second replica that is started like the first one would.
+/// Refuses to create a cluster that already exists, as a second replica with the same flags would.
 async fn check_cluster_is_new(
     config: &GatewayConfig,
     listen: &[SocketAddr],
@@ -467,16 +496,20 @@ async fn check_cluster_is_new(
     let query = OccupantQuery { addrs: &addrs, listen, own: None, settings: &config.transport };
     let Some(occupant) = find_occupant(query).await else { return Ok(()) };
     if occupant.belongs_to(&config.cluster, config.trust_domain.as_ref()) {
-        return Err(NodeError::Exists { cluster: config.cluster.to_string(), occupant: Box::new(occupant) });
+        return Err(NodeError::Exists {
+            cluster: config.cluster.to_string(),
+            occupant: Box::new(occupant),
+        });
     }
     tracing::warn!(
         addr = %occupant.addr, gateway = %occupant.id,
-        "a gateway of another cluster answers at an address that this one advertises: others will not reach this one there"
+        "a gateway of another cluster responds at an address that this gateway advertises: this \
+         gateway is unreachable there"
     );
     Ok(())
 }
 
-/// This gateway as others reach it: what it advertises, else what it listens on.
+/// This gateway's facts, using the advertised addresses or else the listen addresses.
 fn advertised_facts(config: &GatewayConfig, listen: &[SocketAddr], node: NodeId) -> GatewayFacts {
     let told = |scope: AdvertiseScope| -> Vec<HostPort> {
         let told: Vec<HostPort> = config
@@ -485,7 +518,10 @@ fn advertised_facts(config: &GatewayConfig, listen: &[SocketAddr], node: NodeId)
             .filter(|told| told.scope == scope || told.scope == AdvertiseScope::All)
             .map(|told| told.addr.clone())
             .collect();
-        let own = listen.iter().filter(|addr| !addr.ip().is_unspecified()).map(|&addr| HostPort::from(addr));
+        let own = listen
+            .iter()
+            .filter(|addr| !addr.ip().is_unspecified())
+            .map(|&addr| HostPort::from(addr));
         if told.is_empty() { own.collect() } else { told }
     };
     GatewayFacts {

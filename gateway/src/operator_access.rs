@@ -1,5 +1,5 @@
-//! What operators reach this gateway by: the admin API's certificate and the context of the command line, kept true while the roots
-//! rotate and gateways come and go.
+//! Keeps the admin API's certificate and the CLI context up to date as roots rotate and gateways
+//! change.
 
 mod admin_addresses;
 
@@ -22,59 +22,67 @@ use tokio::sync::watch;
 
 const LOG_TARGET: &str = "causeway_gateway::operator";
 
-/// How long the admin API's certificate lives; it is made anew at every start, when the roots change, and in time.
+/// Lifetime of the admin API's certificate. It is reissued at every start, when the active root
+/// changes, and before it expires.
 const CERT_TTL: Duration = Duration::from_secs(365 * 24 * 3600);
-/// When it is made anew.
+/// Age at which the certificate is reissued.
 const CERT_RENEW_AFTER: Duration = Duration::from_secs(240 * 24 * 3600);
-/// How often it is looked whether something changed.
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
 
-/// Serves the admin API at `addr` and writes the context; nothing on a forwarder.
+/// Serves the admin API at `addr` and writes the context. Does nothing on a forwarder.
 pub(crate) fn serve(
     (state, peers): (&GatewayState, &ClusterPeers),
     config: &GatewayConfig,
     addr: SocketAddr,
 ) -> anyhow::Result<Option<SocketAddr>> {
-    let (Some(credential), GatewayRole::Gateway) = (state.node.credential(), state.node.role()) else {
-        tracing::warn!(target: LOG_TARGET, "a forwarder holds no signing key and serves no admin API: --admin is ignored");
+    let (Some(credential), GatewayRole::Gateway) = (state.node.credential(), state.node.role())
+    else {
+        tracing::warn!(
+            target: LOG_TARGET,
+            "a forwarder holds no signing key and serves no admin API: --admin is ignored"
+        );
         return Ok(None);
     };
     let listener = bind_tcp("admin API (HTTPS)", "--admin", addr)?;
     let local = listener.local_addr()?;
     let names = AdminAddresses::new(local, &config.admin_names, &state.node.facts());
     if let Some(reached) = &names.external {
-        // set once, by the one start of this gateway
+        // Only set once, at startup.
         let _ = state.admin.set(reached.clone());
     }
-    // before the certificate is made, so that no change is missed
+    // Read before issuing the certificate, so that no change is missed.
     let signed_by = signer_revision(state);
     let (tls, reloads) = watch::channel(issue_tls_config(state, &names.cert_names)?);
     let router = admin::router(state.clone(), peers.clone(), credential.clone());
-    state.tasks.spawn_critical("admin API", serve_https(listener, reloads, router, state.tasks.token()));
-    let here = || HostPort::from(SocketAddr::from((Ipv4Addr::LOCALHOST, local.port())));
-    let context = ContextWriter::new(state, config, &names.external.unwrap_or_else(here), credential);
     state
         .tasks
-        .spawn_critical("operator access", run(state.clone(), names.cert_names, (tls, signed_by), context));
+        .spawn_critical("admin API", serve_https(listener, reloads, router, state.tasks.token()));
+    let here = || HostPort::from(SocketAddr::from((Ipv4Addr::LOCALHOST, local.port())));
+    let context =
+        ContextWriter::new(state, config, &names.external.unwrap_or_else(here), credential);
+    state.tasks.spawn_critical(
+        "operator access",
+        run(state.clone(), names.cert_names, (tls, signed_by), context),
+    );
     Ok(Some(local))
 }
 
-/// TLS with a new certificate for `names`, of the root that signs now.
+/// Builds a TLS configuration with a new certificate for `names` from the active root.
 fn issue_tls_config(state: &GatewayState, names: &[String]) -> anyhow::Result<Arc<ServerConfig>> {
     let key = KeyPair::generate()?;
     let chain = state.ca()?.sign_web(&key.csr()?, names, SystemTime::now(), CERT_TTL)?;
     Ok(web_server_config(chain, &key)?)
 }
 
-/// The certificate in use, and since which revision its signer signs.
+/// The current TLS configuration, and the revision that activated its root.
 type AdminTls = (watch::Sender<Arc<ServerConfig>>, Option<Revision>);
 
-/// The revision since which the root signs that does.
+/// The revision that activated the current root.
 fn signer_revision(state: &GatewayState) -> Option<Revision> {
     state.catalog().cluster().map(|cluster| cluster.ca.activated)
 }
 
-/// Follows the roots and the other gateways until the process stops.
+/// Updates the certificate and the context until shutdown.
 async fn run(
     state: GatewayState,
     names: Vec<String>,
@@ -100,29 +108,37 @@ async fn run(
                 tracing::info!(target: LOG_TARGET, "the admin API has a new certificate");
             }
             Err(error) => {
-                tracing::warn!(target: LOG_TARGET, "the admin API keeps its certificate for now: {error}")
+                tracing::warn!(
+                    target: LOG_TARGET,
+                    "cannot renew the admin API's certificate; keeping the current one: {error}"
+                )
             }
         }
     }
 }
 
-/// The context that this gateway writes: the cluster's first gateway under the cluster's name, every other one only when it is
-/// told a name.
+/// Writes this gateway's CLI context. The first gateway defaults to the cluster's name. Others
+/// write one only if given a name.
 struct ContextWriter {
     name: Option<String>,
     admin: String,
-    /// The cluster's, until it is replaced.
+    /// The cluster's original shared credential.
     credential: String,
-    /// The folder of contexts in the data directory, for where the usual one cannot be written.
+    /// Context directory inside the data directory, used if the usual one is not writable.
     fallback_dir: PathBuf,
     written: Option<ContextFile>,
     failed: bool,
 }
 
 impl ContextWriter {
-    fn new(state: &GatewayState, config: &GatewayConfig, admin: &HostPort, credential: String) -> Self {
-        let joined =
-            config.join.is_some() || state.node.seeds().iter().all(|seed| seed.node != state.node.id());
+    fn new(
+        state: &GatewayState,
+        config: &GatewayConfig,
+        admin: &HostPort,
+        credential: String,
+    ) -> Self {
+        let joined = config.join.is_some()
+            || state.node.seeds().iter().all(|seed| seed.node != state.node.id());
         let name = match &config.context {
             None if joined => None,
             None => Some(state.node.cluster().name.to_string()),
@@ -132,7 +148,7 @@ impl ContextWriter {
         Self { name, admin: url(admin), credential, fallback_dir, written: None, failed: false }
     }
 
-    /// The context as it should be now.
+    /// The context that should be on disk.
     fn desired(&self, state: &GatewayState) -> ContextFile {
         let catalog = state.catalog();
         let roots = state.own_bundle(&catalog).roots;
@@ -148,7 +164,7 @@ impl ContextWriter {
     fn write_if_changed(&mut self, state: &GatewayState) {
         let Some(name) = &self.name else { return };
         let desired = self.desired(state);
-        // a gateway that is away for a moment stays in it
+        // A gateway that is briefly down stays in the context.
         let up_to_date = self.written.as_ref().is_some_and(|written| {
             let full = written.also.len() >= MAX_FALLBACK_ADDRS;
             let same = written.ca == desired.ca && written.credential == desired.credential;
@@ -157,30 +173,36 @@ impl ContextWriter {
         if up_to_date {
             return;
         }
-        let usual =
-            context_dir(|name| std::env::var_os(name)).and_then(|dir| write(&dir, name, desired.clone()));
+        let usual = context_dir(|name| std::env::var_os(name))
+            .and_then(|dir| write(&dir, name, desired.clone()));
         let fallback_dir = self.fallback_dir.clone();
-        let (path, written) = match usual
-            .or_else(|error| write(&fallback_dir, name, desired).map_err(|_| error))
-        {
-            Ok(done) => done,
-            Err(error) => {
-                if !std::mem::replace(&mut self.failed, true) {
-                    tracing::warn!(target: LOG_TARGET, context = name, %error, "the CLI context could not be written; it is tried again");
+        let (path, written) =
+            match usual.or_else(|error| write(&fallback_dir, name, desired).map_err(|_| error)) {
+                Ok(done) => done,
+                Err(error) => {
+                    if !std::mem::replace(&mut self.failed, true) {
+                        tracing::warn!(
+                            target: LOG_TARGET, context = name, %error,
+                            "cannot write the CLI context; retrying"
+                        );
+                    }
+                    return;
                 }
-                return;
-            }
-        };
+            };
         if path.starts_with(&fallback_dir) {
             tracing::warn!(
                 target: LOG_TARGET,
                 context = name, path = %path.display(),
-                "the CLI context is in the data directory, because its usual folder cannot be written: copy it to the operators' \
-                 ~/.config/causeway/contexts, or run `CAUSEWAY_CONTEXT_DIR={} causeway status` here",
+                "the CLI context is in the data directory, because its usual directory is not \
+                 writable: copy it to the operators' ~/.config/causeway/contexts, or run \
+                 `CAUSEWAY_CONTEXT_DIR={} causeway status` here",
                 fallback_dir.display()
             );
         } else {
-            tracing::info!(target: LOG_TARGET, context = name, path = %path.display(), "CLI context written");
+            tracing::info!(
+                target: LOG_TARGET, context = name, path = %path.display(),
+                "CLI context written"
+            );
         }
         (self.written, self.failed) = (Some(written), false);
     }
@@ -190,36 +212,43 @@ fn url(addr: &impl std::fmt::Display) -> String {
     format!("https://{addr}")
 }
 
-/// Writes `context` as `name` into the folder `dir`; returns where it is, and what is in it.
-fn write(dir: &Path, name: &str, mut context: ContextFile) -> Result<(PathBuf, ContextFile), ContextError> {
+/// Writes `context` as `name` in `dir`. Returns its path and final contents.
+fn write(
+    dir: &Path,
+    name: &str,
+    mut context: ContextFile,
+) -> Result<(PathBuf, ContextFile), ContextError> {
     let path = context_path(dir, name)?;
     merge_or_back_up(&path, &mut context)?;
     context.write(&path)?;
     Ok((path, context))
 }
 
-/// Whether `url` is of no machine in particular, as in contexts of earlier releases.
+/// Whether `url` has a wildcard address, as contexts from earlier releases may.
 fn is_unspecified(url: &str) -> bool {
     let addr = url.strip_prefix("https://").and_then(|addr| addr.parse::<HostPort>().ok());
     addr.is_some_and(|addr| addr.is_unspecified())
 }
 
-/// A context of the same name that leads to another cluster is kept beside the new one; of one that leads to the same cluster the
-/// further gateways are kept, which an operator may have added.
+/// Backs up an existing context for another cluster. For the same cluster, keeps its fallback
+/// gateways, which an operator may have added.
 fn merge_or_back_up(path: &Path, context: &mut ContextFile) -> Result<(), ContextError> {
     let Ok(old) = ContextFile::read(path) else { return Ok(()) };
-    // the roots change in a rotation, and the credential when it is replaced
+    // Either may differ: the roots after a rotation, the credential after a replacement.
     if old.credential == context.credential || old.ca == context.ca {
         let others = old.also.into_iter().chain([old.admin]);
         let others = others.filter(|url| *url != context.admin && !is_unspecified(url));
-        // those that live first
+        // Live gateways come first.
         let mut seen = BTreeSet::new();
         let all = context.also.drain(..).chain(others).filter(|url| seen.insert(url.clone()));
         context.also = all.take(MAX_FALLBACK_ADDRS).collect();
         return Ok(());
     }
     let kept = path.with_extension("toml.old");
-    tracing::warn!(target: LOG_TARGET, kept = %kept.display(), "a CLI context of this name led to another cluster; it is kept under another name");
+    tracing::warn!(
+        target: LOG_TARGET, kept = %kept.display(),
+        "a CLI context with this name belonged to another cluster; saved it under another name"
+    );
     old.write(&kept)
 }
 

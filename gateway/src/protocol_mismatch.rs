@@ -1,18 +1,25 @@
-//! Ports that somebody takes to speak something else than their service declares. Callers go by the declaration.
+//! Finds ports whose configured protocol differs from the service's declaration. Clients follow the
+//! declaration.
 
 use causeway_model::{PortSet, Protocol, ServiceName, ServicePort};
 
-/// The stable word for it.
+/// Stable reason code.
 pub(crate) const REASON: &str = "protocol-differs";
 
-/// The ports of `service` that are `said` to speak something else than is `declared`, each as a clause. On a port of TCP requests are looked
-/// for, so that it may be said to be one of HTTP or gRPC.
-pub(crate) fn differences(service: &ServiceName, claimed: &PortSet, declared: &PortSet) -> Vec<String> {
+/// Describes each port whose `claimed` protocol differs from the `declared` one. TCP ports use
+/// protocol detection, so HTTP and gRPC match them.
+pub(crate) fn differences(
+    service: &ServiceName,
+    claimed: &PortSet,
+    declared: &PortSet,
+) -> Vec<String> {
     let clause = |port: ServicePort| {
         let (claimed, declared) = (port.protocol, declared.protocol(port.key())?);
         let fits = claimed == declared || (declared == Protocol::Tcp && claimed.may_carry_http());
         let port = port.port;
-        (!fits).then(|| format!("service {service} declares port {port} as {declared}, not as {claimed}"))
+        (!fits).then(|| {
+            format!("service {service} declares port {port} as {declared}, not as {claimed}")
+        })
     };
     claimed.as_declared(declared).iter().filter_map(clause).collect()
 }

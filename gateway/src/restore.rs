@@ -1,9 +1,9 @@
-//! A cluster that lost its gateways, started again from a backup of its registry.
+//! Restores a cluster that lost its gateways from a registry backup.
 //!
-//! The backup holds the certificate authority's key sealed, so the seal key is needed beside it: it is `seal.key` in the data
-//! directory of every signing gateway. The new gateway has a node id of its own; the old ones are removed for good, because their
-//! replicas belong to the group that was lost, and two groups of one cluster would contradict each other.
-//! [`recover`] does the same with the registry of a gateway that was stopped, in its own data directory.
+//! The CA key in the backup is sealed, so the seal key is needed too: `seal.key` in the data
+//! directory of any signing gateway. The new gateway gets a new node id. The old gateways are
+//! removed permanently, because their replicas belong to the lost Raft group and two groups would
+//! diverge. [`recover`] does the same in place from a stopped gateway's registry.
 
 mod command_line;
 mod recover;
@@ -12,7 +12,9 @@ pub(crate) use command_line::recover_command;
 pub use recover::{Recovered, recover};
 
 use crate::node::{GatewayDataDir, NodeError, NodeFile, encode_roots, seal_context};
-use causeway_identity::{CaKey, ClusterCa, GATEWAY_SVID_TTL, IdentityError, KeyPair, SealKey, Sealed, Svid};
+use causeway_identity::{
+    CaKey, ClusterCa, GATEWAY_SVID_TTL, IdentityError, KeyPair, SealKey, Sealed, Svid,
+};
 use causeway_model::{ClusterName, GatewayFacts, GatewayRole, NodeId, Revision, SpiffeId};
 use causeway_store::{BackupError, RegistryBackup, StoreConfig, StoreError};
 use std::path::{Path, PathBuf};
@@ -29,45 +31,47 @@ pub enum RestoreError {
         /// What is wrong with it.
         source: BackupError,
     },
-    /// The disk refused.
+    /// A data directory operation failed.
     #[error(transparent)]
     Node(#[from] NodeError),
-    /// The directory is somebody's already.
-    #[error("{path} holds a gateway already: give an empty --data-dir")]
+    /// The directory is already in use.
+    #[error("{path} already contains a gateway: use an empty --data-dir")]
     Occupied {
         /// The directory.
         path: PathBuf,
     },
     /// There is nothing to recover.
     #[error(
-        "{path} is not the data directory of a signing gateway: give that of a gateway of the cluster, the one that was used last"
+        "{path} is not the data directory of a signing gateway: use that of the cluster's most \
+         recently running gateway"
     )]
     NoGateway {
         /// The directory.
         path: PathBuf,
     },
-    /// The key does not open the certificate authority.
+    /// The seal key cannot unseal the CA key.
     #[error(
-        "the seal key in {path} does not open the certificate authority of the backup ({cause}): give seal.key of a signing gateway of cluster {cluster}"
+        "the seal key in {path} does not unseal the backup's certificate authority ({cause}): use \
+         seal.key from a signing gateway of cluster {cluster}"
     )]
     WrongKey {
         /// The file with the key.
         path: PathBuf,
         /// The backup's cluster.
         cluster: ClusterName,
-        /// Why it does not.
+        /// Why unsealing failed.
         cause: String,
     },
-    /// Certificates or keys.
-    #[error("the restored gateway's identity: {0}")]
+    /// A certificate or key operation failed.
+    #[error("cannot create the restored gateway's identity: {0}")]
     Identity(#[from] IdentityError),
-    /// The registry cannot be made.
+    /// The registry cannot be created.
     #[error(transparent)]
     Store(#[from] StoreError),
 }
 
 impl RestoreError {
-    /// A stable word.
+    /// Stable reason code.
     pub fn reason(&self) -> &'static str {
         match self {
             Self::Backup { source, .. } => source.reason(),
@@ -90,18 +94,19 @@ pub struct Restored {
     pub node: NodeId,
     /// The backup's revision.
     pub revision: Revision,
-    /// The first revision of the restored registry is after this one.
+    /// The restored registry's revisions start after this one.
     pub continues_after: Revision,
-    /// When the backup was taken, in seconds since 1970.
+    /// When the backup was taken, in seconds since the Unix epoch.
     pub created_at: u64,
-    /// The gateways that are no more.
+    /// The removed gateways.
     pub removed: Vec<NodeId>,
 }
 
-/// Makes `data_dir` the directory of a new gateway whose registry is that of `backup`. Blocks; no gateway may be running there.
+/// Initializes `data_dir` for a new gateway with the registry from `backup`. No gateway may be
+/// running there. Blocks.
 ///
 /// # Errors
-/// See [`RestoreError`]; nothing is left in the directory that a gateway would start from.
+/// See [`RestoreError`]. A failure leaves nothing that a gateway would start from.
 pub fn restore(
     backup: &[u8],
     from: &Path,
@@ -117,7 +122,7 @@ pub fn restore(
     write_data_dir(&files, backup, seal_key_file)
 }
 
-/// Writes the files of a new gateway whose registry is that of `backup`.
+/// Writes the files of a new gateway with the registry from `backup`.
 fn write_data_dir(
     files: &GatewayDataDir,
     backup: RegistryBackup,
@@ -132,7 +137,7 @@ fn write_data_dir(
     let Some(cluster) = catalog.cluster().cloned() else {
         return Err(StoreError::NotInitialised.into());
     };
-    // where it is reached it says itself, when it is started
+    // The gateway publishes its addresses when it starts.
     let facts = GatewayFacts {
         node,
         role: GatewayRole::Gateway,
@@ -158,7 +163,7 @@ fn write_data_dir(
     if let Some(seal) = &seal {
         files.save_seal(seal)?;
     }
-    // the last, because it makes the directory a gateway's
+    // Written last, because it marks the directory as complete.
     let file = NodeFile {
         cluster: cluster.facts,
         node,
@@ -170,18 +175,27 @@ fn write_data_dir(
     Ok(restored)
 }
 
-fn open_ca(backup: &RegistryBackup, seal: Option<&SealKey>, path: &Path) -> Result<ClusterCa, RestoreError> {
+fn open_ca(
+    backup: &RegistryBackup,
+    seal: Option<&SealKey>,
+    path: &Path,
+) -> Result<ClusterCa, RestoreError> {
     let wrong = |cause: String| RestoreError::WrongKey {
         path: path.to_owned(),
         cluster: backup.cluster.clone(),
         cause,
     };
     let cluster = backup.catalog.cluster().ok_or(StoreError::NotInitialised)?;
-    let seal = seal.ok_or_else(|| wrong("there is none".to_owned()))?;
-    let sealed: Sealed =
-        causeway_wire::codec::from_slice(&cluster.ca.sealed_key).map_err(|error| wrong(error.to_string()))?;
-    let key = seal.open(&sealed, &seal_context(&cluster.facts)).map_err(|error| wrong(error.to_string()))?;
-    let root = cluster.ca.active_root_der().ok_or_else(|| wrong("it has no root certificate".to_owned()))?;
+    let seal = seal.ok_or_else(|| wrong("no key found".to_owned()))?;
+    let sealed: Sealed = causeway_wire::codec::from_slice(&cluster.ca.sealed_key)
+        .map_err(|error| wrong(error.to_string()))?;
+    let key = seal
+        .open(&sealed, &seal_context(&cluster.facts))
+        .map_err(|error| wrong(error.to_string()))?;
+    let root = cluster
+        .ca
+        .active_root_der()
+        .ok_or_else(|| wrong("it has no root certificate".to_owned()))?;
     let key = CaKey::from_der(&key)?;
     let chain = cluster.ca.chain.clone();
     Ok(ClusterCa::from_chain(&backup.trust_domain, chain, key, root.to_vec(), SystemTime::now())?)

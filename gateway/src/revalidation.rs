@@ -1,26 +1,28 @@
-//! Live connections are judged again whenever it changes whom this gateway believes.
+//! Re-evaluates open connections whenever the trust bundles change.
 
 use causeway_identity::{BundleStore, VerifyError};
 use causeway_transport::{Connection, peer_chain};
 use causeway_wire::CloseCode;
 
-/// Waits until the peer of `connection` is not believed any more, and says why; for ever if it showed no certificate.
+/// Waits until the peer of `connection` is no longer trusted and returns the close reason. Never
+/// returns for a peer without a certificate.
 ///
-/// A root that is dropped at the end of a rotation ends no connection: nobody gets a new one with it, and those that stand were
-/// made while it was good. What ends them is a revocation, or the end of the link; a link's own session says its farewell first,
-/// so only a revocation ends one of those (`link`).
+/// Dropping a root after a rotation closes no connections, because they were established while it
+/// was valid. A revocation or the removal of the link does. If `is_link` is set only a revocation
+/// counts, because a link session sends its own close message.
 pub(crate) async fn wait_until_untrusted(
     bundles: &BundleStore,
     connection: &Connection,
     is_link: bool,
 ) -> (CloseCode, String) {
-    // asked for before the first judgement, so that no change is missed
+    // Subscribe before the first check, so that no change is missed.
     let mut changes = bundles.changes();
     let Some(chain) = peer_chain(connection) else { return std::future::pending().await };
     let peer_trust = match bundles.peer_trust(&chain) {
         Ok(peer_trust) => peer_trust,
         Err(error) => {
-            return close_reason_for(&error).unwrap_or((CloseCode::WrongIdentity, error.to_string()));
+            return close_reason_for(&error)
+                .unwrap_or((CloseCode::WrongIdentity, error.to_string()));
         }
     };
     loop {
@@ -36,16 +38,18 @@ pub(crate) async fn wait_until_untrusted(
     }
 }
 
-/// How a connection is closed whose peer is refused for `error`; nothing where it stays.
+/// The close code and message for `error`, or `None` if the connection stays open.
 fn close_reason_for(error: &VerifyError) -> Option<(CloseCode, String)> {
     let code = match error {
         VerifyError::BadSignature { .. } => return None,
         VerifyError::UnknownTrustDomain { .. } => CloseCode::NotLinked,
         _ => CloseCode::Revoked,
     };
-    // the peer reads it: it is told nothing of whom else this gateway believes
+    // The peer sees this message, so it must not list other trusted domains.
     let message = match error {
-        VerifyError::UnknownTrustDomain { id, .. } => format!("the link to the cluster of {id} was removed"),
+        VerifyError::UnknownTrustDomain { id, .. } => {
+            format!("the link to the cluster of {id} was removed")
+        }
         error => error.to_string(),
     };
     Some((code, message))

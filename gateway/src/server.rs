@@ -1,9 +1,9 @@
-//! The gateway's own connections: who may speak which protocol.
+//! Accepts control-plane connections and decides who may use which protocol.
 //!
-//! One endpoint serves three protocols. The certificate decides who is there, ALPN what is spoken, and this table whether
-//! the two go together (design section 7): `causeway-raft/1` gateways and forwarders of this trust domain, or a join token;
-//! `causeway-link/1` gateways of a linked trust domain, and no forwarders, or a link token; `causeway-ctl/1` workloads of this
-//! trust domain, or a join token.
+//! One endpoint serves three protocols, selected by ALPN (design section 7). `causeway-raft/1` is
+//! for gateways and forwarders of this trust domain, `causeway-link/1` for gateways (not
+//! forwarders) of linked trust domains, and `causeway-ctl/1` for workloads of this trust domain. A
+//! client without a certificate may only present a join or link token.
 
 use crate::cluster_peers::ClusterPeers;
 use crate::revalidation::wait_until_untrusted;
@@ -16,16 +16,16 @@ use causeway_transport::{
 use causeway_wire::{CloseCode, alpn as protocols};
 use std::time::Duration;
 
-/// How long a handshake may take.
 const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(5);
-/// Connections in handshake before new ones must prove their address (RFC 9000 section 8.1.2).
+/// Number of open connections above which new clients must validate their address (RFC 9000 section
+/// 8.1.2).
 const RETRY_THRESHOLD: usize = 256;
-/// What sidecars and strangers always leave to gateways of this cluster and of linked ones, and to handshakes.
+/// Connections reserved for other gateways and for handshakes.
 const RESERVED_CONNECTIONS: usize = 10_000;
-/// The most connections, those in handshake included.
+/// Maximum number of connections, including those in handshake.
 const MAX_CONNECTIONS: usize = MAX_SESSIONS + MAX_ANONYMOUS + RESERVED_CONNECTIONS;
 
-/// A protocol of the control plane.
+/// A control-plane protocol.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum ControlProtocol {
     Raft,
@@ -33,20 +33,20 @@ pub(crate) enum ControlProtocol {
     Control,
 }
 
-/// Who speaks.
+/// The kind of client on a connection.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum ClientRole {
-    /// A gateway of this cluster, and the role that its certificate gives it.
+    /// A gateway of this cluster, with the role in its certificate.
     Sibling(NodeId, GatewayRole),
-    /// A gateway of another trust domain; no forwarder.
+    /// A gateway of another trust domain. Never a forwarder.
     Gateway(SpiffeId),
     /// A workload of this cluster.
     Workload(SpiffeId),
-    /// Nobody yet: it has no certificate and must show a token.
+    /// A client without a certificate, which must present a token.
     Anonymous,
 }
 
-/// Whether `identity` may speak `protocol` to a gateway of trust domain `own`.
+/// Checks that `identity` may use `protocol` on a gateway of trust domain `own`.
 pub(crate) fn admit(
     protocol: ControlProtocol,
     identity: Option<&SpiffeId>,
@@ -61,22 +61,32 @@ pub(crate) fn admit(
         (ControlProtocol::Raft, SpiffeRole::Forwarder(node), true) => {
             Ok(ClientRole::Sibling(node, GatewayRole::Forwarder))
         }
-        (ControlProtocol::Link, SpiffeRole::Gateway(_), false) => Ok(ClientRole::Gateway(id.clone())),
-        (ControlProtocol::Control, SpiffeRole::Workload { .. }, true) => Ok(ClientRole::Workload(id.clone())),
+        (ControlProtocol::Link, SpiffeRole::Gateway(_), false) => {
+            Ok(ClientRole::Gateway(id.clone()))
+        }
+        (ControlProtocol::Control, SpiffeRole::Workload { .. }, true) => {
+            Ok(ClientRole::Workload(id.clone()))
+        }
         _ => {
             let allowed = match protocol {
                 ControlProtocol::Raft => format!("a gateway or forwarder of {own}"),
                 ControlProtocol::Link => {
-                    format!("a gateway of another trust domain than {own}, and a forwarder holds no links")
+                    format!(
+                        "a gateway of a trust domain other than {own}, and a forwarder holds no \
+                         links"
+                    )
                 }
                 ControlProtocol::Control => format!("a workload of {own}"),
             };
-            Err((CloseCode::WrongRole, format!("{id} may not speak this protocol here: it is for {allowed}")))
+            Err((
+                CloseCode::WrongRole,
+                format!("{id} may not use this protocol here: it is for {allowed}"),
+            ))
         }
     }
 }
 
-/// Takes connections until the endpoint is closed.
+/// Accepts connections until the endpoint is closed.
 pub(crate) async fn run(state: GatewayState, peers: ClusterPeers) {
     let stop = state.tasks.token();
     loop {
@@ -85,7 +95,7 @@ pub(crate) async fn run(state: GatewayState, peers: ClusterPeers) {
             () = stop.cancelled() => return,
         };
         let Some(incoming) = incoming else {
-            // the endpoint was closed: the process is about to stop
+            // The endpoint was closed, so the process is shutting down.
             stop.cancelled().await;
             return;
         };
@@ -97,7 +107,7 @@ pub(crate) async fn run(state: GatewayState, peers: ClusterPeers) {
             && !incoming.remote_address_validated()
             && incoming.may_retry()
         {
-            // it comes back with a token for its address; an address that was made up does not
+            // A real client returns with the retry token. A spoofed address cannot.
             let _ = incoming.retry();
             continue;
         }
@@ -113,17 +123,17 @@ async fn serve(state: GatewayState, peers: ClusterPeers, incoming: Incoming) {
         Ok(Ok(connection)) => connection,
         Ok(Err(error)) => {
             let cause = close_reason_text(&error);
-            // a gateway calls several addresses and gives up all but one; and one that starts does not know
-            // everybody yet
+            // Expected failures: a gateway dials several addresses and keeps one, and a starting
+            // gateway lacks some trust bundles.
             if close_reason(&error) == "closed-by-peer" || !state.readiness_blockers().is_empty() {
-                tracing::debug!(%remote, cause, "a handshake failed");
+                tracing::debug!(%remote, cause, "handshake failed");
             } else {
-                tracing::info!(%remote, cause, "a handshake failed");
+                tracing::info!(%remote, cause, "handshake failed");
             }
             return;
         }
         Err(_) => {
-            tracing::debug!(%remote, "a handshake did not finish in time");
+            tracing::debug!(%remote, "handshake timed out");
             return;
         }
     };
@@ -144,7 +154,7 @@ async fn dispatch(
         Some(name) if name == protocols::CTL => ControlProtocol::Control,
         other => {
             let name = other.map(String::from_utf8_lossy).unwrap_or_default().into_owned();
-            return Err((CloseCode::ProtocolViolation, format!("no protocol {name:?} is served here")));
+            return Err((CloseCode::ProtocolViolation, format!("unsupported protocol {name:?}")));
         }
     };
     let identity = match peer_identity(connection) {
@@ -153,11 +163,11 @@ async fn dispatch(
         Err(error) => return Err((CloseCode::WrongIdentity, error.to_string())),
     };
     let client = admit(protocol, identity.as_ref(), &state.node.cluster().trust_domain)?;
-    // all three protocols take strangers, and nobody is known to be more than that yet
+    // All three protocols accept anonymous clients, so they share one limit.
     let _anonymous = match client {
-        ClientRole::Anonymous => {
-            Some(state.open_anonymous().map_err(|limit| (CloseCode::Overloaded, limit.to_string()))?)
-        }
+        ClientRole::Anonymous => Some(
+            state.open_anonymous().map_err(|limit| (CloseCode::Overloaded, limit.to_string()))?,
+        ),
         _ => None,
     };
     let serving = async {
@@ -165,7 +175,9 @@ async fn dispatch(
             (ControlProtocol::Link, ClientRole::Gateway(id)) => {
                 links::serve(state.clone(), connection.clone(), Some(id)).await
             }
-            (ControlProtocol::Link, _) => links::serve(state.clone(), connection.clone(), None).await,
+            (ControlProtocol::Link, _) => {
+                links::serve(state.clone(), connection.clone(), None).await
+            }
             (ControlProtocol::Raft, ClientRole::Sibling(node, role)) => {
                 peers.serve(state, connection, node, role).await
             }
@@ -173,12 +185,16 @@ async fn dispatch(
             (ControlProtocol::Control, ClientRole::Workload(id)) => {
                 sessions::serve(state.clone(), connection.clone(), Some(id)).await
             }
-            (ControlProtocol::Control, _) => sessions::serve(state.clone(), connection.clone(), None).await,
+            (ControlProtocol::Control, _) => {
+                sessions::serve(state.clone(), connection.clone(), None).await
+            }
         }
     };
     tokio::select! {
         () = serving => Ok(()),
-        refused = wait_until_untrusted(state.node.bundles(), connection, protocol == ControlProtocol::Link) => Err(refused),
+        refused = wait_until_untrusted(
+            state.node.bundles(), connection, protocol == ControlProtocol::Link
+        ) => Err(refused),
     }
 }
 
@@ -190,7 +206,8 @@ mod tests {
     #[test]
     fn every_role_on_every_protocol() {
         let own: TrustDomain = "iad.mesh".parse().unwrap();
-        let node = |role, td: &str| SpiffeId::node(&td.parse().unwrap(), role, NodeId(7)).to_string();
+        let node =
+            |role, td: &str| SpiffeId::node(&td.parse().unwrap(), role, NodeId(7)).to_string();
         let gateway = |td: &str| node(GatewayRole::Gateway, td);
         let forwarder = |td: &str| node(GatewayRole::Forwarder, td);
         let workload = |td: &str| format!("spiffe://{td}/ns/shop/sa/payments");
@@ -250,10 +267,14 @@ mod tests {
             let client = gateway.dial(protocol, None).await;
             let closed = tokio::time::timeout(SOON, client.connection.closed()).await.unwrap();
             let text = close_reason_text(&closed);
-            assert!(text.contains("overloaded") && text.contains("without a certificate"), "{text}");
+            assert!(
+                text.contains("overloaded") && text.contains("without a certificate"),
+                "{text}"
+            );
         }
         let id = format!("spiffe://{}/ns/shop/sa/web", state.node.cluster().trust_domain);
-        let _sidecar = gateway.connect(protocols::CTL, &state.ca().unwrap(), &id.parse().unwrap()).await;
+        let _sidecar =
+            gateway.connect(protocols::CTL, &state.ca().unwrap(), &id.parse().unwrap()).await;
         gateway.shows("causeway_control_connections 1").await;
         drop((rest, held));
         gateway.shows("causeway_stranger_connections 0").await;

@@ -1,7 +1,7 @@
-//! `causeway-ctl/1`: sessions with sidecars.
+//! Control sessions with sidecars (`causeway-ctl/1`).
 //!
-//! Owns what a sidecar may ask and what it is told. Who it is was decided by its certificate; what it learns comes from the
-//! hub.
+//! Decides what a sidecar may request and what is sent to it. Its identity comes from its
+//! certificate, and the data from the gateway state.
 
 mod assignments;
 mod attestation;
@@ -26,7 +26,7 @@ use std::time::Duration;
 
 const LOG_TARGET: &str = "causeway_gateway::control";
 
-/// How long a sidecar has for its first frame, and to take a frame that it is told.
+/// Timeout for a sidecar's first frame, and for writing a frame to it.
 const FRAME_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// Why a session ended.
@@ -34,15 +34,15 @@ const FRAME_TIMEOUT: Duration = Duration::from_secs(10);
 pub(crate) enum SidecarSessionError {
     #[error("{0}")]
     Frame(#[from] FrameError),
-    #[error("it did not take a message within 10 s")]
+    #[error("the sidecar did not send or read a message within 10 s")]
     Timeout,
-    #[error("it broke the protocol: {0}")]
+    #[error("protocol violation: {0}")]
     Protocol(String),
     #[error("{0}")]
     ConnectionLimit(#[from] ConnectionLimitError),
 }
 
-/// A refusal in the words of the operator.
+/// Builds a refusal, truncating the message to 2048 bytes.
 pub(crate) fn refusal(request: u32, reason: &str, message: impl Into<String>) -> Refusal {
     let mut message: String = message.into();
     if message.len() > 2048 {
@@ -52,11 +52,14 @@ pub(crate) fn refusal(request: u32, reason: &str, message: impl Into<String>) ->
     Refusal { request, reason: reason.to_owned(), message }
 }
 
-/// Sends frames, and gives up on a sidecar that does not take them.
+/// Writes frames to a sidecar, with a timeout.
 pub(crate) struct SidecarWriter(FrameWriter);
 
 impl SidecarWriter {
-    pub(crate) async fn send(&mut self, message: impl Into<ToSidecar>) -> Result<(), SidecarSessionError> {
+    pub(crate) async fn send(
+        &mut self,
+        message: impl Into<ToSidecar>,
+    ) -> Result<(), SidecarSessionError> {
         let message = message.into();
         tokio::time::timeout(FRAME_TIMEOUT, self.0.send(&message))
             .await
@@ -64,7 +67,7 @@ impl SidecarWriter {
             .map_err(Into::into)
     }
 
-    /// Says that nothing follows, and waits a little so that what was said arrives.
+    /// Finishes the stream and waits briefly for the data to arrive.
     async fn finish(mut self, connection: &Connection) {
         let _ = self.0.finish();
         let _ = tokio::time::timeout(Duration::from_secs(1), connection.closed()).await;
@@ -73,15 +76,18 @@ impl SidecarWriter {
 
 /// Serves one connection until it ends.
 pub(crate) async fn serve(state: GatewayState, connection: Connection, identity: Option<SpiffeId>) {
-    let name =
-        identity.as_ref().map_or_else(|| "a sidecar without a certificate".to_owned(), ToString::to_string);
-    // strangers were counted with those of the other protocols
+    let name = identity
+        .as_ref()
+        .map_or_else(|| "a sidecar without a certificate".to_owned(), ToString::to_string);
+    // Anonymous connections were already counted, across all protocols.
     let _open = match identity.clone().map(|identity| state.open_session(identity)).transpose() {
         Ok(open) => open,
         Err(limit) => return refuse(&connection, &name, &limit),
     };
-    // a stranger stays at a stranger's rate: a handshake without a certificate proves nothing
-    let _admitted = identity.is_some().then(|| state.forwarder.admit_control(connection.remote_address()));
+    // Anonymous clients keep the lower rate limit: a handshake without a certificate proves
+    // nothing.
+    let _admitted =
+        identity.is_some().then(|| state.forwarder.admit_control(connection.remote_address()));
     match handle_connection(&state, &connection, identity).await {
         Ok(()) => close(&connection, CloseCode::Done, ""),
         Err(SidecarSessionError::Protocol(message)) => {
@@ -95,16 +101,22 @@ pub(crate) async fn serve(state: GatewayState, connection: Connection, identity:
         }
         Err(SidecarSessionError::ConnectionLimit(limit)) => refuse(&connection, &name, &limit),
         Err(error) => {
-            tracing::debug!(target: LOG_TARGET, sidecar = name, cause = %error, "control connection ended");
+            tracing::debug!(
+                target: LOG_TARGET, sidecar = name, cause = %error,
+                "control connection ended"
+            );
             close(&connection, CloseCode::Done, "");
         }
     }
 }
 
-/// Closes a connection that there is no room for.
+/// Closes a connection that exceeds a connection limit.
 fn refuse(connection: &Connection, sidecar: &str, limit: &ConnectionLimitError) {
     let code = CloseCode::Overloaded;
-    tracing::warn!(target: LOG_TARGET, sidecar, reason = code.reason(), "control connection refused: {limit}");
+    tracing::warn!(
+        target: LOG_TARGET, sidecar, reason = code.reason(),
+        "control connection refused: {limit}"
+    );
     close(connection, code, &limit.to_string());
 }
 
@@ -135,20 +147,20 @@ async fn handle_connection(
     ended
 }
 
-/// What a session reads, and its count.
+/// A session's frame reader and its metrics.
 struct MeteredReader {
     input: FrameReader,
     meter: SessionMeter,
 }
 
 impl MeteredReader {
-    /// Counts what was skipped.
+    /// Updates the count of skipped frames.
     fn record_skipped(&mut self) {
         self.meter.skipped(self.input.skipped());
     }
 }
 
-/// Does what the sidecar wants, after the hellos.
+/// Handles the sidecar's requests after the hello exchange.
 async fn dispatch(
     state: &GatewayState,
     connection: &Connection,
@@ -169,20 +181,26 @@ async fn dispatch(
             Ok(())
         }
         (Some(identity), Some(workload)) if !state.owns_workload_id(&identity, workload) => {
-            let message =
-                format!("workload id {workload} was not given to {identity}: attach for one of its own");
+            let message = format!(
+                "workload id {workload} was not issued to {identity}: attach to get a new one"
+            );
             out.send(refusal(0, "workload-id-foreign", message)).await?;
             out.finish(connection).await;
             Ok(())
         }
         (Some(identity), Some(workload)) => {
             let release: String = hello.version.release.chars().take(64).collect();
-            let standing =
-                peer_chain(connection).and_then(|chain| state.node.bundles().peer_trust(&chain).ok());
+            let standing = peer_chain(connection)
+                .and_then(|chain| state.node.bundles().peer_trust(&chain).ok());
             let svid_keys = standing.iter().map(|standing| *standing.key()).collect();
             let protocol = hello.version.protocol;
-            let sidecar =
-                sidecar_session::AttachedSidecar { identity, workload, release, protocol, svid_keys };
+            let sidecar = sidecar_session::AttachedSidecar {
+                identity,
+                workload,
+                release,
+                protocol,
+                svid_keys,
+            };
             sidecar_session::run(state, connection, (sidecar, standing), out, reader).await
         }
     }

@@ -1,33 +1,34 @@
-//! How the cluster's other gateways are doing, as each says twice a second. Pure.
+//! Status of the cluster's other gateways, which each reports twice a second. No I/O.
 //!
-//! It is soft state: who was never heard is not known here, whatever the registry says of it.
+//! This is soft state. A gateway that has never reported is unknown here even if it is in the
+//! registry.
 
 use causeway_model::{HostPort, NodeId, Revision};
 use causeway_wire::peer::GatewayStatus;
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::{Duration, Instant};
 
-/// How often a gateway says how it is doing.
+/// How often a gateway sends its status.
 pub(crate) const STATUS_INTERVAL: Duration = Duration::from_millis(500);
-/// A gateway that said nothing for so long is not alive.
+/// A gateway that sends no status for this long counts as dead.
 const STATUS_TIMEOUT: Duration = Duration::from_secs(2);
-/// The most roots that a gateway names.
+/// Maximum number of roots in a status.
 const MAX_ROOTS: usize = 16;
-/// The longest name of a release, in bytes.
+/// Maximum length of a release string, in bytes.
 const MAX_RELEASE_LEN: usize = 64;
-/// A changed root has to be out of use for so long before it counts as such: a sidecar between two gateways is in nobody's
-/// report, and the rows of a dead gateway stay as long.
+/// How long a rotation condition must hold. A sidecar that is switching gateways is in no report,
+/// and the rows of a dead gateway are kept equally long.
 const SETTLE_TIME: Duration = Duration::from_secs(6);
 
 #[derive(Clone, Debug)]
 struct ReceivedStatus {
     status: GatewayStatus,
     at: Instant,
-    /// Packets in a second, once there are two reports.
+    /// Packets per second, once there are two reports.
     rate: Option<u64>,
 }
 
-/// What the other gateways said last.
+/// The latest status of each other gateway.
 #[derive(Debug)]
 pub(crate) struct SiblingStatuses {
     started: Instant,
@@ -39,7 +40,7 @@ impl SiblingStatuses {
         Self { started: now, received: BTreeMap::new() }
     }
 
-    /// `node` says how it is doing.
+    /// Records a status from `node`.
     pub(crate) fn handle_status(&mut self, now: Instant, node: NodeId, mut status: GatewayStatus) {
         status.roots.truncate(MAX_ROOTS);
         status.release.truncate(status.release.floor_char_boundary(MAX_RELEASE_LEN));
@@ -47,64 +48,69 @@ impl SiblingStatuses {
         self.received.insert(node, ReceivedStatus { status, at: now, rate });
     }
 
-    /// The cluster has these gateways; what others said is forgotten.
+    /// Forgets gateways that are not in `members`.
     pub(crate) fn retain(&mut self, members: &BTreeSet<NodeId>) {
         self.received.retain(|node, _| members.contains(node));
     }
 
-    /// What `node` said last, and how long ago.
+    /// The latest status of `node` and its age.
     pub(crate) fn get(&self, now: Instant, node: NodeId) -> Option<(&GatewayStatus, Duration)> {
         self.received
             .get(&node)
             .map(|received| (&received.status, now.saturating_duration_since(received.at)))
     }
 
-    /// How many packets `node` forwards in a second.
+    /// How many packets `node` forwards per second.
     pub(crate) fn packets_per_second(&self, node: NodeId) -> Option<u64> {
         self.received.get(&node)?.rate
     }
 
-    /// Where the admin APIs of the gateways that were heard listen.
+    /// The admin API addresses that siblings reported.
     pub(crate) fn admin_addrs(&self) -> BTreeSet<HostPort> {
         self.received.values().filter_map(|received| received.status.admin.clone()).collect()
     }
 
-    /// For how long `node` has been silent; nothing while it speaks.
+    /// How long `node` has been unresponsive, or `None` if it is alive.
     pub(crate) fn dead_for(&self, now: Instant, node: NodeId) -> Option<Duration> {
         let since = self.received.get(&node).map_or(self.started, |received| received.at);
         let elapsed = now.saturating_duration_since(since);
         (elapsed >= STATUS_TIMEOUT).then_some(elapsed)
     }
 
-    /// The newest revision that any of them spoke of.
+    /// The newest revision that any sibling reported.
     pub(crate) fn newest_revision(&self) -> Option<Revision> {
         self.received.values().map(|received| received.status.revision).max()
     }
 
-    /// Those that speak and say that they are not ready: they start or stop, or their disk fails.
+    /// Live gateways that report not being ready: they are starting or stopping, or their disk
+    /// fails.
     pub(crate) fn unready(&self, now: Instant) -> BTreeSet<NodeId> {
-        let speaks = |received: &ReceivedStatus| now.saturating_duration_since(received.at) < STATUS_TIMEOUT;
-        let unready = self.received.iter().filter(|(_, received)| speaks(received) && !received.status.ready);
+        let speaks =
+            |received: &ReceivedStatus| now.saturating_duration_since(received.at) < STATUS_TIMEOUT;
+        let unready =
+            self.received.iter().filter(|(_, received)| speaks(received) && !received.status.ready);
         unready.map(|(node, _)| *node).collect()
     }
 
-    /// The gateways that speak.
+    /// The statuses of live gateways.
     fn alive(&self, now: Instant) -> impl Iterator<Item = &GatewayStatus> {
-        let is_alive =
-            move |received: &&ReceivedStatus| now.saturating_duration_since(received.at) < STATUS_TIMEOUT;
+        let is_alive = move |received: &&ReceivedStatus| {
+            now.saturating_duration_since(received.at) < STATUS_TIMEOUT
+        };
         self.received.values().filter(is_alive).map(|received| &received.status)
     }
 
-    /// Whether every gateway that speaks, with its sidecars, trusts whom the registry said to trust at `revision`.
+    /// Whether every live sibling and its sidecars have applied the trust bundles of `revision`.
     pub(crate) fn is_trust_applied(
         &self,
         now: Instant,
         revision: Revision,
         members: &BTreeSet<NodeId>,
     ) -> bool {
-        // who was not heard yet, and not given up either, may lack it
-        let awaited =
-            |node: &NodeId| !self.received.contains_key(node) && self.dead_for(now, *node).is_none();
+        // A member that has neither reported nor timed out may not have them.
+        let awaited = |node: &NodeId| {
+            !self.received.contains_key(node) && self.dead_for(now, *node).is_none()
+        };
         if members.iter().any(awaited) {
             return false;
         }
@@ -113,25 +119,27 @@ impl SiblingStatuses {
         })
     }
 
-    /// The roots that certificates of gateways that speak and of their sidecars chain to.
+    /// The roots that the certificates of live siblings and their sidecars chain to.
     pub(crate) fn roots(&self, now: Instant) -> BTreeSet<[u8; 8]> {
-        self.alive(now).flat_map(|status| std::iter::once(status.root).chain(status.roots.clone())).collect()
+        self.alive(now)
+            .flat_map(|status| std::iter::once(status.root).chain(status.roots.clone()))
+            .collect()
     }
 }
 
-/// Packets in a second since the `last` report; nothing when the gateway was started anew.
+/// Packets per second since the `last` report, or `None` if the gateway restarted.
 fn rate(last: &ReceivedStatus, now: Instant, status: &GatewayStatus) -> Option<u64> {
     let packets = u128::from(status.packets.checked_sub(last.status.packets)?);
     let ms = now.saturating_duration_since(last.at).as_millis();
     u64::try_from((packets * 1000).checked_div(ms)?).ok()
 }
 
-/// Whether something has been so for long enough to be believed.
+/// Tracks whether a condition has held for [`SETTLE_TIME`].
 #[derive(Debug, Default)]
 pub(crate) struct SettleTimer(Option<Instant>);
 
 impl SettleTimer {
-    /// It is so now, or it is not; returns whether it has been for long enough.
+    /// Records whether the condition `holds`, and returns whether it has for long enough.
     pub(crate) fn observe(&mut self, now: Instant, holds: bool) -> bool {
         if !holds {
             self.0 = None;
@@ -171,10 +179,16 @@ mod tests {
         assert_eq!(siblings.dead_for(at(2_000), NodeId(2)), Some(Duration::from_secs(2)));
         siblings.handle_status(at(2_500), NodeId(2), status(5, Some(4), 1, &[1, 2]));
         assert_eq!(siblings.dead_for(at(3_000), NodeId(2)), None);
-        assert!(!siblings.is_trust_applied(at(3_000), Revision(5), &none), "a sidecar of it has not");
+        assert!(
+            !siblings.is_trust_applied(at(3_000), Revision(5), &none),
+            "a sidecar of it has not"
+        );
         assert!(siblings.is_trust_applied(at(3_000), Revision(4), &none));
         assert_eq!(siblings.roots(at(3_000)), [[1; 8], [2; 8]].into());
-        assert!(siblings.is_trust_applied(at(4_500), Revision(9), &none), "the dead are asked no more");
+        assert!(
+            siblings.is_trust_applied(at(4_500), Revision(9), &none),
+            "the dead are asked no more"
+        );
         assert!(siblings.roots(at(4_500)).is_empty());
         siblings.retain(&BTreeSet::new());
         assert!(siblings.get(at(4_500), NodeId(2)).is_none());

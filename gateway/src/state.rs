@@ -1,15 +1,9 @@
-//! What a gateway knows, put together: intent from the registry, liveness from presence, offers
-//! from linked clusters.
+//! The gateway's shared state: the catalog, presence, and offers from linked clusters.
 //!
-//! The hub owns the soft state of the process and answers every question about services and
-//! workloads from memory. It does no I/O itself: sessions with sidecars, siblings and linked
-//! clusters feed it and hear of changes through [`GatewayState::subscribe`]. Its parts:
-//! `hub/answers.rs` composes views, `hub/subset.rs` says which endpoints are in them,
-//! `hub/index.rs` knows which services there are and which changed, `hub/feed.rs` takes what
-//! sessions hear, `hub/drive.rs` runs the clocks and keeps the forwarder's tables,
-//! `hub/addresses.rs` knows where the cluster's other gateways answer, `hub/vips.rs` has virtual
-//! addresses allocated, `hub/sessions.rs` says how many connections there may be, `hub/metrics.rs`
-//! what sessions count.
+//! [`GatewayState`] owns the soft state and serves all queries about services and workloads from
+//! memory, without I/O. Sessions with sidecars, siblings and linked clusters update it
+//! (`session_events`) and receive changes through [`GatewayState::subscribe`]. `views` builds what
+//! they send, and `background` runs the timers and keeps the forwarder's tables up to date.
 
 mod access;
 mod addresses;
@@ -56,7 +50,8 @@ use crate::token_bucket::DebtBucket;
 use assignments::AssignmentTable;
 use causeway_catalog::{Catalog, Command, CommandBody};
 use causeway_federation::{
-    EndpointCache, Exporter, ImportRules, PeerImports, PeerInstanceWatch, StaleImportPolicy, UsedServices,
+    EndpointCache, Exporter, ImportRules, PeerImports, PeerInstanceWatch, StaleImportPolicy,
+    UsedServices,
 };
 use causeway_forwarder::Forwarder;
 use causeway_identity::ClusterCa;
@@ -78,15 +73,15 @@ use std::time::{Duration, Instant};
 use tokio::sync::{Notify, broadcast};
 use trust::TrustReports;
 
-/// How many changes a session may lag behind before it looks at everything anew.
+/// How many changes a session may lag behind before it must resync.
 const CHANGE_BUFFER: usize = 4096;
-/// How often what a linked cluster says of itself goes into the registry: each time is a write to every disk of the cluster and
-/// an entry of the audit, of which the newest 1,000 are kept.
+/// Rate limit for recording a linked cluster's facts. Each write goes to every disk and to the
+/// audit log, which keeps the newest 1,000 entries.
 const FACTS_WRITE_INTERVAL: Duration = Duration::from_secs(5);
-/// How many times in a row: the gateways of a cluster that is set up or rolled out change within seconds.
+/// Allows for the gateway list changing within seconds during setup or a rollout.
 const FACTS_WRITE_BURST: u32 = 8;
 
-/// Something that sessions may want to tell.
+/// A change that sessions may need to send.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum StateChange {
     /// The catalog has a new revision.
@@ -97,34 +92,34 @@ pub(crate) enum StateChange {
     WorkloadGone(WorkloadId),
     /// A workload of a linked cluster is gone.
     PeerWorkloadGone(ClusterId, WorkloadId),
-    /// What this gateway's sidecars want of a linked cluster changed: services in use, instances watched.
+    /// The services or instances that this gateway's sidecars need from a linked cluster changed.
     Demand(ClusterId),
-    /// A controller of the platform has said what these instances serve; `None` stands for all.
+    /// The platform controller changed the assignments of these instances. `None` means all.
     Assignments(Option<Arc<BTreeSet<String>>>),
-    /// The platform says something else of exported services.
+    /// The platform's descriptions of exported services changed.
     Descriptions,
 }
 
 /// The soft state about one linked cluster.
 pub(crate) struct LinkedCluster {
-    /// What is taken of it.
+    /// What is imported from it.
     rules: ImportRules,
     pub(crate) imports: PeerImports,
     pub(crate) endpoints: EndpointCache,
     pub(crate) exporter: Exporter,
-    /// Gateways of it with an open control connection, and how many.
+    /// Number of open control connections to each of its gateways.
     pub(crate) sessions: BTreeMap<NodeId, usize>,
-    /// Whether it was linked when this process was started.
+    /// Whether the link existed when this process started.
     linked_at_startup: bool,
-    /// The gateway that said hello last, and by how many seconds its clock was ahead of this one's then.
+    /// The gateway that sent the latest hello, and how many seconds its clock was ahead.
     pub(crate) clock_skew: Option<(NodeId, i64)>,
-    /// The release it last said it runs.
+    /// The release it last reported.
     pub(crate) release: Option<String>,
-    /// What it offered and was refused.
+    /// Its offers that were refused.
     pub(crate) refused: RefusedOffers,
-    /// Which directions between its gateways and this cluster's work.
+    /// Path health between its gateways and this cluster's.
     pub(crate) health: LinkMonitor,
-    /// How often what it says of itself may still go into the registry.
+    /// Rate limit for writing its facts to the registry.
     facts_limit: DebtBucket,
 }
 
@@ -133,26 +128,26 @@ pub(crate) struct SoftState {
     pub(crate) peers: BTreeMap<ClusterId, LinkedCluster>,
     pub(crate) instances: PeerInstanceWatch,
     pub(crate) uses: UsedServices,
-    /// The cluster's gateways, as the registry had them last.
+    /// The cluster's gateways, as of the last catalog change.
     pub(crate) members: BTreeSet<NodeId>,
-    /// Control connections of sidecars to this gateway.
+    /// Number of control connections from each sidecar.
     pub(crate) attached: BTreeMap<WorkloadId, usize>,
     connections: ConnectionCounts,
-    /// Whom the sidecars of those connections trust.
+    /// Trust reports from the attached sidecars.
     trust_reports: TrustReports,
-    /// How the cluster's other gateways are doing.
+    /// Status of the cluster's other gateways.
     pub(crate) siblings: SiblingStatuses,
-    /// Whether this replica follows them.
+    /// How far this replica is behind them.
     pub(crate) lag: LagTracker,
-    /// Workloads that went without a goodbye.
+    /// Workloads that disappeared without deregistering.
     pub(crate) lost: LostWorkloads,
     /// What access policies in dry-run mode would have refused.
     pub(crate) dry_runs: DryRunStats,
-    /// Services that can be reached around the sidecars attached here.
+    /// Services reachable without passing through their sidecar.
     pub(crate) exposed: ExposedServices,
-    /// What a controller of the platform has workloads serve.
+    /// Services that the platform controller assigned to workloads.
     pub(crate) assignments: AssignmentTable,
-    /// What platforms say of exported services.
+    /// Platform descriptions of exported services.
     pub(crate) descriptions: DescriptionStore,
 }
 
@@ -162,9 +157,9 @@ pub(crate) struct Inner {
     pub(crate) forwarder: Forwarder,
     pub(crate) endpoint: GatewayEndpoint,
     pub(crate) incarnation: Incarnation,
-    /// Whether what must be kept can be written.
+    /// Whether the data directory is writable.
     pub(crate) disk: Arc<DiskMonitor>,
-    /// Where others reach the admin API, once it is served.
+    /// External address of the admin API, once it is served.
     pub(crate) admin: OnceLock<HostPort>,
     started: Instant,
     pub(crate) tasks: Tasks,
@@ -173,25 +168,25 @@ pub(crate) struct Inner {
     soft: Mutex<SoftState>,
     index: service_index::ServiceIndex,
     changes: broadcast::Sender<StateChange>,
-    /// Presence has something to send, or a deadline changed.
+    /// Signals that presence has messages to send or a new deadline.
     pub(crate) presence_work: Notify,
-    /// The forwarder's tables may be out of date.
+    /// Signals that the forwarder's tables may be out of date.
     pub(crate) tables_work: Notify,
-    /// What this gateway says of its links to the others of the cluster.
+    /// Link health reports for the other gateways of this cluster.
     pub(crate) pair_reports: PairReportBus,
-    /// Where the other gateways of this cluster are reached.
+    /// Observed addresses of other gateways.
     addresses: addresses::ObservedAddrs,
-    /// Names that wait for virtual addresses.
+    /// Names waiting for a virtual address.
     vips: vips::VipQueue,
-    /// Which clusters are reached through others.
+    /// Routes to clusters through other clusters.
     pub(crate) transit: TransitRouter,
-    /// What is remembered of those who vouch for workloads.
+    /// Cached attestor keys and evidence.
     pub(crate) attestors: AttestorCache,
-    /// What is counted of the platforms that are asked for their keys.
+    /// Metrics for fetching attestor keys.
     pub(crate) key_metrics: JwksMetrics,
 }
 
-/// A handle on what a gateway knows; cheap to clone.
+/// Handle to the gateway's shared state. Cheap to clone.
 #[derive(Clone)]
 pub(crate) struct GatewayState(Arc<Inner>);
 
@@ -203,7 +198,7 @@ impl std::ops::Deref for GatewayState {
     }
 }
 
-/// What is taken of a linked cluster, and what becomes of it while the link is silent.
+/// The import rules of a link, including its stale policy.
 fn import_rules(link: &causeway_catalog::LinkRecord) -> ImportRules {
     let stale = match link.stale {
         causeway_catalog::StalePolicy::ServeLast => StaleImportPolicy::ServeLast,
@@ -245,8 +240,10 @@ impl GatewayState {
         };
         let disk = Arc::new(DiskMonitor::new(node.dirs()));
         let transit = TransitRouter::new(node.cluster().id);
-        let (key_metrics, trust) =
-            (JwksMetrics::default(), ServerTrust { ca_file: None, setting: "certificateAuthority" });
+        let (key_metrics, trust) = (
+            JwksMetrics::default(),
+            ServerTrust { ca_file: None, setting: "certificateAuthority" },
+        );
         let publishers = JwksClient::new(trust, JwksRefreshConfig::default(), &key_metrics, &tasks);
         Self(Arc::new(Inner {
             disk,
@@ -274,34 +271,34 @@ impl GatewayState {
         }))
     }
 
-    /// The soft state. Never held across an await.
+    /// Locks the soft state. Never hold the guard across an await.
     pub(crate) fn soft(&self) -> MutexGuard<'_, SoftState> {
         self.soft.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// The catalog as this replica has it.
+    /// The local replica's catalog.
     pub(crate) fn catalog(&self) -> Arc<Catalog> {
         self.registry.catalog()
     }
 
-    /// For how long this process has been running.
+    /// How long this process has been running.
     pub(crate) fn uptime(&self) -> Duration {
         self.started.elapsed()
     }
 
-    /// What changes from now on.
+    /// Subscribes to future changes.
     pub(crate) fn subscribe(&self) -> broadcast::Receiver<StateChange> {
         self.changes.subscribe()
     }
 
-    /// Tells every session of `change`. One of a service must be in the registry's events, where a
-    /// watch finds it; of others [`notify_services`](Self::tell_services) tells.
+    /// Broadcasts `change` to all sessions. A service change must also be in the registry's events
+    /// so that watches see it. Otherwise use [`notify_services`](Self::notify_services).
     pub(crate) fn notify(&self, change: StateChange) {
-        // nobody listens while there is no session
+        // Fails only if there are no sessions.
         let _ = self.changes.send(change);
     }
 
-    /// Tells every session that offers or the liveness of `services` changed, and remembers it.
+    /// Records and broadcasts that the offers or endpoints of `services` changed.
     pub(crate) fn notify_services(&self, services: impl IntoIterator<Item = ServiceName>) {
         self.record_service_changes(services.into_iter().collect());
     }
@@ -315,14 +312,15 @@ impl GatewayState {
         self.registry.propose(command(by, body)).await
     }
 
-    /// The cluster's certificate authority, when this gateway may sign.
+    /// The cluster's certificate authority, if this gateway can sign.
     pub(crate) fn ca(&self) -> Result<ClusterCa, NodeError> {
         let catalog = self.catalog();
         match catalog.cluster() {
             Some(cluster) => self.node.unseal_ca(&cluster.ca),
             None => Err(NodeError::Seal {
                 cluster: self.node.cluster().name.to_string(),
-                cause: "this gateway has not got the registry yet: try again in a moment".into(),
+                cause: "this gateway has not received the registry yet: try again in a moment"
+                    .into(),
             }),
         }
     }
@@ -333,7 +331,11 @@ impl GatewayState {
         }
     }
 
-    fn new_peer(&self, link: &causeway_catalog::LinkRecord, linked_at_startup: bool) -> LinkedCluster {
+    fn new_peer(
+        &self,
+        link: &causeway_catalog::LinkRecord,
+        linked_at_startup: bool,
+    ) -> LinkedCluster {
         let rules = import_rules(link);
         LinkedCluster {
             rules: rules.clone(),
@@ -351,7 +353,7 @@ impl GatewayState {
     }
 }
 
-/// A change that `by` asks for now.
+/// Builds a registry command from `by` with the current time.
 pub(crate) fn command(by: &str, body: impl Into<CommandBody>) -> Command {
     let by = by.chars().take(200).collect();
     Command { at: causeway_runtime::clock::unix_now(), by, body: body.into() }

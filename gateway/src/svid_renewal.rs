@@ -1,4 +1,4 @@
-//! This gateway's own SVID: renewed at two thirds of its life, and when the cluster signs with another root.
+//! Renews this gateway's SVID at two thirds of its lifetime, and when the active root changes.
 
 use crate::ca_rotation::renewal_root;
 use crate::cluster_peers::ClusterPeers;
@@ -11,14 +11,14 @@ use std::time::{Duration, SystemTime};
 
 const LOG_TARGET: &str = "causeway_gateway::renew";
 
-/// How soon a renewal that failed is tried again.
+/// Delay before retrying a failed renewal of an expired SVID.
 const RETRY_INTERVAL: Duration = Duration::from_secs(60);
 
-/// Renews until the process stops.
+/// Renews until shutdown.
 pub(crate) async fn run(state: GatewayState, peers: ClusterPeers) {
     let (mut registry, stop) = (state.registry.watch(), state.tasks.token());
     loop {
-        // before it is looked which root signs, so that no change is missed
+        // Read before checking the root, so that no change is missed.
         let signs_since = signer_revision(&state.catalog());
         let svid = state.node.svid().current();
         let mut wait = svid.renewal_due().duration_since(SystemTime::now()).unwrap_or_default();
@@ -28,7 +28,7 @@ pub(crate) async fn run(state: GatewayState, peers: ClusterPeers) {
         if wait.is_zero() {
             let old = || renewal_root(&state.catalog(), root_id(&state.node.own_root())).is_some();
             wait = match renew(&state, &peers).await {
-                // by a gateway whose replica lags
+                // Signed by a gateway whose replica lags.
                 Ok(()) if old() => Duration::from_secs(5),
                 Ok(()) => {
                     tracing::info!(target: LOG_TARGET, "this gateway's SVID was renewed");
@@ -39,23 +39,27 @@ pub(crate) async fn run(state: GatewayState, peers: ClusterPeers) {
                     tracing::warn!(
                         target: LOG_TARGET,
                         expires_in_seconds = left,
-                        "this gateway's SVID could not be renewed: {cause}"
+                        "cannot renew this gateway's SVID: {cause}"
                     );
-                    if left == 0 { RETRY_INTERVAL } else { RETRY_INTERVAL.min(Duration::from_secs(5)) }
+                    if left == 0 {
+                        RETRY_INTERVAL
+                    } else {
+                        RETRY_INTERVAL.min(Duration::from_secs(5))
+                    }
                 }
             };
         }
         tokio::select! {
-            // the wall clock may be set meanwhile: look again from time to time
+            // Recheck periodically, because the wall clock may change.
             () = tokio::time::sleep(wait.min(Duration::from_secs(300))) => {}
-            // the cluster signs with another root now; whom it trusts may be the same as before
+            // The active root can change without the trust bundles changing.
             changed = registry.wait_for(|catalog| signer_revision(catalog) != signs_since) => if changed.is_err() { return },
             () = stop.cancelled() => return,
         }
     }
 }
 
-/// The revision since which the root signs that does.
+/// The revision that activated the current root.
 fn signer_revision(catalog: &Catalog) -> Option<Revision> {
     catalog.cluster().map(|cluster| cluster.ca.activated)
 }
@@ -71,9 +75,12 @@ async fn renew(state: &GatewayState, peers: &ClusterPeers) -> Result<(), String>
         let csr = key.csr().map_err(|error| error.to_string())?;
         match peers.request(node, RenewGateway { csr }.into(), Duration::from_secs(5)).await {
             Ok(PeerMessage::Renewed(renewed)) => {
-                return state.node.replace_svid(renewed.chain, key).map_err(|error| error.to_string());
+                return state
+                    .node
+                    .replace_svid(renewed.chain, key)
+                    .map_err(|error| error.to_string());
             }
-            Ok(_) => cause = format!("gateway {node} answered something else"),
+            Ok(_) => cause = format!("unexpected reply from gateway {node}"),
             Err(error) => cause = format!("gateway {node}: {error}"),
         }
     }

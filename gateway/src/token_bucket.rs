@@ -1,11 +1,12 @@
-//! How much somebody may ask for: a token bucket that can run up a debt. Pure.
+//! A token bucket that can go into debt. No I/O.
 //!
-//! What a message costs is known only when it has been read. So it is paid for afterwards, and nothing more is read while there
-//! is a debt: QUIC's flow control then holds the sender back, and no message is lost.
+//! The cost of a message is only known after reading it, so it is charged afterwards and reading
+//! pauses until the debt is paid. QUIC flow control then slows the sender and no message is lost.
 
 use std::time::{Duration, Instant};
 
-/// A token for each `every`, up to `burst` of them: the generic cell rate algorithm (ITU-T I.371), which needs no timer.
+/// Gains one token per `interval`, up to `burst`. Uses the generic cell rate algorithm (ITU-T
+/// I.371), which needs no timer.
 #[derive(Clone, Debug)]
 pub(crate) struct DebtBucket {
     interval: Duration,
@@ -15,17 +16,17 @@ pub(crate) struct DebtBucket {
 }
 
 impl DebtBucket {
-    /// A full bucket.
+    /// Creates a full bucket.
     pub(crate) fn new(interval: Duration, burst: u32) -> Self {
         Self { interval, depth: interval.saturating_mul(burst), full_at: None }
     }
 
-    /// Takes `cost` tokens, those that it lacks as a debt.
+    /// Takes `cost` tokens, going into debt if necessary.
     pub(crate) fn charge(&mut self, now: Instant, cost: u32) {
         self.full_at = self.full_at_after(now, cost);
     }
 
-    /// Takes one token, or says when there is one.
+    /// Takes one token, or returns when one will be available.
     pub(crate) fn try_take(&mut self, now: Instant) -> Result<(), Instant> {
         let full_at_after = self.full_at_after(now, 1);
         match full_at_after.and_then(|full| full.checked_sub(self.depth)).filter(|due| *due > now) {
@@ -37,14 +38,14 @@ impl DebtBucket {
         }
     }
 
-    /// When the debt is paid; `None` if there is none.
+    /// When the debt will be paid, or `None` if there is none.
     pub(crate) fn debt_until(&self, now: Instant) -> Option<Instant> {
         self.full_at?.checked_sub(self.depth).filter(|paid| *paid > now)
     }
 
     fn full_at_after(&self, now: Instant, cost: u32) -> Option<Instant> {
         let from = self.full_at.map_or(now, |full| full.max(now));
-        // a time beyond all times would be a debt that is never paid: nothing that is sent costs so much
+        // Overflow would mean a debt that is never paid. No message costs that much.
         from.checked_add(self.interval.saturating_mul(cost)).or(self.full_at)
     }
 }
@@ -59,8 +60,9 @@ mod tests {
     fn a_burst_passes_and_then_one_for_each_period() {
         let start = Instant::now();
         let mut bucket = DebtBucket::new(10 * MS, 5);
-        let passed =
-            |bucket: &mut DebtBucket, now| (0..100).take_while(|_| bucket.try_take(now).is_ok()).count();
+        let passed = |bucket: &mut DebtBucket, now| {
+            (0..100).take_while(|_| bucket.try_take(now).is_ok()).count()
+        };
         assert_eq!(passed(&mut bucket, start), 5);
         assert_eq!(bucket.try_take(start), Err(start + 10 * MS));
         assert_eq!(passed(&mut bucket, start + 25 * MS), 2);

@@ -1,8 +1,8 @@
-//! Workload ids: each tells whose it is.
+//! Workload ids that are bound to an identity.
 //!
-//! A workload id is 40 random bits and 24 bits of a tag over them and the identity, under the cluster's probe key. So every
-//! gateway can tell without any state whether an id that a sidecar comes back with was given to that identity, and one
-//! workload cannot attach as another.
+//! An id is 40 random bits plus a 24-bit tag over those bits and the identity, keyed with the
+//! cluster's probe key. Any gateway can verify statelessly that an id was issued to an identity, so
+//! one workload cannot attach as another.
 
 use causeway_model::{SpiffeId, WorkloadId};
 use causeway_wire::mac_tag;
@@ -10,12 +10,14 @@ use causeway_wire::mac_tag;
 const TAG_BITS: u32 = 24;
 
 fn tag(key: &[u8; 32], identity: &SpiffeId, random: u64) -> u64 {
-    let tag =
-        mac_tag(key, &[b"causeway workload id", &random.to_be_bytes(), identity.to_string().as_bytes()]);
+    let tag = mac_tag(
+        key,
+        &[b"causeway workload id", &random.to_be_bytes(), identity.to_string().as_bytes()],
+    );
     u64::from_be_bytes([0, 0, 0, 0, 0, tag[0], tag[1], tag[2]])
 }
 
-/// A new id for an instance of `identity`.
+/// Creates an id for a new instance of `identity`.
 pub(crate) fn mint(key: &[u8; 32], identity: &SpiffeId, random: u64) -> WorkloadId {
     let random = random >> TAG_BITS;
     WorkloadId(random << TAG_BITS | tag(key, identity, random))
@@ -38,8 +40,9 @@ mod tests {
 
     #[test]
     fn an_id_is_of_the_identity_it_was_minted_for_under_any_key_in_use() {
-        let [a, b]: [SpiffeId; 2] = ["spiffe://iad.mesh/ns/shop/sa/a", "spiffe://iad.mesh/ns/shop/sa/b"]
-            .map(|id| id.parse().unwrap());
+        let [a, b]: [SpiffeId; 2] =
+            ["spiffe://iad.mesh/ns/shop/sa/a", "spiffe://iad.mesh/ns/shop/sa/b"]
+                .map(|id| id.parse().unwrap());
         let (old, new) = ([1; 32], [2; 32]);
         for random in [0, 1, u64::MAX, 0x0123_4567_89ab_cdef] {
             let id = mint(&old, &a, random);

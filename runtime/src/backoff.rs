@@ -1,11 +1,12 @@
-//! How long to wait before the next try. Pure: randomness is an argument, and waiting is the caller's.
+//! Retry delays. Pure: the caller supplies randomness and does the waiting.
 
 use std::time::Duration;
 
-/// Exponential backoff with full jitter above a floor: each wait is drawn evenly between `min` and a ceiling, which
-/// starts at twice `min` and doubles with each try up to `max`.
+/// Exponential backoff with full jitter above a floor. Each delay is uniform between `min` and a
+/// ceiling that starts at twice `min` and doubles up to `max`.
 ///
-/// The first wait is drawn as well, so that all who lost one peer at once do not come back at once.
+/// The first delay is jittered too, so that clients that lose a peer together do not reconnect
+/// together.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Backoff {
     min: Duration,
@@ -14,14 +15,13 @@ pub struct Backoff {
 }
 
 impl Backoff {
-    /// A backoff from `min` to `max`; a `max` below `min` is taken as `min`.
+    /// Creates a backoff from `min` to `max`. A `max` below `min` is raised to `min`.
     pub fn new(min: Duration, max: Duration) -> Self {
         let max = max.max(min);
         Self { min, max, ceiling: min.saturating_mul(2).min(max) }
     }
 
-    /// The next wait. `random` is drawn evenly from `0.0..1.0` by the caller; what lies outside is taken as the nearer
-    /// end.
+    /// Returns the next delay. `random` should be uniform in `0.0..1.0`; other values are clamped.
     pub fn next_delay(&mut self, random: f64) -> Duration {
         let random = if random.is_nan() { 0.0 } else { random.clamp(0.0, 1.0) };
         let delay = self.min + (self.ceiling - self.min).mul_f64(random);
@@ -29,7 +29,7 @@ impl Backoff {
         delay
     }
 
-    /// Begins again after a success.
+    /// Resets the backoff after a success.
     pub fn reset(&mut self) {
         *self = Self::new(self.min, self.max);
     }
@@ -53,7 +53,8 @@ mod tests {
     proptest! {
         #[test]
         fn a_wait_is_never_outside_its_bounds(
-            min in 0u64..100_000, max in 0u64..10_000_000, random in proptest::collection::vec(any::<f64>(), 1..80)
+            min in 0u64..100_000, max in 0u64..10_000_000,
+            random in proptest::collection::vec(any::<f64>(), 1..80)
         ) {
             let (min, max) = (Duration::from_millis(min), Duration::from_millis(max));
             let mut backoff = Backoff::new(min, max);

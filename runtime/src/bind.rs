@@ -1,30 +1,30 @@
-//! Listening sockets, and the error for an address that cannot be had. Owns the words of that error for TCP and UDP
-//! alike; UDP sockets of the mesh are made elsewhere.
+//! TCP listeners, and the bind error for both TCP and UDP. The mesh's UDP sockets are created in
+//! `causeway-transport`.
 
 use rustix::io::{Errno, Result as Rustix};
 use rustix::net::{self, AddressFamily, SocketFlags, SocketType, sockopt};
 use std::io::{self, ErrorKind};
 use std::net::{Ipv4Addr, Ipv6Addr, SocketAddr, TcpListener};
 
-/// How many connections may wait to be accepted; the kernel cuts it to `net.core.somaxconn`.
+/// Listen backlog. The kernel caps it at `net.core.somaxconn`.
 const BACKLOG: i32 = 4096;
 
-/// An address that could not be listened on.
+/// A failure to listen on an address.
 #[derive(Debug, thiserror::Error)]
 #[error("cannot listen for {what} on {addr}: {source}{}", hint(source, flag))]
 pub struct BindError {
-    /// What would have listened there: "telemetry", "the overlay", ...
+    /// The purpose of the listener, such as "telemetry" or "the overlay".
     pub what: &'static str,
-    /// The flag that chooses the address, with its dashes.
+    /// The flag that sets the address, including its dashes.
     pub flag: &'static str,
     /// The address.
     pub addr: SocketAddr,
-    /// What the system said.
+    /// The OS error.
     pub source: io::Error,
 }
 
 impl BindError {
-    /// The stable name of this error in logs and metrics.
+    /// The stable reason code for logs and metrics.
     pub fn reason(&self) -> &'static str {
         match self.source.kind() {
             ErrorKind::AddrInUse => "address_in_use",
@@ -38,42 +38,55 @@ impl BindError {
 fn hint(error: &io::Error, flag: &str) -> String {
     match error.kind() {
         ErrorKind::AddrInUse => {
-            format!("; another process listens there: choose another address with {flag}")
+            format!("; another process is listening there: choose another address with {flag}")
         }
         ErrorKind::AddrNotAvailable => {
-            format!("; this host has no such address: choose one it has with {flag}")
+            format!("; this host has no such address: choose a local address with {flag}")
         }
         ErrorKind::PermissionDenied => {
             format!(
-                "; ports below 1024 need CAP_NET_BIND_SERVICE: grant it or choose a higher port with {flag}"
+                "; ports below 1024 need CAP_NET_BIND_SERVICE: grant it or choose a higher port \
+                 with {flag}"
             )
         }
         _ => format!("; choose another address with {flag}"),
     }
 }
 
-/// The error for an address that `what` could not be bound to; `flag` (with its dashes) is how to choose another.
-pub fn bind_error(what: &'static str, flag: &'static str, addr: SocketAddr, source: io::Error) -> BindError {
+/// Creates a [`BindError`]. `flag` is the option that sets the address, including its dashes.
+pub fn bind_error(
+    what: &'static str,
+    flag: &'static str,
+    addr: SocketAddr,
+    source: io::Error,
+) -> BindError {
     BindError { what, flag, addr, source }
 }
 
-/// All addresses of this host, with `port`: `[::]`, which takes IPv4 too, or `0.0.0.0` where the
-/// kernel has no IPv6.
+/// The wildcard address with `port`: dual-stack `[::]`, or `0.0.0.0` if the kernel has no IPv6.
 pub fn all_addresses(port: u16) -> SocketAddr {
     let socket = net::socket(AddressFamily::INET6, SocketType::DGRAM, None);
     wildcard_addr(port, socket.err() != Some(Errno::AFNOSUPPORT))
 }
 
 fn wildcard_addr(port: u16, has_ipv6: bool) -> SocketAddr {
-    if has_ipv6 { (Ipv6Addr::UNSPECIFIED, port).into() } else { (Ipv4Addr::UNSPECIFIED, port).into() }
+    if has_ipv6 {
+        (Ipv6Addr::UNSPECIFIED, port).into()
+    } else {
+        (Ipv4Addr::UNSPECIFIED, port).into()
+    }
 }
 
-/// A non-blocking TCP listener. `[::]` takes IPv4 too, whatever the system's default, and nothing
-/// else where the kernel has no IPv6; port 0 lets the system choose.
+/// Binds a non-blocking TCP listener. `[::]` is always dual-stack, or IPv4 only if the kernel has
+/// no IPv6. Port 0 picks a free port.
 ///
 /// # Errors
-/// The address cannot be had.
-pub fn bind_tcp(what: &'static str, flag: &'static str, addr: SocketAddr) -> Result<TcpListener, BindError> {
+/// The address cannot be bound.
+pub fn bind_tcp(
+    what: &'static str,
+    flag: &'static str,
+    addr: SocketAddr,
+) -> Result<TcpListener, BindError> {
     listen(addr).map_err(|errno| bind_error(what, flag, addr, errno.into()))
 }
 
@@ -83,7 +96,7 @@ fn listen(addr: SocketAddr) -> Rustix<TcpListener> {
     let family = if addr.is_ipv6() { AddressFamily::INET6 } else { AddressFamily::INET };
     let flags = SocketFlags::CLOEXEC | SocketFlags::NONBLOCK;
     let socket = net::socket_with(family, SocketType::STREAM, flags, None)?;
-    // connections of a former process may still be closing on the port
+    // connections of a previous process may still be closing on this port
     sockopt::set_socket_reuseaddr(&socket, true)?;
     if addr.is_ipv6() {
         sockopt::set_ipv6_v6only(&socket, false)?;
@@ -107,7 +120,9 @@ mod tests {
         let said = error.to_string();
         assert!(said.starts_with(&format!("cannot listen for telemetry on {addr}: ")), "{said}");
         assert!(
-            said.ends_with("another process listens there: choose another address with --telemetry"),
+            said.ends_with(
+                "another process is listening there: choose another address with --telemetry"
+            ),
             "{said}"
         );
     }

@@ -1,6 +1,6 @@
-//! Bounded channels with names and metrics: depth, messages sent, messages dropped because the channel was full.
+//! Named, bounded tokio channels with metrics for depth, sent messages and dropped messages.
 //!
-//! Owns the counting only; the channel is tokio's. Channels of one name share their counters.
+//! Channels with the same name share their metrics.
 
 use crate::metrics::Metrics;
 use prometheus_client::metrics::counter::Counter;
@@ -25,7 +25,7 @@ pub struct MeteredReceiver<T> {
     depth: Gauge,
 }
 
-/// A channel that holds at most `capacity` messages (at least one).
+/// Creates a channel that holds `capacity` messages (at least one).
 pub fn channel<T>(
     name: &'static str,
     capacity: usize,
@@ -43,19 +43,19 @@ pub fn channel<T>(
 }
 
 impl<T> MeteredSender<T> {
-    /// The name that the channel was made with.
+    /// The channel's name.
     pub fn name(&self) -> &'static str {
         self.name
     }
 
-    /// Sends when there is room.
+    /// Waits for capacity and sends `message`.
     ///
     /// # Errors
-    /// The receiver is gone; the message comes back.
+    /// Returns the message if the receiver is gone.
     pub async fn send(&self, message: T) -> Result<(), SendError<T>> {
         match self.inner.reserve().await {
             Ok(permit) => {
-                // counted first, or the receiver might take it off before
+                // count first, or the receiver could decrement the depth before it is incremented
                 self.count();
                 permit.send(message);
                 Ok(())
@@ -64,10 +64,10 @@ impl<T> MeteredSender<T> {
         }
     }
 
-    /// Sends if there is room; if not, the message counts as dropped.
+    /// Sends without waiting. If the channel is full, the message counts as dropped.
     ///
     /// # Errors
-    /// The channel is full or the receiver is gone; the message comes back.
+    /// Returns the message if the channel is full or the receiver is gone.
     pub fn try_send(&self, message: T) -> Result<(), TrySendError<T>> {
         match self.inner.try_reserve() {
             Ok(permit) => {
@@ -112,32 +112,32 @@ impl<T> Clone for MeteredSender<T> {
 }
 
 impl<T> MeteredReceiver<T> {
-    /// The next message, or `None` once every sender is gone and all is read.
+    /// Receives the next message, or `None` once the channel is empty and all senders are gone.
     pub async fn recv(&mut self) -> Option<T> {
         let message = self.inner.recv().await?;
         self.depth.dec();
         Some(message)
     }
 
-    /// Adds up to `limit` messages to `buffer`, waiting for the first, and returns how many; 0 once every sender is gone
-    /// and all is read.
+    /// Waits for a message and appends up to `limit` messages to `buffer`. Returns their number, or
+    /// 0 once the channel is empty and all senders are gone.
     pub async fn recv_many(&mut self, buffer: &mut Vec<T>, limit: usize) -> usize {
         let count = self.inner.recv_many(buffer, limit).await;
         self.depth.dec_by(i64::try_from(count).unwrap_or(i64::MAX));
         count
     }
 
-    /// The next message if there is one now.
+    /// Receives a message without waiting.
     ///
     /// # Errors
-    /// There is none now, or there never will be.
+    /// The channel is empty or disconnected.
     pub fn try_recv(&mut self) -> Result<T, TryRecvError> {
         let message = self.inner.try_recv()?;
         self.depth.dec();
         Ok(message)
     }
 
-    /// Lets no more messages in; those that wait can still be read.
+    /// Closes the channel. Buffered messages can still be received.
     pub fn close(&mut self) {
         self.inner.close();
     }

@@ -1,19 +1,19 @@
-//! The wall clock, for what is written down: certificates, audit, tokens. Whatever measures time passing uses
-//! `Instant` instead.
+//! Wall clock time, for certificates, audit records and tokens. Use `Instant` to measure elapsed
+//! time.
 
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
-/// Time since 1970-01-01 UTC; zero if the clock stands before that.
+/// Time since the Unix epoch, or zero if the clock is set earlier.
 pub fn since_epoch() -> Duration {
     SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default()
 }
 
-/// Whole seconds since 1970-01-01 UTC.
+/// Whole seconds since the Unix epoch.
 pub fn unix_now() -> u64 {
     since_epoch().as_secs()
 }
 
-/// Milliseconds since 1970-01-01 UTC.
+/// Milliseconds since the Unix epoch.
 pub fn unix_now_ms() -> u64 {
     u64::try_from(since_epoch().as_millis()).unwrap_or(u64::MAX)
 }

@@ -1,16 +1,15 @@
-//! Configuration from TOML files and flags, with every mistake reported in one run.
+//! Configuration from TOML files and flags, with all errors reported in one run.
 //!
-//! Owns reading: unknown keys are refused with a suggestion, each value is parsed by its own type, flags win over the
-//! file, and nothing is reported before everything was looked at. Which keys there are, what they mean and whether they
-//! fit together is said by the crate whose configuration it is:
+//! Unknown keys are rejected with a suggestion, each value is parsed by its own type, and flags
+//! override the file. Each crate defines and validates its own keys:
 //!
 //! ```
-//! # use causeway_runtime::config::{ConfigDuration, ConfigErrors, Reader};
+//! # use causeway_runtime::config::{ConfigDuration, ConfigErrors, ConfigReader};
 //! # use std::net::SocketAddr;
 //! struct Config { listen: SocketAddr, idle: ConfigDuration, streams: u32 }
 //!
 //! fn read(path: &str, text: &str, listen: Option<SocketAddr>) -> Result<Config, ConfigErrors> {
-//!     let file = Reader::parse(path, text)?;
+//!     let file = ConfigReader::parse(path, text)?;
 //!     let listen = file.merged_required("listen", listen);
 //!     let idle = file.or("idle", ConfigDuration::from_secs(10));
 //!     let limits = file.table("limits");
@@ -20,8 +19,11 @@
 //!     }
 //!     file.build(listen.map(|listen| Config { listen, idle, streams }))
 //! }
-//! # let errors = read("gw.toml", "listen = \"here\"\n[limits]\nstreem = 5", None).err().unwrap();
-//! # assert_eq!(errors.mistakes.len(), 2);
+//! # let text = "listen = 'here'
+//! # [limits]
+//! # streem = 5";
+//! # let failed = read("gw.toml", text, None).err().unwrap();
+//! # assert_eq!(failed.errors.len(), 2);
 //! ```
 
 mod duration;

@@ -1,14 +1,15 @@
-//! Draining: stop taking new work, let what runs finish within a grace, then say how much was left.
+//! Draining: stop accepting work, let running work finish within a grace period, and report what
+//! remains.
 //!
-//! Owns the signal "drain has begun" and the count of what is still live. What to stop and what to cut when the grace is
-//! over is the caller's business.
+//! Provides the drain signal and counts live work. The caller decides what to abort when the grace
+//! period ends.
 
 use std::time::Duration;
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 use tokio_util::task::task_tracker::TaskTrackerToken;
 
-/// The side that works: watches for the drain and holds guards for what is live.
+/// The worker side: observes the drain and issues guards for live work.
 #[derive(Clone, Debug)]
 pub struct Drain {
     begun: CancellationToken,
@@ -16,29 +17,29 @@ pub struct Drain {
     live: TaskTracker,
 }
 
-/// The side that begins the drain. Dropping it begins nothing.
+/// Starts the drain. Dropping it has no effect.
 #[derive(Debug)]
 pub struct DrainTrigger {
     drain: Drain,
 }
 
-/// Held by a live connection (or other piece of work) for as long as a drain should wait for it.
+/// Held by a connection or other work for as long as a drain should wait for it.
 #[derive(Debug)]
 pub struct DrainGuard {
     _live: TaskTrackerToken,
 }
 
-/// How a drain ended.
+/// The result of a drain.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct DrainOutcome {
-    /// Whether everything live finished within the grace.
+    /// Whether all work finished within the grace period.
     pub finished: bool,
-    /// How many guards were still held when the grace was over.
+    /// Number of guards still held when the grace period ended.
     pub remaining: usize,
 }
 
 impl Drain {
-    /// A trigger and the handle that workers clone.
+    /// Creates a trigger and a handle for workers to clone.
     pub fn new() -> (DrainTrigger, Self) {
         let drain = Self {
             begun: CancellationToken::new(),
@@ -48,7 +49,7 @@ impl Drain {
         (DrainTrigger { drain: drain.clone() }, drain)
     }
 
-    /// Resolves once the drain has begun; at once if it already has.
+    /// Resolves once the drain has begun.
     pub fn started(&self) -> impl Future<Output = ()> + Send + Sync + 'static {
         self.begun.clone().cancelled_owned()
     }
@@ -58,30 +59,32 @@ impl Drain {
         self.begun.is_cancelled()
     }
 
-    /// Whether it is time to refuse what still comes: whoever could be told of the drain has been, see [`DrainTrigger::begin`].
+    /// Whether new work must be refused, because clients have had time to learn of the drain. See
+    /// [`DrainTrigger::begin`].
     pub fn is_closed(&self) -> bool {
         self.closed.is_cancelled()
     }
 
-    /// A guard that the drain waits for. It may be taken after the drain has begun: work that was being accepted then
-    /// is waited for as well.
+    /// Returns a guard that the drain waits for. It may be taken during the drain, to cover work
+    /// that was just being accepted.
     pub fn guard(&self) -> DrainGuard {
         DrainGuard { _live: self.live.token() }
     }
 
-    /// How many guards are held.
+    /// Number of guards held.
     pub fn live(&self) -> usize {
         self.live.len()
     }
 }
 
 impl DrainTrigger {
-    /// Begins the drain, and still takes what comes from those who have not heard of it: [`DrainTrigger::drain`] ends that.
+    /// Begins the drain, but keeps accepting work from clients that are unaware of it until
+    /// [`DrainTrigger::drain`] is called.
     pub fn begin(&self) {
         self.drain.begun.cancel();
     }
 
-    /// Begins the drain, takes nothing any more, and waits until every guard is dropped, for `grace` at most.
+    /// Begins the drain, refuses new work, and waits up to `grace` for all guards to be dropped.
     pub async fn drain(&self, grace: Duration) -> DrainOutcome {
         self.drain.begun.cancel();
         self.drain.closed.cancel();

@@ -1,8 +1,6 @@
-//! Files and folders that a process keeps for itself: private, whole or not there at all, and locked against a second
-//! process.
+//! Private files and directories: atomic writes, ownership checks and locking.
 //!
-//! Owns how they are written and the words in which a disk's refusal is told. What is in them is not its concern. All
-//! calls block; from async code use `spawn_blocking` for anything that is not done once at the start.
+//! All calls block. From async code, use `spawn_blocking` except for one-time work at startup.
 
 mod error;
 mod lock;
@@ -17,11 +15,12 @@ use std::io::{self, ErrorKind, Read, Write};
 use std::os::unix::fs::{DirBuilderExt, MetadataExt, OpenOptionsExt, PermissionsExt};
 use std::path::Path;
 
-/// Writes a file with mode 0600 so that a crash leaves either the old or the new content, never a part: a temporary file
-/// in the same folder is written, flushed to disk and renamed, and the folder is flushed.
+/// Atomically writes a file with mode 0600: writes and syncs a temporary file in the same
+/// directory, renames it, and syncs the directory. A crash leaves either the old or the new
+/// content.
 ///
 /// # Errors
-/// A step failed; the old content is then still there.
+/// A step failed. If it was before the rename, the old content remains.
 pub fn write_private(path: impl AsRef<Path>, bytes: &[u8]) -> Result<(), DiskError> {
     let path = path.as_ref();
     let dir = match path.parent() {
@@ -29,7 +28,8 @@ pub fn write_private(path: impl AsRef<Path>, bytes: &[u8]) -> Result<(), DiskErr
         _ => Path::new("."),
     };
     let write = || -> io::Result<()> {
-        let mut file = tempfile::Builder::new().prefix(".causeway-").suffix(".tmp").tempfile_in(dir)?;
+        let mut file =
+            tempfile::Builder::new().prefix(".causeway-").suffix(".tmp").tempfile_in(dir)?;
         file.as_file().set_permissions(PermissionsExt::from_mode(0o600))?;
         file.write_all(bytes)?;
         file.as_file().sync_all()?;
@@ -39,41 +39,44 @@ pub fn write_private(path: impl AsRef<Path>, bytes: &[u8]) -> Result<(), DiskErr
     write().map_err(|source| DiskError::new("write", path, source))
 }
 
-/// The content of a file that must have at most `max` bytes.
+/// Reads a file of at most `max` bytes.
 ///
 /// # Errors
-/// It cannot be read or is larger.
+/// The file is unreadable or too large.
 pub fn read_limited(path: impl AsRef<Path>, max: u64) -> Result<Vec<u8>, DiskError> {
     let path = path.as_ref();
     let read = || -> io::Result<Vec<u8>> {
         let mut bytes = Vec::new();
         File::open(path)?.take(max.saturating_add(1)).read_to_end(&mut bytes)?;
         if bytes.len() as u64 > max {
-            return Err(io::Error::new(ErrorKind::FileTooLarge, format!("it is larger than {max} bytes")));
+            return Err(io::Error::new(
+                ErrorKind::FileTooLarge,
+                format!("the file is larger than {max} bytes"),
+            ));
         }
         Ok(bytes)
     };
     read().map_err(|source| DiskError::new("read", path, source))
 }
 
-/// Makes sure that a folder exists and can be written. What it creates has mode 0700; a folder that is there keeps its
-/// mode, as it may not be ours alone.
+/// Ensures that a directory exists and is writable. New directories get mode 0700. An existing one
+/// keeps its mode because it may be shared.
 ///
 /// # Errors
-/// It cannot be created, is not a folder, or cannot be written.
+/// The path cannot be created, is not a directory, or is not writable.
 pub fn create_private_dir(path: impl AsRef<Path>) -> Result<(), DiskError> {
     let path = path.as_ref();
     let created = DirBuilder::new().recursive(true).mode(0o700).create(path);
-    created.map_err(|source| DiskError::new("create folder", path, source))?;
+    created.map_err(|source| DiskError::new("create directory", path, source))?;
     let writable = access(path, Access::WRITE_OK | Access::EXEC_OK);
-    writable.map_err(|errno| DiskError::new("write into folder", path, errno.into()))
+    writable.map_err(|errno| DiskError::new("write to directory", path, errno.into()))
 }
 
-/// Opens a file that is written in place, and none that a symbolic link of its name leads to: whoever may write into the folder could
-/// have any file of this user overwritten.
+/// Opens a file without following a final symbolic link. Otherwise anyone who can write to the
+/// directory could make this process overwrite any of its user's files.
 ///
 /// # Errors
-/// As [`OpenOptions::open`], and it is a symbolic link.
+/// Those of [`OpenOptions::open`], or the path is a symbolic link.
 pub fn open_no_follow(options: &mut OpenOptions, path: impl AsRef<Path>) -> io::Result<File> {
     options.custom_flags(OFlags::NOFOLLOW.bits().cast_signed()).open(path).map_err(|error| {
         if error.raw_os_error() == Some(Errno::LOOP.raw_os_error()) {
@@ -84,38 +87,42 @@ pub fn open_no_follow(options: &mut OpenOptions, path: impl AsRef<Path>) -> io::
 }
 
 fn symlink_error() -> io::Error {
-    let cause = "it is a symbolic link, which is not followed: find out who made it, and remove it";
+    let cause =
+        "it is a symbolic link, which is not followed: find out who created it, and remove it";
     io::Error::new(ErrorKind::InvalidInput, cause)
 }
 
-/// Refuses a file or folder that a process keeps for itself, where a symbolic link has its name. One that
-/// does not exist is fine.
+/// Checks that `path` is not a symbolic link. A missing path is accepted.
 ///
 /// # Errors
-/// It is a symbolic link, or cannot be looked at.
+/// The path is a symbolic link or cannot be inspected.
 pub fn reject_symlink(path: impl AsRef<Path>) -> Result<(), DiskError> {
     let path = path.as_ref();
     let source = match std::fs::symlink_metadata(path) {
         Ok(found) if found.is_symlink() => symlink_error(),
-        Err(error) if !matches!(error.kind(), ErrorKind::NotFound | ErrorKind::NotADirectory) => error,
+        Err(error) if !matches!(error.kind(), ErrorKind::NotFound | ErrorKind::NotADirectory) => {
+            error
+        }
         _ => return Ok(()),
     };
     Err(DiskError::new("use", path, source))
 }
 
-/// Refuses a folder of another user than this process' own, who could replace its files at any time. Those of root are taken: it could do
-/// that anyway, and mounts volumes for others.
+/// Rejects a directory owned by another user, who could replace its files at any time. Root is
+/// accepted: it can do that anyway, and it owns mounted volumes.
 ///
 /// # Errors
-/// Whose it is, or that it cannot be looked at.
+/// The directory has another owner or cannot be inspected.
 pub fn check_owner(path: impl AsRef<Path>) -> Result<(), DiskError> {
     let (path, own) = (path.as_ref(), rustix::process::geteuid().as_raw());
-    let owner = std::fs::metadata(path).map_err(|source| DiskError::new("read", path, source))?.uid();
+    let owner =
+        std::fs::metadata(path).map_err(|source| DiskError::new("read", path, source))?.uid();
     if owner == own || owner == 0 {
         return Ok(());
     }
     let cause = format!(
-        "it belongs to uid {owner}, and this process runs as uid {own}: run it as its owner, or `chown -R {own} {}` if nobody else uses it",
+        "it belongs to uid {owner}, but this process runs as uid {own}: run as the owner, or \
+         `chown -R {own} {}` if nobody else uses it",
         path.display()
     );
     Err(DiskError::new("use", path, io::Error::new(ErrorKind::InvalidInput, cause)))
@@ -149,7 +156,10 @@ mod tests {
         let error = write_private(&folder, b"x").unwrap_err();
         assert!(error.to_string().contains(folder.to_str().unwrap()), "{error}");
         assert_eq!(std::fs::read_dir(dir.path()).unwrap().count(), 1, "no temporary file is left");
-        assert_eq!(write_private(dir.path().join("none/file"), b"x").unwrap_err().reason(), "disk_missing");
+        assert_eq!(
+            write_private(dir.path().join("none/file"), b"x").unwrap_err().reason(),
+            "disk_missing"
+        );
     }
 
     #[test]
@@ -159,7 +169,7 @@ mod tests {
         std::fs::write(&path, "12345").unwrap();
         assert_eq!(read_limited(&path, 5).unwrap(), b"12345");
         let error = read_limited(&path, 4).unwrap_err();
-        assert!(error.to_string().ends_with("file: it is larger than 4 bytes"), "{error}");
+        assert!(error.to_string().ends_with("file: the file is larger than 4 bytes"), "{error}");
     }
 
     #[test]
@@ -211,6 +221,6 @@ mod tests {
             assert!(error.to_string().contains(path.to_str().unwrap()), "{error}");
         }
         let error = create_private_dir("/proc/causeway").unwrap_err().to_string();
-        assert!(error.starts_with("cannot create folder /proc/causeway: "), "{error}");
+        assert!(error.starts_with("cannot create directory /proc/causeway: "), "{error}");
     }
 }

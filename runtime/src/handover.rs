@@ -1,10 +1,14 @@
-//! Hand-over: a process gives its listening sockets, and the lock of its folder, to the one that takes its place.
+//! Socket handover for hot restarts: a process passes its listening sockets and directory lock to
+//! its replacement.
 //!
-//! Owns how the two talk: the running process listens on the Unix socket `handover.sock` in its folder; the new one connects,
-//! gets the sockets and the lock (`SCM_RIGHTS`, see unix(7)), makes itself ready, and says so; only then does the old one
-//! hand over what it has come to listen on meanwhile, and stop. A connection that is made meanwhile waits in a socket that both have, so none is refused. If the new one ends before
-//! it is ready, the old one goes on as if nothing had been. Only processes of one user talk to each other. What the sockets
-//! are for, and how a process stops, is the caller's business.
+//! The old process listens on the Unix socket `handover.sock` in its directory. The new one
+//! connects, receives the sockets and the lock (`SCM_RIGHTS`, see unix(7)), initializes, and
+//! reports that it is ready. The old process then sends any sockets opened in the meantime and
+//! stops.
+//!
+//! New connections queue in the shared sockets, so none is refused. If the new process exits before
+//! it is ready, the old one continues. Both must run as the same user. Using the sockets and
+//! shutting down are up to the caller.
 
 mod channel;
 mod error;
@@ -19,24 +23,24 @@ pub use old_process::{HandoverListener, HandoverSet, Successor};
 use std::net::{SocketAddr, TcpListener, UdpSocket};
 use std::path::{Path, PathBuf};
 
-/// The name of the socket in the folder.
+/// The name of the handover socket in the directory.
 const SOCKET_FILE: &str = "handover.sock";
-/// The most sockets that are handed over; further ones are bound anew by the new process, once the old one has ended.
+/// Maximum number of sockets handed over. The new process binds any others after the old one exits.
 pub const MAX_SOCKETS: usize = 4096;
-/// The longest name of a socket, in bytes.
+/// Maximum length of a socket name, in bytes.
 pub const MAX_NAME: usize = 512;
 
 /// A socket that is handed over.
 #[derive(Debug)]
 pub enum HandoverSocket {
-    /// One that listens for connections.
+    /// A TCP listener.
     Tcp(TcpListener),
-    /// One that receives datagrams.
+    /// A UDP socket.
     Udp(UdpSocket),
 }
 
 impl HandoverSocket {
-    /// Where it is bound; `None` if the system does not say.
+    /// The bound address, or `None` if the OS does not report it.
     pub fn local_addr(&self) -> Option<SocketAddr> {
         match self {
             Self::Tcp(socket) => socket.local_addr().ok(),

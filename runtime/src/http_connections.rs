@@ -1,5 +1,4 @@
-//! How the HTTP servers of a process treat connections: how many at once, how long a client may take, how they end.
-//! Plain and TLS servers share it; what is served is theirs.
+//! Connection limits, timeouts and graceful shutdown for the HTTP and HTTPS servers.
 
 mod limit;
 
@@ -14,16 +13,16 @@ use tokio_util::sync::CancellationToken;
 
 const LOG_TARGET: &str = "causeway_runtime::connections";
 
-/// How long a client may take until its first request is there, a TLS handshake included.
+/// Timeout for a client's first request, including the TLS handshake.
 const FIRST_REQUEST_TIMEOUT: Duration = Duration::from_secs(5);
-/// How long a client may take to send the headers of a request.
+/// Timeout for reading request headers.
 const HEADER_TIMEOUT: Duration = Duration::from_secs(15);
-/// How often an HTTP/2 client is asked whether it is still there.
+/// Interval between HTTP/2 keep-alive pings.
 const PING_INTERVAL: Duration = Duration::from_secs(20);
-/// How long requests in flight may take after shutdown began.
+/// How long requests in flight may continue after shutdown begins.
 const SHUTDOWN_GRACE: Duration = Duration::from_secs(5);
 
-/// Sets a server's timeouts and the handle by which [`serve_until_cancelled`] stops it.
+/// Sets a server's timeouts and the handle that [`serve_until_cancelled`] uses to stop it.
 pub(crate) fn with_timeouts<A>(
     mut server: Server<SocketAddr, A>,
     handle: &Handle<SocketAddr>,
@@ -31,7 +30,7 @@ pub(crate) fn with_timeouts<A>(
     server.http_builder().http1().header_read_timeout(HEADER_TIMEOUT);
     server.http_builder().http2().keep_alive_interval(PING_INTERVAL);
     server.handle(handle.clone()).first_request_timeout(FIRST_REQUEST_TIMEOUT).accept_error_handler(
-        |peer, error| tracing::debug!(target: LOG_TARGET, ?peer, %error, "a connection was refused"),
+        |peer, error| tracing::debug!(target: LOG_TARGET, ?peer, %error, "refused a connection"),
     )
 }
 

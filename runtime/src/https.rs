@@ -1,5 +1,5 @@
-//! HTTPS for whatever has a router and a TLS configuration (the admin API). Owns the serving; which certificates,
-//! ciphers and clients are fine is in the configuration that comes in.
+//! An HTTPS server for a router, such as the admin API. The caller's TLS configuration sets
+//! certificates, ciphers and client authentication.
 
 use crate::http_connections::{ConnectionLimiter, serve_until_cancelled, with_timeouts};
 use axum::Router;
@@ -12,15 +12,17 @@ use std::sync::Arc;
 use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
 
-/// How many connections are served at once.
+/// Maximum number of concurrent connections.
 const MAX_CONNECTIONS: usize = 1024;
 
-/// Serves `router` over TLS until `token` is cancelled and the requests in flight are answered (5 s at most). Without
-/// ALPN protocols in `tls`, whose newest value new connections get, HTTP/2 and HTTP/1.1 are offered. Handlers find the client's address as
-/// `ConnectInfo<SocketAddr>`.
+/// Serves `router` over TLS until `token` is cancelled, then waits up to 5 s for requests in
+/// flight.
+///
+/// New connections use the latest value of `tls`. If it has no ALPN protocols, HTTP/2 and HTTP/1.1
+/// are offered. Handlers get the client address as `ConnectInfo<SocketAddr>`.
 ///
 /// # Errors
-/// The listener cannot be used from this runtime.
+/// The listener cannot be registered with this runtime.
 pub async fn serve_https(
     listener: TcpListener,
     mut tls: watch::Receiver<Arc<ServerConfig>>,
@@ -28,7 +30,8 @@ pub async fn serve_https(
     token: CancellationToken,
 ) -> io::Result<()> {
     let config = RustlsConfig::from_config(with_default_alpn(tls.borrow_and_update().clone()));
-    let acceptor = RustlsAcceptor::new(config.clone()).acceptor(ConnectionLimiter::new(MAX_CONNECTIONS));
+    let acceptor =
+        RustlsAcceptor::new(config.clone()).acceptor(ConnectionLimiter::new(MAX_CONNECTIONS));
     let handle = Handle::new();
     let server = with_timeouts(axum_server::from_tcp(listener)?.acceptor(acceptor), &handle);
     let serving = server.serve(router.into_make_service_with_connect_info::<SocketAddr>());
@@ -44,7 +47,7 @@ pub async fn serve_https(
     }
 }
 
-/// With protocols to choose from.
+/// Adds HTTP/2 and HTTP/1.1 if `tls` has no ALPN protocols.
 fn with_default_alpn(mut tls: Arc<ServerConfig>) -> Arc<ServerConfig> {
     if tls.alpn_protocols.is_empty() {
         Arc::make_mut(&mut tls).alpn_protocols = vec![b"h2".to_vec(), b"http/1.1".to_vec()];
@@ -73,20 +76,25 @@ mod tests {
         let server = ServerConfig::builder_with_provider(provider.clone())
             .with_safe_default_protocol_versions()
             .unwrap();
-        let server = server.with_no_client_auth().with_single_cert(vec![cert.clone()], key).unwrap();
+        let server =
+            server.with_no_client_auth().with_single_cert(vec![cert.clone()], key).unwrap();
         let mut roots = RootCertStore::empty();
         roots.add(cert).unwrap();
-        let client =
-            ClientConfig::builder_with_provider(provider).with_safe_default_protocol_versions().unwrap();
+        let client = ClientConfig::builder_with_provider(provider)
+            .with_safe_default_protocol_versions()
+            .unwrap();
         (Arc::new(server), Arc::new(client.with_root_certificates(roots).with_no_client_auth()))
     }
 
     fn get_over_tls(addr: SocketAddr, config: Arc<ClientConfig>) -> String {
         let stream = TcpStream::connect(addr).unwrap();
         stream.set_read_timeout(Some(Duration::from_secs(20))).unwrap();
-        let tls = ClientConnection::new(config, ServerName::try_from("localhost").unwrap()).unwrap();
+        let tls =
+            ClientConnection::new(config, ServerName::try_from("localhost").unwrap()).unwrap();
         let mut stream = StreamOwned::new(tls, stream);
-        stream.write_all(b"GET /who HTTP/1.1\r\nHost: localhost\r\nConnection: close\r\n\r\n").unwrap();
+        stream
+            .write_all(b"GET /who HTTP/1.1\r\nHost: localhost\r\nConnection: close\r\n\r\n")
+            .unwrap();
         let mut answer = String::new();
         stream.read_to_string(&mut answer).unwrap();
         answer
@@ -98,8 +106,9 @@ mod tests {
         config: Arc<ServerConfig>,
         token: CancellationToken,
     ) -> io::Result<()> {
-        let who =
-            |ConnectInfo(peer): ConnectInfo<SocketAddr>| async move { format!("you are {}", peer.ip()) };
+        let who = |ConnectInfo(peer): ConnectInfo<SocketAddr>| async move {
+            format!("you are {}", peer.ip())
+        };
         let (_keep, tls) = watch::channel(config);
         serve_https(listener, tls, Router::new().route("/who", get(who)), token).await
     }

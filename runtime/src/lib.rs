@@ -1,8 +1,8 @@
-//! What every process needs, whichever part of the mesh it plays: tasks with names, shutdown and drain, readiness, config,
-//! logs, metrics, HTTP for operators, files that survive a crash, sockets that survive a restart, and the errors that tell an operator what to do.
+//! Process infrastructure: named tasks, shutdown and drain, readiness, configuration, logs,
+//! metrics, HTTP servers, atomic files and socket handover.
 //!
-//! It knows no noun of the mesh (no cluster, service or gateway) and no protocol of it. Crates of the data path use the
-//! parts they need; nothing in here is global except the log subscriber and the signal handlers.
+//! This crate has no mesh concepts (clusters, services, gateways) or protocols. Its only global
+//! state is the log subscriber and the signal handlers.
 
 #![forbid(unsafe_code)]
 

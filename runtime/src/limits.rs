@@ -1,13 +1,13 @@
-//! Limits of the process that the operating system sets. Owns the raising of the one on descriptors; a mesh process holds
-//! one for each connection of its application.
+//! The limit on open file descriptors. A mesh process needs one for each application connection.
 
 use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 use std::io;
 
-/// Raises the soft limit on open descriptors to the hard limit and returns both; `u64::MAX` stands for no limit.
+/// Raises the soft limit on open descriptors to the hard limit and returns both. `u64::MAX` means
+/// unlimited.
 ///
 /// # Errors
-/// The system refused; the limits are then as they were.
+/// The OS refused, and the limits are unchanged.
 pub fn raise_nofile() -> io::Result<(u64, u64)> {
     let before = getrlimit(Resource::Nofile);
     if before.current != before.maximum {
@@ -17,7 +17,7 @@ pub fn raise_nofile() -> io::Result<(u64, u64)> {
     Ok((after.current.unwrap_or(u64::MAX), after.maximum.unwrap_or(u64::MAX)))
 }
 
-/// How many descriptors this process may have open; `u64::MAX` stands for no limit.
+/// The current limit on open descriptors. `u64::MAX` means unlimited.
 pub fn nofile() -> u64 {
     getrlimit(Resource::Nofile).current.unwrap_or(u64::MAX)
 }

@@ -1,7 +1,7 @@
-//! Logs: one subscriber for the process, to standard error, as text or JSON lines.
+//! Logging to standard error as text or JSON lines.
 //!
-//! Owns where the filter comes from and the default, and that a standard error that nobody reads holds up no traffic. What is
-//! logged is up to each crate.
+//! Selects the log filter, and queues access log lines so that a blocked standard error cannot
+//! stall traffic.
 
 mod access_log_queue;
 
@@ -13,15 +13,16 @@ use std::str::FromStr;
 use tracing_subscriber::EnvFilter;
 use tracing_subscriber::util::{SubscriberInitExt, TryInitError};
 
-/// The filter if none is given: our own from `info`, libraries mostly from `warn`.
+/// The default filter: `info` for Causeway and mostly `warn` for libraries.
 pub const DEFAULT_FILTER: &str = "info";
 
-/// From which level libraries are logged where the filter says `info` or `warn` for everything and nothing of them: they report on each
-/// connection, openraft on each heartbeat to a node that is away. That it is away, and why, is said by us, once.
+/// Library log levels, added when the filter sets a global `info` or `warn` and does not mention
+/// the library. These libraries log every connection, and openraft logs every heartbeat to an
+/// unreachable node, which Causeway reports once.
 const LIBRARY_DIRECTIVES: [&str; 10] = [
     "openraft=warn",
     "openraft::replication=off",
-    // it warns of each answer that a change of the members or the leader has overtaken, so at every join
+    // warns about every response made stale by a membership or leader change, so on every join
     "openraft::core::raft_core=error",
     "openraft::engine::handler::replication_handler=error",
     "quinn=warn",
@@ -32,17 +33,17 @@ const LIBRARY_DIRECTIVES: [&str; 10] = [
     "h2=warn",
 ];
 
-/// The flag and the variables that set the filter; the first that is set wins.
+/// The sources of the filter, in order of precedence.
 const FILTER_SOURCES: [&str; 3] = ["--log", "CAUSEWAY_LOG", "RUST_LOG"];
 
-/// How log lines look.
+/// The log output format.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
 pub enum LogFormat {
-    /// For people, in colour on a terminal.
+    /// Human-readable text, colored on a terminal.
     #[default]
     Text,
-    /// One JSON object a line, fields at the top.
+    /// One JSON object per line, with fields at the top level.
     Json,
 }
 
@@ -67,12 +68,13 @@ impl FromStr for LogFormat {
     }
 }
 
-/// Why logs were not set up.
+/// Why logging could not be initialized.
 #[derive(Debug, thiserror::Error)]
 pub enum LogError {
-    /// The filter does not parse.
+    /// The filter is invalid.
     #[error(
-        "invalid log filter {filter:?} from {from}: {problem}; write for example info or warn,causeway_gateway=debug"
+        "invalid log filter {filter:?} from {from}: {problem}; use for example info or \
+         warn,causeway_gateway=debug"
     )]
     Filter {
         /// The flag or variable that it came from.
@@ -82,16 +84,16 @@ pub enum LogError {
         /// What is wrong with it.
         problem: String,
     },
-    /// The format is not known.
-    #[error("invalid log format {0:?}: write text or json")]
+    /// The format is unknown.
+    #[error("invalid log format {0:?}: use text or json")]
     Format(String),
-    /// Logs are set up once.
-    #[error("logs are already set up: {0}")]
+    /// Logging was already initialized.
+    #[error("logging is already initialized: {0}")]
     AlreadyInitialized(#[from] TryInitError),
 }
 
 impl LogError {
-    /// The stable name of this error.
+    /// The stable reason code.
     pub fn reason(&self) -> &'static str {
         match self {
             Self::Filter { .. } => "log_filter",
@@ -101,11 +103,11 @@ impl LogError {
     }
 }
 
-/// Sets up logs for the process. The filter is `filter`, else `CAUSEWAY_LOG`, else `RUST_LOG`, else
-/// [`DEFAULT_FILTER`]; an empty one counts as not given.
+/// Initializes logging. Uses the first non-empty filter of `filter`, `CAUSEWAY_LOG`, `RUST_LOG` and
+/// [`DEFAULT_FILTER`].
 ///
 /// # Errors
-/// The filter is invalid, or logs are already set up.
+/// The filter is invalid, or logging is already initialized.
 pub fn init_logs(filter: Option<&str>, format: LogFormat) -> Result<(), LogError> {
     let variable = |index: usize| std::env::var(FILTER_SOURCES[index]).ok();
     let filter = select_filter([filter.map(str::to_owned), variable(1), variable(2)])?;
@@ -117,9 +119,10 @@ pub fn init_logs(filter: Option<&str>, format: LogFormat) -> Result<(), LogError
     Ok(())
 }
 
-/// The filter from the first of [`FILTER_SOURCES`] that has one.
+/// Parses the first non-empty filter of [`FILTER_SOURCES`].
 fn select_filter(given: [Option<String>; 3]) -> Result<EnvFilter, LogError> {
-    let given = FILTER_SOURCES.into_iter().zip(given).filter_map(|(from, text)| Some((from, text?)));
+    let given =
+        FILTER_SOURCES.into_iter().zip(given).filter_map(|(from, text)| Some((from, text?)));
     let first = given.into_iter().find(|(_, text)| !text.trim().is_empty());
     let (from, filter) = first.unwrap_or(("the default", DEFAULT_FILTER.to_owned()));
     EnvFilter::builder().parse(with_libraries(&filter)).map_err(|error| LogError::Filter {
@@ -129,16 +132,19 @@ fn select_filter(given: [Option<String>; 3]) -> Result<EnvFilter, LogError> {
     })
 }
 
-/// `filter` with those of [`LIBRARY_DIRECTIVES`] that it says nothing of, if it is for `info` or
-/// `warn`.
+/// If `filter` sets a global `info` or `warn`, appends the [`LIBRARY_DIRECTIVES`] for libraries
+/// that it does not mention.
 fn with_libraries(filter: &str) -> String {
-    let level = |part: &str| ["info", "warn"].iter().any(|level| part.trim().eq_ignore_ascii_case(level));
+    let level =
+        |part: &str| ["info", "warn"].iter().any(|level| part.trim().eq_ignore_ascii_case(level));
     if !filter.split(',').any(level) {
         return filter.to_owned();
     }
-    let library = |directive: &str| directive.split([':', '=']).next().unwrap_or_default().to_owned();
+    let library =
+        |directive: &str| directive.split([':', '=']).next().unwrap_or_default().to_owned();
     let named: Vec<String> = filter.split(',').map(|part| library(part.trim())).collect();
-    let added = LIBRARY_DIRECTIVES.into_iter().filter(|directive| !named.contains(&library(directive)));
+    let added =
+        LIBRARY_DIRECTIVES.into_iter().filter(|directive| !named.contains(&library(directive)));
     std::iter::once(filter).chain(added).collect::<Vec<_>>().join(",")
 }
 
@@ -177,7 +183,10 @@ mod tests {
         let error = select_filter([None, some("causeway=loud"), None]).unwrap_err();
         assert_eq!(error.reason(), "log_filter");
         let said = error.to_string();
-        assert!(said.starts_with("invalid log filter \"causeway=loud\" from CAUSEWAY_LOG: "), "{said}");
+        assert!(
+            said.starts_with("invalid log filter \"causeway=loud\" from CAUSEWAY_LOG: "),
+            "{said}"
+        );
     }
 
     #[test]
@@ -186,7 +195,7 @@ mod tests {
             assert_eq!(format.to_string().parse::<LogFormat>().unwrap(), format);
             assert_eq!(serde_json::to_string(&format).unwrap(), format!("\"{format}\""));
         }
-        assert!("xml".parse::<LogFormat>().unwrap_err().to_string().contains("write text or json"));
+        assert!("xml".parse::<LogFormat>().unwrap_err().to_string().contains("use text or json"));
     }
 
     #[test]

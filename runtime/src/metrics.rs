@@ -1,7 +1,7 @@
-//! Metrics of the process, in the OpenMetrics text format that Prometheus reads.
+//! The process's metrics registry, in the OpenMetrics text format for Prometheus.
 //!
-//! Owns the registry, the prefix `causeway`, and what is true of every process: the standard `process_*` metrics and
-//! `causeway_build_info`. What each component counts is a struct of its own in its crate, registered here.
+//! Provides the `causeway` prefix, the standard `process_*` metrics and `causeway_build_info`. Each
+//! component defines its own metrics struct and registers it here.
 
 mod process;
 
@@ -30,12 +30,12 @@ struct SharedMetrics {
 }
 
 struct MetricRegistries {
-    /// Names that every process on earth uses, so without our prefix.
+    /// Standard metric names, which have no prefix.
     standard: Registry,
     prefixed: Registry,
 }
 
-/// Counters of every channel, by its name.
+/// Channel metrics, labeled by channel name.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct ChannelMetrics {
     pub(crate) depth: Family<[(&'static str, &'static str); 1], Gauge>,
@@ -50,27 +50,29 @@ impl Default for Metrics {
 }
 
 impl Metrics {
-    /// A registry with the metrics that every process has.
+    /// Creates a registry with the metrics that every process has.
     pub fn new() -> Self {
-        let mut registries =
-            MetricRegistries { standard: Registry::default(), prefixed: Registry::with_prefix("causeway") };
+        let mut registries = MetricRegistries {
+            standard: Registry::default(),
+            prefixed: Registry::with_prefix("causeway"),
+        };
         registries.standard.register_collector(Box::new(ProcessCollector));
         let build = Info::new(vec![("version", env!("CARGO_PKG_VERSION"))]);
-        registries.prefixed.register("build", "What this process was built from", build);
+        registries.prefixed.register("build", "Build information", build);
         let channels = ChannelMetrics::default();
         let sub = registries.prefixed.sub_registry_with_prefix("channel");
-        sub.register("depth", "Messages that wait in the channels of this name", channels.depth.clone());
-        sub.register("sent", "Messages that went into the channels of this name", channels.sent.clone());
+        sub.register("depth", "Messages queued in the channel", channels.depth.clone());
+        sub.register("sent", "Messages sent to the channel", channels.sent.clone());
         sub.register(
             "dropped",
-            "Messages dropped because a channel of this name was full",
+            "Messages dropped because the channel was full",
             channels.dropped.clone(),
         );
         Self { shared: Arc::new(SharedMetrics { registries: Mutex::new(registries), channels }) }
     }
 
-    /// Registers metrics under the prefix `causeway`. Register each name once: a second time shows it twice, which
-    /// Prometheus refuses. Do not use this `Metrics` within `register`.
+    /// Registers metrics under the prefix `causeway`. Register each name only once, because
+    /// Prometheus rejects duplicates. Using this `Metrics` inside `register` deadlocks.
     pub fn registry<R>(&self, register: impl FnOnce(&mut Registry) -> R) -> R {
         register(&mut self.lock().prefixed)
     }
@@ -80,7 +82,7 @@ impl Metrics {
         register(self.lock().prefixed.sub_registry_with_prefix(prefix))
     }
 
-    /// All metrics as text of [`CONTENT_TYPE`].
+    /// Encodes all metrics as [`CONTENT_TYPE`].
     pub fn encode(&self) -> String {
         let mut text = String::new();
         let registries = self.lock();
@@ -88,8 +90,9 @@ impl Metrics {
             .and_then(|()| encode_registry(&mut text, &registries.prefixed))
             .and_then(|()| encode_eof(&mut text));
         if let Err(error) = encoded {
-            // a String takes everything, so it is a metric of ours that refused; the cut text then lacks its end mark
-            tracing::error!(%error, "a metric could not be encoded");
+            // writing to a String cannot fail, so one of our metrics did; the output then has no
+            // EOF marker
+            tracing::error!(%error, "cannot encode a metric");
         }
         text
     }
@@ -125,7 +128,11 @@ mod tests {
         assert!(text.contains("\ncauseway_forwarder_packets_total 3\n"), "{text}");
         assert!(text.contains("\ncauseway_up 1\n"), "{text}");
         assert!(
-            text.contains(concat!("causeway_build_info{version=\"", env!("CARGO_PKG_VERSION"), "\"} 1\n")),
+            text.contains(concat!(
+                "causeway_build_info{version=\"",
+                env!("CARGO_PKG_VERSION"),
+                "\"} 1\n"
+            )),
             "{text}"
         );
         assert!(text.ends_with("# EOF\n"), "{text}");
@@ -135,9 +142,15 @@ mod tests {
     fn the_process_is_described_without_the_prefix() {
         let text = Metrics::new().encode();
         let value = |name: &str| -> f64 {
-            let line =
-                text.lines().find(|line| line.starts_with(name) && line[name.len()..].starts_with(' '));
-            line.unwrap_or_else(|| panic!("no {name} in {text}")).rsplit(' ').next().unwrap().parse().unwrap()
+            let line = text
+                .lines()
+                .find(|line| line.starts_with(name) && line[name.len()..].starts_with(' '));
+            line.unwrap_or_else(|| panic!("no {name} in {text}"))
+                .rsplit(' ')
+                .next()
+                .unwrap()
+                .parse()
+                .unwrap()
         };
         assert!(value("process_resident_memory_bytes") > 1e6);
         assert!(value("process_virtual_memory_bytes") > value("process_resident_memory_bytes"));

@@ -1,15 +1,16 @@
-//! Readiness: whether a process may be sent work, and what it waits for if not.
+//! Tracks whether a process is ready for work, and what it is waiting for.
 //!
-//! Owns the list of what blocks. Each thing that must happen first takes a guard, and dropping the guard marks it ready.
-//! How that is told to others (HTTP, systemd) is not decided here.
+//! Each precondition holds a guard until it is met. Reporting readiness over HTTP or to systemd
+//! happens elsewhere.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use tokio::sync::watch;
 
-/// What a process waits for before it is ready. Clones are handles to the same list.
+/// The preconditions for a process's readiness. Clones share the same state.
 ///
-/// It is ready while nothing blocks, so take the guards before the telemetry server is started.
+/// The process is ready while nothing blocks, so take the guards before starting the telemetry
+/// server.
 #[derive(Clone, Debug)]
 pub struct Readiness {
     state: Arc<watch::Sender<ReadinessState>>,
@@ -28,8 +29,7 @@ impl ReadinessState {
     }
 }
 
-/// Something that must happen before the process is ready. Dropping it marks that as done; dropped by a panic, it marks
-/// it as failed.
+/// A readiness precondition. Dropping it marks it as met, or as failed during a panic.
 #[derive(Debug)]
 #[must_use = "dropping the guard marks it ready"]
 pub struct ReadyGuard {
@@ -44,12 +44,12 @@ impl Default for Readiness {
 }
 
 impl Readiness {
-    /// A list on which nothing blocks yet.
+    /// Creates a state with no preconditions.
     pub fn new() -> Self {
         Self { state: Arc::new(watch::Sender::new(ReadinessState::default())) }
     }
 
-    /// Makes readiness wait until the guard is dropped.
+    /// Blocks readiness until the guard is dropped.
     pub fn block(&self, name: impl Into<String>) -> ReadyGuard {
         let mut id = 0;
         self.state.send_modify(|state| {
@@ -60,23 +60,23 @@ impl Readiness {
         ReadyGuard { state: self.state.clone(), id }
     }
 
-    /// Marks `name` as failed: not ready until [`Readiness::recover`] is called with the same name. A later reason
+    /// Marks `name` as failed until [`Readiness::recover`] is called for it. A later reason
     /// replaces an earlier one.
     pub fn fail(&self, name: impl Into<String>, why: impl Into<String>) {
         self.state.send_modify(|state| drop(state.failed.insert(name.into(), why.into())));
     }
 
-    /// Takes back [`Readiness::fail`].
+    /// Clears a failure set by [`Readiness::fail`].
     pub fn recover(&self, name: &str) {
         self.state.send_if_modified(|state| state.failed.remove(name).is_some());
     }
 
-    /// Whether nothing blocks and nothing failed.
+    /// Whether nothing is blocking or has failed.
     pub fn is_ready(&self) -> bool {
         self.state.borrow().is_ready()
     }
 
-    /// What is being waited for, oldest first, then what failed, as `name: why`.
+    /// The unmet preconditions, oldest first, followed by failures as `name: why`.
     pub fn pending(&self) -> Vec<String> {
         let state = self.state.borrow();
         let failed = state.failed.iter().map(|(name, why)| format!("{name}: {why}"));
@@ -88,7 +88,7 @@ impl Readiness {
         let mut changes = self.state.subscribe();
         let state = self.state.clone();
         async move {
-            // `state` keeps the sender alive, without which the wait would end in an error
+            // cannot fail: `state` keeps the sender alive
             let _ = changes.wait_for(ReadinessState::is_ready).await;
             drop(state);
         }
@@ -101,7 +101,7 @@ impl Drop for ReadyGuard {
             if let Some(name) = state.blocked.remove(&self.id)
                 && std::thread::panicking()
             {
-                state.failed.insert(name, "it panicked".to_owned());
+                state.failed.insert(name, "panicked".to_owned());
             }
         });
     }
@@ -116,7 +116,8 @@ mod tests {
     async fn it_is_ready_once_every_guard_is_dropped() {
         let readiness = Readiness::new();
         assert!(readiness.is_ready());
-        let (tables, probes) = (readiness.block("tables"), readiness.block("first round of probes"));
+        let (tables, probes) =
+            (readiness.block("tables"), readiness.block("first round of probes"));
         assert_eq!(readiness.pending(), ["tables", "first round of probes"]);
         let waiting = tokio::spawn(readiness.wait());
         drop(tables);
@@ -146,6 +147,6 @@ mod tests {
         })
         .join()
         .unwrap_err();
-        assert_eq!(readiness.pending(), ["tables: it panicked"]);
+        assert_eq!(readiness.pending(), ["tables: panicked"]);
     }
 }

@@ -1,17 +1,15 @@
-//! The two kinds of tokio runtime: one for control, with several threads, and one single-threaded for each data path, so
-//! that work of the control plane adds no latency to traffic.
-//!
-//! Owns how they are built and named. What runs on them, and shutdown, is the caller's.
+//! The tokio runtimes: a multi-threaded one for the control plane and a single-threaded one per
+//! data path, so that control plane work adds no latency to traffic.
 
 use std::io;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::thread::JoinHandle;
 use tokio::runtime::{Builder, Runtime};
 
-/// A runtime of `threads` worker threads (at least one), named `control-N`.
+/// Builds a runtime with `threads` workers (at least one), named `control-N`.
 ///
 /// # Errors
-/// Threads or descriptors could not be had.
+/// Threads or descriptors could not be allocated.
 pub fn control_runtime(threads: usize) -> io::Result<Runtime> {
     let next = AtomicUsize::new(0);
     Builder::new_multi_thread()
@@ -21,31 +19,35 @@ pub fn control_runtime(threads: usize) -> io::Result<Runtime> {
         .build()
 }
 
-/// Single-threaded runtimes for data paths: two threads with four connections did half the requests of one.
+/// Single-threaded runtimes for data paths. With four connections, two threads measured half the
+/// request rate of one.
 #[derive(Debug)]
 pub struct DataRuntime;
 
 impl DataRuntime {
-    /// A single-threaded runtime, for a thread that the caller starts.
+    /// Builds a single-threaded runtime for a thread that the caller starts.
     ///
     /// # Errors
-    /// Descriptors could not be had.
+    /// Descriptors could not be allocated.
     pub fn build() -> io::Result<Runtime> {
         Builder::new_current_thread().enable_all().build()
     }
 
-    /// Starts a thread called `name` (Linux shows its first 15 characters) with a runtime of its own, and runs on it the
-    /// future that `main` makes there. The thread ends with that future; tasks that it spawned and left are dropped.
+    /// Spawns a thread called `name` (Linux shows 15 characters) and runs the future from `main` on
+    /// its own runtime. When that future completes, the thread exits and remaining tasks are
+    /// dropped.
     ///
     /// # Errors
-    /// The thread could not be started or descriptors could not be had.
+    /// The thread or its descriptors could not be allocated.
     pub fn spawn<F, Fut>(name: impl Into<String>, main: F) -> io::Result<JoinHandle<Fut::Output>>
     where
         F: FnOnce() -> Fut + Send + 'static,
         Fut: Future<Output: Send + 'static>,
     {
         let runtime = Self::build()?;
-        std::thread::Builder::new().name(name.into()).spawn(move || runtime.block_on(async { main().await }))
+        std::thread::Builder::new()
+            .name(name.into())
+            .spawn(move || runtime.block_on(async { main().await }))
     }
 }
 

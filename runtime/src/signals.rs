@@ -1,18 +1,18 @@
-//! Signals that stop a process, and the one that asks it to look at its files again.
+//! Signal handling: SIGTERM and SIGINT for shutdown, SIGHUP for reload.
 //!
-//! Owns the handlers of SIGTERM, SIGINT and SIGHUP, and the exit when an operator asks twice. What to do on the first
-//! request is the caller's business.
+//! The caller handles the first shutdown signal. A second one exits immediately.
 
 use std::io;
 use tokio::runtime::Builder;
 use tokio::signal::unix::{Signal, SignalKind, signal};
 use tokio::sync::oneshot;
 
-/// The exit code after a second signal: 128 + SIGINT, what shells use for "interrupted".
+/// The exit code after a second signal: 128 + SIGINT, as in shells.
 pub const FORCED_EXIT: i32 = 130;
 
-/// Takes over SIGTERM and SIGINT at once, and resolves with the name of the first that arrives. A second one ends the
-/// process with code 130, whatever its runtimes are doing: the handlers live on a thread of their own.
+/// Installs SIGTERM and SIGINT handlers immediately and resolves with the name of the first signal.
+/// A second signal exits with code 130. The handlers have their own thread, so this works even if
+/// the runtimes are stuck.
 ///
 /// # Errors
 /// The thread or the handlers could not be set up.
@@ -34,21 +34,21 @@ pub fn shutdown_signal() -> io::Result<impl Future<Output = &'static str> + Send
             Err(error) => drop(ready.send(Err(error))),
         }
     })?;
-    installed.recv().map_err(|_| io::Error::other("the signal thread died before it was ready"))??;
+    installed.recv().map_err(|_| io::Error::other("the signal thread exited during startup"))??;
     Ok(async move {
         match received.await {
             Ok(name) => name,
-            // the sender never goes without sending, as the thread then waits for good
+            // unreachable in practice: the thread never drops the sender without sending
             Err(_) => std::future::pending().await,
         }
     })
 }
 
-/// A stream of SIGHUP, which from then on no longer ends the process. For one who reads its files again when told to.
-/// Panics, as tokio does, when called outside of a runtime.
+/// Returns a stream of SIGHUP signals for reloading files. SIGHUP then no longer terminates the
+/// process. Panics outside a tokio runtime.
 ///
 /// # Errors
-/// The handler could not be set up.
+/// The handler could not be installed.
 pub fn hangups() -> io::Result<Signal> {
     signal(SignalKind::hangup())
 }
@@ -60,7 +60,10 @@ struct StopSignals {
 
 impl StopSignals {
     fn new() -> io::Result<Self> {
-        Ok(Self { terminate: signal(SignalKind::terminate())?, interrupt: signal(SignalKind::interrupt())? })
+        Ok(Self {
+            terminate: signal(SignalKind::terminate())?,
+            interrupt: signal(SignalKind::interrupt())?,
+        })
     }
 
     async fn next(&mut self) -> &'static str {
@@ -73,9 +76,9 @@ impl StopSignals {
 
 async fn handle_stop_signals(mut stop: StopSignals, first: oneshot::Sender<&'static str>) {
     let name = stop.next().await;
-    tracing::info!(signal = name, "shutting down; a second signal ends the process at once");
+    tracing::info!(signal = name, "shutting down; a second signal exits immediately");
     let _ = first.send(name);
     let name = stop.next().await;
-    tracing::error!(signal = name, "second signal, the process ends without finishing its shutdown");
+    tracing::error!(signal = name, "second signal received, exiting without finishing shutdown");
     std::process::exit(FORCED_EXIT);
 }

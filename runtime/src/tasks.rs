@@ -1,8 +1,7 @@
 //! Named, tracked tasks that are cancelled together.
 //!
-//! Owns who is alive, how each task ended, and the one failure that stops the process. A task that panics is always
-//! logged by name; when a critical one fails, panics or ends early, everything is cancelled and the reason kept, so that a
-//! process never limps on without saying so. What a task does, and when to shut down, is the caller's business.
+//! Panics are always logged with the task's name. If a critical task fails, panics or exits early,
+//! all tasks are cancelled and the cause is recorded, so a process never keeps running half broken.
 
 use futures_util::FutureExt;
 use std::any::Any;
@@ -24,19 +23,19 @@ pub struct Tasks {
     group: Arc<TaskGroup>,
 }
 
-/// Why everything was cancelled.
+/// The failure that cancelled all tasks.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("{task} failed: {reason}")]
 pub struct TaskFailure {
     /// The task that failed.
     pub task: String,
-    /// What it reported, its panic message, or that it ended early.
+    /// Its error, its panic message, or a note that it exited early.
     pub reason: String,
 }
 
-/// What a task may end with: nothing, never, or a result whose error is logged under the task's name.
+/// The output of a task: `()`, `!`, or a `Result` whose error is logged under the task's name.
 pub trait TaskOutput {
-    /// The error, if it ended with one.
+    /// The error message, if the task failed.
     fn error(self) -> Option<String>;
 }
 
@@ -52,17 +51,17 @@ impl<T, E: fmt::Display> TaskOutput for Result<T, E> {
     }
 }
 
-#[expect(private_interfaces, reason = "`Returns` only spells the type `!`, which is not private")]
+#[expect(private_interfaces, reason = "`FnReturn` only names the type `!`, which is not private")]
 impl TaskOutput for Never {
     fn error(self) -> Option<String> {
         match self {}
     }
 }
 
-/// The type of what never ends, as of an endless loop. Only as a function's result may it be named as `!`.
+/// The never type. Stable Rust only allows `!` as a function's return type.
 type Never = <fn() -> ! as FnReturn>::Value;
 
-/// The result of a function type.
+/// The return type of a function pointer.
 trait FnReturn {
     type Value;
 }
@@ -90,7 +89,7 @@ struct TaskRoot {
     failure: OnceLock<TaskFailure>,
 }
 
-/// A task's entry in its group and in every group above, for as long as it lives.
+/// Registers a running task in its group and all ancestor groups until dropped.
 struct TaskRegistration {
     group: Arc<TaskGroup>,
     id: u64,
@@ -130,40 +129,49 @@ impl Default for Tasks {
 }
 
 impl Tasks {
-    /// An empty group with a token of its own.
+    /// Creates an empty group with its own token.
     pub fn new() -> Self {
         let token = CancellationToken::new();
         let root = Arc::new(TaskRoot { token: token.clone(), failure: OnceLock::new() });
         Self::group(None, token, root)
     }
 
-    fn group(parent: Option<Arc<TaskGroup>>, token: CancellationToken, root: Arc<TaskRoot>) -> Self {
-        let group = TaskGroup { parent, token, tracker: TaskTracker::new(), alive: Mutex::default(), root };
+    fn group(
+        parent: Option<Arc<TaskGroup>>,
+        token: CancellationToken,
+        root: Arc<TaskRoot>,
+    ) -> Self {
+        let group =
+            TaskGroup { parent, token, tracker: TaskTracker::new(), alive: Mutex::default(), root };
         Self { group: Arc::new(group) }
     }
 
-    /// A group inside this one: cancelled and waited for with it, but able to shut down alone. A critical failure in it
-    /// still cancels everything.
+    /// Creates a child group. It is cancelled and awaited with this group, but can also shut down
+    /// on its own. A critical failure in it still cancels all groups.
     pub fn child(&self) -> Self {
-        Self::group(Some(self.group.clone()), self.group.token.child_token(), self.group.root.clone())
+        Self::group(
+            Some(self.group.clone()),
+            self.group.token.child_token(),
+            self.group.root.clone(),
+        )
     }
 
-    /// The token that is cancelled when the group shuts down. Every task should end soon after that.
+    /// The token that is cancelled on shutdown. Every task should exit soon afterward.
     pub fn token(&self) -> CancellationToken {
         self.group.token.clone()
     }
 
-    /// Resolves when the group has been told to stop.
+    /// Resolves when the group is cancelled.
     pub fn cancelled(&self) -> impl Future<Output = ()> + Send + Sync + 'static {
         self.token().cancelled_owned()
     }
 
-    /// Tells the group to stop, without waiting.
+    /// Cancels the group without waiting.
     pub fn cancel(&self) {
         self.group.token.cancel();
     }
 
-    /// Runs `task` on the current runtime. Panics, as tokio does, when called outside of one.
+    /// Runs `task` on the current runtime. Panics outside a tokio runtime.
     pub fn spawn<F>(&self, name: impl Into<String>, task: F) -> JoinHandle<()>
     where
         F: Future<Output: TaskOutput> + Send + 'static,
@@ -179,8 +187,8 @@ impl Tasks {
         handle.spawn(self.supervise(name.into(), false, task))
     }
 
-    /// Runs `task`, which must live until it is cancelled: if it fails, panics or ends before, everything is cancelled
-    /// and [`Tasks::failure`] says why.
+    /// Runs a task that must last until it is cancelled. If it fails, panics or exits early, all
+    /// tasks are cancelled and [`Tasks::failure`] returns the cause.
     pub fn spawn_critical<F>(&self, name: impl Into<String>, task: F) -> JoinHandle<()>
     where
         F: Future<Output: TaskOutput> + Send + 'static,
@@ -189,17 +197,22 @@ impl Tasks {
     }
 
     /// [`Tasks::spawn_critical`] on the runtime of `handle`.
-    pub fn spawn_critical_on<F>(&self, handle: &Handle, name: impl Into<String>, task: F) -> JoinHandle<()>
+    pub fn spawn_critical_on<F>(
+        &self,
+        handle: &Handle,
+        name: impl Into<String>,
+        task: F,
+    ) -> JoinHandle<()>
     where
         F: Future<Output: TaskOutput> + Send + 'static,
     {
         handle.spawn(self.supervise(name.into(), true, task))
     }
 
-    /// Runs `body` on an OS thread of its own, which must end soon after its token is cancelled.
+    /// Runs `body` on its own OS thread. It must return soon after its token is cancelled.
     ///
     /// # Errors
-    /// The thread could not be started (a limit on threads or memory).
+    /// The thread could not be started because of a thread or memory limit.
     pub fn spawn_blocking_thread<F, T>(&self, name: impl Into<String>, body: F) -> io::Result<()>
     where
         F: FnOnce(CancellationToken) -> T + Send + 'static,
@@ -208,10 +221,10 @@ impl Tasks {
         self.thread(name.into(), false, body)
     }
 
-    /// Runs `body` on an OS thread of its own, as critical as in [`Tasks::spawn_critical`].
+    /// Runs `body` on its own OS thread as a critical task, see [`Tasks::spawn_critical`].
     ///
     /// # Errors
-    /// The thread could not be started (a limit on threads or memory).
+    /// The thread could not be started because of a thread or memory limit.
     pub fn spawn_critical_thread<F, T>(&self, name: impl Into<String>, body: F) -> io::Result<()>
     where
         F: FnOnce(CancellationToken) -> T + Send + 'static,
@@ -220,33 +233,33 @@ impl Tasks {
         self.thread(name.into(), true, body)
     }
 
-    /// Records that `task` failed, if nothing failed before, and cancels everything from the root down.
+    /// Records the failure of `task`, unless one is already recorded, and cancels all groups.
     pub fn fail(&self, task: impl Into<String>, reason: impl Into<String>) {
         let failure = TaskFailure { task: task.into(), reason: reason.into() };
         tracing::error!(
             task = failure.task,
             reason = failure.reason,
-            "this process stops, because a part of it failed"
+            "stopping the process because a critical task failed"
         );
-        // the first failure is the cause; what fails while everything stops is a consequence
+        // keep the first failure: later ones are consequences of the shutdown
         let _ = self.group.root.failure.set(failure);
         self.group.root.token.cancel();
     }
 
-    /// The failure that cancelled everything, if one did.
+    /// The failure that cancelled all tasks, if any.
     pub fn failure(&self) -> Option<TaskFailure> {
         self.group.root.failure.get().cloned()
     }
 
-    /// The names of the tasks that are alive, those of child groups included, in the order they were started.
+    /// The names of the running tasks, including those in child groups, in start order.
     pub fn alive(&self) -> Vec<String> {
         self.group.names().by_id.values().map(|name| name.to_string()).collect()
     }
 
-    /// Cancels the group and waits for its tasks, for `deadline` at most.
+    /// Cancels the group and waits up to `deadline` for its tasks.
     ///
     /// # Errors
-    /// The names of the tasks that are still alive, which are logged too.
+    /// The names of the tasks that are still running. They are also logged.
     pub async fn shutdown(&self, deadline: Duration) -> Result<(), Vec<String>> {
         self.cancel();
         self.group.tracker.close();
@@ -254,17 +267,26 @@ impl Tasks {
             return Ok(());
         }
         let alive = self.alive();
-        tracing::error!(alive = alive.join(", "), ?deadline, "tasks still run after the shutdown deadline");
+        tracing::error!(
+            alive = alive.join(", "),
+            ?deadline,
+            "tasks are still running after the shutdown deadline"
+        );
         Err(alive)
     }
 
-    fn supervise<F>(&self, name: String, critical: bool, task: F) -> impl Future<Output = ()> + Send + 'static
+    fn supervise<F>(
+        &self,
+        name: String,
+        critical: bool,
+        task: F,
+    ) -> impl Future<Output = ()> + Send + 'static
     where
         F: Future<Output: TaskOutput> + Send + 'static,
     {
         let name: Arc<str> = name.into();
         let (tasks, alive) = (self.clone(), TaskRegistration::new(&self.group, &name));
-        // unwind safety: nothing that the task held is looked at again after a panic
+        // unwind safety: the task's state is not used after a panic
         AssertUnwindSafe(task).catch_unwind().map(move |end| {
             tasks.on_task_ended(&name, critical, end.map(TaskOutput::error));
             drop(alive);
@@ -277,7 +299,8 @@ impl Tasks {
         T: TaskOutput,
     {
         let shared: Arc<str> = name.as_str().into();
-        let (tasks, alive, token) = (self.clone(), TaskRegistration::new(&self.group, &shared), self.token());
+        let (tasks, alive, token) =
+            (self.clone(), TaskRegistration::new(&self.group, &shared), self.token());
         std::thread::Builder::new().name(name).spawn(move || {
             let end = catch_unwind(AssertUnwindSafe(|| body(token).error()));
             tasks.on_task_ended(&shared, critical, end);
@@ -286,14 +309,19 @@ impl Tasks {
         Ok(())
     }
 
-    fn on_task_ended(&self, name: &str, critical: bool, end: Result<Option<String>, Box<dyn Any + Send>>) {
-        // what goes wrong during a shutdown did not cause it
+    fn on_task_ended(
+        &self,
+        name: &str,
+        critical: bool,
+        end: Result<Option<String>, Box<dyn Any + Send>>,
+    ) {
+        // a failure during shutdown is not its cause
         let critical = critical && !self.group.token.is_cancelled();
         let reason = match end {
-            Ok(None) if critical => "it ended although nothing asked it to".to_owned(),
+            Ok(None) if critical => "exited unexpectedly".to_owned(),
             Ok(None) => return,
             Ok(Some(error)) => error,
-            Err(panic) => format!("it panicked: {}", panic_message(&*panic)),
+            Err(panic) => format!("panicked: {}", panic_message(&*panic)),
         };
         if critical {
             self.fail(name, reason);
@@ -305,7 +333,10 @@ impl Tasks {
 
 impl fmt::Debug for Tasks {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("Tasks").field("alive", &self.alive()).field("failure", &self.failure()).finish()
+        f.debug_struct("Tasks")
+            .field("alive", &self.alive())
+            .field("failure", &self.failure())
+            .finish()
     }
 }
 

@@ -1,8 +1,7 @@
-//! The telemetry server: metrics and health over plain HTTP on a listener of its own, so that neither needs a
-//! credential nor shares a port with anything that does.
+//! The telemetry server: `/metrics`, `/live` and `/ready` over plain HTTP.
 //!
-//! Owns the three paths `/metrics`, `/live` and `/ready`. What is measured and what readiness waits for comes from
-//! elsewhere. Whoever reaches the listener may read: bind it where only operators do.
+//! It has its own listener, so it needs no credentials and shares no port with authenticated APIs.
+//! Anyone who can connect can read it, so bind it to an address that only operators can reach.
 
 use crate::bind::{BindError, bind_error, bind_tcp};
 use crate::config::ConfigDuration;
@@ -21,12 +20,12 @@ use std::net::{SocketAddr, TcpListener};
 use std::time::Duration;
 use tokio_util::sync::CancellationToken;
 
-/// Scrapers and probes are few.
+/// Connection limit. There are few scrapers and probes.
 const MAX_CONNECTIONS: usize = 64;
-/// How long a question for readiness may wait.
+/// Maximum time that a `/ready` request may wait.
 const MAX_READY_WAIT: Duration = Duration::from_secs(60);
 
-/// A bound telemetry server that does not serve yet.
+/// A telemetry server that is bound but not yet serving.
 #[derive(Debug)]
 pub struct TelemetryServer {
     listener: TcpListener,
@@ -35,15 +34,15 @@ pub struct TelemetryServer {
     readiness: Readiness,
 }
 
-/// What `/ready` may be asked with.
+/// Query parameters of `/ready`.
 #[derive(Debug, Default, Deserialize)]
 struct ReadyParams {
-    /// How long to wait for readiness before the answer is that there is none.
+    /// How long to wait for readiness before responding.
     #[serde(default)]
     within: ConfigDuration,
 }
 
-/// The answer of `/ready`: 200 when ready, 503 when not.
+/// The response of `/ready`, with status 200 if ready and 503 otherwise.
 #[derive(Debug, Serialize)]
 struct ReadyResponse {
     ready: bool,
@@ -51,42 +50,51 @@ struct ReadyResponse {
 }
 
 impl TelemetryServer {
-    /// Listens on `addr` (flag `--telemetry`); port 0 lets the system choose.
+    /// Listens on `addr` (the `--telemetry` flag). Port 0 picks a free port.
     ///
     /// # Errors
-    /// The address cannot be had.
-    pub fn bind(addr: SocketAddr, metrics: Metrics, readiness: Readiness) -> Result<Self, BindError> {
+    /// The address cannot be bound.
+    pub fn bind(
+        addr: SocketAddr,
+        metrics: Metrics,
+        readiness: Readiness,
+    ) -> Result<Self, BindError> {
         const WHAT: (&str, &str) = ("telemetry", "--telemetry");
         let listener = bind_tcp(WHAT.0, WHAT.1, addr)?;
         Self::from_listener(listener, metrics, readiness)
             .map_err(|source| bind_error(WHAT.0, WHAT.1, addr, source))
     }
 
-    /// Uses a non-blocking listener that is bound already.
+    /// Uses an existing non-blocking listener.
     ///
     /// # Errors
-    /// It does not say where it is bound.
-    pub fn from_listener(listener: TcpListener, metrics: Metrics, readiness: Readiness) -> io::Result<Self> {
+    /// Its local address cannot be read.
+    pub fn from_listener(
+        listener: TcpListener,
+        metrics: Metrics,
+        readiness: Readiness,
+    ) -> io::Result<Self> {
         let addr = listener.local_addr()?;
         Ok(Self { listener, addr, metrics, readiness })
     }
 
-    /// The address that it listens on, with the port that the system chose.
+    /// The bound address, with the actual port.
     pub fn local_addr(&self) -> SocketAddr {
         self.addr
     }
 
-    /// Serves until `token` is cancelled and the requests in flight are answered (5 s at most).
+    /// Serves until `token` is cancelled, then waits up to 5 s for requests in flight.
     ///
     /// # Errors
-    /// The listener cannot be used from this runtime.
+    /// The listener cannot be registered with this runtime.
     pub async fn serve(self, token: CancellationToken) -> io::Result<()> {
         let router = Router::new()
             .route("/metrics", get(scrape).with_state(self.metrics))
             .route("/live", get(|| async { "alive\n" }))
             .route("/ready", get(ready).with_state((self.readiness, token.clone())));
         let handle = Handle::new();
-        let server = axum_server::from_tcp(self.listener)?.acceptor(ConnectionLimiter::new(MAX_CONNECTIONS));
+        let server =
+            axum_server::from_tcp(self.listener)?.acceptor(ConnectionLimiter::new(MAX_CONNECTIONS));
         let serving = with_timeouts(server, &handle).serve(router.into_make_service());
         serve_until_cancelled(serving, handle, token).await
     }
@@ -100,7 +108,7 @@ async fn ready(
     State((readiness, end)): State<(Readiness, CancellationToken)>,
     Query(params): Query<ReadyParams>,
 ) -> Response {
-    // however the wait ends, what is pending then is the answer
+    // however the wait ends, respond with the current state
     tokio::select! {
         () = readiness.wait() => {}
         () = tokio::time::sleep(MAX_READY_WAIT.min(params.within.get())) => {}
@@ -131,8 +139,12 @@ mod tests {
 
     fn start() -> Telemetry {
         let (readiness, token) = (Readiness::new(), CancellationToken::new());
-        let server =
-            TelemetryServer::bind("127.0.0.1:0".parse().unwrap(), Metrics::new(), readiness.clone()).unwrap();
+        let server = TelemetryServer::bind(
+            "127.0.0.1:0".parse().unwrap(),
+            Metrics::new(),
+            readiness.clone(),
+        )
+        .unwrap();
         let addr = server.local_addr();
         Telemetry { addr, readiness, serving: tokio::spawn(server.serve(token.clone())), token }
     }
@@ -211,7 +223,8 @@ mod tests {
     #[tokio::test]
     async fn a_taken_port_names_the_flag() {
         let telemetry = start();
-        let error = TelemetryServer::bind(telemetry.addr, Metrics::new(), Readiness::new()).unwrap_err();
+        let error =
+            TelemetryServer::bind(telemetry.addr, Metrics::new(), Readiness::new()).unwrap_err();
         assert_eq!(error.reason(), "address_in_use");
         assert!(error.to_string().ends_with("choose another address with --telemetry"), "{error}");
     }

@@ -1,4 +1,5 @@
-//! Signals end whole processes, so each test runs this test binary again as a child, with the one ignored test as its body.
+//! Signals end whole processes, so each test runs this test binary again as a child, with the one
+//! ignored test as its body.
 
 #![expect(clippy::unwrap_used, reason = "a test")]
 

@@ -1,7 +1,7 @@
-//! The access log: one line for each connection that was carried or refused, and the counts that go with it.
+//! The access log: one line per proxied or refused connection, and the matching metrics.
 //!
-//! Owns what the line says and that it is written exactly once, when its record is dropped. Lines have the target
-//! `access`, so that a filter can keep or drop them.
+//! A line is written exactly once, when its entry is dropped. Lines use the log target `access`, so
+//! a filter can select them.
 
 use crate::load_balancing::EndpointPick;
 use crate::metrics::{DirectionMetrics, PairMetrics, SidecarMetrics};
@@ -24,15 +24,15 @@ use std::time::{Duration, Instant};
 use tokio::sync::OwnedSemaphorePermit;
 use tokio::time::sleep;
 
-/// Into how many looks the time is parted that nothing may be carried: a connection ends at most so much later.
+/// Number of checks per idle timeout. A connection ends at most one check interval late.
 const IDLE_CHECKS: u32 = 8;
 
-/// Which way a connection goes, seen from the workload.
+/// Direction of a connection, relative to the workload.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub(crate) enum TrafficDirection {
-    /// The workload called.
+    /// The workload is the client.
     Outbound,
-    /// The workload was called.
+    /// The workload is the server.
     Inbound,
 }
 
@@ -45,34 +45,40 @@ impl TrafficDirection {
     }
 }
 
-/// Counts the bytes of one connection, and of its direction.
+/// Counts the bytes of one connection and adds them to the totals of its direction.
 #[derive(Debug)]
 pub(crate) struct ByteMeter {
     to_mesh: AtomicU64,
     from_mesh: AtomicU64,
     totals: Arc<DirectionMetrics>,
-    /// Those of its source and destination, once it is carried.
+    /// Metrics for the source and destination, set once the connection is proxied.
     pair: Option<Arc<PairMetrics>>,
-    /// The endpoint that was chosen last, outbound.
+    /// The most recently picked endpoint (outbound only).
     pick: Option<EndpointPick>,
 }
 
 impl ByteMeter {
     fn new(totals: Arc<DirectionMetrics>) -> Self {
-        Self { to_mesh: AtomicU64::new(0), from_mesh: AtomicU64::new(0), totals, pair: None, pick: None }
+        Self {
+            to_mesh: AtomicU64::new(0),
+            from_mesh: AtomicU64::new(0),
+            totals,
+            pair: None,
+            pick: None,
+        }
     }
 
-    /// Bytes so far: into the mesh, and out of it.
+    /// Bytes so far: to the mesh and from the mesh.
     pub(crate) fn bytes(&self) -> (u64, u64) {
         (self.to_mesh.load(Relaxed), self.from_mesh.load(Relaxed))
     }
 
-    /// Resolves when nothing was counted for `limit`, or up to an eighth of that later; never if it is zero.
+    /// Resolves after `limit` without traffic, up to an eighth of it late. Zero disables it.
     pub(crate) async fn idle(&self, limit: Duration) {
         wait_unchanged(limit, || self.bytes()).await;
     }
 
-    /// Bytes of the application went into the mesh.
+    /// Counts bytes sent from the application to the mesh.
     pub(crate) fn add_to_mesh(&self, count: usize) {
         let before = self.to_mesh.fetch_add(count as u64, Relaxed);
         if let Some(pick) = &self.pick {
@@ -87,7 +93,7 @@ impl ByteMeter {
         }
     }
 
-    /// Bytes came out of the mesh and went to the application.
+    /// Counts bytes delivered from the mesh to the application.
     pub(crate) fn add_from_mesh(&self, count: usize) {
         let before = self.from_mesh.fetch_add(count as u64, Relaxed);
         if let Some(pick) = &self.pick {
@@ -102,7 +108,7 @@ impl ByteMeter {
         }
     }
 
-    /// The peer has said all that it has, and the application has not.
+    /// Records that the peer finished sending before the application did.
     pub(crate) fn peer_finished_first(&self) {
         if let Some(pick) = &self.pick {
             pick.peer_finished_first();
@@ -110,7 +116,7 @@ impl ByteMeter {
     }
 }
 
-/// Resolves when `count` was the same for `limit`, or up to an eighth of that longer; never if that is zero.
+/// Resolves once `count` has not changed for `limit`, up to an eighth of it late. Zero disables it.
 pub(crate) async fn wait_unchanged<T: PartialEq>(limit: Duration, count: impl Fn() -> T) {
     if limit.is_zero() {
         return std::future::pending().await;
@@ -124,17 +130,17 @@ pub(crate) async fn wait_unchanged<T: PartialEq>(limit: Duration, count: impl Fn
     }
 }
 
-/// What a record is of.
+/// What a log entry describes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum LogEntryKind {
     Connection,
-    /// A connection on which requests come.
+    /// A connection whose HTTP requests are logged individually.
     HttpConnection,
     Request,
 }
 
 impl LogEntryKind {
-    /// Those that were begun, and those that are open.
+    /// The counter of started entries and the gauge of open ones.
     fn counters(self, all: &DirectionMetrics) -> (&Counter, &Gauge) {
         match self {
             Self::Connection | Self::HttpConnection => (&all.connections, &all.open),
@@ -143,20 +149,20 @@ impl LogEntryKind {
     }
 }
 
-/// What is told of a request.
+/// The logged fields of an HTTP request.
 #[derive(Clone, Debug)]
 pub(crate) struct HttpLogFields {
     method: Method,
     host: Option<String>,
-    /// Without the query, which may have secrets in it.
+    /// Excludes the query, which may contain secrets.
     path: String,
     status: Option<StatusCode>,
-    /// Which hop answered, if it was the mesh.
+    /// The hop that generated the response, if the mesh did.
     hop: Option<RefusingHop>,
 }
 
 impl HttpLogFields {
-    /// Those of a request as the application sent it.
+    /// Fields of a request from the application.
     pub(crate) fn from_request<B>(request: &Request<B>) -> Self {
         let host = request.uri().authority().map(Authority::as_str);
         let host = host.or_else(|| request.headers().get(HOST)?.to_str().ok()).map(str::to_owned);
@@ -164,7 +170,7 @@ impl HttpLogFields {
         Self { method: request.method().clone(), host, path, status: None, hop: None }
     }
 
-    /// Those of a request as a peer says it.
+    /// Fields of a request head from a peer.
     pub(crate) fn from_head(head: &RequestHead) -> Self {
         let host = head.authority.as_ref().map(ToString::to_string);
         let path = head.path.as_ref().map_or("", PathAndQuery::path).to_owned();
@@ -172,57 +178,56 @@ impl HttpLogFields {
     }
 }
 
-/// One connection of an application, from when it is accepted until it ends. Dropping it writes its line.
+/// The log entry of one connection, request or flow. Dropping it writes the line.
 #[derive(Debug)]
 pub(crate) struct AccessLogEntry {
     direction: TrafficDirection,
     started: Instant,
     metrics: SidecarMetrics,
-    /// Its bytes.
+    /// Byte counts.
     pub(crate) meter: ByteMeter,
-    /// Who calls.
+    /// The client's identity.
     pub(crate) src: Option<SpiffeId>,
-    /// Where the caller's TCP connection comes from, outbound.
+    /// Source address of the client's TCP connection (outbound only).
     pub(crate) src_addr: Option<SocketAddr>,
-    /// The instance that calls, inbound.
+    /// The client instance (inbound only).
     pub(crate) src_instance: Option<(ClusterId, WorkloadId)>,
-    /// Which service is called, and on which port.
+    /// The destination service and port.
     pub(crate) service: Option<(ServiceName, u16)>,
-    /// Whether the workload serves it, inbound.
+    /// Whether the workload serves that service (inbound only).
     pub(crate) is_served: bool,
-    /// The instance that is called, outbound.
+    /// The server instance (outbound only).
     pub(crate) dst: Option<(ClusterId, WorkloadId)>,
-    /// Who answers.
+    /// The server's identity.
     pub(crate) dst_identity: Option<SpiffeId>,
-    /// Where the application connected to, where that was captured.
+    /// The original destination of an intercepted connection.
     pub(crate) dst_addr: Option<SocketAddr>,
-    /// What is spoken, as far as it is declared.
+    /// The protocol, as far as it is declared.
     pub(crate) protocol: Protocol,
-    /// What is known of a request, if it is one.
+    /// Set if the entry is for an HTTP request.
     pub(crate) http: Option<HttpLogFields>,
-    /// The rule of its service's routes that it has.
+    /// The route rule that matched.
     pub(crate) rule: Option<String>,
-    /// What it counts as.
     kind: LogEntryKind,
-    /// The datagrams of a flow: into the mesh, out of it, and dropped.
+    /// Datagram counts of a UDP flow: to the mesh, from the mesh, dropped.
     pub(crate) datagrams: Option<[u64; 3]>,
-    /// How many endpoints were tried, outbound.
+    /// Number of endpoints tried (outbound only).
     pub(crate) attempts: u32,
-    /// How long it took until it was accepted.
+    /// Time until the connection was accepted.
     connect_time: Option<Duration>,
-    /// How it ended.
+    /// Why it ended.
     reason: &'static str,
-    /// What an operator should know about the end; empty when there is nothing.
+    /// Details about the end for the operator; may be empty.
     detail: String,
-    /// How access policies in dry-run mode would refuse it; empty when they would not.
+    /// Why dry-run access policies would refuse it; empty if they would not.
     dry_run: String,
-    /// The descriptor that it takes of those that connections may.
+    /// The connection's permit from the descriptor budget.
     pub(crate) descriptor: Option<OwnedSemaphorePermit>,
     _drain_guard: DrainGuard,
 }
 
 impl AccessLogEntry {
-    /// A connection that begins now. Until it is told how it ended, it was cut short.
+    /// Starts an entry for a connection. Its reason is `cut-short` until another is set.
     pub(crate) fn for_connection(
         direction: TrafficDirection,
         metrics: &SidecarMetrics,
@@ -231,7 +236,7 @@ impl AccessLogEntry {
         Self::new(LogEntryKind::Connection, direction, metrics, drain_guard)
     }
 
-    /// A request that begins now.
+    /// Starts an entry for a request.
     pub(crate) fn for_request(
         direction: TrafficDirection,
         metrics: &SidecarMetrics,
@@ -240,10 +245,11 @@ impl AccessLogEntry {
         Self::new(LogEntryKind::Request, direction, metrics, drain_guard)
     }
 
-    /// The same request, for another endpoint at the same time.
+    /// Starts an entry for a hedge of this request.
     pub(crate) fn for_hedge(&self, drain_guard: DrainGuard) -> Self {
         let mut other = Self::new(self.kind, self.direction, &self.metrics, drain_guard);
-        (other.started, other.src, other.src_addr) = (self.started, self.src.clone(), self.src_addr);
+        (other.started, other.src, other.src_addr) =
+            (self.started, self.src.clone(), self.src_addr);
         (other.service, other.dst_addr) = (self.service.clone(), self.dst_addr);
         (other.http, other.rule) = (self.http.clone(), self.rule.clone());
         other
@@ -287,25 +293,25 @@ impl AccessLogEntry {
         }
     }
 
-    /// It was accepted: from now on it is carried, and counts for its source and destination.
+    /// Marks it as accepted and starts counting it by source and destination.
     pub(crate) fn mark_connected(&mut self) {
         self.mark_accepted();
         self.start_pair_metrics();
     }
 
-    /// How long ago it began.
+    /// Time since it started.
     pub(crate) fn age(&self) -> Duration {
         self.started.elapsed()
     }
 
-    /// It was accepted, and may still turn out to be one on which requests come.
+    /// Marks it as accepted. It may still turn out to be an HTTP connection.
     pub(crate) fn mark_accepted(&mut self) {
         self.connect_time = Some(self.started.elapsed());
     }
 
-    /// Begins to count it for its source and destination.
+    /// Starts counting it by source and destination.
     pub(crate) fn start_pair_metrics(&mut self) {
-        // what a caller makes up is no destination
+        // unknown service names come from the client and must not become label values
         let unknown = match self.direction {
             TrafficDirection::Inbound => !self.is_served,
             TrafficDirection::Outbound => {
@@ -319,24 +325,25 @@ impl AccessLogEntry {
         self.meter.pair = Some(pair);
     }
 
-    /// Another endpoint was chosen: what was before has ended.
+    /// Replaces the endpoint pick, releasing the previous one.
     pub(crate) fn set_pick(&mut self, pick: EndpointPick) {
-        // the old one is told first
+        // release the old pick first
         self.meter.pick = None;
         self.meter.pick = Some(pick);
     }
 
-    /// The endpoint that was chosen last.
+    /// The most recently picked endpoint.
     pub(crate) fn pick(&self) -> Option<&EndpointPick> {
         self.meter.pick.as_ref()
     }
 
-    /// How it ended.
+    /// Sets why it ended.
     pub(crate) fn set_reason(&mut self, reason: &'static str) {
         self.reason = reason;
     }
 
-    /// How its relay over a connection to `peer` ended. Where this side ended that connection, it knows why.
+    /// Records how the relay to `peer` ended. If this side closed the QUIC connection, logs that
+    /// cause instead.
     pub(crate) fn record_relay_end(&mut self, end: RelayEnd, peer: &PeerConnection) {
         if let Some(pick) = self.pick() {
             pick.record_end(end, self.meter.bytes());
@@ -349,22 +356,22 @@ impl AccessLogEntry {
         }
     }
 
-    /// It is a connection on which requests come, each of which has a line and counts of its own.
+    /// Marks it as an HTTP connection: each request gets its own line and metrics.
     pub(crate) fn mark_http_connection(&mut self) {
         self.connect_time = Some(self.started.elapsed());
-        // an endpoint may have been chosen for the connection before its first request came
+        // an endpoint may have been picked before the first request arrived
         self.meter.pick = None;
         self.kind = LogEntryKind::HttpConnection;
         self.set_reason(CloseCode::Done.reason());
     }
 
-    /// The last thing that came on a connection of requests was none that can be read: the connection gets a line that says so.
+    /// Records an unparsable request on an HTTP connection, which then gets a log line of its own.
     pub(crate) fn record_bad_request(&mut self, refusal: &HttpRefusal) {
         self.kind = LogEntryKind::Connection;
         self.record_failure(refusal.reason, &refusal.text);
     }
 
-    /// It is a request after all.
+    /// Turns a connection entry into a request entry.
     pub(crate) fn convert_to_request(&mut self) {
         for (kind, step) in [(self.kind, -1), (LogEntryKind::Request, 1)] {
             kind.counters(&self.meter.totals).1.inc_by(step);
@@ -373,7 +380,7 @@ impl AccessLogEntry {
         self.meter.totals.requests.inc();
     }
 
-    /// The endpoint answered the request with `status`.
+    /// Records that the endpoint responded with `status`.
     pub(crate) fn record_response(&mut self, status: StatusCode) {
         self.set_status(status);
         if let Some(pick) = self.pick() {
@@ -381,14 +388,14 @@ impl AccessLogEntry {
         }
     }
 
-    /// The request was answered with `status`.
+    /// Sets the response status.
     pub(crate) fn set_status(&mut self, status: StatusCode) {
         if let Some(http) = &mut self.http {
             http.status = Some(status);
         }
     }
 
-    /// The mesh answers the request itself.
+    /// Records a response generated by the mesh.
     pub(crate) fn record_refusal(&mut self, refusal: &HttpRefusal, hop: RefusingHop) {
         self.set_status(refusal.status());
         if let Some(http) = &mut self.http {
@@ -397,7 +404,7 @@ impl AccessLogEntry {
         self.record_failure(refusal.reason, &refusal.text);
     }
 
-    /// Access policies in dry-run mode would refuse it.
+    /// Records that dry-run access policies would refuse it.
     pub(crate) fn record_dry_run_refusal(&mut self, ruling: &AccessOutcome) {
         self.dry_run = ruling.to_string();
         self.metrics.dry_run_refusals.inc();
@@ -407,13 +414,21 @@ impl AccessLogEntry {
             None if self.protocol == Protocol::Udp => format!("port {port}/udp"),
             None => format!("port {port}"),
         };
-        let rule =
-            ruling.rule().map(|rule| (rule.policy.clone(), u16::try_from(rule.index).unwrap_or(u16::MAX)));
+        let rule = ruling
+            .rule()
+            .map(|rule| (rule.policy.clone(), u16::try_from(rule.index).unwrap_or(u16::MAX)));
         let (service, caller) = (service.clone(), caller.clone());
-        self.metrics.dry_runs.add(DryRunRefusal { service, rule, caller, count: 1, ago_ms: 0, last });
+        self.metrics.dry_runs.add(DryRunRefusal {
+            service,
+            rule,
+            caller,
+            count: 1,
+            ago_ms: 0,
+            last,
+        });
     }
 
-    /// Why it was not carried.
+    /// Records why it failed.
     pub(crate) fn record_failure(&mut self, reason: &'static str, detail: &impl ToString) {
         self.reason = reason;
         self.detail = detail.to_string();
@@ -436,7 +451,8 @@ impl Drop for AccessLogEntry {
             pair.record_end(self.reason, self.started.elapsed());
         }
         let millis = |time: Duration| u64::try_from(time.as_millis()).unwrap_or(u64::MAX);
-        let instance = |of: &Option<(ClusterId, WorkloadId)>| of.map(|(_, instance)| instance.to_string());
+        let instance =
+            |of: &Option<(ClusterId, WorkloadId)>| of.map(|(_, instance)| instance.to_string());
         let cluster = |of: &Option<(ClusterId, WorkloadId)>| of.map(|(cluster, _)| cluster.get());
         let cluster_name = |of: &Option<SpiffeId>| {
             let name = self.metrics.cluster_names.get(of.as_ref()?.trust_domain());
@@ -450,7 +466,9 @@ impl Drop for AccessLogEntry {
             src.cluster = cluster(&self.src_instance),
             src.cluster_name = cluster_name(&self.src),
             src.endpoint = instance(&self.src_instance),
-            dst.service = self.service.as_ref().map(|(service, _)| tracing::field::display(service)),
+            dst.service = self.service.as_ref().map(
+                |(service, _)| tracing::field::display(service)
+            ),
             dst.port = self.service.as_ref().map(|(_, port)| *port),
             dst.addr = self.dst_addr.map(canonical).map(tracing::field::display),
             dst.identity = self.dst_identity.as_ref().map(tracing::field::display),
@@ -461,7 +479,9 @@ impl Drop for AccessLogEntry {
             http.method = self.http.as_ref().map(|http| http.method.as_str()),
             http.host = self.http.as_ref().and_then(|http| http.host.as_deref()),
             http.path = self.http.as_ref().map(|http| http.path.as_str()),
-            http.status = self.http.as_ref().and_then(|http| http.status).map(|status| status.as_u16()),
+            http.status = self.http.as_ref().and_then(|http| http.status).map(
+                |status| status.as_u16()
+            ),
             route = self.rule.as_deref(),
             hop = self.http.as_ref().and_then(|http| http.hop).map(RefusingHop::as_str),
             attempts = (self.attempts > 0).then_some(self.attempts),
@@ -479,7 +499,7 @@ impl Drop for AccessLogEntry {
     }
 }
 
-/// The address that people write: an IPv4 address that arrived on an IPv6 socket is an IPv4 address.
+/// Converts an IPv4-mapped IPv6 address to plain IPv4.
 fn canonical(addr: SocketAddr) -> SocketAddr {
     SocketAddr::new(addr.ip().to_canonical(), addr.port())
 }
@@ -502,7 +522,8 @@ mod tests {
 
     #[test]
     fn names_that_a_caller_makes_up_are_no_destinations() {
-        let (metrics, all, (_trigger, drain)) = (SidecarMetrics::default(), Metrics::new(), Drain::new());
+        let (metrics, all, (_trigger, drain)) =
+            (SidecarMetrics::default(), Metrics::new(), Drain::new());
         all.registry(|registry| metrics.register(registry));
         let call = |name: &str, serves| {
             let mut access =

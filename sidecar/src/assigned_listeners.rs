@@ -1,5 +1,5 @@
-//! Ports on which a controller of the platform has this workload take connections for services: it is a proxy for callers that have no
-//! sidecar.
+//! Listeners assigned by a platform controller, which make this workload a proxy for clients
+//! without sidecars.
 
 use crate::names::ServiceDirectory;
 use crate::outbound::{OutboundProxy, OutboundRoute};
@@ -18,10 +18,10 @@ use tokio_util::sync::{CancellationToken, DropGuard};
 
 const LOG_TARGET: &str = "causeway_sidecar::listeners";
 
-/// How long until it is tried again to have a port that could not be had.
+/// Delay before retrying a failed bind.
 const BIND_RETRY_INTERVAL: Duration = Duration::from_secs(1);
 
-/// Keeps these ports open.
+/// Keeps the assigned listeners open.
 pub(crate) struct AssignedListeners {
     pub(crate) assigned: watch::Receiver<Option<Arc<Assigned>>>,
     pub(crate) services: Arc<dyn ServiceDirectory>,
@@ -30,7 +30,7 @@ pub(crate) struct AssignedListeners {
 }
 
 impl AssignedListeners {
-    /// Does so until its tasks are cancelled.
+    /// Follows the assignments until the tasks are cancelled.
     pub(crate) async fn run(mut self) {
         let end = self.runtime.1.token();
         if !self.runtime.2.acquired(&end).await {
@@ -40,7 +40,7 @@ impl AssignedListeners {
         loop {
             let assigned = self.assigned.borrow_and_update().clone();
             let wanted = assigned.as_deref().map_or(&[][..], |assigned| &assigned.listeners);
-            // closed first, for a port may be for another service now
+            // close first, because a port may have moved to another service
             open.retain(|listener, _| wanted.contains(listener));
             let mut failed = false;
             for listener in wanted {
@@ -48,9 +48,14 @@ impl AssignedListeners {
                     continue;
                 }
                 match bind(listener.listen) {
-                    Ok(socket) => drop(open.insert(listener.clone(), self.listen(listener, socket))),
+                    Ok(socket) => {
+                        drop(open.insert(listener.clone(), self.listen(listener, socket)))
+                    }
                     Err(error) => {
-                        tracing::warn!(target: LOG_TARGET, service = %listener.service, "cannot take connections for a service, retrying: {error}");
+                        tracing::warn!(
+                            target: LOG_TARGET, service = %listener.service,
+                            "cannot listen for a service, retrying: {error}"
+                        );
                         failed = true;
                     }
                 }
@@ -63,25 +68,30 @@ impl AssignedListeners {
         }
     }
 
-    /// Takes connections until the guard is dropped. Those that were taken go on.
+    /// Accepts connections until the guard is dropped. Accepted connections continue.
     fn listen(&self, listener: &AssignedListener, socket: TcpListener) -> DropGuard {
         let (data, tasks, ownership) = &self.runtime;
         let subscribed =
             self.services.subscribe(&VipName { service: listener.service.clone(), cluster: None });
         let port = PortKey::tcp(listener.port);
-        let route = OutboundRoute { service: listener.service.clone(), port, view: subscribed.view };
+        let route =
+            OutboundRoute { service: listener.service.clone(), port, view: subscribed.view };
         let closed = CancellationToken::new();
         let (outbound, ownership, guard) =
             (Arc::clone(&self.outbound), ownership.clone(), closed.clone().drop_guard());
-        tasks.spawn_on(data, format!("port {} for {}", listener.listen, listener.service), async move {
-            // the service is in use for as long as the port is open
-            let _used = subscribed.guard;
-            tokio::select! {
-                ended = outbound.listen(socket, route) => ended,
-                () = closed.cancelled() => Ok(()),
-                () = ownership.released() => Ok(()),
-            }
-        });
+        tasks.spawn_on(
+            data,
+            format!("port {} for {}", listener.listen, listener.service),
+            async move {
+                // stay subscribed while the port is open
+                let _used = subscribed.guard;
+                tokio::select! {
+                    ended = outbound.listen(socket, route) => ended,
+                    () = closed.cancelled() => Ok(()),
+                    () = ownership.released() => Ok(()),
+                }
+            },
+        );
         guard
     }
 }

@@ -1,8 +1,8 @@
-//! Which endpoints of a service a new stream may go to. Pure.
+//! Lists the candidate endpoints for a new stream. No I/O.
 //!
-//! Owns how near each is, and that this sidecar keeps to a few of one tier, picked by rendezvous hashing of its own instance, so that
-//! other sidecars keep to others. Which of them is taken is `causeway-balance`'s, and whether a connection to it stands the pool's
-//! concern.
+//! Assigns locality tiers and limits each tier to a subset, chosen by rendezvous hashing of this
+//! instance's id so that sidecars use different subsets. `causeway-balance` picks among the
+//! candidates.
 
 use causeway_balance::LocalityTier;
 use causeway_model::{ClusterId, Health, Locality, PortKey, ServiceHandle, WorkloadId};
@@ -10,17 +10,17 @@ use causeway_transport::OverlayDestination;
 use causeway_wire::cid::rendezvous;
 use causeway_wire::view::{EndpointView, Offer, ServiceView};
 
-/// What a connection can be made to.
+/// The target of a peer connection.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub(crate) enum PeerTarget {
-    /// One instance.
+    /// A specific instance.
     Endpoint(ClusterId, WorkloadId),
-    /// Whichever endpoint of a service the exporting cluster's gateway picks.
+    /// Any endpoint of a service, picked by the exporting cluster's gateway.
     Service(ClusterId, ServiceHandle),
 }
 
 impl PeerTarget {
-    /// Its number, the same for every sidecar.
+    /// An id that is the same on every sidecar.
     pub(crate) fn id(self) -> u64 {
         match self {
             Self::Endpoint(_, instance) => instance.0,
@@ -28,7 +28,7 @@ impl PeerTarget {
         }
     }
 
-    /// The cluster that it is in.
+    /// The target's cluster.
     pub(crate) fn cluster(self) -> ClusterId {
         match self {
             Self::Endpoint(cluster, _) | Self::Service(cluster, _) => cluster,
@@ -36,47 +36,49 @@ impl PeerTarget {
     }
 }
 
-/// What one endpoint weighs that a gateway picks for first contact.
+/// Assumed weight of each endpoint when a gateway picks for first contact.
 const DEFAULT_WEIGHT: u32 = 100;
 
-/// Somewhere a stream may go.
+/// A possible destination for a stream.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct OfferCandidate<'a> {
-    /// What to connect to.
+    /// What to dial.
     pub(crate) target: PeerTarget,
-    /// Whose offer it is in.
+    /// The offer that lists it.
     pub(crate) offer: &'a Offer,
-    /// Where its first flight goes.
+    /// Destination of the QUIC first flight.
     pub(crate) destination: OverlayDestination,
-    /// Its share of the load of its tier; at least 1.
+    /// Its weight within its tier; at least 1.
     pub(crate) weight: u16,
-    /// How near it is.
+    /// Its locality tier.
     pub(crate) tier: LocalityTier,
-    /// It takes connections, by what its cluster says.
+    /// Whether its cluster reports it as healthy.
     pub(crate) healthy: bool,
 }
 
-/// Who chooses.
+/// Selects this sidecar's subset of endpoints.
 #[derive(Clone, Debug)]
 pub(crate) struct CandidateSelector {
     /// This instance.
     pub(crate) instance: WorkloadId,
-    /// Where it runs.
+    /// This instance's locality.
     pub(crate) locality: Locality,
-    /// How many endpoints of a tier it keeps to.
+    /// Maximum number of healthy endpoints per tier.
     pub(crate) subset_size: usize,
 }
 
 impl CandidateSelector {
-    /// The candidates of each tier, at most `most` that take connections, in this instance's own order. Those that take none are there
-    /// in proportion: they show how well a tier is. `path` is the class of the path to a cluster.
+    /// Lists up to `subset_size` healthy candidates per tier, in rendezvous order. Unhealthy ones
+    /// are included in proportion, so that the balancer sees each tier's health. `path` returns a
+    /// cluster's path class.
     pub(crate) fn candidates<'a>(
         &self,
         view: &'a ServiceView,
         port: PortKey,
         path: impl Fn(ClusterId) -> u8,
     ) -> Vec<OfferCandidate<'a>> {
-        let serves = |offer: &&Offer| offer.ports.protocol(port).is_some() && !offer.identities.is_empty();
+        let serves =
+            |offer: &&Offer| offer.ports.protocol(port).is_some() && !offer.identities.is_empty();
         let all = view.offers.iter().filter(serves);
         let mut found: Vec<OfferCandidate<'a>> =
             all.flat_map(|offer| self.offer_candidates(offer, path(offer.cluster.id))).collect();
@@ -91,25 +93,29 @@ impl CandidateSelector {
             let healthy = tier.iter().take_while(|candidate| candidate.healthy).count();
             let (available, unhealthy) = tier.split_at(healthy);
             let subset_size = healthy.min(self.subset_size.max(1));
-            let shown = (unhealthy.len() * subset_size).checked_div(healthy).unwrap_or(unhealthy.len());
-            kept.extend(available.iter().take(subset_size).chain(unhealthy.iter().take(shown)).copied());
+            let shown =
+                (unhealthy.len() * subset_size).checked_div(healthy).unwrap_or(unhealthy.len());
+            kept.extend(
+                available.iter().take(subset_size).chain(unhealthy.iter().take(shown)).copied(),
+            );
         }
         kept
     }
 
-    /// Whether any candidate takes connections, without making them.
+    /// Whether any candidate is healthy, without building the list.
     pub(crate) fn has_healthy(view: &ServiceView, port: PortKey) -> bool {
         view.offers.iter().any(|offer| Self::offer_has_healthy(offer, port))
     }
 
-    /// Whether there is a candidate that takes none by what its cluster says, but may all the same.
+    /// Whether any candidate is reported unhealthy. It may still accept connections.
     pub(crate) fn has_unhealthy(view: &ServiceView, port: PortKey) -> bool {
         let unhealthy = |endpoint: &EndpointView| endpoint.health == Health::Unhealthy;
-        let serves = |offer: &&Offer| offer.ports.protocol(port).is_some() && !offer.identities.is_empty();
+        let serves =
+            |offer: &&Offer| offer.ports.protocol(port).is_some() && !offer.identities.is_empty();
         view.offers.iter().filter(serves).any(|offer| offer.endpoints.iter().any(unhealthy))
     }
 
-    /// Whether any candidate in `offer` takes connections.
+    /// Whether any candidate in `offer` is healthy.
     pub(crate) fn offer_has_healthy(offer: &Offer, port: PortKey) -> bool {
         let takes = offer.endpoints.iter().any(|endpoint| endpoint.health == Health::Healthy);
         offer.ports.protocol(port).is_some()
@@ -117,7 +123,11 @@ impl CandidateSelector {
             && (takes || offer.handle.is_some() && offer.healthy > 0)
     }
 
-    fn offer_candidates<'a>(&self, offer: &'a Offer, path: u8) -> impl Iterator<Item = OfferCandidate<'a>> {
+    fn offer_candidates<'a>(
+        &self,
+        offer: &'a Offer,
+        path: u8,
+    ) -> impl Iterator<Item = OfferCandidate<'a>> {
         let cluster = offer.cluster.id;
         let tier = move |place: &Locality| LocalityTier {
             stale: offer.stale_for.is_some(),

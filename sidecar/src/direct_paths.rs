@@ -1,6 +1,7 @@
-//! Peers of the own cluster that are reached without a gateway: which of their connections vouches for the address.
+//! Direct paths to peers in the same cluster, which bypass gateways.
 //!
-//! Owns that choice and the own addresses that peers are told; probing and use are the overlay's.
+//! Decides which connection's address to use for a peer, and which local addresses to advertise.
+//! The overlay probes and uses the paths.
 
 use causeway_model::{SpiffeId, WorkloadId};
 use causeway_transport::{Connection, Overlay, Side, exporter};
@@ -10,22 +11,22 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 const LOG_TARGET: &str = "causeway_sidecar::direct";
 
-/// The most direct addresses that a sidecar tells.
+/// Maximum number of direct addresses a sidecar advertises.
 pub(crate) const MAX_DIRECT_ADDRS: usize = 8;
-/// The label of the exporter that gives both ends the key of their probes (RFC 8446 section 7.5).
+/// TLS exporter label from which both ends derive their probe key (RFC 8446 section 7.5).
 const EXPORTER_LABEL: &[u8] = b"EXPORTER-causeway-direct";
 
-/// What one connection says of its peer. An instance id in a hello is a claim: whoever a sidecar has *called* was told apart by
-/// its gateway, but a caller may name any instance of its cluster.
+/// What one connection claims about its peer. The instance id of a *dialed* peer was verified by
+/// gateway routing, but a client can claim any instance of its cluster.
 #[derive(Clone)]
 struct DirectClaim {
     connection: usize,
-    /// Who the peer is, by its certificate.
+    /// The identity in the peer's certificate.
     identity: SpiffeId,
-    /// This side called, so the claim was checked.
+    /// This side dialed, so the instance id is verified.
     dialed: bool,
-    /// The connection was begun by the side with the lower instance id. Both sides prefer such a one, and so probe under
-    /// the same key when each has connected to the other.
+    /// The side with the lower instance id dialed. Both sides prefer that connection, so they use
+    /// the same probe key when each has dialed the other.
     preferred: bool,
     addr: SocketAddr,
     key: [u8; 32],
@@ -33,7 +34,7 @@ struct DirectClaim {
 
 type DirectClaims = FxHashMap<WorkloadId, Vec<DirectClaim>>;
 
-/// Why `addr` must not be used for `peer`, if it must not.
+/// The conflict that rules out `addr` for `peer`, if any.
 fn conflict(peer: WorkloadId, addr: SocketAddr, entries: &DirectClaims) -> Option<&'static str> {
     let list = entries.get(&peer)?;
     if list.windows(2).any(|two| two[0].identity != two[1].identity) {
@@ -41,10 +42,10 @@ fn conflict(peer: WorkloadId, addr: SocketAddr, entries: &DirectClaims) -> Optio
     }
     let others = entries.iter().filter(|(other, _)| **other != peer);
     let taken = others.flat_map(|(_, list)| list).any(|entry| entry.addr == addr);
-    taken.then_some("another instance has the address")
+    taken.then_some("another instance claims the address")
 }
 
-/// The direct addresses that live connections vouch for.
+/// The direct addresses claimed over open connections.
 #[derive(Clone)]
 pub(crate) struct DirectPaths {
     own: WorkloadId,
@@ -57,8 +58,8 @@ impl DirectPaths {
         Self { own, overlay, entries: Arc::default() }
     }
 
-    /// Uses the first of `addrs` that can be one for `peer`, which is `identity`, until the guard is dropped. Where two identities claim
-    /// one instance, or two instances one address, packets go by gateways.
+    /// Uses the first usable address in `addrs` for `peer` until the guard is dropped. If two
+    /// identities claim one instance, or two instances one address, packets go through gateways.
     pub(crate) fn add(
         &self,
         peer: WorkloadId,
@@ -76,7 +77,10 @@ impl DirectPaths {
         let mut entries = self.lock();
         entries.entry(peer).or_default().push(entry);
         if let Some(why) = conflict(peer, addr, &entries) {
-            tracing::warn!(target: LOG_TARGET, %peer, %addr, why, "a direct address is disputed, so packets go by gateways");
+            tracing::warn!(
+                target: LOG_TARGET, %peer, %addr, why,
+                "conflicting claims for a direct address; sending through gateways"
+            );
         }
         self.apply_all(addr, &entries);
         Some(DirectPathGuard { paths: self.clone(), peer, connection: id })
@@ -86,7 +90,8 @@ impl DirectPaths {
         self.retain(peer, |entry| entry.connection != connection);
     }
 
-    /// Forgets what callers that claim to be `peer` said, because it could not be reached: one of them may keep its packets.
+    /// Drops unverified claims to be `peer` after a failed dial: a false claim may be diverting its
+    /// packets.
     pub(crate) fn drop_unverified(&self, peer: WorkloadId) {
         self.retain(peer, |entry| entry.dialed);
     }
@@ -106,15 +111,18 @@ impl DirectPaths {
         }
     }
 
-    /// Applies what holds for every instance that names `addr`.
+    /// Re-evaluates every instance that claims `addr`.
     fn apply_all(&self, addr: SocketAddr, entries: &DirectClaims) {
-        for (peer, _) in entries.iter().filter(|(_, list)| list.iter().any(|entry| entry.addr == addr)) {
+        for (peer, _) in
+            entries.iter().filter(|(_, list)| list.iter().any(|entry| entry.addr == addr))
+        {
             self.apply(*peer, entries);
         }
     }
 
     fn apply(&self, peer: WorkloadId, entries: &DirectClaims) {
-        let best = entries.get(&peer).and_then(|list| list.iter().max_by_key(|entry| entry.preferred));
+        let best =
+            entries.get(&peer).and_then(|list| list.iter().max_by_key(|entry| entry.preferred));
         match best.filter(|entry| conflict(peer, entry.addr, entries).is_none()) {
             Some(entry) => self.overlay.set_direct(peer, entry.addr, entry.key),
             None => self.overlay.remove_direct(peer),
@@ -143,15 +151,17 @@ fn is_usable(addr: SocketAddr) -> bool {
     addr.port() != 0 && !addr.ip().is_unspecified() && !addr.ip().is_multicast()
 }
 
-/// Where peers may reach an overlay socket bound to `bound`: there, or, if it is bound to every address, at the addresses
-/// from which `towards` and the default routes are reached.
+/// The addresses at which peers can reach an overlay socket bound to `bound`. For a wildcard bind,
+/// these are the source addresses for `towards` and for the default routes.
 pub(crate) fn own_addresses(bound: SocketAddr, towards: &[SocketAddr]) -> Vec<SocketAddr> {
     if !bound.ip().is_unspecified() {
         return vec![bound];
     }
-    // addresses for documentation: nothing is sent there, the system only says which way it would go
-    let routes =
-        [IpAddr::from(Ipv4Addr::new(192, 0, 2, 1)), Ipv6Addr::new(0x2001, 0xdb8, 0, 0, 0, 0, 0, 1).into()];
+    // documentation addresses: nothing is sent, they only select a route
+    let routes = [
+        IpAddr::from(Ipv4Addr::new(192, 0, 2, 1)),
+        Ipv6Addr::new(0x2001, 0xdb8, 0, 0, 0, 0, 0, 1).into(),
+    ];
     let targets = towards.iter().copied().chain(routes.map(|ip| SocketAddr::new(ip, 9)));
     let mut found: Vec<SocketAddr> = Vec::new();
     for target in targets.filter(|target| bound.is_ipv6() || target.is_ipv4()) {
@@ -191,11 +201,20 @@ mod tests {
         entries.insert(peer, vec![honest.clone(), honest.clone()]);
         assert_eq!(conflict(peer, honest.addr, &entries), None);
         entries.insert(other, vec![entry("pay", "10.0.0.1:7444")]);
-        assert_eq!(conflict(peer, honest.addr, &entries), Some("another instance has the address"));
-        assert_eq!(conflict(other, honest.addr, &entries), Some("another instance has the address"));
+        assert_eq!(
+            conflict(peer, honest.addr, &entries),
+            Some("another instance claims the address")
+        );
+        assert_eq!(
+            conflict(other, honest.addr, &entries),
+            Some("another instance claims the address")
+        );
         entries.remove(&other);
         entries.insert(peer, vec![honest.clone(), entry("mallory", "10.0.0.2:7444")]);
-        assert_eq!(conflict(peer, honest.addr, &entries), Some("two identities claim the instance"));
+        assert_eq!(
+            conflict(peer, honest.addr, &entries),
+            Some("two identities claim the instance")
+        );
     }
 
     #[test]
@@ -206,7 +225,8 @@ mod tests {
 
     #[test]
     fn of_every_address_the_one_towards_the_gateway_is_told_first() {
-        let found = own_addresses("0.0.0.0:7444".parse().unwrap(), &["127.0.0.9:7443".parse().unwrap()]);
+        let found =
+            own_addresses("0.0.0.0:7444".parse().unwrap(), &["127.0.0.9:7443".parse().unwrap()]);
         assert_eq!(found[0], "127.0.0.1:7444".parse().unwrap());
         assert!(found.iter().all(|addr| addr.is_ipv4() && is_usable(*addr)));
     }

@@ -1,4 +1,4 @@
-//! Whether other hosts can reach a served application around the sidecar, where access policies do not count.
+//! Detects whether other hosts can reach a served application directly, bypassing access policies.
 
 use crate::config::ServeSpec;
 use crate::served_services::ServedPorts;
@@ -14,12 +14,11 @@ use tokio::net::TcpStream;
 use tokio::time::{sleep, timeout};
 use tokio_util::sync::CancellationToken;
 
-/// How often it is looked: an application may be started, or its host's rules changed, at any time.
+/// Time between checks. The application or the host's firewall rules can change at any time.
 const CHECK_INTERVAL: Duration = Duration::from_secs(60);
-/// How long a connection may take.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(1);
 
-/// Looks until `end`, and tells the gateways. Only services with an enforced policy are looked at.
+/// Checks services with an enforced policy and reports to the gateways, until `end`.
 pub(crate) async fn watch(mut served: ServedPorts, control: ControlClient, end: CancellationToken) {
     let mut access = control.access();
     loop {
@@ -44,18 +43,19 @@ pub(crate) async fn watch(mut served: ServedPorts, control: ControlClient, end: 
     }
 }
 
-/// Whether an enforced access policy is for what is served over TCP.
+/// Whether `serve` is a TCP port with an enforced access policy.
 fn has_enforced_policy(access: &ServedPolicies, serve: &ServeSpec) -> bool {
-    let policies = access.get(&serve.service).map(|entry| entry.policies.as_slice()).unwrap_or_default();
+    let policies =
+        access.get(&serve.service).map(|entry| entry.policies.as_slice()).unwrap_or_default();
     serve.port.protocol != Protocol::Udp
         && policies.iter().any(|(_, policy)| policy.mode() == AccessMode::Enforce)
 }
 
-/// Whether the application at `upstream` takes connections of other hosts.
+/// Whether the application at `upstream` accepts connections from other hosts.
 async fn is_exposed(upstream: SocketAddr) -> bool {
     match timeout(CONNECT_TIMEOUT, TcpStream::connect((INBOUND_CHECK, upstream.port()))).await {
         Ok(Ok(_)) => true,
-        // `causeway sidecar init --inbound refuse` keeps them away
+        // blocked by `causeway sidecar init --inbound refuse`
         Ok(Err(error)) if error.kind() == ErrorKind::HostUnreachable => false,
         _ => !upstream.ip().is_loopback(),
     }

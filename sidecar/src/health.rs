@@ -1,9 +1,9 @@
-//! Whether the application takes what is delivered to it, and who is told.
+//! Health checks of the local application.
 //!
-//! Owns the checks of served ports: those that are configured, and of the others one at the start and those that follow a delivery which the
-//! application refused.
-//! A check goes the way of a delivery. A service is healthy while all ports are for which checks are configured, and any at all; what
-//! that means for callers is their gateways' and their own concern. Streams that come all the same are served.
+//! Runs the configured checks. Other ports are checked passively: at startup and after a refused
+//! connection. Checks connect the same way as proxied traffic. A service is healthy while all ports
+//! with configured checks pass and at least one port is healthy. Streams that arrive for an
+//! unhealthy service are still served.
 
 mod check;
 mod metrics;
@@ -31,12 +31,12 @@ use tokio::sync::Notify;
 use tokio::time::sleep;
 use tokio_util::sync::CancellationToken;
 
-/// The shortest time between two checks of a port, whoever asks for them.
+/// Minimum time between two checks of a port.
 const MIN_CHECK_GAP: Duration = Duration::from_millis(100);
-/// How long a connection may take that shows whether the application listens again.
+/// Connect timeout of a passive check.
 const PASSIVE_TIMEOUT: Duration = Duration::from_secs(1);
 
-/// A port that is checked.
+/// A port with its check settings and state.
 struct CheckedPort {
     service: ServiceName,
     port: u16,
@@ -44,7 +44,7 @@ struct CheckedPort {
     timeout: Duration,
     schedule: HealthCheckSchedule,
     state: PortHealthState,
-    /// A delivery was refused.
+    /// Notified when the application refuses a connection.
     refused: Arc<Notify>,
 }
 
@@ -59,26 +59,30 @@ impl CheckedPort {
     }
 }
 
-/// Served ports without a configured check where nobody listens as the sidecar starts. Those of services with UDP ports are not among them:
-/// whether somebody listens there cannot be seen.
+/// Served ports without a configured check that refuse connections at startup. Excludes services
+/// with UDP ports, whose listeners cannot be probed.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct RefusingPorts(BTreeSet<(ServiceName, u16)>);
 
 impl RefusingPorts {
-    /// Tries them all once; none if refusals are not to be followed.
+    /// Checks each such port once. Empty if passive health is disabled.
     pub(crate) async fn find(config: &SidecarConfig, delivery: &AppConnector) -> Self {
         let has_udp = |service: &ServiceName| {
-            config.serve.iter().any(|serve| serve.service == *service && serve.port.protocol == Protocol::Udp)
+            config
+                .serve
+                .iter()
+                .any(|serve| serve.service == *service && serve.port.protocol == Protocol::Udp)
         };
-        let unchecked = config
-            .serve
-            .iter()
-            .filter(|serve| config.passive_health && is_unchecked(config, serve) && !has_udp(&serve.service));
+        let unchecked = config.serve.iter().filter(|serve| {
+            config.passive_health && is_unchecked(config, serve) && !has_udp(&serve.service)
+        });
         let tried = unchecked.map(async |serve| {
             let port = (&serve.service, serve.port.port);
             let outcome =
-                check::check(delivery, port, &HealthCheckMethod::SocketTable, PASSIVE_TIMEOUT).await;
-            (outcome.result() == HealthCheckResult::Refused).then(|| (serve.service.clone(), serve.port.port))
+                check::check(delivery, port, &HealthCheckMethod::SocketTable, PASSIVE_TIMEOUT)
+                    .await;
+            (outcome.result() == HealthCheckResult::Refused)
+                .then(|| (serve.service.clone(), serve.port.port))
         });
         Self(join_all(tried).await.into_iter().flatten().collect())
     }
@@ -88,12 +92,12 @@ impl RefusingPorts {
     }
 }
 
-/// Whether no check is configured for a port that could be checked.
+/// Whether `serve` is a TCP port without a configured check.
 fn is_unchecked(config: &SidecarConfig, serve: &ServeSpec) -> bool {
     serve.port.protocol != Protocol::Udp && !config.health.iter().any(|check| check.covers(serve))
 }
 
-/// What `service` counts as until its first checks are done.
+/// The health of `service` before its first checks complete.
 pub(crate) fn initial_health(
     config: &SidecarConfig,
     refusing: &RefusingPorts,
@@ -104,13 +108,13 @@ pub(crate) fn initial_health(
         checked_ports(config, &delivery, refusing).iter().map(CheckedPort::port).collect();
     match ports.iter().any(|port| port.service == *service) {
         true => report::service_health(&ports, service),
-        // nobody looks
+        // the service has no checks
         false => Health::Healthy,
     }
 }
 
-/// Starts the checks of what `config` serves, in tasks of `tasks` on the current runtime. `tell` is told when the health of a
-/// service changes, `readiness` waits for the first result of each check that is configured.
+/// Spawns the checks for `config` on the current runtime. `on_change` is called when a service's
+/// health changes. `readiness` waits for the first result of each configured check.
 pub(crate) fn start(
     config: &SidecarConfig,
     (delivery, refusing): (&AppConnector, &RefusingPorts),
@@ -119,19 +123,28 @@ pub(crate) fn start(
     (tasks, readiness): (&Tasks, &Readiness),
 ) {
     let all = checked_ports(config, delivery, refusing);
-    let report = Arc::new(HealthReporter::new(all.iter().map(CheckedPort::port), on_change, metrics.clone()));
+    let report = Arc::new(HealthReporter::new(
+        all.iter().map(CheckedPort::port),
+        on_change,
+        metrics.clone(),
+    ));
     for (index, target) in all.into_iter().enumerate() {
         let name = format!("health {}:{}", target.service, target.port);
-        let first = target
-            .schedule
-            .is_active()
-            .then(|| readiness.block(format!("first health check of {}:{}", target.service, target.port)));
-        let task = HealthCheckTask { index, target, delivery: delivery.clone(), report: Arc::clone(&report) };
+        let first = target.schedule.is_active().then(|| {
+            readiness.block(format!("first health check of {}:{}", target.service, target.port))
+        });
+        let task = HealthCheckTask {
+            index,
+            target,
+            delivery: delivery.clone(),
+            report: Arc::clone(&report),
+        };
         tasks.spawn(name, task.run(first, tasks.token()));
     }
 }
 
-/// Every port that is checked, once for each check, and once for all others if refusals are to be followed.
+/// One entry per configured check and port, plus one per unchecked port if passive health is
+/// enabled.
 fn checked_ports(
     config: &SidecarConfig,
     delivery: &AppConnector,
@@ -139,7 +152,9 @@ fn checked_ports(
 ) -> Vec<CheckedPort> {
     let mut all = Vec::new();
     for serve in config.serve.iter().filter(|serve| serve.port.protocol != Protocol::Udp) {
-        let Some(refused) = delivery.refusal_notify(&serve.service, serve.port.port) else { continue };
+        let Some(refused) = delivery.refusal_notify(&serve.service, serve.port.port) else {
+            continue;
+        };
         let of = |how, timeout, schedule, state| CheckedPort {
             service: serve.service.clone(),
             port: serve.port.port,
@@ -183,9 +198,9 @@ fn method(check: &HealthCheck, serve: &ServeSpec) -> HealthCheckMethod {
     }
 }
 
-/// The task of one check.
+/// The task that runs one check.
 struct HealthCheckTask {
-    /// Its place among all.
+    /// Index in the reporter's port list.
     index: usize,
     target: CheckedPort,
     delivery: AppConnector,
@@ -196,19 +211,25 @@ impl HealthCheckTask {
     async fn run(mut self, mut first: Option<ReadyGuard>, end: CancellationToken) {
         let mut wait = match self.target.schedule.is_active() || !self.target.state.is_healthy() {
             true => Some(Duration::ZERO),
-            false => self.target.schedule.next_delay(HealthCheckResult::Passed, true, rand::random()),
+            false => {
+                self.target.schedule.next_delay(HealthCheckResult::Passed, true, rand::random())
+            }
         };
         if !self.target.state.is_healthy() && self.target.method == HealthCheckMethod::SocketTable {
             let CheckedPort { service, port, .. } = &self.target;
-            let addr = self.delivery.addr(service, *port).map(|addr| addr.to_string()).unwrap_or_default();
-            tracing::info!(%service, port, addr, "the application does not listen yet: its service counts as unhealthy until it does");
+            let addr =
+                self.delivery.addr(service, *port).map(|addr| addr.to_string()).unwrap_or_default();
+            tracing::info!(
+                %service, port, addr,
+                "the application is not listening yet: the service is unhealthy until it is"
+            );
         }
         loop {
             tokio::select! {
                 () = end.cancelled() => return,
                 () = sleep_or_pending(wait) => {}
                 () = self.target.refused.notified() => {
-                    // somebody may listen there, and something else refuse what comes
+                    // a socket may be listening while something else refuses connections
                     if self.target.method == HealthCheckMethod::SocketTable {
                         self.target.method = HealthCheckMethod::Tcp;
                         self.target.schedule.use_socket_table(false);
@@ -224,12 +245,14 @@ impl HealthCheckTask {
             wait = self.target.schedule.next_delay(result, healthy, rand::random());
             tokio::select! {
                 () = end.cancelled() => return,
-                () = sleep(MIN_CHECK_GAP) => wait = wait.map(|wait| wait.saturating_sub(MIN_CHECK_GAP)),
+                () = sleep(MIN_CHECK_GAP) => wait = wait.map(
+                    |wait| wait.saturating_sub(MIN_CHECK_GAP)
+                ),
             }
         }
     }
 
-    /// One check, with all that follows from it.
+    /// Runs one check and applies its result.
     async fn check(&mut self) -> HealthCheckResult {
         let began = Instant::now();
         let CheckedPort { service, port, method, timeout, .. } = &self.target;
@@ -242,7 +265,7 @@ impl HealthCheckTask {
                 && self.target.method == HealthCheckMethod::Tcp
                 && !self.target.schedule.is_active()
             {
-                // a connection has shown that nothing is in between
+                // a connection succeeded, so the socket table is reliable again
                 self.target.method = HealthCheckMethod::SocketTable;
                 self.target.schedule.use_socket_table(true);
             }
@@ -261,7 +284,7 @@ impl HealthCheckTask {
     }
 }
 
-/// Waits so long; without a time for ever.
+/// Sleeps for `wait`, or forever if it is `None`.
 async fn sleep_or_pending(wait: Option<Duration>) {
     match wait {
         Some(wait) => sleep(wait).await,

@@ -1,33 +1,35 @@
-//! The hello that makes a connection one: quinn says "connected" before the other side has agreed to anything.
+//! The hello exchange on a peer connection. quinn reports a connection before the other side has
+//! accepted it.
 
 use crate::direct_paths::MAX_DIRECT_ADDRS;
 use crate::membership::MeshMembership;
 use crate::relay::read_frame;
 use causeway_model::TrustDomain;
 use causeway_transport::{
-    Connection, ConnectionError, FrameError, RecvStream, SendStream, TransportSettings, close, close_reason,
-    close_reason_text,
+    Connection, ConnectionError, FrameError, RecvStream, SendStream, TransportSettings, close,
+    close_reason, close_reason_text,
 };
 use causeway_wire::data::{DataHello, DataMessage, MAX_STREAM_HEADER};
 use causeway_wire::{CloseCode, Message};
 use std::time::Duration;
 use tokio::time::timeout;
 
-/// The least time that a client waits for the server's hello.
+/// Minimum time a client waits for the server's hello.
 const MIN_CLIENT_TIMEOUT: Duration = Duration::from_millis(500);
-/// The least time that a server waits for the client's hello, which comes with the handshake's last flight.
+/// Minimum time a server waits for the client's hello, which arrives with the last handshake
+/// flight.
 const MIN_SERVER_TIMEOUT: Duration = Duration::from_secs(1);
-/// The longest release that a peer may name, in bytes.
+/// Maximum length of a peer's release string, in bytes.
 const MAX_RELEASE_LEN: usize = 64;
 
-/// Why the hellos were not exchanged.
+/// Why the hello exchange failed.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum DataHelloError {
-    /// It did not come in time.
-    #[error("the peer's hello did not come within {0:?}")]
+    /// The hello did not arrive in time.
+    #[error("no hello from the peer within {0:?}")]
     Timeout(Duration),
-    /// The peer broke the protocol.
-    #[error("the peer's hello cannot be used: {0}")]
+    /// The peer violated the protocol.
+    #[error("invalid hello from the peer: {0}")]
     Malformed(String),
     /// The connection ended first.
     #[error("{}", close_reason_text(.0))]
@@ -35,7 +37,7 @@ pub(crate) enum DataHelloError {
 }
 
 impl DataHelloError {
-    /// The stable word for logs and metrics.
+    /// The stable reason for logs and metrics.
     pub(crate) fn reason(&self) -> &'static str {
         match self {
             Self::Timeout(_) => CloseCode::HelloTimeout.reason(),
@@ -62,8 +64,11 @@ impl From<FrameError> for DataHelloError {
     }
 }
 
-/// Says `own` as the client and returns what the server says. On an error the connection is closed.
-pub(crate) async fn initiate(connection: &Connection, own: DataHello) -> Result<DataHello, DataHelloError> {
+/// Client side: sends `own` and returns the server's hello. Closes the connection on error.
+pub(crate) async fn initiate(
+    connection: &Connection,
+    own: DataHello,
+) -> Result<DataHello, DataHelloError> {
     let exchange = async {
         let (mut send, mut recv) = connection.open_bi().await?;
         send_hello(&mut send, own).await?;
@@ -72,8 +77,8 @@ pub(crate) async fn initiate(connection: &Connection, own: DataHello) -> Result<
     with_timeout(connection, MIN_CLIENT_TIMEOUT, exchange).await
 }
 
-/// Hears the client, checks that it may be of the cluster that it names, gives it the room of `transport`, and answers as `own`.
-/// On an error the connection is closed.
+/// Server side: receives and validates the client's hello, raises its limits to those of
+/// `transport`, and replies. Closes the connection on error.
 pub(crate) async fn respond(
     connection: &Connection,
     peer: &TrustDomain,
@@ -85,12 +90,12 @@ pub(crate) async fn respond(
         let theirs = receive_hello(&mut recv).await?;
         if !is_plausible(&theirs, peer, own) {
             return Err(DataHelloError::Malformed(format!(
-                "cluster {} is not that of {peer}",
+                "cluster {} does not match trust domain {peer}",
                 theirs.cluster
             )));
         }
-        // before the answer, whose packet then says it too: were it in a packet of its own that is lost, the client had its
-        // answer and could open no stream until that packet is repeated
+        // raise the limits first so that they share the reply's packet; if a separate packet were
+        // lost, the client could open no stream until its retransmission
         transport.admit(connection);
         send_hello(&mut send, own.hello(theirs.cluster)).await?;
         Ok(theirs)
@@ -114,10 +119,11 @@ async fn with_timeout(
 }
 
 async fn send_hello(send: &mut SendStream, own: DataHello) -> Result<(), DataHelloError> {
-    let frame =
-        DataMessage::from(own).to_frame().map_err(|error| DataHelloError::Malformed(error.to_string()))?;
+    let frame = DataMessage::from(own)
+        .to_frame()
+        .map_err(|error| DataHelloError::Malformed(error.to_string()))?;
     send.write_chunk(frame).await.map_err(FrameError::from)?;
-    // it fails only if the peer stopped reading, which the connection or its answer says
+    // fails only if the peer stopped reading, which shows in the connection or its reply
     let _ = send.finish();
     Ok(())
 }
@@ -125,17 +131,24 @@ async fn send_hello(send: &mut SendStream, own: DataHello) -> Result<(), DataHel
 async fn receive_hello(recv: &mut RecvStream) -> Result<DataHello, DataHelloError> {
     match read_frame(recv, MAX_STREAM_HEADER).await? {
         DataMessage::Hello(hello) if hello.direct.len() > MAX_DIRECT_ADDRS => {
-            Err(DataHelloError::Malformed(format!("{} direct addresses", hello.direct.len())))
+            Err(DataHelloError::Malformed(format!(
+                "too many direct addresses ({})",
+                hello.direct.len()
+            )))
         }
         DataMessage::Hello(hello) if hello.version.release.len() > MAX_RELEASE_LEN => {
-            Err(DataHelloError::Malformed(format!("a release of {} bytes", hello.version.release.len())))
+            Err(DataHelloError::Malformed(format!(
+                "release string too long ({} bytes)",
+                hello.version.release.len()
+            )))
         }
         DataMessage::Hello(hello) => Ok(hello),
-        other => Err(DataHelloError::Malformed(format!("message {} instead", other.kind()))),
+        other => Err(DataHelloError::Malformed(format!("unexpected message {}", other.kind()))),
     }
 }
 
-/// Whether the cluster that a peer names can be that of its trust domain: the own one has the own cluster's id, and no other has.
+/// Whether the peer's cluster id fits its trust domain: the local id must come with the local trust
+/// domain, and only with it.
 pub(crate) fn is_plausible(hello: &DataHello, peer: &TrustDomain, own: &MeshMembership) -> bool {
     (*peer == own.trust_domain) == (hello.cluster == own.cluster)
 }

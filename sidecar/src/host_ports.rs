@@ -1,31 +1,33 @@
-//! Which ports of this host are taken, as the system tells it. Nobody notices: a connection would be the only one that some applications
-//! take (`nc -l`), and a port that is bound to see whether it is free cannot be bound by the application meanwhile.
+//! Finds listening ports in the host's socket tables under `/proc`.
+//!
+//! This has no side effects. A test connection could use up the only one an application accepts
+//! (`nc -l`), and a test bind could block the application's own bind.
 
 use std::fs::File;
 use std::io::{BufRead, BufReader};
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr, UdpSocket};
 
-/// The sockets of TCP in both families. Those that listen come first in each.
+/// The IPv4 and IPv6 TCP tables. Listening sockets come first in each.
 const TCP_TABLES: [&str; 2] = ["/proc/thread-self/net/tcp", "/proc/thread-self/net/tcp6"];
-/// Those of UDP.
+/// The IPv4 and IPv6 UDP tables.
 const UDP_TABLES: [&str; 2] = ["/proc/thread-self/net/udp", "/proc/thread-self/net/udp6"];
-/// The state of a TCP socket that listens.
+/// State of a listening TCP socket.
 const STATE_LISTEN: &str = "0A";
-/// The state of a UDP socket that takes from anybody.
+/// State of an unconnected UDP socket.
 const STATE_UNCONNECTED: &str = "07";
 
-/// Whether `addr` is of this host, which tells who listens on it.
+/// Whether `addr` is local and the socket tables are readable.
 pub(crate) fn is_observable(addr: SocketAddr) -> bool {
-    // only an address of this host can be bound
+    // only local addresses can be bound
     UdpSocket::bind((addr.ip(), 0)).is_ok() && File::open(TCP_TABLES[0]).is_ok()
 }
 
-/// Whether a socket of this host listens at `addr`, for datagrams if `udp`. `false` also where that cannot be told.
+/// Whether a local socket listens on `addr`. `false` if that cannot be determined.
 pub(crate) fn is_listening(addr: SocketAddr, udp: bool) -> bool {
     is_observable(addr) && any_listener(udp, |socket| accepts(socket, addr))
 }
 
-/// Whether a socket has `port` of all addresses of one family.
+/// Whether a socket listens on `port` of the wildcard address of the given family.
 pub(crate) fn has_wildcard_listener(port: u16, udp: bool, ipv4: bool) -> bool {
     any_listener(udp, |socket| socket.port() == port && is_wildcard(socket, ipv4))
 }
@@ -38,7 +40,7 @@ fn any_listener(udp: bool, wanted: impl Fn(SocketAddr) -> bool) -> bool {
     })
 }
 
-/// Where sockets of `table` listen.
+/// The addresses of the listening sockets in `table`.
 fn listening_addrs(table: impl BufRead, udp: bool) -> Vec<SocketAddr> {
     let lines = table.lines().map_while(Result::ok).skip(1);
     let sockets = lines.map_while(|line| {
@@ -52,7 +54,7 @@ fn listening_addrs(table: impl BufRead, udp: bool) -> Vec<SocketAddr> {
     sockets.flatten().collect()
 }
 
-/// Whether a socket that listens at `socket` takes what is sent to `addr`.
+/// Whether a socket bound to `socket` receives traffic for `addr`.
 fn accepts(socket: SocketAddr, addr: SocketAddr) -> bool {
     let same = socket.ip().to_canonical() == addr.ip().to_canonical();
     socket.port() == addr.port() && (same || is_wildcard(socket, addr.is_ipv4()))
@@ -60,13 +62,13 @@ fn accepts(socket: SocketAddr, addr: SocketAddr) -> bool {
 
 fn is_wildcard(socket: SocketAddr, ipv4: bool) -> bool {
     match socket.ip() {
-        // it may take IPv4, too, which is not told
+        // the table does not show whether it also accepts IPv4
         IpAddr::V6(ip) => ip.is_unspecified(),
         IpAddr::V4(ip) => ip.is_unspecified() && ipv4,
     }
 }
 
-/// An address as these tables have it: words of 32 bits in the order of this machine, and the port.
+/// Parses a table address: native-endian 32-bit words, then the port.
 fn parse_addr(text: &str) -> Option<SocketAddr> {
     let (ip, port) = text.split_once(':')?;
     let word = |at: usize| u32::from_str_radix(ip.get(at..at + 8)?, 16).ok().map(u32::to_ne_bytes);
@@ -91,8 +93,11 @@ mod tests {
             // a system without IPv6 has nothing to find there
             let Ok(listener) = TcpListener::bind(own) else { continue };
             let port = listener.local_addr().unwrap().port();
-            let ip: IpAddr =
-                if own.starts_with("[::1") { Ipv6Addr::LOCALHOST.into() } else { Ipv4Addr::LOCALHOST.into() };
+            let ip: IpAddr = if own.starts_with("[::1") {
+                Ipv6Addr::LOCALHOST.into()
+            } else {
+                Ipv4Addr::LOCALHOST.into()
+            };
             assert!(is_listening((ip, port).into(), false), "{own}");
             assert!(
                 !is_listening((Ipv4Addr::new(192, 0, 2, 1), port).into(), false),

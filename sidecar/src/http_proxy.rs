@@ -1,8 +1,9 @@
-//! Requests: each one that an application sends is carried on a stream of its own, to an endpoint chosen for it.
+//! The HTTP proxy. Each request gets its own stream and its own endpoint pick.
 //!
-//! `speech` tells which connections bring requests. `connection` and `client` are the caller's side, with `ruled`, `tries` and `hedge` for
-//! requests that have a route; `server`, `call` and `voice` are that of the workload that is called. How a request is said on its stream, how
-//! applications are spoken to, and what of its fields passes, is `causeway-http`'s.
+//! `protocol_detection` decides which connections are HTTP. The client side is `connection` and
+//! `outbound_request`, with `route_filters`, `retry` and `hedge` for routed requests. The server
+//! side is `inbound_request`, `upstream_request` and `responder`. Framing, HTTP codecs and header
+//! filtering are in `causeway-http`.
 
 mod authorization;
 pub(crate) mod connection;
@@ -32,7 +33,7 @@ pub(crate) use end_user::EndUserVerifier;
 use crate::relay::RelayEnd;
 use causeway_http::BodyError;
 
-/// How a message ended that was cut short, if the stream or its connection did that.
+/// Maps a body error to a relay end, if the stream or its connection caused it.
 fn relay_end_of(error: &BodyError) -> Option<RelayEnd> {
     match error {
         BodyError::Reset(code) => Some(RelayEnd::Stream(*code)),

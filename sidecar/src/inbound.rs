@@ -1,7 +1,8 @@
-//! Inbound: peers that call the services of the workload.
+//! The inbound proxy: accepts peers and their streams.
 //!
-//! Owns whom to let in, the decision on each stream (by `causeway-policy`, again whenever exports change), and the delivery
-//! to the application. A peer is told a code; the operator's log says why.
+//! Authenticates peers, authorizes each stream with `causeway-policy` (again whenever the policy
+//! changes), and connects to the application. A refused peer gets a code; the details go to the
+//! log.
 
 mod identity_limit;
 mod source_port;
@@ -10,8 +11,8 @@ mod upstream;
 
 pub(crate) use identity_limit::IdentityCounts;
 pub(crate) use stream::{
-    HEADER_TIMEOUT, StreamRefusal, authorize, dial, send_reply, serve as serve_stream, wait_policy_refusal,
-    wait_revoked,
+    HEADER_TIMEOUT, StreamRefusal, authorize, dial, send_reply, serve as serve_stream,
+    wait_policy_refusal, wait_revoked,
 };
 pub(crate) use upstream::AppConnector;
 
@@ -30,8 +31,8 @@ use causeway_model::{SpiffeId, SpiffeRole};
 use causeway_policy::InboundPolicy;
 use causeway_runtime::{Drain, Tasks};
 use causeway_transport::{
-    Connection, Incoming, OverlayEndpoint, TransportSettings, VarInt, close, close_reason, close_reason_text,
-    peer_identity,
+    Connection, Incoming, OverlayEndpoint, TransportSettings, VarInt, close, close_reason,
+    close_reason_text, peer_identity,
 };
 use causeway_wire::CloseCode;
 use std::sync::Arc;
@@ -39,42 +40,41 @@ use std::time::Duration;
 use tokio::sync::{Semaphore, watch};
 use tokio::time::timeout;
 
-/// After so many new streams, those that were opened before get on: their answers are under way while the next ones are delivered.
+/// Yield after this many new streams, so that earlier ones can make progress.
 const STREAMS_PER_YIELD: usize = 8;
-/// How long a handshake may take.
 const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(10);
 
-/// What all inbound connections share.
+/// State shared by all inbound connections.
 pub(crate) struct InboundProxy {
     pub(crate) membership: Arc<MeshMembership>,
     pub(crate) policy: watch::Receiver<Arc<InboundPolicy>>,
-    /// Whom requests speak for.
+    /// Verifies end-user tokens.
     pub(crate) end_users: EndUserVerifier,
-    /// How many requests each client may make.
+    /// Per-client rate limits.
     pub(crate) clients: ClientRateLimits,
     pub(crate) delivery: AppConnector,
     pub(crate) limits: SidecarLimits,
-    /// What a peer may have once it has said its hello; its streams grow from there to the limit.
+    /// A peer's limits after its hello. Its stream limit grows from there with use.
     pub(crate) transport: TransportSettings,
-    /// For readers that stand still.
+    /// Extra receive windows for stalled readers.
     pub(crate) spare_windows: SpareWindows,
     pub(crate) metrics: SidecarMetrics,
     pub(crate) drain: Drain,
     pub(crate) tasks: Tasks,
     /// One permit for each peer that may be connected.
     pub(crate) peers: Arc<Semaphore>,
-    /// How many connections each identity has.
+    /// Connection counts by identity.
     pub(crate) identity_counts: IdentityCounts,
-    /// What flows of UDP may take.
+    /// Limits on UDP flows.
     pub(crate) flows: FlowLimits,
     /// One permit for each stream that may be open.
     pub(crate) streams: Arc<Semaphore>,
-    /// What all connections take one of.
+    /// Each connection takes one descriptor from this budget.
     pub(crate) descriptors: DescriptorBudget,
 }
 
 impl InboundProxy {
-    /// Takes peers until the endpoint is closed.
+    /// Accepts peers until the endpoint is closed.
     pub(crate) async fn accept(self: Arc<Self>, endpoint: OverlayEndpoint) {
         while let Some(incoming) = endpoint.accept().await {
             let Ok(permit) = Arc::clone(&self.peers).try_acquire_owned() else {
@@ -91,7 +91,8 @@ impl InboundProxy {
     }
 
     async fn handle_peer(self: Arc<Self>, incoming: Incoming) {
-        let connection = match timeout(HANDSHAKE_TIMEOUT, async { incoming.accept()?.await }).await {
+        let connection = match timeout(HANDSHAKE_TIMEOUT, async { incoming.accept()?.await }).await
+        {
             Ok(Ok(connection)) => connection,
             Ok(Err(error)) => {
                 self.metrics.peer_refused(close_reason(&error));
@@ -111,10 +112,14 @@ impl InboundProxy {
         let most = self.limits.max_peers_per_identity;
         let Some(_slot) = self.identity_counts.try_acquire(&identity, most) else {
             let text = format!(
-                "{most} peers of this identity are connected, which is the limit: raise limits.max-peers-per-identity"
+                "the limit of {most} connected peers with this identity is reached: raise \
+                 limits.max-peers-per-identity"
             );
             self.metrics.peer_refused(CloseCode::Overloaded.reason());
-            tracing::warn!(%identity, reason = CloseCode::Overloaded.reason(), cause = text, "refused a peer");
+            tracing::warn!(
+                %identity, reason = CloseCode::Overloaded.reason(), cause = text,
+                "refused a peer"
+            );
             return close(&connection, CloseCode::Overloaded, &text);
         };
         let domain = identity.trust_domain();
@@ -140,12 +145,15 @@ impl InboundProxy {
             }
             Err(error) => {
                 self.metrics.peer_refused(error.reason());
-                tracing::debug!(%identity, reason = error.reason(), %error, "a peer said no hello that will do");
+                tracing::debug!(
+                    %identity, reason = error.reason(), %error,
+                    "hello exchange with a peer failed"
+                );
             }
         }
     }
 
-    /// Who the peer is: a workload that is believed, and from now on watched.
+    /// Verifies that the peer is a trusted workload, and starts monitoring its trust status.
     fn identify(&self, connection: &Connection) -> Result<(SpiffeId, TrustGuard), LocalClose> {
         let refused = |text| LocalClose { code: CloseCode::NotAWorkload, text };
         let identity = peer_identity(connection).map_err(|error| refused(error.to_string()))?;
@@ -155,7 +163,11 @@ impl InboundProxy {
         Ok((identity, self.membership.trust.watch(connection)?))
     }
 
-    async fn serve(self: Arc<Self>, handle_peer: &Arc<PeerConnection>, direct: &[std::net::SocketAddr]) {
+    async fn serve(
+        self: Arc<Self>,
+        handle_peer: &Arc<PeerConnection>,
+        direct: &[std::net::SocketAddr],
+    ) {
         let _datagrams = handle_peer
             .flows
             .read(&handle_peer.connection, self.metrics.udp().direction(TrafficDirection::Inbound));
@@ -167,7 +179,10 @@ impl InboundProxy {
             end = self.streams(handle_peer) => end,
         };
         open.dec();
-        tracing::debug!(peer = %handle_peer, reason = handle_peer.reason(&end), cause = close_reason_text(&end), "a peer is gone");
+        tracing::debug!(
+            peer = %handle_peer, reason = handle_peer.reason(&end), cause = close_reason_text(&end),
+            "a peer disconnected"
+        );
     }
 
     async fn streams(
@@ -186,7 +201,8 @@ impl InboundProxy {
                 Err(error) => return error,
             };
             let lease = handle_peer.lease();
-            // each allowed stream costs memory even when it is never opened, so allow more only as they are used
+            // each allowed stream costs memory even if never opened, so raise the limit only with
+            // use
             if handle_peer.streams() > allowed / 2 && allowed < self.limits.max_streams_per_peer {
                 allowed = allowed.saturating_mul(2).min(self.limits.max_streams_per_peer);
                 handle_peer.connection.set_max_concurrent_bi_streams(VarInt::from_u32(allowed));

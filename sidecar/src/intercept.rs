@@ -1,7 +1,8 @@
-//! Captured: connections that the application meant for somewhere else, which rules or local routes bring here.
+//! Intercepted connections, which nftables rules or local routes redirect to the sidecar.
 //!
-//! Owns where each was meant to go: to a name of the mesh, by its virtual address, or out of the mesh, which is passed on untouched
-//! or refused. Rules and routes are `causeway-capture`'s, names `names`', and what is carried through the mesh `outbound`'s.
+//! Decides from the original destination whether a connection goes to a mesh service (by virtual
+//! address) or leaves the mesh (passed through or refused). Rules and routes are in
+//! `causeway-capture`, name lookup in `names`, and proxying in `outbound`.
 
 mod admission;
 mod kubernetes_ips;
@@ -34,8 +35,8 @@ use tokio::time::timeout;
 
 const LOG_TARGET: &str = "causeway_sidecar::captured";
 
-/// The connections that rules redirect. Those out of the mesh need no gateway and are carried from
-/// the start; the mesh's wait for [`set_mesh`](Self::begin).
+/// Handles redirected connections. Passthrough needs no gateway and works from the start; mesh
+/// connections wait for [`set_mesh`](Self::set_mesh).
 pub(crate) struct Interceptor {
     admission: OutboundAdmission,
     outside: OutsidePolicy,
@@ -43,14 +44,14 @@ pub(crate) struct Interceptor {
     mesh: SetOnce<Arc<MeshHandle>>,
 }
 
-/// The way into the mesh, which there is once the sidecar is a member of its cluster.
+/// Access to the mesh, available once the sidecar has joined its cluster.
 pub(crate) struct MeshHandle {
     pub(crate) outbound: Arc<OutboundProxy>,
     pub(crate) names: Arc<NameTable>,
 }
 
 impl Interceptor {
-    /// Connections that come in by `entrance`.
+    /// Creates an interceptor that admits connections through `admission`.
     pub(crate) fn new(
         admission: OutboundAdmission,
         outside: OutsidePolicy,
@@ -59,7 +60,7 @@ impl Interceptor {
         Self { admission, outside, kubernetes_ips, mesh: SetOnce::new() }
     }
 
-    /// From now on what is for the mesh goes there by `inside`.
+    /// Enables proxying into the mesh.
     pub(crate) fn set_mesh(&self, mesh: Arc<MeshHandle>) {
         // a sidecar joins once
         let _ = self.mesh.set(mesh);
@@ -77,7 +78,9 @@ impl Interceptor {
                 () = &mut draining => return Ok(()),
                 (tcp, from) = accept(&listener) => {
                     let src = self.mesh.get().map(|mesh| mesh.identity());
-                    let Some(accepted) = self.admission.admit(tcp, from, src, None) else { continue };
+                    let Some(accepted) = self.admission.admit(
+                        tcp, from, src, None
+                    ) else { continue };
                     let this = Arc::clone(&self);
                     tokio::spawn(async move { this.handle_connection(accepted).await });
                 }
@@ -114,28 +117,32 @@ impl Interceptor {
         }
     }
 
-    /// Where a connection to an address of the Kubernetes cluster goes, if that is of a service in the mesh.
-    async fn route_kubernetes_ip(&self, original: SocketAddr) -> Option<(&Arc<MeshHandle>, OutboundRoute)> {
+    /// Routes a connection to a Kubernetes address, if that belongs to a mesh service.
+    async fn route_kubernetes_ip(
+        &self,
+        original: SocketAddr,
+    ) -> Option<(&Arc<MeshHandle>, OutboundRoute)> {
         let ips = self.kubernetes_ips.as_ref()?;
         let found = ips.service(original.ip()).await?;
-        // a sidecar that has just started joins within a moment
+        // a sidecar that has just started joins almost immediately
         let mesh = timeout(LOOKUP_TIMEOUT, self.mesh.wait()).await.ok()?;
         let port = PortKey { port: original.port(), transport: Transport::Tcp };
         Some((mesh, ips.route(found, original, port, &mesh.names).await?))
     }
 
-    /// The way into the mesh, for which a connection to `addr` waits as long as for a service.
+    /// Waits up to the connect timeout for the sidecar to join, on behalf of a connection to
+    /// `addr`.
     async fn mesh(&self, addr: SocketAddr) -> Result<&Arc<MeshHandle>, OutboundError> {
         let limit = self.admission.limits.connect_timeout.get();
         timeout(limit, self.mesh.wait()).await.map_err(|_| {
-            let why = "no gateway has answered since the sidecar started".to_owned();
+            let why = "no gateway has responded since the sidecar started".to_owned();
             OutboundError::VipUnavailable { addr, why }
         })
     }
 }
 
 impl MeshHandle {
-    /// Who the workload is.
+    /// The workload's identity.
     fn identity(&self) -> SpiffeId {
         self.outbound.svid.current().id().clone()
     }
@@ -151,7 +158,7 @@ impl VipRouteLookup for MeshHandle {
     }
 }
 
-/// Where what was sent to a virtual address goes.
+/// Resolves a virtual address to a route.
 async fn route(
     names: &NameTable,
     to: SocketAddr,
@@ -166,13 +173,16 @@ async fn route(
     Ok(OutboundRoute::to(&name, PortKey { port: to.port(), transport }))
 }
 
-/// The next connection. What cannot be accepted is logged, and waited for.
+/// Accepts the next connection. Logs errors and retries after a pause.
 pub(crate) async fn accept(listener: &TcpListener) -> (tokio::net::TcpStream, SocketAddr) {
     loop {
         match listener.accept().await {
             Ok(accepted) => return accepted,
             Err(error) => {
-                tracing::warn!(target: LOG_TARGET, listen = ?listener.local_addr().ok(), %error, "cannot accept a connection");
+                tracing::warn!(
+                    target: LOG_TARGET, listen = ?listener.local_addr().ok(), %error,
+                    "cannot accept a connection"
+                );
                 tokio::time::sleep(crate::outbound::ACCEPT_BACKOFF).await;
             }
         }

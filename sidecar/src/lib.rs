@@ -1,9 +1,9 @@
-//! A sidecar: outbound and inbound proxying of a workload's traffic.
+//! The sidecar: proxies a workload's outbound and inbound traffic.
 //!
-//! Owns what happens between an application's TCP connection and a QUIC stream: which endpoint of which cluster a connection
-//! goes to, who may call the workload, what the end of one side means on the other, limits, draining, the access log.
-//! Packets and paths are `causeway-transport`'s, membership and discovery `causeway-control`'s, and whether a peer may open a
-//! stream `causeway-policy`'s.
+//! Covers everything between an application's socket and a QUIC stream: endpoint selection,
+//! authorization, close and reset propagation, limits, draining and the access log. Packets and
+//! paths are in `causeway-transport`, membership and discovery in `causeway-control`, and policy
+//! evaluation in `causeway-policy`.
 
 mod access_log;
 mod assigned_listeners;
@@ -36,8 +36,8 @@ mod wake_filter;
 
 pub use causeway_capture::CaptureMode;
 pub use config::{
-    CaptureFlags, CaptureSpec, HealthCheck, HealthSpec, JoinWith, ListenSpec, ServeSpec, SidecarConfig,
-    SidecarLimits, SidecarOptions,
+    CaptureFlags, CaptureSpec, HealthCheck, HealthSpec, JoinWith, ListenSpec, ServeSpec,
+    SidecarConfig, SidecarLimits, SidecarOptions,
 };
 pub use intercept::OutsidePolicy;
 pub use metrics::{DirectionMetrics, SidecarMetricHandles, SidecarMetrics};

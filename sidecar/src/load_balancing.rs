@@ -1,7 +1,8 @@
-//! What this sidecar knows of the endpoints that it calls, for all services and the connections to them.
+//! Load balancing state for all outbound services.
 //!
-//! Owns a balancer for each port of each service in use, which clusters are silent, how far they are, and what is counted of
-//! all that. How one is chosen is `causeway-balance`'s; connecting, and trying again, is `outbound`'s.
+//! Holds one balancer per service port in use, the suspect clusters, round-trip times to clusters,
+//! and their metrics. The algorithm is in `causeway-balance`; dialing and retries are in
+//! `outbound`.
 
 mod cluster_rtt;
 mod fault;
@@ -30,9 +31,9 @@ use tokio::sync::{Notify, watch};
 
 const LOG_TARGET: &str = "causeway_sidecar::balance";
 
-/// The most ports of services that are remembered while no connection to them is open.
+/// Number of port balancers above which the unused ones are dropped.
 const MAX_PORT_BALANCERS: usize = 1024;
-/// However far a cluster is, so many round trips to it must have passed before it is suspected.
+/// Minimum number of round trips before a cluster can become suspect.
 const SUSPECT_ROUND_TRIPS: u32 = 5;
 
 #[derive(Default)]
@@ -41,37 +42,38 @@ struct PortBalancers {
     count: usize,
 }
 
-/// The balancers of all services, and what they share.
+/// The balancers of all services and their shared state.
 pub(crate) struct LoadBalancers {
     pub(crate) config: BalanceConfig,
     own_cluster: ClusterId,
-    /// This sidecar's own number around 1, by which its returns differ from those of others.
+    /// Random factor near 1, so that sidecars return to a recovered locality at different rates.
     return_jitter: f64,
     metrics: BalanceMetrics,
-    /// Whether any gateway answers. While none does, nobody else is to blame for anything.
+    /// Whether any gateway is reachable. While none is, timeouts are not held against endpoints or
+    /// clusters.
     gateway_alive: watch::Receiver<bool>,
     balancers: Mutex<PortBalancers>,
     suspects: Mutex<SuspicionState>,
-    /// How many clusters are suspected, to be read without the lock.
+    /// Number of suspect clusters, readable without the lock.
     suspected: AtomicUsize,
-    /// Wakes connections that wait for a cluster when one is suspected.
+    /// Wakes waiting connections when a cluster becomes suspect.
     suspicion_notify: Notify,
     paths: Mutex<ClusterRtts>,
 }
 
-/// Which clusters are silent, and were.
+/// Clusters that are or were suspect.
 #[derive(Default)]
 struct SuspicionState {
     suspects: SuspectClusters<ClusterId, PeerTarget>,
-    /// When each was suspected last.
+    /// When each cluster was last suspect.
     last_suspected: FxHashMap<ClusterId, Instant>,
 }
 
-/// What was received of a cluster until now: shows later whether anything was since.
+/// Receive counters of a cluster's peers, used to detect later whether anything arrived.
 pub(crate) struct ReceiveSnapshot(Vec<(Arc<PeerConnection>, u64)>);
 
 impl ReceiveSnapshot {
-    /// Listens to `peers` from now on.
+    /// Takes a snapshot of `peers`.
     pub(crate) fn new(peers: impl Iterator<Item = Arc<PeerConnection>>) -> Self {
         Self(
             peers
@@ -83,23 +85,23 @@ impl ReceiveSnapshot {
         )
     }
 
-    /// Whether anything was heard.
+    /// Whether anything was received since the snapshot.
     pub(crate) fn has_received(&self) -> bool {
         self.0.iter().any(|(peer, before)| peer.received() != *before)
     }
 }
 
-/// What an endpoint that did not answer means.
+/// The effect of a timeout on the cluster's status.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum SuspicionOutcome {
-    /// It is to blame, or nobody is.
+    /// The cluster's status did not change.
     Unchanged,
-    /// Its whole cluster is suspected from now on, which was not before.
+    /// The whole cluster has just become suspect.
     NewlySuspected,
 }
 
 impl LoadBalancers {
-    /// Nothing is known yet. `own` is this sidecar's cluster, and `random` from 0 to 1.
+    /// `own` is this sidecar's cluster; `random` is between 0 and 1.
     pub(crate) fn new(
         config: BalanceConfig,
         own_cluster: ClusterId,
@@ -121,7 +123,7 @@ impl LoadBalancers {
         }
     }
 
-    /// What is known of the endpoints of `port` of `service`.
+    /// Returns the balancer for `port` of `service`, creating it if needed.
     pub(crate) fn for_port(&self, service: &ServiceName, port: PortKey) -> Arc<PortBalancer> {
         let mut balancers = lock(&self.balancers);
         let known = balancers
@@ -132,7 +134,7 @@ impl LoadBalancers {
             return Arc::clone(for_port);
         }
         if balancers.count >= MAX_PORT_BALANCERS {
-            // whoever has a connection holds its line
+            // open connections hold a reference to their balancer
             let unused = |for_port: &Arc<PortBalancer>| Arc::strong_count(for_port) == 1;
             balancers
                 .by_service
@@ -147,22 +149,27 @@ impl LoadBalancers {
             (service, port),
             &self.metrics,
         ));
-        balancers.by_service.entry(service.clone()).or_default().push((port, Arc::clone(&for_port)));
+        balancers
+            .by_service
+            .entry(service.clone())
+            .or_default()
+            .push((port, Arc::clone(&for_port)));
         balancers.count += 1;
         for_port
     }
 
-    /// Whether `cluster` is this sidecar's own. Its endpoints are reached one by one, so it is never suspected as a whole.
+    /// Whether `cluster` is the local one. Its endpoints are reached individually, so it never
+    /// becomes suspect as a whole.
     pub(crate) fn is_own(&self, cluster: ClusterId) -> bool {
         cluster == self.own_cluster
     }
 
-    /// Whether `cluster` is suspected to be silent.
+    /// Whether `cluster` is suspected of being unreachable.
     pub(crate) fn is_suspect(&self, cluster: ClusterId) -> bool {
         self.suspected.load(Relaxed) > 0 && lock(&self.suspects).suspects.contains(cluster)
     }
 
-    /// Waits until a cluster is suspected.
+    /// Waits until any cluster becomes suspect.
     pub(crate) async fn wait_for_suspicion(&self) {
         self.suspicion_notify.notified().await;
     }
@@ -172,17 +179,18 @@ impl LoadBalancers {
         lock(&self.paths).class(cluster)
     }
 
-    /// Whether a connection to `cluster` should be made to learn how far it is.
+    /// Whether `cluster` should be dialed to measure its round-trip time.
     pub(crate) fn needs_measurement(&self, cluster: ClusterId) -> bool {
         lock(&self.paths).is_due(cluster, Instant::now())
     }
 
-    /// Measures the paths to clusters by the connections that stand, now and again.
+    /// Periodically updates the round-trip times to clusters from the open connections.
     pub(crate) fn measure(&self, peers: impl FnOnce() -> Vec<Arc<PeerConnection>>) {
         lock(&self.paths).measure(peers, Instant::now());
     }
 
-    /// How long nothing may be heard of `cluster` before it is suspected. One that nobody knows how far it is gets an attempt's time.
+    /// How long `cluster` may be unresponsive before it becomes suspect. At least the attempt
+    /// timeout if its round-trip time is unknown.
     pub(crate) fn suspect_after(&self, cluster: ClusterId) -> Duration {
         let least = self.config.suspect_after.get();
         match lock(&self.paths).round_trip(cluster) {
@@ -192,7 +200,7 @@ impl LoadBalancers {
         }
     }
 
-    /// Something was heard of `cluster`, of its endpoint `target` if that is known.
+    /// Records traffic from `cluster`, and from its endpoint `target` if known.
     pub(crate) fn record_activity(&self, cluster: ClusterId, target: Option<PeerTarget>) {
         if self.suspected.load(Relaxed) == 0 {
             return;
@@ -203,14 +211,15 @@ impl LoadBalancers {
         state.last_suspected.insert(cluster, now);
         self.update_suspect_count(&state);
         drop(state);
-        tracing::info!(target: LOG_TARGET, %cluster, "a silent cluster is heard again");
+        tracing::info!(target: LOG_TARGET, %cluster, "suspect cluster is responding again");
         for (target, since) in blamed {
             self.record_endpoint_failure(target, EndpointFault::Unresponsive, since);
         }
     }
 
-    /// A connection to `target` could not be made in time since `began`, and `ear` listened to its cluster meanwhile. If others of
-    /// the cluster were heard, it is to blame; else the cluster is suspected.
+    /// Records that a dial to `target`, started at `began`, timed out. If `snapshot` shows traffic
+    /// from other peers in the cluster, the endpoint is at fault; otherwise the cluster becomes
+    /// suspect.
     pub(crate) fn record_attempt_timeout(
         &self,
         target: PeerTarget,
@@ -228,7 +237,7 @@ impl LoadBalancers {
         self.suspect(cluster, Some((target, began)))
     }
 
-    /// Nothing was heard of `cluster` on a connection that stands, although something should have been.
+    /// Records that an open connection to `cluster` received nothing although a reply was due.
     pub(crate) fn record_unresponsive(
         &self,
         cluster: ClusterId,
@@ -255,11 +264,14 @@ impl LoadBalancers {
         drop(state);
         self.metrics.suspicions.inc();
         self.suspicion_notify.notify_waiters();
-        tracing::info!(target: LOG_TARGET, %cluster, "nothing is heard of a cluster: new connections go elsewhere where they can");
+        tracing::info!(
+            target: LOG_TARGET, %cluster,
+            "cluster is unresponsive: new connections prefer other clusters"
+        );
         SuspicionOutcome::NewlySuspected
     }
 
-    /// Forgets a suspicion that nobody looks after any more.
+    /// Clears a suspicion that is no longer being probed.
     pub(crate) fn clear_suspicion(&self, cluster: ClusterId) {
         let mut state = lock(&self.suspects);
         state.suspects.on_response(cluster, None, Instant::now());
@@ -272,7 +284,7 @@ impl LoadBalancers {
         self.metrics.suspected.set(i64::try_from(count).unwrap_or(i64::MAX));
     }
 
-    /// A connection to `target` that began to be made at `began` could not be, while `ear` listened to its cluster.
+    /// Records a failed dial to `target`. `snapshot` was taken of its cluster at `began`.
     pub(crate) fn record_connect_failure(
         &self,
         target: PeerTarget,
@@ -291,7 +303,7 @@ impl LoadBalancers {
             return;
         }
         let cluster = target.cluster();
-        // what was lost while the cluster was silent says nothing
+        // a timeout while the cluster was suspect is not the endpoint's fault
         let was_suspect =
             lock(&self.suspects).last_suspected.get(&cluster).is_some_and(|last| *last >= began);
         if *self.gateway_alive.borrow()
@@ -302,14 +314,20 @@ impl LoadBalancers {
         }
     }
 
-    /// An endpoint failed for whatever it serves. What a gateway picked is no endpoint.
+    /// Records an endpoint failure in every balancer. Ignores targets where a gateway picks the
+    /// endpoint.
     fn record_endpoint_failure(&self, target: PeerTarget, fault: EndpointFault, began: Instant) {
         if matches!(target, PeerTarget::Service(..)) {
             return;
         }
         let balancers: Vec<Arc<PortBalancer>> = {
             let balancers = lock(&self.balancers);
-            balancers.by_service.values().flatten().map(|(_, for_port)| Arc::clone(for_port)).collect()
+            balancers
+                .by_service
+                .values()
+                .flatten()
+                .map(|(_, for_port)| Arc::clone(for_port))
+                .collect()
         };
         for for_port in balancers {
             for_port.record_failure(target, fault, began);

@@ -1,4 +1,4 @@
-//! What this sidecar is to its peers, and what both directions of traffic need of the control plane.
+//! This sidecar's identity in the mesh, and the control plane state that both directions need.
 
 use crate::direct_paths::DirectPaths;
 use crate::trust::TrustMonitor;
@@ -12,16 +12,20 @@ use std::pin::Pin;
 use std::sync::Arc;
 use tokio::sync::watch;
 
-/// What is learned of a service; `None` until a gateway has said anything.
+/// The latest view of a service; `None` until a gateway has sent one.
 pub(crate) type ServiceWatch = watch::Receiver<Option<Arc<ServiceView>>>;
 
-/// What the control plane tells while the sidecar runs.
+/// Instance updates from the control plane.
 pub(crate) trait InstanceDiscovery: Send + Sync + 'static {
-    /// Resolves when the control plane says that the instance is gone; until then the future keeps it watched.
-    fn gone(&self, cluster: ClusterId, instance: WorkloadId) -> Pin<Box<dyn Future<Output = ()> + Send>>;
+    /// Watches an instance, and resolves when the control plane reports that it is gone.
+    fn gone(
+        &self,
+        cluster: ClusterId,
+        instance: WorkloadId,
+    ) -> Pin<Box<dyn Future<Output = ()> + Send>>;
 }
 
-/// This sidecar's part in the mesh.
+/// This sidecar's identity and trust state in the mesh.
 pub(crate) struct MeshMembership {
     /// Its cluster.
     pub(crate) cluster: ClusterId,
@@ -29,24 +33,25 @@ pub(crate) struct MeshMembership {
     pub(crate) trust_domain: TrustDomain,
     /// This instance.
     pub(crate) instance: WorkloadId,
-    /// Where sidecars of its cluster may reach it directly.
+    /// Addresses at which sidecars of the same cluster can reach it directly.
     pub(crate) direct_addrs: Vec<SocketAddr>,
-    /// Who it is.
+    /// Its certificate.
     pub(crate) svid: SvidSource,
-    /// Whom it believes.
+    /// Its trust bundles.
     pub(crate) bundles: BundleStore,
-    /// Whether peers are still believed.
+    /// Re-evaluates the trust status of connected peers.
     pub(crate) trust: TrustMonitor,
-    /// Peers that are reached without a gateway.
+    /// Direct paths to peers.
     pub(crate) direct_paths: DirectPaths,
-    /// What the control plane tells.
+    /// Instance updates from the control plane.
     pub(crate) discovery: Arc<dyn InstanceDiscovery>,
 }
 
 impl MeshMembership {
-    /// What it says first to a peer of `cluster`. Where it can be reached directly is for peers of its own cluster only.
+    /// The hello for a peer in `cluster`. Only peers in the same cluster get the direct addresses.
     pub(crate) fn hello(&self, cluster: ClusterId) -> DataHello {
-        let direct_addrs = if cluster == self.cluster { self.direct_addrs.clone() } else { Vec::new() };
+        let direct_addrs =
+            if cluster == self.cluster { self.direct_addrs.clone() } else { Vec::new() };
         DataHello {
             version: own_version(),
             cluster: self.cluster,

@@ -1,4 +1,5 @@
-//! What a sidecar counts. The overlay's own metrics (datagrams, probes, gateway switches) are `causeway-transport`'s.
+//! Sidecar metrics. The overlay's metrics (datagrams, probes, gateway switches) are in
+//! `causeway-transport`.
 
 mod pairs;
 
@@ -19,30 +20,31 @@ use std::sync::Arc;
 
 type SingleLabelFamily<M> = Family<[(&'static str, &'static str); 1], M>;
 
-/// The metrics of one direction; handles, resolved once.
+/// Cached metric handles for one direction.
 #[derive(Clone, Debug)]
 pub struct DirectionMetrics {
-    /// Connections of applications that were begun.
+    /// Application connections started.
     pub connections: Counter,
-    /// Those that are open.
+    /// Open application connections.
     pub open: Gauge,
-    /// HTTP requests of applications.
+    /// HTTP requests started.
     pub requests: Counter,
-    /// Those that are not over.
+    /// HTTP requests in flight.
     pub requests_open: Gauge,
-    /// Bytes of applications that went into the mesh.
+    /// Application bytes sent to the mesh.
     pub bytes_to_mesh: Counter,
-    /// Bytes that came out of the mesh for applications.
+    /// Application bytes received from the mesh.
     pub bytes_from_mesh: Counter,
-    /// QUIC connections to peers that are open.
+    /// Open QUIC connections to peers.
     pub peers: Gauge,
 }
 
-/// The metrics of a sidecar. Clones share their values, and cost one counter: each connection has one.
+/// The metrics of a sidecar. Clones share their values and are cheap, since each connection holds
+/// one.
 #[derive(Clone, Debug)]
 pub struct SidecarMetrics(Arc<SidecarMetricHandles>);
 
-/// What [`SidecarMetrics`] shares.
+/// The shared contents of [`SidecarMetrics`].
 #[derive(Debug)]
 pub struct SidecarMetricHandles {
     connections: SingleLabelFamily<Counter>,
@@ -59,23 +61,23 @@ pub struct SidecarMetricHandles {
     balance: BalanceMetrics,
     outbound: Arc<DirectionMetrics>,
     inbound: Arc<DirectionMetrics>,
-    /// Attempts to carry a connection beyond its first.
+    /// Connection and request retries.
     pub retries: Counter,
-    /// QUIC connections to peers that could not be made, by reason.
+    /// Failed QUIC connections to peers, by reason.
     pub connect_failures: SingleLabelFamily<Counter>,
-    /// How long a QUIC connection to a peer took, hello included, in seconds.
+    /// Time to connect to a peer, including the hello, in seconds.
     pub connect_seconds: Histogram,
-    /// How long the application that is served took to accept, in seconds.
+    /// Time until the local application accepted, in seconds.
     pub upstream_seconds: Histogram,
-    /// QUIC connections of peers that were refused or broke the protocol, by reason.
+    /// Inbound QUIC connections that were refused or violated the protocol, by reason.
     pub peers_refused: SingleLabelFamily<Counter>,
-    /// Attempts to fetch the keys of issuers of end users' tokens.
+    /// Key fetches from end-user token issuers.
     pub keys: JwksMetrics,
     /// Connections that access policies in dry-run mode would refuse.
     pub dry_run_refusals: Counter,
-    /// Which those were, until a gateway is told.
+    /// Dry-run refusals not yet reported to a gateway.
     pub dry_runs: DryRunBuffer,
-    /// What clusters are called in the access log.
+    /// Cluster names for the access log.
     pub cluster_names: ClusterNames,
 }
 
@@ -94,7 +96,7 @@ impl Default for SidecarMetrics {
 }
 
 impl SidecarMetrics {
-    /// Metrics at zero.
+    /// Creates zeroed metrics.
     pub fn new() -> Self {
         let (connections, open) =
             (SingleLabelFamily::<Counter>::default(), SingleLabelFamily::<Gauge>::default());
@@ -132,7 +134,7 @@ impl SidecarMetrics {
             balance: BalanceMetrics::default(),
             retries: Counter::default(),
             connect_failures: Family::default(),
-            // from 1 ms, a peer in the same rack, to 8 s, beyond the usual timeout
+            // from 1 ms (a peer in the same rack) to 8 s (above the default timeout)
             connect_seconds: Histogram::new(exponential_buckets(0.001, 2.0, 14)),
             upstream_seconds: Histogram::new(exponential_buckets(0.0001, 4.0, 9)),
             peers_refused: Family::default(),
@@ -146,27 +148,35 @@ impl SidecarMetrics {
     /// Adds the metrics to `registry`, under `sidecar_`.
     pub fn register(&self, registry: &mut Registry) {
         let r = registry.sub_registry_with_prefix("sidecar");
-        r.register("connections", "Connections of applications", self.connections.clone());
-        r.register("connections_open", "Connections of applications that are open", self.open.clone());
-        r.register("requests", "HTTP requests of applications", self.requests.clone());
-        r.register("requests_open", "HTTP requests that are not over", self.requests_open.clone());
+        r.register("connections", "Application connections", self.connections.clone());
+        r.register("connections_open", "Open application connections", self.open.clone());
+        r.register("requests", "Application HTTP requests", self.requests.clone());
+        r.register("requests_open", "HTTP requests in flight", self.requests_open.clone());
         r.register(
             "to_mesh_bytes",
-            "Bytes of applications that went into the mesh",
+            "Application bytes sent to the mesh",
             self.bytes_to_mesh.clone(),
         );
-        r.register("from_mesh_bytes", "Bytes that came out of the mesh", self.bytes_from_mesh.clone());
-        r.register("peers_open", "QUIC connections to peers that are open", self.peers.clone());
-        r.register("outcomes", "Connections of applications by how they ended", self.outcomes.clone());
-        r.register("retries", "Attempts to carry a connection beyond its first", self.retries.clone());
-        r.register("connect_failures", "Peers that could not be connected to", self.connect_failures.clone());
+        r.register(
+            "from_mesh_bytes",
+            "Application bytes received from the mesh",
+            self.bytes_from_mesh.clone(),
+        );
+        r.register("peers_open", "Open QUIC connections to peers", self.peers.clone());
+        r.register("outcomes", "Application connections, by how they ended", self.outcomes.clone());
+        r.register("retries", "Connection and request retries", self.retries.clone());
+        r.register(
+            "connect_failures",
+            "Failed connections to peers",
+            self.connect_failures.clone(),
+        );
         r.register("connect_seconds", "Time to connect to a peer", self.connect_seconds.clone());
         r.register(
             "upstream_seconds",
-            "Time until the application served accepted",
+            "Time until the local application accepted a connection",
             self.upstream_seconds.clone(),
         );
-        r.register("peers_refused", "Peers that were refused", self.peers_refused.clone());
+        r.register("peers_refused", "Refused peer connections", self.peers_refused.clone());
         self.keys.register(r);
         self.pairs.register(r, "service", "Connections");
         self.request_pairs.register(r, "service_request", "HTTP requests");
@@ -187,17 +197,17 @@ impl SidecarMetrics {
         })
     }
 
-    /// What is counted by source and destination, of connections or of HTTP `requests`.
+    /// Metrics by source and destination, for connections or for HTTP `requests`.
     pub(crate) fn pairs(&self, requests: bool) -> &PairFamilies {
         if requests { &self.request_pairs } else { &self.pairs }
     }
 
-    /// What is counted of flows of UDP.
+    /// UDP flow metrics.
     pub(crate) fn udp(&self) -> &UdpMetrics {
         &self.udp
     }
 
-    /// What is counted of the choice of endpoints.
+    /// Load balancing metrics.
     pub(crate) fn balance(&self) -> &BalanceMetrics {
         &self.balance
     }
@@ -226,7 +236,8 @@ mod tests {
         let (metrics, all) = (SidecarMetrics::new(), Metrics::new());
         all.registry(|registry| metrics.register(registry));
         let (_trigger, drain) = Drain::new();
-        let mut access = AccessLogEntry::for_connection(TrafficDirection::Inbound, &metrics, drain.guard());
+        let mut access =
+            AccessLogEntry::for_connection(TrafficDirection::Inbound, &metrics, drain.guard());
         access.meter.add_to_mesh(5);
         access.set_reason("done");
         assert_eq!((drain.live(), metrics.direction(TrafficDirection::Inbound).open.get()), (1, 1));

@@ -1,7 +1,7 @@
-//! The services that the application asks for by name: what is known of each, and its virtual address.
+//! The service names that the application uses, with their views and virtual addresses.
 //!
-//! Owns which names are in use (from the first question or connection on), that an unknown one is not asked for again and again but
-//! known as soon as somebody offers it, and how many there may be. Answers are `causeway-dns`'s, connections the outbound side's.
+//! A name is in use from its first DNS query or connection, up to a limit. Unknown names are
+//! cached, but resolve as soon as a cluster offers them. DNS itself is in `causeway-dns`.
 
 mod addresses;
 mod cache;
@@ -26,28 +26,29 @@ use tokio::sync::{Semaphore, mpsc};
 use tokio::time::{Instant, timeout_at};
 use tokio_util::sync::CancellationToken;
 
-/// How long a name may take that nothing is known of.
+/// Timeout for looking up a new name.
 const LOOKUP_TIMEOUT: Duration = Duration::from_secs(2);
-/// How many names may be looked up at once.
+/// Maximum number of concurrent lookups.
 const MAX_PENDING: usize = 256;
-/// A name in use makes its connections ready at most once in so long.
+/// Minimum time between preconnects for one name.
 const WARM_INTERVAL: Duration = Duration::from_secs(5);
-/// How often the follower is told of the names in use.
+/// How often the observer is notified of all names in use.
 const REFRESH_INTERVAL: Duration = Duration::from_secs(1);
-/// How many names may wait for their connections to be made ready.
+/// Maximum number of names queued for preconnecting.
 pub(crate) const WARM_QUEUE_LEN: usize = 64;
 
 type DirectoryFuture<T> = Pin<Box<dyn Future<Output = T> + Send>>;
 
-/// What the control plane knows of names.
+/// Name lookups in the control plane.
 pub(crate) trait ServiceDirectory: Send + Sync + 'static {
-    /// Uses the service of `name` until what is returned is dropped. Offers of clusters that are not meant are left out.
+    /// Subscribes to the service of `name` until the result is dropped. A name that pins a cluster
+    /// sees only that cluster's offers.
     fn subscribe(&self, name: &VipName) -> SubscribedService;
-    /// The virtual address of `name`, which gets one if it has none.
+    /// Returns the virtual address of `name`, allocating one if needed.
     fn vip(&self, name: VipName) -> DirectoryFuture<Result<Vip, VipQueryError>>;
-    /// What a virtual address is of.
+    /// Returns the name that owns `vip`.
     fn name_of(&self, vip: Vip) -> DirectoryFuture<Result<VipName, VipQueryError>>;
-    /// The workload of this cluster that serves `service` and has the address `ip`, if there is one.
+    /// Finds the local endpoint of `service` with the address `ip`.
     fn endpoint_at(
         &self,
         service: ServiceName,
@@ -55,10 +56,10 @@ pub(crate) trait ServiceDirectory: Send + Sync + 'static {
     ) -> DirectoryFuture<Result<Option<EndpointView>, EndpointLookupError>>;
 }
 
-/// A service in use.
+/// A subscription to a service.
 pub(crate) struct SubscribedService {
     pub(crate) view: ServiceWatch,
-    /// Keeps it in use.
+    /// Keeps the subscription alive.
     pub(crate) guard: Box<dyn Any + Send + Sync>,
 }
 
@@ -69,9 +70,9 @@ pub(crate) struct ActiveName {
     pub(crate) view: ServiceWatch,
     ports: Mutex<Option<(Arc<ServiceView>, PortSet)>>,
     warmed: Mutex<Option<Instant>>,
-    /// Why its virtual address must not be given to anybody now.
+    /// Why its virtual address must not be handed out, if so.
     unavailable_reason: Mutex<Option<Arc<str>>>,
-    /// Somebody asked for it since the start.
+    /// It was requested since startup.
     requested: AtomicBool,
     _guard: Box<dyn Any + Send + Sync>,
 }
@@ -90,22 +91,24 @@ impl ActiveName {
         }
     }
 
-    /// Says why what is sent to its virtual address would not come here, or that it does.
+    /// Sets or clears the reason why traffic to its virtual address would not reach the sidecar.
     pub(crate) fn set_unavailable_reason(&self, why: Option<String>) {
-        *self.unavailable_reason.lock().unwrap_or_else(PoisonError::into_inner) = why.map(Into::into);
+        *self.unavailable_reason.lock().unwrap_or_else(PoisonError::into_inner) =
+            why.map(Into::into);
     }
 
-    /// Why its virtual address must not be given to anybody now: whoever connects there would reach another program, or nobody.
+    /// Why its virtual address must not be handed out: clients would reach another program, or
+    /// nothing.
     pub(crate) fn unavailable_reason(&self) -> Option<Arc<str>> {
         self.unavailable_reason.lock().unwrap_or_else(PoisonError::into_inner).clone()
     }
 
-    /// Whether somebody asked for it since the start, and it was not only remembered.
+    /// Whether it was requested since startup, rather than only restored.
     pub(crate) fn is_requested(&self) -> bool {
         self.requested.load(Relaxed)
     }
 
-    /// Its ports, in all clusters that offer it; `None` while nobody offers it.
+    /// Its ports across all clusters; `None` while no cluster offers it.
     pub(crate) fn ports(&self) -> Option<PortSet> {
         let view = self.view.borrow().clone()?;
         let mut known = self.ports.lock().unwrap_or_else(PoisonError::into_inner);
@@ -119,15 +122,17 @@ impl ActiveName {
         Some(ports).filter(|ports| !ports.is_empty())
     }
 
-    /// Whether this cluster has the service, and somebody serves it. One that only other clusters have is not what a Kubernetes cluster
-    /// calls so, and neither is one whose pods have all left the mesh.
+    /// Whether the local cluster has the service and it has any endpoint. Otherwise the Kubernetes
+    /// name must not resolve into the mesh: the service is only remote, or its pods have left the
+    /// mesh.
     pub(crate) fn is_local(&self) -> bool {
         let view = self.view.borrow();
         let offers = view.as_deref().map_or(&[][..], |view| &view.offers);
-        offers.iter().any(|offer| offer.handle.is_none()) && offers.iter().any(|offer| offer.total > 0)
+        offers.iter().any(|offer| offer.handle.is_none())
+            && offers.iter().any(|offer| offer.total > 0)
     }
 
-    /// Whether its connections should be made ready: not while that was done a moment ago.
+    /// Returns whether a preconnect is due, and if so records it.
     fn try_begin_warming(&self, now: Instant) -> bool {
         let mut warmed = self.warmed.lock().unwrap_or_else(PoisonError::into_inner);
         let due = warmed.is_none_or(|at| now.saturating_duration_since(at) >= WARM_INTERVAL);
@@ -140,28 +145,31 @@ impl ActiveName {
 
 impl fmt::Debug for ActiveName {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("Name").field("name", &self.name).field("vip", &self.vip).finish_non_exhaustive()
+        f.debug_struct("Name")
+            .field("name", &self.name)
+            .field("vip", &self.vip)
+            .finish_non_exhaustive()
     }
 }
 
-/// The ports of all offers. Where two clusters differ about a port, the nearest one counts.
+/// The ports of all offers. If clusters disagree about a port, the nearest wins.
 fn offered_ports(view: &ServiceView) -> PortSet {
     let mut ports = std::collections::BTreeMap::new();
     for port in view.offers.iter().flat_map(|offer| offer.ports.iter()) {
         ports.entry(port.key()).or_insert(port);
     }
     let list: Vec<_> = ports.into_values().take(PortSet::MAX).collect();
-    // each key is there once
+    // the keys are unique
     PortSet::try_from(list).unwrap_or_default()
 }
 
-/// Why a virtual address leads nowhere.
+/// Why a name or virtual address could not be resolved.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub(crate) enum NameTableError {
-    /// There is no such service, or nothing has that address.
+    /// The service or address does not exist.
     #[error("nothing in the mesh has that name or address")]
     Unknown,
-    /// Nobody could say.
+    /// The lookup could not be completed.
     #[error("{0}")]
     Unavailable(String),
 }
@@ -171,22 +179,24 @@ pub(crate) struct NameTable {
     directory: Arc<dyn ServiceDirectory>,
     table: RwLock<NameCache>,
     pending: Arc<Semaphore>,
-    /// Names whose connections are to be made ready.
+    /// Queue of names to preconnect.
     warm: mpsc::Sender<Arc<ActiveName>>,
-    /// Is told of each name that comes into use, before anybody learns its address, and of each that is given up.
+    /// Notified when a name comes into use, before its address is handed out, and when one is
+    /// evicted.
     observer: OnceLock<Arc<dyn NameObserver>>,
 }
 
-/// Who follows which names are in use.
+/// Observes which names are in use.
 pub(crate) trait NameObserver: Send + Sync + 'static {
-    /// `name` is in use. Called again and again; tells the name whether its virtual address [leads here](Name::set_hindrance).
+    /// Called repeatedly while `name` is in use. Sets whether its virtual address is
+    /// [usable](ActiveName::set_unavailable_reason).
     fn name_in_use(&self, name: &Arc<ActiveName>);
-    /// It is not in use any more.
+    /// Called when `name` is no longer in use.
     fn name_evicted(&self, name: &VipName);
 }
 
 impl NameTable {
-    /// No names yet. Those whose connections are to be made ready are sent to `warm`.
+    /// Creates an empty table. Names to preconnect are sent to `warm`.
     pub(crate) fn new(
         directory: Arc<dyn ServiceDirectory>,
         capacity: usize,
@@ -197,10 +207,11 @@ impl NameTable {
         Arc::new(Self { directory, table, pending, warm, observer: OnceLock::new() })
     }
 
-    /// The name in use with that virtual address, which an application may have learned long ago.
+    /// Returns the name for `vip`, which the application may have cached long ago, and marks it as
+    /// in use.
     ///
     /// # Errors
-    /// It is nobody's, or nobody can say now whose it is.
+    /// The address is unassigned, or the lookup failed.
     pub(crate) async fn by_vip(&self, vip: Vip) -> Result<Arc<ActiveName>, NameTableError> {
         if let Some(name) = self.table().by_vip(vip) {
             return Ok(name);
@@ -209,15 +220,15 @@ impl NameTable {
         self.find(name).await
     }
 
-    /// The name that a virtual address was given to, which that does not bring into use.
+    /// Returns the name that owns `vip`, without marking it as in use.
     async fn name_of(&self, vip: Vip) -> Result<VipName, NameTableError> {
         self.directory.name_of(vip).await.map_err(lookup_error)
     }
 
-    /// The name in use, which it is from now on.
+    /// Looks up `name` and marks it as in use.
     ///
     /// # Errors
-    /// There is no such service, or nobody can say now whether there is.
+    /// The service does not exist, or the lookup failed.
     pub(crate) async fn find(&self, name: VipName) -> Result<Arc<ActiveName>, NameTableError> {
         let now = Instant::now();
         let known = {
@@ -229,19 +240,21 @@ impl NameTable {
             known
         };
         if let Some(known) = known {
-            // of one that was remembered nothing may be known yet
+            // a restored name may have no view yet
             wait_for_ports(&mut known.view.clone(), &name, now + LOOKUP_TIMEOUT).await?;
             known.requested.store(true, Relaxed);
-            // it may have other ports by now, or what hindered it is gone
+            // its ports may have changed, or a bind error may have cleared
             if let Some(observer) = self.observer.get() {
                 observer.name_in_use(&known);
             }
             return Ok(known);
         }
         let deadline = now + LOOKUP_TIMEOUT;
-        // an application that asks for all of its names at its start waits a moment, and is not told that there are none
+        // wait instead of failing, since applications may resolve many names at startup
         let _permit = timeout_at(deadline, self.pending.acquire()).await.map_err(|_| {
-            NameTableError::Unavailable(format!("{MAX_PENDING} other names are being looked up"))
+            NameTableError::Unavailable(format!(
+                "too many concurrent name lookups (limit {MAX_PENDING})"
+            ))
         })?;
         let found = self.look_up(&name, deadline).await;
         let mut table = self.table.write().unwrap_or_else(PoisonError::into_inner);
@@ -263,10 +276,10 @@ impl NameTable {
         Ok(found)
     }
 
-    /// The workload of this cluster that serves `service` and has the address `ip`, if there is one.
+    /// Finds the local endpoint of `service` with the address `ip`.
     ///
     /// # Errors
-    /// Nobody can say now.
+    /// No gateway responded.
     pub(crate) async fn endpoint_at(
         &self,
         service: ServiceName,
@@ -275,8 +288,8 @@ impl NameTable {
         self.directory.endpoint_at(service, ip).await
     }
 
-    /// Uses names that were asked for before this start: applications may still know their virtual addresses. Of too many those that
-    /// were learned first are left out.
+    /// Restores names from before the restart, since applications may have cached their addresses.
+    /// If there are too many, skips the oldest.
     pub(crate) fn restore(&self, remembered: Vec<(VipName, Vip)>) {
         let capacity = self.table().capacity();
         let fewer = remembered.len().saturating_sub(capacity);
@@ -290,19 +303,23 @@ impl NameTable {
         }
     }
 
-    /// Tells `follow` of the names in use from now on. Only the first one is told.
+    /// Sets the observer. Only the first call has an effect.
     pub(crate) fn set_observer(&self, observer: Arc<dyn NameObserver>) {
         let _ = self.observer.set(observer);
     }
 
-    /// Tells the follower of the names in use again and again, until `stop`: their ports change, and what could not be had may be free.
+    /// Periodically notifies the observer of all names until `stop`, since ports change and busy
+    /// ports become free.
     pub(crate) async fn run_refresh(self: Arc<Self>, stop: CancellationToken) {
         loop {
             tokio::select! {
                 () = tokio::time::sleep(REFRESH_INTERVAL) => {}
                 () = stop.cancelled() => return,
             }
-            self.table.write().unwrap_or_else(PoisonError::into_inner).expire_unknown(Instant::now());
+            self.table
+                .write()
+                .unwrap_or_else(PoisonError::into_inner)
+                .expire_unknown(Instant::now());
             let all = self.table().all().collect::<Vec<_>>();
             if let Some(observer) = self.observer.get() {
                 all.iter().for_each(|name| observer.name_in_use(name));
@@ -310,7 +327,7 @@ impl NameTable {
         }
     }
 
-    /// The name, or what it lacks.
+    /// Looks up a new name. The inner error says what is missing.
     async fn look_up(
         &self,
         name: &VipName,
@@ -322,8 +339,11 @@ impl NameTable {
             return Ok(Err(MissingNamePart::Offers(subscribed)));
         }
         let result = timeout_at(deadline, self.directory.vip(name.clone())).await;
-        let slow =
-            |_| NameTableError::Unavailable(format!("no gateway gave {name} a virtual address in time"));
+        let slow = |_| {
+            NameTableError::Unavailable(format!(
+                "no gateway allocated a virtual address for {name} in time"
+            ))
+        };
         match result.map_err(slow)?.map_err(lookup_error) {
             Ok(vip) => Ok(Ok(ActiveName::new(name.clone(), vip, subscribed))),
             Err(NameTableError::Unknown) => Ok(Err(MissingNamePart::Vip)),
@@ -331,10 +351,10 @@ impl NameTable {
         }
     }
 
-    /// Has the connections of `name` made ready, unless that was done a moment ago.
+    /// Queues a preconnect for `name`, unless one was queued recently.
     fn warm(&self, name: &Arc<ActiveName>) {
         if name.try_begin_warming(Instant::now()) {
-            // when many wait, the first connection makes its own
+            // if the queue is full, the first connection dials on demand
             let _ = self.warm.try_send(Arc::clone(name));
         }
     }
@@ -344,8 +364,7 @@ impl NameTable {
     }
 }
 
-/// The ports of all offers, once a gateway has said what they are. What is there at the deadline counts, and what comes later is asked
-/// for again.
+/// Waits until `deadline` for a gateway to send the view, and returns its ports.
 async fn wait_for_ports(
     view: &mut ServiceWatch,
     name: &VipName,
@@ -354,7 +373,10 @@ async fn wait_for_ports(
     let _ = timeout_at(deadline, view.wait_for(Option::is_some)).await;
     let ports = view.borrow().as_deref().map(offered_ports);
     ports.ok_or_else(|| {
-        NameTableError::Unavailable(format!("no gateway has said anything of {} yet", name.service))
+        NameTableError::Unavailable(format!(
+            "no gateway has sent information about {} yet",
+            name.service
+        ))
     })
 }
 

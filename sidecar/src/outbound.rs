@@ -1,7 +1,6 @@
-//! Outbound: local listeners whose connections are carried to services.
+//! The outbound proxy: forwards the application's connections to services.
 //!
-//! Owns the listeners, the attempts, and what an application sees when its service cannot be reached: a TCP reset, with one
-//! line in the access log that says why.
+//! If a service is unreachable, the application gets a TCP reset and the access log records why.
 
 mod attempts;
 mod connect;
@@ -47,49 +46,49 @@ use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::{OwnedSemaphorePermit, watch};
 use tokio::time::sleep;
 
-/// How long to wait after an accept that failed, mostly for want of descriptors.
+/// Delay after a failed accept, which is usually caused by a lack of descriptors.
 pub(crate) const ACCEPT_BACKOFF: Duration = Duration::from_millis(50);
 
-/// What all outbound connections share.
+/// State shared by all outbound connections.
 pub(crate) struct OutboundProxy {
     pub(crate) pool: PeerPool,
     pub(crate) selector: CandidateSelector,
     pub(crate) balancers: Arc<LoadBalancers>,
-    /// What becomes of requests and connections.
+    /// Route rules for requests and connections.
     pub(crate) routing: Arc<OutboundRouting>,
     pub(crate) svid: SvidSource,
-    /// What it shares with connections that are captured.
+    /// Limits and metrics, shared with intercepted connections.
     pub(crate) admission: OutboundAdmission,
-    /// Whether any gateway answers.
+    /// Whether any gateway is reachable.
     pub(crate) gateway_alive: watch::Receiver<bool>,
-    /// What flows of UDP may take.
+    /// Limits on UDP flows.
     pub(crate) flows: FlowLimits,
 }
 
-/// What an application writes is a message already: waiting for more only delays it. Connections inherit this from their
-/// listener.
+/// Sets `TCP_NODELAY`, which accepted connections inherit. Writes are already whole messages, so
+/// batching only adds delay.
 pub(crate) fn with_nodelay(listener: std::net::TcpListener) -> io::Result<TcpListener> {
     SockRef::from(&listener).set_tcp_nodelay(true)?;
     TcpListener::from_std(listener)
 }
 
-/// A connection of the application, with its place among those that may be open and its record.
+/// An admitted application connection, with its permit and access log entry.
 pub(crate) struct AcceptedConnection {
     pub(crate) tcp: TcpStream,
-    /// In memory of its own, for it is handed on before it is carried.
+    /// Boxed, because it is moved several times.
     pub(crate) access: Box<AccessLogEntry>,
     pub(crate) permit: OwnedSemaphorePermit,
 }
 
 impl AcceptedConnection {
-    /// Ends it in a reset, for `failure`.
+    /// Logs `failure` and resets the connection.
     pub(crate) fn refuse(mut self, failure: &OutboundError) {
         self.access.record_failure(failure.reason(), failure);
         reset_tcp(&self.tcp);
     }
 }
 
-/// Where a connection goes, and what is known of that.
+/// The destination of a connection, with the service's current view.
 #[derive(Clone)]
 pub(crate) struct OutboundRoute {
     /// The service.
@@ -100,7 +99,7 @@ pub(crate) struct OutboundRoute {
 }
 
 impl OutboundRoute {
-    /// To `port` of `name`.
+    /// The route to `port` of `name`.
     pub(crate) fn to(name: &ActiveName, port: PortKey) -> Self {
         Self { service: name.name.service.clone(), port, view: name.view.clone() }
     }
@@ -112,25 +111,25 @@ impl fmt::Display for OutboundRoute {
     }
 }
 
-/// What is left to do with a connection of the application.
+/// What remains to be done with a connection.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum RemainingWork {
-    /// Nothing: it has ended.
+    /// It has ended.
     Nothing,
-    /// To serve the requests on it, of which nothing was taken.
+    /// Serve it as HTTP. No bytes have been consumed.
     Requests,
 }
 
-/// A connection of the application with the stream that is open for it.
+/// An application connection's open stream.
 struct OpenConnection {
     stream: RelayStream,
-    /// Counts it in the peer's load.
+    /// Counts toward the peer's load.
     lease: StreamLease,
-    /// What was said before.
+    /// Data read before the relay starts.
     prelude: Option<Box<RelayPrelude>>,
-    /// Where it leads to, if the application has said nothing.
+    /// The port's balancer, if the protocol is still undetected.
     undetected: Option<Arc<PortBalancer>>,
-    /// Its place among those that a route allows.
+    /// Counts toward the route's connection limit.
     _permit: Option<BackendConnectionPermit>,
 }
 
@@ -158,14 +157,17 @@ impl OutboundProxy {
                     }
                 }
                 Err(error) => {
-                    tracing::warn!(listen = ?listener.local_addr(), service = %route, %error, "cannot accept a connection");
+                    tracing::warn!(
+                        listen = ?listener.local_addr(), service = %route, %error,
+                        "cannot accept a connection"
+                    );
                     sleep(ACCEPT_BACKOFF).await;
                 }
             }
         }
     }
 
-    /// Takes a connection to `route` that was accepted; `None` if there are too many, and it is reset.
+    /// Admits a connection to `route`, or resets it and returns `None` if a limit is reached.
     pub(crate) fn admit(
         &self,
         tcp: TcpStream,
@@ -176,15 +178,21 @@ impl OutboundProxy {
         self.admission.admit(tcp, from, Some(self.svid.current().id().clone()), Some(service))
     }
 
-    /// One connection with all that it holds.
-    pub(crate) async fn run(self: Arc<Self>, accepted: AcceptedConnection, mut route: OutboundRoute) {
+    /// Proxies one connection until it ends.
+    pub(crate) async fn run(
+        self: Arc<Self>,
+        accepted: AcceptedConnection,
+        mut route: OutboundRoute,
+    ) {
         let AcceptedConnection { tcp, mut access, permit } = accepted;
         access.service = Some((route.service.clone(), route.port.port));
         let protocol = match protocol_detection::from_port(&route) {
             Some(protocol) => Ok(Some(protocol)),
             None => tokio::select! {
                 () = self.admission.force_close.cancelled() => return reset_tcp(&tcp),
-                protocol = Box::pin(protocol_detection::detect(&self, &tcp, &mut route)) => protocol,
+                protocol = Box::pin(
+                    protocol_detection::detect(&self, &tcp, &mut route)
+                ) => protocol,
             },
         };
         let remaining = match protocol {
@@ -201,14 +209,17 @@ impl OutboundProxy {
         };
         if remaining == RemainingWork::Requests {
             access.mark_http_connection();
-            if let Some(refusal) = Box::pin(connection::serve(&self, tcp, &route, access.src_addr)).await {
+            if let Some(refusal) =
+                Box::pin(connection::serve(&self, tcp, &route, access.src_addr)).await
+            {
                 access.record_bad_request(&refusal);
             }
         }
         drop(permit);
     }
 
-    /// Carries one connection, whose application speaks `speech` if it has said anything, to its end, or until it turns out to make requests.
+    /// Relays a connection until it ends or turns out to be HTTP. `protocol` is `None` if the
+    /// application has sent nothing yet.
     async fn proxy_tcp(
         &self,
         tcp: &TcpStream,
@@ -216,11 +227,12 @@ impl OutboundProxy {
         route: &OutboundRoute,
         access: &mut AccessLogEntry,
     ) -> RemainingWork {
-        // what it takes to reach an endpoint is given back once one is reached
-        let mut open = match Box::pin(self.open_tcp_stream(tcp, protocol, route.clone(), access)).await {
-            Ok(open) => open,
-            Err(remaining) => return remaining,
-        };
+        // boxed, so that the state for connecting is freed afterwards
+        let mut open =
+            match Box::pin(self.open_tcp_stream(tcp, protocol, route.clone(), access)).await {
+                Ok(open) => open,
+                Err(remaining) => return remaining,
+            };
         let idle = self.admission.limits.idle_timeout.get();
         if open.undetected.is_some()
             && let Some(remaining) =
@@ -238,7 +250,8 @@ impl OutboundProxy {
         RemainingWork::Nothing
     }
 
-    /// Opens a stream for a connection, unless something else is left of it.
+    /// Opens a stream for a connection. Returns the remaining work instead if it fails or turns out
+    /// to be HTTP.
     async fn open_tcp_stream(
         &self,
         tcp: &TcpStream,
@@ -246,7 +259,8 @@ impl OutboundProxy {
         mut route: OutboundRoute,
         access: &mut AccessLogEntry,
     ) -> Result<OpenConnection, RemainingWork> {
-        let undetected = protocol.is_none().then(|| self.balancers.for_port(&route.service, route.port));
+        let undetected =
+            protocol.is_none().then(|| self.balancers.for_port(&route.service, route.port));
         let mut permit = None;
         if let Some(table) = self.routing.table(&route.service, route.port.port) {
             let led = table.route_connection(&mut route);
@@ -254,9 +268,13 @@ impl OutboundProxy {
             match led {
                 Ok(connected) => permit = connected,
                 Err(closed) => {
-                    return Err(
-                        late_detection::refuse(tcp, undetected.as_deref(), &closed.into(), access).await
-                    );
+                    return Err(late_detection::refuse(
+                        tcp,
+                        undetected.as_deref(),
+                        &closed.into(),
+                        access,
+                    )
+                    .await);
                 }
             }
         }
@@ -269,7 +287,7 @@ impl OutboundProxy {
         )
         .await;
         let Some(reached) = reached else {
-            // its server does not speak first any more, if it ever did
+            // the port is not server-first, so restore the detection timeout
             undetected.iter().for_each(|balancer| {
                 balancer.set_detection_timeout(balancer.detection_timeout().max(DETECTION_TIMEOUT))
             });
@@ -282,7 +300,9 @@ impl OutboundProxy {
                 let prelude = RelayPrelude::new(rest, sent.eof);
                 Ok(OpenConnection { stream, lease, prelude, undetected, _permit: permit })
             }
-            Err(failure) => Err(late_detection::refuse(tcp, undetected.as_deref(), &failure, access).await),
+            Err(failure) => {
+                Err(late_detection::refuse(tcp, undetected.as_deref(), &failure, access).await)
+            }
         }
     }
 }

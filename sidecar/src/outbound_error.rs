@@ -1,4 +1,4 @@
-//! Why a connection of the application was not carried to its service.
+//! Errors of outbound connections and requests.
 
 use crate::descriptors::DescriptorLimitError;
 use crate::routing::BackendLimitError;
@@ -7,72 +7,74 @@ use causeway_wire::CloseCode;
 use std::net::SocketAddr;
 use std::time::Duration;
 
-/// Why an attempt, or all attempts, to reach a service failed. The text is for the operator of this sidecar; its reason is
-/// shared by log and metrics.
+/// Why one or all attempts to reach a service failed. The message is for this sidecar's operator;
+/// the reason is used in logs and metrics.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub(crate) enum OutboundError {
-    /// No gateway has said anything about the service, or nobody offers it.
+    /// No gateway has reported the service, or no cluster offers it.
     #[error(
-        "no cluster offers service {service}: check its name, that a workload serves it, and that it is exported"
+        "no cluster offers service {service}: check its name, that a workload serves it, and that \
+         it is exported"
     )]
     ServiceUnknown {
         /// The service.
         service: ServiceName,
     },
-    /// The service is offered, without this port.
+    /// The service exists but lacks this port.
     #[error(
-        "service {service} has no port {port}: check the port, or declare it where the service is served"
+        "service {service} has no port {port}: check the port, or declare it where the service is \
+         served"
     )]
     PortUnknown {
         /// The service.
         service: ServiceName,
-        /// The port that was asked for.
+        /// The requested port.
         port: u16,
     },
-    /// It is offered, and no endpoint takes requests.
-    #[error("no endpoint of {service} takes requests: of {total} none is healthy")]
+    /// The service has no healthy endpoint.
+    #[error("no healthy endpoint for {service} ({total} in total)")]
     NoEndpoint {
         /// The service.
         service: ServiceName,
-        /// How many endpoints there are.
+        /// The number of endpoints.
         total: u32,
     },
-    /// No gateway of this cluster answers.
-    #[error("no gateway answers, and no endpoint of {service} could be reached without one")]
+    /// No gateway of this cluster is reachable.
+    #[error("no gateway is reachable, and no endpoint of {service} could be reached directly")]
     NoGateway {
         /// The service.
         service: ServiceName,
     },
-    /// A peer is not one of those that may serve the service.
-    #[error("{endpoint} is {identity}, which may not serve {service}")]
+    /// The peer's identity is not allowed to serve the service.
+    #[error("{endpoint} has identity {identity}, which may not serve {service}")]
     WrongIdentity {
         /// The peer.
         endpoint: String,
-        /// Who it is.
+        /// Its identity.
         identity: SpiffeId,
         /// The service.
         service: ServiceName,
     },
-    /// A QUIC connection could not be made, or ended.
+    /// A QUIC connection failed or closed.
     #[error("{endpoint}: {text}")]
     Connection {
         /// The peer.
         endpoint: String,
-        /// The stable word.
+        /// The stable reason.
         reason: &'static str,
         /// What happened.
         text: String,
     },
-    /// The application reset the request with an error code of HTTP/2.
-    #[error("the application at {endpoint} reset the request with code {code} of HTTP/2")]
+    /// The application reset the request with an HTTP/2 error code.
+    #[error("the application at {endpoint} reset the request with HTTP/2 error code {code}")]
     ResetStream {
         /// The peer.
         endpoint: String,
         /// The code (RFC 9113 section 7).
         code: u32,
     },
-    /// Nothing at all is heard of a peer whose connection stands.
-    #[error("nothing is heard of {endpoint} on the connection to it, another one is tried")]
+    /// Nothing is being received on an open connection to the peer.
+    #[error("the connection to {endpoint} is unresponsive, trying another")]
     Unresponsive {
         /// The peer.
         endpoint: String,
@@ -82,88 +84,91 @@ pub(crate) enum OutboundError {
     Refused {
         /// The peer.
         endpoint: String,
-        /// A [`CloseCode`], perhaps of a later release.
+        /// A [`CloseCode`], possibly from a newer release.
         code: u64,
     },
-    /// The peer took the request, and then could not connect to the application.
+    /// The peer accepted the request but could not connect to the application.
     #[error("the application behind {endpoint} no longer accepts connections")]
     Undelivered {
         /// The peer.
         endpoint: String,
-        /// What was in the way.
+        /// The cause.
         code: CloseCode,
     },
-    /// The peer allows no further stream.
+    /// The peer's stream limit is reached.
     #[error(
-        "{endpoint} has as many streams open as it allows one peer: raise limits.max-streams-per-peer there, or add endpoints"
+        "{endpoint} has reached its stream limit for this peer: raise limits.max-streams-per-peer \
+         there, or add endpoints"
     )]
     StreamLimit {
         /// The peer.
         endpoint: String,
     },
-    /// Time ran out.
+    /// A connect timeout expired.
     #[error("{what} within {:?}", rounded(*limit))]
     Timeout {
         /// What did not happen.
         what: &'static str,
-        /// How long it was waited for.
+        /// The timeout.
         limit: Duration,
     },
-    /// The time that a route gives a request, or its caller, is over.
-    #[error("there was no answer within {:?}, which is all that the route or the caller allows", rounded(*after))]
+    /// The route's or the client's deadline expired.
+    #[error("no response within {:?}, the timeout set by the route or the client", rounded(*after))]
     RequestTimeout {
-        /// How long the last try took.
+        /// Duration of the last attempt.
         after: Duration,
     },
-    /// A route holds the request back.
+    /// A backend limit of the route rejected the request.
     #[error(transparent)]
     BackendLimit(#[from] BackendLimitError),
-    /// A connection came to the port for captured ones, and was not captured.
+    /// A client connected directly to the capture port.
     #[error(
-        "not captured: {error}; applications connect to where they mean to go, not to the sidecar's port"
+        "not captured: {error}; applications must connect to their destination, not to the \
+         sidecar's port"
     )]
     NotCaptured {
-        /// What the system says.
+        /// The system error.
         error: String,
     },
-    /// A virtual address that nothing has.
+    /// The virtual address is not assigned.
     #[error(
-        "nothing in the mesh has the address {addr}: its service is gone, or was never asked for by name here"
+        "nothing in the mesh has the address {addr}: its service was removed, or its name was \
+         never resolved here"
     )]
     VipUnknown {
         /// The address.
         addr: SocketAddr,
     },
-    /// Nobody could say now what a virtual address stands for.
-    #[error("what {addr} stands for cannot be found out now: {why}")]
+    /// The virtual address could not be resolved.
+    #[error("cannot resolve {addr}: {why}")]
     VipUnavailable {
         /// The address.
         addr: SocketAddr,
-        /// Why.
+        /// The cause.
         why: String,
     },
-    /// The destination is outside the mesh, where nothing may go.
-    #[error("{addr} is outside the mesh, and the setting outside refuses that")]
+    /// The destination is outside the mesh, and such traffic is refused.
+    #[error("{addr} is outside the mesh, and outside is set to refuse")]
     OutsideMesh {
         /// The destination.
         addr: SocketAddr,
     },
-    /// The destination outside the mesh could not be connected to.
-    #[error("{addr}, outside the mesh, cannot be reached: {error}")]
+    /// The destination outside the mesh is unreachable.
+    #[error("cannot reach {addr} outside the mesh: {error}")]
     OutsideUnreachable {
         /// The destination.
         addr: SocketAddr,
-        /// What the system says.
+        /// The system error.
         error: String,
     },
-    /// The application went away before there was an answer.
-    #[error("the application reset its connection before the service answered")]
+    /// The application disconnected before the service responded.
+    #[error("the application reset its connection before the service responded")]
     ClientGone,
     /// No descriptor is left for another connection.
     #[error(transparent)]
     Descriptors(#[from] DescriptorLimitError),
     /// Too many connections are open.
-    #[error("{limit} connections are open, which is the limit: raise limits.max-connections")]
+    #[error("the limit of {limit} open connections is reached: raise limits.max-connections")]
     Overloaded {
         /// The limit.
         limit: u32,
@@ -172,17 +177,20 @@ pub(crate) enum OutboundError {
 
 fn refusal_text(code: u64) -> String {
     match CloseCode::from_code(code) {
-        // which rule it was is told to the operators of the service, not to its callers
+        // only the service's operators may learn which rule matched
         Some(CloseCode::Denied) => {
-            format!("{}; `causeway policy test` in its cluster names the rule", CloseCode::Denied.meaning())
+            format!(
+                "{}; `causeway policy test` in its cluster names the rule",
+                CloseCode::Denied.meaning()
+            )
         }
         Some(code) => code.meaning().to_owned(),
-        None => format!("for a reason of a later release (code {code})"),
+        None => format!("unknown reason from a newer release (code {code})"),
     }
 }
 
 impl OutboundError {
-    /// The stable word for logs and metrics: the close codes' own where there is one.
+    /// The stable reason for logs and metrics; the close code's reason where one applies.
     pub(crate) fn reason(&self) -> &'static str {
         match self {
             Self::ServiceUnknown { .. } => CloseCode::ServiceUnknown.reason(),
@@ -191,7 +199,9 @@ impl OutboundError {
             Self::NoGateway { .. } => "no-gateway",
             Self::WrongIdentity { .. } => CloseCode::WrongIdentity.reason(),
             Self::Connection { reason, .. } => reason,
-            Self::Refused { code, .. } => CloseCode::from_code(*code).map_or("refused", CloseCode::reason),
+            Self::Refused { code, .. } => {
+                CloseCode::from_code(*code).map_or("refused", CloseCode::reason)
+            }
             Self::Undelivered { code, .. } => code.reason(),
             Self::ResetStream { .. } => "upstream-closed",
             Self::Unresponsive { .. } => "silent",
@@ -210,11 +220,15 @@ impl OutboundError {
     }
 }
 
-/// `time` with as many digits as tell something: what is left of a time limit has nanoseconds.
+/// Rounds `time` for display. The remainder of a timeout has nanosecond precision.
 fn rounded(time: Duration) -> Duration {
     let step = if time < Duration::from_secs(1) { 1 } else { 100 };
     let millis = u64::try_from(time.as_millis()).unwrap_or(u64::MAX);
-    if millis == 0 { time } else { Duration::from_millis(millis.saturating_add(step / 2) / step * step) }
+    if millis == 0 {
+        time
+    } else {
+        Duration::from_millis(millis.saturating_add(step / 2) / step * step)
+    }
 }
 
 #[cfg(test)]
@@ -224,14 +238,19 @@ mod tests {
     #[test]
     fn a_refusal_says_more_than_its_reason() {
         for &code in CloseCode::ALL {
-            let failure =
-                OutboundError::Refused { endpoint: "payments.shop:80".into(), code: code.code().into() };
+            let failure = OutboundError::Refused {
+                endpoint: "payments.shop:80".into(),
+                code: code.code().into(),
+            };
             let text = failure.to_string();
             assert_eq!(failure.reason(), code.reason());
             assert!(!text.ends_with(&format!("refused: {}", code.reason())), "{text}");
         }
         let refused = refusal_text(CloseCode::UpstreamRefused.code().into());
-        assert!(refused.starts_with("nobody listens at the port of the application"), "{refused}");
+        assert!(
+            refused.starts_with("nothing is listening on the endpoint's application port"),
+            "{refused}"
+        );
     }
 
     #[test]
@@ -240,6 +259,6 @@ mod tests {
         let timeout = OutboundError::Timeout { what: "no answer", limit: time }.to_string();
         assert_eq!(timeout, "no answer within 3s");
         let late = OutboundError::RequestTimeout { after: time }.to_string();
-        assert!(late.starts_with("there was no answer within 3s, "), "{late}");
+        assert!(late.starts_with("no response within 3s,"), "{late}");
     }
 }

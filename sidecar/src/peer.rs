@@ -1,4 +1,4 @@
-//! A connected peer: who it is, how busy its connection is, whether it is in doubt, and when it ends.
+//! A connection to a peer sidecar: identity, load, liveness and lifetime.
 
 mod half_closed;
 mod liveness;
@@ -27,56 +27,56 @@ use std::time::{Duration, Instant, SystemTime};
 use tokio::sync::{Notify, watch};
 use tokio::time::sleep;
 
-/// How often an idle connection is looked at.
+/// How often a connection is checked for idleness.
 const IDLE_CHECK_INTERVAL: Duration = Duration::from_secs(30);
-/// How often one is that another has replaced.
+/// The same for a superseded connection.
 const SUPERSEDED_CHECK_INTERVAL: Duration = Duration::from_secs(1);
-/// How often it is seen whether anything was received.
+/// How often the receive counter is checked.
 const LIVENESS_INTERVAL: Duration = Duration::from_millis(500);
-/// The same while there is doubt: streams wait for its end.
+/// The same while the connection is suspect, since streams are waiting for it to recover.
 const SUSPECT_LIVENESS_INTERVAL: Duration = Duration::from_millis(100);
 
-/// Until when the peer of a new connection is vouched for by its certificate.
+/// When the peer's certificate expires, including clock slack.
 pub(crate) fn valid_until(connection: &Connection) -> SystemTime {
     let chain = peer_chain(connection).unwrap_or_default();
-    // the handshake verified the chain, so it can be read; if not, nobody vouches for it
+    // the handshake verified the chain, so it parses; otherwise treat it as expired
     not_after(&chain).map_or(SystemTime::UNIX_EPOCH, |at| at + MAX_CLOCK_SKEW)
 }
 
-/// A peer after the hellos.
+/// A peer connection after the hello exchange.
 #[derive(Debug)]
 pub(crate) struct PeerConnection {
     pub(crate) connection: Connection,
     pub(crate) cluster: ClusterId,
     pub(crate) instance: WorkloadId,
     pub(crate) identity: SpiffeId,
-    /// The same, as policies see it.
+    /// The identity in the form that policies use.
     pub(crate) caller: Caller,
-    /// The newest version of `causeway-data/1` that it speaks.
+    /// The highest version of `causeway-data/1` that the peer supports.
     pub(crate) protocol: u16,
-    /// Requests whose clients have closed their half of the connection.
+    /// Requests whose clients have half-closed.
     pub(crate) half_closed: HalfClosedStreams,
-    /// The flows of UDP that are open.
+    /// The open UDP flows.
     pub(crate) flows: FlowTable,
-    /// Who reads its streams.
+    /// Tracks stalled stream readers.
     pub(crate) readers: StalledReaders,
     trust_guard: TrustGuard,
-    /// Past it a certificate that the connection was made with has expired, and nobody vouches for it any more.
+    /// When a certificate used in the handshake expires.
     valid_until: SystemTime,
     streams: AtomicU32,
     last_used: Mutex<Instant>,
     liveness: Mutex<ConnectionLiveness>,
-    /// Whether nothing is heard of the peer although something should be.
+    /// Whether an expected reply from the peer is overdue.
     suspect: watch::Sender<bool>,
-    /// The last stream that was to be opened found no room.
+    /// The last stream could not be opened because of the stream limit.
     at_stream_limit: AtomicBool,
-    /// Another connection to the instance has taken the place of this one.
+    /// Another connection to the instance has replaced this one.
     superseded: AtomicBool,
-    /// Wakes who waits for the end of the last stream: it is superseded.
+    /// Wakes the idle check when the connection is superseded.
     wake: Notify,
 }
 
-/// A stream's share of a peer's load.
+/// Counts a stream toward a peer's load until dropped.
 #[derive(Debug)]
 pub(crate) struct StreamLease(Arc<PeerConnection>);
 
@@ -115,42 +115,42 @@ impl PeerConnection {
         }
     }
 
-    /// The same peer, which says that it speaks `version`.
+    /// Sets the protocol version from the peer's hello.
     pub(crate) fn with_version(self, version: &VersionInfo) -> Self {
         Self { protocol: version.protocol, ..self }
     }
 
-    /// Whether it knows what [`HTTP_SIGNALS`] stands for.
+    /// Whether the peer supports [`HTTP_SIGNALS`].
     pub(crate) fn supports_http_signals(&self) -> bool {
         self.protocol >= HTTP_SIGNALS
     }
 
-    /// Whether streams can be opened, and may be.
+    /// Whether the connection is neither closed nor expired.
     pub(crate) fn is_open(&self) -> bool {
         self.connection.close_reason().is_none() && !self.is_expired()
     }
 
-    /// Whether the connection outlived a certificate that it was made with: what is open may finish, and nothing new begins.
+    /// Whether a handshake certificate has expired. Open streams may finish, but no new ones start.
     pub(crate) fn is_expired(&self) -> bool {
         SystemTime::now() >= self.valid_until
     }
 
-    /// Whether new streams may be opened on it: it stands, and there is no doubt that the peer knows of it.
+    /// Whether the connection is open and not suspect.
     pub(crate) fn is_usable(&self) -> bool {
         self.is_open() && !*self.suspect.borrow()
     }
 
-    /// Datagrams that have been received on the connection.
+    /// UDP datagrams received on the connection.
     pub(crate) fn received(&self) -> u64 {
         self.connection.stats().udp_rx.datagrams
     }
 
-    /// Datagrams that have been sent on it.
+    /// UDP datagrams sent on the connection.
     pub(crate) fn sent(&self) -> u64 {
         self.connection.stats().udp_tx.datagrams
     }
 
-    /// Takes note that a stream's header is sent, which the peer acknowledges at once if it hears it.
+    /// Records that a stream header is being sent, which a live peer acknowledges immediately.
     pub(crate) fn expect_ack(&self) {
         let mut liveness = self.liveness.lock().unwrap_or_else(PoisonError::into_inner);
         if !liveness.is_awaiting_ack() {
@@ -160,13 +160,15 @@ impl PeerConnection {
         }
     }
 
-    /// Waits until the connection is in doubt, or is not any more. Only a peer that is [listened to](Self::listen) ever is.
+    /// Waits until the suspect state equals `suspect`. Only a [monitored](Self::monitor_liveness)
+    /// connection becomes suspect.
     pub(crate) async fn wait_suspect(&self, suspect: bool) {
-        // it cannot fail: the sender is here
+        // cannot fail: `self` owns the sender
         let _ = self.suspect.subscribe().wait_for(|now| *now == suspect).await;
     }
 
-    /// Waits until `until` for want of room for another stream; if `hasty`, not at all where the last one found none either.
+    /// Waits until `until` and marks the stream limit as reached. With `fail_fast`, returns
+    /// immediately if it was already marked.
     pub(crate) async fn wait_stream_limit(&self, until: tokio::time::Instant, fail_fast: bool) {
         if !(fail_fast && self.at_stream_limit.load(Relaxed)) {
             tokio::time::sleep_until(until).await;
@@ -174,14 +176,14 @@ impl PeerConnection {
         self.at_stream_limit.store(true, Relaxed);
     }
 
-    /// A stream found room.
+    /// Records that a stream was opened.
     pub(crate) fn clear_stream_limit(&self) {
         if self.at_stream_limit.load(Relaxed) {
             self.at_stream_limit.store(false, Relaxed);
         }
     }
 
-    /// Keeps judging whether the connection is in doubt. `keep_alive` is how often something is sent on it at least.
+    /// Keeps the suspect state up to date. `keep_alive` is the QUIC keepalive interval.
     pub(crate) async fn monitor_liveness(&self, keep_alive: Duration) -> Infallible {
         loop {
             let suspect = *self.suspect.borrow();
@@ -193,29 +195,33 @@ impl PeerConnection {
                 liveness.is_suspect(now, stats.path.rtt, keep_alive)
             };
             if now_suspect != suspect {
-                tracing::debug!(endpoint = %self, doubtful = now_suspect, "a connection is judged anew");
+                tracing::debug!(
+                    endpoint = %self, doubtful = now_suspect,
+                    "peer connection liveness changed"
+                );
                 self.suspect.send_replace(now_suspect);
             }
         }
     }
 
-    /// Lets the connection end with its last stream: another to the instance has taken its place.
+    /// Marks the connection as replaced, so that it closes after its last stream.
     pub(crate) fn supersede(&self) {
         self.superseded.store(true, Relaxed);
         self.wake.notify_one();
     }
 
-    /// Why this side ended the connection, if it did: because the peer is not believed any more, or for another reason.
+    /// Why this side closed the connection, if it did.
     pub(crate) fn local_close(&self) -> Option<&LocalClose> {
         self.trust_guard.local_close()
     }
 
-    /// The stable word for the end of the connection, whichever side ended it.
+    /// The stable reason for the close, whichever side initiated it.
     pub(crate) fn reason(&self, end: &ConnectionError) -> &'static str {
-        self.local_close().map_or_else(|| close_reason(end), |local_close| local_close.code.reason())
+        self.local_close()
+            .map_or_else(|| close_reason(end), |local_close| local_close.code.reason())
     }
 
-    /// Streams that are open.
+    /// The number of open streams.
     pub(crate) fn streams(&self) -> u32 {
         self.streams.load(Relaxed)
     }
@@ -226,8 +232,8 @@ impl PeerConnection {
         StreamLease(Arc::clone(self))
     }
 
-    /// Waits for the end of the connection. Closes it when its instance is gone, and when it has no stream and is superseded, has expired
-    /// or, if a time is given, had none for so long.
+    /// Waits for the connection to close. Closes it when the instance is gone, or when it has no
+    /// streams and is superseded, expired or unused for `idle`.
     pub(crate) async fn supervise(
         &self,
         membership: &MeshMembership,
@@ -235,19 +241,26 @@ impl PeerConnection {
         idle: Option<Duration>,
     ) -> ConnectionError {
         let same = self.cluster == membership.cluster && self.instance != membership.instance;
-        let guard = same
-            .then(|| membership.direct_paths.add(self.instance, &self.identity, &self.connection, direct));
+        let guard = same.then(|| {
+            membership.direct_paths.add(self.instance, &self.identity, &self.connection, direct)
+        });
         let end = tokio::select! {
             end = self.connection.closed() => end,
             () = membership.discovery.gone(self.cluster, self.instance) => {
-                self.trust_guard.end(CloseCode::InstanceGone, "its gateway says that the instance is gone");
+                self.trust_guard.end(
+                    CloseCode::InstanceGone,
+                    "the gateway reports that the instance is gone"
+                );
                 self.connection.closed().await
             }
             () = self.idle(idle) => {
                 let (code, text) = if self.superseded.load(Relaxed) {
-                    (CloseCode::Superseded, "another connection to this instance stands")
+                    (CloseCode::Superseded, "superseded by another connection to this instance")
                 } else {
-                    (CloseCode::Done, "no stream for a while, or none and an expired certificate")
+                    (
+                        CloseCode::Done,
+                        "no open streams, and the connection is idle or its certificate has expired"
+                    )
                 };
                 self.trust_guard.end(code, text);
                 self.connection.closed().await
@@ -259,8 +272,11 @@ impl PeerConnection {
 
     async fn idle(&self, limit: Option<Duration>) {
         loop {
-            let interval =
-                if self.superseded.load(Relaxed) { SUPERSEDED_CHECK_INTERVAL } else { IDLE_CHECK_INTERVAL };
+            let interval = if self.superseded.load(Relaxed) {
+                SUPERSEDED_CHECK_INTERVAL
+            } else {
+                IDLE_CHECK_INTERVAL
+            };
             tokio::select! {
                 () = sleep(limit.map_or(interval, |limit| interval.min(limit))) => {}
                 () = self.wake.notified() => continue,
@@ -276,7 +292,7 @@ impl PeerConnection {
 }
 
 impl StreamLease {
-    /// Whose load it is of.
+    /// The leased peer.
     pub(crate) fn peer(&self) -> &Arc<PeerConnection> {
         &self.0
     }

@@ -1,9 +1,9 @@
-//! One TCP connection and one QUIC stream, carried both ways until both ends have said all.
+//! Relays between a TCP connection and a QUIC stream until both sides have finished.
 //!
-//! Owns what an end on one side means on the other: a FIN is a finished stream and the other way round. A TCP reset is a stream that is
-//! finished and no longer read, and the other way round, so that what was said before it is delivered; a reset stream is a TCP reset, too.
-//! Each side is read only as fast as the other takes it. An idle relay holds no buffer: it waits for readiness first, and reads into what
-//! its thread shares.
+//! A FIN maps to a finished stream, and vice versa. A TCP reset maps to a stream that is finished
+//! and stopped, and vice versa, so that earlier data is still delivered. A stream reset also
+//! becomes a TCP reset. Back-pressure applies in both directions. An idle relay holds no buffer: it
+//! waits for readiness, then reads into a thread-local one.
 
 mod first_bytes;
 mod from_peer;
@@ -35,20 +35,21 @@ use to_peer::{PeerSendState, ToPeerCopier};
 use tokio::io::Interest;
 use tokio::net::TcpStream;
 
-/// The TCP side of the peer was reset.
+/// The peer's TCP connection was reset.
 const PEER_RESET: RelayEnd = RelayEnd::Stream(CloseCode::TcpReset.code() as u64);
-/// After so many bytes without having to wait, a relay lets others run.
+/// A relay yields after this many bytes.
 const BYTES_PER_YIELD: usize = 512 << 10;
-/// Up to so many bytes, it pays to see whether they are a stream's last: then they leave in one segment with the FIN.
+/// For reads up to this size, check whether the stream has ended, so that data and FIN share a
+/// segment.
 const SMALL_MESSAGE_BYTES: usize = 16 << 10;
-/// How long the acceptance of a stream waits for the application's first word, and up to a millisecond more: most answer a request sooner, and
-/// then both are one packet, which wakes the peer once.
+/// How long the acceptance waits for the application's first bytes, plus up to 1 ms of timer slack.
+/// Most respond sooner, so both share one packet and wake the peer once.
 const ACCEPT_DELAY: Duration = Duration::from_millis(1);
 
 /// How a relay ended.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum RelayEnd {
-    /// Both sides said all that they had.
+    /// Both sides finished normally.
     Done,
     /// The TCP connection on this side was reset.
     TcpReset,
@@ -56,18 +57,20 @@ pub(crate) enum RelayEnd {
     Stream(u64),
     /// The QUIC connection is gone.
     Connection(&'static str),
-    /// Nothing was carried either way for as long as may be.
+    /// The idle timeout expired.
     Idle,
 }
 
 impl RelayEnd {
-    /// The stable word for logs and metrics.
+    /// The stable reason for logs and metrics.
     pub(crate) fn reason(self) -> &'static str {
         match self {
             Self::Done => "done",
             Self::TcpReset => CloseCode::TcpReset.reason(),
-            // the same word for both sides: what the peer's application did
-            Self::Stream(code) => CloseCode::from_code(code).map_or("stream-reset", CloseCode::reason),
+            // both sides log the same reason for what the application did
+            Self::Stream(code) => {
+                CloseCode::from_code(code).map_or("stream-reset", CloseCode::reason)
+            }
             Self::Connection(reason) => reason,
             Self::Idle => "idle-timeout",
         }
@@ -106,37 +109,39 @@ impl From<WriteError> for RelayEnd {
     }
 }
 
-/// What both sides said before the relay began.
+/// Data read from either side before the relay starts.
 #[derive(Debug, Default)]
 pub(crate) struct RelayPrelude {
-    /// What the TCP side said and is still to be written to the stream.
+    /// Data still to be written to the stream.
     pub(crate) rest: Vec<Bytes>,
-    /// `rest` may wait a moment for what the TCP side says next.
+    /// `rest` may wait briefly for more data from the TCP side.
     pub(crate) may_delay: bool,
-    /// It has ended: nothing follows `rest`.
+    /// The TCP side has finished; nothing follows `rest`.
     pub(crate) eof: bool,
-    /// What was read from the stream, if anything was.
+    /// The result of an earlier read from the stream.
     pub(crate) received: Option<ChunksResult>,
 }
 
 impl RelayPrelude {
-    /// What the TCP side said, if there is anything to tell of it.
+    /// A prelude with the TCP side's data or EOF; `None` if there is neither.
     pub(crate) fn new(rest: Vec<Bytes>, eof: bool) -> Option<Box<Self>> {
         (eof || !rest.is_empty()).then(|| Box::new(Self { rest, eof, ..Self::default() }))
     }
 
-    /// What the peer has said on `stream` until now, if that is anything. After something short, the TCP side has a moment for its answer.
+    /// A prelude with what has arrived on `stream`, if anything. After a short message, the TCP
+    /// side gets a moment to respond.
     pub(crate) fn from_stream(stream: &mut RelayStream) -> Option<Box<Self>> {
         let received = stream.try_read()?;
-        let may_delay = matches!(&received, Ok(Some(chunks)) if total_len(chunks) <= SMALL_MESSAGE_BYTES);
+        let may_delay =
+            matches!(&received, Ok(Some(chunks)) if total_len(chunks) <= SMALL_MESSAGE_BYTES);
         Some(Box::new(Self { may_delay, received: Some(received), ..Self::default() }))
     }
 }
 
-/// Carries bytes both ways until both sides have ended, or one has failed, or nothing was carried for `idle` (zero is for ever):
-/// then what is open is reset. What a side said before it was reset is delivered first. `ends` has the readers of the stream's connection.
+/// Relays until both sides finish, one fails, or `idle` expires (zero disables it). On failure or
+/// timeout, resets what is still open. Data sent before a reset is delivered first.
 ///
-/// Dropping the future leaves both sides as they are; a dropped [`Stream`] resets itself.
+/// Dropping the future leaves both sides unchanged; a dropped [`RelayStream`] resets itself.
 pub(crate) async fn relay(
     tcp: &TcpStream,
     stream: &mut RelayStream,
@@ -147,10 +152,12 @@ pub(crate) async fn relay(
     let received = prelude.as_mut().and_then(|prelude| prelude.received.take());
     let (mut up, mut down) = (ToPeerCopier::new(prelude), FromPeerCopier::new(received));
     let end = relay_both_ways(tcp, stream, (&mut up, &mut down), ends, idle).await;
-    // in memory of their own, for most relays do not end so
+    // boxed, because most relays end normally
     match end {
         RelayEnd::Done => {}
-        RelayEnd::TcpReset => Box::pin(reset::flush_and_reset_stream(tcp, stream, &mut up, ends)).await,
+        RelayEnd::TcpReset => {
+            Box::pin(reset::flush_and_reset_stream(tcp, stream, &mut up, ends)).await
+        }
         RelayEnd::Stream(_) | RelayEnd::Connection(_) => {
             Box::pin(reset::flush_and_reset_tcp(tcp, stream, &mut down, ends)).await
         }
@@ -162,27 +169,27 @@ pub(crate) async fn relay(
     end
 }
 
-/// Resolves when a relay has to end though neither way has.
+/// Resolves on a TCP reset or the idle timeout.
 async fn wait_reset_or_idle(tcp: &TcpStream, meter: &ByteMeter, idle: Duration) -> RelayEnd {
     tokio::select! {
-        // a read that has ended, or that waits until the peer has room, does not tell a reset
+        // a finished or back-pressured read does not notice a reset
         _ = tcp.ready(Interest::ERROR) => RelayEnd::TcpReset,
         () = meter.idle(idle) => RelayEnd::Idle,
     }
 }
 
-/// How far the peer's side has come.
+/// Progress of the direction from the peer.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum FromPeerState {
-    /// The peer may say more.
+    /// The peer may send more.
     Open,
-    /// It has said all, and the last of that may not be written yet.
+    /// The peer has finished; some data may still be unwritten.
     Last,
-    /// All is written.
+    /// Everything is written.
     Done,
 }
 
-/// One of both ways has come further.
+/// The result of one direction's copy.
 enum RelayStep {
     Up(Result<(), RelayEnd>),
     FromPeerState(Result<(), RelayEnd>),
@@ -201,7 +208,11 @@ async fn relay_both_ways(
     let mut aborted = pin!(poll_when_woken(aborted));
     let (mut up_open, mut state) = (true, FromPeerState::Open);
     while up_open || state != FromPeerState::Done {
-        let peer = if state == FromPeerState::Done { PeerSendState::Finished } else { PeerSendState::Open };
+        let peer = if state == FromPeerState::Done {
+            PeerSendState::Finished
+        } else {
+            PeerSendState::Open
+        };
         let downwards = async {
             match state {
                 FromPeerState::Open => down.copy(&mut reader, tcp, ends).await,
@@ -219,7 +230,7 @@ async fn relay_both_ways(
         match step {
             RelayStep::Up(Ok(())) => {
                 up_open = false;
-                // it can fail only if the peer stopped reading, which is looked at below
+                // fails only if the peer stopped reading, which is checked below
                 let _ = send.finish();
             }
             RelayStep::Up(Err(end)) | RelayStep::FromPeerState(Err(end)) => return end,

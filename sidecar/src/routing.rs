@@ -1,15 +1,17 @@
-//! Routes: what becomes of the requests and connections of this sidecar's application.
+//! Route tables for the application's requests and connections.
 //!
-//! Owns the compiled routes of each service that has any, the services that they lead to, and what is remembered of each rule between
-//! requests; and, for requests of others to this workload, how many each client may make. What a rule means is `causeway-policy`'s, how a
-//! request is tried the outbound side's.
+//! Holds each service's compiled routes, subscriptions to their backends, per-rule state, and
+//! inbound per-client rate limits. Rule semantics are in `causeway-policy`; retries are in
+//! `http_proxy`.
 
 mod backend_limits;
 mod client_limits;
 mod rule_state;
 mod table;
 
-pub(crate) use backend_limits::{BackendConnectionPermit, BackendLimitError, BackendOutcome, BackendPermit};
+pub(crate) use backend_limits::{
+    BackendConnectionPermit, BackendLimitError, BackendOutcome, BackendPermit,
+};
 pub(crate) use client_limits::{ClientLimitError, ClientRateLimits, RateLimitExceeded};
 pub(crate) use table::{PortRouteTable, RoutedRequest};
 
@@ -21,10 +23,10 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, watch};
 use tokio_util::sync::CancellationToken;
 
-/// Uses a service until what is returned is dropped.
+/// Subscribes to a service until the result is dropped.
 pub(crate) type SubscribeFn = dyn Fn(&VipName) -> SubscribedService + Send + Sync;
 
-/// How many copies of requests may be under way; what is more is not copied.
+/// Maximum number of concurrent mirrored requests. Further ones are skipped.
 const MAX_MIRRORS: usize = 1000;
 
 /// The tables of one service by port.
@@ -39,8 +41,11 @@ pub(crate) struct OutboundRouting {
 }
 
 impl OutboundRouting {
-    /// Follows `known`. Services that routes lead to are used by `subscribe`.
-    pub(crate) fn new(known: watch::Receiver<Arc<RouteCache>>, subscribe: Box<SubscribeFn>) -> Self {
+    /// Follows `known`, using `subscribe` for the routes' backends.
+    pub(crate) fn new(
+        known: watch::Receiver<Arc<RouteCache>>,
+        subscribe: Box<SubscribeFn>,
+    ) -> Self {
         Self {
             known,
             subscribe,
@@ -53,7 +58,8 @@ impl OutboundRouting {
         self.tables.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// The routes for `port` of `service`, if it has any. They are compiled at their first use. Call it on a runtime.
+    /// The routes for `port` of `service`, if any, compiled on first use. Must be called inside a
+    /// runtime.
     pub(crate) fn table(&self, service: &ServiceName, port: u16) -> Option<Arc<PortRouteTable>> {
         let known = Arc::clone(self.known.borrow().get(service)?);
         let mut tables = self.tables();
@@ -61,19 +67,23 @@ impl OutboundRouting {
         if let Some(table) = before.filter(|table| table.is_compiled_from(&known)) {
             return Some(Arc::clone(table));
         }
-        let table =
-            Arc::new(PortRouteTable::new((service, port), known, before.map(AsRef::as_ref), &self.subscribe));
+        let table = Arc::new(PortRouteTable::new(
+            (service, port),
+            known,
+            before.map(AsRef::as_ref),
+            &self.subscribe,
+        ));
         tables.entry(service.clone()).or_default().insert(port, Arc::clone(&table));
         Some(table)
     }
 
-    /// Room for another copy of a request, if there is any.
+    /// Takes a permit for a mirrored request, if one is free.
     pub(crate) fn try_acquire_mirror(&self) -> Option<OwnedSemaphorePermit> {
         Arc::clone(&self.mirror_permits).try_acquire_owned().ok()
     }
 
-    /// Keeps the tables up to date, so that a request after a change finds the services that it leads to. Run it on the runtime of the
-    /// requests; it ends when `end` is cancelled.
+    /// Recompiles the tables on every change until `end`, so that new backends are subscribed
+    /// before the next request. Run it on the data runtime.
     pub(crate) async fn follow(self: Arc<Self>, end: CancellationToken) {
         let mut known = self.known.clone();
         while let Some(Ok(())) = end.run_until_cancelled(known.changed()).await {

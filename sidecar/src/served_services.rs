@@ -1,4 +1,5 @@
-//! What the workload serves: what is configured, and what a controller of its platform assigns to it while it runs.
+//! The services that the workload serves: configured ones, and those a platform controller assigns
+//! at run time.
 
 use crate::config::{ServeSpec, SidecarConfig, services};
 use crate::health::{self, HealthCallback, HealthMetrics, RefusingPorts};
@@ -15,13 +16,13 @@ use tokio::time::{Instant, sleep_until};
 
 const LOG_TARGET: &str = "causeway_sidecar::served";
 
-/// How long what is no longer served is still taken: until then callers have heard of it.
+/// How long a removed port still accepts streams, until clients have learned of the removal.
 const REMOVAL_DELAY: Duration = Duration::from_secs(2);
 
-/// The ports for which streams are taken, as they change.
+/// The ports that currently accept streams.
 pub(crate) type ServedPorts = watch::Receiver<Arc<Vec<ServeSpec>>>;
 
-/// How each service is, by what is known of its application and by what the platform says.
+/// The health of each service, combined from application checks and the platform's status.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct ServedHealth(Arc<Mutex<HealthSources>>);
 
@@ -33,7 +34,9 @@ struct HealthSources {
 
 impl HealthSources {
     fn health(&self, service: &ServiceName) -> Health {
-        let of = |sources: &BTreeMap<ServiceName, Health>| sources.get(service).copied().unwrap_or_default();
+        let of = |sources: &BTreeMap<ServiceName, Health>| {
+            sources.get(service).copied().unwrap_or_default()
+        };
         match (of(&self.platform), of(&self.application)) {
             (Health::Draining, _) | (_, Health::Draining) => Health::Draining,
             (platform, application) => platform.max(application),
@@ -42,9 +45,10 @@ impl HealthSources {
 }
 
 impl ServedHealth {
-    /// With the services as they are `registered` first.
+    /// Starts from the initially `registered` services.
     pub(crate) fn new(registered: &[ServedService]) -> Self {
-        let application = registered.iter().map(|served| (served.name.clone(), served.health)).collect();
+        let application =
+            registered.iter().map(|served| (served.name.clone(), served.health)).collect();
         Self(Arc::new(Mutex::new(HealthSources { application, ..HealthSources::default() })))
     }
 
@@ -52,11 +56,11 @@ impl ServedHealth {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Who takes what checks show, and tells gateways what follows from it.
+    /// Returns a callback that takes check results and reports the combined health to gateways.
     pub(crate) fn callback(&self, control: &ControlClient) -> HealthCallback {
         let (service_health, control) = (self.clone(), control.clone());
         Arc::new(move |service, health| {
-            // held while it is told, so that two changes are told in their order
+            // held while reporting, to keep changes in order
             let mut sources = service_health.sources();
             sources.application.insert(service.clone(), health);
             control.report_health(service, sources.health(service));
@@ -64,10 +68,12 @@ impl ServedHealth {
     }
 }
 
-/// The configured ports, and the assigned ones that are not among them, as far as a workload may serve so many.
+/// Merges configured and assigned ports, up to the limits on services and ports. Configured ports
+/// win.
 fn merge_assigned(configured: &[ServeSpec], assigned: &Assigned) -> Vec<ServeSpec> {
     let mut all = configured.to_vec();
-    let mut taken: BTreeSet<_> = all.iter().map(|serve| (serve.service.clone(), serve.port.key())).collect();
+    let mut taken: BTreeSet<_> =
+        all.iter().map(|serve| (serve.service.clone(), serve.port.key())).collect();
     let mut count: BTreeMap<ServiceName, usize> = BTreeMap::new();
     all.iter().for_each(|serve| *count.entry(serve.service.clone()).or_default() += 1);
     for service in &assigned.services {
@@ -78,14 +84,18 @@ fn merge_assigned(configured: &[ServeSpec], assigned: &Assigned) -> Vec<ServeSpe
             };
             if fits && taken.insert((service.name.clone(), port.port.key())) {
                 *count.entry(service.name.clone()).or_default() += 1;
-                all.push(ServeSpec { service: service.name.clone(), port: port.port, upstream: port.target });
+                all.push(ServeSpec {
+                    service: service.name.clone(),
+                    port: port.port,
+                    upstream: port.target,
+                });
             }
         }
     }
     all
 }
 
-/// Follows what a controller assigns.
+/// Applies a controller's assignments.
 pub(crate) struct AssignmentFollower {
     pub(crate) config: SidecarConfig,
     pub(crate) control: ControlClient,
@@ -98,14 +108,14 @@ pub(crate) struct AssignmentFollower {
 }
 
 impl AssignmentFollower {
-    /// Does so until its tasks are cancelled.
+    /// Runs until the tasks are cancelled.
     pub(crate) async fn run(self) {
         let (mut assigned, end) = (self.control.assigned(), self.tasks.token());
         if self.config.instance.is_none() {
-            // whoever follows what is served needs this side of the channel
+            // keep the sender alive for the receivers
             return end.cancelled().await;
         }
-        // the checks of what is assigned
+        // the health checks of the assigned services
         let mut checks: Option<Tasks> = None;
         let mut forget_at: Option<Instant> = None;
         let mut now = self.config.serve.clone();
@@ -125,7 +135,8 @@ impl AssignmentFollower {
             tokio::select! {
                 () = end.cancelled() => return,
                 changed = assigned.changed() => if changed.is_err() { return },
-                () = sleep_until(forget_at.unwrap_or_else(Instant::now)), if forget_at.is_some() => {
+                () = sleep_until(forget_at.unwrap_or_else(Instant::now)),
+                if forget_at.is_some() => {
                     forget_at = None;
                     self.delivery.set_served(&self.config, &now);
                     self.served.send_replace(Arc::new(now.clone()));
@@ -134,13 +145,15 @@ impl AssignmentFollower {
         }
     }
 
-    /// Serves `next`, and for a while what was served before; the checks of what is new in it.
+    /// Serves `next`, plus the previous ports for a short time. Returns the health check tasks of
+    /// the assigned ports.
     async fn serve(&self, assignment: &Assigned, next: &[ServeSpec]) -> Tasks {
         let before = Arc::clone(&self.served.borrow());
         let is_gone = |old: &&ServeSpec| {
             !next.iter().any(|new| (&new.service, new.port.key()) == (&old.service, old.port.key()))
         };
-        let taken: Vec<ServeSpec> = next.iter().chain(before.iter().filter(is_gone)).cloned().collect();
+        let taken: Vec<ServeSpec> =
+            next.iter().chain(before.iter().filter(is_gone)).cloned().collect();
         self.delivery.set_served(&self.config, &taken);
         self.served.send_replace(Arc::new(taken));
 
@@ -167,7 +180,10 @@ impl AssignmentFollower {
         );
         self.register(assignment, next);
         let names: Vec<String> = services(next).keys().map(ToString::to_string).collect();
-        tracing::info!(target: LOG_TARGET, services = names.join(" "), "a controller has said what this workload serves");
+        tracing::info!(
+            target: LOG_TARGET, services = names.join(" "),
+            "the controller updated the services of this workload"
+        );
         checks
     }
 
@@ -176,15 +192,19 @@ impl AssignmentFollower {
     }
 
     fn register(&self, assignment: &Assigned, next: &[ServeSpec]) {
-        // held while it is told, as in `ServiceHealth::tell`
+        // held while reporting, as in `ServedHealth::callback`
         let mut sources = self.service_health.sources();
         sources.platform = platform(assignment);
         let served = services(next).into_iter();
-        let served = served.map(|(name, ports)| ServedService { health: sources.health(&name), name, ports });
+        let served = served.map(|(name, ports)| ServedService {
+            health: sources.health(&name),
+            name,
+            ports,
+        });
         self.control.serve(served.collect());
     }
 
-    /// Only the platform's word on health has changed.
+    /// Applies an assignment in which only the health changed.
     fn set_platform(&self, assignment: &Assigned) {
         let mut sources = self.service_health.sources();
         sources.platform = platform(assignment);
@@ -219,8 +239,10 @@ mod tests {
     fn what_is_configured_comes_first_and_limits_hold() {
         let configured = ["web.shop:80=127.0.0.1:1".parse().unwrap()];
         let told = |services| Assigned { revision: 1, services, ..Assigned::default() };
-        let some =
-            merge_assigned(&configured, &told(vec![service("web.shop", &[("80/http", 8080), ("90", 9090)])]));
+        let some = merge_assigned(
+            &configured,
+            &told(vec![service("web.shop", &[("80/http", 8080), ("90", 9090)])]),
+        );
         let upstreams: Vec<u16> = some.iter().map(|serve| serve.upstream.port()).collect();
         assert_eq!(upstreams, [1, 9090]);
         let many = (0..MAX_SERVED).map(|n| service(&format!("s{n}.shop"), &[("80", 1)])).collect();
@@ -240,7 +262,10 @@ mod tests {
         };
         use Health::{Draining, Healthy, Unhealthy};
         assert_eq!(health(Healthy, Healthy), Healthy);
-        assert_eq!((health(Unhealthy, Healthy), health(Healthy, Unhealthy)), (Unhealthy, Unhealthy));
+        assert_eq!(
+            (health(Unhealthy, Healthy), health(Healthy, Unhealthy)),
+            (Unhealthy, Unhealthy)
+        );
         assert_eq!(health(Draining, Unhealthy), Draining);
         assert_eq!(HealthSources::default().health(&name), Healthy);
     }

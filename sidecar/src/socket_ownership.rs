@@ -1,18 +1,18 @@
-//! Whose turn it is to do the work, where one process hands its sockets over to the next.
+//! Tracks which process serves the shared sockets during a hot restart.
 
 use tokio_util::sync::CancellationToken;
 
-/// Whether this process does the work. Clones share it.
+/// Whether this process serves the sockets. Clones share state.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct SocketOwnership {
-    /// Nobody does it besides.
+    /// Set once this process has taken ownership.
     acquired: CancellationToken,
-    /// Another one does it now.
+    /// Set once another process has taken over.
     released: CancellationToken,
 }
 
 impl SocketOwnership {
-    /// Of a process that is the only one, or not yet.
+    /// Ownership starts immediately if the process is `alone`.
     pub(crate) fn new(alone: bool) -> Self {
         let ownership = Self::default();
         if alone {
@@ -21,17 +21,18 @@ impl SocketOwnership {
         ownership
     }
 
-    /// From now on it is this process'.
+    /// Takes ownership.
     pub(crate) fn acquire(&self) {
         self.acquired.cancel();
     }
 
-    /// From now on it is another one's.
+    /// Hands ownership to another process.
     pub(crate) fn release(&self) {
         self.released.cancel();
     }
 
-    /// Resolves when nobody else accepts from the sockets any more: at once, unless they are taken over. `false` if `end` came first.
+    /// Resolves once this process owns the sockets, which is immediately outside a hot restart.
+    /// Returns `false` if `end` comes first.
     pub(crate) async fn acquired(&self, end: &CancellationToken) -> bool {
         tokio::select! {
             () = self.acquired.cancelled() => true,

@@ -1,7 +1,7 @@
-//! A sidecar from its configuration to its end.
+//! Sidecar startup and shutdown.
 //!
-//! Owns the order in which the parts are started and stopped, and on which of the two runtimes each runs: control on the
-//! caller's, and everything that touches traffic on one thread of its own.
+//! Defines the order in which components start and stop. Control tasks run on the caller's runtime;
+//! everything that touches traffic runs on a dedicated thread.
 
 mod capture;
 mod control;
@@ -36,8 +36,8 @@ use causeway_control::{
 use causeway_identity::{ClientAuth, server_config};
 use causeway_model::{HostPort, WorkloadId};
 use causeway_runtime::{
-    DirLock, Drain, LogError, Metrics, Readiness, Tasks, TelemetryServer, bind_error, control_runtime,
-    files::read_limited, init_logs, limits, shutdown_signal,
+    DirLock, Drain, LogError, Metrics, Readiness, Tasks, TelemetryServer, bind_error,
+    control_runtime, files::read_limited, init_logs, limits, shutdown_signal,
 };
 use causeway_transport::{Overlay, OverlayEndpoint};
 use causeway_wire::alpn;
@@ -61,20 +61,20 @@ const LOG_TARGET: &str = "causeway_sidecar::start";
 pub struct Sidecar;
 
 impl Sidecar {
-    /// Starts a sidecar, and returns once it is a member of its cluster: for as long as no gateway can be reached it waits; drop the
-    /// future to give up. Call it on the runtime that control is to run on.
+    /// Starts a sidecar and returns once it has joined its cluster. Waits while no gateway is
+    /// reachable; drop the future to give up. Call it on the control runtime.
     ///
     /// # Errors
-    /// An address that cannot be had, or a join that was refused.
+    /// An address cannot be bound, or the join is refused.
     pub async fn start(config: SidecarConfig) -> anyhow::Result<RunningSidecar> {
         Box::pin(start(config)).await
     }
 }
 
-/// Runs a sidecar until SIGTERM or SIGINT, then drains it. Sets up logs if nobody has.
+/// Runs a sidecar until SIGTERM or SIGINT, then drains it. Initializes logging if needed.
 ///
 /// # Errors
-/// It could not start, or a part of it failed for good.
+/// Startup failed, or a component failed permanently.
 pub fn run(config: SidecarConfig) -> anyhow::Result<()> {
     if let Err(error) = init_logs(config.log.as_deref(), config.log_format)
         && !matches!(error, LogError::AlreadyInitialized(_))
@@ -82,7 +82,10 @@ pub fn run(config: SidecarConfig) -> anyhow::Result<()> {
         return Err(error.into());
     }
     if let Err(error) = limits::raise_nofile() {
-        tracing::warn!(target: LOG_TARGET, %error, "cannot raise the limit on open descriptors, which bounds how many connections are carried");
+        tracing::warn!(
+            target: LOG_TARGET, %error,
+            "cannot raise the open file limit, which limits the number of connections"
+        );
     }
     let drain = config.drain.get();
     let runtime = control_runtime(1).context("cannot start the control runtime")?;
@@ -116,13 +119,15 @@ async fn start(config: SidecarConfig) -> anyhow::Result<RunningSidecar> {
     let dns = capture.dns_addrs();
     let telemetry = telemetry(&config, &metrics, &readiness, (&tasks, &mut sockets, &ownership))?;
     let data = DataThread::start().context("cannot start the data thread")?;
-    // the application may have to call others to answer its callers, so its own calls are drained last
+    // drain outbound traffic last: the application may need it to serve inbound requests
     let (incoming, drain) = Drain::new();
     let (outgoing, outbound_drain) = Drain::new();
-    let admission = OutboundAdmission::new(&config.limits, outbound_drain, tasks.token().child_token());
+    let admission =
+        OutboundAdmission::new(&config.limits, outbound_drain, tasks.token().child_token());
     metrics.registry(|registry| admission.metrics.register(registry));
-    // what is not the mesh's needs no gateway
-    let capture = capture.begin(&config.capture, &admission, (&data, &tasks, &ownership), &metrics)?;
+    // traffic outside the mesh needs no gateway
+    let capture =
+        capture.begin(&config.capture, &admission, (&data, &tasks, &ownership), &metrics)?;
     let overlay = overlay(&config, &data, sockets.is_successor()).await?;
     metrics.registry(|registry| overlay.metrics().register(registry));
     let credential = credential(&config)?;
@@ -130,7 +135,8 @@ async fn start(config: SidecarConfig) -> anyhow::Result<RunningSidecar> {
     let refusing = RefusingPorts::find(&config, &AppConnector::new(&config)).await;
     let served = served(&config, &refusing);
     let service_health = ServedHealth::new(&served);
-    let joined = join(&config, (credential, served), direct.clone(), &overlay, sockets.lock()).await?;
+    let joined =
+        join(&config, (credential, served), direct.clone(), &overlay, sockets.lock()).await?;
     drop(attached);
 
     let (svid, bundles) = (joined.svid().clone(), joined.bundles().clone());
@@ -150,12 +156,17 @@ async fn start(config: SidecarConfig) -> anyhow::Result<RunningSidecar> {
         ..ControlConfig::default()
     };
     let control = ControlClient::start(joined, endpoint.clone(), &overlay, control_config, &tasks);
-    tasks.spawn_critical("registration", control::registration(control.status(), registered, tasks.token()));
+    tasks.spawn_critical(
+        "registration",
+        control::registration(control.status(), registered, tasks.token()),
+    );
 
     let served = watch::Sender::new(Arc::new(config.serve.clone()));
     let served_now = served.subscribe();
-    tasks
-        .spawn("exposed services", exposure_check::watch(served.subscribe(), control.clone(), tasks.token()));
+    tasks.spawn(
+        "exposed services",
+        exposure_check::watch(served.subscribe(), control.clone(), tasks.token()),
+    );
 
     let parts = DataPathBuilder {
         config: &config,
@@ -205,14 +216,17 @@ async fn start(config: SidecarConfig) -> anyhow::Result<RunningSidecar> {
 
 async fn log_when_ready(readiness: Readiness, workload: WorkloadId, end: CancellationToken) {
     tokio::select! {
-        () = readiness.wait() => tracing::info!(target: LOG_TARGET, %workload, "the sidecar is ready"),
+        () = readiness.wait() => tracing::info!(
+            target: LOG_TARGET, %workload,
+            "the sidecar is ready"
+        ),
         () = end.cancelled() => {}
     }
 }
 
-/// The listeners, each with its place in the configuration, and what they are bound to.
+/// The listeners, and the bound address of each `listen` entry.
 type BoundListeners = (ConfiguredListeners, Vec<(ListenSpec, SocketAddr)>);
-/// Those for connections, and those for datagrams.
+/// The TCP listeners and the UDP sockets.
 type ConfiguredListeners = (Vec<(ListenSpec, TcpListener)>, Vec<(ListenSpec, UdpSocket)>);
 
 fn bind(config: &SidecarConfig, sockets: &mut StartupSockets) -> anyhow::Result<BoundListeners> {
@@ -221,7 +235,8 @@ fn bind(config: &SidecarConfig, sockets: &mut StartupSockets) -> anyhow::Result<
         let (name, addr) = (format!("listen {spec}"), spec.addr);
         let bound = if spec.udp {
             let socket = sockets.udp(name, addr, || udp::bind(addr));
-            let socket = socket.map_err(|source| bind_error("a service", "--listen", addr, source))?;
+            let socket =
+                socket.map_err(|source| bind_error("a service", "--listen", addr, source))?;
             let bound = socket.local_addr();
             datagrams.push((spec.clone(), socket));
             bound
@@ -250,7 +265,8 @@ fn telemetry(
     Ok(Some(bound))
 }
 
-/// Serves telemetry while it is this process' turn: two that accept from one socket would answer by chance.
+/// Serves telemetry while this process owns the sockets. Otherwise either process could answer a
+/// request.
 async fn serve_while_owner(
     server: TelemetryServer,
     ownership: SocketOwnership,
@@ -270,9 +286,13 @@ async fn serve_while_owner(
     Ok(())
 }
 
-/// The overlay on the address that is configured; if this process takes over, another port will do: that of the process before is
-/// in use until it ends.
-async fn overlay(config: &SidecarConfig, data: &DataThread, successor: bool) -> anyhow::Result<Overlay> {
+/// Binds the overlay socket. In a hot restart, falls back to a free port, because the previous
+/// process holds the configured one until it exits.
+async fn overlay(
+    config: &SidecarConfig,
+    data: &DataThread,
+    successor: bool,
+) -> anyhow::Result<Overlay> {
     let bind = async |addr: SocketAddr| {
         let settings = config.transport.clone();
         data.run(move || Overlay::bind(addr, &settings)).await
@@ -281,7 +301,10 @@ async fn overlay(config: &SidecarConfig, data: &DataThread, successor: bool) -> 
     let bound = match bind(addr).await? {
         Err(error) if successor && error.kind() == ErrorKind::AddrInUse => {
             let free = SocketAddr::new(addr.ip(), 0);
-            tracing::info!(target: LOG_TARGET, overlay = %addr, "the process before still has the overlay's port, this one takes a free one");
+            tracing::info!(
+                target: LOG_TARGET, overlay = %addr,
+                "the previous process still holds the overlay port; using a free one"
+            );
             bind(free).await?
         }
         bound => bound,
@@ -289,7 +312,7 @@ async fn overlay(config: &SidecarConfig, data: &DataThread, successor: bool) -> 
     Ok(bound.map_err(|source| bind_error("the overlay", "--overlay", addr, source))?)
 }
 
-/// Does `work` until `end`.
+/// Runs `work` until `end` is cancelled.
 async fn until(end: CancellationToken, work: impl Future<Output = ()>) {
     tokio::select! {
         () = work => {}
@@ -297,7 +320,7 @@ async fn until(end: CancellationToken, work: impl Future<Output = ()>) {
     }
 }
 
-/// What is registered at first.
+/// The services to register initially.
 fn served(config: &SidecarConfig, refusing: &RefusingPorts) -> Vec<ServedService> {
     let served = |(name, ports)| {
         let health = health::initial_health(config, refusing, &name);
@@ -326,14 +349,14 @@ async fn join(
     Ok(bootstrap(client, overlay.local_addr().ip(), &config.transport).await?)
 }
 
-/// Where sidecars of the cluster may reach this one directly.
+/// The addresses at which sidecars of the cluster can reach this one directly.
 fn direct(credential: Option<&JoinCredential>, overlay: SocketAddr) -> Vec<SocketAddr> {
     let gateways = credential.map(|credential| credential.pin().gateways).unwrap_or_default();
     let towards: Vec<SocketAddr> = gateways.iter().filter_map(HostPort::socket_addr).collect();
     own_addresses(overlay, &towards)
 }
 
-/// What it joins with.
+/// The credential to join with.
 fn credential(config: &SidecarConfig) -> anyhow::Result<Option<JoinCredential>> {
     if let (Some(platform), Some(pin)) = (&config.join_with, &config.pin) {
         let source = platform.source(config.metadata_service);
@@ -342,8 +365,8 @@ fn credential(config: &SidecarConfig) -> anyhow::Result<Option<JoinCredential>> 
     Ok(join_token(config)?.map(JoinCredential::Token))
 }
 
-/// The join token, from where the configuration says. A token file that is gone is none if there is a state directory: it may
-/// have been deleted once it was used.
+/// Loads the join token. With a state directory, a missing token file is not an error: it may have
+/// been deleted after use.
 fn join_token(config: &SidecarConfig) -> anyhow::Result<Option<JoinToken>> {
     const MAX_FILE: u64 = 64 << 10;
     if let Some(token) = &config.token {
@@ -356,8 +379,13 @@ fn join_token(config: &SidecarConfig) -> anyhow::Result<Option<JoinToken>> {
         }
         read => read?,
     };
-    let text = String::from_utf8(bytes).with_context(|| format!("{} is not UTF-8", path.display()))?;
-    Ok(Some(text.trim().parse().with_context(|| format!("cannot use the token in {}", path.display()))?))
+    let text =
+        String::from_utf8(bytes).with_context(|| format!("{} is not UTF-8", path.display()))?;
+    Ok(Some(
+        text.trim()
+            .parse()
+            .with_context(|| format!("cannot use the token in {}", path.display()))?,
+    ))
 }
 
 #[cfg(test)]
@@ -381,7 +409,8 @@ mod tests {
         let taken = TcpListener::bind("127.0.0.1:0").unwrap();
         let listen = format!("{}=pay.shop:80", taken.local_addr().unwrap());
         let dir = tempfile::tempdir().unwrap();
-        let options = SidecarOptions { listen: vec![listen.parse().unwrap()], ..SidecarOptions::default() };
+        let options =
+            SidecarOptions { listen: vec![listen.parse().unwrap()], ..SidecarOptions::default() };
         let error = Sidecar::start(config(dir.path(), options)).await.unwrap_err().to_string();
         assert!(error.contains("--listen"), "{error}");
     }
@@ -403,7 +432,7 @@ mod tests {
         let gone = dir.path().join("token");
         let options = SidecarOptions { token_file: Some(gone), ..SidecarOptions::default() };
         let error = Sidecar::start(config(dir.path(), options)).await.unwrap_err().to_string();
-        assert!(error.contains("there is nothing to join with"), "{error}");
+        assert!(error.contains("cannot join the cluster: no token was given"), "{error}");
     }
 
     /// A token of a cluster whose gateway is not there.
@@ -423,7 +452,8 @@ mod tests {
 
     #[tokio::test]
     async fn captured_connections_are_taken_before_any_gateway_has_answered() {
-        // below those that the system chooses: a connection to one of these can meet itself while nobody listens
+        // below those that the system chooses: a connection to one of these can meet itself while
+        // nobody listens
         let free = |port: &u16| TcpListener::bind(("127.0.0.1", *port)).is_ok();
         let port = SocketAddr::from(([127, 0, 0, 1], (20_000..30_000).find(free).unwrap()));
         let dir = tempfile::tempdir().unwrap();
@@ -433,7 +463,8 @@ mod tests {
             ..SidecarOptions::default()
         };
         let mut config = config(dir.path(), options);
-        (config.capture.capture, config.capture.outbound_port) = (CaptureMode::Redirect, port.port());
+        (config.capture.capture, config.capture.outbound_port) =
+            (CaptureMode::Redirect, port.port());
         (config.capture.capture_udp, config.capture.ipv6) = (false, false);
         config.capture.dns_listen = vec!["127.0.0.1:0".parse().unwrap()];
         config.capture.dns_upstream = vec!["127.0.0.1:9".parse().unwrap()];

@@ -1,4 +1,5 @@
-//! Two sidecars and what lies between them, on loopback: real QUIC, with a forwarder in place of gateways.
+//! Two sidecars and what lies between them, on loopback: real QUIC, with a forwarder in place of
+//! gateways.
 
 mod access;
 mod balance;

@@ -1,9 +1,9 @@
-//! Whether the peers of live connections are still believed, and this side by them.
+//! Re-evaluates the trust status of open peer connections.
 //!
-//! A handshake judges a peer once, and a connection may live for days. So what each peer is believed on is kept, and judged
-//! again whenever the trust bundles change, by one task for all connections. An SVID that expires, and a root that is dropped
-//! at the end of a rotation, end no connection; a revocation and a removed link do. A revocation of this side's own SVID does,
-//! too: the peers leave, and their goodbye may not arrive, because a workload that is revoked is delivered nothing.
+//! A handshake verifies a peer once, but a connection can last for days. One task therefore
+//! re-evaluates all connections when the trust bundles change. A revocation or a removed link
+//! closes a connection; an expired SVID or a root dropped after rotation does not. Revocation of
+//! the local SVID also closes it, because the peer's close is not delivered to a revoked workload.
 
 use causeway_identity::{BundleStore, PeerTrust, SvidSource, VerifyError};
 use causeway_transport::{Connection, close, peer_chain};
@@ -14,21 +14,21 @@ use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
 use tokio_util::sync::CancellationToken;
 
-/// Why this side ended a connection.
+/// Why this side closed a connection.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct LocalClose {
-    /// What the peer is told.
+    /// The code sent to the peer.
     pub(crate) code: CloseCode,
-    /// What its operator, and this side's, are told.
+    /// The text for the operators of both sides.
     pub(crate) text: String,
 }
 
 impl LocalClose {
-    /// How the connection of a peer ends that is refused for `error`; `None` if it goes on.
+    /// The close for a verification `error`; `None` if the connection may continue.
     fn from_verify_error(error: &VerifyError) -> Option<Self> {
         match error {
             VerifyError::BadSignature { .. } => None,
-            // the peer shall not read whom this side knows
+            // do not reveal which trust domains this side knows
             VerifyError::UnknownTrustDomain { id, .. } => Some(Self {
                 code: CloseCode::NotLinked,
                 text: format!("the link to the cluster of {id} was removed"),
@@ -38,17 +38,17 @@ impl LocalClose {
     }
 }
 
-/// A connection, what its peer is believed on, and why this side ended it, once it has.
+/// A connection with its trust status and, once closed locally, the cause.
 struct MonitoredConnection {
     connection: Connection,
     peer_trust: PeerTrust,
-    /// What the peer believes this side on.
+    /// The trust status of the local certificate.
     own_trust: Option<PeerTrust>,
     local_close: OnceLock<LocalClose>,
 }
 
 impl MonitoredConnection {
-    /// How the connection is to end by what `bundles` say now; `None` if it goes on.
+    /// Evaluates the connection against `bundles`; `None` if it may continue.
     fn evaluate(&self, bundles: &BundleStore) -> Option<LocalClose> {
         let peer = bundles
             .check_trust(&self.peer_trust)
@@ -60,12 +60,12 @@ impl MonitoredConnection {
                 .err()
                 .and_then(|error| LocalClose::from_verify_error(&error))
         };
-        // whether this side's own cluster is known at the moment is nobody else's matter
+        // for the local certificate, only revocation matters
         peer.or_else(|| own().filter(|local_close| local_close.code == CloseCode::Revoked))
     }
 
     fn end(&self, local_close: LocalClose) {
-        // the first cause is what the peer hears
+        // the first cause wins
         if self.local_close.set(local_close).is_ok()
             && let Some(LocalClose { code, text }) = self.local_close.get()
         {
@@ -86,7 +86,7 @@ impl MonitoredConnections {
     }
 }
 
-/// The connections whose peers are watched. Clones share them.
+/// Monitors the trust status of peer connections. Clones share state.
 #[derive(Clone)]
 pub(crate) struct TrustMonitor {
     bundles: BundleStore,
@@ -95,22 +95,24 @@ pub(crate) struct TrustMonitor {
 }
 
 impl TrustMonitor {
-    /// `svid` is what this side shows its peers.
+    /// `svid` is the certificate presented to peers.
     pub(crate) fn new(bundles: BundleStore, svid: SvidSource) -> Self {
         Self { bundles, svid, table: Arc::default() }
     }
 
-    /// Watches a connection whose handshake succeeded, until the guard is dropped.
+    /// Monitors an established connection until the guard is dropped.
     ///
     /// # Errors
-    /// How to close it, because what was believed in the handshake is not any more.
+    /// Trust was lost since the handshake. The error says how to close the connection.
     pub(crate) fn watch(&self, connection: &Connection) -> Result<TrustGuard, LocalClose> {
         let refused = |error: VerifyError| {
             let other = || LocalClose { code: CloseCode::WrongIdentity, text: error.to_string() };
             LocalClose::from_verify_error(&error).unwrap_or_else(other)
         };
-        let peer_trust =
-            self.bundles.peer_trust(&peer_chain(connection).unwrap_or_default()).map_err(refused)?;
+        let peer_trust = self
+            .bundles
+            .peer_trust(&peer_chain(connection).unwrap_or_default())
+            .map_err(refused)?;
         let own_trust = self.bundles.peer_trust(self.svid.current().chain()).ok();
         let monitored = Arc::new(MonitoredConnection {
             connection: connection.clone(),
@@ -121,14 +123,14 @@ impl TrustMonitor {
         let key = self.table.next.fetch_add(1, Relaxed);
         self.table.lock().insert(key, Arc::clone(&monitored));
         let guard = TrustGuard { table: Arc::clone(&self.table), key, monitored };
-        // what changed before it was in the table is seen here, what changes later by the task
+        // catches changes from before the insert; the task catches later ones
         match guard.monitored.evaluate(&self.bundles) {
             None => Ok(guard),
             Some(local_close) => Err(local_close),
         }
     }
 
-    /// Judges all connections at every change of the bundles, until `end` is cancelled.
+    /// Re-evaluates all connections on every bundle change, until `end` is cancelled.
     pub(crate) async fn run(self, end: CancellationToken) {
         let mut changes = self.bundles.changes();
         loop {
@@ -136,20 +138,23 @@ impl TrustMonitor {
             self.evaluate_all();
             tokio::select! {
                 () = end.cancelled() => return,
-                // the store has the sender, so this cannot fail
+                // cannot fail: the store owns the sender
                 _ = changes.changed() => {}
             }
         }
     }
 
-    /// Judges all connections by the bundles as they are now.
+    /// Evaluates all connections against the current bundles.
     pub(crate) fn evaluate_all(&self) {
-        // a copy, so that connections can come and go meanwhile
+        // copy the list to avoid holding the lock
         let all: Vec<Arc<MonitoredConnection>> = self.table.lock().values().cloned().collect();
         for monitored in all {
             if let Some(local_close) = monitored.evaluate(&self.bundles) {
                 let (identity, reason) = (monitored.peer_trust.id(), local_close.code.reason());
-                tracing::info!(peer = %identity, reason, cause = local_close.text, "a connection ends: one side is not to be believed any more");
+                tracing::info!(
+                    peer = %identity, reason, cause = local_close.text,
+                    "closing a connection: certificate no longer trusted"
+                );
                 monitored.end(local_close);
             }
         }
@@ -164,7 +169,7 @@ impl TrustMonitor {
     }
 }
 
-/// Keeps a connection watched.
+/// Keeps a connection monitored until dropped.
 pub(crate) struct TrustGuard {
     table: Arc<MonitoredConnections>,
     key: u64,
@@ -172,12 +177,12 @@ pub(crate) struct TrustGuard {
 }
 
 impl TrustGuard {
-    /// Closes the connection, unless this side has done so.
+    /// Closes the connection, unless this side already has.
     pub(crate) fn end(&self, code: CloseCode, text: &str) {
         self.monitored.end(LocalClose { code, text: text.to_owned() });
     }
 
-    /// Why this side ended the connection, if it did.
+    /// Why this side closed the connection, if it did.
     pub(crate) fn local_close(&self) -> Option<&LocalClose> {
         self.monitored.local_close.get()
     }
@@ -205,14 +210,18 @@ mod tests {
         assert_eq!(LocalClose::from_verify_error(&VerifyError::BadSignature { id: id() }), None);
         let known = vec!["lhr.mesh".parse().unwrap()];
         let trust_domain = id().trust_domain().clone();
-        let unlinked =
-            LocalClose::from_verify_error(&VerifyError::UnknownTrustDomain { id: id(), trust_domain, known })
-                .unwrap();
+        let unlinked = LocalClose::from_verify_error(&VerifyError::UnknownTrustDomain {
+            id: id(),
+            trust_domain,
+            known,
+        })
+        .unwrap();
         assert_eq!(unlinked.code, CloseCode::NotLinked);
         assert!(unlinked.text.contains("phx.mesh") && !unlinked.text.contains("lhr.mesh"));
-        for error in
-            [VerifyError::Revoked { id: id(), issued_before: 7 }, VerifyError::SignerRevoked { id: id() }]
-        {
+        for error in [
+            VerifyError::Revoked { id: id(), issued_before: 7 },
+            VerifyError::SignerRevoked { id: id() },
+        ] {
             let revoked = LocalClose::from_verify_error(&error).unwrap();
             assert_eq!(revoked.code, CloseCode::Revoked);
             assert!(revoked.text.contains("spiffe://phx.mesh/ns/shop/sa/web"), "{}", revoked.text);

@@ -1,12 +1,12 @@
-//! Flows of UDP: what an application sends from one address to one port of a service, and what comes back.
+//! UDP proxying. A flow is the traffic between one application address and one service port.
 //!
-//! Owns the tables of flows, in both directions, and what becomes of each payload. A flow is one stream, opened, answered, judged and
-//! logged as that of a TCP connection, whose bytes are capsules; once the peer has accepted it, payloads that fit travel as
-//! DATAGRAM frames of the same connection. It ends with its stream: when nothing was carried for a while, when either side
-//! may not or cannot go on, or with the connection. What an application sends after that begins another flow.
+//! Each flow has a stream that is opened, authorized and logged like a TCP connection's, and
+//! carries payloads as capsules. Once the peer has accepted it, payloads that fit travel as QUIC
+//! DATAGRAM frames. A flow ends with its stream: on idle timeout, refusal, failure or connection
+//! loss. Later datagrams start a new flow.
 //!
-//! Payloads are dropped rather than waited for, each counted by reason. Which endpoint a flow goes to is `outbound`'s concern, as for
-//! TCP; the bytes are `causeway-wire`'s.
+//! Payloads are dropped instead of blocking, and counted by reason. Endpoint selection is in
+//! `outbound`, and the encoding in `causeway-wire`.
 
 mod flow;
 mod flow_stream;

@@ -1,7 +1,7 @@
-//! Polls that only happen when they may come to something.
+//! Skips polls of futures that have not been woken.
 //!
-//! One task carries both ways of a connection and watches for what may end it. Whatever wakes the task, it would ask all of them again:
-//! each costs locks of its own, for an answer that is known.
+//! One task relays both directions of a connection and watches for its end. Without this filter,
+//! every wakeup would poll all of those futures, each taking its own locks.
 
 use std::future::poll_fn;
 use std::pin::Pin;
@@ -9,17 +9,17 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::task::{Context, Poll, Wake, Waker};
 
-/// What is polled through it rings it when there is something new, and is passed over until then.
+/// Polls a pending future again only after it has signaled a wakeup.
 #[derive(Debug)]
 pub(crate) struct WakeFilter {
     flag: Arc<WakeFlag>,
-    /// Rings it.
+    /// Sets the flag.
     waker: Waker,
-    /// It was asked, and had nothing.
+    /// The last poll returned `Pending`.
     pending: bool,
 }
 
-/// What is woken in the task's stead, and wakes it.
+/// Records a wakeup and forwards it to the task.
 #[derive(Debug)]
 struct WakeFlag {
     woken: AtomicBool,
@@ -33,7 +33,7 @@ impl WakeFilter {
         Self { waker: Waker::from(Arc::clone(&flag)), flag, pending: false }
     }
 
-    /// Polls by `poll`, unless that had nothing the last time and has woken nobody since.
+    /// Calls `poll`, unless it was pending last time and has not been woken since.
     pub(crate) fn poll<T>(
         &mut self,
         cx: &mut Context<'_>,
@@ -49,14 +49,14 @@ impl WakeFilter {
         polled
     }
 
-    /// The next poll asks in any case: somebody else has asked meanwhile, and is woken instead.
+    /// Forces the next poll. Needed after another waker has replaced this one.
     pub(crate) fn force_next_poll(&mut self) {
         self.pending = false;
     }
 }
 
 impl WakeFlag {
-    /// Sees to it that `task` is woken from now on; whether it was another one before.
+    /// Registers `task` for wakeups. Returns whether it replaced a different waker.
     fn register(&self, task: &Waker) -> bool {
         let mut known = self.task();
         let other = !known.will_wake(task);
@@ -82,7 +82,7 @@ impl Wake for WakeFlag {
     }
 }
 
-/// `future`, which is polled only when it has woken somebody since it was polled last.
+/// Awaits `future`, polling it only after its own wakeups.
 pub(crate) async fn poll_when_woken<T>(mut future: Pin<&mut impl Future<Output = T>>) -> T {
     let mut filter = WakeFilter::new();
     poll_fn(|cx| filter.poll(cx, |cx| future.as_mut().poll(cx))).await
@@ -103,7 +103,8 @@ mod tests {
         }
     }
 
-    /// Polls `bell` for `task`; whether that asked what is behind it, which has nothing and leaves its waker in `left`.
+    /// Polls `bell` for `task`; whether that asked what is behind it, which has nothing and leaves
+    /// its waker in `left`.
     fn asks(filter: &mut WakeFilter, task: &Arc<Task>, left: &mut Option<Waker>) -> bool {
         let waker = Waker::from(Arc::clone(task));
         let mut asked = false;

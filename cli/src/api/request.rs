@@ -1,4 +1,4 @@
-//! One request to the admin API.
+//! Admin API request builder.
 
 use super::REQUEST_TIMEOUT;
 use anyhow::{Context, Result};
@@ -9,10 +9,10 @@ use ureq::http::Response;
 use ureq::typestate::{WithBody, WithoutBody};
 use ureq::{Agent, Body, Error, RequestBuilder};
 
-/// How long a watch may be silent: the gateway sends an empty line every 10 s.
+/// Read timeout for a watch. The gateway sends an empty line every 10 s.
 const WATCH_IDLE_TIMEOUT: Duration = Duration::from_secs(30);
 
-/// What is asked, and how long the answer may take.
+/// An admin API request with its timeout.
 #[derive(Clone, Debug)]
 pub(crate) struct AdminRequest {
     method: AdminMethod,
@@ -35,31 +35,31 @@ impl AdminRequest {
     }
 
     fn with_body(method: AdminMethod, path: &str, body: &impl Serialize) -> Result<Self> {
-        let body = serde_json::to_vec(body).context("cannot write the request as JSON")?;
+        let body = serde_json::to_vec(body).context("cannot serialize the request as JSON")?;
         Ok(Self { body, ..Self::new(method, path) })
     }
 
-    /// A `GET`.
+    /// Creates a `GET` request.
     pub(crate) fn get(path: &str) -> Self {
         Self::new(AdminMethod::Get, path)
     }
 
-    /// A `DELETE`.
+    /// Creates a `DELETE` request.
     pub(crate) fn delete(path: &str) -> Self {
         Self::new(AdminMethod::Delete, path)
     }
 
-    /// A `POST` of JSON.
+    /// Creates a `POST` request with a JSON body.
     pub(crate) fn post(path: &str, body: &impl Serialize) -> Result<Self> {
         Self::with_body(AdminMethod::Post, path, body)
     }
 
-    /// A `PUT` of JSON.
+    /// Creates a `PUT` request with a JSON body.
     pub(crate) fn put(path: &str, body: &impl Serialize) -> Result<Self> {
         Self::with_body(AdminMethod::Put, path, body)
     }
 
-    /// Adds a query parameter, if there is one.
+    /// Adds a query parameter unless `value` is `None`.
     pub(crate) fn query(mut self, name: &str, value: Option<&str>) -> Self {
         if let Some(value) = value {
             self.path.push(if self.path.contains('?') { '&' } else { '?' });
@@ -70,13 +70,13 @@ impl AdminRequest {
         self
     }
 
-    /// Gives the answer this long in all.
+    /// Sets the timeout for the whole request.
     pub(crate) fn timeout(mut self, limit: Duration) -> Self {
         self.timeout = Some(limit);
         self
     }
 
-    /// Lets the answer go on for ever, once it has begun.
+    /// Removes the overall timeout, for streaming responses.
     pub(super) fn without_timeout(mut self) -> Self {
         self.timeout = None;
         self
@@ -87,7 +87,12 @@ impl AdminRequest {
         &self.path
     }
 
-    pub(super) fn send(&self, agent: &Agent, url: &str, bearer: &str) -> Result<Response<Body>, Error> {
+    pub(super) fn send(
+        &self,
+        agent: &Agent,
+        url: &str,
+        bearer: &str,
+    ) -> Result<Response<Body>, Error> {
         match self.method {
             AdminMethod::Get => self.prepare(agent.get(url), bearer).call(),
             AdminMethod::Delete => self.prepare(agent.delete(url), bearer).call(),
@@ -96,16 +101,25 @@ impl AdminRequest {
         }
     }
 
-    fn send_body(&self, builder: RequestBuilder<WithBody>, bearer: &str) -> Result<Response<Body>, Error> {
-        let builder = builder.header("authorization", bearer).header("content-type", "application/json");
+    fn send_body(
+        &self,
+        builder: RequestBuilder<WithBody>,
+        bearer: &str,
+    ) -> Result<Response<Body>, Error> {
+        let builder =
+            builder.header("authorization", bearer).header("content-type", "application/json");
         builder.config().timeout_global(self.timeout).build().send(&self.body)
     }
 
-    fn prepare(&self, builder: RequestBuilder<WithoutBody>, bearer: &str) -> RequestBuilder<WithoutBody> {
+    fn prepare(
+        &self,
+        builder: RequestBuilder<WithoutBody>,
+        bearer: &str,
+    ) -> RequestBuilder<WithoutBody> {
         let config = builder.header("authorization", bearer).config().timeout_global(self.timeout);
         match self.timeout {
             Some(_) => config.build(),
-            // what may go on for ever must begin in time, and not fall silent
+            // A streaming response must still start in time and keep sending.
             None => config
                 .timeout_recv_response(Some(REQUEST_TIMEOUT))
                 .timeout_per_read(Some(WATCH_IDLE_TIMEOUT))
@@ -114,13 +128,13 @@ impl AdminRequest {
     }
 }
 
-/// Appends `text`, percent-encoded where it is not unreserved (RFC 3986 section 2.3).
+/// Appends `text`, percent-encoding all but unreserved characters (RFC 3986 section 2.3).
 fn percent_encode(text: &str, into: &mut String) {
     for byte in text.bytes() {
         if byte.is_ascii_alphanumeric() || b"-._~".contains(&byte) {
             into.push(char::from(byte));
         } else {
-            // writing to a string cannot fail
+            // Writing to a string cannot fail.
             let _ = write!(into, "%{byte:02X}");
         }
     }
@@ -132,7 +146,8 @@ mod tests {
 
     #[test]
     fn queries_are_encoded_and_absent_ones_left_out() {
-        let request = AdminRequest::get("/v1/services").query("name", None).query("region", Some("a b&c=ü"));
+        let request =
+            AdminRequest::get("/v1/services").query("name", None).query("region", Some("a b&c=ü"));
         assert_eq!(request.path(), "/v1/services?region=a%20b%26c%3D%C3%BC");
         assert_eq!(
             request.query("limit", Some("5")).path(),

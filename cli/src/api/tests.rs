@@ -1,4 +1,5 @@
-//! The client against a server that has the admin API's certificates and a router of the test's own.
+//! The client against a server that has the admin API's certificates and a router of the test's
+//! own.
 
 use super::{AdminClient, AdminRequest};
 use crate::context::AdminContext;
@@ -109,8 +110,10 @@ async fn echo(
     body: String,
 ) -> Response {
     if headers.get("authorization").is_none_or(|value| value != "Bearer s3cret") {
-        let problem =
-            ApiProblem { reason: "credential".into(), message: "the credential is not known here".into() };
+        let problem = ApiProblem {
+            reason: "credential".into(),
+            message: "the credential is not known here".into(),
+        };
         return (StatusCode::UNAUTHORIZED, Json(problem)).into_response();
     }
     Json(json!({ "name": name, "query": query, "body": body })).into_response()
@@ -122,13 +125,19 @@ async fn create(Json(asked): Json<CreateTokenRequest>) -> Response {
         return (StatusCode::CONFLICT, Json(ApiProblem { reason: "token-empty".into(), message }))
             .into_response();
     }
-    Json(CreatedToken { id: "01".into(), token: asked.services.join("+"), expires_at: 7, warnings: vec![] })
-        .into_response()
+    Json(CreatedToken {
+        id: "01".into(),
+        token: asked.services.join("+"),
+        expires_at: 7,
+        warnings: vec![],
+    })
+    .into_response()
 }
 
 /// Two events in pieces that do not end where lines do, an empty line between them.
 async fn watch() -> Body {
-    let removed = |name: &str| serde_json::to_string(&ServiceEvent::Removed { name: name.into() }).unwrap();
+    let removed =
+        |name: &str| serde_json::to_string(&ServiceEvent::Removed { name: name.into() }).unwrap();
     let text = format!("{}\n\n{}\n", removed("a.b"), removed("c.d"));
     let pieces: Vec<_> =
         text.as_bytes().chunks(7).map(|piece| Ok::<_, std::io::Error>(piece.to_vec())).collect();
@@ -145,18 +154,22 @@ fn a_request_carries_credential_query_and_body() {
     let api = server.api();
     let got: Value = api.send(&AdminRequest::get("/v1/echo/a.b").query("x", Some("1 2"))).unwrap();
     assert_eq!(got, json!({ "name": "a.b", "query": "x=1%202", "body": "" }));
-    let put: Value = api.send(&AdminRequest::put("/v1/echo/c", &json!({ "to": ["phx"] })).unwrap()).unwrap();
+    let put: Value =
+        api.send(&AdminRequest::put("/v1/echo/c", &json!({ "to": ["phx"] })).unwrap()).unwrap();
     assert_eq!(put["body"], "{\"to\":[\"phx\"]}");
-    let gone: Value = api.send(&AdminRequest::delete("/v1/echo/d").query("from", Some("phx"))).unwrap();
+    let gone: Value =
+        api.send(&AdminRequest::delete("/v1/echo/d").query("from", Some("phx"))).unwrap();
     assert_eq!(gone["query"], "from=phx");
-    let body = CreateTokenRequest { services: vec!["a.b:80/tcp".into()], ..CreateTokenRequest::default() };
+    let body =
+        CreateTokenRequest { services: vec!["a.b:80/tcp".into()], ..CreateTokenRequest::default() };
     assert_eq!(api.post::<CreatedToken>("/v1/tokens", &body).unwrap().token, "a.b:80/tcp");
 }
 
 #[test]
 fn a_problem_keeps_its_reason_and_words() {
     let server = Server::start();
-    let refused = failure(server.api().post::<CreatedToken>("/v1/tokens", &CreateTokenRequest::default()));
+    let refused =
+        failure(server.api().post::<CreatedToken>("/v1/tokens", &CreateTokenRequest::default()));
     let expected = CliError::new("token-empty", "a workload token needs a service or an account");
     assert_eq!(refused, expected);
     let wrong = server.api_with("other", &pem(&server.ca));
@@ -231,9 +244,13 @@ fn another_gateway_of_the_context_answers_when_the_first_cannot_be_reached() {
     assert_eq!((got["name"].as_str(), api.address()), (Some("a.b"), there.as_str()));
     api.use_next_gateway();
     assert_eq!(api.address(), gone);
-    let refused = failure(api_with_more(&gone, &[&gone], "x", &pem(&server.ca)).get::<Value>("/v1/status"));
+    let refused =
+        failure(api_with_more(&gone, &[&gone], "x", &pem(&server.ca)).get::<Value>("/v1/status"));
     assert_eq!(refused.reason, "refused");
-    assert!(refused.causes.iter().any(|cause| cause.contains("nor")), "{refused:?}");
+    assert!(
+        refused.causes.iter().any(|cause| cause.contains("is also unreachable")),
+        "{refused:?}"
+    );
     let unauthorized =
         failure(api_with_more(&there, &[&gone], "x", &pem(&server.ca)).get::<Value>("/v1/echo/a"));
     assert_eq!(unauthorized.reason, "credential", "what was answered counts");
@@ -249,8 +266,10 @@ fn an_answer_that_does_not_come_is_given_up() {
 #[test]
 fn a_watch_gives_one_event_a_line_until_it_ends() {
     let server = Server::start();
-    let mut watch =
-        server.api().watch(&AdminRequest::get("/v1/services").query("watch", Some("true"))).unwrap();
+    let mut watch = server
+        .api()
+        .watch(&AdminRequest::get("/v1/services").query("watch", Some("true")))
+        .unwrap();
     let mut names = Vec::new();
     while let Some(event) = watch.next::<ServiceEvent>().unwrap() {
         match event {
@@ -272,15 +291,18 @@ fn a_watch_ends_with_an_error_when_the_line_is_not_an_event() {
 fn roots_that_cannot_be_used_are_named() {
     let roots = |pem: &str| super::roots(pem, "context iad").unwrap_err();
     assert!(roots("").causes[0].contains("no certificate"));
-    let junk =
-        format!("-----BEGIN CERTIFICATE-----\n{}\n-----END CERTIFICATE-----\n", BASE64.encode(b"junk"));
+    let junk = format!(
+        "-----BEGIN CERTIFICATE-----\n{}\n-----END CERTIFICATE-----\n",
+        BASE64.encode(b"junk")
+    );
     assert!(roots(&junk).causes[0].contains("certificate 1"), "{:?}", roots(&junk));
 }
 
 impl Drop for Server {
     fn drop(&mut self) {
         // the runtime would wait for connections that clients keep
-        let runtime = std::mem::replace(&mut self.runtime, causeway_runtime::DataRuntime::build().unwrap());
+        let runtime =
+            std::mem::replace(&mut self.runtime, causeway_runtime::DataRuntime::build().unwrap());
         runtime.shutdown_background();
     }
 }

@@ -1,18 +1,18 @@
-//! What answers warn of: things that were accepted and are probably not what was meant.
+//! Warnings in API responses: input that was accepted but is probably a mistake.
 
 use crate::output;
 use causeway_gateway::admin::api::ApiWarning;
 use serde::Deserialize;
 use std::collections::BTreeSet;
 
-/// The part of an answer that is about the request.
+/// The `warnings` field of a response.
 #[derive(Default, Deserialize)]
 struct ResponseWarnings {
     #[serde(default)]
     warnings: Vec<ApiWarning>,
 }
 
-/// An answer, or a list of them.
+/// A single response object or a list of them.
 #[derive(Deserialize)]
 #[serde(untagged)]
 enum WarningsBody {
@@ -20,15 +20,15 @@ enum WarningsBody {
     List(Vec<ResponseWarnings>),
 }
 
-/// Writes the warnings of the answer `body` to standard error.
+/// Prints the warnings in `body` to standard error.
 pub(super) fn show(body: &[u8]) {
     warnings(body).iter().for_each(|warning| output::warn(warning));
 }
 
-/// Each warning once: a list repeats those of the request.
+/// Collects the distinct warnings. Each item of a list repeats the request's warnings.
 fn warnings(body: &[u8]) -> BTreeSet<String> {
     const FIELD: &[u8] = b"\"warnings\"";
-    // few answers have any, and some are large
+    // Skip parsing when possible: warnings are rare and some responses are large.
     if !body.windows(FIELD.len()).any(|part| part == FIELD) {
         return BTreeSet::new();
     }
@@ -37,7 +37,11 @@ fn warnings(body: &[u8]) -> BTreeSet<String> {
         Ok(WarningsBody::List(list)) => list,
         Err(_) => Vec::new(),
     };
-    responses.into_iter().flat_map(|response| response.warnings).map(|warning| warning.message).collect()
+    responses
+        .into_iter()
+        .flat_map(|response| response.warnings)
+        .map(|warning| warning.message)
+        .collect()
 }
 
 #[cfg(test)]
@@ -46,8 +50,7 @@ mod tests {
 
     #[test]
     fn warnings_of_an_answer_and_of_a_list_are_found() {
-        let warning =
-            r#"{"reason":"name-unknown","path":"to","name":"phz","closest":"phx","message":"no phz"}"#;
+        let warning = r#"{"reason":"name-unknown","path":"to","name":"phz","closest":"phx","message":"no phz"}"#;
         let one = format!(r#"{{"service":"a.b","warnings":[{warning}]}}"#);
         assert_eq!(warnings(one.as_bytes()), ["no phz".to_owned()].into());
         assert_eq!(warnings(format!("[{one},{one}]").as_bytes()), ["no phz".to_owned()].into());

@@ -1,4 +1,4 @@
-//! An answer that goes on: one JSON object a line.
+//! Streaming responses with one JSON object per line.
 
 use crate::failure::CliError;
 use anyhow::Result;
@@ -7,10 +7,10 @@ use std::io::{BufRead, BufReader, Read};
 use ureq::http::Response;
 use ureq::{Body, BodyReader};
 
-/// The longest line, in bytes: a service with a thousand endpoints fits.
+/// Maximum line length. Fits a service with a thousand endpoints.
 const MAX_LINE_BYTES: u64 = 4 << 20;
 
-/// The lines of an endless answer.
+/// Reader for a streaming response.
 pub(crate) struct WatchStream {
     body: BufReader<BodyReader<'static>>,
 }
@@ -20,7 +20,7 @@ impl WatchStream {
         Self { body: BufReader::new(response.into_body().into_reader()) }
     }
 
-    /// The next object; `None` when the gateway ended the answer. Blocks until there is one.
+    /// Blocks until the next object arrives. Returns `None` when the gateway ends the stream.
     pub(crate) fn next<T: DeserializeOwned>(&mut self) -> Result<Option<T>> {
         loop {
             let mut line = Vec::new();
@@ -29,20 +29,22 @@ impl WatchStream {
             if line.is_empty() {
                 return Ok(None);
             }
-            // empty lines keep a quiet connection alive
+            // Empty lines are keepalives.
             if line.iter().any(|byte| !byte.is_ascii_whitespace()) {
                 return match serde_json::from_slice(&line) {
                     Ok(event) => Ok(Some(event)),
-                    Err(error) => Err(watch_ended(format!("a line of it cannot be read: {error}")).into()),
+                    Err(error) => {
+                        Err(watch_ended(format!("cannot parse an event: {error}")).into())
+                    }
                 };
             }
         }
     }
 }
 
-/// That a watch is over.
+/// The error for a watch that has ended.
 pub(crate) fn watch_ended(cause: impl Into<String>) -> CliError {
     CliError::new("watch_ended", "the watch ended")
         .cause(cause)
-        .fix("run it again: it begins with everything there is")
+        .fix("run it again: it starts with a full snapshot")
 }

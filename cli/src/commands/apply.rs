@@ -1,4 +1,4 @@
-//! `causeway apply`: makes the cluster what files say.
+//! `causeway apply`: creates or updates resources from files.
 
 use super::documents::{self, FileArgs, resource_label};
 use super::usage_error;
@@ -8,28 +8,24 @@ use crate::output::{self, OutputArgs, OutputFormat};
 use anyhow::Result;
 use causeway_gateway::admin::api::{AppliedDocument, ApplyAction, ApplyProgress, ApplyResponse};
 
-const AFTER_HELP: &str = "\
-Every document is checked before anything is changed, and every mistake is told at once, with file and line. Services are \
-applied first, then exports, then links. A field that is left out has its default (`causeway explain KIND`), `status` is not \
-looked at. Applying the same files again changes nothing and writes nothing. What no file names stays as it is.
-
-A link that does not stand yet is made with `spec.token`; where it stands, the token is not looked at. No output shows it.
-
-Examples:
-  causeway apply -f mesh.yaml
-  causeway apply -f clusters/iad/ -f exports.yaml --dry-run
-  causeway apply -f clusters/ --check            # in a pipeline
-  causeway get all -o yaml | causeway apply -f -";
+const AFTER_HELP: &str = "All documents are validated before anything changes, and all errors are \
+    reported together with file and line. Services are applied first, then exports, then links. \
+    Omitted fields take their defaults (`causeway explain KIND`), and `status` is ignored. \
+    Applying the same files again changes nothing. Resources that are not in the files are left \
+    unchanged.\n\nA new link is created with `spec.token`. The token is ignored if the link \
+    already exists, and never appears in output.\n\nExamples:\n  causeway apply -f mesh.yaml\n  \
+    causeway apply -f clusters/iad/ -f exports.yaml --dry-run\n  causeway apply -f clusters/ \
+    --check            # in a pipeline\n  causeway get all -o yaml | causeway apply -f -";
 
 #[derive(Debug, clap::Args)]
 #[command(after_help = AFTER_HELP)]
 pub(crate) struct Args {
     #[command(flatten)]
     files: FileArgs,
-    /// Only say what would be done
+    /// Show what would change without applying it
     #[arg(long)]
     dry_run: bool,
-    /// Only check the form of the documents; no gateway is asked
+    /// Only validate the documents locally, without contacting a gateway
     #[arg(long, conflicts_with = "dry_run")]
     check: bool,
     #[command(flatten)]
@@ -41,19 +37,21 @@ pub(crate) struct Args {
 impl Args {
     pub(crate) fn run(&self) -> Result<()> {
         if self.files.is_empty() {
-            return Err(usage_error("name the documents: -f FILE, -f FOLDER or -f - for standard input"));
+            return Err(usage_error(
+                "no documents given: use -f FILE, -f DIRECTORY or -f - for standard input",
+            ));
         }
         if self.check {
             let sources = self.files.read()?;
             documents::check(&sources)?;
             let s = if sources.len() == 1 { "" } else { "s" };
-            return output::print(&format!("{} document{s} of the right form", sources.len()));
+            return output::print(&format!("{} valid document{s}", sources.len()));
         }
         let sources = self.files.read_to_send()?;
         let api = AdminClient::for_target(&self.target)?;
         let print = |document: &AppliedDocument| match self.output.format {
             OutputFormat::Table => output::print(&line(document)),
-            // standard output is for a program, which gets the whole answer or nothing
+            // Standard output is machine-readable here: it gets the complete result or nothing.
             OutputFormat::Json | OutputFormat::Yaml => {
                 output::note(&line(document));
                 Ok(())
@@ -66,7 +64,7 @@ impl Args {
     }
 }
 
-/// `export/orders.shop created`.
+/// Formats a result such as `export/orders.shop created`.
 fn line(document: &AppliedDocument) -> String {
     let action = match document.action {
         ApplyAction::Created => "created",

@@ -7,18 +7,15 @@ use crate::value_parsers::integer_in;
 use anyhow::Result;
 use causeway_gateway::admin::api::AuditEntryInfo;
 
-const AFTER_HELP: &str = "\
-The registry keeps its last 1,000 changes, also those that it refused, with who asked: a credential's name and address, a workload, a gateway. \
-The newest come first.
-
-Examples:
-  causeway audit
-  causeway audit --limit 1000 -o json | jq '.[] | select(.refused)'";
+const AFTER_HELP: &str = "The registry keeps its last 1,000 changes, including refused ones, with \
+    the requester: a credential's name and address, a workload, or a gateway. The newest are \
+    listed first.\n\nExamples:\n  causeway audit\n  causeway audit --limit 1000 -o json | jq '.[] \
+    | select(.refused)'";
 
 #[derive(Debug, clap::Args)]
 #[command(after_help = AFTER_HELP)]
 pub(crate) struct Args {
-    /// Show at most so many
+    /// Maximum number of entries to show
     #[arg(long, value_name = "N", default_value_t = 50, value_parser = integer_in::<u16>(1..=1000))]
     limit: u16,
     #[command(flatten)]

@@ -1,4 +1,4 @@
-//! `causeway backup` and `restore`: the registry of a cluster as one file.
+//! `causeway backup` and `restore`: save and restore a cluster's registry as one file.
 
 use crate::api::{AdminClient, AdminRequest};
 use crate::context::ClusterArgs;
@@ -11,23 +11,20 @@ use std::io::{Read, Write};
 use std::os::unix::fs::OpenOptionsExt;
 use std::path::{Path, PathBuf};
 
-/// The largest backup that is read, in bytes.
+/// Maximum size of a backup to read.
 const MAX_BACKUP_BYTES: u64 = 4 << 30;
 
-const BACKUP_HELP: &str = "\
-The file holds all that operators have asked for: services, exports, links, tokens, revocations, and the certificate authority with \
-its key sealed. It does not hold the key that opens that seal: keep seal.key of a signing gateway's data directory apart from \
-it, for `causeway restore` needs both.
+const BACKUP_HELP: &str = "The backup contains the cluster's desired state: services, exports, \
+    links, tokens, revocations, and the certificate authority with its key sealed. It does not \
+    contain the seal key. Store seal.key from a signing gateway's data directory separately: \
+    `causeway restore` needs both.\n\nExamples:\n  causeway backup -o iad.backup\n  causeway \
+    backup --context iad > iad.backup";
 
-Examples:
-  causeway backup -o iad.backup
-  causeway backup --context iad > iad.backup";
-
-/// Write the registry of a cluster to a file
+/// Back up the cluster's registry to a file
 #[derive(Debug, clap::Args)]
 #[command(after_help = BACKUP_HELP)]
 pub(crate) struct BackupArgs {
-    /// The file, made with mode 0600 and replaced if it is there; standard output unless given
+    /// Output file, created with mode 0600 and replaced if it exists [default: standard output]
     #[arg(long = "file", short = 'o', value_name = "FILE")]
     file: Option<PathBuf>,
     #[command(flatten)]
@@ -44,12 +41,13 @@ impl BackupArgs {
             .as_reader()
             .take(MAX_BACKUP_BYTES)
             .read_to_end(&mut bytes)
-            .context("reading the backup")?;
+            .context("cannot read the backup")?;
         match &self.file {
             Some(path) => {
-                write_atomically(path, &bytes).with_context(|| format!("cannot write {}", path.display()))?;
+                write_atomically(path, &bytes)
+                    .with_context(|| format!("cannot write {}", path.display()))?;
                 output::note(&format!(
-                    "# {} bytes in {}; keep seal.key of a signing gateway apart from it",
+                    "# wrote {} bytes to {}; store seal.key of a signing gateway separately",
                     bytes.len(),
                     path.display()
                 ));
@@ -60,42 +58,42 @@ impl BackupArgs {
     }
 }
 
-/// Replaces the file as a whole: one that was cut short would be found out only when it is needed.
+/// Replaces the file atomically. A truncated backup would only be noticed when it is needed.
 fn write_atomically(path: &Path, bytes: &[u8]) -> std::io::Result<()> {
     let mut name = path.as_os_str().to_owned();
     name.push(format!(".{}.partial", std::process::id()));
     let partial = PathBuf::from(name);
-    // a new file: one that is there may be readable by others, or lead elsewhere
-    let mut file = std::fs::OpenOptions::new().write(true).create_new(true).mode(0o600).open(&partial)?;
+    // Always create a new file: an existing one may be readable by others, or a symlink.
+    let mut file =
+        std::fs::OpenOptions::new().write(true).create_new(true).mode(0o600).open(&partial)?;
     let written = file.write_all(bytes).and_then(|()| file.sync_all());
     let renamed = written.and_then(|()| std::fs::rename(&partial, path));
     if renamed.is_err() {
-        // what failed is reported; a part of a backup is of no use
+        // Best-effort cleanup. The original error is returned.
         let _ = std::fs::remove_file(&partial);
     }
     renamed
 }
 
-const RESTORE_HELP: &str = "\
-For a cluster that has lost its gateways, or their disks. It makes the data directory of a new gateway; start it with `causeway \
-gateway --cluster NAME --data-dir DIR ...`, and let others join it with new tokens. The old gateways are removed for good: stop those \
-that still run, for theirs is another registry. What was changed after the backup was taken is lost; sidecars and linked \
-clusters go on, because certificates, keys and ids are the same.
+const RESTORE_HELP: &str = "Use this when a cluster has lost its gateways or their disks. It \
+    creates the data directory for a new gateway. Start that gateway with `causeway gateway \
+    --cluster NAME --data-dir DIR ...`, then join others with new tokens. The old gateways are \
+    permanently removed: stop any that still run, because they have a separate registry. Changes \
+    made after the backup are lost. Sidecars and linked clusters keep working, because \
+    certificates, keys and ids are unchanged.\n\nExamples:\n  causeway restore iad.backup \
+    --data-dir /srv/iad --seal-key-file seal.key";
 
-Examples:
-  causeway restore iad.backup --data-dir /srv/iad --seal-key-file seal.key";
-
-/// Make a new gateway's data directory from a backup
+/// Create a new gateway's data directory from a backup
 #[derive(Debug, clap::Args)]
 #[command(after_help = RESTORE_HELP)]
 pub(crate) struct RestoreArgs {
-    /// The backup
+    /// The backup file
     #[arg(value_name = "FILE")]
     file: PathBuf,
-    /// The new gateway's data directory, which is empty or does not exist
+    /// The new gateway's data directory; must be empty or not exist
     #[arg(long, value_name = "DIR")]
     data_dir: PathBuf,
-    /// seal.key of a signing gateway of that cluster
+    /// The seal.key file from a signing gateway of that cluster
     #[arg(long, value_name = "FILE")]
     seal_key_file: PathBuf,
 }
@@ -111,7 +109,8 @@ impl RestoreArgs {
         let restored = restore(&bytes, &self.file, &self.data_dir, &self.seal_key_file)
             .map_err(|error| failure(&error))?;
         output::print(&format!(
-            "cluster {} is restored in {} as of {} (revision {}); the new gateway is {}, and replaces {}",
+            "cluster {} is restored in {} as of {} (revision {}); the new gateway is {} and \
+             replaces {}",
             restored.cluster,
             self.data_dir.display(),
             instant(restored.created_at),
@@ -120,7 +119,8 @@ impl RestoreArgs {
             pluralize(restored.removed.len(), "older gateway"),
         ))?;
         output::note(&format!(
-            "# start it: causeway gateway --cluster {} --data-dir {} --region REGION --zone ZONE --listen IP:7443 --admin IP:7444",
+            "# start it: causeway gateway --cluster {} --data-dir {} --region REGION --zone ZONE \
+             --listen IP:7443 --admin IP:7444",
             restored.cluster,
             self.data_dir.display()
         ));

@@ -10,21 +10,22 @@ use causeway_runtime::ConfigDuration;
 use std::path::PathBuf;
 use std::time::{Duration, Instant};
 
-/// How often it is looked at while a rotation is waited for.
+/// Poll interval while waiting for a rotation.
 const POLL_INTERVAL: Duration = Duration::from_millis(250);
 
-/// What `causeway ca` can do.
+/// Subcommands of `causeway ca`.
 #[derive(Debug, clap::Subcommand)]
 pub(crate) enum Command {
-    /// Show the roots, and what a rotation waits for
+    /// Show the roots and the progress of a rotation
     Show(CaShowArgs),
-    /// Print where the cluster is and how its gateways are known, for sidecars that join without a token
+    /// Print the cluster's pin (gateway addresses and root fingerprints), for sidecars that join
+    /// without a token
     Pin(CaPinArgs),
-    /// Replace the root: announced to everybody, then used, then the older one is dropped
+    /// Rotate the root: distribute a new one, sign with it, then drop the old one
     Rotate(CaRotateArgs),
-    /// Use the announced root now, though not everybody has it
+    /// Sign with the announced root now, even if it is not fully distributed
     Activate(CaActivateArgs),
-    /// Trust a root no longer
+    /// Stop trusting a root
     Drop(CaDropArgs),
 }
 
@@ -40,18 +41,14 @@ impl Command {
     }
 }
 
-const SHOW_HELP: &str = "\
-STATE is signing, announced (trusted, signs nothing yet) or kept (older, still trusted). IN USE: somebody who is connected \
-has a certificate of it.
-
-Examples:
-  causeway ca show
-  causeway ca show --pem > roots.pem";
+const SHOW_HELP: &str = "STATE is signing, announced (trusted but not signing yet) or kept (old \
+    but still trusted). IN USE means that a connected process has a certificate from that root.\n\n\
+    Examples:\n  causeway ca show\n  causeway ca show --pem > roots.pem";
 
 #[derive(Debug, clap::Args)]
 #[command(after_help = SHOW_HELP)]
 pub(crate) struct CaShowArgs {
-    /// Write the trusted root certificates (PEM) and nothing else
+    /// Print only the trusted root certificates (PEM)
     #[arg(long)]
     pem: bool,
     #[command(flatten)]
@@ -78,7 +75,7 @@ fn details(ca: &CaInfo) -> String {
     if !ca.intermediates.is_empty() {
         summary.field("signer, SHA-256", ca.intermediates.join(", "));
     }
-    summary.field("rotation", if ca.rotating { "under way" } else { "none" });
+    summary.field("rotation", if ca.rotating { "in progress" } else { "none" });
     for waits_for in &ca.waits_for {
         summary.field("waits for", waits_for.as_str());
     }
@@ -97,14 +94,11 @@ fn details(ca: &CaInfo) -> String {
     format!("{summary}\n\n{roots}")
 }
 
-const PIN_HELP: &str = "\
-A sidecar that joins by the word of its platform (--join-with) has no token that leads it to the cluster: this text does. It is no \
-secret, and ends with the roots that it names. During a rotation it names the older and the newer root: print it anew when one has \
-begun, and again when it has ended.
-
-Examples:
-  causeway ca pin
-  kubectl -n shop create configmap causeway --from-literal=pin=\"$(causeway ca pin)\"";
+const PIN_HELP: &str = "A sidecar that joins by platform attestation (--join-with) has no token, \
+    so it uses the pin to find and verify the cluster. The pin is not secret, and is valid as long \
+    as the roots it names. During a rotation it names both the old and the new root: print it \
+    again when a rotation starts and when it completes.\n\nExamples:\n  causeway ca pin\n  kubectl \
+    -n shop create configmap causeway --from-literal=pin=\"$(causeway ca pin)\"";
 
 #[derive(Debug, clap::Args)]
 #[command(after_help = PIN_HELP)]
@@ -116,43 +110,42 @@ pub(crate) struct CaPinArgs {
 impl CaPinArgs {
     fn run(&self) -> Result<()> {
         let ca: CaInfo = AdminClient::for_target(&self.target)?.get("/v1/ca")?;
-        let none = || {
-            CliError::new(
+        let none =
+            || {
+                CliError::new(
                 "no-address",
-                "no gateway of this cluster says at which address sidecars reach it".to_owned(),
+                "no gateway of this cluster advertises an address for sidecars".to_owned(),
             )
-            .fix("start one with --advertise HOST:PORT, or with a --listen address that is not a wildcard")
-        };
+            .fix("start one with --advertise HOST:PORT, or with a --listen address that is not a \
+                wildcard")
+            };
         output::print(&ca.pin.ok_or_else(none)?)
     }
 }
 
-const ROTATE_HELP: &str = "\
-The new root is announced first; it signs when every gateway, every sidecar and everybody in every linked cluster has it; then \
-gateways and sidecars renew, and when nobody who is connected has a certificate of the older root it is kept for --keep, for \
-workloads that are stopped meanwhile, and dropped. Nothing restarts and no connection breaks. `causeway ca show` says what it \
-waits for. Contexts of this command line that a gateway wrote are brought up to date by it; copies need `ca show --pem`.
-
-With --certificates and --key the root is yours: PEM, the certificate whose key is given first, the root last.
-
-Examples:
-  causeway ca rotate
-  causeway ca rotate --keep 0s --wait 2m
-  causeway ca rotate --certificates chain.pem --key intermediate.key";
+const ROTATE_HELP: &str = "The new root is announced first. It starts signing once every gateway \
+    and sidecar in this cluster and all linked clusters has it. Gateways and sidecars then renew \
+    their certificates. When no connected process uses the old root, it is kept for --keep, to \
+    cover stopped workloads, and then dropped. Nothing restarts and no connection breaks. \
+    `causeway ca show` shows the progress. Gateways update the CLI contexts they wrote; update \
+    copies with `ca show --pem`.\n\nTo use your own CA, pass --certificates and --key in PEM \
+    format, with the signing certificate first and the root last.\n\nExamples:\n  causeway ca \
+    rotate\n  causeway ca rotate --keep 0s --wait 2m\n  causeway ca rotate --certificates \
+    chain.pem --key intermediate.key";
 
 #[derive(Debug, clap::Args)]
 #[command(after_help = ROTATE_HELP)]
 pub(crate) struct CaRotateArgs {
-    /// For how long the older root stays trusted once nobody who is connected has a certificate of it; at most 90 days
+    /// How long the old root stays trusted after no connected process uses it; at most 90 days
     #[arg(long, value_name = "DURATION", default_value = "25h")]
     keep: ConfigDuration,
-    /// A certificate authority of your own: its certificates (PEM file), the signer first, the root last
+    /// Your own CA's certificate chain (PEM file), signer first and root last
     #[arg(long, value_name = "FILE", requires = "key")]
     certificates: Option<PathBuf>,
     /// The signer's private key (PEM file, PKCS#8 or SEC1, not encrypted)
     #[arg(long, value_name = "FILE", requires = "certificates")]
     key: Option<PathBuf>,
-    /// Wait until the rotation has ended, for so long at most; 0s returns at once
+    /// Maximum time to wait for the rotation to complete; 0s returns immediately
     #[arg(long, value_name = "DURATION", default_value = "0s")]
     wait: ConfigDuration,
     #[command(flatten)]
@@ -163,7 +156,8 @@ impl CaRotateArgs {
     fn run(&self) -> Result<()> {
         let read = |path: &Option<PathBuf>| -> Result<Option<String>> {
             let read = |path: &PathBuf| {
-                std::fs::read_to_string(path).with_context(|| format!("cannot read {}", path.display()))
+                std::fs::read_to_string(path)
+                    .with_context(|| format!("cannot read {}", path.display()))
             };
             path.as_ref().map(read).transpose()
         };
@@ -175,7 +169,7 @@ impl CaRotateArgs {
         let api = AdminClient::for_target(&self.target)?;
         let rotated: RotateResponse = api.post("/v1/ca/rotate", &body)?;
         output::note(&format!(
-            "# root {} is announced; `causeway ca show` says how far the rotation is",
+            "# root {} announced; follow the rotation with `causeway ca show`",
             rotated.root
         ));
         self.wait(&api)
@@ -190,14 +184,16 @@ impl CaRotateArgs {
         loop {
             let ca: CaInfo = api.get("/v1/ca")?;
             if !ca.rotating {
-                return output::print("the rotation has ended");
+                return output::print("the rotation is complete");
             }
             if Instant::now() >= deadline {
-                let mut failure =
-                    CliError::new("timeout", format!("the rotation has not ended within {wait:?}"))
-                        .fix("look again with `causeway ca show`: the rotation goes on");
+                let mut failure = CliError::new(
+                    "timeout",
+                    format!("the rotation did not complete within {wait:?}"),
+                )
+                .fix("the rotation continues: check it with `causeway ca show`");
                 for waits_for in &ca.waits_for {
-                    failure = failure.cause(format!("it waits for {waits_for}"));
+                    failure = failure.cause(format!("waiting for {waits_for}"));
                 }
                 return Err(failure.into());
             }
@@ -206,16 +202,16 @@ impl CaRotateArgs {
     }
 }
 
-/// Use the announced root now
+/// Sign with the announced root now
 #[derive(Debug, clap::Args)]
-#[command(after_help = "\
-Who has not taken the root yet refuses everybody whose certificate it signs, until it has. Meant for a rotation that waits for a \
-cluster that will not come back; better remove that link.
-
-Examples:
-  causeway ca activate --yes")]
+#[command(
+    after_help = "A process that does not have the new root yet refuses all certificates signed by \
+        it until it receives the root. Use this when a rotation is waiting for a cluster that will \
+        not come back, although removing that link is preferable.\n\nExamples:\n  causeway ca \
+        activate --yes"
+)]
 pub(crate) struct CaActivateArgs {
-    /// Connections may be refused: do it all the same
+    /// Proceed even if connections are refused
     #[arg(long, required = true)]
     yes: bool,
     #[command(flatten)]
@@ -227,20 +223,19 @@ impl CaActivateArgs {
         let empty = serde_json::json!({});
         AdminClient::for_target(&self.target)?
             .send::<serde_json::Value>(&AdminRequest::post("/v1/ca/activate", &empty)?)?;
-        output::print("the announced root signs now")
+        output::print("the announced root is now signing")
     }
 }
 
-/// Trust a root no longer
+/// Stop trusting a root
 #[derive(Debug, clap::Args)]
-#[command(after_help = "\
-Of a root that is only announced it ends the rotation. Who still has a certificate of a dropped root cannot connect any more and \
-has to join again. The root that signs cannot be dropped.
-
-Examples:
-  causeway ca drop 3f9a20c1")]
+#[command(
+    after_help = "Dropping a root that is only announced cancels the rotation. A process with a \
+        certificate from a dropped root can no longer connect and must join again. The signing \
+        root cannot be dropped.\n\nExamples:\n  causeway ca drop 3f9a20c1"
+)]
 pub(crate) struct CaDropArgs {
-    /// The root's SHA-256, or the first 8 or more digits of it
+    /// The root's SHA-256 fingerprint, or a prefix of at least 8 digits
     #[arg(value_name = "ROOT")]
     root: String,
     #[command(flatten)]
@@ -250,7 +245,7 @@ pub(crate) struct CaDropArgs {
 impl CaDropArgs {
     fn run(&self) -> Result<()> {
         AdminClient::for_target(&self.target)?.delete(&format!("/v1/ca/roots/{}", self.root))?;
-        output::print(&format!("root {} is not trusted any more", self.root))
+        output::print(&format!("root {} is no longer trusted", self.root))
     }
 }
 

@@ -1,7 +1,6 @@
-//! `causeway check`: what this machine and the gateway see, what is wrong with it, and what to do.
+//! `causeway check`: diagnoses problems from this machine and from the gateway, and suggests fixes.
 //!
-//! Each look is one [`CheckResult`], the admin API's own form, so that the gateway's list joins
-//! ours.
+//! Local results use the admin API's [`CheckResult`] type, so both lists can be merged.
 
 mod admin;
 mod finding;
@@ -19,32 +18,26 @@ use finding::CheckBuilder;
 use std::path::PathBuf;
 use std::process::ExitCode;
 
-const AFTER_HELP: &str = "\
-From here it looks at the context, the admin API and its certificate, the clocks, the releases, the socket buffers, and at the \
-gateway's UDP port with a QUIC handshake; the gateway adds what it sees: registry, disk, certificates, gateways, links, sidecars. \
-A check is ok, a warning (works, but not well), or failed. The exit code is 1 if any failed.
-
-With --kube-context it also looks at the Kubernetes cluster: whether the pods of Causeway run, which pods should have a \
-sidecar and have none, by a dry run whether new ones get one, which sidecars do not work, and whether Services lead to ports \
-of their pods. \
-The UDP handshakes then go to the addresses that the gateways have for other clusters.
-
-With --data-dir it asks nobody, and looks at the files of a gateway on this machine that does not answer: whether a process has \
-them, whether they are there, readable and in order, and how much space is left. The registry of a gateway that does not run is read \
-to its last entry, and its log is replayed; one that is in use is left alone. It changes nothing. Run it as the gateway's user \
-or as root.
-
-Examples:
-  causeway check
-  causeway check --context phx
-  causeway check --kube-context phx
-  causeway check --data-dir /var/lib/causeway
-  causeway check -o json | jq '.[] | select(.state != \"ok\")'";
+const AFTER_HELP: &str = "From this machine, it checks the context, the admin API and its \
+    certificate, clocks, releases, socket buffers, and the gateway's UDP port (with a QUIC \
+    handshake). The gateway adds its own checks: registry, disk, certificates, gateways, links and \
+    sidecars. Each result is ok, warning (works, but degraded) or failed. The exit code is 1 if \
+    any check failed.\n\nWith --kube-context, it also checks the Kubernetes cluster: whether \
+    Causeway's pods are running, which pods are missing a sidecar, whether new pods get one (with \
+    a dry run), which sidecars are failing, and whether Services target ports that their pods \
+    have. The UDP handshakes then go to the addresses that gateways advertise to other clusters.\n\
+    \nWith --data-dir, it works offline and inspects the files of an unresponsive gateway on this \
+    machine: whether a process is using them, whether they are present, readable and intact, and \
+    how much space is left. If the gateway is stopped, its whole registry is read and its log is \
+    replayed; a registry in use is skipped. Nothing is modified. Run it as the gateway's user or \
+    as root.\n\nExamples:\n  causeway check\n  causeway check --context phx\n  causeway check \
+    --kube-context phx\n  causeway check --data-dir /var/lib/causeway\n  causeway check -o json | \
+    jq '.[] | select(.state != \"ok\")'";
 
 #[derive(Debug, clap::Args)]
 #[command(after_help = AFTER_HELP)]
 pub(crate) struct Args {
-    /// Look at the files of a gateway on this machine, which need not run
+    /// Inspect the files of a gateway on this machine, even if it is not running
     #[arg(long, value_name = "DIR", conflicts_with_all = ["context", "admin", "credential", "ca"])]
     data_dir: Option<PathBuf>,
     #[command(flatten)]
@@ -70,18 +63,20 @@ impl Args {
 }
 
 impl Args {
-    /// What is seen of the cluster that is meant.
+    /// Runs all checks for the selected cluster.
     fn run_checks(&self) -> Result<Vec<CheckResult>> {
         let access = || self.target.resolve(|name| std::env::var_os(name));
-        let Some((context, namespace)) = self.target.kubernetes() else { return Ok(run_checks(access()?)) };
+        let Some((context, namespace)) = self.target.kubernetes() else {
+            return Ok(run_checks(access()?));
+        };
         std::thread::scope(|scope| {
-            // neither waits for the other
+            // Run the Kubernetes and gateway checks concurrently.
             let seen = scope.spawn(|| kubernetes::check(context, namespace));
             let gateway_checks = match access() {
                 Ok(access) => run_checks(access),
                 Err(error) => vec![CheckBuilder::new("admin API").failed_with(&error)],
             };
-            // it comes first, since it says why no gateway answers, if none does
+            // Kubernetes results come first, because they explain an unreachable gateway.
             let mut checks = seen.join().unwrap_or_else(|panic| std::panic::resume_unwind(panic));
             checks.extend(gateway_checks);
             Ok(checks)
@@ -89,7 +84,7 @@ impl Args {
     }
 }
 
-/// Everything that was looked at. What depends on an answer of the gateway is left out when there is none.
+/// Runs the local and gateway checks. Skips those that need the gateway if it does not respond.
 fn run_checks(access: AdminContext) -> Vec<CheckResult> {
     let is_forwarded = access.is_forwarded();
     let mut checks = Vec::new();
@@ -114,13 +109,15 @@ fn run_checks(access: AdminContext) -> Vec<CheckResult> {
         }
         match api.get::<Vec<CheckResult>>("/v1/check") {
             Ok(gateway_checks) => checks.extend(gateway_checks),
-            Err(error) => checks.push(CheckBuilder::new("gateway's own checks").failed_with(&error)),
+            Err(error) => {
+                checks.push(CheckBuilder::new("gateway's own checks").failed_with(&error))
+            }
         }
     }
     checks
 }
 
-/// A row for each check; cause and fix, where there are any, below it.
+/// Renders one row per check, with any cause and fix below it.
 fn table(checks: &[CheckResult]) -> String {
     let mut table = TextTable::new(["STATE", "CHECK", "SEEN"]);
     for check in checks {

@@ -1,4 +1,4 @@
-//! `causeway credential`: who may use the admin API, and with which role.
+//! `causeway credential`: manages admin API credentials and their roles.
 
 use super::listing::ListingArgs;
 use super::token::whole_seconds;
@@ -14,14 +14,14 @@ use clap::ValueEnum;
 use std::path::PathBuf;
 use std::time::SystemTime;
 
-/// What `causeway credential` can do.
+/// Subcommands of `causeway credential`.
 #[derive(Debug, clap::Subcommand)]
 pub(crate) enum Command {
-    /// Make a credential for a person or a program; it is printed once, as a context file
+    /// Create a credential for a person or program; it is printed once, as a context file
     Create(CredentialCreateArgs),
     /// List the credentials of this cluster, without their secrets
     List(CredentialListArgs),
-    /// Make a credential worthless
+    /// Revoke a credential
     Revoke(CredentialRevokeArgs),
 }
 
@@ -35,45 +35,39 @@ impl Command {
     }
 }
 
-const CREATE_HELP: &str = "\
-The file is a context: its owner puts it into ~/.config/causeway/contexts as CLUSTER.toml, or gives it with --credential FILE. What is done \
-with it stands in `causeway audit` under the name.
-
-Roles:
-  viewer    reads everything but backups; `diff` and `policy test`
-  operator  also services, exports, policies, routes, tokens of workloads,
-            revocations
-  admin     also links, gateways, attestors, credentials, backups, the
-            certificate authority
-
-Examples:
-  causeway credential create ana --role operator -o ana.toml
-  causeway credential create ci --role viewer --ttl 30d -o ci.toml";
+const CREATE_HELP: &str = "The output is a context file. Its owner saves it as \
+    ~/.config/causeway/contexts/CLUSTER.toml or passes it with --credential FILE. Changes made \
+    with it appear under its name in `causeway audit`.\n\nRoles:\n  viewer    read everything \
+    except backups; `diff` and `policy test`\n  operator  also manage services, exports, policies, \
+    routes, workload tokens\n            and revocations\n  admin     also manage links, gateways, \
+    attestors, credentials, backups and\n            the certificate authority\n\nExamples:\n  \
+    causeway credential create ana --role operator -o ana.toml\n  causeway credential create ci \
+    --role viewer --ttl 30d -o ci.toml";
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, ValueEnum)]
 enum CredentialRoleArg {
-    /// Reads
+    /// Read-only access
     #[default]
     Viewer,
-    /// Changes what services do
+    /// Can also configure services
     Operator,
-    /// Changes whom the cluster trusts, too
+    /// Can also change whom the cluster trusts
     Admin,
 }
 
 #[derive(Debug, clap::Args)]
 #[command(after_help = CREATE_HELP)]
 pub(crate) struct CredentialCreateArgs {
-    /// Whom it is for, as the audit will say
+    /// The owner's name, as shown in the audit log
     #[arg(value_name = "PERSON")]
     name: Label,
-    /// What it allows
+    /// The role to grant
     #[arg(long, value_enum, default_value_t)]
     role: CredentialRoleArg,
-    /// For how long it is good, a year at most
+    /// How long the credential is valid, at most one year
     #[arg(long, value_name = "DURATION", default_value = "90d")]
     ttl: ConfigDuration,
-    /// The file, made with mode 0600 and replaced if it is there; standard output unless given
+    /// Output file, created with mode 0600 and replaced if it exists [default: standard output]
     #[arg(long = "file", short = 'o', value_name = "FILE")]
     file: Option<PathBuf>,
     #[command(flatten)]
@@ -82,13 +76,20 @@ pub(crate) struct CredentialCreateArgs {
 
 impl CredentialCreateArgs {
     fn run(&self) -> Result<()> {
-        let role = self.role.to_possible_value().map(|role| role.get_name().to_owned()).unwrap_or_default();
+        let role = self
+            .role
+            .to_possible_value()
+            .map(|role| role.get_name().to_owned())
+            .unwrap_or_default();
         let ttl_seconds = Some(whole_seconds(self.ttl)?);
         let body = CreateCredentialRequest { name: self.name.to_string(), role, ttl_seconds };
         let api = AdminClient::for_target(&self.target)?;
         let created: CreatedCredential = api.post("/v1/credentials", &body)?;
         let until = relative(created.expires_at, SystemTime::now());
-        output::note(&format!("# credential of {} with role {}, until {until}", body.name, body.role));
+        output::note(&format!(
+            "# credential for {} with role {}, valid until {until}",
+            body.name, body.role
+        ));
         let context = ContextFile { credential: created.credential, ..api.access().file.clone() };
         match &self.file {
             Some(path) => Ok(context.write(path)?),
@@ -97,13 +98,9 @@ impl CredentialCreateArgs {
     }
 }
 
-const LIST_HELP: &str = "\
-`gateways` is the credential that gateways write into the contexts of their hosts. It does not expire; when it is revoked, they write another \
-one.
-
-Examples:
-  causeway credential list
-  causeway credential list -o json";
+const LIST_HELP: &str = "`gateways` is the credential that gateways write to the contexts on their \
+    hosts. It does not expire. If it is revoked, they write a new one.\n\nExamples:\n  causeway \
+    credential list\n  causeway credential list -o json";
 
 #[derive(Debug, clap::Args)]
 #[command(after_help = LIST_HELP)]
@@ -132,18 +129,15 @@ fn table(credentials: &[CredentialInfo], now: SystemTime) -> String {
     table.to_string()
 }
 
-const REVOKE_HELP: &str = "\
-Every gateway refuses it from now on. When `gateways` is revoked, contexts that were copied from hosts of gateways stop working, and those on \
-the hosts get another credential. That takes the credential of an admin.
-
-Examples:
-  causeway credential revoke ana
-  causeway credential revoke gateways";
+const REVOKE_HELP: &str = "All gateways refuse the credential from now on. Revoking `gateways` \
+    invalidates contexts copied from gateway hosts, while the contexts on those hosts get a new \
+    credential. This requires an admin credential.\n\nExamples:\n  causeway credential revoke \
+    ana\n  causeway credential revoke gateways";
 
 #[derive(Debug, clap::Args)]
 #[command(after_help = REVOKE_HELP)]
 pub(crate) struct CredentialRevokeArgs {
-    /// Whose credential, as `causeway credential list` shows it
+    /// The credential's name, as shown by `causeway credential list`
     #[arg(value_name = "PERSON")]
     name: Label,
     #[command(flatten)]

@@ -1,4 +1,4 @@
-//! `causeway diff`: what applying files would change.
+//! `causeway diff`: shows what applying files would change.
 
 use super::documents::{self, FileArgs, SourceDocument, resource_label};
 use super::usage_error;
@@ -14,23 +14,16 @@ use serde_json::{Map, Value};
 use similar::TextDiff;
 use std::process::ExitCode;
 
-/// The exit code when something differs.
+/// Exit code when there are differences.
 const EXIT_DIFFERS: u8 = 1;
-/// The exit code when that cannot be said.
+/// Exit code when the comparison failed.
 const EXIT_FAILED: u8 = 2;
 
-const AFTER_HELP: &str = "\
-Lines with - are what the cluster has, lines with + what the files say; fields that the files leave out stand there with \
-their defaults. Nothing is changed.
-
-Exit codes:
-  0 the cluster is as the files say
-  1 something differs
-  2 failed, or a document is wrong; standard error says why
-
-Examples:
-  causeway diff -f mesh.yaml
-  causeway diff -f clusters/iad/ || causeway apply -f clusters/iad/";
+const AFTER_HELP: &str = "Lines with - show the cluster's state, lines with + the files. Fields \
+    omitted from the files are shown with their defaults. Nothing is changed.\n\nExit codes:\n  0 \
+    no differences\n  1 differences found\n  2 the command failed or a document is invalid; see \
+    standard error\n\nExamples:\n  causeway diff -f mesh.yaml\n  causeway diff -f clusters/iad/ || \
+    causeway apply -f clusters/iad/";
 
 #[derive(Debug, clap::Args)]
 #[command(after_help = AFTER_HELP)]
@@ -42,7 +35,7 @@ pub(crate) struct Args {
 }
 
 impl Args {
-    /// Not a result: what is an error for other commands has a code of its own here.
+    /// Reports errors itself, because they use a different exit code than in other commands.
     pub(crate) fn run(&self) -> ExitCode {
         match self.compare() {
             Ok(false) => ExitCode::SUCCESS,
@@ -55,13 +48,16 @@ impl Args {
         }
     }
 
-    /// Writes every difference down; whether there is one.
+    /// Prints all differences and returns whether there were any.
     fn compare(&self) -> Result<bool> {
         if self.files.is_empty() {
-            return Err(usage_error("name the documents: -f FILE, -f FOLDER or -f - for standard input"));
+            return Err(usage_error(
+                "no documents given: use -f FILE, -f DIRECTORY or -f - for standard input",
+            ));
         }
         let found = self.files.read_to_send()?;
-        let planned = documents::apply(&AdminClient::for_target(&self.target)?, &found, true, |_| Ok(()))?;
+        let planned =
+            documents::apply(&AdminClient::for_target(&self.target)?, &found, true, |_| Ok(()))?;
         let mut differs = false;
         for (document, found) in planned.iter().zip(&found) {
             if document.action != ApplyAction::Unchanged {
@@ -78,7 +74,11 @@ fn unified_diff(document: &AppliedDocument, found: &SourceDocument) -> Result<St
     let (before, after) =
         (to_yaml(document, document.before.as_ref())?, to_yaml(document, document.after.as_ref())?);
     let name = resource_label(&document.kind, &document.name);
-    let old = if document.before.is_some() { format!("{name} (cluster)") } else { "/dev/null".to_owned() };
+    let old = if document.before.is_some() {
+        format!("{name} (cluster)")
+    } else {
+        "/dev/null".to_owned()
+    };
     let new = format!("{name} ({})", found.location(""));
     Ok(TextDiff::from_lines(&before, &after)
         .unified_diff()
@@ -87,7 +87,7 @@ fn unified_diff(document: &AppliedDocument, found: &SourceDocument) -> Result<St
         .to_string())
 }
 
-/// The document with `spec` as YAML; nothing when there is none.
+/// Renders the document with `spec` as YAML. Empty if `spec` is `None`.
 fn to_yaml(document: &AppliedDocument, spec: Option<&Value>) -> Result<String> {
     let Some(spec) = spec else { return Ok(String::new()) };
     let document = ResourceDocument {
@@ -144,13 +144,19 @@ mod tests {
         let lines: Vec<&str> =
             told.lines().filter(|line| line.starts_with('-') && !line.starts_with("---")).collect();
         assert_eq!(lines.len(), 1, "{told}");
-        assert!(lines[0].trim_start_matches(['-', ' ']) == "lhr" && !told.contains("\n+ "), "{told}");
+        assert!(
+            lines[0].trim_start_matches(['-', ' ']) == "lhr" && !told.contains("\n+ "),
+            "{told}"
+        );
     }
 
     #[test]
     fn what_is_new_stands_against_nothing() {
         let told = unified_diff(&planned(None), &found()).unwrap();
-        assert!(told.starts_with("--- /dev/null\n+++ export/orders.shop (mesh.yaml:2)\n"), "{told}");
+        assert!(
+            told.starts_with("--- /dev/null\n+++ export/orders.shop (mesh.yaml:2)\n"),
+            "{told}"
+        );
         assert!(told.contains("\n+kind: Export\n") && !told.contains("\n-"), "{told}");
     }
 }

@@ -1,4 +1,4 @@
-//! Documents of resources in files: found, read with the lines they stand on, and sent to be applied.
+//! Finds resource documents in files, parses them with line numbers, and sends them to the gateway.
 
 mod files;
 mod limit;
@@ -13,39 +13,39 @@ use causeway_gateway::admin::api::ResourceDocument;
 use serde_json::Value;
 use yaml_tree::YamlNode;
 
-/// A document and where it stands.
+/// A document with its source location.
 #[derive(Clone, Debug, PartialEq)]
 pub(super) struct SourceDocument {
-    /// The file; `-` is standard input.
+    /// The file name, or `-` for standard input.
     pub(super) file: String,
     node: YamlNode,
 }
 
 impl SourceDocument {
-    /// Its content.
+    /// The content as JSON.
     pub(super) fn value(&self) -> Value {
         self.node.value()
     }
 
-    /// Its kind and name, as far as it says.
+    /// The kind and name, if both are present.
     pub(super) fn kind_and_name(&self) -> Option<(String, String)> {
         let value = self.value();
         let kind = value.get("kind")?.as_str()?;
         Some((kind.to_owned(), value.pointer("/metadata/name")?.as_str()?.to_owned()))
     }
 
-    /// Where `path` of it stands: `FILE:LINE`.
+    /// The location of the field at `path`, as `FILE:LINE`.
     pub(super) fn location(&self, path: &str) -> String {
         format!("{}:{}", self.file, self.node.line_of(path))
     }
 }
 
-/// A resource in short: `export/orders.shop`.
+/// Formats a resource as `export/orders.shop`.
 pub(super) fn resource_label(kind: &str, name: &str) -> String {
     format!("{}/{name}", kind.to_lowercase())
 }
 
-/// Documents as YAML that can be applied.
+/// Serializes documents as YAML that can be applied.
 pub(super) fn yaml(documents: &[ResourceDocument]) -> Result<String, serde_saphyr::ser::Error> {
     let texts: Result<Vec<String>, _> = documents.iter().map(serde_saphyr::to_string).collect();
     Ok(texts?.join("---\n"))

@@ -1,4 +1,4 @@
-//! `causeway explain`: the fields of documents, from their schemas. No gateway is asked.
+//! `causeway explain`: describes document fields from their schemas, without contacting a gateway.
 
 use crate::failure::CliError;
 use crate::output::{OutputArgs, TextTable};
@@ -6,18 +6,14 @@ use anyhow::Result;
 use causeway_gateway::admin::api::{KindInfo, kinds};
 use serde_json::Value;
 
-const AFTER_HELP: &str = "\
-As JSON it is the JSON Schema (draft 2020-12) of the kind's documents, for editors and checks in a pipeline.
-
-Examples:
-  causeway explain
-  causeway explain link
-  causeway explain export -o json > export.schema.json";
+const AFTER_HELP: &str = "With -o json, prints the kind's JSON Schema (draft 2020-12), for use in \
+    editors and CI.\n\nExamples:\n  causeway explain\n  causeway explain link\n  causeway explain \
+    export -o json > export.schema.json";
 
 #[derive(Debug, clap::Args)]
 #[command(after_help = AFTER_HELP)]
 pub(crate) struct Args {
-    /// Which kind; all of them in a list unless given
+    /// The kind to describe; lists all kinds if omitted
     #[arg(value_name = "KIND")]
     kind: Option<String>,
     #[command(flatten)]
@@ -35,7 +31,7 @@ impl Args {
             Some(kind) => self.output.show(&kind.schema, |_| explain(kind)),
             None => {
                 let names: Vec<&str> = kinds.iter().map(|kind| kind.name.as_str()).collect();
-                let failure = CliError::new("kind-unknown", format!("there is no kind {name:?}"));
+                let failure = CliError::new("kind-unknown", format!("unknown kind {name:?}"));
                 Err(failure.fix(format!("one of {}", names.join(", "))).into())
             }
         }
@@ -50,21 +46,21 @@ fn list(kinds: &[KindInfo]) -> String {
     table.to_string()
 }
 
-/// What the kind is, its fields and an example.
+/// Renders a kind's description, fields and example.
 fn explain(kind: &KindInfo) -> String {
     let mut text = format!("{}: {}\n\nFields of spec:\n", kind.name, kind.about);
     fields(kind.schema.pointer("/properties/spec/properties"), 2, &mut text);
-    text.push_str("\nA field that is left out has its default. `status` is only shown.\n\nExample:\n");
+    text.push_str("\nOmitted fields take their defaults. `status` is read-only.\n\nExample:\n");
     for line in kind.example.lines() {
         text.push_str(&format!("  {line}\n"));
     }
     text
 }
 
-/// The longest form of a field that is told in its line; the fields of a longer one have lines of their own.
+/// Maximum length of an inline type summary. Longer types list their fields on separate lines.
 const MAX_INLINE_TYPE_LEN: usize = 90;
 
-/// A line for each of `properties`, `indent` columns in, with what there is to say of it below.
+/// Appends each of `properties` at `indent` columns, followed by its description and default.
 fn fields(properties: Option<&Value>, indent: usize, text: &mut String) {
     for (name, schema) in properties.and_then(Value::as_object).into_iter().flatten() {
         let inner = inner(schema).filter(|_| type_summary(schema).len() > MAX_INLINE_TYPE_LEN);
@@ -73,7 +69,8 @@ fn fields(properties: Option<&Value>, indent: usize, text: &mut String) {
         let mut lines = wrap(&form, 100).into_iter();
         text.push_str(&format!("{:indent$}{name}  {}\n", "", lines.next().unwrap_or_default()));
         lines.for_each(|line| text.push_str(&format!("{:1$}{line}\n", "", below + 2)));
-        for line in wrap(schema.get("description").and_then(Value::as_str).unwrap_or_default(), 88) {
+        for line in wrap(schema.get("description").and_then(Value::as_str).unwrap_or_default(), 88)
+        {
             text.push_str(&format!("{:below$}{line}\n", ""));
         }
         if let Some(default) = schema.get("default").filter(|default| !default.is_null()) {
@@ -83,12 +80,12 @@ fn fields(properties: Option<&Value>, indent: usize, text: &mut String) {
     }
 }
 
-/// The fields of a mapping, or of those in a list.
+/// The properties of a mapping, or of a list's items.
 fn inner(schema: &Value) -> Option<&Value> {
     schema.get("properties").or_else(|| schema.get("items")?.get("properties"))
 }
 
-/// What a schema allows whose fields are told below it.
+/// The type summary for a schema whose fields are listed below it.
 fn outline(schema: &Value) -> String {
     if schema.get("items").is_some() {
         list_summary(schema, "mappings with")
@@ -97,9 +94,10 @@ fn outline(schema: &Value) -> String {
     }
 }
 
-/// What a schema allows, in a few words.
+/// Summarizes the type of a schema.
 fn type_summary(schema: &Value) -> String {
-    let alternatives = ["anyOf", "oneOf"].iter().find_map(|key| schema.get(*key)).and_then(Value::as_array);
+    let alternatives =
+        ["anyOf", "oneOf"].iter().find_map(|key| schema.get(*key)).and_then(Value::as_array);
     if let Some(alternatives) = alternatives {
         return alternatives.iter().map(type_summary).collect::<Vec<_>>().join(" | ");
     }
@@ -115,9 +113,10 @@ fn type_summary(schema: &Value) -> String {
                 types.iter().filter_map(Value::as_str).filter(|name| *name != "null").collect();
             named.join(" | ")
         }
-        Some(Value::String(kind)) if kind == "array" => {
-            list_summary(schema, &schema.get("items").map_or_else(|| "anything".to_owned(), type_summary))
-        }
+        Some(Value::String(kind)) if kind == "array" => list_summary(
+            schema,
+            &schema.get("items").map_or_else(|| "anything".to_owned(), type_summary),
+        ),
         Some(Value::String(kind)) if kind == "object" && schema.get("properties").is_some() => {
             let fields = schema.get("properties").and_then(Value::as_object);
             let fields: Vec<String> = fields
@@ -127,7 +126,9 @@ fn type_summary(schema: &Value) -> String {
                 .collect();
             format!("{{ {} }}", fields.join(", "))
         }
-        Some(Value::String(kind)) => schema.get("title").and_then(Value::as_str).unwrap_or(kind).to_owned(),
+        Some(Value::String(kind)) => {
+            schema.get("title").and_then(Value::as_str).unwrap_or(kind).to_owned()
+        }
         _ => "anything".to_owned(),
     }
 }
@@ -142,7 +143,7 @@ fn list_summary(schema: &Value, items: &str) -> String {
     }
 }
 
-/// `text` in lines of at most `width` characters where its words allow.
+/// Wraps `text` at `width` characters without splitting words.
 fn wrap(text: &str, width: usize) -> Vec<String> {
     let mut lines: Vec<String> = Vec::new();
     for word in text.split_whitespace() {
@@ -183,7 +184,11 @@ mod tests {
             "{}",
             text("Export")
         );
-        assert!(text("Service").contains("  ports  list of at most 64 of port\n"), "{}", text("Service"));
+        assert!(
+            text("Service").contains("  ports  list of at most 64 of port\n"),
+            "{}",
+            text("Service")
+        );
         for part in [
             "default: \"serve-last\"",
             "default: \"*\"",

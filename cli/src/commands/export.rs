@@ -1,4 +1,4 @@
-//! `causeway export`, `unexport` and `exports`: what is offered to linked clusters.
+//! `causeway export`, `unexport` and `exports`: manage which services linked clusters can use.
 
 use super::listing::ListingArgs;
 use crate::api::{AdminClient, AdminRequest};
@@ -8,13 +8,10 @@ use anyhow::Result;
 use causeway_gateway::admin::api::{ExportInfo as Exported, ExportRequest};
 use causeway_model::{ClusterName, ServiceName};
 
-const EXPORT_HELP: &str = "\
-The export replaces an earlier one of the same service. Clusters that are linked later get it, too. Whether a peer \
-may call the service is checked again at each connection and stream.
-
-Examples:
-  causeway export payments.shop                # to every linked cluster
-  causeway export payments.shop --to phx,fra   # to these only";
+const EXPORT_HELP: &str = "This replaces any earlier export of the same service. It also applies \
+    to clusters that are linked later. Access is checked again for each connection and stream.\n\n\
+    Examples:\n  causeway export payments.shop                # to every linked cluster\n  \
+    causeway export payments.shop --to phx,fra   # to these only";
 
 #[derive(Debug, clap::Args)]
 #[command(after_help = EXPORT_HELP)]
@@ -22,7 +19,7 @@ pub(crate) struct ExportArgs {
     /// The service
     #[arg(value_name = "SERVICE.NAMESPACE")]
     service: ServiceName,
-    /// A cluster to offer it to; may be given many times or as a list [default: every linked cluster]
+    /// A cluster to export it to; repeatable or comma-separated [default: every linked cluster]
     #[arg(long, value_name = "CLUSTER", value_delimiter = ',')]
     to: Vec<ClusterName>,
     #[command(flatten)]
@@ -39,18 +36,18 @@ impl ExportArgs {
         let export: Exported = AdminClient::for_target(&self.target)?.send(&request)?;
         self.output.show(&export, |export| table(std::slice::from_ref(export)))?;
         if !export.not_linked.is_empty() {
-            output::note(&format!("# not linked yet: {}; see `causeway link`", list(&export.not_linked)));
+            output::note(&format!(
+                "# not linked yet: {}; see `causeway link`",
+                list(&export.not_linked)
+            ));
         }
         Ok(())
     }
 }
 
-const UNEXPORT_HELP: &str = "\
-Streams that run to the service from there are ended; new ones are refused.
-
-Examples:
-  causeway unexport payments.shop              # from every cluster
-  causeway unexport payments.shop --from phx   # from one that was named";
+const UNEXPORT_HELP: &str = "Open streams to the service from the affected clusters are closed, \
+    and new ones are refused.\n\nExamples:\n  causeway unexport payments.shop              # from \
+    every cluster\n  causeway unexport payments.shop --from phx   # from one named in the export";
 
 #[derive(Debug, clap::Args)]
 #[command(after_help = UNEXPORT_HELP)]
@@ -68,21 +65,18 @@ pub(crate) struct UnexportArgs {
 impl UnexportArgs {
     pub(crate) fn run(&self) -> Result<()> {
         let from = self.from.as_ref().map(ToString::to_string);
-        let request =
-            AdminRequest::delete(&format!("/v1/exports/{}", self.service)).query("from", from.as_deref());
+        let request = AdminRequest::delete(&format!("/v1/exports/{}", self.service))
+            .query("from", from.as_deref());
         let _: serde_json::Value = AdminClient::for_target(&self.target)?.send(&request)?;
         let clusters = from.as_deref().unwrap_or("any cluster");
         output::print(&format!("{} is no longer exported to {clusters}", self.service))
     }
 }
 
-const EXPORTS_HELP: &str = "\
-* stands for every linked cluster. NOT-LINKED are clusters named in an export without a link yet. HANDLE stands for the service \
-in what gateways of linked clusters send each other, and in their logs; no command takes it.
-
-Examples:
-  causeway exports
-  causeway exports -o yaml";
+const EXPORTS_HELP: &str = "* means every linked cluster. NOT-LINKED lists clusters named in the \
+    export that are not linked yet. HANDLE identifies the service in traffic between gateways and \
+    in their logs; no command accepts it.\n\nExamples:\n  causeway exports\n  causeway exports -o \
+    yaml";
 
 #[derive(Debug, clap::Args)]
 #[command(after_help = EXPORTS_HELP)]
@@ -127,8 +121,10 @@ mod tests {
 SERVICE        TO       NOT-LINKED  HANDLE
 payments.shop  *        -           00ff
 orders.shop    fra,phx  fra         00ff";
-        let exports =
-            [export("payments.shop", &["*"], &[]), export("orders.shop", &["fra", "phx"], &["fra"])];
+        let exports = [
+            export("payments.shop", &["*"], &[]),
+            export("orders.shop", &["fra", "phx"], &["fra"]),
+        ];
         assert_eq!(table(&exports), expected);
     }
 }

@@ -1,4 +1,4 @@
-//! `causeway gateways`: the gateways of this cluster, and taking one out of use.
+//! `causeway gateways`: lists, drains and removes the gateways of this cluster.
 
 mod recover;
 
@@ -15,21 +15,18 @@ use recover::RecoverArgs;
 use serde::Deserialize;
 use std::time::{Duration, Instant};
 
-const AFTER_HELP: &str = "\
-ALIVE and RTT are what the gateway that answers sees of the others; a dash stands for itself. LAG is by how many revisions a \
-replica of the registry is behind, SIDECARS how many are attached, PACKETS/S what it forwards. CLUSTER-ADDRS are told to this \
-cluster's sidecars and gateways, LINK-ADDRS to linked clusters.
-
-Examples:
-  causeway gateways
-  causeway gateways -o json
-  causeway gateways drain iad-2
-  causeway gateways remove 5f1c2a9b00d4e6f7
-
-No quorum, and the voters are lost for good: causeway gateways recover --help";
+const AFTER_HELP: &str = "ALIVE and RTT are measured by the responding gateway, which shows a dash \
+    for itself. LAG is how many revisions a registry replica is behind, SIDECARS is the number \
+    attached, and PACKETS/S is the forwarding rate. CLUSTER-ADDRS are advertised to this cluster's \
+    sidecars and gateways, LINK-ADDRS to linked clusters.\n\nExamples:\n  causeway gateways\n  \
+    causeway gateways -o json\n  causeway gateways drain iad-2\n  causeway gateways remove \
+    5f1c2a9b00d4e6f7\n\nIf quorum is permanently lost, see: causeway gateways recover --help";
 
 #[derive(Debug, clap::Args)]
-#[command(after_help = AFTER_HELP, args_conflicts_with_subcommands = true, subcommand_precedence_over_arg = true)]
+#[command(
+    after_help = AFTER_HELP, args_conflicts_with_subcommands = true,
+    subcommand_precedence_over_arg = true
+)]
 pub(crate) struct Args {
     #[command(subcommand)]
     verb: Option<Command>,
@@ -45,51 +42,48 @@ enum Command {
     Recover(RecoverArgs),
 }
 
-/// Takes a gateway out of use: sidecars and linked clusters turn to others, and it can be stopped unnoticed
+/// Drain a gateway: sidecars and linked clusters move to other gateways, so it can be stopped
+/// without disruption
 #[derive(Debug, clap::Args)]
-#[command(after_help = "\
-A drained gateway goes on forwarding what reaches it, keeps its replica of the registry, and hands its lead and its vote to \
-another gateway where there is one. It stays drained until `undrain`, over restarts, too.
-
-Examples:
-  causeway gateways drain iad-2
-  causeway gateways drain 5f1c --wait 30s")]
+#[command(after_help = "A drained gateway keeps forwarding any packets it receives and keeps its \
+        registry replica. It transfers its leadership and vote to another gateway if one is \
+        available. It stays drained until `undrain`, even across restarts.\n\nExamples:\n  \
+        causeway gateways drain iad-2\n  causeway gateways drain 5f1c --wait 30s")]
 struct DrainArgs {
-    /// The gateway: its name, its node id, or the beginning of that
+    /// The gateway's name, node id or node id prefix
     #[arg(value_name = "GATEWAY")]
     node: String,
-    /// Wait until no sidecar is attached to it, for so long at most; 0s returns at once
+    /// Maximum time to wait for all sidecars to detach; 0s returns immediately
     #[arg(long, value_name = "TIME", default_value = "15s")]
     wait: ConfigDuration,
     #[command(flatten)]
     target: ClusterArgs,
 }
 
-/// Takes a drained gateway into use again
+/// Put a drained gateway back in service
 #[derive(Debug, clap::Args)]
 #[command(after_help = "\
 Examples:
   causeway gateways undrain iad-2")]
 struct UndrainArgs {
-    /// The gateway: its name, its node id, or the beginning of that
+    /// The gateway's name, node id or node id prefix
     #[arg(value_name = "GATEWAY")]
     node: String,
     #[command(flatten)]
     target: ClusterArgs,
 }
 
-/// Removes a gateway for good, whether it works, hangs or is dead
+/// Permanently remove a gateway, whether it is running, hung or dead
 #[derive(Debug, clap::Args)]
-#[command(after_help = "\
-The gateway is no member of the registry any more and its calls are refused; if it still runs, it ends. Drain it first when it \
-works. Its node id is never used again: to bring the host back, join with a new --data-dir and a new token.
-
-Whoever had its disk has the key that seals the cluster's certificate authority: if it was stolen, run `causeway ca rotate`, too.
-
-Examples:
-  causeway gateways remove 5f1c2a9b00d4e6f7")]
+#[command(
+    after_help = "The gateway is removed from the registry and its connections are refused. If it \
+        is still running, it exits. Drain a working gateway first. Its node id is never reused: to \
+        bring the host back, join with a new --data-dir and a new token.\n\nIts disk holds the \
+        seal key of the cluster's certificate authority. If the disk was stolen, also run \
+        `causeway ca rotate`.\n\nExamples:\n  causeway gateways remove 5f1c2a9b00d4e6f7"
+)]
 struct RemoveArgs {
-    /// The gateway: its name, its node id, or the beginning of that
+    /// The gateway's name, node id or node id prefix
     #[arg(value_name = "GATEWAY")]
     node: String,
     #[command(flatten)]
@@ -120,10 +114,14 @@ impl DrainArgs {
         }
         let message = match gateway.attached {
             Some(0) => {
-                format!("gateway {node} is drained: no sidecar is attached to it, and it can be stopped")
+                format!(
+                    "gateway {node} is drained: no sidecar is attached to it, and it can be stopped"
+                )
             }
-            Some(left) => format!("gateway {node} drains: it still has {}", pluralize(left, "sidecar")),
-            None => format!("gateway {node} is marked as drained; it does not say how it is doing"),
+            Some(left) => {
+                format!("gateway {node} is draining: it still has {}", pluralize(left, "sidecar"))
+            }
+            None => format!("gateway {node} is marked as drained, but is not reporting its status"),
         };
         output::print(&message)
     }
@@ -138,7 +136,7 @@ impl UndrainArgs {
     }
 }
 
-/// The answer to a removal.
+/// The response to a removal request.
 #[derive(Debug, Deserialize)]
 struct GatewayRemovalReply {
     left: bool,
@@ -153,7 +151,9 @@ impl RemoveArgs {
         output::print(&if removed.left {
             format!("gateway {node} is removed")
         } else {
-            format!("gateway {node} is removed; the registry's other members are about to go on without it")
+            format!(
+                "gateway {node} is removed; the registry's membership change is still in progress"
+            )
         })
     }
 }
@@ -162,7 +162,7 @@ fn set_draining(api: &AdminClient, node: &str, draining: bool) -> Result<Gateway
     api.send(&AdminRequest::put(&format!("/v1/gateways/{node}/drain"), &DrainRequest { draining })?)
 }
 
-/// The one gateway that is called `wanted`, or whose node id begins with it.
+/// Returns the node id of the single gateway that matches `wanted` by name or node id prefix.
 fn find(api: &AdminClient, wanted: &str) -> Result<String> {
     let gateways: Vec<GatewayDetail> = api.get("/v1/gateways")?;
     Ok(match_gateway(&gateways, wanted)?)
@@ -170,14 +170,18 @@ fn find(api: &AdminClient, wanted: &str) -> Result<String> {
 
 fn match_gateway(gateways: &[GatewayDetail], name_or_prefix: &str) -> Result<String, CliError> {
     let has_name = |gateway: &&GatewayDetail| gateway.name.as_deref() == Some(name_or_prefix);
-    let named: Vec<&str> = gateways.iter().filter(has_name).map(|gateway| gateway.node.as_str()).collect();
+    let named: Vec<&str> =
+        gateways.iter().filter(has_name).map(|gateway| gateway.node.as_str()).collect();
     match named[..] {
         [one] => return Ok(one.to_owned()),
         [] => {}
         _ => {
-            let message =
-                format!("{} gateways are called {name_or_prefix:?}: {}", named.len(), named.join(", "));
-            return Err(CliError::new("gateway-ambiguous", message).fix("give the node id"));
+            let message = format!(
+                "{} gateways are named {name_or_prefix:?}: {}",
+                named.len(),
+                named.join(", ")
+            );
+            return Err(CliError::new("gateway-ambiguous", message).fix("use the node id"));
         }
     }
     let wanted = name_or_prefix.to_ascii_lowercase();
@@ -190,14 +194,18 @@ fn match_gateway(gateways: &[GatewayDetail], name_or_prefix: &str) -> Result<Str
         [one] if !wanted.is_empty() => Ok(one.to_owned()),
         [] => Err(CliError::new(
             "gateway-unknown",
-            format!("no gateway of this cluster is called {name_or_prefix:?} or has a node id that begins with that"),
+            format!("no gateway in this cluster has the name or node id prefix {name_or_prefix:?}"),
         )
         .fix("list them with `causeway gateways`")),
         _ => Err(CliError::new(
             "gateway-ambiguous",
-            format!("{name_or_prefix:?} is the beginning of {} node ids: {}", found.len(), found.join(", ")),
+            format!(
+                "{name_or_prefix:?} is a prefix of {} node ids: {}",
+                found.len(),
+                found.join(", ")
+            ),
         )
-        .fix("give more of it")),
+        .fix("use a longer prefix")),
     }
 }
 
@@ -241,7 +249,7 @@ fn table(gateways: &[GatewayDetail]) -> String {
     table.to_string()
 }
 
-/// A gateway that is out of use is drained once no sidecar is attached; a silent one has none.
+/// A draining gateway counts as drained once no sidecar is attached. An unresponsive one has none.
 fn state(gateway: &GatewayDetail) -> &'static str {
     match (gateway.draining, gateway.attached.unwrap_or(0)) {
         (false, _) => "in use",
@@ -250,8 +258,8 @@ fn state(gateway: &GatewayDetail) -> &'static str {
     }
 }
 
-/// Whether it was heard lately: only then its sidecars are told. One that was never heard counts by its
-/// `answers` to probes, which those that are drained do not give.
+/// Whether the gateway reported recently, which is the only case in which `attached` is set. One
+/// that has never reported is alive if it answers probes, which drained gateways do not.
 fn is_alive(gateway: &GatewayDetail, answers_probes: bool) -> bool {
     gateway.attached.is_some() || (answers_probes && gateway.heard_ms_ago.is_none())
 }
@@ -313,8 +321,11 @@ NODE  NAME    ROLE     REGISTRY  STATE     ZONE  ALIVE  RTT    LAG  SIDECARS  PA
 
     #[test]
     fn a_gateway_is_found_by_its_name_or_the_beginning_of_its_id() {
-        let mut gateways =
-            [gateway("01ab", "leader", None), gateway("01cd", "voter", None), gateway("02", "voter", None)];
+        let mut gateways = [
+            gateway("01ab", "leader", None),
+            gateway("01cd", "voter", None),
+            gateway("02", "voter", None),
+        ];
         assert_eq!(match_gateway(&gateways, "iad-01cd").unwrap(), "01cd");
         assert_eq!(match_gateway(&gateways, "iad-0").unwrap_err().reason, "gateway-unknown");
         // a name goes before an id that begins with it

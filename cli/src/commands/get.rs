@@ -1,4 +1,4 @@
-//! `causeway get`: the cluster's resources as documents.
+//! `causeway get`: prints the cluster's resources as documents.
 
 use super::documents::{resource_label, yaml};
 use super::usage_error;
@@ -13,30 +13,27 @@ use std::collections::BTreeSet;
 use std::fmt;
 use std::str::FromStr;
 
-/// What stands for every kind.
+/// The argument that selects every kind.
 const ALL_KINDS: &str = "all";
-/// How many resources are asked for at once.
+/// Number of resources requested per page.
 const PAGE_SIZE: &str = "1000";
 
-const AFTER_HELP: &str = "\
-KIND is service, export or link (`causeway explain` lists the kinds), or all. What is printed as YAML or JSON can be applied \
-again, to this cluster or, where the names in it are right, to another. `status` says what is known beside what is wanted.
-
-Examples:
-  causeway get exports
-  causeway get link phx -o yaml
-  causeway get all -o yaml > iad.yaml";
+const AFTER_HELP: &str = "KIND is a kind such as service, export or link (`causeway explain` lists \
+    them), or all. YAML and JSON output can be applied again, to this cluster or to another in \
+    which the names are valid. `spec` is the desired state and `status` the observed state.\n\n\
+    Examples:\n  causeway get exports\n  causeway get link phx -o yaml\n  causeway get all -o yaml \
+    > iad.yaml";
 
 #[derive(Debug, clap::Args)]
 #[command(after_help = AFTER_HELP)]
 pub(crate) struct Args {
-    /// Which kind, or KIND/NAME
+    /// The resource kind, or KIND/NAME
     #[arg(value_name = "KIND")]
     kind: ResourceArg,
-    /// Which one; all of the kind unless given
+    /// The resource name; lists all of the kind if omitted
     #[arg(value_name = "NAME")]
     name: Option<UrlSegment>,
-    /// How to write them
+    /// Output format
     #[arg(short = 'o', long = "output", value_enum, value_name = "FORMAT", default_value_t)]
     format: GetFormat,
     #[command(flatten)]
@@ -45,18 +42,18 @@ pub(crate) struct Args {
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, ValueEnum)]
 enum GetFormat {
-    /// Columns for people and for grep
+    /// Plain columns
     #[default]
     Table,
     /// A list of documents
     Json,
-    /// Documents set apart by ---
+    /// Documents separated by ---
     Yaml,
-    /// KIND/NAME, one a line
+    /// KIND/NAME, one per line
     Name,
 }
 
-/// A part of a path: letters, digits, hyphens and dots.
+/// A URL path segment of letters, digits, hyphens and dots.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct UrlSegment(String);
 
@@ -65,10 +62,14 @@ impl FromStr for UrlSegment {
 
     fn from_str(text: &str) -> Result<Self, Self::Err> {
         let plain = |c: char| c.is_ascii_alphanumeric() || c == '-' || c == '.';
-        if !text.is_empty() && text.len() <= 256 && text.chars().all(plain) && !text.starts_with('.') {
+        if !text.is_empty()
+            && text.len() <= 256
+            && text.chars().all(plain)
+            && !text.starts_with('.')
+        {
             Ok(Self(text.to_owned()))
         } else {
-            Err("write letters, digits, hyphens and dots, for example orders.shop")
+            Err("expected letters, digits, hyphens and dots, for example orders.shop")
         }
     }
 }
@@ -79,7 +80,7 @@ impl fmt::Display for UrlSegment {
     }
 }
 
-/// A kind, with the name behind a slash if there is one.
+/// A `KIND` or `KIND/NAME` argument.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct ResourceArg {
     pub(super) kind: UrlSegment,
@@ -97,10 +98,15 @@ impl FromStr for ResourceArg {
     }
 }
 
-/// The one name that is given: behind the kind, or on its own.
-pub(super) fn resource_name(resource: &ResourceArg, name: Option<&UrlSegment>) -> Result<Option<UrlSegment>> {
+/// Returns the name from `KIND/NAME` or from the separate argument. Fails if both are given.
+pub(super) fn resource_name(
+    resource: &ResourceArg,
+    name: Option<&UrlSegment>,
+) -> Result<Option<UrlSegment>> {
     match (&resource.name, name) {
-        (Some(_), Some(_)) => Err(usage_error("the name is given twice: write KIND NAME or KIND/NAME")),
+        (Some(_), Some(_)) => {
+            Err(usage_error("the name is given twice: use KIND NAME or KIND/NAME"))
+        }
         (inline, separate) => Ok(inline.as_ref().or(separate).cloned()),
     }
 }
@@ -110,7 +116,7 @@ impl Args {
         let name = resource_name(&self.kind, self.name.as_ref())?;
         let all = self.kind.kind.0.eq_ignore_ascii_case(ALL_KINDS);
         if all && name.is_some() {
-            return Err(usage_error("a name belongs to one kind: write KIND NAME"));
+            return Err(usage_error("a name requires a specific kind: use KIND NAME"));
         }
         let api = AdminClient::for_target(&self.target)?;
         let documents = match name {
@@ -130,15 +136,16 @@ fn fetch_all_kinds(api: &AdminClient) -> Result<Vec<ResourceDocument>> {
     Ok(documents)
 }
 
-/// All resources of a kind.
+/// Fetches all resources of a kind.
 fn fetch_all(api: &AdminClient, kind: &str) -> Result<Vec<ResourceDocument>> {
     let (mut documents, mut after) = (Vec::new(), None::<String>);
     loop {
-        let request = AdminRequest::get(&format!("/v1/resources/{kind}")).query("limit", Some(PAGE_SIZE));
+        let request =
+            AdminRequest::get(&format!("/v1/resources/{kind}")).query("limit", Some(PAGE_SIZE));
         let page: ResourcePage = api.send(&request.query("after", after.as_deref()))?;
         let more = !page.items.is_empty();
         documents.extend(page.items);
-        // a page that does not lead on would be asked for again and again
+        // Stop if the cursor does not advance, to avoid an endless loop.
         match page.next.filter(|next| more && after.as_ref() != Some(next)) {
             Some(next) => after = Some(next),
             None => return Ok(documents),
@@ -161,30 +168,39 @@ fn render(documents: &[ResourceDocument], format: GetFormat) -> Result<String> {
     }
 }
 
-/// A row for each document, with a column for each field of `spec` when they are of one kind.
+/// Renders one row per document. If all have the same kind, each `spec` field gets a column.
 fn table(documents: &[ResourceDocument]) -> String {
     let kinds: BTreeSet<&str> = documents.iter().map(|document| document.kind.as_str()).collect();
     if kinds.len() != 1 {
         let mut table = TextTable::new(["KIND", "NAME", "SPEC"]);
         for document in documents {
-            let fields: Vec<String> =
-                document.spec.iter().map(|(field, value)| format!("{field}={}", cell(value))).collect();
-            table.row([document.kind.to_lowercase(), document.metadata.name.clone(), fields.join(" ")]);
+            let fields: Vec<String> = document
+                .spec
+                .iter()
+                .map(|(field, value)| format!("{field}={}", cell(value)))
+                .collect();
+            table.row([
+                document.kind.to_lowercase(),
+                document.metadata.name.clone(),
+                fields.join(" "),
+            ]);
         }
         return table.to_string();
     }
-    let fields: BTreeSet<&String> = documents.iter().flat_map(|document| document.spec.keys()).collect();
+    let fields: BTreeSet<&String> =
+        documents.iter().flat_map(|document| document.spec.keys()).collect();
     let header = std::iter::once("NAME".to_owned()).chain(fields.iter().map(|field| column(field)));
     let mut table = TextTable::without_header();
     table.add(header);
     for document in documents {
-        let cells = fields.iter().map(|field| document.spec.get(*field).map(cell).unwrap_or_default());
+        let cells =
+            fields.iter().map(|field| document.spec.get(*field).map(cell).unwrap_or_default());
         table.add(std::iter::once(document.metadata.name.clone()).chain(cells));
     }
     table.to_string()
 }
 
-/// `mergeNamespaces` as the name of a column: `MERGE-NAMESPACES`.
+/// Converts a field name to a column heading: `mergeNamespaces` becomes `MERGE-NAMESPACES`.
 fn column(field: &str) -> String {
     let mut name = String::new();
     for c in field.chars() {
@@ -196,7 +212,7 @@ fn column(field: &str) -> String {
     name
 }
 
-/// A value as one cell.
+/// Formats a value as one cell.
 fn cell(value: &Value) -> String {
     match value {
         Value::Null => String::new(),
@@ -230,7 +246,10 @@ mod tests {
     }
 
     fn documents() -> Vec<ResourceDocument> {
-        let spec = json!({ "mergeNamespaces": "*", "stale": { "ejectAfter": "1m 30s" }, "paused": false, "transit": true });
+        let spec = json!({
+            "mergeNamespaces": "*", "stale": { "ejectAfter": "1m 30s" }, "paused": false,
+            "transit": true
+        });
         vec![
             document("Service", "orders.shop", json!({ "ports": ["80/http", "443/tcp"] })),
             document("Export", "orders.shop", json!({ "to": ["*"] })),
@@ -272,10 +291,9 @@ NAME  MERGE-NAMESPACES  PAUSED  STALE              TRANSIT
 phx   *                 false   ejectAfter:1m 30s  true
 lhr   -                 -       serve-last         -";
         assert_eq!(table(&all[3..]), expected);
-        assert!(
-            table(&all)
-                .starts_with("KIND     NAME         SPEC\nservice  orders.shop  ports=80/http,443/tcp\n")
-        );
+        assert!(table(&all).starts_with(
+            "KIND     NAME         SPEC\nservice  orders.shop  ports=80/http,443/tcp\n"
+        ));
         assert_eq!(render(&all[1..2], GetFormat::Name).unwrap(), "export/orders.shop");
     }
 

@@ -1,4 +1,5 @@
-//! `causeway import-config`: the configuration of another mesh as documents. No gateway is asked.
+//! `causeway import-config`: converts another mesh's configuration to documents, without contacting
+//! a gateway.
 
 use super::documents::{FileArgs, SourceDocument};
 use super::usage_error;
@@ -10,10 +11,10 @@ use clap::ValueEnum;
 use serde_json::Value;
 use std::process::ExitCode;
 
-/// Which mesh the configuration is of.
+/// The mesh to convert from.
 #[derive(Debug, clap::Subcommand)]
 pub(crate) enum Command {
-    /// Convert VirtualServices, DestinationRules and AuthorizationPolicies of Istio
+    /// Convert Istio VirtualServices, DestinationRules and AuthorizationPolicies
     Istio(IstioImportArgs),
 }
 
@@ -25,43 +26,41 @@ impl Command {
     }
 }
 
-const ISTIO_HELP: &str = "\
-VirtualServices and DestinationRules become routes, AuthorizationPolicies become access policies. Give all objects of a namespace at once, \
-with its Services and Deployments: they tell which Services a selector or a subset means. Nothing is changed anywhere.
+const ISTIO_HELP: &str = "VirtualServices and DestinationRules become routes, and \
+    AuthorizationPolicies become access policies. Pass all objects of a namespace together, \
+    including its Services and Deployments, which are needed to resolve selectors and subsets. No \
+    cluster is modified.\n\nAnything without an equivalent is listed on standard error with an \
+    alternative. `not converted` marks a skipped object, `left out` a skipped field, and `note` is \
+    informational. A converted access policy never allows more than its source, but a service \
+    without a policy accepts all clients. The exit code is 1 if anything was left out or not \
+    converted.\n\nExamples:\n  causeway import-config istio -f istio.yaml | causeway apply -f - \
+    --dry-run\n  kubectl -n shop get vs,dr,authorizationpolicy,requestauthentication,svc,deploy \
+    \\\n      -o yaml | causeway import-config istio -f - -o kubernetes > shop.yaml";
 
-What has no counterpart is listed on standard error, with what to do instead. `not converted` is an object of which nothing was made, `left out` \
-a field that the rest goes without, `note` something that is only worth knowing. No access policy allows more than what it was made of; \
-without one, everybody may call. The exit code is 1 if something was left out or not converted.
+/// Suggested fix when the input has no objects.
+const INPUT_HINT: &str = "pass the output of `kubectl get \
+    virtualservices,destinationrules,authorizationpolicies -o yaml`";
 
-Examples:
-  causeway import-config istio -f istio.yaml | causeway apply -f - --dry-run
-  kubectl -n shop get vs,dr,authorizationpolicy,requestauthentication,svc,deploy \\
-      -o yaml | causeway import-config istio -f - -o kubernetes > shop.yaml";
-
-/// What to try where there is no object.
-const INPUT_HINT: &str =
-    "give what `kubectl get virtualservices,destinationrules,authorizationpolicies -o yaml` prints";
-
-/// What to convert, and what the objects do not say.
+/// The input files, and settings that the objects do not contain.
 #[derive(Debug, clap::Args)]
 #[command(after_help = ISTIO_HELP)]
 pub(crate) struct IstioImportArgs {
     #[command(flatten)]
     files: FileArgs,
-    /// The namespace of objects that do not say one
+    /// The namespace for objects that do not specify one
     #[arg(short = 'n', long, value_name = "NS", default_value = "default")]
     namespace: String,
-    /// The namespace whose policies are for the whole mesh
+    /// The namespace whose policies apply to the whole mesh
     #[arg(long, value_name = "NS", default_value = "istio-system")]
     root_namespace: String,
-    /// The trust domain of Istio
+    /// The Istio trust domain
     #[arg(long, value_name = "DOMAIN", default_value = "cluster.local")]
     trust_domain: String,
-    /// The cluster of the callers that policies allow, with at most one * [default: this one and all that are
-    /// linked]
+    /// The cluster whose clients the policies allow, with at most one * [default: this cluster and
+    /// all linked clusters]
     #[arg(long, value_name = "PATTERN")]
     cluster: Option<String>,
-    /// What to print
+    /// Output format
     #[arg(short = 'o', long = "output", value_enum, value_name = "FORMAT", default_value_t)]
     format: ImportFormat,
 }
@@ -78,7 +77,7 @@ enum ImportFormat {
 impl IstioImportArgs {
     fn run(&self) -> Result<ExitCode> {
         if self.files.is_empty() {
-            return Err(usage_error("name the objects with -f FILE, or - for standard input"));
+            return Err(usage_error("no objects given: use -f FILE, or -f - for standard input"));
         }
         let found = self.files.read().map_err(|error| match error.downcast::<CliError>() {
             Ok(failure) if failure.reason == "no-documents" => {
@@ -89,17 +88,20 @@ impl IstioImportArgs {
         })?;
         let conversion = self.convert(&found);
         if conversion.objects == 0 && conversion.findings.is_empty() {
-            let failure = CliError::new("no-documents", "there is no object of Istio in these files");
+            let failure = CliError::new("no-documents", "no Istio objects found in these files");
             return Err(failure.fix(INPUT_HINT).into());
         }
         output::print(&render(&conversion.documents, self.format)?)?;
         finding_lines(&conversion, &found).iter().for_each(|line| output::note(line));
         if self.cluster.is_none() && conversion.documents.iter().any(allows_named_callers) {
             output::note(
-                "note: access policies allow callers of this cluster, and those of the same names in linked ones that a service is exported to; --cluster names one",
+                "note: access policies allow clients in this cluster, and clients with the same \
+                 names in linked clusters that the service is exported to; use --cluster to \
+                 restrict this",
             );
         }
-        let complete = conversion.findings.iter().all(|finding| finding.effect == FindingEffect::Note);
+        let complete =
+            conversion.findings.iter().all(|finding| finding.effect == FindingEffect::Note);
         Ok(if complete { ExitCode::SUCCESS } else { ExitCode::FAILURE })
     }
 
@@ -115,7 +117,7 @@ impl IstioImportArgs {
     }
 }
 
-/// The documents in that format.
+/// Renders the documents in `format`.
 fn render(documents: &[ConvertedDocument], format: ImportFormat) -> Result<String> {
     let value = match format {
         ImportFormat::Yaml => ConvertedDocument::to_document,
@@ -126,7 +128,7 @@ fn render(documents: &[ConvertedDocument], format: ImportFormat) -> Result<Strin
     Ok(texts.context("cannot write YAML")?.join("---\n"))
 }
 
-/// What is to be said of the objects, each with its file and line.
+/// Formats each finding with its file and line.
 fn finding_lines(conversion: &Conversion, found: &[SourceDocument]) -> Vec<String> {
     let line = |finding: &causeway_istio::ConversionFinding| {
         let location = found
@@ -137,7 +139,7 @@ fn finding_lines(conversion: &Conversion, found: &[SourceDocument]) -> Vec<Strin
     conversion.findings.iter().map(line).collect()
 }
 
-/// Whether a policy allows callers by their names.
+/// Whether a policy has an allow rule that names clients.
 fn allows_named_callers(document: &ConvertedDocument) -> bool {
     let rules = document.spec.get("rules").and_then(Value::as_array).into_iter().flatten();
     document.kind == "AccessPolicy"
@@ -209,7 +211,8 @@ spec:
         let conversion = args.convert(&found);
         let [line] = &finding_lines(&conversion, &found)[..] else { panic!("{conversion:?}") };
         let start = format!(
-            "{}:8: AuthorizationPolicy shop/office: spec.rules[0].from[0].source.ipBlocks [\"10.0.0.0/8\"]: not converted: ",
+            "{}:8: AuthorizationPolicy shop/office: spec.rules[0].from[0].source.ipBlocks \
+             [\"10.0.0.0/8\"]: not converted: ",
             file.path().display()
         );
         assert!(line.starts_with(&start), "{line}");

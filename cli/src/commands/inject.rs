@@ -11,28 +11,24 @@ use causeway_inject::{Error, InjectionResult, InjectionSettings, PinSource, inje
 use clap::builder::NonEmptyStringValueParser;
 use serde_json::Value;
 
-/// Add a sidecar to the pods in Kubernetes manifests, and print them
+/// Add a sidecar to the pods in Kubernetes manifests and print the result
 #[derive(Debug, clap::Args)]
-#[command(after_help = "\
-With --kube-context a pod gets the sidecar that the webhook of that installation would
-add: its image, its resources, and the pin of the cluster. The controller says what it
-serves.
-
-Without, it serves what the Services among the manifests select, and what its annotation
-causeway.mesh/serve says. It joins by its service account: the cluster needs an
-attestor (causeway explain attestor), and the pod's namespace a ConfigMap with the pin
-(causeway ca pin). The image has causeway, nft and ip.
-
-Examples:
-  causeway inject -f shop.yaml --kube-context phx |
-      kubectl --context phx apply -f -
-  causeway inject -f shop.yaml --image IMAGE | kubectl apply -f -
-  kubectl -n shop get deploy,svc -o yaml |
-      causeway inject -f - -n shop --image IMAGE | kubectl apply -f -")]
+#[command(
+    after_help = "With --kube-context, each pod gets the sidecar that the installation's webhook \
+        would add, with the same image, resources and cluster pin. The controller assigns its \
+        services.\n\nWithout it, a pod serves the Services in the manifests that select it, plus \
+        those in its causeway.mesh/serve annotation. It joins with its service account, so the \
+        cluster needs an attestor (causeway explain attestor), and the pod's namespace needs a \
+        ConfigMap with the pin (causeway ca pin). The image must contain causeway, nft and ip.\n\n\
+        Examples:\n  causeway inject -f shop.yaml --kube-context phx |\n      kubectl --context \
+        phx apply -f -\n  causeway inject -f shop.yaml --image IMAGE | kubectl apply -f -\n  \
+        kubectl -n shop get deploy,svc -o yaml |\n      causeway inject -f - -n shop --image IMAGE \
+        | kubectl apply -f -"
+)]
 pub(crate) struct Args {
     #[command(flatten)]
     files: FileArgs,
-    /// The image with causeway, nft and ip [default: with --kube-context that of the installation]
+    /// The image with causeway, nft and ip [default: the installation's image, with --kube-context]
     #[arg(
         long,
         value_name = "IMAGE",
@@ -40,20 +36,20 @@ pub(crate) struct Args {
         required_unless_present = "kube_context"
     )]
     image: Option<String>,
-    /// The namespace of manifests that do not say one
+    /// The namespace for manifests that do not specify one
     #[arg(short = 'n', long, value_name = "NS", default_value = "default")]
     namespace: String,
-    /// The ConfigMap of each namespace whose key `pin` is what `causeway ca pin` prints [default: causeway,
-    /// or none with --kube-context]
+    /// The ConfigMap in each namespace whose `pin` key holds the output of `causeway ca pin`
+    /// [default: causeway, or none with --kube-context]
     #[arg(long, value_name = "CONFIGMAP")]
     pin_config_map: Option<String>,
-    /// For whom the pods' service-account tokens are, as the attestor has it
+    /// The audience of the pods' service account tokens; must match the attestor
     #[arg(long, value_name = "AUDIENCE", default_value = "causeway")]
     audience: String,
-    /// The Kubernetes cluster whose installation says what sidecars get, by its context in the kubeconfig
+    /// The kubeconfig context of the installation to take sidecar settings from
     #[arg(long, value_name = "CONTEXT")]
     kube_context: Option<String>,
-    /// The namespace that Causeway is installed in there
+    /// The Kubernetes namespace where Causeway is installed
     #[arg(long, value_name = "NS", default_value = "causeway-system", requires = "kube_context")]
     kube_namespace: String,
 }
@@ -61,38 +57,46 @@ pub(crate) struct Args {
 impl Args {
     pub(crate) fn run(self) -> Result<()> {
         if self.files.is_empty() {
-            return Err(super::usage_error("name the manifests with -f FILE, or - for standard input"));
+            return Err(super::usage_error(
+                "no manifests given: use -f FILE, or -f - for standard input",
+            ));
         }
         let found = self.files.read().map_err(|error| match error.downcast::<CliError>() {
             Ok(failure) if failure.reason == "no-documents" => {
-                let fix = "give Kubernetes manifests, such as `kubectl get deploy,svc -o yaml` prints";
+                let fix = "pass Kubernetes manifests, such as the output of `kubectl get \
+                    deploy,svc -o yaml`";
                 CliError { fixes: vec![fix.to_owned()], ..failure }.into()
             }
             Ok(failure) => failure.into(),
             Err(error) => error,
         })?;
-        let mut manifests: Vec<Value> = found.iter().map(super::documents::SourceDocument::value).collect();
+        let mut manifests: Vec<Value> =
+            found.iter().map(super::documents::SourceDocument::value).collect();
         let settings = self.settings()?;
         let inject = if self.kube_context.is_some() { inject_without_services } else { inject };
-        let injected = inject(&mut manifests, &self.namespace, &settings).map_err(|(workload, error)| {
-            CliError::new("pod-invalid", format!("{workload} cannot get a sidecar")).cause(error.to_string())
-        })?;
+        let injected =
+            inject(&mut manifests, &self.namespace, &settings).map_err(|(workload, error)| {
+                CliError::new("pod-invalid", format!("cannot add a sidecar to {workload}"))
+                    .cause(error.to_string())
+            })?;
         for one in &injected {
             if let Some(reason) = &one.skipped {
                 output::note(&format!("{} gets no sidecar: {reason}", one.workload));
             }
         }
         if injected.is_empty() {
-            output::note("there is no pod in these manifests: they are printed as they are");
+            output::note("no pods found in these manifests: printing them unchanged");
         }
         let texts: Result<Vec<String>, _> = manifests.iter().map(serde_saphyr::to_string).collect();
         output::print(texts?.join("---\n").trim_end())
     }
 
-    /// What sidecars get. A flag wins over what the installation says.
+    /// Builds the injection settings. Flags override the installation's values.
     fn settings(&self) -> Result<InjectionSettings> {
         let mut settings = match &self.kube_context {
-            Some(context) => installation::settings(Kubectl { context, namespace: &self.kube_namespace })?,
+            Some(context) => {
+                installation::settings(Kubectl { context, namespace: &self.kube_namespace })?
+            }
             None => InjectionSettings::default(),
         };
         if let Some(image) = &self.image {
@@ -105,17 +109,17 @@ impl Args {
         if self.kube_context.is_some() && settings.image.is_empty() {
             return Err(CliError::new(
                 "image-unknown",
-                "the installation does not say which image sidecars have",
+                "the installation does not specify a sidecar image",
             )
-            .fix("give --image")
+            .fix("pass --image")
             .into());
         }
         Ok(settings)
     }
 }
 
-/// Adds a sidecar to each pod without regard to the Services beside it: the controller of an installation
-/// says what pods serve, and says it again when Services change.
+/// Adds a sidecar to each pod, ignoring the Services in the manifests. The installation's
+/// controller assigns services and keeps them up to date.
 fn inject_without_services(
     manifests: &mut [Value],
     namespace: &str,
@@ -159,11 +163,15 @@ mod tests {
     #[test]
     fn an_image_is_needed_where_no_installation_has_one() {
         let given = parse("-f - --image causeway:1").unwrap().settings().unwrap();
-        let expected = InjectionSettings { image: "causeway:1".to_owned(), ..InjectionSettings::default() };
+        let expected =
+            InjectionSettings { image: "causeway:1".to_owned(), ..InjectionSettings::default() };
         assert_eq!(given, expected);
         let other = parse("-f - --image causeway:1 --pin-config-map pin --audience mesh").unwrap();
         let other = other.settings().unwrap();
-        assert_eq!((other.pin, other.audience.as_str()), (PinSource::ConfigMap("pin".to_owned()), "mesh"));
+        assert_eq!(
+            (other.pin, other.audience.as_str()),
+            (PinSource::ConfigMap("pin".to_owned()), "mesh")
+        );
         assert!(parse("-f -").unwrap_err().to_string().contains("--image"));
         assert!(parse("-f - --kube-context phx").is_ok());
     }
@@ -171,7 +179,8 @@ mod tests {
     #[test]
     fn with_a_controller_the_services_beside_a_pod_say_nothing() {
         let pod = json!({
-            "kind": "Pod", "apiVersion": "v1", "metadata": { "name": "a", "labels": { "app": "a" } },
+            "kind": "Pod", "apiVersion": "v1",
+            "metadata": { "name": "a", "labels": { "app": "a" } },
             "spec": { "containers": [{ "name": "app" }] },
         });
         let service = json!({
@@ -179,7 +188,8 @@ mod tests {
             "spec": { "selector": { "app": "a" }, "ports": [{ "port": 80 }] },
         });
         let list = || [json!({ "kind": "List", "apiVersion": "v1", "items": [pod, service] })];
-        let settings = InjectionSettings { image: "causeway:1".to_owned(), ..InjectionSettings::default() };
+        let settings =
+            InjectionSettings { image: "causeway:1".to_owned(), ..InjectionSettings::default() };
         let (mut alone, mut together) = (list(), list());
         assert_eq!(inject_without_services(&mut alone, "shop", &settings).unwrap().len(), 1);
         inject(&mut together, "shop", &settings).unwrap();

@@ -1,4 +1,4 @@
-//! `causeway link`: the agreements with other clusters.
+//! `causeway link`: manages links to other clusters.
 
 mod create;
 
@@ -10,7 +10,8 @@ use crate::failure::CliError;
 use crate::output::{self, OutputArgs, TextTable, instant, list, relative, rtt, seconds, yes_no};
 use anyhow::{Context, Result};
 use causeway_gateway::admin::api::{
-    self, AcceptInviteRequest, CreatedToken, InviteRequest, LinkInfo, LinkPolicyRequest, StalePolicyInfo,
+    self, AcceptInviteRequest, CreatedToken, InviteRequest, LinkInfo, LinkPolicyRequest,
+    StalePolicyInfo,
 };
 use causeway_gateway::admin::pluralize;
 use causeway_model::{ClusterName, Label};
@@ -19,35 +20,36 @@ use causeway_wire::join_token::{LinkToken, MAX_TOKEN};
 use std::io::Read;
 use std::time::{Duration, Instant, SystemTime};
 
-/// How long an acceptance may take: the gateway has to reach the other cluster first.
+/// Timeout for accepting an invitation. The gateway must reach the other cluster first.
 const ACCEPT_TIMEOUT: Duration = Duration::from_secs(30);
-/// How long a new link may take to come up until it is shown as it is: some round trips between the clusters, and a round of probes.
+/// Time to wait for a new link to come up: several round trips between the clusters and one round
+/// of probes.
 const LINK_UP_TIMEOUT: Duration = Duration::from_secs(5);
-/// How often it is looked at meanwhile.
+/// Poll interval while waiting for a new link.
 const POLL_INTERVAL: Duration = Duration::from_millis(50);
-/// The state of a link that works.
+/// The state of a working link.
 const STATE_UP: &str = "up";
 
-/// What `causeway link` can do.
+/// Subcommands of `causeway link`.
 #[derive(Debug, clap::Subcommand)]
 pub(crate) enum Command {
-    /// Link two clusters that you may both change
+    /// Link two clusters that you both administer
     Create(create::LinkCreateArgs),
-    /// Make a token with which another cluster links to this one
+    /// Create a token that lets another cluster link to this one
     Invite(LinkInviteArgs),
-    /// Link to the cluster that made a token
+    /// Link to the cluster that issued a token
     Accept(LinkAcceptArgs),
     /// List the linked clusters
     List(LinkListArgs),
     /// Show a link: gateways, paths, refused offers, root certificates
     Show(LinkShowArgs),
-    /// Stop sharing services over a link for a while; connections that stand go on
+    /// Temporarily stop sharing services over a link; established connections continue
     Pause(LinkPauseArgs),
-    /// Share services over a paused link again
+    /// Resume sharing services over a paused link
     Resume(LinkResumeArgs),
     /// Change how the services of a linked cluster are used
     Set(LinkSetArgs),
-    /// End a link at once: nothing of that cluster is trusted or carried any more
+    /// Remove a link immediately: the other cluster is no longer trusted and its traffic is dropped
     Remove(LinkRemoveArgs),
 }
 
@@ -67,14 +69,10 @@ impl Command {
     }
 }
 
-const INVITE_HELP: &str = "\
-Only the token goes to standard output. It holds addresses of this cluster's gateways, the fingerprint of its root \
-certificate and a secret that works once: hand it over as you would a password.
-
-Examples:
-  causeway link invite --for phx > token
-  causeway link accept - < token                # in phx
-  causeway link invite --context iad --ttl 5m";
+const INVITE_HELP: &str = "Only the token is printed to standard output. It contains this \
+    cluster's gateway addresses, its root certificate fingerprint and a single-use secret. Treat \
+    it like a password.\n\nExamples:\n  causeway link invite --for phx > token\n  causeway link \
+    accept - < token                # in phx\n  causeway link invite --context iad --ttl 5m";
 
 #[derive(Debug, clap::Args)]
 #[command(after_help = INVITE_HELP)]
@@ -82,7 +80,7 @@ pub(crate) struct LinkInviteArgs {
     /// The only cluster that may accept [default: any]
     #[arg(long = "for", value_name = "CLUSTER")]
     for_cluster: Option<ClusterName>,
-    /// For how long it may be accepted
+    /// How long the token is valid
     #[arg(long, value_name = "DURATION", default_value = "15m")]
     ttl: ConfigDuration,
     #[command(flatten)]
@@ -93,24 +91,25 @@ impl LinkInviteArgs {
     fn run(&self) -> Result<()> {
         let for_cluster = self.for_cluster.as_ref().map(ToString::to_string);
         let body = InviteRequest { for_cluster, ttl_seconds: Some(whole_seconds(self.ttl)?) };
-        let created: CreatedToken = AdminClient::for_target(&self.target)?.post("/v1/links/invite", &body)?;
+        let created: CreatedToken =
+            AdminClient::for_target(&self.target)?.post("/v1/links/invite", &body)?;
         let invitee = body.for_cluster.as_deref().unwrap_or("any cluster");
         let until = relative(created.expires_at, SystemTime::now());
-        output::note(&format!("# link token {} for {invitee}, works once, until {until}", created.id));
+        output::note(&format!(
+            "# link token {} for {invitee}, single use, valid until {until}",
+            created.id
+        ));
         output::note("# in the other cluster: causeway link accept - < FILE");
         output::print(&created.token)
     }
 }
 
-const ACCEPT_HELP: &str = "\
-The two clusters swap trust bundles, gateway addresses and export summaries. Nothing is exported by it: see \
-`causeway export`. Where both have a service of the same name, it is merged only in the namespaces that the link allows, \
-and definitions of this cluster win.
-
-Examples:
-  causeway link accept - < token
-  ssh iad-1 causeway link invite --for phx | causeway link accept -
-  causeway link accept - --merge-namespace shop < token";
+const ACCEPT_HELP: &str = "The two clusters exchange trust bundles, gateway addresses and export \
+    summaries. This does not export any service: see `causeway export`. Services with the same \
+    name in both clusters are merged only in the namespaces that the link allows, and this \
+    cluster's definitions take precedence.\n\nExamples:\n  causeway link accept - < token\n  ssh \
+    iad-1 causeway link invite --for phx | causeway link accept -\n  causeway link accept - \
+    --merge-namespace shop < token";
 
 #[derive(Debug, clap::Args)]
 #[command(after_help = ACCEPT_HELP)]
@@ -118,8 +117,8 @@ pub(crate) struct LinkAcceptArgs {
     /// The token, or - to read it from standard input
     #[arg(value_name = "TOKEN")]
     token: String,
-    /// A namespace in which the other cluster's services join local ones of the same name; may be given many times
-    /// [default: every namespace]
+    /// A namespace in which the other cluster's services merge with local ones of the same name;
+    /// repeatable [default: every namespace]
     #[arg(long = "merge-namespace", value_name = "NAMESPACE")]
     merge_namespaces: Vec<Label>,
     #[command(flatten)]
@@ -130,26 +129,34 @@ pub(crate) struct LinkAcceptArgs {
 
 impl LinkAcceptArgs {
     fn run(&self) -> Result<()> {
-        let token = if self.token == "-" { read_token(std::io::stdin())? } else { self.token.clone() };
-        let parsed: LinkToken = token.parse().map_err(|error: causeway_wire::join_token::TokenError| {
-            CliError::new(error.reason(), error.to_string())
-                .fix("make a token with `causeway link invite` in the other cluster")
-        })?;
+        let token =
+            if self.token == "-" { read_token(std::io::stdin())? } else { self.token.clone() };
+        let parsed: LinkToken =
+            token.parse().map_err(|error: causeway_wire::join_token::TokenError| {
+                CliError::new(error.reason(), error.to_string())
+                    .fix("create a token with `causeway link invite` in the other cluster")
+            })?;
         let namespaces: Vec<_> = self.merge_namespaces.iter().map(ToString::to_string).collect();
-        let body =
-            AcceptInviteRequest { token, merge_namespaces: (!namespaces.is_empty()).then_some(namespaces) };
+        let body = AcceptInviteRequest {
+            token,
+            merge_namespaces: (!namespaces.is_empty()).then_some(namespaces),
+        };
         let request = AdminRequest::post("/v1/links/accept", &body)?.timeout(ACCEPT_TIMEOUT);
         let api = AdminClient::for_target(&self.target)?;
         let sent = api.send(&request);
         let created: LinkInfo =
-            sent.with_context(|| format!("no link to {} was made", parsed.core.cluster))?;
+            sent.with_context(|| format!("cannot link to {}", parsed.core.cluster))?;
         let link = wait_until_up(&api, created);
         self.output.show(&link, details)?;
         output::note(&if link.state == STATE_UP {
-            format!("# linked to {}; offer it a service with `causeway export SERVICE`", link.cluster)
+            format!(
+                "# linked to {}; export a service to it with `causeway export SERVICE`",
+                link.cluster
+            )
         } else {
             format!(
-                "# linked to {0}, but none of its gateways answers yet: `causeway link show {0}` says when one does, `causeway check` why not",
+                "# linked to {0}, but none of its gateways responds yet: follow it with `causeway \
+                 link show {0}`, or diagnose it with `causeway check`",
                 link.cluster
             )
         });
@@ -157,7 +164,7 @@ impl LinkAcceptArgs {
     }
 }
 
-/// The new link once it is up, or as it is after [`LINK_UP_TIMEOUT`].
+/// Polls the new link until it is up or [`LINK_UP_TIMEOUT`] elapses, and returns its latest state.
 fn wait_until_up(api: &AdminClient, mut link: LinkInfo) -> LinkInfo {
     let path = format!("/v1/links/{}", link.cluster);
     let deadline = Instant::now() + LINK_UP_TIMEOUT;
@@ -165,30 +172,31 @@ fn wait_until_up(api: &AdminClient, mut link: LinkInfo) -> LinkInfo {
         std::thread::sleep(POLL_INTERVAL);
         match api.get(&path) {
             Ok(now) => link = LinkInfo { warnings: link.warnings, ..now },
-            // the link is made whatever becomes of the question
+            // The link exists even if polling fails.
             Err(_) => break,
         }
     }
     link
 }
 
-/// A token from a file or pipe.
+/// Reads a token from a file or pipe.
 fn read_token(input: impl Read) -> Result<String> {
     let mut text = String::new();
-    // with room for the white space around it
+    // Allow for surrounding whitespace.
     let limit = MAX_TOKEN as u64 + 1024;
-    input.take(limit).read_to_string(&mut text).context("cannot read the token from standard input")?;
+    input
+        .take(limit)
+        .read_to_string(&mut text)
+        .context("cannot read the token from standard input")?;
     Ok(text.trim().to_owned())
 }
 
-const LIST_HELP: &str = "\
-STATE is up (through other clusters, if some are named), stale (silent: what it offers is used last, or as `causeway link set` says), down (none of its gateways answers), paused, or \
-one-way: packets between some two gateways arrive in one direction only, and no two gateways hear each other. While some do, the \
-link is up, and `causeway link show` tells which pairs are not.
-
-Examples:
-  causeway link list
-  causeway link list -o json";
+const LIST_HELP: &str = "STATE is up (with \"via\" if it goes through other clusters), stale \
+    (unresponsive: its services are used last, or as configured with `causeway link set`), down \
+    (none of its gateways responds), paused, or one-way (some gateway pair delivers packets in \
+    only one direction, and no pair works in both). As long as one pair works, the link is up, and \
+    `causeway link show` lists the pairs that do not.\n\nExamples:\n  causeway link list\n  \
+    causeway link list -o json";
 
 #[derive(Debug, clap::Args)]
 #[command(after_help = LIST_HELP)]
@@ -204,8 +212,9 @@ impl LinkListArgs {
 }
 
 fn table(links: &[LinkInfo]) -> String {
-    let mut table =
-        TextTable::new(["CLUSTER", "STATE", "STALE", "REGION", "GATEWAYS", "IMPORTS", "EXPORTS", "RELEASE"]);
+    let mut table = TextTable::new([
+        "CLUSTER", "STATE", "STALE", "REGION", "GATEWAYS", "IMPORTS", "EXPORTS", "RELEASE",
+    ]);
     for link in links {
         let answering = link.gateways.iter().filter(|gateway| gateway.ports.0 > 0).count();
         table.row([
@@ -222,7 +231,7 @@ fn table(links: &[LinkInfo]) -> String {
     table.to_string()
 }
 
-/// Whether the link works, and through whom if not directly.
+/// The link's state, with any transit clusters.
 fn state(link: &LinkInfo) -> String {
     if link.via.is_empty() {
         link.state.clone()
@@ -231,15 +240,14 @@ fn state(link: &LinkInfo) -> String {
     }
 }
 
-const SHOW_HELP: &str = "\
-Via names the clusters that traffic passes through while none of the linked cluster's gateways answers directly. PORTS is how many of our source ports that gateway answers, RTT what its probes take. The rest is of control connections between \
-the gateway that is asked and that one: CTL RTT what heartbeats take, LOSS IN and LOSS OUT what was lost of its and of ours in the last 20 s \
-(of those that go over a stream, as they do where datagrams are not allowed, none is while the connection lives). VERDICT is what \
-both ends say: up, silent, or which direction is lost; nothing without a connection.
-
-Examples:
-  causeway link show phx
-  causeway link show phx -o yaml";
+const SHOW_HELP: &str = "\"via\" lists the transit clusters used while none of the linked \
+    cluster's gateways responds directly. PORTS is how many of our source ports get probe replies \
+    from that gateway, and RTT is the probe round-trip time. The other columns describe the \
+    control connection between the responding gateway and that one. CTL RTT is the heartbeat \
+    round-trip time. LOSS IN and LOSS OUT are the heartbeat loss in each direction over the last \
+    20 s (always zero if datagrams are unavailable and heartbeats use a stream). VERDICT is the \
+    status according to both ends: up, silent, or the direction that is lost. It is empty without \
+    a connection.\n\nExamples:\n  causeway link show phx\n  causeway link show phx -o yaml";
 
 #[derive(Debug, clap::Args)]
 #[command(after_help = SHOW_HELP)]
@@ -275,7 +283,8 @@ fn details(link: &LinkInfo) -> String {
     summary.field("roots, SHA-256", list(&link.roots));
     summary.field("release", link.release.clone().unwrap_or_default());
     let paused = [(link.paused, "here"), (link.peer_paused, "by the linked cluster")];
-    let paused: Vec<&str> = paused.iter().filter(|(paused, _)| *paused).map(|(_, by)| *by).collect();
+    let paused: Vec<&str> =
+        paused.iter().filter(|(paused, _)| *paused).map(|(_, by)| *by).collect();
     summary.field("paused", paused.join(", "));
     summary.field("transit", if link.transit { "on" } else { "off" });
     summary.field("merges in", list(&link.merge_namespaces));
@@ -293,7 +302,8 @@ fn details(link: &LinkInfo) -> String {
         summary.field("refused offer", refused.as_str());
     }
     let mut gateways = TextTable::new([
-        "GATEWAY", "ADDRESS", "PORTS", "RTT", "CONTROL", "CTL RTT", "LOSS IN", "LOSS OUT", "VERDICT",
+        "GATEWAY", "ADDRESS", "PORTS", "RTT", "CONTROL", "CTL RTT", "LOSS IN", "LOSS OUT",
+        "VERDICT",
     ]);
     for gateway in &link.gateways {
         let (answering, all) = gateway.ports;
@@ -312,17 +322,14 @@ fn details(link: &LinkInfo) -> String {
     format!("{summary}\n\n{gateways}")
 }
 
-/// A share in percent; empty for none.
+/// Formats a percentage. Empty for `None`.
 fn percent(share: Option<u8>) -> String {
     share.map_or_else(String::new, |share| format!("{share}%"))
 }
 
-const PAUSE_HELP: &str = "\
-Neither side offers the other anything while the link is paused on one of them: new connections go to other clusters that offer \
-the service. The control connections stay, and so do connections of applications that stand.
-
-Examples:
-  causeway link pause phx";
+const PAUSE_HELP: &str = "While either side has paused the link, neither offers services to the \
+    other, so new connections go to other clusters that offer the service. Control connections and \
+    established application connections stay open.\n\nExamples:\n  causeway link pause phx";
 
 #[derive(Debug, clap::Args)]
 #[command(after_help = PAUSE_HELP)]
@@ -349,23 +356,24 @@ pub(crate) struct LinkResumeArgs {
 }
 
 fn set_paused(target: &ClusterArgs, cluster: &ClusterName, paused: bool) -> Result<()> {
-    let request = AdminRequest::put(&format!("/v1/links/{cluster}/pause"), &api::PauseRequest { paused })?;
+    let request =
+        AdminRequest::put(&format!("/v1/links/{cluster}/pause"), &api::PauseRequest { paused })?;
     let link: LinkInfo = AdminClient::for_target(target)?.send(&request)?;
-    output::print(&format!("the link to {} is {}", link.cluster, if paused { "paused" } else { "resumed" }))
+    output::print(&format!(
+        "the link to {} is {}",
+        link.cluster,
+        if paused { "paused" } else { "resumed" }
+    ))
 }
 
-const SET_HELP: &str = "\
---stale says what becomes of the cluster's services while the link is silent: serve-last (used when nobody else offers them), \
-eject (30 s later not at all, or as long as --eject-after says) or fence (not from the first moment).
-
-With --transit on at both ends of the links A-B and B-C, clusters A and C reach each other through B while they do not directly, and can \
-be linked through it. B cannot read what passes, and speaks for neither; trust and exports are between A and C.
-
-Examples:
-  causeway link set phx --transit on
-  causeway link set phx --stale eject --eject-after 30s
-  causeway link set phx --merge shop --merge bank
-  causeway link set phx --merge '*'";
+const SET_HELP: &str = "--stale sets how the cluster's services are used while the link is \
+    unresponsive: serve-last (only if no other cluster offers them), eject (the same, until they \
+    are ejected after 30 s or --eject-after) or fence (not at all).\n\nWith --transit on at both \
+    ends of the links A-B and B-C, clusters A and C can reach each other through B when there is \
+    no direct path, and can be linked through it. B cannot read the traffic or impersonate either \
+    side. Trust and exports remain between A and C.\n\nExamples:\n  causeway link set phx \
+    --transit on\n  causeway link set phx --stale eject --eject-after 30s\n  causeway link set phx \
+    --merge shop --merge bank\n  causeway link set phx --merge '*'";
 
 #[derive(Debug, clap::Args)]
 #[command(after_help = SET_HELP)]
@@ -373,16 +381,17 @@ pub(crate) struct LinkSetArgs {
     /// The linked cluster
     #[arg(value_name = "CLUSTER")]
     cluster: ClusterName,
-    /// What becomes of its services while the link is silent
+    /// How its services are used while the link is unresponsive
     #[arg(long, value_enum)]
     stale: Option<StalePolicyArg>,
-    /// After which time of silence they are ejected, with --stale eject
+    /// With --stale eject, how long the link may be unresponsive before its services are ejected
     #[arg(long, value_name = "DURATION", requires = "stale")]
     eject_after: Option<ConfigDuration>,
-    /// A namespace in which its services join local ones of the same name, instead of those before; * stands for all, none for none
+    /// A namespace in which its services merge with local ones of the same name; replaces the
+    /// current list. Use * for all or none for none
     #[arg(long, value_name = "NAMESPACE")]
     merge: Vec<String>,
-    /// Whether packets between it and other clusters may pass through this one, and those of this cluster through it
+    /// Whether this cluster relays packets between it and other clusters, and may use it as a relay
     #[arg(long, value_enum, value_name = "ON|OFF")]
     transit: Option<TransitSwitch>,
     #[command(flatten)]
@@ -393,37 +402,38 @@ pub(crate) struct LinkSetArgs {
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, clap::ValueEnum)]
 enum StalePolicyArg {
-    /// Used when nobody else offers them
+    /// Use them only if no other cluster offers them
     ServeLast,
-    /// So for a while, and then not at all
+    /// Like serve-last at first, then stop using them
     Eject,
-    /// Not used from the first moment
+    /// Stop using them immediately
     Fence,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, clap::ValueEnum)]
 enum TransitSwitch {
-    /// They may
+    /// Allow transit
     On,
-    /// They may not
+    /// Do not allow transit
     Off,
 }
 
 impl LinkSetArgs {
     fn run(&self) -> Result<()> {
         let path = format!("/v1/links/{}/policy", self.cluster);
-        let link: LinkInfo =
-            AdminClient::for_target(&self.target)?.send(&AdminRequest::put(&path, &self.policy()?)?)?;
+        let link: LinkInfo = AdminClient::for_target(&self.target)?
+            .send(&AdminRequest::put(&path, &self.policy()?)?)?;
         self.output.show(&link, details)
     }
 
     fn policy(&self) -> Result<LinkPolicyRequest> {
         let stale = match (self.stale, self.eject_after) {
             (Some(StalePolicyArg::Eject), after) => {
-                let seconds = after.map(whole_seconds).transpose()?.map(u32::try_from).transpose()?;
+                let seconds =
+                    after.map(whole_seconds).transpose()?.map(u32::try_from).transpose()?;
                 Some(StalePolicyInfo::EjectAfter { seconds })
             }
-            (_, Some(_)) => return Err(super::usage_error("--eject-after goes with --stale eject")),
+            (_, Some(_)) => return Err(super::usage_error("--eject-after requires --stale eject")),
             (Some(StalePolicyArg::ServeLast), None) => Some(StalePolicyInfo::ServeLast),
             (Some(StalePolicyArg::Fence), None) => Some(StalePolicyInfo::Fence),
             (None, None) => None,
@@ -435,18 +445,18 @@ impl LinkSetArgs {
         };
         let transit = self.transit.map(|switch| switch == TransitSwitch::On);
         if stale.is_none() && merge_namespaces.is_none() && transit.is_none() {
-            return Err(super::usage_error("nothing to change: give --stale, --merge or --transit"));
+            return Err(super::usage_error(
+                "nothing to change: pass --stale, --merge or --transit",
+            ));
         }
         Ok(LinkPolicyRequest { merge_namespaces, stale, transit })
     }
 }
 
-const REMOVE_HELP: &str = "\
-Connections to that cluster break and its services vanish here at once. The other side is told and removes the link, too;
-if it cannot be reached, it sees the link as down until it is removed there. Nothing is asked.
-
-Examples:
-  causeway link remove phx";
+const REMOVE_HELP: &str = "Connections to that cluster are closed and its services are removed \
+    immediately. The other cluster is notified and removes the link as well. If it is unreachable, \
+    it shows the link as down until the link is removed there. There is no confirmation prompt.\n\n\
+    Examples:\n  causeway link remove phx";
 
 #[derive(Debug, clap::Args)]
 #[command(after_help = REMOVE_HELP)]
@@ -512,7 +522,8 @@ mod tests {
 CLUSTER  STATE  STALE  REGION        GATEWAYS  IMPORTS  EXPORTS  RELEASE
 phx      stale  12s    us-phoenix-1  1/2       3        1        -";
         assert_eq!(table(&[link()]), expected);
-        let through = LinkInfo { state: "up".into(), via: vec!["lhr".into(), "77".into()], ..link() };
+        let through =
+            LinkInfo { state: "up".into(), via: vec!["lhr".into(), "77".into()], ..link() };
         let listed = table(std::slice::from_ref(&through));
         assert!(listed.contains("phx      up via lhr, 77  12s"), "{listed}");
         let shown = details(&through);

@@ -1,4 +1,4 @@
-//! What the verbs that list everything of one kind have in common: their flags, the request and the answer.
+//! Flags and request handling shared by simple list commands.
 
 use crate::api::AdminClient;
 use crate::context::ClusterArgs;
@@ -7,7 +7,7 @@ use anyhow::Result;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
-/// The flags of a verb that lists.
+/// The flags of a list command.
 #[derive(Debug, clap::Args)]
 pub(crate) struct ListingArgs {
     #[command(flatten)]
@@ -17,7 +17,7 @@ pub(crate) struct ListingArgs {
 }
 
 impl ListingArgs {
-    /// Asks for what is at `path` and writes it down; `table` is its form for people.
+    /// Fetches the list at `path` and prints it. `table` renders the table format.
     pub(super) fn show<T>(&self, path: &str, table: impl FnOnce(&[T]) -> String) -> Result<()>
     where
         T: Serialize + DeserializeOwned,

@@ -1,4 +1,4 @@
-//! `causeway policy`: what access policies say.
+//! `causeway policy`: tests access policies and reports dry-run denials.
 
 mod report;
 
@@ -13,12 +13,12 @@ use causeway_gateway::admin::api::{
 use std::collections::BTreeMap;
 use std::process::ExitCode;
 
-/// What `causeway policy` can do.
+/// Subcommands of `causeway policy`.
 #[derive(Debug, clap::Subcommand)]
 pub(crate) enum Command {
-    /// Ask whether a caller may do something, and which rule says so
+    /// Test whether a client is allowed, and show the deciding rule
     Test(PolicyTestArgs),
-    /// List whom policies in dry-run mode would have refused
+    /// List clients that policies in dry-run mode would have refused
     Report(report::PolicyReportArgs),
 }
 
@@ -31,42 +31,41 @@ impl Command {
     }
 }
 
-const TEST_HELP: &str = "\
-The gateway answers from its replica of the registry, by what the sidecars of the service decide by: its exports, its ports and \
-its access policies. Nobody needs to run. The exit code is 1 if the caller may not.
-
-Without --method, --path, --host, --header and --claim it is about a connection whose bytes nobody reads: a rule that allows only \
-some requests does not allow it, and one that denies some requests denies it. Claims are taken for those of a valid token: that of the \
-issuer in --claim iss=ISSUER, or else of one that each policy believes. Its keys are not asked for.
-
-Examples:
-  causeway policy test --from shop/web --to payments.shop:80
-  causeway policy test --from shop/web --to payments.shop:80 --path /refunds
-  causeway policy test --from shop/web --to pay.shop:80 --claim groups=admin
-  causeway policy test --from spiffe://phx.mesh/ns/a/sa/b --to dns.ops:53/udp";
+const TEST_HELP: &str = "The gateway evaluates the request against its registry replica, with the \
+    same inputs as the service's sidecars: exports, ports and access policies. No workload needs \
+    to be running. The exit code is 1 if the client is denied.\n\nWithout --method, --path, \
+    --host, --header or --claim, the test is for an opaque connection: a rule that allows only \
+    some requests does not allow it, and a rule that denies some requests denies it. Claims are \
+    treated as coming from a valid token, issued by --claim iss=ISSUER or else by an issuer that \
+    each policy trusts. The issuer's keys are not fetched.\n\nExamples:\n  causeway policy test \
+    --from shop/web --to payments.shop:80\n  causeway policy test --from shop/web --to \
+    payments.shop:80 --path /refunds\n  causeway policy test --from shop/web --to pay.shop:80 \
+    --claim groups=admin\n  causeway policy test --from spiffe://phx.mesh/ns/a/sa/b --to \
+    dns.ops:53/udp";
 
 #[derive(Debug, clap::Args)]
 #[command(after_help = TEST_HELP)]
 pub(crate) struct PolicyTestArgs {
-    /// Who calls: NAMESPACE/ACCOUNT of this cluster, or a SPIFFE ID
+    /// The client: NAMESPACE/ACCOUNT in this cluster, or a SPIFFE ID
     #[arg(long, value_name = "IDENTITY")]
     from: String,
-    /// What is called; /udp after the port of datagrams
+    /// The destination; append /udp for a UDP port
     #[arg(long, value_name = "SERVICE.NAMESPACE:PORT")]
     to: String,
-    /// The method of an HTTP request; GET unless given
+    /// The HTTP request method [default: GET]
     #[arg(long, value_name = "METHOD")]
     method: Option<String>,
-    /// Its path; / unless given
+    /// The HTTP request path [default: /]
     #[arg(long, value_name = "PATH")]
     path: Option<String>,
-    /// The host that it names
+    /// The HTTP request host
     #[arg(long, value_name = "HOST")]
     host: Option<String>,
-    /// A field of its header; can be given more than once
+    /// An HTTP request header; repeatable
     #[arg(long = "header", value_name = "NAME=VALUE")]
     headers: Vec<String>,
-    /// A claim of the end user's token, one inside of another as 'realm_access[roles]=admin'; can be given more than once
+    /// A claim of the end user's token; write nested claims as 'realm_access[roles]=admin'.
+    /// Repeatable
     #[arg(long = "claim", value_name = "NAME=VALUE")]
     claims: Vec<String>,
     #[command(flatten)]
@@ -103,12 +102,13 @@ impl PolicyTestArgs {
     }
 }
 
-/// The values of each name.
+/// Parses `NAME=VALUE` pairs and groups the values by name.
 fn parse_pairs(flag: &str, pairs: &[String]) -> Result<BTreeMap<String, Vec<String>>> {
     let mut all: BTreeMap<String, Vec<String>> = BTreeMap::new();
     for pair in pairs {
-        let (name, value) =
-            pair.split_once('=').ok_or_else(|| usage_error(format!("{flag} {pair}: write NAME=VALUE")))?;
+        let (name, value) = pair
+            .split_once('=')
+            .ok_or_else(|| usage_error(format!("{flag} {pair}: expected NAME=VALUE")))?;
         all.entry(name.to_owned()).or_default().push(value.to_owned());
     }
     Ok(all)
@@ -126,9 +126,10 @@ fn table(response: &AccessTestResponse) -> String {
 }
 
 fn ruling(table: &mut TextTable, name: &str, ruling: &AccessTestDecision) {
-    // what access policies say begins with the outcome
+    // Messages from access policies already start with the outcome.
     let has_outcome = ruling.message.starts_with("allowed") || ruling.message.starts_with("denied");
-    let text = if has_outcome { ruling.message.clone() } else { format!("denied: {}", ruling.message) };
+    let text =
+        if has_outcome { ruling.message.clone() } else { format!("denied: {}", ruling.message) };
     table.field(name, text);
 }
 
@@ -152,7 +153,8 @@ mod tests {
     fn it_is_about_a_request_if_anything_of_one_is_said() {
         assert_eq!(query("").unwrap().request, None);
         assert_eq!(query("--method GET").unwrap().request, Some(HttpTestRequest::default()));
-        let request = query("--path /x --header a=1 --header a=2=3 --claim sub=me").unwrap().request.unwrap();
+        let request =
+            query("--path /x --header a=1 --header a=2=3 --claim sub=me").unwrap().request.unwrap();
         assert_eq!((request.method.as_str(), request.path.as_str()), ("GET", "/x"));
         assert_eq!(
             (&request.headers["a"], &request.claims["sub"]),

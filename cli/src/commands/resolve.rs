@@ -1,4 +1,4 @@
-//! `causeway resolve`: a service endpoint by endpoint.
+//! `causeway resolve`: lists the endpoints of a service.
 
 use crate::api::AdminClient;
 use crate::context::ClusterArgs;
@@ -7,13 +7,10 @@ use anyhow::Result;
 use causeway_gateway::admin::api::ServiceInfo;
 use causeway_model::ServiceName;
 
-const AFTER_HELP: &str = "\
-Local endpoints are all known; of another cluster only those that are in use here are told, and the rest is its gateways' \
-choice: such an offer has a row without a workload, with what is healthy there.
-
-Examples:
-  causeway resolve payments.shop
-  causeway resolve payments.shop -o yaml";
+const AFTER_HELP: &str = "All local endpoints are listed. For another cluster, only the endpoints \
+    in use here are listed, and its gateways choose among the rest. An offer without listed \
+    endpoints gets one row with no workload, showing its healthy count.\n\nExamples:\n  causeway \
+    resolve payments.shop\n  causeway resolve payments.shop -o yaml";
 
 #[derive(Debug, clap::Args)]
 #[command(after_help = AFTER_HELP)]
@@ -36,8 +33,9 @@ impl Args {
 }
 
 fn table(service: &ServiceInfo) -> String {
-    let mut table =
-        TextTable::new(["CLUSTER", "REGION", "ZONE", "WORKLOAD", "HEALTH", "WEIGHT", "ORIGIN", "STALE"]);
+    let mut table = TextTable::new([
+        "CLUSTER", "REGION", "ZONE", "WORKLOAD", "HEALTH", "WEIGHT", "ORIGIN", "STALE",
+    ]);
     for offer in &service.offers {
         let (cluster, origin, stale) = (&offer.cluster, &offer.origin, seconds(offer.stale_for));
         for endpoint in &offer.endpoints {
@@ -55,7 +53,16 @@ fn table(service: &ServiceInfo) -> String {
         if offer.endpoints.is_empty() {
             let health = format!("{}/{} healthy", offer.healthy, offer.total);
             let (region, none) = (offer.region.clone(), String::new);
-            table.row([cluster.clone(), region, none(), none(), health, none(), origin.clone(), stale]);
+            table.row([
+                cluster.clone(),
+                region,
+                none(),
+                none(),
+                health,
+                none(),
+                origin.clone(),
+                stale,
+            ]);
         }
     }
     table.to_string()

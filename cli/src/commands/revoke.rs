@@ -1,4 +1,4 @@
-//! `causeway revoke`, `reinstate` and `revocations`: certificates that are refused before they expire.
+//! `causeway revoke`, `reinstate` and `revocations`: manage certificate revocations.
 
 use super::listing::ListingArgs;
 use crate::api::{AdminClient, AdminRequest};
@@ -7,22 +7,17 @@ use crate::output::{self, OutputArgs, TextTable, instant};
 use anyhow::Result;
 use causeway_gateway::admin::api::{self, RevocationInfo};
 
-const REVOKE_HELP: &str = "\
-Certificates of the subject that were issued until now are refused in this cluster and in every linked one, and connections made \
-with them end within 5 s. Tokens of the identity are revoked, too. A new token gives the identity a new, good certificate.
+const REVOKE_HELP: &str = "All certificates issued to the subject so far are refused in this \
+    cluster and all linked clusters, and connections that use them close within 5 s. The \
+    identity's tokens are revoked as well. A new token gives the identity a new, valid \
+    certificate.\n\nA workload that joined by platform attestation (--join-with) rejoins with the \
+    next token from its platform. To keep it out, first remove it from the attestor or delete its \
+    service account.\n\n--workload revokes the keys of the workload's newest certificate and up to \
+    three earlier ones. If it may have obtained more, revoke its identity instead.\n\nExamples:\n  \
+    causeway revoke shop/payments\n  causeway revoke spiffe://iad.mesh/ns/shop/sa/payments\n  \
+    causeway revoke --workload 5f1c2a9b00d4e6f7";
 
-A workload that joined by its platform (--join-with) comes back with the next token that the platform gives it. To keep it out, take \
-it out of the attestor first, or delete its service account.
-
---workload revokes the keys of the certificates that the workload has: the newest, and up to three before it. One that may have \
-asked for more is shut out by its identity alone.
-
-Examples:
-  causeway revoke shop/payments
-  causeway revoke spiffe://iad.mesh/ns/shop/sa/payments
-  causeway revoke --workload 5f1c2a9b00d4e6f7";
-
-/// Refuse the certificates of an identity, or of one workload, from now on
+/// Revoke the certificates of an identity or a single workload
 #[derive(Debug, clap::Args)]
 #[command(after_help = REVOKE_HELP)]
 #[group(id = "whom", required = true, multiple = false)]
@@ -30,10 +25,10 @@ pub(crate) struct RevokeArgs {
     /// The identity: NAMESPACE/ACCOUNT, or a SPIFFE ID of this cluster
     #[arg(value_name = "IDENTITY", group = "whom")]
     identity: Option<String>,
-    /// Only the certificates of this live workload
+    /// Revoke only the certificates of this live workload
     #[arg(long, value_name = "ID", group = "whom")]
     workload: Option<String>,
-    /// Only certificates of this public key: key: and its SHA-256
+    /// Revoke only certificates with this public key, written as key: followed by its SHA-256
     #[arg(long, value_name = "KEY", group = "whom")]
     key: Option<String>,
     #[command(flatten)]
@@ -54,20 +49,18 @@ impl RevokeArgs {
         let line = |revoked: &RevocationInfo| {
             format!("revoked: {}, issued until {}", revoked.subject, instant(revoked.issued_before))
         };
-        self.output.show(&revoked, |revoked| revoked.iter().map(line).collect::<Vec<_>>().join("\n"))
+        self.output
+            .show(&revoked, |revoked| revoked.iter().map(line).collect::<Vec<_>>().join("\n"))
     }
 }
 
 /// Accept revoked certificates again
 #[derive(Debug, clap::Args)]
-#[command(after_help = "\
-Tokens that the revocation ended stay revoked.
-
-Examples:
-  causeway reinstate shop/payments
-  causeway reinstate spiffe://iad.mesh/ns/shop/sa/payments")]
+#[command(after_help = "Tokens revoked along with the certificates stay revoked.\n\nExamples:\n  \
+        causeway reinstate shop/payments\n  causeway reinstate \
+        spiffe://iad.mesh/ns/shop/sa/payments")]
 pub(crate) struct ReinstateArgs {
-    /// Whom or what: NAMESPACE/ACCOUNT, or a SPIFFE ID or key as `causeway revocations` shows it
+    /// NAMESPACE/ACCOUNT, or a SPIFFE ID or key as shown by `causeway revocations`
     #[arg(value_name = "SUBJECT")]
     subject: String,
     #[command(flatten)]
@@ -84,12 +77,8 @@ impl ReinstateArgs {
 
 /// List the revocations of this cluster
 #[derive(Debug, clap::Args)]
-#[command(after_help = "\
-A revocation is forgotten when everything that it refuses has expired.
-
-Examples:
-  causeway revocations
-  causeway revocations -o json")]
+#[command(after_help = "A revocation is removed once all certificates it covers have expired.\n\n\
+        Examples:\n  causeway revocations\n  causeway revocations -o json")]
 pub(crate) struct RevocationListArgs {
     #[command(flatten)]
     listing: ListingArgs,

@@ -1,7 +1,7 @@
-//! `causeway services`: what can be called, wherever it runs.
+//! `causeway services`: lists local and imported services.
 //!
-//! Here are the flags and what is asked; `services/list.rs` shows pages, `services/rows.rs` makes rows of services,
-//! `services/show.rs` shows one in detail, `services/watch.rs` follows changes.
+//! This module defines the flags and builds the request. `list` handles paging, `rows` renders
+//! tables, `show` prints one service in detail, and `watch` streams changes.
 
 mod list;
 mod rows;
@@ -18,52 +18,53 @@ use causeway_model::{ClusterName, Label, ServiceName, ServicePort};
 use causeway_runtime::ConfigDuration;
 use clap::ValueEnum;
 
-const AFTER_HELP: &str = "\
-A row is one cluster's offer of a service, nearest first. HEALTHY counts endpoints that take new requests, of all. ORIGIN is \
-local or imported (over a link). STALE is for how long that link has been silent.
-
-A service that has had no endpoint for a day is left out, unless --idle, --health none or its name asks for it. Its definition, its exports and \
-who may serve it stay, and it is back when an endpoint is. A gateway that was started less than a day ago leaves none out.
-
-What is asked of an offer (--region, --zone, --cluster, --health, --stale, --origin, --port) must hold for one offer of the \
-service; all its offers are shown. Services come in the order of namespaces, then names, unless --sort says otherwise.
-
-Examples:
-  causeway services
-  causeway services payments.shop -o yaml
-  causeway services --name 'pay*.shop' -o wide
-  causeway services --namespace shop --health unhealthy
-  causeway services --cluster phx --stale --sort stale --limit 20
-  causeway services --port 80/http --origin imported -o name
-  causeway services --region us-phoenix-1 --all -o json | jq .name
-  causeway services --after payments.shop --limit 1000
-  causeway services --idle
-  causeway services --watch -o json | jq .
-  causeway services show payments.shop";
+const AFTER_HELP: &str = "Each row is one cluster's offer of a service, nearest first. HEALTHY is \
+    the number of endpoints that accept new requests, out of the total. ORIGIN is local or \
+    imported (over a link). STALE is how long that link has been unresponsive.\n\nA service \
+    without endpoints for a day is hidden unless you request it by name, with --idle or with \
+    --health none. Its definition, exports and permissions are kept, and it reappears when it has \
+    an endpoint. A gateway that started less than a day ago hides nothing.\n\nOffer filters \
+    (--region, --zone, --cluster, --health, --stale, --origin, --port) must all match the same \
+    offer. All offers of a matching service are shown. Services are sorted by namespace, then \
+    name, unless --sort is given.\n\nExamples:\n  causeway services\n  causeway services \
+    payments.shop -o yaml\n  causeway services --name 'pay*.shop' -o wide\n  causeway services \
+    --namespace shop --health unhealthy\n  causeway services --cluster phx --stale --sort stale \
+    --limit 20\n  causeway services --port 80/http --origin imported -o name\n  causeway services \
+    --region us-phoenix-1 --all -o json | jq .name\n  causeway services --after payments.shop \
+    --limit 1000\n  causeway services --idle\n  causeway services --watch -o json | jq .\n  \
+    causeway services show payments.shop";
 
 #[derive(Debug, clap::Args)]
-#[command(after_help = AFTER_HELP, args_conflicts_with_subcommands = true, subcommand_precedence_over_arg = true)]
+#[command(
+    after_help = AFTER_HELP, args_conflicts_with_subcommands = true,
+    subcommand_precedence_over_arg = true
+)]
 pub(crate) struct Args {
     #[command(subcommand)]
     command: Option<Command>,
     #[command(flatten)]
     which: ServiceFilterArgs,
-    /// Put them in this order; another one than by name looks at every service
-    #[arg(long, value_enum, value_name = "ORDER", default_value_t, conflicts_with_all = ["after", "watch"])]
+    /// Sort order; any order other than name scans every service
+    #[arg(
+        long, value_enum, value_name = "ORDER", default_value_t,
+        conflicts_with_all = ["after", "watch"]
+    )]
     sort: SortOrderArg,
-    /// Show at most so many services
-    #[arg(long, value_name = "N", default_value_t = 100, value_parser = integer_in::<u16>(1..=1000))]
+    /// Maximum number of services to show
+    #[arg(
+        long, value_name = "N", default_value_t = 100, value_parser = integer_in::<u16>(1..=1000)
+    )]
     limit: u16,
-    /// Show those that come after this name, whether or not it exists
+    /// Start after this name, which need not exist
     #[arg(long, value_name = "SERVICE.NAMESPACE", conflicts_with = "watch")]
     after: Option<ServiceName>,
-    /// Show every service, however many there are, page by page as they come
+    /// Show all services, printing each page as it arrives
     #[arg(long, conflicts_with_all = ["limit", "watch"])]
     all: bool,
-    /// Go on and show what changes, until Ctrl-C; a lost connection is made again and nothing is shown twice
+    /// Keep showing changes until Ctrl-C; reconnects automatically without repeating output
     #[arg(long, conflicts_with = "limit")]
     watch: bool,
-    /// For how long a watch tries to connect again before it gives up: 30s, 5m; 0s for not at all
+    /// How long a watch keeps trying to reconnect, such as 30s or 5m; 0s disables reconnecting
     #[arg(long, value_name = "DURATION", default_value = "5m", requires = "watch")]
     patience: ConfigDuration,
     #[command(flatten)]
@@ -74,56 +75,58 @@ pub(crate) struct Args {
 
 #[derive(Debug, clap::Subcommand)]
 enum Command {
-    /// Show everything about one service: offers, endpoints, links, paths, and what was left out
+    /// Show one service in detail: offers, endpoints, links, paths and excluded offers
     Show(show::Args),
 }
 
-/// Which services are meant.
+/// Filters for the service list.
 #[derive(Clone, Debug, Default, clap::Args)]
-#[command(next_help_heading = "Which services")]
+#[command(next_help_heading = "Filters")]
 struct ServiceFilterArgs {
     /// Only this service
     #[arg(value_name = "SERVICE.NAMESPACE", conflicts_with = "pattern")]
     name: Option<ServiceName>,
-    /// Only services of such names: SERVICE.NAMESPACE or SERVICE, in which * stands for any characters
+    /// Only services that match this pattern: SERVICE.NAMESPACE or SERVICE, where * matches any
+    /// characters
     #[arg(long = "name", value_name = "PATTERN", id = "pattern")]
     pattern: Option<String>,
-    /// Only services of this namespace
+    /// Only services in this namespace
     #[arg(long, value_name = "NAMESPACE")]
     namespace: Option<Label>,
-    /// Only services that a cluster in this region offers
+    /// Only services offered by a cluster in this region
     #[arg(long, value_name = "REGION")]
     region: Option<String>,
     /// Only services with endpoints in this zone (availability domain)
     #[arg(long, value_name = "ZONE")]
     zone: Option<String>,
-    /// Only services that this cluster offers
+    /// Only services offered by the given cluster
     #[arg(long, value_name = "CLUSTER")]
     cluster: Option<ClusterName>,
-    /// Only services with an offer in this health
+    /// Only services with an offer in this health state
     #[arg(long, value_enum, value_name = "HEALTH")]
     health: Option<HealthFilterArg>,
-    /// Only services with an offer whose link is silent
+    /// Only services with an offer whose link is unresponsive
     #[arg(long)]
     stale: bool,
-    /// Also services that have had no endpoint for a day
+    /// Include services that have had no endpoints for a day
     #[arg(long, conflicts_with = "watch")]
     idle: bool,
-    /// Only services with an offer from there
+    /// Only services with an offer of this origin
     #[arg(long, value_enum, value_name = "ORIGIN")]
     origin: Option<OriginFilterArg>,
-    /// Only services with this port: 80, or 80/http to name the protocol (tcp, udp, http, grpc or opaque) too
+    /// Only services with this port: 80, or 80/http to also match the protocol (tcp, udp, http,
+    /// grpc or opaque)
     #[arg(long, value_name = "PORT", value_parser = port)]
     port: Option<String>,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
 enum HealthFilterArg {
-    /// At least one endpoint takes new requests
+    /// At least one endpoint accepts new requests
     Healthy,
-    /// There are endpoints, but none takes new requests
+    /// There are endpoints, but none accepts new requests
     Unhealthy,
-    /// There is no endpoint
+    /// There are no endpoints
     None,
 }
 
@@ -142,9 +145,9 @@ enum SortOrderArg {
     Name,
     /// By the cluster of the nearest offer
     Cluster,
-    /// The fewest healthy endpoints first
+    /// Fewest healthy endpoints first
     Healthy,
-    /// Stale for the longest time first
+    /// Longest stale first
     Stale,
 }
 
@@ -159,12 +162,12 @@ impl From<SortOrderArg> for ServiceOrder {
     }
 }
 
-/// A port as the admin API takes it.
+/// Validates a port in the admin API's syntax.
 fn port(text: &str) -> Result<String, causeway_model::ParseError> {
     text.parse::<ServicePort>().map(|_| text.to_owned())
 }
 
-/// The word of a value, which is the admin API's.
+/// The command line name of a value, which the admin API also uses.
 fn value_name(value: &impl ValueEnum) -> Option<String> {
     value.to_possible_value().map(|value| value.get_name().to_owned())
 }
@@ -194,10 +197,20 @@ impl Args {
         let (api, request, format) =
             (AdminClient::for_target(&self.target)?, self.which.request(), self.output.format);
         if self.watch {
-            return watch::run(&api, &request.query("watch", Some("true")), format, self.patience.into());
+            return watch::run(
+                &api,
+                &request.query("watch", Some("true")),
+                format,
+                self.patience.into(),
+            );
         }
-        let list =
-            list::ServiceLister { api: &api, request, after: self.after.as_ref(), order: self.sort, format };
+        let list = list::ServiceLister {
+            api: &api,
+            request,
+            after: self.after.as_ref(),
+            order: self.sort,
+            format,
+        };
         match (self.all, self.sort) {
             (false, _) => list.first(self.limit),
             (true, SortOrderArg::Name) => list.all(),
@@ -206,7 +219,7 @@ impl Args {
     }
 }
 
-/// Whether a format is a table, and whether a wide one.
+/// The table width for a format, or `None` if it is not a table.
 fn table_width(format: ListFormat) -> Option<rows::TableWidth> {
     match format {
         ListFormat::Table => Some(rows::TableWidth::Plain),
@@ -238,7 +251,10 @@ pub(super) mod tests {
     }
 
     pub(crate) fn service(name: &str) -> ServiceInfo {
-        ServiceInfo { name: name.into(), offers: vec![offer("iad", "local"), offer("phx", "imported")] }
+        ServiceInfo {
+            name: name.into(),
+            offers: vec![offer("iad", "local"), offer("phx", "imported")],
+        }
     }
 
     #[derive(Debug, Parser)]
@@ -254,11 +270,11 @@ pub(super) mod tests {
     #[test]
     fn flags_become_the_query() {
         let args = parse(
-            "--name pay*.shop --namespace shop --region r --zone AD-1 --cluster phx --health none --stale --origin imported \
-             --port 80/http",
+            "--name pay*.shop --namespace shop --region r --zone AD-1 --cluster phx --health none \
+             --stale --origin imported --port 80/http",
         );
-        let expected = "/v1/services?name=pay%2A.shop&namespace=shop&region=r&zone=AD-1&cluster=phx&health=none&stale=true\
-                        &origin=imported&port=80%2Fhttp";
+        let expected = "/v1/services?name=pay%2A.shop&namespace=shop&region=r&zone=AD-1&cluster=phx&health=n\
+            one&stale=true&origin=imported&port=80%2Fhttp";
         assert_eq!(args.unwrap().which.request().path(), expected);
         assert_eq!(parse("a.b").unwrap().which.request().path(), "/v1/services?name=a.b");
         assert_eq!(parse("").unwrap().which.request().path(), "/v1/services");

@@ -1,11 +1,11 @@
-//! How services and tokens are written on the command line.
+//! Command line syntax for services and token ids.
 
 use causeway_model::{ParseError, PortSet, ServiceName, ServicePort};
 use causeway_wire::join_token::parse_token_id;
 use std::fmt;
 use std::str::FromStr;
 
-/// A service with the ports that it declares, if any: `payments.shop` or `payments.shop:80/http,81`.
+/// A service with optional ports: `payments.shop` or `payments.shop:80/http,81`.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct ServiceArg {
     pub(super) name: ServiceName,
@@ -16,7 +16,8 @@ impl FromStr for ServiceArg {
     type Err = ParseError;
 
     fn from_str(s: &str) -> Result<Self, ParseError> {
-        let (name, ports) = s.split_once(':').map_or((s, None), |(name, ports)| (name, Some(ports)));
+        let (name, ports) =
+            s.split_once(':').map_or((s, None), |(name, ports)| (name, Some(ports)));
         let ports = ports.map(|ports| ports.split(',').map(str::parse).collect()).transpose()?;
         Ok(Self { name: name.parse()?, ports: ports.unwrap_or_default() })
     }
@@ -32,7 +33,7 @@ impl fmt::Display for ServiceArg {
     }
 }
 
-/// The specs with one for each service, in the order of first mention, its ports together.
+/// Merges the ports of entries for the same service, keeping the order of first appearance.
 pub(super) fn merge(specs: &[ServiceArg]) -> Result<Vec<ServiceArg>, ParseError> {
     let mut merged: Vec<ServiceArg> = Vec::new();
     for spec in specs {
@@ -47,7 +48,7 @@ pub(super) fn merge(specs: &[ServiceArg]) -> Result<Vec<ServiceArg>, ParseError>
     Ok(merged)
 }
 
-/// The id of a token: 16 hexadecimal digits.
+/// A token id: 16 hexadecimal digits.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct TokenIdArg(String);
 
@@ -60,7 +61,7 @@ impl FromStr for TokenIdArg {
             None => Err(ParseError::new(
                 "token id",
                 s,
-                "write 16 hexadecimal digits, as `causeway token list` shows them",
+                "expected 16 hexadecimal digits, as shown by `causeway token list`",
             )),
         }
     }
@@ -98,7 +99,10 @@ mod tests {
             let specs: Vec<_> = texts.iter().map(|text| spec(text)).collect();
             merge(&specs).map(|specs| specs.iter().map(ToString::to_string).collect::<Vec<_>>())
         };
-        assert_eq!(shown(&["a.b:80", "c.d", "a.b:81/http"]).unwrap(), ["a.b:80/tcp,81/http", "c.d"]);
+        assert_eq!(
+            shown(&["a.b:80", "c.d", "a.b:81/http"]).unwrap(),
+            ["a.b:80/tcp,81/http", "c.d"]
+        );
         assert!(shown(&["a.b:80", "a.b:80/http"]).is_err());
     }
 }

@@ -1,4 +1,4 @@
-//! `causeway status`: a gateway and its cluster at a glance.
+//! `causeway status`: a summary of a gateway and its cluster.
 
 use crate::api::AdminClient;
 use crate::context::ClusterArgs;
@@ -7,12 +7,8 @@ use anyhow::Result;
 use causeway_gateway::admin::api::{LinkSummary, PacketTotals, StatusResponse};
 use std::time::SystemTime;
 
-const AFTER_HELP: &str = "\
-Whether something is wrong, and what to do about it, says `causeway check`.
-
-Examples:
-  causeway status
-  causeway status --context phx -o json | jq .registry";
+const AFTER_HELP: &str = "To diagnose problems, use `causeway check`.\n\nExamples:\n  causeway \
+    status\n  causeway status --context phx -o json | jq .registry";
 
 #[derive(Debug, clap::Args)]
 #[command(after_help = AFTER_HELP)]
@@ -32,8 +28,10 @@ impl Args {
 
 fn table(status: &StatusResponse, now: SystemTime) -> String {
     let mut summary = TextTable::without_header();
-    summary
-        .field("cluster", format!("{} (id {}, {})", status.cluster, status.cluster_id, status.trust_domain));
+    summary.field(
+        "cluster",
+        format!("{} (id {}, {})", status.cluster, status.cluster_id, status.trust_domain),
+    );
     let node = if status.names.contains_key(&status.node) {
         format!("node {}, ", status.node)
     } else {
@@ -71,12 +69,12 @@ fn ready(status: &StatusResponse) -> String {
     }
 }
 
-/// A gateway by its name, or by its node id if it has none.
+/// A gateway's name, or its node id if it has none.
 fn display_name<'s>(status: &'s StatusResponse, node: &'s str) -> &'s str {
     status.names.get(node).map_or(node, String::as_str)
 }
 
-/// Gateways by their names. Two of one name are told apart by their node ids.
+/// Lists gateways by name, adding the node id where a name is ambiguous.
 fn members(status: &StatusResponse, nodes: &[String]) -> String {
     let name = |node: &String| {
         let name = display_name(status, node);
@@ -92,8 +90,11 @@ fn registry(status: &StatusResponse) -> String {
         Some(leader) => format!("leader {}", display_name(status, leader)),
         None => "no leader".to_owned(),
     };
-    let changes = if registry.writable { "takes changes" } else { "REFUSES CHANGES" };
-    format!("{}, {leader}, {changes}, term {}, revision {}", registry.role, registry.term, registry.revision)
+    let changes = if registry.writable { "accepts changes" } else { "REFUSES CHANGES" };
+    format!(
+        "{}, {leader}, {changes}, term {}, revision {}",
+        registry.role, registry.term, registry.revision
+    )
 }
 
 fn link(link: &LinkSummary) -> String {
@@ -108,7 +109,8 @@ fn packets(packets: &PacketTotals) -> String {
 }
 
 fn dropped(packets: &PacketTotals) -> String {
-    let counts: Vec<_> = packets.dropped.iter().map(|(reason, count)| format!("{reason} {count}")).collect();
+    let counts: Vec<_> =
+        packets.dropped.iter().map(|(reason, count)| format!("{reason} {count}")).collect();
     list(&counts)
 }
 
@@ -149,7 +151,11 @@ mod tests {
             workloads: 3,
             services: 4,
             imports: 5,
-            links: vec![LinkSummary { cluster: "phx".into(), state: "stale".into(), stale_for: Some(9) }],
+            links: vec![LinkSummary {
+                cluster: "phx".into(),
+                state: "stale".into(),
+                stale_for: Some(9),
+            }],
             packets: PacketTotals { received: 10, forwarded: 8, dropped },
             svid_expires_at: 1_700_003_600,
         };

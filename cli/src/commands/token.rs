@@ -1,4 +1,4 @@
-//! `causeway token`: what workloads and gateways join this cluster with.
+//! `causeway token`: manages join tokens for workloads and gateways.
 
 use super::listing::ListingArgs;
 use super::spec::{ServiceArg, TokenIdArg, merge};
@@ -15,14 +15,14 @@ use causeway_runtime::ConfigDuration;
 use clap::ValueEnum;
 use std::time::SystemTime;
 
-/// What `causeway token` can do.
+/// Subcommands of `causeway token`.
 #[derive(Debug, clap::Subcommand)]
 pub(crate) enum Command {
-    /// Make a token; it is printed once and stored nowhere
+    /// Create a token; it is printed once and not stored
     Create(TokenCreateArgs),
     /// List the tokens of this cluster, without their secrets
     List(TokenListArgs),
-    /// Make a token worthless; who joined with it stays
+    /// Revoke a token; processes that already joined with it are not affected
     Revoke(TokenRevokeArgs),
 }
 
@@ -36,20 +36,15 @@ impl Command {
     }
 }
 
-const CREATE_HELP: &str = "\
-Only the token goes to standard output, so that it can be caught; what is to know about it goes to standard error.
+const CREATE_HELP: &str = "Only the token is printed to standard output, so it can be piped or \
+    captured. Details go to standard error.\n\nExamples:\n  # for a workload that serves \
+    payments.shop\n  causeway token create --service payments.shop:80/http\n  # for a workload \
+    that is only a client\n  causeway token create --account checkout --namespace shop\n  # for \
+    two additional gateways of this cluster\n  causeway token create --role gateway --uses 2 --ttl \
+    30m\n  # a pipe keeps the token off the command line, which other users can see\n  causeway \
+    token create | causeway sidecar --token-file /dev/stdin";
 
-Examples:
-  # for a workload that serves payments.shop
-  causeway token create --service payments.shop:80/http
-  # for one that only calls others
-  causeway token create --account checkout --namespace shop
-  # for two further gateways of this cluster
-  causeway token create --role gateway --uses 2 --ttl 30m
-  # other users of a machine see command lines, but not what is piped
-  causeway token create | causeway sidecar --token-file /dev/stdin";
-
-/// Who joins with a token.
+/// The kind of process that joins with a token.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, ValueEnum)]
 enum TokenRoleArg {
     /// A sidecar with its workload
@@ -74,23 +69,27 @@ impl TokenRoleArg {
 #[derive(Debug, clap::Args)]
 #[command(after_help = CREATE_HELP)]
 pub(crate) struct TokenCreateArgs {
-    /// Who joins with it
+    /// The kind of process that joins with the token
     #[arg(long, value_enum, default_value_t)]
     role: TokenRoleArg,
-    /// A service that the workload may serve, with the ports it declares; PROTO is tcp, udp, http, grpc or opaque [default: tcp].
-    /// May be given many times
+    /// A service that the workload may serve, with its ports; PROTO is tcp, udp, http, grpc or
+    /// opaque [default: tcp]. Repeatable
     #[arg(long = "service", value_name = "NAME[:PORT[/PROTO]]")]
     services: Vec<ServiceArg>,
-    /// The namespace of the workload's identity [default: that of the first service, else `default`]
+    /// The namespace of the workload's identity [default: that of the first service, else
+    /// `default`]
     #[arg(long, value_name = "NAMESPACE")]
     namespace: Option<Label>,
     /// The service account of the workload's identity [default: the name of the first service]
     #[arg(long, value_name = "ACCOUNT")]
     account: Option<Label>,
-    /// How often it may be used
-    #[arg(long, value_name = "N", default_value_t = 1, value_parser = integer_in::<u32>(1..=MAX_TOKEN_USES))]
+    /// How many times the token can be used
+    #[arg(
+        long, value_name = "N", default_value_t = 1,
+        value_parser = integer_in::<u32>(1..=MAX_TOKEN_USES)
+    )]
     uses: u32,
-    /// For how long it may be used
+    /// How long the token is valid
     #[arg(long, value_name = "DURATION", default_value = "1h")]
     ttl: ConfigDuration,
     #[command(flatten)]
@@ -101,9 +100,12 @@ pub(crate) struct TokenCreateArgs {
 
 impl TokenCreateArgs {
     fn body(&self) -> Result<CreateTokenRequest> {
-        let identity = !self.services.is_empty() || self.namespace.is_some() || self.account.is_some();
+        let identity =
+            !self.services.is_empty() || self.namespace.is_some() || self.account.is_some();
         if self.role != TokenRoleArg::Workload && identity {
-            return Err(usage_error("--service, --namespace and --account are for --role workload only"));
+            return Err(usage_error(
+                "--service, --namespace and --account are for --role workload only",
+            ));
         }
         let services = merge(&self.services).map_err(usage_error)?;
         Ok(CreateTokenRequest {
@@ -118,25 +120,29 @@ impl TokenCreateArgs {
 
     fn run(&self) -> Result<()> {
         let body = self.body()?;
-        let created: CreatedToken = AdminClient::for_target(&self.target)?.post("/v1/tokens", &body)?;
+        let created: CreatedToken =
+            AdminClient::for_target(&self.target)?.post("/v1/tokens", &body)?;
         let until = relative(created.expires_at, SystemTime::now());
         let uses = pluralize(self.uses, "use");
-        output::note(&format!("# {} token {}, {uses}, until {until}", body.role, created.id));
+        output::note(&format!("# {} token {}, {uses}, valid until {until}", body.role, created.id));
         output::note(match self.role {
             TokenRoleArg::Workload => {
-                "# give it to `causeway sidecar --token-file FILE`, or pipe it to --token-file /dev/stdin"
+                "# pass it to `causeway sidecar --token-file FILE`, or pipe it to --token-file \
+                 /dev/stdin"
             }
-            TokenRoleArg::Gateway => "# give it to `causeway gateway --join-file FILE`",
-            TokenRoleArg::Forwarder => "# give it to `causeway gateway --role forwarder --join-file FILE`",
+            TokenRoleArg::Gateway => "# pass it to `causeway gateway --join-file FILE`",
+            TokenRoleArg::Forwarder => {
+                "# pass it to `causeway gateway --role forwarder --join-file FILE`"
+            }
         });
         self.output.show(&created, |created| created.token.clone())
     }
 }
 
-/// A duration as the admin API takes it.
+/// Converts a duration to whole seconds for the admin API. Rejects less than 1 s.
 pub(super) fn whole_seconds(duration: ConfigDuration) -> Result<u64> {
     match duration.as_secs() {
-        0 => Err(usage_error(format!("--ttl {duration} is too short: give at least 1s"))),
+        0 => Err(usage_error(format!("--ttl {duration} is too short: use at least 1s"))),
         seconds => Ok(seconds),
     }
 }
@@ -160,7 +166,8 @@ impl TokenListArgs {
 }
 
 fn table(tokens: &[TokenInfo], now: SystemTime) -> String {
-    let mut table = TextTable::new(["ID", "ROLE", "STATE", "USES-LEFT", "EXPIRES", "IDENTITY", "SERVICES"]);
+    let mut table =
+        TextTable::new(["ID", "ROLE", "STATE", "USES-LEFT", "EXPIRES", "IDENTITY", "SERVICES"]);
     for token in tokens {
         table.row([
             token.id.clone(),
@@ -182,7 +189,7 @@ Examples:
 #[derive(Debug, clap::Args)]
 #[command(after_help = REVOKE_HELP)]
 pub(crate) struct TokenRevokeArgs {
-    /// The token's id, as `causeway token list` shows it
+    /// The token's id, as shown by `causeway token list`
     #[arg(value_name = "ID")]
     id: TokenIdArg,
     #[command(flatten)]
@@ -214,20 +221,27 @@ mod tests {
 
     #[test]
     fn flags_become_a_request() {
-        let body = create("--service a.b:80 --service a.b:53/udp --uses 3 --ttl 90m").body().unwrap();
-        assert_eq!((body.role.as_str(), body.uses, body.ttl_seconds), ("workload", Some(3), Some(5400)));
+        let body =
+            create("--service a.b:80 --service a.b:53/udp --uses 3 --ttl 90m").body().unwrap();
+        assert_eq!(
+            (body.role.as_str(), body.uses, body.ttl_seconds),
+            ("workload", Some(3), Some(5400))
+        );
         assert_eq!(body.services, ["a.b:80/tcp,53/udp"]);
         assert_eq!(create("--role gateway").body().unwrap().ttl_seconds, Some(3600));
     }
 
     #[test]
     fn flags_that_do_not_fit_together_are_a_usage_error() {
-        for flags in ["--role gateway --service a.b", "--service a.b:80 --service a.b:80/http", "--ttl 10ms"]
+        for flags in
+            ["--role gateway --service a.b", "--service a.b:80 --service a.b:80/http", "--ttl 10ms"]
         {
             let error = create(flags).body().unwrap_err();
             assert!(error.is::<clap::Error>(), "{flags}: {error}");
         }
-        assert!(CausewayCli::try_parse_from(["causeway", "token", "create", "--uses", "0"]).is_err());
+        assert!(
+            CausewayCli::try_parse_from(["causeway", "token", "create", "--uses", "0"]).is_err()
+        );
     }
 
     #[test]
@@ -241,7 +255,8 @@ mod tests {
             expires_at: 1_700_003_600,
             state: "valid".into(),
         };
-        let gateway = TokenInfo { role: "gateway".into(), identity: None, services: vec![], ..token.clone() };
+        let gateway =
+            TokenInfo { role: "gateway".into(), identity: None, services: vec![], ..token.clone() };
         let now = UNIX_EPOCH + Duration::from_secs(1_700_000_000);
         let expected = "\
 ID                ROLE      STATE  USES-LEFT  EXPIRES                       IDENTITY                               SERVICES

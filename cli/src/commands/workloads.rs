@@ -1,17 +1,14 @@
-//! `causeway workloads`: who is attached to this cluster.
+//! `causeway workloads`: lists the workloads attached to this cluster.
 
 use super::listing::ListingArgs;
 use crate::output::{TextTable, list};
 use anyhow::Result;
 use causeway_gateway::admin::api::WorkloadInfo;
 
-const AFTER_HELP: &str = "\
-A workload is one running instance of an application; its id is new at every start. HEALTH is the worst among its services. \
-GATEWAYS are those that vouch for it.
-
-Examples:
-  causeway workloads
-  causeway workloads -o json | jq -r '.[].identity'";
+const AFTER_HELP: &str = "A workload is one running instance of an application, and gets a new id \
+    at every start. HEALTH is the worst health among its services. GATEWAYS are the gateways that \
+    report it as alive.\n\nExamples:\n  causeway workloads\n  causeway workloads -o json | jq -r \
+    '.[].identity'";
 
 #[derive(Debug, clap::Args)]
 #[command(after_help = AFTER_HELP)]
@@ -27,8 +24,9 @@ impl Args {
 }
 
 fn table(workloads: &[WorkloadInfo]) -> String {
-    let mut table =
-        TextTable::new(["ID", "IDENTITY", "SERVICES", "REGION", "ZONE", "HEALTH", "GATEWAYS", "RELEASE"]);
+    let mut table = TextTable::new([
+        "ID", "IDENTITY", "SERVICES", "REGION", "ZONE", "HEALTH", "GATEWAYS", "RELEASE",
+    ]);
     for workload in workloads {
         table.row([
             workload.id.clone(),

@@ -1,4 +1,5 @@
-//! A long-running process of the demo: started, watched, killed and started again. Its output goes to a file.
+//! A long-running demo process that can be started, killed and restarted. Its output goes to a log
+//! file.
 
 use super::reaper::ProcessReaper;
 use super::{http_client, wait};
@@ -13,27 +14,28 @@ use std::process::{Command, ExitStatus, Stdio};
 use std::sync::Arc;
 use std::time::Duration;
 
-/// How much of the end of a log is looked at for its last lines, in bytes.
+/// How much of the end of a log is read to find its last lines.
 const LOG_TAIL_BYTES: u64 = 16 * 1024;
-/// How long a process may take until it is ready.
+/// Time allowed for a process to become ready.
 const READY_TIMEOUT: Duration = Duration::from_secs(15);
 
-/// Where processes find what they share.
+/// Executable and directory shared by all demo processes.
 #[derive(Clone, Debug)]
 pub(super) struct DemoEnvironment {
-    /// This program.
+    /// Path of this executable.
     pub(super) exe: PathBuf,
-    /// The demo's folder.
+    /// The demo's directory.
     pub(super) dir: PathBuf,
 }
 
 impl DemoEnvironment {
-    /// The folder of the CLI contexts.
+    /// The directory of CLI contexts.
     pub(super) fn contexts(&self) -> PathBuf {
         self.dir.join("contexts")
     }
 
-    /// This program with the environment of the demo, and nothing of the caller's that would lead elsewhere.
+    /// A command for this executable that uses the demo's contexts and ignores the user's context
+    /// and token.
     pub(super) fn command(&self) -> Command {
         let mut command = Command::new(&self.exe);
         command.env("CAUSEWAY_CONTEXT_DIR", self.contexts());
@@ -43,7 +45,7 @@ impl DemoEnvironment {
     }
 }
 
-/// A process that runs, or ran and may run again.
+/// A restartable child process.
 #[derive(Debug)]
 pub(super) struct DemoProcess {
     name: String,
@@ -54,8 +56,13 @@ pub(super) struct DemoProcess {
 }
 
 impl DemoProcess {
-    /// A process that does not run yet; `telemetry` is where it says whether it is ready.
-    pub(super) fn new(name: String, telemetry: SocketAddr, dir: &Path, reaper: Arc<ProcessReaper>) -> Self {
+    /// Creates the handle without starting the process. `telemetry` serves its readiness endpoint.
+    pub(super) fn new(
+        name: String,
+        telemetry: SocketAddr,
+        dir: &Path,
+        reaper: Arc<ProcessReaper>,
+    ) -> Self {
         let log = dir.join(format!("{name}.log"));
         Self { name, telemetry, log, process: None, reaper }
     }
@@ -64,16 +71,17 @@ impl DemoProcess {
         &self.name
     }
 
-    /// Its process id, while it runs.
+    /// The process id, if it is running.
     pub(super) fn pid(&self) -> Option<u32> {
         self.process.as_ref().map(std::process::Child::id)
     }
 
-    /// Starts it; what it writes is added to its log.
+    /// Starts the process, appending its output to the log.
     pub(super) fn start(&mut self, mut command: Command) -> Result<()> {
         let log = OpenOptions::new().create(true).append(true).open(&self.log);
         let log = log.with_context(|| format!("cannot write {}", self.log.display()))?;
-        let both = log.try_clone().with_context(|| format!("cannot write {}", self.log.display()))?;
+        let both =
+            log.try_clone().with_context(|| format!("cannot write {}", self.log.display()))?;
         let process = command.stdout(log).stderr(both).spawn();
         let process = process.with_context(|| format!("cannot start {}", self.name))?;
         self.reaper.register(process.id());
@@ -81,42 +89,49 @@ impl DemoProcess {
         Ok(())
     }
 
-    /// Waits until it says that it is ready.
+    /// Waits until the process reports ready.
     pub(super) async fn wait_ready(&mut self) -> Result<Duration> {
         let (name, telemetry) = (self.name.clone(), self.telemetry);
         let what = format!("{name} is ready (http://{telemetry}/ready)");
         let ((), took) = wait::until(&what, READY_TIMEOUT, async || {
-            // without this the wait would go on for what cannot come
+            // Fail early instead of waiting for the timeout.
             if let Some(status) = self.poll_exit() {
-                return Err(wait::UnmetCondition::Impossible(format!("{name} ended: {status}")));
+                return Err(wait::UnmetCondition::Impossible(format!("{name} exited: {status}")));
             }
-            let response =
-                http_client::get(telemetry, "/ready").await.map_err(|error| format!("{error:#}"))?;
-            if response.status == 200 { Ok(()) } else { Err(format!("HTTP {}", response.status).into()) }
+            let response = http_client::get(telemetry, "/ready")
+                .await
+                .map_err(|error| format!("{error:#}"))?;
+            if response.status == 200 {
+                Ok(())
+            } else {
+                Err(format!("HTTP {}", response.status).into())
+            }
         })
         .await?;
         Ok(took)
     }
 
-    /// How it ended, if it has; it then counts as not running.
+    /// Returns the exit status if the process has exited, and marks it as not running.
     pub(super) fn poll_exit(&mut self) -> Option<ExitStatus> {
         let status = self.process.as_mut()?.try_wait().ok().flatten()?;
         self.mark_exited();
         Some(status)
     }
 
-    /// SIGKILL: it gets no chance to say anything to anybody.
+    /// Sends SIGKILL, so the process cannot shut down gracefully.
     pub(super) fn kill(&mut self) -> Result<()> {
-        let Some(process) = self.process.as_mut() else { bail!("{} does not run", self.name) };
+        let Some(process) = self.process.as_mut() else { bail!("{} is not running", self.name) };
         process.kill().with_context(|| format!("cannot kill {}", self.name))?;
         let _ = process.wait();
         self.mark_exited();
         Ok(())
     }
 
-    /// SIGTERM: asks it to end.
+    /// Sends SIGTERM.
     pub(super) fn terminate(&self) {
-        if let Some(pid) = self.pid().and_then(|pid| i32::try_from(pid).ok()).and_then(Pid::from_raw) {
+        if let Some(pid) =
+            self.pid().and_then(|pid| i32::try_from(pid).ok()).and_then(Pid::from_raw)
+        {
             let _ = kill_process(pid, Signal::TERM);
         }
     }
@@ -127,7 +142,7 @@ impl DemoProcess {
         }
     }
 
-    /// The last lines of its log.
+    /// The last lines of the log.
     pub(super) fn log_tail(&self, lines: usize) -> Vec<String> {
         tail(&self.log, lines).unwrap_or_default()
     }

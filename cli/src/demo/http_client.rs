@@ -1,6 +1,8 @@
-//! The demo's HTTP client: `GET` over a plain TCP connection that stays open, with the body in the pieces in which it arrives.
+//! Minimal HTTP client for the demo: `GET` over a persistent TCP connection, with access to body
+//! chunks as they arrive.
 //!
-//! It speaks to the demo's own services and to readiness endpoints: bodies have a length, or end with the connection.
+//! It is only used with the demo's services and readiness endpoints, so a body either has a length
+//! or ends with the connection.
 
 use anyhow::{Context, Result, anyhow, bail};
 use std::net::SocketAddr;
@@ -9,31 +11,31 @@ use tokio::io::{AsyncBufReadExt, AsyncReadExt, AsyncWriteExt, BufReader};
 use tokio::net::TcpStream;
 use tokio::time::timeout;
 
-/// How long a whole small request may take.
+/// Timeout for connecting, and for a whole small request.
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(10);
-/// The longest head of an answer, in bytes.
+/// Maximum size of a response head.
 const MAX_HEAD_BYTES: u64 = 16 * 1024;
-/// The longest body that is read as a whole, in bytes.
+/// Maximum size of a fully buffered body.
 const MAX_BODY_BYTES: u64 = 1024 * 1024;
-/// What a connection reads ahead, in bytes, unless it says otherwise.
+/// Default size of the read buffer.
 const DEFAULT_BUFFER_BYTES: usize = 4 * 1024;
 
-/// The beginning of an answer.
+/// A parsed response head.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct DemoResponseHead {
     pub(super) status: u16,
-    /// The length of the body, in bytes; nothing if it ends with the connection.
+    /// Body length in bytes, or `None` if the body ends with the connection.
     length: Option<u64>,
 }
 
-/// A whole answer.
+/// A complete response.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct DemoResponse {
     pub(super) status: u16,
     pub(super) body: Vec<u8>,
 }
 
-/// A connection for one request after another.
+/// A keep-alive connection for sequential requests.
 #[derive(Debug)]
 pub(super) struct DemoConnection {
     stream: BufReader<TcpStream>,
@@ -45,58 +47,65 @@ impl DemoConnection {
         Self::open_with_buffer(to, DEFAULT_BUFFER_BYTES).await
     }
 
-    /// One that reads up to `buffer` bytes at once.
+    /// Connects with a read buffer of `buffer` bytes.
     pub(super) async fn open_with_buffer(to: SocketAddr, buffer: usize) -> Result<Self> {
         let stream = timeout(REQUEST_TIMEOUT, TcpStream::connect(to))
             .await
-            .map_err(|_| anyhow!("no connection to {to} within {REQUEST_TIMEOUT:?}"))?;
+            .map_err(|_| anyhow!("connecting to {to} timed out after {REQUEST_TIMEOUT:?}"))?;
         let stream = stream.with_context(|| format!("cannot connect to {to}"))?;
         stream.set_nodelay(true)?;
         Ok(Self { stream: BufReader::with_capacity(buffer, stream), host: to })
     }
 
-    /// Asks, and reads the head of the answer.
+    /// Sends a `GET` and reads the response head.
     pub(super) async fn start_get(&mut self, path: &str) -> Result<DemoResponseHead> {
         let request = format!("GET {path} HTTP/1.1\r\nhost: {}\r\n\r\n", self.host);
         self.stream.write_all(request.as_bytes()).await.context("cannot send the request")?;
         let mut head = Vec::new();
         let mut limited = (&mut self.stream).take(MAX_HEAD_BYTES);
         while !head.ends_with(b"\r\n\r\n") {
-            let read = limited.read_until(b'\n', &mut head).await.context("the answer broke off")?;
+            let read =
+                limited.read_until(b'\n', &mut head).await.context("cannot read the response")?;
             if read == 0 {
-                bail!("the connection ended after {} bytes of the answer's head", head.len());
+                bail!("the connection closed after {} bytes of the response head", head.len());
             }
         }
         parse_head(&head)
     }
 
-    /// The next piece of a body; empty when the connection has ended.
+    /// Returns the next chunk of the body, or an empty slice once the connection has closed.
     pub(super) async fn chunk(&mut self, remaining: u64) -> Result<&[u8]> {
-        // what is used is given back before the next piece is asked for
-        let chunk = self.stream.fill_buf().await.context("the body broke off")?;
+        // The caller consumes each chunk before requesting the next.
+        let chunk = self.stream.fill_buf().await.context("cannot read the body")?;
         let len = chunk.len().min(usize::try_from(remaining).unwrap_or(usize::MAX));
         Ok(&chunk[..len])
     }
 
-    /// This much of the piece was used.
+    /// Marks `len` bytes of the current chunk as read.
     pub(super) fn consume(&mut self, len: usize) {
         self.stream.consume(len);
     }
 
-    /// Asks, and reads the whole answer.
+    /// Sends a `GET` and reads the whole response.
     pub(super) async fn get(&mut self, path: &str) -> Result<DemoResponse> {
         let result = timeout(REQUEST_TIMEOUT, self.fetch(path)).await;
-        result.map_err(|_| anyhow!("GET {path} from {}: no answer within {REQUEST_TIMEOUT:?}", self.host))?
+        result.map_err(|_| {
+            anyhow!("GET {path} from {}: no response within {REQUEST_TIMEOUT:?}", self.host)
+        })?
     }
 
     async fn fetch(&mut self, path: &str) -> Result<DemoResponse> {
         let head = self.start_get(path).await?;
         let length = head.length.unwrap_or(MAX_BODY_BYTES);
         if length > MAX_BODY_BYTES {
-            bail!("GET {path}: a body of {length} bytes is too long to be read as a whole");
+            bail!("GET {path}: a body of {length} bytes is too large to buffer");
         }
         let mut body = Vec::new();
-        (&mut self.stream).take(length).read_to_end(&mut body).await.context("the body broke off")?;
+        (&mut self.stream)
+            .take(length)
+            .read_to_end(&mut body)
+            .await
+            .context("cannot read the body")?;
         if head.length.is_some_and(|length| length != body.len() as u64) {
             bail!("the body ended after {} of {length} bytes", body.len());
         }
@@ -104,12 +113,12 @@ impl DemoConnection {
     }
 }
 
-/// One request on a connection of its own.
+/// Sends one request on a new connection.
 pub(super) async fn get(to: SocketAddr, path: &str) -> Result<DemoResponse> {
     DemoConnection::open(to).await?.get(path).await
 }
 
-/// What a request for people answers: the text, if the status is 200.
+/// Sends one request and returns the body as text. Fails unless the status is 200.
 pub(super) async fn text(to: SocketAddr, path: &str) -> Result<String> {
     let response = get(to, path).await?;
     let text = String::from_utf8_lossy(&response.body).trim().to_owned();
@@ -121,18 +130,20 @@ pub(super) async fn text(to: SocketAddr, path: &str) -> Result<String> {
 }
 
 fn parse_head(bytes: &[u8]) -> Result<DemoResponseHead> {
-    let text = std::str::from_utf8(bytes).context("the answer's head is not text")?;
+    let text = std::str::from_utf8(bytes).context("the response head is not valid UTF-8")?;
     let mut lines = text.split("\r\n");
     let first = lines.next().unwrap_or_default();
-    let status = first.strip_prefix("HTTP/1.").and_then(|rest| rest.split(' ').nth(1)?.parse().ok());
-    let status = status.ok_or_else(|| anyhow!("no HTTP answer: {first:?}"))?;
+    let status =
+        first.strip_prefix("HTTP/1.").and_then(|rest| rest.split(' ').nth(1)?.parse().ok());
+    let status = status.ok_or_else(|| anyhow!("not an HTTP response: {first:?}"))?;
     let mut length = None;
     for (name, value) in lines.filter_map(|line| line.split_once(':')) {
         if name.eq_ignore_ascii_case("content-length") {
-            length = Some(value.trim().parse().with_context(|| format!("content-length {value:?}"))?);
+            length =
+                Some(value.trim().parse().with_context(|| format!("content-length {value:?}"))?);
         }
         if name.eq_ignore_ascii_case("transfer-encoding") {
-            bail!("the answer has transfer-encoding {value}, which is not expected");
+            bail!("unexpected transfer-encoding {value} in the response");
         }
     }
     Ok(DemoResponseHead { status, length })
@@ -145,7 +156,8 @@ mod tests {
 
     #[test]
     fn heads_are_read() {
-        let head = parse_head(b"HTTP/1.1 200 OK\r\nServer: x\r\nContent-Length: 12\r\n\r\n").unwrap();
+        let head =
+            parse_head(b"HTTP/1.1 200 OK\r\nServer: x\r\nContent-Length: 12\r\n\r\n").unwrap();
         assert_eq!(head, DemoResponseHead { status: 200, length: Some(12) });
         assert_eq!(
             parse_head(b"HTTP/1.0 503 \r\n\r\n").unwrap(),
@@ -184,14 +196,21 @@ mod tests {
         ])
         .await;
         let mut connection = DemoConnection::open(addr).await.unwrap();
-        assert_eq!(connection.get("/").await.unwrap(), DemoResponse { status: 200, body: b"one".to_vec() });
-        assert_eq!(connection.get("/").await.unwrap(), DemoResponse { status: 404, body: b"two".to_vec() });
+        assert_eq!(
+            connection.get("/").await.unwrap(),
+            DemoResponse { status: 200, body: b"one".to_vec() }
+        );
+        assert_eq!(
+            connection.get("/").await.unwrap(),
+            DemoResponse { status: 404, body: b"two".to_vec() }
+        );
         assert!(connection.get("/").await.is_err());
     }
 
     #[tokio::test]
     async fn what_breaks_off_is_an_error() {
-        for response in [&["HTTP/1.1 200 OK\r\ncontent-length: 10\r\n\r\nshort"], &["HTTP/1.1 20"]] {
+        for response in [&["HTTP/1.1 200 OK\r\ncontent-length: 10\r\n\r\nshort"], &["HTTP/1.1 20"]]
+        {
             let addr = served(response).await;
             assert!(get(addr, "/").await.is_err(), "{response:?}");
         }

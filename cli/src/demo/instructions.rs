@@ -1,16 +1,16 @@
-//! What the demo tells people: what runs, and what to try.
+//! Instructions printed by the demo: the running processes and commands to try.
 
 use super::mesh::DemoMesh;
 use super::topology::{DemoCluster, DemoGateway};
 use crate::output::TextTable;
 use std::path::Path;
 
-/// The processes with their addresses and roles.
+/// Table of processes with their addresses and roles.
 pub(super) fn process_table(mesh: &DemoMesh) -> String {
     let pid = |pid: Option<u32>| pid.map(|pid| pid.to_string()).unwrap_or_default();
     let mut table = TextTable::new(["PROCESS", "PID", "ADDRESS", "ROLE"]);
     for (plan, child) in &mesh.gateways {
-        let role = if plan.is_voter() { "votes" } else { "joined with a token, a learner of the registry" };
+        let role = if plan.is_voter() { "votes" } else { "joined with a token, registry learner" };
         let role = format!("gateway of {} ({}), {role}", plan.cluster, plan.cluster.region());
         table.row([plan.name(), pid(child.pid()), plan.overlay().to_string(), role]);
     }
@@ -18,7 +18,7 @@ pub(super) fn process_table(mesh: &DemoMesh) -> String {
         let role = format!("sidecar in {}, serves {}", plan.cluster, plan.cluster.service());
         let listen = plan.listen();
         let role = match listen {
-            Some(_) => format!("{role}; its address leads to {}", plan.cluster.other().service()),
+            Some(_) => format!("{role}; its address proxies to {}", plan.cluster.other().service()),
             None => role,
         };
         table.row([
@@ -33,35 +33,48 @@ pub(super) fn process_table(mesh: &DemoMesh) -> String {
 
 /// Five commands to try.
 pub(super) fn suggested_commands(mesh: &DemoMesh) -> String {
-    // the gateway that does not vote: changes are taken even without it
+    // Kill a non-voting gateway, so that the registry still accepts writes.
     let last = mesh.gateways.iter().rfind(|(plan, _)| plan.cluster == DemoCluster::Iad);
-    let victim =
-        last.filter(|(plan, _)| !plan.is_voter()).and_then(|(plan, child)| Some((*plan, child.pid()?)));
+    let victim = last
+        .filter(|(plan, _)| !plan.is_voter())
+        .and_then(|(plan, child)| Some((*plan, child.pid()?)));
     let dir = mesh.env.exe.parent().unwrap_or(Path::new("."));
-    format_suggestions(&dir.display().to_string(), &mesh.env.contexts().display().to_string(), victim)
+    format_suggestions(
+        &dir.display().to_string(),
+        &mesh.env.contexts().display().to_string(),
+        victim,
+    )
 }
 
 fn format_suggestions(exe_dir: &str, contexts: &str, victim: Option<(DemoGateway, u32)>) -> String {
     let curl = format!("curl http://{}/", DemoCluster::Iad.listen_addr());
     let (fourth, why) = match victim {
-        Some((plan, pid)) => {
-            (format!("kill -9 {pid}; {curl}"), format!("{} dies; the call does not notice", plan.name()))
-        }
-        None => ("causeway check --context iad".to_owned(), "is everything fine?".to_owned()),
+        Some((plan, pid)) => (
+            format!("kill -9 {pid}; {curl}"),
+            format!("kill {}; requests still succeed", plan.name()),
+        ),
+        None => ("causeway check --context iad".to_owned(), "diagnose problems".to_owned()),
     };
     let suggestions = [
         (curl, "iad calls payments.shop, which runs in phx".to_owned()),
-        ("causeway services --context iad".to_owned(), "what iad can call, and where it runs".to_owned()),
+        (
+            "causeway services --context iad".to_owned(),
+            "services available to iad, and where they run".to_owned(),
+        ),
         ("causeway link list --context iad".to_owned(), "the link to phx".to_owned()),
         (fourth, why),
-        ("causeway status --context iad".to_owned(), "the gateway and its cluster at a glance".to_owned()),
+        (
+            "causeway status --context iad".to_owned(),
+            "summary of the gateway and its cluster".to_owned(),
+        ),
     ];
     let mut table = TextTable::without_header();
     for (command, why) in suggestions {
         table.row([format!("  {command}"), format!("# {why}")]);
     }
     format!(
-        "Try, in another terminal:\n  export PATH=\"{exe_dir}:$PATH\" CAUSEWAY_CONTEXT_DIR={contexts}\n{table}"
+        "Try, in another terminal:\n  export PATH=\"{exe_dir}:$PATH\" \
+         CAUSEWAY_CONTEXT_DIR={contexts}\n{table}"
     )
 }
 
@@ -78,7 +91,8 @@ mod tests {
         assert_eq!(lines[1], "  export PATH=\"/bin:$PATH\" CAUSEWAY_CONTEXT_DIR=/d/contexts");
         assert!(lines[2].starts_with("  curl http://127.0.11.10:8080/ "), "{text}");
         assert!(
-            lines[5].contains("kill -9 42; curl http://127.0.11.10:8080/") && lines[5].contains("iad-2 dies"),
+            lines[5].contains("kill -9 42; curl http://127.0.11.10:8080/")
+                && lines[5].contains("kill iad-2; requests still succeed"),
             "{text}"
         );
     }

@@ -1,4 +1,5 @@
-//! The load that a tour puts on the mesh: many requests at once, a download, and streams that show every gap.
+//! Load generator for the tour: concurrent requests, one download, and tick streams that reveal
+//! stalls.
 
 mod stats;
 mod streams;
@@ -18,24 +19,24 @@ use tokio::task::JoinHandle;
 use tokio::time::{sleep, timeout};
 use tokio_util::sync::CancellationToken;
 
-/// How many requests are in flight at any time, half of them each way.
+/// Number of requests in flight, half in each direction.
 pub(super) const CONCURRENT_REQUESTS: usize = 1000;
-/// How long the service takes for each of them, in milliseconds: what keeps them in flight.
+/// Server-side delay per request, which keeps the requests in flight.
 pub(super) const SERVICE_DELAY_MS: u64 = 500;
-/// The size of the download, in bytes.
+/// Size of the download.
 pub(super) const DOWNLOAD_BYTES: u64 = 200_000_000;
-/// How fast it goes at most, in bytes a second: slow enough that both kills happen during it.
+/// Download rate limit in bytes per second. Low enough that the download spans both kills.
 pub(super) const DOWNLOAD_RATE: u64 = 25_000_000;
-/// How many streams look for gaps, from iad to phx and back.
+/// Number of tick streams from iad to phx and from phx to iad.
 const TICK_STREAMS: [usize; 2] = [4, 2];
-/// How long the whole load may take to run.
+/// Time allowed for all request loops to start.
 const RAMP_UP_TIMEOUT: Duration = Duration::from_secs(20);
-/// How long the download may take in all.
+/// Time allowed for the download to finish.
 const DOWNLOAD_TIMEOUT: Duration = Duration::from_secs(40);
-/// How long what runs may take to end.
+/// Time allowed for the remaining tasks to stop.
 const STOP_TIMEOUT: Duration = Duration::from_secs(15);
 
-/// A load that runs.
+/// A running load.
 #[derive(Debug)]
 pub(super) struct DemoLoad {
     started_at: Instant,
@@ -46,33 +47,39 @@ pub(super) struct DemoLoad {
     download: JoinHandle<Result<ReadTimeline>>,
 }
 
-/// What came of a load.
+/// Results of a finished load.
 #[derive(Debug)]
 pub(super) struct DemoLoadOutcome {
     pub(super) stats: Arc<DemoRequestStats>,
-    /// The streams that look for gaps, those that broke as errors.
+    /// One result per tick stream. A broken stream is an error.
     pub(super) ticks: Vec<Result<ReadTimeline>>,
     pub(super) download: Result<ReadTimeline>,
 }
 
 impl DemoLoad {
-    /// Starts it, and returns when every request loop has had an answer and the download has begun.
+    /// Starts the load. Returns once every request loop has received a response and the download
+    /// has started.
     pub(super) async fn start() -> Result<Self> {
         let (started_at, stop) = (Instant::now(), CancellationToken::new());
         let stats = Arc::new(DemoRequestStats::default());
         let requests = (0..CONCURRENT_REQUESTS).map(|index| {
             let to = DemoCluster::BOTH[index % 2].load_listen_addr();
-            // spread over the time that a request takes, as they would be in life
-            let delay = Duration::from_millis(SERVICE_DELAY_MS) * u32::try_from(index).unwrap_or(0) / 1000;
+            // Stagger the starts over one request duration, like real traffic.
+            let delay =
+                Duration::from_millis(SERVICE_DELAY_MS) * u32::try_from(index).unwrap_or(0) / 1000;
             tokio::spawn(request_loop(to, delay, stop.clone(), stats.clone()))
         });
         let requests: Vec<_> = requests.collect();
-        let ramp = wait::until("every request loop has had an answer", RAMP_UP_TIMEOUT, async || match stats
-            .loops()
-        {
-            CONCURRENT_REQUESTS => Ok(()),
-            loops => Err(format!("{loops} of {CONCURRENT_REQUESTS}; {}", stats.errors()).into()),
-        });
+        let ramp = wait::until(
+            "every request loop has received a response",
+            RAMP_UP_TIMEOUT,
+            async || match stats.loops() {
+                CONCURRENT_REQUESTS => Ok(()),
+                loops => {
+                    Err(format!("{loops} of {CONCURRENT_REQUESTS}; {}", stats.errors()).into())
+                }
+            },
+        );
         if let Err(error) = ramp.await {
             stop.cancel();
             return Err(error);
@@ -84,34 +91,34 @@ impl DemoLoad {
         Ok(Self { started_at, stop, stats, requests, tickers, download })
     }
 
-    /// The time since the load began, as its reads have it.
+    /// Time since the load started, on the same clock as its read timelines.
     pub(super) fn elapsed(&self) -> Duration {
         self.started_at.elapsed()
     }
 
-    /// Whether the download still goes on.
+    /// Whether the download is still running.
     pub(super) fn is_downloading(&self) -> bool {
         !self.download.is_finished()
     }
 
-    /// Waits for the end of the download and ends the rest.
+    /// Waits for the download to finish, then stops everything else.
     pub(super) async fn finish(mut self) -> DemoLoadOutcome {
         let download = match timeout(DOWNLOAD_TIMEOUT, &mut self.download).await {
             Ok(joined) => joined.unwrap_or_else(|error| Err(error.into())),
-            Err(_) => Err(anyhow!("the download did not end within {DOWNLOAD_TIMEOUT:?}")),
+            Err(_) => Err(anyhow!("the download did not finish within {DOWNLOAD_TIMEOUT:?}")),
         };
         self.stop.cancel();
         let mut ticks = Vec::new();
         for ticker in std::mem::take(&mut self.tickers) {
             ticks.push(match timeout(STOP_TIMEOUT, ticker).await {
                 Ok(joined) => joined.unwrap_or_else(|error| Err(error.into())),
-                Err(_) => Err(anyhow!("a stream did not end within {STOP_TIMEOUT:?}")),
+                Err(_) => Err(anyhow!("a stream did not stop within {STOP_TIMEOUT:?}")),
             });
         }
         let deadline = tokio::time::Instant::now() + STOP_TIMEOUT;
         for request in std::mem::take(&mut self.requests) {
             if tokio::time::timeout_at(deadline, request).await.is_err() {
-                self.stats.failed("a request had no end".to_owned());
+                self.stats.failed("a request never completed".to_owned());
             }
         }
         DemoLoadOutcome { stats: self.stats.clone(), ticks, download }
@@ -125,7 +132,7 @@ impl Drop for DemoLoad {
     }
 }
 
-/// One request after another over a connection that stays open.
+/// Sends requests sequentially over one keep-alive connection.
 async fn request_loop(
     to: SocketAddr,
     delay: Duration,
@@ -147,7 +154,7 @@ async fn request_loop(
             Err(error) => {
                 connection = None;
                 stats.failed(format!("{error:#}"));
-                // a mesh that is down is not to be asked as fast as it goes
+                // Back off instead of spinning while the mesh is down.
                 sleep(Duration::from_millis(SERVICE_DELAY_MS)).await;
             }
         }
@@ -161,12 +168,13 @@ async fn request(connection: &mut Option<DemoConnection>, to: SocketAddr) -> Res
     };
     let response = open.get(&format!("/wait/{SERVICE_DELAY_MS}")).await?;
     if response.status != 200 || response.body != SERVICE_DELAY_MS.to_string().as_bytes() {
-        bail!("a wrong answer: HTTP {}, {} bytes", response.status, response.body.len());
+        bail!("unexpected response: HTTP {}, {} bytes", response.status, response.body.len());
     }
     Ok(())
 }
 
-/// This many requests one after another, each over a new connection; the endpoints that answered.
+/// Sends `count` sequential requests, each on a new connection. Returns the endpoints that
+/// responded.
 pub(super) async fn fresh_requests(to: SocketAddr, count: usize) -> Result<Vec<String>> {
     let mut endpoints = Vec::new();
     for number in 1..=count {

@@ -1,4 +1,4 @@
-//! The two clusters as running processes: brought up with the CLI's own verbs, looked at through them, and ended.
+//! Starts, inspects and stops the demo's two clusters, using regular CLI commands.
 
 use super::child::{DemoEnvironment, DemoProcess};
 use super::reaper::ProcessReaper;
@@ -13,16 +13,16 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
-/// How long it may take until every gateway knows every endpoint.
+/// Time allowed for every gateway to learn every endpoint.
 const CONVERGENCE_TIMEOUT: Duration = Duration::from_secs(15);
-/// How long processes may take to end when asked to.
+/// Time allowed for processes to exit after SIGTERM.
 const STOP_TIMEOUT: Duration = Duration::from_secs(8);
-/// How many gateways a sidecar is attached to, if there are that many.
+/// Number of gateways a sidecar attaches to, if that many exist.
 const ATTACHMENTS: usize = 2;
-/// How many lines of each log are shown when something failed.
+/// Lines shown from each log after a failure.
 const LOG_TAIL_LINES: usize = 8;
 
-/// The processes of the demo. Dropping it kills them.
+/// The demo's processes. Dropping it kills them.
 #[derive(Debug)]
 pub(super) struct DemoMesh {
     pub(super) env: DemoEnvironment,
@@ -32,9 +32,9 @@ pub(super) struct DemoMesh {
 }
 
 impl DemoMesh {
-    /// Two clusters with so many gateways each, of which nothing runs yet but the workloads; `dir` is for what they write.
+    /// Prepares two clusters with state in `dir`. Only the sample services are started.
     pub(super) fn new(dir: PathBuf, gateways_per_cluster: u8) -> Result<Self> {
-        let exe = std::env::current_exe().context("cannot find this program's file")?;
+        let exe = std::env::current_exe().context("cannot find the path of this executable")?;
         let reaper = Arc::new(ProcessReaper::start(&exe)?);
         let (gateways, sidecars) = (topology::gateways(gateways_per_cluster), topology::sidecars());
         let services = DemoServices::start(sidecars.clone())?;
@@ -43,11 +43,15 @@ impl DemoMesh {
             gateways.into_iter().map(|plan| (plan, child(plan.name(), plan.telemetry()))).collect();
         let sidecars: Vec<_> =
             sidecars.into_iter().map(|plan| (plan, child(plan.name(), plan.telemetry()))).collect();
-        ports::check(gateways.iter().map(|(plan, _)| *plan), sidecars.iter().map(|(plan, _)| *plan))?;
+        ports::check(
+            gateways.iter().map(|(plan, _)| *plan),
+            sidecars.iter().map(|(plan, _)| *plan),
+        )?;
         Ok(Self { env: DemoEnvironment { exe, dir }, gateways, sidecars, services })
     }
 
-    /// Starts everything, links the clusters, exports both services, and returns when a call works both ways.
+    /// Starts all processes, links the clusters and exports both services. Returns once requests
+    /// work in both directions.
     pub(super) async fn bring_up(&mut self) -> Result<()> {
         self.start_gateways(DemoGateway::is_voter, false).await?;
         self.start_gateways(|plan| !plan.is_voter(), true).await?;
@@ -56,8 +60,14 @@ impl DemoMesh {
         }
         self.link().await?;
         for cluster in DemoCluster::BOTH {
-            let export =
-                ["export", cluster.service(), "--to", cluster.other().name(), "--context", cluster.name()];
+            let export = [
+                "export",
+                cluster.service(),
+                "--to",
+                cluster.other().name(),
+                "--context",
+                cluster.name(),
+            ];
             self.env.run_ok(&export).await?;
         }
         for (_, child) in &mut self.sidecars {
@@ -65,7 +75,7 @@ impl DemoMesh {
         }
         self.wait_converged().await?;
         for cluster in DemoCluster::BOTH {
-            let what = format!("{} answers in {cluster}", cluster.other().service());
+            let what = format!("{} responds in {cluster}", cluster.other().service());
             wait::until(&what, CONVERGENCE_TIMEOUT, async || {
                 Ok(http_client::text(cluster.listen_addr(), "/").await?)
             })
@@ -74,7 +84,7 @@ impl DemoMesh {
         Ok(())
     }
 
-    /// Starts those gateways, with a token if they are to join, and waits until they are ready.
+    /// Starts the selected gateways, with a token if `join` is set, and waits until they are ready.
     pub(super) async fn start_gateways(
         &mut self,
         which: impl Fn(DemoGateway) -> bool,
@@ -97,7 +107,8 @@ impl DemoMesh {
         let ([http_port, load], uses) = (cluster.service_specs(), cluster.endpoints().to_string());
         let services = ["--service", &http_port, "--service", &load];
         let create =
-            [&["token", "create", "--uses", &uses, "--context", cluster.name()][..], &services].concat();
+            [&["token", "create", "--uses", &uses, "--context", cluster.name()][..], &services]
+                .concat();
         let token = self.env.run_ok(&create).await?;
         for sidecar in DemoSidecar::all_in(cluster) {
             self.start_sidecar(sidecar, Some(&token))?;
@@ -105,8 +116,12 @@ impl DemoMesh {
         Ok(())
     }
 
-    /// Starts a sidecar; without a token it needs the certificate that it has.
-    pub(super) fn start_sidecar(&mut self, sidecar: DemoSidecar, token: Option<&str>) -> Result<()> {
+    /// Starts a sidecar. Without a token it uses its stored certificate.
+    pub(super) fn start_sidecar(
+        &mut self,
+        sidecar: DemoSidecar,
+        token: Option<&str>,
+    ) -> Result<()> {
         let mut command = self.env.command();
         command.args(sidecar.args(&self.env.dir, self.services.addr(sidecar)?));
         if let Some(token) = token {
@@ -122,15 +137,15 @@ impl DemoMesh {
         Ok(())
     }
 
-    /// Waits until every gateway that runs knows every endpoint that runs, and every sidecar is attached as it should be;
-    /// returns how long it took and what came last.
+    /// Waits until every running gateway lists every running endpoint and all sidecars are
+    /// attached. Returns the time taken and the last condition to be met.
     pub(super) async fn wait_converged(&self) -> Result<(Duration, String)> {
-        let what = "every gateway knows every endpoint, and every sidecar is attached";
-        let mut last = "at once".to_owned();
+        let what = "every gateway lists every endpoint, and every sidecar is attached";
+        let mut last = "immediately".to_owned();
         let ((), took) = wait::until(what, CONVERGENCE_TIMEOUT, async || {
             for gateway in self.running_gateways() {
                 if let Err(UnmetCondition::Pending(missing)) = self.check_converged(gateway).await {
-                    last = format!("last was {missing}");
+                    last = format!("last waited for {missing}");
                     return Err(UnmetCondition::Pending(missing));
                 }
             }
@@ -140,10 +155,14 @@ impl DemoMesh {
         Ok((took, last))
     }
 
-    /// Waits until every gateway that runs has just the endpoints that run in its answers.
-    pub(super) async fn wait_for_endpoints(&self, cluster: DemoCluster, limit: Duration) -> Result<Duration> {
+    /// Waits until every running gateway lists exactly the running endpoints of `cluster`.
+    pub(super) async fn wait_for_endpoints(
+        &self,
+        cluster: DemoCluster,
+        limit: Duration,
+    ) -> Result<Duration> {
         let what = format!(
-            "every gateway knows {} of {}",
+            "every gateway lists {} of {}",
             pluralize(self.running_sidecars(cluster), "endpoint"),
             cluster.service()
         );
@@ -161,7 +180,8 @@ impl DemoMesh {
         for cluster in DemoCluster::BOTH {
             self.check_endpoints(gateway, cluster).await?;
         }
-        let of_cluster = self.running_gateways().filter(|other| other.cluster == gateway.cluster).count();
+        let of_cluster =
+            self.running_gateways().filter(|other| other.cluster == gateway.cluster).count();
         let wanted = ATTACHMENTS.min(of_cluster);
         let workloads = self.env.workloads(&gateway.context()).await?;
         match workloads.iter().find(|workload| workload.gateways.len() < wanted) {
@@ -185,7 +205,7 @@ impl DemoMesh {
         let name = gateway.name();
         let Some(offer) = offer(&services, cluster.service(), cluster.name()) else {
             return Err(UnmetCondition::Pending(format!(
-                "{name} does not know {} of {cluster}",
+                "{name} does not list {} of {cluster}",
                 cluster.service()
             )));
         };
@@ -198,14 +218,15 @@ impl DemoMesh {
         )))
     }
 
-    /// The gateways that run.
     pub(super) fn running_gateways(&self) -> impl Iterator<Item = DemoGateway> {
         self.gateways.iter().filter(|(_, child)| child.pid().is_some()).map(|(plan, _)| *plan)
     }
 
     fn running_sidecars(&self, cluster: DemoCluster) -> u32 {
-        let running =
-            self.sidecars.iter().filter(|(plan, child)| plan.cluster == cluster && child.pid().is_some());
+        let running = self
+            .sidecars
+            .iter()
+            .filter(|(plan, child)| plan.cluster == cluster && child.pid().is_some());
         u32::try_from(running.count()).unwrap_or(u32::MAX)
     }
 
@@ -231,7 +252,8 @@ impl DemoMesh {
         gateways.chain(self.sidecars.iter_mut().map(|(_, child)| child))
     }
 
-    /// Asks every process to end, the sidecars first; returns those that had to be killed.
+    /// Sends SIGTERM to all processes, sidecars first. Returns the names of those that had to be
+    /// killed.
     pub(super) async fn stop(&mut self) -> Vec<String> {
         let mut killed = stop(self.sidecars.iter_mut().map(|(_, child)| child).collect()).await;
         killed.extend(stop(self.gateways.iter_mut().map(|(_, child)| child).collect()).await);
@@ -242,8 +264,8 @@ impl DemoMesh {
     pub(super) fn log_tails(&mut self) -> String {
         let mut text = String::new();
         for child in self.children() {
-            let state = child.pid().map_or("does not run".to_owned(), |pid| format!("pid {pid}"));
-            text.push_str(&format!("--- {} ({state}), the last lines of its log\n", child.name()));
+            let state = child.pid().map_or("not running".to_owned(), |pid| format!("pid {pid}"));
+            text.push_str(&format!("--- {} ({state}), last log lines\n", child.name()));
             for line in child.log_tail(LOG_TAIL_LINES) {
                 text.push_str(&format!("    {line}\n"));
             }
@@ -257,12 +279,12 @@ async fn stop(mut children: Vec<&mut DemoProcess>) -> Vec<String> {
     for child in &children {
         child.terminate();
     }
-    let _ = wait::until("the processes end", STOP_TIMEOUT, async || {
+    let _ = wait::until("all processes exit", STOP_TIMEOUT, async || {
         children.retain_mut(|child| child.poll_exit().is_none());
         if children.is_empty() {
             Ok(())
         } else {
-            Err(UnmetCondition::Pending(format!("{} run", children.len())))
+            Err(UnmetCondition::Pending(format!("{} still running", children.len())))
         }
     })
     .await;

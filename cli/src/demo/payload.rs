@@ -1,9 +1,9 @@
-//! What downloads consist of: bytes that follow from their position, so that every one of them can be checked.
+//! Download payload. Each byte is derived from its offset, so the receiver can verify all of it.
 
-/// The length of a word: what is computed at once.
+/// Bytes generated per step.
 const WORD_BYTES: usize = 8;
 
-/// Writes the content that begins at byte `offset` into `out`.
+/// Fills `out` with the payload starting at `offset`.
 pub(super) fn fill(offset: u64, out: &mut [u8]) {
     let mut at = offset;
     let mut rest = out;
@@ -16,7 +16,8 @@ pub(super) fn fill(offset: u64, out: &mut [u8]) {
     }
 }
 
-/// The position of the first byte of `got` that is not the content that begins at byte `offset`.
+/// Returns the offset of the first byte of `got` that differs from the payload starting at
+/// `offset`.
 pub(super) fn first_mismatch(offset: u64, got: &[u8]) -> Option<u64> {
     let mut at = offset;
     let mut rest = got;
@@ -32,16 +33,15 @@ pub(super) fn first_mismatch(offset: u64, got: &[u8]) -> Option<u64> {
     None
 }
 
-/// The word that byte `at` is in, and which of its bytes that is.
+/// Returns the word that contains byte `at`, and the byte's index in it.
 fn word_at(at: u64) -> ([u8; WORD_BYTES], usize) {
     let len = WORD_BYTES as u64;
-    // the remainder is below 8
-    #[expect(clippy::cast_possible_truncation, reason = "a remainder of 8")]
+    #[expect(clippy::cast_possible_truncation, reason = "the remainder is below 8")]
     let from = (at % len) as usize;
     (splitmix64(at / len).to_le_bytes(), from)
 }
 
-/// The output of SplitMix64 for this step: neighbours have nothing in common.
+/// SplitMix64 output for `index`. Adjacent indexes give uncorrelated values.
 fn splitmix64(index: u64) -> u64 {
     let mut z = index.wrapping_add(1).wrapping_mul(0x9e37_79b9_7f4a_7c15);
     z = (z ^ (z >> 30)).wrapping_mul(0xbf58_476d_1ce4_e5b9);
@@ -62,7 +62,9 @@ mod tests {
 
     proptest! {
         #[test]
-        fn pieces_join_to_the_whole(offset in 0..u64::from(u32::MAX), first in 0usize..100, second in 0usize..100) {
+        fn pieces_join_to_the_whole(
+            offset in 0..u64::from(u32::MAX), first in 0usize..100, second in 0usize..100
+        ) {
             let whole = content(offset, first + second);
             prop_assert_eq!(&content(offset, first), &whole[..first]);
             prop_assert_eq!(&content(offset + first as u64, second), &whole[first..]);
@@ -70,7 +72,10 @@ mod tests {
         }
 
         #[test]
-        fn a_wrong_byte_is_found(offset in 0..u64::from(u32::MAX), len in 1usize..100, at: prop::sample::Index, flip in 1u8..) {
+        fn a_wrong_byte_is_found(
+            offset in 0..u64::from(u32::MAX), len in 1usize..100, at: prop::sample::Index,
+            flip in 1u8..
+        ) {
             let mut got = content(offset, len);
             let at = at.index(len);
             got[at] ^= flip;

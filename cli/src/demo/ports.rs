@@ -1,17 +1,19 @@
-//! Looks whether the demo's addresses are free before anything starts: a demo that runs already is told as that.
+//! Checks that the demo's addresses are free before starting, mainly to detect another running
+//! demo.
 
 use super::topology::{DemoGateway, DemoSidecar};
 use crate::failure::CliError;
 use std::net::{SocketAddr, TcpListener, UdpSocket};
 
 /// # Errors
-/// The first address that cannot be used, and why.
+/// Fails on the first address that cannot be bound.
 pub(super) fn check(
     gateways: impl Iterator<Item = DemoGateway>,
     sidecars: impl Iterator<Item = DemoSidecar>,
 ) -> Result<(), CliError> {
     for gateway in gateways {
-        UdpSocket::bind(gateway.overlay()).map_err(|error| bind_error("UDP", gateway.overlay(), &error))?;
+        UdpSocket::bind(gateway.overlay())
+            .map_err(|error| bind_error("UDP", gateway.overlay(), &error))?;
         check_tcp(gateway.admin())?;
         check_tcp(gateway.telemetry())?;
     }
@@ -27,15 +29,23 @@ fn check_tcp(addr: SocketAddr) -> Result<(), CliError> {
 }
 
 fn bind_error(protocol: &str, addr: SocketAddr, error: &std::io::Error) -> CliError {
-    let failure =
-        CliError::new("demo_address", format!("the demo needs {protocol} {addr} on this machine: {error}"));
+    let failure = CliError::new(
+        "demo_address",
+        format!("the demo needs {protocol} {addr} on this machine: {error}"),
+    );
     match error.kind() {
         std::io::ErrorKind::AddrInUse => failure
-            .cause("another process has it; most likely another demo runs")
-            .fix("end the other demo, or see `ss -tulpn` for who has the address"),
+            .cause("another process is using it, most likely another demo")
+            .fix("stop the other demo, or find the process with `ss -tulpn`"),
         std::io::ErrorKind::AddrNotAvailable => failure
-            .cause("this system gives only 127.0.0.1 to loopback, not all of 127.0.0.0/8 as Linux does")
-            .fix("run the demo on Linux, or add the addresses 127.0.11.1 to 127.0.12.11 to the loopback interface"),
+            .cause(
+                "this system assigns only 127.0.0.1 to loopback, not all of 127.0.0.0/8 as \
+                Linux does",
+            )
+            .fix(
+                "run the demo on Linux, or add the addresses 127.0.11.1 to 127.0.12.11 to the \
+                loopback interface",
+            ),
         _ => failure,
     }
 }

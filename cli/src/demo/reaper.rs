@@ -1,7 +1,8 @@
-//! A process that ends the demo's processes when the demo is killed and cannot do it itself.
+//! Helper process that kills the demo's children if the demo itself is killed.
 //!
-//! It is told on its standard input which processes there are (`+PID`, `-PID`), and that input ends with the demo, whatever
-//! ended it. What it was told of and is not taken back then gets SIGKILL.
+//! The demo registers and unregisters processes on the helper's standard input (`+PID`, `-PID`).
+//! That pipe closes however the demo exits. The helper then sends SIGKILL to every process still
+//! registered.
 
 use anyhow::{Context, Result};
 use rustix::process::{Pid, Signal, kill_process};
@@ -12,7 +13,7 @@ use std::path::Path;
 use std::process::{Child, ChildStdin, Command, Stdio};
 use std::sync::{Mutex, PoisonError};
 
-/// The demo's end of it.
+/// The demo's handle to the reaper process.
 #[derive(Debug)]
 pub(super) struct ProcessReaper {
     input: Mutex<Option<ChildStdin>>,
@@ -20,7 +21,7 @@ pub(super) struct ProcessReaper {
 }
 
 impl ProcessReaper {
-    /// Starts it: `exe` is this program.
+    /// Starts the reaper. `exe` is this executable.
     pub(super) fn start(exe: &Path) -> Result<Self> {
         let mut command = Command::new(exe);
         command
@@ -28,17 +29,18 @@ impl ProcessReaper {
             .stdin(Stdio::piped())
             .stdout(Stdio::null())
             .stderr(Stdio::null());
-        // Ctrl-C in the terminal is for the demo
-        let mut process = command.process_group(0).spawn().context("cannot start the demo's guardian")?;
+        // Use a separate process group so that Ctrl-C does not reach the reaper.
+        let mut process =
+            command.process_group(0).spawn().context("cannot start the demo's cleanup process")?;
         Ok(Self { input: Mutex::new(process.stdin.take()), process: Mutex::new(process) })
     }
 
-    /// From now on this process ends with the demo.
+    /// Registers a process to be killed when the demo exits.
     pub(super) fn register(&self, pid: u32) {
         self.send(format_args!("+{pid}\n"));
     }
 
-    /// This process has ended; its id may be another's soon.
+    /// Unregisters an exited process, whose id may be reused.
     pub(super) fn unregister(&self, pid: u32) {
         self.send(format_args!("-{pid}\n"));
     }
@@ -46,7 +48,7 @@ impl ProcessReaper {
     fn send(&self, line: std::fmt::Arguments<'_>) {
         let mut input = self.input.lock().unwrap_or_else(PoisonError::into_inner);
         if let Some(input) = input.as_mut() {
-            // without a guardian the demo still ends its processes itself
+            // Without a reaper the demo still stops its processes on a normal exit.
             let _ = input.write_all(line.to_string().as_bytes());
         }
     }
@@ -59,7 +61,7 @@ impl Drop for ProcessReaper {
     }
 }
 
-/// Is the guardian: returns when the input has ended and the processes got their signal.
+/// Main function of the reaper: waits for the end of input, then kills the registered processes.
 pub(super) fn run(input: impl Read) {
     for pid in registered_pids(input) {
         if let Some(pid) = i32::try_from(pid).ok().and_then(Pid::from_raw) {
@@ -68,11 +70,11 @@ pub(super) fn run(input: impl Read) {
     }
 }
 
-/// The processes that were told of and not taken back.
+/// Reads `input` to its end and returns the processes still registered.
 fn registered_pids(input: impl Read) -> BTreeSet<u32> {
     let mut pids = BTreeSet::new();
     for line in BufReader::new(input).lines().map_while(Result::ok) {
-        // 0 would mean a whole process group
+        // Pid 0 would signal a whole process group.
         let parse = |text: &str| text.parse::<u32>().ok().filter(|pid| *pid > 1);
         if let Some(pid) = line.strip_prefix('+').and_then(parse) {
             pids.insert(pid);

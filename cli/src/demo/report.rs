@@ -1,4 +1,4 @@
-//! What a tour saw: told line by line as it happens, and summed up at the end.
+//! Tour results, printed as they happen and summarized at the end.
 
 use super::load::DemoLoadOutcome;
 use super::stall::{FailoverStall, median};
@@ -6,17 +6,17 @@ use crate::output;
 use anyhow::Result;
 use std::time::{Duration, Instant};
 
-/// What a kill may cost at most.
+/// Limit for the median stall caused by a kill.
 pub(super) const STALL_LIMIT: Duration = Duration::from_millis(200);
-/// What a single kill may cost, while the median keeps to the limit: more than that only where the binary is not optimised, which needs
-/// the processors for itself and notices late what it notices.
+/// Limit for any single stall. Higher in debug builds, which are CPU-bound and detect failures
+/// later.
 const MAX_SINGLE_STALL: Duration =
     if cfg!(debug_assertions) { Duration::from_millis(500) } else { STALL_LIMIT };
 
-/// The tally of a tour.
+/// Accumulated results of a tour.
 #[derive(Debug)]
 pub(super) struct TourReport {
-    /// Where lines go.
+    /// Output function.
     print: fn(&str) -> Result<()>,
     started_at: Instant,
     steps: usize,
@@ -47,7 +47,7 @@ impl TourReport {
         }
     }
 
-    /// Says what is done next.
+    /// Prints the title of the next step.
     pub(super) fn step(&mut self, title: &str) -> Result<()> {
         self.steps += 1;
         (self.print)(&format!(
@@ -57,12 +57,12 @@ impl TourReport {
         ))
     }
 
-    /// Says what was seen.
+    /// Prints an observation.
     pub(super) fn log(&self, seen: &str) -> Result<()> {
         (self.print)(&indented("    ", seen))
     }
 
-    /// Says what is not as it should be.
+    /// Prints and records a failure.
     pub(super) fn fail(&mut self, failure: impl Into<String>) -> Result<()> {
         let failure = failure.into();
         (self.print)(&indented("    FAILED: ", &failure))?;
@@ -70,35 +70,38 @@ impl TourReport {
         Ok(())
     }
 
-    /// Counts and tells what came of a load.
+    /// Prints and records the results of a load.
     pub(super) fn record_outcome(&mut self, record_outcome: &DemoLoadOutcome) -> Result<()> {
         let tally = &record_outcome.stats;
         let (requests, failed) = (tally.requests(), tally.failures());
         self.requests += requests;
         self.failed_requests += failed;
-        self.log(&format!("{requests} requests, {failed} failed, the slowest took {}", ms(tally.slowest())))?;
+        self.log(&format!(
+            "{requests} requests, {failed} failed, the slowest took {}",
+            ms(tally.slowest())
+        ))?;
         if failed > 0 {
             self.fail(format!("{failed} of {requests} requests failed: {}", tally.errors()))?;
         }
         self.downloads += 1;
         if let Err(error) = &record_outcome.download {
             self.broken_downloads += 1;
-            self.fail(format!("the download broke: {error:#}"))?;
+            self.fail(format!("the download failed: {error:#}"))?;
         } else {
-            self.log("the download is whole, and every byte of it is right")?;
+            self.log("the download completed and every byte is correct")?;
         }
         self.streams += record_outcome.ticks.len();
         for error in record_outcome.ticks.iter().filter_map(|ticks| ticks.as_ref().err()) {
             self.broken_streams += 1;
-            self.fail(format!("a stream broke: {error:#}"))?;
+            self.fail(format!("a stream failed: {error:#}"))?;
         }
         Ok(())
     }
 
-    /// Counts and tells what a kill did.
+    /// Prints and records the stall caused by a kill.
     pub(super) fn record_stall(&mut self, record_stall: FailoverStall) -> Result<()> {
         self.log(&format!(
-            "SIGKILL of {}: stall {} (ticks {}, download {}; in the calm second before {})",
+            "SIGKILL of {}: stall {} (ticks {}, download {}; baseline in the second before {})",
             record_stall.killed,
             ms(record_stall.worst()),
             ms(record_stall.ticks),
@@ -116,12 +119,11 @@ impl TourReport {
         Ok(())
     }
 
-    /// Whether all is as it should be.
+    /// Whether nothing failed and the median stall is within the limit.
     pub(super) fn has_passed(&self) -> bool {
         self.failures.is_empty() && median(&self.stalls).is_none_or(|median| median < STALL_LIMIT)
     }
 
-    /// The summary.
     pub(super) fn summary(&self) -> String {
         let mut lines = vec![
             format!("{} failed requests (of {})", self.failed_requests, self.requests),
@@ -129,7 +131,7 @@ impl TourReport {
             format!("{} broken streams (of {})", self.broken_streams, self.streams),
         ];
         lines.extend(self.stalls.iter().map(|record_stall| {
-            format!("stall {} at the kill of {}", ms(record_stall.worst()), record_stall.killed)
+            format!("stall {} after killing {}", ms(record_stall.worst()), record_stall.killed)
         }));
         if let (Some(median), Some(worst)) =
             (median(&self.stalls), self.stalls.iter().map(FailoverStall::worst).max())
@@ -142,18 +144,18 @@ impl TourReport {
             ));
         }
         lines.extend(self.failures.iter().map(|failure| indented("FAILED: ", failure)));
-        let verdict = if self.has_passed() { "everything is fine" } else { "NOT everything is fine" };
+        let verdict = if self.has_passed() { "everything is fine" } else { "the tour FAILED" };
         lines.push(format!("{verdict}, {:.1} s", self.started_at.elapsed().as_secs_f64()));
         lines.join("\n")
     }
 }
 
-/// A duration in milliseconds.
+/// Formats a duration in milliseconds.
 pub(super) fn ms(duration: Duration) -> String {
     format!("{} ms", duration.as_millis())
 }
 
-/// `text` after `label`, with further lines below its first.
+/// Prefixes `text` with `label` and indents continuation lines to match.
 fn indented(label: &str, text: &str) -> String {
     let indent = format!("\n{:width$}", "", width = label.len());
     format!("{label}{}", output::printable(text.trim_end()).replace('\n', &indent))
@@ -187,7 +189,7 @@ mod tests {
         for line in [
             "0 failed requests (of 0)",
             "0 broken downloads (of 1)",
-            "stall 30 ms at the kill of phx-1",
+            "stall 30 ms after killing phx-1",
             "stall: median 80 ms, longest 120 ms, limit 200 ms",
             "everything is fine, ",
         ] {
@@ -226,8 +228,8 @@ mod tests {
         for line in [
             "1 broken downloads (of 1)",
             "1 broken streams (of 1)",
-            "FAILED: the download broke: short",
-            "NOT everything",
+            "FAILED: the download failed: short",
+            "the tour FAILED",
         ] {
             assert!(summary.contains(line), "{line} is not in\n{summary}");
         }

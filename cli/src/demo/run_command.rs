@@ -1,4 +1,4 @@
-//! The CLI's own verbs, run as an operator would: as processes, with their output caught.
+//! Runs CLI commands as subprocesses, as an operator would, and captures their output.
 
 use super::child::DemoEnvironment;
 use anyhow::{Context, Result, bail};
@@ -7,10 +7,10 @@ use serde::de::DeserializeOwned;
 use std::process::Stdio;
 use std::time::{Duration, Instant};
 
-/// How long a verb may take.
+/// Timeout for one command.
 const COMMAND_TIMEOUT: Duration = Duration::from_secs(40);
 
-/// What a verb said.
+/// Exit status and output of a command.
 #[derive(Debug)]
 pub(super) struct DemoCommandOutput {
     pub(super) success: bool,
@@ -29,7 +29,7 @@ impl DemoEnvironment {
         let start = Instant::now();
         let output = match tokio::time::timeout(COMMAND_TIMEOUT, command.output()).await {
             Ok(output) => output.with_context(|| format!("cannot run `{}`", line()))?,
-            Err(_) => bail!("`{}` did not end within {COMMAND_TIMEOUT:?}", line()),
+            Err(_) => bail!("`{}` did not finish within {COMMAND_TIMEOUT:?}", line()),
         };
         let text = |bytes: &[u8]| String::from_utf8_lossy(bytes).trim().to_owned();
         Ok(DemoCommandOutput {
@@ -41,11 +41,11 @@ impl DemoEnvironment {
         })
     }
 
-    /// What a verb that must succeed writes to standard output.
+    /// Runs a command that must succeed and returns its standard output.
     pub(super) async fn run_ok(&self, args: &[&str]) -> Result<String> {
         let output = self.run(args).await?;
         if !output.success {
-            // a token may be among the arguments
+            // Keep tokens out of the error message.
             let shown: Vec<_> = args.iter().filter(|arg| !arg.starts_with("cw")).copied().collect();
             bail!("`causeway {}` failed:\n{}", shown.join(" "), output.stderr);
         }
@@ -54,31 +54,38 @@ impl DemoEnvironment {
 
     async fn run_json<T: DeserializeOwned>(&self, args: &[&str]) -> Result<T> {
         let run_ok = self.run_ok(args).await?;
-        serde_json::from_str(&run_ok)
-            .with_context(|| format!("`causeway {}` wrote no such JSON", args.join(" ")))
+        serde_json::from_str(&run_ok).with_context(|| {
+            format!("cannot parse the JSON output of `causeway {}`", args.join(" "))
+        })
     }
 
-    /// What the gateway of a context knows of services.
+    /// Lists services through the given context.
     pub(super) async fn services(&self, context: &str) -> Result<Vec<ServiceInfo>> {
-        let page: ServicePage = self.run_json(&["services", "-o", "json", "--context", context]).await?;
+        let page: ServicePage =
+            self.run_json(&["services", "-o", "json", "--context", context]).await?;
         Ok(page.services)
     }
 
-    /// The workloads that the gateway of a context knows.
+    /// Lists workloads through the given context.
     pub(super) async fn workloads(&self, context: &str) -> Result<Vec<WorkloadInfo>> {
         self.run_json(&["workloads", "-o", "json", "--context", context]).await
     }
 }
 
-/// A cluster's offer of a service, if it is among those.
-pub(super) fn offer<'a>(services: &'a [ServiceInfo], name: &str, cluster: &str) -> Option<&'a OfferInfo> {
+/// Finds a cluster's offer of a service.
+pub(super) fn offer<'a>(
+    services: &'a [ServiceInfo],
+    name: &str,
+    cluster: &str,
+) -> Option<&'a OfferInfo> {
     let service = services.iter().find(|service| service.name == name)?;
     service.offers.iter().find(|offer| offer.cluster == cluster)
 }
 
-/// An offer in one line.
+/// Formats an offer as one line.
 pub(super) fn describe(name: &str, offer: &OfferInfo) -> String {
-    let stale = offer.stale_for.map_or("not stale".to_owned(), |seconds| format!("stale for {seconds} s"));
+    let stale =
+        offer.stale_for.map_or("not stale".to_owned(), |seconds| format!("stale for {seconds} s"));
     format!(
         "{name}: cluster {}, region {}, zones {}, {}/{} healthy, {}, {stale}",
         offer.cluster,
@@ -109,7 +116,8 @@ mod tests {
         let found = offer(&services, "payments.shop", "phx").unwrap();
         assert_eq!(
             describe("payments.shop", found),
-            "payments.shop: cluster phx, region us-phoenix-1, zones AD-1, 2/2 healthy, imported, not stale"
+            "payments.shop: cluster phx, region us-phoenix-1, zones AD-1, 2/2 healthy, imported, \
+             not stale"
         );
     }
 

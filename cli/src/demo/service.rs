@@ -1,12 +1,12 @@
-//! The workloads of the demo: small HTTP services on loopback ports, on a thread and a runtime of their own.
+//! The demo's workloads: small HTTP services on loopback, with their own thread and runtime.
 //!
-//! | path | answer |
+//! | path | response |
 //! | --- | --- |
-//! | `/`, or any other | who answers, and where it runs |
-//! | `/bytes/N?rate=R` | N bytes that can be checked, R bytes a second at most |
-//! | `/wait/MS` | the same number, that many milliseconds later |
-//! | `/ticks/N` | N numbers of 8 bytes, from 0 up, one every 2 ms |
-//! | `/echo` | what was sent |
+//! | `/`, or any other | the endpoint's name and location |
+//! | `/bytes/N?rate=R` | N verifiable bytes, at most R bytes per second |
+//! | `/wait/MS` | the same number, after that many milliseconds |
+//! | `/ticks/N` | N 8-byte numbers counting from 0, one every 2 ms |
+//! | `/echo` | the request body |
 
 use super::payload;
 use super::stall::TICK_INTERVAL;
@@ -31,9 +31,9 @@ use tokio::task::yield_now;
 use tokio::time::{Instant, sleep, sleep_until};
 use tokio_util::sync::CancellationToken;
 
-/// How much of a download is made at once, in bytes.
+/// Size of each generated download chunk.
 const CHUNK_BYTES: u64 = 64 * 1024;
-/// The longest that `/wait` waits, in milliseconds.
+/// Maximum delay for `/wait`.
 const MAX_WAIT_MS: u64 = 60_000;
 
 /// The running services.
@@ -45,7 +45,7 @@ pub(super) struct DemoServices {
 }
 
 impl DemoServices {
-    /// Starts a service for each sidecar, on ports that the system chooses.
+    /// Starts one service per sidecar on an ephemeral port.
     pub(super) fn start(sidecars: Vec<DemoSidecar>) -> Result<Self> {
         let stop = CancellationToken::new();
         let token = stop.clone();
@@ -60,13 +60,16 @@ impl DemoServices {
                 token.cancelled().await;
             });
         })?;
-        let addrs = addrs.recv().map_err(|_| anyhow!("the thread of the services ended"))?;
+        let addrs = addrs.recv().map_err(|_| anyhow!("the services thread exited"))?;
         Ok(Self { addrs: addrs.context("cannot serve on 127.0.0.1")?, stop, thread: Some(thread) })
     }
 
-    /// Where the service beside a sidecar listens.
+    /// Address of the service behind a sidecar.
     pub(super) fn addr(&self, sidecar: DemoSidecar) -> Result<SocketAddr> {
-        self.addrs.get(&sidecar).copied().with_context(|| format!("no service beside {}", sidecar.name()))
+        self.addrs
+            .get(&sidecar)
+            .copied()
+            .with_context(|| format!("no service for {}", sidecar.name()))
     }
 }
 
@@ -85,7 +88,7 @@ async fn serve_all(sidecars: &[DemoSidecar]) -> std::io::Result<BTreeMap<DemoSid
         let listener = TcpListener::bind((Ipv4Addr::LOCALHOST, 0)).await?;
         addrs.insert(sidecar, listener.local_addr()?);
         let listener = listener.tap_io(|stream| {
-            // ticks are not to wait for each other
+            // Keep Nagle's algorithm from batching ticks.
             let _ = stream.set_nodelay(true);
         });
         let app = router(sidecar).into_make_service_with_connect_info::<SocketAddr>();
@@ -113,7 +116,8 @@ async fn hello(
     let (service, region, zone) = (cluster.service(), cluster.region(), cluster.zone());
     let (endpoint, path) = (sidecar.name(), uri.path());
     format!(
-        "hello from {service} in {cluster} ({region}, {zone})\nendpoint {endpoint}, path {path}, called from {caller}\n"
+        "hello from {service} in {cluster} ({region}, {zone})\nendpoint {endpoint}, path {path}, \
+         called from {caller}\n"
     )
 }
 
@@ -126,10 +130,10 @@ async fn wait(Path(ms): Path<u64>) -> String {
     ms.to_string()
 }
 
-/// How fast a download may be.
+/// Query parameters of `/bytes`.
 #[derive(Debug, Deserialize)]
 struct DownloadParams {
-    /// In bytes a second; as fast as it goes unless given.
+    /// Bytes per second. Unlimited by default.
     rate: Option<u64>,
 }
 
@@ -142,14 +146,14 @@ async fn bytes(Path(count): Path<u64>, Query(params): Query<DownloadParams>) -> 
         }
         let mut chunk = vec![0; len];
         payload::fill(sent, &mut chunk);
-        // a download that is late would have the thread to itself until it has caught up
+        // Without this, a download that is behind schedule would starve other tasks.
         yield_now().await;
         Some((Ok(Bytes::from(chunk)), sent + len as u64))
     });
     streamed(count, chunks)
 }
 
-/// When the byte at `sent` is due, after the start.
+/// Time after the start at which byte `sent` is due.
 fn due(sent: u64, rate: u64) -> Duration {
     let micros = u128::from(sent) * 1_000_000 / u128::from(rate.max(1));
     Duration::from_micros(u64::try_from(micros).unwrap_or(u64::MAX))
@@ -166,8 +170,11 @@ async fn ticks(Path(count): Path<u64>) -> Response {
     streamed(count.saturating_mul(8), ticks)
 }
 
-/// A body of this many bytes.
-fn streamed(length: u64, chunks: impl Stream<Item = Result<Bytes, Infallible>> + Send + 'static) -> Response {
+/// Builds a streaming response with a `Content-Length`.
+fn streamed(
+    length: u64,
+    chunks: impl Stream<Item = Result<Bytes, Infallible>> + Send + 'static,
+) -> Response {
     let headers = HeaderMap::from_iter([(CONTENT_LENGTH, length.into())]);
     (headers, Body::from_stream(chunks)).into_response()
 }
@@ -189,8 +196,14 @@ mod tests {
     async fn a_service_says_who_it_is() {
         let (_services, addr) = services();
         let said = http_client::text(addr, "/some/path").await.unwrap();
-        assert!(said.starts_with("hello from payments.shop in phx (us-phoenix-1, AD-1)\n"), "{said}");
-        assert!(said.contains("endpoint payments-2, path /some/path, called from 127.0.0.1:"), "{said}");
+        assert!(
+            said.starts_with("hello from payments.shop in phx (us-phoenix-1, AD-1)\n"),
+            "{said}"
+        );
+        assert!(
+            said.contains("endpoint payments-2, path /some/path, called from 127.0.0.1:"),
+            "{said}"
+        );
         assert_eq!(http_client::text(addr, "/wait/3").await.unwrap(), "3");
     }
 
@@ -208,8 +221,11 @@ mod tests {
         let (_services, addr) = services();
         let mut connection = DemoConnection::open(addr).await.unwrap();
         let answer = connection.get("/ticks/20").await.unwrap();
-        let numbers: Vec<_> =
-            answer.body.chunks(8).map(|tick| u64::from_be_bytes(tick.try_into().unwrap())).collect();
+        let numbers: Vec<_> = answer
+            .body
+            .chunks(8)
+            .map(|tick| u64::from_be_bytes(tick.try_into().unwrap()))
+            .collect();
         assert_eq!(numbers, (0..20).collect::<Vec<_>>());
     }
 

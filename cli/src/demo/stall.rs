@@ -1,24 +1,24 @@
-//! How long a stream stood still: a pure computation over the moments at which something of it was read.
+//! Computes stream stalls from read timestamps.
 
 use std::time::Duration;
 
-/// For how long after a kill a gap is counted as its doing.
+/// Gaps within this time after a kill are attributed to it.
 pub(super) const STALL_WINDOW: Duration = Duration::from_secs(2);
 
-/// The moments at which a stream gave something, since the load began, in order.
+/// Times at which a stream delivered data, in order, relative to the start of the load.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(super) struct ReadTimeline {
     times: Vec<Duration>,
 }
 
 impl ReadTimeline {
-    /// Notes that something was read.
+    /// Records a read.
     pub(super) fn record(&mut self, at: Duration) {
         self.times.push(at);
     }
 
-    /// The longest time without anything that touches `from..to`, as far as it lies before `to`; nothing if nothing was read
-    /// before `to`.
+    /// The longest gap between reads that overlaps `from..to`, cut off at `to`. `None` if nothing
+    /// was read before `to`.
     pub(super) fn longest_gap(&self, from: Duration, to: Duration) -> Option<Duration> {
         let ends = self.times.iter().copied().skip(1).chain([to]);
         let gaps = self.times.iter().zip(ends).filter(|(start, end)| **start <= to && *end >= from);
@@ -26,21 +26,21 @@ impl ReadTimeline {
     }
 }
 
-/// What a kill did to the streams that were running.
+/// The effect of one kill on the running streams.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct FailoverStall {
-    /// What was killed.
+    /// Name of the killed process.
     pub(super) killed: String,
-    /// The longest gap of a stream that sends something every few milliseconds.
+    /// The longest gap in any tick stream.
     pub(super) ticks: Duration,
-    /// The longest gap of the download.
+    /// The longest gap in the download.
     pub(super) download: Duration,
-    /// The longest gap of either in the second before, when nothing was wrong.
+    /// The longest gap in any stream during the second before the kill.
     pub(super) baseline: Duration,
 }
 
 impl FailoverStall {
-    /// What a kill at `at` did.
+    /// Measures the effect of a kill at time `at`.
     pub(super) fn measure(
         killed: String,
         at: Duration,
@@ -64,16 +64,16 @@ impl FailoverStall {
         }
     }
 
-    /// The stall: the longer of the two gaps.
+    /// The longer of the tick and download gaps.
     pub(super) fn worst(&self) -> Duration {
         self.ticks.max(self.download)
     }
 }
 
-/// How often a stream that measures gaps sends something.
+/// Interval between ticks.
 pub(super) const TICK_INTERVAL: Duration = Duration::from_millis(2);
 
-/// The middle one; of an even number the upper.
+/// The median stall. For an even count, the upper of the two middle values.
 pub(super) fn median(stalls: &[FailoverStall]) -> Option<Duration> {
     let mut sorted: Vec<_> = stalls.iter().map(FailoverStall::worst).collect();
     sorted.sort_unstable();
@@ -95,9 +95,14 @@ mod tests {
     #[test]
     fn a_gap_counts_where_it_touches_the_window() {
         let reads = reads(&[0, 10, 200, 210, 300, 305]);
-        for (from, to, gap) in
-            [(5, 10, 10), (100, 110, 100), (150, 250, 190), (205, 220, 10), (205, 305, 90), (10, 305, 190)]
-        {
+        for (from, to, gap) in [
+            (5, 10, 10),
+            (100, 110, 100),
+            (150, 250, 190),
+            (205, 220, 10),
+            (205, 305, 90),
+            (10, 305, 190),
+        ] {
             assert_eq!(reads.longest_gap(ms(from), ms(to)), Some(ms(gap)), "{from}..{to}");
         }
     }

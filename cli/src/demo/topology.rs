@@ -1,4 +1,4 @@
-//! Who runs where: names, addresses and command lines of the demo's processes. Pure; nothing is started here.
+//! Names, addresses and command lines of the demo's processes. Performs no I/O.
 
 use std::fmt;
 use std::net::{Ipv4Addr, SocketAddr};
@@ -8,17 +8,17 @@ use std::path::Path;
 const OVERLAY_PORT: u16 = 7443;
 /// The admin API's port.
 const ADMIN_PORT: u16 = 7444;
-/// The port of metrics and readiness.
+/// Port for metrics and readiness.
 const TELEMETRY_PORT: u16 = 7445;
-/// The port at which a sidecar listens for its workload.
+/// Port on which a sidecar accepts its workload's connections.
 const LISTEN_PORT: u16 = 8080;
-/// The last byte of the address of a cluster's first sidecar; gateways have those below.
+/// Last address byte of a cluster's first sidecar. Gateways use the lower values.
 const FIRST_SIDECAR_HOST: u8 = 10;
-/// The port at which it listens for the load of a tour.
+/// Port on which a sidecar accepts the tour's load.
 const LOAD_LISTEN_PORT: u16 = 8081;
-/// The port of both services.
+/// HTTP port of both services.
 const SERVICE_PORT: u16 = 80;
-/// Their port for the load of a tour, which watches streams: no request is to be sent again unseen.
+/// Service port for the tour's load. It is opaque, so that retries cannot hide a failure.
 const LOAD_PORT: u16 = 81;
 
 /// One of the two clusters.
@@ -57,7 +57,7 @@ impl DemoCluster {
         }
     }
 
-    /// How many endpoints its service has.
+    /// Number of endpoints of this cluster's service.
     pub(super) fn endpoints(self) -> u8 {
         match self {
             Self::Iad => 1,
@@ -72,18 +72,18 @@ impl DemoCluster {
         }
     }
 
-    /// The service with each of its ports, as tokens name them.
+    /// The service with each of its ports, in `--service` syntax.
     pub(super) fn service_specs(self) -> [String; 2] {
         let service = self.service();
         [format!("{service}:{SERVICE_PORT}/http"), format!("{service}:{LOAD_PORT}/opaque")]
     }
 
-    /// Where a workload of this cluster calls the other cluster's service.
+    /// Local address that proxies to the other cluster's service.
     pub(super) fn listen_addr(self) -> SocketAddr {
         SocketAddr::from((self.host(FIRST_SIDECAR_HOST), LISTEN_PORT))
     }
 
-    /// The same for the load of a tour.
+    /// Like [`Self::listen_addr`], for the tour's load.
     pub(super) fn load_listen_addr(self) -> SocketAddr {
         SocketAddr::from((self.host(FIRST_SIDECAR_HOST), LOAD_LISTEN_PORT))
     }
@@ -103,11 +103,11 @@ impl fmt::Display for DemoCluster {
     }
 }
 
-/// A gateway. The first of a cluster votes, the others are learners.
+/// A gateway. The first in each cluster is the voter, the others are learners.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) struct DemoGateway {
     pub(super) cluster: DemoCluster,
-    /// From 1.
+    /// Starts at 1.
     pub(super) number: u8,
 }
 
@@ -116,7 +116,7 @@ impl DemoGateway {
         format!("{}-{}", self.cluster, self.number)
     }
 
-    /// The CLI context that leads to it: the first gateway of a cluster has the cluster's name.
+    /// Name of the gateway's CLI context. The first gateway uses the cluster's name.
     pub(super) fn context(self) -> String {
         if self.is_voter() { self.cluster.to_string() } else { self.name() }
     }
@@ -141,7 +141,7 @@ impl DemoGateway {
         SocketAddr::from((self.cluster.host(self.number), port))
     }
 
-    /// What follows `causeway` on its command line; its state is in a folder of `dir`.
+    /// Command line arguments. The data directory is a subdirectory of `dir`.
     pub(super) fn args(self, dir: &Path, join: Option<&str>) -> Vec<String> {
         let mut args = strings(&["gateway", "--cluster", self.cluster.name()]);
         let data = dir.join(self.name()).display().to_string();
@@ -149,7 +149,7 @@ impl DemoGateway {
             [self.overlay(), self.admin(), self.telemetry()].map(|addr| addr.to_string());
         args.extend(strings(&["--region", self.cluster.region(), "--zone", self.cluster.zone()]));
         args.extend(strings(&["--data-dir", &data, "--listen", &overlay, "--admin", &admin]));
-        // a machine with many cores would only get many idle threads
+        // Limit threads: on a large machine most would be idle.
         args.extend(strings(&["--telemetry", &telemetry, "--threads", "2", "--drain", "2s"]));
         if !self.is_voter() {
             args.extend(strings(&["--context", &self.context()]));
@@ -161,21 +161,21 @@ impl DemoGateway {
     }
 }
 
-/// A sidecar with the workload beside it.
+/// A sidecar and its workload.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) struct DemoSidecar {
     pub(super) cluster: DemoCluster,
-    /// From 1.
+    /// Starts at 1.
     pub(super) number: u8,
 }
 
 impl DemoSidecar {
-    /// Every sidecar of a cluster: one an endpoint.
+    /// All sidecars of a cluster, one per endpoint.
     pub(super) fn all_in(cluster: DemoCluster) -> impl Iterator<Item = Self> {
         (1..=cluster.endpoints()).map(move |number| Self { cluster, number })
     }
 
-    /// `payments-2`: the same name that the workload says in its answers.
+    /// The name, such as `payments-2`. The workload includes it in its responses.
     pub(super) fn name(self) -> String {
         let service = self.cluster.service();
         format!("{}-{}", service.split('.').next().unwrap_or(service), self.number)
@@ -185,7 +185,8 @@ impl DemoSidecar {
         SocketAddr::from((self.host(), TELEMETRY_PORT))
     }
 
-    /// Where its workload calls the other cluster's service; the first sidecar of a cluster offers that.
+    /// Local addresses that proxy to the other cluster's service. Only a cluster's first sidecar
+    /// has them.
     pub(super) fn listen(self) -> Option<[SocketAddr; 2]> {
         (self.number == 1).then(|| [self.cluster.listen_addr(), self.cluster.load_listen_addr()])
     }
@@ -194,7 +195,7 @@ impl DemoSidecar {
         self.cluster.host(FIRST_SIDECAR_HOST + self.number - 1)
     }
 
-    /// What follows `causeway` on its command line, apart from the token; `upstream` is the workload.
+    /// Command line arguments, except the token. `upstream` is the workload's address.
     pub(super) fn args(self, dir: &Path, upstream: SocketAddr) -> Vec<String> {
         let state = dir.join(self.name()).display().to_string();
         let (overlay, telemetry) = (format!("{}:0", self.host()), self.telemetry().to_string());
@@ -204,20 +205,23 @@ impl DemoSidecar {
         args.extend(serve.iter().flat_map(|serve| strings(&["--serve", serve])));
         args.extend(strings(&["--telemetry", &telemetry, "--drain", "2s"]));
         if let Some([http_addr, load]) = self.listen() {
-            args.extend(strings(&["--listen", &format!("{http_addr}={remote_service}:{SERVICE_PORT}")]));
+            args.extend(strings(&[
+                "--listen",
+                &format!("{http_addr}={remote_service}:{SERVICE_PORT}"),
+            ]));
             args.extend(strings(&["--listen", &format!("{load}={remote_service}:{LOAD_PORT}")]));
         }
         args
     }
 }
 
-/// Every gateway, those of iad first.
+/// All gateways, iad first.
 pub(super) fn gateways(per_cluster: u8) -> Vec<DemoGateway> {
     let of = |cluster| (1..=per_cluster).map(move |number| DemoGateway { cluster, number });
     DemoCluster::BOTH.into_iter().flat_map(of).collect()
 }
 
-/// Every sidecar, those of iad first.
+/// All sidecars, iad first.
 pub(super) fn sidecars() -> Vec<DemoSidecar> {
     DemoCluster::BOTH.into_iter().flat_map(DemoSidecar::all_in).collect()
 }
@@ -260,12 +264,16 @@ mod tests {
         let first = DemoGateway { cluster: DemoCluster::Iad, number: 1 }.args(dir, None).join(" ");
         assert_eq!(
             first,
-            "gateway --cluster iad --region us-ashburn-1 --zone AD-1 --data-dir /d/iad-1 --listen 127.0.11.1:7443 \
-             --admin 127.0.11.1:7444 --telemetry 127.0.11.1:7445 --threads 2 --drain 2s"
+            "gateway --cluster iad --region us-ashburn-1 --zone AD-1 --data-dir /d/iad-1 --listen \
+             127.0.11.1:7443 --admin 127.0.11.1:7444 --telemetry 127.0.11.1:7445 --threads 2 \
+             --drain 2s"
         );
         let second = IAD_2.args(dir, Some("cwj1_x")).join(" ");
         assert!(second.ends_with("--context iad-2 --join cwj1_x"), "{second}");
-        assert_eq!((gateways(1)[1].context(), IAD_2.context()), ("phx".to_owned(), "iad-2".to_owned()));
+        assert_eq!(
+            (gateways(1)[1].context(), IAD_2.context()),
+            ("phx".to_owned(), "iad-2".to_owned())
+        );
     }
 
     #[test]
@@ -273,9 +281,10 @@ mod tests {
         let args = PHX_1.args(Path::new("/d"), "127.0.0.1:9000".parse().unwrap()).join(" ");
         assert_eq!(
             args,
-            "sidecar --state-dir /d/payments-1 --overlay 127.0.12.10:0 --serve payments.shop:80/http=127.0.0.1:9000 \
-             --serve payments.shop:81/opaque=127.0.0.1:9000 --telemetry 127.0.12.10:7445 --drain 2s \
-             --listen 127.0.12.10:8080=orders.shop:80 --listen 127.0.12.10:8081=orders.shop:81"
+            "sidecar --state-dir /d/payments-1 --overlay 127.0.12.10:0 --serve \
+             payments.shop:80/http=127.0.0.1:9000 --serve payments.shop:81/opaque=127.0.0.1:9000 \
+             --telemetry 127.0.12.10:7445 --drain 2s --listen 127.0.12.10:8080=orders.shop:80 \
+             --listen 127.0.12.10:8081=orders.shop:81"
         );
         let names: Vec<_> = sidecars().into_iter().map(DemoSidecar::name).collect();
         assert_eq!(names, ["orders-1", "payments-1", "payments-2"]);

@@ -1,6 +1,6 @@
-//! The tour of `--check`: what the mesh promises, tried out step by step.
+//! The `--check` tour: tests the mesh's failover guarantees step by step.
 //!
-//! A step that fails is told and the tour goes on, so that one run shows everything that is wrong.
+//! The tour continues after a failed step, so that one run shows all failures.
 
 use super::http_client;
 use super::load::{self, DemoLoad};
@@ -17,49 +17,53 @@ use tokio::time::sleep;
 
 /// How long the load runs before the first kill.
 const BEFORE_KILL: Duration = Duration::from_millis(1500);
-/// How long after one kill the next comes: more than a stall is looked for.
+/// Time between kills. Longer than the window in which a stall is measured.
 const BETWEEN_KILLS: Duration = Duration::from_millis(2500);
-/// How soon a dead endpoint must have left every answer.
+/// Time within which every gateway must drop a dead endpoint.
 const ENDPOINT_REMOVAL_LIMIT: Duration = Duration::from_secs(2);
-/// How soon a change must be refused when the registry has no quorum.
+/// Time within which a write must be refused when the registry has no quorum.
 const NO_QUORUM_LIMIT: Duration = Duration::from_secs(5);
-/// How long is waited for what has no limit of its own.
+/// Timeout for waits without a specific limit.
 const DEFAULT_TIMEOUT: Duration = Duration::from_secs(10);
-/// How many requests are made, each over a new connection, to see that an endpoint is used or not.
+/// Number of requests, each on a new connection, that verify a dead endpoint is not used.
 const FRESH_REQUESTS: usize = 50;
-/// The endpoint that is lost and comes back.
+/// The sidecar that is killed and restarted.
 const KILLED_SIDECAR: DemoSidecar = DemoSidecar { cluster: DemoCluster::Phx, number: 2 };
 
-/// A tour that goes on.
+/// A running tour.
 pub(super) struct Tour<'a> {
     mesh: &'a mut DemoMesh,
     report: TourReport,
 }
 
-/// Makes the tour, with so many rounds of kills; returns whether all was as it should be, and the summary.
+/// Runs the tour with `rounds` rounds of kills. Returns whether it passed, and the summary.
 pub(super) async fn run(mesh: &mut DemoMesh, rounds: u8) -> Result<(bool, String)> {
     let mut tour = Tour { mesh, report: TourReport::new(output::print) };
-    tour.step("curl both ways", Tour::curl).await?;
+    tour.step("curl in both directions", Tour::curl).await?;
     tour.step("causeway services --context iad", Tour::services).await?;
     for round in 1..=rounds {
         tour.round(round, 1).await?;
         if round == 1 {
             tour.without_voters().await?;
         }
-        tour.step("the voters start again", async |tour| tour.restart(1).await).await?;
+        tour.step("restart the voters", async |tour| tour.restart(1).await).await?;
         tour.round(round, 2).await?;
-        tour.step("the learners start again", async |tour| tour.restart(2).await).await?;
+        tour.step("restart the learners", async |tour| tour.restart(2).await).await?;
     }
     Ok((tour.report.has_passed(), tour.report.summary()))
 }
 
 impl Tour<'_> {
-    /// Does one step; a failure of it is told and counted.
-    async fn step(&mut self, title: &str, step: impl AsyncFnOnce(&mut Self) -> Result<()>) -> Result<()> {
+    /// Runs one step and records any failure.
+    async fn step(
+        &mut self,
+        title: &str,
+        step: impl AsyncFnOnce(&mut Self) -> Result<()>,
+    ) -> Result<()> {
         self.report.step(title)?;
         match step(self).await {
             Ok(()) => Ok(()),
-            // nobody reads any more
+            // Nobody is reading the output.
             Err(error) if error.is::<output::OutputClosed>() => Err(error),
             Err(error) => {
                 self.report.fail(format!("{error:#}"))?;
@@ -78,8 +82,12 @@ impl Tour<'_> {
                 "in {cluster}: curl http://{to}/  ({took})\n  {}",
                 response.replace('\n', "\n  ")
             ))?;
-            let expected = format!("hello from {} in {}", cluster.other().service(), cluster.other());
-            ensure!(response.starts_with(&expected), "the answer does not begin with {expected:?}");
+            let expected =
+                format!("hello from {} in {}", cluster.other().service(), cluster.other());
+            ensure!(
+                response.starts_with(&expected),
+                "the response does not start with {expected:?}"
+            );
         }
         Ok(())
     }
@@ -88,12 +96,12 @@ impl Tour<'_> {
         self.check_payments(DemoCluster::Iad.name()).await
     }
 
-    /// Looks at payments.shop through a gateway of iad.
+    /// Checks payments.shop as reported by a gateway of iad.
     async fn check_payments(&mut self, context: &str) -> Result<()> {
         let (phx, name) = (DemoCluster::Phx, DemoCluster::Phx.service());
         let services = self.mesh.env.services(context).await?;
-        let offer =
-            offer(&services, name, phx.name()).with_context(|| format!("{name} of {phx} is not listed"))?;
+        let offer = offer(&services, name, phx.name())
+            .with_context(|| format!("{name} of {phx} is not listed"))?;
         self.report.log(&describe(name, offer))?;
         ensure!(offer.region == phx.region(), "the region is not {}", phx.region());
         ensure!(offer.zones == [phx.zone()], "the zone is not {}", phx.zone());
@@ -103,16 +111,16 @@ impl Tour<'_> {
             (offer.healthy, offer.total) == (endpoints, endpoints),
             "not {endpoints}/{endpoints} healthy"
         );
-        ensure!(offer.stale_for.is_none(), "the link has been silent");
+        ensure!(offer.stale_for.is_none(), "the link is stale");
         Ok(())
     }
 
-    /// Load on the mesh, while the gateways with this number are killed.
+    /// Kills the gateways with this number while the mesh is under load.
     async fn round(&mut self, round: u8, number: u8) -> Result<()> {
         let who = if number == 1 { "voter" } else { "learner" };
         let title = format!(
-            "round {round}: {} concurrent requests (each {} ms at the service) and a download of {} MB (at {} MB/s), while a {who} \
-             of each cluster is killed",
+            "round {round}: {} concurrent requests (each {} ms at the service) and a download of \
+             {} MB (at {} MB/s), while a {who} of each cluster is killed",
             load::CONCURRENT_REQUESTS,
             load::SERVICE_DELAY_MS,
             load::DOWNLOAD_BYTES / 1_000_000,
@@ -128,7 +136,8 @@ impl Tour<'_> {
         for cluster in DemoCluster::BOTH {
             let gateway = DemoGateway { cluster, number };
             if !load.is_downloading() {
-                self.report.fail(format!("the download ended before the kill of {}", gateway.name()))?;
+                self.report
+                    .fail(format!("the download finished before {} was killed", gateway.name()))?;
             }
             kill_under_load.push((gateway.name(), load.elapsed()));
             self.mesh.gateway(gateway)?.kill()?;
@@ -144,35 +153,38 @@ impl Tour<'_> {
         Ok(())
     }
 
-    /// What still works, and what does not, while no voter runs.
+    /// Checks what works, and what is refused, while all voters are down.
     async fn without_voters(&mut self) -> Result<()> {
         let learner = DemoGateway { cluster: DemoCluster::Iad, number: 2 }.context();
-        let title = format!("no voter runs: causeway services --context {learner}");
+        let title = format!("voters down: causeway services --context {learner}");
         self.step(&title, async |tour| {
             tour.mesh.wait_for_endpoints(DemoCluster::Phx, DEFAULT_TIMEOUT).await?;
             tour.check_payments(&learner).await?;
             tour.curl().await
         })
         .await?;
-        self.step("no voter runs: a change is refused", async |tour| {
+        self.step("voters down: a change is refused", async |tour| {
             tour.expect_write_refused(&learner).await
         })
         .await?;
         self.step(
-            &format!("no voter runs: the endpoint {} is killed", KILLED_SIDECAR.name()),
+            &format!("voters down: kill endpoint {}", KILLED_SIDECAR.name()),
             Tour::kill_endpoint,
         )
         .await?;
         self.step(
-            &format!("no voter runs: {} starts again, without a token", KILLED_SIDECAR.name()),
+            &format!("voters down: restart {} without a token", KILLED_SIDECAR.name()),
             Tour::restart_endpoint,
         )
         .await
     }
 
     async fn expect_write_refused(&mut self, context: &str) -> Result<()> {
-        let response =
-            self.mesh.env.run(&["export", DemoCluster::Iad.service(), "--context", context]).await?;
+        let response = self
+            .mesh
+            .env
+            .run(&["export", DemoCluster::Iad.service(), "--context", context])
+            .await?;
         self.report.log(&format!(
             "{} after {}\n{}",
             describe_exit(response.code),
@@ -180,7 +192,7 @@ impl Tour<'_> {
             response.stderr
         ))?;
         ensure!(response.code == Some(1), "the exit code is not 1");
-        ensure!(response.stderr.contains("no-quorum"), "the error does not say no-quorum");
+        ensure!(response.stderr.contains("no-quorum"), "the error does not mention no-quorum");
         ensure!(response.took < NO_QUORUM_LIMIT, "it took longer than {NO_QUORUM_LIMIT:?}");
         Ok(())
     }
@@ -188,14 +200,16 @@ impl Tour<'_> {
     async fn kill_endpoint(&mut self) -> Result<()> {
         self.mesh.sidecar(KILLED_SIDECAR)?.kill()?;
         let took = self.mesh.wait_for_endpoints(KILLED_SIDECAR.cluster, DEFAULT_TIMEOUT).await?;
-        self.report.log(&format!("it left every gateway's answers after {}", ms(took)))?;
+        self.report.log(&format!("every gateway dropped the endpoint after {}", ms(took)))?;
         if took > ENDPOINT_REMOVAL_LIMIT {
             bail!("that is longer than {ENDPOINT_REMOVAL_LIMIT:?}");
         }
-        let answered = load::fresh_requests(DemoCluster::Iad.load_listen_addr(), FRESH_REQUESTS).await?;
-        ensure!(!answered.contains(&KILLED_SIDECAR.name()), "a dead endpoint answered");
-        self.report
-            .log(&format!("{FRESH_REQUESTS} requests over new connections: all answered, by the other one"))
+        let answered =
+            load::fresh_requests(DemoCluster::Iad.load_listen_addr(), FRESH_REQUESTS).await?;
+        ensure!(!answered.contains(&KILLED_SIDECAR.name()), "a dead endpoint responded");
+        self.report.log(&format!(
+            "{FRESH_REQUESTS} requests on new connections: all served by the remaining endpoint"
+        ))
     }
 
     async fn restart_endpoint(&mut self) -> Result<()> {
@@ -204,9 +218,9 @@ impl Tour<'_> {
         self.mesh.sidecar(KILLED_SIDECAR)?.wait_ready().await?;
         self.report.log(&format!("ready after {}", ms(start.elapsed())))?;
         self.mesh.wait_for_endpoints(KILLED_SIDECAR.cluster, DEFAULT_TIMEOUT).await?;
-        self.report.log(&format!("in every gateway's answers after {}", ms(start.elapsed())))?;
+        self.report.log(&format!("listed by every gateway after {}", ms(start.elapsed())))?;
         wait::until(
-            &format!("{} answers a request from iad", KILLED_SIDECAR.name()),
+            &format!("{} serves a request from iad", KILLED_SIDECAR.name()),
             DEFAULT_TIMEOUT,
             async || {
                 let answered = load::fresh_requests(DemoCluster::Iad.load_listen_addr(), 5).await?;
@@ -218,22 +232,25 @@ impl Tour<'_> {
             },
         )
         .await?;
-        self.report.log(&format!("answered a request from iad after {}", ms(start.elapsed())))
+        self.report.log(&format!("served a request from iad after {}", ms(start.elapsed())))
     }
 
-    /// Starts the gateways with this number again, with what they had on disk.
+    /// Restarts the gateways with this number from their data directories.
     async fn restart(&mut self, number: u8) -> Result<()> {
         let start = Instant::now();
         self.mesh.start_gateways(|plan| plan.number == number, false).await?;
         self.report.log(&format!("ready after {}", ms(start.elapsed())))?;
         let (_, last) = self.mesh.wait_converged().await?;
-        self.report.log(&format!("every gateway knows every endpoint after {} ({last})", ms(start.elapsed())))
+        self.report.log(&format!(
+            "every gateway lists every endpoint after {} ({last})",
+            ms(start.elapsed())
+        ))
     }
 }
 
-/// How a command ended that has this exit code, if any.
+/// Describes a command's exit status.
 fn describe_exit(code: Option<i32>) -> String {
-    code.map_or_else(|| "ended by a signal".to_owned(), |code| format!("exit code {code}"))
+    code.map_or_else(|| "killed by a signal".to_owned(), |code| format!("exit code {code}"))
 }
 
 #[cfg(test)]
@@ -243,6 +260,6 @@ mod tests {
     #[test]
     fn the_end_of_a_command_is_told_in_words() {
         assert_eq!(describe_exit(Some(1)), "exit code 1");
-        assert_eq!(describe_exit(None), "ended by a signal");
+        assert_eq!(describe_exit(None), "killed by a signal");
     }
 }

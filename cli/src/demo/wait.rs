@@ -1,18 +1,17 @@
-//! Waiting for a condition, with a deadline and with what was seen instead.
+//! Polls a condition until a deadline and reports the last observed state on failure.
 
 use anyhow::{Result, bail};
 use std::time::Duration;
 use tokio::time::{Instant, sleep, timeout_at};
 
-/// How long to wait between two looks.
 const POLL_INTERVAL: Duration = Duration::from_millis(20);
 
 /// Why a condition does not hold.
 #[derive(Debug)]
 pub(super) enum UnmetCondition {
-    /// It may hold soon; this was seen.
+    /// It may still become true. Contains the observed state.
     Pending(String),
-    /// It cannot hold any more.
+    /// It can no longer become true.
     Impossible(String),
 }
 
@@ -28,10 +27,10 @@ impl From<anyhow::Error> for UnmetCondition {
     }
 }
 
-/// Looks until it holds; returns what was found and how long it took.
+/// Polls until the condition holds. Returns its value and the time taken.
 ///
 /// # Errors
-/// Not within `limit`, or it cannot hold any more: what was to hold and what was seen instead.
+/// Fails if `limit` elapses or the condition becomes impossible.
 pub(super) async fn until<T>(
     what: &str,
     limit: Duration,
@@ -39,17 +38,17 @@ pub(super) async fn until<T>(
 ) -> Result<(T, Duration)> {
     let start = Instant::now();
     let deadline = start + limit;
-    let mut seen = "nothing was seen".to_owned();
+    let mut seen = "nothing".to_owned();
     loop {
         match timeout_at(deadline, look()).await {
             Ok(Ok(found)) => return Ok((found, start.elapsed())),
             Ok(Err(UnmetCondition::Pending(instead))) => seen = instead,
-            Ok(Err(UnmetCondition::Impossible(why))) => bail!("{what}: no: {why}"),
-            Err(_) => bail!("{what}: not within {limit:?}; last seen: {seen}"),
+            Ok(Err(UnmetCondition::Impossible(why))) => bail!("{what}: failed: {why}"),
+            Err(_) => bail!("{what}: timed out after {limit:?}; last seen: {seen}"),
         }
         sleep(POLL_INTERVAL).await;
         if Instant::now() >= deadline {
-            bail!("{what}: not within {limit:?}; last seen: {seen}");
+            bail!("{what}: timed out after {limit:?}; last seen: {seen}");
         }
     }
 }
@@ -74,12 +73,13 @@ mod tests {
         let late = until::<()>("rain", limit, async || Err(UnmetCondition::Pending("sun".into())))
             .await
             .unwrap_err();
-        assert_eq!(late.to_string(), "rain: not within 50ms; last seen: sun");
+        assert_eq!(late.to_string(), "rain: timed out after 50ms; last seen: sun");
         let hung = until::<()>("rain", limit, std::future::pending).await.unwrap_err();
-        assert_eq!(hung.to_string(), "rain: not within 50ms; last seen: nothing was seen");
-        let never = until::<()>("rain", limit, async || Err(UnmetCondition::Impossible("no sky".into())))
-            .await
-            .unwrap_err();
-        assert_eq!(never.to_string(), "rain: no: no sky");
+        assert_eq!(hung.to_string(), "rain: timed out after 50ms; last seen: nothing");
+        let never =
+            until::<()>("rain", limit, async || Err(UnmetCondition::Impossible("no sky".into())))
+                .await
+                .unwrap_err();
+        assert_eq!(never.to_string(), "rain: failed: no sky");
     }
 }

@@ -1,4 +1,4 @@
-//! The operator's credential, which a cluster on Kubernetes has in Secrets.
+//! Reads the operator's credential from Kubernetes Secrets.
 
 use super::kubectl::Kubectl;
 use super::object::{items, text};
@@ -8,40 +8,45 @@ use causeway_gateway::context::ContextFile;
 use serde_json::Value;
 use std::path::Path;
 
-/// The roles that have a Secret, the one that allows most first.
+/// Roles that have a Secret, most privileged first.
 const ROLES: [&str; 3] = ["admin", "operator", "viewer"];
 
-/// The credential that allows the most of those that the user may read.
+/// Returns the most privileged credential the user can read.
 pub(super) fn read(kubectl: Kubectl<'_>, prefix: &str) -> Result<ContextFile> {
     let secrets = ROLES.map(|role| format!("{prefix}-{role}"));
     let [admin, operator, viewer] = &secrets;
     let command = kubectl.start(&["get", "secrets", admin, operator, viewer, "--output=json"]);
-    // it prints those that it got, and then fails for the others
-    let output = command.output().map_err(|error| kubectl.explain(&error, "no credential can be read"))?;
+    // kubectl prints the Secrets it could read, even if it fails on the others.
+    let output =
+        command.output().map_err(|error| kubectl.explain(&error, "cannot read a credential"))?;
     let found: Value = serde_json::from_slice(&output.stdout).unwrap_or_default();
     if let Some((name, encoded)) = most_privileged(&found, &secrets) {
         let decoded = data_encoding::BASE64.decode(encoded.as_bytes());
-        let decoded = decoded.with_context(|| format!("the Secret {name} cannot be read"))?;
+        let decoded = decoded.with_context(|| format!("cannot decode Secret {name}"))?;
         return Ok(ContextFile::parse(Path::new(name), &String::from_utf8_lossy(&decoded))?);
     }
     let Kubectl { context, namespace } = kubectl;
     let what =
-        format!("there is no credential for you in namespace {namespace} of Kubernetes context {context}");
+        format!("no readable credential in namespace {namespace} of Kubernetes context {context}");
     let mut failure = CliError::new("credential-unreadable", what);
     for line in String::from_utf8_lossy(&output.stderr).lines() {
         failure = failure.cause(line);
     }
     Err(failure
-        .fix("wait until the gateways have started, if Causeway was just installed")
-        .fix(format!("ask for the Role {prefix}-viewer, {prefix}-operator or {prefix}-admin in {namespace}"))
+        .fix("if Causeway was just installed, wait for the gateways to start")
+        .fix(format!(
+            "ask for the Role {prefix}-viewer, {prefix}-operator or {prefix}-admin in {namespace}"
+        ))
         .into())
 }
 
-/// The first of `secrets` that is among those `found`, with the context that it has.
+/// Returns the name and encoded context of the first of `secrets` present in `found`.
 fn most_privileged<'a>(found: &'a Value, secrets: &'a [String]) -> Option<(&'a str, &'a str)> {
     secrets.iter().find_map(|name| {
-        let secret = items(found, "/items").find(|secret| text(secret, "/metadata/name") == name)?;
-        Some((name.as_str(), text(secret, "/data/context"))).filter(|(_, context)| !context.is_empty())
+        let secret =
+            items(found, "/items").find(|secret| text(secret, "/metadata/name") == name)?;
+        Some((name.as_str(), text(secret, "/data/context")))
+            .filter(|(_, context)| !context.is_empty())
     })
 }
 
@@ -56,14 +61,20 @@ mod tests {
         let secret = |role: &str, context: &str| {
             json!({
                 "apiVersion": "v1", "kind": "Secret", "type": "Opaque",
-                "metadata": { "name": format!("mesh-causeway-{role}"), "namespace": "causeway-system" },
+                "metadata": {
+                    "name": format!("mesh-causeway-{role}"), "namespace": "causeway-system"
+                },
                 "data": { "context": context },
             })
         };
         let list = |items: &[Value]| json!({ "apiVersion": "v1", "kind": "List", "items": items });
         let both = list(&[secret("viewer", "dg=="), secret("operator", "bw==")]);
         assert_eq!(most_privileged(&both, &secrets), Some(("mesh-causeway-operator", "bw==")));
-        assert_eq!(most_privileged(&list(&[secret("viewer", "")]), &secrets), None, "it is not written yet");
+        assert_eq!(
+            most_privileged(&list(&[secret("viewer", "")]), &secrets),
+            None,
+            "it is not written yet"
+        );
         assert_eq!(most_privileged(&json!(null), &secrets), None);
     }
 }

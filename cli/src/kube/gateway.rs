@@ -1,4 +1,4 @@
-//! The pods of the gateways: which one to speak with, and by which prefix the installation names its objects.
+//! Selects a gateway pod and derives the installation's name prefix from it.
 
 use super::kubectl::Kubectl;
 use super::object::{container_statuses, items, text};
@@ -8,23 +8,24 @@ use serde_json::Value;
 
 /// Selects all pods of an installation.
 pub(crate) const INSTALLATION_SELECTOR: &str = "--selector=app.kubernetes.io/part-of=causeway";
-/// Selects those of its gateways. Pods of older charts lack the second label, and are known by their names.
+/// Selects the gateway pods. Pods from older charts lack the second label and are recognized by
+/// name.
 const GATEWAY_SELECTOR: &str =
     "--selector=app.kubernetes.io/part-of=causeway,app.kubernetes.io/component=gateway";
 
-/// The pod of a gateway.
+/// A gateway pod.
 #[derive(Clone, Debug)]
 pub(crate) struct KubectlGatewayPod {
-    /// Its name: `PREFIX-gateway-N`.
+    /// The pod name: `PREFIX-gateway-N`.
     pub(crate) name: String,
-    /// How the names of all objects of its installation begin.
+    /// Name prefix of all objects in the installation.
     pub(crate) prefix: String,
-    /// The pod as the API server has it.
+    /// The pod object from the API server.
     object: Value,
 }
 
 impl KubectlGatewayPod {
-    /// A gateway that works, if there is one; else one that runs.
+    /// Finds a ready gateway pod, or failing that a running one.
     pub(crate) fn find(kubectl: Kubectl<'_>) -> Result<Self> {
         let list = |selector: &str| kubectl.list(&["pods", selector]).objects();
         let pods = list(GATEWAY_SELECTOR)
@@ -41,13 +42,13 @@ impl KubectlGatewayPod {
         Some(Self { name: name.to_owned(), prefix, object: pod.clone() })
     }
 
-    /// What the container `name` is started with.
+    /// The arguments of container `name`.
     pub(crate) fn arguments(&self, name: &str) -> impl Iterator<Item = &str> {
         let container = items(&self.object, "/spec/containers").find(|one| one["name"] == name);
         container.into_iter().flat_map(|one| items(one, "/args")).filter_map(Value::as_str)
     }
 
-    /// How little it can be relied on; `None` if it does not run.
+    /// Preference rank, lower is better. `None` if the gateway is not running.
     fn rank(&self) -> Option<u8> {
         let status = container_statuses(&self.object).find(|status| status["name"] == "gateway")?;
         status.pointer("/state/running")?;
@@ -56,32 +57,35 @@ impl KubectlGatewayPod {
     }
 }
 
-/// The gateway to speak with. Of several installations in one namespace it is always of the first.
+/// Picks the best gateway. With several installations in one namespace, always picks from the
+/// first.
 fn choose(pods: &[Value]) -> Option<KubectlGatewayPod> {
-    let running =
-        pods.iter().filter_map(KubectlGatewayPod::from_pod).filter_map(|pod| Some((pod.rank()?, pod)));
+    let running = pods
+        .iter()
+        .filter_map(KubectlGatewayPod::from_pod)
+        .filter_map(|pod| Some((pod.rank()?, pod)));
     let best = running.min_by(|(rank, pod), (other_rank, other)| {
         (&pod.prefix, rank, &pod.name).cmp(&(&other.prefix, other_rank, &other.name))
     });
     best.map(|(_, pod)| pod)
 }
 
-/// What is wrong when `kubectl` leads to no gateway.
+/// Error message for when no gateway can be reached through `kubectl`.
 pub(super) fn unreachable_message(Kubectl { context, namespace }: Kubectl<'_>) -> String {
-    format!("no gateway can be reached in namespace {namespace} of Kubernetes context {context}")
+    format!("cannot reach a gateway in namespace {namespace} of Kubernetes context {context}")
 }
 
 fn no_gateway_error(kubectl: Kubectl<'_>, pods: &[Value]) -> CliError {
     let failure = CliError::new("kubernetes-unreachable", unreachable_message(kubectl));
     let Some(pod) = pods.iter().find_map(KubectlGatewayPod::from_pod) else {
-        return failure.cause("there is none").fix(format!(
-            "give --kube-namespace if Causeway is installed in another one: kubectl --context {} get pods \
-             --all-namespaces {INSTALLATION_SELECTOR}",
+        return failure.cause("no gateway pod found").fix(format!(
+            "pass --kube-namespace if Causeway is installed in another namespace: kubectl \
+             --context {} get pods --all-namespaces {INSTALLATION_SELECTOR}",
             kubectl.context
         ));
     };
     failure
-        .cause(format!("none runs: {} does not", pod.name))
+        .cause(format!("no gateway pod is running, including {}", pod.name))
         .fix(format!("{kubectl} describe pod {}", pod.name))
 }
 
@@ -152,7 +156,10 @@ mod tests {
     #[test]
     fn the_arguments_of_a_container_are_found() {
         let gateway = choose(&[pod("causeway-gateway-0", true)]).unwrap();
-        assert_eq!(gateway.arguments("controller").collect::<Vec<_>>(), ["--prefix=causeway", "--agents"]);
+        assert_eq!(
+            gateway.arguments("controller").collect::<Vec<_>>(),
+            ["--prefix=causeway", "--agents"]
+        );
         assert_eq!(gateway.arguments("other").count(), 0);
     }
 }

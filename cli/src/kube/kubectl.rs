@@ -1,4 +1,4 @@
-//! `kubectl` as a program that runs: what it is asked, what it answers, and why it did not.
+//! Runs `kubectl` and interprets its output and errors.
 
 use crate::failure::CliError;
 use serde_json::Value;
@@ -6,40 +6,40 @@ use std::fmt;
 use std::io::{ErrorKind, Write as _};
 use std::process::{Child, Command, Output, Stdio};
 
-/// What its commands say of a context that the kubeconfig does not have.
+/// Fragments of kubectl's errors for a context that is not in the kubeconfig.
 const UNKNOWN_CONTEXT: [&str; 2] = ["context was not found", "\" does not exist"];
 
-/// `kubectl` for a context of the kubeconfig, and for a namespace there.
+/// `kubectl` bound to a kubeconfig context and a namespace.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Kubectl<'a> {
-    /// The context.
+    /// The kubeconfig context.
     pub(crate) context: &'a str,
     /// The namespace.
     pub(crate) namespace: &'a str,
 }
 
-/// Why `kubectl` gave no answer.
+/// Why a `kubectl` command failed.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum KubectlError {
-    /// It is not installed.
-    #[error("there is no kubectl, which --kube-context needs")]
+    /// `kubectl` is not installed.
+    #[error("kubectl not found; --kube-context requires it")]
     Missing,
-    /// It could not be run.
-    #[error("kubectl cannot be started: {0}")]
+    /// The process could not be started.
+    #[error("cannot start kubectl: {0}")]
     NotStarted(std::io::Error),
-    /// It failed, or the API server refused: what it wrote to standard error.
+    /// The command failed or the API server refused it. Contains its standard error.
     #[error("{0}")]
     Failed(String),
-    /// It wrote no JSON.
-    #[error("the answer of kubectl cannot be read: {0}")]
+    /// The output is not valid JSON.
+    #[error("cannot parse kubectl output: {0}")]
     InvalidJson(serde_json::Error),
 }
 
-/// A `kubectl` whose answer is not needed yet, so that several run at once.
+/// A started `kubectl` command. Collecting its output later lets several run concurrently.
 #[derive(Debug)]
 pub(crate) struct KubectlProcess(Result<Child, KubectlError>);
 
-/// As a person types it.
+/// Formats the command prefix as a user would type it.
 impl fmt::Display for Kubectl<'_> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "kubectl --context {} -n {}", self.context, self.namespace)
@@ -47,7 +47,7 @@ impl fmt::Display for Kubectl<'_> {
 }
 
 impl<'a> Kubectl<'a> {
-    /// The same for another namespace.
+    /// The same context with another namespace.
     pub(crate) fn in_namespace<'b>(self, namespace: &'b str) -> Kubectl<'b>
     where
         'a: 'b,
@@ -55,7 +55,7 @@ impl<'a> Kubectl<'a> {
         Kubectl { context: self.context, namespace }
     }
 
-    /// The program, whose standard output and standard error are read.
+    /// Spawns `kubectl` with piped standard output and standard error.
     pub(super) fn spawn(self, arguments: &[&str], stdin: Stdio) -> Result<Child, KubectlError> {
         let spawned = Command::new("kubectl")
             .args(["--context", self.context, "--namespace", self.namespace])
@@ -70,35 +70,35 @@ impl<'a> Kubectl<'a> {
         })
     }
 
-    /// Begins a command.
+    /// Starts a command.
     pub(crate) fn start(self, arguments: &[&str]) -> KubectlProcess {
         KubectlProcess(self.spawn(arguments, Stdio::null()))
     }
 
-    /// Begins a command that reads `input`.
+    /// Starts a command and writes `input` to its standard input.
     pub(crate) fn start_with_input(self, arguments: &[&str], input: &str) -> KubectlProcess {
         let mut child = match self.spawn(arguments, Stdio::piped()) {
             Ok(child) => child,
             Err(error) => return KubectlProcess(Err(error)),
         };
         if let Some(mut stdin) = child.stdin.take() {
-            // if it ends before it has read everything, it says why
+            // If kubectl exits early, its standard error has the reason.
             let _ = stdin.write_all(input.as_bytes());
         }
         KubectlProcess(Ok(child))
     }
 
-    /// Begins to list objects.
+    /// Starts `kubectl get` with JSON output.
     pub(crate) fn list(self, arguments: &[&str]) -> KubectlProcess {
         self.start(&[&["get"][..], arguments, &["--output=json"]].concat())
     }
 
-    /// What is reported when `what` is the case because of `error`.
+    /// Builds an error with the message `what`, the cause `error` and a suggested fix.
     pub(crate) fn explain(self, error: &KubectlError, what: impl Into<String>) -> CliError {
         let stderr = match error {
             KubectlError::Missing => {
                 return CliError::new("kubectl-missing", error.to_string())
-                    .fix("install kubectl, or use a context file of the cluster with --context");
+                    .fix("install kubectl, or use the cluster's context file with --context");
             }
             KubectlError::NotStarted(_) | KubectlError::InvalidJson(_) => {
                 return CliError::new("kubectl-failed", what).cause(error.to_string());
@@ -106,23 +106,26 @@ impl<'a> Kubectl<'a> {
             KubectlError::Failed(stderr) => stderr,
         };
         let fix = if error.is_forbidden() {
-            format!("ask for a Role of {} whose name ends with -viewer, -operator or -admin", self.namespace)
+            format!(
+                "ask for a Role in {} whose name ends with -viewer, -operator or -admin",
+                self.namespace
+            )
         } else if UNKNOWN_CONTEXT.iter().any(|words| stderr.contains(words)) {
-            "`kubectl config get-contexts` lists the contexts that there are".to_owned()
+            "list the available contexts with `kubectl config get-contexts`".to_owned()
         } else {
-            format!("make this work first: {self} get pods")
+            format!("check that this works: {self} get pods")
         };
         CliError::new("kubernetes-unreachable", what).cause(stderr.as_str()).fix(fix)
     }
 }
 
 impl KubectlProcess {
-    /// What it wrote, whether it failed or not.
+    /// Waits for the output, regardless of exit status.
     pub(super) fn output(self) -> Result<Output, KubectlError> {
         self.0?.wait_with_output().map_err(KubectlError::NotStarted)
     }
 
-    /// Its standard output.
+    /// Waits for success and returns standard output.
     pub(crate) fn text(self) -> Result<String, KubectlError> {
         let output = self.output()?;
         if output.status.success() {
@@ -131,20 +134,24 @@ impl KubectlProcess {
         Err(KubectlError::Failed(String::from_utf8_lossy(&output.stderr).trim().to_owned()))
     }
 
-    /// The object that it printed.
+    /// Parses the output as a JSON object.
     pub(crate) fn object(self) -> Result<Value, KubectlError> {
         serde_json::from_str(&self.text()?).map_err(KubectlError::InvalidJson)
     }
 
-    /// The objects of the list that it printed.
+    /// Parses the output as a list and returns its items.
     pub(crate) fn objects(self) -> Result<Vec<Value>, KubectlError> {
         let mut list = self.object()?;
-        Ok(list.get_mut("items").and_then(Value::as_array_mut).map(std::mem::take).unwrap_or_default())
+        Ok(list
+            .get_mut("items")
+            .and_then(Value::as_array_mut)
+            .map(std::mem::take)
+            .unwrap_or_default())
     }
 }
 
 impl KubectlError {
-    /// Whether the user has not the permission.
+    /// Whether the user lacks permission.
     pub(crate) fn is_forbidden(&self) -> bool {
         matches!(self, Self::Failed(stderr) if stderr.contains(" is forbidden: User "))
     }
@@ -166,16 +173,19 @@ mod tests {
         let fix = |error: &KubectlError| kubectl.explain(error, "x").fixes.join("; ");
         let failed = |stderr: &str| KubectlError::Failed(stderr.to_owned());
         let forbidden = failed(
-            "Error from server (Forbidden): pods is forbidden: User \"ana\" cannot list resource \"pods\" in \
-             API group \"\" in the namespace \"causeway-system\"",
+            "Error from server (Forbidden): pods is forbidden: User \"ana\" cannot list resource \
+             \"pods\" in API group \"\" in the namespace \"causeway-system\"",
         );
-        assert!(forbidden.is_forbidden() && fix(&forbidden).contains("a Role of causeway-system"));
+        assert!(forbidden.is_forbidden() && fix(&forbidden).contains("a Role in causeway-system"));
         let unknown = "Error in configuration: context was not found for specified context: phz";
         for unknown in [failed(unknown), failed("error: context \"phz\" does not exist")] {
             assert!(!unknown.is_forbidden() && fix(&unknown).contains("get-contexts"));
         }
         let away = failed("Unable to connect to the server: dial tcp 10.0.0.1:6443: i/o timeout");
-        assert_eq!(fix(&away), "make this work first: kubectl --context phx -n causeway-system get pods");
+        assert_eq!(
+            fix(&away),
+            "check that this works: kubectl --context phx -n causeway-system get pods"
+        );
         assert_eq!(kubectl.explain(&KubectlError::Missing, "x").reason, "kubectl-missing");
     }
 }

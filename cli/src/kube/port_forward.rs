@@ -1,4 +1,4 @@
-//! A port of a gateway's pod that `kubectl` forwards to this machine.
+//! `kubectl port-forward` to a gateway's admin port.
 
 use super::gateway::unreachable_message;
 use super::kubectl::{Kubectl, KubectlError};
@@ -6,37 +6,38 @@ use anyhow::Result;
 use std::io::{BufRead, BufReader, Read};
 use std::process::{Child, ChildStdout, Stdio};
 
-/// The port of the admin API in the pod of a gateway.
+/// The admin API port in a gateway pod.
 const ADMIN_PORT: u16 = 7444;
 
-/// A port that is forwarded until this is dropped.
+/// A port forward that stays open until dropped.
 #[derive(Debug)]
 pub(crate) struct PortForward {
     kubectl: Child,
-    /// It writes a line for each connection, and would end if nobody held the other end.
+    /// Kept open because kubectl logs each connection and would exit on a closed pipe.
     output: Option<BufReader<ChildStdout>>,
 }
 
 impl Drop for PortForward {
     fn drop(&mut self) {
-        // it may have ended already
+        // It may have exited already.
         let _ = self.kubectl.kill();
         let _ = self.kubectl.wait();
     }
 }
 
 impl PortForward {
-    /// Begins to forward the port of this pod.
+    /// Starts forwarding to `pod`.
     pub(super) fn start(kubectl: Kubectl<'_>, pod: &str) -> Result<Self> {
         let (pod, port) = (format!("pod/{pod}"), format!(":{ADMIN_PORT}"));
         let arguments = ["port-forward", "--address=127.0.0.1", &pod, &port];
         let spawned = kubectl.spawn(&arguments, Stdio::null());
-        let mut child = spawned.map_err(|error| kubectl.explain(&error, unreachable_message(kubectl)))?;
+        let mut child =
+            spawned.map_err(|error| kubectl.explain(&error, unreachable_message(kubectl)))?;
         let output = child.stdout.take().map(BufReader::new);
         Ok(Self { kubectl: child, output })
     }
 
-    /// Waits until the port is open, and says which one it is.
+    /// Waits until the local port is open and returns it.
     pub(super) fn wait_open(mut self, kubectl: Kubectl<'_>) -> Result<(Self, u16)> {
         let mut line = String::new();
         if let Some(output) = &mut self.output {
@@ -54,7 +55,7 @@ impl PortForward {
     }
 }
 
-/// The port in `Forwarding from 127.0.0.1:40123 -> 7444`.
+/// Parses the local port from `Forwarding from 127.0.0.1:40123 -> 7444`.
 fn port(line: &str) -> Option<u16> {
     line.split_whitespace().find_map(|word| word.strip_prefix("127.0.0.1:")?.parse().ok())
 }

@@ -1,33 +1,34 @@
-//! Plain tables: a header, columns set apart by spaces, no borders, so that grep and awk can use them.
+//! Plain tables with space-separated columns and no borders, suitable for grep and awk.
 
 use super::{or_dash, printable};
 use comfy_table::presets::NOTHING;
 use comfy_table::{ColumnConstraint, ContentArrangement, Table as Grid, Width};
 use std::fmt;
 
-/// The space between columns.
+/// Spaces between columns.
 const COLUMN_GAP: u16 = 2;
 
-/// A table that is being filled.
+/// A table builder.
 #[derive(Debug)]
 pub(crate) struct TextTable {
     grid: Grid,
 }
 
 impl TextTable {
-    /// A table with these columns.
+    /// Creates a table with these columns.
     pub(crate) fn new<const N: usize>(header: [&'static str; N]) -> Self {
         Self::with_header(header)
     }
 
-    /// A table with columns whose number is known late.
+    /// Creates a table whose columns are determined at run time.
     pub(crate) fn with_header(header: impl IntoIterator<Item = &'static str>) -> Self {
         let mut table = Self::without_header();
         table.grid.set_header(header);
         table
     }
 
-    /// A table whose columns are at least this wide, which then are as wide as its own: portions of a table line up.
+    /// Widens the columns to at least `widths` and stores the resulting widths there, so that
+    /// successive batches line up.
     pub(crate) fn align(&mut self, widths: &mut Vec<u16>) {
         let own = self.grid.column_max_content_widths();
         widths.resize(widths.len().max(own.len()), 0);
@@ -37,26 +38,26 @@ impl TextTable {
         }
     }
 
-    /// A table of names and values: facts about one thing.
+    /// Creates a table without a header, such as a list of names and values.
     pub(crate) fn without_header() -> Self {
         let mut grid = Grid::new();
-        // never wrapped: a row is a line
+        // Never wrap: each row is one line.
         grid.load_style(NOTHING).set_content_arrangement(ContentArrangement::Disabled);
         Self { grid }
     }
 
-    /// Adds a row; what is empty becomes a dash.
+    /// Adds a row. Empty cells become a dash.
     pub(crate) fn row<const N: usize>(&mut self, cells: [String; N]) {
         self.add(cells);
     }
 
-    /// Adds a row to a table whose number of columns is known late; what is empty becomes a dash.
+    /// Adds a row whose length is determined at run time. Empty cells become a dash.
     pub(crate) fn add(&mut self, cells: impl IntoIterator<Item = String>) {
         let cell = |cell: String| or_dash(printable(&cell).replace('\n', " "));
         self.grid.add_row(cells.into_iter().map(cell));
     }
 
-    /// Adds a fact to a table without header.
+    /// Adds a name and value row to a table without a header.
     pub(crate) fn field(&mut self, name: &str, value: impl Into<String>) {
         self.row([name.to_owned(), value.into()]);
     }

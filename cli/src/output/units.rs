@@ -1,31 +1,31 @@
-//! Times, durations and lists in words.
+//! Formatting of times, durations and lists.
 
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
-/// The last second that RFC 3339 has a form for: the end of the year 9999.
+/// The last second representable in RFC 3339: the end of the year 9999.
 const MAX_TIMESTAMP: u64 = 253_402_300_799;
 
-/// A dash for what is empty.
+/// Replaces an empty string with a dash.
 pub(crate) fn or_dash(text: String) -> String {
     if text.is_empty() { "-".to_owned() } else { text }
 }
 
-/// Names as one cell.
+/// Joins names into one cell.
 pub(crate) fn list(names: &[String]) -> String {
     names.join(",")
 }
 
-/// Whether.
+/// Formats a boolean as `yes` or `no`.
 pub(crate) fn yes_no(yes: bool) -> &'static str {
     if yes { "yes" } else { "no" }
 }
 
-/// A number of seconds; empty for none.
+/// Formats an optional number of seconds. Empty for `None`.
 pub(crate) fn seconds(seconds: Option<u64>) -> String {
     seconds.map_or_else(String::new, duration)
 }
 
-/// A number of seconds in the two largest units: `2d 23h`.
+/// Formats seconds in the two largest units: `2d 23h`.
 pub(crate) fn duration(seconds: u64) -> String {
     const UNITS: [(u64, &str); 4] = [(86_400, "d"), (3_600, "h"), (60, "m"), (1, "s")];
     let largest = UNITS.iter().position(|(size, _)| seconds >= *size).unwrap_or(UNITS.len() - 1);
@@ -40,18 +40,18 @@ pub(crate) fn duration(seconds: u64) -> String {
     parts.join(" ")
 }
 
-/// A round-trip time in microseconds, as milliseconds; empty for none.
+/// Formats a round-trip time in milliseconds. Empty for `None`.
 pub(crate) fn rtt(microseconds: Option<u32>) -> String {
     microseconds.map_or_else(String::new, |us| format!("{:.1}ms", f64::from(us) / 1000.0))
 }
 
-/// A time in seconds since 1970, as RFC 3339 has it.
+/// Formats a Unix timestamp as RFC 3339.
 pub(crate) fn instant(seconds: u64) -> String {
     let time = UNIX_EPOCH + Duration::from_secs(seconds.min(MAX_TIMESTAMP));
     humantime::format_rfc3339_seconds(time).to_string()
 }
 
-/// A time in seconds since 1970 with how far it is from now.
+/// Formats a Unix timestamp with its distance from `now`.
 pub(crate) fn relative(seconds: u64, now: SystemTime) -> String {
     let now = now.duration_since(UNIX_EPOCH).unwrap_or_default().as_secs();
     let gap = |from: u64, to: u64| duration(to - from);
@@ -77,9 +77,14 @@ mod tests {
 
     #[test]
     fn a_duration_has_two_units_at_most() {
-        for (seconds, text) in
-            [(0, "0s"), (59, "59s"), (3_600, "1h"), (3_661, "1h 1m"), (7_775_999, "89d 23h"), (86_405, "1d")]
-        {
+        for (seconds, text) in [
+            (0, "0s"),
+            (59, "59s"),
+            (3_600, "1h"),
+            (3_661, "1h 1m"),
+            (7_775_999, "89d 23h"),
+            (86_405, "1d"),
+        ] {
             assert_eq!(duration(seconds), text);
         }
     }

@@ -3,115 +3,117 @@
 use super::{config_error, to_toml};
 use crate::output;
 use anyhow::Result;
-use causeway_gateway::config::{AdvertiseScope, AdvertisedAddr, GatewayConfig, GatewayOptions, load};
+use causeway_gateway::config::{
+    AdvertiseScope, AdvertisedAddr, GatewayConfig, GatewayOptions, load,
+};
 use causeway_runtime::ConfigDuration;
 use std::path::PathBuf;
 use std::process::ExitCode;
 use toml::{Table, Value};
 
-const AFTER_HELP: &str = "\
-Every flag is also a key of the file, without the dashes; a flag wins. All mistakes of both are reported at once.
-
-The first start of a cluster's first gateway makes the cluster: its trust domain, its root certificate, its registry, and a CLI \
-context with an operator credential. Further gateways join it with a token. Later starts find all of that in the data \
-directory and need no token. SIGTERM or Ctrl-C drains: packets and control connections move to other gateways, then the \
-process ends; a second one ends it at once.
-
-One UDP port must be open to sidecars and linked clusters: that of --listen. The admin API is TCP and for operators only.
-
-Examples:
-  causeway gateway --config /etc/causeway/gateway.toml --check
-
-  # the first gateway of a cluster
-  causeway gateway --cluster iad --region us-ashburn-1 --zone AD-1 \\
-      --data-dir /var/lib/causeway --listen 10.0.1.10:7443 \\
-      --admin 10.0.1.10:7444
-
-  # a further one, which others reach at addresses that are not its own
-  causeway gateway --cluster iad --region us-ashburn-1 --zone AD-2 \\
-      --data-dir /var/lib/causeway --listen [::]:7443 \\
-      --advertise cluster=10.0.2.10:7443 --advertise link=gw2.example.org:7443 \\
-      --join-file gateway.token
-
-The token of a further gateway: `causeway token create --role gateway > gateway.token`";
+const AFTER_HELP: &str = "Every flag is also a key in the configuration file, without the leading \
+    dashes. Flags take precedence. All errors are reported together.\n\nThe first start of the \
+    first gateway creates the cluster: its trust domain, root certificate, registry, and a CLI \
+    context with an operator credential. Additional gateways join with a token. Later starts use \
+    the data directory and need no token. SIGTERM or Ctrl-C drains the gateway: packets and \
+    control connections move to other gateways, then the process exits. A second signal exits \
+    immediately.\n\nOnly the UDP port of --listen must be open to sidecars and linked clusters. \
+    The admin API uses TCP and is for operators only.\n\nExamples:\n  causeway gateway --config \
+    /etc/causeway/gateway.toml --check\n\n  # the first gateway of a cluster\n  causeway gateway \
+    --cluster iad --region us-ashburn-1 --zone AD-1 \\\n      --data-dir /var/lib/causeway \
+    --listen 10.0.1.10:7443 \\\n      --admin 10.0.1.10:7444\n\n  # an additional gateway, reached \
+    at addresses other than its own\n  causeway gateway --cluster iad --region us-ashburn-1 --zone \
+    AD-2 \\\n      --data-dir /var/lib/causeway --listen [::]:7443 \\\n      --advertise \
+    cluster=10.0.2.10:7443 --advertise link=gw2.example.org:7443 \\\n      --join-file \
+    gateway.token\n\nTo create a token for an additional gateway: `causeway token create --role \
+    gateway > gateway.token`";
 
 #[derive(Debug, clap::Args)]
 #[command(after_help = AFTER_HELP)]
 pub(crate) struct Args {
-    /// A TOML file with the same keys
+    /// A TOML configuration file with the same keys as the flags
     #[arg(long, value_name = "FILE")]
     config: Option<PathBuf>,
-    /// Report every mistake of file and flags, or print the effective configuration with secrets masked, and exit
+    /// Validate the file and flags, print the effective configuration with secrets masked, and exit
     #[arg(long)]
     check: bool,
 
     /// The cluster's name, a DNS label such as iad
     #[arg(long, value_name = "NAME")]
     cluster: Option<String>,
-    /// What commands call this gateway, beside its node id [default: the host's name]
+    /// The gateway's name in commands, as an alternative to its node id [default: the host name]
     #[arg(long, value_name = "NAME")]
     name: Option<String>,
-    /// The region that the gateway runs in; nearer endpoints are used first
+    /// The region the gateway runs in; nearer endpoints are preferred
     #[arg(long, value_name = "REGION")]
     region: Option<String>,
     /// The zone (availability domain) in that region
     #[arg(long, value_name = "ZONE")]
     zone: Option<String>,
-    /// Where registry, keys and certificates are kept; made with mode 0700
+    /// Directory for the registry, keys and certificates; created with mode 0700
     #[arg(long, value_name = "DIR")]
     data_dir: Option<String>,
-    /// The overlay's UDP address, usually port 7443; may be given many times
+    /// The overlay's UDP address, usually port 7443; repeatable
     #[arg(long, value_name = "IP:PORT")]
     listen: Vec<String>,
-    /// The address that others reach it at [default: that of --listen]; for everybody, or with cluster= or link= for sidecars
-    /// and gateways of this cluster or for linked ones. May be given many times
+    /// The address that others use to reach this gateway [default: the --listen address]. Prefix
+    /// cluster= to limit it to this cluster's sidecars and gateways, or link= for linked clusters.
+    /// Repeatable
     #[arg(long, value_name = "[cluster=|link=]HOST:PORT")]
     advertise: Vec<String>,
-    /// The admin API's address, HTTPS, usually port 7444 [default: not served]
+    /// The admin API's HTTPS address, usually port 7444 [default: not served]
     #[arg(long, value_name = "IP:PORT")]
     admin: Option<String>,
-    /// A name or address at which operators reach the admin API, for its certificate; CLI contexts get the
-    /// first [default: that of
-    /// --admin, or the advertised host if that is 0.0.0.0 or [::]]. May be given many times
+    /// A name or address that operators use to reach the admin API, added to its certificate; CLI
+    /// contexts use the first [default: the --admin address, or the advertised host if that is
+    /// 0.0.0.0 or [::]]. Repeatable
     #[arg(long, value_name = "HOST[:PORT]")]
     admin_name: Vec<String>,
-    /// Where /metrics, /live and /ready are served, plain HTTP, best on loopback [default: not served]
+    /// Address for /metrics, /live and /ready over plain HTTP, preferably on loopback [default: not
+    /// served]
     #[arg(long, value_name = "IP:PORT")]
     telemetry: Option<String>,
 
-    /// The SPIFFE trust domain; fixed at the first start [default: CLUSTER-<12 hex of the root key's hash>.mesh]
+    /// The SPIFFE trust domain; fixed at the first start [default: CLUSTER-<12 hex of the root
+    /// key's hash>.mesh]
     #[arg(long, value_name = "TD", help_heading = "First start")]
     trust_domain: Option<String>,
-    /// The cluster's id, 1 to 16777215; fixed at the first start [default: the first 24 bits of SHA-256 of the trust domain]
+    /// The cluster's id, 1 to 16777215; fixed at the first start [default: the first 24 bits of
+    /// SHA-256 of the trust domain]
     #[arg(long, value_name = "N", help_heading = "First start")]
     cluster_id: Option<String>,
-    /// The token with which a further gateway joins: `causeway token create --role gateway`
+    /// The join token for an additional gateway, from `causeway token create --role gateway`
     #[arg(long, value_name = "TOKEN", help_heading = "First start")]
     join: Option<String>,
-    /// A file with that token, or - for standard input: other users of this host cannot see it there
+    /// A file with the join token, or - for standard input; keeps the token hidden from other users
+    /// of this host
     #[arg(long, value_name = "FILE", help_heading = "First start", conflicts_with = "join")]
     join_file: Option<String>,
-    /// The name of the CLI context that is written [default: the cluster's name at its first gateway, none at others]
+    /// The name of the CLI context to write [default: the cluster's name on its first gateway, none
+    /// on others]
     #[arg(long, value_name = "NAME", help_heading = "First start")]
     context: Option<String>,
 
-    /// gateway (keeps the registry, signs certificates), or forwarder (only forwards) [default: gateway]
+    /// gateway (stores the registry and signs certificates) or forwarder (only forwards packets)
+    /// [default: gateway]
     #[arg(long, value_name = "ROLE", help_heading = "Settings")]
     role: Option<String>,
-    /// A file with the key that seals the CA's key: 64 hexadecimal digits, the same on every gateway [default: made in the
-    /// data directory]
+    /// A file with the key that seals the CA key: 64 hexadecimal digits, the same on every gateway
+    /// [default: generated in the data directory]
     #[arg(long, value_name = "FILE", help_heading = "Settings")]
     seal_key_file: Option<String>,
-    /// Threads and sockets of the packet path [default: one per core]
+    /// Number of forwarding threads and sockets [default: one per core]
     #[arg(long, value_name = "N", help_heading = "Settings")]
     threads: Option<String>,
-    /// The largest UDP payload in bytes, 1200 to 8900: 1452 fits an MTU of 1500, 8900 one of 9000 [default: 1452]
+    /// Maximum UDP payload in bytes, 1200 to 8900: 1452 fits an MTU of 1500, 8900 an MTU of 9000
+    /// [default: 1452]
     #[arg(long, value_name = "BYTES", help_heading = "Settings")]
     datagram_size: Option<String>,
-    /// How long draining may take [default: 15s]
+    /// Maximum time to drain on shutdown [default: 15s]
     #[arg(long, value_name = "DURATION", help_heading = "Settings")]
     drain: Option<String>,
-    /// What is logged, such as info or warn,causeway_gateway=debug [default: $CAUSEWAY_LOG, else $RUST_LOG, else info]
+    /// Log filter, such as info or warn,causeway_gateway=debug [default: $CAUSEWAY_LOG, else
+    /// $RUST_LOG, else info]
     #[arg(long, value_name = "FILTER", help_heading = "Settings")]
     log: Option<String>,
     /// text or json [default: text]
@@ -122,8 +124,8 @@ pub(crate) struct Args {
 impl Args {
     pub(crate) fn run(self) -> Result<ExitCode> {
         let (file, check) = (self.config.clone(), self.check);
-        let config =
-            load(file.as_deref(), self.options()).map_err(|errors| config_error("gateway", &errors))?;
+        let config = load(file.as_deref(), self.options())
+            .map_err(|errors| config_error("gateway", &errors))?;
         if check {
             output::print(&to_toml(effective_config(&config)?)?)?;
         } else {
@@ -160,7 +162,7 @@ impl Args {
     }
 }
 
-/// The keys that would give this configuration, the join token masked.
+/// The configuration as file keys, with the join token masked.
 fn effective_config(config: &GatewayConfig) -> Result<Table> {
     let mut table = Table::new();
     let mut put = |key: &str, value: Option<String>| {
@@ -186,15 +188,25 @@ fn effective_config(config: &GatewayConfig) -> Result<Table> {
     put("drain", Some(ConfigDuration(config.drain).to_string()));
     put("log", config.log.clone());
     put("log-format", Some(config.log_format.to_string()));
-    let strings = |values: Vec<String>| Value::Array(values.into_iter().map(Value::String).collect());
+    let strings =
+        |values: Vec<String>| Value::Array(values.into_iter().map(Value::String).collect());
     table.insert("listen".into(), strings(config.listen.iter().map(ToString::to_string).collect()));
-    table.insert("advertise".into(), strings(config.advertise.iter().map(format_advertise).collect()));
-    table.insert("admin-name".into(), strings(config.admin_names.iter().map(ToString::to_string).collect()));
+    table.insert(
+        "advertise".into(),
+        strings(config.advertise.iter().map(format_advertise).collect()),
+    );
+    table.insert(
+        "admin-name".into(),
+        strings(config.admin_names.iter().map(ToString::to_string).collect()),
+    );
     if let Some(id) = config.cluster_id {
         table.insert("cluster-id".into(), Value::Integer(id.get().into()));
     }
     let threads = Value::Integer(i64::try_from(config.threads)?);
-    table.insert("forwarder".into(), Value::Table(Table::from_iter([("threads".to_owned(), threads)])));
+    table.insert(
+        "forwarder".into(),
+        Value::Table(Table::from_iter([("threads".to_owned(), threads)])),
+    );
     let datagram_size = Value::Integer(config.transport.datagram_size.into());
     let transport = Table::from_iter([("datagram-size".to_owned(), datagram_size)]);
     table.insert("transport".into(), Value::Table(transport));
@@ -224,10 +236,11 @@ mod tests {
         Only::parse_from(std::iter::once("x").chain(line.split_whitespace())).args
     }
 
-    const FLAGS: &str = "--cluster iad --name iad-1 --region us-ashburn-1 --zone AD-1 --data-dir /d --listen [::]:7443 --admin 127.0.0.1:7444 \
-        --admin-name gw1.example.org --admin-name 10.0.0.1:443 \
-        --advertise cluster=10.0.0.1:7443 --advertise gw.example.org:7443 --cluster-id 7 --drain 1m --threads 2 \
-        --datagram-size 8900 --trust-domain iad.mesh --role gateway --log warn --log-format json --context prod";
+    const FLAGS: &str = "--cluster iad --name iad-1 --region us-ashburn-1 --zone AD-1 --data-dir \
+        /d --listen [::]:7443 --admin 127.0.0.1:7444 --admin-name gw1.example.org --admin-name \
+        10.0.0.1:443 --advertise cluster=10.0.0.1:7443 --advertise gw.example.org:7443 \
+        --cluster-id 7 --drain 1m --threads 2 --datagram-size 8900 --trust-domain iad.mesh --role \
+        gateway --log warn --log-format json --context prod";
 
     #[test]
     fn flags_become_a_configuration_that_can_be_read_back() {
@@ -250,7 +263,8 @@ mod tests {
 
     #[test]
     fn every_wrong_flag_is_reported_at_once() {
-        let errors = load(None, args("--cluster IAD --listen here --drain soon").options()).unwrap_err();
+        let errors =
+            load(None, args("--cluster IAD --listen here --drain soon").options()).unwrap_err();
         let failure = config_error("gateway", &errors);
         for part in ["IAD", "here", "soon", "region", "zone", "data-dir"] {
             assert!(failure.causes.iter().any(|cause| cause.contains(part)), "{part}: {failure:?}");

@@ -11,8 +11,8 @@ use crate::value_parsers::{socket_addr, with_hint};
 use anyhow::Result;
 use causeway_runtime::{ConfigDuration, LogFormat, Secret};
 use causeway_sidecar::{
-    CaptureFlags, CaptureMode, HealthSpec, JoinWith, ListenSpec, OutsidePolicy, ServeSpec, SidecarConfig,
-    SidecarOptions,
+    CaptureFlags, CaptureMode, HealthSpec, JoinWith, ListenSpec, OutsidePolicy, ServeSpec,
+    SidecarConfig, SidecarOptions,
 };
 use causeway_wire::join_token::ClusterPin;
 use settings::SettingArgs;
@@ -20,43 +20,45 @@ use std::net::{IpAddr, SocketAddr};
 use std::path::PathBuf;
 use std::process::ExitCode;
 
-const PORT_HINT: &str = "write a port from 1 to 65535";
-const WEIGHT_HINT: &str = "write a whole number from 1 to 1000";
-const IP_HINT: &str = "write an IP address without a port, for example 127.0.0.6 or ::1";
+const PORT_HINT: &str = "expected a port from 1 to 65535";
+const WEIGHT_HINT: &str = "expected an integer from 1 to 1000";
+const IP_HINT: &str = "expected an IP address without a port, for example 127.0.0.6 or ::1";
 
-const AFTER_HELP: &str = "\
-Every flag is also a key of the file, without the dashes, and the other way round; a flag wins. The keys of tables have a dot: \
---limits.max-connections is max-connections in [limits]. Only [[health]] says more of a check than --health does. All mistakes are \
-reported at once, and --check prints every setting with its value.
-
-The token says who the workload is and what it may serve. With --state-dir, a restart needs no token while the certificate \
-lives (24 h, renewed long before). SIGTERM or Ctrl-C drains: connections may finish, new ones are refused. To restart without \
-refusing any, start the new one beside the old one, with the same state directory and as the same user: it takes the listeners \
-over, and once it is ready the old one drains and ends.
-
-Examples:
-  causeway sidecar --token-file web.token --state-dir /var/lib/causeway-sidecar/web \\
-      --overlay 10.0.1.20:0 --serve payments.shop:80=127.0.0.1:9000 \\
-      --listen 127.0.0.1:8080=orders.shop:80
-  causeway token create | causeway sidecar --token-file /dev/stdin \\
-      --listen 127.0.0.1:8080=orders.shop:80
-  causeway sidecar --join-with kubernetes --pin \"$PIN\" --serve payments.shop:80=127.0.0.1:9000
-  causeway sidecar --config /etc/causeway/sidecar-web.toml --check";
+const AFTER_HELP: &str = "Every flag is also a key in the configuration file, without the leading \
+    dashes, and vice versa. Flags take precedence. Keys in tables use a dot: \
+    --limits.max-connections is max-connections in [limits]. Only [[health]] has more options than \
+    its flag, --health. All errors are reported together, and --check prints every setting with \
+    its value.\n\nThe token determines the workload's identity and which services it may serve. \
+    With --state-dir, a restart needs no token while the certificate is valid (24 h, renewed well \
+    before it expires). SIGTERM or Ctrl-C drains the sidecar: open connections may finish, new \
+    ones are refused. For a hot restart, start the new process while the old one runs, with the \
+    same state directory and user. It takes over the listeners, and once it is ready the old \
+    process drains and exits.\n\nExamples:\n  causeway sidecar --token-file web.token --state-dir \
+    /var/lib/causeway-sidecar/web \\\n      --overlay 10.0.1.20:0 --serve \
+    payments.shop:80=127.0.0.1:9000 \\\n      --listen 127.0.0.1:8080=orders.shop:80\n  causeway \
+    token create | causeway sidecar --token-file /dev/stdin \\\n      --listen \
+    127.0.0.1:8080=orders.shop:80\n  causeway sidecar --join-with kubernetes --pin \"$PIN\" \
+    --serve payments.shop:80=127.0.0.1:9000\n  causeway sidecar --config \
+    /etc/causeway/sidecar-web.toml --check";
 
 #[derive(Debug, clap::Args)]
-#[command(after_help = AFTER_HELP, args_conflicts_with_subcommands = true, subcommand_precedence_over_arg = true)]
+#[command(
+    after_help = AFTER_HELP, args_conflicts_with_subcommands = true,
+    subcommand_precedence_over_arg = true
+)]
 pub(crate) struct Args {
     #[command(subcommand)]
     verb: Option<Command>,
 
-    /// A TOML file with the same keys
+    /// A TOML configuration file with the same keys as the flags
     #[arg(long, value_name = "FILE")]
     config: Option<PathBuf>,
-    /// Report every mistake of file and flags, or print the effective configuration with secrets masked, and exit
+    /// Validate the file and flags, print the effective configuration with secrets masked, and exit
     #[arg(long)]
     check: bool,
 
-    /// The token with which it joins: `causeway token create`. Other users see what stands on a command line: use --token-file
+    /// The join token, from `causeway token create`. Other users can see command lines, so prefer
+    /// --token-file
     #[arg(
         long,
         value_name = "TOKEN",
@@ -65,79 +67,99 @@ pub(crate) struct Args {
         conflicts_with = "token_file"
     )]
     token: Option<Secret<String>>,
-    /// A file with the token, /dev/stdin for standard input
+    /// A file with the join token, or /dev/stdin for standard input
     #[arg(long, value_name = "FILE")]
     token_file: Option<PathBuf>,
-    /// Join by the word of the platform, without a token: kubernetes, or kubernetes:PATH with the file of the service-account token, which
-    /// is read each time [default path: /var/run/secrets/tokens/causeway]; on an instance of a cloud oci, aws, gcp[:AUDIENCE] or
+    /// Join by platform attestation instead of a token. On Kubernetes: kubernetes, or
+    /// kubernetes:PATH with the service account token file, which is read on each use [default
+    /// path: /var/run/secrets/tokens/causeway]. On a cloud instance: oci, aws, gcp[:AUDIENCE] or
     /// azure[:AUDIENCE]
     #[arg(long, value_name = "PLATFORM")]
     join_with: Option<JoinWith>,
-    /// The cluster that it joins so: `causeway ca pin` prints it
+    /// The cluster to join with --join-with, as printed by `causeway ca pin`
     #[arg(long, value_name = "PIN", env = "CAUSEWAY_PIN")]
     pin: Option<ClusterPin>,
-    /// Where the metadata service of the instance is, with --join-with oci, aws, gcp or azure [default: 169.254.169.254:80]
+    /// Address of the instance metadata service, for --join-with oci, aws, gcp or azure [default:
+    /// 169.254.169.254:80]
     #[arg(long, value_name = "IP:PORT", value_parser = socket_addr)]
     metadata_service: Option<SocketAddr>,
-    /// Where key, certificate and the last known state are kept; made with mode 0700 [default: nowhere]
+    /// Directory for the key, certificate and cached state; created with mode 0700 [default:
+    /// nothing is stored]
     #[arg(long, value_name = "DIR")]
     state_dir: Option<PathBuf>,
-    /// The UDP address of the overlay socket; port 0 is a free one [default: [::]:0, which takes IPv4, too]
+    /// UDP address of the overlay socket; port 0 picks a free port [default: [::]:0, which also
+    /// accepts IPv4]
     #[arg(long, value_name = "IP:PORT", value_parser = socket_addr)]
     overlay: Option<SocketAddr>,
-    /// A service that the workload serves, and where it listens; may be given many times
+    /// A service that the workload serves, and the address it listens on; repeatable
     #[arg(long, value_name = "SERVICE.NAMESPACE:PORT=IP:PORT")]
     serve: Vec<ServeSpec>,
-    /// A local address that leads to a service; may be given many times
+    /// A local address that proxies to a service; repeatable
     #[arg(long, value_name = "IP:PORT=SERVICE.NAMESPACE:PORT[/udp]")]
     listen: Vec<ListenSpec>,
-    /// How the application's other traffic comes here: redirect, vip or listen; `causeway sidecar init` sets up the first two
-    /// [default: listen]
+    /// How the application's other traffic is captured: redirect, vip or listen; `causeway sidecar
+    /// init` sets up the first two [default: listen]
     #[arg(long, value_name = "MEANS", help_heading = "Capture")]
     capture: Option<CaptureMode>,
-    /// The port on loopback that the rules of --capture redirect lead to [default: 15001]
-    #[arg(long, value_name = "PORT", help_heading = "Capture", value_parser = with_hint::<u16>(PORT_HINT))]
+    /// The loopback port that --capture redirect sends traffic to [default: 15001]
+    #[arg(
+        long, value_name = "PORT", help_heading = "Capture",
+        value_parser = with_hint::<u16>(PORT_HINT)
+    )]
     outbound_port: Option<u16>,
-    /// What becomes of TCP connections to destinations outside the mesh, with --capture redirect: pass or refuse. UDP to there is not
-    /// captured, and passes [default: pass]
+    /// With --capture redirect, how to handle TCP connections to destinations outside the mesh:
+    /// pass or refuse. UDP to those destinations is not captured [default: pass]
     #[arg(long, value_name = "POLICY", help_heading = "Capture")]
     outside: Option<OutsidePolicy>,
-    /// Where names are answered; may be given many times [default: loopback, port 15053 for redirect and 53 for vip]
+    /// Address of the sidecar's DNS server; repeatable [default: loopback, port 15053 for redirect
+    /// and 53 for vip]
     #[arg(long, value_name = "IP:PORT", help_heading = "Capture", value_parser = socket_addr)]
     dns_listen: Vec<SocketAddr>,
-    /// Who is asked about names that are not the mesh's; may be given many times [default: those of /etc/resolv.conf]
+    /// Upstream DNS server for names outside the mesh; repeatable [default: from /etc/resolv.conf]
     #[arg(long, value_name = "IP:PORT", help_heading = "Capture", value_parser = socket_addr)]
     dns_upstream: Vec<SocketAddr>,
-    /// Where /metrics, /live and /ready are served, plain HTTP, best on loopback [default: not served]
+    /// Address for /metrics, /live and /ready over plain HTTP, preferably on loopback [default: not
+    /// served]
     #[arg(long, value_name = "IP:PORT", value_parser = socket_addr)]
     telemetry: Option<SocketAddr>,
 
-    /// A check of what the workload serves: tcp connects, http:/PATH asks; may be given many times. [[health]] in a file has more
+    /// A health check for a served service: tcp opens a connection, http:/PATH sends a request;
+    /// repeatable. [[health]] in the file has more options
     #[arg(long, value_name = "SERVICE.NAMESPACE[:PORT]=tcp|http:/PATH")]
     health: Vec<HealthSpec>,
-    /// Neither take the listeners of the process that runs with the same state directory, nor hand them over to the next
+    /// Disable hot restart: do not take over listeners from a process with the same state
+    /// directory, or hand them over to the next
     #[arg(long, help_heading = "Settings")]
     no_handover: bool,
 
-    /// The name by which the platform knows this workload, such as the UID of its pod: a controller may then say what it serves
+    /// The platform's name for this workload, such as its pod UID; lets a controller assign
+    /// services to it
     #[arg(long, value_name = "NAME", help_heading = "Settings")]
     instance: Option<String>,
-    /// The region that the workload runs in; needs --zone [default: that of its gateway]
+    /// The region the workload runs in; requires --zone [default: its gateway's region]
     #[arg(long, value_name = "REGION", help_heading = "Settings")]
     region: Option<String>,
-    /// The zone in that region; needs --region
+    /// The zone in that region; requires --region
     #[arg(long, value_name = "ZONE", help_heading = "Settings")]
     zone: Option<String>,
-    /// The workload's share of the load among endpoints of its service, 1 to 1000 [default: 100]
-    #[arg(long, value_name = "N", help_heading = "Settings", value_parser = with_hint::<u16>(WEIGHT_HINT))]
+    /// Load balancing weight among the service's endpoints, 1 to 1000 [default: 100]
+    #[arg(
+        long, value_name = "N", help_heading = "Settings",
+        value_parser = with_hint::<u16>(WEIGHT_HINT)
+    )]
     weight: Option<u16>,
-    /// How long connections may finish at the end, at most 1h [default: 15s]
+    /// Time for connections to finish on shutdown, at most 1h [default: 15s]
     #[arg(long, value_name = "DURATION", help_heading = "Settings")]
     drain: Option<ConfigDuration>,
-    /// The address that the application sees as the peer; never 127.0.0.1, which applications trust [default: 127.0.0.6]
-    #[arg(long, value_name = "IP", help_heading = "Settings", value_parser = with_hint::<IpAddr>(IP_HINT))]
+    /// Source address of connections to the application; never 127.0.0.1, which applications often
+    /// trust [default: 127.0.0.6]
+    #[arg(
+        long, value_name = "IP", help_heading = "Settings",
+        value_parser = with_hint::<IpAddr>(IP_HINT)
+    )]
     delivery_source: Option<IpAddr>,
-    /// What is logged, such as info or warn,causeway_sidecar=debug [default: $CAUSEWAY_LOG, else $RUST_LOG, else info]
+    /// Log filter, such as info or warn,causeway_sidecar=debug [default: $CAUSEWAY_LOG, else
+    /// $RUST_LOG, else info]
     #[arg(long, value_name = "FILTER", help_heading = "Settings")]
     log: Option<String>,
     /// text or json [default: text]
@@ -167,7 +189,8 @@ impl Args {
         let loaded = SidecarConfig::load(file.as_deref(), self.options());
         let config = loaded.map_err(|errors| config_error("sidecar", &errors))?;
         if check {
-            causeway_sidecar::check_files(&config).map_err(|errors| config_error("sidecar", &errors))?;
+            causeway_sidecar::check_files(&config)
+                .map_err(|errors| config_error("sidecar", &errors))?;
             output::print(&to_toml(toml::Table::try_from(&config)?)?)?;
         } else {
             causeway_sidecar::run(config)?;
@@ -221,16 +244,19 @@ mod tests {
     }
 
     fn args(line: &str) -> Result<Args, clap::Error> {
-        Only::try_parse_from(std::iter::once("x").chain(line.split_whitespace())).map(|only| only.args)
+        Only::try_parse_from(std::iter::once("x").chain(line.split_whitespace()))
+            .map(|only| only.args)
     }
 
     #[test]
     fn flags_become_a_configuration_that_can_be_read_back() {
         let line = "--state-dir /s --overlay 10.0.0.1:0 --serve payments.shop:80=127.0.0.1:9000 \
-                    --listen 127.0.0.1:8080=orders.shop:80 --health payments.shop=http:/up --no-handover --region r --zone z --drain 1m --log-format json";
+            --listen 127.0.0.1:8080=orders.shop:80 --health payments.shop=http:/up --no-handover \
+            --region r --zone z --drain 1m --log-format json";
         let config = SidecarConfig::load(None, args(line).unwrap().options()).unwrap();
         let shown = to_toml(toml::Table::try_from(&config).unwrap()).unwrap();
-        let read = SidecarConfig::from_toml("shown".as_ref(), &shown, SidecarOptions::default()).unwrap();
+        let read =
+            SidecarConfig::from_toml("shown".as_ref(), &shown, SidecarOptions::default()).unwrap();
         assert_eq!(read, config, "{shown}");
     }
 
@@ -239,15 +265,24 @@ mod tests {
         use clap::CommandFactory;
         let command = Only::command();
         let flags: Vec<&str> = command.get_arguments().filter_map(clap::Arg::get_long).collect();
-        let missing: Vec<String> =
-            SidecarConfig::keys().into_iter().filter(|key| !flags.contains(&key.as_str())).collect();
-        assert!(missing.is_empty(), "{missing:?} are keys of the file, and no flags: add them to SETTINGS");
-        let config = "--state-dir /s --limits.max-connections 7 --capture-udp false --balance.attempts 2";
+        let missing: Vec<String> = SidecarConfig::keys()
+            .into_iter()
+            .filter(|key| !flags.contains(&key.as_str()))
+            .collect();
+        assert!(
+            missing.is_empty(),
+            "{missing:?} are keys of the file, and no flags: add them to SETTINGS"
+        );
+        let config =
+            "--state-dir /s --limits.max-connections 7 --capture-udp false --balance.attempts 2";
         let config = SidecarConfig::load(None, args(config).unwrap().options()).unwrap();
         assert_eq!((config.limits.max_connections, config.capture.capture_udp), (7, false));
         let wrong = args("--state-dir /s --limits.max-connections many --dns-ttl 5").unwrap();
         let errors = SidecarConfig::load(None, wrong.options()).unwrap_err().to_string();
-        assert!(errors.contains("limits.max-connections") && errors.contains("dns-ttl"), "{errors}");
+        assert!(
+            errors.contains("limits.max-connections") && errors.contains("dns-ttl"),
+            "{errors}"
+        );
     }
 
     #[test]

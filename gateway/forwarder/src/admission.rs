@@ -1,4 +1,5 @@
-//! Which source addresses packets are taken from, and why: kept as it changes, so that one sidecar more costs no look at the others.
+//! The table of admitted source addresses. Updated incrementally, so admitting a sidecar does not
+//! scan the others.
 
 use super::sharded_map::ShardedMap;
 use super::source::{AdmittedSource, SourceClass, SourceLimits};
@@ -9,9 +10,8 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
 
-/// The source addresses. One that was admitted by a probe counts as whose probe it was; any other
-/// that is the end of a control connection, or a sibling's listening address, as
-/// [`SourceClass::Control`].
+/// Admitted source addresses. An address admitted by a probe has the class of the probe's sender.
+/// Any other address of a control connection or a sibling's listener has [`SourceClass::Control`].
 #[derive(Clone, Debug)]
 pub(super) struct SourceTable {
     limits: SourceLimits,
@@ -19,12 +19,12 @@ pub(super) struct SourceTable {
     workloads: ShardedMap<WorkloadId, Arc<AdmittedSource>>,
     /// The probed addresses of each other gateway.
     ports: FxHashMap<SourceClass, FxHashSet<SocketAddr>>,
-    /// How many addresses are probed.
+    /// The number of addresses admitted by probes.
     probed: usize,
-    /// Control connections by the address of their other end.
+    /// The number of control connections per remote address.
     control: FxHashMap<SocketAddr, usize>,
-    /// The listening addresses of siblings, from which their control connections come. What they forward comes from others, which
-    /// are probed.
+    /// Siblings' listen addresses, from which their control connections originate. Forwarded
+    /// packets come from other ports, which are admitted by probes.
     listening: FxHashSet<SocketAddr>,
 }
 
@@ -41,18 +41,25 @@ impl SourceTable {
         }
     }
 
-    /// Every address.
+    /// All sources, by address.
     pub(super) fn by_addr(&self) -> &ShardedMap<SocketAddr, Arc<AdmittedSource>> {
         &self.by_addr
     }
 
-    /// Where each workload is.
+    /// The source of each workload.
     pub(super) fn workloads(&self) -> &ShardedMap<WorkloadId, Arc<AdmittedSource>> {
         &self.workloads
     }
 
-    /// Probes showed that `addr` is that of `class`. A workload has one address, another gateway at most [`MAX_PORTS`].
-    pub(super) fn admit(&mut self, addr: SocketAddr, class: SourceClass, listener: usize, now_ms: u64) {
+    /// Admits `addr` as `class` after a valid probe. A workload has one address, a gateway at most
+    /// [`MAX_PORTS`].
+    pub(super) fn admit(
+        &mut self,
+        addr: SocketAddr,
+        class: SourceClass,
+        listener: usize,
+        now_ms: u64,
+    ) {
         let known = self.probed_class(addr).is_some();
         if class == SourceClass::Control || (self.probed >= MAX_ADMITTED && !known) {
             return;
@@ -75,21 +82,27 @@ impl SourceTable {
         self.probed += 1;
     }
 
-    /// A gateway that was started anew has new ports, and those of its old process are silent.
+    /// A restarted gateway uses new ports, so the least recently seen ones belong to its old
+    /// process.
     fn remove_oldest(&mut self, class: SourceClass) {
-        let seen =
-            |addr: &&SocketAddr| self.by_addr.get(addr).map(|source| source.last_seen_ms.load(Relaxed));
-        let oldest = self.ports.get(&class).and_then(|ports| ports.iter().min_by_key(seen)).copied();
+        let seen = |addr: &&SocketAddr| {
+            self.by_addr.get(addr).map(|source| source.last_seen_ms.load(Relaxed))
+        };
+        let oldest =
+            self.ports.get(&class).and_then(|ports| ports.iter().min_by_key(seen)).copied();
         if let Some(addr) = oldest {
             self.remove(addr);
         }
     }
 
     fn probed_class(&self, addr: SocketAddr) -> Option<SourceClass> {
-        self.by_addr.get(&addr).map(|source| source.class).filter(|class| *class != SourceClass::Control)
+        self.by_addr
+            .get(&addr)
+            .map(|source| source.class)
+            .filter(|class| *class != SourceClass::Control)
     }
 
-    /// Forgets whose `addr` is, if probes said so.
+    /// Removes `addr` if it was admitted by a probe.
     fn remove(&mut self, addr: SocketAddr) {
         let Some(class) = self.probed_class(addr) else { return };
         if let SourceClass::Workload(workload) = class {
@@ -105,7 +118,7 @@ impl SourceTable {
         self.sync_control_source(addr);
     }
 
-    /// An address that is not probed is one of control connections, or none.
+    /// Admits an unprobed address as a control source while it is needed, and removes it otherwise.
     fn sync_control_source(&mut self, addr: SocketAddr) {
         let wanted = self.control.contains_key(&addr) || self.listening.contains(&addr);
         match self.by_addr.get(&addr).map(|source| source.class) {
@@ -118,14 +131,14 @@ impl SourceTable {
         }
     }
 
-    /// Forgets a workload at once.
+    /// Removes a workload immediately.
     pub(super) fn remove_workload(&mut self, workload: WorkloadId) {
         if let Some(addr) = self.workloads.get(&workload).map(|source| source.addr) {
             self.remove(addr);
         }
     }
 
-    /// Marks sidecars from which nothing came since `since_ms`; the next probe takes the mark away.
+    /// Marks sidecars not seen since `since_ms` as suspect. The next probe clears the mark.
     pub(super) fn mark_suspect(&self, since_ms: u64) {
         let workloads = self.workloads.iter().map(|(_, source)| source);
         for source in workloads.filter(|source| source.last_seen_ms.load(Relaxed) <= since_ms) {
@@ -133,24 +146,28 @@ impl SourceTable {
         }
     }
 
-    /// Forgets probed addresses from which nothing came since `since_ms`; returns whether there were any.
+    /// Removes probed addresses not seen since `since_ms`. Returns whether there were any.
     pub(super) fn expire(&mut self, since_ms: u64) -> bool {
         let silent = |source: &AdmittedSource| {
             source.class != SourceClass::Control && source.last_seen_ms.load(Relaxed) <= since_ms
         };
-        let gone: Vec<SocketAddr> =
-            self.by_addr.iter().filter(|(_, source)| silent(source)).map(|(&addr, _)| addr).collect();
+        let gone: Vec<SocketAddr> = self
+            .by_addr
+            .iter()
+            .filter(|(_, source)| silent(source))
+            .map(|(&addr, _)| addr)
+            .collect();
         gone.iter().for_each(|&addr| self.remove(addr));
         !gone.is_empty()
     }
 
-    /// One more control connection has its other end at `addr`.
+    /// Counts a control connection from `addr`.
     pub(super) fn add_control(&mut self, addr: SocketAddr) {
         *self.control.entry(addr).or_insert(0) += 1;
         self.sync_control_source(addr);
     }
 
-    /// One less.
+    /// Reverts one [`Self::add_control`].
     pub(super) fn remove_control(&mut self, addr: SocketAddr) {
         let Some(count) = self.control.get_mut(&addr) else { return };
         *count -= 1;
@@ -160,7 +177,8 @@ impl SourceTable {
         }
     }
 
-    /// The other gateways changed: siblings listen at `listening`, and of those classes that are not `kept` nothing is taken.
+    /// Applies a change of gateways: replaces the siblings' listen addresses and removes sources
+    /// whose class is not `kept`.
     pub(super) fn sync_gateways(
         &mut self,
         listening: FxHashSet<SocketAddr>,
@@ -197,7 +215,9 @@ mod tests {
         let port = |port: usize| SocketAddr::from(([127, 0, 0, 1], u16::try_from(port).unwrap()));
         (1..=MAX_PORTS + 3).for_each(|i| sources.admit(port(i), class, 0, i as u64));
         assert_eq!((sources.by_addr().len(), sources.ports[&class].len()), (MAX_PORTS, MAX_PORTS));
-        assert!(!sources.by_addr().contains_key(&port(3)) && sources.by_addr().contains_key(&port(4)));
+        assert!(
+            !sources.by_addr().contains_key(&port(3)) && sources.by_addr().contains_key(&port(4))
+        );
         sources.sync_gateways(FxHashSet::default(), |_| false);
         assert_eq!((sources.by_addr().len(), sources.probed, sources.ports.len()), (0, 0, 0));
     }
@@ -209,8 +229,9 @@ mod tests {
         sources.admit(addr(1), SourceClass::Workload(expired), 0, 100);
         sources.admit(addr(2), SourceClass::Workload(heard), 0, 101);
         sources.mark_suspect(100);
-        let doubtful =
-            |workload| sources.workloads().get(&workload).map(|source| source.suspect.load(Relaxed));
+        let doubtful = |workload| {
+            sources.workloads().get(&workload).map(|source| source.suspect.load(Relaxed))
+        };
         assert_eq!((doubtful(expired), doubtful(heard)), (Some(true), Some(false)));
     }
 
@@ -236,7 +257,10 @@ mod tests {
             1 => (0u64..20).prop_map(Step::Expire),
             2 => place().prop_map(Step::Hold),
             2 => place().prop_map(Step::Release),
-            1 => (prop::collection::btree_set(place(), 0..4), prop::collection::btree_set(0u64..3, 0..3))
+            1 => (
+                prop::collection::btree_set(place(), 0..4),
+                prop::collection::btree_set(0u64..3, 0..3)
+            )
                 .prop_map(|(listening, kept)| Step::Follow(listening, kept)),
         ]
     }
@@ -253,14 +277,17 @@ mod tests {
         fn take(&mut self, now: u64, step: &Step) {
             match step {
                 Step::Admit(at, class) => {
-                    self.probed
-                        .retain(|_, (old, _)| old != class || matches!(class, SourceClass::Sibling(_)));
+                    self.probed.retain(|_, (old, _)| {
+                        old != class || matches!(class, SourceClass::Sibling(_))
+                    });
                     self.probed.insert(addr(*at), (*class, now));
                 }
-                Step::Forget(id) => {
-                    self.probed.retain(|_, (class, _)| *class != SourceClass::Workload(WorkloadId(*id)))
+                Step::Forget(id) => self
+                    .probed
+                    .retain(|_, (class, _)| *class != SourceClass::Workload(WorkloadId(*id))),
+                Step::Expire(ago) => {
+                    self.probed.retain(|_, (_, at)| *at > now.saturating_sub(*ago))
                 }
-                Step::Expire(ago) => self.probed.retain(|_, (_, at)| *at > now.saturating_sub(*ago)),
                 Step::Hold(at) => *self.control.entry(addr(*at)).or_default() += 1,
                 Step::Release(at) => {
                     self.control.entry(addr(*at)).and_modify(|count| *count -= 1);
@@ -268,23 +295,34 @@ mod tests {
                 }
                 Step::Follow(listening, kept) => {
                     self.listening = listening.iter().copied().map(addr).collect();
-                    let stands = |class: &SourceClass| !matches!(class, SourceClass::Sibling(node) if !kept.contains(&node.0));
+                    let stands = |class: &SourceClass| {
+                        !matches!(
+                            class, SourceClass::Sibling(node) if !kept.contains(&node.0)
+                        )
+                    };
                     self.probed.retain(|_, (class, _)| stands(class));
                 }
             }
         }
 
         fn by_addr(&self) -> BTreeMap<SocketAddr, SourceClass> {
-            let control =
-                self.control.keys().chain(&self.listening).map(|&addr| (addr, SourceClass::Control));
+            let control = self
+                .control
+                .keys()
+                .chain(&self.listening)
+                .map(|&addr| (addr, SourceClass::Control));
             control.chain(self.probed.iter().map(|(&addr, &(class, _))| (addr, class))).collect()
         }
     }
 
     proptest! {
         #[test]
-        fn what_is_kept_as_it_changes_equals_what_is_worked_out_anew(steps in prop::collection::vec(step(), 0..80)) {
-            let (mut sources, mut model) = (SourceTable::new(SourceLimits::default()), Model::default());
+        fn what_is_kept_as_it_changes_equals_what_is_worked_out_anew(
+            steps in prop::collection::vec(step(), 0..80)
+        ) {
+            let (mut sources, mut model) = (
+                SourceTable::new(SourceLimits::default()), Model::default()
+            );
             for (now, step) in (1u64..).zip(steps) {
                 model.take(now, &step);
                 match step {
@@ -294,7 +332,9 @@ mod tests {
                     Step::Hold(at) => sources.add_control(addr(at)),
                     Step::Release(at) => sources.remove_control(addr(at)),
                     Step::Follow(listening, kept) => {
-                        let kept = |class| !matches!(class, SourceClass::Sibling(node) if !kept.contains(&node.0));
+                        let kept = |class| !matches!(
+                            class, SourceClass::Sibling(node) if !kept.contains(&node.0)
+                        );
                         sources.sync_gateways(listening.into_iter().map(addr).collect(), kept);
                     }
                 }
@@ -305,10 +345,14 @@ mod tests {
                 let workloads = sources.workloads();
                 for (&at, &(class, _)) in &model.probed {
                     if let SourceClass::Workload(workload) = class {
-                        prop_assert_eq!(workloads.get(&workload).map(|source| source.addr), Some(at));
+                        prop_assert_eq!(
+                            workloads.get(&workload).map(|source| source.addr), Some(at)
+                        );
                     }
                 }
-                let there = model.probed.values().filter(|(class, _)| matches!(class, SourceClass::Workload(_))).count();
+                let there = model.probed.values().filter(
+                    |(class, _)| matches!(class, SourceClass::Workload(_))
+                ).count();
                 prop_assert_eq!(workloads.len(), there);
             }
         }

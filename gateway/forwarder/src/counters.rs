@@ -1,4 +1,4 @@
-//! What the forwarder counts: packets in and out, and drops by reason.
+//! Forwarder counters: packets in, packets out and drops by reason.
 
 use prometheus_client::encoding::EncodeLabelSet;
 use prometheus_client::metrics::MetricType;
@@ -14,10 +14,10 @@ macro_rules! reasons {
         }
 
         impl DropReason {
-            /// Every reason.
+            /// All reasons.
             pub const ALL: &[Self] = &[$(Self::$name),*];
 
-            /// The stable word for metrics.
+            /// The stable metric label value.
             pub const fn reason(self) -> &'static str {
                 match self { $(Self::$name => $text),* }
             }
@@ -26,51 +26,52 @@ macro_rules! reasons {
 }
 
 reasons! {
-    /// The source address was not admitted by a probe, and the packet is not for this gateway itself.
+    /// The source address was not admitted by a probe, and the packet is not for this gateway.
     UnknownSource = "unknown-source",
-    /// It is not a QUIC packet with a connection ID of the mesh.
+    /// Not a QUIC packet with a mesh connection ID.
     Malformed = "malformed",
     /// The cluster in the connection ID is not linked.
     UnknownCluster = "unknown-cluster",
-    /// No live workload of this cluster has the id.
+    /// No live workload in this cluster has this ID.
     UnknownWorkload = "unknown-workload",
-    /// No service of this cluster has the handle.
+    /// No service in this cluster has this handle.
     UnknownService = "unknown-service",
     /// The cluster has no such gateway.
     UnknownGateway = "unknown-gateway",
-    /// The source connection ID is not of the workload or cluster that the source address belongs to.
+    /// The source connection ID does not match the workload or cluster that owns the source
+    /// address.
     ForeignSourceId = "foreign-source-id",
-    /// The service is not exported to the cluster that the packet came from.
+    /// The service is not exported to the source cluster.
     NotExported = "not-exported",
     /// The service has no healthy endpoint.
     NoEndpoint = "no-endpoint",
-    /// It came from another cluster's gateway and is not for this cluster; or it passed through as many clusters as it may, or would go back.
+    /// The packet came from another cluster and is not for this one, exceeded its hop limit, or
+    /// would be sent back to where it came from.
     Loop = "loop",
-    /// It came in an envelope from somebody, or over a link, that has no transit.
+    /// The envelope came from a source or link without transit enabled.
     NoTransit = "no-transit",
-    /// It came in an envelope whose origin is not reached by the link that it came over.
+    /// The envelope's origin is not reachable through the link it arrived on.
     ForeignOrigin = "foreign-origin",
-    /// The source sends more than its rate.
+    /// The source exceeded its packet rate limit.
     RateLimit = "rate-limit",
-    /// The source starts handshakes faster than its rate.
+    /// The source exceeded its handshake rate limit.
     HandshakeLimit = "handshake-limit",
-    /// No gateway of the destination cluster answers, nor one on the way to it.
+    /// No gateway of the destination cluster or of a transit cluster responds.
     NoPath = "no-path",
-    /// The socket did not take it.
+    /// The socket send failed.
     SendFailed = "send-failed",
     /// The gateway's own queue is full.
     QueueFull = "queue-full",
-    /// A probe that is malformed, of an unknown sender, or whose tag is wrong.
+    /// The probe is malformed, has an unknown sender or has an invalid tag.
     BadProbe = "bad-probe",
-    /// The gateway has not got its tables yet.
+    /// The forwarding tables are not loaded yet.
     NotReady = "not-ready",
 }
 
-/// The number of reasons.
 pub(super) const DROP_REASON_COUNT: usize = DropReason::ALL.len();
 
-/// One thread's counters, or those of what the gateway itself sends through other clusters. A thread adds to its own, once a batch;
-/// anyone may read.
+/// Counters of one thread, or of the gateway's own transit traffic. A thread updates its counters
+/// once per batch; any thread may read them.
 #[derive(Debug, Default)]
 #[repr(align(128))]
 pub struct ForwarderCounters {
@@ -78,25 +79,25 @@ pub struct ForwarderCounters {
     pub packets_in: AtomicU64,
     /// Bytes received.
     pub bytes_in: AtomicU64,
-    /// Packets sent on.
+    /// Packets forwarded.
     pub packets_out: AtomicU64,
-    /// System messages sent.
+    /// Socket messages sent. With GSO, one message holds several packets.
     pub messages_out: AtomicU64,
     /// Packets for the gateway itself.
     pub own: AtomicU64,
-    /// Packets that were put into an envelope here and handed to a socket.
+    /// Packets wrapped in an envelope here and passed to a socket.
     pub wrapped: AtomicU64,
-    /// Packets in an envelope that were handed to a socket for another cluster.
+    /// Envelopes relayed to another cluster.
     pub relayed: AtomicU64,
     /// Probes answered.
     pub probes_answered: AtomicU64,
     /// Probes sent.
     pub probes_sent: AtomicU64,
-    /// Packets not forwarded, by reason.
+    /// Packets dropped, by reason.
     pub drops: [AtomicU64; DROP_REASON_COUNT],
 }
 
-/// What one batch adds to the counters.
+/// Counts accumulated during one batch.
 #[derive(Debug, Default)]
 pub(super) struct BatchCounters {
     pub(super) packets_in: u64,
@@ -116,7 +117,7 @@ impl BatchCounters {
         self.drops[reason as usize] += packets;
     }
 
-    /// Moves everything to `counters`.
+    /// Adds all counts to `counters` and resets them.
     pub(super) fn flush_to(&mut self, counters: &ForwarderCounters) {
         let pairs = [
             (&counters.packets_in, &mut self.packets_in),
@@ -137,33 +138,33 @@ impl BatchCounters {
     }
 }
 
-/// The sum over all threads at one moment.
+/// A snapshot of the counters, summed over all threads.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct ForwarderTotals {
     /// Packets received.
     pub packets_in: u64,
     /// Bytes received.
     pub bytes_in: u64,
-    /// Packets sent on.
+    /// Packets forwarded.
     pub packets_out: u64,
-    /// System messages sent.
+    /// Socket messages sent. With GSO, one message holds several packets.
     pub messages_out: u64,
     /// Packets for the gateway itself.
     pub own: u64,
-    /// Packets that were put into an envelope here and handed to a socket.
+    /// Packets wrapped in an envelope here and passed to a socket.
     pub wrapped: u64,
-    /// Packets in an envelope that were handed to a socket for another cluster.
+    /// Envelopes relayed to another cluster.
     pub relayed: u64,
     /// Probes answered.
     pub probes_answered: u64,
     /// Probes sent.
     pub probes_sent: u64,
-    /// Packets not forwarded, by reason, in the order of [`DropReason::ALL`].
+    /// Packets dropped, by reason, in the order of [`DropReason::ALL`].
     pub drops: [u64; DROP_REASON_COUNT],
 }
 
 impl ForwarderTotals {
-    /// The sum of `threads`.
+    /// Sums the counters of `threads`.
     pub fn sum<'a>(threads: impl IntoIterator<Item = &'a ForwarderCounters>) -> Self {
         let mut sum = Self::default();
         for c in threads {
@@ -183,7 +184,7 @@ impl ForwarderTotals {
         sum
     }
 
-    /// The drops for one reason.
+    /// The number of packets dropped for `reason`.
     pub fn dropped(&self, reason: DropReason) -> u64 {
         self.drops[reason as usize]
     }
@@ -194,7 +195,8 @@ struct DropReasonLabel {
     reason: &'static str,
 }
 
-/// The forwarder's counters as metrics: read when they are asked for, so the packet path knows nothing of them.
+/// Exports the counters as metrics. They are read at scrape time, which keeps metrics off the
+/// packet path.
 #[derive(Debug)]
 pub struct ForwarderCollector(pub super::Forwarder);
 
@@ -208,19 +210,27 @@ impl prometheus_client::collector::Collector for ForwarderCollector {
         use prometheus_client::metrics::gauge::ConstGauge;
         let totals = self.0.totals();
         for (name, help, value) in [
-            ("forwarder_packets_received", "Packets received on the overlay port", totals.packets_in),
+            (
+                "forwarder_packets_received",
+                "Packets received on the overlay port",
+                totals.packets_in,
+            ),
             ("forwarder_bytes_received", "Bytes received on the overlay port", totals.bytes_in),
-            ("forwarder_packets_forwarded", "Packets sent on", totals.packets_out),
-            ("forwarder_messages_sent", "System messages that packets were sent on in", totals.messages_out),
+            ("forwarder_packets_forwarded", "Packets forwarded", totals.packets_out),
+            (
+                "forwarder_messages_sent",
+                "Socket messages used to forward packets",
+                totals.messages_out,
+            ),
             ("forwarder_own_packets", "Packets for the gateway itself", totals.own),
-            ("forwarder_transit_sent", "Packets sent on their way through other clusters", totals.wrapped),
+            ("forwarder_transit_sent", "Packets sent through transit clusters", totals.wrapped),
             ("forwarder_transit_relayed", "Packets relayed between other clusters", totals.relayed),
             ("forwarder_probes_answered", "Probes answered", totals.probes_answered),
             ("forwarder_probes_sent", "Probes sent to other gateways", totals.probes_sent),
             ("forwarder_receive_errors", "Receive calls that failed", self.0.receive_errors()),
             (
                 "forwarder_probes_missed",
-                "Probes to known gateways without an answer in time",
+                "Probes to known gateways that timed out",
                 self.0.probes_missed(),
             ),
         ] {
@@ -233,7 +243,7 @@ impl prometheus_client::collector::Collector for ForwarderCollector {
         }
         let mut family = encoder.encode_descriptor(
             "forwarder_packets_dropped",
-            "Packets not forwarded, by reason",
+            "Packets dropped, by reason",
             None,
             MetricType::Counter,
         )?;

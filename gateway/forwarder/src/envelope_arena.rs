@@ -1,12 +1,13 @@
-//! The memory in which one thread puts packets into envelopes: taken once, used again for each batch.
+//! Per-thread buffer for wrapping packets in transit envelopes. Allocated once and reused for each
+//! batch.
 
 use causeway_wire::envelope::ENVELOPE_LEN;
 
-/// What one receive call can bring, 32 messages of 64 KiB, and an eighth more: no packet of the mesh is shorter than eight
-/// envelopes' heads. Only what is used is resident.
+/// One full receive call (32 messages of 64 KiB) plus an eighth: every mesh packet is at least
+/// eight times as long as an envelope header. Only touched pages are resident.
 const ARENA_SIZE: usize = (32 << 16) * 9 / 8;
 
-/// A thread's memory for envelopes.
+/// A thread's envelope buffer.
 pub(super) struct EnvelopeArena(Box<[u8]>);
 
 impl EnvelopeArena {
@@ -14,18 +15,24 @@ impl EnvelopeArena {
         Self(vec![0; ARENA_SIZE].into_boxed_slice())
     }
 
-    /// All of it, for one batch.
+    /// Starts a batch with the whole buffer available.
     pub(super) fn begin(&mut self) -> ArenaCursor<'_> {
         ArenaCursor(&mut self.0)
     }
 }
 
-/// What is left of it.
+/// The unused part of the buffer.
 pub(super) struct ArenaCursor<'a>(&'a mut [u8]);
 
 impl<'a> ArenaCursor<'a> {
-    /// The datagrams of `run`, each of `stride` bytes but the last, with `head` before each; `None` when there is no room.
-    pub(super) fn wrap(&mut self, header: [u8; ENVELOPE_LEN], run: &[u8], stride: usize) -> Option<&'a [u8]> {
+    /// Copies the datagrams of `run`, prefixing each with `header`. All but the last are `stride`
+    /// bytes long. Returns `None` if the buffer is full.
+    pub(super) fn wrap(
+        &mut self,
+        header: [u8; ENVELOPE_LEN],
+        run: &[u8],
+        stride: usize,
+    ) -> Option<&'a [u8]> {
         let stride = stride.max(1);
         let size = run.len() + run.len().div_ceil(stride) * ENVELOPE_LEN;
         if size > self.0.len() {
@@ -61,7 +68,11 @@ mod tests {
         let mut memory = [0; 20];
         let mut room = ArenaCursor(&mut memory);
         assert!(room.wrap([7; 5], &[1; 16], 16).is_none());
-        assert_eq!(room.wrap([7; 5], &[1; 15], 15).unwrap().len(), 20, "what is too long took the room");
+        assert_eq!(
+            room.wrap([7; 5], &[1; 15], 15).unwrap().len(),
+            20,
+            "what is too long took the room"
+        );
     }
 
     #[test]

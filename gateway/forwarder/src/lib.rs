@@ -1,9 +1,10 @@
 //! The forwarder: the packet path of a gateway.
 //!
-//! It owns the overlay port. One thread a core receives batches of packets, reads the destination connection ID of each,
-//! and sends them on; it holds no keys of the traffic and keeps no state per connection. What it knows is an immutable
-//! picture (`tables`) that others replace; nothing on the packet path takes a lock or allocates. Packets to a cluster that answers
-//! directly are passed on as they are; those that go through other clusters travel in envelopes (`envelope`).
+//! It owns the overlay port. One thread per core receives batches of packets and forwards each by
+//! its destination connection ID. It has no traffic keys and no per-connection state. Threads read
+//! an immutable snapshot (`tables`) that is swapped atomically, so the packet path never locks or
+//! allocates. Packets for a directly reachable cluster are forwarded unchanged; others are wrapped
+//! in envelopes (`transit`).
 
 mod admission;
 mod counters;
@@ -43,32 +44,32 @@ use tokio_util::sync::CancellationToken;
 use transit_sender::TransitSender;
 use worker::ForwarderWorker;
 
-/// The most listening addresses of one gateway.
+/// Maximum number of listen addresses per gateway.
 pub const MAX_LISTENERS: usize = 4;
-/// The most forwarder threads.
+/// Maximum number of forwarder threads.
 pub const MAX_THREADS: usize = 32;
-/// A source that said nothing for this long is forgotten, in milliseconds; a sidecar probes at least twice a second.
+/// Idle time after which a source is removed. Sidecars probe at least twice per second.
 const SOURCE_EXPIRY_MS: u64 = 3_000;
-/// One that said nothing for this long is in doubt, in milliseconds: two probes were missed. What goes there takes another way, if there is one,
-/// early enough for the retransmission that follows 1.6 s of silence.
+/// Idle time (two missed probes) after which a source is suspect. Its packets then take another
+/// path if there is one, in time for the retransmission that follows 1.6 s without a response.
 const SOURCE_SUSPECT_MS: u64 = 1_200;
-/// How often silent sources are looked for.
+/// How often to check for idle sources.
 const SWEEP_INTERVAL: Duration = Duration::from_millis(250);
-/// Changes of the tables within this time are published together.
+/// Table changes within this interval are published together.
 const PUBLISH_INTERVAL: Duration = Duration::from_millis(2);
-/// The most source addresses admitted at a time.
+/// Maximum number of admitted source addresses.
 const MAX_ADMITTED: usize = 200_000;
-/// The most source ports admitted of one other gateway.
+/// Maximum number of admitted source ports per remote gateway.
 const MAX_PORTS: usize = 2 * MAX_THREADS * MAX_LISTENERS;
 
-/// How a forwarder is set up.
+/// Forwarder configuration.
 #[derive(Clone, Debug)]
 pub struct ForwarderConfig {
-    /// Where it listens; at most [`MAX_LISTENERS`].
+    /// Listen addresses; at most [`MAX_LISTENERS`].
     pub listen: Vec<SocketAddr>,
-    /// How many threads; 0 means one a core.
+    /// Number of threads; 0 means one per core.
     pub threads: usize,
-    /// How much is taken from each source.
+    /// Per-source rate limits.
     pub limits: SourceLimits,
 }
 
@@ -85,7 +86,7 @@ struct ForwarderShared {
     unknown_sources: UnknownSourceLimiter,
     cookie_secret: [u8; 32],
     events: mpsc::Sender<AdmissionEvent>,
-    /// One for each thread, and one for what the gateway itself sends through other clusters.
+    /// One per thread, plus one for the gateway's own transit traffic.
     counters: Vec<Arc<ForwarderCounters>>,
     receive_errors: AtomicU64,
     receive_failing: AtomicBool,
@@ -106,16 +107,16 @@ impl ForwarderShared {
         self.inputs.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Says once that a socket fails, and counts the rest.
+    /// Counts a receive error. Only the first one is logged.
     fn record_receive_error(&self, error: &io::Error) {
         self.receive_errors.fetch_add(1, Relaxed);
         if !self.receive_failing.swap(true, Relaxed) {
-            tracing::error!(%error, "the overlay socket fails to receive");
+            tracing::error!(%error, "receive failed on the overlay socket");
         }
     }
 }
 
-/// The sockets of a forwarder that does not run yet.
+/// A forwarder whose sockets are bound but whose threads have not started.
 pub struct BoundForwarder {
     listeners: Vec<Vec<ForwardSocket>>,
     links: LinkSockets,
@@ -123,14 +124,15 @@ pub struct BoundForwarder {
     limits: SourceLimits,
 }
 
-/// What the sockets of a forwarder are like.
+/// Addresses and buffer sizes of the forwarder's sockets.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct ForwarderSocketInfo {
-    /// Where packets are taken.
+    /// Listen addresses.
     pub listen: Vec<SocketAddr>,
-    /// The smallest receive buffer that the system granted, in bytes as it counts them: twice what is usable.
+    /// The smallest receive buffer granted, in bytes as the kernel reports it (twice the usable
+    /// size).
     pub receive_buffer: usize,
-    /// The smallest send buffer, counted likewise.
+    /// The smallest send buffer, reported the same way.
     pub send_buffer: usize,
 }
 
@@ -147,10 +149,11 @@ impl std::fmt::Debug for Forwarder {
 }
 
 impl BoundForwarder {
-    /// Takes the sockets. The port that is taken is named in the error.
+    /// Binds the sockets. The error names the address that failed.
     pub fn bind(config: &ForwarderConfig) -> Result<Self, BindError> {
         let cores = std::thread::available_parallelism().map_or(1, usize::from);
-        let threads = if config.threads == 0 { cores } else { config.threads }.clamp(1, MAX_THREADS);
+        let threads =
+            if config.threads == 0 { cores } else { config.threads }.clamp(1, MAX_THREADS);
         let mut listeners: Vec<Vec<ForwardSocket>> = (0..threads).map(|_| Vec::new()).collect();
         let mut links: Vec<Vec<Arc<ForwardSocket>>> = (0..threads).map(|_| Vec::new()).collect();
         for &addr in config.listen.iter().take(MAX_LISTENERS) {
@@ -168,21 +171,23 @@ impl BoundForwarder {
         Ok(Self { listeners, links, control_io: LocalPacketQueue::new(), limits: config.limits })
     }
 
-    /// Where it listens.
+    /// The listen addresses.
     pub fn local_addrs(&self) -> Vec<SocketAddr> {
         self.listeners[0].iter().map(ForwardSocket::local_addr).collect()
     }
 
-    /// What the gateway's own endpoint needs: its packets, and sockets to send from.
+    /// The incoming packet queue and send sockets for the gateway's own QUIC endpoint.
     pub fn control_io(&self) -> io::Result<(LocalPacketQueue, Vec<ForwardSocket>)> {
-        let sockets = self.listeners[0].iter().map(ForwardSocket::try_clone).collect::<io::Result<_>>()?;
+        let sockets =
+            self.listeners[0].iter().map(ForwardSocket::try_clone).collect::<io::Result<_>>()?;
         Ok((self.control_io.clone(), sockets))
     }
 
     fn sockets(&self) -> ForwarderSocketInfo {
         let links = self.links.sockets.iter().flatten().map(AsRef::as_ref);
         let all = self.listeners.iter().flatten().chain(links);
-        let granted: Vec<(usize, usize)> = all.filter_map(|socket| socket.buffer_sizes().ok()).collect();
+        let granted: Vec<(usize, usize)> =
+            all.filter_map(|socket| socket.buffer_sizes().ok()).collect();
         ForwarderSocketInfo {
             listen: self.local_addrs(),
             receive_buffer: granted.iter().map(|sizes| sizes.0).min().unwrap_or(0),
@@ -190,7 +195,7 @@ impl BoundForwarder {
         }
     }
 
-    /// Starts the threads. Nothing is forwarded before the inputs say that the gateway is ready.
+    /// Starts the threads. Nothing is forwarded until the inputs mark the gateway as ready.
     pub fn start(
         self,
         cluster: ClusterId,
@@ -219,8 +224,10 @@ impl BoundForwarder {
             params,
         });
         let links = Arc::new(self.links);
-        self.control_io
-            .set_transit_exit(Arc::new(TransitSender { shared: shared.clone(), links: links.clone() }));
+        self.control_io.set_transit_exit(Arc::new(TransitSender {
+            shared: shared.clone(),
+            links: links.clone(),
+        }));
         for (index, listeners) in self.listeners.into_iter().enumerate() {
             let worker = ForwarderWorker {
                 index,
@@ -230,24 +237,29 @@ impl BoundForwarder {
                 own: self.control_io.clone(),
                 counters: shared.counters[index].clone(),
             };
-            tasks.spawn_critical_thread(format!("forwarder-{index}"), move |stop| worker.run(&stop))?;
+            tasks.spawn_critical_thread(format!("forwarder-{index}"), move |stop| {
+                worker.run(&stop)
+            })?;
         }
         let forwarder = Forwarder { shared };
-        tasks
-            .spawn_critical("forwarder-tables", forwarder.clone().maintain_tables(admissions, tasks.token()));
+        tasks.spawn_critical(
+            "forwarder-tables",
+            forwarder.clone().maintain_tables(admissions, tasks.token()),
+        );
         Ok(forwarder)
     }
 }
 
 impl Forwarder {
-    /// Changes what the tables are built from; the change is in effect within a few milliseconds.
+    /// Changes the table inputs. The change takes effect within a few milliseconds.
     pub fn update(&self, change: impl FnOnce(&mut ForwarderInputs)) {
         change(&mut self.shared.inputs());
         self.shared.dirty.notify_one();
     }
 
-    /// Takes packets of an authenticated control connection from `addr` at a gateway's rate until the guard is dropped. One through
-    /// other clusters has no address from which anything comes: its packets are those of the neighbour that brings them.
+    /// Admits the address of an authenticated control connection at gateway rate limits until the
+    /// guard is dropped. Transit addresses are skipped: their packets count against the neighbor
+    /// that relays them.
     pub fn admit_control(&self, addr: SocketAddr) -> ControlAdmission {
         let addr = SocketAddr::new(addr.ip().to_canonical(), addr.port());
         let addr = Some(addr).filter(|addr| transit_cluster(*addr).is_none());
@@ -257,72 +269,74 @@ impl Forwarder {
         ControlAdmission { forwarder: self.clone(), addr }
     }
 
-    /// Forgets a workload at once: its packets are dropped, and it must probe anew.
+    /// Removes a workload immediately. Its packets are dropped until it probes again.
     pub fn remove_workload(&self, workload: WorkloadId) {
         self.update(|inputs| inputs.sources.remove_workload(workload));
     }
 
-    /// The workloads that were heard from in the last `within`, and when.
+    /// The workloads seen in the last `within`, with the time each was last seen.
     pub fn recently_seen(&self, within: Duration) -> Vec<(WorkloadId, Instant)> {
         let now = Instant::now();
         let (now_ms, tables) = (self.shared.millis(now), self.shared.tables.load());
         let recently_seen = tables.workloads.iter().filter_map(|(&workload, source)| {
-            let ago = Duration::from_millis(now_ms.saturating_sub(source.last_seen_ms.load(Relaxed)));
+            let ago =
+                Duration::from_millis(now_ms.saturating_sub(source.last_seen_ms.load(Relaxed)));
             Some((workload, now.checked_sub(ago)?)).filter(|_| ago <= within)
         });
         recently_seen.collect()
     }
 
-    /// What its sockets are like.
+    /// Addresses and buffer sizes of the sockets.
     pub fn sockets(&self) -> &ForwarderSocketInfo {
         &self.shared.sockets
     }
 
-    /// Whether packets are taken.
+    /// Whether packets are being forwarded.
     pub fn is_ready(&self) -> bool {
         self.shared.tables.load().ready
     }
 
-    /// How many workloads are admitted.
+    /// The number of admitted workloads.
     pub fn admitted_workloads(&self) -> u64 {
         self.shared.admitted.load(Relaxed)
     }
 
-    /// The counters of all threads, added up.
+    /// The sum of all threads' counters.
     pub fn totals(&self) -> ForwarderTotals {
         ForwarderTotals::sum(self.shared.counters.iter().map(AsRef::as_ref))
     }
 
-    /// Whether the tables that the threads read are those of the registry.
+    /// Whether the published tables have been populated from the registry.
     pub fn has_tables(&self) -> bool {
         self.shared.tables.load().populated
     }
 
-    /// Receive calls that failed.
+    /// The number of failed receive calls.
     pub fn receive_errors(&self) -> u64 {
         self.shared.receive_errors.load(Relaxed)
     }
 
-    /// Probes to the gateways that are known now, and that were not answered in time.
+    /// The number of timed-out probes to currently known gateways.
     pub fn probes_missed(&self) -> u64 {
         let tables = self.shared.tables.load();
         let ports = tables.targets.iter().flat_map(|target| target.ports.iter());
         ports.map(|port| port.missed.load(Relaxed)).sum()
     }
 
-    /// The paths to other gateways, as they are now: one to each gateway, at the address that packets to it go to.
+    /// The current path to each other gateway, at the address in use.
     pub fn paths(&self) -> Vec<PathStatus> {
         let tables = self.shared.tables.load();
         let gateways = tables.targets.chunk_by(|a, b| a.class == b.class);
         let used = |targets: &[Arc<ForwardTarget>]| {
             let responding = targets.iter().find(|target| target.is_alive());
-            let responding = responding.or_else(|| targets.iter().find(|target| target.is_draining()));
+            let responding =
+                responding.or_else(|| targets.iter().find(|target| target.is_draining()));
             responding.or(targets.first()).map(|target| PathStatus::from_target(target))
         };
         gateways.filter_map(used).collect()
     }
 
-    /// Whether any gateway of `cluster` answers, or `None` when it is not linked.
+    /// Whether any gateway of `cluster` responds; `None` if the cluster is not linked.
     pub fn reaches(&self, cluster: ClusterId) -> Option<bool> {
         self.shared
             .tables
@@ -332,12 +346,12 @@ impl Forwarder {
             .map(|targets| targets.iter().any(|target| target.is_alive()))
     }
 
-    /// Which gateways of this cluster are taken to reach which linked one.
+    /// The siblings that can reach each linked cluster.
     pub fn sibling_reachability(&self) -> SiblingReachability {
         SiblingReachability::clone(&self.shared.inputs().via_siblings)
     }
 
-    /// Every gateway of linked clusters that has an address, and whether it answers.
+    /// Whether each gateway of a linked cluster responds. Gateways without an address are omitted.
     pub fn reachability(&self) -> BTreeMap<(ClusterId, NodeId), bool> {
         let tables = self.shared.tables.load();
         let mut reachability = BTreeMap::new();
@@ -349,7 +363,11 @@ impl Forwarder {
         reachability
     }
 
-    async fn maintain_tables(self, mut admissions: mpsc::Receiver<AdmissionEvent>, stop: CancellationToken) {
+    async fn maintain_tables(
+        self,
+        mut admissions: mpsc::Receiver<AdmissionEvent>,
+        stop: CancellationToken,
+    ) {
         let mut sweep = tokio::time::interval(SWEEP_INTERVAL);
         loop {
             tokio::select! {
@@ -358,7 +376,7 @@ impl Forwarder {
                     None => return,
                 },
                 () = self.shared.dirty.notified() => {
-                    // as many as wait now: what comes meanwhile must not keep the tables from being published
+                    // drain only what is queued now, so that new admissions cannot delay publishing
                     for _ in 0..admissions.len() {
                         if let Ok(event) = admissions.try_recv() {
                             self.admit(event);
@@ -391,7 +409,8 @@ impl Forwarder {
 
     fn publish(&self) {
         let old = self.shared.tables.load_full();
-        let tables = ForwardingTables::build(&self.shared.params, &self.shared.inputs(), Some(&old));
+        let tables =
+            ForwardingTables::build(&self.shared.params, &self.shared.inputs(), Some(&old));
         self.shared.admitted.store(tables.workloads.len() as u64, Relaxed);
         self.shared.tables.store(Arc::new(tables));
     }
@@ -421,12 +440,12 @@ pub struct PathStatus {
     pub node: NodeId,
     /// Its address.
     pub addr: SocketAddr,
-    /// Source ports from which it answers.
+    /// Source ports on which it responds.
     pub ports_alive: usize,
-    /// Source ports from which it answers that it takes nothing new: it was drained, has just been started,
-    /// or is about to stop.
+    /// Source ports on which it reports that it accepts no new traffic: it is drained, starting or
+    /// stopping.
     pub ports_draining: usize,
-    /// Source ports in all.
+    /// Total number of source ports.
     pub ports: usize,
     /// The smallest smoothed round-trip time, in microseconds.
     pub srtt_us: Option<u32>,
@@ -436,7 +455,8 @@ impl PathStatus {
     fn from_target(target: &ForwardTarget) -> Self {
         let alive = target.ports.iter().filter(|port| port.alive.load(Relaxed));
         let draining = target.ports.iter().filter(|port| port.draining.load(Relaxed));
-        let srtt = target.ports.iter().map(|port| port.srtt_us.load(Relaxed)).filter(|&us| us > 0).min();
+        let srtt =
+            target.ports.iter().map(|port| port.srtt_us.load(Relaxed)).filter(|&us| us > 0).min();
         Self {
             cluster: target.cluster(),
             node: target.node(),

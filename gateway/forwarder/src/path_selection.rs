@@ -1,4 +1,4 @@
-//! Other gateways that packets are sent to, and which of the paths to them live.
+//! Path state of other gateways, and selection of a path for each packet.
 
 use super::source::SourceClass;
 use causeway_model::{ClusterId, NodeId};
@@ -9,44 +9,45 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU32, AtomicU64, Ordering::Relaxed};
 
-/// A gateway is probed fast while packets went to it within this time, in milliseconds.
+/// A gateway is probed at the fast interval if packets were sent to it within this time.
 pub(super) const IN_USE_MS: u64 = 100;
 
 /// The path from one source port of this gateway to another gateway.
 #[derive(Debug, Default)]
 pub(super) struct PortPath {
-    /// Whether it answers probes and takes packets.
+    /// Whether the gateway answers probes and accepts packets.
     pub alive: AtomicBool,
-    /// Whether it answers probes, but asks for packets to go elsewhere: it is about to stop, or has just been started.
+    /// Whether the gateway answers probes but requests no traffic, because it is starting or
+    /// stopping.
     pub draining: AtomicBool,
-    /// Its smoothed round-trip time in microseconds, 0 before the first answer.
+    /// Smoothed round-trip time in microseconds; 0 before the first reply.
     pub srtt_us: AtomicU32,
-    /// When a packet last left on it, in milliseconds since the forwarder started.
+    /// When a packet was last sent on the path, in milliseconds since the forwarder started.
     pub last_sent_ms: AtomicU64,
-    /// Probes that were not answered in time.
+    /// The number of probes that timed out.
     pub missed: AtomicU64,
 }
 
 impl PortPath {
-    /// Takes over what probes say.
+    /// Copies the liveness from the probe state.
     pub(super) fn update(&self, state: &PathState) {
         self.alive.store(state.is_alive(), Relaxed);
         self.draining.store(state.is_draining(), Relaxed);
     }
 }
 
-/// An address of a gateway of this cluster or of a linked one.
+/// One address of a sibling or of a linked cluster's gateway.
 #[derive(Debug)]
 pub(super) struct ForwardTarget {
-    /// Which gateway: [`SourceClass::Sibling`] or [`SourceClass::Link`].
+    /// The gateway: [`SourceClass::Sibling`] or [`SourceClass::Link`].
     pub class: SourceClass,
     /// Its address.
     pub addr: SocketAddr,
-    /// The key of the probes to it.
+    /// The key for probes to it.
     pub(super) key: [u8; 32],
     /// The low bits of that key's epoch.
     pub(super) epoch_bits: u8,
-    /// One path for each source port, that is for each thread.
+    /// One path per source port, and thus per thread.
     pub ports: Box<[PortPath]>,
 }
 
@@ -58,7 +59,13 @@ impl ForwardTarget {
         epoch_bits: u8,
         ports: usize,
     ) -> Self {
-        Self { class, addr, key, epoch_bits, ports: (0..ports).map(|_| PortPath::default()).collect() }
+        Self {
+            class,
+            addr,
+            key,
+            epoch_bits,
+            ports: (0..ports).map(|_| PortPath::default()).collect(),
+        }
     }
 
     /// The gateway's node id.
@@ -77,18 +84,18 @@ impl ForwardTarget {
         }
     }
 
-    /// Whether any path to it lives.
+    /// Whether any path to it is alive.
     pub(super) fn is_alive(&self) -> bool {
         self.ports.iter().any(|port| port.alive.load(Relaxed))
     }
 
-    /// Whether it answers on any path that packets are to go elsewhere.
+    /// Whether it reports draining on any path.
     pub(super) fn is_draining(&self) -> bool {
         self.ports.iter().any(|port| port.draining.load(Relaxed))
     }
 }
 
-/// A target and the source port that a packet leaves from.
+/// A target and the source port to send from.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct GatewayPath<'a> {
     pub(super) target: &'a Arc<ForwardTarget>,
@@ -101,13 +108,18 @@ impl PartialEq for GatewayPath<'_> {
     }
 }
 
-/// The path for `key` among `targets`: of the source port that the key falls on, the live gateway with the greatest
-/// rendezvous weight, at the first of its addresses that answers; when none answers on that port, one that answers on another.
-pub(super) fn select_path(targets: &[Arc<ForwardTarget>], key: u64, ports: usize) -> Option<GatewayPath<'_>> {
+/// Selects a path by `key`. The key determines the source port; rendezvous hashing then picks a
+/// live gateway, at its first responding address. If no gateway is alive on that port, the other
+/// ports are tried.
+pub(super) fn select_path(
+    targets: &[Arc<ForwardTarget>],
+    key: u64,
+    ports: usize,
+) -> Option<GatewayPath<'_>> {
     select_path_where(targets, key, ports, |path| path.alive.load(Relaxed))
 }
 
-/// The same among those that answer and ask for packets to go elsewhere: for when there is nowhere else.
+/// Like [`select_path`], among draining gateways. Used as a last resort.
 pub(super) fn select_draining_path(
     targets: &[Arc<ForwardTarget>],
     key: u64,
@@ -126,7 +138,7 @@ fn select_path_where(
     let first = usize::try_from((key >> 32) % ports as u64).unwrap_or(0);
     (0..ports).map(|step| (first + step) % ports).find_map(|port| {
         let usable = targets.iter().filter(|target| target.ports.get(port).is_some_and(&usable));
-        // of equals the last one is taken, and the first address of a gateway is the best
+        // max_by_key returns the last of equal elements, but a gateway's first address is preferred
         usable
             .rev()
             .max_by_key(|target| rendezvous(key, target.node().0))
@@ -134,7 +146,7 @@ fn select_path_where(
     })
 }
 
-/// The sockets that packets to other gateways leave from: one for each thread and listening address.
+/// Sockets for sending to other gateways: one per thread and listen address.
 #[derive(Debug)]
 pub(super) struct LinkSockets {
     /// `[thread][listening address]`
@@ -142,7 +154,7 @@ pub(super) struct LinkSockets {
 }
 
 impl LinkSockets {
-    /// Which listening address's sockets reach `addr`.
+    /// Index of the listen address whose sockets can reach `addr`.
     pub(super) fn family(&self, addr: SocketAddr) -> Option<usize> {
         self.sockets.first()?.iter().position(|socket| socket.can_reach(addr))
     }
@@ -202,13 +214,23 @@ mod tests {
     fn of_a_gateway_the_first_address_that_answers_is_used() {
         let at = |node: u64, last: u8| {
             let class = SourceClass::Link(ClusterId::new(1).unwrap(), NodeId(node));
-            Arc::new(ForwardTarget::new(class, SocketAddr::from(([127, 0, 0, last], 1)), [0; 32], 0, 1))
+            Arc::new(ForwardTarget::new(
+                class,
+                SocketAddr::from(([127, 0, 0, last], 1)),
+                [0; 32],
+                0,
+                1,
+            ))
         };
         let targets = [at(1, 1), at(1, 2), at(1, 3), at(2, 4)];
-        let answer = |target: usize, alive: bool| targets[target].ports[0].alive.store(alive, Relaxed);
+        let answer =
+            |target: usize, alive: bool| targets[target].ports[0].alive.store(alive, Relaxed);
         let used = || {
-            let paths = (0..64).map(|key| select_path(&targets, causeway_wire::cid::mix(key), 1).unwrap());
-            paths.map(|path| path.target.addr.ip().to_string()).collect::<std::collections::BTreeSet<_>>()
+            let paths =
+                (0..64).map(|key| select_path(&targets, causeway_wire::cid::mix(key), 1).unwrap());
+            paths
+                .map(|path| path.target.addr.ip().to_string())
+                .collect::<std::collections::BTreeSet<_>>()
         };
         (1..4).for_each(|target| answer(target, true));
         assert_eq!(used(), ["127.0.0.2", "127.0.0.4"].map(str::to_owned).into());

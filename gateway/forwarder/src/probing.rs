@@ -1,7 +1,7 @@
-//! Probes: answering those of sidecars and gateways, and sending those of this gateway to others.
+//! Replies to probes from sidecars and gateways, and probes other gateways.
 //!
-//! Each forwarder thread probes every other gateway from its own source port, and decides for that port alone whether the
-//! path lives: no thread waits for another.
+//! Each forwarder thread probes every other gateway from its own source port and tracks path
+//! liveness for that port only, so threads never wait for each other.
 
 use super::counters::{BatchCounters, DropReason};
 use super::path_selection::{ForwardTarget, IN_USE_MS, LinkSockets};
@@ -17,19 +17,20 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
 use std::time::{Duration, Instant};
 
-/// What a checked probe says.
+/// A probe that passed verification.
 pub(super) struct VerifiedProbe {
-    /// The answer to send.
+    /// The reply to send.
     pub(super) reply: [u8; PROBE_LEN],
-    /// Who sent it.
+    /// The sender.
     pub(super) class: SourceClass,
-    /// Whether it echoed the cookie: its source address is its own.
+    /// Whether the probe echoed the cookie, which validates its source address.
     pub(super) cookie_echoed: bool,
-    /// Whether it says that it does not hear this gateway.
+    /// Whether the sender reports that it receives no replies from this gateway.
     pub(super) misses_replies: bool,
 }
 
-/// Checks a probe from `from`; `None` when it is malformed, of nobody known, or its tag is wrong.
+/// Verifies a probe. Returns `None` if it is malformed, the sender is unknown or the tag is
+/// invalid.
 pub(super) fn verify_probe(
     tables: &ForwardingTables,
     cookie_secret: &[u8; 32],
@@ -43,8 +44,11 @@ pub(super) fn verify_probe(
         return None;
     }
     let cookie = cookie(cookie_secret, from, &probe);
-    let state =
-        if tables.ready && !tables.draining { ResponderState::Ready } else { ResponderState::NotReady };
+    let state = if tables.ready && !tables.draining {
+        ResponderState::Ready
+    } else {
+        ResponderState::NotReady
+    };
     let answer = ProbeReply {
         scope: probe.scope,
         state,
@@ -70,7 +74,10 @@ fn sender(tables: &ForwardingTables, probe: &Probe) -> Option<(SourceClass, [u8;
         }
         ProbeScope::Sibling if probe.cluster == tables.cluster => {
             let node = NodeId(probe.sender);
-            Some((SourceClass::Sibling(node), probe::gateway_key(tables.probe_key(probe.epoch_bits)?, node)))
+            Some((
+                SourceClass::Sibling(node),
+                probe::gateway_key(tables.probe_key(probe.epoch_bits)?, node),
+            ))
         }
         ProbeScope::Link => {
             let (cluster, node) = (probe.cluster, NodeId(probe.sender));
@@ -88,7 +95,8 @@ fn cookie(secret: &[u8; 32], from: SocketAddr, probe: &Probe) -> [u8; 16] {
         std::net::IpAddr::V4(v4) => v4.to_ipv6_mapped().octets(),
         std::net::IpAddr::V6(v6) => v6.octets(),
     };
-    let scope = [u8::from(probe.scope == ProbeScope::Workload), u8::from(probe.scope == ProbeScope::Link)];
+    let scope =
+        [u8::from(probe.scope == ProbeScope::Workload), u8::from(probe.scope == ProbeScope::Link)];
     let parts: [&[u8]; 5] = [
         &ip,
         &from.port().to_be_bytes(),
@@ -101,7 +109,8 @@ fn cookie(secret: &[u8; 32], from: SocketAddr, probe: &Probe) -> [u8; 16] {
     cookie
 }
 
-/// How often probes are answered, and the interval that is asked for so that they stay under 5 % of a core.
+/// Measures the probe reply rate and requests a probe interval that keeps replies under 5 % of a
+/// core.
 pub(super) struct ProbeThrottle {
     window_start_ms: u64,
     replies: u64,
@@ -109,7 +118,7 @@ pub(super) struct ProbeThrottle {
 }
 
 impl ProbeThrottle {
-    /// Answers a second that cost 5 % of a core, at 3 microseconds each.
+    /// 5 % of a core at 3 microseconds per reply.
     const MAX_REPLIES_PER_SECOND: u64 = 16_000;
     const MIN_INTERVAL_MS: u64 = 20;
     const MAX_INTERVAL_MS: u64 = 500;
@@ -118,7 +127,7 @@ impl ProbeThrottle {
         Self { window_start_ms: 0, replies: 0, requested_interval_ms: Self::MIN_INTERVAL_MS }
     }
 
-    /// The interval to ask for, in milliseconds; 0 when the sender may choose.
+    /// The probe interval to request, in milliseconds; 0 lets the sender choose.
     pub(super) fn interval(&self) -> u32 {
         if self.requested_interval_ms <= Self::MIN_INTERVAL_MS {
             0
@@ -127,20 +136,22 @@ impl ProbeThrottle {
         }
     }
 
-    /// Counts an answer to a probe whose sender is known and at its own address: nobody else can slow the others down.
+    /// Counts a reply. Call this only for known senders with a validated address, so that nobody
+    /// else can slow down probing.
     pub(super) fn record_reply(&mut self, now_ms: u64) {
         self.replies += 1;
         let elapsed = now_ms.saturating_sub(self.window_start_ms);
         if elapsed >= 1000 {
             let rate = self.replies * 1000 / elapsed;
-            self.requested_interval_ms = (self.requested_interval_ms * rate / Self::MAX_REPLIES_PER_SECOND)
+            self.requested_interval_ms = (self.requested_interval_ms * rate
+                / Self::MAX_REPLIES_PER_SECOND)
                 .clamp(Self::MIN_INTERVAL_MS, Self::MAX_INTERVAL_MS);
             (self.window_start_ms, self.replies) = (now_ms, 0);
         }
     }
 }
 
-/// One thread's probes to other gateways.
+/// Probes other gateways for one thread.
 pub(super) struct GatewayProber {
     port: usize,
     states: FxHashMap<(SourceClass, SocketAddr), (Arc<ForwardTarget>, PathState)>,
@@ -151,7 +162,7 @@ impl GatewayProber {
         Self { port, states: FxHashMap::default() }
     }
 
-    /// Follows a change of the tables.
+    /// Updates the probed targets after a table change.
     pub(super) fn sync_targets(&mut self, tables: &ForwardingTables) {
         self.states.retain(|_, (target, _)| tables.targets.iter().any(|t| Arc::ptr_eq(t, target)));
         for target in &tables.targets {
@@ -160,7 +171,7 @@ impl GatewayProber {
         }
     }
 
-    /// Sends the probes that are due and counts those that were missed; returns when to call again.
+    /// Sends due probes and counts missed ones. Returns the time until the next call.
     pub(super) fn run(
         &mut self,
         tables: &ForwardingTables,
@@ -188,7 +199,7 @@ impl GatewayProber {
         wait
     }
 
-    /// Takes an answer that arrived on this thread's source port.
+    /// Handles a probe reply received on this thread's source port.
     pub(super) fn on_reply(
         &mut self,
         now: Instant,
@@ -197,13 +208,17 @@ impl GatewayProber {
     ) -> Result<(), DropReason> {
         let answer = ProbeReply::decode(datagram).ok_or(DropReason::BadProbe)?;
         let from_target = |(target, _): &&mut (Arc<ForwardTarget>, PathState)| {
-            target.addr == from && target.node().0 == answer.responder && probe::verify(datagram, &target.key)
+            target.addr == from
+                && target.node().0 == answer.responder
+                && probe::verify(datagram, &target.key)
         };
-        let (target, state) = self.states.values_mut().find(from_target).ok_or(DropReason::BadProbe)?;
+        let (target, state) =
+            self.states.values_mut().find(from_target).ok_or(DropReason::BadProbe)?;
         let _ = state.on_answer(now, answer.seq, answer.state, answer.interval_ms, answer.cookie);
         if let Some(path) = target.ports.get(self.port) {
             path.update(state);
-            let srtt = state.srtt().map_or(0, |srtt| u32::try_from(srtt.as_micros()).unwrap_or(u32::MAX));
+            let srtt =
+                state.srtt().map_or(0, |srtt| u32::try_from(srtt.as_micros()).unwrap_or(u32::MAX));
             path.srtt_us.store(srtt, Relaxed);
         }
         Ok(())
@@ -233,7 +248,7 @@ fn send_probe(
     };
     let socket = links.family(target.addr).and_then(|family| links.sockets.get(port)?.get(family));
     if let Some(socket) = socket {
-        // a probe that cannot be sent is a probe that is not answered
+        // a failed send shows up as a missed probe
         let _ = socket.send_to(&probe.encode(&target.key), target.addr);
     }
 }
@@ -248,8 +263,12 @@ mod tests {
         use super::super::tables::{ForwarderInputs, ForwarderParams, LinkRoute};
         use causeway_model::ClusterId;
         let [own, peer] = [1, 2].map(|id| ClusterId::new(id).unwrap());
-        let fixed =
-            ForwarderParams { cluster: own, node: NodeId(1), ports: 1, limits: SourceLimits::default() };
+        let fixed = ForwarderParams {
+            cluster: own,
+            node: NodeId(1),
+            ports: 1,
+            limits: SourceLimits::default(),
+        };
         let mut inputs = ForwarderInputs::new(&fixed);
         let nodes = [NodeId(7)].into_iter().collect();
         let link = LinkRoute { key: [5; 32], gateways: Vec::new(), nodes };
@@ -276,11 +295,19 @@ mod tests {
         assert_eq!(answer.state, ResponderState::NotReady);
         let second = verify_probe(&tables, &[3; 32], &probe(7, answer.cookie), from, 0).unwrap();
         assert!(second.cookie_echoed);
-        let elsewhere =
-            verify_probe(&tables, &[3; 32], &probe(7, answer.cookie), "127.0.0.1:10".parse().unwrap(), 0)
-                .unwrap();
+        let elsewhere = verify_probe(
+            &tables,
+            &[3; 32],
+            &probe(7, answer.cookie),
+            "127.0.0.1:10".parse().unwrap(),
+            0,
+        )
+        .unwrap();
         assert!(!elsewhere.cookie_echoed, "a cookie is worth nothing from another address");
-        assert!(verify_probe(&tables, &[3; 32], &probe(8, [0; 16]), from, 0).is_none(), "no such gateway");
+        assert!(
+            verify_probe(&tables, &[3; 32], &probe(8, [0; 16]), from, 0).is_none(),
+            "no such gateway"
+        );
         let mut forged = probe(7, answer.cookie);
         forged[20] ^= 1;
         assert!(verify_probe(&tables, &[3; 32], &forged, from, 0).is_none(), "a tag that is wrong");

@@ -1,4 +1,4 @@
-//! Where a packet goes: a pure function of its header, where it came from, and the tables.
+//! Packet routing: a pure function of the header, the source and the tables.
 
 use super::counters::DropReason;
 use super::path_selection::{GatewayPath, select_draining_path, select_path};
@@ -12,18 +12,18 @@ use causeway_wire::{Cid, CidKind};
 use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
 
-/// What is done with a packet.
+/// What to do with a packet.
 #[derive(Clone, Copy, Debug)]
 pub(super) enum PacketAction<'a> {
-    /// It is delivered to a sidecar that is admitted here.
+    /// Deliver it to a sidecar admitted here.
     Deliver(&'a Arc<AdmittedSource>),
-    /// It goes to another gateway.
+    /// Forward it to another gateway.
     Send(GatewayPath<'a>),
-    /// It goes to another gateway in an envelope, through other clusters.
+    /// Wrap it in an envelope and send it through a transit cluster.
     Wrap(GatewayPath<'a>),
-    /// It is for this gateway.
+    /// Deliver it to this gateway's own endpoint.
     Own,
-    /// It is dropped.
+    /// Drop it.
     Drop(DropReason),
 }
 
@@ -39,7 +39,7 @@ impl PartialEq for PacketAction<'_> {
     }
 }
 
-/// Where a packet from `class` with this header goes; `None` stands for a source that is not admitted.
+/// Routes a packet from `class`, which is `None` for a source that is not admitted.
 pub(super) fn route<'a>(
     tables: &'a ForwardingTables,
     class: Option<SourceClass>,
@@ -48,28 +48,42 @@ pub(super) fn route<'a>(
     if let Some(reason) = check_source_id(tables, class, header) {
         return PacketAction::Drop(reason);
     }
-    let Some(cluster) = header.dcid.cluster() else { return PacketAction::Drop(DropReason::Malformed) };
+    let Some(cluster) = header.dcid.cluster() else {
+        return PacketAction::Drop(DropReason::Malformed);
+    };
     let own = cluster == tables.cluster;
     match (class, header.dcid.kind()) {
         (_, None) => PacketAction::Drop(DropReason::Malformed),
         (_, Some(CidKind::Gateway)) if own => to_gateway(tables, class, &header.dcid),
-        // somebody with a token of another cluster: the handshake tells it so, where silence would tell nothing
+        // a client with another cluster's token: a failed handshake gives it a clear error, unlike
+        // a drop
         (None, Some(CidKind::Gateway)) => PacketAction::Own,
         (None | Some(SourceClass::Control), _) => PacketAction::Drop(DropReason::UnknownSource),
         _ if !tables.ready => PacketAction::Drop(DropReason::NotReady),
-        (Some(SourceClass::Workload(_)), _) if !own => match to_cluster(tables, cluster, &header.dcid) {
-            PacketAction::Drop(DropReason::NoPath) => match via_sibling(tables, cluster, &header.dcid) {
-                PacketAction::Drop(DropReason::NoPath) => to_draining(tables, cluster, &header.dcid),
+        (Some(SourceClass::Workload(_)), _) if !own => {
+            match to_cluster(tables, cluster, &header.dcid) {
+                PacketAction::Drop(DropReason::NoPath) => {
+                    match via_sibling(tables, cluster, &header.dcid) {
+                        PacketAction::Drop(DropReason::NoPath) => {
+                            to_draining(tables, cluster, &header.dcid)
+                        }
+                        action => action,
+                    }
+                }
                 action => action,
-            },
-            action => action,
-        },
-        // a gateway of this cluster hands over what its sidecars send when it has no way itself: it leaves the cluster here, or not at all
-        (Some(SourceClass::Sibling(_)), _) if !own => match to_cluster(tables, cluster, &header.dcid) {
-            PacketAction::Drop(DropReason::NoPath) => to_draining(tables, cluster, &header.dcid),
-            action => action,
-        },
-        // what came from another cluster's gateway is delivered here or not at all: the rule that makes loops impossible
+            }
+        }
+        // a sibling without a path forwards its sidecars' packets here: send them out of the
+        // cluster or drop them
+        (Some(SourceClass::Sibling(_)), _) if !own => {
+            match to_cluster(tables, cluster, &header.dcid) {
+                PacketAction::Drop(DropReason::NoPath) => {
+                    to_draining(tables, cluster, &header.dcid)
+                }
+                action => action,
+            }
+        }
+        // packets from another cluster are delivered here or dropped, which prevents loops
         (Some(_), _) if !own => PacketAction::Drop(DropReason::Loop),
         (Some(class), Some(CidKind::Workload)) => match tables.cid_keys.decode(&header.dcid) {
             Some(workload) => to_workload(tables, class, workload),
@@ -81,11 +95,14 @@ pub(super) fn route<'a>(
                 None => PacketAction::Drop(DropReason::UnknownWorkload),
             }
         }
-        (Some(class), Some(CidKind::Service | CidKind::Gateway)) => to_service(tables, class, &header.dcid),
+        (Some(class), Some(CidKind::Service | CidKind::Gateway)) => {
+            to_service(tables, class, &header.dcid)
+        }
     }
 }
 
-/// A long header tells who sends: a sidecar may speak for itself only, a linked cluster for its own workloads only.
+/// Checks the source connection ID of a long header: a sidecar may use only its own, and a linked
+/// cluster only those of its own workloads and gateways.
 fn check_source_id(
     tables: &ForwardingTables,
     class: Option<SourceClass>,
@@ -99,17 +116,22 @@ fn check_source_id(
             header.scid.and_then(|scid| tables.cid_keys.decode(&scid)) == Some(workload)
         }
         Some(SourceClass::Link(cluster, _)) => {
-            let from =
-                header.scid.filter(|scid| matches!(scid.kind(), Some(CidKind::Workload | CidKind::Gateway)));
+            let from = header
+                .scid
+                .filter(|scid| matches!(scid.kind(), Some(CidKind::Workload | CidKind::Gateway)));
             from.and_then(|scid| scid.cluster()) == Some(cluster)
         }
-        // a sibling has checked it; a stranger can reach the gateway itself only
+        // siblings have already checked it; unknown sources can reach only the gateway itself
         Some(SourceClass::Sibling(_) | SourceClass::Control) | None => true,
     };
     (!valid).then_some(DropReason::ForeignSourceId)
 }
 
-fn to_gateway<'a>(tables: &'a ForwardingTables, class: Option<SourceClass>, dcid: &Cid) -> PacketAction<'a> {
+fn to_gateway<'a>(
+    tables: &'a ForwardingTables,
+    class: Option<SourceClass>,
+    dcid: &Cid,
+) -> PacketAction<'a> {
     let node = dcid.node().unwrap_or(causeway_model::NodeId::ANY);
     if node == tables.node || node == causeway_model::NodeId::ANY {
         return PacketAction::Own;
@@ -134,34 +156,51 @@ fn to_sibling<'a>(
     path.map_or(PacketAction::Drop(DropReason::NoPath), PacketAction::Send)
 }
 
-fn to_cluster<'a>(tables: &'a ForwardingTables, cluster: ClusterId, dcid: &Cid) -> PacketAction<'a> {
+fn to_cluster<'a>(
+    tables: &'a ForwardingTables,
+    cluster: ClusterId,
+    dcid: &Cid,
+) -> PacketAction<'a> {
     let Some(targets) = tables.links.get(&cluster) else {
         return PacketAction::Drop(DropReason::UnknownCluster);
     };
     match select_path(targets, dcid.flow_hash(), tables.ports) {
         Some(path) => PacketAction::Send(path),
-        None => {
-            next_hop(tables, cluster, dcid).map_or(PacketAction::Drop(DropReason::NoPath), PacketAction::Wrap)
-        }
+        None => next_hop(tables, cluster, dcid)
+            .map_or(PacketAction::Drop(DropReason::NoPath), PacketAction::Wrap),
     }
 }
 
-/// A gateway of `cluster` that is about to stop: it forwards until it does, and there is no other.
-fn to_draining<'a>(tables: &'a ForwardingTables, cluster: ClusterId, dcid: &Cid) -> PacketAction<'a> {
+/// Last resort: a draining gateway of `cluster`, which forwards until it stops.
+fn to_draining<'a>(
+    tables: &'a ForwardingTables,
+    cluster: ClusterId,
+    dcid: &Cid,
+) -> PacketAction<'a> {
     let targets = tables.links.get(&cluster).map(Vec::as_slice).unwrap_or_default();
     select_draining_path(targets, dcid.flow_hash(), tables.ports)
         .map_or(PacketAction::Drop(DropReason::NoPath), PacketAction::Send)
 }
 
-/// Another gateway of this cluster that says it reaches `cluster`: one that was just started, or holds no links, knows fewer ways.
-fn via_sibling<'a>(tables: &'a ForwardingTables, cluster: ClusterId, dcid: &Cid) -> PacketAction<'a> {
+/// Routes through a sibling that reaches `cluster`. A gateway that just started, or holds no links,
+/// knows fewer paths.
+fn via_sibling<'a>(
+    tables: &'a ForwardingTables,
+    cluster: ClusterId,
+    dcid: &Cid,
+) -> PacketAction<'a> {
     let siblings = tables.via_siblings.get(&cluster).map(Vec::as_slice).unwrap_or_default();
     select_path(siblings, dcid.flow_hash(), tables.ports)
         .map_or(PacketAction::Drop(DropReason::NoPath), PacketAction::Send)
 }
 
-/// A workload that is attached here is reached from here, unless the way to it is in doubt and another gateway reaches it, too.
-fn to_workload(tables: &ForwardingTables, class: SourceClass, workload: WorkloadId) -> PacketAction<'_> {
+/// Delivers to a locally attached workload directly, unless its path is suspect and another gateway
+/// also reaches it.
+fn to_workload(
+    tables: &ForwardingTables,
+    class: SourceClass,
+    workload: WorkloadId,
+) -> PacketAction<'_> {
     let here = tables.workloads.get(&workload);
     if let Some(source) = here.filter(|source| !source.suspect.load(Relaxed)) {
         return PacketAction::Deliver(source);
@@ -181,7 +220,11 @@ fn to_workload(tables: &ForwardingTables, class: SourceClass, workload: Workload
     }
 }
 
-fn to_service<'a>(tables: &'a ForwardingTables, class: SourceClass, dcid: &Cid) -> PacketAction<'a> {
+fn to_service<'a>(
+    tables: &'a ForwardingTables,
+    class: SourceClass,
+    dcid: &Cid,
+) -> PacketAction<'a> {
     let Some(service) = dcid.handle().and_then(|handle| tables.services.get(&handle)) else {
         return PacketAction::Drop(DropReason::UnknownService);
     };
@@ -196,7 +239,8 @@ fn to_service<'a>(tables: &'a ForwardingTables, class: SourceClass, dcid: &Cid) 
     }
 }
 
-/// Every gateway picks the same endpoint for the same random half, so a retransmitted first flight reaches the same server.
+/// All gateways pick the same endpoint for the same random half, so a retransmitted first flight
+/// reaches the same server.
 fn pick_endpoint(service: &ServiceTargets, random: u64) -> Option<WorkloadId> {
     service.endpoints.iter().copied().max_by_key(|workload| rendezvous(random, workload.0))
 }
@@ -232,8 +276,12 @@ mod tests {
     }
 
     fn tables(ready: bool) -> ForwardingTables {
-        let fixed =
-            ForwarderParams { cluster: cluster(1), node: HERE, ports: 2, limits: SourceLimits::default() };
+        let fixed = ForwarderParams {
+            cluster: cluster(1),
+            node: HERE,
+            ports: 2,
+            limits: SourceLimits::default(),
+        };
         let mut inputs = ForwarderInputs::new(&fixed);
         inputs.ready = ready;
         assert!(inputs.set_keys(keys(1)));
@@ -244,7 +292,10 @@ mod tests {
         inputs.endpoints.insert(0x7a6, ATTACHED);
         let exported_to: FxHashSet<ClusterId> = [cluster(2)].into_iter().collect();
         for (handle, endpoints) in [(EXPORTED, vec![ATTACHED]), (EMPTY, Vec::new())] {
-            inputs.set_service(handle, ServiceTargets { endpoints, exported_to: exported_to.clone() });
+            inputs.set_service(
+                handle,
+                ServiceTargets { endpoints, exported_to: exported_to.clone() },
+            );
         }
         let link = |id: u32| {
             let gateways = vec![(NodeId(u64::from(id)), addr(100 + u8::try_from(id).unwrap()))];
@@ -272,7 +323,11 @@ mod tests {
         keys(id).encode(workload, 1).unwrap()
     }
 
-    fn outcome(tables: &ForwardingTables, class: Option<SourceClass>, header: &PacketHeader) -> String {
+    fn outcome(
+        tables: &ForwardingTables,
+        class: Option<SourceClass>,
+        header: &PacketHeader,
+    ) -> String {
         match route(tables, class, header) {
             PacketAction::Deliver(source) => format!("deliver {}", source.addr),
             PacketAction::Send(path) => format!("send {}", path.target.addr),
@@ -299,7 +354,11 @@ mod tests {
         );
         let paths = tables.siblings[&SIBLING].iter().flat_map(|target| &target.ports);
         paths.for_each(|path| path.alive.store(false, Relaxed));
-        assert_eq!(outcome(&tables, link, &packet), "deliver 127.0.0.10:7443", "the other does not answer");
+        assert_eq!(
+            outcome(&tables, link, &packet),
+            "deliver 127.0.0.10:7443",
+            "the other does not answer"
+        );
         let source = tables.workloads.get(&ATTACHED).unwrap();
         source.suspect.store(false, Relaxed);
         assert_eq!(outcome(&tables, link, &packet), "deliver 127.0.0.10:7443");
@@ -319,7 +378,12 @@ mod tests {
         let gateway = |cluster, node| Cid::gateway(cluster, node, 3);
         let cases: Vec<(&str, Option<SourceClass>, PacketHeader, &str)> = vec![
             ("a workload here", sidecar, short(workload(1, ATTACHED)), "deliver 127.0.0.10:7443"),
-            ("a workload of a sibling", sidecar, short(workload(1, ELSEWHERE)), "send 127.0.0.2:7443"),
+            (
+                "a workload of a sibling",
+                sidecar,
+                short(workload(1, ELSEWHERE)),
+                "send 127.0.0.2:7443",
+            ),
             (
                 "a workload that does not exist",
                 sidecar,
@@ -328,8 +392,18 @@ mod tests {
             ),
             ("another cluster", sidecar, short(theirs), "send 127.0.0.102:7443"),
             ("a cluster that does not answer", sidecar, short(workload(3, ATTACHED)), "no-path"),
-            ("a cluster that is not linked", sidecar, short(workload(4, ATTACHED)), "unknown-cluster"),
-            ("from a link to a workload here", link, short(workload(1, ATTACHED)), "deliver 127.0.0.10:7443"),
+            (
+                "a cluster that is not linked",
+                sidecar,
+                short(workload(4, ATTACHED)),
+                "unknown-cluster",
+            ),
+            (
+                "from a link to a workload here",
+                link,
+                short(workload(1, ATTACHED)),
+                "deliver 127.0.0.10:7443",
+            ),
             (
                 "from a link to a workload of a sibling",
                 link,
@@ -360,22 +434,42 @@ mod tests {
             ("from a stranger to a workload", None, short(workload(1, ATTACHED)), "unknown-source"),
             ("from a stranger to another cluster", None, short(theirs), "unknown-source"),
             ("from a stranger to this gateway", None, initial(gateway(own, HERE), mine), "own"),
-            ("from a stranger to any gateway", None, initial(gateway(own, NodeId::ANY), mine), "own"),
+            (
+                "from a stranger to any gateway",
+                None,
+                initial(gateway(own, NodeId::ANY), mine),
+                "own",
+            ),
             (
                 "from a stranger to a gateway of another cluster",
                 None,
                 initial(gateway(peer, NodeId(7)), mine),
                 "own",
             ),
-            ("from a stranger to a sibling", None, initial(gateway(own, SIBLING), mine), "unknown-gateway"),
+            (
+                "from a stranger to a sibling",
+                None,
+                initial(gateway(own, SIBLING), mine),
+                "unknown-gateway",
+            ),
             (
                 "from a control connection to a workload",
                 Some(SourceClass::Control),
                 short(workload(1, ATTACHED)),
                 "unknown-source",
             ),
-            ("from a sidecar to a sibling", sidecar, short(gateway(own, SIBLING)), "send 127.0.0.2:7443"),
-            ("to a gateway that does not exist", sidecar, short(gateway(own, NodeId(9))), "unknown-gateway"),
+            (
+                "from a sidecar to a sibling",
+                sidecar,
+                short(gateway(own, SIBLING)),
+                "send 127.0.0.2:7443",
+            ),
+            (
+                "to a gateway that does not exist",
+                sidecar,
+                short(gateway(own, NodeId(9))),
+                "unknown-gateway",
+            ),
             (
                 "a first flight in one's own name",
                 sidecar,
@@ -400,14 +494,24 @@ mod tests {
                 initial(endpoint(0x7a6), theirs),
                 "deliver 127.0.0.10:7443",
             ),
-            ("a linked cluster in our name", link, initial(endpoint(0x7a6), mine), "foreign-source-id"),
+            (
+                "a linked cluster in our name",
+                link,
+                initial(endpoint(0x7a6), mine),
+                "foreign-source-id",
+            ),
             (
                 "a linked cluster in a third's name",
                 link,
                 initial(endpoint(0x7a6), workload(3, ATTACHED)),
                 "foreign-source-id",
             ),
-            ("an endpoint that nobody gave out", link, initial(endpoint(1), theirs), "unknown-workload"),
+            (
+                "an endpoint that nobody gave out",
+                link,
+                initial(endpoint(1), theirs),
+                "unknown-workload",
+            ),
             (
                 "a service that is exported",
                 link,

@@ -1,8 +1,8 @@
-//! Maps that are read without locks and changed a little at a time.
+//! Copy-on-write maps for lock-free reads and small updates.
 //!
-//! A [`ShardedMap`] map is a fixed number of small maps, each shared by all copies of it. To copy
-//! it is to count references, and a change copies one small map at most: a picture with 100,000
-//! entries is replaced in microseconds. A look-up costs one pointer more than in a map of its own.
+//! A [`ShardedMap`] is a fixed number of small maps shared between its clones. Cloning only
+//! increments reference counts, and an update copies at most one shard, so a table with 100,000
+//! entries is replaced in microseconds. A lookup costs one extra pointer dereference.
 
 use causeway_model::WorkloadId;
 use rustc_hash::FxHashMap;
@@ -10,12 +10,12 @@ use std::hash::Hash;
 use std::net::SocketAddr;
 use std::sync::Arc;
 
-/// With 100,000 entries a shard has about 400, so a change copies some 10 KiB.
+/// With 100,000 entries a shard holds about 400, so an update copies about 10 KiB.
 const SHARDS: usize = 256;
 
-/// What says in which shard a key is.
+/// A key that can select a shard.
 pub(super) trait ShardKey: Copy + Eq + Hash {
-    /// Bits in which keys differ, anywhere in the number.
+    /// The bits that distinguish keys. They may be at any position.
     fn bits(self) -> u64;
 }
 
@@ -49,7 +49,7 @@ impl ShardKey for SocketAddr {
     }
 }
 
-/// A map in shards.
+/// A map split into copy-on-write shards.
 #[derive(Clone, Debug)]
 pub(super) struct ShardedMap<K, V> {
     shards: [Arc<FxHashMap<K, V>>; SHARDS],
@@ -64,7 +64,8 @@ impl<K, V> Default for ShardedMap<K, V> {
 }
 
 impl<K: ShardKey, V: Clone> ShardedMap<K, V> {
-    /// The first byte of the product: the one that every bit of the key reaches. The map inside the shard uses others.
+    /// Uses the top byte of the product, which depends on every key bit. The map inside the shard
+    /// uses other bits.
     #[inline]
     fn shard(key: K) -> usize {
         usize::from(key.bits().wrapping_mul(0x9e37_79b9_7f4a_7c15).to_be_bytes()[0])
@@ -84,7 +85,7 @@ impl<K: ShardKey, V: Clone> ShardedMap<K, V> {
         self.len += usize::from(old.is_none());
     }
 
-    /// Removes a key. A shard without it is not copied.
+    /// Removes a key. The shard is not copied if the key is absent.
     pub(super) fn remove(&mut self, key: &K) {
         if self.contains_key(key) {
             Arc::make_mut(&mut self.shards[Self::shard(*key)]).remove(key);
@@ -102,7 +103,7 @@ impl<K: ShardKey, V: Clone> ShardedMap<K, V> {
 }
 
 impl<K: ShardKey, V: Clone + PartialEq> ShardedMap<K, V> {
-    /// Makes `key` mean `value`. A shard in which it does already is not copied.
+    /// Sets `key` to `value`. The shard is not copied if the value is unchanged.
     pub(super) fn set(&mut self, key: K, value: V) {
         if self.get(&key) != Some(&value) {
             self.insert(key, value);
@@ -126,11 +127,12 @@ mod tests {
 
     #[test]
     fn keys_spread_over_the_shards_and_a_change_copies_one() {
-        let sidecars =
-            (0x0a01_0000..0x0a02_0000).map(|ip| SocketAddr::from((std::net::Ipv4Addr::from_bits(ip), 7443)));
+        let sidecars = (0x0a01_0000..0x0a02_0000)
+            .map(|ip| SocketAddr::from((std::net::Ipv4Addr::from_bits(ip), 7443)));
         let addrs: ShardedMap<SocketAddr, u32> = sidecars.zip(0..).collect();
-        let six = (0..65_536_u64)
-            .map(|i| SocketAddr::from((std::net::Ipv6Addr::from_bits(u128::from(i) << 64 | 7), 7443)));
+        let six = (0..65_536_u64).map(|i| {
+            SocketAddr::from((std::net::Ipv6Addr::from_bits(u128::from(i) << 64 | 7), 7443))
+        });
         let six: ShardedMap<SocketAddr, u32> = six.zip(0..).collect();
         let ids: ShardedMap<WorkloadId, u32> = (0..65_536).map(WorkloadId).zip(0..).collect();
         let fullest = |sizes: Vec<usize>| sizes.into_iter().max().unwrap();
@@ -145,13 +147,16 @@ mod tests {
         changed.remove(&WorkloadId(7));
         changed.remove(&WorkloadId(1 << 40));
         changed.set(WorkloadId(8), 8);
-        let copied = ids.shards.iter().zip(&changed.shards).filter(|(a, b)| !Arc::ptr_eq(a, b)).count();
+        let copied =
+            ids.shards.iter().zip(&changed.shards).filter(|(a, b)| !Arc::ptr_eq(a, b)).count();
         assert_eq!((copied, changed.len(), ids.len()), (1, 65_535, 65_536));
     }
 
     proptest! {
         #[test]
-        fn it_is_a_map(steps in prop::collection::vec((0u64..40, prop::option::of(0u32..4)), 0..200)) {
+        fn it_is_a_map(
+            steps in prop::collection::vec((0u64..40, prop::option::of(0u32..4)), 0..200)
+        ) {
             let (mut map, mut model) = (ShardedMap::<u64, u32>::default(), BTreeMap::new());
             let mut pictures = Vec::new();
             for (key, value) in steps {
@@ -169,7 +174,8 @@ mod tests {
             }
             // what was taken earlier is as it was
             for (map, model) in pictures {
-                let entries: BTreeMap<u64, u32> = map.iter().map(|(&key, &value)| (key, value)).collect();
+                let entries: BTreeMap<u64,
+                u32> = map.iter().map(|(&key, &value)| (key, value)).collect();
                 prop_assert_eq!((map.len(), &entries), (model.len(), &model));
                 prop_assert!((0..40).all(|key| map.get(&key) == model.get(&key)));
             }

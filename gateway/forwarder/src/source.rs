@@ -1,10 +1,10 @@
-//! Source addresses that packets are taken from, and how many.
+//! Packet sources and their rate limits.
 
 use causeway_model::{ClusterId, NodeId, WorkloadId};
 use std::net::SocketAddr;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering::Relaxed};
 
-/// Whom a source address belongs to.
+/// The owner of a source address.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub enum SourceClass {
     /// A sidecar of this cluster.
@@ -13,27 +13,28 @@ pub enum SourceClass {
     Sibling(NodeId),
     /// A gateway of a linked cluster.
     Link(ClusterId, NodeId),
-    /// The other end of an authenticated control connection.
+    /// The peer of an authenticated control connection.
     Control,
 }
 
-/// Probes a second that are answered to one source: four times what the fastest interval needs.
+/// Per-source probe limit: four times what the shortest probe interval needs.
 const MAX_PROBES_PER_SECOND: u64 = 200;
 
-/// How many packets and handshakes are taken from one source.
+/// Per-source packet and handshake rate limits.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct SourceLimits {
-    /// Packets a second from a sidecar.
+    /// Packets per second from a sidecar.
     pub workload_packets: u64,
-    /// Handshakes a second from a sidecar.
+    /// Handshakes per second from a sidecar.
     pub workload_handshakes: u64,
-    /// Packets a second from a port of another gateway.
+    /// Packets per second from one port of another gateway.
     pub gateway_packets: u64,
-    /// Handshakes a second from a port of another gateway.
+    /// Handshakes per second from one port of another gateway.
     pub gateway_handshakes: u64,
-    /// Packets a second from an address that is not admitted (first contact: joining, linking).
+    /// Packets per second from an address that is not admitted, such as one that is joining or
+    /// linking.
     pub unknown_packets: u64,
-    /// Handshakes a second from an address that is not admitted.
+    /// Handshakes per second from an address that is not admitted.
     pub unknown_handshakes: u64,
 }
 
@@ -50,8 +51,8 @@ impl Default for SourceLimits {
     }
 }
 
-/// A rate limit without a lock: the generic cell rate algorithm (ITU-T I.371) on one atomic, with a burst of a quarter
-/// second. Two threads that race may both pass: a limit, not an account.
+/// A lock-free rate limiter: the generic cell rate algorithm (ITU-T I.371) on one atomic, with a
+/// 250 ms burst. It is approximate: two racing threads may both pass.
 #[derive(Debug)]
 pub(super) struct AtomicRateLimiter {
     cost_ns: u64,
@@ -63,13 +64,12 @@ pub(super) struct AtomicRateLimiter {
 impl AtomicRateLimiter {
     const BURST_NS: u64 = 250_000_000;
 
-    /// At most `per_second` a second.
     pub(super) fn new(per_second: u64) -> Self {
         let cost_ns = 1_000_000_000 / per_second.clamp(1, 1_000_000_000);
         Self { cost_ns, burst_ns: Self::BURST_NS.max(cost_ns), full_at: AtomicU64::new(0) }
     }
 
-    /// Takes `count` at `now_ns`, or nothing.
+    /// Acquires `count` tokens at `now_ns`, all or none.
     #[inline]
     pub(super) fn try_acquire(&self, now_ns: u64, count: u64) -> bool {
         let start = self.full_at.load(Relaxed).max(now_ns);
@@ -86,13 +86,14 @@ impl AtomicRateLimiter {
 pub(super) struct AdmittedSource {
     /// The address.
     pub addr: SocketAddr,
-    /// Whom it belongs to.
+    /// The owner of the address.
     pub class: SourceClass,
-    /// Which of the gateway's listening addresses it talks to: answers leave from there.
+    /// Index of the listen address that the source uses. Replies are sent from it.
     pub listener: usize,
-    /// When something last came from it, in milliseconds since the forwarder started.
+    /// When the source was last seen, in milliseconds since the forwarder started.
     pub last_seen_ms: AtomicU64,
-    /// Whether what is sent there is probably lost: it says that it does not hear this gateway, or is silent.
+    /// Whether packets to the source are probably lost: it is idle or reports that it receives no
+    /// replies.
     pub suspect: AtomicBool,
     pub(super) packets: AtomicRateLimiter,
     pub(super) handshakes: AtomicRateLimiter,
@@ -127,7 +128,8 @@ impl AdmittedSource {
     }
 }
 
-/// Rates for source addresses that are not admitted, kept per hash of the IP address: memory is fixed, whoever sends.
+/// Rate limits for addresses that are not admitted. Indexed by a hash of the IP address, so memory
+/// use is fixed.
 #[derive(Debug)]
 pub(super) struct UnknownSourceLimiter {
     seed: u64,
@@ -147,12 +149,12 @@ impl UnknownSourceLimiter {
         Self { seed, cells: (0..Self::CELLS).map(cell).collect() }
     }
 
-    /// The packet and the handshake rate for `addr`.
+    /// The packet and handshake limiters for `addr`.
     pub(super) fn limiters(&self, addr: SocketAddr) -> &(AtomicRateLimiter, AtomicRateLimiter) {
         let ip = addr.ip().to_canonical();
         let key = match ip {
             std::net::IpAddr::V4(v4) => u64::from(v4.to_bits()),
-            // the network part: one host has a whole /64
+            // use the prefix, because one host can own a whole /64
             std::net::IpAddr::V6(v6) => u64::try_from(v6.to_bits() >> 64).unwrap_or(0),
         };
         let hash = causeway_wire::cid::rendezvous(self.seed, key);

@@ -1,4 +1,4 @@
-//! What the forwarder knows: an immutable picture that its threads read without locks, and the inputs it is built from.
+//! The immutable forwarding tables, which threads read without locks, and their inputs.
 
 use super::admission::SourceTable;
 use super::path_selection::ForwardTarget;
@@ -12,7 +12,7 @@ use std::collections::BTreeMap;
 use std::net::SocketAddr;
 use std::sync::Arc;
 
-/// A service that SERVICE ids may name.
+/// A service addressable by SERVICE connection IDs.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct ServiceTargets {
     /// Its healthy endpoints.
@@ -21,12 +21,12 @@ pub struct ServiceTargets {
     pub exported_to: FxHashSet<ClusterId>,
 }
 
-/// A link as the forwarder needs it.
+/// Forwarding information for a link.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct LinkRoute {
     /// The link's key.
     pub key: [u8; 32],
-    /// The addresses of the linked cluster's gateways; those of one gateway in the order of preference.
+    /// Addresses of the linked cluster's gateways, in order of preference for each gateway.
     pub gateways: Vec<(NodeId, SocketAddr)>,
     /// All of its gateways.
     pub nodes: FxHashSet<NodeId>,
@@ -34,46 +34,47 @@ pub struct LinkRoute {
 
 /// Linked clusters.
 pub type LinkRouteMap = FxHashMap<ClusterId, LinkRoute>;
-/// The other gateways of this cluster, and their addresses in the order of preference.
+/// The other gateways of this cluster, with their addresses in order of preference.
 pub type SiblingAddrs = FxHashMap<NodeId, Vec<SocketAddr>>;
-/// Services with a handle.
+/// Services by handle.
 pub type ServiceTargetMap = FxHashMap<ServiceHandle, Arc<ServiceTargets>>;
 
-/// Where packets go and may come from that pass through other clusters.
+/// Next hops and permitted origins for transit traffic.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct TransitRoutes {
-    /// By destination: the neighbour to which they are sent, and those of its gateways that send them on.
+    /// By destination: the next-hop neighbor and those of its gateways that relay the packets.
     pub next: FxHashMap<ClusterId, (ClusterId, FxHashSet<NodeId>)>,
-    /// By neighbour with transit on: the clusters whose packets it may bring.
+    /// By neighbor with transit enabled: the origins whose packets it may relay here.
     pub origins: FxHashMap<ClusterId, FxHashSet<ClusterId>>,
 }
 
-/// By linked cluster: the other gateways of this one that say they reach it.
+/// By linked cluster: the siblings that report they can reach it.
 pub type SiblingReachability = FxHashMap<ClusterId, Vec<NodeId>>;
 
-/// What the tables are built from. Whoever owns a part changes it through [`super::Forwarder::update`].
+/// The inputs of the forwarding tables. Changed through [`super::Forwarder::update`].
 #[derive(Clone, Debug)]
 pub struct ForwarderInputs {
-    /// Whether packets are taken; probes are answered either way.
+    /// Whether to forward packets. Probes are answered either way.
     pub ready: bool,
-    /// Whether these inputs are of a registry that has its cluster.
+    /// Whether the inputs come from an initialized registry.
     pub populated: bool,
-    /// Whether this gateway is about to stop: it still forwards, and asks everybody to use another.
+    /// Whether this gateway is about to stop. It keeps forwarding, but its probe replies steer
+    /// traffic away.
     pub draining: bool,
-    /// The keys of this cluster's probes.
+    /// This cluster's probe keys.
     pub probe_keys: Vec<(Epoch, [u8; 32])>,
-    /// The keys of this cluster's WORKLOAD ids.
+    /// This cluster's keys for WORKLOAD connection IDs.
     pub(super) cid_keys: CidKeys,
     pub(super) services: Arc<ServiceTargetMap>,
-    /// The tags of the cluster's endpoints, under every key in use.
+    /// The cluster's endpoint tags, under every key in use.
     pub(super) endpoints: ShardedMap<u64, WorkloadId>,
-    /// Workloads that are attached to another gateway, and to which.
+    /// Workloads attached to another gateway, with that gateway.
     pub(super) remote_workloads: ShardedMap<WorkloadId, NodeId>,
     links: LinkRouteMap,
     siblings: SiblingAddrs,
-    /// What passes through other clusters, or through this one.
+    /// Transit routes through other clusters or through this one.
     pub transit: Arc<TransitRoutes>,
-    /// Who can help where this gateway has no way.
+    /// Siblings to use when this gateway has no path to a cluster.
     pub via_siblings: Arc<SiblingReachability>,
     pub(super) sources: SourceTable,
 }
@@ -97,7 +98,7 @@ impl ForwarderInputs {
         }
     }
 
-    /// `workload` is one of the cluster, reached through the other gateway `through`, if there is one.
+    /// Adds or updates a workload. `through` is another gateway that reaches it, if any.
     pub fn set_workload(&mut self, workload: WorkloadId, through: Option<NodeId>) {
         let Self { cid_keys, endpoints, remote_workloads, .. } = self;
         cid_keys.keys().for_each(|key| endpoints.set(key.endpoint_tag(workload), workload));
@@ -107,54 +108,60 @@ impl ForwarderInputs {
         }
     }
 
-    /// `workload` is gone from the cluster.
+    /// Removes a workload that left the cluster.
     pub fn remove_workload(&mut self, workload: WorkloadId) {
         let Self { cid_keys, endpoints, remote_workloads, .. } = self;
         cid_keys.keys().for_each(|key| endpoints.remove(&key.endpoint_tag(workload)));
         remote_workloads.remove(&workload);
     }
 
-    /// The keys of WORKLOAD ids are `keys`; returns whether they are others than before. [`Self::replace_workloads`] must follow
-    /// then, because the tags of all endpoints are others too.
+    /// Sets the keys for WORKLOAD connection IDs and returns whether they changed. If so, call
+    /// [`Self::replace_workloads`] next, because all endpoint tags change too.
     #[must_use]
     pub fn set_keys(&mut self, keys: CidKeys) -> bool {
-        // a key shows itself in the tags that it makes
+        // compare keys by the tags they produce
         let shown = |keys: &CidKeys| {
-            keys.keys().map(|key| (key.epoch(), key.endpoint_tag(WorkloadId(0)))).collect::<Vec<_>>()
+            keys.keys()
+                .map(|key| (key.epoch(), key.endpoint_tag(WorkloadId(0))))
+                .collect::<Vec<_>>()
         };
         let changed = shown(&self.cid_keys) != shown(&keys);
         self.cid_keys = keys;
         changed
     }
 
-    /// The cluster's workloads are these, each with the other gateway that it is reached through, if any.
-    pub fn replace_workloads(&mut self, workloads: impl Iterator<Item = (WorkloadId, Option<NodeId>)>) {
+    /// Replaces all workloads. Each comes with another gateway that reaches it, if any.
+    pub fn replace_workloads(
+        &mut self,
+        workloads: impl Iterator<Item = (WorkloadId, Option<NodeId>)>,
+    ) {
         (self.endpoints, self.remote_workloads) = (ShardedMap::default(), ShardedMap::default());
         workloads.for_each(|(workload, through)| self.set_workload(workload, through));
     }
 
-    /// The service `handle` has this route.
+    /// Adds or updates a service.
     pub fn set_service(&mut self, handle: ServiceHandle, route: ServiceTargets) {
         if self.services.get(&handle).is_none_or(|snapshot| **snapshot != route) {
             Arc::make_mut(&mut self.services).insert(handle, Arc::new(route));
         }
     }
 
-    /// The service `handle` is not exported any more.
+    /// Removes a service that is no longer exported.
     pub fn remove_service(&mut self, handle: ServiceHandle) {
         if self.services.contains_key(&handle) {
             Arc::make_mut(&mut self.services).remove(&handle);
         }
     }
 
-    /// All services.
+    /// Replaces all services.
     pub fn replace_services(&mut self, services: ServiceTargetMap) {
         if *self.services != services {
             self.services = Arc::new(services);
         }
     }
 
-    /// The gateways of linked clusters and of this one. What comes from those that were removed is cut off at once.
+    /// Sets the linked clusters' gateways and the siblings. Removed gateways lose their admission
+    /// immediately.
     pub fn set_gateways(&mut self, links: LinkRouteMap, siblings: SiblingAddrs) {
         if (&self.links, &self.siblings) == (&links, &siblings) {
             return;
@@ -165,28 +172,41 @@ impl ForwarderInputs {
         sources.sync_gateways(listening, |class| is_admissible(links, siblings, class));
     }
 
-    /// The inputs of a gateway of `cluster` that knows nothing yet.
+    /// Empty inputs for a gateway of `cluster`.
     pub fn for_cluster(cluster: ClusterId) -> Self {
-        Self::new(&ForwarderParams { cluster, node: NodeId(1), ports: 1, limits: SourceLimits::default() })
+        Self::new(&ForwarderParams {
+            cluster,
+            node: NodeId(1),
+            ports: 1,
+            limits: SourceLimits::default(),
+        })
     }
 
-    /// What is known of workloads and services: tags, gateways, routes.
-    pub fn snapshot(&self) -> (BTreeMap<u64, WorkloadId>, BTreeMap<WorkloadId, NodeId>, ServiceTargetMap) {
+    /// A copy of the endpoint tags, remote workloads and services.
+    pub fn snapshot(
+        &self,
+    ) -> (BTreeMap<u64, WorkloadId>, BTreeMap<WorkloadId, NodeId>, ServiceTargetMap) {
         let endpoints = self.endpoints.iter().map(|(&tag, &workload)| (tag, workload)).collect();
         let remote_workloads =
             self.remote_workloads.iter().map(|(&workload, &node)| (workload, node)).collect();
         (endpoints, remote_workloads, ServiceTargetMap::clone(&self.services))
     }
 
-    /// Probes showed that `addr` is that of `class`.
-    pub(super) fn admit(&mut self, addr: SocketAddr, class: SourceClass, listener: usize, now_ms: u64) {
+    /// Admits `addr` as `class` after a valid probe.
+    pub(super) fn admit(
+        &mut self,
+        addr: SocketAddr,
+        class: SourceClass,
+        listener: usize,
+        now_ms: u64,
+    ) {
         if is_admissible(&self.links, &self.siblings, class) {
             self.sources.admit(addr, class, listener, now_ms);
         }
     }
 }
 
-/// Whether `class` is a gateway that is known, or no gateway.
+/// False for gateways that are not known; true for all other sources.
 fn is_admissible(links: &LinkRouteMap, siblings: &SiblingAddrs, class: SourceClass) -> bool {
     match class {
         SourceClass::Link(cluster, node) => {
@@ -197,16 +217,16 @@ fn is_admissible(links: &LinkRouteMap, siblings: &SiblingAddrs, class: SourceCla
     }
 }
 
-/// The way to a cluster through others.
+/// The next hop toward a cluster reached by transit.
 #[derive(Debug)]
 pub(super) struct TransitHop {
-    /// The neighbour to which packets are sent: the cluster itself if it is one.
+    /// The neighbor to send to; the destination itself if it is a neighbor.
     pub(super) next: ClusterId,
-    /// Its gateways that send them on.
+    /// The neighbor's gateways that relay the packets.
     pub(super) targets: Vec<Arc<ForwardTarget>>,
 }
 
-/// The picture that the threads read.
+/// The snapshot that forwarder threads read.
 #[derive(Debug)]
 pub(super) struct ForwardingTables {
     pub(super) cluster: ClusterId,
@@ -223,18 +243,18 @@ pub(super) struct ForwardingTables {
     pub(super) services: Arc<ServiceTargetMap>,
     pub(super) link_keys: FxHashMap<ClusterId, ([u8; 32], FxHashSet<NodeId>)>,
     pub(super) links: FxHashMap<ClusterId, Vec<Arc<ForwardTarget>>>,
-    /// By gateway: a target for each of its addresses.
+    /// By gateway: one target per address.
     pub(super) siblings: FxHashMap<NodeId, Vec<Arc<ForwardTarget>>>,
     pub(super) targets: Vec<Arc<ForwardTarget>>,
-    /// What `transit` was made from, and whose packets may come in where.
+    /// The input of `transit`, including the permitted origins per neighbor.
     pub(super) routes: Arc<TransitRoutes>,
     pub(super) transit: Arc<FxHashMap<ClusterId, TransitHop>>,
-    /// By linked cluster: the siblings that say they reach it.
+    /// By linked cluster: the siblings that report they can reach it.
     pub(super) via_siblings: FxHashMap<ClusterId, Vec<Arc<ForwardTarget>>>,
     pub(super) ports: usize,
 }
 
-/// What stays the same for the life of a forwarder.
+/// Parameters that are constant for the life of a forwarder.
 #[derive(Clone, Debug)]
 pub(super) struct ForwarderParams {
     pub(super) cluster: ClusterId,
@@ -248,9 +268,13 @@ impl ForwardingTables {
         Self::build(params, &ForwarderInputs::new(params), None)
     }
 
-    /// The picture of `inputs`; takes as long as there are gateways, however many workloads there are. Targets that stay the same
-    /// are taken over from `old`, with what is known of their paths.
-    pub(super) fn build(params: &ForwarderParams, inputs: &ForwarderInputs, old: Option<&Self>) -> Self {
+    /// Builds the tables in time proportional to the number of gateways, not workloads. Unchanged
+    /// targets are reused from `old`, which preserves their path state.
+    pub(super) fn build(
+        params: &ForwarderParams,
+        inputs: &ForwarderInputs,
+        old: Option<&Self>,
+    ) -> Self {
         let mut tables = Self {
             cluster: params.cluster,
             node: params.node,
@@ -290,15 +314,17 @@ impl ForwardingTables {
         tables
     }
 
-    /// There may be a great many: what neither paths nor gateways changed is that of `old`.
+    /// There can be many transit routes, so those of `old` are reused if neither routes nor
+    /// gateways changed.
     fn add_transit(&mut self, old: Option<&Self>) {
         if let Some(old) = old.filter(|old| self.has_same_paths(old)) {
             self.transit = old.transit.clone();
             return;
         }
-        // a link that was removed a moment ago has no targets
+        // a link that was just removed has no targets
         let hops = self.routes.next.iter().filter_map(|(&cluster, (next, nodes))| {
-            let targets = self.links.get(next)?.iter().filter(|target| nodes.contains(&target.node()));
+            let targets =
+                self.links.get(next)?.iter().filter(|target| nodes.contains(&target.node()));
             Some((cluster, TransitHop { next: *next, targets: targets.cloned().collect() }))
         });
         self.transit = Arc::new(hops.collect());
@@ -311,14 +337,20 @@ impl ForwardingTables {
             && self.targets.iter().zip(&old.targets).all(same)
     }
 
-    fn add_targets(&mut self, params: &ForwarderParams, inputs: &ForwarderInputs, old: Option<&Self>) {
+    fn add_targets(
+        &mut self,
+        params: &ForwarderParams,
+        inputs: &ForwarderInputs,
+        old: Option<&Self>,
+    ) {
         let mut target = |class: SourceClass, addr: SocketAddr, key: [u8; 32], epoch_bits: u8| {
             let same = |t: &&Arc<ForwardTarget>| {
                 t.class == class && t.addr == addr && t.key == key && t.epoch_bits == epoch_bits
             };
             let known = old.and_then(|old| old.targets.iter().find(same)).cloned();
-            let target = known
-                .unwrap_or_else(|| Arc::new(ForwardTarget::new(class, addr, key, epoch_bits, params.ports)));
+            let target = known.unwrap_or_else(|| {
+                Arc::new(ForwardTarget::new(class, addr, key, epoch_bits, params.ports))
+            });
             self.targets.push(target.clone());
             target
         };
@@ -331,13 +363,15 @@ impl ForwardingTables {
                 .collect();
             self.links.insert(cluster, targets);
         }
-        let Some((epoch, probe_key)) = inputs.probe_keys.iter().max_by_key(|(epoch, _)| *epoch) else {
+        let Some((epoch, probe_key)) = inputs.probe_keys.iter().max_by_key(|(epoch, _)| *epoch)
+        else {
             return;
         };
         let key = probe::gateway_key(probe_key, params.node);
         for (&node, addrs) in &inputs.siblings {
-            let targets =
-                addrs.iter().map(|&addr| target(SourceClass::Sibling(node), addr, key, epoch.low_bits()));
+            let targets = addrs
+                .iter()
+                .map(|&addr| target(SourceClass::Sibling(node), addr, key, epoch.low_bits()));
             self.siblings.insert(node, targets.collect());
         }
     }
@@ -365,7 +399,12 @@ mod tests {
     }
 
     fn params() -> ForwarderParams {
-        ForwarderParams { cluster: cluster(1), node: NodeId(1), ports: 2, limits: SourceLimits::default() }
+        ForwarderParams {
+            cluster: cluster(1),
+            node: NodeId(1),
+            ports: 2,
+            limits: SourceLimits::default(),
+        }
     }
 
     fn links() -> LinkRouteMap {
@@ -397,7 +436,10 @@ mod tests {
 
         inputs.set_gateways(LinkRouteMap::default(), siblings());
         let after = ForwardingTables::build(&fixed, &inputs, Some(&before));
-        assert!(!after.sources.contains_key(&addr(20)), "its packets are taken although the link is removed");
+        assert!(
+            !after.sources.contains_key(&addr(20)),
+            "its packets are taken although the link is removed"
+        );
         assert!(after.sources.contains_key(&addr(21)));
         assert!(Arc::ptr_eq(&before.siblings[&NodeId(2)][0], &after.siblings[&NodeId(2)][0]));
 
@@ -418,7 +460,10 @@ mod tests {
         assert_eq!(first.transit[&cluster(9)].targets.len(), 1);
         inputs.set_workload(WorkloadId(1), None);
         let second = ForwardingTables::build(&fixed, &inputs, Some(&first));
-        assert!(Arc::ptr_eq(&first.transit, &second.transit) && Arc::ptr_eq(&first.routes, &second.routes));
+        assert!(
+            Arc::ptr_eq(&first.transit, &second.transit)
+                && Arc::ptr_eq(&first.routes, &second.routes)
+        );
         let mut moved = links();
         if let Some(link) = moved.get_mut(&cluster(2)) {
             link.gateways = vec![(NodeId(7), addr(8))];
@@ -441,7 +486,10 @@ mod tests {
     fn endpoints_have_a_tag_under_every_key_and_none_when_they_are_gone() {
         let mut inputs = ForwarderInputs::new(&params());
         let keys = |epochs: &[u8]| {
-            CidKeys::new(cluster(1), epochs.iter().map(|&epoch| (Epoch(u64::from(epoch)), [epoch; 16])))
+            CidKeys::new(
+                cluster(1),
+                epochs.iter().map(|&epoch| (Epoch(u64::from(epoch)), [epoch; 16])),
+            )
         };
         let (here, there) = (WorkloadId(1), WorkloadId(2));
         let all = [(here, None), (there, Some(NodeId(2)))];
@@ -450,7 +498,10 @@ mod tests {
         assert_eq!((inputs.endpoints.len(), inputs.remote_workloads.len()), (4, 1));
         assert!(!inputs.set_keys(keys(&[1, 2])) && inputs.set_keys(keys(&[2])));
         inputs.replace_workloads(all.into_iter());
-        assert_eq!((inputs.endpoints.len(), inputs.remote_workloads.get(&there)), (2, Some(&NodeId(2))));
+        assert_eq!(
+            (inputs.endpoints.len(), inputs.remote_workloads.get(&there)),
+            (2, Some(&NodeId(2)))
+        );
         inputs.set_workload(there, None);
         inputs.remove_workload(here);
         assert_eq!((inputs.endpoints.len(), inputs.remote_workloads.len()), (1, 0));

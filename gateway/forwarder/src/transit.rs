@@ -1,8 +1,8 @@
-//! What is done with an envelope: a pure function of what it says, where it came from, and the tables.
+//! Routing of transit envelopes: a pure function of the envelope, its source and the tables.
 //!
-//! The cluster that it passes through looks at origin, destination and hops, and at nothing else; the one that it is for treats the
-//! packet in it as it would if the origin's gateway had sent it directly. So links, exports and the checks of source IDs are between
-//! the two clusters at the ends, whoever is in between.
+//! A transit cluster checks only origin, destination and hop count. The destination cluster handles
+//! the inner packet as if the origin's gateway had sent it directly. Links, exports and source ID
+//! checks therefore apply end to end, regardless of the clusters in between.
 
 use super::counters::DropReason;
 use super::path_selection::{GatewayPath, select_path};
@@ -15,14 +15,14 @@ use causeway_wire::packet::{PacketHeader, PacketType};
 use causeway_wire::{Cid, CidKind, Envelope};
 use std::sync::Arc;
 
-/// What is done with an envelope.
+/// What to do with an envelope.
 #[derive(Clone, Copy, Debug)]
 pub(super) enum EnvelopeAction<'a> {
-    /// It is for this cluster: what is in it goes there.
+    /// The envelope is for this cluster: unwrap it and apply this action to the packet.
     Open(PacketAction<'a>),
-    /// It goes to a gateway of another cluster, and may pass through so many more clusters.
+    /// Relay it to a gateway of another cluster, with this many hops left.
     Relay(GatewayPath<'a>, u8),
-    /// It goes to another gateway of this cluster as it is.
+    /// Forward it unchanged to another gateway of this cluster.
     ToSibling(GatewayPath<'a>),
 }
 
@@ -32,7 +32,7 @@ impl EnvelopeAction<'_> {
     }
 }
 
-/// Where an envelope from `source` goes whose packet has this header, if its sender has not sent too much by `now_ns`.
+/// Routes an envelope from `source` and applies rate limits. `header` is the inner packet's.
 pub(super) fn decide_envelope<'a>(
     tables: &'a ForwardingTables,
     source: Option<&Arc<AdmittedSource>>,
@@ -44,7 +44,8 @@ pub(super) fn decide_envelope<'a>(
     match (source, &action) {
         (None, _) | (_, EnvelopeAction::Open(PacketAction::Drop(_))) => action,
         (Some(source), _) => {
-            match check_envelope_rates(tables, source, (unknown_sources, now_ns), envelope, header) {
+            match check_envelope_rates(tables, source, (unknown_sources, now_ns), envelope, header)
+            {
                 Ok(()) => action,
                 Err(reason) => EnvelopeAction::drop(reason),
             }
@@ -52,8 +53,9 @@ pub(super) fn decide_envelope<'a>(
     }
 }
 
-/// What comes through a neighbour is part of what the neighbour may send, wherever it goes. Of clusters that are not linked, no more is
-/// taken than of other strangers: of all that one neighbour brings together, as the origins are what it says they are.
+/// Transit traffic counts against the neighbor's rate limits, whatever its destination. Unlinked
+/// origins also get the limits for unknown sources, shared per neighbor because a neighbor can
+/// claim any origin.
 fn check_envelope_rates(
     tables: &ForwardingTables,
     source: &AdmittedSource,
@@ -83,7 +85,7 @@ fn check_envelope_rates(
     Ok(())
 }
 
-/// Where an envelope from `class` goes whose packet has this header; `None` stands for a source that is not admitted.
+/// Routes an envelope from `class`, which is `None` for a source that is not admitted.
 pub(super) fn route_envelope<'a>(
     tables: &'a ForwardingTables,
     class: Option<SourceClass>,
@@ -97,7 +99,7 @@ pub(super) fn route_envelope<'a>(
     let from = match class {
         None => return EnvelopeAction::drop(DropReason::UnknownSource),
         Some(SourceClass::Link(neighbor, _)) => neighbor,
-        // another gateway of this cluster took it, and hands on what is for this one
+        // a sibling received the envelope and forwarded it to this gateway
         Some(SourceClass::Sibling(_)) if own => {
             return EnvelopeAction::Open(route_from_sibling(tables, &header.dcid));
         }
@@ -121,14 +123,14 @@ pub(super) fn route_envelope<'a>(
     }
 }
 
-/// The next gateway on the way to `cluster`, for what starts here or came in.
+/// The next gateway toward `cluster`, for both local and relayed packets.
 pub(super) fn next_hop<'a>(
     tables: &'a ForwardingTables,
     cluster: ClusterId,
     dcid: &Cid,
 ) -> Option<GatewayPath<'a>> {
     let hop = tables.transit.get(&cluster)?;
-    // the last step goes to the gateway that is named, if it can: nobody has to hand it on there
+    // on the last hop, prefer the addressed gateway to save a hop inside its cluster
     let named = dcid.node().filter(|_| hop.next == cluster);
     let addresses = |node| {
         let mut gateways = hop.targets.chunk_by(|a, b| a.node() == b.node());
@@ -150,7 +152,9 @@ fn hop<'a>(
     if !tables.ready {
         return EnvelopeAction::drop(DropReason::NotReady);
     }
-    let Some(hops) = envelope.hops.checked_sub(1) else { return EnvelopeAction::drop(DropReason::Loop) };
+    let Some(hops) = envelope.hops.checked_sub(1) else {
+        return EnvelopeAction::drop(DropReason::Loop);
+    };
     match tables.transit.get(&cluster) {
         Some(hop) if hop.next == from => EnvelopeAction::drop(DropReason::Loop),
         _ => match next_hop(tables, cluster, dcid) {
@@ -174,12 +178,13 @@ fn unwrap_envelope<'a>(
     if header.dcid.kind() == Some(CidKind::Gateway) {
         return to_gateway(tables, &header.dcid);
     }
-    // a cluster that is not linked may reach gateways, to show a link token
-    let class = tables.links.contains_key(&origin).then_some(SourceClass::Link(origin, NodeId::ANY));
+    // an unlinked cluster may reach gateways, to present a link token
+    let class =
+        tables.links.contains_key(&origin).then_some(SourceClass::Link(origin, NodeId::ANY));
     EnvelopeAction::Open(route(tables, class, header))
 }
 
-/// A gateway answers whom it knows by the envelope: it is handed on whole.
+/// The envelope is forwarded intact, because the receiving gateway needs its origin to reply.
 fn to_gateway<'a>(tables: &'a ForwardingTables, dcid: &Cid) -> EnvelopeAction<'a> {
     let node = dcid.node().unwrap_or(NodeId::ANY);
     if node == NodeId::ANY || node == tables.node {

@@ -1,4 +1,4 @@
-//! The way out for the gateway's own packets to gateways that are reached through other clusters.
+//! Sends the gateway's own packets to gateways that are reached through transit clusters.
 
 use super::ForwarderShared;
 use super::counters::{BatchCounters, DropReason};
@@ -14,7 +14,8 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
 use std::time::Instant;
 
-/// Puts the packets of the gateway's own connections into envelopes, by the tables that the threads read.
+/// Wraps packets of the gateway's own connections in envelopes and routes them with the forwarding
+/// tables.
 pub(super) struct TransitSender {
     pub(super) shared: Arc<ForwarderShared>,
     pub(super) links: Arc<LinkSockets>,

@@ -1,4 +1,4 @@
-//! One forwarder thread: receives a batch, decides for each run of packets, sends the batch on.
+//! A forwarder thread: receives a batch, routes each run of packets and sends the results.
 
 use super::counters::{BatchCounters, DropReason, ForwarderCounters};
 use super::envelope_arena::{ArenaCursor, EnvelopeArena};
@@ -9,7 +9,9 @@ use super::source::{AdmittedSource, SourceClass};
 use super::tables::ForwardingTables;
 use super::transit::{EnvelopeAction, decide_envelope};
 use super::{AdmissionEvent, ForwarderShared};
-use causeway_transport::forward::{ForwardSocket, ReceiveBatch, ReceivedMessage, SendBatch, SendQueue};
+use causeway_transport::forward::{
+    ForwardSocket, ReceiveBatch, ReceivedMessage, SendBatch, SendQueue,
+};
 use causeway_transport::gateway::{LocalPacketQueue, transit_addr, transit_cluster};
 use causeway_wire::Envelope;
 use causeway_wire::cid::CID_LEN;
@@ -22,14 +24,14 @@ use std::sync::atomic::Ordering::Relaxed;
 use std::time::{Duration, Instant};
 use tokio_util::sync::CancellationToken;
 
-/// The most sockets that packets leave through: listening addresses, and a source port a thread and listening address.
+/// Each listen address has its own socket, plus one source port per thread.
 pub(super) const MAX_SEND_SOCKETS: usize = super::MAX_LISTENERS * (1 + super::MAX_THREADS);
-/// The most sockets that one thread reads.
+/// Maximum number of sockets that one thread reads.
 const MAX_RECEIVE_SOCKETS: usize = 2 * super::MAX_LISTENERS;
-/// Receive calls on one socket before the others get their turn.
+/// Receive calls on one socket before moving to the next.
 const MAX_RECEIVES_PER_SOCKET: usize = 4;
 
-/// Where a datagram came in.
+/// The socket on which a datagram arrived.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum IngressSocket {
     Listener(usize),
@@ -45,7 +47,7 @@ pub(super) struct ForwarderWorker {
     pub(super) counters: Arc<ForwarderCounters>,
 }
 
-/// What a thread needs while it looks at a batch.
+/// State for processing one batch.
 struct BatchProcessor<'t, 'q, 'd> {
     worker: &'t ForwarderWorker,
     tables: &'t ForwardingTables,
@@ -112,7 +114,7 @@ impl ForwarderWorker {
         }
     }
 
-    /// Waits until a socket can be read, or `wait` has passed.
+    /// Waits until a socket is readable or `wait` has passed.
     fn wait(&self, wait: Duration) -> impl Iterator<Item = IngressSocket> + use<> {
         let (listeners, links) = (self.listeners.len(), &self.links.sockets[self.index]);
         let count = listeners + links.len();
@@ -120,7 +122,7 @@ impl ForwarderWorker {
             Some(link) => links.get(link).map_or(&self.listeners[0], AsRef::as_ref),
             None => &self.listeners[index],
         };
-        // on the stack: the slots beyond `count` are never polled
+        // a stack array; slots beyond `count` are never polled
         let mut polled: [PollFd<'_>; MAX_RECEIVE_SOCKETS] =
             std::array::from_fn(|index| PollFd::new(socket(index), PollFlags::IN));
         let mut ready = [None; MAX_RECEIVE_SOCKETS];
@@ -168,11 +170,12 @@ impl ForwarderWorker {
     }
 }
 
-/// The run of packets that is being gathered.
+/// Consecutive packets with the same action.
 struct PacketRun<'t> {
     start: usize,
     action: Option<PacketAction<'t>>,
-    /// The destination of the last short header: the next packet with the same one goes the same way.
+    /// Destination connection ID of the last short header. A packet with the same ID reuses the
+    /// action.
     last: Option<[u8; CID_LEN]>,
 }
 
@@ -182,7 +185,8 @@ impl<'t, 'd> BatchProcessor<'t, '_, 'd> {
         self.counts.packets_in += packets;
         self.counts.bytes_in += process_message.data.len() as u64;
         let source = self.tables.sources.get(&process_message.from);
-        let unknown_sources = || &self.worker.shared.unknown_sources.limiters(process_message.from).0;
+        let unknown_sources =
+            || &self.worker.shared.unknown_sources.limiters(process_message.from).0;
         let rate = source.map_or_else(unknown_sources, |source| &source.packets);
         if !rate.try_acquire(self.now_ns, packets) {
             self.counts.record_drop(DropReason::RateLimit, packets);
@@ -214,7 +218,9 @@ impl<'t, 'd> BatchProcessor<'t, '_, 'd> {
                     at += datagram.len();
                     continue;
                 }
-                DatagramKind::Quic => self.route_datagram(datagram, source, &mut run, process_message),
+                DatagramKind::Quic => {
+                    self.route_datagram(datagram, source, &mut run, process_message)
+                }
             };
             if run.action != Some(action) {
                 self.finish_run(&run, at, process_message);
@@ -245,16 +251,25 @@ impl<'t, 'd> BatchProcessor<'t, '_, 'd> {
         };
         run.last = short.then_some(header.dcid.0);
         if header.packet_type == PacketType::Initial {
-            let unknown_sources = || &self.worker.shared.unknown_sources.limiters(process_message.from).1;
-            if !source.map_or_else(unknown_sources, |source| &source.handshakes).try_acquire(self.now_ns, 1) {
+            let unknown_sources =
+                || &self.worker.shared.unknown_sources.limiters(process_message.from).1;
+            if !source
+                .map_or_else(unknown_sources, |source| &source.handshakes)
+                .try_acquire(self.now_ns, 1)
+            {
                 return PacketAction::Drop(DropReason::HandshakeLimit);
             }
         }
         route(self.tables, source.map(|source| source.class), &header)
     }
 
-    /// Disposes of the run that ends at `end`.
-    fn finish_run(&mut self, run: &PacketRun<'t>, end: usize, process_message: &ReceivedMessage<'d>) {
+    /// Dispatches the run that ends at `end`.
+    fn finish_run(
+        &mut self,
+        run: &PacketRun<'t>,
+        end: usize,
+        process_message: &ReceivedMessage<'d>,
+    ) {
         let Some(action) = run.action else { return };
         let data = &process_message.data[run.start..end];
         if data.is_empty() {
@@ -263,7 +278,7 @@ impl<'t, 'd> BatchProcessor<'t, '_, 'd> {
         self.dispatch(action, data, process_message.stride, process_message);
     }
 
-    /// Disposes of datagrams of `message`, each of `stride` bytes but the last.
+    /// Applies `action` to datagrams of `message`. All but the last are `stride` bytes long.
     fn dispatch(
         &mut self,
         action: PacketAction<'t>,
@@ -273,7 +288,9 @@ impl<'t, 'd> BatchProcessor<'t, '_, 'd> {
     ) {
         let count = || data.len().div_ceil(stride) as u64;
         match action {
-            PacketAction::Deliver(to) => _ = self.push(to.listener, to.addr, data, stride, process_message),
+            PacketAction::Deliver(to) => {
+                _ = self.push(to.listener, to.addr, data, stride, process_message)
+            }
             PacketAction::Send(path) => _ = self.send(path, data, stride, process_message),
             PacketAction::Wrap(path) => {
                 let handle_envelope = Envelope { hops: MAX_HOPS, origin: self.tables.cluster };
@@ -281,13 +298,17 @@ impl<'t, 'd> BatchProcessor<'t, '_, 'd> {
                     self.counts.wrapped += count();
                 }
             }
-            // what has the address of a gateway behind others comes in envelopes only
+            // transit addresses are valid only for packets that arrive in envelopes
             PacketAction::Own if transit_cluster(process_message.from).is_some() => {
                 self.counts.record_drop(DropReason::UnknownSource, count());
             }
-            PacketAction::Own => {
-                self.deliver_locally(process_message.from, self.local_ip(), data, stride, process_message)
-            }
+            PacketAction::Own => self.deliver_locally(
+                process_message.from,
+                self.local_ip(),
+                data,
+                stride,
+                process_message,
+            ),
             PacketAction::Drop(reason) => self.counts.record_drop(reason, count()),
         }
     }
@@ -305,7 +326,7 @@ impl<'t, 'd> BatchProcessor<'t, '_, 'd> {
         self.counts.record_drop(DropReason::QueueFull, full);
     }
 
-    /// Returns whether a socket took them: what it cannot send is counted when it tries.
+    /// Returns whether the datagrams were queued. Send failures are counted at flush time.
     fn send(
         &mut self,
         path: GatewayPath<'t>,
@@ -321,7 +342,13 @@ impl<'t, 'd> BatchProcessor<'t, '_, 'd> {
             port.last_sent_ms.store(self.now_ns / 1_000_000, Relaxed);
         }
         let listeners = self.worker.listeners.len();
-        self.push(listeners * (1 + path.port) + family, path.target.addr, data, stride, process_message)
+        self.push(
+            listeners * (1 + path.port) + family,
+            path.target.addr,
+            data,
+            stride,
+            process_message,
+        )
     }
 
     fn push(
@@ -340,7 +367,7 @@ impl<'t, 'd> BatchProcessor<'t, '_, 'd> {
         true
     }
 
-    /// Sends datagrams on in envelopes; returns whether a socket took them.
+    /// Wraps datagrams in envelopes and returns whether they were queued.
     fn send_wrapped(
         &mut self,
         path: GatewayPath<'t>,
@@ -366,8 +393,13 @@ impl<'t, 'd> BatchProcessor<'t, '_, 'd> {
             return self.counts.record_drop(DropReason::Malformed, 1);
         };
         let unknown_sources = &self.worker.shared.unknown_sources;
-        match decide_envelope(self.tables, source, (unknown_sources, self.now_ns), &handle_envelope, &header)
-        {
+        match decide_envelope(
+            self.tables,
+            source,
+            (unknown_sources, self.now_ns),
+            &handle_envelope,
+            &header,
+        ) {
             EnvelopeAction::Relay(path, hops) => {
                 if self.send_wrapped(
                     path,
@@ -379,7 +411,9 @@ impl<'t, 'd> BatchProcessor<'t, '_, 'd> {
                     self.counts.relayed += 1;
                 }
             }
-            EnvelopeAction::ToSibling(path) => _ = self.send(path, datagram, datagram.len(), process_message),
+            EnvelopeAction::ToSibling(path) => {
+                _ = self.send(path, datagram, datagram.len(), process_message)
+            }
             EnvelopeAction::Open(PacketAction::Own) => {
                 self.deliver_locally(
                     transit_addr(handle_envelope.origin),
@@ -389,7 +423,9 @@ impl<'t, 'd> BatchProcessor<'t, '_, 'd> {
                     process_message,
                 );
             }
-            EnvelopeAction::Open(action) => self.dispatch(action, packet, packet.len(), process_message),
+            EnvelopeAction::Open(action) => {
+                self.dispatch(action, packet, packet.len(), process_message)
+            }
         }
     }
 
@@ -398,7 +434,9 @@ impl<'t, 'd> BatchProcessor<'t, '_, 'd> {
             return self.counts.record_drop(DropReason::BadProbe, 1);
         };
         let outcome = match self.ingress {
-            IngressSocket::Listener(listener) => self.reply_to_probe(bytes, process_message, listener),
+            IngressSocket::Listener(listener) => {
+                self.reply_to_probe(bytes, process_message, listener)
+            }
             IngressSocket::Link(_) => self.prober.on_reply(self.now, process_message.from, bytes),
         };
         if let Err(reason) = outcome {
@@ -430,7 +468,7 @@ impl<'t, 'd> BatchProcessor<'t, '_, 'd> {
                 source.suspect.store(verified.misses_replies, Relaxed);
             }
             if known.is_none() || self.has_moved(verified.class, process_message.from) {
-                // a full queue loses nothing: the next probe asks again
+                // if the queue is full, the next probe retries
                 let _ = shared.events.try_send(AdmissionEvent::Admit {
                     addr: process_message.from,
                     class: verified.class,
@@ -438,24 +476,23 @@ impl<'t, 'd> BatchProcessor<'t, '_, 'd> {
                 });
             }
         }
-        // an answer that cannot be sent is a probe that was not answered
+        // the sender treats an unsent reply as a missed probe
         if self.worker.listeners[listener].send_to(&verified.reply, process_message.from).is_ok() {
             self.counts.probes_answered += 1;
         }
         Ok(())
     }
 
-    /// The address that packets for the gateway itself came in on, where the socket has one.
+    /// The local address on which the batch arrived, unless the socket is bound to a wildcard.
     fn local_ip(&self) -> Option<std::net::IpAddr> {
         match self.ingress {
-            IngressSocket::Listener(index) => {
-                Some(self.worker.listeners[index].local_addr().ip()).filter(|ip| !ip.is_unspecified())
-            }
+            IngressSocket::Listener(index) => Some(self.worker.listeners[index].local_addr().ip())
+                .filter(|ip| !ip.is_unspecified()),
             IngressSocket::Link(_) => None,
         }
     }
 
-    /// Whether the tables deliver to this workload at another address.
+    /// Whether the tables have no address, or a different one, for this workload.
     fn has_moved(&self, class: SourceClass, from: std::net::SocketAddr) -> bool {
         match class {
             SourceClass::Workload(workload) => {

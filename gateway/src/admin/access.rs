@@ -1,11 +1,14 @@
-//! `/v1/access/test`: may this caller do that, and by which rule. Answered from this gateway's replica of the registry, by what sidecars
-//! decide by. `access/report.rs` has what dry runs would have refused.
+//! `/v1/access/test`: reports whether a caller is allowed, and by which rule. Evaluated against the
+//! local registry replica with the same logic that sidecars use. `access/report.rs` reports dry-run
+//! refusals.
 
 mod report;
 
 pub(super) use report::report;
 
-use super::api::{AccessRuleRef, AccessTestDecision, AccessTestRequest, AccessTestResponse, HttpTestRequest};
+use super::api::{
+    AccessRuleRef, AccessTestDecision, AccessTestRequest, AccessTestResponse, HttpTestRequest,
+};
 use super::certificate_authority::parse_identity;
 use super::error::ApiError;
 use super::extract::{JsonBody, parse_field};
@@ -38,9 +41,17 @@ pub(super) async fn test_access(
         }
     };
     let names = NameChecker::new(&state);
-    let caller_unknown = names.check_caller("from", &query.from, "the answer is for whoever gets it");
-    let service_unknown =
-        names.check(NameKind::LocalService, "to", &service.to_string(), "nobody can call it here");
+    let caller_unknown = names.check_caller(
+        "from",
+        &query.from,
+        "the result applies to any future workload with that identity",
+    );
+    let service_unknown = names.check(
+        NameKind::LocalService,
+        "to",
+        &service.to_string(),
+        "it cannot be called in this cluster",
+    );
     Ok(Json(AccessTestResponse {
         revision: catalog.revision().0,
         from: caller.id().to_string(),
@@ -51,7 +62,8 @@ pub(super) async fn test_access(
     }))
 }
 
-/// The policies that believe a token with `claims`: if these do not say who issued it, one that each believes is meant.
+/// Returns the policies that trust a token with `claims`. Without an `iss` claim, every policy is
+/// assumed to trust the issuer.
 fn policies_trusting_token(
     policy: &InboundPolicy,
     service: &ServiceName,
@@ -69,16 +81,16 @@ fn policies_trusting_token(
         .collect()
 }
 
-/// `SERVICE.NAMESPACE:PORT`.
+/// Parses `SERVICE.NAMESPACE:PORT`.
 fn parse_destination(to: &str) -> Result<(ServiceName, PortKey), ApiError> {
     let parts = to.split_once(':');
     let (service, port) = parts.ok_or_else(|| {
-        ApiError::invalid("to", "write SERVICE.NAMESPACE:PORT, for example payments.shop:80")
+        ApiError::invalid("to", "expected SERVICE.NAMESPACE:PORT, for example payments.shop:80")
     })?;
     Ok((parse_field("to", service)?, parse_field::<AccessPort>("to", port)?.0))
 }
 
-/// `claims`, if rules could name them.
+/// Validates the claim names and returns a copy of `claims`.
 fn claims(claims: &Claims) -> Result<Claims, ApiError> {
     for name in claims.keys() {
         parse_field::<ClaimName>("request.claims", name)?;
@@ -86,7 +98,7 @@ fn claims(claims: &Claims) -> Result<Claims, ApiError> {
     Ok(claims.clone())
 }
 
-/// The head of a request that is asked about.
+/// The parsed head of the HTTP request under test.
 struct TestRequestHead {
     method: Method,
     uri: Uri,
@@ -155,16 +167,24 @@ mod tests {
 
     async fn ask(fixture: &Fixture, question: Value) -> Result<AccessTestResponse, ApiError> {
         let question = serde_json::from_value(question).unwrap();
-        test_access(State(fixture.state.clone()), JsonBody(question)).await.map(|Json(answer)| answer)
+        test_access(State(fixture.state.clone()), JsonBody(question))
+            .await
+            .map(|Json(answer)| answer)
     }
 
     async fn propose(fixture: &Fixture, command: impl Into<causeway_catalog::CommandBody>) {
         let proposed = fixture.state.propose("test", command).await.unwrap();
-        fixture.state.registry.wait_applied(proposed.revision, crate::state::fixture::SOON).await.unwrap();
+        fixture
+            .state
+            .registry
+            .wait_applied(proposed.revision, crate::state::fixture::SOON)
+            .await
+            .unwrap();
     }
 
     async fn serve(fixture: &Fixture, service: &str) {
-        let identity = parse_identity(&fixture.state.node.cluster().trust_domain, "shop/pay").unwrap();
+        let identity =
+            parse_identity(&fixture.state.node.cluster().trust_domain, "shop/pay").unwrap();
         let ports = vec!["80/http".parse().unwrap()].try_into().unwrap();
         let services = vec![ServiceDeclaration { name: service.parse().unwrap(), ports }];
         let token = CreateToken {
@@ -187,7 +207,10 @@ mod tests {
         let fixture = Fixture::start().await;
         serve(&fixture, "pay.shop").await;
         let policy = json!({ "service": "pay.shop", "rules": [
-            { "action": "allow", "from": [{ "serviceAccount": "web" }], "to": [{ "methods": ["GET"] }] },
+            {
+                "action": "allow", "from": [{ "serviceAccount": "web" }],
+                "to": [{ "methods": ["GET"] }]
+            },
             { "action": "allow", "when": { "claims": { "groups": ["admin"] } } },
             { "action": "allow", "when": { "claims": { "realm_access[roles]": ["ops"] } } },
         ], "jwt": [{ "issuer": "https://a", "jwksUri": "https://a/keys" }] });
@@ -195,20 +218,33 @@ mod tests {
         propose(&fixture, SetAccessPolicy { name: "callers.shop".parse().unwrap(), policy }).await;
         let get = json!({ "method": "GET", "path": "/x" });
         let rows = [
-            (json!({ "from": "shop/web", "to": "pay.shop:80", "request": get }), "allowed", Some(0)),
+            (
+                json!({ "from": "shop/web", "to": "pay.shop:80", "request": get }),
+                "allowed",
+                Some(0),
+            ),
             (json!({ "from": "shop/job", "to": "pay.shop:80", "request": get }), "denied", None),
             (
-                json!({ "from": "shop/job", "to": "pay.shop:80", "request": { "claims": { "groups": ["admin"] } } }),
+                json!({
+                    "from": "shop/job", "to": "pay.shop:80",
+                    "request": { "claims": { "groups": ["admin"] } }
+                }),
                 "allowed",
                 Some(1),
             ),
             (
-                json!({ "from": "shop/job", "to": "pay.shop:80", "request": { "claims": { "groups": ["admin"], "iss": ["https://b"] } } }),
+                json!({
+                    "from": "shop/job", "to": "pay.shop:80",
+                    "request": { "claims": { "groups": ["admin"], "iss": ["https://b"] } }
+                }),
                 "denied",
                 None,
             ),
             (
-                json!({ "from": "shop/job", "to": "pay.shop:80", "request": { "claims": { "realm_access[roles]": ["ops"] } } }),
+                json!({
+                    "from": "shop/job", "to": "pay.shop:80",
+                    "request": { "claims": { "realm_access[roles]": ["ops"] } }
+                }),
                 "allowed",
                 Some(2),
             ),
@@ -231,8 +267,13 @@ mod tests {
             json!({ "from": "web", "to": "pay.shop:80" }),
             json!({ "from": "shop/web", "to": "pay.shop" }),
             json!({ "from": "shop/web", "to": "pay.shop:80", "request": { "path": "/a b" } }),
-            json!({ "from": "shop/web", "to": "pay.shop:80", "request": { "claims": { "[a][b]": ["c"] } } }),
-            json!({ "from": "shop/web", "to": "pay.shop:80", "request": { "headers": { "a b": ["c"] } } }),
+            json!({
+                "from": "shop/web", "to": "pay.shop:80",
+                "request": { "claims": { "[a][b]": ["c"] } }
+            }),
+            json!({
+                "from": "shop/web", "to": "pay.shop:80", "request": { "headers": { "a b": ["c"] } }
+            }),
         ] {
             assert_eq!(
                 ask(&fixture, question.clone()).await.unwrap_err().problem.reason,

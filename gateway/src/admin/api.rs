@@ -1,6 +1,6 @@
-//! The JSON of the admin API, shared with the command line.
+//! JSON types of the admin API, shared with the command line.
 //!
-//! | method and path | body | answer |
+//! | method and path | body | response |
 //! | --- | --- | --- |
 //! | `GET /v1/status` | | [`StatusResponse`] |
 //! | `GET /v1/services` ([`ServiceQuery`]) | | [`ServicePage`], or with `watch=true` lines of [`ServiceEvent`] |
@@ -15,30 +15,29 @@
 //! | `PUT /v1/links/CLUSTER/pause`, `PUT /v1/links/CLUSTER/policy` | [`PauseRequest`]; [`LinkPolicyRequest`] | [`LinkInfo`] |
 //! | `POST /v1/links/invite` | [`InviteRequest`] | [`CreatedToken`] |
 //! | `POST /v1/links/accept` | [`AcceptInviteRequest`] | [`LinkInfo`] |
-//! | `GET /v1/exports?consistent=true` | | list of [`ExportInfo`] that has every change that was made before |
+//! | `GET /v1/exports?consistent=true` | | list of [`ExportInfo`] that reflects all earlier changes |
 //! | `GET /v1/exports`, `PUT /v1/exports/SERVICE` | [`ExportRequest`] | list of [`ExportInfo`]; [`ExportInfo`] |
 //! | `DELETE /v1/exports/SERVICE?from=CLUSTER` | | `{}` |
 //! | `GET /v1/backup` | | the registry, as a file for `causeway restore` |
 //! | `GET /v1/ca` | | [`CaInfo`] |
 //! | `POST /v1/ca/rotate`, `POST /v1/ca/activate`, `DELETE /v1/ca/roots/FINGERPRINT` | [`RotateRequest`] | [`RotateResponse`]; `{}` |
-//! | `GET /v1/revocations`, `POST /v1/revocations` | [`RevokeRequest`] | list of [`RevocationInfo`]; the same, those that were made |
+//! | `GET /v1/revocations`, `POST /v1/revocations` | [`RevokeRequest`] | list of [`RevocationInfo`]; list of the new ones |
 //! | `DELETE /v1/revocations?subject=SUBJECT` | | `{}` |
 //! | `GET /v1/check` | | list of [`CheckResult`] |
-//! | `GET /v1/audit` ([`AuditQuery`]) | | list of [`AuditEntryInfo`], the newest first |
+//! | `GET /v1/audit` ([`AuditQuery`]) | | list of [`AuditEntryInfo`], newest first |
 //! | `GET /v1/credentials`, `POST /v1/credentials` | [`CreateCredentialRequest`] | list of [`CredentialInfo`]; [`CreatedCredential`] |
 //! | `DELETE /v1/credentials/NAME` | | `{}` |
 //! | `POST /v1/access/test` | [`AccessTestRequest`] | [`AccessTestResponse`] |
 //! | `GET /v1/access/report` | | [`AccessReport`] |
-//! | `POST /v1/apply` | [`ApplyRequest`], at most 16 MiB and 50,000 documents | [`ApplyResponse`]; [`ApplyProblem`] when it fails |
+//! | `POST /v1/apply` | [`ApplyRequest`], at most 16 MiB and 50,000 documents | [`ApplyResponse`]; [`ApplyProblem`] on failure |
 //! | `PUT /v1/advertised` | [`AdvertiseRequest`] | `{}` |
 //! | `PUT /v1/assignments`, `PATCH /v1/assignments` | [`AssignmentsRequest`], at most 16 MiB | `{}` |
 //! | `GET /v1/descriptions`, `PUT /v1/descriptions` | [`DescriptionsRequest`], at most 16 MiB | [`PeerDescriptions`]; `{}` |
 //! | `GET /v1/resources/KIND` ([`ResourceQuery`]) | | [`ResourcePage`] |
 //! | `GET /v1/resources/KIND/NAME`, `DELETE /v1/resources/KIND/NAME` | | [`ResourceDocument`]; `{}` |
 //!
-//! Every request carries `Authorization: Bearer CREDENTIAL`. What the credential's role does not
-//! allow is answered with status 403. A request that fails is answered by [`ApiProblem`] with a
-//! status of 4xx or 5xx.
+//! Every request needs `Authorization: Bearer CREDENTIAL`. Requests that the credential's role does
+//! not allow get status 403. A failed request returns an [`ApiProblem`] with a 4xx or 5xx status.
 
 mod access;
 mod assignments;
@@ -49,16 +48,18 @@ mod services;
 
 pub use super::resources::{check as check_documents, kinds};
 pub use access::{
-    AccessReport, AccessRuleRef, AccessTestDecision, AccessTestRequest, AccessTestResponse, DryRunPolicyInfo,
-    DryRunRefusalInfo, HttpTestRequest,
+    AccessReport, AccessRuleRef, AccessTestDecision, AccessTestRequest, AccessTestResponse,
+    DryRunPolicyInfo, DryRunRefusalInfo, HttpTestRequest,
 };
 pub use assignments::{AssignmentsRequest, ListenerAssignment, PortAssignment, ServiceAssignment};
 pub use descriptions::{DescriptionsRequest, PeerDescriptions};
-pub use operators::{AuditEntryInfo, AuditQuery, CreateCredentialRequest, CreatedCredential, CredentialInfo};
+pub use operators::{
+    AuditEntryInfo, AuditQuery, CreateCredentialRequest, CreatedCredential, CredentialInfo,
+};
 pub use resources::{
-    API_VERSION, AppliedDocument, ApplyAction, ApplyProblem, ApplyProgress, ApplyRequest, ApplyResponse,
-    DocumentError, FieldChange, KindInfo, MAX_DOCUMENTS, ResourceDocument, ResourceMetadata, ResourcePage,
-    ResourceQuery,
+    API_VERSION, AppliedDocument, ApplyAction, ApplyProblem, ApplyProgress, ApplyRequest,
+    ApplyResponse, DocumentError, FieldChange, KindInfo, MAX_DOCUMENTS, ResourceDocument,
+    ResourceMetadata, ResourcePage, ResourceQuery,
 };
 pub use services::{
     EndpointInfo, ExcludedOffer, OfferDetail, OfferHealth, OfferInfo, OfferOrigin, PathGateway,
@@ -69,134 +70,134 @@ pub use services::{
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 
-/// The most uses of a join token.
+/// Maximum number of uses of a join token.
 pub const MAX_TOKEN_USES: u32 = 100_000;
 
-/// Why a request failed.
+/// Body of an error response.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ApiProblem {
-    /// A stable word.
+    /// Stable, machine-readable error code.
     pub reason: String,
-    /// For the operator: name, value, cause, way out.
+    /// Message for the operator: the field, its value, the cause and the fix.
     pub message: String,
 }
 
-/// Something that was accepted, and that is probably not what was meant.
+/// Input that was accepted but is probably a mistake.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ApiWarning {
-    /// A stable word: `name-unknown`, `service-imported` for a service that only linked clusters have, or
-    /// `protocol-differs` for a port that is declared with another protocol.
+    /// Stable code: `name-unknown`, `service-imported` (the service exists only in linked clusters)
+    /// or `protocol-differs` (the port is declared with another protocol).
     pub reason: String,
-    /// Where it stands in the document or request: `spec.service`.
+    /// Location in the document or request, such as `spec.service`.
     pub path: String,
-    /// The name that stands there.
+    /// The name found at that location.
     pub name: String,
-    /// The name that exists and was probably meant.
+    /// The closest existing name.
     #[serde(default)]
     pub closest: Option<String>,
-    /// For the operator: what is the matter, and the consequence.
+    /// Message for the operator: the problem and its effect.
     pub message: String,
 }
 
-/// A gateway and its cluster at a glance.
+/// Summary of a gateway and its cluster.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub struct StatusResponse {
-    /// The cluster's name.
+    /// Cluster name.
     pub cluster: String,
-    /// Its id.
+    /// Cluster ID.
     pub cluster_id: u32,
-    /// Its trust domain.
+    /// Trust domain of the cluster.
     pub trust_domain: String,
-    /// The gateway that answers.
+    /// Node ID of the responding gateway.
     pub node: String,
-    /// What people call the gateways of the cluster, by node id.
+    /// Display names of the cluster's gateways, by node ID.
     #[serde(default)]
     pub names: BTreeMap<String, String>,
-    /// Its role: `gateway` or `forwarder`.
+    /// `gateway` or `forwarder`.
     pub role: String,
-    /// Its release.
+    /// Release of this gateway.
     pub release: String,
-    /// Where it runs: region.
+    /// Region of this gateway.
     pub region: String,
-    /// Where it runs: zone.
+    /// Zone of this gateway.
     pub zone: String,
-    /// Whether it takes packets, and can keep what it must.
+    /// Whether the gateway accepts packets and can persist its state.
     pub ready: bool,
-    /// Why it is not ready, as `what: why`; nothing when it is.
+    /// Reasons for not being ready, as `component: cause`; empty when ready.
     #[serde(default)]
     pub not_ready: Vec<String>,
-    /// Where it takes them.
+    /// Listen addresses for packets.
     pub listen: Vec<String>,
-    /// Where others reach it, those of its own cluster first.
+    /// Advertised addresses, those for its own cluster first.
     #[serde(default)]
     pub advertised: Vec<String>,
-    /// The registry.
+    /// State of the registry.
     pub registry: RegistryInfo,
     /// Sidecars attached to this gateway.
     pub attached: u64,
     /// Live workloads in the cluster.
     pub workloads: u64,
-    /// Services of the cluster.
+    /// Services in the cluster.
     pub services: u64,
     /// Services imported over links.
     pub imports: u64,
-    /// Links, in short.
+    /// Summary of each link.
     pub links: Vec<LinkSummary>,
-    /// Packets: received, forwarded, dropped.
+    /// Packet counters.
     pub packets: PacketTotals,
-    /// When this gateway's SVID ends, in seconds since 1970.
+    /// Expiry of this gateway's SVID, in Unix seconds.
     pub svid_expires_at: u64,
 }
 
-/// The registry's state.
+/// Raft state of the registry.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub struct RegistryInfo {
     /// `leader`, `follower`, `learner` or `candidate`.
     pub role: String,
     /// The leader, if there is one.
     pub leader: Option<String>,
-    /// Whether changes are taken now.
+    /// Whether the registry currently accepts changes.
     pub writable: bool,
-    /// The term.
+    /// Raft term.
     pub term: u64,
-    /// The revision that this gateway has.
+    /// Latest revision applied by this gateway.
     pub revision: u64,
-    /// The voters.
+    /// Node IDs of the voters.
     pub voters: Vec<String>,
-    /// The learners.
+    /// Node IDs of the learners.
     pub learners: Vec<String>,
 }
 
 /// The forwarder's counters.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub struct PacketTotals {
-    /// Received.
+    /// Packets received.
     pub received: u64,
-    /// Sent on.
+    /// Packets forwarded.
     pub forwarded: u64,
-    /// Dropped, by reason; reasons that never happened are left out.
+    /// Packets dropped, by reason. Zero counts are omitted.
     pub dropped: std::collections::BTreeMap<String, u64>,
 }
 
-/// Whether a link works.
+/// Summary of a link's state.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub struct LinkSummary {
     /// The linked cluster.
     pub cluster: String,
     /// As in [`LinkInfo::state`].
     pub state: String,
-    /// For how long it has been silent, in seconds.
+    /// How long the link has been stale, in seconds.
     pub stale_for: Option<u64>,
 }
 
 /// A live workload of the cluster.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub struct WorkloadInfo {
-    /// The instance.
+    /// Workload ID of this instance.
     pub id: String,
     /// Its SPIFFE ID.
     pub identity: String,
-    /// What it serves.
+    /// The services it serves.
     pub services: Vec<String>,
     /// Its region.
     pub region: String,
@@ -204,7 +205,7 @@ pub struct WorkloadInfo {
     pub zone: String,
     /// `healthy`, or the worst health among its services.
     pub health: String,
-    /// The gateways that vouch for it.
+    /// The gateways that report it as alive.
     pub gateways: Vec<String>,
     /// Its sidecar's release.
     pub release: String,
@@ -213,92 +214,94 @@ pub struct WorkloadInfo {
 /// A gateway of the cluster.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub struct GatewayDetail {
-    /// Its node id.
+    /// Node ID.
     pub node: String,
-    /// What people call it; several may have the same name.
+    /// Display name; not necessarily unique.
     #[serde(default)]
     pub name: Option<String>,
-    /// Its role.
+    /// `gateway` or `forwarder`.
     pub role: String,
-    /// `leader`, `voter`, `learner` or `none` in the registry.
+    /// Role in the registry: `leader`, `voter`, `learner` or `none`.
     pub registry: String,
     /// Its region.
     pub region: String,
     /// Its zone.
     pub zone: String,
-    /// Where its own cluster reaches it.
+    /// Addresses advertised to its own cluster.
     pub cluster_addrs: Vec<String>,
-    /// Where linked clusters reach it.
+    /// Addresses advertised to linked clusters.
     pub link_addrs: Vec<String>,
-    /// Whether it answers this gateway's probes; nothing for itself.
+    /// Whether it responds to probes; `None` for the responding gateway itself.
     pub alive: Option<bool>,
-    /// The round-trip time to it, in microseconds.
+    /// Round-trip time, in microseconds.
     pub rtt_us: Option<u32>,
-    /// Whether it is being taken out of use.
+    /// Whether it is draining.
     pub draining: bool,
-    /// By how many revisions its replica of the registry is behind that of the gateway that answers, as it last said.
+    /// Revisions by which its replica trails the responding gateway's, as last reported.
     pub lag: Option<u64>,
     /// Sidecars with a control connection to it.
     pub attached: Option<u32>,
-    /// Packets that it forwards in a second.
+    /// Packets forwarded per second.
     pub packets_per_second: Option<u64>,
     /// Its release.
     pub release: Option<String>,
-    /// For how long it has been running, in seconds.
+    /// Uptime, in seconds.
     pub up_seconds: Option<u64>,
-    /// When it last said so, in milliseconds; nothing when it never did.
+    /// Age of its last status report, in milliseconds; `None` if it never reported.
     pub heard_ms_ago: Option<u64>,
 }
 
-/// Where the gateway that is asked is reached from now on, in place of what its configuration says. It forgets that when it stops.
+/// Overrides the configured advertised addresses of the receiving gateway until it stops.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct AdvertiseRequest {
-    /// By gateways of linked clusters: `HOST:PORT`.
+    /// Addresses for gateways of linked clusters, as `HOST:PORT`.
     pub link: Vec<String>,
 }
 
-/// Takes a gateway out of use, or into use again.
+/// Drains or undrains a gateway.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct DrainRequest {
-    /// Out of use, or in use.
+    /// `true` to drain, `false` to undrain.
     pub draining: bool,
 }
 
-/// A token to be made.
+/// Request to create a join token.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct CreateTokenRequest {
     /// `workload`, `gateway` or `forwarder`.
     pub role: String,
-    /// The services it may serve: `SERVICE.NAMESPACE`, or `SERVICE.NAMESPACE:PORT[/PROTOCOL],...` to declare ports.
+    /// The services it may serve: `SERVICE.NAMESPACE`, or `SERVICE.NAMESPACE:PORT[/PROTOCOL],...`
+    /// to declare ports.
     #[serde(default)]
     pub services: Vec<String>,
-    /// The namespace of the identity; that of the first service unless given, `default` if there is none.
+    /// Namespace of the identity. Defaults to that of the first service, or `default` without
+    /// services.
     #[serde(default)]
     pub namespace: Option<String>,
-    /// The service account of the identity; the name of the first service unless given.
+    /// Service account of the identity. Defaults to the name of the first service.
     #[serde(default)]
     pub account: Option<String>,
-    /// How often it may be used.
+    /// Maximum number of uses.
     #[serde(default)]
     pub uses: Option<u32>,
-    /// For how long, in seconds.
+    /// Lifetime, in seconds.
     #[serde(default)]
     pub ttl_seconds: Option<u64>,
 }
 
-/// A token that was made.
+/// A newly created token.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub struct CreatedToken {
-    /// Its id.
+    /// Token ID.
     pub id: String,
-    /// The token: shown once and stored nowhere.
+    /// The token itself. It is returned once and never stored.
     pub token: String,
-    /// When it ends, in seconds since 1970.
+    /// Expiry, in Unix seconds.
     pub expires_at: u64,
-    /// Names in the request that are probably mistaken.
+    /// Warnings about names in the request.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub warnings: Vec<ApiWarning>,
 }
@@ -306,129 +309,133 @@ pub struct CreatedToken {
 /// A token in the registry.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub struct TokenInfo {
-    /// Its id.
+    /// Token ID.
     pub id: String,
     /// `workload`, `gateway`, `forwarder` or `link`.
     pub role: String,
-    /// The SPIFFE ID that it gives, for a workload.
+    /// The SPIFFE ID it grants, for a workload token.
     pub identity: Option<String>,
-    /// The services that it may serve.
+    /// The services its holder may serve.
     pub services: Vec<String>,
-    /// How often it may still be used.
+    /// Remaining uses.
     pub uses_left: u32,
-    /// When it ends, in seconds since 1970.
+    /// Expiry, in Unix seconds.
     pub expires_at: u64,
     /// `valid`, `expired`, `used-up` or `revoked`.
     pub state: String,
 }
 
-/// An invitation to link.
+/// Request to create a link invite.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct InviteRequest {
     /// The only cluster that may accept.
     #[serde(default)]
     pub for_cluster: Option<String>,
-    /// For how long, in seconds; 900 unless given.
+    /// Lifetime, in seconds. Defaults to 900.
     #[serde(default)]
     pub ttl_seconds: Option<u64>,
 }
 
-/// The acceptance of an invitation.
+/// Request to accept a link invite.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct AcceptInviteRequest {
-    /// The token.
+    /// The invite token.
     pub token: String,
-    /// Namespaces in which the peer's services join local ones of the same name; all unless given.
+    /// Namespaces in which the peer's services merge with local ones of the same name. Defaults to
+    /// all.
     #[serde(default)]
     pub merge_namespaces: Option<Vec<String>>,
 }
 
-/// A link.
+/// A link to another cluster.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub struct LinkInfo {
     /// The linked cluster.
     pub cluster: String,
-    /// Its id.
+    /// Its cluster ID.
     pub cluster_id: u32,
     /// Its trust domain.
     pub trust_domain: String,
     /// Its region.
     pub region: String,
-    /// `up`, `stale`, `down`, `paused`, or `one-way`: packets between some two gateways arrive in one direction only, and no two
-    /// gateways hear each other.
+    /// `up`, `stale`, `down`, `paused` or `one-way`. `one-way` means that some gateway pair works
+    /// in one direction only and no pair works in both.
     pub state: String,
-    /// For how long it has been silent, in seconds.
+    /// How long the link has been stale, in seconds.
     pub stale_for: Option<u64>,
-    /// When it was made, in seconds since 1970.
+    /// When the link was established, in Unix seconds.
     pub established_at: u64,
-    /// Services that it offers us.
+    /// Number of services imported from the peer.
     pub imports: u64,
-    /// Services that we offer it.
+    /// Number of services exported to the peer.
     pub exports: u64,
-    /// Offers of it that were refused, and why: the newest 20.
+    /// The 20 most recently refused offers, with reasons.
     pub refused: Vec<String>,
     /// Its gateways and the paths to them.
     pub gateways: Vec<LinkGatewayInfo>,
     /// SHA-256 of its root certificates.
     pub roots: Vec<String>,
-    /// Its release, as last said.
+    /// Its last reported release.
     pub release: Option<String>,
-    /// Whether it is paused here: nothing is shared over it for now.
+    /// Whether this cluster has paused the link. A paused link shares no services.
     pub paused: bool,
     /// Whether the linked cluster has paused it.
     pub peer_paused: bool,
-    /// Namespaces in which the peer's services join local ones of the same name; `*` stands for all.
+    /// Namespaces in which the peer's services merge with local ones of the same name; `*` means
+    /// all.
     pub merge_namespaces: Vec<String>,
-    /// What becomes of the peer's services while the link is silent.
+    /// How the peer's services are treated while the link is stale.
     pub stale: StalePolicyInfo,
-    /// Whether traffic between this peer and others may pass through this cluster, and traffic of this cluster through the peer.
+    /// Whether transit is enabled: the peer may reach others through this cluster, and this cluster
+    /// through the peer.
     pub transit: bool,
-    /// The clusters that its traffic passes through, by name where they are linked and else by id; empty while it is reached directly,
-    /// or not at all.
+    /// Transit clusters on the path to the peer, by name if linked and otherwise by ID. Empty if
+    /// the peer is reached directly or is unreachable.
     #[serde(default)]
     pub via: Vec<String>,
-    /// Names in the request that are probably mistaken; only in the answer to one that changes the link.
+    /// Warnings about names in the request; only set in responses to link changes.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub warnings: Vec<ApiWarning>,
 }
 
-/// What becomes of a peer's services while its link is silent.
+/// How a peer's services are treated while its link is stale.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case", deny_unknown_fields)]
 pub enum StalePolicyInfo {
-    /// They are used when nobody else offers them.
+    /// Use them only if no other cluster offers the service.
     ServeLast,
-    /// So they are for a while, and then not at all.
+    /// Like `ServeLast` until a timeout, then stop using them.
     EjectAfter {
-        /// The while, in seconds; 30 unless given, at most a day.
+        /// The timeout, in seconds. Defaults to 30; at most one day.
         #[serde(default)]
         seconds: Option<u32>,
     },
-    /// They are not used from the moment the link is silent.
+    /// Stop using them as soon as the link is stale.
     Fence,
 }
 
-/// Pauses a link, or resumes it.
+/// Pauses or resumes a link.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct PauseRequest {
-    /// Paused, or not.
+    /// `true` to pause, `false` to resume.
     pub paused: bool,
 }
 
-/// How the services of a linked cluster are used; what is not given stays as it is.
+/// Updates the policy of a link. Omitted fields keep their value.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct LinkPolicyRequest {
-    /// Namespaces in which its services join local ones of the same name; `*` stands for all.
+    /// Namespaces in which the peer's services merge with local ones of the same name; `*` means
+    /// all.
     #[serde(default)]
     pub merge_namespaces: Option<Vec<String>>,
-    /// What becomes of them while the link is silent.
+    /// How the peer's services are treated while the link is stale.
     #[serde(default)]
     pub stale: Option<StalePolicyInfo>,
-    /// Whether traffic between it and others may pass through this cluster, and traffic of this cluster through it.
+    /// Whether the peer may reach others through this cluster, and this cluster through the peer.
     #[serde(default)]
     pub transit: Option<bool>,
 }
@@ -436,64 +443,66 @@ pub struct LinkPolicyRequest {
 /// A gateway of a linked cluster.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub struct LinkGatewayInfo {
-    /// Its node id.
+    /// Node ID.
     pub node: String,
     /// Its address.
     pub addr: String,
-    /// Source ports from which it answers, of how many.
+    /// Number of source ports whose probes get a response, and the total.
     pub ports: (usize, usize),
-    /// The round-trip time, in microseconds.
+    /// Round-trip time, in microseconds.
     pub rtt_us: Option<u32>,
-    /// Whether a control connection to it stands.
+    /// Whether a control connection to it is open.
     pub control: bool,
-    /// The round-trip time of heartbeats over control connections, in microseconds. This and what follows is of the pair of it and the
-    /// gateway that answers, and null until there was a control connection.
+    /// Heartbeat round-trip time on the control connection, in microseconds. This and the following
+    /// fields describe the path from the responding gateway, and are null until a control
+    /// connection has existed.
     pub rtt_control_us: Option<u32>,
-    /// Its heartbeats of the last 20 s that did not arrive, in percent.
+    /// Inbound heartbeat loss over the last 20 s, in percent.
     pub loss_in: Option<u8>,
-    /// Ours that did not arrive there, in percent.
+    /// Outbound heartbeat loss, in percent.
     pub loss_out: Option<u8>,
-    /// `up`, `silent`, or which direction is lost: `one-way: iad/0000000000000001 -> phx/0000000000000002 is lost`.
+    /// `up`, `silent`, or the failed direction: `one-way: iad/0000000000000001 ->
+    /// phx/0000000000000002 is lost`.
     pub verdict: Option<String>,
 }
 
-/// To whom a service is exported.
+/// Request to export a service.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct ExportRequest {
-    /// The clusters; nothing means every linked one.
+    /// Target clusters; `None` means every linked cluster.
     #[serde(default)]
     pub to: Option<Vec<String>>,
 }
 
-/// An export.
+/// An exported service.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub struct ExportInfo {
     /// The service.
     pub service: String,
     /// Its handle.
     pub handle: String,
-    /// The clusters; `*` stands for every linked one.
+    /// Target clusters; `*` means every linked cluster.
     pub to: Vec<String>,
-    /// Those of them that are not linked yet.
+    /// Target clusters that are not linked yet.
     pub not_linked: Vec<String>,
-    /// Names in the request that are probably mistaken; only in the answer to one that exports.
+    /// Warnings about names in the request; only set in responses to export requests.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub warnings: Vec<ApiWarning>,
 }
 
-/// One thing that `check` looked at.
+/// Result of one diagnostic check.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub struct CheckResult {
-    /// What.
+    /// What was checked.
     pub name: String,
     /// `ok`, `warning` or `failed`.
     pub state: String,
-    /// What was seen.
+    /// What was observed.
     pub seen: String,
-    /// The likely cause, when it is not fine.
+    /// The likely cause, unless the state is `ok`.
     pub cause: Option<String>,
-    /// What to do.
+    /// The suggested fix.
     pub fix: Option<String>,
 }
 
@@ -502,48 +511,48 @@ pub struct CheckResult {
 pub struct CaInfo {
     /// The trust domain.
     pub trust_domain: String,
-    /// Where the cluster is and by which roots its gateways are known, for `causeway sidecar --pin`. No secret; nothing while no gateway
-    /// says at which address it is reached.
+    /// Gateway addresses and root fingerprints for `causeway sidecar --pin`. Not a secret. `None`
+    /// while no gateway advertises an address.
     #[serde(default)]
     pub pin: Option<String>,
-    /// The roots that are trusted, the one that signs first.
+    /// Trusted roots, the signing root first.
     pub roots: Vec<CaRootInfo>,
-    /// SHA-256 of the certificates between the root and what it signs.
+    /// SHA-256 fingerprints of the intermediate certificates.
     pub intermediates: Vec<String>,
-    /// When the present signer began, in seconds since 1970.
+    /// When the current signer was activated, in Unix seconds.
     pub activated_at: u64,
-    /// Whether a rotation is under way.
+    /// Whether a rotation is in progress.
     pub rotating: bool,
-    /// What the rotation waits for; empty when it is about to make its next step, or when there is none.
+    /// What the rotation is waiting for. Empty if it is about to advance or none is in progress.
     pub waits_for: Vec<String>,
-    /// What is to be done soon.
+    /// Warning about an action that is due soon.
     pub warning: Option<String>,
 }
 
 /// A root certificate.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct CaRootInfo {
-    /// Its SHA-256.
+    /// SHA-256 fingerprint.
     pub fingerprint: String,
-    /// `signing`, `announced` (trusted, signs nothing yet) or `kept` (older, still trusted).
+    /// `signing`, `announced` (trusted, not signing yet) or `kept` (older, still trusted).
     pub state: String,
-    /// Whether somebody who is connected has a certificate of it.
+    /// Whether a connected gateway or sidecar has a certificate issued under this root.
     pub in_use: bool,
-    /// When it ends, in seconds since 1970.
+    /// Expiry, in Unix seconds.
     pub not_after: Option<u64>,
     /// The certificate (PEM, RFC 7468).
     pub pem: String,
 }
 
-/// Begins a rotation of the root.
+/// Request to start a root rotation.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct RotateRequest {
-    /// For how long, in seconds, the older root stays trusted after nobody who is connected has a certificate of it; 25 hours
-    /// unless given, at most 90 days.
+    /// How long the old root stays trusted after the last connected user has left it, in seconds.
+    /// Defaults to 25 hours; at most 90 days.
     #[serde(default)]
     pub keep_seconds: Option<u64>,
-    /// The certificates of a certificate authority of the operator's own (PEM): the signer first, the root last.
+    /// Certificate chain of an operator-provided CA (PEM): signer first, root last.
     #[serde(default)]
     pub certificates: Option<String>,
     /// The signer's private key (PEM, PKCS#8 or SEC1, not encrypted).
@@ -551,24 +560,25 @@ pub struct RotateRequest {
     pub key: Option<String>,
 }
 
-/// A rotation has begun.
+/// Response to a started rotation.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct RotateResponse {
     /// SHA-256 of the announced root.
     pub root: String,
 }
 
-/// Revokes the certificates of one subject: one of the fields is given.
+/// Revokes the certificates of one subject. Exactly one field must be set.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct RevokeRequest {
-    /// All certificates of this identity that were issued until now: a SPIFFE ID, or `NAMESPACE/ACCOUNT`.
+    /// Revoke all certificates issued so far to this identity: a SPIFFE ID or `NAMESPACE/ACCOUNT`.
     #[serde(default)]
     pub identity: Option<String>,
-    /// Those of this public key: `key:` and its SHA-256.
+    /// Revoke the certificates for this public key: `key:` followed by its SHA-256.
     #[serde(default)]
     pub key: Option<String>,
-    /// Those of this live workload: of its newest SVID, and of up to three before it, as far as this cluster issued them meanwhile.
+    /// Revoke this live workload's current SVID and up to three earlier ones issued by this
+    /// cluster.
     #[serde(default)]
     pub workload: Option<String>,
 }
@@ -576,15 +586,16 @@ pub struct RevokeRequest {
 /// A revocation.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct RevocationInfo {
-    /// A SPIFFE ID, or `key:` and a SHA-256.
+    /// A SPIFFE ID, or `key:` followed by a SHA-256.
     pub subject: String,
-    /// Certificates that were issued in this second or before are refused, in seconds since 1970.
+    /// Certificates issued at or before this time are refused, in Unix seconds.
     pub issued_before: u64,
-    /// When it is forgotten, in seconds since 1970: what it refuses has expired by then.
+    /// When the revocation is dropped, in Unix seconds. The affected certificates have expired by
+    /// then.
     pub ends_at: u64,
-    /// Who asked for it.
+    /// Who requested it.
     pub by: String,
-    /// Names in the request that are probably mistaken; only in the answer to one that revokes.
+    /// Warnings about names in the request; only set in responses to revoke requests.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub warnings: Vec<ApiWarning>,
 }

@@ -1,4 +1,4 @@
-//! `/v1/assignments`: what a controller of the platform has workloads serve.
+//! `/v1/assignments`: a platform controller assigns services to workloads.
 
 use super::api::{self, AssignmentsRequest};
 use super::error::ApiError;
@@ -9,16 +9,18 @@ use axum::extract::State;
 use axum::http::StatusCode;
 use causeway_model::{Health, PortSet};
 use causeway_wire::control::{
-    Assigned, AssignedListener, AssignedPort, AssignedService, MAX_INSTANCE, MAX_LISTENERS, MAX_SERVED,
+    Assigned, AssignedListener, AssignedPort, AssignedService, MAX_INSTANCE, MAX_LISTENERS,
+    MAX_SERVED,
 };
 use serde_json::{Value, json};
 use std::net::{Ipv4Addr, SocketAddr};
 use std::sync::Arc;
 use std::time::Instant;
 
-/// The most instances that a gateway remembers.
+/// Maximum number of instances stored per gateway.
 const MAX_INSTANCES: usize = 100_000;
-/// So many changed instances are named to sessions; with more each looks for itself.
+/// A change notification lists up to this many instances. Above that, every session checks its own
+/// assignment.
 const MAX_NOTIFIED_BY_NAME: usize = 256;
 
 pub(super) async fn replace(
@@ -43,7 +45,8 @@ pub(super) async fn update(
         let assignments = &mut state.soft().assignments;
         check_instance_count(assignments.len() + changed.len())?;
         if !assignments.update(Instant::now(), revision, changed.into_iter()) {
-            let message = "this gateway does not know the other assignments: send all of them first (PUT)";
+            let message = "this gateway has no full set of assignments to patch: send all of them \
+                first (PUT)";
             return Err(ApiError::new(StatusCode::CONFLICT, "assignments-unknown", message));
         }
     }
@@ -53,7 +56,7 @@ pub(super) async fn update(
     Ok(Json(json!({})))
 }
 
-/// Each instance with what it is assigned.
+/// Instance names with their assignments.
 type InstanceAssignments = Vec<(String, Assigned)>;
 
 fn parse_assignments(request: AssignmentsRequest) -> Result<InstanceAssignments, ApiError> {
@@ -66,18 +69,24 @@ fn parse_assignments(request: AssignmentsRequest) -> Result<InstanceAssignments,
             (instance, services, listeners)
         })
         .collect();
-    instances.extend(listeners.into_iter().map(|(instance, listeners)| (instance, Vec::new(), listeners)));
+    instances.extend(
+        listeners.into_iter().map(|(instance, listeners)| (instance, Vec::new(), listeners)),
+    );
     check_instance_count(instances.len())?;
     instances.into_iter().map(parse_instance).collect()
 }
 
 fn parse_instance(
-    (instance, services, listeners): (String, Vec<api::ServiceAssignment>, Vec<api::ListenerAssignment>),
+    (instance, services, listeners): (
+        String,
+        Vec<api::ServiceAssignment>,
+        Vec<api::ListenerAssignment>,
+    ),
 ) -> Result<(String, Assigned), ApiError> {
     let invalid = |message| Err(ApiError::invalid("instances", message));
     if instance.is_empty() || instance.len() > MAX_INSTANCE {
         return invalid(format!(
-            "an instance has a name of 1 to {MAX_INSTANCE} bytes, not {}",
+            "an instance name must be 1 to {MAX_INSTANCE} bytes long, not {}",
             instance.len()
         ));
     }
@@ -85,7 +94,7 @@ fn parse_instance(
         [("services", services.len(), MAX_SERVED), ("listeners", listeners.len(), MAX_LISTENERS)]
     {
         if count > most {
-            return invalid(format!("{instance} has {count} {what}, at most {most}"));
+            return invalid(format!("{instance} has {count} {what}; the limit is {most}"));
         }
     }
     let services = services.iter().map(parse_service).collect::<Result<_, _>>()?;
@@ -95,7 +104,7 @@ fn parse_instance(
 
 fn parse_listener(request: &api::ListenerAssignment) -> Result<AssignedListener, ApiError> {
     if request.listen == 0 || request.port == 0 {
-        return Err(ApiError::invalid("listeners", "a port is from 1 to 65535"));
+        return Err(ApiError::invalid("listeners", "a port must be from 1 to 65535"));
     }
     Ok(AssignedListener {
         listen: request.listen,
@@ -107,7 +116,10 @@ fn parse_listener(request: &api::ListenerAssignment) -> Result<AssignedListener,
 fn check_instance_count(count: usize) -> Result<(), ApiError> {
     match count {
         0..=MAX_INSTANCES => Ok(()),
-        _ => Err(ApiError::invalid("instances", format!("{count} instances, at most {MAX_INSTANCES}"))),
+        _ => Err(ApiError::invalid(
+            "instances",
+            format!("{count} instances; the limit is {MAX_INSTANCES}"),
+        )),
     }
 }
 
@@ -115,7 +127,7 @@ fn parse_service(request: &api::ServiceAssignment) -> Result<AssignedService, Ap
     let name = parse_field("service", &request.service)?;
     let port = |request: &api::PortAssignment| {
         if request.target == 0 {
-            return Err(ApiError::invalid("target", "no application listens on port 0"));
+            return Err(ApiError::invalid("target", "the target port must not be 0"));
         }
         let host = request.host.unwrap_or(Ipv4Addr::LOCALHOST.into());
         Ok(AssignedPort {
@@ -133,7 +145,10 @@ fn candidate(text: &str) -> Result<Health, ApiError> {
     let all = [Health::Healthy, Health::Unhealthy, Health::Draining];
     let known = all.into_iter().find(|candidate| candidate.to_string() == text);
     known.ok_or_else(|| {
-        ApiError::invalid("health", format!("{text:?} is none: write healthy, unhealthy or draining"))
+        ApiError::invalid(
+            "health",
+            format!("invalid value {text:?}: expected healthy, unhealthy or draining"),
+        )
     })
 }
 
@@ -142,12 +157,21 @@ mod tests {
     use super::*;
 
     fn request(value: &Value) -> Result<InstanceAssignments, ApiError> {
-        parse_assignments(serde_json::from_value(json!({ "revision": 7, "instances": value })).unwrap())
+        parse_assignments(
+            serde_json::from_value(json!({ "revision": 7, "instances": value })).unwrap(),
+        )
     }
 
     #[test]
     fn what_cannot_be_served_is_refused_with_its_field() {
-        let service = |port: &str, target: u16, parse_health: &str| json!({ "pod": [{ "service": "orders.shop", "ports": [{ "port": port, "target": target }], "health": parse_health }] });
+        let service = |port: &str, target: u16, parse_health: &str| {
+            json!({
+                "pod": [{
+                    "service": "orders.shop", "ports": [{ "port": port, "target": target }],
+                    "health": parse_health
+                }]
+            })
+        };
         let parse_assignments = request(&service("80/http", 8080, "draining")).unwrap();
         assert_eq!(parse_assignments[0].1.services[0].health, Health::Draining);
         for (value, field) in [
@@ -159,9 +183,11 @@ mod tests {
             let error = request(&value).unwrap_err();
             assert!(error.problem.message.contains(field), "{field}: {}", error.problem.message);
         }
-        let listeners = json!({ "proxy": [{ "listen": 20_000, "service": "orders.shop", "port": 80 }] });
+        let listeners =
+            json!({ "proxy": [{ "listen": 20_000, "service": "orders.shop", "port": 80 }] });
         let told = json!({ "revision": 7, "instances": {}, "listeners": listeners });
-        let parse_assignments = super::parse_assignments(serde_json::from_value(told).unwrap()).unwrap();
+        let parse_assignments =
+            super::parse_assignments(serde_json::from_value(told).unwrap()).unwrap();
         assert_eq!(
             (parse_assignments[0].0.as_str(), parse_assignments[0].1.listeners[0].listen),
             ("proxy", 20_000)

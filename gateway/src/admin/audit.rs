@@ -1,4 +1,5 @@
-//! `/v1/audit`: who changed what. What the registry keeps of a change has ids and old words; `audit/names.rs` says them for people.
+//! `/v1/audit`: who changed what. Stored entries contain IDs and legacy names, which
+//! `audit/credential_names.rs` makes readable.
 
 mod credential_names;
 
@@ -11,10 +12,10 @@ use axum::extract::State;
 use causeway_catalog::{MAX_AUDIT_ENTRIES, Refusal};
 use credential_names::CredentialNames;
 
-/// How many entries an answer has unless the request says otherwise.
+/// Default number of entries per response.
 const DEFAULT_LIMIT: usize = 50;
 
-/// The newest entries, the newest first.
+/// Returns the most recent entries, newest first.
 pub(super) async fn list(
     State(state): State<GatewayState>,
     QueryParams(query): QueryParams<AuditQuery>,
@@ -23,7 +24,7 @@ pub(super) async fn list(
     if !(1..=MAX_AUDIT_ENTRIES).contains(&limit) {
         return Err(ApiError::invalid(
             "limit",
-            format!("{limit} is out of bounds: give 1 to {MAX_AUDIT_ENTRIES}"),
+            format!("{limit} is out of range: expected 1 to {MAX_AUDIT_ENTRIES}"),
         ));
     }
     let catalog = state.catalog();

@@ -1,4 +1,4 @@
-//! Who asks, and whether their role lets them: the bearer credential of each request.
+//! Authenticates each request by its bearer credential and checks the role.
 
 use super::credentials::{SHARED_NAME, shared_token};
 use super::error::ApiError;
@@ -14,43 +14,49 @@ use data_encoding::HEXLOWER;
 use std::sync::Arc;
 use subtle::ConstantTimeEq;
 
-/// How the credentials of persons begin.
+/// Prefix of named credentials.
 const CREDENTIAL_PREFIX: &str = "cwo1_";
 
-/// Who asks.
+/// The authenticated client of a request.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct AdminPrincipal {
-    /// For the audit.
+    /// Name for the audit log.
     pub(super) name: String,
     pub(super) role: OperatorRole,
-    /// Whether it is the credential that gateways write into contexts.
+    /// Whether it used the shared credential that gateways write into contexts.
     pub(super) is_shared: bool,
 }
 
 impl AdminPrincipal {
-    /// Whoever has the credential that gateways write into contexts.
+    /// The holder of the shared credential.
     pub(super) fn shared() -> Self {
         Self { name: SHARED_NAME.to_owned(), role: OperatorRole::Admin, is_shared: true }
     }
 
-    /// Refuses `what` when the role is less than `needed`.
-    pub(super) fn require_role(&self, required: OperatorRole, action: &str) -> Result<(), ApiError> {
+    /// Refuses `action` if the role is lower than `required`.
+    pub(super) fn require_role(
+        &self,
+        required: OperatorRole,
+        action: &str,
+    ) -> Result<(), ApiError> {
         if self.role >= required {
             return Ok(());
         }
         let message = format!(
-            "{action} needs the role {required}, and the credential of {} that you use has the role {}: ask an admin of the cluster for another one \
-             (`causeway credential create`), and give its file with --credential",
+            "{action} needs the role {required}, but your credential ({}) has the role {}: ask a \
+             cluster admin for another one (`causeway credential create`) and pass its file with \
+             --credential",
             self.name, self.role
         );
         Err(ApiError::new(StatusCode::FORBIDDEN, "role-too-low", message))
     }
 }
 
-/// Whose credential it is that a request shows; nobody's if it is not good.
+/// Maps a presented credential to its holder, or to `None` if it is invalid.
 pub(super) type AdminAuthenticator = Arc<dyn Fn(&str) -> Option<AdminPrincipal> + Send + Sync>;
 
-/// Knows the credentials of the cluster; `first` is the shared one until it is replaced.
+/// Returns an authenticator for the cluster's credentials. `initial` is the shared credential until
+/// it is replaced.
 pub(super) fn authenticator(state: GatewayState, initial: String) -> AdminAuthenticator {
     Arc::new(move |presented: &str| {
         let catalog = state.catalog();
@@ -62,19 +68,19 @@ pub(super) fn authenticator(state: GatewayState, initial: String) -> AdminAuthen
     })
 }
 
-/// The credential that gateways write into contexts now.
+/// Returns the current shared credential, which gateways write into contexts.
 pub(crate) fn shared_credential(state: &GatewayState, catalog: &Catalog, initial: &str) -> String {
     let Some(replacement) = shared_token(catalog) else { return initial.to_owned() };
-    // without a seal key there is none, and an empty one lets nobody in
+    // It cannot be derived without the seal key. An empty credential never matches.
     state.node.credential_for(&replacement.id.0).unwrap_or_default()
 }
 
-/// Whether `shown` is `credential`. How long the comparison takes says nothing of where the two differ.
+/// Compares two credentials in constant time.
 pub(super) fn credentials_match(presented: &str, credential: &str) -> bool {
     !credential.is_empty() && bool::from(presented.as_bytes().ct_eq(credential.as_bytes()))
 }
 
-/// The person whose credential `shown` is.
+/// Returns the holder of a valid named credential.
 fn authenticate_named(catalog: &Catalog, presented: &str, now: u64) -> Option<AdminPrincipal> {
     let (id, secret) = parse_credential(presented)?;
     let token = catalog.token(id)?;
@@ -84,7 +90,7 @@ fn authenticate_named(catalog: &Catalog, presented: &str, now: u64) -> Option<Ad
     is_valid.then(|| AdminPrincipal { name: name.to_string(), role: *role, is_shared: false })
 }
 
-/// A credential as text.
+/// Encodes a credential as text.
 pub(super) fn format_credential(id: TokenId, secret: &[u8; 32]) -> String {
     format!("{CREDENTIAL_PREFIX}{id}_{}", HEXLOWER.encode(secret))
 }
@@ -94,12 +100,12 @@ fn parse_credential(text: &str) -> Option<(TokenId, [u8; 32])> {
     Some((id.parse().ok()?, HEXLOWER.decode(secret.as_bytes()).ok()?.try_into().ok()?))
 }
 
-/// What the registry keeps of the secret. It is random, so that its hash says nothing of it.
+/// The verifier stored in the registry. The secret is random, so a plain hash reveals nothing.
 pub(super) fn secret_hash(secret: &[u8; 32]) -> [u8; 32] {
     causeway_identity::fingerprint(secret)
 }
 
-/// The credential that the request shows.
+/// Returns the request's bearer token.
 pub(super) fn bearer_token(headers: &HeaderMap) -> Option<&str> {
     let mut given = headers.get_all(AUTHORIZATION).iter();
     let (Some(value), None) = (given.next(), given.next()) else { return None };
@@ -107,19 +113,24 @@ pub(super) fn bearer_token(headers: &HeaderMap) -> Option<&str> {
     scheme.eq_ignore_ascii_case("bearer").then(|| presented.trim())
 }
 
-/// Lets a request pass that shows a good credential whose role is enough, and tells the handler who it is.
+/// Middleware that requires a valid credential with a sufficient role, and passes the principal to
+/// the handler.
 pub(super) async fn authorize(
     State(identify): State<AdminAuthenticator>,
     mut request: Request,
     next: Next,
 ) -> Response {
-    let Some(operator) = bearer_token(request.headers()).and_then(|presented| identify(presented)) else {
-        tracing::debug!(path = request.uri().path(), "a request to the admin API without a good credential");
+    let Some(operator) = bearer_token(request.headers()).and_then(|presented| identify(presented))
+    else {
+        tracing::debug!(
+            path = request.uri().path(),
+            "admin API request without a valid credential"
+        );
         return unauthorized();
     };
     let (method, path) = (request.method(), request.uri().path());
-    if let Err(error) =
-        operator.require_role(required_role(method, path), &request_description::describe(method, path))
+    if let Err(error) = operator
+        .require_role(required_role(method, path), &request_description::describe(method, path))
     {
         return error.into_response();
     }
@@ -131,20 +142,22 @@ fn unauthorized() -> Response {
     let problem = ApiError::new(
         StatusCode::UNAUTHORIZED,
         "unauthorized",
-        "the credential is missing, is none of this cluster's, has expired or was revoked: use the context that the cluster's first gateway \
-         wrote (--context), or one that `causeway credential create` printed (--credential); over HTTP it is the header \
-         `Authorization: Bearer CREDENTIAL`",
+        "the credential is missing, expired, revoked or from another cluster: use the context \
+         written by the cluster's first gateway (--context), or a credential from `causeway \
+         credential create` (--credential); over HTTP, send the header `Authorization: Bearer \
+         CREDENTIAL`",
     );
     let mut response = problem.into_response();
     response.headers_mut().insert(WWW_AUTHENTICATE, HeaderValue::from_static("Bearer"));
     response
 }
 
-/// The least role for a request, as far as its path says. Handlers ask for more where it depends on what is changed: tokens and documents.
+/// Minimum role for a method and path. The token and document handlers may require more, depending
+/// on the content.
 fn required_role(method: &Method, path: &str) -> OperatorRole {
-    /// Posts that only ask. Documents may be sent to see what they would change.
+    /// POST paths open to viewers. `/v1/apply` is included for dry runs.
     const READ_ONLY_POSTS: [&str; 2] = ["/v1/access/test", "/v1/apply"];
-    /// What operators change. All else is whom the cluster trusts, or has its keys.
+    /// Paths that operators may change. All others affect the cluster's trust or keys.
     const OPERATOR_PATHS: [&str; 6] = [
         "/v1/exports/",
         "/v1/tokens",
@@ -157,7 +170,9 @@ fn required_role(method: &Method, path: &str) -> OperatorRole {
     match path {
         "/v1/backup" => OperatorRole::Admin,
         path if reads || READ_ONLY_POSTS.contains(&path) => OperatorRole::Viewer,
-        path if OPERATOR_PATHS.iter().any(|prefix| path.starts_with(prefix)) => OperatorRole::Operator,
+        path if OPERATOR_PATHS.iter().any(|prefix| path.starts_with(prefix)) => {
+            OperatorRole::Operator
+        }
         _ => OperatorRole::Admin,
     }
 }

@@ -1,4 +1,4 @@
-//! `/v1/ca` and `/v1/revocations`: whom the cluster trusts.
+//! `/v1/ca` and `/v1/revocations`: root rotation and certificate revocation.
 
 use super::api::{
     ApiWarning, CaInfo, CaRootInfo, RevocationInfo, RevokeRequest, RotateRequest, RotateResponse,
@@ -13,7 +13,9 @@ use crate::state::{GatewayState, root_id};
 use axum::Json;
 use axum::extract::State;
 use causeway_catalog::{ActivateRoot, CaState, DropRoot, Refusal, Reinstate, RevocationRecord};
-use causeway_identity::{CertificateDer, OperatorCa, SVID_TTL, certificate_pem, fingerprint, not_after};
+use causeway_identity::{
+    CertificateDer, OperatorCa, SVID_TTL, certificate_pem, fingerprint, not_after,
+};
 use causeway_model::{ClusterFacts, RevokedSubject, SpiffeId, SpiffeRole, TrustDomain, WorkloadId};
 use causeway_wire::join_token::ClusterPin;
 use data_encoding::{HEXLOWER, HEXLOWER_PERMISSIVE};
@@ -24,13 +26,14 @@ use std::time::{Duration, Instant, SystemTime};
 
 const LOG_TARGET: &str = "causeway_gateway::admin::authority";
 
-/// For how much longer than an SVID lives a revocation is kept: clocks differ.
+/// How long a revocation is kept beyond the SVID lifetime, to allow for clock skew.
 const CLOCK_SKEW_MARGIN: Duration = Duration::from_secs(3600);
-/// The longest time that an older root may be kept, in seconds: 90 days.
+/// Maximum retention of an old root: 90 days.
 const MAX_KEEP_SECS: u64 = 90 * 24 * 3600;
 
-/// What the revocation of an unknown identity has for a consequence.
-const UNKNOWN_IDENTITY_EFFECT: &str = "nobody who runs, serves or has a token loses access by the revocation";
+/// Effect of revoking an unknown identity, for warnings.
+const UNKNOWN_IDENTITY_EFFECT: &str =
+    "the revocation affects no running workload, service or token";
 
 pub(super) async fn show(State(state): State<GatewayState>) -> Result<Json<CaInfo>, ApiError> {
     let catalog = state.catalog();
@@ -43,7 +46,9 @@ pub(super) async fn show(State(state): State<GatewayState>) -> Result<Json<CaInf
             fingerprint: HEXLOWER.encode(&id),
             state: root_state(ca, index, der).to_owned(),
             in_use: in_use.contains(&root_id(&id)),
-            not_after: not_after(&[CertificateDer::from(der.as_slice())]).ok().map(super::status::unix_secs),
+            not_after: not_after(&[CertificateDer::from(der.as_slice())])
+                .ok()
+                .map(super::status::unix_secs),
             pem: certificate_pem(der),
         }
     });
@@ -60,7 +65,7 @@ pub(super) async fn show(State(state): State<GatewayState>) -> Result<Json<CaInf
     }))
 }
 
-/// What a sidecar needs to find the cluster `facts` and to know its gateways by any of `roots`.
+/// Builds the pin with which a sidecar finds the cluster and verifies its gateways against `roots`.
 fn pin(state: &GatewayState, facts: &ClusterFacts, roots: &[Vec<u8>]) -> Option<String> {
     let gateways = addresses(state.node.id(), &state.gateways());
     let pin = ClusterPin {
@@ -86,14 +91,16 @@ fn root_state(ca: &CaState, index: usize, der: &[u8]) -> &'static str {
 fn blocker(blocker: &RotationBlocker) -> String {
     match blocker {
         RotationBlocker::Members => {
-            "gateways of this cluster, and their sidecars, to take the announced root".to_owned()
+            "this cluster's gateways and their sidecars to receive the announced root".to_owned()
         }
-        RotationBlocker::Cluster(name) => format!("everybody in cluster {name} to take the announced root"),
+        RotationBlocker::Cluster(name) => {
+            format!("all members of cluster {name} to receive the announced root")
+        }
         RotationBlocker::Renewals => {
-            "gateways and sidecars to renew what an older root has signed".to_owned()
+            "gateways and sidecars to renew certificates signed by an older root".to_owned()
         }
         RotationBlocker::Time(until) => {
-            format!("the end of the time that the older root is kept, unix time {until}")
+            format!("the older root's retention period to end, at unix time {until}")
         }
     }
 }
@@ -107,7 +114,7 @@ pub(super) async fn rotate(
     if keep > MAX_KEEP_SECS {
         return Err(ApiError::invalid(
             "keep_seconds",
-            format!("{keep} is more than {MAX_KEEP_SECS}, which is 90 days"),
+            format!("{keep} exceeds the maximum of {MAX_KEEP_SECS} (90 days)"),
         ));
     }
     let own = match (&request.certificates, &request.key) {
@@ -119,7 +126,7 @@ pub(super) async fn rotate(
         _ => {
             return Err(ApiError::invalid(
                 "certificates",
-                "a certificate authority of your own needs both its certificates and its key",
+                "your own certificate authority needs both its certificates and its key",
             ));
         }
     };
@@ -127,18 +134,20 @@ pub(super) async fn rotate(
         .await
         .map_err(|error| ApiError::from_reason(error.reason(), error))?;
     let root = HEXLOWER.encode(&root);
-    tracing::warn!(target: LOG_TARGET, root, by = actor.0, "a new root is announced");
+    tracing::warn!(target: LOG_TARGET, root, by = actor.0, "new root announced");
     Ok(Json(RotateResponse { root }))
 }
 
-/// Ends the announcement at once, though not everybody has the root.
+/// Activates the announced root immediately, even if some members do not have it yet.
 pub(super) async fn activate(
     State(state): State<GatewayState>,
     actor: AuditActor,
 ) -> Result<Json<Value>, ApiError> {
     let catalog = state.catalog();
-    let staged =
-        catalog.cluster().and_then(|cluster| cluster.ca.staged.clone()).ok_or(Refusal::RootNotStaged)?;
+    let staged = catalog
+        .cluster()
+        .and_then(|cluster| cluster.ca.staged.clone())
+        .ok_or(Refusal::RootNotStaged)?;
     propose_change(&state, &actor, ActivateRoot { root_der: staged.root_der }).await?;
     Ok(Json(json!({})))
 }
@@ -150,12 +159,13 @@ pub(super) async fn drop_root(
 ) -> Result<Json<Value>, ApiError> {
     let catalog = state.catalog();
     let roots = catalog.cluster().map(|cluster| cluster.ca.roots.as_slice()).unwrap_or_default();
-    let wanted =
-        HEXLOWER_PERMISSIVE.decode(root.as_bytes()).map_err(|error| ApiError::invalid("root", error))?;
+    let wanted = HEXLOWER_PERMISSIVE
+        .decode(root.as_bytes())
+        .map_err(|error| ApiError::invalid("root", error))?;
     if wanted.len() < 4 {
         return Err(ApiError::invalid(
             "root",
-            format!("{root} is too short: give 8 digits of the fingerprint, or all 64"),
+            format!("{root} is too short: use at least 8 of the fingerprint's 64 digits"),
         ));
     }
     let mut found = roots.iter().filter(|der| fingerprint(der).starts_with(&wanted));
@@ -166,7 +176,9 @@ pub(super) async fn drop_root(
     Ok(Json(json!({})))
 }
 
-pub(super) async fn list_revocations(State(state): State<GatewayState>) -> Json<Vec<RevocationInfo>> {
+pub(super) async fn list_revocations(
+    State(state): State<GatewayState>,
+) -> Json<Vec<RevocationInfo>> {
     Json(state.catalog().revoked().map(revocation_to_api).collect())
 }
 
@@ -185,27 +197,43 @@ pub(super) async fn revoke(
     actor: AuditActor,
     JsonBody(request): JsonBody<RevokeRequest>,
 ) -> Result<Json<Vec<RevocationInfo>>, ApiError> {
-    let subjects: BTreeSet<RevokedSubject> = match (&request.identity, &request.key, &request.workload) {
-        (Some(identity), None, None) => {
-            [RevokedSubject::Identity(parse_identity(&state.node.cluster().trust_domain, identity)?)].into()
-        }
-        (None, Some(key), None) => [parse_field("key", key)?].into(),
-        (None, None, Some(workload)) => workload_keys(&state, parse_field("workload", workload)?)?,
-        _ => return Err(ApiError::invalid("revocation", "name one of identity, key and workload")),
-    };
+    let subjects: BTreeSet<RevokedSubject> =
+        match (&request.identity, &request.key, &request.workload) {
+            (Some(identity), None, None) => [RevokedSubject::Identity(parse_identity(
+                &state.node.cluster().trust_domain,
+                identity,
+            )?)]
+            .into(),
+            (None, Some(key), None) => [parse_field("key", key)?].into(),
+            (None, None, Some(workload)) => {
+                workload_keys(&state, parse_field("workload", workload)?)?
+            }
+            _ => {
+                return Err(ApiError::invalid(
+                    "revocation",
+                    "specify exactly one of identity, key and workload",
+                ));
+            }
+        };
     let ends_at = causeway_runtime::clock::unix_now() + (SVID_TTL + CLOCK_SKEW_MARGIN).as_secs();
     let body = causeway_catalog::Revoke { subjects: subjects.clone(), ends_at };
     let command = crate::state::command(&actor.0, body);
     let (issued_before, by) = (command.at, command.by.clone());
     let named = request.identity.as_deref();
     let warning = named.and_then(|name| {
-        NameChecker::new(&state).check(NameKind::Identity, "identity", name, UNKNOWN_IDENTITY_EFFECT)
+        NameChecker::new(&state).check(
+            NameKind::Identity,
+            "identity",
+            name,
+            UNKNOWN_IDENTITY_EFFECT,
+        )
     });
     propose_command(&state, command).await?;
     for subject in &subjects {
-        tracing::warn!(target: LOG_TARGET, %subject, by, "certificates are revoked");
+        tracing::warn!(target: LOG_TARGET, %subject, by, "certificates revoked");
     }
-    // not what this replica has, which may lag behind: the revocation stands, and nobody needs to be asked whether it does
+    // The revocation is committed, so build the response from the command. The local replica may
+    // lag.
     let made = |subject| {
         let revocation = causeway_model::Revocation { subject, issued_before };
         let made = revocation_to_api(&RevocationRecord { revocation, ends_at, by: by.clone() });
@@ -214,25 +242,28 @@ pub(super) async fn revoke(
     Ok(Json(subjects.into_iter().map(made).collect()))
 }
 
-/// What there is to say of revoked identities that nobody has.
+/// Returns warnings for revoked identities that no workload has.
 pub(super) fn unknown_identity_warnings(state: &GatewayState) -> Vec<ApiWarning> {
     let (names, catalog) = (NameChecker::new(state), state.catalog());
     let warn = |revoked: &RevocationRecord| match &revoked.revocation.subject {
-        // that of a gateway stands because it is gone
+        // A revoked gateway identity is expected to be unknown: the gateway was removed.
         RevokedSubject::Identity(identity)
             if matches!(identity.role(), SpiffeRole::Gateway(_) | SpiffeRole::Forwarder(_)) =>
         {
             None
         }
-        RevokedSubject::Identity(identity) => {
-            names.check(NameKind::Identity, "identity", &identity.to_string(), UNKNOWN_IDENTITY_EFFECT)
-        }
+        RevokedSubject::Identity(identity) => names.check(
+            NameKind::Identity,
+            "identity",
+            &identity.to_string(),
+            UNKNOWN_IDENTITY_EFFECT,
+        ),
         RevokedSubject::Key(_) => None,
     };
     catalog.revoked().filter_map(warn).collect()
 }
 
-/// An identity as a SPIFFE ID, or as NAMESPACE/ACCOUNT.
+/// Parses a SPIFFE ID or `NAMESPACE/ACCOUNT`.
 pub(super) fn parse_identity(domain: &TrustDomain, identity: &str) -> Result<SpiffeId, ApiError> {
     match identity.split_once('/') {
         Some((namespace, account)) if !identity.contains(':') => Ok(SpiffeId::workload(
@@ -243,7 +274,8 @@ pub(super) fn parse_identity(domain: &TrustDomain, identity: &str) -> Result<Spi
         _ if identity.contains(':') => parse_field("identity", identity),
         _ => {
             let rule = format!(
-                "{identity:?} is no identity: write NAMESPACE/ACCOUNT, for example shop/payments, or the whole SPIFFE ID, for example \
+                "{identity:?} is not a valid identity: use NAMESPACE/ACCOUNT, for example \
+                 shop/payments, or a full SPIFFE ID, for example \
                  spiffe://{domain}/ns/shop/sa/payments"
             );
             Err(ApiError::invalid("identity", rule))
@@ -251,19 +283,24 @@ pub(super) fn parse_identity(domain: &TrustDomain, identity: &str) -> Result<Spi
     }
 }
 
-/// The keys of the SVIDs that a live workload has: that of the newest, and of those before, with which its connections may have been made.
-fn workload_keys(state: &GatewayState, workload: WorkloadId) -> Result<BTreeSet<RevokedSubject>, ApiError> {
+/// Returns the keys of a live workload's current SVID and of earlier ones that its connections may
+/// still use.
+fn workload_keys(
+    state: &GatewayState,
+    workload: WorkloadId,
+) -> Result<BTreeSet<RevokedSubject>, ApiError> {
     let keys = state.soft().presence.svid_keys(workload);
     if keys.is_empty() {
         let message = format!(
-            "no live workload {workload} is known here: list them with `causeway workloads`, or revoke its identity"
+            "no live workload {workload} found: list workloads with `causeway workloads`, or \
+             revoke its identity"
         );
         return Err(ApiError::new(axum::http::StatusCode::NOT_FOUND, "workload-unknown", message));
     }
     Ok(keys.into_iter().map(RevokedSubject::Key).collect())
 }
 
-/// What a request to take back a revocation names.
+/// Query parameters of a request to remove a revocation.
 #[derive(Debug, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub(super) struct ReinstateQuery {
@@ -277,10 +314,13 @@ pub(super) async fn reinstate(
 ) -> Result<Json<Value>, ApiError> {
     let subject = match query.subject.strip_prefix("key:") {
         Some(_) => parse_field("subject", &query.subject)?,
-        None => RevokedSubject::Identity(parse_identity(&state.node.cluster().trust_domain, &query.subject)?),
+        None => RevokedSubject::Identity(parse_identity(
+            &state.node.cluster().trust_domain,
+            &query.subject,
+        )?),
     };
     propose_change(&state, &actor, Reinstate { subject: subject.clone() }).await?;
-    tracing::warn!(target: LOG_TARGET, %subject, by = actor.0, "a revocation is taken back");
+    tracing::warn!(target: LOG_TARGET, %subject, by = actor.0, "revocation removed");
     Ok(Json(json!({})))
 }
 
@@ -300,7 +340,7 @@ mod tests {
             assert!(parse_identity(&domain, bad).is_err(), "{bad}");
         }
         let told = parse_identity(&domain, "payments").unwrap_err().problem.message;
-        assert!(told.contains("write NAMESPACE/ACCOUNT") && told.contains(id), "{told}");
+        assert!(told.contains("expected NAMESPACE/ACCOUNT") && told.contains(id), "{told}");
     }
 
     #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -309,7 +349,9 @@ mod tests {
         let state = &fixture.state;
         let row = |workload: u64, keys: [u8; 2]| WorkloadRow {
             workload: WorkloadId(workload),
-            identity: format!("spiffe://{}/ns/shop/sa/a", state.node.cluster().trust_domain).parse().unwrap(),
+            identity: format!("spiffe://{}/ns/shop/sa/a", state.node.cluster().trust_domain)
+                .parse()
+                .unwrap(),
             services: Vec::new(),
             locality: state.node.locality().clone(),
             weight: 1,
@@ -320,13 +362,15 @@ mod tests {
             seq: 0,
             attached: true,
         };
-        // its control connections are with other gateways, and its probes come here; another one shares its oldest key
+        // its control connections are with other gateways, and its probes come here; another one
+        // shares its oldest key
         for row in [row(7, [2, 1]), row(8, [3, 1])] {
             let workload = row.workload;
             state.attach(row).unwrap();
             state.soft().presence.handle_detach(Instant::now(), workload);
         }
-        let asked = RevokeRequest { workload: Some(WorkloadId(7).to_string()), ..RevokeRequest::default() };
+        let asked =
+            RevokeRequest { workload: Some(WorkloadId(7).to_string()), ..RevokeRequest::default() };
         let answer = revoke(State(state.clone()), AuditActor("test".into()), JsonBody(asked)).await;
         let Json(made) = answer.unwrap_or_else(|error| panic!("{error:?}"));
         let known = list_revocations(State(state.clone())).await.0;
@@ -341,9 +385,12 @@ mod tests {
             tokio::time::sleep(Duration::from_millis(10)).await;
         }
         assert!(state.is_alive(WorkloadId(8)), "it has a key that is good");
-        let asked = RevokeRequest { workload: Some(WorkloadId(7).to_string()), ..RevokeRequest::default() };
+        let asked =
+            RevokeRequest { workload: Some(WorkloadId(7).to_string()), ..RevokeRequest::default() };
         let unknown_identity_warnings =
-            revoke(State(state.clone()), AuditActor("test".into()), JsonBody(asked)).await.unwrap_err();
+            revoke(State(state.clone()), AuditActor("test".into()), JsonBody(asked))
+                .await
+                .unwrap_err();
         assert_eq!(unknown_identity_warnings.problem.reason, "workload-unknown");
         fixture.stop().await;
     }

@@ -1,9 +1,7 @@
-//! `/v1/check`: what an experienced operator would look at first, with the likely cause and what to
-//! do.
+//! `/v1/check`: first-line diagnostics, each with a likely cause and a fix.
 //!
-//! Each thing that is looked at is a pure function from what was read to a [`CheckResult`], in a
-//! file for each topic; this one reads. What a gateway cannot know is said to be unknown, not to be
-//! fine.
+//! This file gathers the data. Each check is a pure function from that data to a [`CheckResult`],
+//! in one file per topic. What a gateway cannot determine is reported as unknown, not as fine.
 
 mod advertised_address;
 mod attestors;
@@ -39,9 +37,9 @@ use siblings::SiblingMode;
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::{Duration, Instant, SystemTime};
 
-/// How many imports are looked at for contradictions: with more the answer would take seconds.
+/// Maximum number of imports scanned for conflicts. More would take seconds.
 const MAX_IMPORTS_SCANNED: usize = 20_000;
-/// How many of them at a time, while others wait for the soft state.
+/// Imports scanned per hold of the soft state lock.
 const IMPORT_PAGE_SIZE: usize = 128;
 
 pub(super) async fn run(State(state): State<GatewayState>) -> Json<Vec<CheckResult>> {
@@ -66,7 +64,9 @@ pub(super) async fn run(State(state): State<GatewayState>) -> Json<Vec<CheckResu
     checks.extend(check_import_limits(&state));
     checks.push(check_names(&state).await);
     checks.extend([check_releases(&state), check_lost_sidecars(&state, now)]);
-    checks.extend(occupant.map(|occupant| advertised_address::check(state.node.cluster(), &occupant)));
+    checks.extend(
+        occupant.map(|occupant| advertised_address::check(state.node.cluster(), &occupant)),
+    );
     checks.extend(packet_drops::check(&state.forwarder.totals()));
     gateway_names::add_to_checks(&state.catalog(), &mut checks);
     Json(checks)
@@ -83,9 +83,11 @@ fn check_registry(
         facts.is_some_and(|facts| facts.role == GatewayRole::Gateway) && !catalog.is_draining(node)
     };
     let able = catalog.gateways().filter(|facts| able(facts.node)).count();
-    let (unresponsive, recover) = (unresponsive_members(state, &status, now), state.node.recover_command());
+    let (unresponsive, recover) =
+        (unresponsive_members(state, &status, now), state.node.recover_command());
     let lag = state.soft().lag.lag(now, status.applied);
-    let voters = registry::VoterHealth { unresponsive: &unresponsive, eligible: able, recover: &recover };
+    let voters =
+        registry::VoterHealth { unresponsive: &unresponsive, eligible: able, recover: &recover };
     vec![
         registry::check(&status, current, &voters),
         registry::replica(&status, lag),
@@ -93,7 +95,7 @@ fn check_registry(
     ]
 }
 
-/// For how long each of the registry's other members has been silent.
+/// How long each unresponsive registry member has been unresponsive.
 fn unresponsive_members(
     state: &GatewayState,
     status: &RegistryStatus,
@@ -113,24 +115,32 @@ fn check_certificates(state: &GatewayState) -> Vec<CheckResult> {
     };
     let own = certificates::gateway_svid(validity, SystemTime::now());
     let ca = state.ca();
-    vec![own, certificates::seal_key(state.node.role(), state.node.seal().is_some(), ca.as_ref().err())]
+    vec![
+        own,
+        certificates::seal_key(state.node.role(), state.node.seal().is_some(), ca.as_ref().err()),
+    ]
 }
 
 fn check_trust(state: &GatewayState, now: Instant) -> Vec<CheckResult> {
     let (catalog, wall_time) = (state.catalog(), SystemTime::now());
     let ca = catalog.cluster().map(|cluster| &cluster.ca);
-    // the step that is under way: the announcement, or the time after the new root began to sign
+    // Start of the current step: the announcement, or the activation of the new root.
     let since = ca.and_then(|ca| match &ca.staged {
         Some(staged) => Some(staged.at),
         None => (ca.roots.len() > 1).then_some(ca.activated_at),
     });
-    let rotation =
-        trust::rotation(&ca_rotation::rotation_blockers(state, &catalog, now), since, unix_secs(wall_time));
+    let rotation = trust::rotation(
+        &ca_rotation::rotation_blockers(state, &catalog, now),
+        since,
+        unix_secs(wall_time),
+    );
     let own = state.ca().ok().map(|ca| trust::root(None, ca.expires(), wall_time));
-    // of several roots of a linked cluster the newest is the one that matters
+    // If a linked cluster has several roots, only the newest matters.
     let theirs = catalog.links().filter_map(|link| {
-        let ends =
-            link.roots.iter().filter_map(|der| not_after(&[CertificateDer::from(der.as_slice())]).ok());
+        let ends = link
+            .roots
+            .iter()
+            .filter_map(|der| not_after(&[CertificateDer::from(der.as_slice())]).ok());
         Some(trust::root(Some(link.peer.name.as_str()), ends.max()?, wall_time))
     });
     let revocations = trust::revocations(catalog.revoked().len());
@@ -166,25 +176,37 @@ fn check_siblings(state: &GatewayState, now: Instant) -> Vec<CheckResult> {
     let recover = (!has_quorum).then_some(recover.as_str());
     let others = gateways.iter().filter(|facts| facts.node != own).map(|facts| {
         let path = paths.iter().find(|path| path.cluster.is_none() && path.node == facts.node);
-        let last = state.soft().siblings.get(now, facts.node).map(|(status, ago)| (ago, status.revision));
-        let last_status =
-            siblings::LastSiblingStatus { last, uptime: state.uptime(), newest: status.applied, recover };
-        let mode = if catalog.is_draining(facts.node) { SiblingMode::Drained } else { SiblingMode::Active };
+        let last =
+            state.soft().siblings.get(now, facts.node).map(|(status, ago)| (ago, status.revision));
+        let last_status = siblings::LastSiblingStatus {
+            last,
+            uptime: state.uptime(),
+            newest: status.applied,
+            recover,
+        };
+        let mode = if catalog.is_draining(facts.node) {
+            SiblingMode::Drained
+        } else {
+            SiblingMode::Active
+        };
         siblings::sibling(facts, path, &last_status, mode)
     });
     let local_time = unix_secs(SystemTime::now());
-    // without a quorum they can neither be taken into use again nor removed
-    let drained = gateways
-        .iter()
-        .filter(|facts| has_quorum && catalog.is_draining(facts.node))
-        .filter_map(|facts| siblings::drained(facts.node, drained_at(&catalog, facts.node), local_time));
+    // Without a quorum they can be neither undrained nor removed.
+    let drained =
+        gateways.iter().filter(|facts| has_quorum && catalog.is_draining(facts.node)).filter_map(
+            |facts| siblings::drained(facts.node, drained_at(&catalog, facts.node), local_time),
+        );
     others.chain(drained).collect()
 }
 
-/// When `node` was last drained, as far as the audit goes back.
+/// When `node` was last drained, if the audit log still has the entry.
 fn drained_at(catalog: &Catalog, node: NodeId) -> Option<u64> {
-    let command =
-        causeway_catalog::CommandBody::from(DrainGateway { node, draining: true, ready: BTreeSet::new() });
+    let command = causeway_catalog::CommandBody::from(DrainGateway {
+        node,
+        draining: true,
+        ready: BTreeSet::new(),
+    });
     let (name, subject) = (command.name(), command.subject());
     let drains = catalog.audit().filter(|entry| entry.refused.is_none() && entry.command == name);
     drains.filter(|entry| entry.subject == subject).map(|entry| entry.at).max()
@@ -200,7 +222,8 @@ fn check_links(gateway_state: &GatewayState) -> Vec<CheckResult> {
             (sessions, peer.imports.retained(None).count())
         });
         let (sessions, services) = known.unwrap_or_default();
-        let of_link: Vec<_> = paths.iter().filter(|path| path.cluster == Some(link.peer.id)).collect();
+        let of_link: Vec<_> =
+            paths.iter().filter(|path| path.cluster == Some(link.peer.id)).collect();
         let observed = link_paths::LinkObservation {
             cluster: &link.peer.name,
             state,
@@ -223,7 +246,8 @@ fn check_attestors(state: &GatewayState) -> Vec<CheckResult> {
     attestors::check(catalog.attestors_after(None).count(), &state.attestors.failing(&catalog))
 }
 
-/// Services with an enforced access policy that can be reached around it, as far as sidecars attached here know.
+/// Checks for enforced access policies that can be bypassed, as reported by the sidecars attached
+/// here.
 fn exposed(state: &GatewayState) -> CheckResult {
     let catalog = state.catalog();
     let is_closed = |service: &ServiceName| {
@@ -231,10 +255,12 @@ fn exposed(state: &GatewayState) -> CheckResult {
     };
     let soft = state.soft();
     let exposed = soft.exposed.all().filter(|(_, service)| is_closed(service));
-    policy_bypass::check(&exposed.map(|(workload, service)| (workload, service.clone())).collect::<Vec<_>>())
+    policy_bypass::check(
+        &exposed.map(|(workload, service)| (workload, service.clone())).collect::<Vec<_>>(),
+    )
 }
 
-/// Services of this cluster whose endpoints all take no requests.
+/// Checks for local services whose endpoints are all unavailable.
 fn check_services(state: &GatewayState) -> CheckResult {
     let soft = state.soft();
     let mut down = service_health::DownServices::default();
@@ -244,8 +270,10 @@ fn check_services(state: &GatewayState) -> CheckResult {
             continue;
         }
         down.add(|| {
-            let endpoints =
-                soft.presence.endpoints(name).filter_map(|row| Some((row, row.service(name)?.health)));
+            let endpoints = soft
+                .presence
+                .endpoints(name)
+                .filter_map(|row| Some((row, row.service(name)?.health)));
             let endpoints = endpoints.take(service_health::MAX_ENDPOINTS);
             let listed = endpoints.map(|(row, health)| service_health::DownEndpoint {
                 workload: row.workload,
@@ -258,8 +286,8 @@ fn check_services(state: &GatewayState) -> CheckResult {
     service_health::local(&down)
 }
 
-/// What is wrong with the services of linked clusters: offers that are left out because others define the service otherwise, and services
-/// whose endpoints all take no requests.
+/// Checks imported services for offers excluded by conflicting definitions, and for endpoints that
+/// are all unavailable.
 async fn check_imports(state: &GatewayState) -> Vec<CheckResult> {
     let catalog = state.catalog();
     let named = |id: ClusterId| match catalog.link_by_id(id) {
@@ -280,10 +308,17 @@ async fn check_imports(state: &GatewayState) -> Vec<CheckResult> {
             }
             for name in page.shared {
                 let lost = state.service(&name, state.operator_requester()).conflicts;
-                excluded.extend(lost.into_iter().filter(|lost| lost.cluster == cluster).map(|lost| {
-                    let (cluster, against) = (named(lost.cluster), named(lost.against));
-                    imports::ExcludedImport { service: lost.service, cluster, against, why: lost.reason }
-                }));
+                excluded.extend(lost.into_iter().filter(|lost| lost.cluster == cluster).map(
+                    |lost| {
+                        let (cluster, against) = (named(lost.cluster), named(lost.against));
+                        imports::ExcludedImport {
+                            service: lost.service,
+                            cluster,
+                            against,
+                            why: lost.reason,
+                        }
+                    },
+                ));
             }
             after = Some(page.last);
             tokio::task::yield_now().await;
@@ -292,17 +327,17 @@ async fn check_imports(state: &GatewayState) -> Vec<CheckResult> {
     vec![imports::definitions(&excluded, scanned, all), service_health::imported(&down)]
 }
 
-/// Some of a linked cluster's imports, in order of their names.
+/// One page of a linked cluster's imports, in name order.
 struct ImportPage {
     count: usize,
     last: ServiceName,
-    /// Those that somebody else has, too.
+    /// Services that another cluster also has.
     shared: Vec<ServiceName>,
-    /// Those with endpoints of which none takes requests, and how many endpoints each has.
+    /// Services that have endpoints but no healthy one, with their endpoint counts.
     down: Vec<(ServiceName, u32)>,
 }
 
-/// The imports of `cluster` that come `after`; nothing at the end.
+/// Returns the imports of `cluster` that follow `after`, or `None` at the end.
 fn import_page(
     state: &GatewayState,
     catalog: &Catalog,
@@ -324,27 +359,30 @@ fn import_page(
     Some(ImportPage { count, last, shared: shared.collect(), down })
 }
 
-/// Names in documents and revocations that nothing has.
+/// Checks documents and revocations for unknown names.
 async fn check_names(state: &GatewayState) -> CheckResult {
     let state = state.clone();
-    // it looks at every document
+    // This scans every document.
     let scanned = tokio::task::spawn_blocking(move || {
         let documents = super::resources::warnings(&state).into_iter();
         let documents = documents.map(|(kind, name, warning)| {
             (format!("{} {name}, {}", kind.to_lowercase(), warning.path), warning.message)
         });
         let revoked = super::certificate_authority::unknown_identity_warnings(&state).into_iter();
-        documents.chain(revoked.map(|warning| ("revocation".to_owned(), warning.message))).collect::<Vec<_>>()
+        documents
+            .chain(revoked.map(|warning| ("revocation".to_owned(), warning.message)))
+            .collect::<Vec<_>>()
     });
     unknown_names::check(&scanned.await.unwrap_or_default())
 }
 
-/// Linked clusters that offer more than is taken.
+/// Checks for linked clusters that exceed the import limit.
 fn check_import_limits(state: &GatewayState) -> Vec<CheckResult> {
     let catalog = state.catalog();
     let check = |link: &LinkRecord| {
         state.with_peer(link.peer.id, |peer| {
-            let (taken, most) = (peer.imports.retained(None).count(), peer.imports.rules().max_imports);
+            let (taken, most) =
+                (peer.imports.retained(None).count(), peer.imports.rules().max_imports);
             let over = peer.imports.is_over_cap();
             over.then(|| imports::over_limit(&link.peer.name, taken, most, peer.refused.over_cap))
         })?
@@ -352,12 +390,17 @@ fn check_import_limits(state: &GatewayState) -> Vec<CheckResult> {
     catalog.links().filter_map(check).collect()
 }
 
-/// Which pairs of this gateway and one of `cluster` reach each other.
-fn pair_statuses(state: &GatewayState, cluster: ClusterId) -> Vec<(GatewayId, GatewayId, PairConnectivity)> {
+/// Returns the path status between this gateway and each gateway of `cluster`.
+fn pair_statuses(
+    state: &GatewayState,
+    cluster: ClusterId,
+) -> Vec<(GatewayId, GatewayId, PairConnectivity)> {
     let own = GatewayId { cluster: state.node.cluster().id, node: state.node.id() };
-    let pairs = state.with_peer(cluster, |peer| peer.health.pairs(Instant::now())).unwrap_or_default();
-    let statuses =
-        pairs.into_iter().filter_map(|(node, pair)| Some((own, GatewayId { cluster, node }, pair.verdict?)));
+    let pairs =
+        state.with_peer(cluster, |peer| peer.health.pairs(Instant::now())).unwrap_or_default();
+    let statuses = pairs
+        .into_iter()
+        .filter_map(|(node, pair)| Some((own, GatewayId { cluster, node }, pair.verdict?)));
     statuses.collect()
 }
 
@@ -431,9 +474,14 @@ mod tests {
     async fn a_single_gateway_is_fine_but_for_what_it_lacks() {
         let gateway = Fixture::start().await;
         let found = checks(&gateway.state).await;
-        for name in
-            ["registry", "registry replica", "disk", "gateway certificate", "root rotation", "lost sidecars"]
-        {
+        for name in [
+            "registry",
+            "registry replica",
+            "disk",
+            "gateway certificate",
+            "root rotation",
+            "lost sidecars",
+        ] {
             assert_eq!(found[name].state, "ok", "{:?}", found[name]);
         }
         assert_eq!(found["registry voters"].state, "warning", "{:?}", found["registry voters"]);
@@ -446,20 +494,27 @@ mod tests {
         let gateway = Fixture::start().await;
         let state = &gateway.state;
         let identity = "spiffe://iad.mesh/ns/shop/sa/payments";
-        let killed = state.track_attachment(&identity.parse().unwrap(), WorkloadId(7), None).unwrap();
-        let ended = state.track_attachment(&identity.parse().unwrap(), WorkloadId(8), None).unwrap();
+        let killed =
+            state.track_attachment(&identity.parse().unwrap(), WorkloadId(7), None).unwrap();
+        let ended =
+            state.track_attachment(&identity.parse().unwrap(), WorkloadId(8), None).unwrap();
         state.attach(row(7, identity)).unwrap();
         state.attach(row(8, identity)).unwrap();
         state.deregister(WorkloadId(8));
         drop(ended);
         let deadline = Instant::now() + SOON;
-        while state.is_alive(WorkloadId(7)) || state.soft().lost.recent(Instant::now()).next().is_none() {
+        while state.is_alive(WorkloadId(7))
+            || state.soft().lost.recent(Instant::now()).next().is_none()
+        {
             assert!(Instant::now() < deadline, "its lease does not end");
             tokio::time::sleep(Duration::from_millis(20)).await;
         }
         drop(killed);
         let seen = checks(state).await["lost sidecars"].seen.clone();
-        assert!(seen.starts_with("1 in the last 10 minutes: workload 0000000000000007 of "), "{seen}");
+        assert!(
+            seen.starts_with("1 in the last 10 minutes: workload 0000000000000007 of "),
+            "{seen}"
+        );
         gateway.stop().await;
     }
 }

@@ -1,7 +1,8 @@
-//! `/v1/credentials`: who may use the admin API. Each person has a credential with a role and an end; gateways write a shared one into the
-//! contexts of their hosts, which can be replaced.
+//! `/v1/credentials`: credentials for the admin API. Each named credential has a role and an
+//! expiry. Gateways also write a shared, replaceable credential into the contexts on their hosts.
 //!
-//! In the registry a credential is a token that nobody joins with ([`TokenKind::Operator`]). `admin/authorize.rs` checks what requests show.
+//! The registry stores a credential as a token that cannot be used to join
+//! ([`TokenKind::Operator`]). `admin/authorize.rs` verifies credentials.
 
 use super::api::{CreateCredentialRequest, CreatedCredential, CredentialInfo};
 use super::authorize::{AdminPrincipal, format_credential, secret_hash};
@@ -13,15 +14,17 @@ use crate::state::GatewayState;
 use axum::extract::State;
 use axum::http::StatusCode;
 use axum::{Extension, Json};
-use causeway_catalog::{Catalog, CreateToken, OperatorRole, RevokeToken, TokenId, TokenKind, TokenRecord};
+use causeway_catalog::{
+    Catalog, CreateToken, OperatorRole, RevokeToken, TokenId, TokenKind, TokenRecord,
+};
 use causeway_model::Label;
 use serde_json::{Value, json};
 
-/// What the shared credential is called.
+/// Name of the shared credential.
 pub(super) const SHARED_NAME: &str = "gateways";
-/// How long a credential is good unless the request says otherwise, in seconds: 90 days.
+/// Default credential lifetime: 90 days.
 const DEFAULT_TTL_SECS: u64 = 90 * 24 * 3600;
-/// The longest life of one, in seconds: a year.
+/// Maximum credential lifetime: one year.
 const MAX_TTL_SECS: u64 = 366 * 24 * 3600;
 
 pub(super) async fn list(State(state): State<GatewayState>) -> Json<Vec<CredentialInfo>> {
@@ -64,8 +67,11 @@ pub(super) async fn create(
     let role: OperatorRole = parse_field("role", &request.role)?;
     let ttl = seconds("ttl_seconds", request.ttl_seconds, DEFAULT_TTL_SECS, MAX_TTL_SECS)?;
     let now = causeway_runtime::clock::unix_now();
-    if name.as_str() == SHARED_NAME || valid_credentials(&state.catalog(), &name, now).next().is_some() {
-        let message = format!("{name} has a credential: revoke it first, or give the new one another name");
+    if name.as_str() == SHARED_NAME
+        || valid_credentials(&state.catalog(), &name, now).next().is_some()
+    {
+        let message =
+            format!("{name} already has a credential: revoke it first, or choose another name");
         return Err(ApiError::from_reason("credential-exists", message));
     }
     let (id, secret): (TokenId, [u8; 32]) = (rand::random::<[u8; 8]>().into(), rand::random());
@@ -73,11 +79,15 @@ pub(super) async fn create(
     let kind = TokenKind::Operator { name: name.clone(), role };
     let verifier = secret_hash(&secret).into();
     propose_change(&state, &actor, CreateToken { id, verifier, kind, uses: 1, expires_at }).await?;
-    tracing::warn!(%name, %role, by = actor.0, "a credential for the admin API was created");
-    Ok(Json(CreatedCredential { id: id.to_string(), credential: format_credential(id, &secret), expires_at }))
+    tracing::warn!(%name, %role, by = actor.0, "admin API credential created");
+    Ok(Json(CreatedCredential {
+        id: id.to_string(),
+        credential: format_credential(id, &secret),
+        expires_at,
+    }))
 }
 
-/// The credentials of that name that can be used.
+/// Returns the valid credentials with this name.
 fn valid_credentials<'c>(
     catalog: &'c Catalog,
     name: &Label,
@@ -99,12 +109,13 @@ pub(super) async fn revoke(
     if name.as_str() == SHARED_NAME {
         return replace_shared(&state, &actor, &operator).await;
     }
-    let ids: Vec<TokenId> = valid_credentials(&state.catalog(), &name, causeway_runtime::clock::unix_now())
-        .map(|token| token.id)
-        .collect();
+    let ids: Vec<TokenId> =
+        valid_credentials(&state.catalog(), &name, causeway_runtime::clock::unix_now())
+            .map(|token| token.id)
+            .collect();
     if ids.is_empty() {
         let message = format!(
-            "there is no valid credential for {:?}: `causeway credential list` shows whose there are",
+            "there is no valid credential for {:?}: see `causeway credential list`",
             name.as_str()
         );
         let error = ApiError::new(StatusCode::NOT_FOUND, "credential-unknown", message);
@@ -113,31 +124,34 @@ pub(super) async fn revoke(
     for id in ids {
         propose_change(&state, &actor, RevokeToken { id }).await?;
     }
-    tracing::warn!(%name, by = actor.0, "a credential for the admin API was revoked");
+    tracing::warn!(%name, by = actor.0, "admin API credential revoked");
     Ok(Json(json!({})))
 }
 
-/// Makes the shared credential worthless. Gateways write the next one into the contexts on their hosts, so nobody is locked out for good.
+/// Replaces the shared credential. Gateways write the new one into the contexts on their hosts, so
+/// nobody is locked out permanently.
 async fn replace_shared(
     state: &GatewayState,
     actor: &AuditActor,
     operator: &AdminPrincipal,
 ) -> Result<Json<Value>, ApiError> {
     if operator.is_shared {
-        let message = "this request shows that credential itself: make one of your own with `causeway credential create NAME --role admin`, and \
-                       use that (--credential FILE)";
+        let message = "this request uses the credential it would revoke: create your own with \
+            `causeway credential create NAME --role admin` and use that (--credential FILE)";
         return Err(ApiError::from_reason("credential-in-use", message));
     }
-    let kind = TokenKind::Operator { name: parse_field("name", SHARED_NAME)?, role: OperatorRole::Admin };
-    // its id is what the next credential is derived from; the verifier proves nothing
+    let kind =
+        TokenKind::Operator { name: parse_field("name", SHARED_NAME)?, role: OperatorRole::Admin };
+    // The next credential is derived from the ID. The verifier is random and matches no secret.
     let id: TokenId = rand::random::<[u8; 8]>().into();
     let verifier = rand::random::<[u8; 32]>().into();
-    propose_change(state, actor, CreateToken { id, verifier, kind, uses: 1, expires_at: u64::MAX }).await?;
-    tracing::warn!(by = actor.0, "the shared credential for the admin API was replaced");
+    propose_change(state, actor, CreateToken { id, verifier, kind, uses: 1, expires_at: u64::MAX })
+        .await?;
+    tracing::warn!(by = actor.0, "shared admin API credential replaced");
     Ok(Json(json!({})))
 }
 
-/// What the shared credential is derived from, if it was ever replaced.
+/// Returns the token from which the shared credential is derived, if it was ever replaced.
 pub(super) fn shared_token(catalog: &Catalog) -> Option<&TokenRecord> {
     let replaced = catalog.tokens().filter(|token| {
         matches!(&token.kind, TokenKind::Operator { name, .. } if name.as_str() == SHARED_NAME)

@@ -1,4 +1,4 @@
-//! `/v1/descriptions`: what platforms say of exported services.
+//! `/v1/descriptions`: platform descriptions of exported services.
 
 use super::api::{DescriptionsRequest, PeerDescriptions};
 use super::error::ApiError;
@@ -18,8 +18,10 @@ pub(super) async fn replace(
     for (name, description) in request.services {
         let text = description.to_string();
         if text.len() > MAX_DESCRIPTION {
-            let message =
-                format!("what is said of {name} has {} bytes, at most {MAX_DESCRIPTION}", text.len());
+            let message = format!(
+                "the description of {name} is {} bytes; the limit is {MAX_DESCRIPTION}",
+                text.len()
+            );
             return Err(ApiError::invalid("services", message));
         }
         texts.insert(parse_field("service", &name)?, text.into());
@@ -35,7 +37,7 @@ pub(super) async fn show(State(state): State<GatewayState>) -> Json<PeerDescript
     let soft = state.soft();
     let of = |link: &causeway_catalog::LinkRecord| {
         let texts = soft.descriptions.for_cluster(link.peer.id)?;
-        // what another cluster says may be anything
+        // Another cluster may send invalid JSON.
         let services = texts
             .iter()
             .filter_map(|(name, text)| Some((name.to_string(), serde_json::from_str(text).ok()?)));

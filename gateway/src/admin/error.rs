@@ -1,7 +1,7 @@
-//! What a request that failed is answered: a status and a [`ApiProblem`].
+//! Error responses: an HTTP status and an [`ApiProblem`].
 //!
-//! The words (`reason`) are those of whoever refused; this file only says which HTTP status goes
-//! with which of them.
+//! The `reason` codes come from the component that refused the request. This file maps them to HTTP
+//! statuses.
 
 use super::api::ApiProblem;
 use super::name_check::NameKind;
@@ -15,17 +15,16 @@ use causeway_store::ProposeError;
 use causeway_wire::join_token::TokenError;
 use std::fmt::Display;
 
-/// Why a request failed.
+/// An error response of the admin API.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct ApiError {
     pub(crate) status: StatusCode,
     pub(crate) problem: ApiProblem,
-    /// The name that nothing has, if that is why.
+    /// The unknown name that caused the error, if any.
     unknown_name: Option<(NameKind, String)>,
 }
 
-/// An answer whose [`ApiProblem`] is that a name is unknown: the closest match is still to be
-/// added.
+/// Response extension for an unknown-name error, so that middleware can add the closest match.
 #[derive(Clone, Debug)]
 pub(super) struct UnknownNameError {
     pub(super) error: ApiError,
@@ -39,23 +38,23 @@ impl ApiError {
         Self { status, problem, unknown_name: None }
     }
 
-    /// A part of the request is not what it must be.
+    /// A 400 response for an invalid request field.
     pub(super) fn invalid(field: &str, cause: impl Display) -> Self {
         Self::new(StatusCode::BAD_REQUEST, "invalid-request", format!("{field}: {cause}"))
     }
 
-    /// The same because nothing has the name `name`.
+    /// Marks the error as caused by the unknown name `name`.
     pub(super) fn with_unknown_name(self, kind: NameKind, name: &str) -> Self {
         Self { unknown_name: Some((kind, name.to_owned())), ..self }
     }
 
-    /// A failure whose word decides the status.
+    /// An error whose status is derived from `reason`.
     pub(super) fn from_reason(reason: &str, message: impl Display) -> Self {
         Self::new(status_for_reason(reason), reason, message.to_string())
     }
 }
 
-/// The status that goes with a word. What no list names contradicts the state that the registry is in.
+/// Maps a reason code to a status. Unlisted codes are conflicts with the registry's state.
 fn status_for_reason(reason: &str) -> StatusCode {
     match reason {
         "root-unknown"
@@ -102,7 +101,7 @@ impl From<ProposeError> for ApiError {
     }
 }
 
-/// The name that `refusal` says nothing has.
+/// Returns the unknown name that caused `refusal`, if any.
 fn unknown_name(refusal: &Refusal) -> Option<(NameKind, String)> {
     match refusal {
         Refusal::ServiceUnknown { service } => Some((NameKind::Service, service.to_string())),
@@ -161,7 +160,10 @@ mod tests {
             let status = status_for_reason(reason);
             let expected = match *reason {
                 "not-initialised" => 503,
-                "invalid-value" | "identity-foreign" | "identity-not-a-workload" | "export-to-self" => 400,
+                "invalid-value"
+                | "identity-foreign"
+                | "identity-not-a-workload"
+                | "export-to-self" => 400,
                 "not-exported" | "not-revoked" => 404,
                 reason if reason.ends_with("-unknown") => 404,
                 _ => 409,
@@ -174,10 +176,19 @@ mod tests {
     fn without_a_quorum_the_answer_says_so() {
         let error = ApiError::from(ProposeError::NoLeader { answering: 1, voters: 3 });
         assert_eq!((error.status.as_u16(), error.problem.reason.as_str()), (503, "no-quorum"));
-        assert!(error.problem.message.contains("1 of 3 voters answer"), "{}", error.problem.message);
-        let unknown_name = ApiError::from(ProposeError::Timeout { cause: "it took too long".into() });
-        assert_eq!((unknown_name.status.as_u16(), unknown_name.problem.reason.as_str()), (504, "timeout"));
-        let refused = ProposeError::Refused(Refusal::LinkUnknown { cluster: "phx".parse().unwrap() });
+        assert!(
+            error.problem.message.contains("1 of 3 voters respond"),
+            "{}",
+            error.problem.message
+        );
+        let unknown_name =
+            ApiError::from(ProposeError::Timeout { cause: "it took too long".into() });
+        assert_eq!(
+            (unknown_name.status.as_u16(), unknown_name.problem.reason.as_str()),
+            (504, "timeout")
+        );
+        let refused =
+            ProposeError::Refused(Refusal::LinkUnknown { cluster: "phx".parse().unwrap() });
         assert_eq!(ApiError::from(refused).status, StatusCode::NOT_FOUND);
     }
 

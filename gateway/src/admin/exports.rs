@@ -1,8 +1,10 @@
-//! `/v1/exports`: what is offered to linked clusters.
+//! `/v1/exports`: services offered to linked clusters.
 
 use super::api::{ExportInfo, ExportRequest};
 use super::error::ApiError;
-use super::extract::{AuditActor, JsonBody, PathParam, QueryParams, parse_field, parse_optional_field};
+use super::extract::{
+    AuditActor, JsonBody, PathParam, QueryParams, parse_field, parse_optional_field,
+};
 use super::name_check::{NameChecker, NameKind};
 use super::propose_change;
 use crate::state::GatewayState;
@@ -14,17 +16,17 @@ use serde::Deserialize;
 use serde_json::{Value, json};
 use std::collections::BTreeSet;
 
-/// What stands for every linked cluster.
+/// Wildcard for every linked cluster.
 const ALL_CLUSTERS: &str = "*";
 
-/// From whom an export is taken back; from everybody unless given.
+/// The cluster to withdraw an export from. Defaults to all.
 #[derive(Default, Deserialize)]
 #[serde(default, deny_unknown_fields)]
 pub(super) struct UnexportQuery {
     from: Option<String>,
 }
 
-/// How new the answer must be.
+/// Whether the response must reflect all committed changes.
 #[derive(Default, Deserialize)]
 #[serde(default, deny_unknown_fields)]
 pub(super) struct ConsistencyQuery {
@@ -45,15 +47,17 @@ pub(super) async fn put(
     PathParam(service): PathParam,
     JsonBody(request): JsonBody<ExportRequest>,
 ) -> Result<Json<ExportInfo>, ApiError> {
-    let command = export_command(&service, &request, ServiceHandle(rand::random_range(1..=u64::MAX)))?;
+    let command =
+        export_command(&service, &request, ServiceHandle(rand::random_range(1..=u64::MAX)))?;
     let (service, to) = (command.service.clone(), command.to.clone());
     let proposed = propose_change(&state, &actor, command).await?;
     tracing::info!(%service, %to, by = actor.0, "service exported");
     let CommandOutcome::Exported { handle, unlinked } = proposed.outcome else {
-        return Err(ApiError::from_reason("internal", "the registry answered an export with something else"));
+        return Err(ApiError::from_reason("internal", "unexpected registry response to an export"));
     };
     let catalog = state.catalog();
-    // the clusters of earlier exports count, too; a replica that lags shows only those that were just named
+    // The result includes clusters from earlier exports. A lagging replica falls back to those in
+    // this request.
     let export = catalog.export_of(&service).filter(|export| export.handle == handle);
     let export = export.map_or_else(
         || ExportInfo {
@@ -65,10 +69,11 @@ pub(super) async fn put(
         },
         |export| export_to_api(&catalog, export),
     );
-    let effect = "the service is offered to it once it is linked";
+    let effect = "the service will be offered once that cluster is linked";
     let known = NameChecker::new(&state);
-    let warnings =
-        unlinked.iter().filter_map(|name| known.check(NameKind::Cluster, "to", name.as_str(), effect));
+    let warnings = unlinked
+        .iter()
+        .filter_map(|name| known.check(NameKind::Cluster, "to", name.as_str(), effect));
     Ok(Json(ExportInfo { warnings: warnings.collect(), ..export }))
 }
 
@@ -81,15 +86,21 @@ pub(super) async fn delete(
     let service: ServiceName = parse_field("service", &service)?;
     let from: Option<ClusterName> = parse_optional_field("from", query.from.as_deref())?;
     let from = from.map(|cluster| BTreeSet::from([cluster]));
-    propose_change(&state, &actor, Unexport { service: service.clone(), from }).await.map_err(|error| {
-        // where the service is exported it is the cluster that is wrong
-        let known = state.catalog().export_of(&service).is_some();
-        match query.from.as_deref().filter(|_| known && error.problem.reason == "not-exported") {
-            Some(cluster) => error.with_unknown_name(NameKind::Cluster, cluster),
-            None => error,
-        }
-    })?;
-    tracing::info!(%service, from = query.from.as_deref().unwrap_or(ALL_CLUSTERS), by = actor.0, "export taken back");
+    propose_change(&state, &actor, Unexport { service: service.clone(), from }).await.map_err(
+        |error| {
+            // If the service is exported, the wrong name is the cluster's.
+            let known = state.catalog().export_of(&service).is_some();
+            match query.from.as_deref().filter(|_| known && error.problem.reason == "not-exported")
+            {
+                Some(cluster) => error.with_unknown_name(NameKind::Cluster, cluster),
+                None => error,
+            }
+        },
+    )?;
+    tracing::info!(
+        %service, from = query.from.as_deref().unwrap_or(ALL_CLUSTERS), by = actor.0,
+        "export removed"
+    );
     Ok(Json(json!({})))
 }
 
@@ -104,12 +115,13 @@ fn export_command(
         Some([]) => {
             return Err(ApiError::invalid(
                 "to",
-                "it names nobody: name clusters, or leave it out for every linked one",
+                "the list is empty: name clusters, or omit it to export to every linked cluster",
             ));
         }
         Some([all]) if all == ALL_CLUSTERS => causeway_catalog::ExportTo::All,
         Some(named) => {
-            let named: Result<_, ApiError> = named.iter().map(|name| parse_field("to", name)).collect();
+            let named: Result<_, ApiError> =
+                named.iter().map(|name| parse_field("to", name)).collect();
             causeway_catalog::ExportTo::Clusters(named?)
         }
     };
@@ -132,7 +144,7 @@ fn export_to_api(catalog: &Catalog, export: &ExportRecord) -> ExportInfo {
     }
 }
 
-/// The clusters that `to` names; `*` stands for every linked one.
+/// Returns the cluster names in `to`; `*` means every linked cluster.
 pub(super) fn target_clusters(to: &causeway_catalog::ExportTo) -> Vec<String> {
     match to {
         causeway_catalog::ExportTo::All => vec![ALL_CLUSTERS.to_owned()],
@@ -149,7 +161,8 @@ mod tests {
     use super::*;
 
     fn asked(to: Option<&[&str]>) -> Result<Vec<String>, ApiError> {
-        let to = to.map(|cluster_names| cluster_names.iter().map(|name| (*name).to_owned()).collect());
+        let to =
+            to.map(|cluster_names| cluster_names.iter().map(|name| (*name).to_owned()).collect());
         export_command("payments.shop", &ExportRequest { to }, ServiceHandle(5))
             .map(|command| target_clusters(&command.to))
     }
@@ -167,7 +180,8 @@ mod tests {
             let problem = asked(Some(to)).unwrap_err().problem;
             assert!(problem.message.starts_with("to: "), "{}", problem.message);
         }
-        let error = export_command("payments", &ExportRequest::default(), ServiceHandle(5)).unwrap_err();
+        let error =
+            export_command("payments", &ExportRequest::default(), ServiceHandle(5)).unwrap_err();
         assert_eq!(error.status.as_u16(), 400);
         assert!(error.problem.message.starts_with("service: "), "{}", error.problem.message);
     }

@@ -1,4 +1,4 @@
-//! The parts of a request, each refused with a [`super::api::ApiProblem`] that names what is wrong.
+//! Request extractors that reject bad input with a descriptive [`super::api::ApiProblem`].
 
 use super::authorize::AdminPrincipal;
 use super::credentials::SHARED_NAME;
@@ -14,7 +14,7 @@ use std::fmt::Display;
 use std::net::SocketAddr;
 use std::str::FromStr;
 
-/// The body, as JSON, whatever its content type says.
+/// The body, parsed as JSON regardless of its content type.
 pub(super) struct JsonBody<T>(pub(super) T);
 
 impl<T: DeserializeOwned, S: Send + Sync> FromRequest<S> for JsonBody<T> {
@@ -22,15 +22,17 @@ impl<T: DeserializeOwned, S: Send + Sync> FromRequest<S> for JsonBody<T> {
 
     async fn from_request(request: Request, state: &S) -> Result<Self, ApiError> {
         let bytes =
-            Bytes::from_request(request, state).await.map_err(|rejection| match rejection.status() {
-                StatusCode::PAYLOAD_TOO_LARGE => {
-                    let message = format!(
-                        "the body has more than {} bytes, which no request needs",
-                        super::MAX_BODY_BYTES
-                    );
-                    ApiError::new(StatusCode::PAYLOAD_TOO_LARGE, "too-large", message)
+            Bytes::from_request(request, state).await.map_err(|rejection| {
+                match rejection.status() {
+                    StatusCode::PAYLOAD_TOO_LARGE => {
+                        let message = format!(
+                            "the body exceeds the limit of {} bytes",
+                            super::MAX_BODY_BYTES
+                        );
+                        ApiError::new(StatusCode::PAYLOAD_TOO_LARGE, "too-large", message)
+                    }
+                    _ => ApiError::invalid("body", rejection.body_text()),
                 }
-                _ => ApiError::invalid("body", rejection.body_text()),
             })?;
         match Json::<T>::from_bytes(&bytes) {
             Ok(Json(body)) => Ok(Self(body)),
@@ -39,7 +41,7 @@ impl<T: DeserializeOwned, S: Send + Sync> FromRequest<S> for JsonBody<T> {
     }
 }
 
-/// The query.
+/// The parsed query string.
 pub(super) struct QueryParams<T>(pub(super) T);
 
 impl<T: DeserializeOwned, S: Send + Sync> FromRequestParts<S> for QueryParams<T> {
@@ -53,7 +55,7 @@ impl<T: DeserializeOwned, S: Send + Sync> FromRequestParts<S> for QueryParams<T>
     }
 }
 
-/// The variable part of the path.
+/// The path parameter.
 pub(super) struct PathParam(pub(super) String);
 
 impl<S: Send + Sync> FromRequestParts<S> for PathParam {
@@ -67,7 +69,7 @@ impl<S: Send + Sync> FromRequestParts<S> for PathParam {
     }
 }
 
-/// Who asks, for the audit.
+/// The client's name and address, for the audit log.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct AuditActor(pub(super) String);
 
@@ -75,30 +77,35 @@ impl<S: Send + Sync> FromRequestParts<S> for AuditActor {
     type Rejection = Infallible;
 
     async fn from_request_parts(parts: &mut Parts, _: &S) -> Result<Self, Infallible> {
-        let name = parts.extensions.get::<AdminPrincipal>().map_or(SHARED_NAME, |operator| &operator.name);
+        let name =
+            parts.extensions.get::<AdminPrincipal>().map_or(SHARED_NAME, |operator| &operator.name);
         let from = parts.extensions.get::<ConnectInfo<SocketAddr>>();
-        Ok(Self(
-            from.map_or_else(|| name.to_owned(), |from| format!("{name} at {}", from.0.ip().to_canonical())),
-        ))
+        Ok(Self(from.map_or_else(
+            || name.to_owned(),
+            |from| format!("{name} at {}", from.0.ip().to_canonical()),
+        )))
     }
 }
 
-/// What axum says before the cause is about its own types.
+/// Strips axum's prefix, which only describes its own types.
 fn cause(text: &str) -> String {
     simplify_type_names(text.split_once(": ").map_or(text, |(_, cause)| cause))
 }
 
-/// An error of serde with words in place of Rust's names of types.
+/// Replaces Rust type names in a serde error with plain words.
 pub(super) fn simplify_type_names(error: &str) -> String {
     const WORDS: [(&[&str], &str); 5] = [
-        (&["u8", "u16", "u32", "u64", "usize", "i8", "i16", "i32", "i64", "isize"], "a whole number"),
+        (
+            &["u8", "u16", "u32", "u64", "usize", "i8", "i16", "i32", "i64", "isize"],
+            "a whole number",
+        ),
         (&["f32", "f64"], "a number"),
         (&["a sequence"], "a list"),
         (&["a map"], "a mapping"),
         (&["a string", "a borrowed string"], "text"),
     ];
     let Some((before, expected)) = error.rsplit_once("expected ") else { return error.to_owned() };
-    // the rest of the sentence may say where it is
+    // The message may end with a position.
     let (of_type, rest) = expected
         .split_once(" at line")
         .map_or((expected, ""), |(of_type, _)| (of_type, &expected[of_type.len()..]));
@@ -110,12 +117,15 @@ pub(super) fn simplify_type_names(error: &str) -> String {
     }
 }
 
-/// The value of `field`.
-pub(super) fn parse_field<T: FromStr<Err: Display>>(field: &str, text: &str) -> Result<T, ApiError> {
+/// Parses the value of `field`.
+pub(super) fn parse_field<T: FromStr<Err: Display>>(
+    field: &str,
+    text: &str,
+) -> Result<T, ApiError> {
     text.parse().map_err(|error| ApiError::invalid(field, error))
 }
 
-/// The value of `field`, if it was given.
+/// Parses the value of `field`, if present.
 pub(super) fn parse_optional_field<T: FromStr<Err: Display>>(
     field: &str,
     text: Option<&str>,
@@ -123,13 +133,19 @@ pub(super) fn parse_optional_field<T: FromStr<Err: Display>>(
     text.map(|text| parse_field(field, text)).transpose()
 }
 
-/// A time in seconds, `default` unless given.
-pub(super) fn seconds(field: &str, given: Option<u64>, default: u64, max: u64) -> Result<u64, ApiError> {
+/// Validates a duration in seconds, using `default` if it is absent.
+pub(super) fn seconds(
+    field: &str,
+    given: Option<u64>,
+    default: u64,
+    max: u64,
+) -> Result<u64, ApiError> {
     match given.unwrap_or(default) {
         seconds if (1..=max).contains(&seconds) => Ok(seconds),
-        seconds => {
-            Err(ApiError::invalid(field, format!("{seconds} s is out of bounds: give 1 to {max} seconds")))
-        }
+        seconds => Err(ApiError::invalid(
+            field,
+            format!("{seconds} s is out of range: expected 1 to {max} seconds"),
+        )),
     }
 }
 

@@ -1,4 +1,4 @@
-//! How a check says what it found, whoever makes it.
+//! Constructors and formatting helpers for check results.
 
 use super::api::CheckResult;
 use crate::disk::DiskSpace;
@@ -6,17 +6,17 @@ use std::fmt::Display;
 use std::path::Path;
 use std::time::Duration;
 
-/// Below this much free space, or a twentieth of all, a disk nears its end.
+/// Free space below this, or below 5% of the disk, is a warning.
 const LOW_SPACE_BYTES: u64 = 256 << 20;
-/// Below this much the registry may not take its next snapshot.
+/// Below this, the registry may fail to write its next snapshot.
 const CRITICAL_SPACE_BYTES: u64 = 32 << 20;
 
-/// All is well.
+/// A passed check.
 pub(crate) fn ok(name: impl Into<String>, seen: impl Into<String>) -> CheckResult {
     CheckResult { name: name.into(), state: "ok".into(), seen: seen.into(), cause: None, fix: None }
 }
 
-/// It works, but not as it should.
+/// A check that found degraded operation.
 pub(crate) fn warning(
     name: impl Into<String>,
     seen: impl Into<String>,
@@ -32,7 +32,7 @@ pub(crate) fn warning(
     }
 }
 
-/// It does not work.
+/// A failed check.
 pub(crate) fn failed(
     name: impl Into<String>,
     seen: impl Into<String>,
@@ -42,7 +42,7 @@ pub(crate) fn failed(
     CheckResult { state: "failed".into(), ..warning(name, seen, cause, fix) }
 }
 
-/// The first `most` of `names`, and how many more there are.
+/// Joins the first `limit` names and appends the number of omitted ones.
 pub(crate) fn join_limited<S: AsRef<str>>(
     names: impl IntoIterator<Item = S>,
     limit: usize,
@@ -60,13 +60,13 @@ pub(crate) fn join_limited<S: AsRef<str>>(
     }
 }
 
-/// A number of things: `1 voter`, `2 voters`.
+/// Formats a count with its noun: `1 voter`, `2 voters`.
 pub fn pluralize<N: Copy + Display + PartialEq + From<u8>>(count: N, one: &str) -> String {
     let end = if count == N::from(1) { "" } else { "s" };
     format!("{count} {one}{end}")
 }
 
-/// A duration in its largest unit of which there are two.
+/// Formats a duration in the largest unit that fits at least twice.
 pub(crate) fn format_rough_duration(duration: Duration) -> String {
     let seconds = duration.as_secs();
     for (unit, size) in [("days", 86_400), ("hours", 3_600), ("minutes", 60)] {
@@ -77,20 +77,25 @@ pub(crate) fn format_rough_duration(duration: Duration) -> String {
     format!("{seconds} s")
 }
 
-/// The room that is left on the disk of `dir`.
+/// Checks the free space on the disk that holds `dir`.
 pub(crate) fn disk_space(dir: &Path, available: DiskSpace) -> CheckResult {
     const NAME: &str = "disk space";
-    let seen =
-        format!("{} MiB of {} MiB free at {}", available.free >> 20, available.total >> 20, dir.display());
-    let fix = "free space on that file system, or make it larger: `du -x` shows what fills it; the registry itself takes a few times the \
-               size of a backup";
+    let seen = format!(
+        "{} MiB of {} MiB free at {}",
+        available.free >> 20,
+        available.total >> 20,
+        dir.display()
+    );
+    let fix = "free up space or enlarge the file system; `du -x` shows what fills it; the registry \
+        itself needs a few times the size of a backup";
     if available.free < CRITICAL_SPACE_BYTES {
-        let cause = "the disk is full, or nearly so: a gateway whose registry cannot write stops taking part, and ends";
+        let cause =
+            "the disk is full or almost full: a gateway exits when its registry cannot write";
         return failed(NAME, seen, cause, fix);
     }
     if available.free < LOW_SPACE_BYTES || available.free < available.total / 20 {
-        let cause =
-            "the disk is nearly full: when it is, this gateway stops taking part in the registry, and ends";
+        let cause = "the disk is nearly full: once it is full, this gateway stops participating in \
+            the registry and exits";
         return warning(NAME, seen, cause, fix);
     }
     ok(NAME, seen)
@@ -102,9 +107,13 @@ mod tests {
 
     #[test]
     fn durations_are_spelled_in_a_unit_that_fits() {
-        for (seconds, text) in
-            [(0, "0 s"), (119, "119 s"), (120, "2 minutes"), (7_200, "2 hours"), (200_000, "2 days")]
-        {
+        for (seconds, text) in [
+            (0, "0 s"),
+            (119, "119 s"),
+            (120, "2 minutes"),
+            (7_200, "2 hours"),
+            (200_000, "2 days"),
+        ] {
             assert_eq!(format_rough_duration(Duration::from_secs(seconds)), text);
         }
     }
@@ -130,7 +139,11 @@ mod tests {
     #[test]
     fn a_disk_that_fills_up_is_told_of_in_time() {
         let state = |free_mib: u64, total_mib: u64| {
-            disk_space(Path::new("/data"), DiskSpace { free: free_mib << 20, total: total_mib << 20 }).state
+            disk_space(
+                Path::new("/data"),
+                DiskSpace { free: free_mib << 20, total: total_mib << 20 },
+            )
+            .state
         };
         assert_eq!(state(10_000, 100_000), "ok");
         assert_eq!(state(4_999, 100_000), "warning", "less than a twentieth");

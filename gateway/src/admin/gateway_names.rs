@@ -1,9 +1,9 @@
-//! Gateways in texts for people: by name, with the node id beside it.
+//! Adds gateway display names next to the node IDs in check results.
 
 use super::api::CheckResult;
 use causeway_catalog::Catalog;
 
-/// `text` with the name of each gateway of the cluster before its node id.
+/// Rewrites each `gateway NODE` in `text` as `gateway NAME (NODE)`.
 fn with_gateway_names(catalog: &Catalog, mut text: String) -> String {
     for facts in catalog.gateways() {
         let node = facts.node;
@@ -14,10 +14,13 @@ fn with_gateway_names(catalog: &Catalog, mut text: String) -> String {
     text
 }
 
-/// Calls the gateways in what was checked by their names. What to do keeps the node ids alone: names need not be unique.
+/// Adds gateway names to `checks`. Suggested fixes keep bare node IDs, because names need not be
+/// unique.
 pub(super) fn add_to_checks(catalog: &Catalog, checks: &mut [CheckResult]) {
     for check in checks {
-        for text in [Some(&mut check.name), Some(&mut check.seen), check.cause.as_mut()].into_iter().flatten()
+        for text in [Some(&mut check.name), Some(&mut check.seen), check.cause.as_mut()]
+            .into_iter()
+            .flatten()
         {
             *text = with_gateway_names(catalog, std::mem::take(text));
         }
@@ -40,14 +43,14 @@ mod tests {
         let mut checks = [CheckResult {
             name: format!("gateway {node}"),
             state: "failed".into(),
-            seen: format!("no word from gateway {node} for 3 s"),
+            seen: format!("no status report from gateway {node} for 3 s"),
             cause: None,
             fix: Some(format!("`causeway gateways remove {node}`")),
         }];
         add_to_checks(&fixture.state.catalog(), &mut checks);
         let [check] = checks;
         assert_eq!(check.name, format!("gateway iad-1 ({node})"));
-        assert_eq!(check.seen, format!("no word from gateway iad-1 ({node}) for 3 s"));
+        assert_eq!(check.seen, format!("no status report from gateway iad-1 ({node}) for 3 s"));
         assert_eq!(check.fix.unwrap(), format!("`causeway gateways remove {node}`"));
     }
 }

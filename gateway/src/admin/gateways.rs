@@ -1,4 +1,4 @@
-//! `/v1/gateways`: the gateways of this cluster, and taking one out of use.
+//! `/v1/gateways`: lists, drains and removes the cluster's gateways.
 
 use super::api::{AdvertiseRequest, DrainRequest, GatewayDetail};
 use super::error::ApiError;
@@ -16,9 +16,9 @@ use serde_json::{Value, json};
 use std::collections::BTreeSet;
 use std::time::{Duration, Instant};
 
-/// The most addresses that a gateway has for linked clusters.
+/// Maximum number of addresses advertised to linked clusters.
 const MAX_ADDRESSES: usize = 16;
-/// For how much longer than a gateway's SVID lives its revocation is kept: clocks differ.
+/// How long a gateway's revocation is kept beyond its SVID lifetime, to allow for clock skew.
 const CLOCK_SKEW_MARGIN: Duration = Duration::from_secs(3600);
 
 pub(super) async fn list(State(state): State<GatewayState>) -> Json<Vec<GatewayDetail>> {
@@ -32,7 +32,8 @@ pub(super) async fn show(
 ) -> Result<Json<GatewayDetail>, ApiError> {
     let node: NodeId = parse_field("gateway", &node)?;
     let gateways = state.gateways();
-    let facts = gateways.iter().find(|facts| facts.node == node).ok_or(Refusal::GatewayUnknown { node })?;
+    let facts =
+        gateways.iter().find(|facts| facts.node == node).ok_or(Refusal::GatewayUnknown { node })?;
     Ok(Json(GatewayInfoBuilder::new(&state).build(facts)))
 }
 
@@ -46,11 +47,11 @@ pub(super) async fn drain(
     let draining = request.draining;
     let ready = ready_gateways(&state, Instant::now());
     propose_change(&state, &actor, DrainGateway { node, draining, ready }).await?;
-    tracing::info!(gateway = %node, draining, by = actor.0, "a gateway is taken out of use, or into use again");
+    tracing::info!(gateway = %node, draining, by = actor.0, "gateway drain state changed");
     show(State(state), PathParam(node.to_string())).await
 }
 
-/// Says at which addresses linked clusters reach this gateway from now on.
+/// Sets the addresses that this gateway advertises to linked clusters.
 pub(super) async fn advertise(
     State(state): State<GatewayState>,
     JsonBody(request): JsonBody<AdvertiseRequest>,
@@ -58,15 +59,15 @@ pub(super) async fn advertise(
     let addrs: Vec<HostPort> =
         request.link.iter().map(|addr| parse_field("link", addr)).collect::<Result<_, _>>()?;
     if addrs.len() > MAX_ADDRESSES {
-        let message = format!("{} addresses, at most {MAX_ADDRESSES}", addrs.len());
+        let message = format!("{} addresses; the limit is {MAX_ADDRESSES}", addrs.len());
         return Err(ApiError::invalid("link", message));
     }
     state.node.advertise_to_links(addrs);
     Ok(Json(json!({})))
 }
 
-/// The gateways that say that they are ready, and were heard lately. Of two that are drained at once, whoever is asked, the registry refuses the second
-/// when no other of those that answered would be left.
+/// Returns the gateways that recently reported ready. With this set the registry can refuse the
+/// second of two concurrent drains if it would leave no ready gateway.
 fn ready_gateways(state: &GatewayState, now: Instant) -> BTreeSet<NodeId> {
     let own = state.node.id();
     let nodes = state.gateways().into_iter().map(|gateway| gateway.node);
@@ -77,15 +78,15 @@ fn ready_gateways(state: &GatewayState, now: Instant) -> BTreeSet<NodeId> {
     nodes.filter(|node| if *node == own { own_ready } else { is_ready(*node) }).collect()
 }
 
-/// Refuses to remove the only voter: nobody would be left to elect a leader, and the registry would be lost with it.
+/// Refuses to remove the only voter: no leader could be elected, and the registry would be lost.
 fn ensure_not_last_voter(state: &GatewayState, node: NodeId) -> Result<(), ApiError> {
     let voters = state.registry.status().voters;
     if !voters.contains(&node) || voters.len() > 1 {
         return Ok(());
     }
     let message = format!(
-        "gateway {node} is the only one that votes in the registry, which would be lost with it: drain it first, so that another \
-         gateway votes in its place, and let one join if there is none"
+        "gateway {node} is the only voter, so removing it would lose the registry: drain it first \
+         so that another gateway becomes a voter, and add one if there is none"
     );
     Err(ApiError::from_reason("gateway-last-voter", message))
 }
@@ -100,12 +101,12 @@ pub(super) async fn remove(
     let revoked_until =
         causeway_runtime::clock::unix_now() + (GATEWAY_SVID_TTL + CLOCK_SKEW_MARGIN).as_secs();
     propose_change(&state, &actor, RemoveGateway { node, revoked_until }).await?;
-    tracing::warn!(gateway = %node, by = actor.0, "a gateway was removed");
+    tracing::warn!(gateway = %node, by = actor.0, "gateway removed");
     let left = crate::membership::wait_until_removed(&state, node).await;
     Ok(Json(json!({ "left": left })))
 }
 
-/// What a gateway's own facts do not say.
+/// Combines a gateway's registered facts with live state.
 struct GatewayInfoBuilder<'h> {
     hub: &'h GatewayState,
     status: RegistryStatus,
@@ -128,10 +129,13 @@ impl<'h> GatewayInfoBuilder<'h> {
         let own = node == self.hub.node.id();
         let path = self.paths.iter().find(|path| path.cluster.is_none() && path.node == node);
         let now = Instant::now();
-        let reported =
-            if own { Some((self.hub.own_status(), Duration::ZERO)) } else { self.last_status(now, node) };
+        let reported = if own {
+            Some((self.hub.own_status(), Duration::ZERO))
+        } else {
+            self.last_status(now, node)
+        };
         let newest = self.catalog.revision().0;
-        // what a dead gateway said last is true no more
+        // A dead gateway's last report is out of date.
         let alive = own || self.hub.soft().siblings.dead_for(now, node).is_none();
         GatewayDetail {
             node: node.to_string(),
@@ -150,7 +154,8 @@ impl<'h> GatewayInfoBuilder<'h> {
             packets_per_second: self.hub.soft().siblings.packets_per_second(node).filter(|_| alive),
             release: reported.as_ref().map(|(status, _)| status.release.clone()),
             up_seconds: reported.as_ref().map(|(status, _)| status.up_secs),
-            heard_ms_ago: reported.map(|(_, ago)| u64::try_from(ago.as_millis()).unwrap_or(u64::MAX)),
+            heard_ms_ago: reported
+                .map(|(_, ago)| u64::try_from(ago.as_millis()).unwrap_or(u64::MAX)),
         }
     }
 
@@ -163,7 +168,7 @@ impl<'h> GatewayInfoBuilder<'h> {
     }
 }
 
-/// What `node` does in the registry.
+/// Returns the role of `node` in the registry.
 fn registry_role(node: NodeId, status: &RegistryStatus) -> &'static str {
     if status.leader == Some(node) {
         "leader"
@@ -186,7 +191,8 @@ mod tests {
 
     #[test]
     fn a_gateway_has_its_part_in_the_registry() {
-        let parts: Vec<&str> = (1..=5).map(|node| registry_role(NodeId(node), &follower())).collect();
+        let parts: Vec<&str> =
+            (1..=5).map(|node| registry_role(NodeId(node), &follower())).collect();
         assert_eq!(parts, ["voter", "leader", "voter", "learner", "none"]);
     }
 
@@ -216,7 +222,11 @@ mod tests {
         // nor does one whose disk is full
         says(false);
         assert_eq!(asked().await, Err((409, "gateway-last-in-use".into())));
-        assert_eq!(ready_gateways(&fixture.state, Instant::now()), [].into(), "this one has just begun, too");
+        assert_eq!(
+            ready_gateways(&fixture.state, Instant::now()),
+            [].into(),
+            "this one has just begun, too"
+        );
         fixture.state.forwarder.update(|inputs| inputs.ready = true);
         let deadline = Instant::now() + SOON;
         while !fixture.state.readiness_blockers().is_empty() {
@@ -229,8 +239,10 @@ mod tests {
         assert!(fixture.state.catalog().is_draining(own));
         // gateway 2 was asked to drain itself while it saw this one in use
         let ready = [own].into();
-        let second =
-            fixture.state.propose("test", DrainGateway { node: NodeId(2), draining: true, ready }).await;
+        let second = fixture
+            .state
+            .propose("test", DrainGateway { node: NodeId(2), draining: true, ready })
+            .await;
         assert_eq!(second.unwrap_err().reason(), "gateway-last-in-use");
         fixture.stop().await;
     }

@@ -1,11 +1,11 @@
-//! The JSON of every type of the API, as scripts and dashboards rely on it.
+//! Golden tests for the API's JSON, which scripts and dashboards rely on.
 
 use super::api::*;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 use serde_json::{Value, json};
 
-/// `value` is written as `expected`, and `expected` is read as something that is written so again.
+/// Asserts that `value` serializes to `expected`, and that `expected` survives a round trip.
 fn golden<T: Serialize + DeserializeOwned>(value: &T, expected: &Value) {
     assert_eq!(serde_json::to_value(value).unwrap(), *expected);
     let read: T = serde_json::from_value(expected.clone()).unwrap();
@@ -36,11 +36,14 @@ fn service() -> (ServiceInfo, Value) {
     let expected = json!({
         "name": "payments.shop",
         "offers": [{
-            "cluster": "iad", "region": "us-ashburn-1", "zones": ["AD-1"], "ports": ["80/http"], "healthy": 1, "total": 2,
-            "origin": "local", "exported_to": ["*"], "identities": ["spiffe://iad.mesh/ns/shop/sa/payments"],
+            "cluster": "iad", "region": "us-ashburn-1", "zones": ["AD-1"], "ports": ["80/http"],
+            "healthy": 1, "total": 2,
+            "origin": "local", "exported_to": ["*"],
+            "identities": ["spiffe://iad.mesh/ns/shop/sa/payments"],
             "stale_for": null,
             "endpoints": [{
-                "workload": "0000000000000005", "region": "us-ashburn-1", "zone": "AD-1", "health": "healthy", "weight": 100
+                "workload": "0000000000000005", "region": "us-ashburn-1", "zone": "AD-1",
+                "health": "healthy", "weight": 100
             }],
         }],
     });
@@ -63,7 +66,8 @@ fn services() {
         warnings: vec![],
     };
     let written = json!({
-        "node": "0000000000000001", "revision": 7, "took_us": 900, "looked_at": 101, "matched": null, "services": [expected],
+        "node": "0000000000000001", "revision": 7, "took_us": 900, "looked_at": 101,
+        "matched": null, "services": [expected],
         "next": "payments.shop",
     });
     golden(&page, &written);
@@ -77,8 +81,10 @@ fn services() {
         ..ServiceQuery::default()
     };
     let written = json!({
-        "name": "a*.b", "namespace": null, "region": null, "zone": null, "cluster": null, "health": "unhealthy", "stale": false,
-        "origin": "imported", "port": null, "sort": "stale", "limit": 5, "after": null, "watch": true, "resume": null,
+        "name": "a*.b", "namespace": null, "region": null, "zone": null, "cluster": null,
+        "health": "unhealthy", "stale": false,
+        "origin": "imported", "port": null, "sort": "stale", "limit": 5, "after": null,
+        "watch": true, "resume": null,
         "anew": false,
     });
     golden(&query, &written);
@@ -89,7 +95,10 @@ fn services() {
 fn service_events() {
     let (service, expected) = service();
     golden(&ServiceEvent::Set { service }, &json!({"type": "set", "service": expected}));
-    golden(&ServiceEvent::Removed { name: "a.b".into() }, &json!({"type": "removed", "name": "a.b"}));
+    golden(
+        &ServiceEvent::Removed { name: "a.b".into() },
+        &json!({"type": "removed", "name": "a.b"}),
+    );
     golden(&ServiceEvent::Synced { revision: 7 }, &json!({"type": "synced", "revision": 7}));
     let node = || "0000000000000001".to_owned();
     golden(
@@ -114,7 +123,11 @@ fn a_service_in_detail() {
         .into_iter()
         .map(|offer| OfferDetail {
             offer,
-            link: Some(ServiceLink { state: "stale".into(), stale_for: Some(9), established_at: 1 }),
+            link: Some(ServiceLink {
+                state: "stale".into(),
+                stale_for: Some(9),
+                established_at: 1,
+            }),
             gateways: vec![PathGateway {
                 node: "03".into(),
                 addr: Some("192.0.2.1:7443".into()),
@@ -125,8 +138,10 @@ fn a_service_in_detail() {
         .collect();
     let mut offer = expected["offers"][0].take();
     offer["link"] = json!({"state": "stale", "stale_for": 9, "established_at": 1});
-    offer["gateways"] = json!([{"node": "03", "addr": "192.0.2.1:7443", "answers": true, "rtt_us": null}]);
-    let left_out = ExcludedOffer { cluster: "fra".into(), reason: "other-protocol".into(), why: "no".into() };
+    offer["gateways"] =
+        json!([{"node": "03", "addr": "192.0.2.1:7443", "answers": true, "rtt_us": null}]);
+    let left_out =
+        ExcludedOffer { cluster: "fra".into(), reason: "other-protocol".into(), why: "no".into() };
     let detail = ServiceDetail {
         name: service.name,
         node: "01".into(),
@@ -178,16 +193,26 @@ fn status() {
         workloads: 2,
         services: 3,
         imports: 4,
-        links: vec![LinkSummary { cluster: "phx".into(), state: "stale".into(), stale_for: Some(9) }],
-        packets: PacketTotals { received: 10, forwarded: 9, dropped: [("no-path".to_owned(), 1)].into() },
+        links: vec![LinkSummary {
+            cluster: "phx".into(),
+            state: "stale".into(),
+            stale_for: Some(9),
+        }],
+        packets: PacketTotals {
+            received: 10,
+            forwarded: 9,
+            dropped: [("no-path".to_owned(), 1)].into(),
+        },
         svid_expires_at: 1_700_000_000,
     };
     let expected = json!({
-        "cluster": "iad", "cluster_id": 9, "trust_domain": "iad.mesh", "node": "0000000000000001", "names": { "0000000000000001": "iad-1" }, "role": "gateway",
+        "cluster": "iad", "cluster_id": 9, "trust_domain": "iad.mesh", "node": "0000000000000001",
+        "names": { "0000000000000001": "iad-1" }, "role": "gateway",
         "release": "0.1.0", "region": "us-ashburn-1", "zone": "AD-1", "ready": false,
         "not_ready": ["disk: full"], "listen": ["0.0.0.0:7443"], "advertised": ["10.0.0.1:7443"],
         "registry": {
-            "role": "leader", "leader": "0000000000000001", "writable": true, "term": 3, "revision": 41,
+            "role": "leader", "leader": "0000000000000001", "writable": true, "term": 3,
+            "revision": 41,
             "voters": ["0000000000000001"], "learners": []
         },
         "attached": 1, "workloads": 2, "services": 3, "imports": 4,
@@ -211,8 +236,10 @@ fn workloads_and_gateways() {
         release: "0.1.0".into(),
     };
     let expected = json!({
-        "id": "0000000000000005", "identity": "spiffe://iad.mesh/ns/shop/sa/payments", "services": ["payments.shop"],
-        "region": "us-ashburn-1", "zone": "AD-1", "health": "draining", "gateways": ["0000000000000001"], "release": "0.1.0",
+        "id": "0000000000000005",
+        "identity": "spiffe://iad.mesh/ns/shop/sa/payments", "services": ["payments.shop"],
+        "region": "us-ashburn-1", "zone": "AD-1", "health": "draining",
+        "gateways": ["0000000000000001"], "release": "0.1.0",
     });
     golden(&workload, &expected);
     let gateway = GatewayDetail {
@@ -235,9 +262,11 @@ fn workloads_and_gateways() {
         heard_ms_ago: Some(250),
     };
     let expected = json!({
-        "node": "0000000000000001", "name": "iad-1", "role": "forwarder", "registry": "learner", "region": "us-ashburn-1", "zone": "AD-1",
+        "node": "0000000000000001", "name": "iad-1", "role": "forwarder", "registry": "learner",
+        "region": "us-ashburn-1", "zone": "AD-1",
         "cluster_addrs": ["10.0.0.1:7443"], "link_addrs": [], "alive": true, "rtt_us": null,
-        "draining": true, "lag": 3, "attached": 12, "packets_per_second": null, "release": "0.1.0", "up_seconds": 60,
+        "draining": true, "lag": 3, "attached": 12, "packets_per_second": null, "release": "0.1.0",
+        "up_seconds": 60,
         "heard_ms_ago": 250,
     });
     golden(&gateway, &expected);
@@ -254,12 +283,16 @@ fn tokens() {
         ttl_seconds: Some(60),
     };
     let expected = json!({
-        "role": "workload", "services": ["payments.shop:80/http"], "namespace": "shop", "account": null, "uses": 2,
+        "role": "workload", "services": ["payments.shop:80/http"], "namespace": "shop",
+        "account": null, "uses": 2,
         "ttl_seconds": 60,
     });
     golden(&request, &expected);
     assert!(
-        serde_json::from_value::<CreateTokenRequest>(json!({"role": "gateway"})).unwrap().services.is_empty()
+        serde_json::from_value::<CreateTokenRequest>(json!({"role": "gateway"}))
+            .unwrap()
+            .services
+            .is_empty()
     );
     let created = CreatedToken {
         id: "0101010101010101".into(),
@@ -278,7 +311,8 @@ fn tokens() {
         state: "valid".into(),
     };
     let expected = json!({
-        "id": "0101010101010101", "role": "link", "identity": null, "services": [], "uses_left": 1, "expires_at": 9,
+        "id": "0101010101010101", "role": "link", "identity": null, "services": [], "uses_left": 1,
+        "expires_at": 9,
         "state": "valid",
     });
     golden(&token, &expected);
@@ -291,7 +325,10 @@ fn links() {
         &json!({"for_cluster": "phx", "ttl_seconds": null}),
     );
     golden(
-        &AcceptInviteRequest { token: "cwl1_x".into(), merge_namespaces: Some(vec!["shop".into()]) },
+        &AcceptInviteRequest {
+            token: "cwl1_x".into(),
+            merge_namespaces: Some(vec!["shop".into()]),
+        },
         &json!({"token": "cwl1_x", "merge_namespaces": ["shop"]}),
     );
     let link = LinkInfo {
@@ -327,13 +364,17 @@ fn links() {
         warnings: vec![],
     };
     let expected = json!({
-        "cluster": "phx", "cluster_id": 9, "trust_domain": "phx.mesh", "region": "us-phoenix-1", "state": "up",
-        "stale_for": null, "established_at": 1, "imports": 2, "exports": 3, "refused": ["a.b: its port 80 speaks tcp"],
+        "cluster": "phx", "cluster_id": 9, "trust_domain": "phx.mesh", "region": "us-phoenix-1",
+        "state": "up",
+        "stale_for": null, "established_at": 1, "imports": 2, "exports": 3,
+        "refused": ["a.b: its port 80 speaks tcp"],
         "gateways": [{
-            "node": "0000000000000003", "addr": "192.0.2.1:7443", "ports": [1, 2], "rtt_us": 80000, "control": true,
+            "node": "0000000000000003", "addr": "192.0.2.1:7443", "ports": [1, 2], "rtt_us": 80000,
+            "control": true,
             "rtt_control_us": 81000, "loss_in": 0, "loss_out": null, "verdict": "up"
         }],
-        "roots": ["00ff"], "release": null, "paused": true, "peer_paused": false, "merge_namespaces": ["*"],
+        "roots": ["00ff"], "release": null, "paused": true, "peer_paused": false,
+        "merge_namespaces": ["*"],
         "stale": {"eject-after": {"seconds": 30}}, "transit": true, "via": ["lhr"],
     });
     golden(&link, &expected);
@@ -350,7 +391,10 @@ fn exports_checks_and_problems() {
         not_linked: vec!["phx".into()],
         warnings: vec![],
     };
-    let mut expected = json!({"service": "payments.shop", "handle": "00000000000000ff", "to": ["phx"], "not_linked": ["phx"]});
+    let mut expected = json!({
+        "service": "payments.shop", "handle": "00000000000000ff", "to": ["phx"],
+        "not_linked": ["phx"]
+    });
     golden(&export, &expected);
     let warning = ApiWarning {
         reason: "name-unknown".into(),
@@ -359,8 +403,9 @@ fn exports_checks_and_problems() {
         closest: Some("phx".into()),
         message: "no".into(),
     };
-    expected["warnings"] =
-        json!([{"reason": "name-unknown", "path": "to", "name": "phz", "closest": "phx", "message": "no"}]);
+    expected["warnings"] = json!([
+        {"reason": "name-unknown", "path": "to", "name": "phz", "closest": "phx", "message": "no"}
+    ]);
     golden(&ExportInfo { warnings: vec![warning], ..export }, &expected);
     let check = CheckResult {
         name: "registry".into(),
@@ -369,8 +414,9 @@ fn exports_checks_and_problems() {
         cause: Some("no leader".into()),
         fix: None,
     };
-    let expected =
-        json!({"name": "registry", "state": "failed", "seen": "3 voters", "cause": "no leader", "fix": null});
+    let expected = json!({
+        "name": "registry", "state": "failed", "seen": "3 voters", "cause": "no leader", "fix": null
+    });
     golden(&check, &expected);
     golden(
         &ApiProblem { reason: "unauthorized".into(), message: "no".into() },
@@ -390,7 +436,9 @@ fn access() {
     };
     let expected = json!({
         "from": "shop/web", "to": "pay.shop:80",
-        "request": { "method": "GET", "path": "/", "host": null, "headers": {}, "claims": { "sub": ["x"] } },
+        "request": {
+            "method": "GET", "path": "/", "host": null, "headers": {}, "claims": { "sub": ["x"] }
+        },
     });
     golden(&question, &expected);
     let rule = AccessRuleRef { policy: "a.b".into(), index: 2, action: "deny".into() };
@@ -417,7 +465,8 @@ fn access() {
         "revision": 7, "from": "spiffe://iad.mesh/ns/shop/sa/web", "to": "pay.shop:80",
         "allowed": true, "reason": "allowed", "message": "yes", "rule": null,
         "dry_run": {
-            "allowed": false, "reason": "denied", "message": "no", "rule": { "policy": "a.b", "index": 2, "action": "deny" },
+            "allowed": false, "reason": "denied", "message": "no",
+            "rule": { "policy": "a.b", "index": 2, "action": "deny" },
         },
     });
     golden(&answer, &expected);
@@ -446,7 +495,8 @@ fn dry_runs() {
     let expected = json!({
         "policies": [{ "policy": "a.b", "service": "*.b", "since": 1_800_000_000 }],
         "refusals": [{
-            "service": "pay.b", "policies": ["a.b"], "rule": 2, "caller": "spiffe://iad.mesh/ns/shop/sa/job",
+            "service": "pay.b", "policies": ["a.b"], "rule": 2,
+            "caller": "spiffe://iad.mesh/ns/shop/sa/job",
             "count": 17, "last_at": 1_800_000_007, "last": "GET /refunds",
         }],
         "others": 3, "silent": ["0000000000000002"],
@@ -460,7 +510,8 @@ fn credentials_and_the_audit() {
         &CreateCredentialRequest { name: "ana".into(), role: "viewer".into(), ttl_seconds: None },
         &json!({"name": "ana", "role": "viewer", "ttl_seconds": null}),
     );
-    let made = CreatedCredential { id: "01".into(), credential: "cwo1_01_02".into(), expires_at: 7 };
+    let made =
+        CreatedCredential { id: "01".into(), credential: "cwo1_01_02".into(), expires_at: 7 };
     golden(&made, &json!({"id": "01", "credential": "cwo1_01_02", "expires_at": 7}));
     let listed = CredentialInfo {
         name: "ana".into(),
@@ -471,7 +522,8 @@ fn credentials_and_the_audit() {
         created_by: Some("operator at 192.0.2.1".into()),
     };
     let written = json!({
-        "name": "ana", "id": "01", "role": "viewer", "expires_at": 7, "state": "valid", "created_by": "operator at 192.0.2.1",
+        "name": "ana", "id": "01", "role": "viewer", "expires_at": 7, "state": "valid",
+        "created_by": "operator at 192.0.2.1",
     });
     golden(&listed, &written);
     let entry = AuditEntryInfo {
@@ -483,7 +535,8 @@ fn credentials_and_the_audit() {
         refused: None,
     };
     let written = json!({
-        "revision": 7, "at": 8, "by": "ana at 192.0.2.1", "command": "export", "subject": "a.b to phx", "refused": null,
+        "revision": 7, "at": 8, "by": "ana at 192.0.2.1", "command": "export",
+        "subject": "a.b to phx", "refused": null,
     });
     golden(&entry, &written);
 }

@@ -1,6 +1,6 @@
-//! `/v1/links`: the agreements with other clusters.
+//! `/v1/links`: links with other clusters.
 //!
-//! Making one is the business of [`crate::links`]; here is how that is asked for, and how a link is shown.
+//! [`crate::links`] establishes links. This file has the handlers and the conversion to API types.
 
 use super::api::{
     AcceptInviteRequest, ApiWarning, CreatedToken, InviteRequest, LinkGatewayInfo, LinkInfo,
@@ -25,14 +25,15 @@ use serde_json::{Value, json};
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
 
-/// How long an invitation lives unless the request says otherwise, in seconds.
+/// Default lifetime of an invite.
 const DEFAULT_INVITE_TTL_SECS: u64 = 900;
-/// The longest time after which the services of a silent cluster are ejected, in seconds.
+/// Maximum eject timeout for the services of an unresponsive cluster.
 const MAX_EJECT_SECS: u32 = 86_400;
-/// The most refused offers that are shown.
+/// Maximum number of refused offers listed.
 const MAX_REFUSED: usize = 20;
-/// What is said when a peer offers too much.
-const OVER_LIMIT_MESSAGE: &str = "it offers more services than are taken of one cluster: export fewer there";
+/// Message for a peer that exceeds the import limit.
+const OVER_LIMIT_MESSAGE: &str =
+    "it offers more services than the per-cluster import limit: export fewer from there";
 
 pub(super) async fn list(State(state): State<GatewayState>) -> Json<Vec<LinkInfo>> {
     let catalog = state.catalog();
@@ -47,7 +48,12 @@ pub(super) async fn show(
     let cluster: ClusterName = parse_field("cluster", &cluster)?;
     let catalog = state.catalog();
     let link = catalog.link(&cluster).ok_or(causeway_catalog::Refusal::LinkUnknown { cluster })?;
-    Ok(Json(link_to_api(&state, link, &state.forwarder.paths(), refused(&state, link.peer.id).await)))
+    Ok(Json(link_to_api(
+        &state,
+        link,
+        &state.forwarder.paths(),
+        refused(&state, link.peer.id).await,
+    )))
 }
 
 pub(super) async fn remove(
@@ -68,8 +74,9 @@ pub(super) async fn pause(
     JsonBody(request): JsonBody<PauseRequest>,
 ) -> Result<Json<LinkInfo>, ApiError> {
     let cluster: ClusterName = parse_field("cluster", &cluster)?;
-    propose_change(&state, &actor, PauseLink { cluster: cluster.clone(), paused: request.paused }).await?;
-    tracing::info!(%cluster, paused = request.paused, by = actor.0, "link paused, or resumed");
+    propose_change(&state, &actor, PauseLink { cluster: cluster.clone(), paused: request.paused })
+        .await?;
+    tracing::info!(%cluster, paused = request.paused, by = actor.0, "link pause state changed");
     show(State(state), PathParam(cluster.to_string())).await
 }
 
@@ -80,11 +87,13 @@ pub(super) async fn policy(
     JsonBody(request): JsonBody<LinkPolicyRequest>,
 ) -> Result<Json<LinkInfo>, ApiError> {
     let cluster: ClusterName = parse_field("cluster", &cluster)?;
-    // what the request leaves out stays as it is: somebody else's change of that must not be taken back unnoticed
+    // Omitted fields keep their value, so the change is conditional to avoid reverting a concurrent
+    // update.
     let catalog = state.registry.current().await?;
     let was = catalog.link_precondition(&cluster);
-    let link =
-        catalog.link(&cluster).ok_or(causeway_catalog::Refusal::LinkUnknown { cluster: cluster.clone() })?;
+    let link = catalog
+        .link(&cluster)
+        .ok_or(causeway_catalog::Refusal::LinkUnknown { cluster: cluster.clone() })?;
     let namespaces = request.merge_namespaces.as_deref();
     let merge_namespaces = match namespaces {
         Some([all]) if all == "*" => MergeRule::All,
@@ -108,7 +117,7 @@ fn stale_policy(requested: &StalePolicyInfo) -> Result<StalePolicy, ApiError> {
             if !(1..=MAX_EJECT_SECS).contains(&seconds) {
                 return Err(ApiError::invalid(
                     "stale",
-                    format!("{seconds} s is out of bounds: give 1 to {MAX_EJECT_SECS}"),
+                    format!("{seconds} s is out of range: expected 1 to {MAX_EJECT_SECS}"),
                 ));
             }
             StalePolicy::EjectAfter { seconds }
@@ -120,7 +129,9 @@ fn stale_policy(requested: &StalePolicyInfo) -> Result<StalePolicy, ApiError> {
 fn stale_policy_to_api(policy: StalePolicy) -> StalePolicyInfo {
     match policy {
         StalePolicy::ServeLast => StalePolicyInfo::ServeLast,
-        StalePolicy::EjectAfter { seconds } => StalePolicyInfo::EjectAfter { seconds: Some(seconds) },
+        StalePolicy::EjectAfter { seconds } => {
+            StalePolicyInfo::EjectAfter { seconds: Some(seconds) }
+        }
         StalePolicy::Fence => StalePolicyInfo::Fence,
     }
 }
@@ -143,7 +154,7 @@ pub(super) async fn invite(
     if for_cluster.as_ref() == Some(&state.node.cluster().name) {
         return Err(ApiError::invalid(
             "for_cluster",
-            "that is this cluster: name the one that shall accept, or nobody",
+            "that is this cluster: name the cluster that should accept the invite, or omit it",
         ));
     }
     let ttl = seconds("ttl_seconds", request.ttl_seconds, DEFAULT_INVITE_TTL_SECS, MAX_TTL_SECS)?;
@@ -163,16 +174,19 @@ pub(super) async fn accept(
     let cluster = linking::accept(&state, &actor.0, &token, merge).await?;
     let mut catalog = state.catalog();
     if catalog.link(&cluster).is_none() {
-        // this replica lags behind the leader
+        // This replica lags behind the leader.
         catalog = state.registry.current().await?;
     }
     tracing::info!(%cluster, by = actor.0, "linked");
     let link = catalog.link(&cluster).ok_or(causeway_catalog::Refusal::LinkUnknown { cluster })?;
     let warnings = namespace_warnings(&state, request.merge_namespaces.as_deref());
-    Ok(Json(LinkInfo { warnings, ..link_to_api(&state, link, &state.forwarder.paths(), Vec::new()) }))
+    Ok(Json(LinkInfo {
+        warnings,
+        ..link_to_api(&state, link, &state.forwarder.paths(), Vec::new())
+    }))
 }
 
-/// Where the peer's services join local ones: everywhere unless namespaces are given, nowhere if none of them is.
+/// Builds the merge rule: all namespaces if the list is absent, none if it is empty.
 fn merge_rule(namespaces: Option<&[String]>) -> Result<MergeRule, ApiError> {
     let Some(namespaces) = namespaces else { return Ok(MergeRule::All) };
     if namespaces.is_empty() {
@@ -183,8 +197,11 @@ fn merge_rule(namespaces: Option<&[String]>) -> Result<MergeRule, ApiError> {
     Ok(MergeRule::Only(labels?))
 }
 
-/// Whether the link works, in short.
-pub(super) fn link_summary(gateway_state: &GatewayState, link: &causeway_catalog::LinkRecord) -> LinkSummary {
+/// Summarizes the state of a link.
+pub(super) fn link_summary(
+    gateway_state: &GatewayState,
+    link: &causeway_catalog::LinkRecord,
+) -> LinkSummary {
     let (state, stale_for) = linking::link_state(gateway_state, link);
     LinkSummary {
         cluster: link.peer.name.to_string(),
@@ -213,8 +230,16 @@ fn link_to_api(
         imports: live.imports,
         exports: state.catalog().exports_to(&peer.name).count() as u64,
         refused,
-        gateways: link.gateways.values().map(|facts| gateway_to_api(facts, peer.id, paths, &live)).collect(),
-        roots: link.roots.iter().map(|root| HEXLOWER.encode(&causeway_identity::fingerprint(root))).collect(),
+        gateways: link
+            .gateways
+            .values()
+            .map(|facts| gateway_to_api(facts, peer.id, paths, &live))
+            .collect(),
+        roots: link
+            .roots
+            .iter()
+            .map(|root| HEXLOWER.encode(&causeway_identity::fingerprint(root)))
+            .collect(),
         release: live.release,
         paused: link.paused,
         peer_paused: link.peer_paused,
@@ -226,22 +251,23 @@ fn link_to_api(
     }
 }
 
-/// What there is to say of the namespaces in which services are to merge.
+/// Returns warnings for unknown merge namespaces.
 fn namespace_warnings(state: &GatewayState, namespaces: Option<&[String]>) -> Vec<ApiWarning> {
     let names = NameChecker::new(state);
     let named = namespaces.unwrap_or_default().iter().filter(|name| *name != "*");
-    let warn =
-        |name: &String| names.check(NameKind::Namespace, "merge_namespaces", name, "nothing is merged there");
+    let warn = |name: &String| {
+        names.check(NameKind::Namespace, "merge_namespaces", name, "no services are merged in it")
+    };
     named.filter_map(warn).collect()
 }
 
-/// What is known of a linked cluster beside the registry.
+/// Soft state of a linked cluster.
 #[derive(Default)]
 struct LiveLinkState {
     imports: u64,
     release: Option<String>,
     control: Vec<NodeId>,
-    /// This gateway's pairs, and the verdict on each in words.
+    /// Status and description of the path to each peer gateway.
     pairs: BTreeMap<NodeId, (PairStats, Option<String>)>,
 }
 
@@ -286,15 +312,20 @@ fn gateway_to_api(
     }
 }
 
-/// Offers of `cluster` that do not count here, and why: those that were refused, the newest first, then those that contradict what
-/// is known of the service.
+/// Lists the excluded offers of `cluster` with reasons: refused ones, newest first, then those with
+/// conflicting definitions.
 async fn refused(state: &GatewayState, cluster: ClusterId) -> Vec<String> {
     let (mut refused, offered) = state
         .with_peer(cluster, |peer| {
-            let newest =
-                peer.refused.newest.iter().rev().map(|offer| format!("{}: {}", offer.name, offer.fault));
+            let newest = peer
+                .refused
+                .newest
+                .iter()
+                .rev()
+                .map(|offer| format!("{}: {}", offer.name, offer.fault));
             let over_cap = peer.imports.is_over_cap().then(|| OVER_LIMIT_MESSAGE.to_owned());
-            let names: Vec<ServiceName> = peer.imports.imports().map(|import| import.name()).collect();
+            let names: Vec<ServiceName> =
+                peer.imports.imports().map(|import| import.name()).collect();
             (over_cap.into_iter().chain(newest).collect::<Vec<_>>(), names)
         })
         .unwrap_or_default();
@@ -306,8 +337,9 @@ async fn refused(state: &GatewayState, cluster: ClusterId) -> Vec<String> {
             tokio::task::yield_now().await;
         }
         let conflicts = state.service(name, state.operator_requester()).conflicts;
-        refused
-            .extend(conflicts.iter().filter(|conflict| conflict.cluster == cluster).map(describe_conflict));
+        refused.extend(
+            conflicts.iter().filter(|conflict| conflict.cluster == cluster).map(describe_conflict),
+        );
     }
     refused.truncate(MAX_REFUSED);
     refused
@@ -331,8 +363,13 @@ mod tests {
         };
         assert_eq!(rule(None).unwrap(), MergeRule::All);
         assert_eq!(rule(Some(&[])).unwrap(), MergeRule::None);
-        assert_eq!(rule(Some(&["shop"])).unwrap(), MergeRule::Only(["shop".parse().unwrap()].into()));
-        assert!(rule(Some(&["Shop"])).unwrap_err().problem.message.starts_with("merge_namespaces: "));
+        assert_eq!(
+            rule(Some(&["shop"])).unwrap(),
+            MergeRule::Only(["shop".parse().unwrap()].into())
+        );
+        assert!(
+            rule(Some(&["Shop"])).unwrap_err().problem.message.starts_with("merge_namespaces: ")
+        );
     }
 
     #[test]
@@ -362,12 +399,14 @@ mod tests {
             ports: 2,
             srtt_us: Some(80_000),
         };
-        let link_to_api = gateway_to_api(&facts, cluster, &[path(None, 3), path(Some(cluster), 4)], &live);
+        let link_to_api =
+            gateway_to_api(&facts, cluster, &[path(None, 3), path(Some(cluster), 4)], &live);
         assert_eq!(
             (link_to_api.addr.as_str(), link_to_api.ports, link_to_api.rtt_us),
             ("gw.example.org:7443", (0, 0), None)
         );
-        let link_to_api = gateway_to_api(&facts, cluster, &[path(None, 3), path(Some(cluster), 3)], &live);
+        let link_to_api =
+            gateway_to_api(&facts, cluster, &[path(None, 3), path(Some(cluster), 3)], &live);
         assert_eq!(
             (link_to_api.addr.as_str(), link_to_api.ports, link_to_api.rtt_us),
             ("192.0.2.1:7443", (1, 2), Some(80_000))

@@ -1,8 +1,8 @@
-//! The handlers over a gateway's real hub, without other gateways or sidecars.
+//! Tests the handlers against real gateway state, without other gateways or sidecars.
 
 use super::api::{
-    ApiProblem, CheckResult, CreatedToken, ExportInfo, GatewayDetail, LinkInfo, ServiceEvent, ServiceInfo,
-    ServicePage, StatusResponse, TokenInfo,
+    ApiProblem, CheckResult, CreatedToken, ExportInfo, GatewayDetail, LinkInfo, ServiceEvent,
+    ServiceInfo, ServicePage, StatusResponse, TokenInfo,
 };
 use super::router;
 use super::tests::{Answer, ask};
@@ -56,7 +56,8 @@ impl Fixture {
     }
 
     async fn token(&self, services: &str) -> CreatedToken {
-        self.ok("POST /v1/tokens", &format!(r#"{{"role":"workload","services":[{services}]}}"#)).await
+        self.ok("POST /v1/tokens", &format!(r#"{{"role":"workload","services":[{services}]}}"#))
+            .await
     }
 
     async fn stop(self) {
@@ -68,14 +69,20 @@ impl Fixture {
 async fn an_operator_looks_around() {
     let gateway = Fixture::start().await;
     let status: StatusResponse = gateway.get("/v1/status").await;
-    assert_eq!((status.cluster.as_str(), status.role.as_str(), status.services), ("iad", "gateway", 0));
+    assert_eq!(
+        (status.cluster.as_str(), status.role.as_str(), status.services),
+        ("iad", "gateway", 0)
+    );
     assert!(status.registry.writable && status.registry.role == "leader", "{status:?}");
     assert!(
         status.listen[0].starts_with("127.0.0.1:") && status.svid_expires_at > 1_700_000_000,
         "{status:?}"
     );
     let gateways: Vec<GatewayDetail> = gateway.get("/v1/gateways").await;
-    assert_eq!((gateways.len(), gateways[0].registry.as_str(), gateways[0].alive), (1, "leader", None));
+    assert_eq!(
+        (gateways.len(), gateways[0].registry.as_str(), gateways[0].alive),
+        (1, "leader", None)
+    );
     assert!(gateway.get::<Vec<LinkInfo>>("/v1/links").await.is_empty());
     assert!(gateway.get::<Vec<super::api::WorkloadInfo>>("/v1/workloads").await.is_empty());
     let checks: Vec<CheckResult> = gateway.get("/v1/check").await;
@@ -85,9 +92,15 @@ async fn an_operator_looks_around() {
     assert_eq!(gateway.refused("DELETE /v1/links/phx", "").await, (404, "link-unknown".into()));
     assert_eq!(gateway.refused("GET /v1/links/PHX", "").await, (400, "invalid-request".into()));
     let own = r#"{"for_cluster":"iad"}"#;
-    assert_eq!(gateway.refused("POST /v1/links/invite", own).await, (400, "invalid-request".into()));
+    assert_eq!(
+        gateway.refused("POST /v1/links/invite", own).await,
+        (400, "invalid-request".into())
+    );
     let damaged = r#"{"token":"cwl1_x"}"#;
-    assert_eq!(gateway.refused("POST /v1/links/accept", damaged).await, (400, "token-damaged".into()));
+    assert_eq!(
+        gateway.refused("POST /v1/links/accept", damaged).await,
+        (400, "token-damaged".into())
+    );
     gateway.stop().await;
 }
 
@@ -118,13 +131,17 @@ async fn tokens_are_made_listed_and_revoked() {
         states.sort_by_key(|(_, role, _)| role.clone());
         states
     };
-    let row =
-        |made: &CreatedToken, role: &str, state: &str| (made.id.clone(), role.to_owned(), state.to_owned());
+    let row = |made: &CreatedToken, role: &str, state: &str| {
+        (made.id.clone(), role.to_owned(), state.to_owned())
+    };
     assert_eq!(states().await, [row(&invite, "link", "valid"), row(&made, "workload", "valid")]);
     for id in [&made.id, &invite.id] {
         let _: serde_json::Value = gateway.ok(&format!("DELETE /v1/tokens/{id}"), "").await;
     }
-    assert_eq!(states().await, [row(&invite, "link", "revoked"), row(&made, "workload", "revoked")]);
+    assert_eq!(
+        states().await,
+        [row(&invite, "link", "revoked"), row(&made, "workload", "revoked")]
+    );
     assert_eq!(
         gateway.refused("DELETE /v1/tokens/00000000000000ff", "").await,
         (404, "token-unknown".into())
@@ -141,14 +158,26 @@ async fn services_are_paged_resolved_and_exported() {
     gateway.token(r#""payments.shop:80/http", "orders.shop", "front.web""#).await;
     let page: ServicePage = gateway.get("/v1/services?limit=2").await;
     let names: Vec<&str> = page.services.iter().map(|service| service.name.as_str()).collect();
-    assert_eq!((names, page.next.as_deref()), (vec!["orders.shop", "payments.shop"], Some("payments.shop")));
+    assert_eq!(
+        (names, page.next.as_deref()),
+        (vec!["orders.shop", "payments.shop"], Some("payments.shop"))
+    );
     let rest: ServicePage = gateway.get("/v1/services?limit=2&after=payments.shop").await;
-    assert_eq!((rest.services.len(), rest.services[0].name.as_str(), rest.next), (1, "front.web", None));
+    assert_eq!(
+        (rest.services.len(), rest.services[0].name.as_str(), rest.next),
+        (1, "front.web", None)
+    );
     let elsewhere: ServicePage = gateway.get("/v1/services?region=us-phoenix-1").await;
     assert!(elsewhere.services.is_empty());
     let found: ServiceInfo = gateway.get("/v1/resolve/payments.shop").await;
-    assert_eq!((found.offers[0].origin.as_str(), found.offers[0].ports[0].as_str()), ("local", "80/http"));
-    assert_eq!(gateway.refused("GET /v1/resolve/nobody.shop", "").await, (404, "service-unknown".into()));
+    assert_eq!(
+        (found.offers[0].origin.as_str(), found.offers[0].ports[0].as_str()),
+        ("local", "80/http")
+    );
+    assert_eq!(
+        gateway.refused("GET /v1/resolve/nobody.shop", "").await,
+        (404, "service-unknown".into())
+    );
     assert_eq!(
         gateway.refused("GET /v1/services?watch=true&limit=1", "").await,
         (400, "invalid-request".into())
@@ -165,8 +194,14 @@ async fn services_are_paged_resolved_and_exported() {
     assert_eq!(gateway.get::<Vec<ExportInfo>>("/v1/exports").await[0].to, ["phx"]);
     let _: serde_json::Value = gateway.ok("DELETE /v1/exports/payments.shop", "").await;
     assert!(gateway.get::<Vec<ExportInfo>>("/v1/exports").await.is_empty());
-    assert_eq!(gateway.refused("DELETE /v1/exports/payments.shop", "").await, (404, "not-exported".into()));
-    assert_eq!(gateway.refused("PUT /v1/exports/nobody.shop", "{}").await, (404, "service-unknown".into()));
+    assert_eq!(
+        gateway.refused("DELETE /v1/exports/payments.shop", "").await,
+        (404, "not-exported".into())
+    );
+    assert_eq!(
+        gateway.refused("PUT /v1/exports/nobody.shop", "{}").await,
+        (404, "service-unknown".into())
+    );
     assert_eq!(
         gateway.refused("PUT /v1/exports/orders.shop", r#"{"to":["iad"]}"#).await,
         (400, "export-to-self".into())
@@ -174,18 +209,19 @@ async fn services_are_paged_resolved_and_exported() {
     gateway.stop().await;
 }
 
-/// The objects of a watch.
+/// Reads the events of a watch.
 struct WatchTestClient(Lines<BufReader<TcpStream>>);
 
 impl WatchTestClient {
     async fn start(addr: SocketAddr, path: &str) -> Self {
         let mut stream = TcpStream::connect(addr).await.unwrap();
-        let request = format!("GET {path} HTTP/1.1\r\nHost: test\r\nAuthorization: Bearer sesame\r\n\r\n");
+        let request =
+            format!("GET {path} HTTP/1.1\r\nHost: test\r\nAuthorization: Bearer sesame\r\n\r\n");
         stream.write_all(request.as_bytes()).await.unwrap();
         Self(BufReader::new(stream).lines())
     }
 
-    /// The next event that says what there is; nothing at the end. Headers and the sizes of chunks are no objects.
+    /// Returns the next state event, or `None` at the end. Skips headers and chunk sizes.
     async fn next(&mut self) -> Option<ServiceEvent> {
         loop {
             let line = timeout(SOON, self.0.next_line()).await.unwrap().unwrap()?;
@@ -216,19 +252,23 @@ async fn a_watch_tells_everything_then_changes_until_the_drain() {
     let gateway = Fixture::start().await;
     gateway.token(r#""payments.shop:80""#).await;
     let mut all = WatchTestClient::start(gateway.addr, "/v1/services?watch=true").await;
-    let mut one = WatchTestClient::start(gateway.addr, "/v1/services?watch=true&name=orders.shop").await;
+    let mut one =
+        WatchTestClient::start(gateway.addr, "/v1/services?watch=true&name=orders.shop").await;
     assert_eq!(all.set().await.name, "payments.shop");
     assert!(matches!(all.next().await, Some(ServiceEvent::Synced { revision }) if revision > 0));
     assert!(matches!(one.next().await, Some(ServiceEvent::Synced { .. })));
 
-    // a second token for the same identity and service changes nothing that is shown
+    // A second token for the same identity and service causes no visible change.
     gateway.token(r#""payments.shop:80""#).await;
     gateway.token(r#""orders.shop""#).await;
     assert_eq!(all.set().await.name, "orders.shop");
     assert_eq!(one.set().await.name, "orders.shop");
     let _: ExportInfo = gateway.ok("PUT /v1/exports/payments.shop", "{}").await;
     let exported = all.set().await;
-    assert_eq!((exported.name.as_str(), exported.offers[0].exported_to[0].as_str()), ("payments.shop", "*"));
+    assert_eq!(
+        (exported.name.as_str(), exported.offers[0].exported_to[0].as_str()),
+        ("payments.shop", "*")
+    );
     gateway
         .gateway
         .state
@@ -256,13 +296,17 @@ async fn a_role_counts_for_what_a_request_changes_and_not_only_for_its_path() {
     for role in ["viewer", "operator"] {
         let body = format!(r#"{{"name":"{role}-1","role":"{role}"}}"#);
         let made: super::api::CreatedCredential = gateway.ok("POST /v1/credentials", &body).await;
-        assert_eq!(gateway.refused("POST /v1/credentials", &body).await, (409, "credential-exists".into()));
+        assert_eq!(
+            gateway.refused("POST /v1/credentials", &body).await,
+            (409, "credential-exists".into())
+        );
         bearers.push((format!("Bearer {}", made.credential), made.id));
     }
     let [viewer, operator] = [&bearers[0].0, &bearers[1].0];
     let document = |kind: &str, dry_run: bool| {
-        let documents =
-            format!(r#"{{"apiVersion":"causeway/v1","kind":"{kind}","metadata":{{"name":"orders.shop"}}}}"#);
+        let documents = format!(
+            r#"{{"apiVersion":"causeway/v1","kind":"{kind}","metadata":{{"name":"orders.shop"}}}}"#
+        );
         format!(r#"{{"documents":[{documents}],"dry_run":{dry_run}}}"#)
     };
     let attestor = r#"{"documents":[{"apiVersion":"causeway/v1","kind":"Attestor","metadata":{"name":"k8s"},"spec":{"kubernetes":{"issuer":
@@ -276,7 +320,7 @@ async fn a_role_counts_for_what_a_request_changes_and_not_only_for_its_path() {
         (operator, "POST /v1/apply", &document("Export", false), 200),
         (operator, "POST /v1/apply", attestor, 403),
         (operator, "POST /v1/tokens", forwarder, 403),
-        // the parts of a path may be written in two ways
+        // Path segments may be percent-encoded.
         (operator, "DELETE /v1/resources/%6Cink/phx", "", 403),
         (operator, "DELETE /v1/resources/attestor/k8s", "", 403),
         (operator, "DELETE /v1/credentials/viewer-1", "", 403),

@@ -1,9 +1,8 @@
-//! Names that requests and documents mention: whether what they name exists, and which name was
-//! probably meant.
+//! Checks that names in requests and documents exist, and suggests the closest match.
 //!
-//! A name that does not exist yet is accepted, so that things can be configured in any order.
-//! [`NameChecker`] makes the [`ApiWarning`] that says so. `names/fields.rs` lists the fields of
-//! documents that take a name, `names/known.rs` has the names that exist.
+//! Unknown names are accepted so that resources can be configured in any order; [`NameChecker`]
+//! produces an [`ApiWarning`] for them. `name_check/fields.rs` lists the document fields that hold
+//! names, and `name_check/known.rs` looks up existing names.
 
 mod closest;
 mod fields;
@@ -20,29 +19,30 @@ use serde_json::Value;
 use std::cell::Cell;
 use std::collections::BTreeSet;
 
-/// For how many unknown names of one request the closest match is looked up: each is compared with thousands.
+/// Maximum number of closest-match lookups per request. Each compares thousands of names.
 const MAX_COMPARISONS: u32 = 50;
 
-/// What a field or an argument names.
+/// The kind of object that a field or argument refers to.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum NameKind {
-    /// Something that comes into being with it, or that the mesh does not know.
+    /// An object that is created by naming it, or that is external to the mesh.
     New,
-    /// A service of this cluster or of a linked one.
+    /// A local or imported service.
     Service,
-    /// A service of this cluster, or `*.NAMESPACE` for those of a namespace.
+    /// A local service, or `*.NAMESPACE` for all services in a namespace.
     LocalService,
-    /// This cluster or a linked one; one `*` stands for any letters.
+    /// This cluster or a linked one. May contain one `*` wildcard.
     Cluster,
-    /// A namespace of services.
+    /// A service namespace.
     Namespace,
-    /// The namespace in a caller's identity; one `*` stands for any letters.
+    /// The namespace in a caller's identity. May contain one `*` wildcard.
     CallerNamespace,
-    /// The service account in a caller's identity; one `*` stands for any letters.
+    /// The service account in a caller's identity. May contain one `*` wildcard.
     Account,
-    /// A workload's identity: a SPIFFE ID, with `/*` at its end all below it, or `NAMESPACE/ACCOUNT`.
+    /// A workload identity: `NAMESPACE/ACCOUNT` or a SPIFFE ID, where a trailing `/*` matches a
+    /// prefix.
     Identity,
-    /// A trust domain; one `*` stands for any letters.
+    /// A trust domain. May contain one `*` wildcard.
     TrustDomain,
     /// A region.
     Region,
@@ -56,9 +56,9 @@ pub(super) enum NameKind {
     Route,
     /// An attestor.
     Attestor,
-    /// Somebody whose certificates are revoked.
+    /// The subject of a revocation.
     Revoked,
-    /// Whoever has a credential for the admin API.
+    /// The holder of an admin API credential.
     Credential,
 }
 
@@ -84,7 +84,7 @@ impl NameKind {
     }
 }
 
-/// Looks names up for one request.
+/// Checks names for one request.
 pub(super) struct NameChecker<'a> {
     hub: &'a GatewayState,
     known: KnownNames<'a>,
@@ -96,20 +96,26 @@ impl<'a> NameChecker<'a> {
         Self::with_pending(state, BTreeSet::new())
     }
 
-    /// The same with what comes into being at the same time: kinds and names of documents.
-    pub(super) fn with_pending(state: &'a GatewayState, pending: BTreeSet<(String, String)>) -> Self {
+    /// Like `new`, but also accepts the documents in `pending` (kind and name), which are being
+    /// applied together.
+    pub(super) fn with_pending(
+        state: &'a GatewayState,
+        pending: BTreeSet<(String, String)>,
+    ) -> Self {
         Self { hub: state, known: KnownNames::new(state, pending), comparisons: Cell::new(0) }
     }
 
-    /// Whether documents of `kind` mention names that may not exist.
+    /// Whether documents of `kind` refer to names that may not exist.
     pub(super) fn has_references(kind: &str) -> bool {
         FIELDS.iter().any(|field| field.kind == kind && field.name_kind != NameKind::New)
     }
 
-    /// What there is to say of the names in a document of `kind`.
+    /// Returns warnings for the names in a document of `kind`.
     pub(super) fn check_document(&self, kind: &str, name: &str, spec: &Value) -> Vec<ApiWarning> {
         let mut warnings = Vec::new();
-        for field in FIELDS.iter().filter(|field| field.kind == kind && field.name_kind != NameKind::New) {
+        for field in
+            FIELDS.iter().filter(|field| field.kind == kind && field.name_kind != NameKind::New)
+        {
             let Some(path) = field.path.strip_prefix("spec.") else {
                 warnings.extend(self.check(field.name_kind, field.path, name, field.effect));
                 continue;
@@ -121,9 +127,14 @@ impl<'a> NameChecker<'a> {
         warnings
     }
 
-    /// The same as [`check`](Self::warn) of an identity, which may be one of a linked cluster: who
-    /// those are is not known here.
-    pub(super) fn check_caller(&self, path: &str, identity: &str, effect: &str) -> Option<ApiWarning> {
+    /// Like [`check`](Self::check) for a caller's identity. Identities of linked clusters are not
+    /// known here and are skipped.
+    pub(super) fn check_caller(
+        &self,
+        path: &str,
+        identity: &str,
+        effect: &str,
+    ) -> Option<ApiWarning> {
         let is_local = self.may_be_local(None, identity);
         is_local.then(|| self.check(NameKind::Identity, path, identity, effect)).flatten()
     }
@@ -135,15 +146,18 @@ impl<'a> NameChecker<'a> {
         name: &str,
         parent: Option<&Value>,
     ) -> Option<ApiWarning> {
-        let of_caller =
-            matches!(field.name_kind, NameKind::CallerNamespace | NameKind::Account | NameKind::Identity);
+        let of_caller = matches!(
+            field.name_kind,
+            NameKind::CallerNamespace | NameKind::Account | NameKind::Identity
+        );
         if of_caller && !self.may_be_local(parent, name) {
             return None;
         }
         self.check(field.name_kind, path, name, field.effect)
     }
 
-    /// Whether a rule can mean callers of this cluster. Who those of others are is not known here.
+    /// Whether a rule can match callers in this cluster. Callers in other clusters are not known
+    /// here.
     fn may_be_local(&self, caller: Option<&Value>, name: &str) -> bool {
         let own = self.hub.node.cluster();
         let may_be = |field: &str, own: &str| {
@@ -156,7 +170,8 @@ impl<'a> NameChecker<'a> {
             && domain.is_none_or(|domain| domain == own.trust_domain.as_str())
     }
 
-    /// What there is to say of `name`, which stands at `path`. `effect` is the consequence when nothing has it.
+    /// Returns a warning if `name`, found at `path`, is unknown. `effect` describes the
+    /// consequence.
     pub(super) fn check(
         &self,
         name_kind: NameKind,
@@ -173,7 +188,9 @@ impl<'a> NameChecker<'a> {
             return Some(check_imported);
         }
         let candidates = self.candidates(name_kind, name);
-        if !self.known.is_complete(name_kind) && !candidates.iter().any(|other| is_typo(name, other)) {
+        if !self.known.is_complete(name_kind)
+            && !candidates.iter().any(|other| is_typo(name, other))
+        {
             return None;
         }
         let closest = closest(name, candidates);
@@ -185,40 +202,60 @@ impl<'a> NameChecker<'a> {
         Some(warning("name-unknown", path, name, closest, message))
     }
 
-    /// What there is to say of a service `name` if only linked clusters have it.
-    pub(super) fn check_imported(&self, path: &str, name: &str, effect: &str) -> Option<ApiWarning> {
-        let clusters =
-            if self.known.is_local(name) { Vec::new() } else { self.known.exporting_clusters(name) };
+    /// Returns a warning if the service `name` exists only in linked clusters.
+    pub(super) fn check_imported(
+        &self,
+        path: &str,
+        name: &str,
+        effect: &str,
+    ) -> Option<ApiWarning> {
+        let clusters = if self.known.is_local(name) {
+            Vec::new()
+        } else {
+            self.known.exporting_clusters(name)
+        };
         let clusters = (!clusters.is_empty()).then(|| clusters.join(", "))?;
         let message = format!(
-            "service {name} is not of this cluster, but imported from {clusters}: {effect}; if you mean the imported service, do this in \
-             {clusters}"
+            "service {name} is not local but imported from {clusters}: {effect}; if you mean the \
+             imported service, do this in {clusters}"
         );
         Some(warning("service-imported", path, name, None, message))
     }
 
-    /// The name that exists and that `name` probably stands for.
+    /// Returns the existing name closest to `name`.
     pub(super) fn closest(&self, name_kind: NameKind, name: &str) -> Option<String> {
         closest(name, self.candidates(name_kind, name)).filter(|closest| closest != name)
     }
 
-    /// Names to compare `name` with; none once that was done for many.
+    /// Returns the names to compare `name` with, or none once the lookup limit is reached.
     fn candidates(&self, name_kind: NameKind, name: &str) -> Vec<String> {
         let count = self.comparisons.replace(self.comparisons.get().saturating_add(1));
         if count < MAX_COMPARISONS { self.known.candidates(name_kind, name) } else { Vec::new() }
     }
 }
 
-fn warning(reason: &str, path: &str, name: &str, closest: Option<String>, message: String) -> ApiWarning {
-    ApiWarning { reason: reason.to_owned(), path: path.to_owned(), name: name.to_owned(), closest, message }
+fn warning(
+    reason: &str,
+    path: &str,
+    name: &str,
+    closest: Option<String>,
+    message: String,
+) -> ApiWarning {
+    ApiWarning {
+        reason: reason.to_owned(),
+        path: path.to_owned(),
+        name: name.to_owned(),
+        closest,
+        message,
+    }
 }
 
-/// ` (did you mean "X"?)`
+/// Formats ` (did you mean "X"?)`.
 pub(super) fn did_you_mean(closest: Option<&str>) -> String {
     closest.map(|closest| format!(" (did you mean {closest:?}?)")).unwrap_or_default()
 }
 
-/// Calls `found` with each text at `path` in `value`, where it stands, and the mapping that it is a field of.
+/// Calls `visit` for each string at `path` in `value`, with its location and its parent object.
 fn visit_strings<'v>(
     value: &'v Value,
     path: &str,
@@ -228,7 +265,13 @@ fn visit_strings<'v>(
 ) {
     if let Some(rest) = path.strip_prefix("[]") {
         for (index, item) in value.as_array().into_iter().flatten().enumerate() {
-            visit_strings(item, rest.trim_start_matches('.'), &format!("{at}[{index}]"), parent, found);
+            visit_strings(
+                item,
+                rest.trim_start_matches('.'),
+                &format!("{at}[{index}]"),
+                parent,
+                found,
+            );
         }
         return;
     }
@@ -241,6 +284,12 @@ fn visit_strings<'v>(
     let end = path.find(['.', '[']).unwrap_or(path.len());
     let (field, rest) = path.split_at(end);
     if let Some(inner) = value.get(field) {
-        visit_strings(inner, rest.trim_start_matches('.'), &format!("{at}.{field}"), Some(value), found);
+        visit_strings(
+            inner,
+            rest.trim_start_matches('.'),
+            &format!("{at}.{field}"),
+            Some(value),
+            found,
+        );
     }
 }

@@ -1,21 +1,21 @@
-//! What a request is for, in words: whoever runs a command has never seen the request that it makes.
+//! Describes requests in error messages, since command line users never see the HTTP request.
 
 use axum::http::Method;
 
-/// The beginning of a request, and what it is for. `{}` stands for the rest of the path.
+/// Request prefixes and their descriptions. `{}` is replaced by the rest of the path.
 const DESCRIPTIONS: [(&str, &str); 24] = [
     ("GET /v1/backup", "taking a backup"),
     ("POST /v1/tokens", "creating a token"),
     ("DELETE /v1/tokens/", "revoking token {}"),
     ("PUT /v1/exports/", "exporting {}"),
-    ("DELETE /v1/exports/", "taking back the export of {}"),
+    ("DELETE /v1/exports/", "removing the export of {}"),
     ("POST /v1/revocations", "revoking certificates"),
-    ("DELETE /v1/revocations", "taking back a revocation"),
+    ("DELETE /v1/revocations", "removing a revocation"),
     ("DELETE /v1/resources/", "deleting {}"),
-    ("PUT /v1/gateways/", "draining a gateway, or ending that,"),
+    ("PUT /v1/gateways/", "draining or undraining a gateway"),
     ("DELETE /v1/gateways/", "removing gateway {}"),
     ("POST /v1/links/invite", "inviting another cluster"),
-    ("POST /v1/links/accept", "linking this cluster with another one"),
+    ("POST /v1/links/accept", "accepting a link invite"),
     ("PUT /v1/links/", "changing a link"),
     ("DELETE /v1/links/", "removing the link with {}"),
     ("POST /v1/ca/rotate", "rotating the certificate authority"),
@@ -25,12 +25,12 @@ const DESCRIPTIONS: [(&str, &str); 24] = [
     ("DELETE /v1/credentials/", "revoking the credential of {}"),
     ("POST /v1/apply", "applying documents"),
     ("PUT /v1/advertised", "changing the addresses of a gateway"),
-    ("PUT /v1/assignments", "saying what workloads serve"),
-    ("PATCH /v1/assignments", "saying what workloads serve"),
+    ("PUT /v1/assignments", "assigning services to workloads"),
+    ("PATCH /v1/assignments", "assigning services to workloads"),
     ("PUT /v1/descriptions", "describing services to linked clusters"),
 ];
 
-/// What the request `method path` is for.
+/// Describes the request `method path`.
 pub(super) fn describe(method: &Method, path: &str) -> String {
     let request = format!("{method} {path}");
     let known = DESCRIPTIONS.iter().find_map(|(prefix, description)| {

@@ -1,11 +1,9 @@
-//! `/v1/apply` and `/v1/resources`: what operators want of a cluster as documents, for GitOps.
+//! `/v1/apply` and `/v1/resources`: desired state as declarative documents, for GitOps.
 //!
-//! Here are the handlers and the table of kinds. What a kind is, is in a file of its own
-//! (`access.rs`, `attestor.rs`, `export.rs`, `link.rs`, `route.rs`, `service.rs`) that implements
-//! [`kind::ResourceKind`]; a further one is a further file and a line in [`KINDS`]. `decode.rs`
-//! finds every mistake of a document, `plan.rs` finds out what documents take before anything is
-//! changed, `run.rs` does it, many changes at a time (`changes.rs`). A document that asks for what
-//! is already so proposes nothing to the registry.
+//! This file has the handlers and the table of kinds. Each kind implements [`kind::ResourceKind`]
+//! in its own file and has an entry in [`KINDS`]. `decode.rs` collects all errors in a document,
+//! `plan.rs` computes the steps before anything changes, and `execute.rs` runs them in batches
+//! (`batch.rs`). An unchanged document proposes nothing to the registry.
 
 mod access;
 mod attestor;
@@ -48,14 +46,15 @@ use plan::{DocumentPlan, PlanContext};
 use serde_json::{Value, json};
 use std::collections::BTreeSet;
 
-/// The largest body of documents to apply, in bytes.
+/// Body size limit for apply requests.
 pub(super) const MAX_BODY_BYTES: usize = 16 * 1024 * 1024;
-/// How many resources a page has unless the request says otherwise.
+/// Default number of resources per page.
 const DEFAULT_PAGE_SIZE: usize = 1_000;
-/// How many it has at most.
+/// Maximum number of resources per page.
 const MAX_PAGE_SIZE: usize = 10_000;
 
-/// The kinds in the order in which they are applied: what others build on comes first, and a service is closed before it is exported.
+/// The kinds in apply order. Dependencies come first, and access policies take effect before a
+/// service is exported.
 static KINDS: [&(dyn DynResourceKind + Sync); 6] = [
     &KindAdapter::<service::ServiceKind>::NEW,
     &KindAdapter::<access::AccessPolicyKind>::NEW,
@@ -65,35 +64,41 @@ static KINDS: [&(dyn DynResourceKind + Sync); 6] = [
     &KindAdapter::<attestor::AttestorKind>::NEW,
 ];
 
-/// The kinds of resources, in the order in which they are applied.
+/// Returns the resource kinds in apply order.
 pub fn kinds() -> Vec<KindInfo> {
     KINDS.iter().map(|kind| kind.info()).collect()
 }
 
-/// What is wrong with the form of `documents`. Whether a cluster can take them is another question, that `/v1/apply` answers.
+/// Validates `documents` without a cluster. `/v1/apply` may still refuse them because of the
+/// cluster's state.
 pub fn check(documents: &[Value]) -> Vec<DocumentError> {
     plan::check(documents).errors
 }
 
-/// The kind of that name and its place in the table. Case does not matter, and the plural will do.
+/// Finds a kind and its table index by singular or plural name, ignoring case.
 fn find_kind(name: &str) -> Option<(usize, &'static (dyn DynResourceKind + Sync))> {
     let same = |known: &str| known.eq_ignore_ascii_case(name);
     KINDS.iter().copied().enumerate().find(|(_, kind)| same(kind.name()) || same(kind.plural()))
 }
 
-/// Why there is no kind of that name, and which there are.
+/// Error message for an unknown kind, listing the valid ones.
 fn unknown_kind_message(name: &str) -> String {
     let known: Vec<&str> = KINDS.iter().map(|kind| kind.name()).collect();
     let name: String = name.chars().take(64).collect();
-    format!("no kind {name:?}{}: there are {}", validation::did_you_mean(&name, &known), known.join(", "))
+    format!(
+        "unknown kind {name:?}{}: valid kinds are {}",
+        validation::did_you_mean(&name, &known),
+        known.join(", ")
+    )
 }
 
 fn require_kind(name: &str) -> Result<&'static (dyn DynResourceKind + Sync), ApiError> {
-    let missing = || ApiError::new(StatusCode::NOT_FOUND, "kind-unknown", unknown_kind_message(name));
+    let missing =
+        || ApiError::new(StatusCode::NOT_FOUND, "kind-unknown", unknown_kind_message(name));
     find_kind(name).map(|(_, kind)| kind).ok_or_else(missing)
 }
 
-/// What is not there is not there for one reason, whatever its kind.
+/// Gives not-found errors the same reason code for all kinds.
 fn normalize_not_found(mut error: ApiError) -> ApiError {
     if error.status == StatusCode::NOT_FOUND {
         error.problem.reason = "resource-unknown".to_owned();
@@ -111,12 +116,14 @@ pub(super) async fn list(
     if !(1..=MAX_PAGE_SIZE).contains(&limit) {
         return Err(ApiError::invalid(
             "limit",
-            format!("{limit} is out of bounds: give 1 to {MAX_PAGE_SIZE}"),
+            format!("{limit} is out of range: expected 1 to {MAX_PAGE_SIZE}"),
         ));
     }
     let catalog = state.catalog();
     let items = kind.page(&catalog, query.after.as_deref(), limit)?;
-    let next = (items.len() == limit).then(|| items.last().map(|last| last.metadata.name.clone())).flatten();
+    let next = (items.len() == limit)
+        .then(|| items.last().map(|last| last.metadata.name.clone()))
+        .flatten();
     Ok(Json(ResourcePage { revision: catalog.revision().0, items, next }))
 }
 
@@ -134,7 +141,8 @@ pub(super) async fn remove(
     Path((kind, name)): Path<(String, String)>,
 ) -> Result<Json<Value>, ApiError> {
     let kind = require_kind(&kind)?;
-    operator.require_role(role_for_kind(kind.name()), &format!("deleting {} {name}", kind.name()))?;
+    operator
+        .require_role(role_for_kind(kind.name()), &format!("deleting {} {name}", kind.name()))?;
     let command = kind.delete_command(&name)?;
     propose_change(&state, &actor, command).await.map_err(normalize_not_found)?;
     tracing::info!(kind = kind.name(), name, by = actor.0, "resource deleted");
@@ -148,7 +156,7 @@ pub(super) async fn apply(
     body: Result<Bytes, BytesRejection>,
 ) -> Result<Json<ApplyResponse>, ApplyError> {
     let request = parse_apply_request(body)?;
-    // what is compared with has to be current, or a change that was just made would be taken back unnoticed
+    // Plan against the current state, or a recent change could be silently reverted.
     let catalog = state.registry.current().await.map_err(ApiError::from)?;
     let context = PlanContext {
         catalog,
@@ -171,21 +179,24 @@ pub(super) async fn apply(
         }));
     }
     for plan in plans.iter().filter(|plan| plan.action != ApplyAction::Unchanged) {
-        operator.require_role(role_for_kind(plan.kind), &format!("changing {} {}", plan.kind, plan.name))?;
+        operator.require_role(
+            role_for_kind(plan.kind),
+            &format!("changing {} {}", plan.kind, plan.name),
+        )?;
     }
     Ok(Json(execute::execute(&state, &actor, plans).await?))
 }
 
-/// The role that may change documents of `kind`.
+/// The role required to change documents of `kind`.
 fn role_for_kind(kind: &str) -> OperatorRole {
     match kind {
         "Service" | "AccessPolicy" | "Route" | "Export" => OperatorRole::Operator,
-        // links and attestors say whom the cluster trusts
+        // Links and attestors determine what the cluster trusts.
         _ => OperatorRole::Admin,
     }
 }
 
-/// `plans` with what there is to say of the names in their documents.
+/// Adds name warnings to `plans`.
 fn with_warnings(
     state: &GatewayState,
     mut plans: Vec<DocumentPlan>,
@@ -198,7 +209,7 @@ fn with_warnings(
     plans
 }
 
-/// What there is to say of the names in all documents that stand, each with its kind and name.
+/// Returns name warnings for all stored documents, each with the document's kind and name.
 pub(super) fn warnings(state: &GatewayState) -> Vec<(&'static str, String, ApiWarning)> {
     let (names, catalog) = (NameChecker::new(state), state.catalog());
     let mut found = Vec::new();
@@ -215,7 +226,9 @@ pub(super) fn warnings(state: &GatewayState) -> Vec<(&'static str, String, ApiWa
 fn parse_apply_request(body: Result<Bytes, BytesRejection>) -> Result<ApplyRequest, ApiError> {
     let bytes = body.map_err(|rejection| match rejection.status() {
         StatusCode::PAYLOAD_TOO_LARGE => {
-            let message = format!("the documents have more than {MAX_BODY_BYTES} bytes: apply them in parts");
+            let message = format!(
+                "the documents exceed {MAX_BODY_BYTES} bytes: apply them in smaller batches"
+            );
             ApiError::new(StatusCode::PAYLOAD_TOO_LARGE, "too-large", message)
         }
         _ => ApiError::invalid("body", rejection.body_text()),
@@ -224,14 +237,16 @@ fn parse_apply_request(body: Result<Bytes, BytesRejection>) -> Result<ApplyReque
         .map_err(|error| ApiError::invalid("body", simplify_type_names(&error.to_string())))?;
     let count = request.documents.len();
     if count > MAX_DOCUMENTS {
-        let message =
-            format!("{count} documents: at most {MAX_DOCUMENTS} are applied together; apply them in parts");
+        let message = format!(
+            "{count} documents exceed the limit of {MAX_DOCUMENTS} per request: apply them in \
+             smaller batches"
+        );
         return Err(ApiError::new(StatusCode::PAYLOAD_TOO_LARGE, "too-large", message));
     }
     Ok(request)
 }
 
-/// Why documents were not applied.
+/// Error response of an apply request.
 pub(super) struct ApplyError {
     status: StatusCode,
     problem: Box<ApplyProblem>,
@@ -240,9 +255,13 @@ pub(super) struct ApplyError {
 impl ApplyError {
     fn invalid_documents(errors: validation::ValidationReport) -> Self {
         let (count, reported) = (errors.count, errors.errors.len());
-        let more = if count > reported { format!(", of which {reported} are told") } else { String::new() };
+        let more = if count > reported {
+            format!(", of which {reported} are shown")
+        } else {
+            String::new()
+        };
         let s = if count == 1 { "" } else { "s" };
-        let message = format!("{count} mistake{s} in the documents{more}; nothing was changed");
+        let message = format!("{count} error{s} in the documents{more}; nothing was changed");
         let problem = ApplyProblem {
             reason: "invalid-documents".to_owned(),
             message,

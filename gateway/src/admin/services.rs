@@ -1,7 +1,7 @@
-//! `/v1/services` and `/v1/resolve`: services wherever they run.
+//! `/v1/services` and `/v1/resolve`: services across all clusters.
 //!
-//! Here is what is asked; `services/filter.rs` says which are meant, `services/page.rs` collects them in portions,
-//! `services/view.rs` shows one, `services/detail.rs` everything about one, `services/watch.rs` tells what changes.
+//! This file has the handlers. In `services/`, `filter.rs` selects services, `page.rs` paginates,
+//! `view.rs` and `detail.rs` convert one service to API types, and `watch.rs` streams changes.
 
 mod detail;
 mod filter;
@@ -29,9 +29,9 @@ use page::PageRequest;
 use std::time::Duration;
 use view::service;
 
-/// After so many services other work gets its turn: the soft state is held for that long.
+/// Services processed per hold of the soft state lock before yielding.
 const BATCH_SIZE: usize = 64;
-/// How long a watch that comes from another gateway waits for this replica of the registry to be as new as that one's.
+/// How long a watch resumed from another gateway waits for the local replica to catch up.
 const RESUME_TIMEOUT: Duration = Duration::from_secs(2);
 
 pub(super) async fn list(
@@ -42,7 +42,10 @@ pub(super) async fn list(
     let resume: Option<WatchCursor> = parse_optional_field("resume", query.resume.as_deref())?;
     if !query.watch {
         if resume.is_some() {
-            return Err(ApiError::invalid("resume", "only a watch goes on: add watch=true, or leave it out"));
+            return Err(ApiError::invalid(
+                "resume",
+                "only a watch can be resumed: add watch=true, or omit resume",
+            ));
         }
         let page = page::page(&state, filter, PageRequest::from_query(&query)?).await?;
         let is_empty = page.services.is_empty() && page.next.is_none() && query.after.is_none();
@@ -55,7 +58,10 @@ pub(super) async fn list(
         ("sort", query.sort != super::api::ServiceOrder::Name),
     ];
     if let Some((field, _)) = pages.into_iter().find(|(_, given)| *given) {
-        return Err(ApiError::invalid(field, "a watch has no pages: leave it out, or leave out watch"));
+        return Err(ApiError::invalid(
+            field,
+            "a watch is not paginated: omit this parameter, or omit watch",
+        ));
     }
     if let Some(position) = resume {
         catch_up(&state, position).await?;
@@ -63,7 +69,7 @@ pub(super) async fn list(
     Ok(watch::stream(state, filter, resume.filter(|_| !query.anew)))
 }
 
-/// What there is to say of the names in a question that no service answers.
+/// Returns warnings for unknown names in a query that matched no service.
 fn query_warnings(state: &GatewayState, query: &ServiceQuery) -> Vec<ApiWarning> {
     let names = NameChecker::new(state);
     let one = query.name.as_ref().filter(|name| name.parse::<ServiceName>().is_ok());
@@ -80,11 +86,13 @@ fn query_warnings(state: &GatewayState, query: &ServiceQuery) -> Vec<ApiWarning>
     named.into_iter().filter_map(warn).collect()
 }
 
-/// Waits until this gateway knows of every change of intent that the watcher has seen: it must not be told of older ones again.
+/// Waits until the local replica reaches the client's revision, so that the client never receives
+/// older state.
 async fn catch_up(state: &GatewayState, position: WatchCursor) -> Result<(), ApiError> {
     state.registry.wait_applied(position.revision, RESUME_TIMEOUT).await.map_err(|lagging| {
         let message = format!(
-            "the watch is ahead of this gateway: {lagging}; try again in a moment or at another gateway, or watch without resume"
+            "the watch is ahead of this gateway: {lagging}; retry shortly or on another gateway, \
+             or watch without resume"
         );
         ApiError::new(StatusCode::SERVICE_UNAVAILABLE, "behind", message)
     })

@@ -1,4 +1,4 @@
-//! `/v1/status`: this gateway and its registry at a glance.
+//! `/v1/status`: summary of this gateway and its registry.
 
 use super::api::{PacketTotals, RegistryInfo, StatusResponse};
 use super::links::link_summary;
@@ -52,7 +52,9 @@ pub(super) async fn show(State(state): State<GatewayState>) -> Json<StatusRespon
 }
 
 fn gateway_names(catalog: &Catalog) -> BTreeMap<String, String> {
-    let named = catalog.gateways().filter_map(|facts| Some((facts.node, catalog.gateway_name(facts.node)?)));
+    let named = catalog
+        .gateways()
+        .filter_map(|facts| Some((facts.node, catalog.gateway_name(facts.node)?)));
     named.map(|(node, name)| (node.to_string(), name.to_string())).collect()
 }
 
@@ -69,7 +71,8 @@ fn registry(status: &RegistryStatus) -> RegistryInfo {
 }
 
 fn packets(totals: &ForwarderTotals) -> PacketTotals {
-    let dropped = DropReason::ALL.iter().map(|&reason| (reason.reason().to_owned(), totals.dropped(reason)));
+    let dropped =
+        DropReason::ALL.iter().map(|&reason| (reason.reason().to_owned(), totals.dropped(reason)));
     PacketTotals {
         received: totals.packets_in,
         forwarded: totals.packets_out,
@@ -81,7 +84,7 @@ pub(super) fn to_strings(values: &[impl ToString]) -> Vec<String> {
     values.iter().map(ToString::to_string).collect()
 }
 
-/// A time as seconds since 1970.
+/// Converts a time to Unix seconds.
 pub(super) fn unix_secs(time: SystemTime) -> u64 {
     time.duration_since(UNIX_EPOCH).map_or(0, |since| since.as_secs())
 }
@@ -119,7 +122,8 @@ pub(super) mod tests {
 
     #[test]
     fn drops_that_never_happened_are_left_out() {
-        let mut totals = ForwarderTotals { packets_in: 10, packets_out: 7, ..ForwarderTotals::default() };
+        let mut totals =
+            ForwarderTotals { packets_in: 10, packets_out: 7, ..ForwarderTotals::default() };
         totals.drops[DropReason::NoPath as usize] = 3;
         let packets = packets(&totals);
         assert_eq!((packets.received, packets.forwarded), (10, 7));

@@ -1,4 +1,5 @@
-//! The guard of the router, with stub handlers: who gets in, and that whatever fails is a problem in JSON.
+//! The guard of the router, with stub handlers: who gets in, and that whatever fails is a problem
+//! in JSON.
 
 use super::api::{ApiProblem, CreateTokenRequest, ServiceQuery};
 use super::authorize::{AdminPrincipal, bearer_token, credentials_match};
@@ -18,8 +19,14 @@ const KEY: &str = "sesame";
 
 async fn start() -> SocketAddr {
     let routes = Router::new()
-        .route("/v1/tokens", post(async |JsonBody(token): JsonBody<CreateTokenRequest>| Json(token.role)))
-        .route("/v1/services", get(async |QueryParams(query): QueryParams<ServiceQuery>| Json(query.limit)))
+        .route(
+            "/v1/tokens",
+            post(async |JsonBody(token): JsonBody<CreateTokenRequest>| Json(token.role)),
+        )
+        .route(
+            "/v1/services",
+            get(async |QueryParams(query): QueryParams<ServiceQuery>| Json(query.limit)),
+        )
         .route(
             "/v1/links/{cluster}",
             get(async |PathParam(cluster): PathParam, by: AuditActor| Json((cluster, by.0))),
@@ -28,7 +35,8 @@ async fn start() -> SocketAddr {
     let addr = listener.local_addr().unwrap();
     let identify: AdminAuthenticator =
         Arc::new(|shown: &str| credentials_match(shown, KEY).then(AdminPrincipal::shared));
-    let service = with_common_layers(routes, identify).into_make_service_with_connect_info::<SocketAddr>();
+    let service =
+        with_common_layers(routes, identify).into_make_service_with_connect_info::<SocketAddr>();
     tokio::spawn(async move { axum::serve(listener, service).await });
     addr
 }
@@ -37,14 +45,22 @@ async fn start() -> SocketAddr {
 pub(super) type Answer = (u16, String);
 
 /// What comes back.
-pub(super) async fn ask(addr: SocketAddr, request: &str, authorization: &str, body: &str) -> Answer {
+pub(super) async fn ask(
+    addr: SocketAddr,
+    request: &str,
+    authorization: &str,
+    body: &str,
+) -> Answer {
     let mut stream = TcpStream::connect(addr).await.unwrap();
     let head = format!(
         "{request} HTTP/1.1\r\nHost: test\r\nConnection: close\r\nContent-Length: {}\r\n",
         body.len()
     );
-    let authorization =
-        if authorization.is_empty() { String::new() } else { format!("Authorization: {authorization}\r\n") };
+    let authorization = if authorization.is_empty() {
+        String::new()
+    } else {
+        format!("Authorization: {authorization}\r\n")
+    };
     // a server that refuses early does not read the rest
     let _ = stream.write_all(format!("{head}{authorization}\r\n{body}").as_bytes()).await;
     let mut answer = Vec::new();
@@ -62,16 +78,24 @@ async fn problem(addr: SocketAddr, request: &str, body: &str) -> (u16, ApiProble
 #[tokio::test]
 async fn nobody_gets_in_without_the_credential() {
     let addr = start().await;
-    for authorization in ["", "Bearer", "Bearer ", "Bearer sesam", "Bearer sesame2", "Basic sesame", "sesame"]
+    for authorization in
+        ["", "Bearer", "Bearer ", "Bearer sesam", "Bearer sesame2", "Basic sesame", "sesame"]
     {
         for path in ["/v1/services", "/nowhere"] {
             let (status, body) = ask(addr, &format!("GET {path}"), authorization, "").await;
             let problem: ApiProblem = serde_json::from_str(&body).unwrap();
-            assert_eq!((status, problem.reason.as_str()), (401, "unauthorized"), "{authorization:?}");
+            assert_eq!(
+                (status, problem.reason.as_str()),
+                (401, "unauthorized"),
+                "{authorization:?}"
+            );
             assert!(problem.message.contains("--context"), "{}", problem.message);
         }
     }
-    assert_eq!(ask(addr, "GET /v1/services?limit=5", "bearer sesame", "").await, (200, "5".to_owned()));
+    assert_eq!(
+        ask(addr, "GET /v1/services?limit=5", "bearer sesame", "").await,
+        (200, "5".to_owned())
+    );
 }
 
 #[test]

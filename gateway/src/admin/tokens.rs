@@ -12,8 +12,8 @@ use crate::state::GatewayState;
 use axum::extract::State;
 use axum::{Extension, Json};
 use causeway_catalog::{
-    Catalog, InviteId, InviteRecord, OperatorRole, Refusal, RevokeInvite, RevokeToken, ServiceDeclaration,
-    TokenId, TokenKind,
+    Catalog, InviteId, InviteRecord, OperatorRole, Refusal, RevokeInvite, RevokeToken,
+    ServiceDeclaration, TokenId, TokenKind,
 };
 use causeway_model::{PortSet, ServicePort};
 use serde_json::{Value, json};
@@ -35,8 +35,11 @@ pub(super) async fn create(
         causeway_identity::fingerprint(root)
     };
     let gateways = addresses(state.node.id(), &state.gateways());
-    let fresh =
-        TokenSeed { id: rand::random(), secret: rand::random(), now: causeway_runtime::clock::unix_now() };
+    let fresh = TokenSeed {
+        id: rand::random(),
+        secret: rand::random(),
+        now: causeway_runtime::clock::unix_now(),
+    };
     let (token, mut command) = mint(&plan, &cluster, fingerprint, gateways, &fresh)?;
     if matches!(command.kind, TokenKind::Gateway { .. }) {
         operator.require_role(OperatorRole::Admin, "creating a token for a gateway")?;
@@ -52,7 +55,12 @@ pub(super) async fn create(
     omit_declared_ports(&state.catalog(), &mut command.kind);
     warnings.extend(imported_name_warnings(&state, &command.kind));
     propose_change(&state, &actor, command).await?;
-    tracing::info!(token = token.core.id_text(), role = request.role, by = actor.0, "join token created");
+    tracing::info!(
+        token = token.core.id_text(),
+        role = request.role,
+        by = actor.0,
+        "join token created"
+    );
     Ok(Json(CreatedToken {
         id: token.core.id_text(),
         token: token.to_string(),
@@ -61,7 +69,7 @@ pub(super) async fn create(
     }))
 }
 
-/// A port without a protocol speaks what is declared for it.
+/// Gives each port without a protocol the protocol that its service declares.
 fn inherit_declared_protocols(services: &mut [ServiceDeclaration], catalog: &Catalog) {
     for service in services {
         if let Some(known) = catalog.service(&service.name) {
@@ -70,22 +78,24 @@ fn inherit_declared_protocols(services: &mut [ServiceDeclaration], catalog: &Cat
     }
 }
 
-/// What there is to say of ports that are declared with another protocol.
+/// Returns warnings for ports that are declared with a different protocol.
 fn protocol_warnings(services: &[ServiceDeclaration], catalog: &Catalog) -> Vec<ApiWarning> {
     let of_service = |service: &ServiceDeclaration| {
-        let declared = catalog.service(&service.name).map(|known| known.ports.clone()).unwrap_or_default();
+        let declared =
+            catalog.service(&service.name).map(|known| known.ports.clone()).unwrap_or_default();
         let name = service.name.to_string();
-        protocol_mismatch::differences(&service.name, &service.ports, &declared).into_iter().map(move |difference| {
-            ApiWarning {
+        protocol_mismatch::differences(&service.name, &service.ports, &declared).into_iter().map(
+            move |difference| ApiWarning {
                 reason: protocol_mismatch::REASON.to_owned(),
                 path: "services".to_owned(),
                 name: name.clone(),
                 closest: None,
                 message: format!(
-                    "{difference}: what is declared stays, whoever joins with the token; `causeway apply` (kind Service) changes it"
+                    "{difference}: workloads that join with the token do not change the declared \
+                     protocol; use `causeway apply` (kind Service) to change it"
                 ),
-            }
-        })
+            },
+        )
     };
     services.iter().flat_map(of_service).collect()
 }
@@ -101,11 +111,12 @@ pub(super) async fn revoke(
 ) -> Result<Json<Value>, ApiError> {
     let id: TokenId = parse_field("token id", &id.to_ascii_lowercase())?;
     let invite = InviteId(id.0);
-    // this replica may not know it yet
+    // The local replica may not have the token yet.
     let catalog = state.registry.current().await?;
     match (catalog.token(id), catalog.invite(invite)) {
         (Some(causeway_catalog::TokenRecord { kind: TokenKind::Operator { name, .. }, .. }), _) => {
-            let message = format!("{id} is the credential of {name}: causeway credential revoke {name}");
+            let message =
+                format!("{id} is the credential of {name}: use causeway credential revoke {name}");
             return Err(ApiError::from_reason("token-kind", message));
         }
         (None, Some(_)) => propose_change(&state, &actor, RevokeInvite { id: invite }).await?,
@@ -115,11 +126,14 @@ pub(super) async fn revoke(
     Ok(Json(json!({})))
 }
 
-/// Takes ports out of `kind` where their service has these and others: a token for some of its ports is one for the service.
+/// Clears the ports in `kind` if they are a subset of the service's ports: a token for some ports
+/// covers the whole service.
 fn omit_declared_ports(catalog: &Catalog, kind: &mut TokenKind) {
     let TokenKind::Workload { services, .. } = kind else { return };
     for service in services {
-        let Some(declared) = catalog.service(&service.name).map(|known| &known.ports) else { continue };
+        let Some(declared) = catalog.service(&service.name).map(|known| &known.ports) else {
+            continue;
+        };
         let has = |port: ServicePort| declared.protocol(port.key()).is_some();
         if service.ports != *declared && service.ports.iter().all(has) {
             service.ports = PortSet::default();
@@ -127,19 +141,22 @@ fn omit_declared_ports(catalog: &Catalog, kind: &mut TokenKind) {
     }
 }
 
-/// What there is to say of services that the cluster would have beside those of the same name that it imports.
+/// Returns warnings for services that the token would create alongside imported ones of the same
+/// name.
 fn imported_name_warnings(state: &GatewayState, kind: &TokenKind) -> Vec<ApiWarning> {
     let TokenKind::Workload { services, .. } = kind else { return Vec::new() };
-    let effect = "the token makes another service of that name in this cluster";
+    let effect = "the token creates a separate service with that name in this cluster";
     let names = NameChecker::new(state);
-    let warning =
-        |service: &ServiceDeclaration| names.check_imported("services", &service.name.to_string(), effect);
+    let warning = |service: &ServiceDeclaration| {
+        names.check_imported("services", &service.name.to_string(), effect)
+    };
     services.iter().filter_map(warning).collect()
 }
 
-/// All tokens and invites, oldest first. The credentials of operators have a list of their own.
+/// Returns all tokens and invites, oldest first. Admin credentials are listed separately.
 fn tokens(catalog: &Catalog, now: u64) -> Vec<TokenInfo> {
-    let joins = catalog.tokens().filter_map(|token| Some((token.created_at, join_token(token, now)?)));
+    let joins =
+        catalog.tokens().filter_map(|token| Some((token.created_at, join_token(token, now)?)));
     let invites = catalog.invites().map(|invite| (invite.created_at, link_token(invite, now)));
     let mut all: Vec<(u64, TokenInfo)> = joins.chain(invites).collect();
     all.sort_by(|(a_at, a), (b_at, b)| (a_at, &a.id).cmp(&(b_at, &b.id)));
@@ -180,7 +197,7 @@ fn link_token(invite: &InviteRecord, now: u64) -> TokenInfo {
     }
 }
 
-/// As `CreateToken` takes it.
+/// Formats a declaration as `CreateTokenRequest` accepts it.
 fn format_declaration(service: &ServiceDeclaration) -> String {
     if service.ports.is_empty() {
         service.name.to_string()
@@ -228,7 +245,10 @@ mod tests {
         let identity = "spiffe://iad.mesh/ns/shop/sa/payments".parse().unwrap();
         let shown = join_token(&token(TokenKind::Workload { identity, services }), 1500).unwrap();
         assert_eq!(shown.services, ["payments.shop:80/http", "orders.shop"]);
-        assert_eq!((shown.role.as_str(), shown.state.as_str(), shown.uses_left), ("workload", "valid", 2));
+        assert_eq!(
+            (shown.role.as_str(), shown.state.as_str(), shown.uses_left),
+            ("workload", "valid", 2)
+        );
         assert_eq!(
             (shown.id.as_str(), shown.identity.as_deref()),
             ("0101010101010101", Some("spiffe://iad.mesh/ns/shop/sa/payments"))
@@ -239,10 +259,17 @@ mod tests {
     fn every_state_has_its_word() {
         let kind = TokenKind::Gateway { role: GatewayRole::Forwarder };
         let fresh = token(kind);
-        let word = |token: &causeway_catalog::TokenRecord, now| join_token(token, now).unwrap().state;
+        let word =
+            |token: &causeway_catalog::TokenRecord, now| join_token(token, now).unwrap().state;
         assert_eq!(word(&fresh, 2000), "expired");
-        assert_eq!(word(&causeway_catalog::TokenRecord { uses_left: 0, ..fresh.clone() }, 1500), "used-up");
-        assert_eq!(word(&causeway_catalog::TokenRecord { revoked: true, ..fresh.clone() }, 1500), "revoked");
+        assert_eq!(
+            word(&causeway_catalog::TokenRecord { uses_left: 0, ..fresh.clone() }, 1500),
+            "used-up"
+        );
+        assert_eq!(
+            word(&causeway_catalog::TokenRecord { revoked: true, ..fresh.clone() }, 1500),
+            "revoked"
+        );
         assert_eq!(join_token(&fresh, 1500).unwrap().role, "forwarder");
         let invite = |token_state| InviteRecord {
             id: InviteId([2; 8]),

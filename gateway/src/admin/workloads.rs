@@ -1,4 +1,4 @@
-//! `/v1/workloads`: what lives in the cluster.
+//! `/v1/workloads`: the cluster's live workloads.
 
 use super::api::WorkloadInfo;
 use crate::state::GatewayState;
@@ -9,7 +9,7 @@ use causeway_presence::WorkloadRow;
 use std::sync::Arc;
 
 pub(super) async fn list(State(state): State<GatewayState>) -> Json<Vec<WorkloadInfo>> {
-    // the soft state is held only while pointers are copied
+    // Hold the soft state lock only while copying pointers.
     let rows: Vec<(Arc<WorkloadRow>, Vec<NodeId>)> =
         state.soft().presence.workloads().map(|view| (view.row.clone(), view.gateways)).collect();
     Json(rows.iter().map(|(row, gateways)| workload_to_api(row, gateways)).collect())
@@ -56,7 +56,10 @@ mod tests {
             attached: true,
         };
         let workload = workload_to_api(&row, &[NodeId(1)]);
-        assert_eq!((workload.id.as_str(), workload.health.as_str()), ("0000000000000007", "draining"));
+        assert_eq!(
+            (workload.id.as_str(), workload.health.as_str()),
+            ("0000000000000007", "draining")
+        );
         assert_eq!(workload.services, ["a.b", "c.d"]);
         assert_eq!(workload.gateways, ["0000000000000001"]);
         row.services.clear();

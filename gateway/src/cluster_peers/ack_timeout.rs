@@ -1,22 +1,21 @@
-//! Whether the other end of a connection that is written to still listens.
+//! Detects a dead connection by missing acknowledgments.
 //!
-//! QUIC's own idle timeout is not enough: it is never shorter than three retransmission timeouts, which follow the slowest answer. A
-//! process that was stopped for ten seconds measures answers that took ten, and would use a connection that the other side has long
-//! given up for a minute more.
+//! QUIC's idle timeout is not enough, because it is at least three retransmission timeouts, which
+//! grow with the measured RTT. A process that was paused for ten seconds measures a ten-second RTT
+//! and would keep using a dead connection for another minute.
 
 use crate::sibling_status::STATUS_INTERVAL;
 use causeway_transport::Connection;
 use tokio::sync::Notify;
 use tokio::time::{MissedTickBehavior, interval};
 
-/// After how many statuses in a row that nothing acknowledged a connection is dead: 4 s.
+/// Consecutive unacknowledged status intervals after which a connection is dead: 4 s.
 const MAX_MISSED: u32 = 8;
-/// The same for one whose other end has dialled anew: 1 s.
+/// The same limit after the sibling has redialed: 1 s.
 const MAX_MISSED_SUSPECT: u32 = 2;
 
-/// Returns when nobody acknowledges what is sent over `connection`, which is a status every
-/// [`STATUS_INTERVAL`]. Looks are counted and not time: one who was stopped finds that much time
-/// has passed and that the answers are still waiting to be read.
+/// Returns when `connection` stops acknowledging the status sent every [`STATUS_INTERVAL`]. Counts
+/// checks instead of time, because after a pause acknowledgments may still be waiting to be read.
 pub(super) async fn wait_unresponsive(connection: &Connection, suspect: &Notify) {
     let mut ticks = interval(STATUS_INTERVAL);
     ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
@@ -35,7 +34,7 @@ pub(super) async fn wait_unresponsive(connection: &Connection, suspect: &Notify)
     }
 }
 
-/// How often nothing was acknowledged.
+/// Counts consecutive checks without a new acknowledgment.
 #[derive(Debug, Default)]
 struct AckTracker {
     acknowledged: u64,
@@ -43,15 +42,15 @@ struct AckTracker {
 }
 
 impl AckTracker {
-    /// So many acknowledgements have come in all. Returns whether none has for too long.
+    /// Records the total number of acknowledgments. Returns whether the connection is dead.
     fn check(&mut self, acknowledged: u64) -> bool {
         self.missed = if acknowledged == self.acknowledged { self.missed + 1 } else { 0 };
         self.acknowledged = acknowledged;
         self.missed >= MAX_MISSED
     }
 
-    /// There is reason to think that it is dead: only what is acknowledged from now on speaks for it. What was until now may have waited
-    /// to be read for long.
+    /// Shortens the timeout. Only later acknowledgments count, since earlier ones may have been
+    /// queued for a long time.
     fn mark_suspect(&mut self, acknowledged: u64) {
         self.acknowledged = acknowledged;
         self.missed = self.missed.max(MAX_MISSED - MAX_MISSED_SUSPECT);
@@ -75,7 +74,11 @@ mod tests {
         assert_eq!(ticks(&mut tracker), MAX_MISSED);
         assert!(!tracker.check(4), "it speaks again");
         tracker.mark_suspect(6);
-        assert_eq!(ticks(&mut tracker), MAX_MISSED_SUSPECT, "what was acknowledged before does not count");
+        assert_eq!(
+            ticks(&mut tracker),
+            MAX_MISSED_SUSPECT,
+            "what was acknowledged before does not count"
+        );
         assert!(!tracker.check(7));
         tracker.mark_suspect(7);
         assert!(!tracker.check(8), "the doubt was wrong");

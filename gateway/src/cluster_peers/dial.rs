@@ -1,4 +1,4 @@
-//! Dialling: one connection to every other gateway, made again when it breaks.
+//! Keeps one connection open to every other gateway of the cluster.
 
 use super::ack_timeout::wait_unresponsive;
 use super::{ClusterPeers, PRESENCE_QUEUE, others, write_presence};
@@ -17,10 +17,9 @@ use tokio_util::sync::CancellationToken;
 
 const LOG_TARGET: &str = "causeway_gateway::peers::dial";
 
-/// How long one attempt may take.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(3);
 
-/// Keeps a task for each other gateway, as the registry knows them.
+/// Runs a dial task for each other gateway in the registry.
 pub(crate) async fn run_dialer(state: GatewayState, peers: ClusterPeers) {
     let stop = state.tasks.token();
     let mut dialled: BTreeSet<NodeId> = BTreeSet::new();
@@ -62,7 +61,10 @@ async fn dial(state: GatewayState, peers: ClusterPeers, node: NodeId) {
             Err(cause) => {
                 if warned.is_none_or(|at| at.elapsed() > Duration::from_secs(30)) {
                     warned = Some(Instant::now());
-                    tracing::warn!(target: LOG_TARGET, gateway = %node, "no connection to a gateway of this cluster: {cause}");
+                    tracing::warn!(
+                        target: LOG_TARGET, gateway = %node,
+                        "cannot connect to a gateway of this cluster: {cause}"
+                    );
                 }
             }
         }
@@ -75,7 +77,7 @@ async fn dial(state: GatewayState, peers: ClusterPeers, node: NodeId) {
     }
 }
 
-/// Calls `gateway` where it `talked` from last, and at the addresses that it advertises.
+/// Dials `gateway` at its last `observed` address and its advertised addresses.
 async fn connect_any(
     state: &GatewayState,
     gateway: &GatewayFacts,
@@ -98,7 +100,8 @@ fn connect(
     addr: SocketAddr,
 ) -> Result<causeway_transport::Connecting, String> {
     let cluster = state.node.cluster();
-    let rule = ServerRule::GatewayNode(SpiffeId::node(&cluster.trust_domain, gateway.role, gateway.node));
+    let rule =
+        ServerRule::GatewayNode(SpiffeId::node(&cluster.trust_domain, gateway.role, gateway.node));
     let tls = client_config(rule, state.node.bundles(), Some(state.node.svid()), alpn::RAFT)
         .map_err(|e| e.to_string())?;
     let target = (cluster.id, gateway.node);
@@ -122,16 +125,22 @@ async fn run_connection(
     let writer = tokio::spawn(write_presence(state.clone(), connection.clone(), queue));
     tokio::select! {
         error = connection.closed() => {
-            tracing::info!(target: LOG_TARGET, gateway = %node, cause = close_reason_text(&error), "lost a gateway of this cluster");
+            tracing::info!(
+                target: LOG_TARGET, gateway = %node, cause = close_reason_text(&error),
+                "lost the connection to a gateway of this cluster"
+            );
             if is_revoked_close(&error) {
-                // a sibling knows that this gateway was removed, and this replica has not been told
+                // The sibling knows that this gateway was removed, but this replica does not yet.
                 let removed = causeway_catalog::Refusal::GatewayRemoved { node: state.node.id() };
                 state.tasks.fail("registry members", removed.to_string());
             }
         }
         () = wait_unresponsive(&connection, &suspect) => {
-            tracing::info!(target: LOG_TARGET, gateway = %node, "lost a gateway of this cluster: it acknowledges nothing");
-            close(&connection, CloseCode::Superseded, "nothing is acknowledged");
+            tracing::info!(
+                target: LOG_TARGET, gateway = %node,
+                "lost the connection to a gateway of this cluster: no acknowledgments"
+            );
+            close(&connection, CloseCode::Superseded, "no acknowledgments received");
         }
         () = stop.cancelled() => {}
     }

@@ -1,4 +1,4 @@
-//! Serving: what other gateways of this cluster ask and tell.
+//! Handles requests and presence from the other gateways of this cluster.
 
 use super::ClusterPeers;
 use crate::links;
@@ -12,27 +12,27 @@ use causeway_store::RaftCallError;
 use causeway_transport::{Connection, FrameReader, FrameWriter, RecvStream, SendStream, close};
 use causeway_wire::CloseCode;
 use causeway_wire::peer::{
-    FactsUpdated, GatewayJoined, GatewayRenewed, JoinGateway, PeerMessage, RegistryMethod, RenewGateway,
-    Reply,
+    FactsUpdated, GatewayJoined, GatewayRenewed, JoinGateway, PeerMessage, RegistryMethod,
+    RenewGateway, Reply,
 };
 use causeway_wire::view::Refusal;
 use std::time::{Duration, Instant, SystemTime};
 
 const LOG_TARGET: &str = "causeway_gateway::peers::serve";
 
-/// How long a stranger has for its request.
+/// Timeout for reading a request.
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(10);
-/// The most addresses of one gateway.
+/// Maximum number of addresses per gateway.
 const MAX_ADDRS: usize = 16;
 
-/// The reason of a refusal to a gateway that was removed.
+/// Refusal reason for a removed gateway.
 pub(crate) const GATEWAY_REMOVED: &str = "gateway-removed";
 
-/// A caller: its node, and the role that its certificate gives it.
+/// A sibling's node id and the role in its certificate.
 type SiblingIdentity = (NodeId, GatewayRole);
 
 impl ClusterPeers {
-    /// Serves a gateway of this cluster; `role` is what its certificate says.
+    /// Serves a gateway of this cluster. `role` comes from its certificate.
     pub(crate) async fn serve(
         &self,
         state: &GatewayState,
@@ -42,7 +42,7 @@ impl ClusterPeers {
     ) {
         let _admitted = state.forwarder.admit_control(connection.remote_address());
         state.record_remote_addr((None, node), connection.remote_address());
-        // a sibling that this replica does not know yet is about to be known: its name is dialled when it is
+        // An unknown sibling will soon appear in this replica and is dialed then.
         self.0.redial.notify_one();
         self.mark_suspect(node);
         let stop = state.tasks.token();
@@ -58,37 +58,55 @@ impl ClusterPeers {
                 stream = connection.accept_uni() => match stream {
                     Ok(receive) => {
                         let (state, tasks) = (state.clone(), self.0.tasks.clone());
-                        tasks.spawn("gateway presence", read_presence(self.clone(), state, (node, role), receive));
+                        tasks.spawn(
+                            "gateway presence",
+                            read_presence(self.clone(), state, (node, role), receive)
+                        );
                     }
                     Err(_) => return,
                 },
-                () = stop.cancelled() => return close(connection, CloseCode::GoingAway, "the gateway stops"),
+                () = stop.cancelled() => return close(
+                    connection, CloseCode::GoingAway,
+                    "the gateway is shutting down"
+                ),
             }
         }
     }
 
-    /// Serves a gateway that has no certificate yet: it may join with a token.
+    /// Serves a gateway without a certificate, which may only join with a token.
     pub(crate) async fn serve_join(&self, state: &GatewayState, connection: &Connection) {
         let read_request = async {
             let (send, receive) = connection.accept_bi().await.ok()?;
             let message = FrameReader::new(receive).next::<PeerMessage>().await.ok()??;
             Some((FrameWriter::new(send), message))
         };
-        let Ok(Some((mut writer, message))) = tokio::time::timeout(REQUEST_TIMEOUT, read_request).await
+        let Ok(Some((mut writer, message))) =
+            tokio::time::timeout(REQUEST_TIMEOUT, read_request).await
         else {
-            return close(connection, CloseCode::ProtocolViolation, "no request came in time");
+            return close(
+                connection,
+                CloseCode::ProtocolViolation,
+                "timed out waiting for a request",
+            );
         };
         let reply = match message {
             PeerMessage::Join(join) => match admit(state, connection, &join).await {
                 Ok(joined) => joined.into(),
                 Err(refused) => {
-                    tracing::warn!(target: LOG_TARGET, remote = %connection.remote_address(), reason = refused.reason, "a gateway may not join: {}", refused.message);
+                    tracing::warn!(
+                        target: LOG_TARGET, remote = %connection.remote_address(),
+                        reason = refused.reason,
+                        "gateway join refused: {}", refused.message
+                    );
                     refused.into()
                 }
             },
-            _ => {
-                refusal(0, "no-certificate", "a connection without an SVID may only join with a token").into()
-            }
+            _ => refusal(
+                0,
+                "no-certificate",
+                "a connection without an SVID may only join with a token",
+            )
+            .into(),
         };
         if writer.send::<PeerMessage>(&reply).await.is_ok() {
             let _ = writer.finish();
@@ -98,16 +116,21 @@ impl ClusterPeers {
     }
 }
 
-/// A token for something else is told before it is used up.
+/// Checks the token's kind, so that a token of the wrong kind is not consumed.
 fn check_kind(kind: &TokenKind, requested: GatewayRole) -> Result<(), Refusal> {
     match kind {
         TokenKind::Gateway { role } if *role == requested => Ok(()),
         TokenKind::Gateway { role } => {
-            let message = format!("the token is for role {role}, and the gateway asks for {requested}");
+            let message =
+                format!("the token is for role {role}, but the gateway requested {requested}");
             Err(refusal(0, "token-wrong-kind", message))
         }
-        TokenKind::Workload { .. } => Err(refusal(0, "token-wrong-kind", "the token is for a workload")),
-        TokenKind::Operator { .. } => Err(refusal(0, "token-wrong-kind", "the token is for an operator")),
+        TokenKind::Workload { .. } => {
+            Err(refusal(0, "token-wrong-kind", "the token is for a workload"))
+        }
+        TokenKind::Operator { .. } => {
+            Err(refusal(0, "token-wrong-kind", "the token is for an operator"))
+        }
     }
 }
 
@@ -121,16 +144,18 @@ async fn admit(
         || join.cluster_addrs.len() > MAX_ADDRS
         || join.link_addrs.len() > MAX_ADDRS
     {
-        let message = format!("a gateway has 1 to {MAX_ADDRS} addresses: give --listen or --advertise");
+        let message =
+            format!("a gateway needs 1 to {MAX_ADDRS} addresses: pass --listen or --advertise");
         return Err(refusal(0, "bad-addresses", message));
     }
     let presented = PresentedToken { id: join.token, proof: &join.proof, csr: &join.csr };
     let token = verify_token_proof(state, connection, presented).await.map_err(refuse)?;
     check_kind(&token.kind, join.role)?;
-    // a gateway that cannot sign must not use the token up
+    // Checked first, so that a gateway that cannot sign does not consume the token.
     let ca = state.ca().map_err(|error| refusal(0, "cannot-sign", error.to_string()))?;
-    // who lost the answer asks again with the same key, and is the same node
-    let key = csr_key_id(&join.csr).map_err(|error| refusal(0, error.reason(), error.to_string()))?;
+    // A retry after a lost reply has the same key and gets the same node id.
+    let key =
+        csr_key_id(&join.csr).map_err(|error| refusal(0, error.reason(), error.to_string()))?;
     let node = NodeId(key.max(1));
     let kind = redeem_token(state, &token, TokenUser::Gateway(node)).await.map_err(refuse)?;
     check_kind(&kind, join.role)?;
@@ -143,18 +168,25 @@ async fn admit(
         link_addrs: join.link_addrs.clone(),
     };
     let gateways = state.gateways();
-    // one that asks again is in the registry, which need not be told; it says itself where else it is reached by now
+    // On a retry the gateway is already registered. It publishes changed addresses itself.
     if state.catalog().gateway(node).is_none_or(|known| known.role != join.role) {
         state
             .propose(&format!("gateway {node}"), AddGateway { facts })
             .await
             .map_err(|error| refusal(0, error.reason(), error.to_string()))?;
     }
-    state.registry.add_learner(node).await.map_err(|error| refusal(0, error.reason(), error.to_string()))?;
+    state
+        .registry
+        .add_learner(node)
+        .await
+        .map_err(|error| refusal(0, error.reason(), error.to_string()))?;
     let seal_key = (join.role == GatewayRole::Gateway)
         .then(|| state.node.seal().map(|seal| seal.to_hex().to_string()))
         .flatten();
-    tracing::info!(target: LOG_TARGET, gateway = %node, role = %join.role, "a gateway joined the cluster");
+    tracing::info!(
+        target: LOG_TARGET, gateway = %node, role = %join.role,
+        "a gateway joined the cluster"
+    );
     Ok(GatewayJoined {
         cluster: state.cluster(),
         node,
@@ -176,11 +208,15 @@ fn sign(
         .map_err(|error| refusal(0, error.reason(), error.to_string()))
 }
 
-/// A new SVID of the identity that the caller has, if the registry knows it. Forwarders ask for it; a signing gateway signs its
-/// own, and no answer here keeps it from that.
-async fn renew(state: &GatewayState, csr: &[u8], caller: SiblingIdentity) -> Result<Vec<Vec<u8>>, Refusal> {
+/// Renews the caller's SVID if the registry knows it. Only forwarders need this: a signing gateway
+/// signs its own and cannot be stopped here.
+async fn renew(
+    state: &GatewayState,
+    csr: &[u8],
+    caller: SiblingIdentity,
+) -> Result<Vec<Vec<u8>>, Refusal> {
     let (node, role) = caller;
-    // the leader is asked: this replica may not have heard of a removal, which a new SVID would leave behind
+    // Check with the leader. This replica may not know of a removal, which a new SVID would escape.
     let current = state.registry.current().await;
     let current = current.map_err(|error| refusal(0, error.reason(), error.to_string()))?;
     if current.gateway(node).map(|gateway| gateway.role) == Some(role) {
@@ -188,16 +224,23 @@ async fn renew(state: &GatewayState, csr: &[u8], caller: SiblingIdentity) -> Res
         return sign(state, &ca, csr, caller);
     }
     let message = format!(
-        "the registry knows no {role} {node}: if it goes on, use a new --data-dir and a new token of role {role}"
+        "the registry has no {role} {node}: if this persists, use a new --data-dir and a new token \
+         of role {role}"
     );
     Err(refusal(0, "gateway-unknown", message))
 }
 
-/// Answers one call.
-async fn reply(state: GatewayState, caller: SiblingIdentity, send: SendStream, receive: RecvStream) {
+/// Handles one request.
+async fn reply(
+    state: GatewayState,
+    caller: SiblingIdentity,
+    send: SendStream,
+    receive: RecvStream,
+) {
     let (node, role) = caller;
     let (mut writer, mut reader) = (FrameWriter::new(send), FrameReader::new(receive));
-    let Ok(Ok(Some(message))) = tokio::time::timeout(REQUEST_TIMEOUT, reader.next::<PeerMessage>()).await
+    let Ok(Ok(Some(message))) =
+        tokio::time::timeout(REQUEST_TIMEOUT, reader.next::<PeerMessage>()).await
     else {
         return;
     };
@@ -205,76 +248,84 @@ async fn reply(state: GatewayState, caller: SiblingIdentity, send: SendStream, r
         PeerMessage::Call(_) if MembershipStatus::of(&state, node) == MembershipStatus::Removed => {
             removed_refusal(node).into()
         }
-        PeerMessage::Call(call) if !may_call(role, MembershipStatus::of(&state, node), call.method) => {
+        PeerMessage::Call(call)
+            if !may_call(role, MembershipStatus::of(&state, node), call.method) =>
+        {
             let message = format!("{role} {node} may not change the registry: it is a forwarder");
             refusal(0, "wrong-role", message).into()
         }
-        PeerMessage::Call(call) => match state.registry.handle_call(node, call.method, call.body).await {
-            Ok(body) => Reply { body }.into(),
-            Err(RaftCallError::Refused { reason, message }) => refusal(0, &reason, message).into(),
-            Err(error) => refusal(0, error.reason(), error.to_string()).into(),
-        },
+        PeerMessage::Call(call) => {
+            match state.registry.handle_call(node, call.method, call.body).await {
+                Ok(body) => Reply { body }.into(),
+                Err(RaftCallError::Refused { reason, message }) => {
+                    refusal(0, &reason, message).into()
+                }
+                Err(error) => refusal(0, error.reason(), error.to_string()).into(),
+            }
+        }
         PeerMessage::Renew(RenewGateway { csr }) => match renew(&state, &csr, caller).await {
             Ok(chain) => GatewayRenewed { chain }.into(),
             Err(refused) => refused.into(),
         },
-        // a forwarder has no say in who may do what, and serves no operators
+        // Forwarders take no part in access policies and serve no operators.
         PeerMessage::AskDryRuns(_) if role == GatewayRole::Gateway => {
             state.soft().dry_runs.counts(Instant::now()).into()
         }
-        PeerMessage::UpdateFacts(update) => match record_facts(&state, caller, update.facts).await {
-            Ok(()) => FactsUpdated {}.into(),
-            Err(refused) => refused.into(),
-        },
+        PeerMessage::UpdateFacts(update) => {
+            match record_facts(&state, caller, update.facts).await {
+                Ok(()) => FactsUpdated {}.into(),
+                Err(refused) => refused.into(),
+            }
+        }
         PeerMessage::TellName(request) => match record_name(&state, caller, request.name).await {
             Ok(()) => FactsUpdated {}.into(),
             Err(refused) => refused.into(),
         },
-        _ => refusal(0, "protocol-violation", "not a call").into(),
+        _ => refusal(0, "protocol-violation", "not a request").into(),
     };
     if writer.send(&reply).await.is_ok() {
         let _ = writer.finish();
     }
 }
 
-/// The answer to a gateway that was removed: it ends when it hears it.
+/// The refusal for a removed gateway, which makes it exit.
 fn removed_refusal(node: NodeId) -> Refusal {
     let message = causeway_catalog::Refusal::GatewayRemoved { node }.to_string();
     refusal(0, GATEWAY_REMOVED, message)
 }
 
-/// Records where the caller is reached; its role is fixed.
+/// Records the caller's addresses and locality. Its role cannot change.
 async fn record_facts(
     state: &GatewayState,
     (node, role): SiblingIdentity,
     facts: GatewayFacts,
 ) -> Result<(), Refusal> {
     if facts.node != node || facts.role != role || state.role_of(node) != Some(role) {
-        let message = format!("{role} {node} may change its own addresses and place only");
+        let message = format!("{role} {node} may only change its own addresses and locality");
         return Err(refusal(0, "wrong-role", message));
     }
     let recorded = state.propose(&format!("gateway {node}"), UpdateGateway { facts }).await;
     recorded.map(drop).map_err(|error| refusal(0, error.reason(), error.to_string()))
 }
 
-/// Records what people call the caller.
+/// Records the caller's display name.
 async fn record_name(
     state: &GatewayState,
     (node, role): SiblingIdentity,
     name: GatewayName,
 ) -> Result<(), Refusal> {
     if state.role_of(node) != Some(role) {
-        return Err(refusal(0, "wrong-role", format!("the registry knows no {role} {node}")));
+        return Err(refusal(0, "wrong-role", format!("the registry has no {role} {node}")));
     }
     let recorded = state.propose(&format!("gateway {node}"), NameGateway { node, name }).await;
     recorded.map(drop).map_err(|error| refusal(0, error.reason(), error.to_string()))
 }
 
-/// What this replica of the registry knows of a node.
+/// A node's membership according to this replica.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum MembershipStatus {
     Known(GatewayRole),
-    /// Not heard of. A replica may lag behind, and what would tell it may be the very call of that node.
+    /// Not in this replica, which may lag. The node's own request may be what updates it.
     Unknown,
     Removed,
 }
@@ -289,9 +340,9 @@ impl MembershipStatus {
     }
 }
 
-/// Whether a node whose certificate gives it `role` may make a call. A forwarder is trusted with packets only: it may ask how far
-/// the registry is, and nothing that could change it. A Raft message could (Raft believes whoever has a newer term). Who was
-/// removed, or is known in another role, has no more say than a forwarder.
+/// Whether a node with `role` in its certificate may call `method`. Forwarders are only trusted
+/// with packets and may only read the commit index, because Raft obeys any message with a newer
+/// term. The same applies to removed nodes and those registered with another role.
 fn may_call(role: GatewayRole, membership: MembershipStatus, method: RegistryMethod) -> bool {
     let gateway = match membership {
         MembershipStatus::Known(known) => known == GatewayRole::Gateway,
@@ -301,10 +352,14 @@ fn may_call(role: GatewayRole, membership: MembershipStatus, method: RegistryMet
     method == RegistryMethod::ReadIndex || role == GatewayRole::Gateway && gateway
 }
 
-/// Whether a node whose certificate gives it `role`, and which the registry knows as `known`, may say `message`. No sidecar attaches
-/// to a forwarder, so it has no rows, and an honest one never says anything of them: it says that it lives, and asks for the rows
-/// of others.
-fn may_send_presence(role: GatewayRole, known: Option<GatewayRole>, message: &PresenceMessage) -> bool {
+/// Whether a node with `role` in its certificate, registered as `known`, may send `message`.
+/// Sidecars never attach to a forwarder, so it may send heartbeats and request rows but not publish
+/// any.
+fn may_send_presence(
+    role: GatewayRole,
+    known: Option<GatewayRole>,
+    message: &PresenceMessage,
+) -> bool {
     match message {
         PresenceMessage::Deltas { .. } | PresenceMessage::Snapshot { .. } => {
             role == GatewayRole::Gateway && known != Some(GatewayRole::Forwarder)
@@ -316,7 +371,7 @@ fn may_send_presence(role: GatewayRole, known: Option<GatewayRole>, message: &Pr
     }
 }
 
-/// Takes what a sibling says of its rows; why it is not believed if it is not.
+/// Handles a presence message from a sibling. The error gives the reason and cause of a rejection.
 fn handle_presence(
     peers: &ClusterPeers,
     state: &GatewayState,
@@ -327,7 +382,10 @@ fn handle_presence(
         .map_err(|error| (error.reason(), error.to_string()))?;
     let known = state.catalog().gateway(node).map(|gateway| gateway.role);
     if !may_send_presence(role, known, &message) {
-        return Err(("wrong-role", format!("{role} {node} has no workloads: no sidecar attaches to it")));
+        return Err((
+            "wrong-role",
+            format!("{role} {node} has no workloads: no sidecar attaches to it"),
+        ));
     }
     if let PresenceMessage::Hello { incarnation, .. } = &message {
         peers.record_incarnation(node, *incarnation);
@@ -340,7 +398,8 @@ fn handle_presence(
         tracing::warn!(
             target: LOG_TARGET,
             gateway = %node, reason = error.reason(),
-            "rows of a gateway are left out, this one first: {error}; is it of another release?"
+            "ignoring invalid rows from a gateway, the first error is: {error}; check whether it \
+             runs another release"
         );
     }
     handled.map_err(|error| (error.reason(), error.to_string()))
@@ -369,7 +428,7 @@ async fn read_presence(
                 continue;
             }
             PeerMessage::Status(mut status) => {
-                // a forwarder serves no admin API
+                // Forwarders serve no admin API.
                 status.admin = status.admin.filter(|_| caller.1 == GatewayRole::Gateway);
                 state.soft().siblings.handle_status(Instant::now(), node, status);
                 continue;
@@ -385,7 +444,10 @@ async fn read_presence(
             _ => continue,
         };
         if let Err((reason, cause)) = handle_presence(&peers, &state, caller, &presence.body) {
-            tracing::debug!(target: LOG_TARGET, gateway = %node, reason, cause, "presence was not believed");
+            tracing::debug!(
+                target: LOG_TARGET, gateway = %node, reason, cause,
+                "presence message rejected"
+            );
         }
         state.presence_work.notify_one();
     }

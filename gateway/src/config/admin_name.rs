@@ -5,16 +5,16 @@ use std::fmt;
 use std::net::Ipv6Addr;
 use std::str::FromStr;
 
-/// `HOST[:PORT]`; without a port it is the one that the admin API listens on.
+/// `HOST[:PORT]`. The port defaults to the admin API's listen port.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct AdminName {
-    /// Its port counts only if one was given.
+    /// The port is only meaningful if `has_port` is set.
     addr: HostPort,
     has_port: bool,
 }
 
 impl AdminName {
-    /// The address, where the admin API listens on `port`.
+    /// The full address, given that the admin API listens on `port`.
     pub fn addr(&self, port: u16) -> HostPort {
         let addr = self.addr.clone();
         if self.has_port { addr } else { addr.with_port(port) }
@@ -31,12 +31,19 @@ impl FromStr for AdminName {
             Err(_) => text.parse::<HostPort>().ok(),
         };
         let has_port = given.is_some();
-        let host =
-            || if text.parse::<Ipv6Addr>().is_ok() { format!("[{text}]:1") } else { format!("{text}:1") };
+        let host = || {
+            if text.parse::<Ipv6Addr>().is_ok() {
+                format!("[{text}]:1")
+            } else {
+                format!("{text}:1")
+            }
+        };
         let addr = given.or_else(|| host().parse().ok());
-        let addr = addr.ok_or_else(|| refused("write HOST or HOST:PORT, for example gw1.iad.example.org"))?;
+        let addr = addr.ok_or_else(|| {
+            refused("expected HOST or HOST:PORT, for example gw1.iad.example.org")
+        })?;
         if addr.is_unspecified() {
-            return Err(refused("write a name or an address that operators can reach"));
+            return Err(refused("expected a name or address that operators can reach"));
         }
         Ok(Self { addr, has_port })
     }
@@ -63,7 +70,10 @@ mod tests {
             ("[2001:db8::1]:443", "[2001:db8::1]:443", "[2001:db8::1]:443"),
         ] {
             let name: AdminName = text.parse().unwrap();
-            assert_eq!((name.to_string(), name.addr(7444).to_string()), (shown.into(), addr.into()));
+            assert_eq!(
+                (name.to_string(), name.addr(7444).to_string()),
+                (shown.into(), addr.into())
+            );
             assert_eq!(name.to_string().parse(), Ok(name));
         }
         for bad in ["", "a b", "gw:0", "gw:x", "https://gw", "0.0.0.0", "[::]:7444"] {

@@ -1,4 +1,4 @@
-//! A data directory whose gateway does not run, or does not answer: what is there, and whether it can be used. Nothing is changed.
+//! Read-only checks of the data directory of a stopped or unresponsive gateway.
 
 use super::DiskSpace;
 use crate::admin::api::CheckResult;
@@ -15,13 +15,15 @@ use std::os::unix::fs::PermissionsExt;
 use std::path::Path;
 use std::time::SystemTime;
 
-/// The largest of the small files, in bytes.
+/// Maximum size of the small state files.
 const MAX_FILE_BYTES: u64 = 1 << 20;
-/// What to do about a file that cannot be used.
-const RESTORE_HINT: &str = "restore it from a backup of this machine, or take the gateway out (`causeway gateways remove NODE` at another \
-                       one) and join with a new --data-dir and a new token";
+/// Remedy for an unusable file.
+const RESTORE_HINT: &str = "restore it from a backup of this machine, or remove the gateway \
+    (`causeway gateways remove NODE` on another one) and join with a new --data-dir and a new \
+    token";
 
-/// What the files of the data directory `dir` show, the registry's of a gateway that does not run to its last record. Blocks.
+/// Checks the files in the data directory `dir`. If the gateway is stopped, also reads every
+/// registry record. Blocks.
 pub fn inspect(dir: &Path) -> Vec<CheckResult> {
     const NAME: &str = "data directory";
     let shown = dir.display();
@@ -29,14 +31,15 @@ pub fn inspect(dir: &Path) -> Vec<CheckResult> {
         let error = DiskError::new("read", dir, error);
         return vec![failed(
             NAME,
-            format!("{shown} cannot be looked at"),
+            format!("cannot inspect {shown}"),
             error.to_string(),
-            "give the --data-dir of the gateway, and run this as its user or as root",
+            "pass the gateway's --data-dir, and run this as its user or as root",
         )];
     }
     let node = node(dir);
     let role = node.as_ref().map_or(GatewayRole::Gateway, |file| file.role);
-    let mut checks = vec![check_process(dir), check_node(&node), check_identity(dir, node.as_ref().ok())];
+    let mut checks =
+        vec![check_process(dir), check_node(&node), check_identity(dir, node.as_ref().ok())];
     if role == GatewayRole::Gateway {
         checks.push(check_seal_key(dir));
     }
@@ -45,23 +48,24 @@ pub fn inspect(dir: &Path) -> Vec<CheckResult> {
         Ok(room) => disk_space(dir, room),
         Err(error) => failed(
             "disk space",
-            format!("{shown} cannot be looked at"),
+            format!("cannot inspect {shown}"),
             error.to_string(),
-            "see the host's kernel log",
+            "check the host's kernel log",
         ),
     });
     checks
 }
 
-/// Whether a process has the directory.
+/// Checks whether a process holds the directory lock.
 fn check_process(dir: &Path) -> CheckResult {
     const NAME: &str = "gateway process";
-    let fix = "start it: `systemctl start causeway-gateway`; if it ends again, `journalctl -u causeway-gateway` says why";
+    let fix = "start it: `systemctl start causeway-gateway`; if it exits again, `journalctl -u \
+        causeway-gateway` shows why";
     let Ok(mut file) = File::open(dir.join("lock")) else {
         return warning(
             NAME,
             "no process has ever used this directory",
-            "it is new, or not a gateway's",
+            "it is new, or not a gateway's data directory",
             fix,
         );
     };
@@ -69,20 +73,20 @@ fn check_process(dir: &Path) -> CheckResult {
         Err(TryLockError::WouldBlock) => {
             let mut text = String::new();
             let _ = file.by_ref().take(16).read_to_string(&mut text);
-            ok(NAME, format!("process {} has the directory", text.trim()))
+            ok(NAME, format!("process {} holds the directory lock", text.trim()))
         }
         Err(TryLockError::Error(error)) => {
-            warning(NAME, "the file lock cannot be asked", error.to_string(), fix)
+            warning(NAME, "cannot query the file lock", error.to_string(), fix)
         }
         Ok(()) => {
             let _ = file.unlock();
-            let observed = "no process has the directory";
-            failed(NAME, observed, "the gateway is stopped, was killed, or does not come up", fix)
+            let observed = "no process holds the directory lock";
+            failed(NAME, observed, "the gateway is stopped, was killed, or fails to start", fix)
         }
     }
 }
 
-/// `node.json`, or what is wrong with it.
+/// Reads and parses `node.json`.
 fn node(dir: &Path) -> Result<NodeFile, String> {
     let bytes = read(&dir.join("node.json"))?;
     serde_json::from_slice(&bytes).map_err(|error| format!("this release cannot read it: {error}"))
@@ -91,7 +95,9 @@ fn node(dir: &Path) -> Result<NodeFile, String> {
 fn check_node(node: &Result<NodeFile, String>) -> CheckResult {
     const NAME: &str = "node.json";
     match node {
-        Ok(file) => ok(NAME, format!("{} {} of cluster {}", file.role, file.node, file.cluster.name)),
+        Ok(file) => {
+            ok(NAME, format!("{} {} of cluster {}", file.role, file.node, file.cluster.name))
+        }
         Err(cause) => failed(NAME, "cannot be used", cause.as_str(), RESTORE_HINT),
     }
 }
@@ -108,16 +114,16 @@ fn check_identity(dir: &Path, node: Option<&NodeFile>) -> CheckResult {
     };
     let observed = format!("SVID of {}", svid.id());
     if let Some(expected) = node.map(NodeFile::spiffe_id).filter(|expected| expected != svid.id()) {
-        return failed(NAME, observed, format!("node.json says that this is {expected}"), RESTORE_HINT);
+        return failed(NAME, observed, format!("node.json expects {expected}"), RESTORE_HINT);
     }
     if svid.not_after() <= SystemTime::now() {
-        let cause =
-            "it expired while the gateway was away; a signing gateway makes itself a new one at its start";
+        let cause = "it expired while the gateway was down; a signing gateway issues itself a new \
+            one at startup";
         return warning(
             NAME,
             observed,
             cause,
-            "start the gateway; a forwarder joins again with a new --data-dir and a new token",
+            "start the gateway; a forwarder must join again with a new --data-dir and a new token",
         );
     }
     check_permissions(NAME, &path, observed)
@@ -129,57 +135,65 @@ fn check_seal_key(dir: &Path) -> CheckResult {
     let key = read(&path)
         .and_then(|bytes| String::from_utf8(bytes).map_err(|error| error.to_string()))
         .and_then(|text| SealKey::from_hex(text.trim()).map_err(|error| error.to_string()));
-    let fix = "copy it from the data directory of another signing gateway (64 hexadecimal digits, mode 0600); fine if the gateway is \
-               given --seal-key-file";
+    let fix = "copy it from the data directory of another signing gateway (64 hexadecimal digits, \
+        mode 0600); ignore this if the gateway uses --seal-key-file";
     match key {
-        Ok(_) => check_permissions(NAME, &path, "present, and in order".to_owned()),
+        Ok(_) => check_permissions(NAME, &path, "present and valid".to_owned()),
         Err(cause) => warning(NAME, "cannot be used", cause, fix),
     }
 }
 
-/// A file that is in order, if nobody else can read it.
+/// Passes unless other users can access the file.
 fn check_permissions(name: &str, path: &Path, observed: String) -> CheckResult {
     let mode = std::fs::metadata(path).map_or(0, |meta| meta.permissions().mode() & 0o777);
     if mode & 0o077 == 0 {
         return ok(name, observed);
     }
-    let cause = format!("others on this machine can read it: mode {mode:04o}");
+    let cause = format!("other users on this machine can read it: mode {mode:04o}");
     warning(name, observed, cause, format!("chmod 600 {}", path.display()))
 }
 
-/// The registry's file in `dir`, and everything in it: a check for each thing that is wrong with it.
+/// Checks the registry database in `dir`. Returns one check per problem.
 fn check_registry(dir: &Path, node: Option<NodeId>) -> Vec<CheckResult> {
     const NAME: &str = "registry file";
     let report = examine(dir);
     let path = &report.path;
     if report.is_in_use() {
         let observed = format!(
-            "{} bytes, in use by the running gateway, which checked them at its start: stop it to have them looked at",
+            "{} bytes, in use by the running gateway, which verified the file at startup: stop the \
+             gateway to inspect it",
             report.bytes
         );
         return vec![check_permissions(NAME, path, observed)];
     }
     let foreign = node.zip(report.node).filter(|(expected, found)| expected != found);
-    let foreign =
-        foreign.map(|(expected, found)| StoreError::WrongNode { path: path.clone(), found, expected });
-    let faults: Vec<CheckResult> =
-        report.faults.iter().chain(&foreign).map(|fault| fault_check(NAME, &report, fault)).collect();
+    let foreign = foreign.map(|(expected, found)| StoreError::WrongNode {
+        path: path.clone(),
+        found,
+        expected,
+    });
+    let faults: Vec<CheckResult> = report
+        .faults
+        .iter()
+        .chain(&foreign)
+        .map(|fault| fault_check(NAME, &report, fault))
+        .collect();
     if !faults.is_empty() {
         return faults;
     }
     if report.changing_voters {
-        let cause = "the leader of the registry died half-way through a change of the voters: until it is complete the old voters are \
-                     needed as well as the new ones";
-        let fix = "start the gateways that vote: whoever leads then completes it";
+        let cause = "the registry leader died during a change of voters: until it completes, both \
+            the old and the new voters are needed";
+        let fix = "start the voting gateways: the next leader completes the change";
         return vec![warning(NAME, report.to_string(), cause, fix)];
     }
     vec![check_permissions(NAME, path, report.to_string())]
 }
 
-/// What is wrong, in the words that a start of the gateway ends with.
+/// Describes a fault with the message that the gateway would exit with.
 fn fault_check(name: &str, report: &DatabaseReport, fault: &StoreError) -> CheckResult {
     let (message, remedy) = (fault.to_string(), fault.advice());
-    // a message that has no way out of its own says it in the middle
+    // Strips the remedy from the end of the message. Some messages have it in the middle instead.
     let cause = message
         .strip_suffix(remedy)
         .map_or(&*message, |message| message.trim_end_matches(['-', ';', ':', ' ']));
@@ -219,7 +233,8 @@ mod tests {
             assert_eq!(is(&running, name), "ok", "{name}: {:?}", inspect(&dir));
         }
         let copy = tempfile::tempdir().unwrap();
-        let copied = std::process::Command::new("cp").arg("-a").arg(dir.join(".")).arg(copy.path()).status();
+        let copied =
+            std::process::Command::new("cp").arg("-a").arg(dir.join(".")).arg(copy.path()).status();
         assert!(copied.unwrap().success());
         gateway.stop().await;
 
@@ -236,7 +251,11 @@ mod tests {
         let sound = registry(own);
         assert_eq!(sound.state, "ok", "{sound:?}");
         let described = format!("gateway {own} of cluster iad: revision ");
-        assert!(sound.seen.starts_with(&described) && sound.seen.contains("; voters "), "{}", sound.seen);
+        assert!(
+            sound.seen.starts_with(&described) && sound.seen.contains("; voters "),
+            "{}",
+            sound.seen
+        );
         let foreign = registry(NodeId(own.0 ^ 1));
         assert!(foreign.state == "failed" && foreign.cause.unwrap().contains("belongs to node"));
 
@@ -251,13 +270,18 @@ mod tests {
         for (damage, words) in damages {
             std::fs::write(&file, damage).unwrap();
             let check = registry(own);
-            assert!(check.state == "failed" && check.cause.as_ref().unwrap().contains(words), "{check:?}");
+            assert!(
+                check.state == "failed" && check.cause.as_ref().unwrap().contains(words),
+                "{check:?}"
+            );
             assert!(check.fix.as_ref().unwrap().contains("restore a backup"), "{check:?}");
             assert!(std::fs::read(&file).unwrap() == damage, "it was changed");
         }
         std::fs::remove_file(&file).unwrap();
         let gone = registry(own);
-        assert!(gone.state == "failed" && gone.cause.unwrap().ends_with("registry.redb is missing"));
+        assert!(
+            gone.state == "failed" && gone.cause.unwrap().ends_with("registry.redb is missing")
+        );
         assert!(!file.exists());
         for name in ["node.json", "identity.pem"] {
             std::fs::write(dir.join(name), "{").unwrap();

@@ -57,7 +57,8 @@ fn the_identity_comes_from_the_first_service_unless_it_is_given() {
 
 #[test]
 fn services_declare_ports() {
-    let plan = plan(&workload_request(&["payments.shop:80/http,53/udp", "orders.shop"]), &own()).unwrap();
+    let plan =
+        plan(&workload_request(&["payments.shop:80/http,53/udp", "orders.shop"]), &own()).unwrap();
     let TokenKind::Workload { services, .. } = plan.kind else { unreachable!() };
     let shown: Vec<String> = services.iter().map(|s| format!("{} [{}]", s.name, s.ports)).collect();
     assert_eq!(shown, ["payments.shop [53/udp,80/http]", "orders.shop []"]);
@@ -68,7 +69,9 @@ fn services_declare_ports() {
 fn a_wrong_request_names_the_field() {
     let base = || workload_request(&["a.b"]);
     let field = |request: Request| plan(&request, &own()).unwrap_err().field();
-    for services in [&["a"][..], &["a.b:"], &["a.b:80/ftp"], &["a.b:80,80"], &["a.b", "a.b:80"], &["a.b:0"]] {
+    for services in
+        [&["a"][..], &["a.b:"], &["a.b:80/ftp"], &["a.b:80,80"], &["a.b", "a.b:80"], &["a.b:0"]]
+    {
         assert_eq!(field(workload_request(services)), Some("services"), "{services:?}");
     }
     assert_eq!(field(Request { role: "admin".into(), ..base() }), Some("role"));
@@ -81,13 +84,15 @@ fn a_wrong_request_names_the_field() {
         assert_eq!(field(Request { ttl_seconds: Some(ttl), ..base() }), Some("ttl_seconds"));
     }
     assert_eq!(field(Request { role: "gateway".into(), ..base() }), Some("services"));
-    let named = Request { role: "forwarder".into(), account: Some("a".into()), ..Request::default() };
+    let named =
+        Request { role: "forwarder".into(), account: Some("a".into()), ..Request::default() };
     assert_eq!(field(named), Some("account"));
 }
 
 #[test]
 fn the_token_and_the_command_agree() {
-    let plan = plan(&Request { uses: Some(3), ..workload_request(&["payments.shop:80"]) }, &own()).unwrap();
+    let plan = plan(&Request { uses: Some(3), ..workload_request(&["payments.shop:80"]) }, &own())
+        .unwrap();
     let fresh = TokenSeed { id: [1; 8], secret: [2; 32], now: 1000 };
     let gateways = vec!["127.0.0.1:7443".parse().unwrap()];
     let (token, command) = mint(&plan, &facts(), [3; 32], gateways.clone(), &fresh).unwrap();
@@ -100,7 +105,10 @@ fn the_token_and_the_command_agree() {
     );
     assert_eq!(token.join, JoinScope::Workload(vec!["payments.shop".parse().unwrap()]));
     assert_eq!(command.kind.to_string(), "workload spiffe://iad.mesh/ns/shop/sa/payments");
-    assert_eq!(mint(&plan, &facts(), [3; 32], Vec::new(), &fresh).unwrap_err().reason(), "no-address");
+    assert_eq!(
+        mint(&plan, &facts(), [3; 32], Vec::new(), &fresh).unwrap_err().reason(),
+        "no-address"
+    );
 }
 
 #[test]
@@ -112,7 +120,8 @@ fn own_addresses_come_first_and_forwarders_are_left_out() {
         gateway_facts(3, Gateway, &["c:1", "c:2"]),
         gateway_facts(4, Gateway, &["d:1"]),
     ];
-    let shown = |own| addresses(NodeId(own), &gateways).iter().map(ToString::to_string).collect::<Vec<_>>();
+    let shown =
+        |own| addresses(NodeId(own), &gateways).iter().map(ToString::to_string).collect::<Vec<_>>();
     assert_eq!(shown(3), ["c:1", "c:2", "a:1", "d:1", "a:2"]);
     assert_eq!(shown(9), ["a:1", "c:1", "d:1", "a:2", "c:2"]);
 }
@@ -121,7 +130,8 @@ fn own_addresses_come_first_and_forwarders_are_left_out() {
 fn a_token_full_of_long_names_can_be_read_back() {
     let long = |n: usize| format!("{n:063}.{}", "b".repeat(63));
     let services: Vec<String> = (0..32).map(long).collect();
-    let plan = plan(&Request { role: "workload".into(), services, ..Request::default() }, &own()).unwrap();
+    let plan =
+        plan(&Request { role: "workload".into(), services, ..Request::default() }, &own()).unwrap();
     let host = |n: usize| format!("{}{n}:7443", "h".repeat(240)).parse().unwrap();
     let fresh = TokenSeed { id: [1; 8], secret: [2; 32], now: 1000 };
     let (token, _) = mint(&plan, &facts(), [3; 32], (10..26).map(host).collect(), &fresh).unwrap();

@@ -1,7 +1,8 @@
-//! Keeps enough connections with every linked cluster open.
+//! Keeps enough connections open to every linked cluster.
 //!
-//! Each gateway that holds links needs connections of its own: imports are not shared between gateways. Of two clusters the one
-//! with the smaller id calls at once, and the other one only if that does not help, as behind a NAT or a one-way firewall.
+//! Each gateway needs its own connections, because imports are not shared between gateways. The
+//! cluster with the lower id dials immediately. The other dials only if that fails, as it does
+//! behind NAT or a one-way firewall.
 
 mod gateway_selection;
 
@@ -24,29 +25,30 @@ use tokio::sync::broadcast::error::RecvError;
 use tokio::sync::{broadcast, mpsc};
 use tokio::time::timeout;
 
-/// With how many gateways of a linked cluster each gateway keeps a connection, if it has so many.
+/// Number of gateways per linked cluster to stay connected to, if it has that many.
 pub(super) const TARGET_CONNECTIONS: usize = 2;
-/// How long the cluster with the greater id waits for the other one to call.
+/// How long the cluster with the higher id waits for the other to dial.
 const PASSIVE_DIAL_DELAY: Duration = Duration::from_secs(1);
-/// How often to look whether connections are missing.
+/// How often to check for missing connections.
 const POLL_INTERVAL: Duration = Duration::from_millis(250);
-/// The shortest and the longest wait before a gateway is called again.
+/// Minimum and maximum delay before redialing a gateway.
 const BACKOFF: (Duration, Duration) = (Duration::from_millis(200), Duration::from_secs(5));
-/// A connection that lived this long makes up for failures before it.
+/// A connection that lasts this long resets the backoff.
 const STABLE_AFTER: Duration = Duration::from_secs(5);
-/// The failure in a row that is reported: the first ones are to be expected while both clusters learn of a new link.
+/// The consecutive failure that is logged as a warning. The first few are normal while a new link
+/// propagates.
 const WARN_AT_FAILURE: u32 = 3;
-/// A gateway that has not answered directly for this long is called through others first, if there is a way.
+/// After a gateway is unresponsive directly for this long, a transit path is tried first.
 const PREFER_TRANSIT_AFTER: Duration = Duration::from_secs(1);
-/// A gateway that has answered directly for this long is called directly although there is a connection with it through others, which
-/// ends when the direct one stands. The cluster with the greater id waits as long again.
+/// After a gateway responds directly for this long, a direct connection replaces the one through
+/// transit. The cluster with the higher id waits twice as long.
 const REDIAL_DIRECT_AFTER: Duration = Duration::from_secs(10);
-/// The most addresses of one gateway that are tried in a row.
+/// Maximum number of addresses tried per gateway.
 const MAX_ADDRESSES: usize = 8;
-/// Calls that may end at the same time without waiting for each other.
+/// Capacity of the channel for dial outcomes.
 const OUTCOME_QUEUE: usize = 64;
 
-/// Starts calling the gateways of linked clusters. A forwarder calls nobody.
+/// Starts the dialer. Forwarders do not dial.
 pub(super) fn start(state: &GatewayState) {
     if state.node.role() == GatewayRole::Forwarder {
         return;
@@ -63,33 +65,33 @@ pub(super) fn start(state: &GatewayState) {
 
 type LinkDialTarget = (ClusterId, NodeId, DialMode);
 
-/// How a gateway is called.
+/// Which paths a dial may use.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 enum DialMode {
-    /// As it answers.
+    /// Direct or through transit.
     Any,
-    /// At its addresses only: to take the place of a connection through other clusters, which stands meanwhile.
+    /// Direct only, to replace an open connection through transit.
     Direct,
 }
 
-/// What is known of calling one gateway.
+/// Dial status and backoff for one target.
 struct DialAttempts {
     status: DialStatus,
     backoff: Backoff,
     failures: u32,
 }
 
-/// A call that ended.
+/// The result of a dial, sent when it fails or its session ends.
 struct DialOutcome {
     target: LinkDialTarget,
-    /// For how long the two gateways talked; `None` if they never did.
+    /// How long the session lasted, or `None` if it never started.
     session_duration: Option<Duration>,
 }
 
 struct LinkDialer {
     state: GatewayState,
     targets: BTreeMap<LinkDialTarget, DialAttempts>,
-    /// Since when connections with a cluster are missing.
+    /// Since when each cluster has had too few connections.
     missing_since: BTreeMap<ClusterId, Instant>,
     outcome_tx: mpsc::Sender<DialOutcome>,
 }
@@ -109,7 +111,7 @@ impl LinkDialer {
         }
     }
 
-    /// Calls whom it is time to call; returns when to look again.
+    /// Starts the dials that are due and returns when to poll again.
     fn poll(&mut self, now: Instant) -> Instant {
         if self.state.drain.is_draining() {
             return now + POLL_INTERVAL;
@@ -131,8 +133,10 @@ impl LinkDialer {
 
     fn poll_link(&mut self, now: Instant, link: &LinkRecord) -> Instant {
         let cluster = link.peer.id;
-        let sessions: BTreeSet<NodeId> =
-            self.state.with_peer(cluster, |peer| peer.sessions.keys().copied().collect()).unwrap_or_default();
+        let sessions: BTreeSet<NodeId> = self
+            .state
+            .with_peer(cluster, |peer| peer.sessions.keys().copied().collect())
+            .unwrap_or_default();
         let reachable = link.gateways.values().filter(|gateway| is_reachable(gateway));
         let candidates: Vec<DialCandidate> =
             reachable.map(|gateway| self.candidate(cluster, gateway.node, &sessions)).collect();
@@ -145,9 +149,13 @@ impl LinkDialer {
         if !dials_first && now < since + PASSIVE_DIAL_DELAY {
             return since + PASSIVE_DIAL_DELAY;
         }
-        for node in
-            select_gateways(self.state.node.id(), TARGET_CONNECTIONS, sessions.len(), &candidates, now)
-        {
+        for node in select_gateways(
+            self.state.node.id(),
+            TARGET_CONNECTIONS,
+            sessions.len(),
+            &candidates,
+            now,
+        ) {
             if let Some(gateway) = link.gateways.get(&node) {
                 self.spawn_dial(link, gateway, DialMode::Any);
             }
@@ -159,7 +167,7 @@ impl LinkDialer {
         waits.filter(|until| *until > now).min().unwrap_or(now + POLL_INTERVAL)
     }
 
-    /// Calls directly those gateways with which all connections pass through other clusters, though they answer.
+    /// Directly dials gateways that respond directly but are only connected through transit.
     fn redial_direct(&mut self, now: Instant, link: &LinkRecord) {
         let cluster = link.peer.id;
         let dials_first = self.state.node.cluster().id < cluster;
@@ -182,7 +190,12 @@ impl LinkDialer {
         }
     }
 
-    fn candidate(&self, cluster: ClusterId, node: NodeId, sessions: &BTreeSet<NodeId>) -> DialCandidate {
+    fn candidate(
+        &self,
+        cluster: ClusterId,
+        node: NodeId,
+        sessions: &BTreeSet<NodeId>,
+    ) -> DialCandidate {
         let status = self
             .targets
             .get(&(cluster, node, DialMode::Any))
@@ -193,27 +206,37 @@ impl LinkDialer {
     fn spawn_dial(&mut self, link: &LinkRecord, gateway: &GatewayFacts, mode: DialMode) {
         let target = (link.peer.id, gateway.node, mode);
         let (min, max) = BACKOFF;
-        let new = || DialAttempts { status: DialStatus::Busy, backoff: Backoff::new(min, max), failures: 0 };
+        let new = || DialAttempts {
+            status: DialStatus::Busy,
+            backoff: Backoff::new(min, max),
+            failures: 0,
+        };
         let spawn_dial = self.targets.entry(target).or_insert_with(new);
         spawn_dial.status = DialStatus::Busy;
         let should_warn = mode == DialMode::Any && spawn_dial.failures + 1 == WARN_AT_FAILURE;
-        let (state, outcome_tx, gateway) = (self.state.clone(), self.outcome_tx.clone(), gateway.clone());
+        let (state, outcome_tx, gateway) =
+            (self.state.clone(), self.outcome_tx.clone(), gateway.clone());
         let peer = LinkedGateway::of(link, gateway.node, true);
         self.state.tasks.spawn("link connection", async move {
             let session_duration = dial(&state, peer, &gateway, (mode, should_warn)).await;
-            // the dialler is gone only when everything stops
+            // The dialer is only gone during shutdown.
             let _ = outcome_tx.send(DialOutcome { target, session_duration }).await;
         });
     }
 
     fn handle_outcome(&mut self, now: Instant, outcome: &DialOutcome) {
         let Some(spawn_dial) = self.targets.get_mut(&outcome.target) else { return };
-        if outcome.session_duration.is_some_and(|session_duration| session_duration >= STABLE_AFTER) {
+        if outcome.session_duration.is_some_and(|session_duration| session_duration >= STABLE_AFTER)
+        {
             spawn_dial.backoff.reset();
         }
-        spawn_dial.failures =
-            if outcome.session_duration.is_some() { 0 } else { spawn_dial.failures.saturating_add(1) };
-        spawn_dial.status = DialStatus::BackingOff(now + spawn_dial.backoff.next_delay(rand::random()));
+        spawn_dial.failures = if outcome.session_duration.is_some() {
+            0
+        } else {
+            spawn_dial.failures.saturating_add(1)
+        };
+        spawn_dial.status =
+            DialStatus::BackingOff(now + spawn_dial.backoff.next_delay(rand::random()));
     }
 }
 
@@ -222,13 +245,13 @@ async fn catalog_changed(changes: &mut broadcast::Receiver<StateChange>) {
         match changes.recv().await {
             Ok(StateChange::Catalog) | Err(RecvError::Lagged(_)) => return,
             Ok(_) => {}
-            // the hub is gone, and so is everything else in a moment
+            // The process is shutting down.
             Err(RecvError::Closed) => std::future::pending().await,
         }
     }
 }
 
-/// Calls `gateway` and speaks with it until the connection ends; returns for how long they talked.
+/// Dials `gateway` and runs the session until it ends. Returns its duration.
 async fn dial(
     state: &GatewayState,
     peer: LinkedGateway,
@@ -239,18 +262,27 @@ async fn dial(
     let connection = match connect(state, &peer, gateway, mode).await {
         Ok(connection) => connection,
         Err(tried) if should_warn => {
-            tracing::warn!(%cluster, %node, tried, "a gateway of a linked cluster does not answer; it is tried again and again");
+            tracing::warn!(
+                %cluster, %node, tried,
+                "cannot connect to a gateway of a linked cluster; retrying"
+            );
             return None;
         }
         Err(tried) => {
-            tracing::debug!(%cluster, %node, tried, "a gateway of a linked cluster does not answer");
+            tracing::debug!(
+                %cluster, %node, tried,
+                "cannot connect to a gateway of a linked cluster"
+            );
             return None;
         }
     };
     let (send, recv) = match connection.open_bi().await {
         Ok(streams) => streams,
         Err(error) => {
-            tracing::debug!(%cluster, %node, cause = close_reason_text(&error), "a link connection ended at once");
+            tracing::debug!(
+                %cluster, %node, cause = close_reason_text(&error),
+                "link connection closed immediately"
+            );
             return None;
         }
     };
@@ -258,8 +290,14 @@ async fn dial(
     session::run(state, &connection, peer, send, recv).await.then(|| started.elapsed())
 }
 
-/// Whether to call a gateway directly with which all connections pass through others, if it has answered, or has not, as `direct` says.
-fn is_direct_dial_due(now: Instant, status: DialStatus, direct: (bool, Duration), dials_first: bool) -> bool {
+/// Whether to directly dial a gateway that is connected through transit. `direct` is whether it
+/// responds directly, and for how long that has been so.
+fn is_direct_dial_due(
+    now: Instant,
+    status: DialStatus,
+    direct: (bool, Duration),
+    dials_first: bool,
+) -> bool {
     let wait = if dials_first { REDIAL_DIRECT_AFTER } else { 2 * REDIAL_DIRECT_AFTER };
     let free = match status {
         DialStatus::Idle => true,
@@ -270,7 +308,7 @@ fn is_direct_dial_due(now: Instant, status: DialStatus, direct: (bool, Duration)
     free && responsive && since >= wait
 }
 
-/// Where `gateway` may be: its addresses, and what stands for the way through other clusters.
+/// The addresses to dial for `gateway`, including the transit address if there is a path.
 async fn addresses(
     state: &GatewayState,
     cluster: ClusterId,
@@ -279,15 +317,23 @@ async fn addresses(
 ) -> Vec<SocketAddr> {
     let mut addrs = timeout(CONNECT_TIMEOUT, state::link_addrs(gateway)).await.unwrap_or_default();
     addrs.truncate(MAX_ADDRESSES);
-    let observed = state.last_remote_addr((Some(cluster), gateway.node)).filter(|addr| !addrs.contains(addr));
+    let observed =
+        state.last_remote_addr((Some(cluster), gateway.node)).filter(|addr| !addrs.contains(addr));
     addrs.extend(observed);
-    let transit =
-        state.transit.path_to(cluster).filter(|_| mode == DialMode::Any).map(|_| transit_addr(cluster));
-    order_addrs(addrs, transit, state.transit.direct_status(Instant::now(), (cluster, gateway.node)))
+    let transit = state
+        .transit
+        .path_to(cluster)
+        .filter(|_| mode == DialMode::Any)
+        .map(|_| transit_addr(cluster));
+    order_addrs(
+        addrs,
+        transit,
+        state.transit.direct_status(Instant::now(), (cluster, gateway.node)),
+    )
 }
 
-/// The way through others comes first if the gateway has not answered directly for a while, and else last. For how long it has answered,
-/// or has not, says `direct`.
+/// Puts the transit address first if the gateway has been unresponsive directly for a while, and
+/// last otherwise.
 fn order_addrs(
     mut addrs: Vec<SocketAddr>,
     transit: Option<SocketAddr>,
@@ -301,7 +347,7 @@ fn order_addrs(
     addrs
 }
 
-/// A connection to `gateway` at one of its addresses, or what was tried.
+/// Connects to any address of `gateway`. The error lists the failed attempts.
 async fn connect(
     state: &GatewayState,
     peer: &LinkedGateway,
@@ -315,7 +361,7 @@ async fn connect(
     let connect_to =
         |addr| state.endpoint.connect(addr, (peer.cluster.id, peer.node), tls.clone(), SERVER_NAME);
     let mut tried = Vec::new();
-    // a way through others is no match for a direct one, however fast it is
+    // Transit never races with direct addresses, because it must not win by being faster.
     for addrs in addrs.chunk_by(|a, b| transit_cluster(*a) == transit_cluster(*b)) {
         match race_connect(addrs.to_vec(), CONNECT_TIMEOUT, connect_to).await {
             Ok(connection) => return Ok(connection),
@@ -336,7 +382,10 @@ mod tests {
         let due = |status, responsive, secs, dials_first| {
             is_direct_dial_due(now, status, (responsive, Duration::from_secs(secs)), dials_first)
         };
-        assert!(due(DialStatus::Idle, true, 10, true) && due(DialStatus::BackingOff(now), true, 10, true));
+        assert!(
+            due(DialStatus::Idle, true, 10, true)
+                && due(DialStatus::BackingOff(now), true, 10, true)
+        );
         assert!(!due(DialStatus::Idle, true, 9, true) && !due(DialStatus::Idle, false, 60, true));
         assert!(!due(DialStatus::Busy, true, 60, true));
         assert!(!due(DialStatus::BackingOff(now + Duration::from_secs(1)), true, 60, true));

@@ -1,4 +1,4 @@
-//! Why a link could not be made.
+//! Errors when creating a link.
 
 use causeway_catalog::Refusal;
 use causeway_identity::IdentityError;
@@ -6,63 +6,68 @@ use causeway_model::ClusterName;
 use causeway_store::ProposeError;
 use causeway_wire::CloseCode;
 
-/// Why a link could not be made. The messages are for the operator.
+/// Why a link could not be created. The messages are for operators.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum LinkError {
-    /// The registry did not take the change.
+    /// The proposal to the registry failed.
     #[error(transparent)]
     Propose(#[from] ProposeError),
-    /// The rules of the registry forbid it.
+    /// The catalog's rules forbid it.
     #[error(transparent)]
     Refused(#[from] Refusal),
-    /// A TLS configuration could not be made.
+    /// The TLS configuration could not be built.
     #[error(transparent)]
     Identity(#[from] IdentityError),
     /// The gateway's replica of the registry is empty.
-    #[error("this gateway has no copy of the registry yet: wait until it is ready, then ask again")]
-    NotReady,
-    /// Nobody could follow an invitation.
     #[error(
-        "no gateway of this cluster has an address for linked clusters: start one with --advertise link=HOST:PORT"
+        "this gateway has not received the registry yet: wait until it is ready, then try again"
+    )]
+    NotReady,
+    /// The invitation would contain no address.
+    #[error(
+        "no gateway of this cluster has an address for linked clusters: start one with --advertise \
+         link=HOST:PORT"
     )]
     NoAddress,
-    /// A forwarder has no say in links.
-    #[error("this gateway is a forwarder, which makes no links: ask a gateway of role gateway")]
+    /// Forwarders cannot create links.
+    #[error("this gateway is a forwarder and cannot create links: use a gateway of role gateway")]
     Forwarder,
-    /// The token has ended.
+    /// The token has expired.
     #[error(
-        "link token {id} of cluster {cluster} expired at unix time {expires_at}, and it is {now} by this gateway's clock, \
-         {} s later: make a new one there with `causeway link invite`, or correct this clock",
+        "link token {id} of cluster {cluster} expired at unix time {expires_at}, and this \
+         gateway's clock shows {now}, {} s later: create a new one there with `causeway link \
+         invite`, or correct this clock",
         now.saturating_sub(*expires_at)
     )]
     Expired {
         /// The token's id.
         id: String,
-        /// Who made it.
+        /// The issuing cluster.
         cluster: ClusterName,
-        /// When it ended, in seconds since 1970.
+        /// Expiry time, in seconds since the Unix epoch.
         expires_at: u64,
-        /// What this gateway's clock says, in seconds since 1970.
+        /// This gateway's time, in seconds since the Unix epoch.
         now: u64,
     },
     /// The token is for another cluster.
     #[error(
-        "link token {id} of cluster {cluster} is for cluster {invited}, and this is {own}: make one there with \
-         `causeway link invite --for {own}`"
+        "link token {id} of cluster {cluster} is for cluster {invited}, but this is {own}: create \
+         one there with `causeway link invite --for {own}`"
     )]
     WrongCluster {
         /// The token's id.
         id: String,
-        /// Who made it.
+        /// The issuing cluster.
         cluster: ClusterName,
-        /// Who may accept it.
+        /// The cluster that may accept it.
         invited: ClusterName,
         /// This cluster.
         own: ClusterName,
     },
-    /// The token was made here.
+    /// This cluster issued the token.
     #[error(
-        "link token {id} was made by this cluster, {cluster}: run `causeway link accept` in the cluster to be linked with it"
+        "link token {id} was created by this cluster, {cluster}: run `causeway link accept` in the \
+         other cluster"
     )]
     OwnToken {
         /// The token's id.
@@ -70,27 +75,28 @@ pub(crate) enum LinkError {
         /// This cluster.
         cluster: ClusterName,
     },
-    /// No gateway of the token answers.
+    /// None of the token's gateways responded.
     #[error(
-        "no gateway of cluster {cluster} answers ({tried}): check that these addresses are reachable over UDP from here, \
-         and that both clocks are right"
+        "no gateway of cluster {cluster} responds ({tried}): check that these addresses are \
+         reachable over UDP from here, and that both clocks are correct"
     )]
     Unreachable {
-        /// Who made the token.
+        /// The issuing cluster.
         cluster: ClusterName,
-        /// Each address with what happened there.
+        /// Each address and its error.
         tried: String,
     },
-    /// The token is unknown here, or its secret was not proved. One message for both, so that nobody learns which.
+    /// The token is unknown or its proof is invalid. Both share a message so that a client cannot
+    /// distinguish them.
     #[error(
-        "the token is not one of this cluster, ended long ago, or its secret was not proved: make a new one with \
-         `causeway link invite` and copy all of it"
+        "the token is not from this cluster, expired long ago, or has the wrong secret: create a \
+         new one with `causeway link invite` and copy all of it"
     )]
     TokenRefused,
-    /// What the other side says of itself cannot be.
-    #[error("what cluster {cluster} says of itself is not accepted: {what}")]
+    /// The peer's introduction is invalid.
+    #[error("invalid introduction from cluster {cluster}: {what}")]
     Introduction {
-        /// Who it says it is.
+        /// The name that the peer claims.
         cluster: ClusterName,
         /// What is wrong.
         what: String,
@@ -98,17 +104,17 @@ pub(crate) enum LinkError {
     /// The other side refused.
     #[error("cluster {cluster} refused: {message}")]
     PeerRefused {
-        /// Who refused.
+        /// The refusing cluster.
         cluster: ClusterName,
-        /// Its stable word.
+        /// Stable reason code.
         reason: &'static str,
-        /// What it said.
+        /// The peer's message.
         message: String,
     },
-    /// The other side's answer is missing.
+    /// The peer's reply did not arrive.
     #[error(
-        "whether cluster {cluster} made the link is unknown: {cause}; make a new token there and accept that one, which \
-         replaces what may have been made"
+        "cannot confirm that cluster {cluster} created the link: {cause}; create a new token there \
+         and accept it, which replaces any partial link"
     )]
     Unconfirmed {
         /// The other cluster.
@@ -118,21 +124,21 @@ pub(crate) enum LinkError {
     },
     /// The link exists on the other side only.
     #[error(
-        "cluster {cluster} made the link, but this cluster could not: {cause}; then make a new token there and accept that \
-         one, or run `causeway link remove {own}` there"
+        "cluster {cluster} created the link, but this cluster could not: {cause}; then create a \
+         new token there and accept it, or run `causeway link remove {own}` there"
     )]
     PartiallyEstablished {
         /// The other cluster.
         cluster: ClusterName,
         /// This cluster.
         own: ClusterName,
-        /// Why this cluster could not.
+        /// Why it failed here.
         cause: ProposeError,
     },
 }
 
 impl LinkError {
-    /// The stable word for logs, metrics and answers.
+    /// Stable reason code for logs, metrics and responses.
     pub(crate) fn reason(&self) -> &'static str {
         match self {
             Self::Propose(error) => error.reason(),
@@ -153,7 +159,8 @@ impl LinkError {
         }
     }
 
-    /// A refusal that came over the network: its word if it is one of ours, its text made harmless.
+    /// Wraps a peer's refusal. Keeps the reason only if it is a known one, and sanitizes the
+    /// message.
     pub(super) fn refused_by(cluster: &ClusterName, reason: &str, message: &str) -> Self {
         const MAX_SHOWN: usize = 1024;
         let own = ["no-quorum", "timeout", "registry-failed", "not-ready", "link-introduction"];
@@ -189,6 +196,9 @@ mod tests {
             now: 4600,
         };
         let text = error.to_string();
-        assert!(text.contains("1000") && text.contains("4600") && text.contains("3600 s later"), "{text}");
+        assert!(
+            text.contains("1000") && text.contains("4600") && text.contains("3600 s later"),
+            "{text}"
+        );
     }
 }

@@ -1,10 +1,8 @@
-//! Which directions between this cluster's gateways and a linked one's work, as far as this gateway
-//! knows.
+//! Monitors each direction between this cluster's gateways and a linked cluster's.
 //!
-//! What to make of what is heard is decided by the federation crate ([`LinkHealth`]); here is who
-//! hears it from whom, when it is told to whom, and what keeps a peer from making this gateway talk
-//! without end. A session hears for its pair and sends what its [`HealthFeed`] has; `peers.rs`
-//! sends to the other gateways of this cluster what [`PairReportBus`] has.
+//! [`LinkHealth`] in the federation crate evaluates heartbeats and reports. This module routes and
+//! schedules them, and bounds the messages that a peer can trigger. Sessions send from their
+//! [`HealthFeed`], and `cluster_peers` sends from the [`PairReportBus`] to siblings.
 
 mod convert;
 
@@ -22,18 +20,18 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 use tokio::sync::{Notify, broadcast, watch};
 
-/// The least time between two looks at what is to be told of a link: whatever a peer says, it causes no more messages than that.
+/// Minimum time between two polls of a link. Bounds outgoing messages whatever the peer sends.
 pub(super) const MIN_REPORT_INTERVAL: Duration = Duration::from_millis(100);
-/// The most gateways of a linked cluster with which this one has pairs.
+/// Maximum number of monitored gateways per linked cluster.
 const MAX_PAIRS: usize = 64;
-/// How often gateways that are no more are looked for.
+/// How often obsolete pairs are removed.
 const SWEEP_INTERVAL: Duration = Duration::from_secs(1);
-/// For how long a pair without a connection is judged when it needs none, because enough others stand: after that nobody knows.
+/// How long a disconnected pair is still evaluated while enough other pairs are connected.
 const IDLE_PAIR_RETENTION: Duration = Duration::from_secs(60);
-/// Reports that may wait for one sibling: of a hundred links, twice.
+/// Reports queued per sibling: two each for a hundred links.
 const REPORT_QUEUE: usize = 256;
 
-/// What this gateway tells the others of its cluster, and what wakes the task that does.
+/// Broadcasts pair reports to siblings and wakes the health task.
 pub(crate) struct PairReportBus {
     work: Notify,
     reports: broadcast::Sender<Arc<PairReports>>,
@@ -46,46 +44,47 @@ impl Default for PairReportBus {
 }
 
 impl PairReportBus {
-    /// What is told from now on.
+    /// Subscribes to future reports.
     pub(crate) fn subscribe(&self) -> broadcast::Receiver<Arc<PairReports>> {
         self.reports.subscribe()
     }
 
-    /// Something was heard.
+    /// Wakes the health task after new input.
     pub(super) fn wake(&self) {
         self.work.notify_one();
     }
 }
 
-/// What one connection is to send.
+/// Heartbeats and reports for one connection to send.
 pub(super) struct HealthFeed {
     pub(super) heartbeats: watch::Receiver<Option<Heartbeat>>,
     pub(super) reports: watch::Receiver<Arc<PairReports>>,
 }
 
-/// What is known of one pair of gateways.
+/// Measurements for one pair of gateways.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct PairStats {
-    /// The smoothed round trip of heartbeats.
+    /// Smoothed round-trip time of heartbeats.
     pub(crate) rtt: Option<Duration>,
-    /// What is lost of the other's heartbeats, in percent.
+    /// Incoming heartbeat loss, in percent.
     pub(crate) loss_in: Option<u8>,
-    /// What is lost of ours, in percent.
+    /// Outgoing heartbeat loss, in percent.
     pub(crate) loss_out: Option<u8>,
     pub(crate) verdict: Option<PairConnectivity>,
 }
 
 struct MonitoredPair {
-    /// The newest heartbeat: each connection of the pair sends it, so that one that is dead costs none.
+    /// The newest heartbeat. Every connection of the pair sends it, so a dead connection causes no
+    /// loss.
     heartbeats: watch::Sender<Option<Heartbeat>>,
     connections: usize,
     /// When the last connection ended.
     ended: Instant,
-    /// The verdict that was logged last.
+    /// The last status logged.
     logged: Option<PairConnectivity>,
 }
 
-/// One link's pairs.
+/// Health of the gateway pairs of one link.
 pub(crate) struct LinkMonitor {
     core: LinkHealth,
     own: ClusterId,
@@ -93,14 +92,14 @@ pub(crate) struct LinkMonitor {
     names: (ClusterName, ClusterName),
     pairs: BTreeMap<NodeId, MonitoredPair>,
     reports: watch::Sender<Arc<PairReports>>,
-    /// Something was heard since the last look.
+    /// Whether input arrived since the last poll.
     dirty: bool,
     last_poll: Option<Instant>,
     wake: Option<Instant>,
 }
 
 impl LinkMonitor {
-    /// The link of gateway `node` of cluster `own` with the cluster `peer`.
+    /// Creates the monitor of gateway `node` in cluster `own` for the link to `peer`.
     pub(crate) fn new((own, node): (&ClusterFacts, NodeId), peer: &ClusterFacts) -> Self {
         Self {
             core: LinkHealth::new(GatewayId { cluster: own.id, node }, peer.id),
@@ -114,7 +113,7 @@ impl LinkMonitor {
         }
     }
 
-    /// A connection with the peer's gateway `node` was made, and both have said hello.
+    /// Records a completed hello exchange with the peer's gateway `node`.
     pub(super) fn handle_open(&mut self, now: Instant, node: NodeId) -> HealthFeed {
         self.dirty = true;
         self.core.handle_open(now, node);
@@ -135,7 +134,7 @@ impl LinkMonitor {
         HealthFeed { heartbeats, reports: self.reports.subscribe() }
     }
 
-    /// A connection with `node` ended.
+    /// Records that a connection with `node` ended.
     pub(super) fn handle_closed(&mut self, now: Instant, node: NodeId) {
         if let Some(pair) = self.pairs.get_mut(&node) {
             pair.connections = pair.connections.saturating_sub(1);
@@ -143,13 +142,14 @@ impl LinkMonitor {
         }
     }
 
-    /// A heartbeat of `node` came.
+    /// Handles a heartbeat from `node`.
     pub(super) fn handle_heartbeat(&mut self, now: Instant, node: NodeId, heartbeat: &Heartbeat) {
         self.dirty = true;
         self.core.handle_heartbeat(now, node, &convert::heartbeat_from_wire(heartbeat));
     }
 
-    /// A gateway of the peer says what its cluster hears. `knows` says whether a gateway is one of the two clusters'.
+    /// Handles pair reports from the peer. `is_member` checks that a gateway belongs to one of the
+    /// two clusters.
     pub(super) fn handle_peer_reports(
         &mut self,
         now: Instant,
@@ -170,10 +170,11 @@ impl LinkMonitor {
         self.core.handle_sibling_reports(now, &accepted_reports(reports, is_member));
     }
 
-    /// Looks what is to be told if it is time to: connections find it in their [`HealthFeed`], and
-    /// what is returned is for the other gateways of this cluster.
+    /// Publishes due heartbeats and reports to each [`HealthFeed`], and returns the reports for
+    /// siblings.
     fn poll(&mut self, now: Instant, unix_ms: u64) -> Option<PairReports> {
-        let interval_elapsed = self.last_poll.is_none_or(|last_poll| now >= last_poll + MIN_REPORT_INTERVAL);
+        let interval_elapsed =
+            self.last_poll.is_none_or(|last_poll| now >= last_poll + MIN_REPORT_INTERVAL);
         let due = self.dirty || self.wake.is_none_or(|wake| now >= wake);
         if !interval_elapsed || !due {
             return None;
@@ -193,18 +194,20 @@ impl LinkMonitor {
         Some(message(&to_siblings)).filter(|message| !message.reports.is_empty())
     }
 
-    /// When to look again at the latest.
+    /// The deadline for the next poll.
     fn poll_timeout(&self, now: Instant) -> Instant {
-        let interval_elapsed = self.last_poll.map_or(now, |last_poll| last_poll + MIN_REPORT_INTERVAL);
+        let interval_elapsed =
+            self.last_poll.map_or(now, |last_poll| last_poll + MIN_REPORT_INTERVAL);
         let due = if self.dirty { now } else { self.wake.unwrap_or(now + HEARTBEAT_INTERVAL) };
         due.max(interval_elapsed)
     }
 
-    /// Forgets gateways without a connection that the peer does not have any more (`has` says so), or with which none is wanted.
+    /// Forgets disconnected gateways that the peer no longer `has` or that are not needed.
     fn sweep(&mut self, now: Instant, has: impl Fn(NodeId) -> bool) {
         let connected = self.pairs.values().filter(|pair| pair.connections > 0).count();
         let gone = |node: &NodeId, pair: &MonitoredPair| {
-            let unwanted = connected >= TARGET_CONNECTIONS && now >= pair.ended + IDLE_PAIR_RETENTION;
+            let unwanted =
+                connected >= TARGET_CONNECTIONS && now >= pair.ended + IDLE_PAIR_RETENTION;
             pair.connections == 0 && (unwanted || !has(*node))
         };
         let core = &mut self.core;
@@ -225,19 +228,24 @@ impl LinkMonitor {
                 Some(PairConnectivity::OneWay { from, .. }) => {
                     let lost = if from.cluster == self.own { own } else { peer };
                     tracing::warn!(
-                        cluster = %peer, gateway = %node, lost_from = %lost, reason = "one-way-loss",
-                        "packets with a gateway of a linked cluster are lost in one direction: look for a firewall or a route that drops them"
+                        cluster = %peer, gateway = %node, lost_from = %lost,
+                        reason = "one-way-loss",
+                        "one-way packet loss with a gateway of a linked cluster: check for a \
+                         firewall or route that drops packets"
                     );
                 }
                 Some(verdict) => {
-                    tracing::info!(cluster = %peer, gateway = %node, verdict = verdict.reason(), "a pair of gateways is judged anew");
+                    tracing::info!(
+                        cluster = %peer, gateway = %node, verdict = verdict.reason(),
+                        "gateway path status changed"
+                    );
                 }
                 None => {}
             }
         }
     }
 
-    /// What is known of the pair with the peer's gateway `node`.
+    /// Measurements for the pair with the peer's gateway `node`.
     pub(crate) fn pair(&self, now: Instant, node: NodeId) -> Option<PairStats> {
         let pair = self.core.pair(node)?;
         Some(PairStats {
@@ -248,19 +256,20 @@ impl LinkMonitor {
         })
     }
 
-    /// The pairs of this gateway.
+    /// Measurements for all pairs of this gateway.
     pub(crate) fn pairs(&self, now: Instant) -> Vec<(NodeId, PairStats)> {
         self.pairs.keys().filter_map(|node| Some((*node, self.pair(now, *node)?))).collect()
     }
 
-    /// Whether some pair of gateways of the two clusters hears in one direction only, and none in both.
+    /// Whether some pair works in only one direction and none works in both.
     pub(crate) fn is_one_way(&self, now: Instant) -> bool {
         let verdicts = self.core.pair_statuses(now);
-        let one_way = verdicts.iter().any(|(.., verdict)| matches!(verdict, PairConnectivity::OneWay { .. }));
+        let one_way =
+            verdicts.iter().any(|(.., verdict)| matches!(verdict, PairConnectivity::OneWay { .. }));
         one_way && verdicts.iter().all(|(.., verdict)| *verdict != PairConnectivity::Up)
     }
 
-    /// A verdict as operators read it: `up`, `silent`, or `one-way: iad/0001 -> phx/0002 is lost`.
+    /// Formats a status for operators: `up`, `silent`, or `one-way: iad/0001 -> phx/0002 is lost`.
     pub(crate) fn describe(&self, verdict: PairConnectivity) -> String {
         let named = |gateway: GatewayId| {
             let name = if gateway.cluster == self.own { &self.names.0 } else { &self.names.1 };
@@ -276,17 +285,22 @@ impl LinkMonitor {
     }
 }
 
-/// Reports of gateways that are known.
-fn accepted_reports(reports: &PairReports, knows: impl Fn(GatewayId) -> bool) -> Vec<DirectionReport> {
+/// The reports that are about known gateways.
+fn accepted_reports(
+    reports: &PairReports,
+    knows: impl Fn(GatewayId) -> bool,
+) -> Vec<DirectionReport> {
     let reports = reports.reports.iter().take(MAX_PAIR_REPORTS).map(convert::report_from_wire);
     reports.filter(|report| knows(report.from) && knows(report.to)).collect()
 }
 
 fn message(reports: &[DirectionReport]) -> PairReports {
-    PairReports { reports: reports.iter().take(MAX_PAIR_REPORTS).map(convert::report_to_wire).collect() }
+    PairReports {
+        reports: reports.iter().take(MAX_PAIR_REPORTS).map(convert::report_to_wire).collect(),
+    }
 }
 
-/// Whether `gateway` is one of this cluster or of `link`'s peer that hold links, by the registry.
+/// Whether the registry lists `gateway` with role gateway in this cluster or in the peer of `link`.
 pub(super) fn is_link_gateway(
     catalog: &Catalog,
     own: ClusterId,
@@ -301,8 +315,8 @@ pub(super) fn is_link_gateway(
     facts.is_some_and(|facts| facts.role == GatewayRole::Gateway)
 }
 
-/// Takes what the gateway `node` of this cluster, whose certificate gives it `role`, says of links. Whoever is not known to hold
-/// links has no say, as a forwarder.
+/// Handles pair reports from sibling `node`, whose certificate has `role`. Ignores forwarders and
+/// unknown gateways.
 pub(crate) fn handle_sibling_reports(
     state: &GatewayState,
     node: NodeId,
@@ -312,14 +326,18 @@ pub(crate) fn handle_sibling_reports(
     let (catalog, own) = (state.catalog(), state.node.cluster().id);
     let known = catalog.gateway(node).map(|known| known.role);
     if role != GatewayRole::Gateway || known != Some(GatewayRole::Gateway) {
-        tracing::debug!(gateway = %node, %role, reason = "wrong-role", "what it says of links was not believed");
+        tracing::debug!(
+            gateway = %node, %role, reason = "wrong-role",
+            "ignored link reports from a node that holds no links"
+        );
         return;
     }
-    // a message is of one link
+    // Each message covers one link.
     let other = |report: &causeway_wire::link::PairReport| {
         if report.from.cluster == own { report.to.cluster } else { report.from.cluster }
     };
-    let Some(link) = reports.reports.first().and_then(|report| catalog.link_by_id(other(report))) else {
+    let Some(link) = reports.reports.first().and_then(|report| catalog.link_by_id(other(report)))
+    else {
         return;
     };
     if let Some(peer) = state.soft().peers.get_mut(&link.peer.id) {
@@ -329,7 +347,7 @@ pub(crate) fn handle_sibling_reports(
     state.pair_reports.wake();
 }
 
-/// Starts telling. A forwarder has nothing to tell.
+/// Starts the health task, except on forwarders.
 pub(super) fn start(state: &GatewayState) {
     if state.node.role() != GatewayRole::Forwarder {
         state.tasks.spawn_critical("link health", run(state.clone()));
@@ -354,7 +372,7 @@ async fn run(state: GatewayState) {
     }
 }
 
-/// Tells what is due of all links; returns when to look again.
+/// Polls all links and returns when to poll again.
 fn poll_links(state: &GatewayState, now: Instant) -> Instant {
     let unix_ms = unix_now_ms();
     let mut wake = now + HEARTBEAT_INTERVAL;
@@ -364,7 +382,7 @@ fn poll_links(state: &GatewayState, now: Instant) -> Instant {
         wake = wake.min(peer.health.poll_timeout(now));
     }
     for reports in outgoing {
-        // nobody listens while there is no sibling
+        // Fails only if there are no siblings.
         let _ = state.pair_reports.reports.send(Arc::new(reports));
     }
     wake

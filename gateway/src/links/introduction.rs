@@ -1,4 +1,4 @@
-//! What clusters say of themselves: our own introduction, and the check of others'.
+//! Builds this cluster's introduction and validates those of other clusters.
 
 use super::LinkError;
 use crate::state::GatewayState;
@@ -8,12 +8,12 @@ use causeway_wire::link::Introduction;
 use causeway_wire::view::BundleView;
 use std::collections::BTreeSet;
 
-/// The most gateways of a cluster that its peers are told of.
+/// Maximum number of gateways advertised to a peer.
 pub(super) const MAX_GATEWAYS: usize = 64;
-/// The most addresses of one gateway.
+/// Maximum number of addresses per gateway.
 const MAX_ADDRESSES: usize = 16;
 
-/// What this cluster says of itself.
+/// This cluster's introduction.
 pub(super) fn own(state: &GatewayState) -> Result<Introduction, LinkError> {
     let catalog = state.catalog();
     if catalog.cluster().is_none() {
@@ -26,8 +26,7 @@ pub(super) fn own(state: &GatewayState) -> Result<Introduction, LinkError> {
     Ok(Introduction { cluster: state.cluster(), bundle: state.own_bundle(&catalog), gateways })
 }
 
-/// Gateways as linked clusters are told of them: those that hold links first, and without the addresses that are for their
-/// own cluster.
+/// The gateway list for linked clusters: forwarders last, and without cluster-internal addresses.
 pub(super) fn advertised_gateways(mut gateways: Vec<GatewayFacts>) -> Vec<GatewayFacts> {
     gateways.sort_by_key(|gateway| (gateway.role, gateway.node));
     gateways.truncate(MAX_GATEWAYS);
@@ -38,24 +37,27 @@ pub(super) fn advertised_gateways(mut gateways: Vec<GatewayFacts>) -> Vec<Gatewa
     gateways
 }
 
-/// Whether a gateway holds links and can be reached for it.
+/// Whether a gateway holds links and has a link address.
 pub(super) fn is_reachable(gateway: &GatewayFacts) -> bool {
     gateway.role == GatewayRole::Gateway && !gateway.link_addrs.is_empty()
 }
 
-/// Checks what a cluster says of itself, whoever it is.
+/// Validates an introduction, regardless of who sent it.
 pub(super) fn check(introduction: &Introduction) -> Result<(), LinkError> {
     check_locality(&introduction.cluster.locality)
         .and_then(|()| check_bundle(&introduction.cluster.trust_domain, &introduction.bundle))
         .and_then(|()| check_gateways(&introduction.gateways))
-        .map_err(|what| LinkError::Introduction { cluster: introduction.cluster.name.clone(), what })
+        .map_err(|what| LinkError::Introduction {
+            cluster: introduction.cluster.name.clone(),
+            what,
+        })
 }
 
-/// Checks the trust bundle that a cluster of `trust_domain` says it has.
+/// Validates the trust bundle that a cluster of `trust_domain` sent.
 pub(super) fn check_bundle(trust_domain: &TrustDomain, bundle: &BundleView) -> Result<(), String> {
     if bundle.trust_domain != *trust_domain {
         return Err(format!(
-            "its trust domain is {trust_domain}, and its trust bundle is of {}",
+            "its trust domain is {trust_domain}, but its trust bundle is for {}",
             bundle.trust_domain
         ));
     }
@@ -66,23 +68,23 @@ pub(super) fn check_bundle(trust_domain: &TrustDomain, bundle: &BundleView) -> R
     }
 }
 
-/// Checks the gateways that a cluster says it has.
+/// Validates the gateway list that a cluster sent.
 pub(super) fn check_gateways(gateways: &[GatewayFacts]) -> Result<(), String> {
     if gateways.is_empty() || gateways.len() > MAX_GATEWAYS {
-        return Err(format!("it names {} gateways, need 1 to {MAX_GATEWAYS}", gateways.len()));
+        return Err(format!("it lists {} gateways, expected 1 to {MAX_GATEWAYS}", gateways.len()));
     }
     let mut seen = BTreeSet::new();
     for gateway in gateways {
         if gateway.node == NodeId::ANY || !seen.insert(gateway.node) {
             return Err(format!(
-                "it names gateway {} twice, or as node 0, which no gateway is",
+                "it lists gateway {} twice, or uses the reserved node id 0",
                 gateway.node
             ));
         }
         let addresses = gateway.link_addrs.len().max(gateway.cluster_addrs.len());
         if addresses > MAX_ADDRESSES {
             return Err(format!(
-                "gateway {} has {addresses} addresses, at most {MAX_ADDRESSES} are taken",
+                "gateway {} has {addresses} addresses, at most {MAX_ADDRESSES} are allowed",
                 gateway.node
             ));
         }
@@ -94,7 +96,10 @@ pub(super) fn check_gateways(gateways: &[GatewayFacts]) -> Result<(), String> {
 fn check_locality(locality: &Locality) -> Result<(), String> {
     let longest = locality.region.len().max(locality.zone.len());
     if longest > Locality::MAX_LEN {
-        return Err(format!("a region or zone has {longest} bytes, at most {} are taken", Locality::MAX_LEN));
+        return Err(format!(
+            "a region or zone is {longest} bytes long, at most {} are allowed",
+            Locality::MAX_LEN
+        ));
     }
     Ok(())
 }
@@ -132,7 +137,8 @@ pub(super) mod tests {
     fn introduction() -> Introduction {
         let cluster = facts("phx", 2);
         let trust_domain = cluster.trust_domain.clone();
-        let bundle = BundleView { roots: vec![root(&trust_domain)], revoked: Vec::new(), trust_domain };
+        let bundle =
+            BundleView { roots: vec![root(&trust_domain)], revoked: Vec::new(), trust_domain };
         Introduction { cluster, bundle, gateways: vec![gateway(1), gateway(2)] }
     }
 
@@ -146,17 +152,17 @@ pub(super) mod tests {
         let iad: TrustDomain = "iad.mesh".parse().unwrap();
         type Break = Box<dyn Fn(&mut Introduction)>;
         let cases: Vec<(&str, Break)> = vec![
-            ("bundle is of iad.mesh", {
+            ("bundle is for iad.mesh", {
                 let iad = iad.clone();
                 Box::new(move |i| i.bundle.trust_domain = iad.clone())
             }),
             ("root 1", Box::new(move |i| i.bundle.roots = vec![root(&iad)])),
             ("0 roots", Box::new(|i| i.bundle.roots.clear())),
             ("root 2", Box::new(|i| i.bundle.roots.push(vec![1, 2, 3]))),
-            ("names 0 gateways", Box::new(|i| i.gateways.clear())),
-            ("names 65 gateways", Box::new(|i| i.gateways = (1..=65).map(gateway).collect())),
+            ("lists 0 gateways", Box::new(|i| i.gateways.clear())),
+            ("lists 65 gateways", Box::new(|i| i.gateways = (1..=65).map(gateway).collect())),
             ("twice", Box::new(|i| i.gateways.push(gateway(1)))),
-            ("node 0", Box::new(|i| i.gateways[0].node = NodeId::ANY)),
+            ("node id 0", Box::new(|i| i.gateways[0].node = NodeId::ANY)),
             ("17 addresses", {
                 let addr = gateway(1).link_addrs[0].clone();
                 Box::new(move |i| i.gateways[0].link_addrs = vec![addr.clone(); 17])

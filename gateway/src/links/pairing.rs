@@ -1,4 +1,4 @@
-//! Making a link: the invitation, and its acceptance.
+//! Creates a link: issuing and accepting invitations.
 
 mod precheck;
 
@@ -26,16 +26,17 @@ use tokio::time::timeout;
 
 const LOG_TARGET: &str = "causeway_gateway::links::pair";
 
-/// The most addresses in a token: it must stay short enough to be copied.
+/// Maximum number of addresses in a token, which must stay short enough to copy.
 const MAX_TOKEN_ADDRESSES: usize = 16;
-/// The most socket addresses that one name of a token is tried at.
+/// Maximum number of resolved addresses tried per name.
 const MAX_RESOLVED: usize = 4;
-/// How long the other side may take to make the link.
+/// How long the peer may take to create the link.
 const PAIRING_TIMEOUT: Duration = Duration::from_secs(10);
-/// How long the local replica may take to show the link.
+/// How long to wait for the local replica to apply the link.
 const APPLY_TIMEOUT: Duration = Duration::from_secs(2);
 
-/// Makes a token with which one other cluster, `for_cluster` if it is given, may link itself with this one within `ttl`.
+/// Creates a token with which one cluster can link to this one within `ttl`. `for_cluster`
+/// restricts which.
 pub(crate) async fn invite(
     state: &GatewayState,
     by: &str,
@@ -73,7 +74,7 @@ pub(crate) async fn invite(
     Ok(LinkToken { core, for_cluster })
 }
 
-/// Where linked clusters reach this one: this gateway first.
+/// This cluster's link addresses, this gateway's first.
 fn token_addresses(state: &GatewayState) -> Vec<HostPort> {
     let mut gateways = state.gateways();
     gateways.retain(introduction::is_reachable);
@@ -84,7 +85,8 @@ fn token_addresses(state: &GatewayState) -> Vec<HostPort> {
     all.filter(|addr| seen.insert(addr.clone())).take(MAX_TOKEN_ADDRESSES).collect()
 }
 
-/// Follows the invitation of another cluster, and returns its name. Services of it merge with ours as `merge` says.
+/// Accepts another cluster's invitation and returns its name. `merge` selects which of its services
+/// merge with local ones.
 pub(crate) async fn accept(
     state: &GatewayState,
     by: &str,
@@ -109,21 +111,31 @@ pub(crate) async fn accept(
         key: LinkKey(paired.key),
         merge_namespaces: merge,
     };
-    let proposed = state.propose(by, command).await.map_err(|cause| LinkError::PartiallyEstablished {
-        cluster: core.cluster.clone(),
-        own: state.node.cluster().name.clone(),
-        cause,
-    })?;
+    let proposed =
+        state.propose(by, command).await.map_err(|cause| LinkError::PartiallyEstablished {
+            cluster: core.cluster.clone(),
+            own: state.node.cluster().name.clone(),
+            cause,
+        })?;
     if let Err(lagging) = state.registry.wait_applied(proposed.revision, APPLY_TIMEOUT).await {
-        tracing::debug!(target: LOG_TARGET, ?lagging, "the link is made, this replica does not show it yet");
+        tracing::debug!(
+            target: LOG_TARGET, ?lagging,
+            "link created, but this replica has not applied it yet"
+        );
     }
     Ok(core.cluster.clone())
 }
 
-/// A connection to any of the token's gateways, through other clusters if they do not answer, that proves to be of the token's cluster.
-async fn connect_to_inviter(state: &GatewayState, core: &TokenCore) -> Result<Connection, LinkError> {
-    let rule =
-        ServerRule::Pinned { roots: vec![core.root_fingerprint], trust_domain: core.trust_domain.clone() };
+/// Connects to any of the token's gateways, falling back to transit, and verifies it against the
+/// token's root.
+async fn connect_to_inviter(
+    state: &GatewayState,
+    core: &TokenCore,
+) -> Result<Connection, LinkError> {
+    let rule = ServerRule::Pinned {
+        roots: vec![core.root_fingerprint],
+        trust_domain: core.trust_domain.clone(),
+    };
     let tls = client_config(rule, state.node.bundles(), None, alpn::LINK)?;
     let mut tried = Vec::new();
     for gateway in core.gateways.iter().take(MAX_TOKEN_ADDRESSES) {
@@ -152,7 +164,7 @@ async fn connect_to_inviter(state: &GatewayState, core: &TokenCore) -> Result<Co
         }
     } else if state.catalog().links().any(|link| link.transit) {
         tried.push(
-            "through other clusters: no way is known, transit must be on at both ends of each link"
+            "through other clusters: no known path, transit must be on at both ends of each link"
                 .to_owned(),
         );
     }
@@ -166,26 +178,39 @@ async fn connect(
     tls: Arc<rustls::ClientConfig>,
 ) -> Result<Connection, String> {
     let target = (core.cluster_id, NodeId::ANY);
-    let connecting =
-        state.endpoint.connect(addr, target, tls, SERVER_NAME).map_err(|error| error.to_string())?;
+    let connecting = state
+        .endpoint
+        .connect(addr, target, tls, SERVER_NAME)
+        .map_err(|error| error.to_string())?;
     match timeout(CONNECT_TIMEOUT, connecting).await {
         Ok(Ok(connection)) => Ok(connection),
         Ok(Err(error)) => Err(close_reason_text(&error)),
-        Err(_) => Err(format!("no answer within {} s", CONNECT_TIMEOUT.as_secs())),
+        Err(_) => Err(format!("no response within {} s", CONNECT_TIMEOUT.as_secs())),
     }
 }
 
-/// Proves the token's secret and swaps introductions.
-async fn pair(connection: &Connection, core: &TokenCore, own: Introduction) -> Result<Paired, LinkError> {
-    let failed = |cause: String| LinkError::Unreachable { cluster: core.cluster.clone(), tried: cause };
-    let key = exporter(connection, EXPORTER_LABEL, &[]).map_err(|error| failed(error.to_string()))?;
+/// Proves knowledge of the token's secret and exchanges introductions.
+async fn pair(
+    connection: &Connection,
+    core: &TokenCore,
+    own: Introduction,
+) -> Result<Paired, LinkError> {
+    let failed =
+        |cause: String| LinkError::Unreachable { cluster: core.cluster.clone(), tried: cause };
+    let key =
+        exporter(connection, EXPORTER_LABEL, &[]).map_err(|error| failed(error.to_string()))?;
     let proof = pair_proof(PairSide::Accepting, &core.verifier(), &key, &own);
     let proof = proof.map_err(|error| failed(error.to_string()))?;
     let request = LinkMessage::from(Pair { token: core.id, proof, introduction: own });
     let answer = match timeout(PAIRING_TIMEOUT, exchange(connection, &request)).await {
         Ok(Ok(answer)) => answer,
         Ok(Err(error)) => return Err(unconfirmed(core, error.to_string())),
-        Err(_) => return Err(unconfirmed(core, format!("no answer within {} s", PAIRING_TIMEOUT.as_secs()))),
+        Err(_) => {
+            return Err(unconfirmed(
+                core,
+                format!("no reply within {} s", PAIRING_TIMEOUT.as_secs()),
+            ));
+        }
     };
     match answer {
         Some(LinkMessage::Paired(paired)) => {
@@ -195,8 +220,8 @@ async fn pair(connection: &Connection, core: &TokenCore, own: Introduction) -> R
         Some(LinkMessage::Refused(refusal)) => {
             Err(LinkError::refused_by(&core.cluster, &refusal.reason, &refusal.message))
         }
-        Some(_) => Err(unconfirmed(core, "it answered with another message".into())),
-        None => Err(unconfirmed(core, "it ended the stream without an answer".into())),
+        Some(_) => Err(unconfirmed(core, "it replied with an unexpected message".into())),
+        None => Err(unconfirmed(core, "it closed the stream without a reply".into())),
     }
 }
 
@@ -204,7 +229,10 @@ fn unconfirmed(core: &TokenCore, cause: String) -> LinkError {
     LinkError::Unconfirmed { cluster: core.cluster.clone(), cause }
 }
 
-async fn exchange(connection: &Connection, request: &LinkMessage) -> Result<Option<LinkMessage>, FrameError> {
+async fn exchange(
+    connection: &Connection,
+    request: &LinkMessage,
+) -> Result<Option<LinkMessage>, FrameError> {
     let (send, recv) = connection.open_bi().await.map_err(FrameError::Connection)?;
     let mut writer = FrameWriter::new(send);
     writer.send(request).await?;
@@ -212,17 +240,24 @@ async fn exchange(connection: &Connection, request: &LinkMessage) -> Result<Opti
     FrameReader::new(recv).next().await
 }
 
-/// Whether the other side proved the token's secret, and is who the token says.
+/// Verifies the peer's proof and that it is the cluster named in the token.
 fn verify_inviter(core: &TokenCore, key: &[u8; 32], paired: &Paired) -> Result<(), LinkError> {
     let introduction = &paired.introduction;
-    let wrong = |what: &str| LinkError::Introduction { cluster: core.cluster.clone(), what: what.to_owned() };
+    let wrong = |what: &str| LinkError::Introduction {
+        cluster: core.cluster.clone(),
+        what: what.to_owned(),
+    };
     if !verify_pair_proof(PairSide::Inviting, &core.verifier(), key, introduction, &paired.proof) {
-        return Err(wrong("it did not prove the token's secret: somebody may stand between the clusters"));
+        return Err(wrong(
+            "it did not prove the token's secret: the connection may be intercepted",
+        ));
     }
-    let facts = (&introduction.cluster.name, introduction.cluster.id, &introduction.cluster.trust_domain);
+    let facts =
+        (&introduction.cluster.name, introduction.cluster.id, &introduction.cluster.trust_domain);
     if facts != (&core.cluster, core.cluster_id, &core.trust_domain) {
         return Err(wrong(
-            "it is not the cluster that made the token: it was rebuilt since; make a new token",
+            "it is not the cluster that created the token: it has been rebuilt since; create a new \
+             token",
         ));
     }
     introduction::check(introduction)?;

@@ -1,4 +1,4 @@
-//! The side that is called: token holders who want to make a link, and gateways of linked clusters.
+//! Accepts link connections, from token holders and from gateways of linked clusters.
 
 use super::session::{self, LinkedGateway};
 use super::{CLOSE_TIMEOUT, HELLO_TIMEOUT, LinkError, introduction};
@@ -9,24 +9,28 @@ use causeway_runtime::clock::unix_now;
 use causeway_transport::{
     Connection, FrameError, FrameReader, FrameWriter, RecvStream, SendStream, close, exporter,
 };
-use causeway_wire::join_token::{EXPORTER_LABEL, PairSide, pair_proof, token_id_text, verify_pair_proof};
+use causeway_wire::join_token::{
+    EXPORTER_LABEL, PairSide, pair_proof, token_id_text, verify_pair_proof,
+};
 use causeway_wire::link::{LinkMessage, Pair, Paired};
 use causeway_wire::view::Refusal;
 use causeway_wire::{CloseCode, alpn};
 use std::time::Duration;
 use tokio::time::timeout;
 
-/// How long an invite may take to reach this gateway's replica: it may have been made at another one a moment ago.
+/// How long to wait for an invite to reach this replica. It may have just been created on another
+/// gateway.
 const INVITE_WAIT: Duration = Duration::from_millis(500);
-/// The most connections with one gateway of a linked cluster.
+/// Maximum number of connections per gateway of a linked cluster.
 const MAX_SESSIONS_PER_NODE: usize = 4;
-/// The most connections with all gateways of a linked cluster.
+/// Maximum number of connections per linked cluster.
 const MAX_SESSIONS: usize = 256;
 
-/// Why a connection is closed, and what is said to the peer.
+/// The close code and message for a refused connection.
 type LinkRejection = (CloseCode, String);
 
-/// Serves a connection that speaks `causeway-link/1`, until it ends. `client` is whom its certificate names, if it has one.
+/// Serves a `causeway-link/1` connection until it ends. `client` is the identity in its
+/// certificate, if any.
 pub(crate) async fn serve(state: GatewayState, connection: Connection, client: Option<SpiffeId>) {
     let remote = connection.remote_address();
     let served = match &client {
@@ -35,7 +39,10 @@ pub(crate) async fn serve(state: GatewayState, connection: Connection, client: O
     };
     if let Err((code, message)) = served {
         let client = client.map_or_else(|| "nobody".to_owned(), |id| id.to_string());
-        tracing::warn!(%remote, client, reason = code.reason(), "link connection refused: {message}");
+        tracing::warn!(
+            %remote, client, reason = code.reason(),
+            "link connection refused: {message}"
+        );
         close(&connection, code, &message);
     }
 }
@@ -51,7 +58,7 @@ async fn serve_gateway(
     Ok(())
 }
 
-/// Whose gateway `id` is, if its cluster is linked.
+/// Admits gateway `id` if its cluster is linked and within the connection limits.
 fn admit(state: &GatewayState, id: &SpiffeId) -> Result<LinkedGateway, LinkRejection> {
     if state.node.role() == GatewayRole::Forwarder {
         return Err((CloseCode::WrongRole, LinkError::Forwarder.to_string()));
@@ -71,20 +78,23 @@ fn admit(state: &GatewayState, id: &SpiffeId) -> Result<LinkedGateway, LinkRejec
     match sessions {
         Some((own, all)) if own >= MAX_SESSIONS_PER_NODE || all >= MAX_SESSIONS => Err((
             CloseCode::Overloaded,
-            format!("too many connections are open already: {own} with this gateway, {all} with its cluster"),
+            format!("too many open connections: {own} with this gateway, {all} with its cluster"),
         )),
         _ => Ok(LinkedGateway::of(link, node, false)),
     }
 }
 
-/// The node of a gateway that may hold links. Its certificate alone says so, and what the registry has heard of it does not count:
-/// a forwarder holds no signing key, and so must not be able to introduce who does.
+/// The node id of a gateway that may hold links. Only the certificate decides, not the registry. A
+/// forwarder has no signing key, so it must not be able to introduce a node that has one.
 fn gateway_node(id: &SpiffeId) -> Result<NodeId, LinkRejection> {
     let what = match id.role() {
         SpiffeRole::Gateway(node) => return Ok(node),
         SpiffeRole::Forwarder(_) => format!("{id} is a forwarder, which holds no links"),
         SpiffeRole::Workload { .. } | SpiffeRole::Other => {
-            format!("{id} is no gateway's identity, which {} is for", String::from_utf8_lossy(alpn::LINK))
+            format!(
+                "{id} is not a gateway identity, which {} requires",
+                String::from_utf8_lossy(alpn::LINK)
+            )
         }
     };
     Err((CloseCode::WrongRole, what))
@@ -95,7 +105,13 @@ async fn first_stream(connection: &Connection) -> Result<(SendStream, RecvStream
         Ok(Ok(streams)) => Ok(streams),
         Ok(Err(error)) => {
             let code = CloseCode::ProtocolViolation;
-            Err((code, format!("it ended before its first message: {}", FrameError::Connection(error))))
+            Err((
+                code,
+                format!(
+                    "the connection ended before its first message: {}",
+                    FrameError::Connection(error)
+                ),
+            ))
         }
         Err(_) => {
             let wait = HELLO_TIMEOUT.as_secs();
@@ -104,36 +120,45 @@ async fn first_stream(connection: &Connection) -> Result<(SendStream, RecvStream
     }
 }
 
-/// One attempt to make a link; the connection is closed after it, whatever came of it.
+/// Handles one pairing attempt and then closes the connection.
 async fn serve_pairing(state: &GatewayState, connection: &Connection) -> Result<(), LinkRejection> {
     let (send, recv) = first_stream(connection).await?;
     let message = timeout(HELLO_TIMEOUT, FrameReader::new(recv).next::<LinkMessage>()).await;
     let pair = match message {
         Ok(Ok(Some(LinkMessage::Pair(pair)))) => pair,
         Ok(Ok(_)) => {
-            let what = "without a certificate only a link token can be shown".to_owned();
+            let what =
+                "a connection without a certificate may only present a link token".to_owned();
             return Err((CloseCode::WrongRole, what));
         }
         Ok(Err(error)) => return Err((CloseCode::ProtocolViolation, error.to_string())),
-        Err(_) => return Err((CloseCode::HelloTimeout, "no whole message in time".to_owned())),
+        Err(_) => {
+            return Err((
+                CloseCode::HelloTimeout,
+                "timed out waiting for a complete message".to_owned(),
+            ));
+        }
     };
     let token = token_id_text(&pair.token);
     let cluster = pair.introduction.cluster.name.clone();
     let (reply, rejection) = match handle_pair_request(state, connection, pair).await {
         Ok(paired) => {
-            tracing::info!(%cluster, token, remote = %connection.remote_address(), "link made on invitation");
+            tracing::info!(
+                %cluster, token, remote = %connection.remote_address(),
+                "link created from an invitation"
+            );
             (LinkMessage::from(paired), None)
         }
         Err(error) => {
             let (reason, message) = (error.reason(), error.to_string());
-            tracing::warn!(%cluster, token, reason, "a link token was refused: {message}");
+            tracing::warn!(%cluster, token, reason, "link token refused: {message}");
             let refusal = Refusal { request: 0, reason: reason.to_owned(), message };
             (LinkMessage::from(refusal), Some((CloseCode::TokenRefused, reason.to_owned())))
         }
     };
     let delivered = timeout(CLOSE_TIMEOUT, send_final(send, &reply)).await;
     if !matches!(delivered, Ok(Ok(()))) {
-        tracing::warn!(%cluster, token, "the answer to a link token may not have arrived");
+        tracing::warn!(%cluster, token, "the reply to a link token may not have arrived");
     }
     match rejection {
         Some(rejection) => Err(rejection),
@@ -144,17 +169,17 @@ async fn serve_pairing(state: &GatewayState, connection: &Connection) -> Result<
     }
 }
 
-/// Says `message` and waits until it has arrived.
+/// Sends `message` and waits until it is acknowledged.
 async fn send_final(send: SendStream, message: &LinkMessage) -> Result<(), FrameError> {
     let mut writer = FrameWriter::new(send);
     writer.send(message).await?;
     writer.finish()?;
-    // it resolves when the peer has everything, or has gone: nothing is left to do in either case
+    // Resolves when the peer has received everything or is gone. Either is final.
     let _ = writer.get_mut().stopped().await;
     Ok(())
 }
 
-/// Makes the link if the token and the introduction are right.
+/// Creates the link if the token and the introduction are valid.
 async fn handle_pair_request(
     state: &GatewayState,
     connection: &Connection,
@@ -167,9 +192,11 @@ async fn handle_pair_request(
     let invite = wait_for_invite(state, id).await.ok_or(LinkError::TokenRefused)?;
     let introduction = pair.introduction;
     let key = exporter(connection, EXPORTER_LABEL, &[]).map_err(|_| LinkError::TokenRefused)?;
-    let verifier =
-        state.node.mask_verifier(&pair.token, invite.verifier.0).map_err(|_| LinkError::Forwarder)?;
-    // the proof comes first: what became of a token is told only to those who hold it
+    let verifier = state
+        .node
+        .mask_verifier(&pair.token, invite.verifier.0)
+        .map_err(|_| LinkError::Forwarder)?;
+    // The proof is checked first, so that only the token's holder learns its status.
     if !verify_pair_proof(PairSide::Accepting, &verifier, &key, &introduction, &pair.proof) {
         return Err(LinkError::TokenRefused);
     }
@@ -193,7 +220,7 @@ async fn handle_pair_request(
     Ok(Paired { proof, introduction: own, key: link_key })
 }
 
-/// The invite with this id, once it is in this gateway's replica.
+/// Waits briefly for the invite to appear in this replica.
 async fn wait_for_invite(state: &GatewayState, id: InviteId) -> Option<InviteRecord> {
     let mut watch = state.registry.watch();
     let known = timeout(INVITE_WAIT, watch.wait_for(|catalog| catalog.invite(id).is_some())).await;
@@ -210,8 +237,8 @@ mod tests {
         assert_eq!(node("/causeway/gateway/0000000000000007"), Ok(NodeId(7)));
         for (path, said) in [
             ("/causeway/forwarder/0000000000000007", "is a forwarder, which holds no links"),
-            ("/ns/shop/sa/web", "is no gateway's identity"),
-            ("/other", "is no gateway's identity"),
+            ("/ns/shop/sa/web", "is not a gateway identity"),
+            ("/other", "is not a gateway identity"),
         ] {
             let (code, message) = node(path).unwrap_err();
             assert_eq!(code, CloseCode::WrongRole);

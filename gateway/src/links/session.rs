@@ -1,8 +1,8 @@
-//! A connection between gateways of linked clusters, from the first frame to the last. Both sides do the same.
+//! A session between gateways of linked clusters. Both sides run the same code.
 //!
-//! `session/tell.rs` decides what is said next, `session/exports.rs` of exports, `session/hear.rs` takes what the peer says, `session/pulse.rs` sends heartbeats, and this
-//! module moves frames between them and the stream. What is to be said is remembered as what has changed, not as a queue of messages, so a peer that reads
-//! slowly costs no memory.
+//! `outgoing` decides what to send next, `incoming` handles received messages, `heartbeat` sends
+//! heartbeats, and this module moves frames between them and the stream. Pending output is tracked
+//! as what changed instead of as queued messages, so a slow reader costs no memory.
 
 mod close_reason;
 mod descriptions;
@@ -20,7 +20,6 @@ use super::transit::{DirectSession, RelayedSession};
 use super::{CLOSE_TIMEOUT, HELLO_TIMEOUT, WRITE_TIMEOUT};
 use crate::state::{GatewayState, SessionMeter, StateChange};
 use causeway_catalog::LinkRecord;
-
 use causeway_model::{ClusterFacts, Epoch, NodeId, Revision};
 use causeway_runtime::clock::unix_now;
 use causeway_transport::{Connection, FrameReader, FrameWriter, RecvStream, SendStream, close};
@@ -40,27 +39,28 @@ use tokio::sync::mpsc;
 use tokio::time::timeout;
 use transit_announcer::TransitAnnouncer;
 
-/// Frames that wait to be written: enough that the writer never waits for the next one.
+/// Frames queued for the writer: just enough to keep it busy.
 const SEND_QUEUE: usize = 2;
-/// A connection over which nothing came for this long is closed, so that another one is made.
-const IDLE_TIMEOUT: Duration = causeway_federation::IDLE_TIMEOUT.saturating_add(Duration::from_secs(2));
-/// How often it is looked whether a connection through other clusters is still needed.
+/// A connection that receives nothing for this long is closed, so that it is redialed.
+const IDLE_TIMEOUT: Duration =
+    causeway_federation::IDLE_TIMEOUT.saturating_add(Duration::from_secs(2));
+/// How often to check whether a connection through transit is still needed.
 const DIRECT_CHECK_INTERVAL: Duration = Duration::from_secs(1);
-/// Clocks further apart than this are reported, in seconds: the slack that certificates have.
+/// Larger clock differences are logged. Matches the tolerance for certificates.
 const CLOCK_SLACK_SECS: u64 = 300;
-/// For how long after a link was made some gateways of the other cluster may not know it, in seconds.
+/// How long a new link may take to reach all gateways of the peer.
 const LINK_PROPAGATION_SECS: u64 = 10;
-/// The longest release that a peer may name, in bytes.
+/// Maximum length of a peer's release string, in bytes.
 const MAX_RELEASE_LEN: usize = 64;
 
 /// A gateway of a linked cluster.
 #[derive(Clone, Debug)]
 pub(super) struct LinkedGateway {
     pub(super) cluster: ClusterFacts,
-    /// The revision at which the link was made: a link that is made again is another one.
+    /// The revision that created the link. Distinguishes a recreated link.
     pub(super) established: Revision,
     pub(super) node: NodeId,
-    /// Whether this side called.
+    /// Whether this side dialed.
     pub(super) dialled: bool,
 }
 
@@ -70,8 +70,8 @@ impl LinkedGateway {
     }
 }
 
-/// Speaks with `peer` until the connection ends, and closes it. Returns whether they came to terms, which is when both said
-/// hello.
+/// Runs the session with `peer` until it ends, then closes the connection. Returns whether the
+/// hello exchange completed.
 pub(super) async fn run(
     state: &GatewayState,
     connection: &Connection,
@@ -86,14 +86,15 @@ pub(super) async fn run(
     let mut writing = pin!(write(FrameWriter::new(send), frames));
     let mut hello_done = false;
     let end = {
-        let talking = session(state, connection, &peer, queue, FrameReader::new(recv), &mut hello_done);
+        let talking =
+            session(state, connection, &peer, queue, FrameReader::new(recv), &mut hello_done);
         tokio::select! {
             end = talking => end,
             end = &mut writing => end,
         }
     };
     if matches!(end, LinkCloseReason::RemovedLocally) {
-        // the queue is closed: what is in it, the farewell, is still written
+        // The queue is closed. Flush the `Unlink` message that is still in it.
         let _ = timeout(CLOSE_TIMEOUT, writing).await;
     }
     if matches!(end, LinkCloseReason::RemovedByPeer) {
@@ -102,12 +103,15 @@ pub(super) async fn run(
     let (code, message) = end.close_frame();
     close(connection, code, &message);
     let reason = end.reason();
-    // a gateway that joined a moment ago does not know its cluster's links yet; others of the cluster do
-    let others = || state.with_peer(peer.cluster.id, |peer| peer.sessions.values().any(|&count| count > 0));
-    // and one that was linked a moment ago has not told all of them
+    // A gateway that just joined does not know its cluster's links yet, while its siblings do.
+    let others =
+        || state.with_peer(peer.cluster.id, |peer| peer.sessions.values().any(|&count| count > 0));
+    // A new link may not have reached all of the peer's gateways.
     let linked_lately = || {
         let link = state.catalog().link_by_id(peer.cluster.id).map(|link| link.established_at);
-        link.is_some_and(|at| causeway_runtime::clock::unix_now().saturating_sub(at) < LINK_PROPAGATION_SECS)
+        link.is_some_and(|at| {
+            causeway_runtime::clock::unix_now().saturating_sub(at) < LINK_PROPAGATION_SECS
+        })
     };
     let is_new = end.is_unknown_to_peer() && (others() == Some(true) || linked_lately());
     if end.is_fault() && !is_new {
@@ -118,8 +122,11 @@ pub(super) async fn run(
     hello_done
 }
 
-/// Writes what is queued until the queue is closed and the peer has everything.
-async fn write(mut writer: FrameWriter, mut frames: mpsc::Receiver<LinkMessage>) -> LinkCloseReason {
+/// Writes queued frames until the queue is closed and the peer has received everything.
+async fn write(
+    mut writer: FrameWriter,
+    mut frames: mpsc::Receiver<LinkMessage>,
+) -> LinkCloseReason {
     while let Some(frame) = frames.recv().await {
         match timeout(WRITE_TIMEOUT, writer.send(&frame)).await {
             Ok(Ok(())) => {}
@@ -141,12 +148,16 @@ async fn session(
     mut frames: FrameReader,
     hello_done: &mut bool,
 ) -> LinkCloseReason {
-    // before anything is read, so that no change is missed
+    // Subscribe before reading any state, so that no change is missed.
     let changes = state.subscribe();
     let Some((mut open, have)) = LinkSessionGuard::new(state, peer) else {
-        // a link that was made a moment ago may not be known everywhere here; the peer must not take it for removed
+        // A new link may not be in the soft state yet. The peer must not think it was removed.
         let exists = state.catalog().link_by_id(peer.cluster.id).is_some();
-        return if exists { LinkCloseReason::Inconsistent } else { LinkCloseReason::RemovedLocally };
+        return if exists {
+            LinkCloseReason::Inconsistent
+        } else {
+            LinkCloseReason::RemovedLocally
+        };
     };
     let hello = match exchange_hello(state, peer, have, &queue, &mut frames).await {
         Ok(hello) => hello,
@@ -166,7 +177,8 @@ async fn session(
     let now = Instant::now();
     let outgoing = OutgoingQueue::new(state, peer, hello.have, now);
     let direct = DirectSession::new(state, peer.cluster.id, peer.node, connection.remote_address());
-    let relayed = RelayedSession::new(state, peer.cluster.id, peer.node, connection.remote_address());
+    let relayed =
+        RelayedSession::new(state, peer.cluster.id, peer.node, connection.remote_address());
     let announcer =
         direct.as_ref().map(|_| TransitAnnouncer::new(peer.cluster.id, state.transit.watch(), now));
     let incoming = IncomingHandler::new(state, peer, open.holds_imports(), direct);
@@ -190,7 +202,7 @@ async fn session(
     end
 }
 
-/// Swaps the first frames.
+/// Exchanges the hello frames.
 async fn exchange_hello(
     state: &GatewayState,
     peer: &LinkedGateway,
@@ -205,46 +217,54 @@ async fn exchange_hello(
         unix_time: unix_now(),
         have,
     };
-    // the queue is empty; if the writer is gone, its end is the connection's
+    // The queue is empty. If the writer is gone, its error ends the connection.
     let _ = queue.send(hello.into()).await;
     match timeout(HELLO_TIMEOUT, frames.next::<LinkMessage>()).await {
         Ok(Ok(Some(LinkMessage::Hello(hello)))) => check_hello(peer, hello, unix_now()),
-        Ok(Ok(Some(_))) => Err(LinkCloseReason::Violation("its first message is no hello".to_owned())),
+        Ok(Ok(Some(_))) => {
+            Err(LinkCloseReason::Violation("its first message is not a hello".to_owned()))
+        }
         Ok(Ok(None)) => Err(LinkCloseReason::Finished),
         Ok(Err(error)) => Err(LinkCloseReason::from_frame(error)),
         Err(_) => Err(LinkCloseReason::HelloTimeout),
     }
 }
 
-/// Whether the peer says it is whom its certificate and the link name.
-fn check_hello(peer: &LinkedGateway, hello: LinkHello, now: u64) -> Result<LinkHello, LinkCloseReason> {
+/// Checks that the hello matches the peer's certificate and the link.
+fn check_hello(
+    peer: &LinkedGateway,
+    hello: LinkHello,
+    now: u64,
+) -> Result<LinkHello, LinkCloseReason> {
     let link = &peer.cluster;
     let claimed = &hello.cluster;
-    let same =
-        claimed.name == link.name && claimed.id == link.id && claimed.trust_domain == link.trust_domain;
+    let same = claimed.name == link.name
+        && claimed.id == link.id
+        && claimed.trust_domain == link.trust_domain;
     if !same || hello.node != peer.node {
         return Err(LinkCloseReason::WrongPeer(format!(
-            "it says it is {}, and {} was expected",
+            "it claims to be {}, but {} was expected",
             describe_gateway(claimed, hello.node),
             describe_gateway(link, peer.node)
         )));
     }
     if hello.version.release.len() > MAX_RELEASE_LEN {
         return Err(LinkCloseReason::Violation(format!(
-            "its release has {} bytes",
+            "its release string is {} bytes long",
             hello.version.release.len()
         )));
     }
     if hello.unix_time.abs_diff(now) > CLOCK_SLACK_SECS {
         tracing::warn!(
             cluster = %link.name, node = %peer.node, here = now, there = hello.unix_time,
-            "the clocks of linked gateways are more than 5 minutes apart: certificates will be refused; correct the wrong one"
+            "the clocks of linked gateways differ by more than 5 minutes: certificates will be \
+             refused; correct the wrong clock"
         );
     }
     Ok(hello)
 }
 
-/// By how many seconds the clock that says `there` is ahead of the one that says `here`.
+/// How many seconds `there` is ahead of `here`.
 fn clock_skew(there: u64, here: u64) -> i64 {
     let apart = i64::try_from(there.abs_diff(here)).unwrap_or(i64::MAX);
     if there >= here { apart } else { -apart }
@@ -261,9 +281,9 @@ struct LinkSession<'h> {
     peer: &'h LinkedGateway,
     queue: mpsc::Sender<LinkMessage>,
     heartbeat: HeartbeatSender<'h>,
-    /// What is told of paths through this cluster; nothing on a connection that passes through others.
+    /// Announces paths through this cluster. `None` on a connection through transit.
     announcer: Option<TransitAnnouncer>,
-    /// Set where it passes through others.
+    /// Set on a connection through transit.
     relayed: Option<RelayedSession>,
     outgoing: OutgoingQueue<'h>,
     incoming: IncomingHandler<'h>,
@@ -272,7 +292,11 @@ struct LinkSession<'h> {
 }
 
 impl LinkSession<'_> {
-    async fn run(&mut self, frames: &mut FrameReader, mut changes: Receiver<StateChange>) -> LinkCloseReason {
+    async fn run(
+        &mut self,
+        frames: &mut FrameReader,
+        mut changes: Receiver<StateChange>,
+    ) -> LinkCloseReason {
         let stop = self.state.tasks.token();
         let queue = self.queue.clone();
         let mut last_received = Instant::now();
@@ -288,9 +312,11 @@ impl LinkSession<'_> {
             self.incoming.handle_timeout(now, &mut self.outgoing);
             let full = self.fill_queue(now);
             let resume = self.limits.resume_at(now);
-            let next_wakeup = resume.into_iter().fold(self.next_wakeup(last_received, full), Instant::min);
+            let next_wakeup =
+                resume.into_iter().fold(self.next_wakeup(last_received, full), Instant::min);
             tokio::select! {
-                // what is not read stays with the peer: nothing is lost, and what is to be said is still said
+                // Unread frames stay buffered at the peer, so nothing is lost and sending
+                // continues.
                 frame = frames.next::<LinkMessage>(), if resume.is_none() => match frame {
                     Ok(Some(message)) => {
                         last_received = Instant::now();
@@ -301,7 +327,8 @@ impl LinkSession<'_> {
                     Ok(None) => return LinkCloseReason::Finished,
                     Err(error) => return LinkCloseReason::from_frame(error),
                 },
-                heartbeat = heartbeat::recv_heartbeat(self.connection, &mut self.limits), if resume.is_none() => {
+                heartbeat = heartbeat::recv_heartbeat(self.connection, &mut self.limits),
+                if resume.is_none() => {
                     last_received = Instant::now();
                     if let Err(end) = self.handle_message(last_received, heartbeat.into()) {
                         return end;
@@ -314,7 +341,7 @@ impl LinkSession<'_> {
                         return end;
                     }
                 }
-                // there is room again; nothing is reserved by looking
+                // Wakes up when the queue has room. The permit is dropped immediately.
                 _ = queue.reserve(), if full => {}
                 () = tokio::time::sleep_until(next_wakeup.into()) => {}
                 () = stop.cancelled() => return LinkCloseReason::Stopping,
@@ -322,20 +349,27 @@ impl LinkSession<'_> {
         }
     }
 
-    fn handle_message(&mut self, now: Instant, message: LinkMessage) -> Result<(), LinkCloseReason> {
+    fn handle_message(
+        &mut self,
+        now: Instant,
+        message: LinkMessage,
+    ) -> Result<(), LinkCloseReason> {
         if self.limits.charge(now, &message) {
             self.meter.delayed();
         }
         self.incoming.handle_message(now, message, &mut self.outgoing)
     }
 
-    /// Queues what is to be said; returns whether the queue was full before all was said.
+    /// Queues pending messages. Returns whether the queue filled up.
     fn fill_queue(&mut self, now: Instant) -> bool {
         self.heartbeat.flush();
         loop {
             let Ok(permit) = self.queue.try_reserve() else { return true };
-            let routes =
-                self.announcer.as_mut().and_then(|announcer| announcer.next(now)).map(LinkMessage::from);
+            let routes = self
+                .announcer
+                .as_mut()
+                .and_then(|announcer| announcer.next(now))
+                .map(LinkMessage::from);
             match routes.or_else(|| self.heartbeat.next()).or_else(|| self.outgoing.next(now)) {
                 Some(message) => permit.send(message),
                 None => return false,
@@ -343,11 +377,14 @@ impl LinkSession<'_> {
         }
     }
 
-    /// When to look again although nothing happened. While the queue is full, what is due to be said waits for room.
+    /// The next timer deadline. Send timers are ignored while the queue is full.
     fn next_wakeup(&self, last_received: Instant, full: bool) -> Instant {
         let announcer = self.announcer.as_ref().and_then(TransitAnnouncer::poll_timeout);
-        let send_due =
-            if full { None } else { self.outgoing.poll_timeout().into_iter().chain(announcer).min() };
+        let send_due = if full {
+            None
+        } else {
+            self.outgoing.poll_timeout().into_iter().chain(announcer).min()
+        };
         let direct_check = self.relayed.is_some().then(|| Instant::now() + DIRECT_CHECK_INTERVAL);
         send_due
             .into_iter()
@@ -356,7 +393,7 @@ impl LinkSession<'_> {
             .fold(last_received + IDLE_TIMEOUT, Instant::min)
     }
 
-    /// Takes this change and those that wait behind it.
+    /// Handles this change and any others already queued.
     async fn handle_changes(
         &mut self,
         change: Result<StateChange, RecvError>,
@@ -386,7 +423,7 @@ impl LinkSession<'_> {
         if catalog { self.check_link().await } else { Ok(()) }
     }
 
-    /// Whether the link still stands as it did when the connection was made.
+    /// Checks that the link has not been removed or replaced.
     async fn check_link(&mut self) -> Result<(), LinkCloseReason> {
         let catalog = self.state.catalog();
         match catalog.link_by_id(self.peer.cluster.id) {
@@ -400,7 +437,7 @@ impl LinkSession<'_> {
     }
 }
 
-/// Waits until there is something to tell of paths; for ever where nothing is told of them.
+/// Waits for a change of the transit plan, or forever without an announcer.
 async fn announcer_changed(announcer: &mut Option<TransitAnnouncer>) {
     match announcer {
         Some(announcer) => announcer.changed().await,

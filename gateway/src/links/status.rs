@@ -1,7 +1,7 @@
-//! Whether links work, for operators: states and metrics.
+//! Link states and metrics for operators.
 //!
-//! A link is `one-way` when packets between some two gateways arrive in one direction only and no two gateways hear each other: that
-//! says more than `down`, which it is for those who only see that nothing comes back.
+//! A link is `one-way` if packets between some pair of gateways arrive in only one direction and no
+//! pair works in both. This is more informative than `down`.
 
 use super::PairStats;
 use crate::state::{GatewayState, LinkedCluster};
@@ -16,16 +16,25 @@ use prometheus_client::metrics::gauge::ConstGauge;
 use std::fmt;
 use std::time::{Duration, Instant};
 
-/// Whether a link works (`up`, `stale`, `down`, `one-way` or `paused`), and for how long it has been silent.
-pub(crate) fn link_state(state: &GatewayState, link: &LinkRecord) -> (&'static str, Option<Duration>) {
+/// The state of a link (`up`, `stale`, `down`, `one-way` or `paused`) and how long the peer has
+/// been unresponsive.
+pub(crate) fn link_state(
+    state: &GatewayState,
+    link: &LinkRecord,
+) -> (&'static str, Option<Duration>) {
     if link.paused || link.peer_paused {
-        let stale = state.with_peer(link.peer.id, |peer| peer.imports.stale_for(Instant::now())).flatten();
+        let stale =
+            state.with_peer(link.peer.id, |peer| peer.imports.stale_for(Instant::now())).flatten();
         return ("paused", stale);
     }
     let cluster = link.peer.id;
     let reached = state.forwarder.reaches(cluster) == Some(true)
         || state.transit.path_to(cluster).is_some()
-        || state.forwarder.sibling_reachability().get(&cluster).is_some_and(|others| !others.is_empty());
+        || state
+            .forwarder
+            .sibling_reachability()
+            .get(&cluster)
+            .is_some_and(|others| !others.is_empty());
     let now = Instant::now();
     let known = state.with_peer(link.peer.id, |peer| {
         (peer.sessions.len(), peer.imports.stale_for(now), peer.health.is_one_way(now))
@@ -37,7 +46,8 @@ pub(crate) fn link_state(state: &GatewayState, link: &LinkRecord) -> (&'static s
     (classify(sessions, stale.is_some(), reached), stale)
 }
 
-/// `down` if traffic has no way to the peer, whatever stands besides; else `up` if the peer speaks, and `stale` if it says nothing.
+/// `down` if packets have no path to the peer. Otherwise `up` if the peer is responsive and `stale`
+/// if not.
 fn classify(sessions: usize, stale: bool, reached: bool) -> &'static str {
     match (sessions > 0, stale, reached) {
         (_, _, false) => "down",
@@ -46,7 +56,7 @@ fn classify(sessions: usize, stale: bool, reached: bool) -> &'static str {
     }
 }
 
-/// The links as metrics: read when they are asked for.
+/// Collects link metrics at scrape time.
 pub(crate) struct LinkCollector(GatewayState);
 
 impl LinkCollector {
@@ -76,11 +86,11 @@ struct LinkPairLabels {
 struct DirectionLabels {
     cluster: String,
     gateway: String,
-    /// `in` for what the linked cluster's gateway sends, `out` for what this one does.
+    /// `in` for packets from the linked gateway, `out` for packets to it.
     direction: &'static str,
 }
 
-/// One link's values.
+/// Metric values of one link.
 #[derive(Clone, Copy, Debug, Default)]
 struct LinkSample {
     up: u64,
@@ -110,15 +120,21 @@ impl LinkSample {
 type LinkSampleGetter = fn(&LinkSample) -> u64;
 
 const GAUGES: [(&str, &str, LinkSampleGetter); 4] = [
-    ("link_up", "Whether a linked cluster speaks: 1 or 0", |sample| sample.up),
+    ("link_up", "Whether a linked cluster is connected and responsive: 1 or 0", |sample| sample.up),
     ("link_connections", "Connections with gateways of a linked cluster", |sample| sample.sessions),
     ("link_imports", "Services that a linked cluster offers", |sample| sample.imports),
     ("link_exports", "Services that are offered to a linked cluster", |sample| sample.exports),
 ];
 
 const COUNTERS: [(&str, &str, LinkSampleGetter); 2] = [
-    ("link_offers_refused", "Offers of a linked cluster that were refused", |sample| sample.refused),
-    ("link_offers_over_cap", "Offers of a linked cluster that the limit kept out", |sample| sample.over_cap),
+    ("link_offers_refused", "Offers from a linked cluster that were refused", |sample| {
+        sample.refused
+    }),
+    (
+        "link_offers_over_cap",
+        "Offers from a linked cluster that exceeded the import limit",
+        |sample| sample.over_cap,
+    ),
 ];
 
 impl Collector for LinkCollector {
@@ -142,13 +158,14 @@ impl Collector for LinkCollector {
                 ConstCounter::new(read(sample)).encode(family.encode_family(label)?)?;
             }
         }
-        let help = "For how long a linked cluster has been silent, 0 while it speaks";
-        let mut family = encoder.encode_descriptor("link_stale_seconds", help, None, MetricType::Gauge)?;
+        let help = "How long a linked cluster has been unresponsive, 0 while it is responsive";
+        let mut family =
+            encoder.encode_descriptor("link_stale_seconds", help, None, MetricType::Gauge)?;
         for (label, sample) in &samples {
             ConstGauge::new(sample.stale).encode(family.encode_family(label)?)?;
         }
         let (via_transit, refused) = self.0.transit.counts();
-        let help = "Clusters that are reached through others";
+        let help = "Clusters reached through other clusters";
         let via_transit = i64::try_from(via_transit).unwrap_or(i64::MAX);
         ConstGauge::new(via_transit).encode(encoder.encode_descriptor(
             "transit_clusters",
@@ -156,7 +173,7 @@ impl Collector for LinkCollector {
             None,
             MetricType::Gauge,
         )?)?;
-        let help = "Paths through linked clusters that were refused, because they made no sense";
+        let help = "Transit paths from linked clusters that were refused as invalid";
         ConstCounter::new(refused).encode(encoder.encode_descriptor(
             "transit_paths_refused",
             help,
@@ -166,7 +183,8 @@ impl Collector for LinkCollector {
         let now = Instant::now();
         let pairs = |link: &LinkRecord| {
             let name = link.peer.name.to_string();
-            let pairs = self.0.with_peer(link.peer.id, |peer| peer.health.pairs(now)).unwrap_or_default();
+            let pairs =
+                self.0.with_peer(link.peer.id, |peer| peer.health.pairs(now)).unwrap_or_default();
             pairs.into_iter().map(move |(node, pair)| (name.clone(), node, pair))
         };
         encode_pairs(&mut encoder, &catalog.links().flat_map(pairs).collect::<Vec<_>>())
@@ -181,24 +199,29 @@ fn encode_pairs(
         cluster: cluster.clone(),
         gateway: node.to_string(),
     };
-    let help = "Whether this gateway and a linked cluster's hear each other: 1 or 0";
+    let help = "Whether heartbeats between this gateway and a linked gateway arrive in both \
+        directions: 1 or 0";
     let mut family = encoder.encode_descriptor("link_pair_up", help, None, MetricType::Gauge)?;
     for (cluster, node, pair) in pairs {
         let up = i64::from(pair.verdict == Some(PairConnectivity::Up));
         ConstGauge::new(up).encode(family.encode_family(&label(cluster, node))?)?;
     }
-    let help = "The round-trip time of heartbeats between this gateway and a linked cluster's, smoothed";
-    let mut family = encoder.encode_descriptor("link_pair_rtt_seconds", help, None, MetricType::Gauge)?;
+    let help = "Smoothed round-trip time of heartbeats between this gateway and a linked gateway";
+    let mut family =
+        encoder.encode_descriptor("link_pair_rtt_seconds", help, None, MetricType::Gauge)?;
     for (cluster, node, pair) in pairs {
         let Some(rtt) = pair.rtt else { continue };
         ConstGauge::new(rtt.as_secs_f64()).encode(family.encode_family(&label(cluster, node))?)?;
     }
-    let help = "The share of heartbeats of the last 20 s that were lost between this gateway and a linked cluster's: 0 to 1";
-    let mut family = encoder.encode_descriptor("link_pair_loss_ratio", help, None, MetricType::Gauge)?;
+    let help = "Fraction of heartbeats lost between this gateway and a linked gateway in the last \
+        20 s: 0 to 1";
+    let mut family =
+        encoder.encode_descriptor("link_pair_loss_ratio", help, None, MetricType::Gauge)?;
     for (cluster, node, pair) in pairs {
         for (direction, loss) in [("in", pair.loss_in), ("out", pair.loss_out)] {
             let Some(percent) = loss else { continue };
-            let label = DirectionLabels { cluster: cluster.clone(), gateway: node.to_string(), direction };
+            let label =
+                DirectionLabels { cluster: cluster.clone(), gateway: node.to_string(), direction };
             ConstGauge::new(f64::from(percent) / 100.0).encode(family.encode_family(&label)?)?;
         }
     }

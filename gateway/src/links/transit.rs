@@ -1,8 +1,8 @@
-//! Which clusters this gateway reaches through others, as sessions and the forwarder say: `causeway_federation::transit` decides,
-//! and the forwarder's tables follow.
+//! Routes to clusters through other clusters. Passes session and probe state to
+//! `causeway_federation::transit` and installs its plan in the forwarder.
 //!
-//! A session with a neighbour counts only if it is direct: one that itself passes through other clusters would be a path that leads
-//! through itself.
+//! Only direct sessions with a neighbor count. A session through transit would give a path that
+//! depends on itself.
 
 mod replan;
 
@@ -21,17 +21,17 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
 use tokio::sync::{Notify, watch};
 
-/// How often it is looked which neighbours answer: three missed probes take about as long.
+/// How often to check which neighbors respond. About the time of three missed probes.
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
-/// What another gateway of this cluster said that it reaches counts for this long: it says so twice a second.
+/// How long a sibling's reachability report is valid. Siblings send one twice a second.
 const SIBLING_REPORT_TTL: Duration = Duration::from_secs(2);
-/// The most clusters that one line of the log names.
+/// Maximum number of clusters named in one log line.
 const MAX_LOGGED_CLUSTERS: usize = 8;
 
 /// A gateway of a linked cluster.
 type LinkedGatewayId = (ClusterId, NodeId);
 
-/// What is known of paths through other clusters.
+/// Tracks paths through other clusters.
 pub(crate) struct TransitRouter {
     inner: Mutex<TransitState>,
     plan: watch::Sender<Arc<TransitPlan>>,
@@ -41,20 +41,20 @@ pub(crate) struct TransitRouter {
 struct TransitState {
     routing: TransitRib,
     connections: u64,
-    /// Whether each gateway of linked clusters answers directly, and since when. One that does says nothing of the others: they may be
-    /// behind another wall, or hold no links.
+    /// Whether each linked gateway responds directly, and since when. Tracked per gateway, because
+    /// others may be behind another firewall or hold no links.
     direct: BTreeMap<LinkedGatewayId, (bool, Instant)>,
-    /// How many connections with each gateway pass through other clusters.
+    /// Number of connections through transit to each gateway.
     relayed: BTreeMap<LinkedGatewayId, usize>,
-    /// The links with transit on, and the clusters that answer, as of the last plan.
+    /// The transit-enabled links and the responsive clusters, as of the last plan.
     planned_for: (BTreeSet<ClusterId>, BTreeSet<ClusterId>),
     replan: ReplanTimer,
-    /// Which linked clusters the other gateways of this one reach, and when each said so.
+    /// The linked clusters that each sibling reaches, and when it reported them.
     sibling_reach: BTreeMap<NodeId, (BTreeSet<ClusterId>, Instant)>,
 }
 
 impl TransitRouter {
-    /// Nothing is known to cluster `own`.
+    /// Creates an empty router for cluster `own`.
     pub(crate) fn new(own: ClusterId) -> Self {
         let inner = TransitState {
             routing: TransitRib::new(own),
@@ -72,55 +72,63 @@ impl TransitRouter {
         self.inner.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// The plan as it is now, and as it changes.
+    /// Subscribes to the plan.
     pub(super) fn watch(&self) -> watch::Receiver<Arc<TransitPlan>> {
         self.plan.subscribe()
     }
 
-    /// The clusters that are passed through on the way to `cluster`; `None` when there is no such way.
+    /// The intermediate clusters on the path to `cluster`, or `None` if there is no transit path.
     pub(super) fn path_to(&self, cluster: ClusterId) -> Option<Vec<ClusterId>> {
         let plan = self.plan.borrow();
         let (_, through) = plan.routes.get(&cluster)?.path.split_last()?;
         (!through.is_empty()).then(|| through.to_vec())
     }
 
-    /// For how long `gateway` has answered directly (`true`), or has not.
+    /// Whether `gateway` responds directly, and for how long that has been so.
     pub(super) fn direct_status(&self, now: Instant, gateway: LinkedGatewayId) -> (bool, Duration) {
         let known = self.inner().direct.get(&gateway).copied();
-        known
-            .map_or((false, Duration::ZERO), |(direct, since)| (direct, now.saturating_duration_since(since)))
+        known.map_or((false, Duration::ZERO), |(direct, since)| {
+            (direct, now.saturating_duration_since(since))
+        })
     }
 
-    /// Whether a connection with `gateway` stands that passes through no other cluster.
+    /// Whether a direct connection with `gateway` is open.
     pub(super) fn has_direct_session(&self, gateway: LinkedGatewayId) -> bool {
         self.inner().routing.is_open(gateway.0, gateway.1)
     }
 
-    /// The gateways of `cluster` with which all connections pass through other clusters.
+    /// The gateways of `cluster` that are only connected through transit.
     pub(super) fn relayed_only_gateways(&self, cluster: ClusterId) -> Vec<NodeId> {
         let inner = self.inner();
         let of = inner.relayed.range((cluster, NodeId(0))..=(cluster, NodeId(u64::MAX)));
-        of.map(|(&(_, node), _)| node).filter(|&node| !inner.routing.is_open(cluster, node)).collect()
+        of.map(|(&(_, node), _)| node)
+            .filter(|&node| !inner.routing.is_open(cluster, node))
+            .collect()
     }
 
-    /// Who of this cluster's other gateways reaches which linked cluster, by what they said lately.
+    /// The siblings that recently reported reaching each linked cluster.
     fn reach_via_siblings(&self, now: Instant) -> SiblingReachability {
         let mut inner = self.inner();
-        inner.sibling_reach.retain(|_, (_, at)| now.saturating_duration_since(*at) < SIBLING_REPORT_TTL);
+        inner
+            .sibling_reach
+            .retain(|_, (_, at)| now.saturating_duration_since(*at) < SIBLING_REPORT_TTL);
         let mut reach_via_siblings = SiblingReachability::default();
         for (&node, (clusters, _)) in &inner.sibling_reach {
-            clusters.iter().for_each(|&cluster| reach_via_siblings.entry(cluster).or_default().push(node));
+            clusters
+                .iter()
+                .for_each(|&cluster| reach_via_siblings.entry(cluster).or_default().push(node));
         }
         reach_via_siblings
     }
 
-    /// How many clusters are reached through others, and how many paths that were told made no sense.
+    /// The number of clusters reached through transit, and of paths refused as invalid.
     pub(super) fn counts(&self) -> (usize, u64) {
-        let through = self.plan.borrow().routes.values().filter(|route| route.path.len() > 1).count();
+        let through =
+            self.plan.borrow().routes.values().filter(|route| route.path.len() > 1).count();
         (through, self.inner().routing.refused())
     }
 
-    /// Takes note of which gateways answer directly, those that are given.
+    /// Records which gateways respond directly, and forgets those not listed.
     fn observe(&self, now: Instant, responsive: &BTreeMap<LinkedGatewayId, bool>) {
         let mut inner = self.inner();
         inner.direct.retain(|gateway, _| responsive.contains_key(gateway));
@@ -133,7 +141,7 @@ impl TransitRouter {
     }
 }
 
-/// A direct connection with a neighbour's gateway. What it says counts for as long as this lives.
+/// A direct connection with a neighbor's gateway. Its paths are valid until this is dropped.
 pub(super) struct DirectSession {
     state: GatewayState,
     cluster: ClusterId,
@@ -141,7 +149,7 @@ pub(super) struct DirectSession {
 }
 
 impl DirectSession {
-    /// A connection with gateway `node` of `cluster` is open; `None` if it passes through other clusters.
+    /// Registers a connection with gateway `node` of `cluster`. `None` if it uses transit.
     pub(super) fn new(
         gateway_state: &GatewayState,
         cluster: ClusterId,
@@ -159,7 +167,7 @@ impl DirectSession {
         Some(Self { state: gateway_state.clone(), cluster, speaker })
     }
 
-    /// It said so.
+    /// Handles the paths that the neighbor announced.
     pub(super) fn handle_routes(&self, routes: &Routes) {
         let mut inner = self.state.transit.inner();
         let change = inner.routing.handle_routes(self.cluster, self.speaker, routes);
@@ -179,14 +187,14 @@ impl Drop for DirectSession {
     }
 }
 
-/// A connection that passes through other clusters, for as long as this lives.
+/// Counts a connection through transit until dropped.
 pub(super) struct RelayedSession {
     state: GatewayState,
     gateway: LinkedGatewayId,
 }
 
 impl RelayedSession {
-    /// A connection with gateway `node` of `cluster` is open; `None` if it passes through no other cluster.
+    /// Registers a connection with gateway `node` of `cluster`. `None` if it is direct.
     pub(super) fn new(
         state: &GatewayState,
         cluster: ClusterId,
@@ -199,7 +207,7 @@ impl RelayedSession {
         Some(Self { state: state.clone(), gateway })
     }
 
-    /// Whether a direct connection has taken its place.
+    /// Whether a direct connection has replaced this one.
     pub(super) fn is_superseded(&self) -> bool {
         self.state.transit.has_direct_session(self.gateway)
     }
@@ -216,7 +224,7 @@ impl Drop for RelayedSession {
     }
 }
 
-/// Starts what keeps the plan and the forwarder's tables.
+/// Starts the task that updates the plan and the forwarder's transit tables.
 pub(super) fn start(state: &GatewayState) {
     state.tasks.spawn_critical("transit", run(state.clone()));
 }
@@ -231,7 +239,7 @@ async fn run(state: GatewayState) {
             _ = tick.tick() => {}
             () = state.transit.work.notified() => {}
             () = until(due) => {}
-            // a registry that is gone takes everything with it
+            // The registry only goes away during shutdown.
             Ok(()) = catalog.changed() => {}
             () = stop.cancelled() => return,
         }
@@ -254,11 +262,14 @@ fn update_plan(gateway_state: &GatewayState, now: Instant) {
     if gateway_state.forwarder.sibling_reachability() != via_siblings {
         gateway_state.forwarder.update(|inputs| inputs.via_siblings = Arc::new(via_siblings));
     }
-    // a pause is about what is shared over the link: it has no say in what others send through it
+    // Pausing a link stops sharing services but does not affect transit.
     let on: BTreeSet<ClusterId> =
         catalog.links().filter(|link| link.transit).map(|link| link.peer.id).collect();
-    let up =
-        responsive.iter().filter(|(_, responsive)| **responsive).map(|((cluster, _), _)| *cluster).collect();
+    let up = responsive
+        .iter()
+        .filter(|(_, responsive)| **responsive)
+        .map(|((cluster, _), _)| *cluster)
+        .collect();
     let mut inner = gateway_state.transit.inner();
     let current = (on, up);
     if inner.planned_for != current {
@@ -285,11 +296,12 @@ fn tables(plan: &TransitPlan) -> TransitRoutes {
         let nodes = route.nodes.iter().copied().collect();
         route.next().map(|next| (to, (next, nodes)))
     });
-    let origins = plan.origins.iter().map(|(&from, origins)| (from, origins.iter().copied().collect()));
+    let origins =
+        plan.origins.iter().map(|(&from, origins)| (from, origins.iter().copied().collect()));
     TransitRoutes { next: next.collect(), origins: origins.collect() }
 }
 
-/// Says which ways through other clusters are new, or gone: in one line, however many there are.
+/// Logs all new and withdrawn transit paths in one line.
 fn log_changes(catalog: &Catalog, before: &TransitPlan, now: &TransitPlan) {
     let (new, gone) = changes(before, now);
     if new.is_empty() && gone.is_empty() {
@@ -302,36 +314,40 @@ fn log_changes(catalog: &Catalog, before: &TransitPlan, now: &TransitPlan) {
         format!("{} via {}", name(catalog, to), names(catalog, via).join(", "))
     };
     let (new, gone) = (summarize(&new, describe), summarize(&gone, |&to| name(catalog, to)));
-    tracing::info!(reached, new, gone, "other clusters are reached through others than before");
+    tracing::info!(reached, new, gone, "transit routes changed");
 }
 
-/// The clusters that are reached through others by a way that is new, and those that are no longer.
+/// The clusters with a new transit path, and those that lost theirs.
 fn changes(before: &TransitPlan, now: &TransitPlan) -> (Vec<ClusterId>, Vec<ClusterId>) {
     let through = |plan: &TransitPlan, to: &ClusterId| {
         plan.routes.get(to).map(|route| route.path.clone()).filter(|path| path.len() > 1)
     };
-    let is_new = |to: &&ClusterId| through(now, to).is_some_and(|path| through(before, to) != Some(path));
+    let is_new =
+        |to: &&ClusterId| through(now, to).is_some_and(|path| through(before, to) != Some(path));
     let is_gone = |to: &&ClusterId| through(before, to).is_some() && through(now, to).is_none();
     let new = now.routes.keys().filter(is_new).copied().collect();
     (new, before.routes.keys().filter(is_gone).copied().collect())
 }
 
-/// The first few, and how many more there are.
+/// Lists the first few clusters and counts the rest.
 fn summarize(clusters: &[ClusterId], text: impl Fn(&ClusterId) -> String) -> String {
-    let mut summary = clusters.iter().take(MAX_LOGGED_CLUSTERS).map(text).collect::<Vec<_>>().join("; ");
+    let mut summary =
+        clusters.iter().take(MAX_LOGGED_CLUSTERS).map(text).collect::<Vec<_>>().join("; ");
     if let Some(more) = clusters.len().checked_sub(MAX_LOGGED_CLUSTERS).filter(|more| *more > 0) {
         summary.push_str(&format!("; and {more} more"));
     }
     summary
 }
 
-/// The clusters as operators know them: by name where they are linked, else by id.
+/// Display names: the name of a linked cluster, otherwise the id.
 fn names(catalog: &Catalog, clusters: &[ClusterId]) -> Vec<String> {
     clusters.iter().map(|&cluster| name(catalog, cluster)).collect()
 }
 
 fn name(catalog: &Catalog, cluster: ClusterId) -> String {
-    catalog.link_by_id(cluster).map_or_else(|| cluster.to_string(), |link| link.peer.name.to_string())
+    catalog
+        .link_by_id(cluster)
+        .map_or_else(|| cluster.to_string(), |link| link.peer.name.to_string())
 }
 
 /// The linked clusters that this gateway reaches, directly or through others.
@@ -343,18 +359,23 @@ pub(crate) fn reachable_clusters(state: &GatewayState) -> Reaches {
     Reaches { clusters: linked.into_iter().filter(is_reached).take(MAX_REACHED).collect() }
 }
 
-/// Gateway `node` of this cluster says that it reaches these.
+/// Records the clusters that sibling `node` reaches.
 pub(crate) fn handle_sibling_reach(state: &GatewayState, node: NodeId, message: Reaches) {
     let reached = message.clusters.into_iter().collect();
     state.transit.inner().sibling_reach.insert(node, (reached, Instant::now()));
 }
 
-/// Through which clusters packets to `cluster` go; empty while it answers directly, or there is no way.
+/// The intermediate clusters on the path to `cluster`. Empty if it responds directly or there is no
+/// path.
 pub(crate) fn via(state: &GatewayState, cluster: ClusterId) -> Vec<String> {
     if state.forwarder.reaches(cluster) == Some(true) {
         return Vec::new();
     }
-    state.transit.path_to(cluster).map(|through| names(&state.catalog(), &through)).unwrap_or_default()
+    state
+        .transit
+        .path_to(cluster)
+        .map(|through| names(&state.catalog(), &through))
+        .unwrap_or_default()
 }
 
 #[cfg(test)]

@@ -1,4 +1,5 @@
-//! An orderly stop: the registry keeps its leader and its majority, though this gateway may never come back with what is on its disk.
+//! Graceful departure from the Raft group, so that it keeps a leader and a majority even if this
+//! gateway's disk never returns.
 
 use super::{HANDOVER_TIMEOUT, is_leader, set_voters, transfer_leadership};
 use crate::state::GatewayState;
@@ -9,16 +10,17 @@ use std::time::{Duration, Instant};
 
 const LOG_TARGET: &str = "causeway_gateway::members::leave";
 
-/// Between two attempts: a leader has to be elected first, or a gateway that was just started has to catch up.
+/// Allows time for an election, or for a new gateway to catch up.
 const RETRY_INTERVAL: Duration = Duration::from_millis(100);
 
-/// Gives up this gateway's lead and, where [`voters_after_shutdown`] says so, its vote. Takes 3 s
-/// at most, and no time where nobody could take over.
+/// Gives up this gateway's leadership and, if [`voters_after_shutdown`] finds a replacement, its
+/// vote. Takes at most 3 s, and returns immediately if no gateway can take over.
 pub(crate) async fn leave(state: &GatewayState) {
     if tokio::time::timeout(HANDOVER_TIMEOUT, resign(state)).await.is_err() {
         tracing::warn!(
             target: LOG_TARGET,
-            "this gateway stops without having handed over its vote in the registry: without it, changes may be refused until it is back"
+            "this gateway is stopping without handing over its registry vote: changes may be \
+             refused until it is back"
         );
     }
 }
@@ -29,7 +31,8 @@ async fn resign(state: &GatewayState) {
         let status = state.registry.status();
         let voters: BTreeSet<NodeId> = status.voters.into_iter().collect();
         let candidates = candidates(state, Instant::now());
-        let others = candidates.iter().any(|other| other.is_signer && other.alive && !other.unready);
+        let others =
+            candidates.iter().any(|other| other.is_signer && other.alive && !other.unready);
         if !voters.contains(&node) || !others || status.failure.is_some() {
             return;
         }
@@ -42,14 +45,17 @@ async fn resign(state: &GatewayState) {
         match set_voters(state, next).await {
             Ok(()) => return,
             Err(error) => {
-                tracing::debug!(target: LOG_TARGET, reason = error.reason(), "the vote is not handed over yet: {error}")
+                tracing::debug!(
+                    target: LOG_TARGET, reason = error.reason(),
+                    "vote not handed over yet: {error}"
+                )
             }
         }
         tokio::time::sleep(RETRY_INTERVAL).await;
     }
 }
 
-/// The other gateways, by what they said last. The leader checks once more whether they can vote.
+/// The other gateways, based on their last status. The leader rechecks whether they can vote.
 fn candidates(state: &GatewayState, now: Instant) -> Vec<VoterCandidate> {
     let (catalog, own) = (state.catalog(), state.node.id());
     let soft = state.soft();
@@ -62,7 +68,8 @@ fn candidates(state: &GatewayState, now: Instant) -> Vec<VoterCandidate> {
             alive: last_status.is_some() && dead_for.is_none(),
             unready: last_status.is_some_and(|status| !status.ready),
             draining: catalog.is_draining(facts.node),
-            behind: last_status.map(|status| catalog.revision().0.saturating_sub(status.revision.0)),
+            behind: last_status
+                .map(|status| catalog.revision().0.saturating_sub(status.revision.0)),
             zone: format!("{}/{}", facts.locality.region, facts.locality.zone),
             dead_for,
         }

@@ -1,4 +1,4 @@
-//! A registry without a majority of its voters: said once, with who is missing and what to do.
+//! Logs loss of quorum once, with the missing voters and a remedy.
 
 use crate::state::GatewayState;
 use causeway_model::NodeId;
@@ -6,12 +6,11 @@ use std::time::{Duration, Instant};
 
 const LOG_TARGET: &str = "causeway_gateway::members::quorum";
 
-/// How often it is looked.
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
-/// How long it lasts before it is said: after a restart of all gateways they need a moment to find each other.
+/// Delay before warning. After a full restart, gateways need a moment to reconnect.
 const WARN_AFTER: Duration = Duration::from_secs(5);
 
-/// Says it when the majority is lost, and when it is back, until the process stops.
+/// Logs when quorum is lost and regained, until shutdown.
 pub(crate) async fn monitor(state: GatewayState) {
     let stop = state.tasks.token();
     let (mut since, mut warned) = (None::<Instant>, false);
@@ -23,7 +22,10 @@ pub(crate) async fn monitor(state: GatewayState) {
         let now = Instant::now();
         let Some(missing) = missing(&state, now) else {
             if std::mem::take(&mut warned) {
-                tracing::info!(target: LOG_TARGET, "the registry has a majority of its voters again, and takes changes");
+                tracing::info!(
+                    target: LOG_TARGET,
+                    "the registry has a majority of its voters again and accepts changes"
+                );
             }
             since = None;
             continue;
@@ -31,20 +33,21 @@ pub(crate) async fn monitor(state: GatewayState) {
         if *since.get_or_insert(now) + WARN_AFTER <= now && !std::mem::replace(&mut warned, true) {
             tracing::warn!(
                 target: LOG_TARGET,
-                "the registry refuses changes, because {missing}; running traffic and discovery go on. \
-                 Start these gateways. If a majority of the voters is lost for good, stop all gateways and \
-                 run `{}` here",
+                "the registry refuses changes, because {missing}; existing traffic and discovery \
+                 continue. Start these gateways. If a majority of the voters is permanently lost, \
+                 stop all gateways and run `{}` here",
                 state.node.recover_command()
             );
         }
     }
 }
 
-/// The voters that do not answer, if they are too many.
+/// Describes the unresponsive voters if the rest are not a majority.
 fn missing(state: &GatewayState, now: Instant) -> Option<String> {
     let (voters, own) = (state.registry.status().voters, state.node.id());
     let soft = state.soft();
-    let is_unresponsive = |node: &NodeId| *node != own && soft.siblings.dead_for(now, *node).is_some();
+    let is_unresponsive =
+        |node: &NodeId| *node != own && soft.siblings.dead_for(now, *node).is_some();
     let missing: Vec<NodeId> = voters.iter().copied().filter(is_unresponsive).collect();
     drop(soft);
     if (voters.len() - missing.len()) * 2 > voters.len() || voters.is_empty() {
@@ -52,7 +55,8 @@ fn missing(state: &GatewayState, now: Instant) -> Option<String> {
     }
     let catalog = state.catalog();
     let named = |node: &NodeId| {
-        let addrs = catalog.gateway(*node).map(|facts| facts.cluster_addrs.clone()).unwrap_or_default();
+        let addrs =
+            catalog.gateway(*node).map(|facts| facts.cluster_addrs.clone()).unwrap_or_default();
         match addrs.first() {
             Some(addr) => format!("gateway {node} at {addr}"),
             None => format!("gateway {node}"),
@@ -60,5 +64,10 @@ fn missing(state: &GatewayState, now: Instant) -> Option<String> {
     };
     let named: Vec<String> = missing.iter().map(named).collect();
     let are = if missing.len() == 1 { "is" } else { "are" };
-    Some(format!("{} of its {} voters {are} missing ({})", missing.len(), voters.len(), named.join(", ")))
+    Some(format!(
+        "{} of its {} voters {are} missing ({})",
+        missing.len(),
+        voters.len(),
+        named.join(", ")
+    ))
 }

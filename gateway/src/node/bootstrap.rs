@@ -1,4 +1,5 @@
-//! The first start of a cluster's first gateway: a certificate authority, an identity, the command that makes the cluster.
+//! First start of a cluster's first gateway: creates the CA, the gateway's identity and the command
+//! that initializes the cluster.
 
 use super::data_dir::encode_roots;
 use super::{GatewayDataDir, NodeError, NodeFile, seal_context};
@@ -16,13 +17,13 @@ pub(super) struct BootstrappedNode {
     pub(super) init: InitCluster,
 }
 
-/// The cluster id that a trust domain has unless another is given: the first 24 bits of its SHA-256.
+/// The default cluster id: the first 24 bits of the trust domain's SHA-256.
 fn default_id(domain: &TrustDomain) -> ClusterId {
     let hash = Sha256::digest(domain.as_str().as_bytes());
     ClusterId::from_hash(u32::from_be_bytes([0, hash[0], hash[1], hash[2]]))
 }
 
-/// Founds a cluster. `node.json` is written only after the registry has been made.
+/// Creates a cluster. `node.json` is written later, once the registry exists.
 pub(super) fn create_cluster(
     config: &GatewayConfig,
     facts: impl Fn(NodeId) -> GatewayFacts,
@@ -33,13 +34,13 @@ pub(super) fn create_cluster(
         Some(domain) => ClusterCa::create(domain, now).map(|ca| (ca, domain.clone())),
         None => ClusterCa::create_with_default_domain(&config.cluster, now),
     }
-    .map_err(NodeError::identity("making the certificate authority"))?;
+    .map_err(NodeError::identity("creating the certificate authority"))?;
     let seal = match &config.seal_key_file {
         Some(path) => files.load_seal(Some(path), config.role)?.ok_or_else(|| NodeError::Seal {
             cluster: config.cluster.to_string(),
             cause: "a forwarder holds no keys".into(),
         })?,
-        None => SealKey::generate().map_err(NodeError::identity("making the seal key"))?,
+        None => SealKey::generate().map_err(NodeError::identity("generating the seal key"))?,
     };
     let cluster = ClusterFacts {
         name: config.cluster.clone(),
@@ -48,8 +49,8 @@ pub(super) fn create_cluster(
         locality: config.locality.clone(),
     };
     let node = NodeId(rand::random::<u64>().max(1));
-    let key = KeyPair::generate().map_err(NodeError::identity("making this gateway's key"))?;
-    let csr = key.csr().map_err(NodeError::identity("making a certificate request"))?;
+    let key = KeyPair::generate().map_err(NodeError::identity("generating this gateway's key"))?;
+    let csr = key.csr().map_err(NodeError::identity("creating a certificate request"))?;
     let chain = ca
         .sign_svid(&csr, &SpiffeId::gateway(&trust_domain, node), now, GATEWAY_SVID_TTL)
         .map_err(NodeError::identity("signing this gateway's SVID"))?;
@@ -57,8 +58,10 @@ pub(super) fn create_cluster(
     let sealed = seal
         .seal(&ca.export_key(), &seal_context(&cluster))
         .map_err(NodeError::identity("sealing the certificate authority's key"))?;
-    let sealed_ca = causeway_wire::codec::to_vec(&sealed)
-        .map_err(|error| NodeError::Seal { cluster: cluster.name.to_string(), cause: error.to_string() })?;
+    let sealed_ca = causeway_wire::codec::to_vec(&sealed).map_err(|error| NodeError::Seal {
+        cluster: cluster.name.to_string(),
+        cause: error.to_string(),
+    })?;
     if config.seal_key_file.is_none() {
         files.save_seal(&seal)?;
     }

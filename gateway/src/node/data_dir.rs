@@ -12,12 +12,13 @@ use std::path::{Path, PathBuf};
 
 const LOG_TARGET: &str = "causeway_gateway::node::files";
 
-/// The largest file that is read, in bytes.
+/// Maximum size of a state file.
 const MAX_FILE_BYTES: u64 = 1 << 20;
-/// The name of the file with the key that a gateway joins with.
+/// File with the private key for the join request.
 const JOIN_KEY_FILE: &str = "join-key.der";
 
-/// What a gateway makes in its data directory, besides the lock, which is opened with the same care.
+/// Entries that a gateway creates in its data directory. None may be a symlink. The lock file is
+/// checked separately.
 const OWNED_ENTRIES: [&str; 8] = [
     "node.json",
     "seal.key",
@@ -40,7 +41,7 @@ impl GatewayDataDir {
         create_private_dir(dir)?;
         check_owner(dir)?;
         let lock = lock_dir(dir)?;
-        // the directory itself may be one: the operator names it
+        // The directory itself may be a symlink, since the operator chose it.
         OWNED_ENTRIES.iter().try_for_each(|name| reject_symlink(dir.join(name)))?;
         Ok(Self { dir: dir.to_owned(), _lock: lock })
     }
@@ -65,7 +66,7 @@ impl GatewayDataDir {
         }
     }
 
-    /// `node.json`, if the directory was ever used.
+    /// Loads `node.json`, or returns `None` for an unused directory.
     pub(crate) fn load_node(&self) -> Result<Option<NodeFile>, NodeError> {
         let path = self.path("node.json");
         let Some(bytes) = self.read(&path)? else {
@@ -81,34 +82,42 @@ impl GatewayDataDir {
         serde_json::from_slice(&bytes).map(Some).map_err(damaged)
     }
 
-    /// `node.json` is written last: a directory with a registry but without it is from a start that was interrupted.
+    /// `node.json` is written last, so a registry without it indicates an interrupted first start.
     fn check_no_orphan_registry(&self) -> Result<(), NodeError> {
         let registry = self.registry_dir();
-        let started = std::fs::read_dir(&registry).is_ok_and(|mut entries| entries.next().is_some());
+        let started =
+            std::fs::read_dir(&registry).is_ok_and(|mut entries| entries.next().is_some());
         if !started {
             return Ok(());
         }
-        let cause = "it is missing beside a registry: it was lost, or the first start was interrupted before it was complete";
-        let fix = "if this gateway was ever ready, restore the file from a backup; if it was not, remove the directory and start again";
+        let cause = "it is missing although a registry exists: it was lost, or the first start was \
+            interrupted";
+        let fix = "if this gateway was ever ready, restore the file from a backup; otherwise \
+            remove the directory and start again";
         Err(self.damaged("node.json", cause.into(), fix))
     }
 
-    /// The registry's database was there when `node.json` was written. Without it the cluster's first gateway has nobody to get it from;
-    /// another one is sent it by the leader, unless it votes.
+    /// Checks that the registry database still exists. The cluster's first gateway cannot start
+    /// without it. Other gateways get a copy from the leader, unless they are voters.
     pub(super) fn check_registry(&self, file: &NodeFile) -> Result<(), NodeError> {
         let dir = self.registry_dir();
         if causeway_store::has_database(&dir) {
             return Ok(());
         }
         if file.seeds.iter().any(|seed| seed.node != file.node) {
-            tracing::warn!(target: LOG_TARGET, path = %dir.display(), "the registry is missing here: the gateway that leads it sends it again, unless this one votes");
+            tracing::warn!(
+                target: LOG_TARGET, path = %dir.display(),
+                "the registry is missing here: the leader will resend it, unless this gateway is a \
+                 voter"
+            );
             return Ok(());
         }
         Err(NodeError::Damaged {
             path: dir.display().to_string(),
             cause: "the registry is missing".into(),
-            fix: "put the directory back; if it is lost and other gateways run, remove this one there (`causeway gateways remove NODE`) and \
-                  let it join with a new --data-dir; if it was the only gateway, `causeway restore` a backup",
+            fix: "restore the directory; if it is lost and other gateways are running, remove this \
+                one there (`causeway gateways remove NODE`) and rejoin with a new --data-dir; if \
+                it was the only gateway, `causeway restore` a backup",
         })
     }
 
@@ -117,25 +126,27 @@ impl GatewayDataDir {
     }
 
     pub(crate) fn save_node(&self, file: &NodeFile) -> Result<(), NodeError> {
-        let text = serde_json::to_vec_pretty(file)
-            .map_err(|error| self.damaged("node.json", error.to_string(), "report this as a defect"))?;
+        let text = serde_json::to_vec_pretty(file).map_err(|error| {
+            self.damaged("node.json", error.to_string(), "report this as a bug")
+        })?;
         Ok(write_private(self.path("node.json"), &text)?)
     }
 
-    /// The SVID on disk, which must be that of `expected`.
+    /// Loads the SVID, which must belong to `expected`.
     pub(crate) fn load_identity(&self, expected: &SpiffeId) -> Result<Svid, NodeError> {
         const FIX: &str = "restore it from a backup, or join with a new --data-dir and a new token";
         let path = self.path("identity.pem");
-        let bytes =
-            self.read(&path)?.ok_or_else(|| self.damaged("identity.pem", "it is missing".into(), FIX))?;
-        let text =
-            String::from_utf8(bytes).map_err(|error| self.damaged("identity.pem", error.to_string(), FIX))?;
-        let svid =
-            Svid::from_pem(&text).map_err(|error| self.damaged("identity.pem", error.to_string(), FIX))?;
+        let bytes = self
+            .read(&path)?
+            .ok_or_else(|| self.damaged("identity.pem", "it is missing".into(), FIX))?;
+        let text = String::from_utf8(bytes)
+            .map_err(|error| self.damaged("identity.pem", error.to_string(), FIX))?;
+        let svid = Svid::from_pem(&text)
+            .map_err(|error| self.damaged("identity.pem", error.to_string(), FIX))?;
         if svid.id() == expected {
             return Ok(svid);
         }
-        let cause = format!("it is the SVID of {}, and node.json says that this is {expected}", svid.id());
+        let cause = format!("it is the SVID of {}, but node.json expects {expected}", svid.id());
         Err(self.damaged("identity.pem", cause, FIX))
     }
 
@@ -143,31 +154,36 @@ impl GatewayDataDir {
         Ok(write_private(self.path("identity.pem"), svid.to_pem().as_bytes())?)
     }
 
-    /// The key to join with: that of a start that was interrupted, or a new one, which is on disk when this returns.
+    /// Loads the join key of an interrupted start, or generates and saves a new one.
     pub(super) fn join_key(&self) -> Result<KeyPair, NodeError> {
         let path = self.path(JOIN_KEY_FILE);
         if let Some(bytes) = self.read(&path)? {
-            let fix = "delete it, and join with a new token if the cluster says that this one is used up";
+            let fix = "delete it, and join with a new token if the cluster reports that this one \
+                is used up";
             return KeyPair::from_pkcs8(&bytes)
                 .map_err(|error| self.damaged(JOIN_KEY_FILE, error.to_string(), fix));
         }
-        let key = KeyPair::generate().map_err(NodeError::identity("making this gateway's key"))?;
+        let key =
+            KeyPair::generate().map_err(NodeError::identity("generating this gateway's key"))?;
         write_private(&path, &key.pkcs8())?;
         Ok(key)
     }
 
-    /// Removes the key to join with: what it was for is done, and the identity has it.
+    /// Removes the join key once it is stored in the identity.
     pub(super) fn remove_join_key(&self) {
         let path = self.path(JOIN_KEY_FILE);
         match std::fs::remove_file(&path) {
             Err(error) if error.kind() != ErrorKind::NotFound => {
-                tracing::warn!(target: LOG_TARGET, path = %path.display(), %error, "the key that this gateway joined with cannot be removed");
+                tracing::warn!(
+                    target: LOG_TARGET, path = %path.display(), %error,
+                    "cannot remove the join key"
+                );
             }
             _ => {}
         }
     }
 
-    /// The seal key: of the file that was named, else of the data directory. Forwarders have none.
+    /// Loads the seal key from `named` or the data directory. Forwarders have none.
     pub(crate) fn load_seal(
         &self,
         named: Option<&Path>,
@@ -180,14 +196,17 @@ impl GatewayDataDir {
         let damaged = |cause: String| NodeError::Damaged {
             path: path.display().to_string(),
             cause,
-            fix: "write the cluster's seal key: 64 hexadecimal digits, seal.key in the data directory of any signing gateway",
+            fix: "provide the cluster's seal key: 64 hexadecimal digits, seal.key in the data \
+                directory of any signing gateway",
         };
-        let Some(bytes) = self.read(&path)? else { return Err(damaged("the seal key is missing".into())) };
+        let Some(bytes) = self.read(&path)? else {
+            return Err(damaged("the seal key is missing".into()));
+        };
         let text = String::from_utf8(bytes).map_err(|error| damaged(error.to_string()))?;
         SealKey::from_hex(text.trim()).map(Some).map_err(|error| damaged(error.to_string()))
     }
 
-    /// The number of this start: greater than that of every earlier one, though the clock was set back.
+    /// Allocates the number of this start. It always increases, even if the clock was set back.
     pub(super) fn next_incarnation(&self, now_ms: u64) -> Result<u64, NodeError> {
         let last = self.read(&self.path("incarnation"))?;
         let last = last.and_then(|bytes| String::from_utf8(bytes).ok()?.trim().parse::<u64>().ok());
@@ -201,13 +220,16 @@ impl GatewayDataDir {
     }
 }
 
-/// Root certificates as text.
+/// Hex-encodes root certificates.
 pub(crate) fn encode_roots(roots: &[Vec<u8>]) -> Vec<String> {
     roots.iter().map(|root| data_encoding::HEXLOWER.encode(root)).collect()
 }
 
-/// Root certificates from `node.json`.
-pub(super) fn decode_roots(files: &GatewayDataDir, file: &NodeFile) -> Result<Vec<Vec<u8>>, NodeError> {
+/// Decodes the root certificates in `node.json`.
+pub(super) fn decode_roots(
+    files: &GatewayDataDir,
+    file: &NodeFile,
+) -> Result<Vec<Vec<u8>>, NodeError> {
     let decode = |root: &String| data_encoding::HEXLOWER.decode(root.as_bytes());
     file.roots.iter().map(decode).collect::<Result<_, _>>().map_err(|error| {
         files.damaged(

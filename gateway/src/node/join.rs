@@ -1,14 +1,16 @@
-//! The first start of a further gateway: it joins with a token.
+//! First start of an additional gateway, which joins with a token.
 //!
-//! Its key is on disk before it first asks: who lost the answer, by a crash perhaps, asks again with the same key, which is the
-//! same node and the same use of the token.
+//! The key is saved before the first request. After a lost reply or a crash, the retry uses the
+//! same key and so counts as the same node and the same use of the token.
 
 mod retry;
 
 use super::data_dir::encode_roots;
 use super::{GatewayDataDir, NodeError, NodeFile};
 use crate::config::GatewayConfig;
-use causeway_identity::{BundleStore, KeyPair, SealKey, ServerRule, Svid, TrustBundle, client_config};
+use causeway_identity::{
+    BundleStore, KeyPair, SealKey, ServerRule, Svid, TrustBundle, client_config,
+};
 use causeway_model::{GatewayFacts, GatewayRole, NodeId, SpiffeId};
 use causeway_transport::{
     BootstrapEndpoint, Connection, FrameReader, FrameWriter, close_reason_text, exporter,
@@ -21,9 +23,9 @@ use std::net::{IpAddr, SocketAddr};
 use std::time::Duration;
 use tokio::time::timeout;
 
-/// How long a handshake with a gateway of the token may take.
+/// Timeout for the handshake with one of the token's gateways.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
-/// How long it then has to answer: joining is a write to the registry, which may elect a leader meanwhile.
+/// Timeout for its reply. Joining writes to the registry, which may have to elect a leader first.
 const REPLY_TIMEOUT: Duration = Duration::from_secs(10);
 
 pub(super) struct JoinedNode {
@@ -32,7 +34,7 @@ pub(super) struct JoinedNode {
     pub(super) seal: Option<SealKey>,
 }
 
-/// Joins the cluster of `token`, through whichever of its gateways answers.
+/// Joins the token's cluster through any gateway that responds.
 pub(super) async fn join(
     config: &GatewayConfig,
     token: &JoinToken,
@@ -46,12 +48,16 @@ pub(super) async fn join(
         let connection = match timeout(CONNECT_TIMEOUT, connect(config, token, addr)).await {
             Ok(connected) => connected.map_err(JoinAttemptError::Unreachable)?,
             Err(_) => {
-                return Err(JoinAttemptError::Unreachable(format!("no handshake within {CONNECT_TIMEOUT:?}")));
+                return Err(JoinAttemptError::Unreachable(format!(
+                    "no handshake within {CONNECT_TIMEOUT:?}"
+                )));
             }
         };
         match timeout(REPLY_TIMEOUT, request_join(config, token, &connection, &key, &facts)).await {
             Ok(reply) => reply,
-            Err(_) => Err(JoinAttemptError::Transient(format!("no answer within {REPLY_TIMEOUT:?}"))),
+            Err(_) => {
+                Err(JoinAttemptError::Transient(format!("no reply within {REPLY_TIMEOUT:?}")))
+            }
         }
     };
     let joined = retry_gateways(&token.core.gateways, attempt).await.map_err(failed)?;
@@ -62,7 +68,7 @@ fn check_token(config: &GatewayConfig, token: &JoinToken) -> Result<(), String> 
     let core = &token.core;
     if core.cluster != config.cluster {
         return Err(format!(
-            "token {} is of cluster {}, and --cluster says {}",
+            "token {} is for cluster {}, but --cluster is {}",
             core.id_text(),
             core.cluster,
             config.cluster
@@ -71,28 +77,39 @@ fn check_token(config: &GatewayConfig, token: &JoinToken) -> Result<(), String> 
     let now = causeway_runtime::clock::unix_now();
     if core.expires_at <= now {
         return Err(format!(
-            "token {} expired {} s ago by this machine's clock: make a new one with `causeway token create`, or set the clock",
+            "token {} expired {} s ago according to this machine's clock: create a new one with \
+             `causeway token create`, or correct the clock",
             core.id_text(),
             now - core.expires_at
         ));
     }
     match token.join {
         JoinScope::Gateway(role) if role == config.role => Ok(()),
-        JoinScope::Gateway(role) => {
-            Err(format!("token {} is for role {role}, and --role says {}", core.id_text(), config.role))
-        }
+        JoinScope::Gateway(role) => Err(format!(
+            "token {} is for role {role}, but --role is {}",
+            core.id_text(),
+            config.role
+        )),
         JoinScope::Workload(_) => Err(format!(
-            "token {} is for a workload: make one with `causeway token create --role {}`",
+            "token {} is for a workload: create one with `causeway token create --role {}`",
             core.id_text(),
             config.role
         )),
     }
 }
 
-async fn connect(config: &GatewayConfig, token: &JoinToken, addr: SocketAddr) -> Result<Connection, String> {
+async fn connect(
+    config: &GatewayConfig,
+    token: &JoinToken,
+    addr: SocketAddr,
+) -> Result<Connection, String> {
     let any: IpAddr = if addr.is_ipv4() { [0, 0, 0, 0].into() } else { [0u16; 8].into() };
-    let local =
-        config.listen.iter().map(SocketAddr::ip).find(|ip| ip.is_ipv4() == addr.is_ipv4()).unwrap_or(any);
+    let local = config
+        .listen
+        .iter()
+        .map(SocketAddr::ip)
+        .find(|ip| ip.is_ipv4() == addr.is_ipv4())
+        .unwrap_or(any);
     let endpoint = BootstrapEndpoint::bind(local, &config.transport)
         .map_err(|error| format!("opening a socket: {error}"))?;
     let rule = ServerRule::Pinned {
@@ -114,12 +131,13 @@ async fn request_join(
     key: &KeyPair,
     facts: &impl Fn(NodeId) -> GatewayFacts,
 ) -> Result<GatewayJoined, JoinAttemptError> {
-    // whatever is lost from here on may have been done
-    let lost =
-        |what: &str, error: &dyn std::fmt::Display| JoinAttemptError::Transient(format!("{what}: {error}"));
-    let binding =
-        exporter(connection, EXPORTER_LABEL, b"").map_err(|error| lost("binding to the session", &error))?;
-    let csr = key.csr().map_err(|error| lost("making a certificate request", &error))?;
+    // From here on, a request may take effect even if its reply is lost.
+    let lost = |what: &str, error: &dyn std::fmt::Display| {
+        JoinAttemptError::Transient(format!("{what}: {error}"))
+    };
+    let binding = exporter(connection, EXPORTER_LABEL, b"")
+        .map_err(|error| lost("binding to the TLS session", &error))?;
+    let csr = key.csr().map_err(|error| lost("creating a certificate request", &error))?;
     let own = facts(NodeId::ANY);
     let request = JoinGateway {
         token: token.core.id,
@@ -130,39 +148,44 @@ async fn request_join(
         cluster_addrs: own.cluster_addrs,
         link_addrs: own.link_addrs,
     };
-    let (send, receive) =
-        connection.open_bi().await.map_err(|error| JoinAttemptError::Transient(close_reason_text(&error)))?;
+    let (send, receive) = connection
+        .open_bi()
+        .await
+        .map_err(|error| JoinAttemptError::Transient(close_reason_text(&error)))?;
     let (mut writer, mut reader) = (FrameWriter::new(send), FrameReader::new(receive));
     writer.send(&PeerMessage::from(request)).await.map_err(|error| lost("asking", &error))?;
-    let reply = reader.next::<PeerMessage>().await.map_err(|error| lost("the answer", &error))?;
+    let reply =
+        reader.next::<PeerMessage>().await.map_err(|error| lost("reading the reply", &error))?;
     causeway_transport::close(connection, CloseCode::Done, "joined");
     match reply {
-        Some(PeerMessage::Joined(joined)) => check_reply(token, joined).map_err(JoinAttemptError::Refused),
+        Some(PeerMessage::Joined(joined)) => {
+            check_reply(token, joined).map_err(JoinAttemptError::Refused)
+        }
         Some(PeerMessage::Refused(refusal)) => Err(JoinAttemptError::from_refusal(&refusal)),
-        _ => Err(JoinAttemptError::Unreachable("it did not answer as a gateway does".into())),
+        _ => Err(JoinAttemptError::Unreachable("it did not send a valid join reply".into())),
     }
 }
 
 fn check_reply(token: &JoinToken, joined: GatewayJoined) -> Result<GatewayJoined, String> {
-    let same =
-        joined.cluster.trust_domain == token.core.trust_domain && joined.cluster.id == token.core.cluster_id;
+    let same = joined.cluster.trust_domain == token.core.trust_domain
+        && joined.cluster.id == token.core.cluster_id;
     let bundle = TrustBundle::new(joined.bundle.trust_domain.clone(), joined.bundle.roots.clone());
     let pinned = bundle.is_ok_and(|bundle| bundle.has_root(&token.core.root_fingerprint));
     if same && pinned && joined.node != NodeId::ANY {
         Ok(joined)
     } else {
-        Err("the gateway that answered is not of the token's cluster".into())
+        Err("the gateway that replied does not belong to the token's cluster".into())
     }
 }
 
-/// With the SVID of another role every other gateway would refuse this one.
+/// Other gateways would refuse an SVID with the wrong role.
 fn check_identity(issued: &SpiffeId, expected: &SpiffeId) -> Result<(), String> {
     if issued == expected {
         return Ok(());
     }
     Err(format!(
-        "the gateway that answered issued an SVID of {issued}, and not of {expected}: it may be of another release; upgrade it, \
-         then make a new token with `causeway token create`"
+        "the gateway that replied issued an SVID for {issued} instead of {expected}: it may run \
+         another release; upgrade it, then create a new token with `causeway token create`"
     ))
 }
 
@@ -173,7 +196,7 @@ fn persist(
     files: &GatewayDataDir,
 ) -> Result<JoinedNode, NodeError> {
     let cluster = joined.cluster.name.to_string();
-    let svid = Svid::new(joined.chain, key).map_err(NodeError::identity("the SVID that was issued"))?;
+    let svid = Svid::new(joined.chain, key).map_err(NodeError::identity("the issued SVID"))?;
     let roots = encode_roots(&joined.bundle.roots);
     let file = NodeFile {
         cluster: joined.cluster,
@@ -182,15 +205,19 @@ fn persist(
         roots,
         seeds: joined.gateways,
     };
-    check_identity(svid.id(), &file.spiffe_id()).map_err(|cause| NodeError::Join { cluster, cause })?;
+    check_identity(svid.id(), &file.spiffe_id())
+        .map_err(|cause| NodeError::Join { cluster, cause })?;
     let seal = match (&joined.seal_key, config.role) {
         (_, GatewayRole::Forwarder) => None,
         (Some(text), GatewayRole::Gateway) => {
-            let key = SealKey::from_hex(text).map_err(NodeError::identity("the cluster's seal key"))?;
+            let key =
+                SealKey::from_hex(text).map_err(NodeError::identity("the cluster's seal key"))?;
             files.save_seal(&key)?;
             Some(key)
         }
-        (None, GatewayRole::Gateway) => files.load_seal(config.seal_key_file.as_deref(), config.role)?,
+        (None, GatewayRole::Gateway) => {
+            files.load_seal(config.seal_key_file.as_deref(), config.role)?
+        }
     };
     files.save_identity(&svid)?;
     files.save_node(&file)?;

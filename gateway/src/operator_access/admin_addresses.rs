@@ -1,37 +1,48 @@
-//! Where operators reach the admin API, and which names its certificate has. Pure.
+//! Derives the admin API's external address and certificate names. No I/O.
 
 use crate::config::AdminName;
 use causeway_model::{GatewayFacts, HostPort};
 use std::collections::BTreeSet;
 use std::net::SocketAddr;
 
-/// The most names in a certificate.
+/// Maximum number of names in the certificate.
 const MAX_NAMES: usize = 64;
 
 /// The names and addresses of an admin API.
 #[derive(Debug, PartialEq, Eq)]
 pub(super) struct AdminAddresses {
-    /// Where others reach it; nothing if no such address is known.
+    /// The address that operators use, if known.
     pub(super) external: Option<HostPort>,
-    /// What the certificate covers: names and IP addresses without ports.
+    /// The host names and IP addresses that the certificate covers.
     pub(super) cert_names: Vec<String>,
 }
 
 impl AdminAddresses {
-    /// Those of the admin API that listens at `local`, of the gateway that advertises `facts`. `told` are
-    /// those that the operator gave.
+    /// Derives them from the listen address `local`, the `configured` names and the advertised
+    /// `facts`.
     pub(super) fn new(local: SocketAddr, configured: &[AdminName], facts: &GatewayFacts) -> Self {
-        let configured: Vec<HostPort> = configured.iter().map(|name| name.addr(local.port())).collect();
-        let advertised =
-            facts.cluster_addrs.iter().chain(&facts.link_addrs).filter(|addr| !addr.is_unspecified());
-        let advertised: Vec<HostPort> = advertised.map(|addr| addr.clone().with_port(local.port())).collect();
+        let configured: Vec<HostPort> =
+            configured.iter().map(|name| name.addr(local.port())).collect();
+        let advertised = facts
+            .cluster_addrs
+            .iter()
+            .chain(&facts.link_addrs)
+            .filter(|addr| !addr.is_unspecified());
+        let advertised: Vec<HostPort> =
+            advertised.map(|addr| addr.clone().with_port(local.port())).collect();
         let own = (!local.ip().is_unspecified()).then(|| HostPort::from(local));
-        // a socket of IPv4 takes nothing from IPv6
-        let fits = |addr: &&HostPort| local.is_ipv6() || addr.socket_addr().is_none_or(|addr| addr.is_ipv4());
-        let external = configured.first().or(own.as_ref()).or_else(|| advertised.iter().find(fits)).cloned();
-        let hosts =
-            configured.iter().chain(&own).chain(&advertised).map(|addr| addr.host().trim_end_matches('.'));
-        // for commands on the gateway's host
+        // An IPv4 socket does not accept IPv6.
+        let fits = |addr: &&HostPort| {
+            local.is_ipv6() || addr.socket_addr().is_none_or(|addr| addr.is_ipv4())
+        };
+        let external =
+            configured.first().or(own.as_ref()).or_else(|| advertised.iter().find(fits)).cloned();
+        let hosts = configured
+            .iter()
+            .chain(&own)
+            .chain(&advertised)
+            .map(|addr| addr.host().trim_end_matches('.'));
+        // For commands run on the gateway's host.
         let here = ["localhost", "127.0.0.1", "::1"].into_iter();
         let here = here.take(if own.is_some() { 1 } else { 3 });
         let node = format!("{}.gateway.mesh", facts.node);
@@ -47,7 +58,12 @@ mod tests {
     use super::*;
     use causeway_model::{GatewayRole, Locality, NodeId};
 
-    fn names(local: &str, configured: &[&str], cluster: &[&str], link: &[&str]) -> (String, Vec<String>) {
+    fn names(
+        local: &str,
+        configured: &[&str],
+        cluster: &[&str],
+        link: &[&str],
+    ) -> (String, Vec<String>) {
         let addrs = |texts: &[&str]| texts.iter().map(|text| text.parse().unwrap()).collect();
         let facts = GatewayFacts {
             node: NodeId(7),
@@ -56,18 +72,26 @@ mod tests {
             cluster_addrs: addrs(cluster),
             link_addrs: addrs(link),
         };
-        let configured: Vec<AdminName> = configured.iter().map(|name| name.parse().unwrap()).collect();
+        let configured: Vec<AdminName> =
+            configured.iter().map(|name| name.parse().unwrap()).collect();
         let names = AdminAddresses::new(local.parse().unwrap(), &configured, &facts);
         (names.external.map(|addr| addr.to_string()).unwrap_or_default(), names.cert_names)
     }
 
     #[test]
     fn an_admin_api_on_every_address_is_reached_at_the_advertised_one() {
-        let (external, cert_names) =
-            names("0.0.0.0:7444", &[], &["10.0.0.1:7443"], &["10.0.0.1:7443", "gw.example.org:9443"]);
+        let (external, cert_names) = names(
+            "0.0.0.0:7444",
+            &[],
+            &["10.0.0.1:7443"],
+            &["10.0.0.1:7443", "gw.example.org:9443"],
+        );
         assert_eq!(external, "10.0.0.1:7444");
         let node = "0000000000000007.gateway.mesh";
-        assert_eq!(cert_names, ["localhost", "127.0.0.1", "::1", node, "10.0.0.1", "gw.example.org"]);
+        assert_eq!(
+            cert_names,
+            ["localhost", "127.0.0.1", "::1", node, "10.0.0.1", "gw.example.org"]
+        );
         let both = ["[2001:db8::1]:7443", "10.0.0.1:7443"];
         assert_eq!(names("[::]:7444", &[], &both, &[]).0, "[2001:db8::1]:7444");
         assert_eq!(names("0.0.0.0:7444", &[], &both, &[]).0, "10.0.0.1:7444");

@@ -1,15 +1,16 @@
-//! The command that starts a cluster again without a majority of its voters, as an operator can type it.
+//! Formats the recovery command that is shown to operators after loss of quorum.
 
 use std::path::Path;
 
-/// `causeway gateways recover` for the gateway that has `data_dir` and was given `seal_key_file`.
+/// The `causeway gateways recover` command for this `data_dir` and `seal_key_file`.
 pub(crate) fn recover_command(data_dir: &Path, seal_key_file: Option<&Path>) -> String {
-    let seal =
-        seal_key_file.map(|file| format!(" --seal-key-file {}", shell_quote(file))).unwrap_or_default();
+    let seal = seal_key_file
+        .map(|file| format!(" --seal-key-file {}", shell_quote(file)))
+        .unwrap_or_default();
     format!("causeway gateways recover --data-dir {}{seal} --yes", shell_quote(data_dir))
 }
 
-/// The whole path, as a shell reads it.
+/// The absolute path, quoted for a shell.
 fn shell_quote(path: &Path) -> String {
     let path = std::path::absolute(path).unwrap_or_else(|_| path.to_owned()).display().to_string();
     let plain = |c: char| c.is_alphanumeric() || "/._-+:,@%=".contains(c);
@@ -22,7 +23,8 @@ mod tests {
 
     #[test]
     fn the_command_works_as_it_is_printed() {
-        let command = |dir: &str, seal: Option<&str>| recover_command(Path::new(dir), seal.map(Path::new));
+        let command =
+            |dir: &str, seal: Option<&str>| recover_command(Path::new(dir), seal.map(Path::new));
         assert_eq!(
             command("/var/lib/causeway", None),
             "causeway gateways recover --data-dir /var/lib/causeway --yes"

@@ -1,4 +1,4 @@
-//! What a controller of the platform has a sidecar serve: told once it may.
+//! Sends a sidecar the services that a platform controller assigned to it, once it may serve them.
 
 use super::SidecarSessionError;
 use super::attestation::first_allowed;
@@ -13,38 +13,42 @@ use std::time::{Duration, Instant};
 
 const LOG_TARGET: &str = "causeway_gateway::control::assigned";
 
-/// How long until it is tried again to let a sidecar serve what it may not: an attestor may be corrected, and the registry may come back.
+/// Initial delay before retrying a denied assignment. The attestor may get fixed, or the registry
+/// may recover.
 const MIN_RETRY_DELAY: Duration = Duration::from_secs(1);
-/// The longest time between two attempts; each takes twice as long to come as the one before.
+/// Maximum retry delay. The delay doubles after each attempt.
 const MAX_RETRY_DELAY: Duration = Duration::from_secs(30);
 
-/// What a session knows of it.
+/// A session's assignment state.
 #[derive(Default)]
 pub(super) struct SessionAssignment {
-    /// How the platform calls the workload.
+    /// The platform's name for the workload.
     pub(super) instance: Option<Arc<str>>,
-    /// What was told last.
+    /// The last assignment sent.
     sent: Option<Arc<Assigned>>,
-    /// When it is looked at again without a change, and how long after the time before.
+    /// When the next retry is due, and the current delay.
     retry: Option<(Instant, Duration)>,
-    /// What the sidecar was told that it may not serve, and why.
+    /// Denied services already reported to the sidecar, with the reason.
     denied: BTreeMap<ServiceName, String>,
 }
 
 impl SessionAssignment {
-    /// Of the workload that its platform calls `instance`.
+    /// Creates the state for the workload that its platform names `instance`.
     pub(super) fn new(instance: String) -> Self {
         Self { instance: Some(instance.into()), ..Self::default() }
     }
 }
 
 impl SidecarSession<'_> {
-    /// Tells the sidecar what it is to serve, where that changed.
+    /// Sends the sidecar's assignment if it changed.
     pub(super) async fn send_assignment(&mut self) -> Result<(), SidecarSessionError> {
         let Some(instance) = &self.assignment.instance else { return Ok(()) };
         let now = Instant::now();
-        let Some(assigned) = self.state.soft().assignments.get(now, instance) else { return Ok(()) };
-        let same = self.assignment.sent.as_ref().is_some_and(|sent| sent.has_same_content(&assigned));
+        let Some(assigned) = self.state.soft().assignments.get(now, instance) else {
+            return Ok(());
+        };
+        let same =
+            self.assignment.sent.as_ref().is_some_and(|sent| sent.has_same_content(&assigned));
         if same && self.assignment.retry.is_none() {
             return Ok(());
         }
@@ -73,7 +77,7 @@ impl SidecarSession<'_> {
         self.out.send(Assigned { services, ..Assigned::clone(&assigned) }).await
     }
 
-    /// Tries again what could not be done a while ago.
+    /// Retries denied services if a retry is due.
     pub(super) async fn retry_assignment(&mut self) -> Result<(), SidecarSessionError> {
         match self.assignment.retry {
             Some((at, _)) if at <= Instant::now() => self.send_assignment().await,
@@ -88,20 +92,26 @@ impl SidecarSession<'_> {
         message: &str,
     ) -> Result<(), SidecarSessionError> {
         let name = &service.name;
-        tracing::warn!(target: LOG_TARGET, workload = %self.sidecar.workload, service = %name, reason, "an assigned service is not served: {message}");
-        let message =
-            format!("service {name} is assigned to this workload, which may not serve it: {message}");
+        tracing::warn!(
+            target: LOG_TARGET, workload = %self.sidecar.workload, service = %name, reason,
+            "assigned service denied: {message}"
+        );
+        let message = format!(
+            "service {name} is assigned to this workload, but it is not allowed to serve it: \
+             {message}"
+        );
         self.out.send(Advice { reason, message }).await
     }
 }
 
-/// Why a sidecar may not serve what is assigned to it.
+/// Why a sidecar may not serve an assigned service.
 struct AssignmentDenial {
     reason: String,
     message: String,
 }
 
-/// Has the registry let `sidecar` serve `service`, unless it does, by an attestor that allows it.
+/// Ensures the registry allows `sidecar` to serve `service`, admitting it through an attestor if
+/// necessary.
 async fn ensure_may_serve(
     state: &GatewayState,
     sidecar: &AttachedSidecar,
@@ -117,7 +127,8 @@ async fn ensure_may_serve(
     };
     let catalog = state.registry.current().await.map_err(failed)?;
     if catalog.attestors_after(None).next().is_none() {
-        let refusal = Refusal::MayNotServe { identity: sidecar.identity.clone(), service: service.clone() };
+        let refusal =
+            Refusal::MayNotServe { identity: sidecar.identity.clone(), service: service.clone() };
         return Err(refused((refusal.reason().to_owned(), refusal.to_string())));
     }
     let admissions = catalog.attestors_after(None).map(|(name, _)| AdmitWorkload {

@@ -1,8 +1,7 @@
-//! How a workload without a certificate proves who it is: by a join token, or by the word of a
-//! platform.
+//! Authenticates workloads that have no certificate, by join token or platform evidence.
 //!
-//! A further cloud is a file below `instance.rs`. Another kind of platform is a file beside it with
-//! an [`AttestationMethod`] of its own, and a line where `issue.rs` looks at the method.
+//! To add a cloud, add a module under `cloud`. To add another kind of platform, implement
+//! [`AttestationMethod`] in a new module and dispatch to it in `issuance.rs`.
 
 mod cache;
 mod cloud;
@@ -13,7 +12,9 @@ pub(crate) use cache::{AttestorCache, FailingAttestor};
 pub(super) use cloud::CloudAttestation;
 pub(super) use kubernetes::KubernetesAttestation;
 
-use super::issuance::{IssueRejection, PresentedToken, redeem_token, registry_rejection, verify_token_proof};
+use super::issuance::{
+    IssueRejection, PresentedToken, redeem_token, registry_rejection, verify_token_proof,
+};
 use crate::state::GatewayState;
 use causeway_catalog::{AdmitWorkload, Catalog, Refusal, TokenKind, TokenRecord, TokenUser};
 use causeway_model::{SpiffeId, WorkloadId};
@@ -25,22 +26,23 @@ use std::sync::Arc;
 
 const LOG_TARGET: &str = "causeway_gateway::control::attest";
 
-/// A way to prove who a workload is, with the evidence that one has shown.
+/// A way to authenticate a workload, together with the evidence it presented.
 pub(super) trait AttestationMethod: Sync {
-    /// Who it is, and what it may register.
+    /// The verified identity and what it may register.
     type Attested: Send;
 
-    /// What the evidence is, for logs; never the evidence itself.
+    /// Describes the evidence for logs. Never includes the evidence itself.
     fn name(&self) -> String;
 
-    /// Checks the evidence, and changes nothing: a stranger may show whatever it likes.
+    /// Verifies the evidence. Must have no side effects, because the input is unauthenticated.
     fn attest(
         &self,
         state: &GatewayState,
         connection: &Connection,
     ) -> impl Future<Output = Result<Self::Attested, IssueRejection>> + Send;
 
-    /// Writes down that the workload joins, with the key of this number; its identity. Who lost the answer comes again with the same key.
+    /// Records the admission and returns the workload's identity. `key` identifies its public key,
+    /// which stays the same if it retries after a lost reply.
     fn admit(
         &self,
         state: &GatewayState,
@@ -49,7 +51,7 @@ pub(super) trait AttestationMethod: Sync {
     ) -> impl Future<Output = Result<SpiffeId, IssueRejection>> + Send;
 }
 
-/// A join token, which has its identity and services in the registry.
+/// A join token. The registry stores its identity and services.
 impl AttestationMethod for Join {
     type Attested = TokenRecord;
 
@@ -85,7 +87,7 @@ impl AttestationMethod for Join {
     }
 }
 
-/// The first of `admissions` that the registry allows, or why it allows none.
+/// The first of `admissions` that the catalog allows, or why it allows none.
 pub(super) fn first_allowed(
     catalog: &Catalog,
     admissions: impl Iterator<Item = AdmitWorkload>,
@@ -94,7 +96,8 @@ pub(super) fn first_allowed(
     for admission in admissions {
         match catalog.check_admission(&admission) {
             Ok(()) => return Ok(admission),
-            // the service is nearer to what is wrong than that another attestor is not for the workload
+            // A denied service is a more useful error than an attestor that does not match the
+            // workload.
             Err(refusal @ Refusal::NotAdmitted { .. }) => refused = refused.or(Some(refusal)),
             Err(refusal) => refused = Some(refusal),
         }
@@ -103,8 +106,9 @@ pub(super) fn first_allowed(
     Err((refused.reason().to_owned(), refused.to_string()))
 }
 
-/// Has the registry take in a workload that a platform vouches for, unless it has, and this very evidence brought it: else one workload
-/// could write to every disk of the cluster, and the audit full, by joining again and again. The audit says that it was asked `by`.
+/// Records an attested workload in the registry, audited as `by`. Skips the write if the same
+/// evidence already admitted it. Otherwise one workload could flood every disk and the audit log by
+/// joining repeatedly.
 async fn record_admission(
     state: &GatewayState,
     admission: AdmitWorkload,
@@ -112,35 +116,42 @@ async fn record_admission(
     evidence: &str,
 ) -> Result<SpiffeId, IssueRejection> {
     let (catalog, identity) = (state.catalog(), admission.identity.clone());
-    let may_serve = admission.services.iter().all(|service| catalog.may_serve(&identity, service).is_ok());
-    if may_serve && (state.attestors.has_seen(evidence) || state.registry.status().leader.is_none()) {
+    let may_serve =
+        admission.services.iter().all(|service| catalog.may_serve(&identity, service).is_ok());
+    if may_serve && (state.attestors.has_seen(evidence) || state.registry.status().leader.is_none())
+    {
         return Ok(identity);
     }
     match state.propose(by, admission).await {
         Ok(_) => state.attestors.mark_seen(evidence),
-        // it needs nothing new of the registry
+        // The registry already allows everything it needs.
         Err(error) if may_serve && is_leaderless(&error) => {}
         Err(error) => return Err(registry_rejection(&error)),
     }
     Ok(identity)
 }
 
-/// The registry as the leader has it. While there is none, it is as this gateway has it, so that workloads join as long as one gateway is up, and
-/// the error comes with it: what is refused by it may be allowed by now.
+/// The leader's catalog. Without a leader, returns the local replica so that workloads can join
+/// while any gateway is up. The error is returned too, because a refusal by the replica may be out
+/// of date.
 async fn latest_catalog(
     state: &GatewayState,
 ) -> Result<(Arc<Catalog>, Option<ProposeError>), IssueRejection> {
     match state.registry.current().await {
         Ok(catalog) => Ok((catalog, None)),
         Err(error) if is_leaderless(&error) && state.catalog().cluster().is_some() => {
-            tracing::warn!(target: LOG_TARGET, %error, "the registry has no leader: a workload is admitted by the local replica, and the audit log does not record it");
+            tracing::warn!(
+                target: LOG_TARGET, %error,
+                "the registry has no leader: admitting a workload from the local replica, without \
+                 an audit log entry"
+            );
             Ok((state.catalog(), Some(error)))
         }
         Err(error) => Err(registry_rejection(&error)),
     }
 }
 
-/// Whether no leader could be asked, rather than that one refused.
+/// Whether the leader was unavailable, as opposed to refusing.
 fn is_leaderless(error: &ProposeError) -> bool {
     matches!(
         error,

@@ -1,4 +1,4 @@
-//! Questions for single endpoints.
+//! Looks up a single endpoint by IP address.
 
 use super::sidecar_session::SidecarSession;
 use super::{SidecarSessionError, refusal};
@@ -13,7 +13,7 @@ impl SidecarSession<'_> {
             Some(endpoint) => self.out.send(EndpointIs { request, endpoint }).await,
             None => {
                 let message =
-                    format!("no workload of this cluster serves {service} and has the address {ip}");
+                    format!("no workload in this cluster serves {service} at address {ip}");
                 self.out.send(refusal(request, "endpoint-unknown", message)).await
             }
         }

@@ -1,4 +1,5 @@
-//! Before a sidecar is attached: it joins, renews, and gets the workload id and keys of its start.
+//! Requests before a session starts: joining, SVID renewal, and attaching to get a workload id and
+//! keys.
 
 use super::attestation::{AttestationMethod, CloudAttestation, KubernetesAttestation};
 use super::rate_limits::SidecarRateLimits;
@@ -7,21 +8,25 @@ use crate::state::GatewayState;
 use causeway_catalog::{
     Catalog, CommandOutcome, RevocationRecord, TokenKind, TokenRecord, TokenUser, UseToken,
 };
-use causeway_identity::{CertificateDer, ClusterCa, SVID_TTL, VerifyError, csr_key_id, issued_at, not_after};
+use causeway_identity::{
+    CertificateDer, ClusterCa, SVID_TTL, VerifyError, csr_key_id, issued_at, not_after,
+};
 use causeway_model::{RevokedSubject, SpiffeId, WorkloadId};
 use causeway_store::ProposeError;
 use causeway_transport::{Connection, FrameReader, exporter};
-use causeway_wire::control::{Attach, Attached, Attest, Evidence, Issued, MAX_SERVED, Renew, ToGateway};
+use causeway_wire::control::{
+    Attach, Attached, Attest, Evidence, Issued, MAX_SERVED, Renew, ToGateway,
+};
 use causeway_wire::join_token::{EXPORTER_LABEL, token_id_text, verify_join_proof};
 use causeway_wire::view::Refusal;
 use std::time::{Duration, Instant, SystemTime};
 
 const LOG_TARGET: &str = "causeway_gateway::control::issue";
 
-/// The longest certificate request, in bytes.
+/// Maximum size of a certificate request.
 const MAX_CSR_BYTES: usize = 8192;
 
-/// A sidecar without a certificate: it may join, once.
+/// Serves a sidecar without a certificate. It gets one attempt to join.
 pub(super) async fn join(
     state: &GatewayState,
     connection: &Connection,
@@ -42,14 +47,17 @@ pub(super) async fn join(
                 Ok(()) => issue(state, connection, request, &CloudAttestation(&attest)).await,
                 Err((reason, message)) => Err(refusal(attest.request, &reason, message)),
             };
-            send_join_result(connection, out, "the word of a platform", issued).await
+            send_join_result(connection, out, "platform evidence", issued).await
         }
-        Some(_) => out.send(refusal(0, "no-certificate", "a connection without an SVID may only join")).await,
+        Some(_) => {
+            out.send(refusal(0, "no-certificate", "a connection without an SVID may only join"))
+                .await
+        }
         None => Ok(()),
     }
 }
 
-/// Tells who wants to join `with` something what became of it.
+/// Sends the result of a join. `with` describes the evidence for the log.
 async fn send_join_result(
     connection: &Connection,
     out: &mut SidecarWriter,
@@ -60,38 +68,47 @@ async fn send_join_result(
         Ok(issued) => out.send(issued).await,
         Err(refused) => {
             let (remote, reason) = (connection.remote_address(), &refused.reason);
-            tracing::warn!(target: LOG_TARGET, with, %remote, reason, "a sidecar may not join: {}", refused.message);
+            tracing::warn!(
+                target: LOG_TARGET, with, %remote, reason,
+                "sidecar join refused: {}", refused.message
+            );
             out.send(refused).await
         }
     }
 }
 
-/// Whether what a platform gave its workload can be looked at.
+/// Checks the size limits and the method of an attestation request.
 fn check_evidence(attest: &Attest) -> Result<(), IssueRejection> {
     let refuse = |reason: &str, message: String| Err((reason.to_owned(), message));
     if attest.services.len() > MAX_SERVED {
-        let message =
-            format!("{} services: a workload may serve at most {MAX_SERVED}", attest.services.len());
+        let message = format!(
+            "{} services: a workload may serve at most {MAX_SERVED}",
+            attest.services.len()
+        );
         return refuse("too-many-services", message);
     }
     let (length, limit) = (attest.evidence.0.len(), Evidence::MAX_LEN);
     match attest.method.as_str() {
-        _ if length > limit => {
-            refuse("evidence-too-long", format!("the evidence has {length} bytes, at most {limit}"))
-        }
+        _ if length > limit => refuse(
+            "evidence-too-long",
+            format!("the evidence is {length} bytes long, at most {limit} are allowed"),
+        ),
         known if Attest::METHODS.contains(&known) => Ok(()),
         other => {
             let other: String = other.chars().take(64).collect();
             let known = Attest::METHODS.join(", ");
             refuse(
                 "method-unknown",
-                format!("this gateway does not know how to join with {other:?}: it knows {known}"),
+                format!(
+                    "this gateway does not support joining with {other:?}: supported methods are \
+                     {known}"
+                ),
             )
         }
     }
 }
 
-/// A sidecar with an SVID that has no instance yet: it may renew, and attach.
+/// Serves a sidecar that has an SVID but no workload id. It may renew and attach.
 pub(super) async fn attach(
     state: &GatewayState,
     connection: &Connection,
@@ -137,11 +154,12 @@ pub(super) async fn attach(
 
 fn not_ready(state: &GatewayState, attach: &Attach) -> Refusal {
     let node = state.node.id();
-    let message = format!("gateway {node} has not got its cluster's registry yet: try again in a moment");
+    let message =
+        format!("gateway {node} has not received the registry yet: try again in a moment");
     refusal(attach.request, "not-ready", message)
 }
 
-/// What an instance needs to take part: keys and gateways.
+/// Builds the attach reply with the keys and gateways that an instance needs.
 pub(super) fn attach_response(
     state: &GatewayState,
     workload: WorkloadId,
@@ -159,7 +177,7 @@ async fn read_message(input: &mut FrameReader) -> Result<Option<ToGateway>, Side
         .map_err(Into::into)
 }
 
-/// Issues an SVID for the key of `csr` to the workload that `attestor` attests.
+/// Issues an SVID for the key in `csr` to the workload that `attestor` authenticates.
 async fn issue(
     state: &GatewayState,
     connection: &Connection,
@@ -170,26 +188,29 @@ async fn issue(
     let rejected = |(reason, message): IssueRejection| refuse(&reason, message);
     check_csr(csr).map_err(rejected)?;
     let attested = attestor.attest(state, connection).await.map_err(rejected)?;
-    // a gateway that cannot sign must not use a token up
+    // Checked first, so that a gateway that cannot sign does not consume the token.
     let ca = state.ca().map_err(|error| refuse("cannot-sign", error.to_string()))?;
     let key = csr_key_id(csr).map_err(|error| refuse(error.reason(), error.to_string()))?;
     let identity = attestor.admit(state, attested, WorkloadId(key)).await.map_err(rejected)?;
-    tracing::info!(target: LOG_TARGET, %identity, with = attestor.name(), "a workload joins");
+    tracing::info!(target: LOG_TARGET, %identity, with = attestor.name(), "workload joined");
     sign(state, &ca, request, csr, &identity)
 }
 
-/// Why somebody gets nothing: the stable word, and the message.
+/// A refusal's reason code and message.
 pub(super) type IssueRejection = (String, String);
 
 fn check_csr(csr: &[u8]) -> Result<(), IssueRejection> {
     if csr.len() <= MAX_CSR_BYTES {
         return Ok(());
     }
-    let message = format!("the certificate request has {} bytes, at most {MAX_CSR_BYTES}", csr.len());
+    let message = format!(
+        "the certificate request is {} bytes long, at most {MAX_CSR_BYTES} are allowed",
+        csr.len()
+    );
     Err(("csr-too-large".into(), message))
 }
 
-/// What a stranger shows.
+/// A token proof from an unauthenticated client.
 #[derive(Clone, Copy)]
 pub(crate) struct PresentedToken<'a> {
     pub(crate) id: [u8; 8],
@@ -197,8 +218,8 @@ pub(crate) struct PresentedToken<'a> {
     pub(crate) csr: &'a [u8],
 }
 
-/// The token whose secret the stranger proves to know. Nothing that it sent is parsed before that, nor is anything signed: a
-/// stranger makes a gateway compute two hashes.
+/// Verifies that the client knows a token's secret and returns the token. Nothing is parsed or
+/// signed before this, so an unauthenticated client only costs two hashes.
 pub(crate) async fn verify_token_proof(
     state: &GatewayState,
     connection: &Connection,
@@ -209,11 +230,12 @@ pub(crate) async fn verify_token_proof(
     let binding = exporter(connection, EXPORTER_LABEL, b"")
         .map_err(|error| ("internal".to_owned(), error.to_string()))?;
     let catalog = state.catalog();
-    // what this replica has may lag behind: a token that was made a moment ago is looked up at the leader
+    // This replica may lag, so unknown tokens are looked up at the leader.
     let token: TokenRecord = match catalog.token(id.into()) {
         Some(token) => token.clone(),
         None => {
-            let current = state.registry.current().await.map_err(|error| registry_rejection(&error))?;
+            let current =
+                state.registry.current().await.map_err(|error| registry_rejection(&error))?;
             current.token(id.into()).cloned().ok_or_else(|| unknown_token(state, &id))?
         }
     };
@@ -227,21 +249,23 @@ pub(crate) async fn verify_token_proof(
     Ok(token)
 }
 
-/// Uses a proven token once. What the registry would refuse is not proposed: a refused command is written to every disk of the
-/// cluster and to its audit as well, and who holds a spent token could do that as often as it likes. Nor is a use repeated
-/// there.
+/// Consumes one use of a verified token. Uses that would be refused or are repeats are not
+/// proposed: every command is written to all disks and the audit log, and the holder of a spent
+/// token could flood them.
 pub(crate) async fn redeem_token(
     state: &GatewayState,
     token: &TokenRecord,
     user: TokenUser,
 ) -> Result<TokenKind, IssueRejection> {
-    let rejected = |refusal: causeway_catalog::Refusal| (refusal.reason().to_owned(), refusal.to_string());
+    let rejected =
+        |refusal: causeway_catalog::Refusal| (refusal.reason().to_owned(), refusal.to_string());
     let (id, now) = (token.id, causeway_runtime::clock::unix_now());
     let usable = token.check_for(user, now);
     if state.catalog().used_by(id, user)
         || matches!(usable, Err(causeway_catalog::Refusal::TokenUsedUp { .. }))
     {
-        // by this very user perhaps. The leader knows, and whether the token was revoked meanwhile
+        // This may be a retry by the same user. The leader knows, and also whether the token was
+        // revoked since.
         let current = state.registry.current().await.map_err(|error| registry_rejection(&error))?;
         let token = current.token(id).ok_or_else(|| unknown_token(state, &id.0))?;
         if current.used_by(id, user) {
@@ -254,7 +278,7 @@ pub(crate) async fn redeem_token(
     let used = state.propose("token holder", UseToken { id, user }).await;
     match used.map(|proposed| proposed.outcome) {
         Ok(CommandOutcome::Token { kind }) => Ok(kind),
-        Ok(_) => Err(("internal".into(), "the registry answered something else".into())),
+        Ok(_) => Err(("internal".into(), "unexpected response from the registry".into())),
         Err(error) => Err(registry_rejection(&error)),
     }
 }
@@ -262,7 +286,8 @@ pub(crate) async fn redeem_token(
 fn unknown_token(state: &GatewayState, id: &[u8; 8]) -> IssueRejection {
     let (text, cluster) = (token_id_text(id), &state.node.cluster().name);
     let message = format!(
-        "token {text} is not known to cluster {cluster}, or its secret is wrong: make a new one with `causeway token create`"
+        "token {text} is not known to cluster {cluster}, or its secret is wrong: create a new one \
+         with `causeway token create`"
     );
     ("token-unknown".to_owned(), message)
 }
@@ -271,10 +296,11 @@ pub(super) fn registry_rejection(error: &ProposeError) -> IssueRejection {
     (error.reason().to_owned(), error.to_string())
 }
 
-/// An SVID that ends sooner than this part of its life is renewed though nobody knows whether it was revoked a moment ago.
+/// An SVID with less than this fraction (1/N) of its lifetime left is renewed even if the leader
+/// cannot be checked for revocations.
 const EXPIRY_WINDOW_DIVISOR: u32 = 6;
 
-/// Issues a new SVID of the identity that the old one has.
+/// Issues a new SVID for the same identity.
 pub(super) async fn renew(
     state: &GatewayState,
     connection: &Connection,
@@ -285,14 +311,18 @@ pub(super) async fn renew(
     check_csr(&renew.csr).map_err(refuse)?;
     let chain = causeway_transport::peer_chain(connection).unwrap_or_default();
     check_not_revoked(state, &chain).await.map_err(refuse)?;
-    let ca = state.ca().map_err(|error| refusal(renew.request, "cannot-sign", error.to_string()))?;
+    let ca =
+        state.ca().map_err(|error| refusal(renew.request, "cannot-sign", error.to_string()))?;
     sign(state, &ca, renew.request, &renew.csr, identity)
 }
 
-/// Refuses a revoked SVID: with a new one its holder would leave the revocation behind. This replica may not have heard of it yet, so
-/// the leader is asked, too. Without a leader nothing is revoked either, and what was a moment ago is overlooked only when the
-/// SVID is about to end.
-async fn check_not_revoked(state: &GatewayState, chain: &[CertificateDer<'_>]) -> Result<(), IssueRejection> {
+/// Refuses a revoked SVID, since renewing it would escape the revocation. Also checks with the
+/// leader, because this replica may lag. If no leader is available, only an SVID that is about to
+/// expire passes.
+async fn check_not_revoked(
+    state: &GatewayState,
+    chain: &[CertificateDer<'_>],
+) -> Result<(), IssueRejection> {
     let refused = |error: VerifyError| (error.reason().to_owned(), error.to_string());
     let peer_trust = state.node.bundles().peer_trust(chain).map_err(refused)?;
     match state.registry.current().await {
@@ -315,18 +345,25 @@ async fn check_not_revoked(state: &GatewayState, chain: &[CertificateDer<'_>]) -
     }
 }
 
-/// Whether the SVID is in the last part of its life.
+/// Whether the SVID is near the end of its lifetime.
 fn expires_soon(chain: &[CertificateDer<'_>], now: SystemTime) -> bool {
     let (Ok(from), Ok(until)) = (issued_at(chain), not_after(chain)) else { return false };
     let life = until.duration_since(from).unwrap_or_default();
     until.duration_since(now).unwrap_or_default() < life / EXPIRY_WINDOW_DIVISOR
 }
 
-/// When a certificate of `identity` counts as issued: after the revocation of older ones, though this clock may lag.
+/// The issue time for a new certificate of `identity`: after any revocation of it, even if this
+/// clock is behind.
 fn issue_time(catalog: &Catalog, identity: &SpiffeId) -> SystemTime {
-    let of = |revoked: &&RevocationRecord| matches!(&revoked.revocation.subject, RevokedSubject::Identity(id) if id == identity);
-    let after =
-        catalog.revoked().find(of).map_or(0, |revoked| revoked.revocation.issued_before.saturating_add(1));
+    let of = |revoked: &&RevocationRecord| {
+        matches!(
+            &revoked.revocation.subject, RevokedSubject::Identity(id) if id == identity
+        )
+    };
+    let after = catalog
+        .revoked()
+        .find(of)
+        .map_or(0, |revoked| revoked.revocation.issued_before.saturating_add(1));
     SystemTime::now().max(SystemTime::UNIX_EPOCH + Duration::from_secs(after))
 }
 

@@ -1,43 +1,44 @@
-//! How much one session may ask for. Pure.
+//! Rate limits for one sidecar session. No I/O.
 //!
-//! The figures are far above what a sidecar of any release sends (it sends its lists no more often than every 10 ms, tries a
-//! registration again after a quarter of a second a few times and then each second, and renews once a minute at most), so that only one that is broken or hostile meets them.
+//! The limits are far above what any release sends, so only a broken or hostile sidecar reaches
+//! them. A sidecar sends lists at most every 10 ms, retries a registration after 250 ms a few times
+//! and then every second, and renews at most once a minute.
 
 use crate::token_bucket::DebtBucket;
 use causeway_wire::control::ToGateway;
 use std::time::{Duration, Instant};
 
-/// Reports of health and of trust: 100 a second. One of health can become a row that every gateway of the cluster is told.
+/// Health and trust reports: 100 per second. A health report can cause a presence update to every
+/// gateway.
 const REPORT_INTERVAL: Duration = Duration::from_millis(10);
-/// Every service of a workload may change its health at once
-/// ([`causeway_wire::control::MAX_SERVED`]), several times in a row.
+/// All services of a workload ([`causeway_wire::control::MAX_SERVED`]) may change health at once,
+/// several times in a row.
 const REPORT_BURST: u32 = 512;
-/// Lists of services and instances: 500 units a second, where a sidecar sends at most 200 lists.
+/// Service and instance lists: 500 units per second. A sidecar sends at most 200 lists per second.
 const LIST_INTERVAL: Duration = Duration::from_millis(2);
-/// Room for a first list of every service that is possible, and more.
+/// Enough for an initial list of the maximum number of services.
 const LIST_BURST: u32 = 2_000;
-/// New subscriptions that cost as much as one list: each is looked up in every linked cluster's offers, and told.
+/// New subscriptions per unit. Each is looked up in every linked cluster's offers and sent.
 const SUBSCRIPTIONS_PER_UNIT: usize = 8;
-/// Watched instances that cost as much as one list.
+/// Watched instances per unit.
 const INSTANCES_PER_UNIT: usize = 1_024;
-/// Refusals of dry runs that cost as much as one list: each is compared with the policies of its service. A sidecar tells of them every
-/// 5 s.
+/// Dry-run refusals per unit. Each is checked against its service's policies. A sidecar reports
+/// them every 5 s.
 const DRY_RUN_REFUSALS_PER_UNIT: usize = 4;
-/// Registrations: 5 a second. Each reads the registry, and a first one with ports writes to it.
+/// Registrations: 5 per second. Each reads the registry, and the first with ports writes to it.
 const REGISTER_INTERVAL: Duration = Duration::from_millis(200);
-/// Registrations in a row.
 const REGISTER_BURST: u32 = 32;
-/// Virtual addresses, and endpoints by their addresses: 200 a second. Each is a look-up, and the first one of a name becomes part of a change
-/// of the registry; a sidecar remembers what it was told.
+/// VIP and endpoint lookups: 200 per second. The first request for a name writes to the registry.
+/// Sidecars cache the results.
 const VIP_INTERVAL: Duration = Duration::from_millis(5);
-/// An application may use many names at its start.
+/// An application may resolve many names at startup.
 const VIP_BURST: u32 = 1_024;
-/// Certificates: 6 a minute. Each is a signature with the cluster's key.
+/// Certificates: 6 per minute. Each needs a signature with the CA key.
 const SIGN_INTERVAL: Duration = Duration::from_secs(10);
-/// A sidecar has at most 4 renewals under way.
+/// A sidecar has at most 4 renewals in flight.
 const SIGN_BURST: u32 = 4;
 
-/// What is left to one session.
+/// The token buckets of one session.
 pub(super) struct SidecarRateLimits {
     reports: DebtBucket,
     lists: DebtBucket,
@@ -57,11 +58,18 @@ impl SidecarRateLimits {
         }
     }
 
-    /// Charges for `message`, which names `fresh` services that were not subscribed to before. Returns whether the next one has to
-    /// wait.
-    pub(super) fn charge(&mut self, now: Instant, message: &ToGateway, new_subscriptions: usize) -> bool {
+    /// Charges for `message`, which adds `new_subscriptions` services. Returns whether the next
+    /// message must wait.
+    pub(super) fn charge(
+        &mut self,
+        now: Instant,
+        message: &ToGateway,
+        new_subscriptions: usize,
+    ) -> bool {
         let (bucket, cost) = match message {
-            ToGateway::Subscribe(_) => (&mut self.lists, units(new_subscriptions, SUBSCRIPTIONS_PER_UNIT)),
+            ToGateway::Subscribe(_) => {
+                (&mut self.lists, units(new_subscriptions, SUBSCRIPTIONS_PER_UNIT))
+            }
             ToGateway::WatchInstances(watch) => {
                 (&mut self.lists, units(watch.instances.len(), INSTANCES_PER_UNIT))
             }
@@ -69,8 +77,12 @@ impl SidecarRateLimits {
                 (&mut self.lists, units(report.refusals.len(), DRY_RUN_REFUSALS_PER_UNIT))
             }
             ToGateway::Register(_) => (&mut self.registrations, 1),
-            ToGateway::Renew(_) | ToGateway::Join(_) | ToGateway::Attest(_) => (&mut self.signatures, 1),
-            ToGateway::AskVip(_) | ToGateway::FindVip(_) | ToGateway::FindEndpoint(_) => (&mut self.vips, 1),
+            ToGateway::Renew(_) | ToGateway::Join(_) | ToGateway::Attest(_) => {
+                (&mut self.signatures, 1)
+            }
+            ToGateway::AskVip(_) | ToGateway::FindVip(_) | ToGateway::FindEndpoint(_) => {
+                (&mut self.vips, 1)
+            }
             ToGateway::ReportHealth(_)
             | ToGateway::Attach(_)
             | ToGateway::Trust(_)
@@ -83,9 +95,10 @@ impl SidecarRateLimits {
         self.resume_at(now).is_some()
     }
 
-    /// When the next message may be read; `None` if it may be now.
+    /// When the next message may be read, or `None` if immediately.
     pub(super) fn resume_at(&self, now: Instant) -> Option<Instant> {
-        let buckets = [&self.reports, &self.lists, &self.registrations, &self.signatures, &self.vips];
+        let buckets =
+            [&self.reports, &self.lists, &self.registrations, &self.signatures, &self.vips];
         buckets.into_iter().filter_map(|bucket| bucket.debt_until(now)).max()
     }
 }
@@ -99,12 +112,13 @@ mod tests {
     use super::*;
     use causeway_model::{ClusterId, DryRunRefusal, Health, WorkloadId};
     use causeway_wire::control::{
-        AskVip, DryRunReport, FindVip, MAX_DRY_RUN_REFUSALS, MAX_SERVED, MAX_SUBSCRIPTIONS, MAX_WATCHED,
-        Register, Renew, ReportHealth, Subscribe, WatchInstances,
+        AskVip, DryRunReport, FindVip, MAX_DRY_RUN_REFUSALS, MAX_SERVED, MAX_SUBSCRIPTIONS,
+        MAX_WATCHED, Register, Renew, ReportHealth, Subscribe, WatchInstances,
     };
 
     fn watch(count: usize) -> ToGateway {
-        WatchInstances { instances: vec![(ClusterId::new(7).unwrap(), WorkloadId(1)); count] }.into()
+        WatchInstances { instances: vec![(ClusterId::new(7).unwrap(), WorkloadId(1)); count] }
+            .into()
     }
 
     fn subscribe() -> ToGateway {
@@ -145,7 +159,8 @@ mod tests {
         Register { request: 1, services, locality: None, weight: 1, overlay: Vec::new() }.into()
     }
 
-    /// The busiest sidecar that is possible: all it may serve, use and watch, and lists as often as its pace allows, for a minute.
+    /// The busiest sidecar that is possible: all it may serve, use and watch, and lists as often as
+    /// its pace allows, for a minute.
     #[test]
     fn a_busy_sidecar_never_waits() {
         let (start, mut limits) = (Instant::now(), SidecarRateLimits::new());

@@ -1,4 +1,4 @@
-//! Registration: what a workload may serve, and the row that says it does.
+//! Checks what a workload may serve and records its presence row.
 
 use super::refusal;
 use super::sidecar_session::{AttachedSidecar, SidecarSession};
@@ -12,7 +12,7 @@ use causeway_wire::control::{Advice, MAX_SERVED, Register, ServedService as Serv
 use causeway_wire::view::Refusal;
 use std::time::Duration;
 
-/// How long this replica may take to see a change that it just made.
+/// How long to wait for this replica to apply a change it just proposed.
 const APPLY_TIMEOUT: Duration = Duration::from_secs(2);
 
 impl SidecarSession<'_> {
@@ -26,16 +26,16 @@ impl SidecarSession<'_> {
     }
 }
 
-/// Who says which ports a sidecar serves.
+/// Where a sidecar's served ports come from.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum PortSource {
-    /// Whoever runs it, who is told of a mistake.
+    /// Its own configuration. A mismatch is reported as an error.
     Configuration,
-    /// A controller of its platform, which changes those of the service in the same moment.
+    /// A platform controller, which changes the service's ports at the same time.
     Controller,
 }
 
-/// Checks a registration against intent and attaches the workload.
+/// Checks a registration against the catalog and attaches the workload.
 pub(super) async fn register(
     state: &GatewayState,
     sidecar: &AttachedSidecar,
@@ -44,8 +44,10 @@ pub(super) async fn register(
 ) -> Result<(), Refusal> {
     let refuse = |reason: &str, message: String| refusal(register.request, reason, message);
     if register.services.len() > MAX_SERVED {
-        let message =
-            format!("{} services: a workload may serve at most {MAX_SERVED}", register.services.len());
+        let message = format!(
+            "{} services: a workload may serve at most {MAX_SERVED}",
+            register.services.len()
+        );
         return Err(refuse("too-many-services", message));
     }
     let catalog = state.catalog();
@@ -63,7 +65,8 @@ pub(super) async fn register(
             .map_err(|(reason, message)| refuse(&reason, message))?;
     }
     let catalog = state.catalog();
-    let declared = |name| catalog.service(name).map(|service| service.ports.clone()).unwrap_or_default();
+    let declared =
+        |name| catalog.service(name).map(|service| service.ports.clone()).unwrap_or_default();
     let services = register
         .services
         .iter()
@@ -89,33 +92,35 @@ pub(super) async fn register(
     state.attach(row).map_err(|error| refuse(error.reason(), error.to_string()))
 }
 
-/// What whoever runs the workload should know of a registration that stands.
+/// Warnings for the operator about an accepted registration.
 pub(super) fn advice(state: &GatewayState, register: &Register) -> Vec<Advice> {
     let catalog = state.catalog();
     let of_service = |served: &Served| {
-        let declared = catalog.service(&served.name).map(|service| service.ports.clone()).unwrap_or_default();
+        let declared =
+            catalog.service(&served.name).map(|service| service.ports.clone()).unwrap_or_default();
         protocol_mismatch::differences(&served.name, &served.ports, &declared)
     };
     let advise = |difference: String| Advice {
         reason: protocol_mismatch::REASON.to_owned(),
         message: format!(
-            "{difference}: callers go by what is declared; leave the protocol out of --serve, or change the service with `causeway apply` \
-             (kind Service)"
+            "{difference}: clients use the declared protocol; remove the protocol from --serve, or \
+             change the service with `causeway apply` (kind Service)"
         ),
     };
     register.services.iter().flat_map(of_service).map(advise).collect()
 }
 
-/// Why `sidecar` may not serve `name`, for which there are access policies.
+/// The message for a sidecar that cannot enforce the access policies of `name`.
 pub(super) fn too_old_message(sidecar: &AttachedSidecar, name: &ServiceName) -> String {
     format!(
-        "service {name} has an access policy, which the sidecar of workload {} (release {}) does not know how to enforce: update it, or set \
-         the policy to dry-run",
+        "service {name} has an access policy that the sidecar of workload {} (release {}) cannot \
+         enforce: upgrade the sidecar, or set the policy to dry-run",
         sidecar.workload, sidecar.release
     )
 }
 
-/// Sees to it that `sidecar` may serve `name` with `ports`. That it may not is said only when the leader knows no better.
+/// Ensures that `sidecar` may serve the service, declaring its ports if needed. Refuses only after
+/// checking with the leader.
 async fn ensure_may_serve(
     state: &GatewayState,
     sidecar: &AttachedSidecar,
@@ -123,10 +128,11 @@ async fn ensure_may_serve(
 ) -> Result<(), RegisterRejection> {
     let declared = match check_service(&state.catalog(), sidecar, served) {
         Ok(declared) => declared,
-        // this replica may lag behind: the token that allows it may be a moment old. Without a leader nobody knows, and a refusal
-        // ends a sidecar
+        // This replica may not have applied the token yet. A refusal stops the sidecar, so without
+        // a leader the error is the registry's.
         Err(_) => {
-            let current = state.registry.current().await.map_err(|error| registry_rejection(&error))?;
+            let current =
+                state.registry.current().await.map_err(|error| registry_rejection(&error))?;
             check_service(&current, sidecar, served)?
         }
     };
@@ -138,19 +144,20 @@ async fn ensure_may_serve(
         .propose(&sidecar.identity.to_string(), declare)
         .await
         .map_err(|error| registry_rejection(&error))?;
-    // a replica that lags shows the ports a little later; the registration stands either way
+    // A lagging replica shows the ports later. The registration is valid either way.
     let _ = state.registry.wait_applied(proposed.revision, APPLY_TIMEOUT).await;
     Ok(())
 }
 
-/// Why a service cannot be registered: the stable word, and the message.
+/// A refusal's reason code and message.
 type RegisterRejection = (String, String);
 
 fn registry_rejection(error: &ProposeError) -> RegisterRejection {
     (error.reason().to_owned(), error.to_string())
 }
 
-/// Whether `sidecar` may serve `name` with `ports`, as `catalog` has it. Returns false if the ports have to be declared first.
+/// Checks that `catalog` allows `sidecar` to serve `name` with `ports`. Returns `false` if the
+/// ports must be declared first.
 fn check_service(
     catalog: &Catalog,
     sidecar: &AttachedSidecar,
@@ -162,7 +169,7 @@ fn check_service(
     if ports.is_empty() {
         return Err((
             "ports-missing".into(),
-            format!("service {name} is registered without ports: name them with --serve"),
+            format!("service {name} is registered without ports: list them with --serve"),
         ));
     }
     let declared = catalog.service(name).map(|service| service.ports.clone()).unwrap_or_default();
@@ -172,13 +179,15 @@ fn check_service(
     if declared.is_empty() {
         return Ok(false);
     }
-    // ports are added and removed while endpoints are replaced one by one, and those that are not replaced yet come back, too
-    if source == PortSource::Controller || ports.iter().any(|port| declared.protocol(port.key()).is_some()) {
+    // Ports change during rolling updates, and endpoints with the old ports may still re-register.
+    if source == PortSource::Controller
+        || ports.iter().any(|port| declared.protocol(port.key()).is_some())
+    {
         return Ok(true);
     }
     let message = format!(
-        "service {name} has ports {declared}, and workload {} serves none of them, but {ports}: correct --serve, or change the ports of the \
-         service with `causeway apply` (kind Service)",
+        "service {name} has ports {declared}, but workload {} serves none of them, only {ports}: \
+         fix --serve, or change the service's ports with `causeway apply` (kind Service)",
         sidecar.workload
     );
     Err(("ports-differ".into(), message))

@@ -13,8 +13,8 @@ use causeway_model::{ClusterId, Locality, ServiceName, SpiffeId, WorkloadId};
 use causeway_presence::WorkloadRow;
 use causeway_transport::Connection;
 use causeway_wire::control::{
-    Draining, InstancesGone, Issued, MAX_INSTANCE, MAX_SERVED, MAX_SUBSCRIPTIONS, MAX_WATCHED, Registered,
-    RenewNow, ToGateway,
+    Draining, InstancesGone, Issued, MAX_INSTANCE, MAX_SERVED, MAX_SUBSCRIPTIONS, MAX_WATCHED,
+    Registered, RenewNow, ToGateway,
 };
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -23,17 +23,17 @@ use tokio::sync::broadcast::error::RecvError;
 
 const LOG_TARGET: &str = "causeway_gateway::control::session";
 
-/// Who is at the other end.
+/// The sidecar at the other end of a session.
 pub(super) struct AttachedSidecar {
     pub(super) identity: SpiffeId,
     pub(super) workload: WorkloadId,
     pub(super) release: String,
-    /// The version of the control protocol that it knows. One of an older release does not enforce every access policy, and can read no route
-    /// that has it count clients.
+    /// Its control protocol version. Older releases cannot enforce every access policy or parse
+    /// routes with per-client rate limits.
     pub(super) protocol: u16,
-    /// SHA-256 of the keys of its SVIDs, the newest first: of that which it attached with, and of
-    /// those it was issued over this session since; at most one more than
-    /// [`WorkloadRow::MAX_OLDER_KEYS`](causeway_presence::Row::MAX_OLDER_KEYS).
+    /// SHA-256 of its SVID keys, newest first: the one it attached with and those issued in this
+    /// session. At most [`WorkloadRow::MAX_OLDER_KEYS`](causeway_presence::Row::MAX_OLDER_KEYS)
+    /// plus one.
     pub(super) svid_keys: Vec<[u8; 32]>,
 }
 
@@ -46,11 +46,11 @@ pub(super) struct SidecarSession<'h> {
     pub(super) subscribed: BTreeSet<ServiceName>,
     pub(super) serves: BTreeSet<ServiceName>,
     pub(super) registered: bool,
-    /// Where the sidecar is: as it registered, or where it takes itself to be without saying so.
+    /// The locality it registered, or the cluster's by default.
     pub(super) locality: Locality,
     /// Instances of this cluster that the sidecar is connected to.
     local_instances: WatchedInstances,
-    /// The root that its SVID chains to, as it last said, and the one that it was asked to renew for.
+    /// The root that its SVID chains to, as last reported.
     root: Option<RootId>,
     renewal_requested_for: Option<RootId>,
     pub(super) connection: Connection,
@@ -105,7 +105,8 @@ pub(super) async fn run(
         let now = Instant::now();
         let resume = session.limits.resume_at(now);
         tokio::select! {
-            // what is not read stays with the sidecar: nothing is lost, and the rest of the session goes on
+            // Unread messages stay buffered at the sidecar, so nothing is lost and the session
+            // keeps running.
             message = reader.input.next::<ToGateway>(), if resume.is_none() => match message? {
                 Some(ToGateway::Deregister(_)) => {
                     state.deregister(session.sidecar.workload);
@@ -120,7 +121,7 @@ pub(super) async fn run(
                 Err(RecvError::Lagged(_)) => session.resync().await?,
                 Err(RecvError::Closed) => return Ok(()),
             },
-            // the session has a sender of its own, so this never ends
+            // The session holds a sender, so the channel never closes.
             Some(reply) = vip_replies.recv() => session.handle_vip_reply(reply).await?,
             _ = tick.tick() => {
                 session.send_gone_instances().await?;
@@ -136,7 +137,7 @@ pub(super) async fn run(
 }
 
 impl SidecarSession<'_> {
-    /// Charges for `message` and does what it asks for.
+    /// Charges `message` to the rate limits and handles it.
     async fn charge_and_handle(
         &mut self,
         message: ToGateway,
@@ -164,7 +165,7 @@ impl SidecarSession<'_> {
                     self.serves = request.services.into_iter().map(|served| served.name).collect();
                     self.registered = true;
                     self.sent.retain_services(&self.subscribed, &self.serves);
-                    // whoever learns of the endpoint may call at once
+                    // Clients may connect as soon as they learn of the endpoint.
                     self.send_access_policies().await?;
                     self.send_served_routes().await?;
                     self.out.send(Registered { request: request.request }).await?;
@@ -183,13 +184,22 @@ impl SidecarSession<'_> {
                     self.out.send(refused).await
                 }
             },
-            // a sidecar that was cut off for long asks for the keys of today
-            ToGateway::Attach(attach) => match issuance::attach_response(self.state, workload, &attach) {
-                Ok(attached) => self.out.send(attached).await,
-                Err(refused) => self.out.send(refused).await,
-            },
+            // A sidecar that was disconnected for a long time needs the current keys.
+            ToGateway::Attach(attach) => {
+                match issuance::attach_response(self.state, workload, &attach) {
+                    Ok(attached) => self.out.send(attached).await,
+                    Err(refused) => self.out.send(refused).await,
+                }
+            }
             ToGateway::Renew(request) => {
-                match issuance::renew(self.state, &self.connection, &self.sidecar.identity, &request).await {
+                match issuance::renew(
+                    self.state,
+                    &self.connection,
+                    &self.sidecar.identity,
+                    &request,
+                )
+                .await
+                {
                     Ok(issued) => {
                         self.record_renewal(&issued);
                         self.out.send(issued).await
@@ -240,23 +250,27 @@ impl SidecarSession<'_> {
                 Ok(())
             }
             ToGateway::RunsAs(runs) => {
-                check_limit("bytes in the name of an instance", runs.instance.len(), MAX_INSTANCE)?;
+                check_limit("bytes in the instance name", runs.instance.len(), MAX_INSTANCE)?;
                 self.assignment = SessionAssignment::new(runs.instance);
                 self.send_assignment().await
             }
             ToGateway::AskVip(ask) => self.handle_vip_request(ask).await,
             ToGateway::FindVip(find) => self.find_vip(find).await,
             ToGateway::FindEndpoint(find) => self.find_endpoint(find).await,
-            ToGateway::Hello(_) | ToGateway::Join(_) | ToGateway::Attest(_) | ToGateway::Deregister(_) => {
-                Err(SidecarSessionError::Protocol(
-                    "an attached sidecar may not say hello or join again".into(),
-                ))
-            }
+            ToGateway::Hello(_)
+            | ToGateway::Join(_)
+            | ToGateway::Attest(_)
+            | ToGateway::Deregister(_) => Err(SidecarSessionError::Protocol(
+                "an attached sidecar may not send hello or join again".into(),
+            )),
         }
     }
 
-    /// The sidecar says where it is: other endpoints may be near than before.
-    async fn set_locality(&mut self, locality: Option<Locality>) -> Result<(), SidecarSessionError> {
+    /// Updates the sidecar's locality, which may change its nearest endpoints.
+    async fn set_locality(
+        &mut self,
+        locality: Option<Locality>,
+    ) -> Result<(), SidecarSessionError> {
         let locality = locality.unwrap_or_else(|| self.state.cluster().locality);
         if std::mem::replace(&mut self.locality, locality) == self.locality {
             return Ok(());
@@ -264,7 +278,7 @@ impl SidecarSession<'_> {
         self.send_services().await
     }
 
-    /// What was issued counts as the sidecar's, whether or not it arrives: who revokes the workload means that, too.
+    /// Records a new SVID even if it never arrives, so that revoking the workload covers it.
     fn record_renewal(&mut self, issued: &Issued) {
         let chain: Vec<CertificateDer<'_>> =
             issued.chain.iter().map(|der| CertificateDer::from(der.as_slice())).collect();
@@ -277,7 +291,10 @@ impl SidecarSession<'_> {
                 self.attachment.record_renewal(peer_trust);
             }
             Err(error) => {
-                tracing::warn!(target: LOG_TARGET, %error, "an SVID that was just issued is not good here")
+                tracing::warn!(
+                    target: LOG_TARGET, %error,
+                    "a newly issued SVID fails verification on this gateway"
+                )
             }
         }
     }
@@ -287,7 +304,7 @@ impl SidecarSession<'_> {
             StateChange::Catalog => {
                 self.send_cluster().await?;
                 self.request_renewal().await?;
-                // a service is closed before it is exported
+                // Access policies must arrive before the export.
                 self.send_access_policies().await?;
                 self.send_served_routes().await?;
                 self.send_exports().await?;
@@ -308,8 +325,9 @@ impl SidecarSession<'_> {
                 self.out.send(InstancesGone { instances: vec![(cluster, workload)] }).await
             }
             StateChange::Assignments(instances) => {
-                let is_affected =
-                    |own: &Arc<str>| instances.as_ref().is_none_or(|instances| instances.contains(&**own));
+                let is_affected = |own: &Arc<str>| {
+                    instances.as_ref().is_none_or(|instances| instances.contains(&**own))
+                };
                 match self.assignment.instance.as_ref().is_some_and(is_affected) {
                     true => self.send_assignment().await,
                     false => Ok(()),
@@ -320,7 +338,7 @@ impl SidecarSession<'_> {
         }
     }
 
-    /// After changes were missed: everything is looked at anew.
+    /// Re-evaluates everything after missed changes.
     async fn resync(&mut self) -> Result<(), SidecarSessionError> {
         self.send_cluster().await?;
         self.request_renewal().await?;
@@ -334,9 +352,10 @@ impl SidecarSession<'_> {
         self.send_gone_instances().await
     }
 
-    /// Asks for a renewal when the cluster signs with another root than that of the sidecar's SVID.
+    /// Requests a renewal if the sidecar's SVID is not from the active root.
     async fn request_renewal(&mut self) -> Result<(), SidecarSessionError> {
-        let Some(root) = self.root.and_then(|root| ca_rotation::renewal_root(&self.state.catalog(), root))
+        let Some(root) =
+            self.root.and_then(|root| ca_rotation::renewal_root(&self.state.catalog(), root))
         else {
             return Ok(());
         };
@@ -345,20 +364,25 @@ impl SidecarSession<'_> {
         }
         let within = ca_rotation::renewal_spread(self.state.soft().attached.len());
         self.out
-            .send(RenewNow { root, within_ms: u32::try_from(within.as_millis()).unwrap_or(u32::MAX) })
+            .send(RenewNow {
+                root,
+                within_ms: u32::try_from(within.as_millis()).unwrap_or(u32::MAX),
+            })
             .await
     }
 
-    /// Instances of this cluster that are gone, of those the sidecar is connected to.
+    /// Reports watched instances of this cluster that are gone.
     async fn send_gone_instances(&mut self) -> Result<(), SidecarSessionError> {
-        self.local_instances.handle_timeout(Instant::now(), |instance| self.state.is_alive(instance));
+        self.local_instances
+            .handle_timeout(Instant::now(), |instance| self.state.is_alive(instance));
         let Some(gone) = self.local_instances.take_gone() else { return Ok(()) };
         let own = self.state.node.cluster().id;
         let instances = gone.into_iter().map(|instance| (own, instance)).collect();
         self.out.send(InstancesGone { instances }).await
     }
 
-    /// What this sidecar wants of linked clusters: endpoints of the services it uses, and word of the instances it talks to.
+    /// Records what this sidecar needs from linked clusters: the services it uses and the instances
+    /// it is connected to.
     pub(super) fn update_demand(&self) {
         let uses = self.sent.handles().collect();
         let instances = self.remote_instances.iter().copied().collect();
@@ -370,6 +394,6 @@ fn check_limit(what: &str, count: usize, limit: usize) -> Result<(), SidecarSess
     if count <= limit {
         Ok(())
     } else {
-        Err(SidecarSessionError::Protocol(format!("{count} {what}: at most {limit} are possible")))
+        Err(SidecarSessionError::Protocol(format!("{count} {what}: at most {limit} are allowed")))
     }
 }

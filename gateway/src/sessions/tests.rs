@@ -37,7 +37,8 @@ impl Sidecar {
         let id = id(gateway);
         let client = gateway.connect(alpn::CTL, &gateway.state.ca().unwrap(), &id).await;
         let (send, receive) = client.connection.open_bi().await.unwrap();
-        let mut sidecar = Self { client, writer: FrameWriter::new(send), reader: FrameReader::new(receive) };
+        let mut sidecar =
+            Self { client, writer: FrameWriter::new(send), reader: FrameReader::new(receive) };
         sidecar.say(Hello { version: VersionInfo::current(), workload }).await;
         sidecar
     }
@@ -88,7 +89,8 @@ async fn a_flood_of_reports_is_slowed_down_and_nothing_of_it_is_lost() {
     sidecar.say(register(1)).await;
     assert_eq!(sidecar.registered().await, 1);
     let began = Instant::now();
-    let report = || ReportHealth { service: "payments.shop".parse().unwrap(), health: Health::Healthy };
+    let report =
+        || ReportHealth { service: "payments.shop".parse().unwrap(), health: Health::Healthy };
     // the burst, and half a second's worth
     for _ in 0..562 {
         sidecar.say(report()).await;
@@ -172,7 +174,8 @@ async fn ask<M: Into<ToGateway>>(
 ) -> Result<(), String> {
     let client = gateway.dial(alpn::CTL, None).await;
     let (send, receive) = client.connection.open_bi().await.unwrap();
-    let mut sidecar = Sidecar { client, writer: FrameWriter::new(send), reader: FrameReader::new(receive) };
+    let mut sidecar =
+        Sidecar { client, writer: FrameWriter::new(send), reader: FrameReader::new(receive) };
     sidecar.say(Hello { version: VersionInfo::current(), workload: None }).await;
     let message = message(&sidecar.client.connection);
     sidecar.say(message).await;
@@ -227,7 +230,11 @@ async fn who_lost_the_answer_may_ask_again_and_nobody_else_may() {
         assert_eq!(join(&gateway, &first).await, Ok(()));
         assert_eq!(join(&gateway, &other).await, Err("token-used-up".to_owned()));
     }
-    assert_eq!(written(&gateway), twice, "a spent token writes nothing, and pushes nothing out of the audit");
+    assert_eq!(
+        written(&gateway),
+        twice,
+        "a spent token writes nothing, and pushes nothing out of the audit"
+    );
     // a token that is revoked is so for everybody
     let id = 7_u64.to_be_bytes().into();
     gateway.state.propose("test", causeway_catalog::RevokeToken { id }).await.unwrap();
@@ -242,7 +249,8 @@ async fn nothing_of_a_stranger_is_parsed_before_its_proof() {
     let gateway = Fixture::start().await;
     make_token(&gateway, 1).await;
     let rubbish = |token: u64, len| {
-        let join = Join { request: 1, token: token.to_be_bytes(), proof: [0; 32], csr: vec![0; len] };
+        let join =
+            Join { request: 1, token: token.to_be_bytes(), proof: [0; 32], csr: vec![0; len] };
         ask(&gateway, |_| join)
     };
     assert_eq!(rubbish(7, 9000).await, Err("csr-too-large".to_owned()));
@@ -288,15 +296,20 @@ async fn ports_that_a_controller_assigns_may_be_ahead_of_those_of_the_service() 
 async fn without_a_leader_no_registration_is_refused_for_good() {
     let gateway = Fixture::start().await;
     let (sidecar, asked) = asking(&gateway, "8080/tcp");
-    let refused = registration::register(&gateway.state, &sidecar, &asked, PortSource::Configuration)
-        .await
-        .unwrap_err();
+    let refused =
+        registration::register(&gateway.state, &sidecar, &asked, PortSource::Configuration)
+            .await
+            .unwrap_err();
     assert_eq!(refused.reason, "service-unknown", "the leader says so");
     gateway.state.registry.shutdown().await.unwrap();
-    let refused = registration::register(&gateway.state, &sidecar, &asked, PortSource::Configuration)
-        .await
-        .unwrap_err();
-    assert!(["no-quorum", "registry-failed", "timeout"].contains(&refused.reason.as_str()), "{refused:?}");
+    let refused =
+        registration::register(&gateway.state, &sidecar, &asked, PortSource::Configuration)
+            .await
+            .unwrap_err();
+    assert!(
+        ["no-quorum", "registry-failed", "timeout"].contains(&refused.reason.as_str()),
+        "{refused:?}"
+    );
     gateway.stop().await;
 }
 
@@ -315,7 +328,10 @@ async fn declare(gateway: &Fixture, id: u64, service: &str) {
 
 impl Sidecar {
     /// The answer to a question for a virtual address, with the number of the question.
-    async fn vip(&mut self, question: impl Into<ToGateway>) -> (u32, Result<(String, u32), String>) {
+    async fn vip(
+        &mut self,
+        question: impl Into<ToGateway>,
+    ) -> (u32, Result<(String, u32), String>) {
         self.say(question).await;
         self.hear(|message| match message {
             ToSidecar::VipIs(is) => Some((is.request, Ok((is.name.to_string(), is.vip.get())))),
@@ -346,7 +362,10 @@ async fn every_sidecar_is_told_the_same_virtual_address() {
     let vip = causeway_model::Vip::new(number).unwrap();
     assert_eq!(second.vip(FindVip { request: 8, vip }).await, (8, Ok((name, number))));
     let nobodys = causeway_model::Vip::new(number ^ 1).unwrap();
-    assert_eq!(second.vip(FindVip { request: 9, vip: nobodys }).await, (9, Err("vip-unknown".into())));
+    assert_eq!(
+        second.vip(FindVip { request: 9, vip: nobodys }).await,
+        (9, Err("vip-unknown".into()))
+    );
     gateway.stop().await;
 }
 
@@ -358,7 +377,9 @@ async fn a_burst_of_names_is_answered_and_keeps_the_session_from_nothing() {
     }
     let mut sidecar = Sidecar::start(&gateway, Some(workload(&gateway))).await;
     for n in 0..200_u32 {
-        sidecar.say(AskVip { request: n + 1, name: format!("s{}.shop", n % 8).parse().unwrap() }).await;
+        sidecar
+            .say(AskVip { request: n + 1, name: format!("s{}.shop", n % 8).parse().unwrap() })
+            .await;
     }
     sidecar.say(register(1_000)).await;
     let (mut vips, mut registered) = (std::collections::BTreeSet::new(), false);
@@ -417,12 +438,17 @@ async fn many_links_with_full_lists_of_revocations_cut_no_sidecar_off() {
             locality: gateway.state.node.locality().clone(),
         };
         let ca =
-            causeway_identity::ClusterCa::create(&peer.trust_domain, std::time::SystemTime::now()).unwrap();
+            causeway_identity::ClusterCa::create(&peer.trust_domain, std::time::SystemTime::now())
+                .unwrap();
         let (roots, gateways) = (vec![ca.root_der().to_vec()], gateway.state.gateways());
         let name = |m: usize| {
-            format!("spiffe://{cluster}.mesh/ns/shop/sa/{m:04}/{}", vec!["a".repeat(60); 3].join("/"))
+            format!(
+                "spiffe://{cluster}.mesh/ns/shop/sa/{m:04}/{}",
+                vec!["a".repeat(60); 3].join("/")
+            )
         };
-        let one = |m| causeway_model::Revocation { subject: name(m).parse().unwrap(), issued_before: 1 };
+        let one =
+            |m| causeway_model::Revocation { subject: name(m).parse().unwrap(), issued_before: 1 };
         let revoked: Vec<_> = (0..1000).map(one).collect();
         assert!(causeway_model::trust_bundle_len(&roots, &revoked) > 200_000);
         let link = causeway_catalog::EstablishLink {
@@ -484,8 +510,10 @@ async fn many_links_with_full_lists_of_revocations_cut_no_sidecar_off() {
     };
     gateway.state.propose("test", update).await.unwrap();
     assert_eq!(told_trust(&mut sidecar).await, (vec!["c2.mesh".to_owned()], expected));
-    let revoke =
-        causeway_catalog::Revoke { subjects: [RevokedSubject::Key([1; 32])].into(), ends_at: u64::MAX };
+    let revoke = causeway_catalog::Revoke {
+        subjects: [RevokedSubject::Key([1; 32])].into(),
+        ends_at: u64::MAX,
+    };
     gateway.state.propose("test", revoke).await.unwrap();
     assert_eq!(told_trust(&mut sidecar).await.0, [own]);
     gateway.stop().await;
@@ -530,7 +558,8 @@ async fn a_workload_that_renewed_is_gone_at_once_when_it_is_revoked() {
     let source = causeway_identity::SvidSource::new(svid);
     let client = gateway.dial(alpn::CTL, Some(&source)).await;
     let (send, receive) = client.connection.open_bi().await.unwrap();
-    let mut again = Sidecar { client, writer: FrameWriter::new(send), reader: FrameReader::new(receive) };
+    let mut again =
+        Sidecar { client, writer: FrameWriter::new(send), reader: FrameReader::new(receive) };
     again.say(Hello { version: VersionInfo::current(), workload: Some(workload) }).await;
     again.say(register(4)).await;
     assert_eq!(again.registered().await, 4);
@@ -540,8 +569,9 @@ async fn a_workload_that_renewed_is_gone_at_once_when_it_is_revoked() {
     let expired = || gateway.state.soft().presence.counters().expired_leases;
     let before = expired();
     gateway.state.propose("test", revoke(&Vec::from_iter(renewed))).await.unwrap();
-    let gone =
-        async { while changes.recv().await.unwrap() != crate::state::StateChange::WorkloadGone(workload) {} };
+    let gone = async {
+        while changes.recv().await.unwrap() != crate::state::StateChange::WorkloadGone(workload) {}
+    };
     timeout(SOON, gone).await.unwrap();
     assert_eq!(expired(), before, "it waited for its lease");
     assert!(

@@ -1,26 +1,32 @@
-//! What a sidecar was told: only what differs is told again.
+//! Sends updates to a sidecar. Tracks what was sent, so that only changes go out.
 
 use super::SidecarSessionError;
 use super::registration::too_old_message;
 use super::sidecar_session::SidecarSession;
 use crate::state::{ViewRequester, min_enforcing_version};
 use causeway_catalog::{Catalog, RouteRecord};
-use causeway_model::{ClusterId, GatewayFacts, Revision, RouteName, ServiceHandle, ServiceName, TrustDomain};
+use causeway_model::{
+    ClusterId, GatewayFacts, Revision, RouteName, ServiceHandle, ServiceName, TrustDomain,
+};
 use causeway_wire::control::{
-    ACCESS_POLICIES, ASSIGNMENTS, AccessKnown, Bundle, Bundles, ExportedTo, Gateways, Keys, ServiceAccess,
+    ACCESS_POLICIES, ASSIGNMENTS, AccessKnown, Bundle, Bundles, ExportedTo, Gateways, Keys,
+    ServiceAccess,
 };
 use causeway_wire::view::{CidSecret, ProbeSecret, RouteView, ServiceRoutes, ServiceView};
 use std::collections::{BTreeMap, BTreeSet};
 
 const LOG_TARGET: &str = "causeway_gateway::control::tell";
 
-/// To which trust domains each of `services` is exported.
-fn exported(catalog: &Catalog, services: &BTreeSet<ServiceName>) -> Vec<(ServiceName, Vec<TrustDomain>)> {
+/// The trust domains that each of `services` is exported to.
+fn exported(
+    catalog: &Catalog,
+    services: &BTreeSet<ServiceName>,
+) -> Vec<(ServiceName, Vec<TrustDomain>)> {
     let domains = |service: &ServiceName| catalog.export_domains(service).into_iter().collect();
     services.iter().map(|service| (service.clone(), domains(service))).collect()
 }
 
-/// What was told last.
+/// What was last sent to a sidecar.
 #[derive(Default)]
 pub(super) struct SentState {
     gateways: Vec<GatewayFacts>,
@@ -32,27 +38,28 @@ pub(super) struct SentState {
     routes: BTreeMap<ServiceName, Vec<(RouteName, RouteRecord)>>,
 }
 
-/// What was told of access policies.
+/// The access policies last sent.
 #[derive(Debug, Default)]
 struct SentAccess {
-    /// When policies and links had last changed. What is the same as before may have been something else in between, of which the sidecar
-    /// heard from another gateway: so it is said again that it counts.
+    /// Revisions of the last policy and link changes. Unchanged policies are confirmed again when
+    /// these advance, because another gateway may have sent an intermediate state.
     at: Option<(Revision, Revision)>,
     services: BTreeMap<ServiceName, ServiceAccess>,
 }
 
-/// What was told of trust.
+/// The trust bundles last sent.
 #[derive(Debug, Default)]
 struct SentTrust {
-    /// The revision of all of it.
+    /// Revision of the whole set.
     revision: Option<Revision>,
-    /// At which revision each bundle had last changed.
+    /// Revision of each bundle's last change.
     bundles: BTreeMap<TrustDomain, Revision>,
 }
 
 impl SentTrust {
-    /// The bundles to tell of those that are `trusted` at `revision`, which count as told from now on. What is not trusted any more is
-    /// forgotten: a link that is made again is told again, though its bundle may be the same.
+    /// Returns the domains in `trusted` whose bundles must be sent, and marks them as sent.
+    /// Untrusted domains are forgotten, so a recreated link is sent again even if its bundle is the
+    /// same.
     fn take_changed(
         &mut self,
         revision: Revision,
@@ -66,19 +73,23 @@ impl SentTrust {
 }
 
 impl SentState {
-    /// Forgets the services that are not in `kept`: they are told anew if they are wanted again. Of those that the sidecar `serves` it
-    /// follows the routes all the same.
-    pub(super) fn retain_services(&mut self, kept: &BTreeSet<ServiceName>, serves: &BTreeSet<ServiceName>) {
+    /// Forgets services not in `kept`, so that they are sent again if resubscribed. Routes of
+    /// services the sidecar `serves` are retained.
+    pub(super) fn retain_services(
+        &mut self,
+        kept: &BTreeSet<ServiceName>,
+        serves: &BTreeSet<ServiceName>,
+    ) {
         self.services.retain(|name, _| kept.contains(name));
         self.routes.retain(|name, _| kept.contains(name) || serves.contains(name));
     }
 
-    /// Whether something was told of the service.
+    /// Whether the service has been sent.
     fn has_service(&self, name: &ServiceName) -> bool {
         self.services.contains_key(name)
     }
 
-    /// The services of linked clusters among those that were told.
+    /// Handles of the sent services that linked clusters offer.
     pub(super) fn handles(&self) -> impl Iterator<Item = (ClusterId, ServiceHandle)> + '_ {
         self.services
             .values()
@@ -88,7 +99,7 @@ impl SentState {
 }
 
 impl SidecarSession<'_> {
-    /// Gateways, bundles and keys, where they changed.
+    /// Sends gateways, trust bundles and keys if they changed.
     pub(super) async fn send_cluster(&mut self) -> Result<(), SidecarSessionError> {
         let gateways = self.state.reachable_gateways();
         if gateways != self.sent.gateways {
@@ -106,7 +117,7 @@ impl SidecarSession<'_> {
         Ok(())
     }
 
-    /// Whom to trust, where it changed: each bundle in a message of its own, then which of them count.
+    /// Sends each changed trust bundle in its own message, then the list of trusted domains.
     async fn send_trust(&mut self, catalog: &Catalog) -> Result<(), SidecarSessionError> {
         let revision = catalog.trust_revision();
         if self.sent.trust.revision == Some(revision) {
@@ -121,8 +132,8 @@ impl SidecarSession<'_> {
         self.out.send(Bundles { revision, domains: trusted.into_keys().collect() }).await
     }
 
-    /// Who may do what on the services that this workload serves, where it changed: each in a message of its own, then which of them
-    /// count. A sidecar that would not enforce it loses its place, and is called by nobody any more.
+    /// Sends the changed access policies of each served service, then the list of services covered.
+    /// A sidecar that cannot enforce them is deregistered.
     pub(super) async fn send_access_policies(&mut self) -> Result<(), SidecarSessionError> {
         if !self.registered {
             return Ok(());
@@ -157,7 +168,8 @@ impl SidecarSession<'_> {
         self.out.send(AccessKnown { revision: catalog.revision(), services }).await
     }
 
-    /// What becomes of the requests to the services that this workload serves, where it changed: rules may count clients.
+    /// Sends changed routes of the served services. Per-client rate limits are enforced by the
+    /// server.
     pub(super) async fn send_served_routes(&mut self) -> Result<(), SidecarSessionError> {
         for name in self.serves.iter().cloned().collect::<Vec<ServiceName>>() {
             self.send_routes(&name).await?;
@@ -165,7 +177,7 @@ impl SidecarSession<'_> {
         Ok(())
     }
 
-    /// To whom the services that this workload serves are exported, where it changed.
+    /// Sends the export targets of the served services if they changed.
     pub(super) async fn send_exports(&mut self) -> Result<(), SidecarSessionError> {
         if !self.registered {
             return Ok(());
@@ -179,7 +191,7 @@ impl SidecarSession<'_> {
         Ok(())
     }
 
-    /// Every service that this sidecar uses, where it changed.
+    /// Sends every subscribed service that changed.
     pub(super) async fn send_services(&mut self) -> Result<(), SidecarSessionError> {
         let names: Vec<ServiceName> = self.subscribed.iter().cloned().collect();
         for name in names {
@@ -189,7 +201,7 @@ impl SidecarSession<'_> {
         Ok(())
     }
 
-    /// Every service that this sidecar uses and was told nothing of: what changed of the others is told when it does.
+    /// Sends newly subscribed services. The others are sent when they change.
     pub(super) async fn send_new_services(&mut self) -> Result<(), SidecarSessionError> {
         let new = self.subscribed.iter().filter(|name| !self.sent.has_service(name));
         for name in new.cloned().collect::<Vec<ServiceName>>() {
@@ -199,7 +211,7 @@ impl SidecarSession<'_> {
         Ok(())
     }
 
-    /// What becomes of the requests for `name`, as far as it concerns this workload, where it changed.
+    /// Sends the routes of `name` that apply to this workload if they changed.
     async fn send_routes(&mut self, name: &ServiceName) -> Result<(), SidecarSessionError> {
         let catalog = self.state.catalog();
         let caller = &self.sidecar.identity;
@@ -207,8 +219,10 @@ impl SidecarSession<'_> {
             let mut parents = record.route.parent_refs.iter();
             parents.any(|parent| parent.name == *name && parent.applies_to(caller))
         };
-        let current: Vec<(&RouteName, &RouteRecord)> = catalog.routes_of(name).filter(concerns).collect();
-        let known = self.sent.routes.get(name).map(|sent| sent.iter().map(|(name, record)| (name, record)));
+        let current: Vec<(&RouteName, &RouteRecord)> =
+            catalog.routes_of(name).filter(concerns).collect();
+        let known =
+            self.sent.routes.get(name).map(|sent| sent.iter().map(|(name, record)| (name, record)));
         if known.is_some_and(|known| known.eq(current.iter().copied())) {
             return Ok(());
         }
@@ -228,17 +242,28 @@ impl SidecarSession<'_> {
         let views = own.into_iter().filter_map(view).collect();
         self.sent.routes.insert(name.clone(), routes);
         self.out
-            .send(ServiceRoutes { service: name.clone(), revision: catalog.revision(), routes: views })
+            .send(ServiceRoutes {
+                service: name.clone(),
+                revision: catalog.revision(),
+                routes: views,
+            })
             .await
     }
 
-    pub(super) async fn send_service(&mut self, name: &ServiceName) -> Result<(), SidecarSessionError> {
-        // whoever learns of the endpoints may call at once
+    pub(super) async fn send_service(
+        &mut self,
+        name: &ServiceName,
+    ) -> Result<(), SidecarSessionError> {
+        // Routes go first, because the sidecar may connect as soon as it has endpoints.
         self.send_routes(name).await?;
         let requester = ViewRequester { locality: &self.locality, workload: self.sidecar.workload };
         let merged = self.state.service(name, requester);
         for conflict in &merged.conflicts {
-            tracing::debug!(target: LOG_TARGET, service = %name, cluster = %conflict.cluster, reason = conflict.reason.reason(), "an offer is left out: {}", conflict.reason);
+            tracing::debug!(
+                target: LOG_TARGET, service = %name, cluster = %conflict.cluster,
+                reason = conflict.reason.reason(),
+                "offer ignored: {}", conflict.reason
+            );
         }
         if self.sent.services.get(name) != Some(&merged.view) {
             self.sent.services.insert(name.clone(), merged.view.clone());
@@ -248,7 +273,7 @@ impl SidecarSession<'_> {
     }
 }
 
-/// The routes of `service` for a sidecar that does not know that some name their callers: only those that it is to follow.
+/// Filters the routes of `service` for a sidecar too old to support caller-specific routes.
 fn for_first_release(
     mut routes: Vec<(RouteName, RouteRecord)>,
     service: &ServiceName,
@@ -274,13 +299,18 @@ mod tests {
     fn only_bundles_that_changed_are_told_again() {
         let mut sent = SentTrust::default();
         let mut due = |revision: u64, trusted: &[(&str, u64)]| {
-            let trusted =
-                trusted.iter().map(|(domain, at)| (domain.parse().unwrap(), Revision(*at))).collect();
+            let trusted = trusted
+                .iter()
+                .map(|(domain, at)| (domain.parse().unwrap(), Revision(*at)))
+                .collect();
             let due = sent.take_changed(Revision(revision), &trusted);
             due.iter().map(ToString::to_string).collect::<Vec<_>>()
         };
         assert_eq!(due(5, &[("iad.mesh", 5), ("phx.mesh", 3)]), ["iad.mesh", "phx.mesh"]);
-        assert_eq!(due(6, &[("iad.mesh", 6), ("phx.mesh", 3), ("lhr.mesh", 6)]), ["iad.mesh", "lhr.mesh"]);
+        assert_eq!(
+            due(6, &[("iad.mesh", 6), ("phx.mesh", 3), ("lhr.mesh", 6)]),
+            ["iad.mesh", "lhr.mesh"]
+        );
         assert_eq!(due(7, &[("iad.mesh", 7), ("phx.mesh", 7)]), ["iad.mesh", "phx.mesh"]);
         // it went and came back while this session was not looked after
         assert_eq!(due(9, &[("iad.mesh", 9), ("phx.mesh", 9)]), ["iad.mesh", "phx.mesh"]);

@@ -1,4 +1,4 @@
-//! Questions for virtual addresses.
+//! Handles a sidecar's virtual address requests.
 
 use super::sidecar_session::SidecarSession;
 use super::{SidecarSessionError, refusal};
@@ -7,14 +7,14 @@ use causeway_model::{Vip, VipName};
 use causeway_wire::control::{AskVip, FindVip, MAX_PENDING_VIP_REQUESTS, VipIs};
 use tokio::sync::mpsc;
 
-/// Those of one session that wait for the registry.
+/// A session's requests that are waiting for the registry.
 pub(super) struct PendingVipRequests {
     count: usize,
     reply: mpsc::Sender<VipOutcome>,
 }
 
 impl PendingVipRequests {
-    /// None yet, and where the answers come.
+    /// Creates an empty set and the receiver for its replies.
     pub(super) fn new() -> (Self, mpsc::Receiver<VipOutcome>) {
         let (reply, replies) = mpsc::channel(MAX_PENDING_VIP_REQUESTS);
         (Self { count: 0, reply }, replies)
@@ -22,7 +22,7 @@ impl PendingVipRequests {
 }
 
 impl SidecarSession<'_> {
-    /// Answers at once, or lets the registry allocate: the rest of the session does not wait for that.
+    /// Replies immediately, or queues an allocation without blocking the session.
     pub(super) async fn handle_vip_request(
         &mut self,
         AskVip { request, name }: AskVip,
@@ -45,8 +45,11 @@ impl SidecarSession<'_> {
         self.send_vip(request, found).await
     }
 
-    /// The registry has answered one that waited.
-    pub(super) async fn handle_vip_reply(&mut self, reply: VipOutcome) -> Result<(), SidecarSessionError> {
+    /// Sends the result of a queued request.
+    pub(super) async fn handle_vip_reply(
+        &mut self,
+        reply: VipOutcome,
+    ) -> Result<(), SidecarSessionError> {
         self.vips.count = self.vips.count.saturating_sub(1);
         let VipOutcome { request, name, vip } = reply;
         self.send_vip(request, vip.map(|vip| (name, vip))).await
@@ -55,7 +58,8 @@ impl SidecarSession<'_> {
     fn queue_vip_request(&mut self, request: u32, name: VipName) -> Result<(), VipRequestError> {
         if self.vips.count >= MAX_PENDING_VIP_REQUESTS {
             let message = format!(
-                "{MAX_PENDING_VIP_REQUESTS} questions for virtual addresses of this sidecar wait for the registry: ask again later"
+                "{MAX_PENDING_VIP_REQUESTS} virtual address requests from this sidecar are waiting \
+                 for the registry: try again later"
             );
             return Err(VipRequestError::new("overloaded", message));
         }

@@ -1,4 +1,4 @@
-//! Who may do what on the services of this cluster.
+//! Access policies for this cluster's services.
 
 use super::GatewayState;
 use causeway_catalog::Catalog;
@@ -9,28 +9,32 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 impl GatewayState {
-    /// This cluster and every linked one, by trust domain.
+    /// Names of this cluster and all linked clusters, by trust domain.
     fn clusters(&self, catalog: &Catalog) -> ClustersByDomain {
         let own = self.node.cluster();
-        let linked = catalog.links().map(|link| (link.peer.trust_domain.clone(), link.peer.name.clone()));
+        let linked =
+            catalog.links().map(|link| (link.peer.trust_domain.clone(), link.peer.name.clone()));
         linked.chain([(own.trust_domain.clone(), own.name.clone())]).collect()
     }
 
-    /// What sidecars that serve `service` are told.
+    /// The access message for sidecars that serve `service`.
     pub(crate) fn service_access(&self, catalog: &Catalog, service: &ServiceName) -> ServiceAccess {
-        let policies =
-            catalog.access_policies_of(service).map(|(name, policy)| (name.clone(), policy.clone()));
+        let policies = catalog
+            .access_policies_of(service)
+            .map(|(name, policy)| (name.clone(), policy.clone()));
         let policies: Vec<_> = policies.collect();
         let needs_clusters = policies.iter().any(|(_, policy)| policy.matches_on_cluster());
-        let clusters = if needs_clusters { self.clusters(catalog).into_iter().collect() } else { Vec::new() };
+        let clusters =
+            if needs_clusters { self.clusters(catalog).into_iter().collect() } else { Vec::new() };
         ServiceAccess { service: service.clone(), policies, clusters }
     }
 
-    /// What a sidecar that serves `service` decides by.
+    /// The inbound policy that a sidecar serving `service` applies.
     pub(crate) fn inbound_policy(&self, catalog: &Catalog, service: &ServiceName) -> InboundPolicy {
         let ports = catalog.service(service).map(|known| (service.clone(), known.ports.clone()));
         let clusters = Arc::new(self.clusters(catalog));
-        let rules = AccessRules::for_service(service, catalog.access_policies_of(service), clusters);
+        let rules =
+            AccessRules::for_service(service, catalog.access_policies_of(service), clusters);
         InboundPolicy::new(
             self.node.cluster().trust_domain.clone(),
             ports.into_iter().collect(),
@@ -40,8 +44,8 @@ impl GatewayState {
     }
 }
 
-/// The version of the control protocol from which on sidecars enforce the access policies that decide who may use `service`: others may not
-/// serve it. 0 if there are none.
+/// The minimum control protocol version that a sidecar needs to enforce the policies of `service`,
+/// and so to serve it. 0 if none are enforced.
 pub(crate) fn min_enforcing_version(catalog: &Catalog, service: &ServiceName) -> u16 {
     let all = catalog.access_policies_of(service).map(|(_, policy)| policy);
     let from = |policy: &Arc<AccessPolicy>| {

@@ -1,8 +1,8 @@
-//! Where other gateways are reached, besides the addresses that they advertise.
+//! Observed addresses of other gateways, in addition to the advertised ones.
 //!
-//! A gateway that comes back at another address calls those of its own cluster and of linked ones at once. The registry learns of the
-//! address later, and name servers give out the old one for as long as they remember it. So the address of its call is probed, too, and
-//! sidecars are told at which address each gateway of their cluster answers.
+//! A gateway that restarts at a new address immediately dials the gateways of its own and linked
+//! clusters. The registry and DNS caches catch up later. So its source address is probed too, and
+//! sidecars are sent the address at which each gateway of their cluster responds.
 
 use super::{GatewayState, StateChange};
 use causeway_catalog::Catalog;
@@ -15,18 +15,19 @@ use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 use tokio::sync::watch;
 
-/// How often it is looked at which addresses gateways answer.
+/// How often to check at which addresses gateways respond.
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
 
-/// A gateway of a linked cluster, or of this one.
+/// Identifies a gateway. The cluster is `None` for this cluster.
 pub(crate) type GatewayKey = (Option<ClusterId>, NodeId);
 
-/// An address for each gateway. No two gateways have the same one: addresses are given out again.
+/// The latest address of each gateway. Addresses get reused, so each belongs to at most one
+/// gateway.
 #[derive(Debug, Default)]
 struct LatestAddrs(BTreeMap<GatewayKey, SocketAddr>);
 
 impl LatestAddrs {
-    /// `gateway` is at `addr`; returns whether that is news.
+    /// Records the address of `gateway` and returns whether it changed.
     fn set(&mut self, gateway: GatewayKey, addr: SocketAddr) -> bool {
         if self.0.get(&gateway) == Some(&addr) {
             return false;
@@ -40,11 +41,11 @@ impl LatestAddrs {
 /// Addresses of other gateways.
 #[derive(Debug, Default)]
 pub(super) struct ObservedAddrs {
-    /// The far end of the newest control connection with each.
+    /// Remote address of the newest control connection with each gateway.
     connected: Mutex<LatestAddrs>,
-    /// Where each of this cluster answered probes last.
+    /// Where each gateway of this cluster last responded to probes.
     responding: Mutex<LatestAddrs>,
-    /// Told when one of `calls` is another one.
+    /// Signaled when `connected` changes.
     changed: watch::Sender<()>,
 }
 
@@ -53,35 +54,36 @@ fn lock(latest: &Mutex<LatestAddrs>) -> MutexGuard<'_, LatestAddrs> {
 }
 
 impl GatewayState {
-    /// A control connection with `gateway` stands, whose far end is `addr`.
+    /// Records the remote address of a new control connection with `gateway`.
     pub(crate) fn record_remote_addr(&self, gateway: GatewayKey, addr: SocketAddr) {
         let addr = SocketAddr::new(addr.ip().to_canonical(), addr.port());
-        // one through other clusters says nothing of where the gateway is
+        // A transit address does not locate the gateway.
         if transit_cluster(addr).is_none() && lock(&self.addresses.connected).set(gateway, addr) {
             self.addresses.changed.send_replace(());
             self.tables_work.notify_one();
         }
     }
 
-    /// The far end of the newest control connection with `gateway`.
+    /// Remote address of the newest control connection with `gateway`.
     pub(crate) fn last_remote_addr(&self, gateway: GatewayKey) -> Option<SocketAddr> {
         lock(&self.addresses.connected).0.get(&gateway).copied()
     }
 
-    /// Waits until `gateway` talks from another address than the one that is `known`.
+    /// Waits until the remote address of `gateway` differs from `known`.
     pub(crate) async fn wait_addr_change(&self, gateway: GatewayKey, known: Option<SocketAddr>) {
         let mut changed = self.addresses.changed.subscribe();
-        // the hub has the sender, so this cannot fail
+        // Cannot fail, because `self` holds the sender.
         let _ = changed.wait_for(|()| self.last_remote_addr(gateway) != known).await;
     }
 
-    /// The cluster's gateways with the address at which each answers, where it is not one of those that they advertise.
+    /// The cluster's gateways, each with its responding address added if it does not advertise it.
     pub(crate) fn reachable_gateways(&self) -> Vec<GatewayFacts> {
         let (mut gateways, responding) = (self.gateways(), lock(&self.addresses.responding));
         for gateway in &mut gateways {
-            let responding = responding.0.get(&(None, gateway.node)).map(|&addr| HostPort::from(addr));
+            let responding =
+                responding.0.get(&(None, gateway.node)).map(|&addr| HostPort::from(addr));
             if let Some(new) = responding.filter(|addr| !gateway.cluster_addrs.contains(addr)) {
-                // sidecars use few
+                // Sidecars only use the first few addresses.
                 let index = gateway.cluster_addrs.len().min(MAX_ADDRESSES - 1);
                 gateway.cluster_addrs.insert(index, new);
             }
@@ -89,28 +91,30 @@ impl GatewayState {
         gateways
     }
 
-    /// Whether another gateway of this cluster answers.
+    /// Whether any other gateway of this cluster responds to probes.
     pub(crate) fn has_live_sibling(&self) -> bool {
         self.forwarder.paths().iter().any(|path| path.cluster.is_none() && path.ports_alive > 0)
     }
 
-    /// Whether every other gateway that answers has told which workloads it has.
+    /// Whether presence is synced with every responsive gateway of this cluster.
     pub(crate) fn is_presence_synced(&self) -> bool {
         let synced: BTreeSet<NodeId> =
             self.soft().presence.peers().filter(|peer| peer.synced).map(|peer| peer.node).collect();
         let paths = self.forwarder.paths();
-        let mut responsive = paths.iter().filter(|path| path.cluster.is_none() && path.ports_alive > 0);
+        let mut responsive =
+            paths.iter().filter(|path| path.cluster.is_none() && path.ports_alive > 0);
         responsive.all(|path| synced.contains(&path.node))
     }
 
-    /// `node` was removed from the cluster.
+    /// Forgets the addresses of a removed gateway.
     pub(super) fn forget_address(&self, node: NodeId) {
         for latest in [&self.addresses.connected, &self.addresses.responding] {
             lock(latest).0.remove(&(None, node));
         }
     }
 
-    /// Forgets where gateways of linked clusters are that `catalog` does not name any more: a linked cluster can make up any number.
+    /// Forgets linked gateways that are no longer in `catalog`. A linked cluster could invent any
+    /// number of them.
     pub(super) fn forget_linked_addresses(&self, catalog: &Catalog) {
         let stands = |(cluster, node): &GatewayKey| {
             let link = cluster.map(|cluster| catalog.link_by_id(cluster));
@@ -135,7 +139,7 @@ impl GatewayState {
     }
 }
 
-/// Follows where gateways answer.
+/// Tracks the addresses at which gateways respond.
 pub(super) async fn run(state: GatewayState) {
     let (stop, mut tick) = (state.tasks.token(), tokio::time::interval(POLL_INTERVAL));
     loop {
@@ -153,8 +157,8 @@ mod tests {
     #[test]
     fn an_address_belongs_to_the_gateway_that_had_it_last() {
         let addr = |last: u8| SocketAddr::from(([10, 0, 0, last], 7443));
-        let [first, second, third] =
-            [(None, 1), (None, 2), (ClusterId::new(7), 1)].map(|(cluster, node)| (cluster, NodeId(node)));
+        let [first, second, third] = [(None, 1), (None, 2), (ClusterId::new(7), 1)]
+            .map(|(cluster, node)| (cluster, NodeId(node)));
         let mut latest = LatestAddrs::default();
         assert!(latest.set(first, addr(1)) && latest.set(second, addr(2)));
         assert!(!latest.set(first, addr(1)));

@@ -1,27 +1,28 @@
-//! What a controller of the platform has workloads serve, as it last said to this gateway.
+//! Service assignments that the platform controller sent to this gateway.
 //!
-//! Soft state: the platform has the truth, and its controller tells each gateway all of it when it begins. While no controller speaks, nothing is
-//! said to sidecars, and they go on with what they were told last.
+//! This is soft state: the platform is the source of truth, and its controller sends every gateway
+//! the full set at startup. While the controller is unresponsive nothing is sent to sidecars, and
+//! they keep their last assignment.
 
 use causeway_wire::control::Assigned;
 use std::collections::HashMap;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-/// For how long its word counts: a controller says something every few seconds.
+/// How long assignments stay valid. The controller sends an update every few seconds.
 const CONTROLLER_TIMEOUT: Duration = Duration::from_secs(30);
 
-/// What each instance is to serve; an instance that is not here serves nothing.
+/// The services assigned to each instance. An absent instance serves nothing.
 #[derive(Debug, Default)]
 pub(crate) struct AssignmentTable {
     last_update: Option<Instant>,
-    /// The platform's revision that the controller said last.
+    /// The platform revision of the last update.
     revision: u64,
     by_instance: HashMap<String, Arc<Assigned>>,
 }
 
 impl AssignmentTable {
-    /// Takes all that there is, as of `revision`.
+    /// Replaces all assignments, as of `revision`.
     pub(crate) fn replace(
         &mut self,
         now: Instant,
@@ -34,7 +35,7 @@ impl AssignmentTable {
         self.set(revision, all);
     }
 
-    /// Takes what has changed until `revision`; whether the rest is known, without which this is of no use.
+    /// Applies an incremental update. Returns `false` if there is no fresh full set to apply it to.
     #[must_use]
     pub(crate) fn update(
         &mut self,
@@ -62,16 +63,17 @@ impl AssignmentTable {
     }
 
     fn is_fresh(&self, now: Instant) -> bool {
-        self.last_update
-            .is_some_and(|last_update| now.saturating_duration_since(last_update) < CONTROLLER_TIMEOUT)
+        self.last_update.is_some_and(|last_update| {
+            now.saturating_duration_since(last_update) < CONTROLLER_TIMEOUT
+        })
     }
 
-    /// How many instances serve something.
+    /// Number of instances with an assignment.
     pub(crate) fn len(&self) -> usize {
         self.by_instance.len()
     }
 
-    /// What `instance` is to serve; `None` while no controller speaks.
+    /// The assignment of `instance`, or `None` while the controller is unresponsive.
     pub(crate) fn get(&self, now: Instant, instance: &str) -> Option<Arc<Assigned>> {
         let nothing = || Arc::new(Assigned { revision: self.revision, ..Assigned::default() });
         self.is_fresh(now).then(|| self.by_instance.get(instance).cloned().unwrap_or_else(nothing))
@@ -85,19 +87,26 @@ mod tests {
     use causeway_wire::control::AssignedService;
 
     fn one(instance: &str, service: &str) -> (String, Assigned) {
-        let service =
-            AssignedService { name: service.parse().unwrap(), ports: Vec::new(), health: Health::Healthy };
+        let service = AssignedService {
+            name: service.parse().unwrap(),
+            ports: Vec::new(),
+            health: Health::Healthy,
+        };
         (instance.to_owned(), Assigned { services: vec![service], ..Assigned::default() })
     }
 
     #[test]
     fn a_controller_that_is_silent_is_not_believed() {
         let (mut assignments, now) = (AssignmentTable::default(), Instant::now());
-        assert!(!assignments.update(now, 1, std::iter::once(one("a", "web.shop"))), "the rest is not known");
+        assert!(
+            !assignments.update(now, 1, std::iter::once(one("a", "web.shop"))),
+            "the rest is not known"
+        );
         assert_eq!(assignments.get(now, "a"), None);
         assignments.replace(now, 2, [one("a", "web.shop"), one("b", "pay.shop")].into_iter());
-        let of =
-            |at, instance| assignments.get(at, instance).map(|told| (told.revision, told.services.len()));
+        let of = |at, instance| {
+            assignments.get(at, instance).map(|told| (told.revision, told.services.len()))
+        };
         assert_eq!((of(now, "a"), of(now, "c")), (Some((2, 1)), Some((2, 0))));
         assert_eq!(of(now + CONTROLLER_TIMEOUT, "a"), None);
         assert!(assignments.update(now, 3, std::iter::once(("a".to_owned(), Assigned::default()))));

@@ -1,4 +1,5 @@
-//! The clocks behind the hub: presence and imports; `drive/tables.rs` keeps the forwarder's tables, `drive/names.rs` resolves names.
+//! Background tasks of the gateway state: presence, catalog changes and import expiry.
+//! `forwarding_tables` updates the forwarder, and `resolver` resolves gateway names.
 
 mod forwarding_tables;
 mod resolver;
@@ -16,12 +17,12 @@ use std::time::{Duration, Instant};
 
 const LOG_TARGET: &str = "causeway_gateway::hub::drive";
 
-/// How often the forwarder is asked which workloads it heard from.
+/// How often to poll the forwarder for workloads that sent probes.
 const PROBE_POLL_INTERVAL: Duration = Duration::from_millis(200);
-/// How many workloads are marked, or events told, before others get their turn at the soft state.
+/// Maximum number of workloads or events processed per hold of the soft state lock.
 const BATCH_SIZE: usize = 4096;
 
-/// Starts the hub's tasks.
+/// Starts the background tasks.
 pub(crate) fn spawn_tasks(state: &GatewayState, peers: &ClusterPeers) {
     state.tasks.spawn_critical("presence", run_presence(state.clone(), peers.clone()));
     state.tasks.spawn_critical("heard", track_probes(state.clone()));
@@ -36,8 +37,9 @@ async fn run_presence(state: GatewayState, peers: ClusterPeers) {
     let stop = state.tasks.token();
     while !stop.is_cancelled() {
         let due = poll_presence(&state, &peers);
-        let wait =
-            due.map_or(Duration::from_millis(250), |due| due.saturating_duration_since(Instant::now()));
+        let wait = due.map_or(Duration::from_millis(250), |due| {
+            due.saturating_duration_since(Instant::now())
+        });
         tokio::select! {
             () = state.presence_work.notified() => {}
             () = tokio::time::sleep(wait.min(Duration::from_millis(250))) => {}
@@ -59,7 +61,7 @@ fn poll_presence(state: &GatewayState, peers: &ClusterPeers) -> Option<Instant> 
     publish_presence_events(state)
 }
 
-/// Tells what changed, the forwarder first; returns when presence is due again.
+/// Publishes presence events, to the forwarder first. Returns the next presence deadline.
 fn publish_presence_events(state: &GatewayState) -> Option<Instant> {
     loop {
         let mut soft = state.soft();
@@ -92,7 +94,8 @@ fn publish_presence_events(state: &GatewayState) -> Option<Instant> {
     }
 }
 
-/// Probes keep a workload alive from when they came, not from when the forwarder is asked: a lease must not last longer for that.
+/// Refreshes workloads from their probes. Uses the arrival time, so that polling does not extend a
+/// lease.
 async fn track_probes(state: GatewayState) {
     let stop = state.tasks.token();
     let mut tick = tokio::time::interval(PROBE_POLL_INTERVAL);
@@ -109,14 +112,14 @@ async fn track_probes(state: GatewayState) {
     }
 }
 
-/// Follows the catalog: bundles, links, siblings, and who has to look at what.
+/// Applies catalog changes to trust bundles, links and siblings, and notifies sessions.
 async fn catalog(state: GatewayState) {
     let mut watch = state.registry.watch();
     let stop = state.tasks.token();
     let (mut seen, mut trusted, mut revoked) = (Revision(0), None, SeenRevocations::default());
     loop {
         let catalog = watch.borrow_and_update().clone();
-        // certificates are parsed only when there are others
+        // Only parse certificates when they changed.
         if trusted.replace(catalog.trust_revision()) != Some(catalog.trust_revision()) {
             install_trust_bundles(&state, &catalog);
             state.evict_revoked(&catalog, &mut revoked);
@@ -139,14 +142,16 @@ async fn catalog(state: GatewayState) {
     }
 }
 
-/// What sessions have to look at. Most writes are about one service, or about tokens and virtual addresses, of which no session is told: tens of thousands
-/// of sidecars need not look at everything each time.
+/// Maps catalog events to session notifications. Most writes affect one service or no session at
+/// all, so tens of thousands of sidecars need not re-evaluate everything.
 fn changes_from(replay: EventReplay) -> Vec<StateChange> {
     let EventReplay::Deltas(events) = replay else { return vec![StateChange::Catalog] };
     let mut services = BTreeSet::new();
     for (_, event) in events {
         match event {
-            CatalogEvent::TokensChanged | CatalogEvent::VipsAllocated | CatalogEvent::AttestorChanged(_) => {}
+            CatalogEvent::TokensChanged
+            | CatalogEvent::VipsAllocated
+            | CatalogEvent::AttestorChanged(_) => {}
             CatalogEvent::ServiceChanged(name) | CatalogEvent::ServiceRemoved(name) => {
                 services.insert(name);
             }
@@ -156,7 +161,7 @@ fn changes_from(replay: EventReplay) -> Vec<StateChange> {
     services.into_iter().map(StateChange::Service).collect()
 }
 
-/// Believes the bundles of the registry, and no others.
+/// Replaces the trusted bundles with those in the catalog.
 fn install_trust_bundles(state: &GatewayState, catalog: &Catalog) {
     let own = state.own_bundle(catalog);
     let linked = catalog
@@ -167,17 +172,26 @@ fn install_trust_bundles(state: &GatewayState, catalog: &Catalog) {
         .filter_map(|(domain, roots, revoked)| match bundle(&domain, roots, revoked) {
             Ok(bundle) => Some(bundle),
             Err(error) => {
-                tracing::error!(target: LOG_TARGET, trust_domain = %domain, %error, "a trust bundle of the registry is not usable");
+                tracing::error!(
+                    target: LOG_TARGET, trust_domain = %domain, %error,
+                    "invalid trust bundle in the registry"
+                );
                 None
             }
         })
         .collect();
-    // without its own bundle a gateway would refuse its own cluster
+    // Without its own bundle the gateway would refuse its own cluster.
     if bundles.first().is_none_or(|first| first.trust_domain != state.node.cluster().trust_domain) {
-        return tracing::error!(target: LOG_TARGET, "the trust bundle of this cluster is not usable; the old ones stay");
+        return tracing::error!(
+            target: LOG_TARGET,
+            "this cluster's trust bundle is invalid; keeping the previous bundles"
+        );
     }
     if let Err(error) = state.node.bundles().replace_all(bundles) {
-        tracing::error!(target: LOG_TARGET, %error, "the trust bundles of the registry are not usable; the old ones stay");
+        tracing::error!(
+            target: LOG_TARGET, %error,
+            "the registry's trust bundles are invalid; keeping the previous bundles"
+        );
     }
 }
 
@@ -203,7 +217,8 @@ fn sync_with_catalog(state: &GatewayState, catalog: &Catalog) {
             changed.extend(linked.apply_import_change(change));
         }
     }
-    // only who was a member can be removed: a replica that is being filled does not know everybody yet
+    // Only former members count as removed: a replica that is catching up does not know every
+    // gateway yet.
     let members: BTreeSet<NodeId> = catalog.gateways().map(|gateway| gateway.node).collect();
     let removed: Vec<NodeId> = soft.members.difference(&members).copied().collect();
     for node in removed {
@@ -227,7 +242,8 @@ fn bundle(
     TrustBundle::new(domain.clone(), roots)?.with_revoked(revoked)
 }
 
-/// Imports of a silent link become stale, and are withdrawn in the end; and whether this replica falls behind is noted.
+/// Marks the imports of unresponsive links stale and eventually withdraws them. Also tracks replica
+/// lag.
 async fn expire_imports(state: GatewayState) {
     let stop = state.tasks.token();
     let mut tick = tokio::time::interval(Duration::from_millis(250));
@@ -267,12 +283,12 @@ async fn resolve_all(addrs: &[HostPort]) -> Vec<SocketAddr> {
     all
 }
 
-/// The addresses of a gateway of this cluster, resolved.
+/// Resolves the addresses of a gateway of this cluster.
 pub(crate) async fn cluster_addrs(gateway: &GatewayFacts) -> Vec<SocketAddr> {
     resolve_all(&gateway.cluster_addrs).await
 }
 
-/// The addresses of a gateway of a linked cluster, resolved.
+/// Resolves the addresses of a gateway of a linked cluster.
 pub(crate) async fn link_addrs(gateway: &GatewayFacts) -> Vec<SocketAddr> {
     resolve_all(&gateway.link_addrs).await
 }
@@ -289,16 +305,21 @@ mod tests {
             ))
         };
         let (web, pay) = ("web.shop".parse().unwrap(), "pay.shop".parse().unwrap());
-        let changed = |name: &causeway_model::ServiceName| CatalogEvent::ServiceChanged(name.clone());
+        let changed =
+            |name: &causeway_model::ServiceName| CatalogEvent::ServiceChanged(name.clone());
         assert_eq!(deltas(&[]), []);
         assert_eq!(deltas(&[CatalogEvent::TokensChanged, CatalogEvent::VipsAllocated]), []);
         let removed = CatalogEvent::ServiceRemoved(pay);
-        let told = deltas(&[changed(&web), removed.clone(), changed(&web), CatalogEvent::TokensChanged]);
+        let told =
+            deltas(&[changed(&web), removed.clone(), changed(&web), CatalogEvent::TokensChanged]);
         assert_eq!(
             told,
             [StateChange::Service("pay.shop".parse().unwrap()), StateChange::Service(web.clone())]
         );
-        assert_eq!(deltas(&[changed(&web), CatalogEvent::KeysChanged, removed]), [StateChange::Catalog]);
+        assert_eq!(
+            deltas(&[changed(&web), CatalogEvent::KeysChanged, removed]),
+            [StateChange::Catalog]
+        );
         assert_eq!(deltas(&[CatalogEvent::ExportChanged(web)]), [StateChange::Catalog]);
         assert_eq!(changes_from(EventReplay::Snapshot), [StateChange::Catalog]);
     }

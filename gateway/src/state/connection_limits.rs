@@ -1,46 +1,49 @@
-//! How many control connections of sidecars there may be, and connections of strangers, and how many there are. Pure.
+//! Counts and limits sidecar control connections and connections without a certificate. No I/O.
 
 use causeway_model::{SpiffeId, WorkloadId};
 use std::collections::BTreeMap;
 
-/// The most control connections of all sidecars. A sidecar has one with each of two gateways.
+/// Maximum number of sidecar control connections. Each sidecar connects to two gateways.
 pub(crate) const MAX_SESSIONS: usize = 120_000;
-/// The most connections without a certificate, over any protocol, apart from those of sidecars: strangers cannot keep those away
-/// who have one.
+/// Maximum number of connections without a certificate, on any protocol. Counted separately so that
+/// they cannot lock out authenticated clients.
 pub(crate) const MAX_ANONYMOUS: usize = 10_000;
-/// The most of one SPIFFE ID, which thousands of workloads may share, once there are
-/// [`IDENTITY_LIMIT_THRESHOLD`].
+/// Maximum per SPIFFE ID, which thousands of workloads may share. Applies from
+/// [`IDENTITY_LIMIT_THRESHOLD`] connections in total.
 const MAX_PER_IDENTITY: usize = 60_000;
-/// From how many on an identity is held to its share. Below, a cluster whose workloads have one identity can attach again after it
-/// lost a gateway; the rest is room that no identity keeps the others out of.
+/// Total at which the per-identity limit starts to apply. Below it, workloads that all share one
+/// identity can reattach after losing a gateway. The rest is reserved for other identities.
 const IDENTITY_LIMIT_THRESHOLD: usize = 100_000;
-/// The most of one workload. It needs one, and a further one while a lost one has not timed out, which takes 4 s.
+/// Maximum per workload. It needs one, plus another until a lost one times out after 4 s.
 const MAX_PER_WORKLOAD: usize = 8;
 
 /// Why a control connection is refused.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub(crate) enum ConnectionLimitError {
     #[error(
-        "this gateway has {open} control connections, at most {MAX_SESSIONS}: use another gateway, or add one"
+        "this gateway has {open} control connections, the limit is {MAX_SESSIONS}: use another \
+         gateway, or add one"
     )]
     Total { open: usize },
     #[error(
-        "this gateway has {open} connections without a certificate, at most {MAX_ANONYMOUS}: join again in a moment"
+        "this gateway has {open} connections without a certificate, the limit is {MAX_ANONYMOUS}: \
+         retry the join in a moment"
     )]
     Anonymous { open: usize },
     #[error(
-        "{identity} has {open} control connections with this gateway, at most {MAX_PER_IDENTITY} when there are {IDENTITY_LIMIT_THRESHOLD} in all: use \
-         another gateway, or give its workloads identities of their own"
+        "{identity} has {open} control connections to this gateway, the limit is \
+         {MAX_PER_IDENTITY} once there are {IDENTITY_LIMIT_THRESHOLD} in total: use another \
+         gateway, or give its workloads separate identities"
     )]
     Identity { identity: SpiffeId, open: usize },
     #[error(
-        "workload {workload} of {identity} has {open} control connections with this gateway, at most {MAX_PER_WORKLOAD}: close those \
-         that are not used"
+        "workload {workload} of {identity} has {open} control connections to this gateway, the \
+         limit is {MAX_PER_WORKLOAD}: close the unused ones"
     )]
     Workload { identity: SpiffeId, workload: WorkloadId, open: usize },
 }
 
-/// The control connections and connections of strangers that are open.
+/// Numbers of open control and anonymous connections.
 #[derive(Debug, Default)]
 pub(crate) struct ConnectionCounts {
     anonymous: usize,
@@ -49,7 +52,7 @@ pub(crate) struct ConnectionCounts {
 }
 
 impl ConnectionCounts {
-    /// One more control connection, of `identity`.
+    /// Adds a control connection of `identity`.
     pub(super) fn open(&mut self, identity: &SpiffeId) -> Result<(), ConnectionLimitError> {
         let open = self.authenticated;
         if open >= MAX_SESSIONS {
@@ -57,14 +60,17 @@ impl ConnectionCounts {
         }
         let of_identity = self.identities.get(identity).copied().unwrap_or(0);
         if open >= IDENTITY_LIMIT_THRESHOLD && of_identity >= MAX_PER_IDENTITY {
-            return Err(ConnectionLimitError::Identity { identity: identity.clone(), open: of_identity });
+            return Err(ConnectionLimitError::Identity {
+                identity: identity.clone(),
+                open: of_identity,
+            });
         }
         self.authenticated += 1;
         self.identities.insert(identity.clone(), of_identity + 1);
         Ok(())
     }
 
-    /// One control connection of `identity` is no more.
+    /// Removes a control connection of `identity`.
     pub(super) fn close(&mut self, identity: &SpiffeId) {
         let Some(count) = self.identities.get_mut(identity) else { return };
         *count -= 1;
@@ -74,7 +80,7 @@ impl ConnectionCounts {
         }
     }
 
-    /// One more connection of a stranger.
+    /// Adds an anonymous connection.
     pub(super) fn open_anonymous(&mut self) -> Result<(), ConnectionLimitError> {
         if self.anonymous >= MAX_ANONYMOUS {
             return Err(ConnectionLimitError::Anonymous { open: self.anonymous });
@@ -83,23 +89,23 @@ impl ConnectionCounts {
         Ok(())
     }
 
-    /// One connection of a stranger is no more.
+    /// Removes an anonymous connection.
     pub(super) fn close_anonymous(&mut self) {
         self.anonymous = self.anonymous.saturating_sub(1);
     }
 
-    /// How many control connections are open.
+    /// Number of open control connections.
     pub(super) fn len(&self) -> usize {
         self.authenticated
     }
 
-    /// How many connections of strangers are open.
+    /// Number of open anonymous connections.
     pub(super) fn anonymous(&self) -> usize {
         self.anonymous
     }
 }
 
-/// Whether `workload`, which has `open` control connections, may have another one.
+/// Checks that `workload`, with `open` control connections, may open another.
 pub(super) fn check_workload(
     identity: &SpiffeId,
     workload: WorkloadId,
@@ -134,13 +140,16 @@ mod tests {
         let mut sessions = ConnectionCounts::default();
         let (anonymous, refused) = fill(|| sessions.open_anonymous());
         assert_eq!(anonymous, MAX_ANONYMOUS);
-        assert!(refused.contains("10000 connections without a certificate, at most 10000"), "{refused}");
+        assert!(
+            refused.contains("10000 connections without a certificate, the limit is 10000"),
+            "{refused}"
+        );
         for account in 0..MAX_SESSIONS / 1_000 {
             (0..1_000).for_each(|_| sessions.open(&id(account)).unwrap());
         }
         let (more, refused) = fill(|| sessions.open(&id(77)));
         assert_eq!((more, sessions.len(), sessions.anonymous()), (0, MAX_SESSIONS, MAX_ANONYMOUS));
-        assert!(refused.contains("120000 control connections, at most 120000"), "{refused}");
+        assert!(refused.contains("120000 control connections, the limit is 120000"), "{refused}");
     }
 
     /// 50,000 workloads of one identity lose one of their two gateways.
@@ -152,7 +161,7 @@ mod tests {
         assert!(refused.contains("sa/a1 has 100000 control connections"), "{refused}");
         let (second, refused) = fill(|| sessions.open(&id(2)));
         assert_eq!(second, MAX_SESSIONS - IDENTITY_LIMIT_THRESHOLD);
-        assert!(refused.contains("120000 control connections, at most 120000"), "{refused}");
+        assert!(refused.contains("120000 control connections, the limit is 120000"), "{refused}");
     }
 
     #[test]
@@ -190,7 +199,7 @@ mod tests {
         let (identity, workload) = (id(1), WorkloadId(7));
         assert_eq!(check_workload(&identity, workload, MAX_PER_WORKLOAD - 1), Ok(()));
         let text = check_workload(&identity, workload, MAX_PER_WORKLOAD).unwrap_err().to_string();
-        for part in ["workload 0000000000000007", "sa/a1", "has 8 control", "at most 8"] {
+        for part in ["workload 0000000000000007", "sa/a1", "has 8 control", "the limit is 8"] {
             assert!(text.contains(part), "{part} is not in {text}");
         }
     }

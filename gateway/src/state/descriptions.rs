@@ -1,13 +1,14 @@
-//! What platforms say of services that are exported: the own one by its controller, those of linked clusters by their gateways.
+//! Platform descriptions of exported services, from the local controller and from linked gateways.
 //!
-//! Soft state: a platform has the truth, and its controller tells each gateway all of it. Gateways do not look into the texts.
+//! This is soft state: the platform is the source of truth, and its controller sends every gateway
+//! the full set. The texts are opaque to gateways.
 
 use causeway_model::{ClusterId, NodeId, ServiceName};
 use causeway_wire::link::{Descriptions as Told, MAX_DESCRIPTION};
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-/// How much is kept of what one gateway of a linked cluster says, in bytes.
+/// Maximum size of the descriptions stored per linked gateway.
 const MAX_BYTES: usize = 8 << 20;
 
 /// Services with their descriptions.
@@ -15,12 +16,12 @@ pub(crate) type DescriptionMap = BTreeMap<ServiceName, Arc<str>>;
 
 #[derive(Debug, Default)]
 pub(crate) struct DescriptionStore {
-    /// With the revision of the platform; nothing before the controller has spoken.
+    /// Local descriptions and their platform revision. `None` until the controller sends them.
     own: Option<(u64, DescriptionMap)>,
     peers: BTreeMap<ClusterId, BTreeMap<NodeId, ReceivedDescriptions>>,
 }
 
-/// What a gateway of a linked cluster has said.
+/// Descriptions received from one gateway of a linked cluster.
 #[derive(Debug, Default)]
 struct ReceivedDescriptions {
     revision: u64,
@@ -29,7 +30,7 @@ struct ReceivedDescriptions {
 }
 
 impl DescriptionStore {
-    /// Takes what the own platform says; whether it is news.
+    /// Replaces the local descriptions and returns whether they changed.
     pub(crate) fn set_own(&mut self, revision: u64, texts: DescriptionMap) -> bool {
         let changed = self.own.as_ref().is_none_or(|(_, known)| *known != texts);
         self.own = Some((revision, texts));
@@ -40,8 +41,8 @@ impl DescriptionStore {
         self.own.as_ref().map(|(revision, texts)| (*revision, texts))
     }
 
-    /// Takes what `node` of `cluster` says. Of its other gateways, those that are not `connected` count no more. Returns how many services
-    /// there is no room for.
+    /// Applies an update from `node` of `cluster`. A full update also drops the data of gateways
+    /// that are not `connected`. Returns how many descriptions exceeded the size limits.
     pub(crate) fn handle_update(
         &mut self,
         (cluster, node): (ClusterId, NodeId),
@@ -70,13 +71,13 @@ impl DescriptionStore {
         dropped
     }
 
-    /// What `cluster` says of its exports: by the gateway whose controller knows most.
+    /// The descriptions of `cluster`, from its gateway with the newest platform revision.
     pub(crate) fn for_cluster(&self, cluster: ClusterId) -> Option<&DescriptionMap> {
         let gateways = self.peers.get(&cluster)?.values();
         gateways.max_by_key(|received| received.revision).map(|received| &received.texts)
     }
 
-    /// Only these clusters are linked.
+    /// Drops clusters that are no longer linked.
     pub(crate) fn retain(&mut self, is_linked: impl Fn(ClusterId) -> bool) {
         self.peers.retain(|cluster, _| is_linked(*cluster));
     }
@@ -108,12 +109,20 @@ mod tests {
                 .collect()
         };
         assert_eq!(
-            known.handle_update((phx, a), update(5, true, &[("web.shop", "1"), ("pay.shop", "1")]), |_| true),
+            known.handle_update(
+                (phx, a),
+                update(5, true, &[("web.shop", "1"), ("pay.shop", "1")]),
+                |_| true
+            ),
             0
         );
         known.handle_update((phx, b), update(4, true, &[("web.shop", "0")]), |_| true);
         assert_eq!(texts(&known), "pay.shop=1 web.shop=1 ");
-        known.handle_update((phx, b), update(6, false, &[("web.shop", "2"), ("pay.shop", "")]), |_| true);
+        known.handle_update(
+            (phx, b),
+            update(6, false, &[("web.shop", "2"), ("pay.shop", "")]),
+            |_| true,
+        );
         assert_eq!(texts(&known), "web.shop=2 ");
         // a platform that was restored from a backup counts from less
         known.handle_update((phx, a), update(1, true, &[("web.shop", "3")]), |_| false);
@@ -126,12 +135,19 @@ mod tests {
     fn there_is_an_end_to_what_is_kept() {
         let (mut known, phx) = (DescriptionStore::default(), ClusterId::new(2).unwrap());
         let long = "x".repeat(MAX_DESCRIPTION);
-        let names: Vec<String> = (0..=MAX_BYTES / MAX_DESCRIPTION).map(|n| format!("s{n}.shop")).collect();
-        let services: Vec<(&str, &str)> = names.iter().map(|name| (name.as_str(), long.as_str())).collect();
+        let names: Vec<String> =
+            (0..=MAX_BYTES / MAX_DESCRIPTION).map(|n| format!("s{n}.shop")).collect();
+        let services: Vec<(&str, &str)> =
+            names.iter().map(|name| (name.as_str(), long.as_str())).collect();
         assert_eq!(known.handle_update((phx, NodeId(1)), update(1, true, &services), |_| true), 1);
-        assert_eq!(known.handle_update((phx, NodeId(1)), update(1, false, &[("s0.shop", "")]), |_| true), 0);
         assert_eq!(
-            known.handle_update((phx, NodeId(1)), update(1, false, &[("new.shop", &long)]), |_| true),
+            known.handle_update((phx, NodeId(1)), update(1, false, &[("s0.shop", "")]), |_| true),
+            0
+        );
+        assert_eq!(
+            known.handle_update((phx, NodeId(1)), update(1, false, &[("new.shop", &long)]), |_| {
+                true
+            }),
             0
         );
         assert_eq!(

@@ -1,29 +1,35 @@
-//! Which endpoints of a service somebody is told of when there are more than can be told. Pure.
+//! Selects a subset of a service's endpoints when there are too many to send. No I/O.
 //!
-//! Of those that are equally near each asker is told others, so that all of them get their part of the load; and every gateway tells
-//! an asker the same ones. A locality shows its part of endpoints that take no requests, by which a sidecar sees how well it is. A few
-//! places are for farther localities, so that load can spill over to them.
+//! Requesters get different subsets of equally near endpoints, which spreads the load, and every
+//! gateway computes the same subset for a requester. Each locality keeps its proportion of
+//! unhealthy endpoints so that the sidecar can estimate its health. A few slots are reserved for
+//! spillover to farther localities.
 
 use causeway_model::{Health, WorkloadId};
 use causeway_wire::cid::rendezvous;
 use std::cmp::Reverse;
 
-/// How many places a locality leaves to farther ones at least, if they have so many healthy endpoints.
+/// Minimum slots that a locality leaves to farther ones, if they have that many healthy endpoints.
 const MIN_SPILLOVER_SLOTS: usize = 4;
 
-/// What counts of an endpoint.
+/// The properties of an endpoint that affect selection.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct EndpointAttributes {
-    /// The instance behind it.
+    /// The endpoint's instance.
     pub(super) instance: WorkloadId,
-    /// Whether it takes new requests.
+    /// Whether it accepts new requests.
     pub(super) health: Health,
-    /// How far it is from the asker; 0 is nearest.
+    /// Distance from the requester. 0 is nearest.
     pub(super) distance: u8,
 }
 
-/// Up to `most` of `all`, the nearest first, of each distance first those that take requests. `asker` is any number of the asker's own.
-pub(super) fn subset<T: Copy>(mut all: Vec<(EndpointAttributes, T)>, seed: u64, limit: usize) -> Vec<T> {
+/// Up to `limit` of `all`, nearest first and healthy first within each distance. `seed` identifies
+/// the requester.
+pub(super) fn subset<T: Copy>(
+    mut all: Vec<(EndpointAttributes, T)>,
+    seed: u64,
+    limit: usize,
+) -> Vec<T> {
     all.sort_by_cached_key(|(attributes, _)| {
         let draining = attributes.health == Health::Draining;
         (
@@ -46,7 +52,8 @@ pub(super) fn subset<T: Copy>(mut all: Vec<(EndpointAttributes, T)>, seed: u64, 
         farther -= healthy;
         let slots = count.min(left - farther.min(spillover_slots(count, healthy, left)));
         let unhealthy = (count - healthy) * slots / count;
-        let selected = tier.iter().take(slots - unhealthy).chain(tier.iter().skip(healthy).take(unhealthy));
+        let selected =
+            tier.iter().take(slots - unhealthy).chain(tier.iter().skip(healthy).take(unhealthy));
         kept.extend(selected.map(|(_, endpoint)| endpoint));
     }
     kept.extend(draining.iter().map(|(_, endpoint)| endpoint).take(limit - kept.len()));
@@ -57,8 +64,9 @@ fn count_healthy<T>(of: &[(EndpointAttributes, T)]) -> usize {
     of.iter().filter(|(of, _)| of.health == Health::Healthy).count()
 }
 
-/// How many of the places that are `left` a locality of `count` endpoints, of which so many are `well`, leaves to farther ones: the less
-/// it can take, the more. Without a healthy endpoint it needs only one, to show that.
+/// How many of the `left` slots a locality with `healthy` of `count` endpoints leaves to farther
+/// ones. The less healthy it is, the more it leaves. With no healthy endpoint it keeps one slot, to
+/// show that.
 fn spillover_slots(count: usize, healthy: usize, left: usize) -> usize {
     if healthy == 0 {
         return left - usize::from(left > 1);
@@ -75,8 +83,14 @@ mod tests {
     const MOST: usize = 16;
 
     /// So many endpoints of a distance and health; their instances count on from `first`.
-    fn some(first: u64, count: u64, distance: u8, health: Health) -> Vec<(EndpointAttributes, u64)> {
-        let traits = |instance| EndpointAttributes { instance: WorkloadId(instance), health, distance };
+    fn some(
+        first: u64,
+        count: u64,
+        distance: u8,
+        health: Health,
+    ) -> Vec<(EndpointAttributes, u64)> {
+        let traits =
+            |instance| EndpointAttributes { instance: WorkloadId(instance), health, distance };
         (first..first + count).map(|instance| (traits(instance), instance)).collect()
     }
 
@@ -97,7 +111,10 @@ mod tests {
             one.into_iter().for_each(|instance| *told.entry(instance).or_default() += 1);
         }
         // 400 each, with a binomial deviation of 15
-        assert!(told.len() == 40 && told.values().all(|count| (310..=490).contains(count)), "{told:?}");
+        assert!(
+            told.len() == 40 && told.values().all(|count| (310..=490).contains(count)),
+            "{told:?}"
+        );
     }
 
     #[test]
@@ -116,7 +133,10 @@ mod tests {
         assert_eq!(hundreds(&subset([near.clone(), region.clone()].concat(), 3, MOST)), [12, 4, 0]);
         let far = some(200, 40, 2, Health::Healthy);
         assert_eq!(hundreds(&subset([far, region, near.clone()].concat(), 3, MOST)), [12, 2, 2]);
-        assert_eq!(hundreds(&subset([near, some(100, 1, 1, Health::Healthy)].concat(), 3, MOST)), [15, 1, 0]);
+        assert_eq!(
+            hundreds(&subset([near, some(100, 1, 1, Health::Healthy)].concat(), 3, MOST)),
+            [15, 1, 0]
+        );
     }
 
     #[test]
@@ -141,16 +161,25 @@ mod tests {
         fn it_tells_as_many_as_it_may_and_a_healthy_one_if_there_is_any(
             all in prop::collection::vec((0u8..3, 0u8..3), 0..60), seed: u64, limit in 1usize..20,
         ) {
-            let all: Vec<(EndpointAttributes, u64)> = all.into_iter().zip(0..).flat_map(|((distance, health), instance)| {
-                some(instance, 1, distance, [Health::Healthy, Health::Unhealthy, Health::Draining][usize::from(health)])
+            let all: Vec<(EndpointAttributes, u64)> = all.into_iter().zip(0..).flat_map(|(
+                (distance, health), instance
+            )| {
+                some(
+                    instance, 1, distance,
+                    [Health::Healthy, Health::Unhealthy, Health::Draining][usize::from(health)]
+                )
             }).collect();
             let healthy: BTreeSet<u64> =
-                all.iter().filter(|(of, _)| of.health == Health::Healthy).map(|(_, instance)| *instance).collect();
+                all.iter().filter(
+                    |(of, _)| of.health == Health::Healthy
+                ).map(|(_, instance)| *instance).collect();
             let told = subset(all.clone(), seed, limit);
             prop_assert!(told.len() <= limit.min(all.len()));
             prop_assert!(all.len() > limit || told.len() == all.len());
             prop_assert_eq!(told.iter().collect::<BTreeSet<_>>().len(), told.len());
-            prop_assert!(healthy.is_empty() || told.iter().any(|instance| healthy.contains(instance)));
+            prop_assert!(
+                healthy.is_empty() || told.iter().any(|instance| healthy.contains(instance))
+            );
         }
     }
 }

@@ -1,14 +1,15 @@
-//! Services that other hosts can reach around their sidecars, as the sidecars attached to this gateway said last.
+//! Services that other hosts can reach without passing through the sidecar, as reported by attached
+//! sidecars.
 
 use causeway_model::{ServiceName, WorkloadId};
 use std::collections::BTreeMap;
 
-/// What each sidecar said that said something.
+/// The exposed services of each workload that has any.
 #[derive(Debug, Default)]
 pub(crate) struct ExposedServices(BTreeMap<WorkloadId, Vec<ServiceName>>);
 
 impl ExposedServices {
-    /// Replaces what `workload` said before.
+    /// Replaces the previous report of `workload`.
     pub(crate) fn set(&mut self, workload: WorkloadId, services: Vec<ServiceName>) {
         if services.is_empty() {
             self.forget(workload);
@@ -17,15 +18,15 @@ impl ExposedServices {
         }
     }
 
-    /// Its sidecar has no connection to this gateway any more.
+    /// Forgets a workload whose sidecar disconnected.
     pub(super) fn forget(&mut self, workload: WorkloadId) {
         self.0.remove(&workload);
     }
 
-    /// Each workload with its services.
+    /// All pairs of workload and exposed service.
     pub(crate) fn all(&self) -> impl Iterator<Item = (WorkloadId, &ServiceName)> {
-        self.0
-            .iter()
-            .flat_map(|(workload, services)| services.iter().map(move |service| (*workload, service)))
+        self.0.iter().flat_map(|(workload, services)| {
+            services.iter().map(move |service| (*workload, service))
+        })
     }
 }

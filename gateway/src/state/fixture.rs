@@ -1,4 +1,5 @@
-//! A gateway's hub for tests: the first gateway of cluster `iad`, without other gateways or sidecars.
+//! A gateway's hub for tests: the first gateway of cluster `iad`, without other gateways or
+//! sidecars.
 
 use super::{GatewayState, spawn_tasks};
 use crate::cluster_peers::ClusterPeers;
@@ -8,7 +9,8 @@ use crate::server;
 use causeway_catalog::Command;
 use causeway_forwarder::{BoundForwarder, ForwarderConfig, SourceLimits};
 use causeway_identity::{
-    BundleStore, ClientAuth, ClusterCa, KeyPair, ServerRule, Svid, SvidSource, client_config, server_config,
+    BundleStore, ClientAuth, ClusterCa, KeyPair, ServerRule, Svid, SvidSource, client_config,
+    server_config,
 };
 use causeway_model::SpiffeId;
 use causeway_runtime::{Drain, DrainTrigger, Tasks};
@@ -47,8 +49,11 @@ impl Fixture {
         };
         let config = load(None, options).unwrap();
         let tasks = Tasks::new();
-        let forwarder =
-            ForwarderConfig { listen: config.listen.clone(), threads: 1, limits: SourceLimits::default() };
+        let forwarder = ForwarderConfig {
+            listen: config.listen.clone(),
+            threads: 1,
+            limits: SourceLimits::default(),
+        };
         let forwarder = BoundForwarder::bind(&forwarder).unwrap();
         let listen = forwarder.local_addrs()[0];
         let (node, init) = LocalNode::open(&config, &[listen]).await.unwrap();
@@ -56,14 +61,19 @@ impl Fixture {
         let forwarder = forwarder.start(node.cluster().id, node.id(), [7; 32], &tasks).unwrap();
         let protocols = [alpn::RAFT, alpn::LINK, alpn::CTL];
         let root = node.roots().first().cloned();
-        let tls = server_config(node.svid(), node.bundles(), &protocols, ClientAuth::Optional, root).unwrap();
+        let tls =
+            server_config(node.svid(), node.bundles(), &protocols, ClientAuth::Optional, root)
+                .unwrap();
         let ids = (node.cluster().id, node.id());
         let endpoint = GatewayEndpoint::new(&own, sockets, ids, tls, &config.transport).unwrap();
         let peers = ClusterPeers::new(&tasks);
         causeway_runtime::files::create_private_dir(node.registry_dir()).unwrap();
         let store = StoreConfig::new(node.registry_dir(), node.id());
         let registry = Registry::open(store, Arc::new(peers.clone())).await.unwrap();
-        registry.initialise(Command { at: 1, by: "test".into(), body: init.unwrap().into() }).await.unwrap();
+        registry
+            .initialise(Command { at: 1, by: "test".into(), body: init.unwrap().into() })
+            .await
+            .unwrap();
         let (drain, drained) = Drain::new();
         let state = GatewayState::new(node, registry, forwarder, endpoint, (tasks, drained));
         spawn_tasks(&state, &peers);
@@ -89,7 +99,8 @@ impl Fixture {
         let tls = client_config(rule, bundles, svid, protocol).unwrap();
         let local = IpAddr::V4(Ipv4Addr::LOCALHOST);
         let endpoint = BootstrapEndpoint::bind(local, &TransportSettings::default()).unwrap();
-        let connecting = endpoint.connect(self.listen, node.cluster().id, node.id(), tls, "gateway").unwrap();
+        let connecting =
+            endpoint.connect(self.listen, node.cluster().id, node.id(), tls, "gateway").unwrap();
         let connection = tokio::time::timeout(SOON, connecting).await.unwrap().unwrap();
         Client { connection, _endpoint: endpoint }
     }

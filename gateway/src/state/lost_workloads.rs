@@ -1,19 +1,20 @@
-//! Workloads that went without a goodbye: killed, or cut off. Pure.
+//! Tracks workloads that disappeared without deregistering, because they were killed or cut off. No
+//! I/O.
 
 use causeway_model::{SpiffeId, WorkloadId};
 use std::collections::{BTreeMap, VecDeque};
 use std::time::{Duration, Instant};
 
-/// The most that are remembered.
+/// Maximum number of lost workloads kept.
 const MAX_RECENT: usize = 100;
-/// For how long they are.
+/// How long a lost workload is reported.
 const RETENTION: Duration = Duration::from_secs(600);
-/// A workload whose connection was closed is expected to be gone, or to be back, within this time.
+/// A disconnected workload is expected to reconnect or expire within this time.
 const CLOSED_TIMEOUT: Duration = Duration::from_secs(10);
-/// The most that are expected so.
+/// Maximum number of disconnected workloads tracked.
 const MAX_CLOSED: usize = 4096;
 
-/// A workload that went without a goodbye.
+/// A workload that disappeared without deregistering.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct LostWorkload {
     pub(crate) workload: WorkloadId,
@@ -21,30 +22,30 @@ pub(crate) struct LostWorkload {
     pub(crate) at: Instant,
 }
 
-/// Those that went lately, as far as they were attached to this gateway.
+/// Recently lost workloads that were attached to this gateway.
 #[derive(Debug, Default)]
 pub(crate) struct LostWorkloads {
-    /// Attached here, and has not said goodbye.
+    /// Attached here and not deregistered.
     attached: BTreeMap<WorkloadId, SpiffeId>,
-    /// Was so a moment ago.
+    /// Recently disconnected.
     closed: BTreeMap<WorkloadId, (SpiffeId, Instant)>,
     recent: VecDeque<LostWorkload>,
 }
 
 impl LostWorkloads {
-    /// A control connection of `workload` stands.
+    /// Records a control connection of `workload`.
     pub(super) fn open(&mut self, workload: WorkloadId, identity: &SpiffeId) {
         self.attached.insert(workload, identity.clone());
         self.closed.remove(&workload);
     }
 
-    /// It said goodbye.
+    /// Forgets a workload that deregistered.
     pub(super) fn deregister(&mut self, workload: WorkloadId) {
         self.attached.remove(&workload);
         self.closed.remove(&workload);
     }
 
-    /// Its last control connection is closed.
+    /// Records that the workload's last control connection closed.
     pub(super) fn close(&mut self, now: Instant, workload: WorkloadId) {
         let Some(identity) = self.attached.remove(&workload) else { return };
         if self.closed.len() >= MAX_CLOSED {
@@ -55,11 +56,13 @@ impl LostWorkloads {
         }
     }
 
-    /// No gateway vouches for it any more.
+    /// Records that no gateway reports the workload as alive.
     pub(super) fn handle_gone(&mut self, now: Instant, workload: WorkloadId) {
         let closed = self.closed.remove(&workload);
         let closed = closed.filter(|(_, at)| now.saturating_duration_since(*at) < CLOSED_TIMEOUT);
-        let Some(identity) = self.attached.remove(&workload).or(closed.map(|(identity, _)| identity)) else {
+        let Some(identity) =
+            self.attached.remove(&workload).or(closed.map(|(identity, _)| identity))
+        else {
             return;
         };
         if self.recent.len() >= MAX_RECENT {
@@ -68,7 +71,7 @@ impl LostWorkloads {
         self.recent.push_back(LostWorkload { workload, identity, at: now });
     }
 
-    /// Those of the last ten minutes, at most 100, the oldest first.
+    /// Up to 100 workloads lost in the last ten minutes, oldest first.
     pub(crate) fn recent(&self, now: Instant) -> impl Iterator<Item = &LostWorkload> {
         self.recent.iter().filter(move |lost| now.saturating_duration_since(lost.at) < RETENTION)
     }

@@ -1,14 +1,14 @@
-//! What the hub's sessions count.
+//! Session metrics.
 
 use prometheus_client::metrics::counter::Counter;
 use prometheus_client::metrics::family::Family;
 use prometheus_client::metrics::gauge::Gauge;
 use prometheus_client::registry::Registry;
 
-/// By protocol.
+/// A counter labeled by protocol.
 type PerProtocol = Family<[(&'static str, &'static str); 1], Counter>;
 
-/// Counters of the sessions with sidecars, with linked clusters and within the cluster.
+/// Metrics for sessions with sidecars, linked clusters and siblings.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct SessionMetrics {
     pub(super) control: Gauge,
@@ -18,26 +18,27 @@ pub(crate) struct SessionMetrics {
 }
 
 impl SessionMetrics {
-    /// Registers all of them.
+    /// Registers the metrics.
     pub(crate) fn register(&self, registry: &mut Registry) {
         registry.register(
             "control_connections",
-            "Control connections of sidecars that are open",
+            "Open control connections from sidecars",
             self.control.clone(),
         );
         registry.register(
             "stranger_connections",
-            "Connections without a certificate that are open, over any protocol: who joins with a token, or has none",
+            "Open connections without a client certificate, on any protocol, such as clients \
+             joining with a token",
             self.anonymous.clone(),
         );
         registry.register(
             "messages_delayed",
-            "Messages after which a session had to wait, because it asks for more than its limits allow",
+            "Messages after which a session was paused for exceeding its rate limits",
             self.delayed.clone(),
         );
         registry.register(
             "frames_skipped",
-            "Frames that were skipped because this release does not know their kind or version",
+            "Frames skipped because this release does not know their kind or version",
             self.skipped.clone(),
         );
     }
@@ -53,22 +54,22 @@ impl SessionMetrics {
     }
 }
 
-/// Counts for one session.
+/// The counters of one session.
 #[derive(Debug)]
 pub(crate) struct SessionMeter {
     delayed: Counter,
     skipped: Counter,
-    /// How many skipped frames were counted.
+    /// Skipped frames already counted.
     skipped_so_far: u64,
 }
 
 impl SessionMeter {
-    /// The session has to wait.
+    /// Counts a rate-limit delay.
     pub(crate) fn delayed(&self) {
         self.delayed.inc();
     }
 
-    /// The session's reader has skipped `count` frames since it began.
+    /// Updates the skipped-frame counter from the reader's running total.
     pub(crate) fn skipped(&mut self, count: u64) {
         self.skipped.inc_by(count.saturating_sub(self.skipped_so_far));
         self.skipped_so_far = count;

@@ -1,22 +1,25 @@
-//! Which ports of a service are offered while its endpoints do not all serve the same: a new port is added, or an old one removed, by
-//! replacing one endpoint after the other.
+//! Decides which ports a service offers while its endpoints differ, as in a rolling update that
+//! adds or removes a port.
 
 use causeway_catalog::ServiceRecord;
 use causeway_model::{Health, PortSet, Protocol, ServicePort};
 use causeway_presence::PresenceTracker;
 
-/// How many endpoints may lack a port that is offered. A caller's sidecar tries three endpoints (`balance.attempts`), so it finds one that
-/// has the port; and one endpoint that was started with a wrong port takes it from nobody.
+/// How many endpoints may lack an offered port. A client sidecar tries three endpoints
+/// (`balance.attempts`), so it finds one that has it, and one misconfigured endpoint cannot
+/// withdraw the port.
 const MAX_ENDPOINTS_WITHOUT_PORT: usize = 2;
 
-/// The ports of `service` that callers are told.
+/// The ports of `service` that are offered to clients.
 pub(super) fn offered_ports(presence: &PresenceTracker, service: &ServiceRecord) -> PortSet {
     let healthy = presence.endpoints(&service.name).filter_map(|row| row.service(&service.name));
-    let healthy = healthy.filter(|served| served.health == Health::Healthy && !served.ports.is_empty());
+    let healthy =
+        healthy.filter(|served| served.health == Health::Healthy && !served.ports.is_empty());
     select(&service.ports, healthy.map(|served| &served.ports))
 }
 
-/// Those of the `declared` ports that can be called where endpoints serve `served`; all of them while there is no endpoint.
+/// The `declared` ports that are usable given what each endpoint serves. All of them if there are
+/// no endpoints.
 fn select<'a>(declared: &PortSet, served: impl Iterator<Item = &'a PortSet>) -> PortSet {
     let (mut count, mut others) = (0, Vec::new());
     for ports in served {
@@ -31,10 +34,12 @@ fn select<'a>(declared: &PortSet, served: impl Iterator<Item = &'a PortSet>) -> 
     let select = |port: ServicePort| {
         let found = || others.iter().filter_map(|ports| ports.protocol(port.key()));
         let lacking = others.len() - found().count();
-        // an endpoint that takes opaque bytes takes no requests
-        let opaque = port.protocol.may_carry_http() && found().any(|protocol| protocol == Protocol::Opaque);
+        // An endpoint with an opaque port does not accept HTTP requests.
+        let opaque =
+            port.protocol.may_carry_http() && found().any(|protocol| protocol == Protocol::Opaque);
         let protocol = if opaque { Protocol::Opaque } else { port.protocol };
-        (lacking < count && lacking <= MAX_ENDPOINTS_WITHOUT_PORT).then_some(ServicePort { protocol, ..port })
+        (lacking < count && lacking <= MAX_ENDPOINTS_WITHOUT_PORT)
+            .then_some(ServicePort { protocol, ..port })
     };
     PortSet::try_from(declared.iter().filter_map(select).collect::<Vec<_>>()).unwrap_or_default()
 }

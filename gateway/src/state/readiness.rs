@@ -1,30 +1,32 @@
-//! What keeps this gateway from being ready.
+//! Reasons why this gateway is not ready.
 
 use super::GatewayState;
 use crate::disk::DiskStatus;
 
 impl GatewayState {
-    /// All that keeps this gateway from being ready, as `what: why`; nothing when it is.
+    /// Every reason why this gateway is not ready, as `what: why`. Empty if it is ready.
     pub(crate) fn readiness_blockers(&self) -> Vec<String> {
-        let inputs =
-            ReadinessInputs { tables: !self.forwarder.is_ready(), stopping: self.drain.is_draining() };
+        let inputs = ReadinessInputs {
+            tables: !self.forwarder.is_ready(),
+            stopping: self.drain.is_draining(),
+        };
         inputs.blockers(&self.disk.status(), self.registry.status().failure.as_deref())
     }
 }
 
-/// What a gateway waits for, or has begun.
+/// Startup and shutdown conditions that block readiness.
 struct ReadinessInputs {
-    /// It has no tables yet, or had no answer to its probes.
+    /// Still waiting for the tables or the first probe replies.
     tables: bool,
     stopping: bool,
 }
 
 impl ReadinessInputs {
     fn blockers(&self, disk: &DiskStatus, registry: Option<&str>) -> Vec<String> {
-        let tables = self
-            .tables
-            .then(|| "start: it waits for its tables and the first answers to its probes".to_owned());
-        let stopping = self.stopping.then(|| "stopping: it was told to".to_owned());
+        let tables = self.tables.then(|| {
+            "start: waiting for the forwarding tables and the first probe replies".to_owned()
+        });
+        let stopping = self.stopping.then(|| "stopping: shutdown was requested".to_owned());
         let disk = disk.failure.as_ref().map(|(cause, _)| format!("disk: {cause}"));
         let registry = registry.map(|cause| format!("registry: {cause}"));
         [tables, stopping, disk, registry].into_iter().flatten().collect()
@@ -38,14 +40,17 @@ mod tests {
 
     #[test]
     fn a_gateway_that_cannot_write_is_not_ready_and_says_why() {
-        let (fine, works) = (ReadinessInputs { tables: false, stopping: false }, DiskStatus::default());
+        let (fine, works) =
+            (ReadinessInputs { tables: false, stopping: false }, DiskStatus::default());
         assert!(fine.blockers(&works, None).is_empty());
         let cause = "cannot write into /data: No space left on device";
-        let full = DiskStatus { failure: Some((cause.into(), Instant::now())), ..DiskStatus::default() };
+        let full =
+            DiskStatus { failure: Some((cause.into(), Instant::now())), ..DiskStatus::default() };
         assert_eq!(fine.blockers(&full, None), [format!("disk: {cause}")]);
         let starting = ReadinessInputs { tables: true, stopping: true };
         let all = starting.blockers(&full, Some("it is damaged"));
-        let what: Vec<_> = all.iter().filter_map(|why| why.split_once(": ")).map(|(what, _)| what).collect();
+        let what: Vec<_> =
+            all.iter().filter_map(|why| why.split_once(": ")).map(|(what, _)| what).collect();
         assert_eq!(what, ["start", "stopping", "disk", "registry"]);
     }
 }

@@ -1,16 +1,16 @@
-//! Whether this gateway's replica follows what the others have. Pure.
+//! Tracks how far this replica lags behind the other gateways. No I/O.
 
 use causeway_model::Revision;
 use std::time::{Duration, Instant};
 
-/// A revision that others have and this replica has not: how many it lacks, and for how long.
+/// How many revisions this replica is behind, and for how long.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct ReplicaLag {
     pub(crate) revisions: u64,
     pub(crate) duration: Duration,
 }
 
-/// The oldest revision that is still missing here, and since when it has been known of.
+/// Tracks the oldest missing revision and when it was first seen.
 #[derive(Debug, Default)]
 pub(crate) struct LagTracker {
     missing: Option<(Revision, Instant)>,
@@ -18,8 +18,8 @@ pub(crate) struct LagTracker {
 }
 
 impl LagTracker {
-    /// This replica is at `applied`, and `newest` is the newest revision that anybody spoke of. A replica that only takes its time
-    /// reaches every revision soon after it was spoken of, however many follow.
+    /// Records the `applied` revision and the `newest` one reported by any gateway. A replica that
+    /// keeps up soon reaches each reported revision, however many follow.
     pub(super) fn observe(&mut self, now: Instant, applied: Revision, newest: Revision) {
         self.newest = newest;
         let reached = self.missing.is_none_or(|(missing, _)| applied >= missing);
@@ -28,7 +28,7 @@ impl LagTracker {
         }
     }
 
-    /// How far behind it is.
+    /// The current lag, if any.
     pub(crate) fn lag(&self, now: Instant, applied: Revision) -> Option<ReplicaLag> {
         let (missing, since) = self.missing.filter(|(missing, _)| applied < *missing)?;
         let revisions = self.newest.max(missing).0 - applied.0;
@@ -57,7 +57,11 @@ mod tests {
     fn a_replica_that_stands_still_is() {
         let (mut behind, start) = (LagTracker::default(), Instant::now());
         for step in 0..=40u64 {
-            behind.observe(start + Duration::from_millis(250 * step), Revision(5), Revision(6 + step));
+            behind.observe(
+                start + Duration::from_millis(250 * step),
+                Revision(5),
+                Revision(6 + step),
+            );
         }
         let end = start + Duration::from_secs(10);
         let lag = ReplicaLag { revisions: 41, duration: Duration::from_secs(10) };

@@ -1,5 +1,5 @@
-//! Workloads that are revoked while they have no control connection here: nobody else says goodbye for them, and their probes
-//! would keep them alive.
+//! Evicts revoked workloads that have no control connection here. No session would deregister them,
+//! and their probes would keep them alive.
 
 use super::GatewayState;
 use causeway_catalog::Catalog;
@@ -8,19 +8,20 @@ use causeway_presence::WorkloadRow;
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Instant;
 
-/// The revocations that were looked at, each with its moment.
+/// Revocations already processed, with their cutoff times.
 #[derive(Debug, Default)]
 pub(super) struct SeenRevocations(BTreeMap<RevokedSubject, u64>);
 
 impl SeenRevocations {
-    /// The revocations of `catalog` that are new, or were made anew, since this was last asked. What was issued after the others is
-    /// good.
+    /// Revocations added or renewed since the last call. Certificates issued after the older ones
+    /// are valid.
     fn take_new(&mut self, catalog: &Catalog) -> BTreeSet<RevokedSubject> {
         let revocations = catalog.revoked().map(|revoked| &revoked.revocation);
         let now = revocations.map(|one| (one.subject.clone(), one.issued_before)).collect();
         let before = std::mem::replace(&mut self.0, now);
-        let is_new =
-            |(subject, at): &(&RevokedSubject, &u64)| before.get(*subject).is_none_or(|old| old < *at);
+        let is_new = |(subject, at): &(&RevokedSubject, &u64)| {
+            before.get(*subject).is_none_or(|old| old < *at)
+        };
         self.0.iter().filter(is_new).map(|(subject, _)| subject.clone()).collect()
     }
 
@@ -30,20 +31,21 @@ impl SeenRevocations {
 }
 
 impl GatewayState {
-    /// Says goodbye for the workloads that were revoked since `known` and have no control connection here: of those that have one,
-    /// the end of their sessions does.
+    /// Deregisters newly revoked workloads without a control connection. The others are
+    /// deregistered when their session ends.
     pub(super) fn evict_revoked(&self, catalog: &Catalog, seen: &mut SeenRevocations) {
         let new = seen.take_new(catalog);
         if new.is_empty() {
             return;
         }
-        // with a key that is good it comes back
+        // A workload with any valid key can reconnect.
         let by_keys = |row: &WorkloadRow| {
             let any = row.svid_keys().any(|key| new.contains(&RevokedSubject::Key(*key)));
             any && row.svid_keys().all(|key| seen.has_key(key))
         };
-        let refused =
-            |row: &WorkloadRow| by_keys(row) || new.contains(&RevokedSubject::Identity(row.identity.clone()));
+        let refused = |row: &WorkloadRow| {
+            by_keys(row) || new.contains(&RevokedSubject::Identity(row.identity.clone()))
+        };
         let mut soft = self.soft();
         let rows = soft.presence.local_rows().filter(|row| !row.attached && refused(row));
         let gone: Vec<WorkloadId> = rows.map(|row| row.workload).collect();
@@ -83,7 +85,8 @@ mod tests {
             subjects: subjects.iter().cloned().collect(),
             ends_at: 9_000,
         };
-        let (by_name, key) = (RevokedSubject::Identity(identity.clone()), |n| RevokedSubject::Key([n; 32]));
+        let (by_name, key) =
+            (RevokedSubject::Identity(identity.clone()), |n| RevokedSubject::Key([n; 32]));
         // its control connection is with another gateway, and its probes come here
         let detached = |workload: u64, keys: [u8; 2]| {
             let workload = WorkloadId(workload);

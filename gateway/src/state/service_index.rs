@@ -1,7 +1,7 @@
-//! Which services there are, in order, and which of them changed lately.
+//! Ordered service names and a log of recent changes.
 //!
-//! Lists and watches of services ask here first: a list begins anywhere without a look at what comes before it, and a watch learns
-//! which services to look at again. What a service is like is not kept here: `hub/answers.rs` composes that.
+//! Lets a service list start at any name without scanning earlier ones, and lets a watch find the
+//! services to re-read. `views` builds the service details.
 
 mod recent;
 
@@ -19,18 +19,18 @@ use std::str::FromStr;
 use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::Instant;
 
-/// How many changes are remembered. A linked cluster that falls silent changes each of its services, 10,000 unless the link says
-/// otherwise.
+/// Capacity of the change log. When a link goes stale all its services change, up to 10,000 by
+/// default.
 const MAX_CHANGES: usize = 32_768;
 
-/// The newest changes of the offers and of the liveness of services.
+/// Recent changes to the offers and endpoints of services.
 #[derive(Debug, Default)]
 pub(super) struct ServiceIndex(Mutex<ServiceChangeLog>);
 
 #[derive(Debug, Default)]
 struct ServiceChangeLog {
     newest: VecDeque<ServiceName>,
-    /// How many changes were forgotten: the number of the first one that is remembered.
+    /// Number of evicted changes, which is also the index of the oldest retained one.
     evicted: u64,
     recent: RecentChanges,
 }
@@ -48,7 +48,7 @@ impl ServiceChangeLog {
         self.evicted + self.newest.len() as u64
     }
 
-    /// What changed after `seen` changes; nothing when that is forgotten, or still to come.
+    /// The changes after the first `seen`. `None` if they were evicted or `seen` is in the future.
     fn since(&self, seen: u64) -> Option<impl Iterator<Item = &ServiceName>> {
         let skip = usize::try_from(seen.checked_sub(self.evicted)?).ok()?;
         (skip <= self.newest.len()).then(|| self.newest.range(skip..))
@@ -61,8 +61,8 @@ impl ServiceIndex {
     }
 }
 
-/// Up to `most` names of services that exist in the catalog or are imported, in order, from `from` on: what comes before is not
-/// looked at. Every linked cluster's imports are in the order of their names, and so is the catalog.
+/// Up to `limit` local or imported service names in order, starting at `from`. Merges the sorted
+/// catalog and imports without scanning earlier names.
 pub(crate) fn names_from(
     catalog: &Catalog,
     peers: &[&PeerImports],
@@ -86,9 +86,13 @@ pub(crate) fn names_from(
     for imports in peers {
         sources.push(Box::new(imports.after(after).map(|import| import.name())));
     }
-    let mut heads: BinaryHeap<Reverse<(ServiceName, usize)>> = BinaryHeap::with_capacity(sources.len());
+    let mut heads: BinaryHeap<Reverse<(ServiceName, usize)>> =
+        BinaryHeap::with_capacity(sources.len());
     heads.extend(
-        sources.iter_mut().enumerate().filter_map(|(index, names)| Some(Reverse((names.next()?, index)))),
+        sources
+            .iter_mut()
+            .enumerate()
+            .filter_map(|(index, names)| Some(Reverse((names.next()?, index)))),
     );
     while names.len() < limit
         && let Some(Reverse((name, index))) = heads.pop()
@@ -101,28 +105,32 @@ pub(crate) fn names_from(
     names
 }
 
-/// Up to where the changes of services were followed.
+/// A position in the stream of service changes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct WatchCursor {
-    /// Of the registry: it means the same at every gateway of the cluster.
+    /// Registry revision, valid on every gateway of the cluster.
     pub(crate) revision: Revision,
-    /// The gateway whose changes were counted, and the process of it.
+    /// The gateway and process that counted the changes.
     node: NodeId,
     incarnation: Incarnation,
-    /// How many changes of offers and liveness.
+    /// Number of offer and endpoint changes seen.
     changes: u64,
 }
 
 /// `REVISION.NODE.INCARNATION.CHANGES`, hexadecimal.
 impl fmt::Display for WatchCursor {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "{:x}.{:x}.{:x}.{:x}", self.revision.0, self.node.0, self.incarnation.0, self.changes)
+        write!(
+            f,
+            "{:x}.{:x}.{:x}.{:x}",
+            self.revision.0, self.node.0, self.incarnation.0, self.changes
+        )
     }
 }
 
-/// That a text is no position.
+/// The text is not a valid cursor.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
-#[error("not a cursor of a watch: give the last one that it told, or leave it out to begin anew")]
+#[error("invalid watch cursor: pass the last cursor the watch returned, or omit it to start over")]
 pub(crate) struct ParseCursorError;
 
 impl FromStr for WatchCursor {
@@ -130,7 +138,8 @@ impl FromStr for WatchCursor {
 
     fn from_str(text: &str) -> Result<Self, ParseCursorError> {
         let mut parts = text.split('.').map(|part| {
-            let digits = (1..=16).contains(&part.len()) && part.bytes().all(|byte| byte.is_ascii_hexdigit());
+            let digits =
+                (1..=16).contains(&part.len()) && part.bytes().all(|byte| byte.is_ascii_hexdigit());
             u64::from_str_radix(part, 16).ok().filter(|_| digits).ok_or(ParseCursorError)
         });
         let mut next = || parts.next().ok_or(ParseCursorError)?;
@@ -147,26 +156,30 @@ impl FromStr for WatchCursor {
 /// What changed since a [`WatchCursor`].
 #[derive(Debug, PartialEq, Eq)]
 pub(crate) enum ChangedServices {
-    /// These services may have changed, and no other.
+    /// Only these services may have changed.
     Only(Vec<ServiceName>),
-    /// Any service may have changed; those that are gone are among these.
+    /// Any service may have changed. The list includes all removed ones.
     Any(Vec<ServiceName>),
-    /// Nobody remembers: services may have changed, come and gone.
+    /// The history is unavailable: services may have been added, changed or removed.
     Unknown,
 }
 
 impl GatewayState {
-    /// Up to `most` names of services that exist here or are imported, in order, from `from` on. The soft state is held meanwhile,
-    /// so they must be few.
-    pub(crate) fn service_names(&self, from: Bound<&ServiceName>, limit: usize) -> Vec<ServiceName> {
+    /// Up to `limit` local or imported service names in order, starting at `from`. Holds the soft
+    /// state lock, so keep `limit` small.
+    pub(crate) fn service_names(
+        &self,
+        from: Bound<&ServiceName>,
+        limit: usize,
+    ) -> Vec<ServiceName> {
         let (catalog, soft) = (self.catalog(), self.soft());
         let peers: Vec<&PeerImports> = soft.peers.values().map(|peer| &peer.imports).collect();
         names_from(&catalog, &peers, from, limit)
     }
 
-    /// Up to where changes are known now.
+    /// A cursor at the current position.
     pub(crate) fn watch_cursor(&self) -> WatchCursor {
-        // what changes in between is told again rather than not at all
+        // Read first, so that a concurrent change is repeated rather than missed.
         let changes = self.index.lock().latest();
         WatchCursor {
             revision: self.registry.revision(),
@@ -176,7 +189,7 @@ impl GatewayState {
         }
     }
 
-    /// What changed since `position`, which moves to now.
+    /// Returns what changed since `cursor` and advances it.
     pub(crate) fn changes_since(&self, watch_cursor: &mut WatchCursor) -> ChangedServices {
         if (watch_cursor.node, watch_cursor.incarnation) != (self.node.id(), self.incarnation) {
             *watch_cursor = self.watch_cursor();
@@ -184,7 +197,8 @@ impl GatewayState {
         }
         let changed = {
             let log = self.index.lock();
-            let changed = log.since(watch_cursor.changes).map(|names| names.cloned().collect::<Vec<_>>());
+            let changed =
+                log.since(watch_cursor.changes).map(|names| names.cloned().collect::<Vec<_>>());
             watch_cursor.changes = log.latest();
             changed
         };
@@ -202,12 +216,12 @@ impl GatewayState {
         }
     }
 
-    /// Whether nothing about the endpoints of `name` changed for a day, as far as this process goes back.
+    /// Whether this process has run for a day without seeing the endpoints of `name` change.
     pub(crate) fn is_unchanged_for_a_day(&self, name: &ServiceName) -> bool {
         self.uptime() >= RETENTION && !self.index.lock().recent.contains(Instant::now(), name)
     }
 
-    /// Notes that these services changed, then wakes whoever waits for that.
+    /// Records that these services changed and notifies subscribers.
     pub(super) fn record_service_changes(&self, names: Vec<ServiceName>) {
         let (now, mut changes) = (Instant::now(), self.index.lock());
         for name in &names {
@@ -221,8 +235,11 @@ impl GatewayState {
     }
 }
 
-/// Adds the services that `events` name; true when they may show in any other too.
-fn collect_affected(events: impl Iterator<Item = CatalogEvent>, names: &mut Vec<ServiceName>) -> bool {
+/// Adds the services that `events` name. Returns whether any other service may be affected too.
+fn collect_affected(
+    events: impl Iterator<Item = CatalogEvent>,
+    names: &mut Vec<ServiceName>,
+) -> bool {
     let mut any = false;
     for event in events {
         match event {
@@ -270,7 +287,9 @@ mod tests {
         };
         assert_eq!(cursor.to_string(), "29.ffffffffffffffff.7.ff");
         assert_eq!(cursor.to_string().parse(), Ok(cursor));
-        for wrong in ["", "1.2.3", "1.2.3.4.5", "1.2.3.", "+1.2.3.4", "1.2.3.00000000000000001", "g.1.1.1"] {
+        for wrong in
+            ["", "1.2.3", "1.2.3.4.5", "1.2.3.", "+1.2.3.4", "1.2.3.00000000000000001", "g.1.1.1"]
+        {
             assert_eq!(wrong.parse::<WatchCursor>(), Err(ParseCursorError), "{wrong}");
         }
     }

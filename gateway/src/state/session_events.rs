@@ -1,4 +1,4 @@
-//! What sessions hear: attached sidecars, and what linked clusters tell.
+//! Applies events from sidecar and link sessions to the gateway state.
 
 use super::connection_limits::{ConnectionCounts, check_workload};
 use super::{ConnectionLimitError, GatewayState, LinkedCluster, SoftState, StateChange};
@@ -12,19 +12,18 @@ use std::time::Instant;
 
 const LOG_TARGET: &str = "causeway_gateway::hub::feed";
 
-/// How many refused offers of a linked cluster are kept to be shown.
+/// Maximum number of refused offers kept per linked cluster, for display.
 const MAX_REFUSED: usize = 20;
 
 impl GatewayState {
-    /// A sidecar registered, or changed what it registered.
+    /// Records a new or changed registration.
     pub(crate) fn attach(&self, row: WorkloadRow) -> Result<(), RowError> {
         self.soft().presence.handle_attach(Instant::now(), row)?;
         self.presence_work.notify_one();
         Ok(())
     }
 
-    /// A control connection of `workload` stands, made with an SVID of that standing; it is no longer counted when the guard is
-    /// dropped.
+    /// Counts a control connection of `workload` until the guard is dropped.
     pub(crate) fn track_attachment(
         &self,
         identity: &SpiffeId,
@@ -40,15 +39,18 @@ impl GatewayState {
         Ok(AttachmentGuard { state: self.clone(), workload, peer_trust })
     }
 
-    /// A control connection of `identity` begins; it is no longer counted when the guard is dropped.
-    pub(crate) fn open_session(&self, identity: SpiffeId) -> Result<SessionGuard, ConnectionLimitError> {
+    /// Counts a control connection of `identity` until the guard is dropped.
+    pub(crate) fn open_session(
+        &self,
+        identity: SpiffeId,
+    ) -> Result<SessionGuard, ConnectionLimitError> {
         let mut soft = self.soft();
         soft.connections.open(&identity)?;
         self.update_connection_gauges(&soft.connections);
         Ok(SessionGuard { state: self.clone(), identity })
     }
 
-    /// A connection without a certificate begins, over any protocol; it is no longer counted when the guard is dropped.
+    /// Counts a connection without a certificate, on any protocol, until the guard is dropped.
     pub(crate) fn open_anonymous(&self) -> Result<AnonymousGuard, ConnectionLimitError> {
         let mut soft = self.soft();
         soft.connections.open_anonymous()?;
@@ -62,31 +64,37 @@ impl GatewayState {
         self.metrics.anonymous.set(count(sessions.anonymous()));
     }
 
-    /// Something came from `workload` on its control connection.
+    /// Records activity on the control connection of `workload`.
     pub(crate) fn mark_seen(&self, workload: WorkloadId) {
         self.soft().presence.handle_seen(Instant::now(), workload);
     }
 
-    /// `workload` says that it stops.
+    /// Deregisters a workload that is shutting down.
     pub(crate) fn deregister(&self, workload: WorkloadId) {
         self.soft().deregister(Instant::now(), workload);
         self.forwarder.remove_workload(workload);
         self.presence_work.notify_one();
     }
 
-    /// `workload` was issued an SVID for that key.
+    /// Records that `workload` was issued an SVID for `key`.
     pub(crate) fn record_renewal(&self, workload: WorkloadId, key: [u8; 32]) {
         self.soft().presence.handle_renewed(Instant::now(), workload, key);
         self.presence_work.notify_one();
     }
 
-    /// `workload` reports the health of a service.
-    pub(crate) fn set_health(&self, workload: WorkloadId, service: &ServiceName, set_health: Health) {
+    /// Records the health that `workload` reported for a service.
+    pub(crate) fn set_health(
+        &self,
+        workload: WorkloadId,
+        service: &ServiceName,
+        set_health: Health,
+    ) {
         self.soft().presence.handle_health(Instant::now(), workload, service, set_health);
         self.presence_work.notify_one();
     }
 
-    /// The services of other clusters that `workload` uses, and the instances there that it is connected to.
+    /// Records the remote services that `workload` uses and the remote instances it is connected
+    /// to.
     pub(crate) fn set_demand(
         &self,
         workload: WorkloadId,
@@ -102,18 +110,18 @@ impl GatewayState {
         self.notify_demand(changed);
     }
 
-    /// What this gateway's sidecars want of `cluster`.
+    /// The services and instances that this gateway's sidecars need from `cluster`.
     pub(crate) fn demand(&self, cluster: ClusterId) -> (UseServices, WatchPeerInstances) {
         let soft = self.soft();
         (soft.uses.wanted(cluster), soft.instances.wanted(cluster))
     }
 
-    /// Whether a workload of this cluster lives, or may still be about to re-attach.
+    /// Whether a workload of this cluster is alive or may still reattach.
     pub(crate) fn is_alive(&self, workload: WorkloadId) -> bool {
         self.soft().presence.is_alive(workload)
     }
 
-    /// A linked cluster says that an instance of it is gone.
+    /// Handles a linked cluster's report that one of its instances is gone.
     pub(crate) fn handle_peer_instance_gone(&self, cluster: ClusterId, instance: WorkloadId) {
         let watchers = self.soft().instances.handle_gone(cluster, instance);
         if !watchers.is_empty() {
@@ -121,7 +129,8 @@ impl GatewayState {
         }
     }
 
-    /// The services of `cluster` that this gateway's sidecars use. The endpoints of others are forgotten.
+    /// Returns the services of `cluster` that this gateway's sidecars use, and drops the cached
+    /// endpoints of the rest.
     pub(crate) fn refresh_used_services(&self, cluster: ClusterId) -> UseServices {
         let soft = &mut *self.soft();
         let uses = soft.uses.wanted(cluster);
@@ -131,8 +140,8 @@ impl GatewayState {
         uses
     }
 
-    /// Changes what is known of a linked cluster; nothing when it is not linked (any longer). The services that the
-    /// change names are told.
+    /// Updates the state of a linked cluster and notifies sessions of the affected services. `None`
+    /// if it is not linked.
     pub(crate) fn with_peer_mut<T>(
         &self,
         cluster: ClusterId,
@@ -149,32 +158,33 @@ impl GatewayState {
 }
 
 impl SoftState {
-    /// `workload` is gone, and nobody wonders why.
+    /// Removes `workload` without recording it as lost.
     pub(super) fn deregister(&mut self, now: Instant, workload: WorkloadId) {
         self.lost.deregister(workload);
         self.presence.handle_deregister(now, workload);
     }
 }
 
-/// Offers of a linked cluster that were not taken.
+/// Refused offers of a linked cluster.
 #[derive(Debug, Default)]
 pub(crate) struct RefusedOffers {
-    /// The newest, oldest first: at most [`MAX_REFUSED`].
+    /// The most recent [`MAX_REFUSED`], oldest first.
     pub(crate) newest: VecDeque<RefusedOffer>,
-    /// How many were refused.
+    /// Total number refused.
     pub(crate) count: u64,
-    /// How many the limit kept out.
+    /// Number dropped by the import limit.
     pub(crate) over_cap: u64,
 }
 
 impl LinkedCluster {
-    /// Whether what the cluster says of itself may be proposed now, which then counts; else when it may.
+    /// Takes a permit to write the cluster's facts to the registry, or returns when one is
+    /// available.
     pub(crate) fn try_acquire_facts_write(&mut self, now: Instant) -> Result<(), Instant> {
         self.facts_limit.try_take(now)
     }
 
-    /// Notes what was refused; returns the services whose offers changed: all of them when the peer fell silent, or speaks
-    /// again.
+    /// Records refused offers and returns the services whose offers changed: all of them if the
+    /// link became stale or recovered.
     pub(crate) fn apply_import_change(&mut self, change: ImportChange) -> BTreeSet<ServiceName> {
         let refused = &mut self.refused;
         refused.count += change.refused_count;
@@ -184,8 +194,9 @@ impl LinkedCluster {
             if !known {
                 tracing::warn!(
                     target: LOG_TARGET,
-                    cluster = %self.imports.peer().name, service = %offer.name, reason = offer.fault.reason(),
-                    "an offer of a linked cluster was refused: {}", offer.fault
+                    cluster = %self.imports.peer().name, service = %offer.name,
+                    reason = offer.fault.reason(),
+                    "refused an offer from a linked cluster: {}", offer.fault
                 );
                 refused.newest.push_back(offer);
             }
@@ -201,7 +212,7 @@ impl LinkedCluster {
     }
 }
 
-/// A control connection, counted.
+/// Counts a control connection until dropped.
 pub(crate) struct SessionGuard {
     state: GatewayState,
     identity: SpiffeId,
@@ -215,7 +226,7 @@ impl Drop for SessionGuard {
     }
 }
 
-/// A connection without a certificate, counted.
+/// Counts a connection without a certificate until dropped.
 pub(crate) struct AnonymousGuard {
     state: GatewayState,
 }
@@ -228,25 +239,26 @@ impl Drop for AnonymousGuard {
     }
 }
 
-/// A control connection of an attached sidecar, counted.
+/// Counts a control connection of an attached sidecar until dropped.
 pub(crate) struct AttachmentGuard {
     state: GatewayState,
     workload: WorkloadId,
-    /// Of the newest SVID that its sidecar is known to have.
+    /// Trust status of the sidecar's newest known SVID.
     peer_trust: Option<PeerTrust>,
 }
 
 impl AttachmentGuard {
-    /// Its sidecar was issued an SVID of that standing.
+    /// Records a newly issued SVID.
     pub(crate) fn record_renewal(&mut self, peer_trust: PeerTrust) {
         self.peer_trust = Some(peer_trust);
     }
 
-    /// Whether the sidecar has no SVID that would bring it back.
+    /// Whether the sidecar's newest SVID is revoked, so that it cannot reconnect.
     fn is_revoked(&self) -> bool {
         let judge = |peer_trust: &PeerTrust| self.state.node.bundles().check_trust(peer_trust);
-        let revoked =
-            |error| matches!(error, VerifyError::Revoked { .. } | VerifyError::SignerRevoked { .. });
+        let revoked = |error| {
+            matches!(error, VerifyError::Revoked { .. } | VerifyError::SignerRevoked { .. })
+        };
         self.peer_trust.as_ref().and_then(|peer_trust| judge(peer_trust).err()).is_some_and(revoked)
     }
 }

@@ -1,4 +1,4 @@
-//! Whom this gateway's sidecars trust and by whom they are signed: what a rotation of roots waits for.
+//! Tracks which trust bundles and roots this gateway's sidecars use. Root rotation waits on this.
 
 use super::GatewayState;
 use crate::sibling_status::SiblingStatuses;
@@ -17,17 +17,17 @@ pub(crate) fn root_id(fingerprint: &[u8; 32]) -> RootId {
     [a, b, c, d, e, f, g, h]
 }
 
-/// What the sidecars with a control connection to this gateway said last.
+/// The latest trust report of each attached sidecar.
 #[derive(Debug, Default)]
 pub(crate) struct TrustReports(BTreeMap<WorkloadId, Option<TrustReport>>);
 
 impl TrustReports {
-    /// A sidecar is here; it has not said anything yet.
+    /// Adds a sidecar that has not reported yet.
     pub(super) fn open(&mut self, workload: WorkloadId) {
         self.0.entry(workload).or_default();
     }
 
-    /// It is gone.
+    /// Removes a sidecar.
     pub(super) fn close(&mut self, workload: WorkloadId) {
         self.0.remove(&workload);
     }
@@ -38,9 +38,13 @@ impl TrustReports {
         }
     }
 
-    /// The least revision of trust bundles that any of them has; 0 while one has not said. Nothing without any.
+    /// The oldest bundle revision of any sidecar, counting 0 for one that has not reported. `None`
+    /// if there are no sidecars.
     fn min_revision(&self) -> Option<Revision> {
-        self.0.values().map(|report| report.as_ref().map_or(Revision(0), |report| report.bundles)).min()
+        self.0
+            .values()
+            .map(|report| report.as_ref().map_or(Revision(0), |report| report.bundles))
+            .min()
     }
 
     /// The roots that their certificates chain to.
@@ -50,12 +54,12 @@ impl TrustReports {
 }
 
 impl GatewayState {
-    /// A sidecar says whom it trusts.
+    /// Records a sidecar's trust report.
     pub(crate) fn record_trust_report(&self, workload: WorkloadId, report: TrustReport) {
         self.soft().trust_reports.report(workload, report);
     }
 
-    /// How this gateway is doing, for the others.
+    /// This gateway's status, as sent to its siblings.
     pub(crate) fn own_status(&self) -> GatewayStatus {
         let catalog = self.catalog();
         let root = root_id(&self.node.own_root());
@@ -77,19 +81,21 @@ impl GatewayState {
         }
     }
 
-    /// Whether every gateway of this cluster that is alive, with its sidecars, trusts whom the registry said to trust at
-    /// `revision`.
+    /// Whether every live gateway of this cluster and its sidecars have applied the trust bundles
+    /// of `revision`.
     pub(crate) fn is_trust_applied(&self, now: Instant, revision: Revision) -> bool {
-        // one that is cut off from its cluster cannot speak for it
-        let applied_here = self.registry.status().leader.is_some() && self.registry.revision() >= revision;
+        // A gateway that is cut off from its cluster cannot confirm on its behalf.
+        let applied_here =
+            self.registry.status().leader.is_some() && self.registry.revision() >= revision;
         let own = self.node.id();
         let soft = self.soft();
         let others = soft.members.iter().copied().filter(|node| *node != own).collect();
-        let sidecars = soft.trust_reports.min_revision().is_none_or(|min_revision| min_revision >= revision);
+        let sidecars =
+            soft.trust_reports.min_revision().is_none_or(|min_revision| min_revision >= revision);
         applied_here && sidecars && soft.siblings.is_trust_applied(now, revision, &others)
     }
 
-    /// The roots that certificates of this cluster's gateways and sidecars chain to, as far as they are alive.
+    /// The roots that the certificates of this cluster's live gateways and sidecars chain to.
     pub(crate) fn roots_in_use(&self, now: Instant) -> BTreeSet<RootId> {
         let own = root_id(&self.node.own_root());
         let soft = self.soft();

@@ -1,4 +1,4 @@
-//! Views: what the hub answers about services, bundles and keys.
+//! Builds views of services, trust bundles and keys from the gateway state.
 
 use super::endpoint_subset::{EndpointAttributes, subset};
 use super::{GatewayState, LinkedCluster, SoftState, offered_ports};
@@ -6,13 +6,14 @@ use crate::workload_id;
 use causeway_catalog::{Catalog, ExportRecord, ExportTo, LinkRecord, MergeRule};
 use causeway_federation::{MergedOffers, PeerOffer, SkippedExport, merge_offers};
 use causeway_model::{
-    ClusterFacts, ClusterId, ClusterName, GatewayFacts, GatewayRole, Health, Locality, NodeId, Revision,
-    ServiceHandle, ServiceName, SpiffeId, TrustDomain, WorkloadId,
+    ClusterFacts, ClusterId, ClusterName, GatewayFacts, GatewayRole, Health, Locality, NodeId,
+    Revision, ServiceHandle, ServiceName, SpiffeId, TrustDomain, WorkloadId,
 };
 use causeway_presence::WorkloadRow;
 use causeway_wire::link::MAX_LINK_ENDPOINTS;
 use causeway_wire::view::{
-    BundleView, CidSecret, EndpointView, ExportSummary, MAX_ENDPOINTS, MAX_LOCALITIES, Offer, ProbeSecret,
+    BundleView, CidSecret, EndpointView, ExportSummary, MAX_ENDPOINTS, MAX_LOCALITIES, Offer,
+    ProbeSecret,
 };
 use causeway_wire::{Cid, CidKeys};
 use std::collections::{BTreeMap, BTreeSet};
@@ -20,59 +21,61 @@ use std::net::IpAddr;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-/// How long the sidecars of a gateway that was started again may take to come back. The rows of a dead gateway stay as long.
+/// How long sidecars may take to reconnect after a gateway restart. The rows of a dead gateway are
+/// kept equally long.
 const SIDECAR_RECONNECT_GRACE: Duration = Duration::from_secs(5);
 
-/// Whom an answer is for: what is near depends on it, and which endpoints it is told if there are many.
+/// Who a view is for. Determines locality and the endpoint subset.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct ViewRequester<'a> {
-    /// Where it is.
+    /// The requester's locality.
     pub(crate) locality: &'a Locality,
-    /// The sidecar; 0 for an operator.
+    /// The sidecar's workload id, or 0 for an operator.
     pub(crate) workload: WorkloadId,
 }
 
 impl GatewayState {
-    /// The cluster's facts: those of the registry, or those this gateway joined with until its replica has them.
+    /// This cluster's facts, as stored in `node.json`.
     pub(crate) fn cluster(&self) -> ClusterFacts {
         self.node.cluster().clone()
     }
 
-    /// What gateway `node` of this cluster does; while the registry's replica is empty, as those said that this gateway
-    /// joined through.
+    /// The role of gateway `node` of this cluster. Uses the seed gateways while the replica is
+    /// empty.
     pub(crate) fn role_of(&self, node: NodeId) -> Option<GatewayRole> {
         self.gateways().iter().find(|gateway| gateway.node == node).map(|gateway| gateway.role)
     }
 
-    /// The keys of the cluster's WORKLOAD ids.
+    /// The keys for WORKLOAD connection IDs.
     pub(crate) fn cid_keys(&self, catalog: &Catalog) -> CidKeys {
-        let keys =
-            catalog.cluster().map(|cluster| cluster.cid_keys.iter().map(|(&epoch, key)| (epoch, key.0)));
+        let keys = catalog
+            .cluster()
+            .map(|cluster| cluster.cid_keys.iter().map(|(&epoch, key)| (epoch, key.0)));
         CidKeys::new(self.node.cluster().id, keys.into_iter().flatten())
     }
 
-    /// The keys of the cluster's WORKLOAD ids, to be handed to a sidecar.
+    /// The keys for WORKLOAD connection IDs, in the form sent to sidecars.
     pub(crate) fn cid_secrets(&self) -> Vec<CidSecret> {
         let catalog = self.catalog();
         let keys = catalog.cluster().into_iter().flat_map(|cluster| &cluster.cid_keys);
         keys.map(|(&epoch, key)| CidSecret { epoch, key: key.0 }).collect()
     }
 
-    /// The newest key of the probes of `workload`.
+    /// The newest probe key for `workload`.
     pub(crate) fn probe_secret(&self, workload: WorkloadId) -> Option<ProbeSecret> {
         let catalog = self.catalog();
         let (epoch, key) = catalog.cluster()?.newest_probe_key()?;
         Some(ProbeSecret { epoch, key: causeway_wire::probe::workload_key(&key.0, workload) })
     }
 
-    /// An id for a new instance of `identity`; nothing before the registry is here.
+    /// Mints a workload id for `identity`. `None` while the replica is empty.
     pub(crate) fn mint_workload(&self, identity: &SpiffeId) -> Option<WorkloadId> {
         let catalog = self.catalog();
         let (_, key) = catalog.cluster()?.newest_probe_key()?;
         Some(workload_id::mint(&key.0, identity, rand::random()))
     }
 
-    /// Whether `workload` was given to an instance of `identity`.
+    /// Whether `workload` was issued to `identity`.
     pub(crate) fn owns_workload_id(&self, identity: &SpiffeId, workload: WorkloadId) -> bool {
         let catalog = self.catalog();
         let keys = catalog.cluster().into_iter().flat_map(|cluster| cluster.probe_keys.values());
@@ -82,18 +85,28 @@ impl GatewayState {
     /// The cluster's gateways.
     pub(crate) fn gateways(&self) -> Vec<GatewayFacts> {
         let catalog = self.catalog();
-        if catalog.gateways().len() > 0 { catalog.gateways().cloned().collect() } else { self.node.seeds() }
+        if catalog.gateways().len() > 0 {
+            catalog.gateways().cloned().collect()
+        } else {
+            self.node.seeds()
+        }
     }
 
-    /// The trust domains of this cluster and of every linked one, each with the revision at which its bundle last changed.
+    /// The trust domains of this and all linked clusters, with the revision of each bundle's last
+    /// change.
     pub(crate) fn trusted_domains(&self, catalog: &Catalog) -> BTreeMap<TrustDomain, Revision> {
-        let linked = catalog.links().map(|link| (link.peer.trust_domain.clone(), link.trust_changed));
+        let linked =
+            catalog.links().map(|link| (link.peer.trust_domain.clone(), link.trust_changed));
         let own = (self.node.cluster().trust_domain.clone(), catalog.own_trust_revision());
         linked.chain([own]).collect()
     }
 
-    /// The trust bundle of one of them.
-    pub(crate) fn bundle(&self, catalog: &Catalog, trust_domain: &TrustDomain) -> Option<BundleView> {
+    /// The trust bundle of this or a linked cluster.
+    pub(crate) fn bundle(
+        &self,
+        catalog: &Catalog,
+        trust_domain: &TrustDomain,
+    ) -> Option<BundleView> {
         if *trust_domain == self.node.cluster().trust_domain {
             return Some(self.own_bundle(catalog));
         }
@@ -107,18 +120,19 @@ impl GatewayState {
     /// The trust bundle of this cluster.
     pub(crate) fn own_bundle(&self, catalog: &Catalog) -> BundleView {
         let trust_domain = self.node.cluster().trust_domain.clone();
-        let roots =
-            catalog.cluster().map_or_else(|| self.node.roots().to_vec(), |cluster| cluster.ca.roots.clone());
+        let roots = catalog
+            .cluster()
+            .map_or_else(|| self.node.roots().to_vec(), |cluster| cluster.ca.roots.clone());
         let revoked = catalog.revoked().map(|revoked| revoked.revocation.clone()).collect();
         BundleView { trust_domain, roots, revoked }
     }
 
-    /// An operator at this gateway.
+    /// The requester for an operator at this gateway.
     pub(crate) fn operator_requester(&self) -> ViewRequester<'_> {
         ViewRequester { locality: self.node.locality(), workload: WorkloadId(0) }
     }
 
-    /// A service as every cluster offers it, for `asker`.
+    /// The merged offers of a service from all clusters, as seen by `requester`.
     pub(crate) fn service(&self, name: &ServiceName, requester: ViewRequester<'_>) -> MergedOffers {
         let catalog = self.catalog();
         let keys = self.cid_keys(&catalog);
@@ -132,13 +146,14 @@ impl GatewayState {
         let soft = self.soft();
         let matching = local_endpoints(&soft, name, |_| 0).into_iter().map(|(_, served)| served);
         let matching = matching.filter(|(_, row)| row.overlay.iter().any(|addr| addr.ip() == ip));
-        // one that has gone without a word may have had it before
-        let newest = matching.max_by_key(|(health, row)| (*health != Health::Draining, row.attached))?;
+        // A workload that disappeared without deregistering may have had the same address.
+        let newest =
+            matching.max_by_key(|(health, row)| (*health != Health::Draining, row.attached))?;
         endpoint_views(&keys, vec![newest]).pop()
     }
 
-    /// Services as every cluster offers them, in the order of `names`, with what `read` makes of each: the soft state is held
-    /// meanwhile, so they must be few.
+    /// Maps the merged view of each of `names` through `read`. Holds the soft state lock, so keep
+    /// the list short.
     pub(crate) fn services<T>(
         &self,
         names: &[ServiceName],
@@ -148,7 +163,8 @@ impl GatewayState {
         let catalog = self.catalog();
         let keys = self.cid_keys(&catalog);
         let soft = self.soft();
-        let read = |name| read(&catalog, &soft, self.merged(&catalog, &soft, &keys, name, requester));
+        let read =
+            |name| read(&catalog, &soft, self.merged(&catalog, &soft, &keys, name, requester));
         names.iter().map(read).collect()
     }
 
@@ -176,7 +192,8 @@ impl GatewayState {
     ) -> Option<Offer> {
         let service = catalog.service(name)?;
         let (healthy, total) = soft.presence.counts(name);
-        let candidates = local_endpoints(soft, name, |locality| requester.locality.distance(locality));
+        let candidates =
+            local_endpoints(soft, name, |locality| requester.locality.distance(locality));
         let selected = subset(candidates, requester.workload.0, MAX_ENDPOINTS);
         Some(Offer {
             cluster: self.node.cluster().clone(),
@@ -190,10 +207,10 @@ impl GatewayState {
         })
     }
 
-    /// Brings what the link with `cluster` is told up to date; returns what cannot be exported as it is.
+    /// Refreshes all exports to `cluster`. Returns those that cannot be exported.
     pub(crate) fn refresh_exports(&self, cluster: &ClusterFacts) -> Vec<SkippedExport> {
         let mut soft = self.soft();
-        // read under the lock: of two sessions that come here, the later one has the newer catalog
+        // Read under the lock, so that the later of two sessions has the newer catalog.
         let catalog = self.catalog();
         let exports = exports(&catalog, &soft, &cluster.name);
         soft.peers
@@ -202,7 +219,7 @@ impl GatewayState {
             .unwrap_or_default()
     }
 
-    /// The same for some services only.
+    /// Like [`Self::refresh_exports`], but only for `services`.
     pub(crate) fn refresh_exports_of(
         &self,
         cluster: &ClusterFacts,
@@ -212,39 +229,51 @@ impl GatewayState {
         let catalog = self.catalog();
         let shared = catalog.link(&cluster.name).is_some_and(|link| !link.paused);
         let exported = |name: &ServiceName| {
-            let export =
-                catalog.export_of(name).filter(|export| shared && allows(&export.to, &cluster.name))?;
+            let export = catalog
+                .export_of(name)
+                .filter(|export| shared && allows(&export.to, &cluster.name))?;
             summary_of(&catalog, soft, export)
         };
         let exports: Vec<_> = services.iter().map(|name| (name.clone(), exported(name))).collect();
-        soft.peers.get_mut(&cluster.id).map(|peer| peer.exporter.update(exports).skipped).unwrap_or_default()
+        soft.peers
+            .get_mut(&cluster.id)
+            .map(|peer| peer.exporter.update(exports).skipped)
+            .unwrap_or_default()
     }
 
-    /// Whether the sidecars of this gateway may not all be back since it was started: what `cluster` knows of their services from
-    /// before is better than what is known here.
+    /// Whether sidecars may still be reconnecting after a restart. Until then, what `cluster`
+    /// already has is more accurate than the local state.
     pub(crate) fn is_awaiting_sidecars(&self, cluster: ClusterId) -> bool {
         self.uptime() < SIDECAR_RECONNECT_GRACE
             && self.with_peer(cluster, |peer| peer.linked_at_startup).unwrap_or(false)
     }
 
-    /// Endpoints of an exported service for clients in `cluster`; nothing when it is not exported to it.
-    pub(crate) fn endpoints_for(&self, cluster: &ClusterName, handle: ServiceHandle) -> Vec<EndpointView> {
+    /// Endpoints of an exported service for clients in `cluster`. Empty if it is not exported
+    /// there.
+    pub(crate) fn endpoints_for(
+        &self,
+        cluster: &ClusterName,
+        handle: ServiceHandle,
+    ) -> Vec<EndpointView> {
         let catalog = self.catalog();
-        let Some(export) = catalog.service_by_handle(handle).filter(|export| allows(&export.to, cluster))
+        let Some(export) =
+            catalog.service_by_handle(handle).filter(|export| allows(&export.to, cluster))
         else {
             return Vec::new();
         };
         let keys = self.cid_keys(&catalog);
-        // which endpoints a peer gets is the same for all its gateways, and differs between peers
-        let seed =
-            cluster.as_str().bytes().fold(0, |hash, byte| causeway_wire::cid::mix(hash ^ u64::from(byte)));
-        // its sidecars may be anywhere in it
+        // All gateways of a peer get the same subset, and different peers get different ones.
+        let seed = cluster
+            .as_str()
+            .bytes()
+            .fold(0, |hash, byte| causeway_wire::cid::mix(hash ^ u64::from(byte)));
+        // The peer's sidecars may be in any zone, so distance is ignored.
         let soft = self.soft();
         let candidates = local_endpoints(&soft, &export.service, |_| 0);
         endpoint_views(&keys, subset(candidates, seed, MAX_LINK_ENDPOINTS))
     }
 
-    /// What is known of a linked cluster, in short: for how long it has been silent, and how many services it offers.
+    /// Reads the state of a linked cluster. `None` if it is not linked.
     pub(crate) fn with_peer<T>(
         &self,
         cluster: ClusterId,
@@ -253,13 +282,13 @@ impl GatewayState {
         self.soft().peers.get(&cluster).map(read)
     }
 
-    /// From how many linked clusters a snapshot of their exports is on its way.
+    /// Number of linked clusters with an export snapshot in flight.
     pub(crate) fn snapshots_in_flight(&self, now: Instant) -> usize {
         self.soft().peers.values().filter(|peer| peer.imports.is_fetching(now)).count()
     }
 }
 
-/// The exports to `cluster`, by handle: what its link is told.
+/// The exports to `cluster`, by handle.
 fn exports(
     catalog: &Catalog,
     soft: &SoftState,
@@ -272,10 +301,10 @@ fn exports(
     exports.filter_map(|export| Some((export.handle, summary_of(catalog, soft, export)?))).collect()
 }
 
-/// What linked clusters are told of an exported service.
+/// The summary of an exported service for linked clusters.
 fn summary_of(catalog: &Catalog, soft: &SoftState, export: &ExportRecord) -> Option<ExportSummary> {
     let service = catalog.service(&export.service)?;
-    // a service without ports has never been served: there is nothing to call yet
+    // A service without ports has never been served, so there is nothing to connect to.
     (!service.ports.is_empty()).then(|| summary(soft, service, export.handle))
 }
 
@@ -309,7 +338,9 @@ fn peer_offer(
         healthy: summary.healthy,
         total: summary.total,
         stale_for: stale.map(|age| u32::try_from(age.as_secs()).unwrap_or(u32::MAX)),
-        endpoints: selected.map(|held| select_endpoints(&held.endpoints, requester)).unwrap_or_default(),
+        endpoints: selected
+            .map(|held| select_endpoints(&held.endpoints, requester))
+            .unwrap_or_default(),
     };
     let may_merge = match &link.merge_namespaces {
         MergeRule::All => true,
@@ -319,7 +350,7 @@ fn peer_offer(
     Some(PeerOffer { offer, may_merge, linked_at: link.established })
 }
 
-/// The endpoints of a linked cluster that `asker` is told of.
+/// The subset of a linked cluster's endpoints for `requester`.
 fn select_endpoints(endpoints: &[EndpointView], requester: ViewRequester<'_>) -> Vec<EndpointView> {
     let traits = |endpoint: &EndpointView| EndpointAttributes {
         instance: endpoint.instance,
@@ -341,14 +372,17 @@ fn local_endpoints<'a>(
 ) -> Vec<(EndpointAttributes, LocalEndpoint<'a>)> {
     let served = |row: &'a Arc<WorkloadRow>| {
         let health = row.service(name)?.health;
-        let attributes =
-            EndpointAttributes { instance: row.workload, health, distance: distance(&row.locality) };
+        let attributes = EndpointAttributes {
+            instance: row.workload,
+            health,
+            distance: distance(&row.locality),
+        };
         Some((attributes, (health, row)))
     };
     soft.presence.endpoints(name).filter_map(served).collect()
 }
 
-/// Endpoints of this cluster as others are told of them.
+/// Converts local endpoints to their wire form.
 fn endpoint_views(keys: &CidKeys, endpoints: Vec<LocalEndpoint<'_>>) -> Vec<EndpointView> {
     let Some(key) = keys.newest() else { return Vec::new() };
     let view = |(health, row): LocalEndpoint<'_>| EndpointView {

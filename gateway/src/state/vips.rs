@@ -1,7 +1,8 @@
-//! Virtual addresses: whether a name may have one, and those that the registry has to allocate.
+//! Virtual address lookup and allocation.
 //!
-//! What the replica knows is answered from it. The rest waits here, one entry a name however many sidecars ask for it, and one task
-//! proposes all that waits in one command: the first seconds of a large cluster are a few commands and not one a name.
+//! Known names are served from the local replica. Other requests are queued with one entry per
+//! name, and one task proposes them in batches. Starting a large cluster therefore takes a few
+//! commands rather than one per name.
 
 use super::GatewayState;
 use causeway_catalog::{AllocateVips, Catalog, CommandOutcome, MAX_VIP_BATCH, Refusal};
@@ -14,20 +15,20 @@ use tokio::sync::{Notify, mpsc};
 
 const LOG_TARGET: &str = "causeway_gateway::hub::vips";
 
-/// The most questions of all sidecars that wait.
+/// Maximum number of pending requests from all sidecars.
 const MAX_WAITING: usize = 8_192;
-/// How long the registry may take. A sidecar gives up after 2 s, and says why it failed only if it hears it before.
+/// Shorter than the sidecar's 2 s timeout, so that it can report the cause of a failure.
 const ALLOCATE_TIMEOUT: Duration = Duration::from_millis(1_500);
-/// How long the next questions wait for this replica to see what was allocated just now; otherwise they are proposed once more, which
-/// changes nothing.
+/// How long to wait for this replica to apply an allocation before the next batch. After that,
+/// names may be proposed again, which is harmless.
 const APPLY_TIMEOUT: Duration = Duration::from_millis(200);
 
-/// Why there is no answer.
+/// Why a virtual address request failed.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct VipRequestError {
-    /// The stable word.
+    /// Stable reason code.
     pub(crate) reason: &'static str,
-    /// For the operator.
+    /// Message for the operator.
     pub(crate) message: String,
 }
 
@@ -49,24 +50,24 @@ impl From<&ProposeError> for VipRequestError {
     }
 }
 
-/// The answer to a question that had to wait.
+/// The result of a queued request.
 #[derive(Debug)]
 pub(crate) struct VipOutcome {
-    /// The number that the question had.
+    /// The request id.
     pub(crate) request: u32,
-    /// What was asked for.
+    /// The requested name.
     pub(crate) name: VipName,
     pub(crate) vip: Result<Vip, VipRequestError>,
 }
 
-/// Who waits. The channel must have room for as many answers as it has questions waiting.
+/// A waiting request. The channel must have capacity for all of its pending requests.
 #[derive(Debug)]
 pub(crate) struct VipWaiter {
     pub(crate) request: u32,
     pub(crate) reply: mpsc::Sender<VipOutcome>,
 }
 
-/// The questions that wait for the registry.
+/// Requests waiting for the registry.
 #[derive(Debug, Default)]
 pub(crate) struct VipQueue {
     waiting: Mutex<QueuedVipRequests>,
@@ -90,7 +91,8 @@ impl VipQueue {
         let mut waiting = self.lock();
         if waiting.count >= MAX_WAITING {
             let message = format!(
-                "{MAX_WAITING} questions for virtual addresses wait for the registry: ask again later"
+                "{MAX_WAITING} virtual address requests are waiting for the registry: try again \
+                 later"
             );
             return Err(VipRequestError::new("overloaded", message));
         }
@@ -101,7 +103,7 @@ impl VipQueue {
         Ok(())
     }
 
-    /// All that wait and whose session still stands.
+    /// Takes all pending requests whose session is still open.
     fn take(&self) -> VipWaitersByName {
         let mut requests = std::mem::take(&mut *self.lock()).by_name;
         requests.retain(|_, waiters| {
@@ -112,16 +114,16 @@ impl VipQueue {
     }
 }
 
-/// Tells all of them.
+/// Sends the result to every waiter.
 fn reply(name: &VipName, waiters: Vec<VipWaiter>, vip: &Result<Vip, VipRequestError>) {
     for VipWaiter { request, reply } in waiters {
-        // the session may have ended meanwhile
+        // The session may have ended.
         let _ = reply.try_send(VipOutcome { request, name: name.clone(), vip: vip.clone() });
     }
 }
 
 impl GatewayState {
-    /// The virtual address of `name`; `None` if it may have one and is to be asked for with
+    /// The virtual address of `name`, or `None` if one must first be allocated with
     /// [`GatewayState::allocate_vip`].
     pub(crate) fn vip(&self, name: &VipName) -> Result<Option<Vip>, VipRequestError> {
         let catalog = self.ready_catalog()?;
@@ -135,13 +137,18 @@ impl GatewayState {
     /// The name that has this virtual address.
     pub(crate) fn vip_name(&self, vip: Vip) -> Result<VipName, VipRequestError> {
         self.ready_catalog()?.vip_name(vip).ok_or_else(|| {
-            let message = format!("no name has the virtual address {vip}: look up the service's name anew");
+            let message =
+                format!("no name has the virtual address {vip}: resolve the service name again");
             VipRequestError::new("vip-unknown", message)
         })
     }
 
-    /// Lets the registry give `name` a virtual address; the answer goes to `waiter`.
-    pub(crate) fn allocate_vip(&self, name: VipName, waiter: VipWaiter) -> Result<(), VipRequestError> {
+    /// Queues an allocation for `name`. The result goes to `waiter`.
+    pub(crate) fn allocate_vip(
+        &self,
+        name: VipName,
+        waiter: VipWaiter,
+    ) -> Result<(), VipRequestError> {
         self.vips.add(name, waiter)
     }
 
@@ -151,23 +158,25 @@ impl GatewayState {
             return Ok(catalog);
         }
         let node = self.node.id();
-        let message = format!("gateway {node} has not got its cluster's registry yet: try again in a moment");
+        let message =
+            format!("gateway {node} has not received the registry yet: try again in a moment");
         Err(VipRequestError::new("not-ready", message))
     }
 
-    /// Whether the cluster that `name` is pinned to has the service, or any if it is not: this one, or one that is linked.
+    /// Whether this or a linked cluster offers the service. A pinned name only matches its cluster.
     fn is_offered(&self, catalog: &Catalog, name: &VipName) -> bool {
         let meant = |cluster| name.cluster.as_ref().is_none_or(|pinned| pinned == cluster);
         if meant(&self.node.cluster().name) && catalog.service(&name.service).is_some() {
             return true;
         }
         let soft = self.soft();
-        catalog.links().filter(|link| !link.paused && !link.peer_paused && meant(&link.peer.name)).any(
-            |link| {
+        catalog
+            .links()
+            .filter(|link| !link.paused && !link.peer_paused && meant(&link.peer.name))
+            .any(|link| {
                 let peer = soft.peers.get(&link.peer.id);
                 peer.is_some_and(|peer| peer.imports.by_name(&name.service).is_some())
-            },
-        )
+            })
     }
 }
 
@@ -175,18 +184,18 @@ fn not_offered(name: &VipName) -> VipRequestError {
     let service = &name.service;
     let message = match &name.cluster {
         Some(cluster) => format!(
-            "cluster {cluster} does not offer service {service} here: link with it and let it export the service, or ask for \
-             {service} without a cluster"
+            "cluster {cluster} does not offer service {service} to this cluster: link to it and \
+             export the service there, or use {service} without a cluster"
         ),
         None => format!(
-            "service {service} is unknown: neither this cluster nor a linked one has it; start a sidecar that serves it, or export \
-             it from the cluster that does"
+            "service {service} is unknown: neither this cluster nor a linked one has it; start a \
+             sidecar that serves it, or export it from the cluster that does"
         ),
     };
     VipRequestError::new("service-unknown", message)
 }
 
-/// Lets the registry allocate what is asked for.
+/// Proposes queued allocations until shutdown.
 pub(super) async fn run_allocator(state: GatewayState) {
     let stop = state.tasks.token();
     loop {
@@ -212,7 +221,7 @@ pub(super) async fn run_allocator(state: GatewayState) {
     }
 }
 
-/// Proposes all of `questions` and answers them; the revision of the last change.
+/// Proposes all `requests` and replies to them. Returns the revision of the last change.
 async fn propose(state: &GatewayState, mut requests: VipWaitersByName) -> Option<Revision> {
     let by = format!("gateway {}", state.node.id());
     let mut last_revision = None;
@@ -226,13 +235,13 @@ async fn propose(state: &GatewayState, mut requests: VipWaitersByName) -> Option
                     reply(name, waiters, &vip.map_err(|refusal| VipRequestError::from(&refusal)));
                 }
             }
-            // what keeps one command from the registry keeps the others from it, too
+            // The remaining batches would fail for the same reason.
             Err(failed) => {
                 tracing::warn!(
                     target: LOG_TARGET,
                     names = requests.len(),
                     reason = failed.reason,
-                    "virtual addresses are not allocated: {}",
+                    "virtual address allocation failed: {}",
                     failed.message
                 );
                 let failed = Err(failed);
@@ -244,7 +253,7 @@ async fn propose(state: &GatewayState, mut requests: VipWaitersByName) -> Option
     last_revision
 }
 
-/// One result for each of `names`.
+/// The revision, and one result per requested name.
 type VipAllocation = (Revision, Vec<Result<Vip, Refusal>>);
 
 async fn allocate_now(
@@ -253,25 +262,32 @@ async fn allocate_now(
     names: Vec<VipName>,
 ) -> Result<VipAllocation, VipRequestError> {
     let count = names.len();
-    let proposed = match tokio::time::timeout(ALLOCATE_TIMEOUT, state.propose(by, AllocateVips { names }))
-        .await
+    let proposed = match tokio::time::timeout(
+        ALLOCATE_TIMEOUT,
+        state.propose(by, AllocateVips { names }),
+    )
+    .await
     {
         Ok(proposed) => proposed.map_err(|error| VipRequestError::from(&error))?,
         Err(_) if state.registry.status().leader.is_none() => {
-            let message = "the registry has no leader: names get no new virtual addresses until a majority of its gateways is back; \
-                           those that have one keep it";
+            let message = "the registry has no leader: new virtual addresses cannot be allocated \
+                until a majority of its gateways is back; existing ones keep working";
             return Err(VipRequestError::new("no-quorum", message));
         }
         Err(_) => {
             let message = format!(
-                "the registry did not allocate a virtual address within {ALLOCATE_TIMEOUT:?}: ask again"
+                "the registry did not allocate a virtual address within {ALLOCATE_TIMEOUT:?}: try \
+                 again"
             );
             return Err(VipRequestError::new("timeout", message));
         }
     };
     match proposed.outcome {
         CommandOutcome::Vips { vips } if vips.len() == count => Ok((proposed.revision, vips)),
-        _ => Err(VipRequestError::new("internal", "the registry answered something else: ask again")),
+        _ => Err(VipRequestError::new(
+            "internal",
+            "unexpected response from the registry: try again",
+        )),
     }
 }
 

@@ -1,4 +1,5 @@
-//! The admin API of the gateway beside this controller, by the context that the gateway writes.
+//! Client for the admin API of the gateway in this pod. It uses the context file that the gateway
+//! writes.
 
 use bytes::Bytes;
 use causeway_gateway::admin::api::ApiProblem;
@@ -16,43 +17,43 @@ use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
-/// How long an answer may take: changes of the registry may wait for a new leader.
+/// Request timeout. A registry change may have to wait for a leader election.
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(15);
 
-/// Why the gateway did not do what it was asked.
+/// Why an admin API request failed.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum GatewayAdminError {
-    /// There is no context yet, or it is not one.
+    /// The context file is missing or malformed.
     #[error("the gateway of this pod has not started yet: {0}")]
     Context(String),
-    /// The context cannot be used.
-    #[error("the context in {path} cannot be used: {cause}")]
+    /// The context has an invalid URL, certificate or credential.
+    #[error("invalid context in {path}: {cause}")]
     InvalidContext {
-        /// The file.
+        /// The context file.
         path: PathBuf,
         /// What is wrong with it.
         cause: String,
     },
-    /// Nobody answers.
-    #[error("the gateway of this pod does not answer: {0}")]
+    /// The request failed or timed out.
+    #[error("the gateway of this pod does not respond: {0}")]
     Unreachable(String),
-    /// It says no.
+    /// The gateway refused the request.
     #[error("{message} ({reason})")]
     Refused {
-        /// The stable word.
+        /// The machine-readable reason.
         reason: String,
-        /// Why, for people.
+        /// The human-readable message.
         message: String,
-        /// The body of the answer.
+        /// The response body.
         body: Bytes,
     },
-    /// It says something else than expected.
-    #[error("the answer of the gateway cannot be read: {0}")]
+    /// The response is not the expected JSON.
+    #[error("cannot parse the gateway's response: {0}")]
     InvalidResponse(#[from] serde_json::Error),
 }
 
 impl GatewayAdminError {
-    /// The stable word of a refusal.
+    /// The machine-readable reason.
     pub(crate) fn reason(&self) -> &str {
         match self {
             Self::Refused { reason, .. } => reason,
@@ -61,7 +62,7 @@ impl GatewayAdminError {
     }
 }
 
-/// The admin API. Clones share their connections.
+/// Admin API client. Clones share their connections.
 #[derive(Clone)]
 pub(crate) struct GatewayAdminApi {
     context: PathBuf,
@@ -69,16 +70,19 @@ pub(crate) struct GatewayAdminApi {
 }
 
 impl GatewayAdminApi {
-    /// By the context file at `context`, which may not be there yet.
+    /// Creates a client for the context file at `context`, which need not exist yet.
     pub(crate) fn new(context: PathBuf) -> Self {
         Self { context, client: Arc::default() }
     }
 
-    pub(crate) async fn get<T: DeserializeOwned>(&self, path: &str) -> Result<T, GatewayAdminError> {
+    pub(crate) async fn get<T: DeserializeOwned>(
+        &self,
+        path: &str,
+    ) -> Result<T, GatewayAdminError> {
         Ok(serde_json::from_slice(&self.send(Method::GET, path, Vec::new()).await?)?)
     }
 
-    /// The answer to a request with `body`.
+    /// Sends `body` as JSON and parses the response.
     pub(crate) async fn call<T: DeserializeOwned>(
         &self,
         method: Method,
@@ -88,7 +92,7 @@ impl GatewayAdminApi {
         Ok(serde_json::from_slice(&self.send(method, path, serde_json::to_vec(body)?).await?)?)
     }
 
-    /// The body of the answer to a request.
+    /// Sends a request and returns the response body.
     pub(crate) async fn send(
         &self,
         method: Method,
@@ -96,7 +100,7 @@ impl GatewayAdminApi {
         body: Vec<u8>,
     ) -> Result<Bytes, GatewayAdminError> {
         let (status, answer) = match self.exchange(&method, path, &body).await? {
-            // the gateway has replaced the credential and written another context since
+            // The gateway may have replaced the credential and rewritten the context.
             (StatusCode::UNAUTHORIZED, _) => {
                 self.reset_client();
                 self.exchange(&method, path, &body).await?
@@ -108,9 +112,13 @@ impl GatewayAdminApi {
         }
         let problem: ApiProblem = serde_json::from_slice(&answer).unwrap_or_else(|_| ApiProblem {
             reason: "http-error".to_owned(),
-            message: format!("{method} {path} was answered with status {status}"),
+            message: format!("{method} {path} returned status {status}"),
         });
-        Err(GatewayAdminError::Refused { reason: problem.reason, message: problem.message, body: answer })
+        Err(GatewayAdminError::Refused {
+            reason: problem.reason,
+            message: problem.message,
+            body: answer,
+        })
     }
 
     async fn exchange(
@@ -127,13 +135,17 @@ impl GatewayAdminApi {
             .body(Body::from(body.to_vec()))
             .map_err(|error| GatewayAdminError::Unreachable(error.to_string()))?;
         let exchanged = async {
-            let response = self.client()?.send(request).await.map_err(|error| self.unreachable(&error))?;
+            let response =
+                self.client()?.send(request).await.map_err(|error| self.unreachable(&error))?;
             let status = response.status();
-            let body = response.into_body().collect().await.map_err(|error| self.unreachable(&error))?;
+            let body =
+                response.into_body().collect().await.map_err(|error| self.unreachable(&error))?;
             Ok((status, body.to_bytes()))
         };
         let timed_out = |_| {
-            GatewayAdminError::Unreachable(format!("no answer to {method} {path} within {REQUEST_TIMEOUT:?}"))
+            GatewayAdminError::Unreachable(format!(
+                "no response to {method} {path} within {REQUEST_TIMEOUT:?}"
+            ))
         };
         tokio::time::timeout(REQUEST_TIMEOUT, exchanged).await.map_err(timed_out)?
     }
@@ -148,7 +160,7 @@ impl GatewayAdminApi {
         Ok(new)
     }
 
-    /// A gateway that has started again may have another context.
+    /// Also drops the client, because a restarted gateway may have a new context.
     fn unreachable(&self, error: &dyn std::error::Error) -> GatewayAdminError {
         self.reset_client();
         let mut text = error.to_string();
@@ -165,11 +177,16 @@ impl GatewayAdminApi {
     }
 }
 
-/// A client for the gateway of a context. Nothing is sent yet.
+/// Builds a client from a context file. It connects lazily.
 fn connect(path: &Path) -> Result<Client, GatewayAdminError> {
-    let context = ContextFile::read(path).map_err(|error| GatewayAdminError::Context(error.to_string()))?;
-    let unusable = |cause: String| GatewayAdminError::InvalidContext { path: path.to_owned(), cause };
-    let uri = context.admin.parse().map_err(|error: http::uri::InvalidUri| unusable(error.to_string()))?;
+    let context =
+        ContextFile::read(path).map_err(|error| GatewayAdminError::Context(error.to_string()))?;
+    let unusable =
+        |cause: String| GatewayAdminError::InvalidContext { path: path.to_owned(), cause };
+    let uri = context
+        .admin
+        .parse()
+        .map_err(|error: http::uri::InvalidUri| unusable(error.to_string()))?;
     let roots: Result<Vec<Vec<u8>>, _> = CertificateDer::pem_slice_iter(context.ca.as_bytes())
         .map(|root| root.map(|root| root.to_vec()))
         .collect();

@@ -1,5 +1,5 @@
-//! The ports of a pod that the API server calls, because an admission webhook is behind them: it has no sidecar, so they stay open where a pod
-//! refuses plain traffic.
+//! Finds the ports of a pod that serve an admission webhook. The API server has no sidecar, so
+//! these stay open when the pod refuses plain traffic.
 
 use anyhow::Result;
 use causeway_inject::ServiceManifest as SelectingService;
@@ -12,13 +12,19 @@ use kube::{Api, Client};
 use serde_json::Value;
 use std::collections::BTreeSet;
 
-/// Those of `pod`, which is about to be created in `namespace`.
-pub(crate) async fn webhook_ports(client: &Client, pod: &Value, namespace: &str) -> Result<Vec<u16>> {
+/// Returns the webhook ports of `pod`, which is about to be created in `namespace`.
+pub(crate) async fn webhook_ports(
+    client: &Client,
+    pod: &Value,
+    namespace: &str,
+) -> Result<Vec<u16>> {
     let all = ListParams::default();
     let mutating = Api::<MutatingWebhookConfiguration>::all(client.clone()).list(&all).await?;
     let validating = Api::<ValidatingWebhookConfiguration>::all(client.clone()).list(&all).await?;
-    let mutating = mutating.items.into_iter().flat_map(|configuration| configuration.webhooks).flatten();
-    let validating = validating.items.into_iter().flat_map(|configuration| configuration.webhooks).flatten();
+    let mutating =
+        mutating.items.into_iter().flat_map(|configuration| configuration.webhooks).flatten();
+    let validating =
+        validating.items.into_iter().flat_map(|configuration| configuration.webhooks).flatten();
     let references = mutating
         .map(|webhook| webhook.client_config)
         .chain(validating.map(|webhook| webhook.client_config))
@@ -28,7 +34,7 @@ pub(crate) async fn webhook_ports(client: &Client, pod: &Value, namespace: &str)
     for name in service_names(references, namespace) {
         let Some(service) = services.get_opt(&name).await? else { continue };
         let mut manifest = serde_json::to_value(service)?;
-        // an answer of the API server may leave these out
+        // The API server may omit these fields.
         manifest["kind"] = "Service".into();
         manifest["apiVersion"] = "v1".into();
         let service = SelectingService::read(&manifest, namespace);
@@ -37,6 +43,12 @@ pub(crate) async fn webhook_ports(client: &Client, pod: &Value, namespace: &str)
     Ok(ports.into_iter().collect())
 }
 
-fn service_names(references: impl Iterator<Item = ServiceReference>, namespace: &str) -> BTreeSet<String> {
-    references.filter(|service| service.namespace == namespace).map(|service| service.name).collect()
+fn service_names(
+    references: impl Iterator<Item = ServiceReference>,
+    namespace: &str,
+) -> BTreeSet<String> {
+    references
+        .filter(|service| service.namespace == namespace)
+        .map(|service| service.name)
+        .collect()
 }

@@ -1,4 +1,4 @@
-//! Tells the gateway of this pod what each pod of the Kubernetes cluster serves, as it changes.
+//! Watches which services each pod serves and sends the assignments to the gateway in this pod.
 
 use crate::admin::{GatewayAdminApi, GatewayAdminError};
 use crate::clusterset::{ExportMetadata, ExportedServices};
@@ -24,18 +24,18 @@ use tokio::time::{Instant, sleep_until};
 
 const LOG_TARGET: &str = "causeway_controller::assign";
 
-/// How long changes are gathered before they are told.
+/// How long changes are batched before they are sent.
 const DEBOUNCE: Duration = Duration::from_millis(20);
-/// For how long proxies go on with a Service whose pods have come into the mesh.
+/// How long proxies keep serving a Service after its pods have joined the mesh.
 const HANDOVER_PERIOD: Duration = Duration::from_secs(10);
-/// How often the gateway hears something: it believes a controller for 30 s.
+/// Maximum time between updates. The gateway discards assignments after 30 s without one.
 const HEARTBEAT_INTERVAL: Duration = Duration::from_secs(10);
-/// How long until it is told again after it could not be.
+/// Delay before retrying a failed update.
 const RETRY_DELAY: Duration = Duration::from_secs(1);
 const ASSIGNMENTS_PATH: &str = "/v1/assignments";
 const DESCRIPTIONS_PATH: &str = "/v1/descriptions";
 
-/// Objects that are followed.
+/// A watched kind of object.
 trait WatchedObject {
     type Key: Eq + Hash;
     fn key(&self) -> Self::Key;
@@ -114,7 +114,7 @@ impl<const STANDARD: bool> ExportObject<STANDARD> {
         Self(ObjectKey::of(&object.metadata), ExportMetadata::of(&object.metadata, &object.data))
     }
 
-    /// Follows them. There may be no such kind, which is no error.
+    /// Watches these objects. A missing CRD is not an error.
     fn watch(client: Client) -> impl Stream<Item = WatchResult<Self>> {
         let objects = Api::all_with(client, &Self::SOURCE.resource());
         let objects = watcher(objects, Config::default()).default_backoff();
@@ -151,9 +151,9 @@ impl<const STANDARD: bool> WatchedObject for ExportObject<STANDARD> {
     }
 }
 
-/// A list of objects with what becomes of it.
+/// State of the watch on one kind.
 struct WatchedList<T: WatchedObject> {
-    /// What was known before the list was begun anew, and has not been in it yet.
+    /// Known objects that the relist in progress has not returned yet.
     missing: HashSet<T::Key>,
     is_complete: bool,
 }
@@ -163,7 +163,11 @@ impl<T: WatchedObject> WatchedList<T> {
         Self { missing: HashSet::new(), is_complete: false }
     }
 
-    fn handle_event(&mut self, event: Option<Result<Event<T>, watcher::Error>>, pods: &mut PodServices) {
+    fn handle_event(
+        &mut self,
+        event: Option<Result<Event<T>, watcher::Error>>,
+        pods: &mut PodServices,
+    ) {
         match event {
             Some(Ok(Event::Init)) => self.missing = T::keys(pods).into_iter().collect(),
             Some(Ok(Event::InitApply(object) | Event::Apply(object))) => {
@@ -176,20 +180,23 @@ impl<T: WatchedObject> WatchedList<T> {
                 self.is_complete = true;
             }
             Some(Err(error)) => {
-                tracing::warn!(target: LOG_TARGET, %error, "watching the API server failed, retrying")
+                tracing::warn!(
+                    target: LOG_TARGET, %error,
+                    "watching the API server failed, retrying"
+                )
             }
             None => {}
         }
     }
 }
 
-/// The Services as the registry is to have them; nothing until all are known.
+/// The Services to declare in the registry; `None` until the first list is complete.
 pub(crate) type DeclaredSnapshot = Option<Arc<DeclaredServices>>;
-/// What linked clusters are told of those that are exported.
+/// Descriptions of the exported Services, for linked clusters.
 pub(crate) type ExportedSnapshot = Arc<ExportedServices>;
 
-/// Follows the Services and pods of the cluster that `client` leads to, and says in `declared` what the
-/// Services are. `ready` is dropped when the gateway knows all of them.
+/// Watches Services and pods and publishes the Services on `declared`. Drops `ready` once the
+/// gateway has all assignments.
 pub(crate) async fn run(
     client: Client,
     admin: GatewayAdminApi,
@@ -198,13 +205,15 @@ pub(crate) async fn run(
 ) {
     let of_services = Config::default().labels(SERVICE_NAME);
     let with_sidecars = Config::default().labels(causeway_inject::SIDECAR);
-    let services = watcher(Api::<Service>::all(client.clone()), Config::default()).default_backoff();
+    let services =
+        watcher(Api::<Service>::all(client.clone()), Config::default()).default_backoff();
     let slices = watcher(Api::<EndpointSlice>::all(client.clone()), of_services).default_backoff();
     let exports = (
         pin!(ExportObject::<false>::watch(client.clone())),
         pin!(ExportObject::<true>::watch(client.clone())),
     );
-    let sidecars = watcher(Api::<PartialObjectMeta<Pod>>::all(client), with_sidecars).default_backoff();
+    let sidecars =
+        watcher(Api::<PartialObjectMeta<Pod>>::all(client), with_sidecars).default_backoff();
     let gateway = GatewaySync { admin, is_synced: false, ready: Some(ready), declared, exported };
     watch_loop((pin!(services), pin!(slices), pin!(sidecars)), exports, gateway).await;
 }
@@ -226,12 +235,13 @@ async fn watch_loop(
     let mut pods = PodServices::default();
     let (mut all_services, mut all_slices, mut all_sidecars) =
         (WatchedList::new(), WatchedList::new(), WatchedList::new());
-    // nothing waits for these: there may be no such kind
+    // Nothing waits for these lists, because their CRDs may be missing.
     let (mut all_exports, mut all_service_exports) = (WatchedList::new(), WatchedList::new());
     let mut next = Instant::now();
     let mut handed_over: Option<Instant> = None;
     loop {
-        let is_complete = all_services.is_complete && all_slices.is_complete && all_sidecars.is_complete;
+        let is_complete =
+            all_services.is_complete && all_slices.is_complete && all_sidecars.is_complete;
         tokio::select! {
             event = services.next() => all_services.handle_event(event, &mut pods),
             event = slices.next() => all_slices.handle_event(event, &mut pods),
@@ -256,19 +266,19 @@ async fn watch_loop(
     }
 }
 
-/// What the gateway has been told.
+/// Keeps the gateway's assignments up to date.
 struct GatewaySync {
     admin: GatewayAdminApi,
-    /// Whether it knows everything but the newest changes.
+    /// Whether the gateway has the full state, so that only changes need to be sent.
     is_synced: bool,
     ready: Option<ReadyGuard>,
-    /// For the leader, which tells the registry.
+    /// Read by the leader, which updates the registry.
     declared: watch::Sender<DeclaredSnapshot>,
     exported: watch::Sender<ExportedSnapshot>,
 }
 
 impl GatewaySync {
-    /// Tells what is new; how long until there is something to say again, if nothing changes.
+    /// Sends pending changes and returns the delay until the next heartbeat or retry.
     async fn sync(&mut self, pods: &mut PodServices) -> Duration {
         match self.try_sync(pods).await {
             Ok(()) => {
@@ -280,10 +290,12 @@ impl GatewaySync {
                 HEARTBEAT_INTERVAL
             }
             Err(error) => {
-                // a gateway that starts has no context yet, and one that has started anew has
-                // forgotten everything
+                // Expected while the gateway starts (no context yet) or after a restart (no state).
                 if std::mem::take(&mut self.is_synced) && error.reason() != "assignments-unknown" {
-                    tracing::warn!(target: LOG_TARGET, %error, "cannot send service assignments to the gateway, retrying");
+                    tracing::warn!(
+                        target: LOG_TARGET, %error,
+                        "cannot send service assignments to the gateway, retrying"
+                    );
                 }
                 RETRY_DELAY
             }
@@ -300,28 +312,43 @@ impl GatewaySync {
         }
         if self.is_synced {
             let changes = pods.take_changes();
-            let nothing =
-                || AssignmentsRequest { revision: pods.revision(), ..AssignmentsRequest::default() };
+            let nothing = || AssignmentsRequest {
+                revision: pods.revision(),
+                ..AssignmentsRequest::default()
+            };
             return self.send(Method::PATCH, &changes.unwrap_or_else(nothing)).await;
         }
         let workloads: Vec<WorkloadInfo> = self.admin.get("/v1/workloads").await?;
-        pods.mark_meshed(workloads.iter().flat_map(|workload| &workload.services).map(String::as_str));
+        pods.mark_meshed(
+            workloads.iter().flat_map(|workload| &workload.services).map(String::as_str),
+        );
         let all = pods.all_assignments();
         self.send(Method::PUT, &all).await?;
-        tracing::info!(target: LOG_TARGET, pods = all.instances.len(), "sent all service assignments to the gateway");
+        tracing::info!(
+            target: LOG_TARGET, pods = all.instances.len(),
+            "sent all service assignments to the gateway"
+        );
         Ok(())
     }
 
-    /// Tells the gateway what linked clusters are to know.
+    /// Sends the descriptions of exported Services to the gateway.
     async fn send_descriptions(&self, revision: u64) -> Result<(), GatewayAdminError> {
         let exported = self.exported.borrow().clone();
-        let service = |(name, service): (&String, _)| Ok((name.clone(), serde_json::to_value(service)?));
+        let service =
+            |(name, service): (&String, _)| Ok((name.clone(), serde_json::to_value(service)?));
         let services = exported.iter().map(service).collect::<Result<_, serde_json::Error>>()?;
         let described = DescriptionsRequest { revision, services };
-        self.admin.call::<serde_json::Value>(Method::PUT, DESCRIPTIONS_PATH, &described).await.map(drop)
+        self.admin
+            .call::<serde_json::Value>(Method::PUT, DESCRIPTIONS_PATH, &described)
+            .await
+            .map(drop)
     }
 
-    async fn send(&self, method: Method, assignments: &AssignmentsRequest) -> Result<(), GatewayAdminError> {
+    async fn send(
+        &self,
+        method: Method,
+        assignments: &AssignmentsRequest,
+    ) -> Result<(), GatewayAdminError> {
         self.admin.call::<serde_json::Value>(method, ASSIGNMENTS_PATH, assignments).await.map(drop)
     }
 }

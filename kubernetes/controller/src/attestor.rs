@@ -1,5 +1,5 @@
-//! The attestor by which the pods of this Kubernetes cluster join the mesh: its issuer, and the
-//! keys with which the API server signs now.
+//! Maintains the attestor through which pods join the mesh, with the API server's issuer and
+//! current signing keys.
 
 use crate::admin::GatewayAdminApi;
 use crate::leader::{LeaderContext, Reconcile};
@@ -9,7 +9,7 @@ use http::{Method, Request};
 use kube::Client;
 use serde_json::{Value, json};
 
-/// What the attestor is called in the registry, and that of the proxies.
+/// Registry names of the attestors for pods and for proxies.
 pub(crate) const POD_ATTESTOR: &str = "kubernetes";
 pub(crate) const PROXY_ATTESTOR: &str = "kubernetes-proxy";
 
@@ -32,14 +32,19 @@ impl AttestorReconciler {
 
     async fn fetch_json(&self, path: &str) -> Result<Value> {
         let request = Request::get(path).body(Vec::new())?;
-        self.client.request(request).await.with_context(|| format!("asking the API server for {path}"))
+        self.client
+            .request(request)
+            .await
+            .with_context(|| format!("fetching {path} from the API server"))
     }
 }
 
 impl Reconcile for AttestorReconciler {
     async fn reconcile(&mut self) -> Result<()> {
         let discovery = self.fetch_json("/.well-known/openid-configuration").await?;
-        let issuer = discovery["issuer"].as_str().context("the API server does not name its issuer")?;
+        let issuer = discovery["issuer"]
+            .as_str()
+            .context("the API server's OIDC discovery document has no issuer")?;
         let keys = self.fetch_json("/openid/v1/jwks").await?;
         let document = json!({
             "apiVersion": API_VERSION,

@@ -1,7 +1,7 @@
-//! Services that several clusters export, in the terms of the Multi-Cluster Services API.
+//! Services exported by several clusters, as defined by the Multi-Cluster Services API.
 //!
-//! `exported.rs` has what one cluster says of a Service, `merged.rs` makes one service of what all clusters say, and `zone.rs` answers
-//! questions for its names.
+//! `exported.rs` describes one cluster's Service, `merged.rs` merges the descriptions of all
+//! clusters, and `dns.rs` serves the DNS names.
 
 mod dns;
 mod exported;
@@ -13,6 +13,6 @@ pub(crate) use exported::{
 };
 pub(crate) use merged::{ClusterSetService, merge};
 
-/// The labels of EndpointSlices with endpoints of a service of the cluster set: its name, and the cluster that has them.
+/// EndpointSlice labels for a cluster set service: its name and the source cluster.
 pub(crate) const SERVICE_NAME: &str = "multicluster.kubernetes.io/service-name";
 pub(crate) const SOURCE_CLUSTER: &str = "multicluster.kubernetes.io/source-cluster";

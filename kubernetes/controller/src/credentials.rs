@@ -1,22 +1,24 @@
-//! Credentials for operators, in Secrets: whoever may read one of these in the Kubernetes cluster
-//! may do in the mesh cluster what its role allows (`causeway --kube-context`).
+//! Stores operator credentials in Secrets. Anyone who can read such a Secret has its role in the
+//! mesh cluster (`causeway --kube-context`).
 
 use crate::admin::GatewayAdminApi;
 use crate::leader::{LeaderContext, Reconcile};
 use crate::secrets::SecretStore;
 use anyhow::Result;
-use causeway_gateway::admin::api::{CaInfo, CreateCredentialRequest, CreatedCredential, CredentialInfo};
+use causeway_gateway::admin::api::{
+    CaInfo, CreateCredentialRequest, CreatedCredential, CredentialInfo,
+};
 use causeway_gateway::context::ContextFile;
 use http::Method;
 
 /// The roles, each with a Secret `PREFIX-ROLE`.
 const ROLES: [&str; 3] = ["viewer", "operator", "admin"];
-/// The key with the context file.
+/// The Secret key that holds the context file.
 const CONTEXT_KEY: &str = "context";
-/// How long a credential is good, and how long before its end it is replaced, in seconds.
+/// Lifetime of a credential, and how long before expiry it is replaced, in seconds.
 const TTL: u64 = 365 * 24 * 3600;
 const RENEW_BEFORE: u64 = 30 * 24 * 3600;
-/// Where a forwarded port of the pod leads.
+/// The admin API as reached through a port forward.
 const ADMIN_URL: &str = "https://127.0.0.1:7444";
 
 pub(crate) struct CredentialReconciler {
@@ -26,16 +28,29 @@ pub(crate) struct CredentialReconciler {
 
 impl CredentialReconciler {
     pub(crate) fn new(leader: &LeaderContext) -> Self {
-        Self { admin: leader.admin.clone(), secrets: SecretStore::new(&leader.client, &leader.install) }
+        Self {
+            admin: leader.admin.clone(),
+            secrets: SecretStore::new(&leader.client, &leader.install),
+        }
     }
 
-    async fn renew(&self, role: &str, name: &str, known: Option<&CredentialInfo>, ca: &str) -> Result<()> {
+    async fn renew(
+        &self,
+        role: &str,
+        name: &str,
+        known: Option<&CredentialInfo>,
+        ca: &str,
+    ) -> Result<()> {
         if known.is_some() {
             self.admin.send(Method::DELETE, &format!("/v1/credentials/{name}"), Vec::new()).await?;
         }
-        let request =
-            CreateCredentialRequest { name: name.to_owned(), role: role.to_owned(), ttl_seconds: Some(TTL) };
-        let created: CreatedCredential = self.admin.call(Method::POST, "/v1/credentials", &request).await?;
+        let request = CreateCredentialRequest {
+            name: name.to_owned(),
+            role: role.to_owned(),
+            ttl_seconds: Some(TTL),
+        };
+        let created: CreatedCredential =
+            self.admin.call(Method::POST, "/v1/credentials", &request).await?;
         let context = ContextFile {
             admin: ADMIN_URL.to_owned(),
             credential: created.credential,
@@ -56,16 +71,21 @@ impl Reconcile for CredentialReconciler {
         let soon = causeway_runtime::clock::unix_now() + RENEW_BEFORE;
         for role in ROLES {
             let name = format!("kubernetes-{role}");
-            let known = credentials.iter().find(|known| known.name == name && known.state == "valid");
+            let known =
+                credentials.iter().find(|known| known.name == name && known.state == "valid");
             let stored = self.secrets.get(role).await?;
+            let stored = stored
+                .as_ref()
+                .and_then(|stored| std::str::from_utf8(stored.get(CONTEXT_KEY)?).ok());
             let stored =
-                stored.as_ref().and_then(|stored| std::str::from_utf8(stored.get(CONTEXT_KEY)?).ok());
-            let stored = stored.and_then(|text| ContextFile::parse(CONTEXT_KEY.as_ref(), text).ok());
-            // the credential names its record
+                stored.and_then(|text| ContextFile::parse(CONTEXT_KEY.as_ref(), text).ok());
+            // The credential contains the id of its record.
             let is_stored = known.is_some_and(|known| {
-                let matches_id =
-                    |id: &String| stored.as_ref().is_some_and(|stored| stored.credential.contains(id));
-                known.id.as_ref().is_some_and(matches_id) && known.expires_at.is_none_or(|end| end > soon)
+                let matches_id = |id: &String| {
+                    stored.as_ref().is_some_and(|stored| stored.credential.contains(id))
+                };
+                known.id.as_ref().is_some_and(matches_id)
+                    && known.expires_at.is_none_or(|end| end > soon)
             });
             if !is_stored || stored.is_none_or(|stored| stored.ca != ca) {
                 self.renew(role, &name, known, &ca).await?;

@@ -1,28 +1,31 @@
-//! The definitions of our kinds for the API server, made of the schemas that documents have.
+//! Generates the CustomResourceDefinitions from the document schemas.
 //!
-//! `deploy/helm/causeway/definitions.yaml` has them. After a change of a schema, write it again:
-//! `UPDATE_GOLDEN=1 cargo test -p causeway-controller definitions`.
+//! They are committed in `deploy/helm/causeway/definitions.yaml`. After a schema change, regenerate
+//! the file: `UPDATE_GOLDEN=1 cargo test -p causeway-controller definitions`.
 
 use crate::resources::SourceKind;
 use causeway_gateway::admin::api::{KindInfo, kinds};
 use serde_json::{Map, Value, json};
 
-/// What the columns of `kubectl get` show beside the conditions and the age.
+/// The printer columns for `kubectl get`.
 fn columns(kind: &str) -> Vec<Value> {
-    let column = |name: &str, path: &str| json!({ "name": name, "type": "string", "jsonPath": path });
-    let condition = |name: &str| column(name, &format!(".status.conditions[?(@.type==\"{name}\")].status"));
+    let column =
+        |name: &str, path: &str| json!({ "name": name, "type": "string", "jsonPath": path });
+    let condition =
+        |name: &str| column(name, &format!(".status.conditions[?(@.type==\"{name}\")].status"));
     let mut columns = match kind {
         "AccessPolicy" => vec![column("Service", ".spec.service"), column("Mode", ".spec.mode")],
         "Export" => vec![column("To", ".spec.to")],
         _ => Vec::new(),
     };
     columns.extend([condition("Accepted"), condition("Programmed")]);
-    columns.push(json!({ "name": "Age", "type": "date", "jsonPath": ".metadata.creationTimestamp" }));
+    columns
+        .push(json!({ "name": "Age", "type": "date", "jsonPath": ".metadata.creationTimestamp" }));
     columns
 }
 
-/// A schema as the API server takes it: each field has one type, and no conditions on others. What does
-/// not fit is left to the webhook and the registry.
+/// Converts to a structural schema: one type per field and no cross-field conditions. The webhook
+/// and the registry validate the rest.
 fn structural(schema: &Value) -> Value {
     let fields = schema.as_object().cloned().unwrap_or_default();
     let mut new = match type_of(&fields) {
@@ -33,13 +36,14 @@ fn structural(schema: &Value) -> Value {
         _ => Map::from_iter([("x-kubernetes-preserve-unknown-fields".to_owned(), json!(true))]),
     };
     let description = fields.get("description").and_then(Value::as_str).map(str::to_owned);
-    let default = fields.get("default").map(|default| format!("Left out, it is {default}."));
+    let default = fields.get("default").map(|default| format!("Defaults to {default}."));
     let description: Vec<String> = description.into_iter().chain(default).collect();
     if !description.is_empty() {
         new.insert("description".to_owned(), description.join(" ").into());
     }
     for kept in ["enum", "minItems", "maxItems", "minimum", "maximum", "required"] {
-        let value = fields.get(kept).filter(|value| new.contains_key("type") && **value != json!([]));
+        let value =
+            fields.get(kept).filter(|value| new.contains_key("type") && **value != json!([]));
         new.extend(value.map(|value| (kept.to_owned(), value.clone())));
     }
     if let Some(value) = fields.get("const").filter(|_| new.contains_key("type")) {
@@ -49,13 +53,14 @@ fn structural(schema: &Value) -> Value {
         Some("array") => drop(new.insert("items".to_owned(), structural(&fields["items"]))),
         Some("object") => match fields.get("properties").and_then(Value::as_object) {
             Some(properties) => {
-                let properties = properties.iter().map(|(name, schema)| (name.clone(), structural(schema)));
+                let properties =
+                    properties.iter().map(|(name, schema)| (name.clone(), structural(schema)));
                 new.insert("properties".to_owned(), Value::Object(properties.collect()));
             }
             None => {
                 let values = fields.get("additionalProperties").filter(|values| values.is_object());
-                let values =
-                    values.map_or(json!({ "x-kubernetes-preserve-unknown-fields": true }), structural);
+                let values = values
+                    .map_or(json!({ "x-kubernetes-preserve-unknown-fields": true }), structural);
                 new.insert("additionalProperties".to_owned(), values);
             }
         },
@@ -64,7 +69,7 @@ fn structural(schema: &Value) -> Value {
     new.into()
 }
 
-/// The one type that values have; `port` for text or a number.
+/// The single type of a schema; `port` for int-or-string.
 fn type_of(fields: &Map<String, Value>) -> Option<&str> {
     let of_value = |value: &Value| match value {
         Value::String(_) => Some("string"),
@@ -94,15 +99,23 @@ fn definition(info: &KindInfo) -> Value {
     let mut spec = structural(&info.schema["properties"]["spec"]);
     match info.name.as_str() {
         "AccessPolicy" => {
-            let about = "The service that it is for, of the namespace of this object; * for every one there.";
+            let about = "The service that the policy applies to, in this object's namespace; * for \
+                all services there.";
             spec["properties"]["service"]["description"] = about.into();
         }
         "Link" => {
             let fields = spec["properties"].as_object_mut().unwrap();
             fields.remove("token").unwrap();
-            let secret = json!({ "type": "string", "description": "A Secret of the namespace that Causeway is installed in." });
-            let key = json!({ "type": "string", "description": "Its key with the invitation. Left out, it is \"invitation\"." });
-            let about = "Where the output of `causeway link invite` of the other cluster is. It makes the link where none stands, and is not looked at afterwards.";
+            let secret = json!({
+                "type": "string",
+                "description": "A Secret in the namespace where Causeway is installed."
+            });
+            let key = json!({
+                "type": "string",
+                "description": "The key that holds the invitation. Defaults to \"invitation\"."
+            });
+            let about = "The Secret with the output of `causeway link invite` from the other \
+                cluster. It is used only to create the link.";
             fields.insert(
                 "invitation".to_owned(),
                 json!({
@@ -118,13 +131,15 @@ fn definition(info: &KindInfo) -> Value {
         "type": "object",
         "required": ["type", "status", "reason", "message", "lastTransitionTime"],
         "properties": {
-            "type": text, "status": { "type": "string", "enum": ["True", "False", "Unknown"] }, "reason": text, "message": text,
+            "type": text, "status": { "type": "string", "enum": ["True", "False", "Unknown"] },
+            "reason": text, "message": text,
             "lastTransitionTime": { "type": "string", "format": "date-time" },
             "observedGeneration": { "type": "integer", "format": "int64" },
         },
     });
     let conditions = json!({
-        "type": "array", "items": condition, "x-kubernetes-list-type": "map", "x-kubernetes-list-map-keys": ["type"],
+        "type": "array", "items": condition, "x-kubernetes-list-type": "map",
+        "x-kubernetes-list-map-keys": ["type"],
     });
     let schema = json!({
         "type": "object",
@@ -134,7 +149,7 @@ fn definition(info: &KindInfo) -> Value {
             "status": { "type": "object", "properties": { "conditions": conditions } },
         },
     });
-    // links and attestors speak for the whole cluster
+    // Links and attestors affect the whole cluster.
     let is_clusterwide = matches!(info.name.as_str(), "Link" | "Attestor");
     let scope = if is_clusterwide { "Cluster" } else { "Namespaced" };
     let (plural, singular) = (source.plural, info.name.to_lowercase());
@@ -153,7 +168,10 @@ fn definition(info: &KindInfo) -> Value {
         "spec": {
             "group": source.resource().group,
             "scope": scope,
-            "names": { "kind": info.name, "listKind": format!("{}List", info.name), "plural": plural, "singular": singular, "categories": ["causeway"] },
+            "names": {
+                "kind": info.name, "listKind": format!("{}List", info.name), "plural": plural,
+                "singular": singular, "categories": ["causeway"]
+            },
             "versions": [version],
         },
     })
@@ -161,7 +179,7 @@ fn definition(info: &KindInfo) -> Value {
 
 #[test]
 fn definitions_are_as_documents_are() {
-    // a Service is one of Kubernetes
+    // Services use the Kubernetes kind.
     let infos = kinds().into_iter().filter(|info| info.name != "Service");
     let made: Vec<Value> = infos.map(|info| definition(&info)).collect();
     let made: String =
@@ -173,6 +191,7 @@ fn definitions_are_as_documents_are() {
     let committed = std::fs::read_to_string(path).unwrap();
     assert!(
         committed == made,
-        "definitions.yaml is not as the schemas are: run UPDATE_GOLDEN=1 cargo test -p causeway-controller definitions"
+        "definitions.yaml is out of date: run UPDATE_GOLDEN=1 cargo test -p causeway-controller \
+         definitions"
     );
 }

@@ -1,19 +1,20 @@
-//! The domain of the Kubernetes cluster, in which its Services have their names.
+//! Detects the DNS domain of the Kubernetes cluster.
 
-/// Where the kubelet says how names are looked up.
+/// Written by the kubelet.
 const RESOLV_CONF: &str = "/etc/resolv.conf";
 const DEFAULT_DOMAIN: &str = "cluster.local";
 
-/// The domain, by the names that this pod looks up, or else the usual one.
+/// The cluster domain from this pod's DNS search list, or `cluster.local`.
 pub fn cluster_domain() -> String {
     let text = std::fs::read_to_string(RESOLV_CONF).unwrap_or_default();
     domain_from_search_list(&text).unwrap_or(DEFAULT_DOMAIN).to_owned()
 }
 
-/// Of `search NAMESPACE.svc.DOMAIN svc.DOMAIN DOMAIN`.
+/// Extracts DOMAIN from `search NAMESPACE.svc.DOMAIN svc.DOMAIN DOMAIN`.
 fn domain_from_search_list(resolv_conf: &str) -> Option<&str> {
     let lines = resolv_conf.lines().filter_map(|line| line.trim_start().strip_prefix("search"));
-    let domain = lines.flat_map(str::split_whitespace).find_map(|name| name.strip_prefix("svc."))?;
+    let domain =
+        lines.flat_map(str::split_whitespace).find_map(|name| name.strip_prefix("svc."))?;
     Some(domain.trim_end_matches('.')).filter(|domain| !domain.is_empty())
 }
 
@@ -23,7 +24,8 @@ mod tests {
 
     #[test]
     fn the_domain_is_that_of_the_names_of_services() {
-        let text = "nameserver 10.0.0.10\nsearch mesh.svc.corp.example. svc.corp.example. corp.example.\noptions ndots:5\n";
+        let text = "nameserver 10.0.0.10\nsearch mesh.svc.corp.example. svc.corp.example. \
+            corp.example.\noptions ndots:5\n";
         assert_eq!(domain_from_search_list(text), Some("corp.example"));
         assert_eq!(domain_from_search_list("nameserver 1.1.1.1\nsearch example.com\n"), None);
         assert_eq!(domain_from_search_list("search svc. x"), None);

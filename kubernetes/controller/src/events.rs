@@ -1,4 +1,4 @@
-//! Events of Kubernetes, for what people see with `kubectl describe` and `kubectl get events`.
+//! Kubernetes events, shown by `kubectl describe` and `kubectl get events`.
 
 use crate::install_scope::FIELD_MANAGER;
 use k8s_openapi::api::core::v1::{Event, EventSource, ObjectReference};
@@ -9,15 +9,15 @@ use kube::{Api, Client};
 use serde_json::Value;
 use tokio::sync::mpsc;
 
-/// How many events wait to be sent; more are lost, which the log says.
+/// Maximum number of queued events. Further events are logged and dropped.
 const QUEUE_CAPACITY: usize = 64;
 
-/// Where events go.
+/// Queues events for the API server.
 #[derive(Clone, Debug)]
 pub(crate) struct EventRecorder(mpsc::Sender<Event>);
 
 impl EventRecorder {
-    /// Sends them by `client`, one after the other, in a task that the caller runs.
+    /// Returns the recorder and the task that sends its events in order. The caller runs the task.
     pub(crate) fn new(client: Client) -> (Self, impl Future<Output = ()>) {
         let (sender, mut waiting) = mpsc::channel::<Event>(QUEUE_CAPACITY);
         let sending = async move {
@@ -25,7 +25,7 @@ impl EventRecorder {
                 let namespace = event.metadata.namespace.clone().unwrap_or_default();
                 let api = Api::<Event>::namespaced(client.clone(), &namespace);
                 if let Err(error) = api.create(&PostParams::default(), &event).await {
-                    tracing::debug!(%error, "an event cannot be made");
+                    tracing::debug!(%error, "cannot create an event");
                 }
             }
         };
@@ -37,9 +37,9 @@ impl EventRecorder {
         Self(mpsc::channel(1).0)
     }
 
-    /// Warns about an object.
+    /// Records a warning about an object.
     pub(crate) fn warn(&self, about: ObjectReference, reason: &str, message: &str) {
-        // what is in no namespace has its events in that one
+        // Events of cluster-scoped objects go to the default namespace.
         let namespace = about.namespace.clone().unwrap_or_else(|| "default".to_owned());
         let now = Time(Timestamp::now());
         let name = about.name.clone().unwrap_or_default();
@@ -62,13 +62,14 @@ impl EventRecorder {
         if self.0.try_send(event).is_err() {
             tracing::warn!(
                 reason,
-                "an event is lost, because the API server takes them too slowly: {message}"
+                "dropped an event because the API server is too slow: {message}"
             );
         }
     }
 }
 
-/// A pod in `namespace` that does not exist yet: most often it has no name, and its owner is named.
+/// A reference for a pod that does not exist yet. Such a pod usually has no name, so this refers to
+/// its owner if it has one.
 pub(crate) fn new_pod_reference(pod: &Value, namespace: &str) -> ObjectReference {
     let text = |path: &str| pod.pointer(path).and_then(Value::as_str).map(str::to_owned);
     let owner = |field: &str| text(&format!("/metadata/ownerReferences/0/{field}"));

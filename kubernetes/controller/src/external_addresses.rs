@@ -1,4 +1,4 @@
-//! Where gateways of linked clusters reach the gateway of this pod.
+//! Finds the addresses at which linked clusters reach the gateway in this pod.
 
 use crate::admin::{GatewayAdminApi, GatewayAdminError};
 use crate::install_scope::InstallScope;
@@ -12,23 +12,23 @@ use std::time::Duration;
 
 const LOG_TARGET: &str = "causeway_controller::external";
 
-/// How often it is looked whether the addresses are still the same.
+/// Interval between checks for address changes.
 const CHECK_INTERVAL: Duration = Duration::from_secs(5);
 
-/// How gateways are reached from outside of the Kubernetes cluster.
+/// How gateways are reached from outside the Kubernetes cluster.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, clap::ValueEnum)]
 pub enum GatewayExposure {
-    /// At a port of the nodes that a Service for each gateway has.
+    /// Through the node port of a per-gateway Service.
     NodePort,
-    /// At the overlay's port of the node that the pod runs on.
+    /// Through the overlay port on the pod's node.
     HostPort,
-    /// At the load balancer of a Service for each gateway.
+    /// Through the load balancer of a per-gateway Service.
     LoadBalancer,
-    /// Not at all.
+    /// Not reachable from outside.
     None,
 }
 
-/// The addresses of a node.
+/// The type of node address to advertise.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, clap::ValueEnum)]
 pub enum NodeAddressType {
     /// `ExternalIP`
@@ -37,7 +37,7 @@ pub enum NodeAddressType {
     Internal,
 }
 
-/// What is needed to find the addresses.
+/// Looks up the gateway's external addresses.
 #[derive(Clone)]
 pub(crate) struct ExternalAddresses {
     pub(crate) client: Client,
@@ -45,14 +45,14 @@ pub(crate) struct ExternalAddresses {
     pub(crate) exposure: GatewayExposure,
     /// The node of this pod.
     pub(crate) node: String,
-    /// The overlay's port on the node, for [`GatewayExposure::HostPort`].
+    /// The overlay port on the node, for [`GatewayExposure::HostPort`].
     pub(crate) host_port: u16,
-    /// Which addresses of the node count, unless that is left to what it has.
+    /// The type of node address to use; `None` prefers external addresses.
     pub(crate) node_address: Option<NodeAddressType>,
 }
 
 impl ExternalAddresses {
-    /// `HOST:PORT` of each address; none while there is none.
+    /// Returns each address as `HOST:PORT`. Empty until one is assigned.
     pub(crate) async fn addresses(&self) -> Result<Vec<String>> {
         match self.exposure {
             GatewayExposure::None => Ok(Vec::new()),
@@ -65,11 +65,12 @@ impl ExternalAddresses {
             GatewayExposure::NodePort => {
                 let service = self.service().await?;
                 let port = overlay(&service).and_then(|port| u16::try_from(port.node_port?).ok());
-                let port =
-                    port.with_context(|| format!("the Service {} has no node port yet", self.install.pod))?;
+                let port = port.with_context(|| {
+                    format!("the Service {} has no node port yet", self.install.pod)
+                })?;
                 let node = self.node().await?;
-                let served =
-                    node_addresses(&node, self.node_address).filter(|host| supports_family(&service, host));
+                let served = node_addresses(&node, self.node_address)
+                    .filter(|host| supports_family(&service, host));
                 Ok(served.map(|host| host_and_port(host, port)).collect())
             }
             GatewayExposure::LoadBalancer => Ok(load_balancer_addresses(&self.service().await?)),
@@ -78,16 +79,16 @@ impl ExternalAddresses {
 
     async fn node(&self) -> Result<Node> {
         let node = Api::<Node>::all(self.client.clone()).get(&self.node).await;
-        node.with_context(|| format!("asking for node {}", self.node))
+        node.with_context(|| format!("reading node {}", self.node))
     }
 
-    /// Each gateway has a Service that is called as its pod.
+    /// Each gateway has a Service with the name of its pod.
     async fn service(&self) -> Result<Service> {
         let service = self.install.api::<Service>(&self.client).get(&self.install.pod).await;
-        service.with_context(|| format!("asking for Service {}", self.install.pod))
+        service.with_context(|| format!("reading Service {}", self.install.pod))
     }
 
-    /// Tells the gateway its addresses as they change.
+    /// Keeps the gateway's advertised addresses up to date.
     pub(crate) async fn advertise(self, admin: GatewayAdminApi) {
         if self.exposure == GatewayExposure::None {
             return;
@@ -108,19 +109,23 @@ impl ExternalAddresses {
                         tracing::warn!(
                             target: LOG_TARGET,
                             at,
-                            "there is no address yet at which other clusters reach this gateway"
+                            "this gateway has no external address yet: other clusters cannot reach \
+                             it"
                         );
                     }
                     is_missing = is_empty;
                 }
-                // a gateway that starts has no context yet
+                // A starting gateway has no context yet.
                 Err(error) if error.downcast_ref::<GatewayAdminError>().is_some() => {
-                    tracing::debug!(target: LOG_TARGET, "the gateway is not told its addresses: {error:#}");
+                    tracing::debug!(
+                        target: LOG_TARGET,
+                        "cannot send the external addresses to the gateway: {error:#}"
+                    );
                 }
                 Err(error) if !std::mem::replace(&mut failed, true) => {
                     tracing::warn!(
                         target: LOG_TARGET,
-                        "cannot find out where other clusters reach this gateway, retrying: {error:#}"
+                        "cannot determine this gateway's external addresses, retrying: {error:#}"
                     );
                 }
                 Err(_) => {}
@@ -135,20 +140,24 @@ fn overlay(service: &Service) -> Option<k8s_openapi::api::core::v1::ServicePort>
     ports.iter().find(|port| port.protocol.as_deref() == Some("UDP")).cloned()
 }
 
-/// The node's addresses of the kind that is `wanted`; its public ones, or else those of its network.
+/// The node's addresses of the `wanted` type. Defaults to external addresses, or else internal
+/// ones.
 fn node_addresses(node: &Node, wanted: Option<NodeAddressType>) -> impl Iterator<Item = &str> {
-    let addresses = node.status.as_ref().and_then(|status| status.addresses.as_deref()).unwrap_or_default();
+    let addresses =
+        node.status.as_ref().and_then(|status| status.addresses.as_deref()).unwrap_or_default();
     let has = |kind: &str| addresses.iter().any(|address| address.type_ == kind);
     let kind = match wanted {
         Some(NodeAddressType::External) => "ExternalIP",
         None if has("ExternalIP") => "ExternalIP",
         Some(NodeAddressType::Internal) | None => "InternalIP",
     };
-    addresses.iter().filter(move |address| address.type_ == kind).map(|address| address.address.as_str())
+    addresses
+        .iter()
+        .filter(move |address| address.type_ == kind)
+        .map(|address| address.address.as_str())
 }
 
-/// Whether the node ports of a Service are open at this address of a node: a Service may have one
-/// family only.
+/// Whether a Service's node ports are open on this node address. A Service may be single-stack.
 fn supports_family(service: &Service, host: &str) -> bool {
     let families = service.spec.as_ref().and_then(|spec| spec.ip_families.as_ref());
     let family = if host.contains(':') { "IPv6" } else { "IPv4" };
@@ -157,7 +166,8 @@ fn supports_family(service: &Service, host: &str) -> bool {
 
 fn load_balancer_addresses(service: &Service) -> Vec<String> {
     let port = overlay(service).and_then(|port| u16::try_from(port.port).ok()).unwrap_or_default();
-    let ingress = service.status.as_ref().and_then(|status| status.load_balancer.as_ref()?.ingress.as_ref());
+    let ingress =
+        service.status.as_ref().and_then(|status| status.load_balancer.as_ref()?.ingress.as_ref());
     let address = |ingress: &k8s_openapi::api::core::v1::LoadBalancerIngress| {
         let host = ingress.ip.as_deref().or(ingress.hostname.as_deref())?;
         Some(host_and_port(host, port))
@@ -177,13 +187,18 @@ mod tests {
     #[test]
     fn public_addresses_of_a_node_come_first() {
         let node = |addresses: &[(&str, &str)]| -> Node {
-            let addresses: Vec<Value> =
-                addresses.iter().map(|(kind, address)| json!({ "type": kind, "address": address })).collect();
-            serde_json::from_value(json!({ "metadata": {}, "status": { "addresses": addresses } })).unwrap()
+            let addresses: Vec<Value> = addresses
+                .iter()
+                .map(|(kind, address)| json!({ "type": kind, "address": address }))
+                .collect();
+            serde_json::from_value(json!({ "metadata": {}, "status": { "addresses": addresses } }))
+                .unwrap()
         };
-        let of_node =
-            |node: &Node, wanted| super::node_addresses(node, wanted).map(str::to_owned).collect::<Vec<_>>();
-        let private = [("InternalIP", "10.0.0.1"), ("InternalIP", "fd00::1"), ("Hostname", "node-1")];
+        let of_node = |node: &Node, wanted| {
+            super::node_addresses(node, wanted).map(str::to_owned).collect::<Vec<_>>()
+        };
+        let private =
+            [("InternalIP", "10.0.0.1"), ("InternalIP", "fd00::1"), ("Hostname", "node-1")];
         assert_eq!(of_node(&node(&private), None), ["10.0.0.1", "fd00::1"]);
         assert!(of_node(&node(&private), Some(NodeAddressType::External)).is_empty());
         let public = [("InternalIP", "10.0.0.1"), ("ExternalIP", "192.0.2.1")];
@@ -198,9 +213,11 @@ mod tests {
     #[test]
     fn node_ports_are_open_for_the_families_of_their_service() {
         let service = |families: Value| -> Service {
-            serde_json::from_value(json!({ "metadata": {}, "spec": { "ipFamilies": families } })).unwrap()
+            serde_json::from_value(json!({ "metadata": {}, "spec": { "ipFamilies": families } }))
+                .unwrap()
         };
-        let open = |service: &Service| ["10.0.0.1", "fd00::1"].map(|host| supports_family(service, host));
+        let open =
+            |service: &Service| ["10.0.0.1", "fd00::1"].map(|host| supports_family(service, host));
         assert_eq!(open(&service(json!(["IPv4"]))), [true, false]);
         assert_eq!(open(&service(json!(["IPv6"]))), [false, true]);
         assert_eq!(open(&service(json!(["IPv4", "IPv6"]))), [true, true]);
@@ -209,10 +226,12 @@ mod tests {
     #[test]
     fn a_load_balancer_has_an_address_once_it_is_made() {
         let service = |ingress: Value| -> Service {
-            let ports = json!([{ "port": 7443, "protocol": "TCP" }, { "port": 7443, "protocol": "UDP" }]);
-            serde_json::from_value(
-                json!({ "metadata": {}, "spec": { "ports": ports }, "status": { "loadBalancer": { "ingress": ingress } } }),
-            )
+            let ports =
+                json!([{ "port": 7443, "protocol": "TCP" }, { "port": 7443, "protocol": "UDP" }]);
+            serde_json::from_value(json!({
+                "metadata": {}, "spec": { "ports": ports },
+                "status": { "loadBalancer": { "ingress": ingress } }
+            }))
             .unwrap()
         };
         assert!(load_balancer_addresses(&service(json!([]))).is_empty());

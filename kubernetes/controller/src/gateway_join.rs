@@ -1,5 +1,4 @@
-//! Join tokens for further gateways: a pod of this installation proves by its service-account token
-//! that it may be one.
+//! Issues join tokens to additional gateways, which authenticate with their service-account token.
 
 use crate::admin::{GatewayAdminApi, GatewayAdminError};
 use crate::install_scope::InstallScope;
@@ -14,23 +13,22 @@ use tokio::time::{Instant, sleep_until};
 
 const LOG_TARGET: &str = "causeway_controller::joins";
 
-/// For whom the tokens are with which pods ask to join: a token for the mesh or for the API server
-/// does not do.
+/// Required token audience. Tokens for the mesh or the API server are not accepted.
 pub(crate) const AUDIENCE: &str = "causeway-gateway";
-/// How long a join token is good, in seconds. It works once, at the first start, which may have to
-/// be tried for a while.
+/// Lifetime of a join token in seconds. It is used once, but the first start may be retried for a
+/// long time.
 const TTL: u64 = 24 * 3600;
-/// The shortest time between two questions to the API server: anybody in the Kubernetes cluster may ask to join.
+/// Minimum interval between token reviews, because any pod in the cluster can send join requests.
 const REVIEW_INTERVAL: Duration = Duration::from_millis(100);
-/// How long a request may wait for its turn.
+/// How long a request may wait for a slot.
 const MAX_WAIT: Duration = Duration::from_secs(5);
 
-/// Who may ask the API server next.
+/// Limits the rate of token reviews.
 #[derive(Debug, Default)]
 pub(crate) struct JoinRateLimit(Mutex<Option<Instant>>);
 
 impl JoinRateLimit {
-    /// When the next turn is; none if too many wait already.
+    /// Reserves the next slot; `None` if the wait would be too long.
     fn reserve(&self, now: Instant) -> Option<Instant> {
         let mut last = self.0.lock().unwrap_or_else(PoisonError::into_inner);
         let slot = last.map_or(now, |last| now.max(last + REVIEW_INTERVAL));
@@ -38,7 +36,7 @@ impl JoinRateLimit {
     }
 }
 
-/// A join token for whoever shows `shown`.
+/// Issues a join token if `bearer` is a token of the gateways' service account.
 pub(crate) async fn token(
     client: &Client,
     install: &InstallScope,
@@ -48,15 +46,22 @@ pub(crate) async fn token(
     let Some(slot) = rate.reserve(Instant::now()) else {
         return Err((
             StatusCode::TOO_MANY_REQUESTS,
-            "too many ask to join: ask again in a moment".to_owned(),
+            "too many join requests: try again later".to_owned(),
         ));
     };
     sleep_until(slot).await;
     let user = result(client, bearer).await?;
-    let expected = format!("system:serviceaccount:{}:{}", install.namespace, install.service_account());
+    let expected =
+        format!("system:serviceaccount:{}:{}", install.namespace, install.service_account());
     if user != expected {
-        tracing::warn!(target: LOG_TARGET, user, "refused a request to join as a gateway: wrong service account");
-        return Err((StatusCode::FORBIDDEN, format!("{user} may not be a gateway: only {expected} may")));
+        tracing::warn!(
+            target: LOG_TARGET, user,
+            "refused a request to join as a gateway: wrong service account"
+        );
+        return Err((
+            StatusCode::FORBIDDEN,
+            format!("{user} may not join as a gateway: only {expected} may"),
+        ));
     }
     let request = CreateTokenRequest {
         role: "gateway".to_owned(),
@@ -65,28 +70,37 @@ pub(crate) async fn token(
     };
     match admin.call::<CreatedToken>(Method::POST, "/v1/tokens", &request).await {
         Ok(created) => Ok(created.token),
-        Err(error @ GatewayAdminError::Refused { .. }) => Err((StatusCode::CONFLICT, error.to_string())),
+        Err(error @ GatewayAdminError::Refused { .. }) => {
+            Err((StatusCode::CONFLICT, error.to_string()))
+        }
         Err(error) => Err((StatusCode::SERVICE_UNAVAILABLE, error.to_string())),
     }
 }
 
-/// Who the API server says has this token.
+/// Authenticates a token with the API server and returns the user name.
 async fn result(client: &Client, bearer: &str) -> Result<String, (StatusCode, String)> {
-    let spec = TokenReviewSpec { audiences: Some(vec![AUDIENCE.to_owned()]), token: Some(bearer.to_owned()) };
+    let spec = TokenReviewSpec {
+        audiences: Some(vec![AUDIENCE.to_owned()]),
+        token: Some(bearer.to_owned()),
+    };
     let review = TokenReview { spec, ..TokenReview::default() };
-    let result = Api::<TokenReview>::all(client.clone()).create(&PostParams::default(), &review).await;
+    let result =
+        Api::<TokenReview>::all(client.clone()).create(&PostParams::default(), &review).await;
     let status = match result {
         Ok(review) => review.status.unwrap_or_default(),
         Err(error) => {
-            let message = format!("the API server cannot be asked whose token that is: {error}");
+            let message = format!("the token review by the API server failed: {error}");
             return Err((StatusCode::SERVICE_UNAVAILABLE, message));
         }
     };
-    match status.user.and_then(|user| user.username).filter(|_| status.authenticated == Some(true)) {
+    match status.user.and_then(|user| user.username).filter(|_| status.authenticated == Some(true))
+    {
         Some(user) => Ok(user),
         None => {
-            let cause = status.error.unwrap_or_else(|| format!("it is none for the audience {AUDIENCE}"));
-            Err((StatusCode::UNAUTHORIZED, format!("the service-account token is not good: {cause}")))
+            let cause = status
+                .error
+                .unwrap_or_else(|| format!("it was not issued for the audience {AUDIENCE}"));
+            Err((StatusCode::UNAUTHORIZED, format!("invalid service-account token: {cause}")))
         }
     }
 }
@@ -103,6 +117,10 @@ mod tests {
             assert_eq!(rate.reserve(now), Some(now + REVIEW_INTERVAL * n));
         }
         assert_eq!(rate.reserve(now), None);
-        assert_eq!(rate.reserve(now + MAX_WAIT * 2), Some(now + MAX_WAIT * 2), "nobody waits any more");
+        assert_eq!(
+            rate.reserve(now + MAX_WAIT * 2),
+            Some(now + MAX_WAIT * 2),
+            "nobody waits any more"
+        );
     }
 }

@@ -1,4 +1,4 @@
-//! Removes gateways from the cluster whose pods are gone for good, or have started again without
+//! Removes gateways from the cluster when their pods are gone for good or have restarted without
 //! their data.
 
 use crate::admin::GatewayAdminApi;
@@ -14,7 +14,7 @@ use std::collections::BTreeSet;
 
 const LOG_TARGET: &str = "causeway_controller::members";
 
-/// How long a gateway without a pod must have been silent, in milliseconds.
+/// How long a gateway without a pod must be unresponsive before it is removed.
 const MIN_SILENCE_MS: u64 = 10_000;
 
 pub(crate) struct GatewayRemovalReconciler {
@@ -26,14 +26,19 @@ pub(crate) struct GatewayRemovalReconciler {
 
 impl GatewayRemovalReconciler {
     pub(crate) fn new(leader: &LeaderContext) -> Self {
-        let (client, install, admin) = (leader.client.clone(), leader.install.clone(), leader.admin.clone());
+        let (client, install, admin) =
+            (leader.client.clone(), leader.install.clone(), leader.admin.clone());
         Self { client, install, admin, persistent: leader.persistent }
     }
 }
 
-/// Those of `gateways` that will not come back, if these `pods` exist. With data that outlives
-/// pods, one without a pod may come back.
-fn old<'a>(gateways: &'a [GatewayDetail], pods: &BTreeSet<String>, persistent: bool) -> Vec<&'a str> {
+/// The `gateways` that will not return, given the existing `pods`. With persistent storage, a
+/// gateway without a pod may still return.
+fn old<'a>(
+    gateways: &'a [GatewayDetail],
+    pods: &BTreeSet<String>,
+    persistent: bool,
+) -> Vec<&'a str> {
     let is_dead = |gateway: &GatewayDetail| gateway.alive == Some(false);
     let is_silent =
         |gateway: &GatewayDetail| gateway.heard_ms_ago.is_none_or(|silent| silent > MIN_SILENCE_MS);
@@ -43,9 +48,10 @@ fn old<'a>(gateways: &'a [GatewayDetail], pods: &BTreeSet<String>, persistent: b
         };
         old.name.is_some() && gateways.iter().any(|other| same(&other))
     };
-    let has_no_pod = |gateway: &GatewayDetail| gateway.name.as_ref().is_some_and(|name| !pods.contains(name));
-    // two pods of one name never run at the same time, so nobody waits for the older one: without
-    // its vote the next loss may be one too many
+    let has_no_pod =
+        |gateway: &GatewayDetail| gateway.name.as_ref().is_some_and(|name| !pods.contains(name));
+    // Two pods with the same name never run at once, so remove a replaced gateway immediately.
+    // While its vote is missing, one more failure could cost the quorum.
     let is_gone = |gateway: &&GatewayDetail| {
         is_dead(gateway)
             && (is_replaced(gateway) || (!persistent && has_no_pod(gateway) && is_silent(gateway)))
@@ -59,7 +65,8 @@ impl Reconcile for GatewayRemovalReconciler {
         if gateways.iter().all(|gateway| gateway.alive != Some(false)) {
             return Ok(());
         }
-        let pods = self.install.api::<Pod>(&self.client).list_metadata(&ListParams::default()).await?;
+        let pods =
+            self.install.api::<Pod>(&self.client).list_metadata(&ListParams::default()).await?;
         let pods = pods.items.iter().map(ResourceExt::name_any).collect();
         for node in old(&gateways, &pods, self.persistent) {
             self.admin.send(Method::DELETE, &format!("/v1/gateways/{node}"), Vec::new()).await?;
@@ -78,11 +85,19 @@ pub(crate) mod tests {
     use super::*;
     use serde_json::json;
 
-    pub(crate) fn gateway(node: &str, name: &str, alive: Option<bool>, silent: u64) -> GatewayDetail {
+    pub(crate) fn gateway(
+        node: &str,
+        name: &str,
+        alive: Option<bool>,
+        silent: u64,
+    ) -> GatewayDetail {
         serde_json::from_value(json!({
-            "node": node, "name": name, "role": "gateway", "registry": "voter", "region": "r", "zone": "z",
-            "cluster_addrs": [], "link_addrs": [], "alive": alive, "rtt_us": null, "draining": false, "lag": null,
-            "attached": null, "packets_per_second": null, "release": null, "up_seconds": null, "heard_ms_ago": silent,
+            "node": node, "name": name, "role": "gateway", "registry": "voter", "region": "r",
+            "zone": "z",
+            "cluster_addrs": [], "link_addrs": [], "alive": alive, "rtt_us": null,
+            "draining": false, "lag": null,
+            "attached": null, "packets_per_second": null, "release": null, "up_seconds": null,
+            "heard_ms_ago": silent,
         }))
         .unwrap()
     }
@@ -98,7 +113,11 @@ pub(crate) mod tests {
             gateway("6", "gw-4", Some(false), 1_000),
         ];
         let pods = ["gw-0", "gw-1", "gw-2"].map(str::to_owned).into();
-        assert_eq!(old(&gateways, &pods, false), ["2", "5"], "gw-2 has a pod, which may be starting");
+        assert_eq!(
+            old(&gateways, &pods, false),
+            ["2", "5"],
+            "gw-2 has a pod, which may be starting"
+        );
         assert_eq!(old(&gateways, &pods, true), ["2"]);
     }
 }

@@ -1,6 +1,6 @@
-//! What happens before the gateway of a pod starts: it is found out whether it goes on with its
-//! data, joins the other gateways, starts the cluster again from the copy of the registry, or makes
-//! the cluster; and what only Kubernetes knows is written into its configuration.
+//! Runs before the gateway starts. Decides whether it resumes from its data, joins the other
+//! gateways, restores the registry backup or creates the cluster, and writes the
+//! Kubernetes-specific configuration.
 
 use crate::external_addresses::ExternalAddresses;
 use crate::gateway_join::AUDIENCE;
@@ -26,25 +26,25 @@ use std::time::Duration;
 
 const LOG_TARGET: &str = "causeway_controller::prepare";
 
-/// How often it is tried to join.
+/// Delay between join attempts.
 const RETRY_DELAY: Duration = Duration::from_secs(1);
-/// How long one attempt may take.
+/// Timeout of one attempt.
 const JOIN_TIMEOUT: Duration = Duration::from_secs(20);
-/// The labels of a node with its place.
+/// The topology labels of a node.
 const REGION_LABEL: &str = "topology.kubernetes.io/region";
 const ZONE_LABEL: &str = "topology.kubernetes.io/zone";
-/// The zone of nodes that have no such label.
+/// The zone of nodes without a zone label.
 const DEFAULT_ZONE: &str = "default";
 
-/// What the gateway of this pod is to be.
+/// Settings of the `prepare` command.
 pub struct PrepareConfig {
-    /// Its data directory.
+    /// The gateway's data directory.
     pub data_dir: PathBuf,
-    /// Where its configuration is written, for this pod alone.
+    /// The pod-local directory for its configuration.
     pub run_dir: PathBuf,
-    /// The region, unless the node's label says it.
+    /// The region; defaults to the node's label.
     pub region: Option<String>,
-    /// The service-account token with which it asks to join.
+    /// The file with the service-account token for the join request.
     pub token_file: PathBuf,
     /// The addresses of the pod.
     pub pod_ips: Vec<IpAddr>,
@@ -52,14 +52,14 @@ pub struct PrepareConfig {
     pub persistent: bool,
 }
 
-/// The overlay's port, and that of metrics and readiness.
+/// The ports for the overlay and for metrics and readiness.
 const OVERLAY_PORT: u16 = 7443;
 const TELEMETRY_PORT: u16 = 7445;
 
 /// How the gateway starts.
 #[derive(Debug, PartialEq, Eq)]
 enum GatewayStartMode {
-    /// With what is in its data directory.
+    /// From its data directory.
     Resume,
     /// With this join token.
     Join(String),
@@ -67,7 +67,7 @@ enum GatewayStartMode {
     Create,
 }
 
-/// Writes the configuration of the gateway. Waits as long as it has to.
+/// Writes the gateway's configuration. Waits indefinitely until the gateway can start.
 pub(crate) async fn run(prepare: &PrepareConfig, external: &ExternalAddresses) -> Result<()> {
     let (client, install) = (&external.client, &external.install);
     let secrets = SecretStore::new(client, install);
@@ -76,9 +76,12 @@ pub(crate) async fn run(prepare: &PrepareConfig, external: &ExternalAddresses) -
     write_private(&seal_file, seal_key.as_bytes())?;
     let start = start(prepare, client, install, &secrets, &seal_file).await?;
     let locality = locality(client, &external.node, prepare.region.as_deref()).await?;
-    // a load balancer may take minutes; the controller tells the gateway then
+    // A load balancer may take minutes. The controller sends its address later.
     let link = external.addresses().await.unwrap_or_else(|error| {
-        tracing::info!(target: LOG_TARGET, "other clusters cannot reach this gateway yet: {error:#}");
+        tracing::info!(
+            target: LOG_TARGET,
+            "other clusters cannot reach this gateway yet: {error:#}"
+        );
         Vec::new()
     });
     let join_file = prepare.run_dir.join("join-token");
@@ -88,7 +91,7 @@ pub(crate) async fn run(prepare: &PrepareConfig, external: &ExternalAddresses) -
     let listen: Vec<String> =
         prepare.pod_ips.iter().map(|ip| SocketAddr::new(*ip, OVERLAY_PORT).to_string()).collect();
     let telemetry = prepare.pod_ips.first().context("this pod has no address")?;
-    // the name stays when the pod is replaced
+    // The DNS name survives pod replacement.
     let name = format!(
         "{}.{}.{}.svc:{OVERLAY_PORT}",
         install.pod,
@@ -143,7 +146,8 @@ async fn start(
             continue;
         }
         if last_logged != join_error {
-            let others = if others.is_empty() { "the first gateway".to_owned() } else { others.join(", ") };
+            let others =
+                if others.is_empty() { "the first gateway".to_owned() } else { others.join(", ") };
             tracing::info!(target: LOG_TARGET, "cannot join {others} yet, retrying: {join_error}");
             last_logged = join_error;
         }
@@ -151,18 +155,22 @@ async fn start(
     }
 }
 
-/// A join token from a controller whose gateway works.
+/// Requests a join token from a controller with a working gateway.
 async fn request_join_token(
     prepare: &PrepareConfig,
     install: &InstallScope,
     secrets: &SecretStore,
 ) -> Result<String> {
-    let trusted = webhook_certificate::trusted(secrets).await?.context("there is no other gateway yet")?;
+    let trusted =
+        webhook_certificate::trusted(secrets).await?.context("there is no other gateway yet")?;
     let roots: Result<Vec<Vec<u8>>, _> = CertificateDer::pem_slice_iter(trusted.as_bytes())
         .map(|root| root.map(|root| root.to_vec()))
         .collect();
     let token = std::fs::read_to_string(&prepare.token_file).with_context(|| {
-        format!("the service-account token for {AUDIENCE} in {}", prepare.token_file.display())
+        format!(
+            "reading the service-account token for {AUDIENCE} from {}",
+            prepare.token_file.display()
+        )
     })?;
     let service = format!("{}.{}.svc", install.object_name("controller"), install.namespace);
     let mut config = Config::new(format!("https://{service}").parse()?);
@@ -181,21 +189,21 @@ async fn request_join_token(
         ensure!(status.is_success(), "{text}");
         anyhow::Ok(text)
     };
-    tokio::time::timeout(JOIN_TIMEOUT, exchange).await.context("no gateway has answered")?
+    tokio::time::timeout(JOIN_TIMEOUT, exchange).await.context("the join request timed out")?
 }
 
-/// The other pods of gateways that may have the registry: all of them if `all`. While there is one,
-/// nobody starts the cluster from the copy, for two registries of one cluster would contradict each
-/// other.
+/// The other gateway pods that may hold the registry, or all of them if `all`. The backup is not
+/// restored while there is one, because that would create two conflicting registries.
 async fn others(client: &Client, install: &InstallScope, all: bool) -> Result<Vec<String>> {
     let selector = format!("app.kubernetes.io/name={}", install.object_name("gateway"));
     let pods = install.api::<Pod>(client).list(&ListParams::default().labels(&selector)).await?;
-    let others = pods.items.iter().filter(|pod| pod.name_any() != install.pod && (all || has_run(pod)));
+    let others =
+        pods.items.iter().filter(|pod| pod.name_any() != install.pod && (all || has_run(pod)));
     Ok(others.map(ResourceExt::name_any).collect())
 }
 
-/// Whether the gateway of this pod has ever run. After a restart of its node it is prepared again,
-/// and still has its data.
+/// Whether this pod's gateway has ever run. After a node restart the pod is prepared again but
+/// keeps its data.
 fn has_run(pod: &Pod) -> bool {
     let Some(status) = &pod.status else { return false };
     let is_prepared = status
@@ -211,25 +219,37 @@ fn has_run(pod: &Pod) -> bool {
     is_prepared || containers.into_iter().any(has_ended)
 }
 
-/// Makes the data directory out of the copy of the registry.
+/// Restores the data directory from the registry backup.
 async fn restore(prepare: &PrepareConfig, backup: &[u8], seal_file: &Path) -> Result<()> {
     let file = prepare.run_dir.join(REGISTRY);
     write_private(&file, backup)?;
     let mut command = tokio::process::Command::new("causeway");
     command.arg("restore").arg(&file).arg("--data-dir").arg(&prepare.data_dir);
-    let status =
-        command.arg("--seal-key-file").arg(seal_file).status().await.context("running causeway restore")?;
+    let status = command
+        .arg("--seal-key-file")
+        .arg(seal_file)
+        .status()
+        .await
+        .context("running causeway restore")?;
     if !status.success() {
-        bail!("the cluster cannot be started again from the Secret with the copy of its registry: see above");
+        bail!(
+            "cannot restore the cluster from the registry backup in the Secret: see the output \
+             above"
+        );
     }
-    tracing::warn!(target: LOG_TARGET, "all gateways have lost their data: restored the registry from its backup in the Secret");
+    tracing::warn!(
+        target: LOG_TARGET,
+        "all gateways have lost their data: restored the registry from its backup in the Secret"
+    );
     Ok(())
 }
 
-/// The key that seals the certificate authority's, which whoever is first makes.
+/// Loads the key that seals the CA key. The first gateway creates it.
 async fn seal_key(secrets: &SecretStore) -> Result<String> {
     loop {
-        if let Some(key) = secrets.get(SECRET).await?.as_ref().and_then(|stored| stored.get(SEAL_KEY)) {
+        if let Some(key) =
+            secrets.get(SECRET).await?.as_ref().and_then(|stored| stored.get(SEAL_KEY))
+        {
             return Ok(String::from_utf8(key.to_vec())?);
         }
         let key = data_encoding::HEXLOWER.encode(&rand::random::<[u8; 32]>());
@@ -246,16 +266,20 @@ async fn locality(client: &Client, node: &str, region: Option<&str>) -> Result<(
     let label = |name: &str| node.labels().get(name).cloned();
     let region = region.map(str::to_owned).or_else(|| label(REGION_LABEL));
     let region = region.with_context(|| {
-        format!("no region: install the chart with --set region=NAME, or label nodes with {REGION_LABEL}")
+        format!(
+            "no region: install the chart with --set region=NAME, or label nodes with \
+             {REGION_LABEL}"
+        )
     })?;
     Ok((region, label(ZONE_LABEL).unwrap_or_else(|| DEFAULT_ZONE.to_owned())))
 }
 
-/// Writes a file that only this user reads.
+/// Writes a file that only the current user can read.
 fn write_private(path: &Path, bytes: &[u8]) -> Result<()> {
     let mut options = std::fs::OpenOptions::new();
     let file = options.write(true).create(true).truncate(true).mode(0o600).open(path);
-    file.and_then(|mut file| file.write_all(bytes)).with_context(|| format!("writing {}", path.display()))
+    file.and_then(|mut file| file.write_all(bytes))
+        .with_context(|| format!("writing {}", path.display()))
 }
 
 #[cfg(test)]
@@ -267,8 +291,9 @@ mod tests {
     fn a_gateway_that_has_run_may_have_the_registry() {
         let pod = |initialized: &str, gateway: Value| -> Pod {
             let conditions = json!([{ "type": "Initialized", "status": initialized }]);
-            let mut container =
-                json!({ "name": "gateway", "image": "", "imageID": "", "ready": false, "restartCount": 0 });
+            let mut container = json!({
+                "name": "gateway", "image": "", "imageID": "", "ready": false, "restartCount": 0
+            });
             container.as_object_mut().unwrap().extend(gateway.as_object().unwrap().clone());
             let status = json!({ "conditions": conditions, "containerStatuses": [container] });
             serde_json::from_value(json!({ "metadata": {}, "status": status })).unwrap()
@@ -277,6 +302,9 @@ mod tests {
         assert!(has_run(&pod("True", json!({}))));
         // its node was started again, and it is being prepared
         assert!(has_run(&pod("False", json!({ "restartCount": 1 }))));
-        assert!(has_run(&pod("False", json!({ "lastState": { "terminated": { "exitCode": 137 } } }))));
+        assert!(has_run(&pod(
+            "False",
+            json!({ "lastState": { "terminated": { "exitCode": 137 } } })
+        )));
     }
 }

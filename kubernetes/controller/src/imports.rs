@@ -1,8 +1,9 @@
-//! `ServiceImport` of the Multi-Cluster Services API: one for each service that a cluster exports, this one included, in namespaces that exist
-//! here.
+//! Maintains a `ServiceImport` (Multi-Cluster Services API) for each service exported by any
+//! cluster, including this one, if its namespace exists here.
 //!
-//! Pods without sidecars call it by a Service of its own, whose endpoints are the proxies of the installation. Each port of it leads to
-//! one that the proxies have for nothing else; the EndpointSlice says which, and all controllers tell the proxies.
+//! Pods without sidecars reach it through a derived Service whose endpoints are the proxies. Each
+//! service port maps to a dedicated proxy port. The EndpointSlice records that mapping, and every
+//! controller passes it on to the proxies.
 
 mod objects;
 
@@ -32,12 +33,12 @@ use std::fmt::Debug;
 use std::net::IpAddr;
 use tokio::sync::watch;
 
-/// How many services a request asks for.
+/// Number of services per request.
 const PAGE_SIZE: usize = 1000;
-/// How long a proxy has been ready, in seconds, before callers are sent to it: it has to open its ports.
+/// How long a proxy must be ready before it gets traffic, so that it can open its ports.
 const MIN_READY_SECONDS: i64 = 2;
 
-/// Exported services of this cluster that others export differently, each with what differs.
+/// Conflict reasons for this cluster's exports that differ from those of other clusters.
 pub(crate) type ExportConflicts = BTreeMap<String, Vec<&'static str>>;
 
 pub(crate) struct ImportReconciler {
@@ -48,16 +49,20 @@ pub(crate) struct ImportReconciler {
     admin: GatewayAdminApi,
     events: EventRecorder,
     ports: Option<ProxyPorts>,
-    /// With it goes everything that is made here.
+    /// Owner of all objects created here, for garbage collection.
     owner: Option<OwnerReference>,
-    /// What was applied last, for each import.
+    /// The last applied state of each import.
     applied: BTreeMap<String, Value>,
-    /// The namespaces and names of Services that somebody else has made.
+    /// Namespace and name of existing Services that this controller did not create.
     taken: BTreeSet<(String, String)>,
 }
 
 pub(crate) fn resource() -> ApiResource {
-    ApiResource::from_gvk(&GroupVersionKind::gvk("multicluster.x-k8s.io", "v1alpha1", "ServiceImport"))
+    ApiResource::from_gvk(&GroupVersionKind::gvk(
+        "multicluster.x-k8s.io",
+        "v1alpha1",
+        "ServiceImport",
+    ))
 }
 
 impl ImportReconciler {
@@ -81,7 +86,11 @@ impl ImportReconciler {
         let status: StatusResponse = self.admin.get("/v1/status").await?;
         let mut exports: BTreeMap<String, BTreeMap<String, ExportedService>> = BTreeMap::new();
         let mut add = |service: &str, cluster: &str, exported| {
-            exports.entry(service.to_owned()).or_default().entry(cluster.to_owned()).or_insert(exported);
+            exports
+                .entry(service.to_owned())
+                .or_default()
+                .entry(cluster.to_owned())
+                .or_insert(exported);
         };
         for (service, exported) in self.exported.borrow().iter() {
             add(service, &status.cluster, exported.clone());
@@ -89,13 +98,13 @@ impl ImportReconciler {
         let peers: PeerDescriptions = self.admin.get("/v1/descriptions").await?;
         for (cluster, services) in peers {
             for (service, described) in services {
-                // a release that says something else is as good as one that says nothing
+                // Treat an unreadable description from another release as missing.
                 if let Ok(exported) = serde_json::from_value(described) {
                     add(&service, &cluster, exported);
                 }
             }
         }
-        // a cluster that is not on Kubernetes describes nothing
+        // Clusters outside Kubernetes send no descriptions.
         let mut after = String::new();
         loop {
             let path = format!("/v1/services?origin=imported&idle=true&limit={PAGE_SIZE}{after}");
@@ -116,15 +125,20 @@ impl ImportReconciler {
         Ok(exports.into_iter().filter_map(import).collect())
     }
 
-    /// The addresses of the proxies that take connections.
+    /// The addresses of the ready proxies.
     async fn proxies(&self) -> Result<Vec<IpAddr>> {
         let label = format!("app.kubernetes.io/name={}", self.install.object_name("proxy"));
-        let pods = self.install.api::<Pod>(&self.client).list(&ListParams::default().labels(&label)).await?;
+        let pods = self
+            .install
+            .api::<Pod>(&self.client)
+            .list(&ListParams::default().labels(&label))
+            .await?;
         let now = Timestamp::now().as_second();
         let is_ready = |pod: &&Pod| {
-            let conditions = pod.status.iter().flat_map(|status| status.conditions.iter().flatten());
-            let mut ready =
-                conditions.filter(|condition| condition.type_ == "Ready" && condition.status == "True");
+            let conditions =
+                pod.status.iter().flat_map(|status| status.conditions.iter().flatten());
+            let mut ready = conditions
+                .filter(|condition| condition.type_ == "Ready" && condition.status == "True");
             let since = ready.next().and_then(|ready| ready.last_transition_time.as_ref());
             pod.metadata.deletion_timestamp.is_none()
                 && since.is_some_and(|since| now - since.0.as_second() >= MIN_READY_SECONDS)
@@ -136,7 +150,7 @@ impl ImportReconciler {
         Ok(proxies)
     }
 
-    /// Makes the objects of an import what they should be.
+    /// Creates or updates the objects of an import.
     async fn apply(
         &mut self,
         import: &ClusterSetImport,
@@ -150,47 +164,61 @@ impl ImportReconciler {
             return Ok(());
         }
         let services = Api::<Service>::namespaced(self.client.clone(), &import.namespace);
-        let taken =
-            services.get_opt(&name).await?.filter(|service| !service.labels().contains_key(IMPORTED_LABEL));
+        let taken = services
+            .get_opt(&name)
+            .await?
+            .filter(|service| !service.labels().contains_key(IMPORTED_LABEL));
         let (mut ips, mut families) = (Vec::new(), Vec::new());
         if taken.is_some() {
             let message = format!(
-                "there is a Service {name} already: pods without sidecars cannot call {} by it",
+                "a Service named {name} already exists: pods without sidecars cannot reach {} by \
+                 that name",
                 import.service
             );
             self.events.warn(import.reference(), "NameTaken", &message);
             self.taken.insert((import.namespace.clone(), name.clone()));
         } else if import.has_service() {
-            let service = apply_object(&services, &name, &import.derived_service(&name, owner)).await?;
+            let service =
+                apply_object(&services, &name, &import.derived_service(&name, owner)).await?;
             let spec = service.spec.unwrap_or_default();
             ips.extend(spec.cluster_ips.unwrap_or_default());
             families.extend(spec.ip_families.unwrap_or_default());
         }
         let api = Api::<EndpointSlice>::namespaced(self.client.clone(), &import.namespace);
         let slices = import.endpoint_slices(&name, owner, proxies, ports);
-        // before others are deleted, which may name the same ports: proxies go on with these
+        // Apply before deleting old slices with the same ports, so that proxies keep listening.
         for slice in &slices {
             apply_object(&api, &slice.name_any(), slice).await?;
         }
-        let ours = ListParams::default().labels(&format!("{IMPORTED_LABEL},{SERVICE_NAME}={}", import.name));
+        let ours = ListParams::default()
+            .labels(&format!("{IMPORTED_LABEL},{SERVICE_NAME}={}", import.name));
         for current in api.list_metadata(&ours).await? {
             let name = current.name_any();
             if !slices.iter().any(|slice| slice.name_any() == name) {
                 api.delete(&name, &DeleteParams::default()).await?;
             }
         }
-        let imports =
-            Api::<DynamicObject>::namespaced_with(self.client.clone(), &import.namespace, &resource());
+        let imports = Api::<DynamicObject>::namespaced_with(
+            self.client.clone(),
+            &import.namespace,
+            &resource(),
+        );
         let patch = PatchParams::apply(FIELD_MANAGER).force();
         imports
-            .patch(&import.name, &patch, &Patch::Apply(import.service_import((&ips, &families), owner)))
+            .patch(
+                &import.name,
+                &patch,
+                &Patch::Apply(import.service_import((&ips, &families), owner)),
+            )
             .await?;
-        imports.patch_status(&import.name, &patch, &Patch::Apply(import.service_import_status())).await?;
+        imports
+            .patch_status(&import.name, &patch, &Patch::Apply(import.service_import_status()))
+            .await?;
         self.applied.insert(import.service.clone(), state);
         Ok(())
     }
 
-    /// Whether somebody else still has a Service of that name.
+    /// Whether a foreign Service still has this name.
     async fn is_taken(&mut self, service: &(String, String)) -> Result<bool> {
         if !self.taken.contains(service) {
             return Ok(false);
@@ -203,7 +231,7 @@ impl ImportReconciler {
         Ok(is_taken)
     }
 
-    /// The Services that were made for imports, by namespace and name.
+    /// Namespace and name of the Services created for imports.
     async fn derived_services(&self) -> Result<BTreeSet<(String, String)>> {
         let ours = ListParams::default().labels(IMPORTED_LABEL);
         let services = Api::<Service>::all(self.client.clone()).list_metadata(&ours).await?;
@@ -226,7 +254,7 @@ impl Reconcile for ImportReconciler {
         let imports = Api::<DynamicObject>::all_with(self.client.clone(), &resource());
         let existing = match imports.list(&ListParams::default()).await {
             Ok(existing) => existing,
-            // there is no such kind
+            // The CRD is not installed.
             Err(kube::Error::Api(status)) if status.code == 404 => return Ok(()),
             Err(error) => return Err(error.into()),
         };
@@ -236,11 +264,13 @@ impl Reconcile for ImportReconciler {
         if self.ports.is_none() {
             let ours = ListParams::default().labels(IMPORTED_LABEL);
             let slices = Api::<EndpointSlice>::all(self.client.clone()).list(&ours).await?;
-            self.ports =
-                Some(ProxyPorts::from_listeners(slices.items.iter().filter_map(listeners).flatten()));
+            self.ports = Some(ProxyPorts::from_listeners(
+                slices.items.iter().filter_map(listeners).flatten(),
+            ));
         }
-        let namespaces =
-            Api::<Namespace>::all(self.client.clone()).list_metadata(&ListParams::default()).await?;
+        let namespaces = Api::<Namespace>::all(self.client.clone())
+            .list_metadata(&ListParams::default())
+            .await?;
         let namespaces: BTreeSet<String> = namespaces.iter().map(ResourceExt::name_any).collect();
         let mut services = self.services().await?;
         let own = self.exported.borrow().clone();
@@ -248,50 +278,57 @@ impl Reconcile for ImportReconciler {
         let conflicts = conflicts.filter(|import| !import.conflicts().is_empty());
         let conflicts: ExportConflicts =
             conflicts.map(|import| (import.service.clone(), import.conflicts().to_vec())).collect();
-        self.conflicts.send_if_modified(|known| std::mem::replace(known, conflicts.clone()) != conflicts);
+        self.conflicts
+            .send_if_modified(|known| std::mem::replace(known, conflicts.clone()) != conflicts);
         services.retain(|_, import| namespaces.contains(&import.namespace));
         let proxies = self.proxies().await?;
         let mut derived = self.derived_services().await?;
         let mut failed = None;
         for import in services.values() {
             let is_same_import = |current: &&DynamicObject| {
-                current.name_any() == import.name && current.namespace().as_ref() == Some(&import.namespace)
+                current.name_any() == import.name
+                    && current.namespace().as_ref() == Some(&import.namespace)
             };
             let current = existing.iter().find(is_same_import);
-            let wanted =
-                current.and_then(|current| current.annotations().get(NAME_ANNOTATION)).map(String::as_str);
+            let wanted = current
+                .and_then(|current| current.annotations().get(NAME_ANNOTATION))
+                .map(String::as_str);
             let service = (import.namespace.clone(), import.service_name(wanted));
-            let has_service =
-                derived.remove(&service) || !import.has_service() || self.is_taken(&service).await?;
+            let has_service = derived.remove(&service)
+                || !import.has_service()
+                || self.is_taken(&service).await?;
             if !has_service || current.is_none() {
-                // somebody has deleted it
+                // It was deleted, so apply it again.
                 self.applied.remove(&import.service);
             }
-            // one that cannot be made, in a namespace that is being deleted for example, is not in the way of others
+            // One failure (in a terminating namespace, for example) must not block other imports.
             if let Err(error) = self.apply(import, &proxies, wanted).await {
-                failed = Some(error.context(format!("the import of {}", import.service)));
+                failed = Some(error.context(format!("importing {}", import.service)));
             }
         }
         for gone in &existing {
             let (namespace, name) = (gone.namespace().unwrap_or_default(), gone.name_any());
             let service = format!("{name}.{namespace}");
-            // people may have made one for a service that is to come
+            // Keep imports that users created in advance.
             if !services.contains_key(&service) && gone.labels().contains_key(IMPORTED_LABEL) {
-                let imports =
-                    Api::<DynamicObject>::namespaced_with(self.client.clone(), &namespace, &resource());
+                let imports = Api::<DynamicObject>::namespaced_with(
+                    self.client.clone(),
+                    &namespace,
+                    &resource(),
+                );
                 imports.delete(&name, &DeleteParams::default()).await?;
                 let slices = Api::<EndpointSlice>::namespaced(self.client.clone(), &namespace);
-                let of_import =
-                    ListParams::default().labels(&format!("{IMPORTED_LABEL},{SERVICE_NAME}={name}"));
+                let of_import = ListParams::default()
+                    .labels(&format!("{IMPORTED_LABEL},{SERVICE_NAME}={name}"));
                 slices.delete_collection(&DeleteParams::default(), &of_import).await?;
                 self.applied.remove(&service);
             }
         }
-        // those of imports that are gone, or that have another name now
+        // The remaining Services belong to imports that were removed or renamed.
         for (namespace, name) in derived {
             let services = Api::<Service>::namespaced(self.client.clone(), &namespace);
             services.delete(&name, &DeleteParams::default()).await?;
-            tracing::info!(namespace, name, "deleted the Service of an import that is gone");
+            tracing::info!(namespace, name, "deleted the Service of a removed import");
         }
         failed.map_or(Ok(()), Err)
     }

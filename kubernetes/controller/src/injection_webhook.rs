@@ -1,11 +1,11 @@
-//! The mutating webhook: adds a sidecar to each pod that the API server asks about.
+//! The mutating webhook, which injects sidecars into pods.
 
 use crate::events::{EventRecorder, new_pod_reference};
 use causeway_inject::{InjectionSettings, SkipReason, inject_pod};
 use serde::Deserialize;
 use serde_json::{Value, json};
 
-/// A review of `admission.k8s.io/v1`, as far as it matters here.
+/// The relevant fields of an `admission.k8s.io/v1` review.
 #[derive(Debug, Deserialize)]
 pub(crate) struct AdmissionReview {
     pub(crate) request: AdmissionRequest,
@@ -22,8 +22,12 @@ pub(crate) struct AdmissionRequest {
     dry_run: bool,
 }
 
-/// The answer to a review.
-pub(crate) fn review(review: AdmissionReview, settings: &InjectionSettings, events: &EventRecorder) -> Value {
+/// Builds the response to an admission review.
+pub(crate) fn review(
+    review: AdmissionReview,
+    settings: &InjectionSettings,
+    events: &EventRecorder,
+) -> Value {
     let AdmissionRequest { uid, namespace, object, dry_run } = review.request;
     let mut pod = object.clone();
     let response = match inject_pod(&mut pod, &namespace, settings) {
@@ -35,7 +39,9 @@ pub(crate) fn review(review: AdmissionReview, settings: &InjectionSettings, even
             let patch = data_encoding::BASE64.encode(patch.to_string().as_bytes());
             json!({ "uid": uid, "allowed": true, "patchType": "JSONPatch", "patch": patch })
         }
-        Ok(Err(SkipReason::Present | SkipReason::Disabled)) => json!({ "uid": uid, "allowed": true }),
+        Ok(Err(SkipReason::Present | SkipReason::Disabled)) => {
+            json!({ "uid": uid, "allowed": true })
+        }
         Ok(Err(reason)) => {
             let message = format!("this pod gets no sidecar: {reason}");
             if !dry_run {
@@ -45,13 +51,16 @@ pub(crate) fn review(review: AdmissionReview, settings: &InjectionSettings, even
         }
         Err(error) => {
             let message = format!("this pod cannot get a sidecar: {error}");
-            json!({ "uid": uid, "allowed": false, "status": { "code": 400, "reason": "BadRequest", "message": message } })
+            json!({
+                "uid": uid, "allowed": false,
+                "status": { "code": 400, "reason": "BadRequest", "message": message }
+            })
         }
     };
     review_response(&response)
 }
 
-/// A review with its `response`.
+/// Wraps `response` in an AdmissionReview.
 pub(crate) fn review_response(response: &Value) -> Value {
     json!({ "apiVersion": "admission.k8s.io/v1", "kind": "AdmissionReview", "response": response })
 }
@@ -61,11 +70,14 @@ mod tests {
     use super::*;
 
     fn ask(pod: &Value) -> Value {
-        let question = json!({ "uid": "7", "namespace": "shop", "object": pod, "operation": "CREATE" });
+        let question =
+            json!({ "uid": "7", "namespace": "shop", "object": pod, "operation": "CREATE" });
         let review =
-            serde_json::from_value(json!({ "kind": "AdmissionReview", "request": question })).unwrap();
+            serde_json::from_value(json!({ "kind": "AdmissionReview", "request": question }))
+                .unwrap();
         let pin = causeway_inject::PinSource::Text("cwp1_x".into());
-        let settings = InjectionSettings { image: "causeway:1".into(), pin, ..InjectionSettings::default() };
+        let settings =
+            InjectionSettings { image: "causeway:1".into(), pin, ..InjectionSettings::default() };
         let review_response = super::review(review, &settings, &EventRecorder::nowhere());
         assert_eq!(review_response["response"]["uid"], "7");
         review_response["response"].clone()
@@ -73,9 +85,11 @@ mod tests {
 
     #[test]
     fn a_pod_gets_a_sidecar_with_the_pin() {
-        let review_response = ask(&json!({ "metadata": {}, "spec": { "containers": [{ "name": "app" }] } }));
-        let patch =
-            data_encoding::BASE64.decode(review_response["patch"].as_str().unwrap().as_bytes()).unwrap();
+        let review_response =
+            ask(&json!({ "metadata": {}, "spec": { "containers": [{ "name": "app" }] } }));
+        let patch = data_encoding::BASE64
+            .decode(review_response["patch"].as_str().unwrap().as_bytes())
+            .unwrap();
         let patch: Value = serde_json::from_slice(&patch).unwrap();
         let sidecar = &patch[1]["value"]["initContainers"][1];
         assert_eq!(sidecar["env"][0], json!({ "name": "CAUSEWAY_PIN", "value": "cwp1_x" }));
@@ -92,11 +106,15 @@ mod tests {
             "{review_response}"
         );
         let annotations = json!({ "causeway.mesh/exclude-outbound-port": "1" });
-        let review_response = ask(
-            &json!({ "metadata": { "annotations": annotations }, "spec": { "containers": [{ "name": "app" }] } }),
-        );
+        let review_response = ask(&json!({
+            "metadata": { "annotations": annotations },
+            "spec": { "containers": [{ "name": "app" }] }
+        }));
         assert_eq!(review_response["allowed"], false);
         let message = review_response["status"]["message"].as_str().unwrap();
-        assert!(message.contains("did you mean causeway.mesh/exclude-outbound-ports?"), "{message}");
+        assert!(
+            message.contains("did you mean causeway.mesh/exclude-outbound-ports?"),
+            "{message}"
+        );
     }
 }

@@ -1,4 +1,4 @@
-//! Where this controller runs, and what its objects are called.
+//! The namespace, object names and owner references of an installation.
 
 use k8s_openapi::Resource as _;
 use k8s_openapi::api::core::v1::ServiceAccount;
@@ -9,16 +9,16 @@ use serde::Serialize;
 use serde::de::DeserializeOwned;
 use std::fmt::Debug;
 
-/// The name under which the API server keeps what is changed here.
+/// The field manager name for server-side apply.
 pub(crate) const FIELD_MANAGER: &str = "causeway-controller";
 
 /// The namespace and the names of one installation.
 #[derive(Clone, Debug)]
 pub(crate) struct InstallScope {
     pub(crate) namespace: String,
-    /// What every name begins with: `causeway` unless the chart says otherwise.
+    /// The prefix of all object names: `causeway` unless the chart overrides it.
     pub(crate) prefix: String,
-    /// The pod.
+    /// The name of this pod.
     pub(crate) pod: String,
 }
 
@@ -33,7 +33,7 @@ impl InstallScope {
         self.object_name("gateway")
     }
 
-    /// Objects of the installation's namespace.
+    /// An API handle for the installation's namespace.
     pub(crate) fn api<K>(&self, client: &Client) -> Api<K>
     where
         K: Resource<DynamicType = (), Scope = k8s_openapi::NamespaceResourceScope>
@@ -45,7 +45,8 @@ impl InstallScope {
         Api::namespaced(client.clone(), &self.namespace)
     }
 
-    /// The owner of objects in other namespaces, which go when the installation does: its ClusterRole.
+    /// The owner for objects in other namespaces. It is the installation's ClusterRole, so they are
+    /// deleted on uninstall.
     pub(crate) async fn cluster_owner(&self, client: &Client) -> kube::Result<OwnerReference> {
         let name = format!("{}-{}", self.prefix, self.namespace);
         let role = Api::<ClusterRole>::all(client.clone()).get_metadata(&name).await?;
@@ -58,9 +59,14 @@ impl InstallScope {
         })
     }
 
-    /// The metadata of an object that goes when the installation does.
-    pub(crate) async fn owned_metadata(&self, client: &Client, name: String) -> kube::Result<ObjectMeta> {
-        let service_account = self.api::<ServiceAccount>(client).get(&self.service_account()).await?;
+    /// Metadata for an object in this namespace that is deleted on uninstall.
+    pub(crate) async fn owned_metadata(
+        &self,
+        client: &Client,
+        name: String,
+    ) -> kube::Result<ObjectMeta> {
+        let service_account =
+            self.api::<ServiceAccount>(client).get(&self.service_account()).await?;
         let owner = OwnerReference {
             api_version: "v1".to_owned(),
             kind: "ServiceAccount".to_owned(),
@@ -68,14 +74,19 @@ impl InstallScope {
             uid: service_account.uid().unwrap_or_default(),
             ..OwnerReference::default()
         };
-        let labels =
-            [("app.kubernetes.io/part-of", "causeway"), ("app.kubernetes.io/managed-by", FIELD_MANAGER)];
+        let labels = [
+            ("app.kubernetes.io/part-of", "causeway"),
+            ("app.kubernetes.io/managed-by", FIELD_MANAGER),
+        ];
         Ok(ObjectMeta {
             name: Some(name),
             namespace: Some(self.namespace.clone()),
             owner_references: Some(vec![owner]),
             labels: Some(
-                labels.into_iter().map(|(name, value)| (name.to_owned(), value.to_owned())).collect(),
+                labels
+                    .into_iter()
+                    .map(|(name, value)| (name.to_owned(), value.to_owned()))
+                    .collect(),
             ),
             ..ObjectMeta::default()
         })

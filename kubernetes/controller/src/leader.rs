@@ -1,5 +1,4 @@
-//! What only one controller does at a time: it brings into the registry what the Kubernetes cluster
-//! says.
+//! Tasks that only the leader runs: reconciling the registry with the Kubernetes cluster.
 
 use crate::admin::GatewayAdminApi;
 use crate::assignments::{DeclaredSnapshot, ExportedSnapshot};
@@ -7,7 +6,8 @@ use crate::events::EventRecorder;
 use crate::install_scope::InstallScope;
 use crate::lease::LeaderLease;
 use crate::{
-    attestor, credentials, gateway_removal, imports, missed_injection, pin, registry_backup, resources,
+    attestor, credentials, gateway_removal, imports, missed_injection, pin, registry_backup,
+    resources,
 };
 use anyhow::Result;
 use causeway_gateway::admin::api::StatusResponse;
@@ -15,22 +15,22 @@ use kube::Client;
 use std::time::Duration;
 use tokio::sync::watch;
 
-/// How often it is looked whether the gateway answers, and how often in a row it may be silent.
+/// Interval between gateway health checks, and how many may fail in a row.
 const CHECK_INTERVAL: Duration = Duration::from_secs(1);
 const MAX_FAILED_CHECKS: u32 = 5;
 
-/// What the tasks of a leader need.
+/// State shared by the leader's tasks.
 #[derive(Clone)]
 pub(crate) struct LeaderContext {
     pub(crate) client: Client,
     pub(crate) install: InstallScope,
     pub(crate) admin: GatewayAdminApi,
     pub(crate) events: EventRecorder,
-    /// What the Services of the Kubernetes cluster are.
+    /// The Services of the Kubernetes cluster.
     pub(crate) services: watch::Receiver<DeclaredSnapshot>,
-    /// What linked clusters are told of those that are exported.
+    /// Descriptions of the exported Services.
     pub(crate) exported: watch::Receiver<ExportedSnapshot>,
-    /// What sidecars get.
+    /// Settings for injected sidecars.
     pub(crate) sidecar: causeway_inject::InjectionSettings,
     /// Whether gateways keep their data when their pods are replaced.
     pub(crate) persistent: bool,
@@ -39,12 +39,12 @@ pub(crate) struct LeaderContext {
 }
 
 impl LeaderContext {
-    /// Leads whenever this controller holds the Lease, until `stop`.
+    /// Runs the leader's tasks whenever this controller holds the Lease, until `stop`.
     pub(crate) async fn run(self, stop: impl Future<Output = ()>) {
         let mut lease = LeaderLease::new(&self.client, &self.install);
         let leading = async {
             loop {
-                // who has no gateway can do nothing for the others
+                // A controller cannot lead without a working gateway.
                 while !self.is_gateway_up().await {
                     tokio::time::sleep(CHECK_INTERVAL).await;
                 }
@@ -54,7 +54,9 @@ impl LeaderContext {
                     () = lease.hold() => tracing::warn!("lost the leadership of the controllers"),
                     () = self.lead() => {}
                     () = self.wait_for_gateway_loss() => {
-                        tracing::warn!("the gateway in this pod does not answer: letting another controller become the leader");
+                        tracing::warn!(
+                            "the gateway in this pod does not respond: releasing the leadership"
+                        );
                         lease.release().await;
                     }
                 }
@@ -71,7 +73,7 @@ impl LeaderContext {
         self.admin.get::<StatusResponse>("/v1/status").await.is_ok()
     }
 
-    /// Ends when the gateway of this pod has been silent for a while.
+    /// Resolves after [`MAX_FAILED_CHECKS`] consecutive failed health checks.
     async fn wait_for_gateway_loss(&self) {
         let mut failures = 0;
         while failures < MAX_FAILED_CHECKS {
@@ -85,33 +87,37 @@ impl LeaderContext {
         tokio::join!(
             reconcile_every(
                 Duration::from_secs(10),
-                "the keys of service accounts",
+                "the service-account signing keys",
                 attestor::AttestorReconciler::new(self)
             ),
             reconcile_every(
                 Duration::from_secs(5),
-                "the copy of the registry",
+                "the registry backup",
                 registry_backup::BackupReconciler::new(self)
             ),
             reconcile_every(
                 Duration::from_secs(60),
-                "the credentials of operators",
+                "the operator credentials",
                 credentials::CredentialReconciler::new(self)
             ),
             reconcile_every(
                 Duration::from_secs(1),
-                "gateways whose pods are gone",
+                "the gateway membership",
                 gateway_removal::GatewayRemovalReconciler::new(self)
             ),
             reconcile_every(
                 Duration::from_secs(5),
-                "pods that were made too early",
+                "pods that missed sidecar injection",
                 missed_injection::MissedInjectionReconciler::new(self)
             ),
-            reconcile_every(Duration::from_secs(30), "the pin of the proxy", pin::PinReconciler::new(self)),
+            reconcile_every(
+                Duration::from_secs(30),
+                "the pin for the proxies",
+                pin::PinReconciler::new(self)
+            ),
             reconcile_every(
                 Duration::from_secs(3),
-                "the services of other clusters",
+                "the service imports",
                 imports::ImportReconciler::new(self, conflicts)
             ),
             resources::run(self, conflicting),
@@ -119,12 +125,12 @@ impl LeaderContext {
     }
 }
 
-/// Something that is compared with what it should be, again and again.
+/// A task that periodically brings the actual state in line with the desired state.
 pub(crate) trait Reconcile {
     fn reconcile(&mut self) -> impl Future<Output = Result<()>> + Send;
 }
 
-/// Looks every so often. What fails is tried again soon, and told once until it works.
+/// Runs `reconciler` periodically. Retries failures quickly and logs only the first of a series.
 async fn reconcile_every(interval: Duration, what: &str, mut reconciler: impl Reconcile) {
     const RETRY_DELAY: Duration = Duration::from_secs(1);
     let mut failed = false;
@@ -132,7 +138,7 @@ async fn reconcile_every(interval: Duration, what: &str, mut reconciler: impl Re
         match reconciler.reconcile().await {
             Ok(()) => {
                 if std::mem::take(&mut failed) {
-                    tracing::info!("updating {what} works again");
+                    tracing::info!("updating {what} succeeded after earlier failures");
                 }
                 tokio::time::sleep(interval).await;
             }

@@ -1,4 +1,4 @@
-//! Which controller changes what all share: the one that holds a Lease.
+//! Leader election among the controllers, using a Kubernetes Lease.
 
 use crate::install_scope::InstallScope;
 use k8s_openapi::api::coordination::v1::{Lease as Object, LeaseSpec};
@@ -11,9 +11,9 @@ use tokio::time::{Instant, sleep, timeout};
 
 /// After this time without a renewal another controller takes over.
 const LEASE_DURATION: Duration = Duration::from_secs(15);
-/// How often the holder renews it, and the others look.
+/// How often the holder renews the Lease and the others poll it.
 const RENEW_INTERVAL: Duration = Duration::from_secs(3);
-/// When the holder gives up because it could not renew: before another one takes over.
+/// The holder steps down after this long without a renewal, before another can take over.
 const RENEW_DEADLINE: Duration = Duration::from_secs(10);
 
 /// The Lease `PREFIX-controller`.
@@ -21,29 +21,34 @@ pub(crate) struct LeaderLease {
     client: Client,
     install: InstallScope,
     api: Api<Object>,
-    /// The holder's last renewal as this controller saw it, and when: clocks of other machines do
-    /// not matter.
+    /// The last observed renewal and the local time it was seen, so that clock skew does not
+    /// matter.
     seen: Option<(LeaseSpec, Instant)>,
 }
 
 impl LeaderLease {
     pub(crate) fn new(client: &Client, install: &InstallScope) -> Self {
-        Self { client: client.clone(), install: install.clone(), api: install.api(client), seen: None }
+        Self {
+            client: client.clone(),
+            install: install.clone(),
+            api: install.api(client),
+            seen: None,
+        }
     }
 
-    /// Waits until this controller holds it.
+    /// Waits until this controller holds the Lease.
     pub(crate) async fn acquire(&mut self) {
         loop {
             match self.try_hold().await {
                 Ok(true) => return,
                 Ok(false) => {}
-                Err(error) => tracing::debug!(%error, "the Lease cannot be had now"),
+                Err(error) => tracing::debug!(%error, "cannot acquire the Lease"),
             }
             sleep(RENEW_INTERVAL).await;
         }
     }
 
-    /// Renews it, and ends when that fails for too long.
+    /// Renews the Lease until it is lost or the renew deadline passes.
     pub(crate) async fn hold(&mut self) {
         let mut renewed = Instant::now();
         while renewed.elapsed() < RENEW_DEADLINE {
@@ -51,25 +56,25 @@ impl LeaderLease {
             match timeout(RENEW_INTERVAL, self.try_hold()).await {
                 Ok(Ok(true)) => renewed = Instant::now(),
                 Ok(Ok(false)) => return,
-                Ok(Err(error)) => tracing::debug!(%error, "the Lease cannot be renewed now"),
-                Err(_) => tracing::debug!("the API server does not answer"),
+                Ok(Err(error)) => tracing::debug!(%error, "cannot renew the Lease"),
+                Err(_) => tracing::debug!("renewing the Lease timed out"),
             }
         }
     }
 
-    /// Gives it up, so that another controller need not wait.
+    /// Releases the Lease, so that another controller need not wait for it to expire.
     pub(crate) async fn release(&self) {
         let name = self.install.object_name("controller");
         let Ok(Some(mut lease)) = self.api.get_opt(&name).await else { return };
         let spec = lease.spec.get_or_insert_default();
         if spec.holder_identity.as_ref() == Some(&self.install.pod) {
             spec.holder_identity = None;
-            // if it fails, the others wait a little longer
+            // On failure the Lease expires by itself.
             let _ = self.api.replace(&name, &PostParams::default(), &lease).await;
         }
     }
 
-    /// Takes or renews it if that can be done; whether this controller holds it.
+    /// Tries to acquire or renew the Lease. Returns whether this controller holds it.
     async fn try_hold(&mut self) -> kube::Result<bool> {
         let name = self.install.object_name("controller");
         let stored = match self.api.get_opt(&name).await? {
@@ -89,7 +94,7 @@ impl LeaderLease {
         };
         match stored {
             Ok(_) => Ok(true),
-            // another controller was faster
+            // Another controller won the race.
             Err(kube::Error::Api(status)) if status.code == 409 => Ok(false),
             Err(error) => Err(error),
         }
@@ -112,12 +117,15 @@ impl LeaderLease {
 
     fn spec(&self, before: Option<&LeaseSpec>) -> LeaseSpec {
         let now = MicroTime(Timestamp::now());
-        let same = before.filter(|before| before.holder_identity.as_ref() == Some(&self.install.pod));
+        let same =
+            before.filter(|before| before.holder_identity.as_ref() == Some(&self.install.pod));
         let transitions = before.and_then(|before| before.lease_transitions).unwrap_or_default();
         LeaseSpec {
             holder_identity: Some(self.install.pod.clone()),
             lease_duration_seconds: i32::try_from(LEASE_DURATION.as_secs()).ok(),
-            acquire_time: same.and_then(|same| same.acquire_time.clone()).or_else(|| Some(now.clone())),
+            acquire_time: same
+                .and_then(|same| same.acquire_time.clone())
+                .or_else(|| Some(now.clone())),
             renew_time: Some(now),
             lease_transitions: Some(if same.is_some() { transitions } else { transitions + 1 }),
             ..LeaseSpec::default()

@@ -1,20 +1,19 @@
-//! Kubernetes for Causeway. A controller runs beside each gateway, in the same pod, and speaks to
-//! its admin API only.
+//! The Kubernetes controller. One runs in each gateway pod and uses only that gateway's admin API.
 //!
 //! | what | where |
 //! | --- | --- |
-//! | before the gateway starts: it joins, resumes, or makes the cluster | `prepare.rs` |
-//! | what pods serve, told to the gateway | `pods.rs` decides, `assign.rs` follows and tells |
-//! | sidecars for new pods | `webhook.rs`, `certificate.rs`, `missed.rs` |
-//! | join tokens for further gateways | `joins.rs` |
-//! | where other clusters reach the gateway | `external.rs` |
-//! | services of other clusters for pods without sidecars | `imports.rs`, `clusterset.rs` |
-//! | capture rules for pods without privileges, on each node | `agent.rs` |
-//! | policies, routes, exports and links that are Kubernetes objects | `resources.rs`, `validate.rs` |
-//! | what one of the controllers does for all | `leader.rs`, by the Lease of `lease.rs` |
+//! | whether the gateway joins, resumes or creates the cluster | `gateway_startup.rs` |
+//! | which services pods serve | `pods.rs` computes, `assignments.rs` watches and sends |
+//! | sidecar injection | `injection_webhook.rs`, `webhook_certificate.rs`, `missed_injection.rs` |
+//! | join tokens for additional gateways | `gateway_join.rs` |
+//! | the gateway's addresses for other clusters | `external_addresses.rs` |
+//! | imported services for pods without sidecars | `imports.rs`, `clusterset.rs` |
+//! | capture rules for unprivileged pods | `node_agent.rs` |
+//! | policies, routes, exports and links as Kubernetes objects | `resources.rs`, `validating_webhook.rs` |
+//! | leader election and the leader's tasks | `lease.rs`, `leader.rs` |
 //!
-//! The registry stays the source of truth of the mesh: when the API server is away, everything goes
-//! on as it was last.
+//! The registry remains the mesh's source of truth. If the API server is down, the mesh keeps its
+//! last state.
 
 #![forbid(unsafe_code)]
 
@@ -58,8 +57,8 @@ pub use resources::GrantPolicy;
 use admin::GatewayAdminApi;
 use anyhow::{Context, Result};
 use causeway_runtime::{
-    LogFormat, Metrics, Readiness, Tasks, TelemetryServer, all_addresses, bind_tcp, control_runtime,
-    init_logs, serve_https, shutdown_signal,
+    LogFormat, Metrics, Readiness, Tasks, TelemetryServer, all_addresses, bind_tcp,
+    control_runtime, init_logs, serve_https, shutdown_signal,
 };
 use events::EventRecorder;
 use external_addresses::ExternalAddresses;
@@ -73,49 +72,49 @@ use std::time::Duration;
 use tokio::sync::watch;
 use webhook_certificate::CertificateManager;
 
-/// The port of the webhook, and that of metrics and readiness.
+/// The ports for the webhook and for metrics and readiness.
 const WEBHOOK_PORT: u16 = 7450;
 const TELEMETRY_PORT: u16 = 7447;
-/// The port of DNS for `clusterset.local`.
+/// The DNS port for `clusterset.local`.
 const DNS_PORT: u16 = 7453;
-/// How long the tasks have to end.
+/// How long tasks get to finish at shutdown.
 const SHUTDOWN_TIMEOUT: Duration = Duration::from_secs(5);
-/// How long until it is tried again to reach the API server at the start.
+/// Delay between attempts to reach the API server at startup.
 const RETRY_DELAY: Duration = Duration::from_secs(1);
 
-/// What both commands need.
+/// Settings shared by the `run` and `prepare` commands.
 pub struct Installation {
     /// The namespace of the gateways.
     pub namespace: String,
-    /// What the names of all objects begin with.
+    /// The prefix of all object names.
     pub prefix: String,
-    /// This pod.
+    /// The name of this pod.
     pub pod: String,
-    /// Its node.
+    /// The name of its node.
     pub node: String,
     /// How gateways are reached from outside.
     pub exposure: GatewayExposure,
-    /// The overlay's port on nodes, for [`GatewayExposure::HostPort`].
+    /// The overlay port on nodes, for [`GatewayExposure::HostPort`].
     pub host_port: u16,
-    /// Which addresses of nodes other clusters are told; nothing leaves it to what nodes have.
+    /// The type of node address to advertise; `None` prefers external addresses.
     pub node_address: Option<NodeAddressType>,
-    /// What is logged.
+    /// The log filter.
     pub log: Option<String>,
-    /// How.
+    /// The log format.
     pub log_format: LogFormat,
 }
 
-/// How a controller runs.
+/// Settings of a controller.
 pub struct ControllerConfig {
-    /// The context that the gateway of this pod writes.
+    /// The context file that the gateway in this pod writes.
     pub context: PathBuf,
     /// The addresses of this pod.
     pub ips: Vec<IpAddr>,
-    /// What sidecars get.
+    /// Settings for injected sidecars.
     pub sidecar: causeway_inject::InjectionSettings,
     /// Whether gateways keep their data when their pods are replaced.
     pub persistent: bool,
-    /// Whether nodes have an agent, which installs capture rules where pods may not.
+    /// Whether nodes run an agent that installs capture rules for unprivileged pods.
     pub agents: bool,
     /// Whether backends of routes in other namespaces need a ReferenceGrant.
     pub reference_grants: GrantPolicy,
@@ -128,25 +127,24 @@ impl Installation {
             prefix: self.prefix.clone(),
             pod: self.pod.clone(),
         };
-        let client = Client::try_default().await.context("the API server of Kubernetes")?;
+        let client = Client::try_default().await.context("configuring the Kubernetes client")?;
         let (exposure, host_port) = (self.exposure, self.host_port);
         let (node, node_address) = (self.node.clone(), self.node_address);
         Ok(ExternalAddresses { client, install, exposure, node, host_port, node_address })
     }
 
     fn init_runtime(&self) -> Result<tokio::runtime::Runtime> {
-        // the client of the API server calls errors what is tried again; who cares is told by
-        // whoever asked
+        // kube logs retried failures as errors. Its callers log the ones that matter.
         let filter = format!("{},kube_client=off", self.log.as_deref().unwrap_or("info"));
         init_logs(Some(&filter), self.log_format)?;
         control_runtime(1).context("starting the runtime")
     }
 }
 
-/// Prepares the start of the gateway of this pod.
+/// Writes the configuration of the gateway in this pod.
 ///
 /// # Errors
-/// The API server refuses what is needed, or the disk does.
+/// A request to the API server or a file operation fails.
 pub fn prepare(installation: &Installation, prepare: &PrepareConfig) -> Result<()> {
     installation.init_runtime()?.block_on(async {
         let external = installation.external_addresses().await?;
@@ -154,10 +152,10 @@ pub fn prepare(installation: &Installation, prepare: &PrepareConfig) -> Result<(
     })
 }
 
-/// Runs the agent of a node until it is told to stop.
+/// Runs the node agent until a shutdown signal.
 ///
 /// # Errors
-/// The address cannot be had.
+/// The address cannot be bound.
 pub fn agent(ip: IpAddr, log: Option<&str>, log_format: LogFormat) -> Result<()> {
     init_logs(log, log_format)?;
     let signal = shutdown_signal()?;
@@ -173,16 +171,19 @@ pub fn agent(ip: IpAddr, log: Option<&str>, log_format: LogFormat) -> Result<()>
     })
 }
 
-/// Runs a controller until it is told to stop.
+/// Runs a controller until a shutdown signal.
 ///
 /// # Errors
-/// An address cannot be had, or a task failed.
+/// An address cannot be bound, or a task failed.
 pub fn run(installation: &Installation, config: ControllerConfig) -> Result<()> {
     let signal = shutdown_signal()?;
     installation.init_runtime()?.block_on(async {
         let (tasks, readiness) = (Tasks::new(), Readiness::new());
-        let telemetry =
-            TelemetryServer::bind(all_addresses(TELEMETRY_PORT), Metrics::new(), readiness.clone())?;
+        let telemetry = TelemetryServer::bind(
+            all_addresses(TELEMETRY_PORT),
+            Metrics::new(),
+            readiness.clone(),
+        )?;
         tasks.spawn_critical("telemetry", telemetry.serve(tasks.token()));
         let external = installation.external_addresses().await?;
         tasks.spawn_critical("controller", start(external, config, tasks.clone(), readiness));
@@ -194,19 +195,21 @@ pub fn run(installation: &Installation, config: ControllerConfig) -> Result<()> 
         let ended = tasks.shutdown(SHUTDOWN_TIMEOUT).await;
         match failure {
             Some(failure) => anyhow::bail!("{failure}"),
-            None => ended.map_err(|alive| anyhow::anyhow!("tasks did not end: {}", alive.join(", "))),
+            None => {
+                ended.map_err(|alive| anyhow::anyhow!("tasks did not stop: {}", alive.join(", ")))
+            }
         }
     })
 }
 
-/// An address of a Service of each family that the Kubernetes cluster has.
+/// One ClusterIP for each address family of the cluster.
 async fn service_ips(client: &Client, install: &InstallScope) -> Result<Vec<IpAddr>> {
     let service = install.api::<Service>(client).get(&install.object_name("controller")).await?;
     let ips = service.spec.and_then(|spec| spec.cluster_ips).unwrap_or_default();
     Ok(ips.iter().filter_map(|ip| ip.parse().ok()).collect())
 }
 
-/// Starts everything once the API server answers, and ends when the process does.
+/// Starts all tasks once the API server responds, and runs until shutdown.
 async fn start(
     external: ExternalAddresses,
     config: ControllerConfig,
@@ -214,16 +217,19 @@ async fn start(
     readiness: Readiness,
 ) -> Result<()> {
     let admin = GatewayAdminApi::new(config.context);
-    let (assigned, pinned) = (readiness.block("what pods serve"), readiness.block("the gateway's address"));
+    let (assigned, pinned) =
+        (readiness.block("service assignments"), readiness.block("the gateway's address"));
     let certified = readiness.block("the webhook's certificate");
-    let settled = readiness.block("the registry's votes");
+    let settled = readiness.block("the registry's voters");
     let (client, install) = (external.client.clone(), external.install.clone());
     let sidecar = config.sidecar.clone();
     let stop = tasks.token();
     let (manager, tls) = loop {
         match CertificateManager::start(&client, &install).await {
             Ok(started) => break started,
-            Err(error) => tracing::warn!("cannot get a certificate for the webhook, retrying: {error:#}"),
+            Err(error) => {
+                tracing::warn!("cannot get a certificate for the webhook, retrying: {error:#}")
+            }
         }
         tokio::select! {
             () = tokio::time::sleep(RETRY_DELAY) => {}
@@ -251,7 +257,10 @@ async fn start(
         pin: pins,
     };
     let listener = bind_tcp("webhook (HTTPS)", "--pod-ips", all_addresses(WEBHOOK_PORT))?;
-    tasks.spawn_critical("webhook", serve_https(listener, tls, server::router(served), stop.clone()));
+    tasks.spawn_critical(
+        "webhook",
+        serve_https(listener, tls, server::router(served), stop.clone()),
+    );
     let until_stopped = |task: std::pin::Pin<Box<dyn Future<Output = ()> + Send>>| {
         let stop = stop.clone();
         async move {
@@ -267,12 +276,13 @@ async fn start(
     tasks.spawn("votes", until_stopped(Box::pin(quorum::wait(admin.clone(), settled))));
     let (declared, services) = watch::channel(None);
     let (exports, exported) = watch::channel(assignments::ExportedSnapshot::default());
-    let assignments = assignments::run(client.clone(), admin.clone(), (declared, exports), assigned);
+    let assignments =
+        assignments::run(client.clone(), admin.clone(), (declared, exports), assigned);
     tasks.spawn("assignments", until_stopped(Box::pin(assignments)));
-    // an answer has to come from the address that was asked
+    // Bind each pod address, because an answer must come from the address that was queried.
     let listen = config.ips.into_iter().map(|ip| SocketAddr::new(ip, DNS_PORT)).collect();
     let zone = clusterset::serve(client.clone(), imports::resource(), listen, tasks.clone());
-    tasks.spawn_critical("names of the cluster set (DNS)", zone);
+    tasks.spawn_critical("cluster set DNS", zone);
     tasks.spawn("addresses", until_stopped(Box::pin(external.advertise(admin.clone()))));
     let leader = LeaderContext {
         client,

@@ -14,7 +14,7 @@ use std::path::PathBuf;
 use std::process::ExitCode;
 use std::time::Duration;
 
-/// Runs beside a gateway on Kubernetes. The Helm chart starts it; people need not.
+/// Runs next to a gateway on Kubernetes. Started by the Helm chart, not by hand.
 #[derive(Parser)]
 #[command(name = "causeway-controller", version)]
 struct ControllerCli {
@@ -24,17 +24,15 @@ struct ControllerCli {
 
 #[derive(Subcommand)]
 enum Command {
-    /// Says what pods serve, adds sidecars to new ones, and keeps the registry as the Kubernetes
-    /// cluster says
+    /// Assigns services to pods, injects sidecars, and syncs Kubernetes objects to the registry
     Run(Box<ControllerRunArgs>),
-    /// Writes the configuration of this pod's gateway: whether it joins, resumes or makes the
-    /// cluster
+    /// Writes the configuration of this pod's gateway, which joins, resumes or creates the cluster
     Prepare(Box<PrepareArgs>),
-    /// Installs the capture rules of this node's pods that may not do so themselves
+    /// Installs capture rules for the unprivileged pods of this node
     Agent(AgentArgs),
-    /// Waits: a pod calls it before it stops, so that callers have heard of that
+    /// Sleeps, so that clients can move away before a pod stops
     Pause {
-        /// For how long
+        /// Time to sleep, in seconds
         #[arg(long)]
         seconds: u64,
     },
@@ -45,10 +43,10 @@ struct AgentArgs {
     /// The address of the node
     #[arg(long, env = "HOST_IP")]
     ip: IpAddr,
-    /// What is logged
+    /// The log filter
     #[arg(long)]
     log: Option<String>,
-    /// text or json
+    /// The log format: text or json
     #[arg(long, default_value = "text")]
     log_format: LogFormat,
 }
@@ -58,31 +56,32 @@ struct InstallationArgs {
     /// The namespace of the gateways
     #[arg(long, env = "POD_NAMESPACE")]
     namespace: String,
-    /// This pod
+    /// The name of this pod
     #[arg(long, env = "POD_NAME")]
     pod: String,
-    /// The node that it runs on
+    /// The name of this pod's node
     #[arg(long, env = "NODE_NAME")]
     node: String,
-    /// The addresses of this pod, set apart by commas
+    /// The addresses of this pod, separated by commas
     #[arg(long, env = "POD_IPS", value_delimiter = ',', required = true)]
     pod_ips: Vec<IpAddr>,
-    /// What the names of all objects begin with
+    /// The prefix of all object names
     #[arg(long, default_value = "causeway")]
     prefix: String,
-    /// How gateways are reached from outside of the Kubernetes cluster
+    /// How gateways are reached from outside the Kubernetes cluster
     #[arg(long, value_enum, default_value = "node-port")]
     exposure: GatewayExposure,
-    /// The overlay's port on nodes, for --exposure host-port
+    /// The overlay port on nodes, for --exposure host-port
     #[arg(long, default_value_t = 7443)]
     host_port: u16,
-    /// Which addresses of the node other clusters are told [default: the external ones, or else the internal ones]
+    /// The type of node address advertised to other clusters [default: external if the node has
+    /// one, else internal]
     #[arg(long, value_enum)]
     node_address: Option<NodeAddressType>,
-    /// What is logged
+    /// The log filter
     #[arg(long)]
     log: Option<String>,
-    /// text or json
+    /// The log format: text or json
     #[arg(long, default_value = "text")]
     log_format: LogFormat,
 }
@@ -91,40 +90,40 @@ struct InstallationArgs {
 struct ControllerRunArgs {
     #[command(flatten)]
     common: InstallationArgs,
-    /// The context that the gateway writes
+    /// The context file that the gateway writes
     #[arg(long)]
     context: PathBuf,
-    /// The image of sidecars
+    /// The sidecar image
     #[arg(long)]
     sidecar_image: String,
-    /// When the kubelet pulls it
+    /// The pull policy of the sidecar image
     #[arg(long)]
     sidecar_pull_policy: Option<String>,
-    /// A Secret with which the kubelet pulls it; may be given many times
+    /// A pull Secret for the sidecar image; can be repeated
     #[arg(long)]
     sidecar_pull_secret: Vec<String>,
-    /// The processor time that sidecars request
+    /// The CPU request of sidecars
     #[arg(long, default_value = "10m")]
     sidecar_cpu: String,
-    /// The memory that sidecars request
+    /// The memory request of sidecars
     #[arg(long, default_value = "32Mi")]
     sidecar_memory: String,
-    /// The most processor time that sidecars get [default: no limit]
+    /// The CPU limit of sidecars [default: no limit]
     #[arg(long)]
     sidecar_cpu_limit: Option<String>,
-    /// The most memory that sidecars get [default: no limit]
+    /// The memory limit of sidecars [default: no limit]
     #[arg(long)]
     sidecar_memory_limit: Option<String>,
-    /// What sidecars log
+    /// The log filter of sidecars
     #[arg(long, default_value = "info")]
     sidecar_log: String,
-    /// The domain of the Kubernetes cluster [default: that of this pod's resolv.conf]
+    /// The domain of the Kubernetes cluster [default: from this pod's resolv.conf]
     #[arg(long)]
     cluster_domain: Option<String>,
     /// Gateways keep their data when their pods are replaced
     #[arg(long)]
     persistent: bool,
-    /// Nodes have an agent, which installs capture rules where pods may not
+    /// Nodes run an agent that installs capture rules for unprivileged pods
     #[arg(long)]
     agents: bool,
     /// Whether backends of routes in other namespaces need a ReferenceGrant
@@ -139,13 +138,13 @@ struct PrepareArgs {
     /// The gateway's data directory
     #[arg(long)]
     data_dir: PathBuf,
-    /// Where its configuration is written
+    /// The directory to write the gateway's configuration to
     #[arg(long)]
     run_dir: PathBuf,
-    /// The region [default: that of the node's label topology.kubernetes.io/region]
+    /// The region [default: the node's label topology.kubernetes.io/region]
     #[arg(long)]
     region: Option<String>,
-    /// The service-account token with which the gateway asks to join
+    /// The file with the service-account token for the join request
     #[arg(long)]
     token_file: PathBuf,
     /// Gateways keep their data when their pods are replaced
@@ -177,7 +176,9 @@ fn main() -> ExitCode {
             std::thread::sleep(Duration::from_secs(seconds));
             Ok(())
         }
-        Command::Agent(args) => causeway_controller::agent(args.ip, args.log.as_deref(), args.log_format),
+        Command::Agent(args) => {
+            causeway_controller::agent(args.ip, args.log.as_deref(), args.log_format)
+        }
     };
     match done {
         Ok(()) => ExitCode::SUCCESS,

@@ -1,5 +1,5 @@
-//! Replaces pods that were made while the webhook was being installed: `helm install` does not wait
-//! for it, and whoever labels a namespace right after it would find pods without sidecars.
+//! Evicts pods that were created while the webhook was being installed. `helm install` does not
+//! wait for the webhook, so pods in a namespace labeled right afterwards would have no sidecar.
 
 use crate::install_scope::InstallScope;
 use crate::leader::{LeaderContext, Reconcile};
@@ -17,20 +17,20 @@ use tokio::time::Instant;
 
 const LOG_TARGET: &str = "causeway_controller::missed";
 
-/// Says on the webhook's configuration since when pods get sidecars.
+/// Annotation on the webhook configuration: the time since which all pods are injected.
 const SINCE_ANNOTATION: &str = "causeway.mesh/injects-since";
-/// How long the API server may take to call the webhook once it trusts it.
+/// How long the API server may take to start calling the webhook once it has the CA bundle.
 const WEBHOOK_STARTUP_DELAY: Duration = Duration::from_secs(15);
-/// For how long it is tried to replace pods that a PodDisruptionBudget protects.
+/// How long to retry evictions that a PodDisruptionBudget blocks.
 const EVICTION_TIMEOUT: Duration = Duration::from_secs(300);
-/// Who makes another pod in place of one that is evicted.
+/// Owner kinds that recreate an evicted pod.
 const OWNER_KINDS: [&str; 3] = ["ReplicaSet", "StatefulSet", "DaemonSet"];
 
 pub(crate) struct MissedInjectionReconciler {
     client: Client,
     install: InstallScope,
     sidecar: InjectionSettings,
-    /// Since when the webhook can be called, by what this controller saw.
+    /// When this controller first saw the CA bundle in the webhook configuration.
     trusted: Option<Instant>,
     is_done: bool,
 }
@@ -41,7 +41,7 @@ impl MissedInjectionReconciler {
         Self { client, install, sidecar: leader.sidecar.clone(), trusted: None, is_done: false }
     }
 
-    /// Pods that should have a sidecar and have none.
+    /// Pods that should have a sidecar but do not.
     async fn without_sidecar(&self) -> Result<Vec<Pod>> {
         let none = format!("!{SIDECAR},{INJECT}!=disabled");
         let wanted = ListParams::default().labels(&format!("{INJECT}=enabled"));
@@ -56,7 +56,7 @@ impl MissedInjectionReconciler {
     }
 }
 
-/// Whether `pod` was made since `installed` and comes back with a sidecar when it is evicted.
+/// Whether `pod` was created after `installed` and would be recreated with a sidecar.
 fn is_missed(pod: &Pod, installed: &Time, sidecar: &InjectionSettings) -> bool {
     let owner = pod.owner_references().iter().find(|owner| owner.controller == Some(true));
     let gets_one = || {
@@ -86,16 +86,23 @@ impl Reconcile for MissedInjectionReconciler {
             return Ok(());
         }
         let trusted = *self.trusted.get_or_insert_with(Instant::now);
-        let installed =
-            configuration.creation_timestamp().context("the webhook's configuration has no time")?;
+        let installed = configuration
+            .creation_timestamp()
+            .context("the webhook configuration has no creation timestamp")?;
         let mut is_refused = false;
-        for pod in
-            self.without_sidecar().await?.iter().filter(|pod| is_missed(pod, &installed, &self.sidecar))
+        for pod in self
+            .without_sidecar()
+            .await?
+            .iter()
+            .filter(|pod| is_missed(pod, &installed, &self.sidecar))
         {
             let (namespace, name) = (pod.namespace().unwrap_or_default(), pod.name_any());
             let api = Api::<Pod>::namespaced(self.client.clone(), &namespace);
             if let Err(error) = api.evict(&name, &EvictParams::default()).await {
-                tracing::debug!(target: LOG_TARGET, namespace, pod = name, %error, "a pod without a sidecar cannot be replaced yet");
+                tracing::debug!(
+                    target: LOG_TARGET, namespace, pod = name, %error,
+                    "cannot evict a pod without a sidecar yet"
+                );
                 is_refused = true;
                 continue;
             }
@@ -103,12 +110,13 @@ impl Reconcile for MissedInjectionReconciler {
                 target: LOG_TARGET,
                 namespace,
                 pod = name,
-                "a pod that was made before sidecars could be added is replaced"
+                "evicted a pod that was created before sidecar injection was ready"
             );
         }
         if trusted.elapsed() > if is_refused { EVICTION_TIMEOUT } else { WEBHOOK_STARTUP_DELAY } {
-            let since =
-                json!({ "metadata": { "annotations": { SINCE_ANNOTATION: Timestamp::now().to_string() } } });
+            let since = json!({
+                "metadata": { "annotations": { SINCE_ANNOTATION: Timestamp::now().to_string() } }
+            });
             api.patch(&name, &PatchParams::default(), &Patch::Merge(since)).await?;
             self.is_done = true;
         }
@@ -125,9 +133,13 @@ mod tests {
     fn only_pods_that_come_back_are_replaced() {
         let installed = Time("2026-01-01T00:00:00Z".parse().unwrap());
         let pod = |created: &str, owner: &str, more: &Value| -> Pod {
-            let owner = json!({ "apiVersion": "apps/v1", "kind": owner, "name": "x", "uid": "1", "controller": true });
+            let owner = json!({
+                "apiVersion": "apps/v1", "kind": owner, "name": "x", "uid": "1", "controller": true
+            });
             let mut pod = json!({
-                "metadata": { "creationTimestamp": created, "ownerReferences": [owner], "annotations": {} },
+                "metadata": {
+                    "creationTimestamp": created, "ownerReferences": [owner], "annotations": {}
+                },
                 "spec": { "containers": [{ "name": "app" }] },
             });
             for (key, value) in more.as_object().unwrap() {
@@ -135,7 +147,8 @@ mod tests {
             }
             serde_json::from_value(pod).unwrap()
         };
-        let is_missed = |pod: Pod| super::is_missed(&pod, &installed, &InjectionSettings::default());
+        let is_missed =
+            |pod: Pod| super::is_missed(&pod, &installed, &InjectionSettings::default());
         let plain = json!({});
         assert!(is_missed(pod("2026-01-01T00:00:05Z", "ReplicaSet", &plain)));
         assert!(!is_missed(pod("2025-12-31T00:00:00Z", "ReplicaSet", &plain)));

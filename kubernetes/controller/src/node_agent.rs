@@ -1,7 +1,7 @@
-//! The agent of a node: it installs the capture rules of pods, which need no privilege for them then.
+//! The node agent. It installs capture rules for pods, so that they need no privileges.
 //!
-//! Each sidecar asks it before it starts (`causeway sidecar init --agent`). The address that the
-//! question comes from says whose network the rules are for, so a pod can only change its own.
+//! Each sidecar calls it before starting (`causeway sidecar init --agent`). The request's source
+//! address selects the network namespace, so a pod can only change its own.
 
 use anyhow::{Context, Result, bail, ensure};
 use axum::extract::{ConnectInfo, State};
@@ -21,13 +21,13 @@ use tokio::sync::Semaphore;
 
 const LOG_TARGET: &str = "causeway_controller::agent";
 
-/// The port on which it listens at its node.
+/// The port that the agent listens on.
 pub(crate) const PORT: u16 = 7449;
-/// How many pods are set up at once.
+/// Maximum number of pods set up concurrently.
 const MAX_CONCURRENT_INSTALLS: usize = 8;
-/// The most flags of a question.
+/// Maximum number of flags in a request.
 const MAX_FLAGS: usize = 256;
-/// What may be asked for; everything else is for whoever may change the host.
+/// Flags that a pod may pass. All others require privileges on the host.
 const ALLOWED_FLAGS: [&str; 7] = [
     "--capture=redirect",
     "--uid=",
@@ -38,7 +38,7 @@ const ALLOWED_FLAGS: [&str; 7] = [
     "--served-port=",
 ];
 
-/// Serves pods of this node at `ip` until `tasks` end.
+/// Serves the pods of this node at `ip` until `tasks` are canceled.
 pub(crate) async fn serve(ip: IpAddr, tasks: &Tasks) -> Result<()> {
     let listener = bind_tcp("agent", "--pod-ips", SocketAddr::new(ip, PORT))?;
     let router = Router::new()
@@ -60,54 +60,72 @@ async fn capture(
     let _permit = permits.acquire().await;
     let pod = peer.ip().to_canonical();
     let installed = tokio::task::spawn_blocking(move || install(pod, &flags)).await;
-    let installed = installed.map_err(|error| failed(StatusCode::INTERNAL_SERVER_ERROR, error.into()))?;
+    let installed =
+        installed.map_err(|error| failed(StatusCode::INTERNAL_SERVER_ERROR, error.into()))?;
     match &installed {
         Ok(_) => tracing::info!(target: LOG_TARGET, %pod, "capture rules installed"),
-        Err(error) => tracing::warn!(target: LOG_TARGET, %pod, "cannot install the capture rules: {error:#}"),
+        Err(error) => {
+            tracing::warn!(target: LOG_TARGET, %pod, "cannot install the capture rules: {error:#}")
+        }
     }
     installed.map_err(|error| failed(StatusCode::INTERNAL_SERVER_ERROR, error))
 }
 
 fn validate_flags(flags: &[String]) -> Result<()> {
-    ensure!(flags.len() <= MAX_FLAGS, "{} flags, at most {MAX_FLAGS}", flags.len());
+    ensure!(flags.len() <= MAX_FLAGS, "too many flags: {}, the limit is {MAX_FLAGS}", flags.len());
     for flag in flags {
-        let is_known = ALLOWED_FLAGS
-            .iter()
-            .any(|known| if known.ends_with('=') { flag.starts_with(known) } else { flag == known });
-        ensure!(is_known, "{flag:?} cannot be asked of the agent: it takes {}", ALLOWED_FLAGS.join(", "));
+        let is_known = ALLOWED_FLAGS.iter().any(|known| {
+            if known.ends_with('=') { flag.starts_with(known) } else { flag == known }
+        });
+        ensure!(
+            is_known,
+            "the agent does not accept {flag:?}: allowed flags are {}",
+            ALLOWED_FLAGS.join(", ")
+        );
     }
     Ok(())
 }
 
-/// Runs `causeway sidecar init` in the network of the pod with this address.
+/// Runs `causeway sidecar init` in the network namespace of the pod with this address.
 fn install(pod: IpAddr, flags: &[String]) -> Result<String> {
     let network = find_network_namespace(Path::new("/proc"), pod)?;
     let network = File::open(&network).with_context(|| format!("opening {}", network.display()))?;
     let flags = flags.to_vec();
-    // a thread of its own: it cannot be given back to the others from there
+    // Use a dedicated thread: after changing its namespace it must not return to the pool.
     let run = std::thread::spawn(move || {
         move_into_link_name_space(network.as_fd(), Some(LinkNameSpaceType::Network))
-            .context("entering the pod's network")?;
-        Command::new("causeway").args(["sidecar", "init"]).args(flags).output().context("running causeway")
+            .context("entering the pod's network namespace")?;
+        Command::new("causeway")
+            .args(["sidecar", "init"])
+            .args(flags)
+            .output()
+            .context("running causeway")
     });
-    let done = run.join().map_err(|_| anyhow::anyhow!("the thread in the pod's network panicked"))??;
-    let output =
-        format!("{}{}", String::from_utf8_lossy(&done.stdout), String::from_utf8_lossy(&done.stderr));
+    let done = run
+        .join()
+        .map_err(|_| anyhow::anyhow!("the thread in the pod's network namespace panicked"))??;
+    let output = format!(
+        "{}{}",
+        String::from_utf8_lossy(&done.stdout),
+        String::from_utf8_lossy(&done.stderr)
+    );
     if !done.status.success() {
         bail!("{}", output.trim());
     }
     Ok(output)
 }
 
-/// The network namespace that has this address, by the processes under `proc`.
+/// Finds the network namespace with this address by scanning the processes under `proc`.
 fn find_network_namespace(proc: &Path, ip: IpAddr) -> Result<PathBuf> {
     let own = std::fs::read_link(proc.join("self/ns/net")).ok();
     let mut seen = HashSet::new();
     for process in std::fs::read_dir(proc)?.flatten() {
         let path = process.path();
-        let is_process =
-            process.file_name().to_str().is_some_and(|name| name.bytes().all(|byte| byte.is_ascii_digit()));
-        // a process may end while it is looked at
+        let is_process = process
+            .file_name()
+            .to_str()
+            .is_some_and(|name| name.bytes().all(|byte| byte.is_ascii_digit()));
+        // A process may exit during the scan.
         let Some(name) = std::fs::read_link(path.join("ns/net")).ok().filter(|_| is_process) else {
             continue;
         };
@@ -115,10 +133,10 @@ fn find_network_namespace(proc: &Path, ip: IpAddr) -> Result<PathBuf> {
             return Ok(path.join("ns/net"));
         }
     }
-    bail!("no pod of this node has the address {ip}")
+    bail!("no pod on this node has the address {ip}")
 }
 
-/// Whether a network, by its files under `net` (proc_net(5)), has this address.
+/// Whether the network namespace with the files under `net` (proc_net(5)) has this address.
 fn has_address(net: &Path, ip: IpAddr) -> bool {
     match ip {
         IpAddr::V4(ip) => {
@@ -126,7 +144,9 @@ fn has_address(net: &Path, ip: IpAddr) -> bool {
             let mut lines = table.lines();
             let leaf = format!("|-- {ip}");
             while let Some(line) = lines.next() {
-                if line.trim() == leaf && lines.next().is_some_and(|next| next.trim() == "/32 host LOCAL") {
+                if line.trim() == leaf
+                    && lines.next().is_some_and(|next| next.trim() == "/32 host LOCAL")
+                {
                     return true;
                 }
             }
@@ -139,7 +159,7 @@ fn has_address(net: &Path, ip: IpAddr) -> bool {
     }
 }
 
-/// The address of a line of `if_inet6`: 32 hexadecimal digits.
+/// Parses the address in a line of `if_inet6`: 32 hexadecimal digits.
 fn parse_if_inet6_line(line: &str) -> Option<Ipv6Addr> {
     let digits = line.split_whitespace().next().filter(|digits| digits.len() == 32)?;
     u128::from_str_radix(digits, 16).ok().map(Ipv6Addr::from)
@@ -151,12 +171,17 @@ mod tests {
 
     #[test]
     fn only_what_concerns_the_pod_can_be_asked_for() {
-        let flags =
-            |flags: &[&str]| validate_flags(&flags.iter().map(ToString::to_string).collect::<Vec<_>>());
+        let flags = |flags: &[&str]| {
+            validate_flags(&flags.iter().map(ToString::to_string).collect::<Vec<_>>())
+        };
         flags(&["--capture=redirect", "--uid=1337", "--exclude-port=5432"]).unwrap();
-        for wrong in
-            ["--capture=vip", "--resolv-conf=/etc/passwd", "--unprivileged-ports", "--capture=redirect2", "x"]
-        {
+        for wrong in [
+            "--capture=vip",
+            "--resolv-conf=/etc/passwd",
+            "--unprivileged-ports",
+            "--capture=redirect2",
+            "x",
+        ] {
             assert!(flags(&[wrong]).is_err(), "{wrong}");
         }
     }
@@ -169,10 +194,15 @@ mod tests {
             std::fs::create_dir_all(path.join("ns")).unwrap();
             std::fs::create_dir_all(path.join("net")).unwrap();
             std::os::unix::fs::symlink(network, path.join("ns/net")).unwrap();
-            let trie = format!("Main:\n  +-- 0.0.0.0/0 3 0 5\n     |-- {address}\n        /32 host LOCAL\n");
+            let trie = format!(
+                "Main:\n  +-- 0.0.0.0/0 3 0 5\n     |-- {address}\n        /32 host LOCAL\n"
+            );
             std::fs::write(path.join("net/fib_trie"), trie).unwrap();
-            std::fs::write(path.join("net/if_inet6"), "fd000000000000000000000000000007 02 40 00 80 eth0\n")
-                .unwrap();
+            std::fs::write(
+                path.join("net/if_inet6"),
+                "fd000000000000000000000000000007 02 40 00 80 eth0\n",
+            )
+            .unwrap();
         };
         process("self", "net:[1]", "10.0.0.1");
         process("12", "net:[1]", "10.0.0.1");

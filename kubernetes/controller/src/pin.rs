@@ -1,4 +1,5 @@
-//! The pin in a ConfigMap, for pods that no webhook gives it to: those of the proxy.
+//! Publishes the cluster's pin in a ConfigMap for the proxy pods, which the webhook does not
+//! inject.
 
 use crate::admin::GatewayAdminApi;
 use crate::install_scope::{FIELD_MANAGER, InstallScope};
@@ -18,7 +19,8 @@ pub(crate) struct PinReconciler {
 
 impl PinReconciler {
     pub(crate) fn new(leader: &LeaderContext) -> Self {
-        let (client, install, admin) = (leader.client.clone(), leader.install.clone(), leader.admin.clone());
+        let (client, install, admin) =
+            (leader.client.clone(), leader.install.clone(), leader.admin.clone());
         Self { client, install, admin, written: None }
     }
 }
@@ -26,7 +28,7 @@ impl PinReconciler {
 impl Reconcile for PinReconciler {
     async fn reconcile(&mut self) -> Result<()> {
         let ca: CaInfo = self.admin.get("/v1/ca").await?;
-        let pin = ca.pin.context("no gateway says at which address it is reached")?;
+        let pin = ca.pin.context("no gateway advertises an address")?;
         if self.written.as_ref() == Some(&pin) {
             return Ok(());
         }

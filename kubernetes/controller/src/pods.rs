@@ -1,6 +1,6 @@
-//! What each pod serves, by the Services and EndpointSlices of the Kubernetes cluster.
+//! Computes which services each pod serves, from Services and EndpointSlices.
 //!
-//! Pure: objects go in as they change, and what changed for which pod comes out.
+//! Does no I/O: object changes go in, assignment changes come out.
 
 mod declared;
 mod objects;
@@ -27,7 +27,7 @@ use std::sync::Arc;
 /// The label of an EndpointSlice with the name of its Service.
 pub(crate) const SERVICE_NAME: &str = "kubernetes.io/service-name";
 
-/// An object within its kind.
+/// The namespace and name of an object.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, PartialOrd, Ord)]
 pub(crate) struct ObjectKey {
     pub(crate) namespace: Arc<str>,
@@ -40,7 +40,7 @@ impl ObjectKey {
         Self { namespace: text(&metadata.namespace), name: text(&metadata.name) }
     }
 
-    /// As the mesh calls a Service: `NAME.NAMESPACE`.
+    /// The mesh name of a Service: `NAME.NAMESPACE`.
     pub(crate) fn service_name(&self) -> String {
         format!("{}.{}", self.name, self.namespace)
     }
@@ -49,53 +49,52 @@ impl ObjectKey {
 /// The UID of a pod.
 type PodUid = Arc<str>;
 
-/// The value of the label of pods that serve what has no sidecar; see [`causeway_inject::SIDECAR`].
+/// The value of the [`causeway_inject::SIDECAR`] label on proxy pods.
 const PROXY: &str = "proxy";
 
-/// What a pod is to do for the mesh.
+/// The services and listeners assigned to a pod.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 struct PodAssignment {
     services: Vec<ServiceAssignment>,
     listeners: Vec<ListenerAssignment>,
 }
 
-/// What is known of the Kubernetes cluster.
+/// Cache of the cluster's Services, EndpointSlices and sidecar pods.
 #[derive(Debug, Default)]
 pub(crate) struct PodServices {
     services: HashMap<ObjectKey, KubeService>,
     slices: HashMap<ObjectKey, SliceInfo>,
-    /// The EndpointSlices that name a pod, and those of a Service.
+    /// EndpointSlices by pod and by Service.
     by_pod: HashMap<PodUid, BTreeSet<ObjectKey>>,
     by_service: HashMap<ObjectKey, BTreeSet<ObjectKey>>,
     /// The pods that have a sidecar.
     sidecars: HashSet<PodUid>,
-    /// Those of them that are proxies for Services without sidecars.
+    /// The subset that are proxies for Services without sidecars.
     proxies: HashSet<PodUid>,
     /// The Services that are in the mesh.
     meshed: HashSet<ObjectKey>,
-    /// Those that have come into it a moment ago: proxies go on with them until callers know the
-    /// pods.
+    /// Services that just joined the mesh. Proxies keep serving them until clients have the pods'
+    /// endpoints.
     handed_over: BTreeSet<ObjectKey>,
-    /// The Services that other clusters are to reach, with or without sidecars, and the kinds of the
-    /// objects that say so.
+    /// The exported Services, with or without sidecars, by the kinds of object that export them.
     exported: BTreeMap<ObjectKey, BTreeMap<&'static str, ExportMetadata>>,
-    /// What other clusters were last to be told of these, and whether that may be another now.
+    /// The last published descriptions, and whether they may be out of date.
     exports: ExportedServices,
     exports_changed: bool,
-    /// Where proxies take connections for services of other clusters, by the EndpointSlice that leads there.
+    /// Proxy listeners for imported services, by EndpointSlice.
     imported: BTreeMap<ObjectKey, Vec<ListenerAssignment>>,
-    /// What each pod was last said to do.
+    /// The last assignment sent for each pod.
     sent: HashMap<PodUid, PodAssignment>,
     /// The pods whose services may have changed since.
     changed: BTreeSet<PodUid>,
-    /// The Services as the registry is to have them, and those of them that have to be looked at again.
+    /// The Services to declare in the registry, and those that need recomputing.
     declared: DeclaredServices,
     stale: BTreeSet<ObjectKey>,
     revision: u64,
 }
 
 impl PodServices {
-    /// Knows that these services, `SERVICE.NAMESPACE`, are in the mesh already.
+    /// Marks these services (`SERVICE.NAMESPACE`) as already in the mesh.
     pub(crate) fn mark_meshed<'a>(&mut self, names: impl Iterator<Item = &'a str>) {
         let key = |name: &str| {
             let (service, namespace) = name.split_once('.')?;
@@ -104,7 +103,7 @@ impl PodServices {
         self.meshed.extend(names.filter_map(key));
     }
 
-    /// Takes a Service as it is now.
+    /// Adds or updates a Service.
     pub(crate) fn set_service(&mut self, service: &Service) {
         self.observe_revision(&service.metadata);
         let key = ObjectKey::of(&service.metadata);
@@ -121,11 +120,11 @@ impl PodServices {
         }
     }
 
-    /// Takes an EndpointSlice as it is now.
+    /// Adds or updates an EndpointSlice.
     pub(crate) fn set_slice(&mut self, slice: &EndpointSlice) {
         self.observe_revision(&slice.metadata);
         let key = ObjectKey::of(&slice.metadata);
-        // its endpoints are the proxies themselves
+        // The endpoints of an import's slice are the proxies themselves.
         if let Some(listeners) = imports::listeners(slice) {
             if self.imported.get(&key) != Some(&listeners) {
                 self.imported.insert(key, listeners);
@@ -137,8 +136,8 @@ impl PodServices {
         if self.slices.get(&key) == Some(&slice) {
             return;
         }
-        // its Service is looked at once the new one stands: without these pods it might seem to
-        // have left the mesh
+        // Re-evaluate the Service only after inserting the new slice. Without these pods it could
+        // appear to have left the mesh.
         self.detach_slice(&key);
         for (pod, _) in &slice.pods {
             self.by_pod.entry(pod.clone()).or_default().insert(key.clone());
@@ -158,7 +157,7 @@ impl PodServices {
         }
     }
 
-    /// Forgets an EndpointSlice; its Service, if it was known.
+    /// Removes an EndpointSlice and returns its Service, if it was known.
     fn detach_slice(&mut self, key: &ObjectKey) -> Option<ObjectKey> {
         let slice = self.slices.remove(key)?;
         for (pod, _) in slice.pods {
@@ -179,7 +178,7 @@ impl PodServices {
         Some(slice.service)
     }
 
-    /// Knows that a pod has a sidecar.
+    /// Records that a pod has a sidecar.
     pub(crate) fn set_sidecar(&mut self, pod: &ObjectMeta) {
         self.observe_revision(pod);
         let Some(uid) = pod.uid.as_deref().map(PodUid::from) else { return };
@@ -192,7 +191,7 @@ impl PodServices {
         }
     }
 
-    /// Knows that a pod is gone.
+    /// Records that a pod is gone.
     pub(crate) fn remove_sidecar(&mut self, uid: &str) {
         if let Some(uid) = self.sidecars.take(uid) {
             if self.proxies.remove(&uid) {
@@ -202,8 +201,13 @@ impl PodServices {
         }
     }
 
-    /// Other clusters are to reach this Service, as an object of this kind says.
-    pub(crate) fn set_exported(&mut self, key: ObjectKey, kind: &'static str, export: ExportMetadata) {
+    /// Records that an object of this kind exports the Service.
+    pub(crate) fn set_exported(
+        &mut self,
+        key: ObjectKey,
+        kind: &'static str,
+        export: ExportMetadata,
+    ) {
         let kinds = self.exported.entry(key).or_default();
         if kinds.insert(kind, export).is_none() && kinds.len() == 1 {
             self.touch_proxies();
@@ -226,12 +230,12 @@ impl PodServices {
         exported.map(|(key, _)| key.clone()).collect()
     }
 
-    /// Whether proxies go on with something that pods serve by now.
+    /// Whether proxies still serve a Service that its pods have taken over.
     pub(crate) fn is_handing_over(&self) -> bool {
         !self.handed_over.is_empty()
     }
 
-    /// Callers know the pods.
+    /// Ends the handover, once clients have the pods' endpoints.
     pub(crate) fn end_handover(&mut self) {
         self.handed_over.clear();
         self.touch_proxies();
@@ -243,7 +247,11 @@ impl PodServices {
     }
 
     fn slices_of(&self, service: &ObjectKey) -> impl Iterator<Item = &SliceInfo> {
-        self.by_service.get(service).into_iter().flatten().filter_map(|slice| self.slices.get(slice))
+        self.by_service
+            .get(service)
+            .into_iter()
+            .flatten()
+            .filter_map(|slice| self.slices.get(slice))
     }
 
     pub(crate) fn service_keys(&self) -> Vec<ObjectKey> {
@@ -258,26 +266,29 @@ impl PodServices {
         self.sidecars.iter().cloned().collect()
     }
 
-    /// All that pods serve.
+    /// The complete assignments of all pods.
     pub(crate) fn all_assignments(&mut self) -> AssignmentsRequest {
         self.sent.clear();
-        // what this controller finds has been so for a while
+        // Services found by a full sync did not just join, so they need no handover.
         self.handed_over.clear();
         self.changed = self.sidecars.iter().cloned().collect();
-        self.take_changes()
-            .unwrap_or(AssignmentsRequest { revision: self.revision, ..AssignmentsRequest::default() })
+        self.take_changes().unwrap_or(AssignmentsRequest {
+            revision: self.revision,
+            ..AssignmentsRequest::default()
+        })
     }
 
-    /// What has changed since it was last asked, if anything has.
+    /// The assignments that changed since the last call, if any.
     pub(crate) fn take_changes(&mut self) -> Option<AssignmentsRequest> {
-        let mut assignments = AssignmentsRequest { revision: self.revision, ..AssignmentsRequest::default() };
+        let mut assignments =
+            AssignmentsRequest { revision: self.revision, ..AssignmentsRequest::default() };
         let changed = std::mem::take(&mut self.changed);
         let has_proxies = changed.iter().any(|pod| self.proxies.contains(pod));
         let shares = if has_proxies { self.shares() } else { ProxyShares::default() };
         for pod in changed {
             let work = match () {
                 () if self.proxies.contains(&pod) => {
-                    // the EndpointSlices of several clusters and families name the same ports
+                    // Slices of several clusters and address families list the same ports.
                     let by_port: BTreeMap<u16, &ListenerAssignment> = self
                         .imported
                         .values()
@@ -312,12 +323,12 @@ impl PodServices {
         (!assignments.instances.is_empty()).then_some(assignments)
     }
 
-    /// The newest revision of the Kubernetes cluster that was seen.
+    /// The highest Kubernetes resource version seen.
     pub(crate) fn revision(&self) -> u64 {
         self.revision
     }
 
-    /// All kinds of objects have one sequence of versions.
+    /// All kinds share one sequence of resource versions.
     fn observe_revision(&mut self, metadata: &ObjectMeta) {
         let version = metadata.resource_version.as_deref().and_then(|version| version.parse().ok());
         self.revision = self.revision.max(version.unwrap_or_default());
@@ -325,7 +336,8 @@ impl PodServices {
 
     fn touch_pod(&mut self, uid: &PodUid) {
         self.changed.insert(uid.clone());
-        let of_pod = self.by_pod.get(uid).into_iter().flatten().filter_map(|slice| self.slices.get(slice));
+        let of_pod =
+            self.by_pod.get(uid).into_iter().flatten().filter_map(|slice| self.slices.get(slice));
         let services: BTreeSet<ObjectKey> = of_pod.map(|slice| slice.service.clone()).collect();
         services.iter().for_each(|service| self.touch_service(service));
     }
@@ -337,7 +349,8 @@ impl PodServices {
         } else if self.meshed.insert(key.clone()) && self.exported.contains_key(key) {
             self.handed_over.insert(key.clone());
         }
-        let pods = self.slices_of(key).flat_map(|slice| slice.pods.iter().map(|(pod, _)| pod.clone()));
+        let pods =
+            self.slices_of(key).flat_map(|slice| slice.pods.iter().map(|(pod, _)| pod.clone()));
         let pods: Vec<PodUid> = pods.collect();
         self.changed.extend(pods);
         self.stale.insert(key.clone());
@@ -347,14 +360,15 @@ impl PodServices {
         }
     }
 
-    /// A Service comes into the mesh when all its pods that take requests have sidecars: until then
-    /// the few that have one would get the load of all. It leaves the mesh with the last sidecar.
+    /// A Service joins the mesh once all its ready pods have sidecars; earlier, the few that do
+    /// would get all the load. It leaves the mesh with its last sidecar.
     fn is_meshed(&self, key: &ObjectKey) -> bool {
         let pods: Vec<_> = self.slices_of(key).flat_map(|slice| &slice.pods).collect();
-        let has_others = self.slices_of(key).any(|slice| slice.others.contains(&EndpointReadiness::Ready));
+        let has_others =
+            self.slices_of(key).any(|slice| slice.others.contains(&EndpointReadiness::Ready));
         let mut with = pods.iter().filter(|(pod, _)| self.sidecars.contains(pod)).peekable();
         if with.peek().is_none() {
-            // those of a Service that is scaled to nothing come back as they were
+            // A Service scaled to zero keeps its state, because its pods will come back unchanged.
             return pods.is_empty() && !has_others && self.meshed.contains(key);
         }
         let without = |(pod, readiness): &&(PodUid, EndpointReadiness)| {
@@ -364,13 +378,15 @@ impl PodServices {
     }
 
     fn served(&self, pod: &PodUid) -> Vec<ServiceAssignment> {
-        let mut services: BTreeMap<&ObjectKey, (BTreeMap<String, u16>, EndpointReadiness)> = BTreeMap::new();
-        let slices = self.by_pod.get(pod).into_iter().flatten().filter_map(|slice| self.slices.get(slice));
+        let mut services: BTreeMap<&ObjectKey, (BTreeMap<String, u16>, EndpointReadiness)> =
+            BTreeMap::new();
+        let slices =
+            self.by_pod.get(pod).into_iter().flatten().filter_map(|slice| self.slices.get(slice));
         for slice in slices.filter(|slice| self.meshed.contains(&slice.service)) {
             let Some(service) = self.services.get(&slice.service) else { continue };
             let found = slice.pods.iter().find(|(uid, _)| uid == pod);
             let readiness = found.map_or(EndpointReadiness::NotReady, |(_, readiness)| *readiness);
-            // one of IPv4 and one of IPv6 say the same
+            // Merge the IPv4 and IPv6 slices.
             let entry = services.entry(&slice.service).or_insert((BTreeMap::new(), readiness));
             entry.1 = entry.1.max(readiness);
             for port in &service.ports {
@@ -378,15 +394,17 @@ impl PodServices {
                 entry.0.extend(target.map(|target| (service.mesh_port(port, target), target)));
             }
         }
-        let assigned =
-            |(key, (ports, readiness)): (&ObjectKey, (BTreeMap<String, u16>, EndpointReadiness))| {
-                let port = |(port, target): (String, u16)| PortAssignment { port, target, host: None };
-                ServiceAssignment {
-                    service: key.service_name(),
-                    ports: ports.into_iter().map(port).collect(),
-                    health: readiness.health().to_owned(),
-                }
-            };
+        let assigned = |(key, (ports, readiness)): (
+            &ObjectKey,
+            (BTreeMap<String, u16>, EndpointReadiness),
+        )| {
+            let port = |(port, target): (String, u16)| PortAssignment { port, target, host: None };
+            ServiceAssignment {
+                service: key.service_name(),
+                ports: ports.into_iter().map(port).collect(),
+                health: readiness.health().to_owned(),
+            }
+        };
         services
             .into_iter()
             .map(assigned)

@@ -1,4 +1,4 @@
-//! Lets the proxies of the installation serve what is exported, in place of pods that have no sidecar.
+//! Authorizes the proxies to serve exported Services on behalf of pods without sidecars.
 
 use crate::admin::GatewayAdminApi;
 use crate::attestor::{POD_ATTESTOR, PROXY_ATTESTOR};
@@ -12,26 +12,31 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 use tokio::time::Instant;
 
-/// How many services the attestor names together.
+/// Maximum number of services in one `allow` rule of the attestor.
 const SERVICES_PER_RULE: usize = 64;
-/// How often the keys of service accounts are looked at again.
+/// Interval between refreshes of the service-account signing keys.
 const REFRESH_INTERVAL: Duration = Duration::from_secs(5);
 
 pub(crate) struct ProxyAdmission {
     install: InstallScope,
     admin: GatewayAdminApi,
-    /// The attestor as it was applied last.
+    /// The last applied attestor.
     applied: Option<Value>,
-    /// The services then, and when it was looked at.
+    /// The services in it, and the time of the last check.
     admitted: Option<(BTreeSet<String>, Instant)>,
 }
 
 impl ProxyAdmission {
     pub(crate) fn new(leader: &LeaderContext) -> Self {
-        Self { install: leader.install.clone(), admin: leader.admin.clone(), applied: None, admitted: None }
+        Self {
+            install: leader.install.clone(),
+            admin: leader.admin.clone(),
+            applied: None,
+            admitted: None,
+        }
     }
 
-    /// Lets them serve these `services` and no others.
+    /// Allows the proxies to serve exactly these `services`.
     pub(crate) async fn admit(&mut self, services: &BTreeSet<String>) -> Result<()> {
         if self
             .admitted
@@ -40,13 +45,16 @@ impl ProxyAdmission {
         {
             return Ok(());
         }
-        let own: ResourceDocument = self.admin.get(&format!("/v1/resources/attestor/{POD_ATTESTOR}")).await?;
+        let own: ResourceDocument =
+            self.admin.get(&format!("/v1/resources/attestor/{POD_ATTESTOR}")).await?;
         let names: Vec<&String> = services.iter().collect();
         let may_serve = |services: &[&String]| {
             let account = self.install.object_name("proxy");
-            json!({ "namespace": self.install.namespace, "serviceAccount": account, "services": services })
+            json!({
+                "namespace": self.install.namespace, "serviceAccount": account, "services": services
+            })
         };
-        // without any it may still join
+        // A proxy may join even without services.
         let allow: Vec<Value> = match names.as_slice() {
             [] => vec![may_serve(&[])],
             services => services.chunks(SERVICES_PER_RULE).map(may_serve).collect(),
@@ -56,8 +64,10 @@ impl ProxyAdmission {
             "spec": { "kubernetes": own.spec.get("kubernetes"), "allow": allow },
         });
         if self.applied.as_ref() != Some(&document) {
-            let _: ApplyResponse =
-                self.admin.call(Method::POST, "/v1/apply", &json!({ "documents": [document] })).await?;
+            let _: ApplyResponse = self
+                .admin
+                .call(Method::POST, "/v1/apply", &json!({ "documents": [document] }))
+                .await?;
             self.applied = Some(document);
         }
         self.admitted = Some((services.clone(), Instant::now()));

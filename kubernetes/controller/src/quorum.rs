@@ -1,5 +1,5 @@
-//! When the pod of a gateway counts as ready: once the registry could do without any one gateway
-//! again. A rolling update replaces the next pod only then, so that no two votes are lost together.
+//! Delays a gateway pod's readiness until the registry has all its voters again. A rolling update
+//! waits for that, so it never takes down two voters at once.
 
 use crate::admin::GatewayAdminApi;
 use causeway_gateway::admin::api::GatewayDetail;
@@ -7,13 +7,13 @@ use causeway_runtime::ReadyGuard;
 use std::time::Duration;
 use tokio::time::{Instant, sleep};
 
-/// How often the gateways are looked at.
+/// Interval between polls of the gateway list.
 const POLL_INTERVAL: Duration = Duration::from_millis(250);
-/// After this time the pod is ready in any case: a gateway may be gone for longer, and an update
-/// may be what brings it back.
+/// After this time the pod is ready regardless: a gateway may stay down, and the update may be what
+/// fixes it.
 const MAX_WAIT: Duration = Duration::from_secs(60);
 
-/// Drops `ready` when that is so.
+/// Drops `ready` once all voters are alive, or after [`MAX_WAIT`].
 pub(crate) async fn wait(admin: GatewayAdminApi, ready: ReadyGuard) {
     let end = Instant::now() + MAX_WAIT;
     while Instant::now() < end {
@@ -29,11 +29,13 @@ pub(crate) async fn wait(admin: GatewayAdminApi, ready: ReadyGuard) {
     drop(ready);
 }
 
-/// Whether all who vote are alive, and as many vote as can.
+/// Whether all voters are alive and their number has reached its target.
 fn has_all_voters(gateways: &[GatewayDetail]) -> bool {
-    let votes = |gateway: &&GatewayDetail| gateway.registry == "leader" || gateway.registry == "voter";
+    let votes =
+        |gateway: &&GatewayDetail| gateway.registry == "leader" || gateway.registry == "voter";
     let is_alive = |gateway: &GatewayDetail| gateway.alive != Some(false);
-    let living = gateways.iter().filter(|gateway| gateway.role == "gateway" && is_alive(gateway)).count();
+    let living =
+        gateways.iter().filter(|gateway| gateway.role == "gateway" && is_alive(gateway)).count();
     let wanted = match living {
         0..=2 => 1,
         3 | 4 => 3,

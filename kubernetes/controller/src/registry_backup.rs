@@ -1,5 +1,5 @@
-//! A copy of the registry in a Secret, from which the first gateway starts when all gateways have
-//! lost their disks.
+//! Backs up the registry to a Secret. The first gateway restores it if all gateways have lost their
+//! disks.
 
 use crate::admin::GatewayAdminApi;
 use crate::leader::{LeaderContext, Reconcile};
@@ -8,18 +8,18 @@ use anyhow::{Result, ensure};
 use causeway_gateway::admin::api::StatusResponse;
 use http::Method;
 
-/// The Secret, and its key with the copy.
+/// The Secret, and the key that holds the backup.
 pub(crate) const SECRET: &str = "state";
 pub(crate) const REGISTRY: &str = "registry";
-/// The key that seals the certificate authority's key; all gateways have it.
+/// The Secret key that holds the seal key, which all gateways share.
 pub(crate) const SEAL_KEY: &str = "seal.key";
-/// What a Secret can hold, with room for the key.
+/// The size limit of a Secret, minus room for the seal key.
 const MAX_BACKUP_BYTES: usize = (1 << 20) - 4096;
 
 pub(crate) struct BackupReconciler {
     admin: GatewayAdminApi,
     secrets: SecretStore,
-    /// The revision that was copied last.
+    /// The revision of the last backup.
     saved_revision: Option<u64>,
 }
 
@@ -39,13 +39,15 @@ impl Reconcile for BackupReconciler {
         let backup = self.admin.send(Method::GET, "/v1/backup", Vec::new()).await?;
         ensure!(
             backup.len() <= MAX_BACKUP_BYTES,
-            "the registry has {} bytes, and a Secret holds at most {MAX_BACKUP_BYTES}: give gateways persistent volumes (storage.size)",
+            "the registry backup has {} bytes, but a Secret holds at most {MAX_BACKUP_BYTES}: give \
+             gateways persistent volumes (storage.size)",
             backup.len()
         );
         let stored = self.secrets.get(SECRET).await?;
         let seal_key = stored.as_ref().and_then(|stored| stored.get(SEAL_KEY)).map(<[u8]>::to_vec);
         let data = [(REGISTRY, Some(backup.to_vec())), (SEAL_KEY, seal_key)];
-        let data = data.into_iter().filter_map(|(key, value)| Some((key.to_owned(), value?))).collect();
+        let data =
+            data.into_iter().filter_map(|(key, value)| Some((key.to_owned(), value?))).collect();
         if self.secrets.put(SECRET, stored, data).await? {
             self.saved_revision = Some(revision);
         }

@@ -1,11 +1,11 @@
-//! What people write as objects of Kubernetes, kept in the registry: policies, routes, exports, links
-//! and attestors, of our own kinds and of those of the Gateway API and the Multi-Cluster Services API.
+//! Syncs Kubernetes objects to the registry: policies, routes, exports, links and attestors, from
+//! Causeway's own kinds, the Gateway API and the Multi-Cluster Services API.
 //!
-//! Services that are in the mesh are there, too, with the ports that they have in Kubernetes.
+//! Services in the mesh are synced too, with their Kubernetes ports.
 //!
-//! `sources.rs` has the kinds, `translate.rs` and `gateway_api.rs` make documents of objects, `apply.rs`
-//! applies them, `conditions.rs` says in the status what has become of each, and `record.rs` remembers
-//! which documents end with their object.
+//! `sources.rs` lists the kinds, `translate.rs` and `gateway_api.rs` convert objects to documents,
+//! `apply.rs` applies them, `conditions.rs` builds the status, and `ownership.rs` records which
+//! documents to delete with their object.
 
 mod apply;
 mod conditions;
@@ -57,30 +57,30 @@ use tokio::sync::watch;
 use tokio::time::{Instant, sleep_until};
 use translate::{DocumentId, ObjectRejection};
 
-/// How long changes are gathered.
+/// How long changes are batched.
 const DEBOUNCE: Duration = Duration::from_millis(50);
-/// How often it is looked whether something has to be tried again.
+/// Interval between checks for due objects.
 const CHECK_INTERVAL: Duration = Duration::from_secs(1);
-/// How long until what was not possible is tried again: it doubles up to the second.
+/// Initial and maximum retry delay. It doubles with each failure.
 const RETRY_BACKOFF: (Duration, Duration) = (Duration::from_secs(1), Duration::from_secs(10));
-/// How long until an object is applied again, in case somebody else has changed what it asked for. Objects are divided into parts with
-/// different times, because a change has to wait for those that are being applied.
+/// Interval at which objects are reapplied, to undo outside changes. Resyncs are staggered in
+/// shards, because new changes have to wait for them.
 const RESYNC_INTERVAL: Duration = Duration::from_secs(60);
 const RESYNC_SHARDS: u32 = 12;
-/// How long it may take to list all exports.
+/// How long to wait for the initial list of exports.
 const LIST_TIMEOUT: Duration = Duration::from_secs(15);
-/// The key of a Secret with an invitation, unless a Link names another.
+/// The default Secret key for a Link's invitation.
 const INVITATION_KEY: &str = "invitation";
 
-/// An object by the place of its kind in [`SOURCES`], and by its name.
+/// The index of an object's kind in [`SOURCES`], and its name.
 type KubeObjectId = (usize, ObjectKey);
 
-/// An object with what has become of it.
+/// An object and its sync state.
 struct TrackedObject {
     object: DynamicObject,
-    /// For a route, once the objects that it refers to are listed.
+    /// The resolved route, once the objects that it refers to are listed.
     route: Option<ResolvedRoute>,
-    /// When it is applied next, and how often that was done without success.
+    /// When to apply it next, and the number of failed attempts.
     due: Instant,
     attempts: u32,
 }
@@ -101,16 +101,20 @@ impl TrackedObject {
         }
     }
 
-    /// The object as it is translated; `None` for a route whose references are not resolved yet.
+    /// The object to translate; `None` for a route whose references are not resolved yet.
     fn resolved(&self, source: &SourceKind) -> Option<Cow<'_, DynamicObject>> {
         if !source.is_route() {
             return Some(Cow::Borrowed(&self.object));
         }
         let data = json!({ "spec": self.route.as_ref()?.spec });
-        Some(Cow::Owned(DynamicObject { types: None, metadata: self.object.metadata.clone(), data }))
+        Some(Cow::Owned(DynamicObject {
+            types: None,
+            metadata: self.object.metadata.clone(),
+            data,
+        }))
     }
 
-    /// In which part of all objects it is.
+    /// The object's resync shard.
     fn shard(&self) -> u32 {
         let mut hasher = DefaultHasher::new();
         (self.object.namespace(), self.object.name_any()).hash(&mut hasher);
@@ -124,11 +128,11 @@ struct ResourceReconciler {
     admin: GatewayAdminApi,
     events: EventRecorder,
     objects: BTreeMap<KubeObjectId, TrackedObject>,
-    /// What was there before a list was begun anew, and has not been in it yet.
+    /// Known objects that the relist in progress has not returned yet.
     missing: BTreeSet<KubeObjectId>,
-    /// The kinds of which all objects are known.
+    /// The kinds whose initial list is complete.
     complete: BTreeSet<usize>,
-    /// Whether objects have come, changed or gone.
+    /// Whether objects were added, changed or deleted.
     is_changed: bool,
     /// The services that objects export.
     exported: BTreeSet<String>,
@@ -140,9 +144,10 @@ struct ResourceReconciler {
     started: Instant,
 }
 
-/// Follows them until it is dropped.
+/// Watches and syncs the objects until the future is dropped.
 pub(crate) async fn run(leader: &LeaderContext, mut conflicting: watch::Receiver<ExportConflicts>) {
-    let followed = SOURCES.iter().enumerate().filter(|(_, source)| source.form != SourceForm::Service);
+    let followed =
+        SOURCES.iter().enumerate().filter(|(_, source)| source.form != SourceForm::Service);
     let watched = followed.map(|(index, source)| {
         let api = Api::<DynamicObject>::all_with(leader.client.clone(), &source.resource());
         let events = watcher(api, Config::default()).default_backoff();
@@ -164,8 +169,11 @@ pub(crate) async fn run(leader: &LeaderContext, mut conflicting: watch::Receiver
                         next = next.min(Instant::now() + DEBOUNCE);
                     }
                 }
-                // most often there is no such kind, because its definition is not installed
-                Err(error) => tracing::debug!(%error, kind = SOURCES[index].kind, "cannot watch objects"),
+                // Usually the CRD is not installed.
+                Err(error) => tracing::debug!(
+                    %error, kind = SOURCES[index].kind,
+                    "cannot watch objects"
+                ),
             },
             Ok(()) = services.changed() => {
                 resources.set_services(services.borrow_and_update().clone());
@@ -186,11 +194,16 @@ pub(crate) async fn run(leader: &LeaderContext, mut conflicting: watch::Receiver
                 match resources.reconcile().await {
                     Ok(()) => {
                         if std::mem::take(&mut failed) {
-                            tracing::info!("applying Kubernetes objects to the registry works again");
+                            tracing::info!(
+                                "applying Kubernetes objects to the registry succeeded after \
+                                 earlier failures"
+                            );
                         }
                     }
                     Err(error) if !std::mem::replace(&mut failed, true) => {
-                        tracing::warn!("cannot apply Kubernetes objects to the registry, retrying: {error:#}");
+                        tracing::warn!(
+                            "cannot apply Kubernetes objects to the registry, retrying: {error:#}"
+                        );
                     }
                     Err(_) => {}
                 }
@@ -202,7 +215,8 @@ pub(crate) async fn run(leader: &LeaderContext, mut conflicting: watch::Receiver
 
 impl ResourceReconciler {
     fn new(leader: &LeaderContext) -> Self {
-        let (client, install, admin) = (leader.client.clone(), leader.install.clone(), leader.admin.clone());
+        let (client, install, admin) =
+            (leader.client.clone(), leader.install.clone(), leader.admin.clone());
         Self {
             events: leader.events.clone(),
             objects: BTreeMap::new(),
@@ -233,8 +247,10 @@ impl ResourceReconciler {
                 self.missing.remove(&id);
                 let version = |object: &DynamicObject| (object.uid(), object.metadata.generation);
                 match self.objects.get_mut(&id) {
-                    // only its status is new
-                    Some(stored) if version(&stored.object) == version(&object) => stored.object = object,
+                    // The generation is unchanged, so only status or metadata changed.
+                    Some(stored) if version(&stored.object) == version(&object) => {
+                        stored.object = object
+                    }
                     _ => {
                         self.objects.insert(id, TrackedObject::new(object));
                         self.is_changed = true;
@@ -243,7 +259,8 @@ impl ResourceReconciler {
             }
             Event::InitDone => {
                 let is_gone = |id: &KubeObjectId| id.0 == source;
-                let gone: Vec<KubeObjectId> = self.missing.iter().filter(|id| is_gone(id)).cloned().collect();
+                let gone: Vec<KubeObjectId> =
+                    self.missing.iter().filter(|id| is_gone(id)).cloned().collect();
                 for id in gone {
                     self.missing.remove(&id);
                     self.objects.remove(&id);
@@ -258,7 +275,7 @@ impl ResourceReconciler {
         }
     }
 
-    /// Brings the registry to what the objects say, as far as that is not done yet.
+    /// Applies pending changes to the registry.
     async fn reconcile(&mut self) -> Result<()> {
         if self.is_changed {
             self.resolve_routes();
@@ -271,14 +288,16 @@ impl ResourceReconciler {
         self.admit_proxies().await
     }
 
-    /// Lets proxies serve what is exported, once that is known: until then they keep what the controller before has let them serve.
+    /// Authorizes proxies for the exported services once these are listed. Until then the previous
+    /// leader's authorization stays.
     async fn admit_proxies(&mut self) -> Result<()> {
         let is_known = |source: &SourceKind| {
             let index = SOURCES.iter().position(|other| other.kind == source.kind);
             index.is_some_and(|index| self.complete.contains(&index))
         };
-        // without their definitions there is nothing to wait for
-        if (is_known(&EXPORT) && is_known(&SERVICE_EXPORT)) || self.started.elapsed() > LIST_TIMEOUT {
+        // The lists never complete if the CRDs are missing.
+        if (is_known(&EXPORT) && is_known(&SERVICE_EXPORT)) || self.started.elapsed() > LIST_TIMEOUT
+        {
             self.proxies.admit(&self.exported).await?;
         }
         Ok(())
@@ -292,12 +311,12 @@ impl ResourceReconciler {
             let source = &SOURCES[id.0];
             let (about, is_due) = (document_id(source, &stored.object), stored.due <= now);
             let Some(object) = stored.resolved(source) else {
-                // what the previous controller applied stays until then
+                // Keep what the previous leader applied until the route is resolved.
                 claims.entry(about).or_insert_with(|| id.clone());
                 continue;
             };
             let spec = match spec(source, &object) {
-                // the status of a route without usable parents has to be updated, too
+                // A route without usable parents still needs its status updated.
                 Ok(None) => {
                     outcomes.extend(is_due.then(|| (id.clone(), ObjectOutcome::default())));
                     continue;
@@ -319,14 +338,15 @@ impl ResourceReconciler {
                 }
                 _ => {}
             }
-            // what was accepted stays until the object is right again, or gone
+            // The last accepted version stays until the object is fixed or deleted.
             claims.entry(about).or_insert_with(|| id.clone());
         }
         let gone = self.claim(&claims).await?;
-        self.exported = claims.keys().filter(|id| id.kind == "Export").map(|id| id.name.clone()).collect();
+        self.exported =
+            claims.keys().filter(|id| id.kind == "Export").map(|id| id.name.clone()).collect();
         self.admit_proxies().await?;
         outcomes.extend(self.apply(documents).await?);
-        // an object whose status cannot be written is not in the way of others
+        // A failed status update must not block other objects.
         let mut failed = None;
         for (id, mut outcome) in outcomes {
             if let Some(TrackedObject { route: Some(route), .. }) = self.objects.get(&id) {
@@ -342,9 +362,12 @@ impl ResourceReconciler {
         failed.map_or(Ok(()), Err)
     }
 
-    /// Records what objects ask for, before it is applied: what is not recorded is never taken back.
-    /// What is recorded and not asked for any more is returned.
-    async fn claim(&mut self, claims: &BTreeMap<DocumentId, KubeObjectId>) -> Result<Vec<DocumentId>> {
+    /// Records ownership before documents are applied, because unrecorded ones are never deleted.
+    /// Returns the recorded documents that no object claims any more.
+    async fn claim(
+        &mut self,
+        claims: &BTreeMap<DocumentId, KubeObjectId>,
+    ) -> Result<Vec<DocumentId>> {
         let mut origins = self.record.read().await?;
         let is_gone = |(id, origin): &(&DocumentId, &String)| {
             let source = SOURCES.iter().position(|source| source.plural == origin.as_str());
@@ -353,7 +376,9 @@ impl ResourceReconciler {
                 && !self.is_known_service(id)
         };
         let gone = origins.iter().filter(is_gone).map(|(id, _)| id.clone()).collect();
-        origins.extend(claims.iter().map(|(id, object)| (id.clone(), SOURCES[object.0].plural.to_owned())));
+        origins.extend(
+            claims.iter().map(|(id, object)| (id.clone(), SOURCES[object.0].plural.to_owned())),
+        );
         self.record.write(origins).await?;
         Ok(gone)
     }
@@ -370,49 +395,55 @@ impl ResourceReconciler {
                 spec.insert("token".to_owned(), token.into());
             }
         }
-        let texts: Vec<Value> = documents.iter().map(|(_, about, spec)| document(about, spec)).collect();
+        let texts: Vec<Value> =
+            documents.iter().map(|(_, about, spec)| document(about, spec)).collect();
         let mut outcomes = apply::apply(&self.admin, &texts).await?;
         for ((_, about, _), outcome) in documents.iter().zip(&mut outcomes) {
             if about.kind == "Link" && outcome.rejection.is_none() {
-                outcome.pending = match self.admin.get::<LinkInfo>(&format!("/v1/links/{}", about.name)).await
-                {
-                    Ok(link) => (link.state != "up").then(|| format!("the link is {}", link.state)),
-                    Err(GatewayAdminError::Refused { message, .. }) => Some(message),
-                    Err(error) => return Err(error.into()),
-                };
+                outcome.pending =
+                    match self.admin.get::<LinkInfo>(&format!("/v1/links/{}", about.name)).await {
+                        Ok(link) => {
+                            (link.state != "up").then(|| format!("the link is {}", link.state))
+                        }
+                        Err(GatewayAdminError::Refused { message, .. }) => Some(message),
+                        Err(error) => return Err(error.into()),
+                    };
             }
         }
         for ((id, ..), outcome) in documents.iter().zip(&mut outcomes) {
             if SOURCES[id.0].form == SourceForm::ServiceExport {
                 outcome.pending = self.unavailable_reason(&id.1);
-                outcome.conflicts = self.conflicts.get(&id.1.service_name()).cloned().unwrap_or_default();
+                outcome.conflicts =
+                    self.conflicts.get(&id.1.service_name()).cloned().unwrap_or_default();
             }
         }
         Ok(documents.into_iter().map(|(id, ..)| id).zip(outcomes).collect())
     }
 
-    /// The token in the Secret that a Link names. Where the link stands already, it need not be there.
+    /// Reads the token from a Link's Secret. It is not needed once the link exists.
     async fn invitation(&self, link: &DynamicObject) -> Result<Option<String>> {
-        let text =
-            |field: &str| link.data.pointer(&format!("/spec/invitation/{field}")).and_then(Value::as_str);
+        let text = |field: &str| {
+            link.data.pointer(&format!("/spec/invitation/{field}")).and_then(Value::as_str)
+        };
         let Some(name) = text("secretName") else { return Ok(None) };
         let secret = self.install.api::<Secret>(&self.client).get_opt(name).await?;
-        let token = secret.and_then(|secret| secret.data?.remove(text("key").unwrap_or(INVITATION_KEY)));
+        let token =
+            secret.and_then(|secret| secret.data?.remove(text("key").unwrap_or(INVITATION_KEY)));
         Ok(token.map(|token| String::from_utf8_lossy(&token.0).trim().to_owned()))
     }
 
-    /// Writes what has become of an object into its status, and an event if it does not count. False if
-    /// somebody else has changed the object since.
+    /// Writes the outcome to the object's status and records events for problems. Returns false if
+    /// the object has changed in the meantime.
     async fn update_status(&self, id: &KubeObjectId, outcome: &ObjectOutcome) -> Result<bool> {
         let Some(TrackedObject { object, .. }) = self.objects.get(id) else { return Ok(true) };
         let source = &SOURCES[id.0];
         if source.form == SourceForm::Service {
-            // its status is for others to write
+            // This controller does not own a Service's status.
             if let Some(rejection) = &outcome.rejection {
                 let service = id.1.service_name();
                 tracing::warn!(
                     service,
-                    "the registry does not take the ports of a Service: {}",
+                    "the registry rejected the ports of a Service: {}",
                     rejection.message
                 );
             }
@@ -420,7 +451,8 @@ impl ResourceReconciler {
         }
         let now = Timestamp::now().round(Unit::Second)?.to_string();
         let (spec, before) = (&object.data["spec"], &object.data["status"]);
-        let Some(status) = status(source.form, spec, before, outcome, object.metadata.generation, &now)
+        let Some(status) =
+            status(source.form, spec, before, outcome, object.metadata.generation, &now)
         else {
             return Ok(true);
         };
@@ -441,7 +473,8 @@ impl ResourceReconciler {
             self.events.warn(object.object_ref(&resource), "UnresolvedReference", message);
         }
         let version = object.resource_version();
-        let patch = Patch::Merge(json!({ "metadata": { "resourceVersion": version }, "status": status }));
+        let patch =
+            Patch::Merge(json!({ "metadata": { "resourceVersion": version }, "status": status }));
         let api = match object.namespace() {
             Some(namespace) => {
                 Api::<DynamicObject>::namespaced_with(self.client.clone(), &namespace, &resource)
@@ -462,12 +495,20 @@ impl ResourceReconciler {
         }
         let mut kept = BTreeSet::new();
         for DocumentId { kind, name } in &gone {
-            match self.admin.send(Method::DELETE, &format!("/v1/resources/{kind}/{name}"), Vec::new()).await {
+            match self
+                .admin
+                .send(Method::DELETE, &format!("/v1/resources/{kind}/{name}"), Vec::new())
+                .await
+            {
                 Ok(_) => {
-                    tracing::info!(kind, name, "deleted from the registry: its Kubernetes object is gone")
+                    tracing::info!(
+                        kind,
+                        name,
+                        "deleted from the registry: its Kubernetes object is gone"
+                    )
                 }
                 Err(GatewayAdminError::Refused { reason, .. }) if reason == "resource-unknown" => {}
-                // it goes with its export
+                // The service is deleted after its export.
                 Err(GatewayAdminError::Refused { reason, .. }) if reason == "service-exported" => {
                     kept.insert(name.clone());
                 }
@@ -475,16 +516,18 @@ impl ResourceReconciler {
             }
         }
         let mut left: DocumentOrigins = self.record.read().await?;
-        left.retain(|id, _| !gone.contains(id) || (id.kind == SERVICE.kind && kept.contains(&id.name)));
+        left.retain(|id, _| {
+            !gone.contains(id) || (id.kind == SERVICE.kind && kept.contains(&id.name))
+        });
         self.record.write(left).await
     }
 }
 
-/// Why an object does not count beside `first`, which asks for the same document.
+/// Rejects an object because `first` already claims the same document.
 fn conflict(about: &DocumentId, first: &KubeObjectId) -> ObjectRejection {
     let (kind, ObjectKey { namespace, name }) = (SOURCES[first.0].kind, &first.1);
     let message = format!(
-        "{kind} {namespace}/{name} is about {} {} already: delete one of them",
+        "{kind} {namespace}/{name} already defines {} {}: delete one of them",
         about.kind, about.name
     );
     ObjectRejection::new("conflict", message)
@@ -497,7 +540,10 @@ mod tests {
     #[test]
     fn many_objects_are_not_applied_again_at_the_same_time() {
         let stored = |number: u32| {
-            let object = json!({ "apiVersion": "v1", "kind": "Service", "metadata": { "name": format!("service-{number}") } });
+            let object = json!({
+                "apiVersion": "v1", "kind": "Service",
+                "metadata": { "name": format!("service-{number}") }
+            });
             let mut stored = TrackedObject::new(serde_json::from_value(object).unwrap());
             stored.reschedule(true);
             (stored.due.duration_since(Instant::now()) + Duration::from_millis(500)).as_secs()
@@ -505,6 +551,9 @@ mod tests {
         let mut parts: BTreeMap<u64, usize> = BTreeMap::new();
         (0..1000).for_each(|number| *parts.entry(stored(number)).or_default() += 1);
         assert_eq!(parts.len(), RESYNC_SHARDS as usize, "{parts:?}");
-        assert!(parts.iter().all(|(due, count)| (60..=120).contains(due) && *count < 150), "{parts:?}");
+        assert!(
+            parts.iter().all(|(due, count)| (60..=120).contains(due) && *count < 150),
+            "{parts:?}"
+        );
     }
 }

@@ -10,13 +10,13 @@ use std::collections::BTreeMap;
 /// The data of a Secret.
 pub(crate) type SecretData = BTreeMap<String, Vec<u8>>;
 
-/// A Secret with its version, so that of two who change it the later one notices.
+/// A Secret with its resource version, to detect concurrent updates.
 pub(crate) struct StoredSecret {
     secret: Secret,
 }
 
 impl StoredSecret {
-    /// What stands under `key`, if anything does.
+    /// The value of `key`.
     pub(crate) fn get(&self, key: &str) -> Option<&[u8]> {
         Some(&self.secret.data.as_ref()?.get(key)?.0)
     }
@@ -37,10 +37,14 @@ impl SecretStore {
 
     /// The Secret `PREFIX-WHAT`, if there is one.
     pub(crate) async fn get(&self, what: &str) -> kube::Result<Option<StoredSecret>> {
-        Ok(self.api.get_opt(&self.install.object_name(what)).await?.map(|secret| StoredSecret { secret }))
+        Ok(self
+            .api
+            .get_opt(&self.install.object_name(what))
+            .await?
+            .map(|secret| StoredSecret { secret }))
     }
 
-    /// Makes the Secret, or replaces the data of `old`. False if somebody else was faster.
+    /// Creates the Secret or replaces the data of `old`. Returns false on a write conflict.
     pub(crate) async fn put(
         &self,
         what: &str,

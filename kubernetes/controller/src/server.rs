@@ -1,5 +1,4 @@
-//! What this controller serves over HTTPS: the webhook for the API server, and join tokens for
-//! further gateways.
+//! The controller's HTTPS server: admission webhooks, and join tokens for additional gateways.
 
 use crate::admin::GatewayAdminApi;
 use crate::admission_ports;
@@ -22,14 +21,14 @@ use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::watch;
 
-/// The largest review: an object has at most 3 MiB, and a review may have it twice.
+/// An object has at most 3 MiB, and a review may contain two versions of it.
 const MAX_REVIEW_BYTES: usize = 8 << 20;
-/// How often the gateway is asked for the pin.
+/// Interval between polls of the pin.
 const PIN_REFRESH_INTERVAL: Duration = Duration::from_secs(5);
-/// How often while there is none yet.
+/// The interval until there is a pin.
 const PIN_RETRY_DELAY: Duration = Duration::from_millis(250);
 
-/// What requests need.
+/// State shared by the request handlers.
 pub(crate) struct WebhookState {
     pub(crate) client: Client,
     pub(crate) install: InstallScope,
@@ -37,9 +36,9 @@ pub(crate) struct WebhookState {
     pub(crate) sidecar: InjectionSettings,
     pub(crate) agents: bool,
     pub(crate) events: EventRecorder,
-    /// Of those who ask to join as gateways.
+    /// Rate limit for join requests.
     pub(crate) rate: JoinRateLimit,
-    /// Where the mesh cluster is, once the gateway has said so.
+    /// The mesh cluster's pin, once the gateway has provided it.
     pub(crate) pin: watch::Receiver<Option<String>>,
 }
 
@@ -58,8 +57,10 @@ async fn inject(
     Json(review): Json<AdmissionReview>,
 ) -> Result<Json<Value>, WebhookFailure> {
     let pin = state.pin.borrow().clone();
-    let pin = pin
-        .ok_or((StatusCode::SERVICE_UNAVAILABLE, "the gateway of this pod has not started yet".to_owned()))?;
+    let pin = pin.ok_or((
+        StatusCode::SERVICE_UNAVAILABLE,
+        "the gateway of this pod has not started yet".to_owned(),
+    ))?;
     let mut settings = InjectionSettings { pin: PinSource::Text(pin), ..state.sidecar.clone() };
     if state.agents {
         settings.capture = CaptureInstaller::Agent(crate::node_agent::PORT);
@@ -71,7 +72,7 @@ async fn inject(
             Err(error) => {
                 tracing::warn!(
                     namespace,
-                    "cannot find out whether a pod has an admission webhook: {error:#}"
+                    "cannot determine whether a pod serves an admission webhook: {error:#}"
                 );
             }
         }
@@ -86,19 +87,29 @@ async fn validate(
     Json(validating_webhook::review(review, &state.admin).await)
 }
 
-/// A join token for the gateway whose service-account token the request shows.
-async fn join(State(state): State<Arc<WebhookState>>, headers: HeaderMap) -> Result<String, WebhookFailure> {
-    let bearer = headers.get(AUTHORIZATION).and_then(|value| value.to_str().ok()?.strip_prefix("Bearer "));
+/// Exchanges a gateway's service-account token for a join token.
+async fn join(
+    State(state): State<Arc<WebhookState>>,
+    headers: HeaderMap,
+) -> Result<String, WebhookFailure> {
+    let bearer =
+        headers.get(AUTHORIZATION).and_then(|value| value.to_str().ok()?.strip_prefix("Bearer "));
     let Some(bearer) = bearer else {
-        let message =
-            format!("show a service-account token for the audience {AUDIENCE} (Authorization: Bearer TOKEN)");
+        let message = format!(
+            "a service-account token for the audience {AUDIENCE} is required (Authorization: \
+             Bearer TOKEN)"
+        );
         return Err((StatusCode::UNAUTHORIZED, message));
     };
     gateway_join::token(&state.client, &state.install, &state.admin, (&state.rate, bearer)).await
 }
 
-/// Follows the pin; `ready` is dropped when there is one.
-pub(crate) async fn watch_pin(admin: GatewayAdminApi, pin: watch::Sender<Option<String>>, ready: ReadyGuard) {
+/// Polls the pin and drops `ready` once there is one.
+pub(crate) async fn watch_pin(
+    admin: GatewayAdminApi,
+    pin: watch::Sender<Option<String>>,
+    ready: ReadyGuard,
+) {
     let mut ready = Some(ready);
     loop {
         match admin.get::<CaInfo>("/v1/ca").await {
@@ -106,9 +117,10 @@ pub(crate) async fn watch_pin(admin: GatewayAdminApi, pin: watch::Sender<Option<
                 pin.send_if_modified(|known| known.replace(now.clone()).as_ref() != Some(&now));
                 drop(ready.take());
             }
-            Ok(_) => tracing::debug!("no gateway says at which address it is reached"),
+            Ok(_) => tracing::debug!("no gateway advertises an address"),
             Err(error) => tracing::debug!(%error, "there is no pin yet"),
         }
-        tokio::time::sleep(if ready.is_some() { PIN_RETRY_DELAY } else { PIN_REFRESH_INTERVAL }).await;
+        tokio::time::sleep(if ready.is_some() { PIN_RETRY_DELAY } else { PIN_REFRESH_INTERVAL })
+            .await;
     }
 }

@@ -1,7 +1,7 @@
-//! The validating webhook: tells whoever applies one of our objects at once what is wrong with it.
+//! The validating webhook for Causeway's objects.
 //!
-//! What can never count is refused. What does not count now, but may once something else is there, is
-//! let in with a warning: objects come in any order.
+//! Objects that can never be valid are denied. Those that may become valid once another object
+//! exists are admitted with a warning, because objects arrive in any order.
 
 use crate::admin::{GatewayAdminApi, GatewayAdminError};
 use crate::injection_webhook::{AdmissionReview, review_response};
@@ -11,14 +11,17 @@ use http::Method;
 use kube::core::DynamicObject;
 use serde_json::{Value, json};
 
-/// Where a Link has its token, which is in a Secret and not looked at here.
+/// A Link's token comes from a Secret and is not validated here.
 const TOKEN_PATH: &str = "spec.token";
 
-/// The answer to a review.
+/// Builds the response to an admission review.
 pub(crate) async fn review(review: AdmissionReview, admin: &GatewayAdminApi) -> Value {
     let request = review.request;
-    let allowed =
-        |warnings: Vec<String>| json!({ "uid": request.uid, "allowed": true, "warnings": warnings });
+    let allowed = |warnings: Vec<String>| {
+        json!({
+            "uid": request.uid, "allowed": true, "warnings": warnings
+        })
+    };
     let response = match validate_object(request.object) {
         Ok(Some(document)) => allowed(warnings(admin, &document).await),
         Ok(None) => allowed(Vec::new()),
@@ -30,12 +33,15 @@ pub(crate) async fn review(review: AdmissionReview, admin: &GatewayAdminApi) -> 
     review_response(&response)
 }
 
-/// The document that an object becomes, or what is wrong with its form.
+/// Translates an object to its document and validates that offline.
 fn validate_object(object: Value) -> Result<Option<Value>, String> {
-    let object: DynamicObject = serde_json::from_value(object).map_err(|error| error.to_string())?;
+    let object: DynamicObject =
+        serde_json::from_value(object).map_err(|error| error.to_string())?;
     let kind = object.types.as_ref().map_or("", |types| &types.kind);
     let Some(source) = SourceKind::of(kind) else { return Ok(None) };
-    let Some(spec) = spec(source, &object).map_err(|rejection| rejection.message)? else { return Ok(None) };
+    let Some(spec) = spec(source, &object).map_err(|rejection| rejection.message)? else {
+        return Ok(None);
+    };
     let document = document(&document_id(source, &object), &spec);
     let mistakes = check_documents(std::slice::from_ref(&document));
     if mistakes.is_empty() {
@@ -44,7 +50,7 @@ fn validate_object(object: Value) -> Result<Option<Value>, String> {
     Err(rejected(&mistakes.iter().collect::<Vec<_>>()).message)
 }
 
-/// What the registry would say to `document` now.
+/// Collects warnings from a dry run against the registry.
 async fn warnings(admin: &GatewayAdminApi, document: &Value) -> Vec<String> {
     let request = json!({ "documents": [document], "dry_run": true });
     match admin.call::<ApplyResponse>(Method::POST, "/v1/apply", &request).await {
@@ -58,7 +64,7 @@ async fn warnings(admin: &GatewayAdminApi, document: &Value) -> Vec<String> {
                 problem.mistakes.iter().filter(|mistake| mistake.path != TOKEN_PATH).collect();
             if mistakes.is_empty() { Vec::new() } else { vec![rejected(&mistakes).message] }
         }
-        // its status will say it
+        // The object's status will report any problem.
         Err(_) => Vec::new(),
     }
 }
@@ -69,7 +75,10 @@ mod tests {
 
     fn policy(spec: &Value) -> Value {
         let metadata = json!({ "name": "callers", "namespace": "shop" });
-        json!({ "apiVersion": "causeway.mesh/v1", "kind": "AccessPolicy", "metadata": metadata, "spec": spec })
+        json!({
+            "apiVersion": "causeway.mesh/v1", "kind": "AccessPolicy", "metadata": metadata,
+            "spec": spec
+        })
     }
 
     #[test]
@@ -77,7 +86,8 @@ mod tests {
         let good = validate_object(policy(&json!({ "service": "payments" }))).unwrap().unwrap();
         assert_eq!(good["spec"]["service"], "payments.shop");
         let message =
-            validate_object(policy(&json!({ "service": "payments", "mode": "enforced" }))).unwrap_err();
+            validate_object(policy(&json!({ "service": "payments", "mode": "enforced" })))
+                .unwrap_err();
         assert!(message.contains("spec.mode"), "{message}");
         let message = validate_object(policy(&json!({ "service": "ledger.bank" }))).unwrap_err();
         assert!(message.contains("create it in bank"), "{message}");

@@ -1,5 +1,5 @@
-//! The certificate of the webhook, and the authority that signs it: a Secret that all controllers
-//! share and whoever is first makes.
+//! The webhook's certificate and its CA. The CA is in a shared Secret, which the first controller
+//! creates.
 
 use crate::install_scope::InstallScope;
 use crate::secrets::{SecretData, SecretStore};
@@ -23,39 +23,39 @@ use tokio::sync::watch;
 
 const LOG_TARGET: &str = "causeway_controller::certificate";
 
-/// The Secret with the authority.
+/// The Secret that holds the CA.
 const SECRET: &str = "webhook";
 const CERTIFICATES: &str = "ca.crt";
 const KEY: &str = "ca.key";
-/// The trust domain that the authority's certificate names; nothing else of the mesh believes it.
+/// Trust domain of the CA certificate. Nothing else in the mesh trusts it.
 const DOMAIN: &str = "webhook.causeway.internal";
-/// How long a server's certificate is good, and when it is replaced.
+/// Lifetime of the server certificate, and how long before expiry it is renewed.
 const TTL: Duration = Duration::from_secs(30 * 24 * 3600);
 const RENEW_BEFORE: Duration = Duration::from_secs(10 * 24 * 3600);
-/// How long before its end the authority is replaced.
+/// How long before expiry the CA is replaced.
 const REPLACE_CA_BEFORE: Duration = Duration::from_secs(90 * 24 * 3600);
-/// How often the Secret and the webhook's configuration are compared with what is in use.
+/// Interval between checks of the Secret and the webhook configurations.
 const CHECK_INTERVAL: Duration = Duration::from_secs(30);
 
-/// The TLS configuration of a server, which changes.
+/// The current TLS configuration of the webhook server.
 pub(crate) type WebhookTls = watch::Receiver<Arc<rustls::ServerConfig>>;
 
-/// What signs, and what clients trust.
+/// The signing CA and the bundle that clients trust.
 struct WebhookCa {
     ca: ClusterCa,
-    /// PEM: the certificate of `ca` first, then the one before it.
+    /// PEM: the certificate of `ca`, then that of the previous CA.
     trusted: String,
 }
 
 impl WebhookCa {
     fn read(data: impl Fn(&str) -> Option<Vec<u8>>) -> Result<Self> {
-        let trusted = String::from_utf8(data(CERTIFICATES).context("it has no ca.crt")?)?;
+        let trusted = String::from_utf8(data(CERTIFICATES).context("ca.crt is missing")?)?;
         let root = CertificateDer::from_pem_slice(trusted.as_bytes())?;
-        let ca = ClusterCa::from_parts(&root, &data(KEY).context("it has no ca.key")?)?;
+        let ca = ClusterCa::from_parts(&root, &data(KEY).context("ca.key is missing")?)?;
         Ok(Self { ca, trusted })
     }
 
-    /// A new one, beside which `before` stays trusted.
+    /// Creates a CA. The previous one, `before`, stays in the bundle.
     fn create(before: Option<&Self>) -> Result<Self> {
         let ca = ClusterCa::create(&DOMAIN.parse::<TrustDomain>()?, SystemTime::now())?;
         let own = causeway_identity::certificate_pem(ca.root_der());
@@ -64,7 +64,10 @@ impl WebhookCa {
     }
 
     fn expires_soon(&self) -> bool {
-        self.ca.expires().duration_since(SystemTime::now()).is_ok_and(|left| left < REPLACE_CA_BEFORE)
+        self.ca
+            .expires()
+            .duration_since(SystemTime::now())
+            .is_ok_and(|left| left < REPLACE_CA_BEFORE)
             || self.ca.expires() < SystemTime::now()
     }
 
@@ -82,7 +85,7 @@ impl WebhookCa {
     }
 }
 
-/// The authority that all controllers use now.
+/// Loads the shared CA, creating or replacing it if necessary.
 async fn authority(secrets: &SecretStore) -> Result<WebhookCa> {
     loop {
         let stored = secrets.get(SECRET).await?;
@@ -92,7 +95,7 @@ async fn authority(secrets: &SecretStore) -> Result<WebhookCa> {
                 Err(error) => {
                     tracing::warn!(
                         target: LOG_TARGET,
-                        "replacing the webhook's certificate authority, which cannot be read: {error:#}"
+                        "replacing the webhook's unreadable certificate authority: {error:#}"
                     );
                     None
                 }
@@ -106,18 +109,17 @@ async fn authority(secrets: &SecretStore) -> Result<WebhookCa> {
         if secrets.put(SECRET, stored, new.data()).await? {
             return Ok(new);
         }
-        // another controller has made one in the meantime
+        // Another controller created one first.
     }
 }
 
-/// The certificates by which servers with such a certificate are known, PEM; nothing before the
-/// first controller has made them.
+/// The CA bundle in PEM; `None` until the first controller has created it.
 pub(crate) async fn trusted(secrets: &SecretStore) -> Result<Option<String>> {
     let Some(stored) = secrets.get(SECRET).await? else { return Ok(None) };
     Ok(Some(WebhookCa::read(|key| stored.get(key).map(<[u8]>::to_vec))?.trusted))
 }
 
-/// Keeps the certificate of this server and the configuration of the webhook up to date.
+/// Keeps the server certificate and the webhook configurations up to date.
 pub(crate) struct CertificateManager {
     client: Client,
     secrets: SecretStore,
@@ -129,23 +131,30 @@ pub(crate) struct CertificateManager {
 }
 
 impl CertificateManager {
-    /// Takes the certificate of a server that is reached as the Service `PREFIX-controller`.
+    /// Issues a server certificate for the Service `PREFIX-controller`.
     pub(crate) async fn start(client: &Client, place: &InstallScope) -> Result<(Self, WebhookTls)> {
         let secrets = SecretStore::new(client, place);
         let service = format!("{}.{}.svc", place.object_name("controller"), place.namespace);
         let names = vec![service];
-        let authority = authority(&secrets).await.context("the certificate of the webhook")?;
+        let authority =
+            authority(&secrets).await.context("loading the webhook's certificate authority")?;
         let (tls, server) = watch::channel(authority.server_config(&names)?);
         let webhook = format!("{}-{}", place.prefix, place.namespace);
         let signed_at = SystemTime::now();
-        Ok((Self { client: client.clone(), secrets, names, webhook, authority, signed_at, tls }, server))
+        Ok((
+            Self { client: client.clone(), secrets, names, webhook, authority, signed_at, tls },
+            server,
+        ))
     }
 
-    /// Does so until the process ends.
+    /// Reconciles periodically, forever.
     pub(crate) async fn run(mut self) {
         loop {
             if let Err(error) = self.reconcile().await {
-                tracing::warn!(target: LOG_TARGET, "cannot check the webhook's certificate, retrying: {error:#}");
+                tracing::warn!(
+                    target: LOG_TARGET,
+                    "cannot check the webhook's certificate, retrying: {error:#}"
+                );
             }
             tokio::time::sleep(CHECK_INTERVAL).await;
         }
@@ -158,18 +167,26 @@ impl CertificateManager {
             self.tls.send_replace(authority.server_config(&self.names)?);
             (self.authority, self.signed_at) = (authority, SystemTime::now());
         }
-        set_ca_bundle::<MutatingWebhookConfiguration>(&self.client, &self.webhook, &self.authority.trusted)
-            .await?;
-        set_ca_bundle::<ValidatingWebhookConfiguration>(&self.client, &self.webhook, &self.authority.trusted)
-            .await
+        set_ca_bundle::<MutatingWebhookConfiguration>(
+            &self.client,
+            &self.webhook,
+            &self.authority.trusted,
+        )
+        .await?;
+        set_ca_bundle::<ValidatingWebhookConfiguration>(
+            &self.client,
+            &self.webhook,
+            &self.authority.trusted,
+        )
+        .await
     }
 }
 
-/// The configuration of webhooks, of either kind.
+/// A mutating or validating webhook configuration.
 trait WebhookConfiguration:
     Resource<DynamicType = (), Scope = ClusterResourceScope> + Clone + DeserializeOwned + Debug
 {
-    /// The name of each webhook, and by which certificates the API server knows it.
+    /// The name and CA bundle of each webhook.
     fn bundles(&self) -> Vec<(&str, Option<&[u8]>)>;
 }
 
@@ -197,7 +214,7 @@ fn bundle(client: &WebhookClientConfig) -> Option<&[u8]> {
     client.ca_bundle.as_ref().map(|bundle| &*bundle.0)
 }
 
-/// Has the API server trust these certificates when it calls the webhooks of a configuration.
+/// Sets the CA bundle of every webhook in a configuration.
 async fn set_ca_bundle<C: WebhookConfiguration>(
     client: &Client,
     name: &str,
@@ -210,10 +227,14 @@ async fn set_ca_bundle<C: WebhookConfiguration>(
         return Ok(());
     }
     let bundle = data_encoding::BASE64.encode(certificates.as_bytes());
-    let each = |(name, _): &(&str, _)| json!({ "name": name, "clientConfig": { "caBundle": bundle } });
+    let each =
+        |(name, _): &(&str, _)| json!({ "name": name, "clientConfig": { "caBundle": bundle } });
     let patch = json!({ "webhooks": webhooks.iter().map(each).collect::<Vec<_>>() });
     api.patch(name, &PatchParams::default(), &Patch::Strategic(patch)).await?;
-    tracing::info!(target: LOG_TARGET, configuration = name, kind = %C::kind(&()), "set the CA bundle of the webhooks");
+    tracing::info!(
+        target: LOG_TARGET, configuration = name, kind = %C::kind(&()),
+        "set the CA bundle of the webhooks"
+    );
     Ok(())
 }
 

@@ -12,17 +12,23 @@ fn run(arguments: &[&str]) -> io::Result<Output> {
 #[test]
 fn outside_of_kubernetes_it_says_what_is_missing() {
     let place = ["--namespace", "n", "--pod", "p", "--node", "n", "--pod-ips", "127.0.0.1"];
-    let files = ["--data-dir", "/nonexistent", "--run-dir", "/nonexistent", "--token-file", "/nonexistent"];
+    let files =
+        ["--data-dir", "/nonexistent", "--run-dir", "/nonexistent", "--token-file", "/nonexistent"];
     let out = run(&[&["prepare"], &place[..], &files[..]].concat()).unwrap();
     let error = String::from_utf8_lossy(&out.stderr);
     assert_eq!(out.status.code(), Some(1), "{error}");
-    assert!(error.contains("error: the API server of Kubernetes"), "{error}");
+    assert!(error.contains("error: configuring the Kubernetes client"), "{error}");
 }
 
 #[test]
 fn a_wrong_command_line_is_refused() {
     for arguments in [&["run"][..], &["agent", "--ip", "nowhere"], &["teleport"]] {
         let out = run(arguments).unwrap();
-        assert_eq!(out.status.code(), Some(2), "{arguments:?}: {}", String::from_utf8_lossy(&out.stderr));
+        assert_eq!(
+            out.status.code(),
+            Some(2),
+            "{arguments:?}: {}",
+            String::from_utf8_lossy(&out.stderr)
+        );
     }
 }

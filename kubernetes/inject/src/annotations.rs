@@ -1,33 +1,34 @@
-//! What a pod's annotations say of its sidecar.
+//! Parses the pod annotations that configure the sidecar.
 
 use crate::{Error, InjectionSettings};
 use serde_json::{Map, Value};
 use std::net::IpAddr;
 use std::ops::RangeInclusive;
 
-/// Every annotation begins so.
+/// Prefix of all Causeway annotations.
 const PREFIX: &str = "causeway.mesh/";
 
-/// The annotations, without their beginning, and what each may be.
+/// The supported annotations without their prefix, each with a hint for invalid values.
 const KNOWN: [(&str, &str); 12] = [
-    ("inject", "write enabled or disabled"),
+    ("inject", "expected enabled or disabled"),
     (
         "serve",
-        "write SERVICE.NAMESPACE:PORT[/PROTOCOL]=PORT, several set apart by commas, such as orders.shop:80/http=8080",
+        "expected comma-separated SERVICE.NAMESPACE:PORT[/PROTOCOL]=PORT entries, such as \
+         orders.shop:80/http=8080",
     ),
-    ("exclude-outbound-ports", "write ports or ranges, set apart by commas, such as 5432,6379-6380"),
-    ("exclude-outbound-cidrs", "write networks, set apart by commas, such as 10.0.0.0/8"),
-    ("inbound", "write pass or refuse"),
-    ("exclude-inbound-ports", "write ports or ranges, set apart by commas, such as 9090,9100-9110"),
-    ("log", "write a filter, such as info or warn,causeway_sidecar=debug"),
-    ("drain", "write a duration, such as 30s"),
-    ("cpu", "write a quantity, such as 100m"),
-    ("cpu-limit", "write a quantity, such as 500m"),
-    ("memory", "write a quantity, such as 64Mi"),
-    ("memory-limit", "write a quantity, such as 128Mi"),
+    ("exclude-outbound-ports", "expected comma-separated ports or ranges, such as 5432,6379-6380"),
+    ("exclude-outbound-cidrs", "expected comma-separated networks, such as 10.0.0.0/8"),
+    ("inbound", "expected pass or refuse"),
+    ("exclude-inbound-ports", "expected comma-separated ports or ranges, such as 9090,9100-9110"),
+    ("log", "expected a filter, such as info or warn,causeway_sidecar=debug"),
+    ("drain", "expected a duration, such as 30s"),
+    ("cpu", "expected a quantity, such as 100m"),
+    ("cpu-limit", "expected a quantity, such as 500m"),
+    ("memory", "expected a quantity, such as 64Mi"),
+    ("memory-limit", "expected a quantity, such as 128Mi"),
 ];
 
-/// What was said.
+/// The parsed annotations of a pod.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct PodAnnotations {
     pub(crate) serve: Vec<String>,
@@ -55,17 +56,21 @@ impl PodAnnotations {
             let wrong = || Error::Annotation { name: name.clone(), value: text.to_owned(), rule };
             let checked = |is_good: bool| if is_good { Ok(text.to_owned()) } else { Err(wrong()) };
             let each = |is_good: fn(&str) -> bool| {
-                let items: Vec<String> = text.split(',').map(|item| item.trim().to_owned()).collect();
+                let items: Vec<String> =
+                    text.split(',').map(|item| item.trim().to_owned()).collect();
                 if items.iter().all(|item| is_good(item)) { Ok(items) } else { Err(wrong()) }
             };
             match key {
                 "inject" => drop(checked(matches!(text, "enabled" | "disabled"))?),
                 "serve" => {
-                    options.serve = each(is_serve_spec)?.iter().map(|item| to_serve_flag(item)).collect()
+                    options.serve =
+                        each(is_serve_spec)?.iter().map(|item| to_serve_flag(item)).collect()
                 }
                 "exclude-outbound-ports" => options.exclude_ports = each(is_ports)?,
                 "exclude-outbound-cidrs" => options.exclude_cidrs = each(is_network)?,
-                "inbound" => options.refuse_inbound = checked(matches!(text, "pass" | "refuse"))? == "refuse",
+                "inbound" => {
+                    options.refuse_inbound = checked(matches!(text, "pass" | "refuse"))? == "refuse"
+                }
                 "exclude-inbound-ports" => options.open_ports = each(is_ports)?,
                 "log" => options.log = Some(checked(!text.is_empty())?),
                 "drain" => options.drain = Some(checked(humantime::parse_duration(text).is_ok())?),
@@ -78,16 +83,20 @@ impl PodAnnotations {
         Ok(options)
     }
 
-    /// The requests and limits of the sidecar's container.
+    /// The resource requests and limits of the sidecar container.
     pub(crate) fn resources(&self, settings: &InjectionSettings) -> Value {
-        let or = |own: &Option<String>, default: &String| own.clone().unwrap_or_else(|| default.clone());
-        let requests = serde_json::json!({ "cpu": or(&self.cpu, &settings.cpu), "memory": or(&self.memory, &settings.memory) });
+        let or =
+            |own: &Option<String>, default: &String| own.clone().unwrap_or_else(|| default.clone());
+        let requests = serde_json::json!({
+            "cpu": or(&self.cpu, &settings.cpu), "memory": or(&self.memory, &settings.memory)
+        });
         let limits = [
             ("cpu", self.cpu_limit.as_ref().or(settings.cpu_limit.as_ref())),
             ("memory", self.memory_limit.as_ref().or(settings.memory_limit.as_ref())),
         ];
-        let limits =
-            limits.into_iter().filter_map(|(name, limit)| Some((name.to_owned(), limit?.clone().into())));
+        let limits = limits
+            .into_iter()
+            .filter_map(|(name, limit)| Some((name.to_owned(), limit?.clone().into())));
         let limits: Map<String, Value> = limits.collect();
         if limits.is_empty() {
             return serde_json::json!({ "requests": requests });
@@ -99,7 +108,8 @@ impl PodAnnotations {
 fn unknown(name: &str, key: &str) -> Error {
     let similarity =
         KNOWN.iter().map(|(known, _)| (strsim::normalized_damerau_levenshtein(known, key), *known));
-    let closest = similarity.max_by(|a, b| a.0.total_cmp(&b.0)).filter(|(similarity, _)| *similarity > 0.6);
+    let closest =
+        similarity.max_by(|a, b| a.0.total_cmp(&b.0)).filter(|(similarity, _)| *similarity > 0.6);
     let closest = closest.map(|(_, known)| format!("{PREFIX}{known}"));
     let known: Vec<String> = KNOWN.iter().map(|(known, _)| format!("{PREFIX}{known}")).collect();
     Error::Unknown { name: name.to_owned(), closest, known: known.join(", ") }
@@ -113,7 +123,7 @@ fn is_ports(text: &str) -> bool {
     ports(text).is_some()
 }
 
-/// A port, or a range such as `8000-8010`.
+/// Parses a port, or a range such as `8000-8010`.
 pub(crate) fn ports(text: &str) -> Option<RangeInclusive<u16>> {
     let (first, last) = text.split_once('-').unwrap_or((text, text));
     let range = first.parse().ok()?..=last.parse().ok()?;
@@ -132,14 +142,17 @@ fn is_quantity(text: &str) -> bool {
 }
 
 fn is_serve_spec(text: &str) -> bool {
-    text.rsplit_once('=')
-        .is_some_and(|(service, target)| is_port(target) && service.contains('.') && service.contains(':'))
+    text.rsplit_once('=').is_some_and(|(service, target)| {
+        is_port(target) && service.contains('.') && service.contains(':')
+    })
 }
 
-/// As `causeway sidecar --serve` takes it.
+/// Converts an annotation entry to `causeway sidecar --serve` syntax.
 fn to_serve_flag(text: &str) -> String {
-    text.rsplit_once('=')
-        .map_or_else(|| text.to_owned(), |(service, target)| format!("{service}=127.0.0.1:{target}"))
+    text.rsplit_once('=').map_or_else(
+        || text.to_owned(),
+        |(service, target)| format!("{service}=127.0.0.1:{target}"),
+    )
 }
 
 #[cfg(test)]
@@ -154,13 +167,19 @@ mod tests {
     #[test]
     fn each_annotation_is_read_or_refused_with_its_rule() {
         let good = |name: &str, value: &str| read(&format!("{PREFIX}{name}"), value).unwrap();
-        assert_eq!(good("exclude-outbound-ports", "5432, 6379-6380").exclude_ports, ["5432", "6379-6380"]);
+        assert_eq!(
+            good("exclude-outbound-ports", "5432, 6379-6380").exclude_ports,
+            ["5432", "6379-6380"]
+        );
         assert_eq!(good("exclude-outbound-cidrs", "10.0.0.0/8,fd00::/8").exclude_cidrs.len(), 2);
-        assert_eq!(good("serve", "orders.shop:80/http=8080").serve, ["orders.shop:80/http=127.0.0.1:8080"]);
+        assert_eq!(
+            good("serve", "orders.shop:80/http=8080").serve,
+            ["orders.shop:80/http=127.0.0.1:8080"]
+        );
         assert!(good("inbound", "refuse").refuse_inbound);
         for (name, _) in KNOWN {
             let error = read(&format!("{PREFIX}{name}"), "").unwrap_err().to_string();
-            assert!(error.contains(name) && error.contains("write"), "{error}");
+            assert!(error.contains(name) && error.contains("expected"), "{error}");
         }
         for (name, value) in [
             ("exclude-outbound-ports", "0"),
@@ -178,6 +197,9 @@ mod tests {
         let error = read("causeway.mesh/exclude-outbound-port", "5432").unwrap_err().to_string();
         assert!(error.contains("did you mean causeway.mesh/exclude-outbound-ports?"), "{error}");
         let error = read("causeway.mesh/zzz", "1").unwrap_err().to_string();
-        assert!(!error.contains("did you mean") && error.contains("causeway.mesh/serve"), "{error}");
+        assert!(
+            !error.contains("did you mean") && error.contains("causeway.mesh/serve"),
+            "{error}"
+        );
     }
 }

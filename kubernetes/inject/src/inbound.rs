@@ -1,17 +1,17 @@
-//! Which ports of a pod are closed to plain traffic from other hosts, where its annotations ask for that.
+//! Computes which ports of a pod refuse plaintext traffic from other hosts.
 
 use crate::annotations::{PodAnnotations, ports};
 use serde_json::Value;
 use std::ops::RangeInclusive;
 
-/// Whether the annotations of `pod` refuse plain traffic.
+/// Whether the annotations of `pod` refuse plaintext traffic.
 pub fn refuses_plain_traffic(pod: &Value) -> bool {
     let annotations = pod.pointer("/metadata/annotations").and_then(Value::as_object);
     let options = annotations.and_then(|annotations| PodAnnotations::read(annotations).ok());
     options.is_some_and(|options| options.refuse_inbound)
 }
 
-/// All TCP ports but those that `options` exclude and the `open` ones, as `--served-port` takes them.
+/// All TCP ports except `open` and those excluded by `options`, in `--served-port` syntax.
 pub(crate) fn closed_ports(options: &PodAnnotations, open: impl Iterator<Item = u16>) -> String {
     let excluded = options.open_ports.iter().filter_map(|text| ports(text));
     let mut open: Vec<RangeInclusive<u16>> = excluded.chain(open.map(|port| port..=port)).collect();
@@ -38,7 +38,10 @@ mod tests {
     fn what_is_not_excluded_is_closed() {
         let of = |excluded: &[&str], open: &[u16]| {
             let open_ports = excluded.iter().map(ToString::to_string).collect();
-            closed_ports(&PodAnnotations { open_ports, ..PodAnnotations::default() }, open.iter().copied())
+            closed_ports(
+                &PodAnnotations { open_ports, ..PodAnnotations::default() },
+                open.iter().copied(),
+            )
         };
         assert_eq!(of(&[], &[]), "1-65535");
         assert_eq!(of(&["9100-9110", "9105-9200", "1"], &[7446]), "2-7445,7447-9099,9201-65535");

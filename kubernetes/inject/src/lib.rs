@@ -1,8 +1,8 @@
 //! Adds a sidecar to the pods in Kubernetes manifests.
 //!
-//! Pure: manifests go in and come out as JSON. Which documents have a pod is in `workloads.rs`,
-//! what a pod gets in `pod.rs`, what its annotations say in `annotations.rs`, which ports of it a
-//! Service leads to in `services.rs`, and which are closed to plain traffic in `inbound.rs`.
+//! This crate does no I/O: it transforms JSON. `workloads` finds the pod in a manifest, `pod`
+//! builds the containers, `annotations` parses per-pod options, `services` maps Service ports to
+//! pod ports, and `inbound` computes the ports closed to plaintext traffic.
 
 mod annotations;
 mod inbound;
@@ -17,61 +17,60 @@ pub use workloads::{InjectionResult, inject};
 
 use std::net::IpAddr;
 
-/// The label or annotation with which a pod or namespace says whether it gets a sidecar: `enabled`
-/// or `disabled`.
+/// Label or annotation that controls injection for a pod or namespace: `enabled` or `disabled`.
 pub const INJECT: &str = "causeway.mesh/inject";
 
-/// The label of pods that have a sidecar.
+/// Label on pods that have a sidecar.
 pub const SIDECAR: &str = "causeway.mesh/sidecar";
 
-/// Where a sidecar finds the pin, which says which mesh cluster it joins.
+/// Where a sidecar gets the pin that identifies its mesh cluster.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum PinSource {
-    /// In the key `pin` of this ConfigMap of the pod's namespace.
+    /// From the `pin` key of this ConfigMap in the pod's namespace.
     ConfigMap(String),
-    /// Here.
+    /// From this literal value.
     Text(String),
 }
 
-/// Who installs the rules that lead the application's traffic to the sidecar.
+/// What installs the rules that redirect the application's traffic to the sidecar.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum CaptureInstaller {
     /// An init container, which needs `NET_ADMIN`.
     Privileged,
-    /// The agent of the node at this port, which an init container without privileges asks.
+    /// The node agent on this port, at the request of the unprivileged sidecar container.
     Agent(u16),
 }
 
-/// What every sidecar gets.
+/// Settings shared by all injected sidecars.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct InjectionSettings {
-    /// The image, which has `causeway`, `nft` and `ip`.
+    /// The image, which must contain `causeway`, `nft` and `ip`.
     pub image: String,
-    /// When the kubelet pulls it; nothing leaves that to the tag.
+    /// The image pull policy. `None` uses the Kubernetes default for the tag.
     pub pull_policy: Option<String>,
-    /// The Secrets of the pod's namespace with which the kubelet pulls it.
+    /// Image pull Secrets in the pod's namespace.
     pub pull_secrets: Vec<String>,
-    /// Who installs the capture rules.
+    /// What installs the capture rules.
     pub capture: CaptureInstaller,
-    /// Which cluster it joins.
+    /// The source of the cluster pin.
     pub pin: PinSource,
-    /// The domain of the Kubernetes cluster.
+    /// The Kubernetes cluster domain.
     pub domain: String,
-    /// For whom the service-account token is, as the attestor has it.
+    /// The audience of the service account token. Must match the attestor.
     pub audience: String,
-    /// The processor time that is requested.
+    /// The CPU request.
     pub cpu: String,
-    /// The memory that is requested.
+    /// The memory request.
     pub memory: String,
-    /// The most processor time, if there is a limit.
+    /// The CPU limit, if any.
     pub cpu_limit: Option<String>,
-    /// The most memory, if there is a limit.
+    /// The memory limit, if any.
     pub memory_limit: Option<String>,
-    /// The TCP ports of the pod that plain traffic reaches even where its annotations refuse it.
+    /// TCP ports that accept plaintext traffic even if the pod's annotations refuse it.
     pub open_ports: Vec<u16>,
-    /// Addresses of Services, one of each family that the Kubernetes cluster has for them.
+    /// Service addresses, one for each IP family that the Kubernetes cluster uses for Services.
     pub service_ips: Vec<IpAddr>,
-    /// What is logged.
+    /// The log filter.
     pub log: String,
 }
 
@@ -99,46 +98,49 @@ impl Default for InjectionSettings {
 /// Why a pod gets no sidecar.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum SkipReason {
-    /// It or its namespace says so.
+    /// Injection is disabled by a label or annotation.
     #[error("its label or annotation {INJECT} is \"disabled\"")]
     Disabled,
-    /// It has one.
+    /// The pod already has a sidecar.
     #[error("the pod already has a container named causeway")]
     Present,
-    /// Rules in the node's network would capture what everybody sends.
+    /// Rules in the node's network namespace would capture all of the node's traffic.
     #[error(
-        "it uses the network of its node (hostNetwork), where capture rules would be for all of the node"
+        "it uses the node's network (hostNetwork), where capture rules would affect the whole node"
     )]
     HostNetwork,
 }
 
-/// What is wrong with a pod that is to get a sidecar.
+/// Why a sidecar cannot be added to a pod.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum Error {
-    /// An annotation cannot be used.
-    #[error("invalid value {value:?} of the annotation {name}: {rule}")]
+    /// An annotation has an invalid value.
+    #[error("invalid value {value:?} for annotation {name}: {rule}")]
     Annotation {
-        /// Its name.
+        /// The annotation name.
         name: String,
-        /// Its value.
+        /// The invalid value.
         value: String,
-        /// What it may be.
+        /// The expected format.
         rule: &'static str,
     },
-    /// An annotation of ours that does not exist.
-    #[error("unknown annotation {name}{}; known annotations: {known}", closest.as_ref().map(|name| format!(", did you mean {name}?")).unwrap_or_default())]
+    /// An annotation has the Causeway prefix but is not supported.
+    #[error(
+        "unknown annotation {name}{}; known annotations: {known}",
+        closest.as_ref().map(|name| format!(", did you mean {name}?")).unwrap_or_default()
+    )]
     Unknown {
-        /// Its name.
+        /// The annotation name.
         name: String,
-        /// The one that was probably meant.
+        /// The most similar supported annotation.
         closest: Option<String>,
-        /// All that there are.
+        /// All supported annotations.
         known: String,
     },
-    /// The application's traffic would pass for the sidecar's, and would not be captured.
+    /// A container runs as the sidecar's user, so its traffic would bypass capture.
     #[error("{0} runs as user 1337, which is reserved for the sidecar: set another runAsUser")]
     User(String),
-    /// It is no pod.
+    /// The manifest is not a valid pod.
     #[error("{0} is missing or has the wrong type: compare it with `kubectl explain pod`")]
     Malformed(&'static str),
 }

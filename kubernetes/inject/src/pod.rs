@@ -1,31 +1,31 @@
-//! What a pod gets: the containers of its sidecar, and what these mount.
+//! Builds the sidecar's containers and volumes and adds them to a pod.
 
 use crate::annotations::PodAnnotations;
 use crate::inbound::closed_ports;
 use crate::{
-    CaptureInstaller, Error, INJECT, InjectionSettings, PinSource, SIDECAR as LABEL, ServiceManifest,
-    SkipReason,
+    CaptureInstaller, Error, INJECT, InjectionSettings, PinSource, SIDECAR as LABEL,
+    ServiceManifest, SkipReason,
 };
 use serde_json::{Map, Value, json};
 
-/// The user that the sidecar runs as: what it sends is not captured.
+/// The sidecar's user. Its traffic is exempt from capture.
 const SIDECAR_UID: u64 = 1337;
-/// The port of its telemetry.
+/// The sidecar's telemetry port.
 const TELEMETRY_PORT: u16 = 7446;
-/// The container with the sidecar, and the one that sets up capture before it.
+/// Name of the sidecar container.
 const SIDECAR_CONTAINER: &str = "causeway";
 const INIT_CONTAINER: &str = "causeway-init";
-/// Which container `kubectl exec` and `kubectl logs` take.
+/// Annotation that selects the default container for `kubectl exec` and `kubectl logs`.
 const DEFAULT_CONTAINER: &str = "kubectl.kubernetes.io/default-container";
 
-/// What becomes of a pod.
+/// Whether a pod was injected, skipped or invalid.
 pub(crate) type PodInjectionResult = Result<Result<(), SkipReason>, Error>;
 
-/// Adds the sidecar to a pod that is about to be created in `namespace`. What it serves a
-/// controller says while it runs.
+/// Adds the sidecar to a pod that is about to be created in `namespace`. The controller assigns its
+/// services at run time.
 ///
 /// # Errors
-/// What is wrong with the pod.
+/// Fails if the pod is malformed, has an invalid annotation, or runs as the sidecar's user.
 pub fn inject_pod(
     pod: &mut Value,
     namespace: &str,
@@ -34,16 +34,20 @@ pub fn inject_pod(
     add(pod, namespace, &[], settings)
 }
 
-/// Adds the sidecar to `pod`, which has `metadata` and `spec` and lives in `namespace`.
+/// Adds the sidecar to `pod`, an object with `metadata` and `spec` in `namespace`.
 pub(crate) fn add(
     pod: &mut Value,
     namespace: &str,
     services: &[ServiceManifest],
     settings: &InjectionSettings,
 ) -> PodInjectionResult {
-    let map = |pod: &Value, path| pod.pointer(path).and_then(Value::as_object).cloned().unwrap_or_default();
+    let map = |pod: &Value, path| {
+        pod.pointer(path).and_then(Value::as_object).cloned().unwrap_or_default()
+    };
     let (labels, annotations) = (map(pod, "/metadata/labels"), map(pod, "/metadata/annotations"));
-    let says = |value: &str| [&labels, &annotations].iter().any(|all| all.get(INJECT) == Some(&json!(value)));
+    let says = |value: &str| {
+        [&labels, &annotations].iter().any(|all| all.get(INJECT) == Some(&json!(value)))
+    };
     if says("disabled") {
         return Ok(Err(SkipReason::Disabled));
     }
@@ -52,7 +56,8 @@ pub(crate) fn add(
     if spec.get("hostNetwork") == Some(&Value::Bool(true)) {
         return Ok(Err(SkipReason::HostNetwork));
     }
-    let containers = |key: &str| spec.get(key).and_then(Value::as_array).cloned().unwrap_or_default();
+    let containers =
+        |key: &str| spec.get(key).and_then(Value::as_array).cloned().unwrap_or_default();
     let (init, own) = (containers("initContainers"), containers("containers"));
     let first = own.first().and_then(name).ok_or(Error::Malformed("spec.containers"))?.to_owned();
     if init.iter().chain(&own).any(|container| name(container) == Some(SIDECAR_CONTAINER)) {
@@ -72,10 +77,14 @@ pub(crate) fn add(
     all.push(sidecar_container(&options, &serve, settings));
     all.extend(init);
 
-    let spec = pod.get_mut("spec").and_then(Value::as_object_mut).ok_or(Error::Malformed("spec"))?;
+    let spec =
+        pod.get_mut("spec").and_then(Value::as_object_mut).ok_or(Error::Malformed("spec"))?;
     spec.insert("initContainers".to_owned(), all.into());
     let volumes = spec.entry("volumes").or_insert_with(|| json!([]));
-    volumes.as_array_mut().ok_or(Error::Malformed("spec.volumes"))?.extend(sidecar_volumes(settings));
+    volumes
+        .as_array_mut()
+        .ok_or(Error::Malformed("spec.volumes"))?
+        .extend(sidecar_volumes(settings));
     if !settings.pull_secrets.is_empty() {
         let secrets = spec.entry("imagePullSecrets").or_insert_with(|| json!([]));
         let secrets = secrets.as_array_mut().ok_or(Error::Malformed("spec.imagePullSecrets"))?;
@@ -87,7 +96,8 @@ pub(crate) fn add(
     }
     let metadata = object(pod, "metadata")?;
     let annotations = metadata.entry("annotations").or_insert_with(|| json!({}));
-    let annotations = annotations.as_object_mut().ok_or(Error::Malformed("metadata.annotations"))?;
+    let annotations =
+        annotations.as_object_mut().ok_or(Error::Malformed("metadata.annotations"))?;
     annotations.entry(DEFAULT_CONTAINER).or_insert_with(|| first.into());
     let labels = metadata.entry("labels").or_insert_with(|| json!({}));
     let labels = labels.as_object_mut().ok_or(Error::Malformed("metadata.labels"))?;
@@ -95,7 +105,10 @@ pub(crate) fn add(
     Ok(Ok(()))
 }
 
-fn object<'a>(value: &'a mut Value, key: &'static str) -> Result<&'a mut Map<String, Value>, Error> {
+fn object<'a>(
+    value: &'a mut Value,
+    key: &'static str,
+) -> Result<&'a mut Map<String, Value>, Error> {
     let all = value.as_object_mut().ok_or(Error::Malformed("the pod"))?;
     all.entry(key).or_insert_with(|| json!({})).as_object_mut().ok_or(Error::Malformed(key))
 }
@@ -104,12 +117,17 @@ fn name(container: &Value) -> Option<&str> {
     container.get("name")?.as_str()
 }
 
-/// What runs as the sidecar's user would pass by it.
-fn check_users<'a>(spec: &Value, mut containers: impl Iterator<Item = &'a Value>) -> Result<(), Error> {
+/// Rejects containers that run as the sidecar's user, since their traffic would bypass it.
+fn check_users<'a>(
+    spec: &Value,
+    mut containers: impl Iterator<Item = &'a Value>,
+) -> Result<(), Error> {
     let user = |of: &Value| of.pointer("/securityContext/runAsUser").and_then(Value::as_u64);
     let pod_user = user(spec);
     match containers.find(|container| user(container).or(pod_user) == Some(SIDECAR_UID)) {
-        Some(container) => Err(Error::User(format!("container {}", name(container).unwrap_or_default()))),
+        Some(container) => {
+            Err(Error::User(format!("container {}", name(container).unwrap_or_default())))
+        }
         None => Ok(()),
     }
 }
@@ -121,7 +139,7 @@ fn set_image(container: &mut Value, settings: &InjectionSettings) {
     }
 }
 
-/// What every Pod Security level allows.
+/// A security context that every Pod Security level allows.
 fn unprivileged() -> Value {
     json!({
         "runAsUser": SIDECAR_UID,
@@ -134,20 +152,24 @@ fn unprivileged() -> Value {
     })
 }
 
-/// What `causeway sidecar init` is told.
-fn capture_flags(options: &PodAnnotations, serve: &[String], settings: &InjectionSettings) -> Vec<String> {
+/// The flags for `causeway sidecar init`.
+fn capture_flags(
+    options: &PodAnnotations,
+    serve: &[String],
+    settings: &InjectionSettings,
+) -> Vec<String> {
     let mut args = vec!["--capture=redirect".to_owned(), format!("--uid={SIDECAR_UID}")];
     args.extend(options.exclude_ports.iter().map(|ports| format!("--exclude-port={ports}")));
     args.extend(options.exclude_cidrs.iter().map(|network| format!("--exclude-cidr={network}")));
     if options.refuse_inbound {
         let open = settings.open_ports.iter().copied().chain([TELEMETRY_PORT]);
-        // what it will serve is not known yet, so all ports are closed
+        // The served ports are not known yet, so close all ports.
         let tcp = Some(closed_ports(options, open)).filter(|ports| !ports.is_empty());
         let udp = serve.iter().filter_map(|serve| served_udp_port(serve));
         let closed: Vec<String> =
             tcp.into_iter().chain(udp).map(|ports| format!("--served-port={ports}")).collect();
         if !closed.is_empty() {
-            // the kubelet's probes come from the node, by one of its addresses or the other
+            // Kubelet probes come from the node, from either of these addresses.
             args.extend(
                 ["--inbound=refuse", "--inbound-from=gateway", "--inbound-from=$(HOST_IP)"]
                     .map(str::to_owned),
@@ -158,14 +180,15 @@ fn capture_flags(options: &PodAnnotations, serve: &[String], settings: &Injectio
     args
 }
 
-/// Sets up the capture of what the other containers send, and ends.
+/// The init container that installs the capture rules.
 fn init_container(flags: Vec<String>, settings: &InjectionSettings) -> Value {
-    let args: Vec<String> = ["sidecar", "init"].map(str::to_owned).into_iter().chain(flags).collect();
+    let args: Vec<String> =
+        ["sidecar", "init"].map(str::to_owned).into_iter().chain(flags).collect();
     let mut container = json!({
         "name": INIT_CONTAINER,
         "args": args,
         "env": [host_ip()],
-        // why it fails is said in the status of the pod
+        // Show the cause of a failure in the pod status.
         "terminationMessagePolicy": "FallbackToLogsOnError",
         "securityContext": {
             "runAsUser": 0,
@@ -181,25 +204,29 @@ fn init_container(flags: Vec<String>, settings: &InjectionSettings) -> Value {
     container
 }
 
-/// The application's port in what `--serve` takes, if it is for datagrams.
+/// The application port of a `--serve` value, if it is UDP.
 fn served_udp_port(serve: &str) -> Option<String> {
     let (service, target) = serve.rsplit_once('=')?;
     let port = target.rsplit(':').next()?;
     service.ends_with("/udp").then(|| format!("{port}/udp"))
 }
 
-/// The address of the pod's node.
+/// An environment variable with the node's address.
 fn host_ip() -> Value {
     json!({ "name": "HOST_IP", "valueFrom": { "fieldRef": { "fieldPath": "status.hostIP" } } })
 }
 
-/// A native sidecar: it starts before the other init containers, which may call services, and ends
-/// after the application, also that of a Job.
-fn sidecar_container(options: &PodAnnotations, serve: &[String], settings: &InjectionSettings) -> Value {
+/// Builds a native sidecar. It starts before the other init containers, which may call services,
+/// and stops after the application, including in Jobs.
+fn sidecar_container(
+    options: &PodAnnotations,
+    serve: &[String],
+    settings: &InjectionSettings,
+) -> Value {
     let log = options.log.as_ref().unwrap_or(&settings.log);
     let mut args: Vec<String> = vec!["sidecar".into()];
     if let CaptureInstaller::Agent(port) = settings.capture {
-        // no container of its own: each that ends before the application starts takes the kubelet a second
+        // Avoid a separate init container: each one delays the pod's start by about a second.
         args.push("init".into());
         args.extend(capture_flags(options, serve, settings));
         args.extend([format!("--agent=$(HOST_IP):{port}"), "--".into()]);
@@ -208,7 +235,7 @@ fn sidecar_container(options: &PodAnnotations, serve: &[String], settings: &Inje
         "--join-with=kubernetes".into(),
         "--state-dir=/var/lib/causeway".into(),
         "--capture=redirect".into(),
-        // it takes a privilege that the sidecar has not
+        // UDP capture needs a privilege that the sidecar lacks.
         "--capture-udp=false".into(),
         "--instance=$(POD_UID)".into(),
         format!("--dns-kubernetes={}", settings.domain),
@@ -235,11 +262,17 @@ fn sidecar_container(options: &PodAnnotations, serve: &[String], settings: &Inje
             host_ip(),
         ],
         "ports": [{ "name": "causeway", "containerPort": TELEMETRY_PORT }],
-        // the application starts once its traffic is taken, and the pod is ready when the sidecar has joined the mesh
+        // The application starts once its traffic is captured. The pod is ready once the sidecar
+        // has joined the mesh.
         "lifecycle": { "postStart": { "exec": {
-            "command": ["/usr/bin/causeway", "sidecar", "wait", format!("--telemetry=127.0.0.1:{TELEMETRY_PORT}")],
+            "command": [
+                "/usr/bin/causeway",
+                "sidecar",
+                "wait", format!("--telemetry=127.0.0.1:{TELEMETRY_PORT}")
+            ],
         } } },
-        // a probe waits until the sidecar has joined: otherwise the next one comes a second later
+        // The probe blocks until the sidecar has joined, instead of waiting a second for the next
+        // probe.
         "readinessProbe": {
             "httpGet": { "path": "/ready?within=1s", "port": TELEMETRY_PORT },
             "periodSeconds": 1,
@@ -262,10 +295,15 @@ fn sidecar_container(options: &PodAnnotations, serve: &[String], settings: &Inje
 }
 
 fn sidecar_volumes(settings: &InjectionSettings) -> [Value; 2] {
-    let token = json!({ "path": "causeway", "audience": settings.audience, "expirationSeconds": 3600 });
+    let token =
+        json!({ "path": "causeway", "audience": settings.audience, "expirationSeconds": 3600 });
     [
-        json!({ "name": "causeway-token", "projected": { "sources": [{ "serviceAccountToken": token }] } }),
-        json!({ "name": "causeway-state", "emptyDir": { "medium": "Memory", "sizeLimit": "64Mi" } }),
+        json!({
+            "name": "causeway-token", "projected": { "sources": [{ "serviceAccountToken": token }] }
+        }),
+        json!({
+            "name": "causeway-state", "emptyDir": { "medium": "Memory", "sizeLimit": "64Mi" }
+        }),
     ]
 }
 
@@ -274,7 +312,8 @@ mod tests {
     use super::*;
 
     fn add_to(mut pod: Value) -> (PodInjectionResult, Value) {
-        let settings = InjectionSettings { image: "causeway:1".into(), ..InjectionSettings::default() };
+        let settings =
+            InjectionSettings { image: "causeway:1".into(), ..InjectionSettings::default() };
         (add(&mut pod, "shop", &[], &settings), pod)
     }
 
@@ -286,8 +325,9 @@ mod tests {
 
     #[test]
     fn the_sidecar_starts_before_the_other_init_containers_and_nothing_else_changes() {
-        let given =
-            pod(&json!({ "initContainers": [{ "name": "migrate" }], "volumes": [{ "name": "data" }] }));
+        let given = pod(
+            &json!({ "initContainers": [{ "name": "migrate" }], "volumes": [{ "name": "data" }] }),
+        );
         let (outcome, pod) = add_to(given.clone());
         assert_eq!(outcome, Ok(Ok(())));
         let names: Vec<&str> = pod["spec"]["initContainers"]
@@ -306,27 +346,41 @@ mod tests {
 
     #[test]
     fn what_cannot_have_one_is_left_alone_or_refused() {
-        assert_eq!(add_to(pod(&json!({ "hostNetwork": true }))).0, Ok(Err(SkipReason::HostNetwork)));
+        assert_eq!(
+            add_to(pod(&json!({ "hostNetwork": true }))).0,
+            Ok(Err(SkipReason::HostNetwork))
+        );
         let mut disabled = pod(&json!({}));
         disabled["metadata"] = json!({ "labels": { INJECT: "disabled" } });
         assert_eq!(add_to(disabled).0, Ok(Err(SkipReason::Disabled)));
         let user = json!({ "securityContext": { "runAsUser": SIDECAR_UID } });
-        assert!(add_to(pod(&user)).0.unwrap_err().to_string().contains("container app runs as user 1337"));
+        assert!(
+            add_to(pod(&user))
+                .0
+                .unwrap_err()
+                .to_string()
+                .contains("container app runs as user 1337")
+        );
         assert_eq!(add_to(json!({})).0, Err(Error::Malformed("spec")));
         assert_eq!(add_to(json!({ "spec": {} })).0, Err(Error::Malformed("spec.containers")));
     }
 
     #[test]
     fn with_an_agent_the_sidecar_has_its_rules_installed_without_a_privilege() {
-        let settings =
-            InjectionSettings { capture: CaptureInstaller::Agent(7449), ..InjectionSettings::default() };
+        let settings = InjectionSettings {
+            capture: CaptureInstaller::Agent(7449),
+            ..InjectionSettings::default()
+        };
         let mut pod = pod(&json!({}));
         add(&mut pod, "shop", &[], &settings).unwrap().unwrap();
         let sidecar_container = &pod["spec"]["initContainers"][0];
         assert_eq!(sidecar_container["name"], SIDECAR_CONTAINER);
         let args = sidecar_container["args"].as_array().unwrap();
         let place = args.iter().position(|arg| arg == "--").unwrap();
-        assert_eq!((&args[1], &args[place - 1]), (&json!("init"), &json!("--agent=$(HOST_IP):7449")));
+        assert_eq!(
+            (&args[1], &args[place - 1]),
+            (&json!("init"), &json!("--agent=$(HOST_IP):7449"))
+        );
         assert_eq!(args[place + 1], "--join-with=kubernetes");
         assert_eq!(sidecar_container["securityContext"]["runAsNonRoot"], true);
     }
@@ -335,13 +389,23 @@ mod tests {
     fn a_sidecar_serves_both_families_and_knows_where_services_have_addresses() {
         let service_ips = ["10.96.3.4", "fd00:10:96::7"].map(|ip| ip.parse().unwrap()).to_vec();
         let mut pod = pod(&json!({}));
-        add(&mut pod, "shop", &[], &InjectionSettings { service_ips, ..InjectionSettings::default() })
-            .unwrap()
-            .unwrap();
+        add(
+            &mut pod,
+            "shop",
+            &[],
+            &InjectionSettings { service_ips, ..InjectionSettings::default() },
+        )
+        .unwrap()
+        .unwrap();
         let sidecar_container = &pod["spec"]["initContainers"][1];
-        let has = |list: &str, wanted: Value| sidecar_container[list].as_array().unwrap().contains(&wanted);
+        let has = |list: &str, wanted: Value| {
+            sidecar_container[list].as_array().unwrap().contains(&wanted)
+        };
         assert!(has("args", json!("--telemetry=[::]:7446")));
-        assert!(has("env", json!({ "name": "CAUSEWAY_SERVICE_IPS", "value": "10.96.3.4,fd00:10:96::7" })));
+        assert!(has(
+            "env",
+            json!({ "name": "CAUSEWAY_SERVICE_IPS", "value": "10.96.3.4,fd00:10:96::7" })
+        ));
     }
 
     #[test]

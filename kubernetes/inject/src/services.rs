@@ -1,8 +1,8 @@
-//! Which ports of a pod a Service leads to, and what is spoken there.
+//! Maps a Service's ports to pod ports and protocols.
 
 use serde_json::{Map, Value};
 
-/// A Service of Kubernetes, as far as a sidecar needs it.
+/// The parts of a Kubernetes Service that injection needs.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ServiceManifest {
     name: String,
@@ -19,14 +19,18 @@ struct ServiceManifestPort {
 }
 
 impl ServiceManifest {
-    /// Of a manifest, in `namespace` unless it says another one; `None` if it leads to no pods.
+    /// Parses a manifest, defaulting to `namespace`. Returns `None` unless it is a Service with a
+    /// selector.
     pub fn read(manifest: &Value, namespace: &str) -> Option<Self> {
-        if manifest.get("kind")?.as_str()? != "Service" || manifest.get("apiVersion")?.as_str()? != "v1" {
+        if manifest.get("kind")?.as_str()? != "Service"
+            || manifest.get("apiVersion")?.as_str()? != "v1"
+        {
             return None;
         }
         let selector = manifest.pointer("/spec/selector")?.as_object()?.clone();
         let ports = manifest.pointer("/spec/ports")?.as_array()?;
-        let namespace = manifest.pointer("/metadata/namespace").and_then(Value::as_str).unwrap_or(namespace);
+        let namespace =
+            manifest.pointer("/metadata/namespace").and_then(Value::as_str).unwrap_or(namespace);
         Some(Self {
             name: manifest.pointer("/metadata/name")?.as_str()?.to_owned(),
             namespace: namespace.to_owned(),
@@ -41,9 +45,10 @@ impl ServiceManifest {
             && self.selector.iter().all(|(name, value)| labels.get(name) == Some(value))
     }
 
-    /// The ports on which a `pod` of `namespace` listens for it; none if it does not lead there.
+    /// The Service's target ports on `pod` in `namespace`. Empty if it does not select the pod.
     pub fn targets(&self, pod: &Value, namespace: &str) -> Vec<u16> {
-        let labels = pod.pointer("/metadata/labels").and_then(Value::as_object).cloned().unwrap_or_default();
+        let labels =
+            pod.pointer("/metadata/labels").and_then(Value::as_object).cloned().unwrap_or_default();
         if !self.selects(namespace, &labels) {
             return Vec::new();
         }
@@ -51,9 +56,14 @@ impl ServiceManifest {
         targets.filter_map(|target| u16::try_from(target).ok()).collect()
     }
 
-    /// What a pod with these labels serves of it, as `causeway sidecar --serve` takes it. `spec`
-    /// tells which ports have names.
-    pub(crate) fn served(&self, namespace: &str, labels: &Map<String, Value>, spec: &Value) -> Vec<String> {
+    /// The `causeway sidecar --serve` values for a pod with these labels. `spec` resolves named
+    /// ports.
+    pub(crate) fn served(
+        &self,
+        namespace: &str,
+        labels: &Map<String, Value>,
+        spec: &Value,
+    ) -> Vec<String> {
         if !self.selects(namespace, labels) {
             return Vec::new();
         }
@@ -68,7 +78,7 @@ impl ServiceManifest {
     }
 }
 
-/// Where a pod with this `spec` listens for `port`.
+/// Resolves the target of `port` for a pod with this `spec`.
 fn target(port: &ServiceManifestPort, spec: &Value) -> Option<u64> {
     match &port.target {
         Value::String(name) => named_port(spec, name),
@@ -87,9 +97,8 @@ fn protocol(port: &Value) -> Option<&'static str> {
     port_protocol(text("protocol"), text("appProtocol"), text("name"))
 }
 
-/// What is spoken on a port of a Service, as the mesh writes it behind the number: by the Service's
-/// fields `protocol`, `appProtocol` and
-/// `name`. An empty text leaves it to the sidecar to find out. `None` for SCTP.
+/// The mesh protocol suffix for a Service port, from its `protocol`, `appProtocol` and `name`
+/// fields. An empty suffix enables protocol detection. Returns `None` for SCTP.
 pub fn port_protocol(transport: &str, app_protocol: &str, name: &str) -> Option<&'static str> {
     match transport {
         "" | "TCP" => {}
@@ -103,15 +112,19 @@ pub fn port_protocol(transport: &str, app_protocol: &str, name: &str) -> Option<
     Some(match declared.to_ascii_lowercase().as_str() {
         "http" | "http2" | "h2c" | "ws" | "kubernetes.io/h2c" | "kubernetes.io/ws" => "/http",
         "grpc" => "/grpc",
-        "https" | "tls" | "wss" | "kubernetes.io/wss" | "tcp" | "mysql" | "mongo" | "redis" => "/opaque",
+        "https" | "tls" | "wss" | "kubernetes.io/wss" | "tcp" | "mysql" | "mongo" | "redis" => {
+            "/opaque"
+        }
         _ => "",
     })
 }
 
-/// The number of the port that a container calls `name`.
+/// The number of the container port named `name`.
 fn named_port(spec: &Value, name: &str) -> Option<u64> {
-    let containers =
-        ["initContainers", "containers"].iter().filter_map(|key| spec.get(key)?.as_array()).flatten();
+    let containers = ["initContainers", "containers"]
+        .iter()
+        .filter_map(|key| spec.get(key)?.as_array())
+        .flatten();
     let ports = containers.filter_map(|container| container.get("ports")?.as_array()).flatten();
     let mut found = ports.filter(|port| port.get("name").and_then(Value::as_str) == Some(name));
     found.next()?.get("containerPort")?.as_u64()
@@ -127,9 +140,14 @@ mod tests {
             "apiVersion": "v1", "kind": "Service", "metadata": { "name": "orders" },
             "spec": { "selector": { "app": "orders" }, "ports": [port] },
         });
-        let spec = json!({ "containers": [{ "ports": [{ "name": "web", "containerPort": 8080 }] }] });
+        let spec =
+            json!({ "containers": [{ "ports": [{ "name": "web", "containerPort": 8080 }] }] });
         let labels = json!({ "app": "orders", "tier": "1" });
-        ServiceManifest::read(&manifest, "shop").unwrap().served("shop", labels.as_object().unwrap(), &spec)
+        ServiceManifest::read(&manifest, "shop").unwrap().served(
+            "shop",
+            labels.as_object().unwrap(),
+            &spec,
+        )
     }
 
     #[test]
@@ -140,7 +158,10 @@ mod tests {
                 json!({ "port": 80, "targetPort": "web", "name": "http" }),
                 "orders.shop:80/http=127.0.0.1:8080",
             ),
-            (json!({ "port": 90, "targetPort": 9, "name": "grpc-api" }), "orders.shop:90/grpc=127.0.0.1:9"),
+            (
+                json!({ "port": 90, "targetPort": 9, "name": "grpc-api" }),
+                "orders.shop:90/grpc=127.0.0.1:9",
+            ),
             (
                 json!({ "port": 90, "appProtocol": "kubernetes.io/h2c", "name": "tcp" }),
                 "orders.shop:90/http=127.0.0.1:90",
@@ -158,11 +179,13 @@ mod tests {
     fn a_service_is_of_the_pods_of_its_namespace_that_it_selects() {
         let manifest = |selector: Value| {
             json!({
-                "apiVersion": "v1", "kind": "Service", "metadata": { "name": "orders", "namespace": "shop" },
+                "apiVersion": "v1", "kind": "Service",
+                "metadata": { "name": "orders", "namespace": "shop" },
                 "spec": { "selector": selector, "ports": [{ "port": 80 }] },
             })
         };
-        let service = ServiceManifest::read(&manifest(json!({ "app": "orders" })), "default").unwrap();
+        let service =
+            ServiceManifest::read(&manifest(json!({ "app": "orders" })), "default").unwrap();
         let serves = |namespace, app| {
             let labels = json!({ "app": app });
             !service.served(namespace, labels.as_object().unwrap(), &json!({})).is_empty()

@@ -1,7 +1,8 @@
-//! AuthorizationPolicies as access policies.
+//! Converts AuthorizationPolicies to access policies.
 //!
-//! In both, what one rule denies no other allows. But where Istio has only policies that deny, everything else is allowed, and an access policy
-//! allows only what a rule says: so such policies get a rule that allows everybody. A policy is converted completely or not at all.
+//! In both systems a deny rule overrides allow rules. But with only DENY policies Istio allows
+//! everything else, while access policies deny by default, so such policies get an allow-all rule.
+//! A policy is converted completely or not at all.
 
 mod caller;
 mod claims;
@@ -22,32 +23,35 @@ use negation::invert_negation;
 use serde_json::{Map, Value, json};
 use target::{IstioPolicyTarget, target};
 
-/// Why fields are refused that say what is not meant.
-const NO_NEGATION: &str = "access policies say who and what is meant, not what is not: name it, or deny the exceptions by a rule of their own";
+/// Advice for negated fields.
+const NO_NEGATION: &str = "access policies do not support negation: list what should match, or \
+    deny the exceptions in a separate rule";
 
-/// What is said where everybody may call whom no policy denies.
-const ALLOW_OTHERS_NOTE: &str = "no policy here says who may call, so a rule allows everybody else: convert all policies of a namespace together";
+/// Note shown when an allow-all rule is added.
+const ALLOW_OTHERS_NOTE: &str = "the files have no ALLOW policy for these services, so a rule was \
+    added that allows all other clients: convert all policies of a namespace together";
 
-/// A policy of Istio that allows or denies.
+/// An Istio ALLOW or DENY policy.
 struct IstioPolicy<'a> {
     object: &'a ManifestObject<'a>,
     denies: bool,
     dry_run: bool,
     target: IstioPolicyTarget,
-    /// Each with its path.
+    /// Each rule with its path.
     rules: Vec<(String, Value)>,
 }
 
-/// What the rules of a policy are converted for.
+/// The context in which a policy's rules are converted.
 struct RuleContext<'a> {
     denies: bool,
-    /// The service, if it is for one.
+    /// The service, if the policy targets a single one.
     service: Option<&'a ServiceName>,
     namespace: &'a str,
-    /// The issuers whose tokens count there.
+    /// The trusted token issuers.
     issuers: &'a [&'a str],
     context: &'a ConversionContext<'a>,
-    /// Those of the conversion; callers of every cluster are denied.
+    /// The conversion settings. For DENY, `cluster` is cleared so that the rule covers all
+    /// clusters.
     settings: IstioSettings,
 }
 
@@ -57,7 +61,8 @@ impl RuleContext<'_> {
     }
 }
 
-/// The access policies that the AuthorizationPolicies among `objects` become. They have to be converted together.
+/// Converts the AuthorizationPolicies among `objects`. They affect each other, so they are
+/// converted together.
 pub(crate) fn convert(
     objects: &[ManifestObject<'_>],
     context: &ConversionContext<'_>,
@@ -65,7 +70,9 @@ pub(crate) fn convert(
 ) -> Vec<ConvertedDocument> {
     let issuers = issuers(objects, context, findings);
     let (mut policies, mut found) = (Vec::new(), Vec::new());
-    for object in objects.iter().filter(|object| object.is("security.istio.io", "AuthorizationPolicy")) {
+    for object in
+        objects.iter().filter(|object| object.is("security.istio.io", "AuthorizationPolicy"))
+    {
         let mut own = ObjectFindings::of(object);
         match read(object, context, &mut own) {
             Some(policy) => {
@@ -84,14 +91,14 @@ pub(crate) fn convert(
                 own.refuse(
                     "spec",
                     &Value::Null,
-                    format!("no valid access policy can be made of it: {mistake}"),
+                    format!("the resulting access policy is invalid: {mistake}"),
                 );
             }
         }
         if !own.is_refused() {
             documents.extend(converted);
         }
-        // rules are converted for each service
+        // Rules are converted once per service, which repeats findings.
         let mut unique: Vec<ConversionFinding> = Vec::new();
         for finding in own.list {
             if !unique.contains(&finding) {
@@ -108,7 +115,7 @@ pub(crate) fn convert(
     documents
 }
 
-/// Reads a policy; nothing if it decides nothing.
+/// Reads a policy; `None` if its action is neither ALLOW nor DENY.
 fn read<'a>(
     object: &'a ManifestObject<'a>,
     context: &ConversionContext<'_>,
@@ -118,18 +125,25 @@ fn read<'a>(
     let action = spec.text("action", findings).unwrap_or("ALLOW");
     if !matches!(action, "ALLOW" | "DENY") {
         let advice = match action {
-            "AUDIT" => "the access log of sidecars has every request",
-            _ => "no other server is asked who may: let the application ask it, or write rules",
+            "AUDIT" => "sidecar access logs already record every request",
+            _ => {
+                "external authorization is not supported: call the authorizer from the \
+                 application, or write rules"
+            }
         };
         findings.refuse("spec.action", &json!(action), advice);
         return None;
     }
-    let rules = spec.items("rules", findings).into_iter().map(|(path, rule)| (path, rule.clone())).collect();
-    // target.rs reads them
+    let rules = spec
+        .items("rules", findings)
+        .into_iter()
+        .map(|(path, rule)| (path, rule.clone()))
+        .collect();
+    // Read by target.rs.
     for name in ["selector", "targetRef", "targetRefs"] {
         spec.take(name);
     }
-    spec.refuse_rest("there is no such field", findings);
+    spec.refuse_rest("unknown field", findings);
     let dry_run = object.value.pointer("/metadata/annotations/istio.io~1dry-run");
     Some(IstioPolicy {
         object,
@@ -140,7 +154,7 @@ fn read<'a>(
     })
 }
 
-/// Turns policies that deny everything but something into such that allow it, where nothing else is allowed.
+/// Turns "deny everything except X" into "allow X" where no other policy allows anything.
 fn invert(policies: &mut [IstioPolicy<'_>], findings: &mut [ObjectFindings<'_>]) {
     let left = |policy: &IstioPolicy<'_>| invert_negation(&policy.rules).filter(|_| policy.denies);
     let inverted: Vec<Option<(Value, bool)>> = (0..policies.len())
@@ -148,7 +162,8 @@ fn invert(policies: &mut [IstioPolicy<'_>], findings: &mut [ObjectFindings<'_>])
             let rule = left(&policies[index])?;
             let mut others = policies.iter().enumerate().filter(|(other, _)| *other != index);
             let alone = !others.any(|(_, other)| {
-                (!other.denies || left(other).is_some()) && other.target.may_overlap(&policies[index].target)
+                (!other.denies || left(other).is_some())
+                    && other.target.may_overlap(&policies[index].target)
             });
             Some((rule, alone))
         })
@@ -159,7 +174,8 @@ fn invert(policies: &mut [IstioPolicy<'_>], findings: &mut [ObjectFindings<'_>])
                 (policy.denies, policy.rules) = (false, vec![("spec.rules[0]".to_owned(), rule)])
             }
             Some((_, false)) => {
-                let advice = "it denies everything but this, while other policies allow more: add this to each rule that allows";
+                let advice = "it denies everything except this, but other policies allow more: add \
+                    this condition to each allow rule";
                 found.refuse("spec.rules[0]", &policy.rules[0].1, advice);
             }
             None => {}
@@ -168,7 +184,7 @@ fn invert(policies: &mut [IstioPolicy<'_>], findings: &mut [ObjectFindings<'_>])
 }
 
 impl IstioPolicy<'_> {
-    /// The access policies that it becomes, beside `all`.
+    /// Converts this policy, taking `all` other policies into account.
     fn documents(
         &self,
         (all, issuers): (&[IstioPolicy<'_>], &[IstioIssuer<'_>]),
@@ -186,16 +202,16 @@ impl IstioPolicy<'_> {
         match &self.target {
             IstioPolicyTarget::Unclear(_) => Vec::new(),
             IstioPolicyTarget::Mesh => {
-                let advice =
-                    "an access policy is for one namespace at most: copy it into each namespace of the mesh";
+                let advice = "an access policy applies to at most one namespace: copy it into each \
+                    namespace of the mesh";
                 findings.refuse("metadata.namespace", &json!(self.object.namespace), advice);
                 Vec::new()
             }
             IstioPolicyTarget::Services(services) => {
                 let document = |service: &ServiceName| {
                     let target = IstioPolicyTarget::Services(vec![service.clone()]);
-                    let open =
-                        self.denies && !self.allow_policies(all).any(|other| other.target.covers(service));
+                    let open = self.denies
+                        && !self.allow_policies(all).any(|other| other.target.covers(service));
                     let spec = self.spec(
                         (service.to_string(), Some(service), &target),
                         (issuers, open),
@@ -205,7 +221,12 @@ impl IstioPolicy<'_> {
                     if services.len() > 1 || service.namespace().as_str() != self.object.namespace {
                         ConvertedDocument::for_service("AccessPolicy", name, service, spec)
                     } else {
-                        ConvertedDocument::new("AccessPolicy", name, service.namespace().as_str(), spec)
+                        ConvertedDocument::new(
+                            "AccessPolicy",
+                            name,
+                            service.namespace().as_str(),
+                            spec,
+                        )
                     }
                 };
                 services.iter().map(document).collect()
@@ -216,7 +237,8 @@ impl IstioPolicy<'_> {
         }
     }
 
-    /// Those for all services of `namespace`, and for each one that they would close.
+    /// The access policy for all of `namespace`, plus an allow-all policy for each service that it
+    /// would otherwise lock down.
     fn namespace_documents(
         &self,
         namespace: &str,
@@ -224,20 +246,28 @@ impl IstioPolicy<'_> {
         context: &ConversionContext<'_>,
         findings: &mut ObjectFindings<'_>,
     ) -> Vec<ConvertedDocument> {
-        let allowed =
-            |service: &ServiceName| self.allow_policies(all).any(|other| other.target.covers(service));
+        let allowed = |service: &ServiceName| {
+            self.allow_policies(all).any(|other| other.target.covers(service))
+        };
         let everywhere = self
             .allow_policies(all)
             .any(|other| other.target == self.target || other.target == IstioPolicyTarget::Mesh);
-        let somewhere = self.allow_policies(all).any(|other| other.target.may_cover_namespace(namespace));
+        let somewhere =
+            self.allow_policies(all).any(|other| other.target.may_cover_namespace(namespace));
         let open = self.denies && !somewhere;
-        let spec =
-            self.spec((format!("*.{namespace}"), None, &self.target), (issuers, open), context, findings);
-        let mut documents = vec![ConvertedDocument::new("AccessPolicy", self.object.name, namespace, spec)];
+        let spec = self.spec(
+            (format!("*.{namespace}"), None, &self.target),
+            (issuers, open),
+            context,
+            findings,
+        );
+        let mut documents =
+            vec![ConvertedDocument::new("AccessPolicy", self.object.name, namespace, spec)];
         if !self.denies || !somewhere || everywhere {
             return documents;
         }
-        let allow_policies = context.inventory.services_in(namespace).filter(|service| !allowed(service));
+        let allow_policies =
+            context.inventory.services_in(namespace).filter(|service| !allowed(service));
         documents.extend(allow_policies.map(|service| {
             let spec = self.wrap(&service.to_string(), &[], json!([{ "action": "allow" }]));
             ConvertedDocument::for_service("AccessPolicy", self.object.name, service, spec)
@@ -248,20 +278,26 @@ impl IstioPolicy<'_> {
         documents
     }
 
-    /// The policies that allow, as far as this one counts on them.
-    fn allow_policies<'p>(&self, all: &'p [IstioPolicy<'p>]) -> impl Iterator<Item = &'p IstioPolicy<'p>> {
+    /// The ALLOW policies that affect this one.
+    fn allow_policies<'p>(
+        &self,
+        all: &'p [IstioPolicy<'p>],
+    ) -> impl Iterator<Item = &'p IstioPolicy<'p>> {
         let dry_run = self.dry_run;
         all.iter().filter(move |other| !other.denies && (dry_run || !other.dry_run))
     }
 
-    /// Whether it cannot be told if another policy allows only some callers.
+    /// Whether an ALLOW policy with an unknown target may overlap this one. If so, refuses the
+    /// conversion.
     fn is_unclear(&self, all: &[IstioPolicy<'_>], findings: &mut ObjectFindings<'_>) -> bool {
         let unclear = self.allow_policies(all).find(|other| {
-            matches!(other.target, IstioPolicyTarget::Unclear(_)) && other.target.may_overlap(&self.target)
+            matches!(other.target, IstioPolicyTarget::Unclear(_))
+                && other.target.may_overlap(&self.target)
         });
         if let Some(other) = unclear {
             let advice = format!(
-                "whether everybody else may call depends on the AuthorizationPolicy {}/{}, which cannot be converted",
+                "access for other clients depends on the AuthorizationPolicy {}/{}, which cannot \
+                 be converted",
                 other.object.namespace, other.object.name
             );
             findings.refuse("spec.action", &json!("DENY"), advice);
@@ -269,7 +305,8 @@ impl IstioPolicy<'_> {
         unclear.is_some()
     }
 
-    /// What the access policy for `service` says. With `open` it allows everybody whom it does not deny.
+    /// Builds the access policy spec for `service`. With `open`, it allows every client that it
+    /// does not deny.
     fn spec(
         &self,
         (name, service, target): (String, Option<&ServiceName>, &IstioPolicyTarget),
@@ -283,13 +320,21 @@ impl IstioPolicy<'_> {
         let namespace = self.object.namespace;
         let cluster = context.settings.cluster.clone().filter(|_| !self.denies);
         let settings = IstioSettings { cluster, ..context.settings.clone() };
-        let scope =
-            RuleContext { denies: self.denies, service, namespace, issuers: &names, context, settings };
-        let rules = self.rules.iter().flat_map(|(path, value)| rule::rules(value, path, &scope, findings));
+        let scope = RuleContext {
+            denies: self.denies,
+            service,
+            namespace,
+            issuers: &names,
+            context,
+            settings,
+        };
+        let rules =
+            self.rules.iter().flat_map(|(path, value)| rule::rules(value, path, &scope, findings));
         let mut rules: Vec<Value> = rules.collect();
         let needs_claims = rules.iter().any(|rule| rule.pointer("/when/claims").is_some());
         if needs_claims && issuers.is_empty() {
-            let advice = "no RequestAuthentication in the files is for these services, and its issuer's tokens have the claims: add it";
+            let advice = "the rules use token claims, but no RequestAuthentication in the files \
+                applies to these services: add it";
             findings.refuse("spec.rules", &Value::Null, advice);
         }
         if open {
@@ -303,8 +348,10 @@ impl IstioPolicy<'_> {
 
     fn wrap(&self, service: &str, jwt: &[Value], rules: Value) -> Value {
         let mode = if self.dry_run { "dry-run" } else { "enforce" };
-        let mut spec =
-            Map::from_iter([("service".to_owned(), service.into()), ("mode".to_owned(), mode.into())]);
+        let mut spec = Map::from_iter([
+            ("service".to_owned(), service.into()),
+            ("mode".to_owned(), mode.into()),
+        ]);
         if !jwt.is_empty() {
             spec.insert("jwt".to_owned(), json!(jwt));
         }

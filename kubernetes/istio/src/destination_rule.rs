@@ -1,4 +1,5 @@
-//! DestinationRules: their limits and sessions belong to the rules of routes, their subsets are Services.
+//! Converts DestinationRules. Limits and session affinity go into route rules; subsets map to
+//! Services.
 
 use crate::document::ConvertedDocument;
 use crate::fields::{UnreadFields, validation_error};
@@ -10,17 +11,17 @@ use causeway_model::route::RouteRule;
 use serde_json::{Map, Value, json};
 use std::collections::{BTreeMap, BTreeSet};
 
-/// The most that a limit of a route can be.
+/// The largest limit that a route accepts.
 const MAX_LIMIT: u64 = 1_000_000;
 
-/// Fields of a route's rule: `circuitBreaker` and `sessionAffinity`.
+/// The `circuitBreaker` and `sessionAffinity` fields of a route rule.
 pub(crate) type TrafficPolicy = Map<String, Value>;
 
-/// What DestinationRules say, by the service that they are for.
+/// The DestinationRules, by service.
 #[derive(Debug, Default)]
 pub(crate) struct DestinationRules(BTreeMap<ServiceName, DestinationRule>);
 
-/// What the DestinationRule of a service says.
+/// The DestinationRule of one service.
 #[derive(Debug)]
 struct DestinationRule {
     name: String,
@@ -36,7 +37,9 @@ impl DestinationRules {
         findings: &mut Vec<ConversionFinding>,
     ) -> Self {
         let mut all = Self::default();
-        for object in objects.iter().filter(|object| object.is("networking.istio.io", "DestinationRule")) {
+        for object in
+            objects.iter().filter(|object| object.is("networking.istio.io", "DestinationRule"))
+        {
             let mut found = ObjectFindings::of(object);
             if let Some((host, destination)) = destination(object, inventory, &mut found) {
                 all.add(host, destination, object, &mut found);
@@ -46,7 +49,8 @@ impl DestinationRules {
         all
     }
 
-    /// Of several for one service, Istio takes all subsets, and the policy of the first.
+    /// With several rules for one service, Istio merges the subsets and uses the first rule's
+    /// policy.
     fn add(
         &mut self,
         host: ServiceName,
@@ -60,17 +64,20 @@ impl DestinationRules {
         };
         if !new.policy.is_empty() {
             let value = &object.spec()["trafficPolicy"];
-            let advice =
-                format!("{} is for the same service and comes first: write all of it there", known.name);
+            let advice = format!(
+                "{} has the same host and takes precedence: move these settings there",
+                known.name
+            );
             findings.leave_out("spec.trafficPolicy", value, advice);
         }
         known.subsets.extend(new.subsets);
     }
 
-    /// What the rules of routes that lead to `service`, or to a subset of it, have to say.
+    /// The traffic policy for route rules that lead to `service` or one of its subsets.
     pub(crate) fn policy(&self, service: &ServiceName, subset: Option<&str>) -> TrafficPolicy {
         let Some(destination) = self.0.get(service) else { return TrafficPolicy::new() };
-        let own = subset.and_then(|subset| destination.subsets.get(subset)).map(|(_, policy)| policy);
+        let own =
+            subset.and_then(|subset| destination.subsets.get(subset)).map(|(_, policy)| policy);
         own.unwrap_or(&destination.policy).clone()
     }
 
@@ -79,9 +86,10 @@ impl DestinationRules {
         self.0.get(service)?.subsets.get(subset).map(|(labels, _)| labels)
     }
 
-    /// Routes for the services that none of `routed` is for.
+    /// Builds routes for the services that have a traffic policy but are not in `routed`.
     pub(crate) fn documents(&self, routed: &BTreeSet<ServiceName>) -> Vec<ConvertedDocument> {
-        let alone = self.0.iter().filter(|(host, one)| !one.policy.is_empty() && !routed.contains(*host));
+        let alone =
+            self.0.iter().filter(|(host, one)| !one.policy.is_empty() && !routed.contains(*host));
         let document = |(host, destination): (&ServiceName, &DestinationRule)| {
             let spec = json!({ "parentRefs": [{ "name": host }], "rules": [destination.policy] });
             ConvertedDocument::new("Route", &destination.name, host.namespace().as_str(), spec)
@@ -98,8 +106,10 @@ fn destination(
     let mut spec = UnreadFields::new(object.spec(), "spec", findings);
     let host = spec.text("host", findings).unwrap_or_default();
     let service = inventory.resolve_host(host, object.namespace);
-    let http2 =
-        service.as_ref().and_then(|name| inventory.services.get(name)).is_some_and(|known| known.is_http2);
+    let http2 = service
+        .as_ref()
+        .and_then(|name| inventory.services.get(name))
+        .is_some_and(|known| known.is_http2);
     let given = spec.fields("trafficPolicy", findings);
     let policy = given.map(|fields| traffic_policy(fields, http2, findings)).unwrap_or_default();
     let mut subsets = BTreeMap::new();
@@ -111,17 +121,21 @@ fn destination(
         if let Some(fields) = subset.fields("trafficPolicy", findings) {
             own.extend(traffic_policy(fields, http2, findings));
         }
-        subset.refuse_rest("there is no such field", findings);
+        subset.refuse_rest("unknown field", findings);
         subsets.insert(name, (labels, own));
     }
     for name in ["exportTo", "workloadSelector"] {
         if let Some(value) = spec.take(name).filter(|value| **value != json!(["*"])) {
-            findings.leave_out(&spec.path_of(name), value, "routes are for all callers of the cluster");
+            findings.leave_out(
+                &spec.path_of(name),
+                value,
+                "routes apply to all clients in the cluster",
+            );
         }
     }
-    spec.refuse_rest("there is no such field", findings);
+    spec.refuse_rest("unknown field", findings);
     if service.is_none() && !(policy.is_empty() && subsets.is_empty()) {
-        let advice = "routes are for single services of the mesh: write a DestinationRule for each";
+        let advice = "routes apply to individual mesh services: write a DestinationRule for each";
         findings.refuse("spec.host", &Value::from(host), advice);
     }
     let destination = DestinationRule { name: object.name.to_owned(), policy, subsets };
@@ -135,14 +149,19 @@ fn traffic_policy(
 ) -> TrafficPolicy {
     let mut policy = TrafficPolicy::new();
     if let Some(pool) = fields.fields("connectionPool", findings) {
-        policy.extend(limits(pool, http2, findings).map(|limits| ("circuitBreaker".to_owned(), limits)));
+        policy.extend(
+            limits(pool, http2, findings).map(|limits| ("circuitBreaker".to_owned(), limits)),
+        );
     }
     if let Some(balancer) = fields.fields("loadBalancer", findings) {
-        policy.extend(affinity(balancer, findings).map(|session| ("sessionAffinity".to_owned(), session)));
+        policy.extend(
+            affinity(balancer, findings).map(|session| ("sessionAffinity".to_owned(), session)),
+        );
     }
     if let Some(value) = fields.take("outlierDetection") {
-        let advice = "endpoints that refuse connections or do not answer are left alone without a setting; against responses with 5xx set \
-                       circuitBreaker.consecutiveErrors of the route, which counts those of the whole service";
+        let advice = "endpoints that refuse connections or do not respond are ejected \
+            automatically; for 5xx responses, set the route's circuitBreaker.consecutiveErrors, \
+            which counts errors across the whole service";
         findings.leave_out(&fields.path_of("outlierDetection"), value, advice);
     }
     if let Some(mut tls) = fields.fields("tls", findings) {
@@ -152,25 +171,33 @@ fn traffic_policy(
                 findings.note(&tls.path_of("mode"), mode, "the mesh always uses mutual TLS");
             }
             mode => {
-                let advice = "the mesh starts no TLS of its own to a server: let the application do so";
+                let advice =
+                    "the mesh does not originate TLS to servers: let the application do it";
                 findings.leave_out(&tls.path_of("mode"), mode.unwrap_or(&Value::Null), advice);
             }
         }
-        tls.leave_out_rest("certificates of the mesh are issued by its gateways", findings);
+        tls.leave_out_rest("the gateways issue the mesh's certificates", findings);
     }
     for (name, path, value) in fields.rest() {
         let advice = match name {
-            "portLevelSettings" => "write a Route for the port (parentRefs[].port) with these settings",
-            "retryBudget" => "set retry.budget in the rules of the route",
-            _ => "there is no counterpart",
+            "portLevelSettings" => {
+                "write a Route for the port (parentRefs[].port) with these settings"
+            }
+            "retryBudget" => "set retry.budget in the route's rules",
+            _ => "Causeway has no equivalent",
         };
         findings.leave_out(&path, value, advice);
     }
     policy
 }
 
-/// The limits of a connection pool as those of a circuit breaker. HTTP/1.1 has one request on a connection at a time.
-fn limits(mut pool: UnreadFields<'_>, http2: bool, findings: &mut ObjectFindings<'_>) -> Option<Value> {
+/// Converts connection pool limits to circuit breaker limits. An HTTP/1.1 connection handles one
+/// request at a time.
+fn limits(
+    mut pool: UnreadFields<'_>,
+    http2: bool,
+    findings: &mut ObjectFindings<'_>,
+) -> Option<Value> {
     let mut tcp = pool.fields("tcp", findings);
     let mut http = pool.fields("http", findings);
     let connections = limit(&mut tcp, "maxConnections", findings);
@@ -182,21 +209,25 @@ fn limits(mut pool: UnreadFields<'_>, http2: bool, findings: &mut ObjectFindings
                 findings.leave_out(
                     &path,
                     value,
-                    "set timeouts.backendRequest of the route, which limits each try",
+                    "set the route's timeouts.backendRequest, which limits each attempt",
                 );
             }
-            "maxRetries" => findings.leave_out(&path, value, "set retry.budget of the route"),
-            _ => findings.note(&path, value, "sidecars keep connections to each other by themselves"),
+            "maxRetries" => findings.leave_out(&path, value, "set the route's retry.budget"),
+            _ => findings.note(
+                &path,
+                value,
+                "sidecars manage the connections between them automatically",
+            ),
         }
     }
-    pool.refuse_rest("there is no such field", findings);
+    pool.refuse_rest("unknown field", findings);
 
     let mut breaker = Map::new();
     if let Some(connections) = connections {
         breaker.insert("maxConnections".to_owned(), connections.into());
     }
     match (connections.filter(|_| !http2), requests) {
-        // more wait until a connection is free, as many as are allowed to
+        // Further requests wait for a free connection, up to the pending limit.
         (Some(connections), requests) if requests.is_none_or(|requests| connections < requests) => {
             breaker.insert("maxRequests".to_owned(), connections.into());
             breaker.insert("maxPendingRequests".to_owned(), pending.unwrap_or(MAX_LIMIT).into());
@@ -207,7 +238,7 @@ fn limits(mut pool: UnreadFields<'_>, http2: bool, findings: &mut ObjectFindings
     (!breaker.is_empty()).then_some(Value::Object(breaker))
 }
 
-/// A limit that is one: 0 and what no route can say are none.
+/// Reads a limit. Zero and values above [`MAX_LIMIT`] mean no limit.
 fn limit(
     fields: &mut Option<UnreadFields<'_>>,
     name: &str,
@@ -216,21 +247,25 @@ fn limit(
     fields.as_mut()?.number(name, findings).filter(|number| (1..=MAX_LIMIT).contains(number))
 }
 
-/// What requests have in common that go to the same endpoint.
+/// Converts the load balancer's consistent hashing to session affinity.
 fn affinity(mut balancer: UnreadFields<'_>, findings: &mut ObjectFindings<'_>) -> Option<Value> {
     if let Some(simple) = balancer.take("simple") {
         let path = balancer.path_of("simple");
         match simple.as_str() {
             Some("LEAST_REQUEST" | "LEAST_CONN" | "UNSPECIFIED") => {}
             Some("ROUND_ROBIN" | "RANDOM") => {
-                findings.note(&path, simple, "sidecars prefer endpoints that are near and answer fast");
+                findings.note(
+                    &path,
+                    simple,
+                    "sidecars prefer endpoints that are nearby and respond quickly",
+                );
             }
-            _ => findings.leave_out(&path, simple, "there is no counterpart"),
+            _ => findings.leave_out(&path, simple, "Causeway has no equivalent"),
         }
     }
     let hash = balancer.fields("consistentHash", findings);
     balancer.leave_out_rest(
-        "sidecars prefer the nearest endpoints; there is no setting for the shares",
+        "sidecars prefer the nearest endpoints; the distribution is not configurable",
         findings,
     );
     let mut hash = hash?;
@@ -238,13 +273,14 @@ fn affinity(mut balancer: UnreadFields<'_>, findings: &mut ObjectFindings<'_>) -
         Some(json!({ "header": header }))
     } else if let Some(mut cookie) = hash.fields("httpCookie", findings) {
         let name = cookie.text("name", findings).unwrap_or_default();
-        cookie.leave_out_rest("the mesh sets no cookie: the application has to", findings);
+        cookie
+            .leave_out_rest("the mesh does not set cookies: the application must set it", findings);
         Some(json!({ "cookie": name }))
     } else {
         hash.flag("useSourceIp", findings).then(|| json!("source"))
     };
     let path = hash.path().to_owned();
-    hash.leave_out_rest("there is no counterpart", findings);
+    hash.leave_out_rest("Causeway has no equivalent", findings);
     let session = session?;
     if let Some(mistake) = validation_error::<RouteRule>(&json!({ "sessionAffinity": session })) {
         findings.refuse(&path, &session, mistake);
@@ -261,7 +297,8 @@ mod tests {
     /// The rule that a DestinationRule with this policy becomes, and what is said of it.
     fn converted(policy: &Value) -> (Value, Vec<(String, FindingEffect)>) {
         let object = json!({
-            "apiVersion": "networking.istio.io/v1", "kind": "DestinationRule", "metadata": { "name": "orders" },
+            "apiVersion": "networking.istio.io/v1", "kind": "DestinationRule",
+            "metadata": { "name": "orders" },
             "spec": { "host": "orders", "trafficPolicy": policy },
         });
         let conversion = convert(&[object], &IstioSettings::default());
@@ -279,7 +316,9 @@ mod tests {
             ),
             (
                 json!({ "tcp": { "maxConnections": 100 } }),
-                json!({ "maxConnections": 100, "maxRequests": 100, "maxPendingRequests": MAX_LIMIT }),
+                json!({
+                    "maxConnections": 100, "maxRequests": 100, "maxPendingRequests": MAX_LIMIT
+                }),
             ),
             (
                 json!({ "tcp": { "maxConnections": 100 }, "http": { "http2MaxRequests": 10 } }),
@@ -300,7 +339,8 @@ mod tests {
 
     #[test]
     fn sessions_go_by_header_cookie_or_caller() {
-        let session = |hash: Value| converted(&json!({ "loadBalancer": { "consistentHash": hash } }));
+        let session =
+            |hash: Value| converted(&json!({ "loadBalancer": { "consistentHash": hash } }));
         assert_eq!(
             session(json!({ "httpHeaderName": "x-user" })).0["sessionAffinity"],
             json!({ "header": "x-user" })
@@ -318,10 +358,16 @@ mod tests {
             "tls": { "mode": "ISTIO_MUTUAL" },
             "loadBalancer": { "simple": "LEAST_REQUEST" },
             "outlierDetection": { "consecutive5xxErrors": 5 },
-            "connectionPool": { "tcp": { "connectTimeout": "30ms", "maxConnections": 5 }, "http": { "maxRequestsPerConnection": 1 } },
+            "connectionPool": {
+                "tcp": { "connectTimeout": "30ms", "maxConnections": 5 },
+                "http": { "maxRequestsPerConnection": 1 }
+            },
         });
         let expected = [
-            ("spec.trafficPolicy.connectionPool.tcp.connectTimeout".to_owned(), FindingEffect::LeftOut),
+            (
+                "spec.trafficPolicy.connectionPool.tcp.connectTimeout".to_owned(),
+                FindingEffect::LeftOut,
+            ),
             (
                 "spec.trafficPolicy.connectionPool.http.maxRequestsPerConnection".to_owned(),
                 FindingEffect::Note,

@@ -1,22 +1,22 @@
-//! The documents that come out.
+//! The documents that a conversion produces.
 
 use causeway_model::ServiceName;
 use serde_json::{Value, json};
 use std::collections::BTreeSet;
 
-/// The longest name of a document before its namespace: a DNS label.
+/// Maximum length of a document name without its namespace: one DNS label.
 const MAX_NAME: usize = 63;
 
-/// A document.
+/// A converted document.
 #[derive(Clone, Debug, PartialEq)]
 pub struct ConvertedDocument {
     /// `Route` or `AccessPolicy`.
     pub kind: &'static str,
     /// Its name in the namespace.
     pub name: String,
-    /// The namespace of the services that it is for.
+    /// The namespace of the services that it applies to.
     pub namespace: String,
-    /// What it says.
+    /// Its `spec`.
     pub spec: Value,
 }
 
@@ -25,32 +25,49 @@ impl ConvertedDocument {
         Self { kind, name: label(name), namespace: namespace.to_owned(), spec }
     }
 
-    /// The same for an object that is only about `service`: its name tells the two apart from those for other services.
-    pub(crate) fn for_service(kind: &'static str, name: &str, service: &ServiceName, spec: Value) -> Self {
-        Self::new(kind, &format!("{name}-{}", service.service().as_str()), service.namespace().as_str(), spec)
+    /// Creates a document for one of an object's services. The name includes the service to keep it
+    /// unique.
+    pub(crate) fn for_service(
+        kind: &'static str,
+        name: &str,
+        service: &ServiceName,
+        spec: Value,
+    ) -> Self {
+        Self::new(
+            kind,
+            &format!("{name}-{}", service.service().as_str()),
+            service.namespace().as_str(),
+            spec,
+        )
     }
 
-    /// As `causeway apply` takes it.
+    /// The form for `causeway apply`.
     pub fn to_document(&self) -> Value {
         let name = format!("{}.{}", self.name, self.namespace);
-        json!({ "apiVersion": "causeway/v1", "kind": self.kind, "metadata": { "name": name }, "spec": self.spec })
+        json!({
+            "apiVersion": "causeway/v1", "kind": self.kind, "metadata": { "name": name },
+            "spec": self.spec
+        })
     }
 
-    /// As `kubectl apply` takes it.
+    /// The form for `kubectl apply`.
     pub fn to_object(&self) -> Value {
         let metadata = json!({ "name": self.name, "namespace": self.namespace });
-        json!({ "apiVersion": "causeway.mesh/v1", "kind": self.kind, "metadata": metadata, "spec": self.spec })
+        json!({
+            "apiVersion": "causeway.mesh/v1", "kind": self.kind, "metadata": metadata,
+            "spec": self.spec
+        })
     }
 }
 
-/// `name` as a DNS label: Kubernetes allows dots, and 253 letters.
+/// Converts `name` to a DNS label. Kubernetes names may have dots and 253 characters.
 pub(crate) fn label(name: &str) -> String {
     let plain = |c: char| if c.is_ascii_alphanumeric() { c.to_ascii_lowercase() } else { '-' };
     let label: String = name.chars().map(plain).take(MAX_NAME).collect();
     label.trim_matches('-').to_owned()
 }
 
-/// Gives documents of the same kind and name names of their own.
+/// Appends a number to documents with the same kind, namespace and name.
 pub(crate) fn rename_duplicates(documents: &mut [ConvertedDocument]) {
     let mut taken = BTreeSet::new();
     for document in documents {

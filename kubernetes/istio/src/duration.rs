@@ -1,8 +1,8 @@
-//! Times as Istio writes them: `10s`, `1.500s`, `1h30m`, `250ms`.
+//! Parses Istio durations: `10s`, `1.500s`, `1h30m`, `250ms`.
 
 use causeway_model::route::RouteDuration;
 
-/// The units and their nanoseconds.
+/// Nanoseconds per unit.
 const UNITS: [(&str, u64); 6] = [
     ("h", 3_600_000_000_000),
     ("m", 60_000_000_000),
@@ -12,21 +12,22 @@ const UNITS: [(&str, u64); 6] = [
     ("ns", 1),
 ];
 
-/// What a time says.
+/// A parsed duration.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum IstioDuration {
-    /// Zero, which stands for no limit.
+    /// Zero, which means no limit.
     None,
-    /// This long.
+    /// A positive duration.
     Span(RouteDuration),
 }
 
-/// `text` as a time of whole milliseconds up to a day; nothing if it is no such time.
+/// Parses a duration of whole milliseconds up to one day; `None` for anything else.
 pub(crate) fn parse_duration(text: &str) -> Option<IstioDuration> {
     let (mut rest, mut total) = (text, 0_u64);
     while !rest.is_empty() {
         let (number, after) = rest.split_at(rest.find(|c: char| !c.is_ascii_digit() && c != '.')?);
-        let (unit, after) = after.split_at(after.find(|c: char| c.is_ascii_digit()).unwrap_or(after.len()));
+        let (unit, after) =
+            after.split_at(after.find(|c: char| c.is_ascii_digit()).unwrap_or(after.len()));
         let (_, nanos) = UNITS.iter().find(|(name, _)| *name == unit)?;
         total = total.checked_add(scaled(number, *nanos)?)?;
         rest = after;
@@ -38,7 +39,7 @@ pub(crate) fn parse_duration(text: &str) -> Option<IstioDuration> {
     }
 }
 
-/// `number`, which may have decimals, times `unit`.
+/// Multiplies the decimal `number` by `unit`.
 fn scaled(number: &str, unit: u64) -> Option<u64> {
     let (whole, decimals) = number.split_once('.').unwrap_or((number, ""));
     if number.is_empty() || !decimals.bytes().all(|b| b.is_ascii_digit()) {
@@ -68,15 +69,30 @@ mod tests {
             ("24h", "24h"),
         ];
         for (text, expected) in rows {
-            assert_eq!(parse_duration(text), Some(IstioDuration::Span(expected.parse().unwrap())), "{text}");
+            assert_eq!(
+                parse_duration(text),
+                Some(IstioDuration::Span(expected.parse().unwrap())),
+                "{text}"
+            );
         }
         assert_eq!(
             (parse_duration("0s"), parse_duration("0.000s")),
             (Some(IstioDuration::None), Some(IstioDuration::None))
         );
-        for bad in
-            ["", "10", "s", "1d", "1.2.3s", ".5s", "-1s", "25h", "1us", "99999999999999999999s", "1 s", "ä"]
-        {
+        for bad in [
+            "",
+            "10",
+            "s",
+            "1d",
+            "1.2.3s",
+            ".5s",
+            "-1s",
+            "25h",
+            "1us",
+            "99999999999999999999s",
+            "1 s",
+            "ä",
+        ] {
             assert_eq!(parse_duration(bad), None, "{bad}");
         }
     }

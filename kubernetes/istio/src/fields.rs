@@ -1,4 +1,4 @@
-//! Reads mappings so that no field is overlooked: what nobody asked for is left at the end.
+//! Reads a mapping field by field and tracks the unread ones, so that none is silently ignored.
 
 use crate::finding::ObjectFindings;
 use serde::de::DeserializeOwned;
@@ -11,13 +11,15 @@ pub(crate) struct UnreadFields<'a> {
 }
 
 impl<'a> UnreadFields<'a> {
-    /// Those of `value`, which stands at `path`. What is `null` is not there.
+    /// Reads the mapping `value` at `path`. Null fields count as absent.
     pub(crate) fn new(value: &'a Value, path: &str, findings: &mut ObjectFindings<'_>) -> Self {
         if !value.is_object() && !value.is_null() {
-            findings.refuse(path, value, "this has to be a mapping");
+            findings.refuse(path, value, "this must be a mapping");
         }
         let fields = value.as_object().into_iter().flatten();
-        let left = fields.filter(|(_, value)| !value.is_null()).map(|(name, value)| (name.as_str(), value));
+        let left = fields
+            .filter(|(_, value)| !value.is_null())
+            .map(|(name, value)| (name.as_str(), value));
         Self { path: path.to_owned(), left: left.collect() }
     }
 
@@ -44,12 +46,16 @@ impl<'a> UnreadFields<'a> {
         let value = self.take(name)?;
         let found = read(value);
         if found.is_none() {
-            findings.refuse(&self.path_of(name), value, format!("this has to be {what}"));
+            findings.refuse(&self.path_of(name), value, format!("this must be {what}"));
         }
         found
     }
 
-    pub(crate) fn text(&mut self, name: &str, findings: &mut ObjectFindings<'_>) -> Option<&'a str> {
+    pub(crate) fn text(
+        &mut self,
+        name: &str,
+        findings: &mut ObjectFindings<'_>,
+    ) -> Option<&'a str> {
         self.read(name, ("text", Value::as_str), findings)
     }
 
@@ -61,10 +67,15 @@ impl<'a> UnreadFields<'a> {
         self.read(name, ("true or false", Value::as_bool), findings).unwrap_or_default()
     }
 
-    /// A list of texts; an empty one is as good as none.
-    pub(crate) fn texts(&mut self, name: &str, findings: &mut ObjectFindings<'_>) -> Option<Vec<&'a str>> {
+    /// Reads a list of strings. An empty list counts as absent.
+    pub(crate) fn texts(
+        &mut self,
+        name: &str,
+        findings: &mut ObjectFindings<'_>,
+    ) -> Option<Vec<&'a str>> {
         let texts = |value: &'a Value| value.as_array()?.iter().map(Value::as_str).collect();
-        self.read(name, ("a list of texts", texts), findings).filter(|texts: &Vec<&str>| !texts.is_empty())
+        self.read(name, ("a list of strings", texts), findings)
+            .filter(|texts: &Vec<&str>| !texts.is_empty())
     }
 
     /// The items of a list, each with its path.
@@ -78,26 +89,26 @@ impl<'a> UnreadFields<'a> {
         items.enumerate().map(|(index, item)| (format!("{path}[{index}]"), item)).collect()
     }
 
-    /// The fields of a mapping; none if it is not there.
+    /// Reads a nested mapping, if present.
     pub(crate) fn fields(&mut self, name: &str, findings: &mut ObjectFindings<'_>) -> Option<Self> {
         let path = self.path_of(name);
         self.take(name).map(|value| Self::new(value, &path, findings))
     }
 
-    /// What was not read, each with its name and path.
+    /// The unread fields, each with its name and path.
     pub(crate) fn rest(self) -> impl Iterator<Item = (&'a str, String, &'a Value)> {
         let path = self.path;
         self.left.into_iter().map(move |(name, value)| (name, format!("{path}.{name}"), value))
     }
 
-    /// Refuses the object if anything was not read.
+    /// Refuses the object if any field is unread.
     pub(crate) fn refuse_rest(self, advice: &str, findings: &mut ObjectFindings<'_>) {
         for (_, path, value) in self.rest() {
             findings.refuse(&path, value, advice);
         }
     }
 
-    /// Leaves out what was not read.
+    /// Reports the unread fields as left out.
     pub(crate) fn leave_out_rest(self, advice: &str, findings: &mut ObjectFindings<'_>) {
         for (_, path, value) in self.rest() {
             findings.leave_out(&path, value, advice);
@@ -105,7 +116,7 @@ impl<'a> UnreadFields<'a> {
     }
 }
 
-/// What is wrong with `made` as a `T`, if anything.
+/// The error from deserializing `value` as a `T`, if any.
 pub(crate) fn validation_error<T: DeserializeOwned>(value: &Value) -> Option<String> {
     serde_json::from_value::<T>(value.clone()).err().map(|error| error.to_string())
 }

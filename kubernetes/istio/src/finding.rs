@@ -1,20 +1,20 @@
-//! What is to be said of objects that were not converted completely.
+//! Findings about objects that were not converted exactly.
 
 use crate::object::{ManifestObject, ObjectLocation};
 use serde_json::Value;
 use std::fmt;
 
-/// The most characters of a value that are shown.
+/// Maximum number of characters shown of a value.
 const MAX_VALUE: usize = 128;
 
 /// What a finding means for its object.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum FindingEffect {
-    /// Nothing was made of the object.
+    /// The object was not converted.
     Refused,
-    /// The rest of the object was converted.
+    /// The field was dropped and the rest was converted.
     LeftOut,
-    /// Nothing is missing, but this is worth knowing.
+    /// Informational; nothing was lost.
     Note,
 }
 
@@ -28,22 +28,22 @@ impl fmt::Display for FindingEffect {
     }
 }
 
-/// Something about a field. Shown as `KIND NAMESPACE/NAME: PATH VALUE: EFFECT: INSTEAD`.
+/// A finding about one field, displayed as `KIND NAMESPACE/NAME: PATH VALUE: EFFECT: ADVICE`.
 #[derive(Clone, Debug, PartialEq)]
 pub struct ConversionFinding {
-    /// Where the object stands.
+    /// The object's location in the input.
     pub location: ObjectLocation,
     /// The kind of the object.
     pub kind: String,
     /// The object, as NAMESPACE/NAME.
     pub name: String,
-    /// The field, as a path from the object on.
+    /// The path of the field within the object.
     pub path: String,
-    /// What stands there.
+    /// The field's value.
     pub value: Value,
-    /// What it means.
+    /// The effect on the conversion.
     pub effect: FindingEffect,
-    /// Why, and what to do instead.
+    /// The reason, and what to do instead.
     pub advice: String,
 }
 
@@ -68,12 +68,12 @@ impl<'a> ObjectFindings<'a> {
         Self { object, list: Vec::new() }
     }
 
-    /// The object cannot be converted because of `value` at `path`.
+    /// Records that `value` at `path` prevents the conversion.
     pub(crate) fn refuse(&mut self, path: &str, value: &Value, advice: impl Into<String>) {
         self.add(FindingEffect::Refused, path, value, advice.into());
     }
 
-    /// `value` at `path` has no counterpart, and the rest goes without it.
+    /// Records that `value` at `path` has no equivalent and is dropped.
     pub(crate) fn leave_out(&mut self, path: &str, value: &Value, advice: impl Into<String>) {
         self.add(FindingEffect::LeftOut, path, value, advice.into());
     }
@@ -94,7 +94,7 @@ impl<'a> ObjectFindings<'a> {
         });
     }
 
-    /// Whether nothing may be made of the object.
+    /// Whether the object cannot be converted.
     pub(crate) fn is_refused(&self) -> bool {
         self.list.iter().any(|finding| finding.effect == FindingEffect::Refused)
     }

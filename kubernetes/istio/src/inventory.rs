@@ -1,4 +1,4 @@
-//! What the manifests tell of the cluster: its Services, and the pods of its workloads.
+//! The Services and workload pods found in the manifests.
 
 use crate::object::ManifestObject;
 use causeway_model::ServiceName;
@@ -7,26 +7,27 @@ use std::collections::{BTreeMap, BTreeSet};
 
 pub(crate) type LabelMap = Map<String, Value>;
 
-/// How many pods of a Service have some labels.
+/// How many pods of a Service have a set of labels.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum LabelCoverage {
     All,
     None,
-    /// Some have, or the manifests do not tell.
+    /// Only some do, or the manifests do not show it.
     Unclear,
 }
 
-/// A Service of Kubernetes.
+/// A Kubernetes Service.
 #[derive(Debug)]
 pub(crate) struct InventoryService<'a> {
     pub(crate) selector: Option<&'a LabelMap>,
-    /// Its ports: the number, and where it leads. Clients of a headless Service name the port of the pods.
+    /// Each port's number and target port. The number is `None` for a headless Service, whose
+    /// clients use the pod port.
     ports: Vec<(Option<u16>, &'a Value)>,
-    /// Whether every port is said to speak HTTP/2.
+    /// Whether every port is declared as HTTP/2.
     pub(crate) is_http2: bool,
 }
 
-/// The pods that a workload makes.
+/// The pod template of a workload.
 #[derive(Debug)]
 struct InventoryPods<'a> {
     namespace: &'a str,
@@ -34,7 +35,7 @@ struct InventoryPods<'a> {
     spec: &'a Value,
 }
 
-/// What the manifests tell of the cluster.
+/// What the manifests show of the cluster.
 #[derive(Debug, Default)]
 pub(crate) struct ManifestInventory<'a> {
     pub(crate) services: BTreeMap<ServiceName, InventoryService<'a>>,
@@ -50,20 +51,26 @@ impl<'a> ManifestInventory<'a> {
             match object.kind {
                 "Service" if object.group().is_empty() => {
                     let name = format!("{}.{}", object.name, object.namespace);
-                    inventory.services.extend(name.parse().ok().map(|name| (name, service(object.spec()))));
+                    inventory
+                        .services
+                        .extend(name.parse().ok().map(|name| (name, service(object.spec()))));
                 }
                 "ServiceEntry" => {
-                    let hosts = object.spec().get("hosts").and_then(Value::as_array).into_iter().flatten();
+                    let hosts =
+                        object.spec().get("hosts").and_then(Value::as_array).into_iter().flatten();
                     inventory.external.extend(hosts.filter_map(Value::as_str));
                 }
-                "Pod" | "Deployment" | "StatefulSet" | "DaemonSet" => inventory.pods.extend(pods(object)),
+                "Pod" | "Deployment" | "StatefulSet" | "DaemonSet" => {
+                    inventory.pods.extend(pods(object))
+                }
                 _ => {}
             }
         }
         inventory
     }
 
-    /// The service that `host` names in an object of `namespace`: `orders`, `orders.shop`, `orders.shop.svc.cluster.local`.
+    /// Resolves `host` as written in `namespace`: `orders`, `orders.shop`,
+    /// `orders.shop.svc.cluster.local`.
     pub(crate) fn resolve_host(&self, host: &str, namespace: &str) -> Option<ServiceName> {
         if self.external.contains(host) {
             return None;
@@ -71,18 +78,21 @@ impl<'a> ManifestInventory<'a> {
         let parts: Vec<&str> = host.trim_end_matches('.').split('.').collect();
         match parts[..] {
             [service] => format!("{service}.{namespace}"),
-            [service, namespace] | [service, namespace, "svc", ..] => format!("{service}.{namespace}"),
+            [service, namespace] | [service, namespace, "svc", ..] => {
+                format!("{service}.{namespace}")
+            }
             _ => return None,
         }
         .parse()
         .ok()
     }
 
-    /// The Service that selects the pods of `service` with `labels`, and no others.
+    /// The Service that selects exactly those pods of `service` that have `labels`.
     pub(crate) fn subset(&self, service: &ServiceName, labels: &LabelMap) -> Option<&ServiceName> {
         let mut wanted = self.services.get(service)?.selector?.clone();
         wanted.extend(labels.clone());
-        let mut found = self.services.iter().filter(|(name, _)| name.namespace() == service.namespace());
+        let mut found =
+            self.services.iter().filter(|(name, _)| name.namespace() == service.namespace());
         found.find(|(_, other)| other.selector == Some(&wanted)).map(|(name, _)| name)
     }
 
@@ -116,10 +126,12 @@ impl<'a> ManifestInventory<'a> {
         selector: &'s LabelMap,
     ) -> impl Iterator<Item = &'s InventoryPods<'a>> {
         let namespace = name.namespace().as_str().to_owned();
-        self.pods.iter().filter(move |pods| pods.namespace == namespace && has_labels(pods.labels, selector))
+        self.pods
+            .iter()
+            .filter(move |pods| pods.namespace == namespace && has_labels(pods.labels, selector))
     }
 
-    /// The ports of `service` that lead to `target`, a port of its pods; nothing if that cannot be told.
+    /// The service ports that map to the pod port `target`; `None` if unknown.
     pub(crate) fn ports_to(&self, name: &ServiceName, target: u16) -> Option<Vec<u16>> {
         let service = self.services.get(name)?;
         let mut found = Vec::new();
@@ -140,12 +152,17 @@ impl<'a> ManifestInventory<'a> {
         service.ports.iter().map(number).collect()
     }
 
-    /// The port of the pods that `leads_to` says, by its number or name.
-    fn target(&self, name: &ServiceName, service: &InventoryService<'_>, target_port: &Value) -> Option<u16> {
+    /// Resolves a `targetPort`, given by number or name.
+    fn target(
+        &self,
+        name: &ServiceName,
+        service: &InventoryService<'_>,
+        target_port: &Value,
+    ) -> Option<u16> {
         let number = match target_port {
-            Value::String(text) => {
-                self.pods_of(name, service.selector?).find_map(|pods| named_port(pods.spec, text))?
-            }
+            Value::String(text) => self
+                .pods_of(name, service.selector?)
+                .find_map(|pods| named_port(pods.spec, text))?,
             number => number.as_u64()?,
         };
         u16::try_from(number).ok()
@@ -170,7 +187,8 @@ fn service(spec: &Value) -> InventoryService<'_> {
         let target = port.get("targetPort").filter(|target| !target.is_null()).unwrap_or(number);
         Some((u16::try_from(number.as_u64()?).ok().filter(|_| !headless), target))
     });
-    let selector = spec.get("selector").and_then(Value::as_object).filter(|selector| !selector.is_empty());
+    let selector =
+        spec.get("selector").and_then(Value::as_object).filter(|selector| !selector.is_empty());
     InventoryService {
         selector,
         ports: numbers.collect(),
@@ -191,11 +209,14 @@ fn pods<'a>(object: &ManifestObject<'a>) -> Option<InventoryPods<'a>> {
     Some(InventoryPods { namespace: object.namespace, labels, spec: template.get("spec")? })
 }
 
-/// The number of the port that a container of a pod calls `name`.
+/// The number of the container port called `name`.
 fn named_port(spec: &Value, name: &str) -> Option<u64> {
     let containers = spec.get("containers")?.as_array()?.iter();
     let mut ports = containers.filter_map(|container| container.get("ports")?.as_array()).flatten();
-    ports.find(|port| port.get("name").and_then(Value::as_str) == Some(name))?.get("containerPort")?.as_u64()
+    ports
+        .find(|port| port.get("name").and_then(Value::as_str) == Some(name))?
+        .get("containerPort")?
+        .as_u64()
 }
 
 #[cfg(test)]
@@ -206,7 +227,8 @@ mod tests {
 
     fn service(name: &str, selector: &Value, ports: &Value) -> Value {
         json!({
-            "apiVersion": "v1", "kind": "Service", "metadata": { "name": name, "namespace": "shop" },
+            "apiVersion": "v1", "kind": "Service",
+            "metadata": { "name": name, "namespace": "shop" },
             "spec": { "selector": selector, "ports": ports },
         })
     }
@@ -214,10 +236,12 @@ mod tests {
     fn manifests() -> Vec<Value> {
         let container = json!({ "ports": [{ "name": "web", "containerPort": 8080 }] });
         let template = json!({
-            "metadata": { "labels": { "app": "orders", "version": "v1" } }, "spec": { "containers": [container] },
+            "metadata": { "labels": { "app": "orders", "version": "v1" } },
+            "spec": { "containers": [container] },
         });
-        let ports =
-            json!([{ "port": 80, "targetPort": "web" }, { "port": 81 }, { "port": 82, "targetPort": 8080 }]);
+        let ports = json!([
+            { "port": 80, "targetPort": "web" }, { "port": 81 }, { "port": 82, "targetPort": 8080 }
+        ]);
         vec![
             service("orders", &json!({ "app": "orders" }), &ports),
             service(
@@ -227,14 +251,19 @@ mod tests {
             ),
             service("pay", &json!({ "app": "pay" }), &json!([{ "port": 80, "targetPort": "web" }])),
             json!({
-                "apiVersion": "v1", "kind": "Service", "metadata": { "name": "db", "namespace": "shop" },
+                "apiVersion": "v1", "kind": "Service",
+                "metadata": { "name": "db", "namespace": "shop" },
                 "spec": { "clusterIP": "None", "ports": [{ "port": 80, "targetPort": 5432 }] },
             }),
             json!({
-                "apiVersion": "apps/v1", "kind": "Deployment", "metadata": { "name": "orders", "namespace": "shop" },
+                "apiVersion": "apps/v1", "kind": "Deployment",
+                "metadata": { "name": "orders", "namespace": "shop" },
                 "spec": { "template": template },
             }),
-            json!({ "apiVersion": "networking.istio.io/v1", "kind": "ServiceEntry", "metadata": {}, "spec": { "hosts": ["a.org"] } }),
+            json!({
+                "apiVersion": "networking.istio.io/v1", "kind": "ServiceEntry", "metadata": {},
+                "spec": { "hosts": ["a.org"] }
+            }),
         ]
     }
 

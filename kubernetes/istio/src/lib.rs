@@ -1,11 +1,12 @@
-//! Converts objects of Istio to documents of Causeway.
+//! Converts Istio objects to Causeway documents.
 //!
-//! Pure: manifests go in and documents come out as JSON, with a list of what could not be converted. Each kind has a file:
-//! `virtual_service.rs`, `destination_rule.rs` and `authorization_policy.rs`. Which pods a Service selects and which ports it has is in
-//! `inventory.rs`, by the Services and workloads among the manifests.
+//! Does no I/O: manifests go in, and JSON documents come out with a list of what could not be
+//! converted. Each kind has a file: `virtual_service.rs`, `destination_rule.rs` and
+//! `authorization_policy.rs`. `inventory.rs` derives the pods and ports of each Service from the
+//! manifests.
 //!
-//! A route is converted exactly or not at all, but for fields without an influence on where requests go. An access policy never allows
-//! more than the policy that it was made of.
+//! A route is converted exactly or not at all, except for fields that do not affect where requests
+//! go. An access policy never allows more than the original policy.
 
 mod authorization_policy;
 mod destination_rule;
@@ -28,17 +29,17 @@ use object::{ManifestObject, objects};
 use serde_json::Value;
 use std::collections::BTreeSet;
 
-/// What the manifests do not say.
+/// Settings that the manifests do not contain.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct IstioSettings {
-    /// The namespace of objects that do not say one.
+    /// The default namespace of objects.
     pub namespace: String,
     /// The namespace whose policies Istio applies to the whole mesh (`meshConfig.rootNamespace`).
     pub root_namespace: String,
     /// The trust domain in `principals` (`meshConfig.trustDomain`).
     pub trust_domain: String,
-    /// The cluster of the callers that policies allow by namespace or service account, with at most one `*`; without it, this one and every
-    /// linked one.
+    /// The cluster of clients that are allowed by namespace or service account, with at most one
+    /// `*`. `None` means this cluster and all linked ones.
     pub cluster: Option<String>,
 }
 
@@ -53,26 +54,26 @@ impl Default for IstioSettings {
     }
 }
 
-/// What became of the manifests.
+/// The result of a conversion.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct Conversion {
-    /// The documents, in the order of the objects that they were made of.
+    /// The documents, in the order of their source objects.
     pub documents: Vec<ConvertedDocument>,
-    /// What is to be said of the objects, in their order.
+    /// The findings, in the order of their objects.
     pub findings: Vec<ConversionFinding>,
-    /// How many objects there are of the kinds that are converted.
+    /// The number of objects of convertible kinds.
     pub objects: usize,
 }
 
-/// What all objects are converted by.
+/// Context shared by the conversion of all objects.
 struct ConversionContext<'a> {
     settings: &'a IstioSettings,
     inventory: ManifestInventory<'a>,
     destinations: DestinationRules,
 }
 
-/// Converts the objects of Istio among `manifests`. Services and workloads among them tell what a selector or a subset means; other objects
-/// of Kubernetes are not looked at.
+/// Converts the Istio objects in `manifests`. Services and workloads are used to resolve selectors
+/// and subsets; other Kubernetes objects are ignored.
 pub fn convert(manifests: &[Value], settings: &IstioSettings) -> Conversion {
     let all = objects(manifests, &settings.namespace);
     let inventory = ManifestInventory::new(&all);
@@ -101,23 +102,25 @@ fn is_converted(object: &ManifestObject<'_>) -> bool {
         && object.group().ends_with("istio.io")
 }
 
-/// What is to be said of an object of Istio of a kind that is not converted.
+/// The finding for an Istio object of an unsupported kind.
 fn unsupported_kind(object: &ManifestObject<'_>) -> Option<ConversionFinding> {
     if is_converted(object) || !object.group().ends_with("istio.io") {
         return None;
     }
     let advice = match object.kind {
-        // authorization_policy.rs reads it
+        // Read by authorization_policy.rs.
         "RequestAuthentication" => return None,
         "PeerAuthentication" => {
-            "the mesh always uses mutual TLS; for `STRICT` annotate the pods with causeway.mesh/inbound: refuse"
+            "the mesh always uses mutual TLS; for `STRICT` annotate the pods with \
+             causeway.mesh/inbound: refuse"
         }
         "Gateway" => {
-            "the mesh has no ingress: keep this one, or use an ingress controller whose pods have a sidecar"
+            "the mesh has no ingress: keep this gateway, or use an ingress controller whose pods \
+             have a sidecar"
         }
-        "ServiceEntry" => "calls to hosts outside of the mesh are not changed and need no entry",
-        "Sidecar" => "sidecars are told only of the services that they use, which needs no object",
-        _ => "there is no counterpart",
+        "ServiceEntry" => "traffic to hosts outside the mesh passes unchanged and needs no entry",
+        "Sidecar" => "sidecars automatically receive only the services that they use",
+        _ => "Causeway has no equivalent",
     };
     let mut findings = ObjectFindings::of(object);
     findings.refuse("kind", &Value::from(object.kind), advice);

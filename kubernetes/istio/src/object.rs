@@ -1,18 +1,18 @@
-//! The objects in manifests, also those in lists.
+//! Extracts the objects from manifests, including those in lists.
 
 use serde_json::Value;
 
-/// Where an object stands.
+/// An object's location in the input.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct ObjectLocation {
-    /// The place of its manifest, counted from 0.
+    /// The zero-based index of its manifest.
     pub manifest: usize,
-    /// Its place among the `items` of a manifest that is a list.
+    /// Its index in `items`, if the manifest is a list.
     pub item: Option<usize>,
 }
 
 impl ObjectLocation {
-    /// `path` of the object as a path of its manifest.
+    /// Converts a `path` within the object to a path within its manifest.
     pub fn path(self, path: &str) -> String {
         match self.item {
             Some(item) if path.is_empty() => format!("items[{item}]"),
@@ -22,7 +22,7 @@ impl ObjectLocation {
     }
 }
 
-/// An object of Kubernetes.
+/// A Kubernetes object.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct ManifestObject<'a> {
     pub(crate) location: ObjectLocation,
@@ -44,7 +44,7 @@ impl<'a> ManifestObject<'a> {
         }
     }
 
-    /// The group of its API: `networking.istio.io`, or nothing for those of Kubernetes' core.
+    /// Its API group, such as `networking.istio.io`; empty for the core group.
     pub(crate) fn group(&self) -> &'a str {
         let version = self.value.get("apiVersion").and_then(Value::as_str).unwrap_or_default();
         version.split_once('/').map_or("", |(group, _)| group)
@@ -59,7 +59,7 @@ impl<'a> ManifestObject<'a> {
     }
 }
 
-/// All objects in `manifests`. Those that say no namespace are in `namespace`.
+/// All objects in `manifests`, with `namespace` as the default namespace.
 pub(crate) fn objects<'a>(manifests: &'a [Value], namespace: &'a str) -> Vec<ManifestObject<'a>> {
     let mut found = Vec::new();
     for (manifest, value) in manifests.iter().enumerate() {
@@ -67,9 +67,11 @@ pub(crate) fn objects<'a>(manifests: &'a [Value], namespace: &'a str) -> Vec<Man
             Some(items) => found.extend(items.iter().enumerate().map(|(item, value)| {
                 ManifestObject::new(ObjectLocation { manifest, item: Some(item) }, value, namespace)
             })),
-            None => {
-                found.push(ManifestObject::new(ObjectLocation { manifest, item: None }, value, namespace))
-            }
+            None => found.push(ManifestObject::new(
+                ObjectLocation { manifest, item: None },
+                value,
+                namespace,
+            )),
         }
     }
     found

@@ -5,7 +5,8 @@ use serde_json::json;
 
 fn virtual_service(name: &str, namespace: &str, host: &str) -> Value {
     json!({
-        "apiVersion": "networking.istio.io/v1", "kind": "VirtualService", "metadata": { "name": name, "namespace": namespace },
+        "apiVersion": "networking.istio.io/v1", "kind": "VirtualService",
+        "metadata": { "name": name, "namespace": namespace },
         "spec": { "hosts": [host], "http": [{ "route": [{ "destination": { "host": host } }] }] },
     })
 }
@@ -38,33 +39,51 @@ fn a_list_is_its_items() {
     let finding = &conversion.findings[0];
     assert_eq!(finding.location.path(&finding.path), "items[1].spec.hosts[0]");
     assert!(
-        finding.to_string().starts_with("VirtualService shop/b: spec.hosts[0] \"www.b.org\": left out: "),
+        finding
+            .to_string()
+            .starts_with("VirtualService shop/b: spec.hosts[0] \"www.b.org\": left out: "),
         "{finding}"
     );
-    assert_eq!(conversion.findings.last().map(|finding| finding.effect), Some(FindingEffect::Refused));
+    assert_eq!(
+        conversion.findings.last().map(|finding| finding.effect),
+        Some(FindingEffect::Refused)
+    );
 }
 
 #[test]
 fn every_object_of_istio_is_converted_or_told() {
-    for kind in
-        ["PeerAuthentication", "Gateway", "ServiceEntry", "Sidecar", "EnvoyFilter", "RequestAuthentication"]
-    {
+    for kind in [
+        "PeerAuthentication",
+        "Gateway",
+        "ServiceEntry",
+        "Sidecar",
+        "EnvoyFilter",
+        "RequestAuthentication",
+    ] {
         let group = if kind.ends_with("Authentication") { "security" } else { "networking" };
         let spec = json!({ "jwtRules": [{ "issuer": "a", "jwks": "{}" }] });
-        let object = json!({ "apiVersion": format!("{group}.istio.io/v1"), "kind": kind, "metadata": { "name": "a" }, "spec": spec });
+        let object = json!({
+            "apiVersion": format!("{group}.istio.io/v1"), "kind": kind, "metadata": { "name": "a" },
+            "spec": spec
+        });
         let findings = convert(&[object], &IstioSettings::default()).findings;
         assert!(findings.iter().any(|finding| finding.effect == FindingEffect::Refused), "{kind}");
     }
     // malformed ones, too
-    for spec in [json!(null), json!([]), json!({ "hosts": 5, "host": 5, "rules": 5, "http": [5] })] {
+    for spec in [json!(null), json!([]), json!({ "hosts": 5, "host": 5, "rules": 5, "http": [5] })]
+    {
         for (group, kind) in [
             ("networking", "VirtualService"),
             ("networking", "DestinationRule"),
             ("security", "AuthorizationPolicy"),
         ] {
-            let object = json!({ "apiVersion": format!("{group}.istio.io/v1beta1"), "kind": kind, "metadata": {}, "spec": spec });
+            let object = json!({
+                "apiVersion": format!("{group}.istio.io/v1beta1"), "kind": kind, "metadata": {},
+                "spec": spec
+            });
             let conversion = convert(&[object], &IstioSettings::default());
-            let told = !conversion.findings.is_empty() || kind != "VirtualService" && spec.is_null();
+            let told =
+                !conversion.findings.is_empty() || kind != "VirtualService" && spec.is_null();
             assert!(told, "{kind} {spec}: {conversion:?}");
         }
     }

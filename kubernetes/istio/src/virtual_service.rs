@@ -1,7 +1,7 @@
-//! VirtualServices as routes.
+//! Converts VirtualServices to routes.
 //!
-//! What requests a rule is for is in `condition.rs` and `paths.rs`, in which order rules count in `order.rs`, and what a rule does in the
-//! other files.
+//! `condition.rs` and `paths.rs` convert matches, `order.rs` preserves rule precedence, and the
+//! other files convert actions.
 
 mod backend;
 mod condition;
@@ -25,26 +25,26 @@ use order::arrange;
 use serde_json::{Map, Value, json};
 use std::collections::BTreeSet;
 
-/// A rule for requests.
+/// An `http` rule.
 struct IstioHttpRule {
     path: String,
     conditions: Vec<MatchCondition>,
-    /// What replaces the prefix that matches, if anything does.
+    /// The replacement for the matched prefix, if any.
     prefix: Option<Value>,
-    /// What it does: a rule of a route without `matches`.
+    /// The route rule, without `matches`.
     action: Map<String, Value>,
 }
 
-/// What becomes of the connections to a port, or to all.
+/// A `tcp` rule for one port, or for all.
 struct IstioTcpRule {
     port: Option<u16>,
     action: Map<String, Value>,
 }
 
-/// Some ports of the services, and the rules for them. No port stands for all.
+/// Service ports and their rules. An empty set means all ports.
 type PortRules = (BTreeSet<u16>, Vec<Value>);
 
-/// The routes that `object` becomes. The services that they are for are added to `routed`.
+/// Converts `object` to routes and adds their services to `routed`.
 pub(crate) fn convert(
     object: &ManifestObject<'_>,
     context: &ConversionContext<'_>,
@@ -64,15 +64,20 @@ pub(crate) fn convert(
         .map(|(path, value)| rule(value, &path, origin, findings))
         .collect();
     let tcp = spec.items("tcp", findings);
-    let tcp = tcp.into_iter().flat_map(|(path, value)| tcp_rules(value, &path, origin, findings)).collect();
+    let tcp = tcp
+        .into_iter()
+        .flat_map(|(path, value)| tcp_rules(value, &path, origin, findings))
+        .collect();
     for (name, path, value) in spec.rest() {
         match name {
             "exportTo" if *value == json!(["*"]) => {}
-            "exportTo" => findings.leave_out(&path, value, "routes are for all callers of the cluster"),
+            "exportTo" => {
+                findings.leave_out(&path, value, "routes apply to all clients in the cluster")
+            }
             _ => findings.leave_out(
                 &path,
                 value,
-                "what TLS connections ask for is not read: they follow a route without matches",
+                "TLS connections are not inspected: they follow a route without matches",
             ),
         }
     }
@@ -83,7 +88,11 @@ pub(crate) fn convert(
             return Vec::new();
         }
         if let Some(mistake) = validation_error::<Route>(&document.spec) {
-            findings.refuse("spec", &Value::Null, format!("no valid route can be made of it: {mistake}"));
+            findings.refuse(
+                "spec",
+                &Value::Null,
+                format!("the resulting route is invalid: {mistake}"),
+            );
         }
     }
     if findings.is_refused() {
@@ -97,18 +106,19 @@ fn gateways(spec: &mut UnreadFields<'_>, findings: &mut ObjectFindings<'_>) {
     let Some(gateways) = spec.texts("gateways", findings) else { return };
     let path = spec.path_of("gateways");
     if !gateways.contains(&"mesh") {
-        let advice = "it is for ingress gateways, which the mesh has none of: keep this gateway, or use an HTTPRoute of your ingress controller";
+        let advice = "it is for ingress gateways, which the mesh does not have: keep this gateway, \
+            or use an HTTPRoute with your ingress controller";
         findings.refuse(&path, &json!(gateways), advice);
     } else if gateways.len() > 1 {
         findings.leave_out(
             &path,
             &json!(gateways),
-            "only calls within the mesh follow routes: keep it for the other gateways",
+            "routes apply only to traffic within the mesh: keep this object for the other gateways",
         );
     }
 }
 
-/// The services that it is for.
+/// Resolves `hosts` to services.
 fn parents(
     spec: &mut UnreadFields<'_>,
     (namespace, context): (&str, &ConversionContext<'_>),
@@ -121,19 +131,22 @@ fn parents(
         let (path, value) = (format!("{path}[{index}]"), Value::from(*host));
         match context.inventory.resolve_host(host, namespace) {
             Some(service) if routed.contains(&service) => {
-                let advice = "another VirtualService here is for this service, and Istio uses one of them: write all rules in one";
+                let advice = "another VirtualService in the files has this host, and Istio uses \
+                    only one of them: merge their rules";
                 findings.refuse(&path, &value, advice);
             }
             Some(service) => {
                 parents.insert(service);
             }
-            None => {
-                findings.leave_out(&path, &value, "routes are for services of the mesh: name each service")
-            }
+            None => findings.leave_out(
+                &path,
+                &value,
+                "routes apply only to mesh services: list each service",
+            ),
         }
     }
     if parents.is_empty() && !findings.is_refused() {
-        findings.refuse(&path, &json!(hosts), "it is for no service of the mesh");
+        findings.refuse(&path, &json!(hosts), "none of the hosts is a mesh service");
     }
     parents
 }
@@ -148,12 +161,14 @@ fn rule(
     let rewrites = value.pointer("/rewrite/uri").is_some();
     let alternatives = fields.items("match", findings);
     let all = alternatives.is_empty().then(MatchCondition::default);
-    let given =
-        alternatives.into_iter().flat_map(|(path, value)| conditions(value, &path, rewrites, findings));
+    let given = alternatives
+        .into_iter()
+        .flat_map(|(path, value)| conditions(value, &path, rewrites, findings));
     let conditions: Vec<MatchCondition> = given.chain(all).collect();
 
     let (mut action, mut filters) = (Map::new(), FilterBuilder::default());
-    if let Some(name) = fields.text("name", findings).map(label).filter(|name| name.parse::<Label>().is_ok())
+    if let Some(name) =
+        fields.text("name", findings).map(label).filter(|name| name.parse::<Label>().is_ok())
     {
         action.insert("name".to_owned(), name.into());
     }
@@ -174,15 +189,17 @@ fn rule(
     retry::limits(&mut fields, &mut action, findings);
     for (name, path, value) in fields.rest() {
         match name {
-            "delegate" => findings.refuse(&path, value, "write the rules of the other VirtualService here"),
-            _ => findings.leave_out(&path, value, "there is no counterpart"),
+            "delegate" => {
+                findings.refuse(&path, value, "inline the rules of the delegate VirtualService")
+            }
+            _ => findings.leave_out(&path, value, "Causeway has no equivalent"),
         }
     }
     if backends.refs.is_empty() && !filters.responds_directly && !findings.is_refused() {
         findings.refuse(
             path,
             value,
-            "it does not say where requests go: write route, redirect or directResponse",
+            "it has no destination: add route, redirect or directResponse",
         );
     }
     if !backends.refs.is_empty() {
@@ -195,7 +212,7 @@ fn rule(
     IstioHttpRule { path: path.to_owned(), conditions, prefix: filters.prefix, action }
 }
 
-/// What `tcp` says of connections, for each port that it names.
+/// Converts a `tcp` rule, once for each port that it matches.
 fn tcp_rules(
     value: &Value,
     path: &str,
@@ -207,27 +224,28 @@ fn tcp_rules(
     for (path, one) in fields.items("match", findings) {
         let mut one = UnreadFields::new(one, &path, findings);
         ports.push(one.number("port", findings).and_then(|port| u16::try_from(port).ok()));
-        one.refuse_rest("routes cannot ask for it: write this route by hand", findings);
+        one.refuse_rest("routes cannot match on this: write this route by hand", findings);
     }
     if ports.is_empty() {
         ports.push(None);
     }
     let backends = backends(&mut fields, origin, findings);
-    fields.refuse_rest("there is no such field", findings);
+    fields.refuse_rest("unknown field", findings);
     let mut action = backends.policy;
     action.insert("backendRefs".to_owned(), backends.refs.into());
     ports.into_iter().map(|port| IstioTcpRule { port, action: action.clone() }).collect()
 }
 
-/// The rules for each port that is named, and those for all others.
+/// Groups the rules by matched port, with one more group for all other ports.
 fn scopes(
     (http, tcp): (Vec<IstioHttpRule>, Vec<IstioTcpRule>),
     (parents, context): (&BTreeSet<ServiceName>, &ConversionContext<'_>),
     findings: &mut ObjectFindings<'_>,
 ) -> Vec<PortRules> {
     let conditions = || http.iter().flat_map(|rule| &rule.conditions);
-    let named =
-        conditions().filter_map(|condition| condition.port).chain(tcp.iter().filter_map(|one| one.port));
+    let named = conditions()
+        .filter_map(|condition| condition.port)
+        .chain(tcp.iter().filter_map(|one| one.port));
     let named: BTreeSet<u16> = named.collect();
     let mut scopes = Vec::new();
     for port in &named {
@@ -243,20 +261,24 @@ fn scopes(
         findings.refuse(
             "spec.tcp",
             &Value::Null,
-            "say for which port it is (match[].port): the rules of http are for all others",
+            "specify its port (match[].port): the http rules apply to all other ports",
         );
     }
     if all.is_none() && !has_others {
         return scopes;
     }
-    let rules =
-        all.map_or_else(|| rules(&http, None, findings), |one| vec![Value::Object(one.action.clone())]);
+    let rules = all.map_or_else(
+        || rules(&http, None, findings),
+        |one| vec![Value::Object(one.action.clone())],
+    );
     if named.is_empty() {
         return vec![(BTreeSet::new(), rules)];
     }
-    let known: Option<Vec<Vec<u16>>> = parents.iter().map(|parent| context.inventory.ports(parent)).collect();
+    let known: Option<Vec<Vec<u16>>> =
+        parents.iter().map(|parent| context.inventory.ports(parent)).collect();
     if known.is_none() {
-        let advice = "some rules are for one port and some for all others, which the Services tell: add them to the files";
+        let advice = "some rules apply to one port and some to all others, so the Service ports \
+            must be known: add the Services to the files";
         findings.refuse("spec.hosts", &json!(parents), advice);
     }
     let others: BTreeSet<u16> =
@@ -267,8 +289,12 @@ fn scopes(
     scopes
 }
 
-/// The rules of a route for `port`, or for those that no rule names.
-fn rules(http: &[IstioHttpRule], port: Option<u16>, findings: &mut ObjectFindings<'_>) -> Vec<Value> {
+/// Builds the route rules for `port`, or for the ports that no rule matches on.
+fn rules(
+    http: &[IstioHttpRule],
+    port: Option<u16>,
+    findings: &mut ObjectFindings<'_>,
+) -> Vec<Value> {
     let is_meant = |condition: &&MatchCondition| condition.port.is_none() || condition.port == port;
     let conditions = http.iter().enumerate().flat_map(|(index, rule)| {
         rule.conditions.iter().filter(is_meant).map(move |condition| (index, condition.clone()))
@@ -276,7 +302,7 @@ fn rules(http: &[IstioHttpRule], port: Option<u16>, findings: &mut ObjectFinding
     let conditions: Vec<(usize, MatchCondition)> = conditions.collect();
     let Some(groups) = arrange(&conditions) else {
         let advice = format!(
-            "its rules take more than {} matches in a route: make several services of it",
+            "its rules need more than {} matches in a route: split it into several services",
             Route::MAX_MATCHES
         );
         findings.refuse("spec.http", &json!(http.len()), advice);
@@ -284,19 +310,29 @@ fn rules(http: &[IstioHttpRule], port: Option<u16>, findings: &mut ObjectFinding
     };
     let (mut rules, mut names) = (Vec::new(), BTreeSet::new());
     for group in groups {
-        let rewriting = group.rule.and_then(|index| http.get(index)).filter(|rule| rule.prefix.is_some());
+        let rewriting =
+            group.rule.and_then(|index| http.get(index)).filter(|rule| rule.prefix.is_some());
         let known = |one: &ConvertedMatch, rule: &IstioHttpRule| {
             rule.conditions.iter().any(|condition| condition.test.path == one.path)
         };
-        if let Some(rule) = rewriting.filter(|rule| !group.matches.iter().all(|one| known(one, rule))) {
-            let advice = "another rule is for some paths below this prefix, and a route would replace another part of those: write this route by hand";
+        if let Some(rule) =
+            rewriting.filter(|rule| !group.matches.iter().all(|one| known(one, rule)))
+        {
+            let advice = "another rule matches paths below this prefix, and a route would rewrite \
+                those differently: write this route by hand";
             findings.refuse(&format!("{}.rewrite.uri", rule.path), &json!(rule.prefix), advice);
         }
         let not_found = || Map::from_iter([("filters".to_owned(), json!([abort_filter(404)]))]);
-        let mut rule =
-            group.rule.and_then(|index| http.get(index)).map_or_else(not_found, |rule| rule.action.clone());
-        // a rule can come twice, and its name only once
-        if rule.get("name").and_then(Value::as_str).is_some_and(|name| !names.insert(name.to_owned())) {
+        let mut rule = group
+            .rule
+            .and_then(|index| http.get(index))
+            .map_or_else(not_found, |rule| rule.action.clone());
+        // A rule can appear twice, but names must be unique.
+        if rule
+            .get("name")
+            .and_then(Value::as_str)
+            .is_some_and(|name| !names.insert(name.to_owned()))
+        {
             rule.remove("name");
         }
         if !group.matches.iter().all(ConvertedMatch::is_any) {
@@ -308,13 +344,15 @@ fn rules(http: &[IstioHttpRule], port: Option<u16>, findings: &mut ObjectFinding
     rules
 }
 
-/// A route for each scope and namespace: a route of Kubernetes is for services of its own namespace.
+/// Builds one route per port group and namespace, because a Route object covers services in its own
+/// namespace.
 fn documents(
     name: &str,
     scopes: &[PortRules],
     (parents, context): (&BTreeSet<ServiceName>, &ConversionContext<'_>),
 ) -> Vec<ConvertedDocument> {
-    let namespaces: BTreeSet<&str> = parents.iter().map(|parent| parent.namespace().as_str()).collect();
+    let namespaces: BTreeSet<&str> =
+        parents.iter().map(|parent| parent.namespace().as_str()).collect();
     let mut documents = Vec::new();
     for namespace in namespaces {
         for (ports, rules) in scopes {
@@ -325,7 +363,9 @@ fn documents(
                 if ports.is_empty() {
                     refs.push(json!({ "name": parent }));
                 }
-                refs.extend(ports.iter().filter(has).map(|port| json!({ "name": parent, "port": port })));
+                refs.extend(
+                    ports.iter().filter(has).map(|port| json!({ "name": parent, "port": port })),
+                );
             }
             let name = match ports.first() {
                 Some(port) if scopes.len() > 1 => format!("{name}-{port}"),

@@ -1,5 +1,5 @@
-//! Trust bundles: the root certificates of a trust domain (SPIFFE Trust Domain and Bundle specification), and which
-//! certificates under them are revoked.
+//! Trust bundles: the root certificates of a trust domain (SPIFFE Trust Domain and Bundle
+//! specification) and its revocations.
 
 mod revocation_index;
 mod store;
@@ -14,18 +14,19 @@ use causeway_model::{Revocation, TrustDomain};
 use rustls_pki_types::{CertificateDer, TrustAnchor};
 use serde::{Deserialize, Serialize};
 
-/// The roots of one trust domain, and its revocations. Made by [`TrustBundle::new`] or deserialization, which both check
-/// it.
+/// The roots and revocations of one trust domain. Both [`TrustBundle::new`] and deserialization
+/// validate it.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(try_from = "UncheckedBundle")]
 #[non_exhaustive]
 pub struct TrustBundle {
-    /// Whose roots they are.
+    /// The trust domain that the roots belong to.
     pub trust_domain: TrustDomain,
-    /// The root certificates, DER, the one that signs now first.
+    /// The root certificates (DER), the active signing root first.
     pub roots: Vec<Vec<u8>>,
-    /// Certificates that are refused although a root vouches for them, at most [`Revocation::MAX_PER_DOMAIN`]. A revoked
-    /// key is refused in CA certificates below the root too, if they begin to be valid until that moment.
+    /// Certificates that are refused even though they chain to a root; at most
+    /// [`Revocation::MAX_PER_DOMAIN`]. A revoked key also applies to intermediates whose validity
+    /// starts at or before the cutoff.
     pub revoked: Vec<Revocation>,
 }
 
@@ -46,33 +47,34 @@ impl TryFrom<UncheckedBundle> for TrustBundle {
 }
 
 impl TrustBundle {
-    /// The most roots in a bundle: enough for a rotation under way, with room for another to overlap it.
+    /// Maximum number of roots in a bundle. Leaves room for overlapping rotations.
     pub const MAX_ROOTS: usize = 8;
 
-    /// The bundle of `trust_domain` with `roots` (DER), which revokes nothing.
+    /// Creates a bundle from `roots` (DER), without revocations.
     ///
     /// # Errors
-    /// [`IdentityError::Bundle`] unless there are 1 to [`TrustBundle::MAX_ROOTS`] roots, each of
-    /// them a CA certificate of at most [`crate::MAX_CERTIFICATE_LEN`] bytes that names this trust
-    /// domain or none.
+    /// [`IdentityError::Bundle`] unless there are 1 to [`TrustBundle::MAX_ROOTS`] roots, each a CA
+    /// certificate of at most [`crate::MAX_CERTIFICATE_LEN`] bytes that names this trust domain or
+    /// none.
     pub fn new(trust_domain: TrustDomain, roots: Vec<Vec<u8>>) -> Result<Self, IdentityError> {
         let bundle = Self { trust_domain, roots, revoked: Vec::new() };
         bundle.anchors()?;
         Ok(bundle)
     }
 
-    /// The same roots, with these revocations and no others. Of two for one subject the later counts.
+    /// Replaces the revocations. If a subject appears twice, the later cutoff applies.
     ///
     /// # Errors
-    /// [`IdentityError::Bundle`] if there are more than [`Revocation::MAX_PER_DOMAIN`], they take with the roots more than
-    /// [`Revocation::MAX_TRUST_BYTES`], or one is of an identity of another trust domain.
+    /// [`IdentityError::Bundle`] if there are more than [`Revocation::MAX_PER_DOMAIN`], if roots
+    /// and revocations together exceed [`Revocation::MAX_TRUST_BYTES`], or if an identity belongs
+    /// to another trust domain.
     pub fn with_revoked(mut self, revoked: Vec<Revocation>) -> Result<Self, IdentityError> {
         self.revoked = revoked;
         RevocationIndex::compile(&self)?;
         Ok(self)
     }
 
-    /// SHA-256 of the first root: what join and link tokens pin.
+    /// SHA-256 of the first root. Join and link tokens pin this value.
     pub fn fingerprint(&self) -> [u8; 32] {
         fingerprint(self.roots.first().map_or(&[], Vec::as_slice))
     }
@@ -82,30 +84,37 @@ impl TrustBundle {
         self.roots.iter().any(|root| crate::fingerprint(root) == *fingerprint)
     }
 
-    /// SHA-256 of the root that vouches for `chain` (leaf first); `None` if none does, or the leaf is of another trust
-    /// domain. The chain is judged as of the moment when its leaf was issued, and revocations play no part.
+    /// SHA-256 of the root that `chain` (leaf first) chains to. `None` if there is none or the leaf
+    /// belongs to another trust domain. Verifies as of the leaf's issue time and ignores
+    /// revocations.
     pub fn root_of(&self, chain: &[CertificateDer<'_>]) -> Option<[u8; 32]> {
         let anchors = self.anchors().ok()?;
         let root = crate::verify::find_anchor(&self.trust_domain, &anchors, chain)?;
         self.roots.get(root).map(|root| fingerprint(root))
     }
 
-    /// The roots as webpki uses them. Checks the bundle anew, for its fields can be written.
+    /// The roots as webpki trust anchors. Validates again because the fields are public.
     pub(crate) fn anchors(&self) -> Result<Vec<TrustAnchor<'static>>, IdentityError> {
         let count = self.roots.len();
         if count == 0 || count > Self::MAX_ROOTS {
-            return Err(self.error(format!("it has {count} roots, need 1 to {}", Self::MAX_ROOTS)));
+            return Err(
+                self.error(format!("it has {count} roots, expected 1 to {}", Self::MAX_ROOTS))
+            );
         }
         let numbered = self.roots.iter().enumerate();
         numbered
-            .map(|(n, root)| self.anchor(root).map_err(|e| self.error(format!("root {}: {e}", n + 1))))
+            .map(|(n, root)| {
+                self.anchor(root).map_err(|e| self.error(format!("root {}: {e}", n + 1)))
+            })
             .collect()
     }
 
     fn anchor(&self, root: &[u8]) -> Result<TrustAnchor<'static>, String> {
         let (anchor, named) = anchor(root)?;
         match named {
-            Some(named) if named != self.trust_domain => Err(format!("it is a root of {named}")),
+            Some(named) if named != self.trust_domain => {
+                Err(format!("it belongs to trust domain {named}"))
+            }
             _ => Ok(anchor),
         }
     }
@@ -115,11 +124,12 @@ impl TrustBundle {
     }
 }
 
-/// The trust anchor in a root certificate, and the trust domain that it names.
+/// Returns the trust anchor of a root certificate and the trust domain it names, if any.
 pub(crate) fn anchor(root: &[u8]) -> Result<(TrustAnchor<'static>, Option<TrustDomain>), String> {
     let named = CertInfo::parse(root)?.ca_trust_domain()?;
     let der = CertificateDer::from(root);
-    let anchor = webpki::anchor_from_trusted_cert(&der).map_err(|e| format!("it is not X.509: {e}"))?;
+    let anchor =
+        webpki::anchor_from_trusted_cert(&der).map_err(|e| format!("it is not X.509: {e}"))?;
     Ok((anchor.to_owned(), named))
 }
 
@@ -141,12 +151,13 @@ mod tests {
         let root = iad.root_der().to_vec();
         let id = SpiffeId::gateway(&td, NodeId(1));
         let csr = KeyPair::generate().unwrap().csr().unwrap();
-        let leaf = iad.sign_svid(&csr, &id, SystemTime::now(), Duration::from_secs(60)).unwrap().remove(0);
+        let leaf =
+            iad.sign_svid(&csr, &id, SystemTime::now(), Duration::from_secs(60)).unwrap().remove(0);
         let cause = |roots| TrustBundle::new(td.clone(), roots).unwrap_err().to_string();
         assert!(cause(vec![]).contains("0 roots"));
         assert!(cause(vec![root.clone(); 9]).contains("9 roots"));
         assert!(cause(vec![root.clone(), leaf]).contains("root 2: it is not a CA"));
-        assert!(cause(vec![phx.root_der().to_vec()]).contains("root of phx.mesh"));
+        assert!(cause(vec![phx.root_der().to_vec()]).contains("belongs to trust domain phx.mesh"));
         assert!(cause(vec![vec![0; 9000]]).contains("9000 bytes"));
         assert!(cause(vec![b"junk".to_vec()]).contains("not X.509"));
         let bundle = TrustBundle::new(td, vec![root.clone()]).unwrap();
@@ -168,7 +179,7 @@ mod tests {
         let fit = Revocation::MAX_TRUST_BYTES / (long.len() + 18) - 1;
         assert_eq!(revoke(&long, fit).unwrap().revoked.len(), fit);
         let error = revoke(&long, fit + 2).unwrap_err().to_string();
-        assert!(error.contains("at most 262144 are accepted"), "{error}");
+        assert!(error.contains("the limit is 262144"), "{error}");
         let error = revoke("spiffe://phx.mesh/ns/a/sa/b", 1).unwrap_err().to_string();
         assert!(error.contains("spiffe://phx.mesh/ns/a/sa/b"), "{error}");
     }
@@ -184,7 +195,10 @@ mod tests {
         assert_eq!(serde_json::from_str::<TrustBundle>(&json).unwrap(), bundle);
         let moved = json.replace("iad.mesh", "phx.mesh");
         assert!(
-            serde_json::from_str::<TrustBundle>(&moved).unwrap_err().to_string().contains("root of iad.mesh")
+            serde_json::from_str::<TrustBundle>(&moved)
+                .unwrap_err()
+                .to_string()
+                .contains("belongs to trust domain iad.mesh")
         );
         let foreign = json.replace("spiffe://iad.mesh", "spiffe://phx.mesh");
         assert!(serde_json::from_str::<TrustBundle>(&foreign).is_err());

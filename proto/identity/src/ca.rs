@@ -1,7 +1,8 @@
-//! The cluster's certificate authority: a root that signs SVIDs and the certificate of the admin API, or an intermediate
-//! that an operator had signed by a root of their own.
+//! The cluster's certificate authority, which signs SVIDs and the admin API certificate. It is
+//! either a root or an intermediate under an operator's own root.
 //!
-//! Who may have which identity is decided by the caller; this module refuses only what can never be right.
+//! The caller decides who gets which identity. This module refuses only requests that can never be
+//! valid.
 
 mod chain;
 mod csr;
@@ -14,15 +15,16 @@ pub use operator::OperatorCa;
 
 use crate::cert::CertInfo;
 use crate::{
-    BundleStore, CertUsage, IdentityError, KeyPair, TrustBundle, fingerprint, timestamp, tls, verify_chain,
+    BundleStore, CertUsage, IdentityError, KeyPair, TrustBundle, fingerprint, timestamp, tls,
+    verify_chain,
 };
 use causeway_model::{ClusterName, SpiffeId, TrustDomain};
 use chain::ChainExpiry;
 use data_encoding::HEXLOWER;
 use key::CaSigner;
 use rcgen::{
-    BasicConstraints, CertificateParams, DistinguishedName, DnType, ExtendedKeyUsagePurpose, IsCa, Issuer,
-    KeyUsagePurpose, SanType, SerialNumber, SubjectPublicKeyInfo,
+    BasicConstraints, CertificateParams, DistinguishedName, DnType, ExtendedKeyUsagePurpose, IsCa,
+    Issuer, KeyUsagePurpose, SanType, SerialNumber, SubjectPublicKeyInfo,
 };
 use rustls_pki_types::CertificateDer;
 use std::fmt;
@@ -30,61 +32,63 @@ use std::time::{Duration, SystemTime};
 use time::OffsetDateTime;
 use zeroize::Zeroizing;
 
-/// How long a workload's SVID lives.
+/// Lifetime of a workload SVID.
 pub const SVID_TTL: Duration = Duration::from_secs(24 * 3600);
-/// How long a gateway's SVID lives.
+/// Lifetime of a gateway SVID.
 pub const GATEWAY_SVID_TTL: Duration = Duration::from_secs(24 * 3600);
-/// How long a root lives: ten years.
+/// Lifetime of a root: ten years.
 pub const ROOT_TTL: Duration = Duration::from_secs(3650 * 24 * 3600);
-/// How far apart the clocks of two machines may be: certificates begin this much early, and one that is not yet, or no
-/// longer, valid by less is accepted. It is part of what a certificate says: revocations count from notBefore plus this.
+/// Tolerated clock skew between machines. Certificates are backdated by this much, and validity
+/// checks allow this margin. It also defines the issue time that revocations use: notBefore plus
+/// this value.
 pub const MAX_CLOCK_SKEW: Duration = Duration::from_secs(5 * 60);
 
-/// How long before its end a CA certificate is reported by [`ClusterCa::expiry_warning`]: 30 days.
+/// How long before a CA certificate expires [`ClusterCa::expiry_warning`] starts to warn: 30 days.
 pub const CA_EXPIRY_WARNING: Duration = Duration::from_secs(30 * 24 * 3600);
 
-/// The longest common name of X.520, in characters.
+/// Maximum length of an X.520 common name, in characters.
 const MAX_COMMON_NAME: usize = 64;
 
-/// A cluster's CA certificates with the key that signs. `Debug` shows no key.
+/// A cluster's CA certificates and signing key. `Debug` omits the key.
 #[derive(Clone)]
 pub struct ClusterCa {
     trust_domain: TrustDomain,
     root: CertificateDer<'static>,
-    /// The certificates below the root, the one whose key signs first.
+    /// The intermediate certificates, the signing certificate first.
     intermediates: Vec<CertificateDer<'static>>,
-    /// When the first of the certificates ends, and which one it is.
+    /// The earliest expiry among the certificates. `first_to_expire` names that certificate.
     expires: SystemTime,
     first_to_expire: String,
     key: CaKey,
 }
 
 impl ClusterCa {
-    /// A new root for `trust_domain`, valid from [`MAX_CLOCK_SKEW`] before `now` for [`ROOT_TTL`]:
-    /// the first of a cluster, or the next one when it rotates. Roots of one trust domain may stand
-    /// in one bundle, in any order.
+    /// Creates a root for `trust_domain`, for a new cluster or a rotation. It is valid from
+    /// [`MAX_CLOCK_SKEW`] before `now` for [`ROOT_TTL`]. Roots of one trust domain can share a
+    /// bundle in any order.
     ///
     /// # Errors
-    /// [`IdentityError::Crypto`] if the system gives no randomness, [`IdentityError::Lifetime`] if
-    /// `now` is absurd.
+    /// [`IdentityError::Crypto`] if random number generation fails, [`IdentityError::Lifetime`] if
+    /// `now` is out of range.
     pub fn create(trust_domain: &TrustDomain, now: SystemTime) -> Result<Self, IdentityError> {
         Self::create_with_key(trust_domain, &KeyPair::generate()?, now)
     }
 
-    /// A new root for the default trust domain of `cluster`: `CLUSTER-HASH.mesh`, with the first 12 hexadecimal digits of
-    /// the SHA-256 of the root's public key, so that two clusters of one name still differ.
+    /// Creates a root for the default trust domain of `cluster`, `CLUSTER-HASH.mesh`. HASH is the
+    /// first 12 hex digits of the SHA-256 of the root's public key, so clusters with the same name
+    /// get different domains.
     ///
     /// # Errors
-    /// As [`ClusterCa::create`].
+    /// Same as [`ClusterCa::create`].
     pub fn create_with_default_domain(
         cluster: &ClusterName,
         now: SystemTime,
     ) -> Result<(Self, TrustDomain), IdentityError> {
         let key = KeyPair::generate()?;
         let hash = HEXLOWER.encode(&tls::sha256(&key.public_key())[..6]);
-        let domain: TrustDomain = format!("{cluster}-{hash}.mesh")
-            .parse()
-            .map_err(|e| IdentityError::Certificate { what: "the new root", cause: format!("{e}") })?;
+        let domain: TrustDomain = format!("{cluster}-{hash}.mesh").parse().map_err(|e| {
+            IdentityError::Certificate { what: "the new root", cause: format!("{e}") }
+        })?;
         Ok((Self::create_with_key(&domain, &key, now)?, domain))
     }
 
@@ -94,7 +98,8 @@ impl ClusterCa {
         now: SystemTime,
     ) -> Result<Self, IdentityError> {
         let mut params = params(now, now.checked_add(ROOT_TTL))?;
-        let name: String = format!("causeway CA {trust_domain}").chars().take(MAX_COMMON_NAME).collect();
+        let name: String =
+            format!("causeway CA {trust_domain}").chars().take(MAX_COMMON_NAME).collect();
         params.distinguished_name.push(DnType::CommonName, name);
         params.subject_alt_names.push(uri(&format!("spiffe://{trust_domain}"))?);
         params.is_ca = IsCa::Ca(BasicConstraints::Constrained(1));
@@ -105,27 +110,29 @@ impl ClusterCa {
         Self::from_root(root.der().clone(), key)
     }
 
-    /// The CA with a root certificate (DER) and its PKCS#8 key, as [`ClusterCa::root_der`] and
-    /// [`ClusterCa::export_key`] gave them.
+    /// Loads a CA from the output of [`ClusterCa::root_der`] and [`ClusterCa::export_key`].
     ///
     /// # Errors
-    /// [`IdentityError::Certificate`] if the certificate is no CA's or names no trust domain, [`IdentityError::CaKey`] or
-    /// [`IdentityError::KeyMismatch`] if the key is no such key or another's.
+    /// [`IdentityError::Certificate`] if the certificate is not a CA or names no trust domain,
+    /// [`IdentityError::CaKey`] if the key is invalid, [`IdentityError::KeyMismatch`] if it does
+    /// not match the certificate.
     pub fn from_parts(root_der: &[u8], pkcs8: &[u8]) -> Result<Self, IdentityError> {
         Self::from_root(CertificateDer::from(root_der.to_vec()), CaKey::from_der(pkcs8)?)
     }
 
-    /// The CA whose `key` signs for `trust_domain` with the certificate that `chain` (DER) begins with; after that come
-    /// the CA certificates between it and `root`, each followed by the one that signed it. The SVIDs' chains carry them.
-    /// If `chain` is empty the root signs. The certificates need not name a trust domain.
+    /// Loads a CA that signs for `trust_domain` with `key`. `chain` (DER) starts with the signing
+    /// certificate, and each certificate is followed by its issuer, up to but excluding `root`.
+    /// SVIDs include this chain. If it is empty, the root signs. The certificates need not name a
+    /// trust domain.
     ///
-    /// Whoever has a certificate under a root can speak for every trust domain in whose bundle that root is: bring a root
-    /// that signs for this cluster only, or whose other CAs have name constraints.
+    /// Any CA under a root can issue identities for every trust domain whose bundle contains that
+    /// root. Use a root dedicated to this cluster, or one whose other CAs have name constraints.
     ///
     /// # Errors
-    /// [`IdentityError::CaChain`], which names the certificate and what is wrong with it: that it is no CA, may not sign
-    /// or not at this depth, does not lead to the next, is not valid at `now`, or has usages or name constraints below
-    /// which peers would refuse the SVIDs. [`IdentityError::KeyMismatch`] if the key is none of them.
+    /// [`IdentityError::CaChain`] if a certificate is not a CA, may not sign at its depth, was not
+    /// issued by the next one, is not valid at `now`, or has usages or name constraints that would
+    /// make peers refuse SVIDs. [`IdentityError::KeyMismatch`] if the key matches none of the
+    /// certificates.
     pub fn from_chain(
         trust_domain: &TrustDomain,
         chain: Vec<Vec<u8>>,
@@ -133,7 +140,8 @@ impl ClusterCa {
         root: Vec<u8>,
         now: SystemTime,
     ) -> Result<Self, IdentityError> {
-        let ChainExpiry { at, label } = chain::check(trust_domain, &chain, &root, &key.public_key(), now)?;
+        let ChainExpiry { at, label } =
+            chain::check(trust_domain, &chain, &root, &key.public_key(), now)?;
         let ca = Self {
             trust_domain: trust_domain.clone(),
             root: root.into(),
@@ -146,10 +154,12 @@ impl ClusterCa {
         Ok(ca)
     }
 
-    /// Signs an SVID and judges it as peers will, which finds what no check above foresaw.
+    /// Signs an SVID and verifies it as a peer would, to catch problems that the explicit checks
+    /// miss.
     fn self_test(&self, now: SystemTime) -> Result<(), IdentityError> {
-        let failed =
-            |cause: String| chain::chain_error(format!("an SVID signed with them is refused: {cause}"));
+        let failed = |cause: String| {
+            chain::chain_error(format!("a test SVID signed with them failed verification: {cause}"))
+        };
         let id: SpiffeId = format!("spiffe://{}/causeway/proof", self.trust_domain)
             .parse()
             .map_err(|e| failed(format!("{e}")))?;
@@ -172,7 +182,8 @@ impl ClusterCa {
         if facts.spki != key.public_key() {
             return Err(IdentityError::KeyMismatch { what: "the root certificate" });
         }
-        let (expires, first_to_expire) = (facts.not_after, format!("the root ({})", chain::subject(&root)));
+        let (expires, first_to_expire) =
+            (facts.not_after, format!("the root ({})", chain::subject(&root)));
         Ok(Self { trust_domain, root, intermediates: Vec::new(), expires, first_to_expire, key })
     }
 
@@ -186,7 +197,8 @@ impl ClusterCa {
         &self.root
     }
 
-    /// The CA certificates between SVIDs and the root, the one whose key signs first; empty if the root itself signs.
+    /// The intermediate certificates, the signing certificate first. Empty if the root signs
+    /// directly.
     pub fn intermediates(&self) -> &[CertificateDer<'static>] {
         &self.intermediates
     }
@@ -196,7 +208,7 @@ impl ClusterCa {
         fingerprint(&self.root)
     }
 
-    /// What to tell the operator if a CA certificate has expired at `now` or does so within
+    /// A warning for the operator if a CA certificate has expired at `now` or expires within
     /// [`CA_EXPIRY_WARNING`].
     pub fn expiry_warning(&self, now: SystemTime) -> Option<String> {
         if now.checked_add(CA_EXPIRY_WARNING)? < self.expires {
@@ -205,40 +217,41 @@ impl ClusterCa {
         let (label, domain, end) =
             (&self.first_to_expire, &self.trust_domain, timestamp::to_rfc3339(self.expires));
         let ends = match timestamp::distance(now, self.expires) {
-            left if now < self.expires => format!("ends at {end}, in {left}"),
-            _ => format!("ended at {end}"),
+            left if now < self.expires => format!("expires at {end}, in {left}"),
+            _ => format!("expired at {end}"),
         };
         Some(format!(
-            "{label} of the CA of {domain} {ends}; then no SVID can be issued or renewed: rotate the \
-             CA, or bring a new certificate for it"
+            "{label} of the CA of {domain} {ends}; after that, SVIDs cannot be issued or renewed: \
+             rotate the CA, or provide a new certificate for it"
         ))
     }
 
-    /// When the first of the CA's certificates expires. It signs nothing that lives longer.
+    /// The earliest expiry among the CA's certificates. Issued certificates never outlive it.
     pub fn expires(&self) -> SystemTime {
         self.expires
     }
 
-    /// The trust bundle with this root alone.
+    /// A trust bundle that contains only this root.
     pub fn bundle(&self) -> TrustBundle {
-        // not through `new`: its checks were made when the root was taken
+        // Skip `new`: the root was validated when it was loaded.
         let (trust_domain, roots) = (self.trust_domain.clone(), vec![self.root.to_vec()]);
         TrustBundle { trust_domain, roots, revoked: Vec::new() }
     }
 
-    /// The private key that signs, as PKCS#8; wiped when dropped.
+    /// The signing key as PKCS#8, zeroized on drop.
     pub fn export_key(&self) -> Zeroizing<Vec<u8>> {
         self.key.pkcs8()
     }
 
-    /// Signs an X.509-SVID for `id` (DER, leaf first, without the root), valid for `ttl` from
-    /// `now`, and [`MAX_CLOCK_SKEW`] earlier. Of the request only the public key is used, after its
-    /// signature has been checked: it proves that the asker holds the key. Nothing outlives the
-    /// CA's own certificates.
+    /// Signs an X.509-SVID for `id` and returns the chain (DER, leaf first, without the root). It
+    /// is valid from [`MAX_CLOCK_SKEW`] before `now` until `now + ttl`, capped at the CA's expiry.
+    /// Only the CSR's public key is used, after the CSR's signature has proved possession of the
+    /// private key.
     ///
     /// # Errors
-    /// [`IdentityError::ForeignId`] for an ID without path or of another trust domain,
-    /// [`IdentityError::Request`], [`IdentityError::Lifetime`] or [`IdentityError::Crypto`].
+    /// [`IdentityError::ForeignId`] if the ID has no path or belongs to another trust domain;
+    /// otherwise [`IdentityError::Request`], [`IdentityError::Lifetime`] or
+    /// [`IdentityError::Crypto`].
     pub fn sign_svid(
         &self,
         csr_der: &[u8],
@@ -247,18 +260,21 @@ impl ClusterCa {
         ttl: Duration,
     ) -> Result<Vec<Vec<u8>>, IdentityError> {
         if id.trust_domain() != &self.trust_domain || id.path().is_empty() {
-            return Err(IdentityError::ForeignId { id: id.clone(), trust_domain: self.trust_domain.clone() });
+            return Err(IdentityError::ForeignId {
+                id: id.clone(),
+                trust_domain: self.trust_domain.clone(),
+            });
         }
         let usages = vec![ExtendedKeyUsagePurpose::ServerAuth, ExtendedKeyUsagePurpose::ClientAuth];
         self.sign(&csr::public_key(csr_der)?, vec![uri(&id.to_string())?], usages, now, ttl)
     }
 
-    /// Signs a certificate for an HTTPS server (DER, leaf first, without the root) with DNS names and IP addresses as
-    /// `names`; otherwise as [`ClusterCa::sign_svid`]. It has no SPIFFE ID, so it proves nothing inside the mesh.
+    /// Like [`ClusterCa::sign_svid`], but for an HTTPS server with the DNS names and IP addresses
+    /// in `names`. The certificate has no SPIFFE ID, so it is not valid inside the mesh.
     ///
     /// # Errors
-    /// [`IdentityError::WebName`] if a name is neither, or there are none or more than 64, and as
-    /// [`ClusterCa::sign_svid`].
+    /// [`IdentityError::WebName`] if a name is invalid or there are not 1 to 64 names; otherwise
+    /// the same as [`ClusterCa::sign_svid`].
     pub fn sign_web(
         &self,
         csr_der: &[u8],
@@ -279,9 +295,15 @@ impl ClusterCa {
         ttl: Duration,
     ) -> Result<Vec<Vec<u8>>, IdentityError> {
         if now >= self.expires || ttl.as_secs() == 0 {
-            let (label, end, now) =
-                (&self.first_to_expire, timestamp::to_rfc3339(self.expires), timestamp::to_rfc3339(now));
-            let cause = format!("{label} is valid until {end}, it is {now}, and {ttl:?} were asked for");
+            let (label, end, now) = (
+                &self.first_to_expire,
+                timestamp::to_rfc3339(self.expires),
+                timestamp::to_rfc3339(now),
+            );
+            let cause = format!(
+                "{label} is valid until {end}, the current time is {now}, and the requested \
+                 lifetime is {ttl:?}"
+            );
             return Err(IdentityError::Lifetime { cause });
         }
         let mut params = params(now, now.checked_add(ttl).map(|end| end.min(self.expires)))?;
@@ -290,7 +312,8 @@ impl ClusterCa {
         params.key_usages = vec![KeyUsagePurpose::DigitalSignature];
         params.extended_key_usages = usages;
         let signer = self.intermediates.first().unwrap_or(&self.root);
-        let issuer = Issuer::from_ca_cert_der(signer, CaSigner(&self.key)).map_err(signing_error)?;
+        let issuer =
+            Issuer::from_ca_cert_der(signer, CaSigner(&self.key)).map_err(signing_error)?;
         let leaf = params.signed_by(key, &issuer).map_err(signing_error)?;
         let leaf = std::iter::once(leaf.der()).chain(&self.intermediates);
         Ok(leaf.map(|cert| cert.to_vec()).collect())
@@ -303,11 +326,15 @@ impl fmt::Debug for ClusterCa {
     }
 }
 
-/// What every certificate has: no subject, a random serial, and a life from a little before `now` to `end`.
+/// Parameters common to all certificates: an empty subject, a random serial, and validity from
+/// shortly before `now` to `end`.
 fn params(now: SystemTime, end: Option<SystemTime>) -> Result<CertificateParams, IdentityError> {
     let date = |time: Option<SystemTime>| -> Result<OffsetDateTime, IdentityError> {
         time.and_then(timestamp::to_date).ok_or_else(|| IdentityError::Lifetime {
-            cause: format!("from {} it reaches outside the years 1970 to 9999", timestamp::to_rfc3339(now)),
+            cause: format!(
+                "starting at {}, it falls outside the years 1970 to 9999",
+                timestamp::to_rfc3339(now)
+            ),
         })
     };
     let mut params = CertificateParams::default();
@@ -319,10 +346,11 @@ fn params(now: SystemTime, end: Option<SystemTime>) -> Result<CertificateParams,
     Ok(params)
 }
 
-/// 16 random bytes as a positive number that needs all of them (RFC 5280 section 4.1.2.2).
+/// A random positive serial number of exactly 16 bytes (RFC 5280 section 4.1.2.2).
 fn random_serial() -> Result<SerialNumber, IdentityError> {
     let mut bytes = [0; 16];
-    aws_lc_rs::rand::fill(&mut bytes).map_err(|_| IdentityError::Crypto { what: "get randomness" })?;
+    aws_lc_rs::rand::fill(&mut bytes)
+        .map_err(|_| IdentityError::Crypto { what: "generate random bytes" })?;
     bytes[0] = bytes[0] & 0x7f | 0x40;
     Ok(SerialNumber::from_slice(&bytes))
 }

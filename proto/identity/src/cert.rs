@@ -1,6 +1,6 @@
-//! What a single certificate says: the fields that the mesh's rules need, and those rules for leaves and authorities.
+//! Parses a single certificate and applies the mesh's rules for leaves and CAs.
 //!
-//! Signatures and paths are not checked here; `verify` does that with webpki.
+//! Signatures and paths are checked in `verify`, with webpki.
 
 use crate::{MAX_CLOCK_SKEW, timestamp, tls};
 use causeway_model::{SpiffeId, TrustDomain};
@@ -9,7 +9,7 @@ use x509_parser::certificate::X509Certificate;
 use x509_parser::extensions::GeneralName;
 use x509_parser::prelude::FromDer;
 
-/// The largest certificate that is accepted, in bytes of DER.
+/// Maximum size of a certificate, in bytes of DER.
 pub const MAX_CERTIFICATE_LEN: usize = 8 * 1024;
 
 /// SHA-256 of a certificate's DER.
@@ -17,7 +17,7 @@ pub fn fingerprint(der: &[u8]) -> [u8; 32] {
     tls::sha256(der)
 }
 
-/// The fields of a certificate that the mesh's rules need.
+/// The certificate fields that the mesh checks.
 pub(crate) struct CertInfo {
     uris: Vec<String>,
     ca: bool,
@@ -32,14 +32,14 @@ pub(crate) struct CertInfo {
 }
 
 impl CertInfo {
-    /// The facts in `der`, or what is wrong with it.
     pub(crate) fn parse(der: &[u8]) -> Result<Self, String> {
         if der.len() > MAX_CERTIFICATE_LEN {
-            return Err(format!("it has {} bytes, at most {MAX_CERTIFICATE_LEN} are accepted", der.len()));
+            return Err(format!("it has {} bytes, the limit is {MAX_CERTIFICATE_LEN}", der.len()));
         }
-        let (rest, cert) = X509Certificate::from_der(der).map_err(|e| format!("it is not X.509: {e}"))?;
+        let (rest, cert) =
+            X509Certificate::from_der(der).map_err(|e| format!("it is not X.509: {e}"))?;
         if !rest.is_empty() {
-            return Err(format!("{} bytes follow it", rest.len()));
+            return Err(format!("it has {} trailing bytes", rest.len()));
         }
         let extension = |e| format!("its extensions are malformed: {e}");
         let usage = cert.key_usage().map_err(extension)?.map(|usage| usage.value);
@@ -54,8 +54,7 @@ impl CertInfo {
         })
     }
 
-    /// When our CA signed the certificate: it lets certificates begin [`MAX_CLOCK_SKEW`] before
-    /// they are issued.
+    /// When the certificate was issued. The CA backdates notBefore by [`MAX_CLOCK_SKEW`].
     pub(crate) fn issued(&self) -> SystemTime {
         self.not_before
             .checked_add(MAX_CLOCK_SKEW)
@@ -67,8 +66,9 @@ impl CertInfo {
         tls::sha256(&self.spki)
     }
 
-    /// The identity of a leaf, by the rules of the X.509-SVID specification (sections 2, 4 and 5.2): exactly one URI
-    /// name, which is a SPIFFE ID with a path; not a CA; a key that signs handshakes and no certificates.
+    /// Returns the SPIFFE ID of a leaf that meets the X.509-SVID specification (sections 2, 4 and
+    /// 5.2): exactly one URI SAN, which is a SPIFFE ID with a path; not a CA; a key usage that
+    /// allows signing handshakes but not certificates.
     pub(crate) fn svid_id(&self) -> Result<SpiffeId, String> {
         let [uri] = self.uris.as_slice() else {
             return Err(format!("it has {} URI names, an SVID has exactly one", self.uris.len()));
@@ -78,15 +78,19 @@ impl CertInfo {
             return Err(format!("{id} names a trust domain, not a workload or gateway"));
         }
         if self.ca || self.can_sign_certs == Some(true) {
-            return Err(format!("the certificate of {id} is a CA's, and an SVID must not be one"));
+            return Err(format!(
+                "the certificate of {id} is a CA certificate, which an SVID must not be"
+            ));
         }
         if self.can_authenticate == Some(false) {
-            return Err(format!("the certificate of {id} has a key usage without digitalSignature"));
+            return Err(format!(
+                "the certificate of {id} has a key usage without digitalSignature"
+            ));
         }
         Ok(id)
     }
 
-    /// The trust domain that a CA certificate says it is of, if it says so; an error if it is no CA.
+    /// Returns the trust domain that a CA certificate names, if any. Fails if it is not a CA.
     pub(crate) fn ca_trust_domain(&self) -> Result<Option<TrustDomain>, String> {
         if !self.ca || self.can_sign_certs == Some(false) {
             return Err("it is not a CA certificate".into());
@@ -101,9 +105,10 @@ impl CertInfo {
     }
 }
 
-/// The URI subject alternative names; an error if a name is malformed, lest a URI hide in it.
+/// The URI subject alternative names. Fails on any malformed name, since it could hide a URI.
 fn uris(cert: &X509Certificate<'_>) -> Result<Vec<String>, String> {
-    let names = cert.subject_alternative_name().map_err(|e| format!("its names are malformed: {e}"))?;
+    let names =
+        cert.subject_alternative_name().map_err(|e| format!("its names are malformed: {e}"))?;
     let mut uris = Vec::new();
     for name in names.iter().flat_map(|names| &names.value.general_names) {
         match name {
@@ -129,10 +134,13 @@ mod tests {
 
     #[test]
     fn limits_hold() {
-        assert!(CertInfo::parse(&vec![0x30; MAX_CERTIFICATE_LEN + 1]).is_err_and(|e| e.contains("8192")));
+        assert!(
+            CertInfo::parse(&vec![0x30; MAX_CERTIFICATE_LEN + 1])
+                .is_err_and(|e| e.contains("8192"))
+        );
         let mut der = fixture();
         der.push(0);
-        assert!(CertInfo::parse(&der).is_err_and(|e| e.contains("1 bytes follow")));
+        assert!(CertInfo::parse(&der).is_err_and(|e| e.contains("1 trailing bytes")));
     }
 
     proptest! {

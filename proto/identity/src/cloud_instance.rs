@@ -1,8 +1,7 @@
-//! Certificates that clouds give to their instances, and what instances and clouds sign with such
-//! keys.
+//! Certificates and signatures of cloud instances.
 //!
-//! None of them is a certificate of the mesh: their CAs are the operator's choice, and what they
-//! say is for others to judge.
+//! These are not mesh certificates. The operator chooses their CAs, and callers authorize their
+//! contents.
 
 use crate::cert::CertInfo;
 use crate::{MAX_CHAIN_LEN, MAX_CLOCK_SKEW, timestamp, tls};
@@ -15,43 +14,43 @@ use webpki::{EndEntityCert, KeyUsage, anchor_from_trusted_cert};
 use x509_parser::certificate::X509Certificate;
 use x509_parser::prelude::FromDer;
 
-/// What the certificate of an instance says.
+/// The fields of a verified instance certificate.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct InstanceCertificate {
     /// The organizational units of its subject.
     pub units: Vec<String>,
-    /// When it begins, in seconds since 1970.
+    /// Start of validity, in Unix seconds.
     pub not_before: u64,
 }
 
-/// Why an instance has not proved who it is.
+/// Why an instance failed to prove its identity.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum InstanceError {
-    /// It is no chain of certificates.
+    /// The certificate chain is malformed.
     #[error("its certificate cannot be read: {0}")]
     Malformed(String),
-    /// It expired.
+    /// A certificate has expired.
     #[error("its certificate expired on {0}")]
     Expired(String),
-    /// It is of the future.
+    /// A certificate is not valid yet.
     #[error("its certificate is not valid before {0}")]
     NotYetValid(String),
-    /// It is of another CA, or was changed.
-    #[error("its certificate was not signed by one of the given roots")]
+    /// The certificate was issued by another CA, or was modified.
+    #[error("its certificate was not signed by any of the configured roots")]
     UnknownIssuer,
-    /// It may not be used for this.
+    /// The chain fails another check, such as key usage.
     #[error("its certificate chain is not valid: {0}")]
     Chain(String),
-    /// Whoever shows it does not have its key, or did not sign for this connection.
-    #[error("the signature does not match the key of the certificate, or this connection")]
+    /// The presenter does not hold the key, or signed for a different connection.
+    #[error("the signature does not match the certificate's key or this connection")]
     BadSignature,
-    /// The key of this instance is of no use.
+    /// This instance's private key is unusable.
     #[error("its private key cannot be used: {0}")]
     Key(String),
 }
 
 impl InstanceError {
-    /// A stable word for it.
+    /// A stable reason code for logs and metrics.
     pub fn reason(&self) -> &'static str {
         match self {
             Self::Malformed(_) => "bad-evidence",
@@ -65,12 +64,12 @@ impl InstanceError {
     }
 }
 
-/// What the instance's certificate says that begins `chain` (PEM), if it leads to one of `roots`,
-/// is valid at `now`, give or take [`MAX_CLOCK_SKEW`], and `signature` is that of its key over
+/// Verifies an instance's `chain` (PEM, leaf first). It must chain to one of `roots` and be valid
+/// at `now` within [`MAX_CLOCK_SKEW`], and the leaf's key must have made `signature` over
 /// `message`.
 ///
 /// # Errors
-/// The first thing that is wrong.
+/// The first check that fails.
 pub fn verify_instance(
     chain: &str,
     roots: &[CertificateDer<'_>],
@@ -80,16 +79,18 @@ pub fn verify_instance(
     let read: Result<Vec<_>, _> =
         CertificateDer::pem_slice_iter(chain.as_bytes()).take(MAX_CHAIN_LEN + 1).collect();
     let chain = read.map_err(|error| InstanceError::Malformed(error.to_string()))?;
-    let Some((leaf, rest)) = chain.split_first().filter(|(_, rest)| rest.len() < MAX_CHAIN_LEN) else {
-        let cause = format!("it has {} certificates, 1 to {MAX_CHAIN_LEN} are accepted", chain.len());
+    let Some((leaf, rest)) = chain.split_first().filter(|(_, rest)| rest.len() < MAX_CHAIN_LEN)
+    else {
+        let cause = format!("it has {} certificates, expected 1 to {MAX_CHAIN_LEN}", chain.len());
         return Err(InstanceError::Malformed(cause));
     };
     let facts = CertInfo::parse(leaf).map_err(InstanceError::Malformed)?;
-    // its own dates are judged once a root vouches for it: of several CAs, only one can say that it
-    // expired
+    // Check the leaf's dates only after its chain, so that with several CAs only the issuing one
+    // reports the expiry.
     let at = now.min(facts.not_after).max(facts.not_before);
-    // a root that cannot be read is one less
-    let anchors: Vec<_> = roots.iter().filter_map(|root| anchor_from_trusted_cert(root).ok()).collect();
+    // Skip unparsable roots.
+    let anchors: Vec<_> =
+        roots.iter().filter_map(|root| anchor_from_trusted_cert(root).ok()).collect();
     let algorithms = tls::provider().signature_verification_algorithms.all;
     let parsed = EndEntityCert::try_from(leaf).map_err(chain_error)?;
     let usage = KeyUsage::client_auth();
@@ -97,17 +98,22 @@ pub fn verify_instance(
         .verify_for_usage(algorithms, &anchors, rest, timestamp::to_tls(at), usage, None, None)
         .map_err(chain_error)?;
     check_dates(&facts, now)?;
-    let signed = algorithms.iter().any(|by| parsed.verify_signature(*by, message, signature).is_ok());
+    let signed =
+        algorithms.iter().any(|by| parsed.verify_signature(*by, message, signature).is_ok());
     if !signed {
         return Err(InstanceError::BadSignature);
     }
-    Ok(InstanceCertificate { units: units(leaf)?, not_before: timestamp::to_unix(facts.not_before) })
+    Ok(InstanceCertificate {
+        units: units(leaf)?,
+        not_before: timestamp::to_unix(facts.not_before),
+    })
 }
 
-/// Whether a certificate is valid at `now`, give or take [`MAX_CLOCK_SKEW`].
+/// Checks that a certificate is valid at `now`, within [`MAX_CLOCK_SKEW`].
 fn check_dates(facts: &CertInfo, now: SystemTime) -> Result<(), InstanceError> {
-    let beyond =
-        |from: SystemTime, to: SystemTime| to.duration_since(from).is_ok_and(|gap| gap > MAX_CLOCK_SKEW);
+    let beyond = |from: SystemTime, to: SystemTime| {
+        to.duration_since(from).is_ok_and(|gap| gap > MAX_CLOCK_SKEW)
+    };
     if beyond(facts.not_after, now) {
         return Err(InstanceError::Expired(timestamp::to_rfc3339(facts.not_after)));
     }
@@ -121,7 +127,7 @@ fn chain_error(error: webpki::Error) -> InstanceError {
     use webpki::Error as E;
     let show = |time| timestamp::to_rfc3339(timestamp::from_tls(time));
     match error {
-        // the leaf is valid at the time that is judged, so this is an intermediate's
+        // The leaf is valid at the verification time, so this concerns an intermediate.
         E::CertExpired { not_after, .. } => InstanceError::Expired(show(not_after)),
         E::CertNotValidYet { not_before, .. } => InstanceError::NotYetValid(show(not_before)),
         E::UnknownIssuer | E::InvalidSignatureForPublicKey => InstanceError::UnknownIssuer,
@@ -136,9 +142,13 @@ fn units(der: &[u8]) -> Result<Vec<String>, InstanceError> {
     Ok(units.filter_map(|unit| unit.as_str().ok().map(str::to_owned)).collect())
 }
 
-/// Whether one of `certificates` has the RSA key that signed `document`, with SHA-256. Amazon's
-/// keys have 1,024 bits in many regions. The dates of the certificates do not matter.
-pub fn is_signed_by(certificates: &[CertificateDer<'_>], document: &[u8], signature: &[u8]) -> bool {
+/// Whether the RSA key of one of `certificates` signed `document` with SHA-256. Allows 1024-bit
+/// keys, which AWS uses in many regions. Ignores certificate validity dates.
+pub fn is_signed_by(
+    certificates: &[CertificateDer<'_>],
+    document: &[u8],
+    signature: &[u8],
+) -> bool {
     let algorithm = &RSA_PKCS1_1024_8192_SHA256_FOR_LEGACY_USE_ONLY;
     certificates.iter().any(|der| {
         X509Certificate::from_der(der).is_ok_and(|(_, cert)| {
@@ -148,19 +158,22 @@ pub fn is_signed_by(certificates: &[CertificateDer<'_>], document: &[u8], signat
     })
 }
 
-/// That all of `certificates` have expired at `now`, and when the last one did.
+/// If all `certificates` have expired at `now`, returns the latest expiry as text.
 pub fn all_expired(certificates: &[CertificateDer<'_>], now: SystemTime) -> Option<String> {
-    let ends = certificates.iter().filter_map(|der| CertInfo::parse(der).ok()).map(|facts| facts.not_after);
+    let ends = certificates
+        .iter()
+        .filter_map(|der| CertInfo::parse(der).ok())
+        .map(|facts| facts.not_after);
     ends.max().filter(|last| *last < now).map(timestamp::to_rfc3339)
 }
 
-/// The signature over `message` by the private key in `pem`, which an instance has from its cloud.
+/// Signs `message` with the cloud-provided private key in `pem`.
 ///
 /// # Errors
-/// [`InstanceError::Key`] if it cannot sign.
+/// [`InstanceError::Key`] if the key is unusable.
 pub fn sign_as_instance(pem: &str, message: &[u8]) -> Result<Vec<u8>, InstanceError> {
-    // RSA-PSS first: the cloud's own requests are signed with PKCS #1, and none can be made of this
-    // signature
+    // Prefer RSA-PSS: the cloud's API requests use PKCS #1, so this signature cannot be replayed as
+    // one.
     const SCHEMES: [SignatureScheme; 4] = [
         SignatureScheme::RSA_PSS_SHA256,
         SignatureScheme::ECDSA_NISTP256_SHA256,
@@ -168,9 +181,11 @@ pub fn sign_as_instance(pem: &str, message: &[u8]) -> Result<Vec<u8>, InstanceEr
         SignatureScheme::ED25519,
     ];
     let failed = |cause: String| InstanceError::Key(cause);
-    let key = PrivateKeyDer::from_pem_slice(pem.as_bytes()).map_err(|error| failed(error.to_string()))?;
+    let key =
+        PrivateKeyDer::from_pem_slice(pem.as_bytes()).map_err(|error| failed(error.to_string()))?;
     let key = tls::any_key(&key).map_err(|error| failed(error.to_string()))?;
-    let signer = key.choose_scheme(&SCHEMES).ok_or_else(|| failed("it is of an unknown kind".to_owned()))?;
+    let signer =
+        key.choose_scheme(&SCHEMES).ok_or_else(|| failed("unsupported key type".to_owned()))?;
     signer.sign(message).map_err(|error| failed(error.to_string()))
 }
 

@@ -1,7 +1,8 @@
-//! rustls configurations: mesh client and server, the admin API's HTTPS, and a client for servers of others.
+//! rustls configurations: mesh client and server, HTTPS for the admin API, and a client for
+//! external servers.
 //!
-//! All but the last are TLS 1.3 with the algorithms of `tls`, without resumption, tickets, early data or key logs: a
-//! resumed session would skip the check of the certificate.
+//! All but the external client use TLS 1.3 with the algorithms in `tls`. Resumption, tickets, early
+//! data and key logging are off: a resumed session would skip certificate verification.
 
 mod handshake_error;
 mod root_resolver;
@@ -24,13 +25,14 @@ use verifier::{ClientVerifier, ServerVerifier};
 pub enum ClientAuth {
     /// A client without an SVID is refused.
     Required,
-    /// A client may come without one, to join with a token; one that it presents is verified.
+    /// A client may connect without an SVID, to join with a token. An SVID that it does present is
+    /// verified.
     Optional,
 }
 
-/// The configuration of a mesh client that accepts the servers of `rule`, judged by `bundles` as they are at each
-/// handshake, presents the current SVID of `svid`, and speaks `alpn`. No server name is sent: it would tell the network
-/// which service is called.
+/// Builds a mesh client configuration for `alpn`. It accepts the servers that match `rule`, and
+/// reads `bundles` and `svid` at each handshake. SNI is off because it would reveal the target
+/// service to the network.
 ///
 /// # Errors
 /// [`IdentityError::Tls`] if rustls refuses the configuration.
@@ -55,10 +57,11 @@ pub fn client_config(
     Ok(Arc::new(config))
 }
 
-/// The configuration of a mesh server that presents the current SVID of `svid`, accepts the clients that `bundles`
-/// vouch for at each handshake, and speaks one of `alpns`. With `root_in_chain` (DER) the root is
-/// presented after the SVID's chain: gateways do, so that a client that has only a token's fingerprint can check it. It
-/// is the root in `bundles` that the current SVID leads to, and the one given here only while there is none.
+/// Builds a mesh server configuration for `alpns`. It reads `svid` and `bundles` at each handshake.
+///
+/// If `root_in_chain` (DER) is set, the server appends its root to the chain. Gateways do this so
+/// that a client with only a token's fingerprint can verify them. The appended root is the one in
+/// `bundles` that the current SVID chains to; `root_in_chain` is the fallback.
 ///
 /// # Errors
 /// [`IdentityError::Tls`] if rustls refuses the configuration.

@@ -1,4 +1,4 @@
-//! Private keys: made, stored, and used to sign requests and certificates.
+//! Private keys: generation, encoding and signing.
 
 use crate::{IdentityError, tls};
 use aws_lc_rs::rand::SystemRandom;
@@ -8,7 +8,8 @@ use std::fmt;
 use std::sync::Arc;
 use zeroize::Zeroizing;
 
-/// An ECDSA P-256 key pair. Clones share one key; it is wiped when the last one goes. `Debug` shows no key.
+/// An ECDSA P-256 key pair. Clones share the key, which is zeroized when the last one is dropped.
+/// `Debug` omits the key.
 #[derive(Clone)]
 pub struct KeyPair {
     signing: Arc<EcdsaKeyPair>,
@@ -16,10 +17,10 @@ pub struct KeyPair {
 }
 
 impl KeyPair {
-    /// A new random key.
+    /// Generates a random key.
     ///
     /// # Errors
-    /// [`IdentityError::Crypto`] if the system gives no randomness.
+    /// [`IdentityError::Crypto`] if random number generation fails.
     pub fn generate() -> Result<Self, IdentityError> {
         let failed = |_| IdentityError::Crypto { what: "generate a key" };
         let signing = EcdsaKeyPair::generate(tls::SIGNING).map_err(failed)?;
@@ -27,7 +28,7 @@ impl KeyPair {
         Ok(Self { signing: Arc::new(signing), pkcs8: Arc::new(pkcs8) })
     }
 
-    /// The key in an unencrypted PKCS#8 document (RFC 5208).
+    /// Parses an unencrypted PKCS#8 key (RFC 5208).
     ///
     /// # Errors
     /// [`IdentityError::Key`] if it is not an ECDSA key on P-256.
@@ -37,7 +38,7 @@ impl KeyPair {
         Ok(Self { signing: Arc::new(signing), pkcs8: Arc::new(Zeroizing::new(pkcs8.to_vec())) })
     }
 
-    /// The key as an unencrypted PKCS#8 document; it is wiped when dropped.
+    /// The key as unencrypted PKCS#8, zeroized on drop.
     pub fn pkcs8(&self) -> Zeroizing<Vec<u8>> {
         Zeroizing::clone(&self.pkcs8)
     }
@@ -47,7 +48,8 @@ impl KeyPair {
         KeyPairSigner(self).subject_public_key_info()
     }
 
-    /// A certificate request (PKCS#10, RFC 2986, DER) for this key. It names nobody: the CA decides who asks.
+    /// Creates a CSR (PKCS#10, RFC 2986, DER) for this key. It has no subject, because the CA
+    /// assigns the identity.
     ///
     /// # Errors
     /// [`IdentityError::Crypto`] if signing fails.
@@ -58,7 +60,6 @@ impl KeyPair {
         Ok(params.serialize_request(&KeyPairSigner(self)).map_err(failed)?.der().to_vec())
     }
 
-    /// The key itself, shared.
     pub(crate) fn shared(&self) -> Arc<EcdsaKeyPair> {
         Arc::clone(&self.signing)
     }
@@ -75,7 +76,7 @@ impl fmt::Debug for KeyPair {
     }
 }
 
-/// A key in the hands of rcgen, which stays out of the public API this way.
+/// Adapts a [`KeyPair`] to rcgen's traits, which keeps rcgen out of the public API.
 pub(crate) struct KeyPairSigner<'a>(pub(crate) &'a KeyPair);
 
 impl PublicKeyData for KeyPairSigner<'_> {
@@ -110,7 +111,8 @@ mod tests {
 
     #[test]
     fn other_keys_are_refused() {
-        let p384 = EcdsaKeyPair::generate(&aws_lc_rs::signature::ECDSA_P384_SHA384_ASN1_SIGNING).unwrap();
+        let p384 =
+            EcdsaKeyPair::generate(&aws_lc_rs::signature::ECDSA_P384_SHA384_ASN1_SIGNING).unwrap();
         let error = KeyPair::from_pkcs8(p384.to_pkcs8v1().unwrap().as_ref()).unwrap_err();
         assert!(error.to_string().contains("P-256"), "{error}");
         assert_eq!(KeyPair::from_pkcs8(b"").unwrap_err().reason(), "bad-key");

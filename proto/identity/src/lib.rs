@@ -1,9 +1,10 @@
-//! SPIFFE identities: SVIDs, trust bundles, the cluster CA, mutual verification, TLS configuration.
+//! SPIFFE identities: SVIDs, trust bundles, the cluster CA, peer verification and TLS
+//! configuration.
 //!
-//! This crate owns every certificate, key and TLS setting of the mesh, and the rule by which one process believes
-//! another (the X.509-SVID specification, with the chain checked only against the bundle of the trust domain that the
-//! certificate itself names). It owns no sockets and no files, and it reads no clock except through rustls, which asks
-//! for the time at each handshake. What an identity may do is for `causeway-policy` and the planes to decide.
+//! This crate owns all certificates, keys and TLS settings of the mesh. Peers are verified
+//! according to the X.509-SVID specification, and only against the bundle of the trust domain that
+//! their certificate names. The crate does no I/O, and only rustls reads the clock, at each
+//! handshake. Authorization belongs to `causeway-policy` and the callers.
 
 mod bundle;
 mod ca;
@@ -20,16 +21,17 @@ mod verify;
 
 pub use bundle::{BundleStore, TrustBundle};
 pub use ca::{
-    CA_EXPIRY_WARNING, CaKey, ClusterCa, GATEWAY_SVID_TTL, MAX_CLOCK_SKEW, OperatorCa, ROOT_TTL, SVID_TTL,
-    csr_key_id,
+    CA_EXPIRY_WARNING, CaKey, ClusterCa, GATEWAY_SVID_TTL, MAX_CLOCK_SKEW, OperatorCa, ROOT_TTL,
+    SVID_TTL, csr_key_id,
 };
 pub use cert::{MAX_CERTIFICATE_LEN, fingerprint};
 pub use cloud_instance::{
-    InstanceCertificate, InstanceError, all_expired, is_signed_by, sign_as_instance, verify_instance,
+    InstanceCertificate, InstanceError, all_expired, is_signed_by, sign_as_instance,
+    verify_instance,
 };
 pub use config::{
-    ClientAuth, client_config, explain_handshake_error, external_client_config, server_config, verify_error,
-    web_client_config, web_server_config,
+    ClientAuth, client_config, explain_handshake_error, external_client_config, server_config,
+    verify_error, web_client_config, web_server_config,
 };
 pub use error::IdentityError;
 pub use key::KeyPair;

@@ -1,4 +1,5 @@
-//! Sealing: secrets at rest (the CA's key in the registry's log) under a key that only signing gateways hold.
+//! Encrypts secrets at rest, such as the CA key in the registry log, with a key that only signing
+//! gateways hold.
 
 use crate::{IdentityError, tls};
 use aws_lc_rs::aead::{Aad, LessSafeKey, Nonce, UnboundKey};
@@ -7,34 +8,35 @@ use serde::{Deserialize, Serialize};
 use std::fmt;
 use zeroize::{Zeroize, ZeroizeOnDrop, Zeroizing};
 
-/// A 256-bit key that seals secrets. Wiped when dropped; `Debug` hides it.
+/// A 256-bit key for sealing secrets. Zeroized on drop; `Debug` omits it.
 #[derive(Clone, Zeroize, ZeroizeOnDrop)]
 pub struct SealKey([u8; 32]);
 
-/// A secret that only its [`SealKey`] opens.
+/// A secret encrypted with a [`SealKey`].
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Sealed {
-    /// The nonce, random for each sealing.
+    /// A random nonce, unique to this value.
     pub nonce: [u8; 12],
     /// The encrypted secret and its authentication tag.
     pub ciphertext: Vec<u8>,
 }
 
 impl SealKey {
-    /// A new random key.
+    /// Generates a random key.
     ///
     /// # Errors
-    /// [`IdentityError::Crypto`] if the system gives no randomness.
+    /// [`IdentityError::Crypto`] if random number generation fails.
     pub fn generate() -> Result<Self, IdentityError> {
         let mut key = Self([0; 32]);
         fill_random(&mut key.0)?;
         Ok(key)
     }
 
-    /// The key written as 64 hexadecimal digits; white space around them (a file's last line end) is ignored.
+    /// Parses 64 hexadecimal digits. Surrounding whitespace, such as a trailing newline, is
+    /// ignored.
     ///
     /// # Errors
-    /// [`IdentityError::SealKey`] if it is anything else. The text is not repeated in the error.
+    /// [`IdentityError::SealKey`] for any other input. The error does not include the input.
     pub fn from_hex(text: &str) -> Result<Self, IdentityError> {
         let text = text.trim();
         let error = || IdentityError::SealKey { length: text.chars().count() };
@@ -46,32 +48,36 @@ impl SealKey {
         Ok(key)
     }
 
-    /// The key as 64 hexadecimal digits; wiped when dropped.
+    /// The key as 64 hexadecimal digits, zeroized on drop.
     pub fn to_hex(&self) -> Zeroizing<String> {
         Zeroizing::new(HEXLOWER.encode(&self.0))
     }
 
-    /// Seals `plaintext`. `aad` says what the secret is and must be the same to open it, so that one sealed secret
-    /// cannot take the place of another.
+    /// Encrypts `plaintext`. `aad` names the secret's purpose and must match when opening, so that
+    /// sealed secrets cannot be swapped.
     ///
     /// # Errors
-    /// [`IdentityError::Crypto`] if the system gives no randomness.
+    /// [`IdentityError::Crypto`] if random number generation fails.
     pub fn seal(&self, plaintext: &[u8], aad: &[u8]) -> Result<Sealed, IdentityError> {
         let mut nonce = [0; 12];
         fill_random(&mut nonce)?;
-        // room for the tag, so that growing the buffer leaves no copy of the secret behind
+        // Reserve room for the tag, so that no reallocation leaves a copy of the secret behind.
         let mut buffer = Zeroizing::new(Vec::with_capacity(plaintext.len() + tls::SEAL.tag_len()));
         buffer.extend_from_slice(plaintext);
         self.cipher()?
-            .seal_in_place_append_tag(Nonce::assume_unique_for_key(nonce), Aad::from(aad), &mut *buffer)
+            .seal_in_place_append_tag(
+                Nonce::assume_unique_for_key(nonce),
+                Aad::from(aad),
+                &mut *buffer,
+            )
             .map_err(|_| IdentityError::Crypto { what: "seal a secret" })?;
         Ok(Sealed { nonce, ciphertext: std::mem::take(&mut *buffer) })
     }
 
-    /// Opens what [`SealKey::seal`] made with the same key and `aad`. The secret is wiped when dropped.
+    /// Decrypts the output of [`SealKey::seal`]. The result is zeroized on drop.
     ///
     /// # Errors
-    /// [`IdentityError::Unseal`] if the key or `aad` is another, or the data was changed.
+    /// [`IdentityError::Unseal`] if the key or `aad` differs, or the data was modified.
     pub fn open(&self, sealed: &Sealed, aad: &[u8]) -> Result<Zeroizing<Vec<u8>>, IdentityError> {
         let mut buffer = Zeroizing::new(sealed.ciphertext.clone());
         let nonce = Nonce::assume_unique_for_key(sealed.nonce);
@@ -97,7 +103,8 @@ impl fmt::Debug for SealKey {
 }
 
 fn fill_random(bytes: &mut [u8]) -> Result<(), IdentityError> {
-    aws_lc_rs::rand::fill(bytes).map_err(|_| IdentityError::Crypto { what: "get randomness" })
+    aws_lc_rs::rand::fill(bytes)
+        .map_err(|_| IdentityError::Crypto { what: "generate random bytes" })
 }
 
 #[cfg(test)]

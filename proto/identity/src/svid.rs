@@ -1,4 +1,4 @@
-//! X.509-SVIDs: a process's own identity, with its key.
+//! X.509-SVIDs: a process's own identity and key.
 
 mod pem;
 mod renewal;
@@ -19,7 +19,7 @@ use std::fmt;
 use std::sync::Arc;
 use std::time::{Duration, SystemTime};
 
-/// An identity that this process can prove: certificates and the key of the first. `Debug` shows no key.
+/// A certificate chain and the leaf's private key. `Debug` omits the key.
 #[derive(Clone)]
 pub struct Svid {
     id: SpiffeId,
@@ -32,17 +32,17 @@ pub struct Svid {
 }
 
 impl Svid {
-    /// The SVID with `chain` (DER, leaf first, without the root) and the leaf's key.
+    /// Creates an SVID from `chain` (DER, leaf first, without the root) and the leaf's key. Does
+    /// not verify the chain; peers do that.
     ///
     /// # Errors
     /// [`IdentityError::Certificate`] if the chain is empty or longer than [`MAX_CHAIN_LEN`], or
-    /// the leaf is no X.509-SVID; [`IdentityError::KeyMismatch`] if the key is another's. Whether
-    /// the chain leads to a root is the peers' to check.
+    /// the leaf is not an X.509-SVID. [`IdentityError::KeyMismatch`] if the key does not match.
     pub fn new(chain: Vec<Vec<u8>>, key: KeyPair) -> Result<Self, IdentityError> {
         let refused = |cause| IdentityError::Certificate { what: "the SVID", cause };
         if chain.len() > MAX_CHAIN_LEN {
             return Err(refused(format!(
-                "it has {} certificates, at most {MAX_CHAIN_LEN} are accepted",
+                "it has {} certificates, the limit is {MAX_CHAIN_LEN}",
                 chain.len()
             )));
         }
@@ -58,7 +58,7 @@ impl Svid {
         Ok(Self { id, key, not_before, not_after, issued, key_hash: facts.key_hash(), certified })
     }
 
-    /// Who this is.
+    /// The SPIFFE ID.
     pub fn id(&self) -> &SpiffeId {
         &self.id
     }
@@ -73,7 +73,7 @@ impl Svid {
         &self.key
     }
 
-    /// When the leaf begins to be valid.
+    /// Start of the leaf's validity.
     pub fn not_before(&self) -> SystemTime {
         self.not_before
     }
@@ -83,35 +83,37 @@ impl Svid {
         self.not_after
     }
 
-    /// When the CA issued the leaf: it begins to be valid [`crate::MAX_CLOCK_SKEW`] earlier.
+    /// When the CA issued the leaf. Its validity starts [`crate::MAX_CLOCK_SKEW`] earlier.
     pub fn issued_at(&self) -> SystemTime {
         self.issued
     }
 
-    /// SHA-256 of the leaf's SubjectPublicKeyInfo, as [`causeway_model::RevokedSubject::Key`] has it.
+    /// SHA-256 of the leaf's SubjectPublicKeyInfo, as used by
+    /// [`causeway_model::RevokedSubject::Key`].
     pub fn key_hash(&self) -> &[u8; 32] {
         &self.key_hash
     }
 
-    /// SHA-256 of the root in `bundle` that this SVID leads to, if one does. If it is not the bundle's first, which signs
-    /// now, the SVID should be renewed before that root is dropped.
+    /// SHA-256 of the root in `bundle` that this SVID chains to, if any. If that is not the active
+    /// (first) root, renew the SVID before the root is dropped.
     pub fn root_fingerprint(&self, bundle: &TrustBundle) -> Option<[u8; 32]> {
         bundle.root_of(self.chain())
     }
 
-    /// When to ask for the next one: after two thirds of its life, sooner or later by up to a twentieth of it, which the
-    /// key decides, so that what was issued together is not renewed together.
+    /// When to renew: at two thirds of the lifetime, with up to 5% jitter derived from the key, so
+    /// that SVIDs issued together are not renewed together.
     pub fn renewal_due(&self) -> SystemTime {
         renewal::renewal_time(self.not_before, self.not_after, &self.key_hash)
     }
 
-    /// When to ask for the next one: after two thirds of the life, so that a third is left to find a gateway.
+    /// The renewal time without jitter: two thirds of the validity period, leaving a third to reach
+    /// a gateway.
     pub fn renew_at(&self) -> SystemTime {
         let life = self.not_after.duration_since(self.not_before).unwrap_or_default();
         self.not_before.checked_add(life * 2 / 3).unwrap_or(self.not_after)
     }
 
-    /// How long it is still valid at `now`; zero if it has expired.
+    /// The remaining lifetime at `now`; zero if expired.
     pub fn expires_in(&self, now: SystemTime) -> Duration {
         self.not_after.duration_since(now).unwrap_or_default()
     }
@@ -171,7 +173,7 @@ mod tests {
         assert_eq!(Svid::new(chain.clone(), other).unwrap_err().reason(), "key-mismatch");
         assert!(Svid::new(vec![], key.clone()).unwrap_err().to_string().contains("no certificate"));
         let long = vec![chain[0].clone(); MAX_CHAIN_LEN + 1];
-        assert!(Svid::new(long, key.clone()).unwrap_err().to_string().contains("at most"));
+        assert!(Svid::new(long, key.clone()).unwrap_err().to_string().contains("the limit is"));
         let root = Svid::new(vec![ca.root_der().to_vec()], key).unwrap_err().to_string();
         assert!(root.contains("names a trust domain"), "{root}");
     }

@@ -1,46 +1,48 @@
-//! Conversions between the clocks of the standard library, X.509 and rustls, and times as operators read them.
+//! Conversions between std, X.509 and rustls time types, and time formatting for messages.
 
 use rustls_pki_types::UnixTime;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 use time::OffsetDateTime;
 use time::format_description::well_known::Rfc3339;
 
-/// The time `seconds` after (or before) 1970.
+/// Converts from Unix seconds, which may be negative.
 pub(crate) fn from_unix(seconds: i64) -> SystemTime {
     let distance = Duration::from_secs(seconds.unsigned_abs());
-    let moment =
-        if seconds < 0 { UNIX_EPOCH.checked_sub(distance) } else { UNIX_EPOCH.checked_add(distance) };
+    let moment = if seconds < 0 {
+        UNIX_EPOCH.checked_sub(distance)
+    } else {
+        UNIX_EPOCH.checked_add(distance)
+    };
     moment.unwrap_or(UNIX_EPOCH)
 }
 
-/// The whole seconds of `time` since 1970; a time before that is 1970.
+/// Converts to whole Unix seconds, clamping times before 1970 to 0.
 pub(crate) fn to_unix(time: SystemTime) -> u64 {
     time.duration_since(UNIX_EPOCH).unwrap_or_default().as_secs()
 }
 
-/// `time` as rustls counts it; a time before 1970 is 1970.
+/// Converts to rustls time, clamping times before 1970 to 0.
 pub(crate) fn to_tls(time: SystemTime) -> UnixTime {
     UnixTime::since_unix_epoch(time.duration_since(UNIX_EPOCH).unwrap_or_default())
 }
 
-/// A time that rustls gave.
 pub(crate) fn from_tls(time: UnixTime) -> SystemTime {
     from_unix(i64::try_from(time.as_secs()).unwrap_or(i64::MAX))
 }
 
-/// `time` as a calendar date, in whole seconds; `None` before 1970 and after the year 9999, which X.509 cannot say.
+/// Converts to a date in whole seconds. `None` before 1970 or after 9999, the X.509 limit.
 pub(crate) fn to_date(time: SystemTime) -> Option<OffsetDateTime> {
     let seconds = time.duration_since(UNIX_EPOCH).ok()?.as_secs();
     OffsetDateTime::from_unix_timestamp(i64::try_from(seconds).ok()?).ok()
 }
 
-/// `time` as RFC 3339 writes it, in UTC.
+/// Formats `time` as RFC 3339 in UTC.
 pub(crate) fn to_rfc3339(time: SystemTime) -> String {
     let text = to_date(time).and_then(|date| date.format(&Rfc3339).ok());
     text.unwrap_or_else(|| "a time outside 1970 to 9999".into())
 }
 
-/// How long from `from` to `to`, in the unit that reads best; zero if `to` is the earlier.
+/// Formats the time between `from` and `to` in a readable unit; zero if `to` is earlier.
 pub(crate) fn distance(from: SystemTime, to: SystemTime) -> String {
     match to.duration_since(from).unwrap_or_default().as_secs() {
         s if s >= 2 * 86_400 => format!("{} days", s / 86_400),

@@ -1,6 +1,6 @@
-//! The algorithms of the mesh: the one file that names ciphers, curves and hashes.
+//! The mesh's cryptographic algorithms.
 //!
-//! Everything else asks this module, so that a change of cryptography is a change of one file.
+//! Only this file names ciphers, curves and hashes, so they can be changed in one place.
 
 use crate::IdentityError;
 use aws_lc_rs::{aead, digest, signature};
@@ -10,17 +10,19 @@ use rustls::sign::SigningKey;
 use rustls_pki_types::PrivateKeyDer;
 use std::sync::{Arc, OnceLock};
 
-/// TLS 1.3 (RFC 8446) and nothing older.
+/// TLS 1.3 (RFC 8446) only.
 pub(crate) static VERSIONS: &[&SupportedProtocolVersion] = &[&rustls::version::TLS13];
 
-/// What servers of others may speak, which are not of the mesh: TLS 1.2 (RFC 5246), too, as many load balancers know nothing newer.
+/// Versions for external servers. Includes TLS 1.2 (RFC 5246) because many load balancers support
+/// nothing newer.
 pub(crate) static EXTERNAL_VERSIONS: &[&SupportedProtocolVersion] =
     &[&rustls::version::TLS13, &rustls::version::TLS12];
 
-/// The signature of every key that this crate makes: ECDSA on P-256 with SHA-256.
-pub(crate) static SIGNING: &signature::EcdsaSigningAlgorithm = &signature::ECDSA_P256_SHA256_ASN1_SIGNING;
+/// The algorithm of all keys that this crate generates: ECDSA on P-256 with SHA-256.
+pub(crate) static SIGNING: &signature::EcdsaSigningAlgorithm =
+    &signature::ECDSA_P256_SHA256_ASN1_SIGNING;
 
-/// The curves on which a CA may sign with ECDSA, and what rcgen calls the signature. Ed25519 is accepted too.
+/// The ECDSA curves allowed for a CA, each with its rcgen algorithm. Ed25519 is also allowed.
 pub(crate) static CA_ECDSA: [(&signature::EcdsaSigningAlgorithm, &rcgen::SignatureAlgorithm); 2] = [
     (SIGNING, &rcgen::PKCS_ECDSA_P256_SHA256),
     (&signature::ECDSA_P384_SHA384_ASN1_SIGNING, &rcgen::PKCS_ECDSA_P384_SHA384),
@@ -29,13 +31,14 @@ pub(crate) static CA_ECDSA: [(&signature::EcdsaSigningAlgorithm, &rcgen::Signatu
 /// The AEAD that seals secrets at rest: AES-256-GCM with a 96-bit nonce.
 pub(crate) static SEAL: &aead::Algorithm = &aead::AES_256_GCM;
 
-/// The name of [`SIGNING`] in certificates.
+/// The rcgen equivalent of [`SIGNING`].
 pub(crate) fn certificate_signature() -> &'static rcgen::SignatureAlgorithm {
     &rcgen::PKCS_ECDSA_P256_SHA256
 }
 
-/// The cryptography of every TLS and QUIC connection: TLS 1.3 suites with AES-128-GCM first (the fastest where AES is
-/// in hardware, and as strong as the P-256 keys), the hybrid X25519MLKEM768 key exchange first, then X25519 and P-256.
+/// The crypto provider for all mesh TLS and QUIC connections. Prefers AES-128-GCM (fastest with
+/// hardware AES, and as strong as the P-256 keys) and hybrid X25519MLKEM768 key exchange, followed
+/// by X25519 and P-256.
 pub fn provider() -> Arc<CryptoProvider> {
     static PROVIDER: OnceLock<Arc<CryptoProvider>> = OnceLock::new();
     let build = || {
@@ -45,34 +48,37 @@ pub fn provider() -> Arc<CryptoProvider> {
                 lc::cipher_suite::TLS13_AES_256_GCM_SHA384,
                 lc::cipher_suite::TLS13_CHACHA20_POLY1305_SHA256,
             ],
-            kx_groups: vec![lc::kx_group::X25519MLKEM768, lc::kx_group::X25519, lc::kx_group::SECP256R1],
+            kx_groups: vec![
+                lc::kx_group::X25519MLKEM768,
+                lc::kx_group::X25519,
+                lc::kx_group::SECP256R1,
+            ],
             ..lc::default_provider()
         })
     };
     Arc::clone(PROVIDER.get_or_init(build))
 }
 
-/// The cryptography towards servers of others: what rustls holds for safe.
+/// The crypto provider for external servers: the rustls defaults.
 pub(crate) fn external_provider() -> Arc<CryptoProvider> {
     Arc::new(lc::default_provider())
 }
 
-/// The name of Ed25519 in certificates.
+/// The rcgen algorithm for Ed25519.
 pub(crate) fn ed25519_signature() -> &'static rcgen::SignatureAlgorithm {
     &rcgen::PKCS_ED25519
 }
 
-/// The key in `pkcs8` as rustls uses it to sign handshakes.
+/// Loads `pkcs8` as a rustls signing key.
 pub(crate) fn handshake_key(pkcs8: &[u8]) -> Result<Arc<dyn SigningKey>, IdentityError> {
     lc::sign::any_ecdsa_type(&PrivateKeyDer::Pkcs8(pkcs8.into())).map_err(IdentityError::Tls)
 }
 
-/// A key of whatever kind that signs, as rustls uses it.
+/// Loads a key of any supported type as a rustls signing key.
 pub(crate) fn any_key(key: &PrivateKeyDer<'_>) -> Result<Arc<dyn SigningKey>, rustls::Error> {
     lc::sign::any_supported_type(key)
 }
 
-/// SHA-256 of `bytes`.
 pub(crate) fn sha256(bytes: &[u8]) -> [u8; 32] {
     let mut out = [0; 32];
     out.copy_from_slice(digest::digest(&digest::SHA256, bytes).as_ref());

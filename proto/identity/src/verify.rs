@@ -1,7 +1,7 @@
-//! Whether to believe a peer: the chain, then the identity, then the rule.
+//! Peer verification: the chain, the identity, then the client's rule.
 //!
-//! A chain is checked only against the bundle of the trust domain that its own leaf names, so a linked cluster's CA can
-//! speak for its own identities and nobody else's. The bundle also says which certificates are revoked.
+//! A chain is checked only against the bundle of the trust domain that its leaf names, so a linked
+//! cluster's CA can only issue its own identities. The bundle also lists revocations.
 
 mod error;
 mod peer_trust;
@@ -22,7 +22,7 @@ use rustls_pki_types::{CertificateDer, TrustAnchor};
 use std::time::SystemTime;
 use webpki::{EndEntityCert, ExtendedKeyUsageValidator, KeyUsage, VerifiedPath};
 
-/// The most certificates that a peer may present.
+/// Maximum number of certificates that a peer may present.
 pub const MAX_CHAIN_LEN: usize = 8;
 
 /// What the peer's certificate is used for.
@@ -43,7 +43,7 @@ impl CertUsage {
     }
 }
 
-/// A path that was verified: the index of its root, and the CA certificates (DER) between that and the leaf.
+/// A verified path: the index of its root, and its intermediates (DER).
 struct CertPath {
     anchor: usize,
     signers: Vec<CertificateDer<'static>>,
@@ -63,7 +63,7 @@ impl<'a> PresentedChain<'a> {
         let not_spiffe = |cause| VerifyError::NotSpiffe { cause };
         if chain.len() > MAX_CHAIN_LEN {
             return Err(not_spiffe(format!(
-                "{} certificates, at most {MAX_CHAIN_LEN} are accepted",
+                "the chain has {} certificates, the limit is {MAX_CHAIN_LEN}",
                 chain.len()
             )));
         }
@@ -72,7 +72,8 @@ impl<'a> PresentedChain<'a> {
         Ok(Self { id, facts, leaf, rest })
     }
 
-    /// Checks the path from the leaf to one of `anchors` as of `at`. The leaf's own dates must have been checked.
+    /// Verifies the path from the leaf to one of `anchors` at time `at`. The caller must already
+    /// have checked the leaf's dates.
     fn verify_path(
         &self,
         anchors: &[TrustAnchor<'_>],
@@ -85,24 +86,36 @@ impl<'a> PresentedChain<'a> {
         let leaf = EndEntityCert::try_from(self.leaf).map_err(failed)?;
         let check_revocation = |verify_path: &VerifiedPath<'_>| {
             let mut signers = verify_path.intermediate_certificates();
-            if revoked.has_keys() && signers.any(|signer| revoked.is_signer_cert_revoked(&signer.der())) {
+            if revoked.has_keys()
+                && signers.any(|signer| revoked.is_signer_cert_revoked(&signer.der()))
+            {
                 return Err(webpki::Error::CertRevoked);
             }
             Ok(())
         };
         let time = timestamp::to_tls(at);
         let verify_path = leaf
-            .verify_for_usage(algorithms, anchors, self.rest, time, usage, None, Some(&check_revocation))
+            .verify_for_usage(
+                algorithms,
+                anchors,
+                self.rest,
+                time,
+                usage,
+                None,
+                Some(&check_revocation),
+            )
             .map_err(failed)?;
         let anchor = anchors.iter().position(|anchor| std::ptr::eq(anchor, verify_path.anchor()));
-        let signers =
-            verify_path.intermediate_certificates().map(|signer| signer.der().into_owned()).collect();
+        let signers = verify_path
+            .intermediate_certificates()
+            .map(|signer| signer.der().into_owned())
+            .collect();
         Ok(CertPath { anchor: anchor.unwrap_or(usize::MAX), signers })
     }
 
-    /// Checks the leaf's revocation.
     fn check_revocation(&self, revoked: &RevocationIndex) -> Result<(), VerifyError> {
-        revoked.check_leaf(&self.id, timestamp::to_unix(self.facts.issued()), || self.facts.key_hash())
+        revoked
+            .check_leaf(&self.id, timestamp::to_unix(self.facts.issued()), || self.facts.key_hash())
     }
 
     fn unknown_domain_error(self, bundles: &BundleStore) -> VerifyError {
@@ -110,12 +123,13 @@ impl<'a> PresentedChain<'a> {
         VerifyError::UnknownTrustDomain { id: self.id, trust_domain, known }
     }
 
-    /// The time at which to judge the chain: `now`, or the nearest time within the clock slack at which the leaf is
-    /// valid.
+    /// The time at which to verify the chain: `now`, or the nearest time within the allowed clock
+    /// skew at which the leaf is valid.
     fn verification_time(&self, now: SystemTime) -> Result<SystemTime, VerifyError> {
         let (id, not_before, not_after) = (&self.id, self.facts.not_before, self.facts.not_after);
-        let beyond =
-            |from: SystemTime, to: SystemTime| to.duration_since(from).is_ok_and(|gap| gap > MAX_CLOCK_SKEW);
+        let beyond = |from: SystemTime, to: SystemTime| {
+            to.duration_since(from).is_ok_and(|gap| gap > MAX_CLOCK_SKEW)
+        };
         if beyond(not_after, now) {
             return Err(VerifyError::Expired { id: id.clone(), not_after, now });
         }
@@ -129,7 +143,7 @@ impl<'a> PresentedChain<'a> {
         use webpki::Error as E;
         let id = self.id.clone();
         match error {
-            // the leaf's own dates were checked before, so this is an intermediate's
+            // The leaf's dates were already checked, so this concerns an intermediate.
             E::CertExpired { not_after, .. } => {
                 VerifyError::Expired { id, not_after: timestamp::from_tls(not_after), now }
             }
@@ -143,12 +157,12 @@ impl<'a> PresentedChain<'a> {
     }
 }
 
-/// Who presented `chain` (leaf first), if it leads to a root that `bundles` has for the trust
-/// domain of its own SPIFFE ID, may be used for `usage`, is valid at `now`, give or take
-/// [`MAX_CLOCK_SKEW`], and is not revoked.
+/// Verifies `chain` (leaf first) and returns its SPIFFE ID. The chain must lead to a root of its
+/// own trust domain in `bundles`, allow `usage`, be valid at `now` within [`MAX_CLOCK_SKEW`], and
+/// not be revoked.
 ///
 /// # Errors
-/// A [`VerifyError`] that says what is wrong.
+/// The first check that fails.
 pub fn verify_chain(
     bundles: &BundleStore,
     chain: &[CertificateDer<'_>],
@@ -161,15 +175,15 @@ pub fn verify_chain(
     };
     let at = presented.verification_time(now)?;
     presented.verify_path(&entry.anchors, usage.key_usage(), &entry.revoked, at)?;
-    // last, for a stranger shall not learn who is revoked
+    // Check this last, so that unauthenticated peers cannot find out who is revoked.
     presented.check_revocation(&entry.revoked)?;
     Ok(presented.id)
 }
 
-/// Which server presented `chain`, if `rule` accepts it; otherwise as [`verify_chain`].
+/// Like [`verify_chain`] for a server, which must also match `rule`.
 ///
 /// # Errors
-/// A [`VerifyError`] that says what is wrong.
+/// The first check that fails.
 pub fn verify_server(
     rule: &ServerRule,
     bundles: &BundleStore,
@@ -178,15 +192,17 @@ pub fn verify_server(
 ) -> Result<SpiffeId, VerifyError> {
     let id = match rule {
         ServerRule::Fingerprint(pin) => verify_pinned(std::slice::from_ref(pin), None, chain, now)?,
-        ServerRule::Pinned { roots, trust_domain } => verify_pinned(roots, Some(trust_domain), chain, now)?,
+        ServerRule::Pinned { roots, trust_domain } => {
+            verify_pinned(roots, Some(trust_domain), chain, now)?
+        }
         _ => verify_chain(bundles, chain, CertUsage::Server, now)?,
     };
     rule.check(&id)?;
     Ok(id)
 }
 
-/// The check of a token's fingerprint, or of any of a pin's: there is no bundle yet, the chain brings its root, and the token vouches
-/// for it, and says for which trust domain if it is `expected`.
+/// Verifies a chain against pinned root fingerprints, when there is no bundle yet. The chain must
+/// include the root. `expected` is the trust domain from the token or pin, if known.
 fn verify_pinned(
     pins: &[[u8; 32]],
     expected: Option<&TrustDomain>,
@@ -196,16 +212,23 @@ fn verify_pinned(
     let presented = PresentedChain::parse(chain)?;
     let id = &presented.id;
     let wrong = || VerifyError::WrongFingerprint { id: id.clone(), expected: hex(pins) };
-    let root = presented.rest.iter().find(|cert| pins.contains(&fingerprint(cert))).ok_or_else(wrong)?;
-    let refused = |cause| VerifyError::Chain { id: id.clone(), cause: format!("its root: {cause}") };
+    let root =
+        presented.rest.iter().find(|cert| pins.contains(&fingerprint(cert))).ok_or_else(wrong)?;
+    let refused =
+        |cause| VerifyError::Chain { id: id.clone(), cause: format!("its root: {cause}") };
     let (anchor, named) = bundle::anchor(root).map_err(refused)?;
-    // a root that an operator brought may name no trust domain; then the token must
+    // An operator-provided root may not name a trust domain. The token must name it then.
     if named.as_ref().or(expected) != Some(id.trust_domain()) {
         let named = named.map_or_else(|| "no trust domain".into(), |named| named.to_string());
         return Err(refused(format!("it names {named}")));
     }
     let at = presented.verification_time(now)?;
-    presented.verify_path(&[anchor], CertUsage::Server.key_usage(), &RevocationIndex::default(), at)?;
+    presented.verify_path(
+        &[anchor],
+        CertUsage::Server.key_usage(),
+        &RevocationIndex::default(),
+        at,
+    )?;
     Ok(presented.id)
 }
 
@@ -213,22 +236,28 @@ fn hex(pins: &[[u8; 32]]) -> String {
     pins.iter().map(|pin| HEXLOWER.encode(pin)).collect::<Vec<_>>().join(" or ")
 }
 
-/// The bundle with the pinned root that a gateway presented, once the handshake under [`ServerRule::Fingerprint`] has
-/// succeeded.
+/// Builds a bundle from the pinned root in a gateway's chain, after a successful handshake with
+/// [`ServerRule::Fingerprint`].
 ///
 /// # Errors
-/// [`VerifyError::WrongFingerprint`] if no such root is in the chain, and as [`verify_chain`].
-pub fn pinned_bundle(chain: &[CertificateDer<'_>], pin: &[u8; 32]) -> Result<TrustBundle, VerifyError> {
+/// [`VerifyError::WrongFingerprint`] if the chain lacks that root; otherwise the same as
+/// [`verify_chain`].
+pub fn pinned_bundle(
+    chain: &[CertificateDer<'_>],
+    pin: &[u8; 32],
+) -> Result<TrustBundle, VerifyError> {
     let presented = PresentedChain::parse(chain)?;
     let id = presented.id;
     let root = presented.rest.iter().find(|cert| fingerprint(cert) == *pin);
-    let root =
-        root.ok_or_else(|| VerifyError::WrongFingerprint { id: id.clone(), expected: HEXLOWER.encode(pin) })?;
+    let root = root.ok_or_else(|| VerifyError::WrongFingerprint {
+        id: id.clone(),
+        expected: HEXLOWER.encode(pin),
+    })?;
     TrustBundle::new(id.trust_domain().clone(), vec![root.to_vec()])
         .map_err(|e| VerifyError::Chain { id, cause: e.to_string() })
 }
 
-/// Whose chain this is. For a chain that has been verified, by a handshake or by [`verify_chain`].
+/// The SPIFFE ID of a chain that a handshake or [`verify_chain`] has already verified.
 ///
 /// # Errors
 /// [`VerifyError::NoCertificate`] or [`VerifyError::NotSpiffe`].
@@ -236,19 +265,19 @@ pub fn peer_id(chain: &[CertificateDer<'_>]) -> Result<SpiffeId, VerifyError> {
     Ok(PresentedChain::parse(chain)?.id)
 }
 
-/// When the leaf of a chain that has been verified expires.
+/// When the leaf of a verified chain expires.
 ///
 /// # Errors
-/// As [`peer_id`].
+/// Same as [`peer_id`].
 pub fn not_after(chain: &[CertificateDer<'_>]) -> Result<SystemTime, VerifyError> {
     Ok(PresentedChain::parse(chain)?.facts.not_after)
 }
 
-/// When the leaf of a chain that has been verified was issued, by the clock of the gateway that signed it: what
-/// revocations count from.
+/// When the leaf of a verified chain was issued, by the signing gateway's clock. Revocations
+/// compare against this time.
 ///
 /// # Errors
-/// As [`peer_id`].
+/// Same as [`peer_id`].
 pub fn issued_at(chain: &[CertificateDer<'_>]) -> Result<SystemTime, VerifyError> {
     Ok(PresentedChain::parse(chain)?.facts.issued())
 }

@@ -1,7 +1,8 @@
-//! Access policies: who may do what on which service. Here are the nouns; the policy crate decides by them.
+//! Access policy types: who may do what on which service. The policy crate evaluates them.
 //!
-//! Every type is read from documents and from the registry's log alike: fields have the names of documents, and their order is the
-//! layout of the log. What is read is bounded, because every sidecar that serves the service holds it and asks it at every request.
+//! The same types are used in documents and in the registry log, so field names are the document
+//! format and field order is the log format. All sizes are bounded, because every sidecar of a
+//! service stores its policies and evaluates them for each request.
 
 mod caller;
 mod condition;
@@ -31,24 +32,26 @@ use serde::{Deserialize, Serialize};
 use std::collections::BTreeSet;
 use std::fmt;
 
-/// Whether a policy decides, or only says how it would.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
+/// Whether a policy is enforced or only reports what it would deny.
+#[derive(
+    Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize,
+)]
 #[serde(rename_all = "kebab-case")]
 pub enum AccessMode {
-    /// It decides.
+    /// The policy is enforced.
     #[default]
     Enforce,
-    /// It changes nothing; what it would have refused is logged and counted.
+    /// The policy has no effect. Requests that it would deny are logged and counted.
     DryRun,
 }
 
-/// What a rule does with those that it matches.
+/// The effect of a matching rule.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 pub enum AccessAction {
-    /// It lets them, unless another rule denies.
+    /// Allows, unless another rule denies.
     Allow,
-    /// It refuses them, whatever other rules allow.
+    /// Denies, even if other rules allow.
     Deny,
 }
 
@@ -61,38 +64,37 @@ impl fmt::Display for AccessAction {
     }
 }
 
-/// One rule: who, what, and on which conditions. What is left out matches everybody and everything.
+/// One rule: callers, operations and conditions. An omitted part matches everything.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase", deny_unknown_fields)]
 pub struct AccessRule {
-    /// What becomes of those that it matches.
+    /// The effect of a match.
     pub action: AccessAction,
-    /// The callers, any of which matches.
+    /// The callers; any one must match.
     #[serde(default)]
     pub from: Option<AccessList<CallerMatch, 1, { AccessRule::MAX_ENTRIES }>>,
-    /// The operations, any of which matches.
+    /// The operations; any one must match.
     #[serde(default)]
     pub to: Option<AccessList<OperationMatch, 1, { AccessRule::MAX_ENTRIES }>>,
-    /// What must hold beside that, all of it.
+    /// Additional conditions; all must match.
     #[serde(default)]
     pub when: Option<AccessConditions>,
 }
 
 impl AccessRule {
-    /// The most callers, or operations, of one rule: a decision looks at each.
+    /// Maximum number of callers or operations in one rule. Evaluation scans them linearly.
     pub const MAX_ENTRIES: usize = 64;
 }
 
-/// What an access policy says.
+/// The specification of an access policy.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct AccessPolicy(AccessPolicyFields);
 
-/// The rules of a policy.
 type AccessRuleList = AccessList<AccessRule, 0, { AccessPolicy::MAX_RULES }>;
-/// The issuers that a policy believes.
+/// The token issuers that a policy trusts.
 type TokenIssuerList = AccessList<TokenIssuer, 0, { AccessPolicy::MAX_ISSUERS }>;
 
-/// The fields of a policy, as documents have them, before it is known that they fit together.
+/// The document form of a policy, before cross-field validation.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase", deny_unknown_fields)]
 struct AccessPolicyFields {
@@ -106,42 +108,48 @@ struct AccessPolicyFields {
 }
 
 impl AccessPolicy {
-    /// The most rules of one policy.
+    /// Maximum number of rules in one policy.
     pub const MAX_RULES: usize = 64;
-    /// The most issuers of tokens that one policy believes.
+    /// Maximum number of token issuers in one policy.
     pub const MAX_ISSUERS: usize = 8;
-    /// The most bytes that the names, patterns, values and key sets of one policy take together, 8 for each included. A service may have
-    /// [`AccessPolicy::MAX_PER_SERVICE`] policies, which is half a megabyte in every sidecar that serves it.
+    /// Maximum total size of a policy's names, patterns, values and key sets in bytes, including 8
+    /// bytes of overhead each. With [`AccessPolicy::MAX_PER_SERVICE`] policies, a service takes
+    /// half a megabyte in each of its sidecars.
     pub const MAX_SIZE: usize = 16 * 1024;
-    /// The most policies that one service can have, those of its namespace included.
+    /// Maximum number of policies for one service, including namespace-wide ones.
     pub const MAX_PER_SERVICE: usize = 32;
 
-    /// A policy for `service` without issuers of tokens. One that is enforced and has no rules lets nobody.
+    /// Creates a policy for `service` without token issuers. An enforced policy without rules
+    /// denies everyone.
     ///
     /// # Errors
-    /// The rules are longer than [`AccessPolicy::MAX_SIZE`].
-    pub fn new(service: AccessTarget, mode: AccessMode, rules: AccessRuleList) -> Result<Self, ParseError> {
+    /// The rules exceed [`AccessPolicy::MAX_SIZE`].
+    pub fn new(
+        service: AccessTarget,
+        mode: AccessMode,
+        rules: AccessRuleList,
+    ) -> Result<Self, ParseError> {
         AccessPolicyFields { service, mode, jwt: AccessList::default(), rules }.try_into()
     }
 
-    /// The services that it is for.
+    /// The services that the policy applies to.
     pub fn service(&self) -> &AccessTarget {
         &self.0.service
     }
 
-    /// Whether it decides.
+    /// Whether the policy is enforced or in dry-run mode.
     pub fn mode(&self) -> AccessMode {
         self.0.mode
     }
 
-    /// Whether a rule asks for the caller's cluster, which its certificate does not say.
+    /// Whether a rule matches on the caller's cluster, which is not in the caller's certificate.
     pub fn matches_on_cluster(&self) -> bool {
         let callers = self.0.rules.iter().filter_map(|rule| rule.from.as_deref()).flatten();
         callers.into_iter().any(|caller| caller.cluster().is_some())
     }
 
-    /// Whether a rule denies by a claim [inside of another](ClaimName::is_inner). Earlier releases look for one of just that name, and deny
-    /// nobody.
+    /// Whether a deny rule matches on a [nested](ClaimName::is_nested) claim. Earlier releases
+    /// treat such a name literally and would deny no one.
     pub fn denies_by_nested_claims(&self) -> bool {
         let denying = self.0.rules.iter().filter(|rule| rule.action == AccessAction::Deny);
         denying
@@ -150,12 +158,13 @@ impl AccessPolicy {
             .any(|(name, _)| name.is_nested())
     }
 
-    /// Whose tokens of end users its rules believe: they see no claims of others. Each issuer is there once.
+    /// The trusted issuers of end-user tokens, without duplicates. Rules see only claims from these
+    /// issuers.
     pub fn issuers(&self) -> &[TokenIssuer] {
         &self.0.jwt
     }
 
-    /// Its rules, in the order in which they are counted.
+    /// The rules, in index order.
     pub fn rules(&self) -> &[AccessRule] {
         &self.0.rules
     }
@@ -167,23 +176,23 @@ impl TryFrom<AccessPolicyFields> for AccessPolicy {
     fn try_from(fields: AccessPolicyFields) -> Result<Self, ParseError> {
         let size = fields.jwt.approx_size() + fields.rules.approx_size();
         if size > Self::MAX_SIZE {
-            let rule = "the rules and key sets of one policy take at most 16384 bytes together: use wildcards, leave certificates (x5c) out \
-                        of key sets, or part it into several policies";
+            let rule = "the rules and key sets of one policy may take at most 16384 bytes in \
+                total: use wildcards, remove certificates (x5c) from key sets, or split the policy";
             return Err(ParseError::new("access policy", &format!("{size} bytes"), rule));
         }
         let mut seen = BTreeSet::new();
         if let Some(duplicate) = fields.jwt.iter().find(|one| !seen.insert(&one.issuer)) {
-            let rule = "it is there twice: give all its keys in one key set";
+            let rule = "it is listed twice: put all its keys in one key set";
             return Err(ParseError::new("issuer", duplicate.issuer.as_str(), rule));
         }
         Ok(Self(fields))
     }
 }
 
-/// What a text takes beside its letters.
+/// Bytes counted for each item in addition to its text.
 const OVERHEAD: usize = 8;
 
-/// How many bytes a part of a rule takes, about.
+/// The approximate size of a part of a policy, in bytes.
 trait ApproxSize {
     fn approx_size(&self) -> usize;
 }
@@ -206,7 +215,7 @@ impl ApproxSize for AccessRule {
     }
 }
 
-/// `text` as it is stored, if `fits`; else the error that it is no `what`.
+/// Returns `text` if it is `valid`, or else a [`ParseError`] for `what`.
 fn checked_text(
     what: &'static str,
     text: &str,
@@ -216,7 +225,7 @@ fn checked_text(
     if valid { Ok(text.into()) } else { Err(ParseError::new(what, text, rule)) }
 }
 
-/// The forms of a type that is a text and nothing else: it shows that, and is otherwise as [`text_form`] has it.
+/// Implements `Display` and [`text_form`] for string newtypes.
 macro_rules! plain_text {
     ($($name:ident),*) => {
         $(
@@ -231,7 +240,8 @@ macro_rules! plain_text {
 }
 use plain_text;
 
-/// The forms of a type that is written as text: it serializes as what it shows and is read by [`std::str::FromStr`].
+/// Implements `String` conversions, `Debug` and `ApproxSize` in terms of `Display` and
+/// [`std::str::FromStr`].
 macro_rules! text_form {
     ($($name:ident),*) => {$(
         impl TryFrom<String> for $name {

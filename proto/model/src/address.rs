@@ -1,4 +1,4 @@
-//! Addresses as people write them.
+//! `HOST:PORT` addresses.
 
 use crate::ParseError;
 use serde::{Deserialize, Serialize};
@@ -6,8 +6,8 @@ use std::fmt;
 use std::net::{IpAddr, SocketAddr};
 use std::str::FromStr;
 
-/// A host (name or IP address) and a port, as given to `--advertise` and carried in tokens, links and the registry. A
-/// name is resolved by whoever dials it.
+/// A host name or IP address with a port, as used in `--advertise`, tokens, links and the registry.
+/// Names are resolved at dial time.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 #[serde(try_from = "String", into = "String")]
 pub struct HostPort {
@@ -32,7 +32,7 @@ impl HostPort {
         Self { port, ..self }
     }
 
-    /// Whether it stands for every address of a machine (`0.0.0.0`, `::`), which nobody can reach.
+    /// Whether the host is a wildcard address (`0.0.0.0`, `::`), which cannot be dialed.
     pub fn is_unspecified(&self) -> bool {
         self.socket_addr().is_some_and(|addr| addr.ip().is_unspecified())
     }
@@ -53,7 +53,8 @@ impl FromStr for HostPort {
     type Err = ParseError;
 
     fn from_str(s: &str) -> Result<Self, ParseError> {
-        const RULE: &str = "write HOST:PORT, an IPv6 address in brackets, for example gw.example.org:7443 or [2001:db8::1]:7443";
+        const RULE: &str = "expected HOST:PORT, with an IPv6 address in brackets, for example \
+            gw.example.org:7443 or [2001:db8::1]:7443";
         let error = || ParseError::new("address", s, RULE);
         if let Ok(addr) = s.parse::<SocketAddr>() {
             return if addr.port() == 0 { Err(error()) } else { Ok(addr.into()) };
@@ -101,7 +102,9 @@ mod tests {
         for good in ["127.0.0.1:7443", "[2001:db8::1]:7443", "gw.example.org:1"] {
             assert_eq!(good.parse::<HostPort>().unwrap().to_string(), good);
         }
-        for bad in ["", "host", "host:0", "host:99999", ":1", "2001:db8::1:7443", "a b:1", "127.0.0.1:0"] {
+        for bad in
+            ["", "host", "host:0", "host:99999", ":1", "2001:db8::1:7443", "a b:1", "127.0.0.1:0"]
+        {
             assert!(bad.parse::<HostPort>().is_err(), "{bad}");
         }
     }

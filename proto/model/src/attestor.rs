@@ -1,6 +1,7 @@
-//! The kind `Attestor`: a platform whose word on who a workload is counts, and what its workloads may serve.
+//! The `Attestor` kind: a platform trusted to identify workloads, and the services that they may
+//! serve.
 //!
-//! As a [`Route`](crate::Route) it has the form of documents, and is written as its JSON where a format does not say what it holds.
+//! Like a [`Route`](crate::Route), it is stored as JSON in formats that are not self-describing.
 
 mod admission;
 mod claim;
@@ -19,52 +20,53 @@ use serde::de::Error as _;
 use serde::ser::Error as _;
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 
-/// What a document of the kind `Attestor` says.
+/// The specification of an `Attestor` document.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Attestor {
-    /// Whose word counts.
+    /// The trusted platform.
     pub platform: Platform,
-    /// Who may join. Without it, every service account of Kubernetes may, and serve what it likes in its own namespace; instances of a
-    /// cloud have to be named.
+    /// Who may join. If unset, every Kubernetes service account may join and serve any service in
+    /// its own namespace. Required for cloud platforms.
     allow: Option<BoundedVec<Admission, 1, 256>>,
 }
 
-/// A platform that says who its workloads are, and how its word is verified.
+/// A platform that identifies workloads, with the settings to verify its evidence.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Platform {
-    /// A Kubernetes cluster, by its service-account tokens.
+    /// A Kubernetes cluster, using service account tokens.
     Kubernetes(PlatformIssuer),
-    /// Oracle Cloud Infrastructure, by the certificates of its instances.
+    /// Oracle Cloud Infrastructure, using instance certificates.
     Oci(OciIdentities),
-    /// Amazon Web Services, by the identity documents of its instances.
+    /// Amazon Web Services, using instance identity documents.
     Aws(AwsDocuments),
-    /// Google Cloud, by the identity tokens of its instances.
+    /// Google Cloud, using instance identity tokens.
     Gcp(PlatformIssuer),
-    /// Azure, by the tokens of managed identities.
+    /// Azure, using managed identity tokens.
     Azure(PlatformIssuer),
 }
 
-/// The certificates that instances of Oracle Cloud Infrastructure have.
+/// Settings to verify Oracle Cloud Infrastructure instance certificates.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields, rename_all = "camelCase")]
 pub struct OciIdentities {
-    /// The roots that they lead to.
+    /// The trusted roots.
     pub certificate_authority: PemCertificates,
 }
 
-/// The identity documents that instances of Amazon Web Services have.
+/// Settings to verify AWS instance identity documents.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields, rename_all = "camelCase")]
 pub struct AwsDocuments {
-    /// The certificates of the regions, whose keys sign them.
+    /// The regional certificates whose keys sign the documents.
     pub certificates: PemCertificates,
-    /// For how long after its start an instance may join; without it, always, for a document never expires.
+    /// How long after its start an instance may join. Unlimited if unset, since identity documents
+    /// never expire.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub max_age: Option<RouteDuration>,
 }
 
 impl Platform {
-    /// What documents and gateways call it.
+    /// The platform's name in documents and on the wire.
     pub fn name(&self) -> &'static str {
         match self {
             Self::Kubernetes(_) => "kubernetes",
@@ -75,7 +77,7 @@ impl Platform {
         }
     }
 
-    /// Who signs its tokens, if it has such.
+    /// The token issuer, if the platform uses tokens.
     pub fn issuer(&self) -> Option<&PlatformIssuer> {
         match self {
             Self::Kubernetes(issuer) | Self::Gcp(issuer) | Self::Azure(issuer) => Some(issuer),
@@ -83,8 +85,8 @@ impl Platform {
         }
     }
 
-    /// By what entries of `allow` select its instances. The first one, whose instances they are, has to be given: the platform vouches
-    /// for those of all its customers. There is none for Kubernetes.
+    /// The fields by which `allow` entries select instances; empty for Kubernetes. The first names
+    /// the owner and is required, because a cloud attests the instances of all its customers.
     pub fn selector_names(&self) -> &'static [&'static str] {
         match self {
             Self::Kubernetes(_) => &[],
@@ -97,7 +99,7 @@ impl Platform {
 }
 
 impl Attestor {
-    /// The most bytes that one takes as JSON.
+    /// Maximum size as JSON, in bytes.
     pub const MAX_SIZE: usize = 64 * 1024;
 
     /// Whether workloads of `account` in `namespace` may join.
@@ -109,23 +111,34 @@ impl Attestor {
     pub fn may_serve(&self, namespace: &Label, account: &Label, service: &ServiceName) -> bool {
         match &self.allow {
             None => service.namespace() == namespace,
-            Some(_) => self.admissions(namespace, account).any(|admission| admission.may_serve(service)),
+            Some(_) => {
+                self.admissions(namespace, account).any(|admission| admission.may_serve(service))
+            }
         }
     }
 
-    /// What is said of `account` in `namespace`.
+    /// The `allow` entries that match `account` in `namespace`.
     fn admissions(&self, namespace: &Label, account: &Label) -> impl Iterator<Item = &Admission> {
-        self.allow.iter().flatten().filter(move |admission| admission.matches_account(namespace, account))
+        self.allow
+            .iter()
+            .flatten()
+            .filter(move |admission| admission.matches_account(namespace, account))
     }
 
-    /// What is said of an instance that `terms` describe, in the order of the document.
-    pub fn instance_admissions(&self, terms: &InstanceAttributes) -> impl Iterator<Item = &Admission> {
+    /// The `allow` entries that match an instance with these attributes, in document order.
+    pub fn instance_admissions(
+        &self,
+        terms: &InstanceAttributes,
+    ) -> impl Iterator<Item = &Admission> {
         let is_cloud = !self.platform.selector_names().is_empty();
-        self.allow.iter().flatten().filter(move |admission| is_cloud && admission.matches_instance(terms))
+        self.allow
+            .iter()
+            .flatten()
+            .filter(move |admission| is_cloud && admission.matches_instance(terms))
     }
 }
 
-/// The same, as documents have it.
+/// The document form of an [`Attestor`].
 #[derive(Serialize, Deserialize)]
 #[serde(deny_unknown_fields, rename_all = "camelCase")]
 struct AttestorFields {
@@ -139,9 +152,17 @@ struct AttestorFields {
     oci: Option<OciIdentities>,
     #[serde(default, skip_serializing_if = "Option::is_none")]
     aws: Option<AwsDocuments>,
-    #[serde(default, deserialize_with = "PlatformIssuer::gcp", skip_serializing_if = "Option::is_none")]
+    #[serde(
+        default,
+        deserialize_with = "PlatformIssuer::gcp",
+        skip_serializing_if = "Option::is_none"
+    )]
     gcp: Option<PlatformIssuer>,
-    #[serde(default, deserialize_with = "PlatformIssuer::azure", skip_serializing_if = "Option::is_none")]
+    #[serde(
+        default,
+        deserialize_with = "PlatformIssuer::azure",
+        skip_serializing_if = "Option::is_none"
+    )]
     azure: Option<PlatformIssuer>,
     #[serde(default, skip_serializing_if = "Option::is_none")]
     allow: Option<BoundedVec<Admission, 1, 256>>,
@@ -174,27 +195,39 @@ impl TryFrom<AttestorFields> for Attestor {
         ];
         let mut platforms = platforms.into_iter().flatten();
         let (Some(platform), None) = (platforms.next(), platforms.next()) else {
-            return Err("give exactly one platform: kubernetes, oci, aws, gcp or azure".to_owned());
+            return Err("set exactly one platform: kubernetes, oci, aws, gcp or azure".to_owned());
         };
         check_selectors(&platform, allow.as_ref())?;
         Ok(Self { platform, allow })
     }
 }
 
-/// That entries of `allow` select by what `platform` says of its workloads.
-fn check_selectors(platform: &Platform, allow: Option<&BoundedVec<Admission, 1, 256>>) -> Result<(), String> {
+/// Checks that `allow` entries use only the selectors of `platform`, and include the owner.
+fn check_selectors(
+    platform: &Platform,
+    allow: Option<&BoundedVec<Admission, 1, 256>>,
+) -> Result<(), String> {
     let (name, terms) = (platform.name(), platform.selector_names());
     if allow.is_none() && !terms.is_empty() {
-        return Err(format!("say in allow which instances of {name} may join, and with which identity"));
+        return Err(format!(
+            "allow is required: list which {name} instances may join, and with which identity"
+        ));
     }
     for (at, admission) in allow.into_iter().flatten().enumerate() {
         let given = |term: &str| admission.selectors.iter().any(|(name, _)| *name == term);
-        if let Some((other, _)) = admission.selectors.iter().find(|(term, _)| !terms.contains(term)) {
-            let known = if terms.is_empty() { "namespace, serviceAccount".into() } else { terms.join(", ") };
-            return Err(format!("allow[{at}] has {other}, and {name} is selected by: {known}"));
+        if let Some((other, _)) = admission.selectors.iter().find(|(term, _)| !terms.contains(term))
+        {
+            let known = if terms.is_empty() {
+                "namespace, serviceAccount".into()
+            } else {
+                terms.join(", ")
+            };
+            return Err(format!("allow[{at}] has {other}, but {name} only supports: {known}"));
         }
         if let Some(owner) = terms.first().filter(|owner| !given(owner)) {
-            return Err(format!("allow[{at}] needs {owner}: {name} vouches for those of all its customers"));
+            return Err(format!(
+                "allow[{at}] needs {owner}: {name} attests the instances of all its customers"
+            ));
         }
     }
     Ok(())
@@ -210,7 +243,9 @@ impl Serialize for Attestor {
             Platform::Kubernetes(PlatformIssuer { keys: PlatformKeys::Inline(_), .. }) => {
                 serde_json::to_string(&fields)
             }
-            _ => serde_json::to_value(&fields).map(|json| stored::to_stored(json, self).to_string()),
+            _ => {
+                serde_json::to_value(&fields).map(|json| stored::to_stored(json, self).to_string())
+            }
         };
         serializer.serialize_str(&json.map_err(S::Error::custom)?)
     }
@@ -219,7 +254,8 @@ impl Serialize for Attestor {
 impl<'de> Deserialize<'de> for Attestor {
     fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
         if !deserializer.is_human_readable() {
-            let json = serde_json::from_str(&String::deserialize(deserializer)?).map_err(D::Error::custom)?;
+            let json = serde_json::from_str(&String::deserialize(deserializer)?)
+                .map_err(D::Error::custom)?;
             return serde_json::from_value(stored::from_stored(json)).map_err(D::Error::custom);
         }
         let attestor =
@@ -229,7 +265,9 @@ impl<'de> Deserialize<'de> for Attestor {
             return Ok(attestor);
         }
         let max = Self::MAX_SIZE;
-        Err(D::Error::custom(format!("it takes {size} bytes as JSON: make attestors of at most {max} of it")))
+        Err(D::Error::custom(format!(
+            "it takes {size} bytes as JSON: split it into attestors of at most {max} bytes"
+        )))
     }
 }
 

@@ -1,16 +1,16 @@
-//! Clusters and their gateways, as told to others.
+//! Descriptions of clusters and gateways that are shared with other processes.
 
 use crate::{ClusterId, ClusterName, HostPort, Locality, NodeId, ParseError, TrustDomain};
 use serde::{Deserialize, Serialize};
 use std::fmt;
 use std::str::FromStr;
 
-/// What a cluster is: the facts that never change after its first start.
+/// The properties of a cluster that never change after its first start.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub struct ClusterFacts {
     /// Its name.
     pub name: ClusterName,
-    /// Its number in connection IDs.
+    /// Its ID, as used in connection IDs.
     pub id: ClusterId,
     /// Its trust domain.
     pub trust_domain: TrustDomain,
@@ -18,7 +18,7 @@ pub struct ClusterFacts {
     pub locality: Locality,
 }
 
-/// What a gateway does in its cluster.
+/// The role of a gateway in its cluster.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
 pub enum GatewayRole {
@@ -44,22 +44,22 @@ impl FromStr for GatewayRole {
         match s {
             "gateway" => Ok(Self::Gateway),
             "forwarder" => Ok(Self::Forwarder),
-            _ => Err(ParseError::new("gateway role", s, "write gateway or forwarder")),
+            _ => Err(ParseError::new("gateway role", s, "expected gateway or forwarder")),
         }
     }
 }
 
-/// A gateway as others reach it.
+/// A gateway's identity and addresses.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub struct GatewayFacts {
-    /// Its number, unique in its cluster.
+    /// Its node ID, unique in the cluster.
     pub node: NodeId,
-    /// What it does.
+    /// Its role.
     pub role: GatewayRole,
     /// Where it runs.
     pub locality: Locality,
-    /// Where sidecars and gateways of its own cluster reach it, best first.
+    /// Its addresses for sidecars and gateways of its own cluster, in order of preference.
     pub cluster_addrs: Vec<HostPort>,
-    /// Where gateways of linked clusters reach it, best first.
+    /// Its addresses for gateways of linked clusters, in order of preference.
     pub link_addrs: Vec<HostPort>,
 }

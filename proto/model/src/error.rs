@@ -1,19 +1,19 @@
-//! Why a name, id or address was not accepted.
+//! The parse error for names, IDs and addresses.
 
-/// A value that is not what its type requires: what it should have been, what it was, and the rule it broke.
+/// An invalid value, with the expected kind and the rule that it breaks.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[error("invalid {what} {value:?}: {rule}")]
 pub struct ParseError {
-    /// The kind of value that was expected, in the words of the design ("service name", "cluster id", ...).
+    /// The expected kind of value, such as "service name" or "cluster id".
     pub what: &'static str,
-    /// The value as given, cut to 128 characters.
+    /// The given value, truncated to 128 characters.
     pub value: String,
-    /// The rule that the value breaks, and what to write instead.
+    /// The rule that the value breaks, and how to fix it.
     pub rule: &'static str,
 }
 
 impl ParseError {
-    /// An error about `value`, which was to be a `what` and breaks `rule`.
+    /// Creates an error for `value`, which is not a valid `what` because it breaks `rule`.
     pub fn new(what: &'static str, value: &str, rule: &'static str) -> Self {
         Self { what, value: value.chars().take(128).collect(), rule }
     }

@@ -1,4 +1,4 @@
-//! Numbers that name things.
+//! Numeric identifiers.
 
 use crate::ParseError;
 use serde::{Deserialize, Serialize};
@@ -28,29 +28,32 @@ macro_rules! hex_id {
             type Err = ParseError;
 
             fn from_str(s: &str) -> Result<Self, ParseError> {
-                let digits = !s.is_empty() && s.len() <= 16 && s.bytes().all(|b| b.is_ascii_hexdigit());
+                let digits = !s.is_empty() && s.len() <= 16 && s.bytes().all(
+                    |b| b.is_ascii_hexdigit()
+                );
                 u64::from_str_radix(s, 16)
                     .ok()
                     .filter(|_| digits)
                     .map(Self)
-                    .ok_or_else(|| ParseError::new($what, s, "write 1 to 16 hexadecimal digits"))
+                    .ok_or_else(|| ParseError::new($what, s, "expected 1 to 16 hexadecimal digits"))
             }
         }
     };
 }
 
 hex_id!(
-    /// A gateway of a cluster. Written in hexadecimal. 0 stands for "any gateway of the cluster" in connection IDs.
+    /// Identifies a gateway in its cluster. Written in hexadecimal. In connection IDs, 0 means any
+    /// gateway.
     NodeId,
     "node id"
 );
 hex_id!(
-    /// One running instance of an application with its sidecar; new at every start.
+    /// Identifies one running instance of an application and its sidecar. Changes at every start.
     WorkloadId,
     "workload id"
 );
 hex_id!(
-    /// The opaque name that an exporting cluster gives an exported service, used in connection IDs.
+    /// The opaque ID that a cluster assigns to an exported service, used in connection IDs.
     ServiceHandle,
     "service handle"
 );
@@ -60,7 +63,7 @@ impl NodeId {
     pub const ANY: Self = Self(0);
 }
 
-/// A cluster's number in connection IDs: 24 bits.
+/// A cluster's 24-bit ID, used in connection IDs.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 #[serde(try_from = "u32", into = "u32")]
 pub struct ClusterId(u32);
@@ -69,12 +72,12 @@ impl ClusterId {
     /// The largest cluster id.
     pub const MAX: u32 = 0x00ff_ffff;
 
-    /// A cluster id, if `id` fits in 24 bits and is not 0 (0 is kept for "no cluster").
+    /// Returns `None` unless `id` fits in 24 bits and is not 0, which is reserved for "no cluster".
     pub const fn new(id: u32) -> Option<Self> {
         if id > 0 && id <= Self::MAX { Some(Self(id)) } else { None }
     }
 
-    /// The cluster id in the low 24 bits of a hash. 0 is no cluster: the one hash in 16 million that has it gives 1.
+    /// Derives an ID from the low 24 bits of a hash. The reserved value 0 maps to 1.
     pub const fn from_hash(bits: u32) -> Self {
         let id = bits & Self::MAX;
         Self(if id == 0 { 1 } else { id })
@@ -91,7 +94,7 @@ impl TryFrom<u32> for ClusterId {
 
     fn try_from(id: u32) -> Result<Self, ParseError> {
         Self::new(id).ok_or_else(|| {
-            ParseError::new("cluster id", &id.to_string(), "write a number from 1 to 16777215")
+            ParseError::new("cluster id", &id.to_string(), "expected a number from 1 to 16777215")
         })
     }
 }
@@ -109,7 +112,7 @@ impl FromStr for ClusterId {
         s.parse::<u32>()
             .ok()
             .and_then(Self::new)
-            .ok_or_else(|| ParseError::new("cluster id", s, "write a number from 1 to 16777215"))
+            .ok_or_else(|| ParseError::new("cluster id", s, "expected a number from 1 to 16777215"))
     }
 }
 
@@ -125,8 +128,10 @@ impl fmt::Debug for ClusterId {
     }
 }
 
-/// The registry's ever-growing change number (the Raft log index).
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
+/// The registry's monotonically increasing revision (the Raft log index).
+#[derive(
+    Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize,
+)]
 #[serde(transparent)]
 pub struct Revision(pub u64);
 
@@ -136,9 +141,11 @@ impl fmt::Display for Revision {
     }
 }
 
-/// The generation of a key, of an origin's deltas, or of an owner; a newer one fences the older. Connection IDs carry its
-/// low 4 bits.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
+/// The generation of a key, a delta stream or an owner. A newer epoch fences older ones. Connection
+/// IDs carry its low 4 bits.
+#[derive(
+    Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize,
+)]
 #[serde(transparent)]
 pub struct Epoch(pub u64);
 

@@ -1,7 +1,8 @@
-//! Nouns of the mesh: names, ids, addresses, localities, clusters, services, identities, routes.
+//! Core types of the mesh: names, IDs, addresses, localities, clusters, services, identities and
+//! routes.
 //!
-//! This crate owns what things are called and how a name is checked. It owns no behaviour: no I/O, no clock, no
-//! randomness, no wire format. Every type parses on construction, so a value that exists is valid.
+//! This crate defines and validates these types. It has no I/O, clock, randomness or wire format.
+//! Types are validated on construction, so every value is valid.
 
 mod access;
 mod address;
@@ -19,14 +20,15 @@ mod vip;
 
 pub use access::{
     AccessAction, AccessConditions, AccessHeaderName, AccessHostPattern, AccessList, AccessMode,
-    AccessPolicy, AccessPort, AccessRule, AccessTarget, CallerMatch, ClaimName, DomainPattern, DryRunRefusal,
-    GrpcPattern, IssuerKeys, JwksUri, KeySet, MethodName, NamePattern, OperationMatch, PathPattern,
-    PolicyName, RequestPath, RequestPathError, SpiffePattern, TokenIssuer, TokenParty, ValuePattern,
+    AccessPolicy, AccessPort, AccessRule, AccessTarget, CallerMatch, ClaimName, DomainPattern,
+    DryRunRefusal, GrpcPattern, IssuerKeys, JwksUri, KeySet, MethodName, NamePattern,
+    OperationMatch, PathPattern, PolicyName, RequestPath, RequestPathError, SpiffePattern,
+    TokenIssuer, TokenParty, ValuePattern,
 };
 pub use address::HostPort;
 pub use attestor::{
-    Admission, Attestor, AwsDocuments, ClaimValue, InstanceAttributes, KeyLocation, KeySource, OciIdentities,
-    PemCertificates, Platform, PlatformIssuer, PlatformKeys, PublicKeys,
+    Admission, Attestor, AwsDocuments, ClaimValue, InstanceAttributes, KeyLocation, KeySource,
+    OciIdentities, PemCertificates, Platform, PlatformIssuer, PlatformKeys, PublicKeys,
 };
 pub use cluster::{ClusterFacts, GatewayFacts, GatewayRole};
 pub use error::ParseError;

@@ -1,10 +1,10 @@
-//! Where something runs.
+//! Regions and zones.
 
 use serde::{Deserialize, Serialize};
 use std::fmt;
 
-/// A region (`us-ashburn-1`) and a zone in it (an availability domain, `AD-1`). Both are the cloud's own words and are
-/// compared as text.
+/// A region (`us-ashburn-1`) and a zone in it (an availability domain, `AD-1`). Both are the
+/// cloud's own names, compared as strings.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub struct Locality {
     /// The region.
@@ -14,10 +14,10 @@ pub struct Locality {
 }
 
 impl Locality {
-    /// The longest region or zone that a peer may name, in bytes.
+    /// Maximum length of a region or zone received from a peer, in bytes.
     pub const MAX_LEN: usize = 128;
 
-    /// How far `other` is: 0 the same zone, 1 the same region, 2 elsewhere.
+    /// The distance to `other`: 0 for the same zone, 1 for the same region, 2 otherwise.
     pub fn distance(&self, other: &Self) -> u8 {
         match (self.region == other.region, self.zone == other.zone) {
             (true, true) => 0,

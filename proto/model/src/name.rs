@@ -1,4 +1,5 @@
-//! Names of clusters, services, namespaces and gateways. All but those of gateways follow the label rule of RFC 1123 section 2.1.
+//! Names of clusters, services, namespaces and gateways. All except gateway names consist of DNS
+//! labels (RFC 1123 section 2.1).
 
 use crate::ParseError;
 use serde::{Deserialize, Serialize};
@@ -6,19 +7,21 @@ use std::fmt;
 use std::str::FromStr;
 use std::sync::Arc;
 
-/// 1 to 63 lower-case letters, digits and inner hyphens: a DNS label (RFC 1123 section 2.1), so that every name can
-/// be part of a DNS name.
+/// 1 to 63 lower-case letters, digits and inner hyphens: a DNS label (RFC 1123 section 2.1), so
+/// that every name can be part of a DNS name.
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 #[serde(try_from = "String", into = "String")]
 pub struct Label(Arc<str>);
 
 impl Label {
-    const RULE: &'static str = "use 1 to 63 lower-case letters, digits and hyphens, with a letter or digit at both ends (a DNS label)";
+    const RULE: &'static str = "use 1 to 63 lower-case letters, digits and hyphens, starting and \
+        ending with a letter or digit (a DNS label)";
 
     fn parse(what: &'static str, s: &str) -> Result<Self, ParseError> {
         let plain = |b: u8| b.is_ascii_lowercase() || b.is_ascii_digit();
         let bytes = s.as_bytes();
-        let ends = bytes.first().copied().is_some_and(plain) && bytes.last().copied().is_some_and(plain);
+        let ends =
+            bytes.first().copied().is_some_and(plain) && bytes.last().copied().is_some_and(plain);
         if ends && bytes.len() <= 63 && bytes.iter().all(|&b| plain(b) || b == b'-') {
             Ok(Self(s.into()))
         } else {
@@ -89,11 +92,12 @@ impl FromStr for ServiceName {
     type Err = ParseError;
 
     fn from_str(s: &str) -> Result<Self, ParseError> {
-        const RULE: &str = "write SERVICE.NAMESPACE, two DNS labels, for example payments.shop";
+        const RULE: &str = "expected SERVICE.NAMESPACE, two DNS labels, for example payments.shop";
         let (service, namespace) =
             s.split_once('.').ok_or_else(|| ParseError::new("service name", s, RULE))?;
-        let label =
-            |part| Label::parse("service name", part).map_err(|_| ParseError::new("service name", s, RULE));
+        let label = |part| {
+            Label::parse("service name", part).map_err(|_| ParseError::new("service name", s, RULE))
+        };
         Ok(Self { service: label(service)?, namespace: label(namespace)? })
     }
 }
@@ -110,8 +114,8 @@ impl fmt::Debug for ServiceName {
     }
 }
 
-/// What people call a gateway (`iad-1`, `gw1.example.org`), by default the name of its host. Several gateways may have the same
-/// one: what tells them apart is the [`NodeId`](crate::NodeId).
+/// A gateway's display name (`iad-1`, `gw1.example.org`), by default its host name. Names need not
+/// be unique; the [`NodeId`](crate::NodeId) is.
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 #[serde(try_from = "String", into = "String")]
 pub struct GatewayName(Arc<str>);
@@ -127,7 +131,8 @@ impl FromStr for GatewayName {
     type Err = ParseError;
 
     fn from_str(s: &str) -> Result<Self, ParseError> {
-        const RULE: &str = "use 1 to 64 letters, digits, dots, hyphens and underscores, with a letter or digit first, as in names of hosts";
+        const RULE: &str = "use 1 to 64 letters, digits, dots, hyphens and underscores, starting \
+            with a letter or digit, as in a host name";
         let plain = |c: char| c.is_ascii_alphanumeric() || matches!(c, '.' | '-' | '_');
         let begins = s.starts_with(|c: char| c.is_ascii_alphanumeric());
         if begins && s.len() <= 64 && s.chars().all(plain) {

@@ -5,70 +5,77 @@ use serde::{Deserialize, Serialize};
 use std::fmt;
 use std::str::FromStr;
 
-/// Refuses the certificates of a subject that were issued until a moment. One that is issued later is accepted, so an
-/// identity comes back with a new token and without anybody lifting its revocation.
+/// Revokes the certificates issued to a subject up to a cutoff time. Later certificates are
+/// accepted, so an identity can rejoin with a new token while the revocation stays in place.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct Revocation {
-    /// Whose certificates are refused.
+    /// Whose certificates are revoked.
     pub subject: RevokedSubject,
-    /// Unix time in seconds: a certificate issued in this second or before it is refused. The moment of issue counts,
-    /// not the certificate's notBefore, which lies earlier so that clocks may differ.
+    /// The inclusive cutoff, in Unix seconds. It is compared with the issue time, not with
+    /// notBefore, which is backdated for clock skew.
     pub issued_before: u64,
 }
 
 impl Revocation {
-    /// The most revocations of one trust domain.
+    /// Maximum number of revocations per trust domain.
     pub const MAX_PER_DOMAIN: usize = 1024;
-    /// The most bytes that the roots and the revocations of one trust domain may take together, as
-    /// [`trust_bundle_len`] counts them. What a cluster says of its trust goes to every gateway and
-    /// sidecar of every linked cluster, in one message.
+    /// Maximum combined size of a trust domain's roots and revocations, as measured by
+    /// [`trust_bundle_len`]. A bundle is sent in a single message to every gateway and sidecar of
+    /// every linked cluster.
     pub const MAX_TRUST_BYTES: usize = 256 * 1024;
 
-    /// An upper bound of its size in a message, in bytes, where an integer takes at most 9.
+    /// An upper bound on the encoded size, in bytes.
     pub fn encoded_len(&self) -> usize {
         let subject = match &self.subject {
-            RevokedSubject::Identity(id) => SCHEME.len() + id.trust_domain().as_str().len() + id.path().len(),
+            RevokedSubject::Identity(id) => {
+                SCHEME.len() + id.trust_domain().as_str().len() + id.path().len()
+            }
             RevokedSubject::Key(hash) => KEY_PREFIX.len() + 2 * hash.len(),
         };
         MAX_INTEGER_LEN + subject + MAX_INTEGER_LEN
     }
 }
 
-/// An upper bound of how many bytes root certificates (DER) and revocations take together in a message.
-pub fn trust_bundle_len<'a>(roots: &[Vec<u8>], revoked: impl IntoIterator<Item = &'a Revocation>) -> usize {
+/// An upper bound on the combined encoded size of root certificates (DER) and revocations, in
+/// bytes.
+pub fn trust_bundle_len<'a>(
+    roots: &[Vec<u8>],
+    revoked: impl IntoIterator<Item = &'a Revocation>,
+) -> usize {
     let roots: usize = roots.iter().map(|root| MAX_INTEGER_LEN + root.len()).sum();
     roots + revoked.into_iter().map(Revocation::encoded_len).sum::<usize>()
 }
 
-/// The most bytes that an integer, or a length, takes in a message.
+/// Maximum encoded size of an integer or length, in bytes.
 const MAX_INTEGER_LEN: usize = 9;
-/// What a SPIFFE ID's text begins with.
 const SCHEME: &str = "spiffe://";
 
-/// Whose certificates a [`Revocation`] refuses. Written as the SPIFFE ID, or as `key:` and 64 hexadecimal digits.
+/// The subject of a [`Revocation`]. Written as a SPIFFE ID, or as `key:` and 64 hexadecimal digits.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 #[serde(try_from = "String", into = "String")]
 pub enum RevokedSubject {
-    /// Those of an identity, whatever their key.
+    /// All certificates of an identity, whatever their key.
     Identity(SpiffeId),
-    /// Those of a key, whatever their identity: SHA-256 of the SubjectPublicKeyInfo (DER, RFC 5280 section 4.1.2.7).
+    /// All certificates of a key, whatever their identity. Holds the SHA-256 of the
+    /// SubjectPublicKeyInfo (DER, RFC 5280 section 4.1.2.7).
     Key([u8; 32]),
 }
 
-/// What a key's text begins with.
 const KEY_PREFIX: &str = "key:";
 
 impl FromStr for RevokedSubject {
     type Err = ParseError;
 
     fn from_str(s: &str) -> Result<Self, ParseError> {
-        let Some(digits) = s.strip_prefix(KEY_PREFIX) else { return Ok(Self::Identity(s.parse()?)) };
+        let Some(digits) = s.strip_prefix(KEY_PREFIX) else {
+            return Ok(Self::Identity(s.parse()?));
+        };
         hex32(digits).map(Self::Key).ok_or_else(|| {
             ParseError::new(
                 "revoked key",
                 s,
-                "write key: and the SHA-256 of the public key as 64 hexadecimal digits",
+                "expected key: followed by the SHA-256 of the public key as 64 hexadecimal digits",
             )
         })
     }
@@ -106,7 +113,7 @@ impl From<RevokedSubject> for String {
     }
 }
 
-/// 64 hexadecimal digits as bytes.
+/// Decodes 64 hexadecimal digits.
 fn hex32(digits: &str) -> Option<[u8; 32]> {
     let digits = digits.as_bytes();
     if digits.len() != 64 || !digits.iter().all(u8::is_ascii_hexdigit) {
@@ -132,7 +139,9 @@ mod tests {
         assert_eq!(subject.to_string().parse::<RevokedSubject>().unwrap(), subject);
         let key = format!("key:{}", "aB".repeat(32));
         assert_eq!(key.parse::<RevokedSubject>().unwrap(), RevokedSubject::Key([0xab; 32]));
-        for bad in ["", "key:", "shop/payments", &key[..67], &format!("{key}0"), &key.replace('a', "g")] {
+        for bad in
+            ["", "key:", "shop/payments", &key[..67], &format!("{key}0"), &key.replace('a', "g")]
+        {
             assert!(bad.parse::<RevokedSubject>().is_err(), "{bad}");
         }
         let revocation = Revocation { subject, issued_before: 1_800_000_000 };

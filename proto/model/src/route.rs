@@ -1,12 +1,13 @@
-//! The kind `Route`: what becomes of the requests, calls and connections for a service.
+//! The `Route` kind: how requests and connections to a service are handled.
 //!
-//! It has the shape of the Gateway API's HTTPRoute, GRPCRoute and TCPRoute in one: their fields mean here what they mean there.
-//! `cluster` of a backend, `faultInjection`, `rateLimit`, `circuitBreaker`, `sessionAffinity`, `adaptiveConcurrency` and most
-//! of `retry` are the mesh's own. A rule without backends sends to the service itself, so that a timeout needs no more than that.
+//! It combines the Gateway API's HTTPRoute, GRPCRoute and TCPRoute, with the same field semantics.
+//! A backend's `cluster`, `faultInjection`, `rateLimit`, `circuitBreaker`, `sessionAffinity`,
+//! `adaptiveConcurrency` and most of `retry` are extensions. A rule without backends sends to the
+//! service itself, so a rule can consist of just a timeout.
 //!
-//! These types have the form of documents (JSON, YAML): they need a format that says what it holds. Where a format does not, as in the
-//! registry's log, a whole route is written as its JSON. What one field says wrongly is told at that field, what several say together at
-//! the rule that they stand in.
+//! These types need a self-describing format (JSON, YAML). In other formats, such as the registry
+//! log, the whole route is stored as JSON. An invalid value is reported at its field, and a
+//! conflict between fields at the enclosing rule.
 
 mod backend;
 mod bounded;
@@ -30,18 +31,20 @@ pub use bounded::{BoundedU32, BoundedVec, OutOfBoundsError};
 pub use cors::Cors;
 pub use filter_list::Filters;
 pub use filters::{
-    FaultAbort, FaultDelay, FaultInjection, HeaderEntry, HeaderModifier, PathModifier, RedirectScheme,
-    RedirectStatus, RequestMirror, RequestRedirect, UrlRewrite,
+    FaultAbort, FaultDelay, FaultInjection, HeaderEntry, HeaderModifier, PathModifier,
+    RedirectScheme, RedirectStatus, RequestMirror, RequestRedirect, UrlRewrite,
 };
 pub use grpc::{GrpcCode, GrpcMethodMatch};
 pub use limits::{CircuitBreaker, RateLimit, RateLimitScope, SessionAffinity, SuccessRate};
-pub use matches::{FieldMatch, HeaderMatch, MethodMatch, PathMatch, QueryMatch, RouteMatch, ValueMatch};
+pub use matches::{
+    FieldMatch, HeaderMatch, MethodMatch, PathMatch, QueryMatch, RouteMatch, ValueMatch,
+};
 pub use parent::{ParentRef, RouteCaller};
 pub use retry::{HedgePolicy, RetryBudgetSpec, RetryOn, RetryPolicy, RouteTimeouts};
 pub use rule::RouteRule;
 pub use strings::{
-    AbsolutePath, CookieKey, CorsMethod, EditableHeader, GrpcName, HeaderKey, HeaderText, HostPattern,
-    Hostname, HttpMethod, OriginPattern, Pattern, QueryKey,
+    AbsolutePath, CookieKey, CorsMethod, EditableHeader, GrpcName, HeaderKey, HeaderText,
+    HostPattern, Hostname, HttpMethod, OriginPattern, Pattern, QueryKey,
 };
 pub use units::{Percent, RouteDuration};
 
@@ -53,7 +56,8 @@ use std::collections::BTreeSet;
 use std::fmt;
 use std::str::FromStr;
 
-/// The name of a route: `NAME.NAMESPACE` (`canary.shop`). Routes are ordered by namespace, then by name.
+/// The name of a route: `NAME.NAMESPACE` (`canary.shop`). Routes are ordered by namespace, then by
+/// name.
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 #[serde(transparent)]
 pub struct RouteName(ServiceName);
@@ -63,7 +67,11 @@ impl FromStr for RouteName {
 
     fn from_str(s: &str) -> Result<Self, ParseError> {
         let wrong = |_| {
-            ParseError::new("route name", s, "write NAME.NAMESPACE, two DNS labels, for example canary.shop")
+            ParseError::new(
+                "route name",
+                s,
+                "expected NAME.NAMESPACE, two DNS labels, for example canary.shop",
+            )
         };
         s.parse().map(Self).map_err(wrong)
     }
@@ -81,57 +89,58 @@ impl fmt::Debug for RouteName {
     }
 }
 
-/// What a document of the kind `Route` says.
+/// The specification of a `Route` document.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(remote = "Self", deny_unknown_fields, rename_all = "camelCase")]
 pub struct Route {
-    /// The services that it is for.
+    /// The services that the route applies to.
     pub parent_refs: BoundedVec<ParentRef, 1, 16>,
-    /// The hosts that it is for, by what clients name; without any, all.
+    /// The request hosts that the route applies to. Empty means all.
     #[serde(default, skip_serializing_if = "<[_]>::is_empty")]
     pub hostnames: BoundedVec<HostPattern, 0, 16>,
-    /// What becomes of the requests. What matches no rule of any route of a service is answered with 404.
+    /// The rules. A request that matches no rule of any of the service's routes gets a 404.
     pub rules: BoundedVec<RouteRule, 1, 64>,
 }
 
 impl Route {
-    /// The most matches of all rules together: a request may be compared with each.
+    /// Maximum number of matches across all rules. A request may be compared with each.
     pub const MAX_MATCHES: usize = 128;
-    /// The most regular expressions of all matches together: each takes up to 256 KiB when it is compiled.
+    /// Maximum number of regular expressions across all matches. Each takes up to 256 KiB compiled.
     pub const MAX_PATTERNS: usize = 64;
-    /// The most bytes that one takes as JSON.
+    /// Maximum size as JSON, in bytes.
     pub const MAX_SIZE: usize = 16 * 1024;
-    /// The most routes that one service can have for all callers, and as many for those of each namespace: together they fit in a message
-    /// to a sidecar.
+    /// Maximum number of routes of a service for all callers, and again for each caller namespace,
+    /// so that they fit in one message to a sidecar.
     pub const MAX_PER_SERVICE: usize = 16;
 
-    /// It as JSON, without what says nothing.
+    /// Serializes to JSON, omitting empty fields.
     ///
     /// # Errors
-    /// A value has no form in JSON.
+    /// A value cannot be represented in JSON.
     pub fn to_json(&self) -> Result<String, serde_json::Error> {
         serde_json::to_string(self)
     }
 
-    /// Reads what [`to_json`](Self::to_json) wrote, perhaps in another release.
+    /// Parses the output of [`to_json`](Self::to_json), possibly from another release.
     ///
     /// # Errors
-    /// It is no route, or one that this release does not know all of.
+    /// The route is invalid or has fields unknown to this release.
     pub fn from_json(text: &str) -> Result<Self, serde_json::Error> {
         serde_json::from_str(text)
     }
 
-    /// Whether a rule says who counts its requests, which releases before that cannot read.
+    /// Whether a rule sets `rateLimit.per`, which earlier releases cannot parse.
     pub fn has_rate_limit_scope(&self) -> bool {
         self.rules.iter().any(|rule| rule.rate_limit.is_some_and(|limit| limit.per.is_some()))
     }
 
-    /// Whether it says more than the first release can read.
+    /// Whether the route uses features that the first release cannot parse.
     pub fn needs_later_release(&self) -> bool {
         *self != self.for_first_release()
     }
 
-    /// What sidecars of the first release can read of it: they do all else that it says. It is for all callers then.
+    /// Strips the features that sidecars of the first release cannot parse, so that they can apply
+    /// the rest. The result applies to all callers.
     #[must_use]
     pub fn for_first_release(&self) -> Self {
         let mut route = self.clone();
@@ -151,7 +160,7 @@ impl Route {
         route
     }
 
-    /// It for those of the services that are `kept`; nothing if that is none.
+    /// Restricts the route to the parents for which `kept` is true. `None` if none remain.
     pub fn for_parents(&self, kept: impl Fn(&ParentRef) -> bool) -> Option<Self> {
         let parents: Vec<ParentRef> =
             self.parent_refs.iter().filter(|parent| kept(parent)).cloned().collect();
@@ -161,9 +170,13 @@ impl Route {
 
     fn validation_errors(&self) -> Vec<String> {
         let matches = || self.rules.iter().flat_map(|rule| &rule.matches);
-        let faults =
-            self.rules.iter().filter_map(|rule| rule.filters.fault.as_ref()).flat_map(|fault| &fault.headers);
-        let in_faults = faults.filter(|header| matches!(header.test, ValueMatch::Pattern(_))).count();
+        let faults = self
+            .rules
+            .iter()
+            .filter_map(|rule| rule.filters.fault.as_ref())
+            .flat_map(|fault| &fault.headers);
+        let in_faults =
+            faults.filter(|header| matches!(header.test, ValueMatch::Pattern(_))).count();
         let patterns = matches().map(RouteMatch::regex_count).sum::<usize>() + in_faults;
         let mut validation_errors = Vec::new();
         for (what, count, max) in [
@@ -172,40 +185,46 @@ impl Route {
         ] {
             if count > max {
                 validation_errors.push(format!(
-                    "its rules have {count} {what} together: give at most {max}, or make two routes of it"
+                    "its rules have {count} {what} in total, the limit is {max}: split the route"
                 ));
             }
         }
         let size = self.to_json().map_or(0, |json| json.len());
         if size > Self::MAX_SIZE {
             validation_errors.push(format!(
-                "it takes {size} bytes as JSON: make routes of at most {} of it",
+                "it takes {size} bytes as JSON: split it into routes of at most {} bytes",
                 Self::MAX_SIZE
             ));
         }
         let mut names = BTreeSet::new();
-        let duplicates =
-            self.rules.iter().filter_map(|rule| rule.name.as_ref()).filter(|name| !names.insert(*name));
-        validation_errors.extend(duplicates.map(|name| format!("two rules are called {name}: rename one")));
+        let duplicates = self
+            .rules
+            .iter()
+            .filter_map(|rule| rule.name.as_ref())
+            .filter(|name| !names.insert(*name));
+        validation_errors
+            .extend(duplicates.map(|name| format!("two rules are named {name}: rename one")));
         if self.rules.iter().any(RouteRule::has_per_client_limit)
             && !self.parent_refs.iter().all(ParentRef::is_for_all)
         {
-            let cause =
-                "rateLimit.per: client counts all callers of the service: take from out of parentRefs";
+            let cause = "rateLimit.per: client applies to all callers of the service: remove from \
+                in parentRefs";
             validation_errors.push(cause.to_owned());
         }
         if self.rules.iter().any(|rule| rule.has_per_client_limit() && !self.targets_parent(rule)) {
-            let cause = "rateLimit.per: client counts at the services of parentRefs, and a rule with it sends all requests to others: limit \
-                         clients in a route of those";
+            let cause = "rateLimit.per: client is enforced at the services in parentRefs, but this \
+                rule sends all requests to other services: set the limit in a route for those \
+                services";
             validation_errors.push(cause.to_owned());
         }
         validation_errors
     }
 
-    /// Whether `rule` sends requests to a service that the route is for.
+    /// Whether `rule` sends requests to one of the route's parent services.
     fn targets_parent(&self, rule: &RouteRule) -> bool {
-        let is_parent =
-            |backend: &BackendRef| self.parent_refs.iter().any(|parent| parent.name == backend.name);
+        let is_parent = |backend: &BackendRef| {
+            self.parent_refs.iter().any(|parent| parent.name == backend.name)
+        };
         rule.backend_refs.is_empty() || rule.backend_refs.iter().any(is_parent)
     }
 }

@@ -6,11 +6,13 @@ use std::collections::BTreeMap;
 use std::fmt;
 use std::str::FromStr;
 
-/// What a port speaks.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
+/// The protocol of a port.
+#[derive(
+    Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize,
+)]
 #[serde(rename_all = "lowercase")]
 pub enum Protocol {
-    /// Whatever comes over TCP: HTTP where a connection begins like that, and else bytes that nobody reads.
+    /// TCP with protocol detection: HTTP if the connection starts like HTTP, otherwise opaque.
     #[default]
     Tcp,
     /// Datagrams.
@@ -19,7 +21,7 @@ pub enum Protocol {
     Http,
     /// gRPC over HTTP/2.
     Grpc,
-    /// Bytes over TCP that nobody reads, however they begin.
+    /// Opaque TCP, without protocol detection.
     Opaque,
 }
 
@@ -45,13 +47,13 @@ impl FromStr for Protocol {
             "http" => Ok(Self::Http),
             "grpc" => Ok(Self::Grpc),
             "opaque" => Ok(Self::Opaque),
-            _ => Err(ParseError::new("protocol", s, "write tcp, udp, http, grpc or opaque")),
+            _ => Err(ParseError::new("protocol", s, "expected tcp, udp, http, grpc or opaque")),
         }
     }
 }
 
 impl Protocol {
-    /// What carries it.
+    /// The underlying transport.
     pub fn transport(self) -> Transport {
         match self {
             Self::Udp => Transport::Udp,
@@ -59,39 +61,42 @@ impl Protocol {
         }
     }
 
-    /// Whether requests of HTTP are looked for there, one by one.
+    /// Whether HTTP requests on such a port are parsed and handled individually.
     pub fn may_carry_http(self) -> bool {
         matches!(self, Self::Tcp | Self::Http | Self::Grpc)
     }
 }
 
-/// What carries a port's bytes. Each counts ports of its own (RFC 6335 section 6): 53 over TCP is another port than 53 over UDP.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
+/// A transport protocol. Each has its own port space (RFC 6335 section 6), so TCP 53 and UDP 53 are
+/// different ports.
+#[derive(
+    Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize,
+)]
 #[serde(rename_all = "lowercase")]
 pub enum Transport {
-    /// Connections.
+    /// TCP.
     #[default]
     Tcp,
-    /// Datagrams.
+    /// UDP.
     Udp,
 }
 
-/// A port number and what carries it; shown as `53` or `53/udp`.
+/// A port number and transport, displayed as `53` or `53/udp`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub struct PortKey {
     /// The number.
     pub port: u16,
-    /// What carries it.
+    /// The transport.
     pub transport: Transport,
 }
 
 impl PortKey {
-    /// Port `port` of connections.
+    /// A TCP port.
     pub fn tcp(port: u16) -> Self {
         Self { port, transport: Transport::Tcp }
     }
 
-    /// Port `port` of datagrams.
+    /// A UDP port.
     pub fn udp(port: u16) -> Self {
         Self { port, transport: Transport::Udp }
     }
@@ -106,17 +111,17 @@ impl fmt::Display for PortKey {
     }
 }
 
-/// A port of a service and what it speaks; written `80` or `80/http`.
+/// A service port and its protocol, written `80` or `80/http`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub struct ServicePort {
-    /// The port number that clients name, never 0.
+    /// The port that clients connect to, never 0.
     pub port: u16,
-    /// What it speaks.
+    /// The protocol.
     pub protocol: Protocol,
 }
 
 impl ServicePort {
-    /// The port without what is spoken there.
+    /// The port number and transport.
     pub fn key(self) -> PortKey {
         PortKey { port: self.port, transport: self.protocol.transport() }
     }
@@ -126,10 +131,14 @@ impl FromStr for ServicePort {
     type Err = ParseError;
 
     fn from_str(s: &str) -> Result<Self, ParseError> {
-        const RULE: &str = "write PORT or PORT/PROTOCOL, for example 80 or 80/http";
-        let (port, protocol) = s.split_once('/').map_or((s, None), |(port, protocol)| (port, Some(protocol)));
-        let port =
-            port.parse().ok().filter(|&port| port != 0).ok_or_else(|| ParseError::new("port", s, RULE))?;
+        const RULE: &str = "expected PORT or PORT/PROTOCOL, for example 80 or 80/http";
+        let (port, protocol) =
+            s.split_once('/').map_or((s, None), |(port, protocol)| (port, Some(protocol)));
+        let port = port
+            .parse()
+            .ok()
+            .filter(|&port| port != 0)
+            .ok_or_else(|| ParseError::new("port", s, RULE))?;
         Ok(Self { port, protocol: protocol.map(str::parse).transpose()?.unwrap_or_default() })
     }
 }
@@ -140,13 +149,13 @@ impl fmt::Display for ServicePort {
     }
 }
 
-/// The ports of a service: at most [`PortSet::MAX`], each number once for connections and once for datagrams.
+/// The ports of a service: at most [`PortSet::MAX`], with each number at most once per transport.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
 #[serde(try_from = "Vec<ServicePort>", into = "Vec<ServicePort>")]
 pub struct PortSet(BTreeMap<PortKey, Protocol>);
 
 impl PortSet {
-    /// The most ports a service may have.
+    /// Maximum number of ports per service.
     pub const MAX: usize = 64;
 
     /// True when no port is declared.
@@ -154,12 +163,13 @@ impl PortSet {
         self.0.is_empty()
     }
 
-    /// What `port` speaks, if the set has it.
+    /// The protocol of `port`, if it is in the set.
     pub fn protocol(&self, port: PortKey) -> Option<Protocol> {
         self.0.get(&port).copied()
     }
 
-    /// The same ports as `declared`: where this set says no more than that a port is of TCP, it speaks what is declared for it.
+    /// Returns these ports, with plain `tcp` replaced by the protocol in `declared` where it has
+    /// one.
     #[must_use]
     pub fn as_declared(&self, declared: &Self) -> Self {
         let resolve = |(key, &protocol): (&PortKey, &Protocol)| {
@@ -180,13 +190,15 @@ impl TryFrom<Vec<ServicePort>> for PortSet {
 
     fn try_from(ports: Vec<ServicePort>) -> Result<Self, ParseError> {
         let count = ports.len();
-        let map: BTreeMap<PortKey, Protocol> = ports.into_iter().map(|p| (p.key(), p.protocol)).collect();
+        let map: BTreeMap<PortKey, Protocol> =
+            ports.into_iter().map(|p| (p.key(), p.protocol)).collect();
         if map.len() != count || map.keys().any(|key| key.port == 0) || count > Self::MAX {
             let text = format!("{count} ports");
             return Err(ParseError::new(
                 "port set",
                 &text,
-                "give each port once over TCP and once over UDP, none of them 0, at most 64",
+                "expected at most 64 ports, none of them 0, each at most once for TCP and once for \
+                 UDP",
             ));
         }
         Ok(Self(map))
@@ -208,16 +220,18 @@ impl fmt::Display for PortSet {
     }
 }
 
-/// Whether an endpoint takes new requests.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
+/// Whether an endpoint accepts new requests.
+#[derive(
+    Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize,
+)]
 #[serde(rename_all = "lowercase")]
 pub enum Health {
-    /// It does.
+    /// It accepts new requests.
     #[default]
     Healthy,
-    /// It finishes what it has and takes nothing new.
+    /// It finishes existing requests but accepts no new ones.
     Draining,
-    /// Its checks fail.
+    /// Its health checks fail.
     Unhealthy,
 }
 
@@ -238,7 +252,8 @@ mod tests {
     #[test]
     fn a_port_without_a_protocol_speaks_the_declared_one() {
         let set = |ports: &str| {
-            let ports: Vec<ServicePort> = ports.split(' ').map(|port| port.parse().unwrap()).collect();
+            let ports: Vec<ServicePort> =
+                ports.split(' ').map(|port| port.parse().unwrap()).collect();
             PortSet::try_from(ports).unwrap()
         };
         let declared = set("80/http 443/opaque 53/udp");
@@ -253,10 +268,12 @@ mod tests {
 
     #[test]
     fn a_port_set_has_each_port_once() {
-        let ports: Vec<ServicePort> = ["80/http", "53/udp"].iter().map(|s| s.parse().unwrap()).collect();
+        let ports: Vec<ServicePort> =
+            ["80/http", "53/udp"].iter().map(|s| s.parse().unwrap()).collect();
         assert_eq!(PortSet::try_from(ports.clone()).unwrap().to_string(), "53/udp,80/http");
         assert!(PortSet::try_from([ports.clone(), ports].concat()).is_err());
-        let both: Vec<ServicePort> = ["53/udp", "53/tcp"].iter().map(|s| s.parse().unwrap()).collect();
+        let both: Vec<ServicePort> =
+            ["53/udp", "53/tcp"].iter().map(|s| s.parse().unwrap()).collect();
         let both = PortSet::try_from(both).unwrap();
         assert_eq!(both.to_string(), "53/tcp,53/udp");
         assert_eq!(both.protocol(PortKey::udp(53)), Some(Protocol::Udp));

@@ -6,8 +6,8 @@ use std::fmt;
 use std::str::FromStr;
 use std::sync::Arc;
 
-/// The name of a trust domain: 1 to 255 lower-case letters, digits, dots, hyphens and underscores (SPIFFE ID
-/// specification, section 2.1).
+/// The name of a trust domain: 1 to 255 lower-case letters, digits, dots, hyphens and underscores
+/// (SPIFFE ID specification, section 2.1).
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 #[serde(try_from = "String", into = "String")]
 pub struct TrustDomain(Arc<str>);
@@ -23,7 +23,8 @@ impl FromStr for TrustDomain {
     type Err = ParseError;
 
     fn from_str(s: &str) -> Result<Self, ParseError> {
-        let letter = |b: u8| b.is_ascii_lowercase() || b.is_ascii_digit() || matches!(b, b'.' | b'-' | b'_');
+        let letter =
+            |b: u8| b.is_ascii_lowercase() || b.is_ascii_digit() || matches!(b, b'.' | b'-' | b'_');
         if s.is_empty() || s.len() > 255 || !s.bytes().all(letter) {
             return Err(ParseError::new(
                 "trust domain",
@@ -43,7 +44,7 @@ pub struct SpiffeId {
     path: Arc<str>,
 }
 
-/// What the path of a mesh identity says that it is.
+/// The role encoded in the path of a SPIFFE ID.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum SpiffeRole {
     /// `/ns/NAMESPACE/sa/ACCOUNT`
@@ -53,7 +54,8 @@ pub enum SpiffeRole {
         /// The service account.
         account: Label,
     },
-    /// `/causeway/gateway/NODE`: a gateway that signs, holds links and takes part in the registry.
+    /// `/causeway/gateway/NODE`: a gateway that signs certificates, holds links and is a registry
+    /// member.
     Gateway(NodeId),
     /// `/causeway/forwarder/NODE`: a gateway that forwards packets only.
     Forwarder(NodeId),
@@ -62,15 +64,18 @@ pub enum SpiffeRole {
 }
 
 impl SpiffeId {
-    /// The longest SPIFFE ID, in bytes (SPIFFE ID specification, section 2.3).
+    /// Maximum length in bytes (SPIFFE ID specification, section 2.3).
     pub const MAX_LEN: usize = 2048;
 
     /// The identity of a workload: `spiffe://TD/ns/NAMESPACE/sa/ACCOUNT`.
     pub fn workload(trust_domain: &TrustDomain, namespace: &Label, account: &Label) -> Self {
-        Self { trust_domain: trust_domain.clone(), path: format!("/ns/{namespace}/sa/{account}").into() }
+        Self {
+            trust_domain: trust_domain.clone(),
+            path: format!("/ns/{namespace}/sa/{account}").into(),
+        }
     }
 
-    /// The identity of a gateway of role gateway: `spiffe://TD/causeway/gateway/NODE`.
+    /// The identity of a full gateway: `spiffe://TD/causeway/gateway/NODE`.
     pub fn gateway(trust_domain: &TrustDomain, node: NodeId) -> Self {
         Self::node(trust_domain, GatewayRole::Gateway, node)
     }
@@ -90,7 +95,7 @@ impl SpiffeId {
         &self.path
     }
 
-    /// What the path says that this identity is.
+    /// The role encoded in the path.
     pub fn role(&self) -> SpiffeRole {
         let segments: Vec<&str> = self.path.split('/').collect();
         match segments.as_slice() {
@@ -114,9 +119,11 @@ impl FromStr for SpiffeId {
     type Err = ParseError;
 
     fn from_str(s: &str) -> Result<Self, ParseError> {
-        const RULE: &str = "write spiffe://TRUST-DOMAIN/PATH with letters, digits, dots, hyphens and underscores in the path";
+        const RULE: &str = "expected spiffe://TRUST-DOMAIN/PATH with letters, digits, dots, \
+            hyphens and underscores in the path";
         let error = || ParseError::new("SPIFFE ID", s, RULE);
-        let rest = s.strip_prefix("spiffe://").filter(|_| s.len() <= Self::MAX_LEN).ok_or_else(error)?;
+        let rest =
+            s.strip_prefix("spiffe://").filter(|_| s.len() <= Self::MAX_LEN).ok_or_else(error)?;
         let (domain, path) = rest.split_at(rest.find('/').unwrap_or(rest.len()));
         let trust_domain: TrustDomain = domain.parse().map_err(|_| error())?;
         let letter = |b: u8| b.is_ascii_alphanumeric() || matches!(b, b'.' | b'-' | b'_');

@@ -1,4 +1,4 @@
-//! Virtual addresses: where an application connects to when it means a service.
+//! Virtual addresses (VIPs), which applications connect to in order to reach a service.
 
 use crate::{ClusterName, ParseError, ServiceName};
 use serde::{Deserialize, Serialize};
@@ -6,21 +6,21 @@ use std::fmt;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 use std::str::FromStr;
 
-/// The virtual address of a name: one number, and one address of each family that has it in its last 24 bits. Addresses are
-/// of a cluster: the same name may have another number elsewhere.
+/// A virtual address: a number that forms the low 24 bits of both an IPv4 and an IPv6 address. VIPs
+/// are local to a cluster, so a name may have a different one elsewhere.
 ///
-/// They lie in 240.0.0.0/8, which is reserved (RFC 1112 section 4) and routed nowhere, and in a Unique Local IPv6 prefix
-/// (RFC 4193) of the mesh's own.
+/// The ranges are 240.0.0.0/8, which is reserved (RFC 1112 section 4) and unrouted, and the mesh's
+/// own Unique Local IPv6 prefix (RFC 4193).
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 #[serde(try_from = "u32", into = "u32")]
 pub struct Vip(u32);
 
 impl Vip {
-    /// The IPv4 network of all virtual addresses, and the length of its prefix.
+    /// The IPv4 network and prefix length of all virtual addresses.
     pub const V4_NET: (Ipv4Addr, u8) = (Ipv4Addr::new(240, 0, 0, 0), 8);
-    /// The IPv6 network of all virtual addresses, and the length of its prefix.
+    /// The IPv6 network and prefix length of all virtual addresses.
     pub const V6_NET: (Ipv6Addr, u8) = (Ipv6Addr::new(0xfd9c, 0x43a6, 0x77c1, 0, 0, 0, 0, 0), 48);
-    /// The greatest number: 240.255.255.255 is left alone, as 240.0.0.0 is.
+    /// The largest number. 240.255.255.255 and 240.0.0.0 are not used.
     pub const MAX: u32 = (1 << 24) - 2;
 
     /// The virtual address with this number, 1 to [`Vip::MAX`].
@@ -43,7 +43,7 @@ impl Vip {
         Ipv6Addr::from_bits(Self::V6_NET.0.to_bits() | u128::from(self.0))
     }
 
-    /// Whether `ip` lies in one of the two networks, whatever name it is of.
+    /// Whether `ip` is in either VIP range, allocated or not.
     pub fn contains(ip: IpAddr) -> bool {
         match ip {
             IpAddr::V4(ip) => ip.octets()[0] == Self::V4_NET.0.octets()[0],
@@ -51,7 +51,7 @@ impl Vip {
         }
     }
 
-    /// The virtual address that `ip` is of, if it can be one.
+    /// Converts `ip` to a virtual address, if it is a valid one.
     pub fn from_ip(ip: IpAddr) -> Option<Self> {
         let number = match ip {
             IpAddr::V4(ip) => ip.to_bits() ^ Self::V4_NET.0.to_bits(),
@@ -65,8 +65,9 @@ impl TryFrom<u32> for Vip {
     type Error = ParseError;
 
     fn try_from(number: u32) -> Result<Self, ParseError> {
-        let rule = "write a number from 1 to 16777214";
-        Self::new(number).ok_or_else(|| ParseError::new("virtual address", &number.to_string(), rule))
+        let rule = "expected a number from 1 to 16777214";
+        Self::new(number)
+            .ok_or_else(|| ParseError::new("virtual address", &number.to_string(), rule))
     }
 }
 
@@ -88,13 +89,13 @@ impl fmt::Debug for Vip {
     }
 }
 
-/// What a virtual address stands for: a service wherever it runs, or in one cluster only. Written `payments.shop` or
-/// `payments.shop@phx`.
+/// The target of a virtual address: a service in any cluster (`payments.shop`) or in one cluster
+/// (`payments.shop@phx`).
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub struct VipName {
     /// The service.
     pub service: ServiceName,
-    /// The cluster that it is pinned to, if it is.
+    /// The cluster that the name is pinned to, if any.
     pub cluster: Option<ClusterName>,
 }
 
@@ -159,7 +160,11 @@ mod tests {
             !Vip::contains("241.0.0.1".parse().unwrap())
                 && !Vip::contains("fd9c:43a6:77c2::1".parse().unwrap())
         );
-        assert!(Vip::new(0).is_none() && Vip::new(1 << 24).is_none() && Vip::try_from(Vip::MAX + 1).is_err());
+        assert!(
+            Vip::new(0).is_none()
+                && Vip::new(1 << 24).is_none()
+                && Vip::try_from(Vip::MAX + 1).is_err()
+        );
     }
 
     #[test]

@@ -1,21 +1,19 @@
-//! Access policies, compiled for one service and decided.
+//! Evaluates the access policies of one service.
 //!
-//! - A rule that denies wins over every rule that allows.
-//! - Once an enforced policy names the service, what no rule allows is refused. A service without
-//!   one is open to all that may reach it.
-//! - Policies in dry-run mode never change the outcome; [`AccessDecision::dry_run`] says what it
-//!   would be if they were enforced, too.
+//! - A deny rule overrides all allow rules.
+//! - Once an enforced policy targets the service, anything that no rule allows is denied. A service
+//!   without one is open to every caller that can reach it.
+//! - Dry-run policies never change the outcome. [`AccessDecision::dry_run`] is the outcome if they
+//!   were enforced too.
 //!
-//! **What is not known decides against the caller.** A rule asks for more than a connection tells:
-//! the path of a request, a claim of its end user. Where no request is known
-//! ([`Operation::Opaque`]), a rule that allows only some requests allows nothing, and one that
-//! denies some requests denies everything that it could be about: they cannot be ruled out in bytes
-//! that nobody reads. The same holds for what applications read in different ways: `/ADMIN` is not
-//! `/admin`, so that a rule for `/admin` does not allow it; but some applications take one for the
-//! other, so that such a rule denies it.
+//! **Evaluation fails closed.** Rules can match on things that a connection does not reveal, such
+//! as a path or a claim. For [`Operation::Opaque`], an allow rule with such conditions never
+//! matches, and a deny rule always does, since opaque bytes could contain the denied request.
+//! Ambiguous input is treated the same way: a rule for `/admin` does not allow `/ADMIN`, but does
+//! deny it, because some applications ignore case.
 //!
-//! When a stream for requests opens, [`Operation::Opening`] asks whether any request of this caller
-//! could be allowed. Each request is then asked about on its own, with [`Operation::Request`].
+//! When a request stream opens, [`Operation::Opening`] checks whether any request from this caller
+//! could be allowed. Each request is then checked with [`Operation::Request`].
 
 mod claims;
 mod matching;
@@ -26,8 +24,8 @@ pub use claims::{Claims, flatten_claims};
 pub use request::{AccessRequest, Operation};
 
 use causeway_model::{
-    AccessAction, AccessMode, AccessPolicy, ClusterName, PolicyName, ServiceName, SpiffeId, SpiffeRole,
-    TrustDomain,
+    AccessAction, AccessMode, AccessPolicy, ClusterName, PolicyName, ServiceName, SpiffeId,
+    SpiffeRole, TrustDomain,
 };
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
@@ -35,7 +33,7 @@ use std::fmt;
 use std::sync::Arc;
 use tristate::Tristate;
 
-/// Who calls, by the certificate of the connection. Make it once for each connection.
+/// The authenticated client of a connection. Create it once per connection.
 #[derive(Clone, Debug)]
 pub struct Caller {
     id: SpiffeId,
@@ -43,7 +41,7 @@ pub struct Caller {
 }
 
 impl Caller {
-    /// The caller with the proved identity `id`.
+    /// Creates a caller from the verified identity `id`.
     pub fn new(id: SpiffeId) -> Self {
         let role = id.role();
         Self { id, role }
@@ -54,7 +52,7 @@ impl Caller {
         &self.id
     }
 
-    /// What its identity says that it is.
+    /// The role encoded in its identity.
     pub fn role(&self) -> &SpiffeRole {
         &self.role
     }
@@ -63,14 +61,14 @@ impl Caller {
 /// The cluster of each trust domain.
 pub type ClustersByDomain = BTreeMap<TrustDomain, ClusterName>;
 
-/// A rule of a policy, for logs and answers: shown as `POLICY rule 0 (deny)`.
+/// Identifies a rule in logs and responses. Displayed as `POLICY rule 0 (deny)`.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub struct RuleRef {
     /// The policy.
     pub policy: PolicyName,
-    /// Its place among the policy's rules, counted from 0.
+    /// The rule's index in the policy, from 0.
     pub index: usize,
-    /// What it does.
+    /// The rule's action.
     pub action: AccessAction,
 }
 
@@ -80,27 +78,27 @@ impl fmt::Display for RuleRef {
     }
 }
 
-/// An outcome and what decided it.
+/// An outcome and its cause.
 #[must_use]
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub enum AccessOutcome {
-    /// No policy names the service: everybody may.
+    /// Allowed, because no policy targets the service.
     Open,
-    /// This rule allows it, and none denies.
+    /// Allowed by this rule, and denied by none.
     Allowed(RuleRef),
-    /// This rule denies it.
+    /// Denied by this rule.
     Denied(RuleRef),
-    /// These policies name the service, and no rule of theirs allows it.
+    /// Denied, because these policies target the service and none of their rules allows it.
     NotAllowed(Vec<PolicyName>),
 }
 
 impl AccessOutcome {
-    /// Whether the caller may.
+    /// Whether the operation is allowed.
     pub fn is_allowed(&self) -> bool {
         matches!(self, Self::Open | Self::Allowed(_))
     }
 
-    /// What callers of other clusters are told: the policy, but not what is in it.
+    /// The message for callers in other clusters. It names the policy but not the rule.
     pub fn external_message(&self) -> String {
         match self {
             Self::Denied(rule) => format!("denied by access policy {}", rule.policy),
@@ -131,39 +129,40 @@ impl fmt::Display for AccessOutcome {
     }
 }
 
-/// The first few of `policies`, and how many more there are.
+/// Lists the first few of `policies` and counts the rest.
 fn format_names(policies: &[PolicyName]) -> String {
     const MAX_SHOWN: usize = 8;
-    let mut text = policies.iter().take(MAX_SHOWN).map(ToString::to_string).collect::<Vec<_>>().join(", ");
+    let mut text =
+        policies.iter().take(MAX_SHOWN).map(ToString::to_string).collect::<Vec<_>>().join(", ");
     if policies.len() > MAX_SHOWN {
         text.push_str(&format!(" and {} more", policies.len() - MAX_SHOWN));
     }
     text
 }
 
-/// What the policies of a service say to one operation of one caller.
+/// The result of evaluating a service's policies for one operation.
 #[must_use]
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct AccessDecision {
-    /// What holds.
+    /// The enforced outcome.
     pub outcome: AccessOutcome,
-    /// What would hold if the policies in dry-run mode were enforced, too; nothing when there is none.
+    /// The outcome if dry-run policies were enforced too. `None` if there are none.
     pub dry_run: Option<AccessOutcome>,
 }
 
 impl AccessDecision {
-    /// Whether the caller may.
+    /// Whether the operation is allowed.
     pub fn is_allowed(&self) -> bool {
         self.outcome.is_allowed()
     }
 
-    /// How a dry run ends that would refuse what is allowed.
+    /// The dry-run outcome, if it would deny an operation that is currently allowed.
     pub fn dry_run_denial(&self) -> Option<&AccessOutcome> {
         self.dry_run.as_ref().filter(|dry_run| self.is_allowed() && !dry_run.is_allowed())
     }
 }
 
-/// The policies of one service, in the order of their names.
+/// The policies of one service, sorted by name.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct AccessRules {
     policies: Vec<(PolicyName, Arc<AccessPolicy>)>,
@@ -171,7 +170,7 @@ pub struct AccessRules {
     reads_paths: bool,
 }
 
-/// What the rules of some policies have said so far: the first that denies, and the first that allows.
+/// The first matching deny rule and the first matching allow rule so far.
 #[derive(Default)]
 struct RuleMatches<'a> {
     has_policy: bool,
@@ -180,17 +179,18 @@ struct RuleMatches<'a> {
 }
 
 impl AccessRules {
-    /// Those of `policies` that are for `service`. Callers of a trust domain that `clusters` does not have are of an unknown cluster:
-    /// rules that ask for it do not allow them, and deny them.
+    /// Selects the `policies` that target `service`. If a caller's trust domain is not in
+    /// `clusters`, cluster conditions match in deny rules but not in allow rules.
     pub fn for_service<'a>(
         service: &ServiceName,
         policies: impl IntoIterator<Item = (&'a PolicyName, &'a Arc<AccessPolicy>)>,
         clusters: Arc<ClustersByDomain>,
     ) -> Self {
         let own = policies.into_iter().filter(|(_, policy)| policy.service().covers(service));
-        let mut policies: Vec<_> = own.map(|(name, policy)| (name.clone(), Arc::clone(policy))).collect();
+        let mut policies: Vec<_> =
+            own.map(|(name, policy)| (name.clone(), Arc::clone(policy))).collect();
         policies.sort_by(|(a, _), (b, _)| a.cmp(b));
-        // a dry run changes nothing, so it does not change paths either
+        // A dry run must have no effect, so it must not trigger path normalization either.
         let enforced = policies.iter().filter(|(_, policy)| policy.mode() == AccessMode::Enforce);
         let rules = enforced.flat_map(|(_, policy)| policy.rules());
         let mut operations = rules.filter_map(|rule| rule.to.as_deref()).flatten();
@@ -198,24 +198,26 @@ impl AccessRules {
         Self { policies, clusters, reads_paths }
     }
 
-    /// Whether a rule that is enforced names paths. Requests are then to be forwarded with [`Request::path`]; else with what the caller
-    /// wrote, for applications may need it letter by letter.
+    /// Whether an enforced rule matches on paths. If so, requests must be forwarded with
+    /// [`AccessRequest::path`]. Otherwise the original path is kept, since applications may depend
+    /// on it.
     pub fn reads_paths(&self) -> bool {
         self.reads_paths
     }
 
-    /// The policies that believe issuers of tokens, those in dry-run mode included.
+    /// The policies that have token issuers, including dry-run policies.
     pub fn jwt_policies(&self) -> impl Iterator<Item = (&PolicyName, &AccessPolicy)> {
-        let has_issuers = |(_, policy): &&(PolicyName, Arc<AccessPolicy>)| !policy.issuers().is_empty();
+        let has_issuers =
+            |(_, policy): &&(PolicyName, Arc<AccessPolicy>)| !policy.issuers().is_empty();
         self.policies.iter().filter(has_issuers).map(|(name, policy)| (name, &**policy))
     }
 
-    /// Whether no policy is for the service, not even in dry-run mode.
+    /// Whether no policy targets the service, not even in dry-run mode.
     pub fn is_empty(&self) -> bool {
         self.policies.is_empty()
     }
 
-    /// May `caller` do `operation`?
+    /// Decides whether `caller` may perform `operation`.
     pub fn decide(&self, caller: &Caller, operation: &Operation<'_>) -> AccessDecision {
         let (mut enforced, mut all) = (RuleMatches::default(), RuleMatches::default());
         let cluster = self.clusters.get(caller.id.trust_domain());
@@ -245,22 +247,24 @@ impl AccessRules {
         }
     }
 
-    /// The names of the policies that `counts` is true for.
+    /// The names of the policies for which `counts` is true.
     fn names(&self, counts: impl Fn(&AccessPolicy) -> bool) -> Vec<PolicyName> {
         let counted = self.policies.iter().filter(|(_, policy)| counts(policy));
         counted.map(|(name, _)| name.clone()).collect()
     }
 }
 
-/// Whether a rule counts that matches as far as `truth` says.
+/// Whether a rule applies, given how certain its match is.
 fn applies(action: AccessAction, truth: Tristate, operation: &Operation<'_>) -> bool {
     match (action, operation) {
-        // what the rule is about may still come
+        // A matching request may still arrive on this stream.
         (AccessAction::Allow, Operation::Opening { .. })
         | (AccessAction::Deny, Operation::Opaque { .. } | Operation::Request { .. }) => {
             truth >= Tristate::Maybe
         }
-        (AccessAction::Deny, Operation::Opening { .. }) | (AccessAction::Allow, _) => truth == Tristate::Yes,
+        (AccessAction::Deny, Operation::Opening { .. }) | (AccessAction::Allow, _) => {
+            truth == Tristate::Yes
+        }
     }
 }
 
@@ -273,10 +277,13 @@ impl<'a> RuleMatches<'a> {
         first.get_or_insert((policy, index));
     }
 
-    /// What follows; `policies` are those that were asked.
+    /// The resulting outcome. `policies` lists the evaluated policies.
     fn outcome(&self, policies: impl FnOnce() -> Vec<PolicyName>) -> AccessOutcome {
-        let rule =
-            |(policy, index): (&PolicyName, usize), action| RuleRef { policy: policy.clone(), index, action };
+        let rule = |(policy, index): (&PolicyName, usize), action| RuleRef {
+            policy: policy.clone(),
+            index,
+            action,
+        };
         match (self.denies, self.allows) {
             _ if !self.has_policy => AccessOutcome::Open,
             (Some(first), _) => AccessOutcome::Denied(rule(first, AccessAction::Deny)),

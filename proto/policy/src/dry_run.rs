@@ -1,11 +1,11 @@
-//! What access policies in dry-run mode would have refused, counted in bounded memory: sidecars count with it what they see, and gateways
-//! what their sidecars tell.
+//! Counts dry-run denials in bounded memory. Sidecars count their own, and gateways aggregate their
+//! sidecars' reports.
 
 use causeway_model::{DryRunRefusal, PolicyName, ServiceName, SpiffeId};
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
 
-/// The rule that denies, if one does, and whom.
+/// The denying rule, if any, and the caller.
 type DryRunKey = (Option<(PolicyName, u16)>, SpiffeId);
 
 #[derive(Debug)]
@@ -25,18 +25,18 @@ pub struct DryRunCounter {
 }
 
 impl DryRunCounter {
-    /// One that tells at most `most` callers apart, and `most_of_service` of one service, so that no service takes the room of all; of the
-    /// rest it knows only how many there were.
+    /// Tracks at most `max_entries` entries, and `max_per_service` per service so that one service
+    /// cannot use them all. Further denials are only added to a total.
     pub fn new(max_entries: usize, max_per_service: usize) -> Self {
         Self { max_entries, max_per_service, services: BTreeMap::new(), others: 0 }
     }
 
-    /// Counts `refusal`, which was told `now`.
+    /// Counts `refusal`, reported at `now`.
     pub fn add(&mut self, now: Instant, refusal: DryRunRefusal) {
         let DryRunRefusal { service, rule, caller, count, ago_ms, mut last } = refusal;
         let at = now.checked_sub(Duration::from_millis(ago_ms)).unwrap_or(now);
         last.truncate(last.floor_char_boundary(DryRunRefusal::MAX_LAST));
-        // it comes from peers, who would else decide how much is kept
+        // The string comes from a peer, which must not control how much memory is retained.
         last.shrink_to_fit();
         let key = (rule, caller);
         let all: usize = self.services.values().map(BTreeMap::len).sum();
@@ -55,30 +55,33 @@ impl DryRunCounter {
         }
     }
 
-    /// Counts refusals of which nothing else is known.
+    /// Counts denials that have no details.
     pub fn add_others(&mut self, count: u64) {
         self.others = self.others.saturating_add(count);
     }
 
-    /// How many there were beyond those that are told apart.
+    /// The number of denials that are not tracked individually.
     pub fn others(&self) -> u64 {
         self.others
     }
 
-    /// Those that are told apart, by service, rule and caller.
+    /// The tracked denials, sorted by service, rule and caller.
     pub fn refusals(&self, now: Instant) -> impl Iterator<Item = DryRunRefusal> {
-        let all = self.services.iter().flat_map(|(service, of)| of.iter().map(move |row| (service, row)));
+        let all =
+            self.services.iter().flat_map(|(service, of)| of.iter().map(move |row| (service, row)));
         all.map(move |(service, ((rule, caller), row))| DryRunRefusal {
             service: service.clone(),
             rule: rule.clone(),
             caller: caller.clone(),
             count: row.count,
-            ago_ms: u64::try_from(now.saturating_duration_since(row.at).as_millis()).unwrap_or(u64::MAX),
+            ago_ms: u64::try_from(now.saturating_duration_since(row.at).as_millis())
+                .unwrap_or(u64::MAX),
             last: row.last.clone(),
         })
     }
 
-    /// Forgets the services that `keeps` is false for, and with any of them those that are not told apart, which may be its.
+    /// Removes the services for which `keeps` is false. If any is removed, the untracked total is
+    /// reset too, since it may include that service.
     pub fn retain(&mut self, keeps: impl Fn(&ServiceName) -> bool) {
         let before = self.services.len();
         self.services.retain(|service, _| keeps(service));
@@ -87,7 +90,7 @@ impl DryRunCounter {
         }
     }
 
-    /// Forgets everything.
+    /// Resets all counts.
     pub fn clear(&mut self) {
         self.services.clear();
         self.others = 0;
@@ -142,7 +145,8 @@ mod tests {
         tally.add(now, refusal("pay.shop", 1, 1, 0));
         tally.add(now, DryRunRefusal { last: "é".repeat(1_000), ..refusal("pay.shop", 1, 1, 0) });
         let all: Vec<_> = tally.refusals(now).collect();
-        let of = |name: &str| all.iter().filter(|refusal| refusal.service.to_string() == name).count();
+        let of =
+            |name: &str| all.iter().filter(|refusal| refusal.service.to_string() == name).count();
         assert_eq!((of("db.shop"), of("pay.shop"), tally.others()), (2, 4, 96 + 5));
         assert!(all.iter().all(|refusal| refusal.last.len() <= DryRunRefusal::MAX_LAST));
         assert_eq!(all.iter().map(|refusal| refusal.count).max(), Some(5));

@@ -1,39 +1,42 @@
-//! The inbound decision of a sidecar: may this caller do that on this service?
+//! Authorizes a sidecar's inbound streams and requests.
 
 use crate::{AccessDecision, AccessOutcome, AccessRules, Caller, ExportSet, Operation};
 use causeway_model::{
-    AccessMode, AccessPolicy, PolicyName, PortKey, PortSet, Protocol, ServiceName, SpiffeId, SpiffeRole,
-    TokenIssuer, TrustDomain,
+    AccessMode, AccessPolicy, PolicyName, PortKey, PortSet, Protocol, ServiceName, SpiffeId,
+    SpiffeRole, TokenIssuer, TrustDomain,
 };
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
 
-/// Why a stream was refused. The messages are for the operator of the serving side; a peer gets only the code of
-/// [`RefuseReason::reason`].
+/// Why a stream was refused. The messages are for the server's operator; the peer gets only the
+/// [`RefuseReason::reason`] code.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize, thiserror::Error)]
 pub enum RefuseReason {
-    /// The peer's identity is not that of a workload (a gateway, or a path with no role in the mesh).
+    /// The peer is not a workload, but a gateway or an identity without a mesh role.
     #[error(
-        "peer {peer} is not a workload: only identities of the form spiffe://TD/ns/NAMESPACE/sa/ACCOUNT open streams"
+        "peer {peer} is not a workload: only identities of the form \
+         spiffe://TD/ns/NAMESPACE/sa/ACCOUNT may open streams"
     )]
     NotAWorkload {
-        /// Who asked.
+        /// The peer.
         peer: SpiffeId,
     },
     /// This endpoint does not serve the service.
     #[error(
-        "service {service} is not served here: the peer's view is old, or the service is missing from this workload"
+        "service {service} is not served here: the peer's endpoint list is stale, or the service \
+         is missing from this workload"
     )]
     ServiceUnknown {
-        /// What was asked for.
+        /// The requested service.
         service: ServiceName,
     },
-    /// Whether it is served here or not, the exports do not name the peer's trust domain.
+    /// The service is not exported to the peer's trust domain, whether or not it is served here.
     #[error(
-        "service {service} is not exported to trust domain {cluster}: export it to that cluster to allow this"
+        "service {service} is not exported to trust domain {cluster}: export it to that cluster to \
+         allow this"
     )]
     NotExported {
-        /// What was asked for.
+        /// The requested service.
         service: ServiceName,
         /// The peer's trust domain.
         cluster: TrustDomain,
@@ -41,41 +44,45 @@ pub enum RefuseReason {
     /// The service has no such port.
     #[error("service {service} has no port {port}: declare it, or correct the client")]
     PortUnknown {
-        /// What was asked for.
+        /// The requested service.
         service: ServiceName,
-        /// The port that was asked for.
+        /// The requested port.
         port: PortKey,
     },
-    /// The port takes no requests: nobody looks at its bytes.
+    /// A request was sent to an opaque port.
     #[error(
-        "port {port} of service {service} is declared opaque and takes no requests: the caller's view is old, or another cluster declares it otherwise"
+        "port {port} of service {service} is declared opaque and accepts no requests: the caller's \
+         service data is stale, or another cluster declares the port differently"
     )]
     NoRequests {
-        /// What was asked for.
+        /// The requested service.
         service: ServiceName,
-        /// The port that was asked for.
+        /// The requested port.
         port: PortKey,
     },
-    /// Nobody has said yet who may do what on the service.
-    #[error("no gateway has told the access policies of service {service} yet: it is closed until one has")]
+    /// The service's access policies have not been received yet.
+    #[error(
+        "the access policies of service {service} have not been received from a gateway yet: all \
+         traffic is refused until then"
+    )]
     PolicyUnknown {
-        /// What was asked for.
+        /// The requested service.
         service: ServiceName,
     },
-    /// The service's access policies refuse it.
+    /// The service's access policies deny the operation.
     #[error("{caller} on service {service}: {ruling}")]
     Denied {
-        /// Who asked.
+        /// The caller.
         caller: SpiffeId,
-        /// What was asked for.
+        /// The requested service.
         service: ServiceName,
-        /// Which rule decided.
+        /// The cause of the denial.
         ruling: AccessOutcome,
     },
 }
 
 impl RefuseReason {
-    /// The stable code that logs, metrics and answers to the peer share.
+    /// A stable reason code for logs, metrics and responses to the peer.
     pub fn reason(&self) -> &'static str {
         match self {
             Self::NotAWorkload { .. } => "not-a-workload",
@@ -89,23 +96,23 @@ impl RefuseReason {
     }
 }
 
-/// What is said to one operation of one caller.
+/// The authorization result for one operation.
 #[must_use]
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct InboundDecision {
-    /// Why it is refused; nothing when it is allowed.
+    /// Why the operation is refused. `None` if it is allowed.
     pub refused: Option<RefuseReason>,
-    /// What the access policies say, if it came so far that they were asked.
+    /// The decision of the access policies, if they were evaluated.
     pub access: Option<AccessDecision>,
 }
 
 impl InboundDecision {
-    /// True when it is allowed.
+    /// Whether the operation is allowed.
     pub fn is_allowed(&self) -> bool {
         self.refused.is_none()
     }
 
-    /// How a dry run of access policies ends that would refuse what is allowed.
+    /// The dry-run outcome, if it would deny an operation that is currently allowed.
     pub fn dry_run_denial(&self) -> Option<&AccessOutcome> {
         self.access.as_ref().and_then(AccessDecision::dry_run_denial)
     }
@@ -115,8 +122,8 @@ impl InboundDecision {
     }
 }
 
-/// Who may do what on this workload's services, compiled from a snapshot of its cluster's intent. An empty policy (no served
-/// services) refuses everything.
+/// Who may do what on this workload's services, compiled from a snapshot of the cluster's desired
+/// state. With no served services it refuses everything.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct InboundPolicy {
     own: TrustDomain,
@@ -126,12 +133,13 @@ pub struct InboundPolicy {
 }
 
 impl InboundPolicy {
-    /// The policy of a workload of trust domain `own_td` that serves `served`, of which `exported` names the trust
-    /// domains outside its own that may use each, and `access` says who may do what there.
+    /// Creates the policy of a workload in trust domain `own_td` that serves `served`. `exported`
+    /// lists the other trust domains that may use each service, and `access` holds each service's
+    /// access policies.
     ///
-    /// An export of a service that is not served changes nothing. A served service with an empty port set refuses every
-    /// port. One that `access` does not have refuses everybody: its policies are not known yet. Of one without policies the rules are
-    /// empty.
+    /// Exports of services that are not served have no effect. A service with an empty port set
+    /// refuses every port. A service missing from `access` refuses everyone, because its policies
+    /// are not known yet; a service without policies has empty rules.
     pub fn new(
         own_td: TrustDomain,
         served: BTreeMap<ServiceName, PortSet>,
@@ -141,30 +149,37 @@ impl InboundPolicy {
         Self { own: own_td, served, exports: ExportSet::new(exported), access }
     }
 
-    /// Whether this workload serves `service`, whoever may use it.
+    /// Whether this workload serves `service`.
     pub fn serves(&self, service: &ServiceName) -> bool {
         self.served.contains_key(service)
     }
 
-    /// Whether requests for `service` are to be forwarded with their path in its [normal form](crate::Request::path).
+    /// Whether requests for `service` must be forwarded with the [normalized
+    /// path](crate::AccessRequest::path).
     pub fn reads_paths(&self, service: &ServiceName) -> bool {
         self.access.get(service).is_some_and(AccessRules::reads_paths)
     }
 
-    /// The access policies of `service` that believe issuers of tokens.
-    pub fn jwt_policies(&self, service: &ServiceName) -> impl Iterator<Item = (&PolicyName, &AccessPolicy)> {
+    /// The access policies of `service` that have token issuers.
+    pub fn jwt_policies(
+        &self,
+        service: &ServiceName,
+    ) -> impl Iterator<Item = (&PolicyName, &AccessPolicy)> {
         self.access.get(service).into_iter().flat_map(AccessRules::jwt_policies)
     }
 
-    /// The issuers of tokens that some access policy believes, each as often as it is named.
+    /// The token issuers of all access policies, with duplicates.
     pub fn issuers(&self) -> impl Iterator<Item = &TokenIssuer> {
-        self.access.values().flat_map(AccessRules::jwt_policies).flat_map(|(_, policy)| policy.issuers())
+        self.access
+            .values()
+            .flat_map(AccessRules::jwt_policies)
+            .flat_map(|(_, policy)| policy.issuers())
     }
 
-    /// May `caller`, whose identity is proved, do `operation` on `service`?
+    /// Decides whether the authenticated `caller` may perform `operation` on `service`.
     ///
-    /// A caller of another trust domain learns nothing of a service that is not exported to it: not its ports, nor whether it is
-    /// served here.
+    /// A caller from another trust domain learns nothing about a service that is not exported to
+    /// it: neither its ports nor whether it is served here.
     pub fn authorize(
         &self,
         caller: &Caller,
@@ -175,15 +190,21 @@ impl InboundPolicy {
             return InboundDecision::refused(reason);
         }
         let (port, opaque) = (operation.port(), matches!(operation, Operation::Opaque { .. }));
-        // what is said to be a request there would get round the rules for opaque bytes
+        // Otherwise a caller could bypass the rules for opaque traffic by framing it as a request.
         if !opaque && !self.may_carry_http(service, port) {
-            return InboundDecision::refused(RefuseReason::NoRequests { service: service.clone(), port });
+            return InboundDecision::refused(RefuseReason::NoRequests {
+                service: service.clone(),
+                port,
+            });
         }
         let Some(rules) = self.access.get(service) else {
-            return InboundDecision::refused(RefuseReason::PolicyUnknown { service: service.clone() });
+            return InboundDecision::refused(RefuseReason::PolicyUnknown {
+                service: service.clone(),
+            });
         };
         if opaque && self.requires_jwt_inspection(service, port) {
-            let ruling = AccessOutcome::NotAllowed(self.enforced_jwt_policies(service).cloned().collect());
+            let ruling =
+                AccessOutcome::NotAllowed(self.enforced_jwt_policies(service).cloned().collect());
             let (caller, service) = (caller.id().clone(), service.clone());
             return InboundDecision::refused(RefuseReason::Denied { caller, service, ruling });
         }
@@ -196,25 +217,26 @@ impl InboundPolicy {
         InboundDecision { refused, access: Some(decision) }
     }
 
-    /// Whether requests at `port` bring tokens that are looked at, which those in opaque bytes would pass by. Only a port that says that it
-    /// is opaque has none: what a caller's sidecar takes for opaque bytes, the application may take for a request.
+    /// Whether opaque traffic to `port` would bypass token verification. Only ports declared opaque
+    /// are exempt: the application may parse a request from bytes that the caller's sidecar treats
+    /// as opaque.
     fn requires_jwt_inspection(&self, service: &ServiceName, port: PortKey) -> bool {
         self.may_carry_http(service, port) && self.enforced_jwt_policies(service).next().is_some()
     }
 
-    /// The policies of `service` that decide, and believe issuers of tokens.
+    /// The enforced policies of `service` that have token issuers.
     fn enforced_jwt_policies(&self, service: &ServiceName) -> impl Iterator<Item = &PolicyName> {
-        let enforced = self.jwt_policies(service).filter(|(_, policy)| policy.mode() == AccessMode::Enforce);
+        let enforced =
+            self.jwt_policies(service).filter(|(_, policy)| policy.mode() == AccessMode::Enforce);
         enforced.map(|(name, _)| name)
     }
 
-    /// Whether requests are looked for at `port`.
     fn may_carry_http(&self, service: &ServiceName, port: PortKey) -> bool {
         let protocol = self.served.get(service).and_then(|ports| ports.protocol(port));
         protocol.is_some_and(Protocol::may_carry_http)
     }
 
-    /// Whether the service is there for `caller` at all.
+    /// Checks the caller's role, the exports, and that the service and port exist.
     fn check_reachable(
         &self,
         caller: &Caller,
@@ -258,11 +280,16 @@ mod tests {
     }
 
     fn policy() -> InboundPolicy {
-        let served =
-            [("pay.shop", ports(&[80, 443])), ("db.shop", ports(&[5432])), ("bare.shop", ports(&[]))];
+        let served = [
+            ("pay.shop", ports(&[80, 443])),
+            ("db.shop", ports(&[5432])),
+            ("bare.shop", ports(&[])),
+        ];
         let phx: BTreeSet<TrustDomain> = ["phx.mesh".parse().unwrap()].into();
-        let exported = [("pay.shop", phx.clone()), ("gone.shop", phx), ("db.shop", BTreeSet::new())];
-        let open = ["pay.shop", "db.shop", "bare.shop"].map(|name| (service(name), AccessRules::default()));
+        let exported =
+            [("pay.shop", phx.clone()), ("gone.shop", phx), ("db.shop", BTreeSet::new())];
+        let open = ["pay.shop", "db.shop", "bare.shop"]
+            .map(|name| (service(name), AccessRules::default()));
         InboundPolicy::new(
             "iad.mesh".parse().unwrap(),
             served.into_iter().map(|(name, ports)| (service(name), ports)).collect(),
@@ -272,7 +299,12 @@ mod tests {
     }
 
     /// The reason why a stream of opaque bytes is refused; nothing when it is not.
-    fn refused(policy: &InboundPolicy, peer: &str, name: &str, port: PortKey) -> Option<RefuseReason> {
+    fn refused(
+        policy: &InboundPolicy,
+        peer: &str,
+        name: &str,
+        port: PortKey,
+    ) -> Option<RefuseReason> {
         let caller = Caller::new(peer.parse().unwrap());
         policy.authorize(&caller, &service(name), &Operation::Opaque { port }).refused
     }
@@ -314,12 +346,14 @@ mod tests {
         let mut policy = policy();
         let (name, caller) =
             (service("pay.shop"), Caller::new("spiffe://iad.mesh/ns/shop/sa/web".parse().unwrap()));
-        let declared =
-            ["80", "81/http", "82/grpc", "83/opaque"].map(|port| port.parse::<ServicePort>().unwrap());
+        let declared = ["80", "81/http", "82/grpc", "83/opaque"]
+            .map(|port| port.parse::<ServicePort>().unwrap());
         policy.served.insert(name.clone(), declared.to_vec().try_into().unwrap());
         let (method, target, fields, claims) =
             (Method::POST, Uri::from_static("/"), HeaderMap::new(), Claims::new());
-        for (port, refused) in [(80, None), (81, None), (82, None), (83, Some("protocol-violation"))] {
+        for (port, refused) in
+            [(80, None), (81, None), (82, None), (83, Some("protocol-violation"))]
+        {
             let port = PortKey::tcp(port);
             let request = AccessRequest::new(&method, &target, &fields, &claims);
             for operation in [Operation::Opening { port }, Operation::Request { port, request }] {
@@ -348,7 +382,10 @@ mod tests {
             BTreeMap::new(),
             BTreeMap::new(),
         );
-        assert!(refused(&policy, "spiffe://iad.mesh/ns/shop/sa/web", "pay.shop", PortKey::tcp(80)).is_some());
+        assert!(
+            refused(&policy, "spiffe://iad.mesh/ns/shop/sa/web", "pay.shop", PortKey::tcp(80))
+                .is_some()
+        );
     }
 
     #[test]
@@ -410,9 +447,13 @@ mod tests {
                 .map(|(name, list)| (name, ports(&list.into_iter().collect::<Vec<_>>())))
                 .collect();
             let open = (0..4).map(|n| (name(n), AccessRules::default())).collect();
-            let policy = InboundPolicy::new(DOMAINS[0].parse().unwrap(), by_service, exported, open);
+            let policy = InboundPolicy::new(
+                DOMAINS[0].parse().unwrap(), by_service, exported, open
+            );
             let id = format!("spiffe://{}{}", DOMAINS[peer.0], PATHS[peer.1]);
-            let allowed = refused(&policy, &id, &format!("s{}.shop", ask.0), PortKey::tcp(ask.1)).is_none();
+            let allowed = refused(
+                &policy, &id, &format!("s{}.shop", ask.0), PortKey::tcp(ask.1)
+            ).is_none();
             prop_assert_eq!(allowed, reference(&served, &exports, peer, ask));
         }
     }

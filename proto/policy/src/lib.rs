@@ -1,12 +1,9 @@
-//! What may reach what, and which way: exports, authorization and routes, compiled and decided.
-//! Pure.
+//! Compiles and evaluates exports, access policies and routes. No I/O.
 //!
-//! This crate owns the decision "may this caller do that on this service" ([`InboundPolicy`]), of
-//! which access policies ([`AccessRules`]) are a part, counts what a dry run of them would have
-//! refused ([`DryRunCounter`]), and says in [`route`] where a request goes, how long it may take
-//! and what is tried again. It owns no certificate check (the peer's identity is already proved
-//! when it is asked), no I/O, no clock and no randomness: a policy is compiled once from a snapshot
-//! and asked many times.
+//! [`InboundPolicy`] authorizes a caller's operation on a service, using [`AccessRules`] for the
+//! access policies. [`DryRunCounter`] counts dry-run denials. [`route`] decides a request's
+//! backend, timeouts and retries. Peer identities are verified before they get here, and time and
+//! randomness are arguments. A policy is compiled once from a snapshot and evaluated many times.
 
 mod access;
 mod dry_run;
@@ -15,8 +12,8 @@ mod inbound;
 pub mod route;
 
 pub use access::{
-    AccessDecision, AccessOutcome, AccessRequest, AccessRules, Caller, Claims, ClustersByDomain, Operation,
-    RuleRef, flatten_claims,
+    AccessDecision, AccessOutcome, AccessRequest, AccessRules, Caller, Claims, ClustersByDomain,
+    Operation, RuleRef, flatten_claims,
 };
 pub use dry_run::DryRunCounter;
 pub use export_set::ExportSet;

@@ -1,31 +1,30 @@
-//! Routes, compiled and decided: for each request where it goes, what is done to it, how long it
-//! may take and what is tried again.
+//! Compiles and evaluates routes: a request's backend, filters, timeouts and retries.
 //!
-//! [`RouteTable`] finds the rule of a request. The rest are small machines that a proxy feeds with
-//! what happens: none reads a clock, draws a number at random or sends anything.
+//! [`RouteTable`] finds the rule for a request. The other types are small state machines driven by
+//! the proxy. None of them reads a clock, generates random numbers or does I/O.
 //!
-//! For each request a proxy
+//! For each request, the client's proxy:
 //!
-//! 1. brings its path to the normal form and puts it into the request: what is compared is what is
-//!    sent;
-//! 2. asks [`RouteTable::match_request`] for the rule, and answers 404 when there is none;
-//! 3. asks the rule's [`RateLimiter`], if [`CompiledRule::spec`] has a rate limit that callers'
-//!    sidecars count, and answers 429 when it refuses;
-//! 4. waits or answers as [`MatchedRoute::injected_fault`], [`MatchedRoute::preflight`] and
-//!    [`MatchedRoute::redirect`] say;
-//! 5. makes a [`Deadline`], takes a backend with [`MatchedRoute::pick`], and lets
-//!    [`MatchedRoute::edit_request`] change the request;
-//! 6. asks the backend's [`Breaker`] and [`AdaptiveLimit`], and answers 503 when one refuses;
-//! 7. chooses an endpoint, by [`session_hash`] and [`rendezvous`] if the rule has an affinity;
-//! 8. tells the breaker and the limit how it ended, and asks [`retry`] after a failure;
-//! 9. lets [`MatchedRoute::edit_response`] change the answer.
+//! 1. normalizes the path in place, so that the matched path is the forwarded path;
+//! 2. finds the rule with [`RouteTable::match_request`], or responds with 404;
+//! 3. checks the rule's [`RateLimiter`] if [`CompiledRule::spec`] has a client-side limit, and
+//!    responds with 429 if it is exceeded;
+//! 4. applies [`MatchedRoute::injected_fault`], [`MatchedRoute::preflight`] and
+//!    [`MatchedRoute::redirect`];
+//! 5. creates a [`Deadline`], selects a backend with [`MatchedRoute::pick`], and calls
+//!    [`MatchedRoute::edit_request`];
+//! 6. checks the backend's [`Breaker`] and [`AdaptiveLimit`], and responds with 503 if either
+//!    refuses;
+//! 7. selects an endpoint, using [`session_hash`] and [`rendezvous`] if the rule has session
+//!    affinity;
+//! 8. reports the result to the breaker and the limit, and calls [`retry_delay`] after a failure;
+//! 9. calls [`MatchedRoute::edit_response`].
 //!
-//! The proxy of a server does the first two for the rules that count clients, and asks the
-//! [`ClientLimiter`] of the rule that it finds.
+//! For per-client rate limits, the server's proxy does the first two steps and checks the rule's
+//! [`ClientLimiter`].
 //!
-//! What it remembers of a rule it keeps by [`RuleId`], and of a backend by rule and
-//! [`RouteBackend`], as long as their part of the specification stays the same: a change of another
-//! rule then resets nothing.
+//! The proxy keys its state by [`RuleId`] and [`RouteBackend`], and keeps it while that part of the
+//! specification is unchanged. Changing one rule does not reset the others.
 
 mod adaptive_concurrency;
 mod affinity;
@@ -52,7 +51,9 @@ pub use affinity::{rendezvous, session_hash};
 pub use circuit_breaker::{Breaker, BreakerPermit, BreakerTransition};
 pub use client_rate_limit::ClientLimiter;
 pub use compiler::CompileError;
-pub use deadline::{DEADLINE_HEADER, Deadline, TIMEOUT_HEADER, set_deadline, set_time_left, time_left};
+pub use deadline::{
+    DEADLINE_HEADER, Deadline, TIMEOUT_HEADER, set_deadline, set_time_left, time_left,
+};
 pub use fault_injection::{InjectedAbort, InjectedFault};
 pub use rate_limit::RateLimiter;
 pub use redirect::RedirectResponse;

@@ -1,4 +1,5 @@
-//! A proxy's use of the routes, in virtual time: ten endpoints, of which one fails half of its requests.
+//! A proxy's use of the routes, in virtual time: ten endpoints, of which one fails half of its
+//! requests.
 
 use causeway_model::Revision;
 use causeway_model::route::{Route, RouteName};
@@ -44,12 +45,14 @@ struct Endpoints {
 }
 
 impl Endpoints {
-    /// Sends a request to one that takes requests, other than `last`. Returns which one, and whether it answered well.
+    /// Sends a request to one that takes requests, other than `last`. Returns which one, and
+    /// whether it answered well.
     fn ask(&mut self, last: Option<usize>, now: Instant, random: &mut Random) -> (usize, bool) {
         loop {
             let at = usize::try_from(random.bits() % 10).unwrap_or_default();
-            let Some(pass) =
-                Some(at).filter(|at| Some(*at) != last).and_then(|at| self.breakers[at].admit(now).ok())
+            let Some(pass) = Some(at)
+                .filter(|at| Some(*at) != last)
+                .and_then(|at| self.breakers[at].admit(now).ok())
             else {
                 continue;
             };
@@ -67,14 +70,18 @@ fn a_failing_endpoint_is_not_seen_by_clients_and_retries_keep_to_their_budget() 
     let route: Route = serde_json::from_str(ROUTE).unwrap();
     let source = RouteSource { name: &name, created: Revision(1), route: &route };
     let routes = RouteTable::compile(&"orders.shop".parse().unwrap(), 80, &[source]).unwrap();
-    let (parts, ()) =
-        http::Request::get("/orders/7").header("host", "orders.shop").body(()).unwrap().into_parts();
+    let (parts, ()) = http::Request::get("/orders/7")
+        .header("host", "orders.shop")
+        .body(())
+        .unwrap()
+        .into_parts();
 
     let rule = routes.match_request(&parts).unwrap().rule;
     let (policy, breaker) =
         (rule.spec().retry.as_ref().unwrap(), rule.spec().circuit_breaker.as_ref().unwrap());
     let mut budget = RetryBudget::new(policy.budget, start);
-    let mut endpoints = Endpoints { breakers: vec![Breaker::new(breaker, start); 10], asked: [0; 10] };
+    let mut endpoints =
+        Endpoints { breakers: vec![Breaker::new(breaker, start); 10], asked: [0; 10] };
     let (mut random, mut backends) = (Random(42), BTreeMap::<_, u32>::new());
     let (mut errors, mut retries) = (0, 0);
     for count in 0..30_000 {
@@ -92,7 +99,8 @@ fn a_failing_endpoint_is_not_seen_by_clients_and_retries_keep_to_their_budget() 
                 break;
             }
             let failure = AttemptFailure::Status(StatusCode::SERVICE_UNAVAILABLE);
-            let tried = FailedAttempt { method: &Method::GET, failure, prior_attempts, replayable: true };
+            let tried =
+                FailedAttempt { method: &Method::GET, failure, prior_attempts, replayable: true };
             match retry_delay(policy, &tried, &deadline, &mut budget, now, random.next()) {
                 Ok(pause) => (now, last, retries) = (now + pause, Some(at), retries + 1),
                 Err(_) => {

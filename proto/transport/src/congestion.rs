@@ -1,11 +1,13 @@
-//! Congestion control: BBR, whose window never gets so small that a short path stands still.
+//! BBR congestion control with a minimum window, so that low-latency paths do not stall.
 //!
-//! Every ten seconds BBR looks for the least round-trip time, and lets only three quarters of what the path holds be under way for 200 ms.
-//! On a path of some hundred microseconds that is its least window, four packets. They are acknowledged late, since there is nothing else
-//! to acknowledge them with, so that a connection carries 500 packets a second meanwhile instead of 5,000.
+//! Every ten seconds BBR probes for the minimum RTT by limiting data in flight to three quarters of
+//! the bandwidth-delay product for 200 ms. With an RTT of a few hundred microseconds, that is its
+//! minimum of four packets. Their ACKs are delayed, so the connection drops from 5,000 to 500
+//! packets per second.
 //!
-//! When nothing has been acknowledged for long, as many packets more may be under way: after an outage, a sender whose window is full of
-//! lost packets can say something at once, and learns by the answer what was lost.
+//! When nothing has been acknowledged for a while, the window grows by the same minimum. After an
+//! outage, a sender whose window is full of lost packets can then send immediately and learn from
+//! the ACK what was lost.
 
 use quinn::congestion::{BbrConfig, Controller, ControllerFactory, ControllerMetrics};
 use quinn_proto::RttEstimator;
@@ -13,14 +15,15 @@ use std::any::Any;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-/// The least window, in packets: a sixth of what a new connection may send at once.
+/// The minimum window, in packets: a sixth of the initial window.
 const MIN_WINDOW_PACKETS: u64 = 32;
-/// For so long after a loss BBR's own window counts: where there is no room, nobody takes it.
+/// How long the minimum is suspended after a loss, so that it does not add to congestion.
 const LOSS_HOLDOFF: Duration = Duration::from_secs(1);
-/// Nothing was acknowledged for long after this time, or after four round trips if they take longer.
+/// A connection counts as stalled after this time without an ACK, or after four RTTs if that is
+/// longer.
 const STALL_TIMEOUT: Duration = Duration::from_millis(250);
 
-/// Makes the controllers of connections.
+/// Creates the congestion controller for each connection.
 #[derive(Debug, Default)]
 pub(crate) struct FlooredBbrFactory(Arc<BbrConfig>);
 
@@ -43,13 +46,13 @@ fn min_window(mtu: u16) -> u64 {
 
 struct FlooredBbr {
     inner: Box<dyn Controller>,
-    /// Bytes that may be under way while nothing is lost.
+    /// The minimum window in bytes while there is no loss.
     min_window: u64,
-    /// Until when there is no such least.
+    /// The minimum is suspended until this time.
     lossy_until: Option<Instant>,
-    /// What holds now of it.
+    /// The minimum currently in effect: `min_window` or 0.
     floor: u64,
-    /// From when on nothing has been acknowledged for long.
+    /// When the connection counts as stalled unless an ACK arrives.
     stalled_at: Instant,
 }
 
@@ -58,16 +61,30 @@ impl Controller for FlooredBbr {
         self.inner.on_sent(now, bytes, last_packet_number);
     }
 
-    fn on_ack(&mut self, now: Instant, sent: Instant, bytes: u64, app_limited: bool, rtt: &RttEstimator) {
+    fn on_ack(
+        &mut self,
+        now: Instant,
+        sent: Instant,
+        bytes: u64,
+        app_limited: bool,
+        rtt: &RttEstimator,
+    ) {
         self.stalled_at = now + (rtt.get() * 4).max(STALL_TIMEOUT);
         self.inner.on_ack(now, sent, bytes, app_limited, rtt);
     }
 
-    fn on_end_acks(&mut self, now: Instant, in_flight: u64, app_limited: bool, largest: Option<u64>) {
+    fn on_end_acks(
+        &mut self,
+        now: Instant,
+        in_flight: u64,
+        app_limited: bool,
+        largest: Option<u64>,
+    ) {
         if self.lossy_until.is_none_or(|until| now >= until) {
             self.floor = self.min_window;
         }
-        // BBR ends its search once no more is under way than it allows
+        // scale the value, because BBR only leaves ProbeRTT once the data in flight fits its own
+        // window
         let window = self.inner.window();
         let seen = if window < self.floor { in_flight * window / self.floor } else { in_flight };
         self.inner.on_end_acks(now, seen, app_limited, largest);

@@ -1,7 +1,7 @@
-//! QUIC endpoints: over the overlay, and plain ones for the first contact with a gateway.
+//! QUIC endpoints over the overlay, and plain ones for the first contact with a gateway.
 //!
-//! Owns how quinn is configured and how a connection's destination becomes a connection ID. Certificates come in as rustls
-//! configurations; who may be at the other end was decided when those were made.
+//! Configures quinn and maps destinations to connection IDs. The caller's rustls configuration
+//! authenticates peers.
 
 mod bootstrap;
 mod cids;
@@ -24,29 +24,31 @@ use std::sync::Arc;
 pub use bootstrap::BootstrapEndpoint;
 pub use happy_eyeballs::race_connect;
 pub use peer::{
-    alpn, close, close_reason, close_reason_text, exporter, is_revoked_close, peer_chain, peer_identity,
-    resolve,
+    alpn, close, close_reason, close_reason_text, exporter, is_revoked_close, peer_chain,
+    peer_identity, resolve,
 };
 
-/// The most handshakes that wait to be accepted; more are refused.
+/// Maximum number of handshakes waiting to be accepted. Further ones are refused.
 const MAX_INCOMING: usize = 1024;
-/// The most bytes that are kept of one handshake before it is accepted: its first flight.
+/// Maximum bytes buffered per handshake before it is accepted, enough for the first flight.
 const INCOMING_BUFFER_SIZE: u64 = 64 << 10;
-/// The most bytes that are kept of all of them.
+/// Maximum bytes buffered for all waiting handshakes.
 const INCOMING_BUFFER_TOTAL: u64 = 16 << 20;
 
-/// Whom a connection over the overlay is for.
+/// The destination of a connection over the overlay.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum OverlayDestination {
-    /// One workload, by the ENDPOINT id that its cluster gave out; its random half is made anew for each connection. A WORKLOAD id
-    /// is used as it is, and once only: quinn's server takes a first flight to an ID that a live connection began with, whoever
-    /// sent it, for a part of that connection.
+    /// One workload, by the ENDPOINT id from its cluster. The random half is regenerated for each
+    /// connection.
+    ///
+    /// A WORKLOAD id is used unchanged and must not be reused: quinn's server treats any first
+    /// flight to a live connection's initial ID as part of that connection.
     Workload(Cid),
-    /// Any endpoint of a service; its cluster's gateway picks.
+    /// Any endpoint of a service, chosen by its cluster's gateway.
     Service {
         /// The cluster that exports the service.
         cluster: ClusterId,
-        /// The name it exports it under.
+        /// The handle that it is exported under.
         handle: ServiceHandle,
     },
     /// A gateway.
@@ -59,10 +61,12 @@ pub enum OverlayDestination {
 }
 
 impl OverlayDestination {
-    /// The connection ID of a first packet: another one at each call, but for a WORKLOAD id.
+    /// The initial destination connection ID. Differs on every call, except for a WORKLOAD id.
     fn cid(self) -> Cid {
         match self {
-            Self::Workload(cid) if cid.kind() == Some(CidKind::Endpoint) => cid.with_random(rand::random()),
+            Self::Workload(cid) if cid.kind() == Some(CidKind::Endpoint) => {
+                cid.with_random(rand::random())
+            }
             Self::Workload(cid) => cid,
             Self::Service { cluster, handle } => Cid::service(cluster, handle, rand::random()),
             Self::Gateway { cluster, node } => Cid::gateway(cluster, node, rand::random()),
@@ -70,7 +74,7 @@ impl OverlayDestination {
     }
 }
 
-/// What a connection is for, which decides its windows.
+/// The purpose of a connection, which determines its flow control windows.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum ConnectionKind {
     /// Traffic between sidecars.
@@ -79,7 +83,7 @@ pub enum ConnectionKind {
     Control,
 }
 
-/// A QUIC endpoint over an overlay, client and server. Clones share it.
+/// A client and server QUIC endpoint over an overlay. Clones share it.
 #[derive(Clone, Debug)]
 pub struct OverlayEndpoint {
     endpoint: quinn::Endpoint,
@@ -90,11 +94,12 @@ pub struct OverlayEndpoint {
 }
 
 impl OverlayEndpoint {
-    /// An endpoint over `overlay`, which accepts data connections if there is a `server` configuration. Call it on the runtime that
-    /// is to drive it; make one endpoint only for each overlay.
+    /// Creates an endpoint over `overlay`, which accepts data connections if `server` is given.
+    /// Call it on the runtime that will drive it, and only once per overlay.
     ///
     /// # Errors
-    /// [`ConnectError::Endpoint`] outside of a runtime, [`ConnectError::Tls`] if `server` does not fit QUIC.
+    /// [`ConnectError::Endpoint`] outside a runtime, [`ConnectError::Tls`] if `server` is
+    /// unsuitable for QUIC.
     pub fn new(
         overlay: &Overlay,
         server: Option<Arc<rustls::ServerConfig>>,
@@ -123,12 +128,12 @@ impl OverlayEndpoint {
         })
     }
 
-    /// Begins a connection. It is established as far as quinn knows when the future resolves; that the peer has accepted it only its
-    /// first message says.
+    /// Starts a connection. The future resolves when the local handshake completes; only the peer's
+    /// first message confirms that it accepted the connection.
     ///
     /// # Errors
-    /// [`ConnectError::NotAttached`] before the overlay has keys; [`ConnectError::Tls`] and [`ConnectError::Connect`] for a
-    /// configuration, a name or an endpoint that does not do.
+    /// [`ConnectError::NotAttached`] before the overlay has keys. [`ConnectError::Tls`] or
+    /// [`ConnectError::Connect`] for an unusable configuration, name or endpoint.
     pub fn connect(
         &self,
         destination: OverlayDestination,
@@ -136,7 +141,8 @@ impl OverlayEndpoint {
         server_name: &str,
         kind: ConnectionKind,
     ) -> Result<Connecting, ConnectError> {
-        if self.overlay.attachment().is_none_or(|attachment| attachment.cid_keys.newest().is_none()) {
+        if self.overlay.attachment().is_none_or(|attachment| attachment.cid_keys.newest().is_none())
+        {
             return Err(ConnectError::NotAttached);
         }
         let transport = match kind {
@@ -152,43 +158,49 @@ impl OverlayEndpoint {
         self.endpoint.accept().await
     }
 
-    /// Replaces the server configuration for new connections; `None` accepts no more.
+    /// Replaces the server configuration for new connections. `None` stops accepting.
     ///
     /// # Errors
-    /// [`ConnectError::Tls`] if it does not fit QUIC; then the old one stays.
-    pub fn set_server_config(&self, server: Option<Arc<rustls::ServerConfig>>) -> Result<(), ConnectError> {
+    /// [`ConnectError::Tls`] if it is unsuitable for QUIC. The old configuration is kept.
+    pub fn set_server_config(
+        &self,
+        server: Option<Arc<rustls::ServerConfig>>,
+    ) -> Result<(), ConnectError> {
         let server = server.map(|tls| server_config(tls, &self.data_server)).transpose()?;
         self.endpoint.set_server_config(server);
         Ok(())
     }
 
-    /// Has every connection send a packet now, which the peer answers. After an outage both sides learn by that what was lost; by
-    /// themselves they would find out only after about as long again, for their timers double.
+    /// Makes every connection send an ack-eliciting packet. After an outage, both sides then detect
+    /// their losses immediately instead of waiting for timers that have backed off exponentially.
     pub fn wake_connections(&self) {
-        // what quinn does when a socket is replaced, and the peer replaces the connection ID that this side gives up
+        // on a rebind, quinn pings and retires a connection ID, which the peer then replaces
         if let Err(error) = self.endpoint.rebind_abstract(self.overlay.socket()) {
-            tracing::debug!(%error, "connections could not be woken");
+            tracing::debug!(%error, "cannot wake connections");
         }
     }
 
-    /// Closes every connection and takes no more.
+    /// Closes all connections and stops accepting new ones.
     pub fn close(&self, code: CloseCode, message: &str) {
         self.endpoint.close(code.code().into(), message.as_bytes());
     }
 
-    /// Waits until every connection has said goodbye.
+    /// Waits until all connections have closed.
     pub async fn wait_idle(&self) {
         self.endpoint.wait_idle().await;
     }
 
-    /// Connections that are open or in handshake.
+    /// Number of open or handshaking connections.
     pub fn open_connections(&self) -> usize {
         self.endpoint.open_connections()
     }
 }
 
-/// What every endpoint has in common: datagrams of the size that is used, for quinn reserves 2,048 times as much to receive, and
-/// the fixed bit set in every packet, by which packets are told from probes (RFC 9287 would clear it at random).
+/// The configuration shared by all endpoints.
+///
+/// Limits the datagram size, because quinn reserves 2,048 times that size for receiving. Keeps the
+/// fixed bit set, because it distinguishes QUIC packets from probes; RFC 9287 greasing would clear
+/// it at random.
 fn endpoint_config(settings: &TransportSettings) -> Result<EndpointConfig, ConnectError> {
     let mut config = EndpointConfig::default();
     config.grease_quic_bit(false);
@@ -198,8 +210,8 @@ fn endpoint_config(settings: &TransportSettings) -> Result<EndpointConfig, Conne
     Ok(config)
 }
 
-/// Without migration (the peer's address never changes) and without address tokens (quinn would spend one packet a handshake on
-/// them, and addresses are the gateways' to admit).
+/// Disables migration, because the peer address never changes. Disables address validation tokens,
+/// which cost a packet per handshake and are redundant because gateways admit addresses.
 fn server_config(
     tls: Arc<rustls::ServerConfig>,
     transport: &Arc<TransportConfig>,

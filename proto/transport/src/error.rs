@@ -1,32 +1,33 @@
-//! Why a connection, an endpoint or a frame failed.
+//! Errors of endpoints, connections and frames.
 
 use crate::endpoint::{close_reason, close_reason_text};
 use causeway_identity::VerifyError;
 use causeway_wire::{CloseCode, CodecError};
 use std::io;
 
-/// An endpoint that could not be made, or a connection that could not be begun.
+/// A failure to create an endpoint or start a connection.
 #[derive(Debug, thiserror::Error)]
 pub enum ConnectError {
-    /// The TLS configuration has no cipher suite for QUIC's first packets (RFC 9001 section 5.2).
-    #[error("the TLS configuration does not offer TLS 1.3 with AES-128-GCM, which QUIC begins with")]
+    /// The TLS configuration lacks the cipher suite for QUIC Initial packets (RFC 9001 section
+    /// 5.2).
+    #[error("the TLS configuration does not offer TLS 1.3 with AES-128-GCM, which QUIC requires")]
     Tls,
     /// The socket could not be bound or driven.
-    #[error("the QUIC endpoint cannot start: {0}")]
+    #[error("cannot start the QUIC endpoint: {0}")]
     Endpoint(#[source] io::Error),
     /// The overlay has no keys yet: the sidecar has not attached.
     #[error("the overlay has no connection id key: attach to a gateway before connecting")]
     NotAttached,
-    /// The TLS session gives no key: its handshake is not complete.
-    #[error("the connection's TLS session cannot export a key before its handshake is complete")]
+    /// Key export failed because the TLS handshake is incomplete.
+    #[error("cannot export a key before the TLS handshake is complete")]
     Export,
     /// quinn refused the connection: the endpoint is closed, or the server name is malformed.
-    #[error("the connection cannot begin: {0}")]
+    #[error("cannot start the connection: {0}")]
     Connect(#[from] quinn::ConnectError),
 }
 
 impl ConnectError {
-    /// The stable word for logs and metrics.
+    /// The stable reason code for logs and metrics.
     pub fn reason(&self) -> &'static str {
         match self {
             Self::Tls => "tls-config",
@@ -39,19 +40,19 @@ impl ConnectError {
     }
 }
 
-/// A peer whose identity is not known.
+/// Why a peer's identity is unavailable.
 #[derive(Debug, thiserror::Error)]
 pub enum PeerError {
-    /// It showed no certificate, or the handshake is not complete.
-    #[error("the peer showed no certificate")]
+    /// The peer presented no certificate, or the handshake is incomplete.
+    #[error("the peer presented no certificate")]
     NoCertificate,
-    /// Its certificate is no X.509-SVID.
-    #[error("the peer's certificate names no identity: {0}")]
+    /// The certificate is not an X.509-SVID.
+    #[error("the peer's certificate has no valid identity: {0}")]
     Identity(#[from] VerifyError),
 }
 
 impl PeerError {
-    /// The stable word for logs and metrics.
+    /// The stable reason code for logs and metrics.
     pub fn reason(&self) -> &'static str {
         match self {
             Self::NoCertificate => "no-certificate",
@@ -60,37 +61,40 @@ impl PeerError {
     }
 }
 
-/// A message that could not be read from, or written to, a stream.
+/// A failure to read or write a message on a stream.
 #[derive(Debug, thiserror::Error)]
 pub enum FrameError {
-    /// The bytes are not a frame, or not the message it claims to be.
+    /// The frame or its message is malformed.
     #[error(transparent)]
     Codec(#[from] CodecError),
     /// The stream ended inside a frame.
-    #[error("the peer ended the stream inside a message")]
+    #[error("the peer closed the stream in the middle of a message")]
     Truncated,
     /// The peer reset the stream, or stopped reading it.
-    #[error("the peer gave up the stream: {}", code_text(*.0))]
+    #[error("the peer aborted the stream: {}", code_text(*.0))]
     Refused(u64),
-    /// The connection is gone.
-    #[error("the connection is gone: {}", close_reason_text(.0))]
+    /// The connection was lost.
+    #[error("connection lost: {}", close_reason_text(.0))]
     Connection(quinn::ConnectionError),
     /// The stream was finished or reset on this side.
-    #[error("the stream is closed on this side")]
+    #[error("the stream was closed locally")]
     Closed,
 }
 
 fn code_text(code: u64) -> String {
-    CloseCode::from_code(code).map_or_else(|| format!("code {code}"), |code| code.meaning().to_owned())
+    CloseCode::from_code(code)
+        .map_or_else(|| format!("code {code}"), |code| code.meaning().to_owned())
 }
 
 impl FrameError {
-    /// The stable word for logs and metrics: a close code's own where the peer gave one.
+    /// The stable reason code for logs and metrics. Uses the peer's close code if there is one.
     pub fn reason(&self) -> &'static str {
         match self {
             Self::Codec(error) => error.reason(),
             Self::Truncated => "truncated",
-            Self::Refused(code) => CloseCode::from_code(*code).map_or("stream-refused", CloseCode::reason),
+            Self::Refused(code) => {
+                CloseCode::from_code(*code).map_or("stream-refused", CloseCode::reason)
+            }
             Self::Connection(error) => close_reason(error),
             Self::Closed => "stream-closed",
         }

@@ -1,7 +1,6 @@
-//! The gateway's sockets: datagrams in and out in batches, with GRO and GSO.
+//! The gateway's forwarding sockets: batched UDP I/O with GRO and GSO.
 //!
-//! This module owns the sockets that packets are forwarded through and the system calls on them. Where a packet goes is the
-//! forwarder's business; what is in it, too.
+//! Only handles sockets and system calls. The forwarder parses packets and decides where they go.
 
 mod mmsg;
 mod receive;
@@ -17,10 +16,11 @@ use std::io;
 use std::net::{IpAddr, Ipv6Addr, SocketAddr, UdpSocket};
 use std::os::fd::{AsFd, AsRawFd, BorrowedFd};
 
-/// The socket buffers that are asked for, in bytes; the system may grant less (`net.core.rmem_max`, `net.core.wmem_max`).
+/// Requested socket buffer size, in bytes. The kernel may grant less (`net.core.rmem_max`,
+/// `net.core.wmem_max`).
 pub const SOCKET_BUFFER: usize = 4 << 20;
 
-/// A non-blocking UDP socket that packets are forwarded through.
+/// A non-blocking UDP socket for forwarding packets.
 #[derive(Debug)]
 pub struct ForwardSocket {
     socket: UdpSocket,
@@ -30,18 +30,18 @@ pub struct ForwardSocket {
 }
 
 impl ForwardSocket {
-    /// `count` sockets on `addr` that share its port (`SO_REUSEPORT`): the kernel spreads sources over them by a hash of their
-    /// addresses. `[::]` takes IPv4 as well. With port 0 all share the port that the first one gets.
+    /// Binds `count` sockets to `addr` with `SO_REUSEPORT`, so the kernel spreads sources over them
+    /// by address hash. `[::]` is dual-stack. With port 0, all share one free port.
     pub fn bind_group(addr: SocketAddr, count: usize) -> io::Result<Vec<Self>> {
-        // a first socket without SO_REUSEPORT finds out whether another process has the port: with it, two gateways of one
-        // user would silently share their packets
+        // bind without SO_REUSEPORT first to detect another process on the port; otherwise two
+        // gateways of one user would silently share packets
         let probe = bind(addr, false)?;
         let addr = probe.local_addr()?.as_socket().ok_or(io::ErrorKind::InvalidInput)?;
         drop(probe);
         (0..count.max(1)).map(|_| Self::from_socket(bind(addr, true)?)).collect()
     }
 
-    /// A socket on a free port of `ip`.
+    /// Binds a free port on `ip`.
     pub fn bind_any_port(ip: IpAddr) -> io::Result<Self> {
         Self::from_socket(bind(SocketAddr::new(ip, 0), false)?)
     }
@@ -53,19 +53,19 @@ impl ForwardSocket {
         Ok(Self { v6: local.is_ipv6(), local, socket, state })
     }
 
-    /// A second handle on the same socket.
+    /// Duplicates the socket.
     pub fn try_clone(&self) -> io::Result<Self> {
         let socket = self.socket.try_clone()?;
         let state = UdpSocketState::new((&socket).into())?;
         Ok(Self { socket, state, local: self.local, v6: self.v6 })
     }
 
-    /// Where the socket is bound.
+    /// The bound address.
     pub fn local_addr(&self) -> SocketAddr {
         self.local
     }
 
-    /// The granted receive and send buffers, in bytes as the kernel counts them.
+    /// The receive and send buffer sizes, in bytes as reported by the kernel.
     pub fn buffer_sizes(&self) -> io::Result<(usize, usize)> {
         Ok((
             self.state.recv_buffer_size((&self.socket).into())?,
@@ -73,35 +73,39 @@ impl ForwardSocket {
         ))
     }
 
-    /// Receives what is there, without waiting. Returns how many messages; 0 when nothing is there.
+    /// Receives without blocking. Returns the number of messages, which may be 0.
     pub fn receive(&self, batch: &mut ReceiveBatch) -> io::Result<usize> {
         batch.fill(&self.socket, &self.state)
     }
 
-    /// Sends one datagram. A full socket buffer is an error of kind `WouldBlock`.
+    /// Sends one datagram. Fails with `WouldBlock` if the socket buffer is full.
     pub fn send_to(&self, datagram: &[u8], to: SocketAddr) -> io::Result<()> {
         self.socket.send_to(datagram, self.wire_addr(to)).map(drop)
     }
 
-    /// Whether datagrams for `to` can leave through this socket: it is of the same family, or of both.
+    /// Whether this socket can send to `to`: it has the same address family or is dual-stack.
     pub fn can_reach(&self, to: SocketAddr) -> bool {
         to.is_ipv4() == self.local.is_ipv4()
             || (self.v6 && self.local.ip() == IpAddr::V6(Ipv6Addr::UNSPECIFIED))
     }
 
-    /// The address as this socket's family writes it.
+    /// Maps `addr` to this socket's address family.
     fn wire_addr(&self, addr: SocketAddr) -> SocketAddr {
         match addr {
-            SocketAddr::V4(v4) if self.v6 => SocketAddr::new(v4.ip().to_ipv6_mapped().into(), v4.port()),
+            SocketAddr::V4(v4) if self.v6 => {
+                SocketAddr::new(v4.ip().to_ipv6_mapped().into(), v4.port())
+            }
             addr => addr,
         }
     }
 
-    /// Sends what quinn wrote, as quinn's own sockets do.
+    /// Sends a transmit from quinn, as quinn's own sockets do.
     pub(crate) fn transmit(&self, transmit: &Transmit<'_>) -> io::Result<()> {
         let destination = self.wire_addr(transmit.destination);
-        self.state
-            .try_send((&self.socket).into(), &Transmit { destination, src_ip: None, ..transmit.clone() })
+        self.state.try_send(
+            (&self.socket).into(),
+            &Transmit { destination, src_ip: None, ..transmit.clone() },
+        )
     }
 
     fn raw_fd(&self) -> i32 {
@@ -115,21 +119,23 @@ impl AsFd for ForwardSocket {
     }
 }
 
-/// The address that people write: an IPv4 address that arrived on an IPv6 socket is an IPv4 address.
+/// Converts an IPv4-mapped IPv6 address to plain IPv4.
 pub(crate) fn canonical(addr: SocketAddr) -> SocketAddr {
     SocketAddr::new(addr.ip().to_canonical(), addr.port())
 }
 
 fn bind(addr: SocketAddr, shared: bool) -> io::Result<Socket> {
-    let socket = Socket::new(Domain::for_address(addr), Type::DGRAM.nonblocking(), Some(Protocol::UDP))?;
+    let socket =
+        Socket::new(Domain::for_address(addr), Type::DGRAM.nonblocking(), Some(Protocol::UDP))?;
     if addr.is_ipv6() {
         socket.set_only_v6(addr.ip() != IpAddr::V6(Ipv6Addr::UNSPECIFIED))?;
     }
     if shared {
         socket.set_reuse_port(true)?;
     }
-    // refused sizes are not errors: `causeway check` reports what was granted
-    let _ = (socket.set_recv_buffer_size(SOCKET_BUFFER), socket.set_send_buffer_size(SOCKET_BUFFER));
+    // failures are not fatal: `causeway check` reports the granted sizes
+    let _ =
+        (socket.set_recv_buffer_size(SOCKET_BUFFER), socket.set_send_buffer_size(SOCKET_BUFFER));
     socket.bind(&addr.into())?;
     Ok(socket)
 }
@@ -179,10 +185,15 @@ mod tests {
         let mut received = Vec::new();
         let mut buffers = ReceiveBatch::new();
         while received.len() < 5 {
-            assert!(receive_some(&b, &mut buffers) > 0, "only {} of 5 datagrams arrived", received.len());
+            assert!(
+                receive_some(&b, &mut buffers) > 0,
+                "only {} of 5 datagrams arrived",
+                received.len()
+            );
             for message in buffers.iter() {
                 assert_eq!(message.from, a.local_addr());
-                received.extend(message.data.chunks(message.stride).map(|d| (d.to_vec(), message.ecn)));
+                received
+                    .extend(message.data.chunks(message.stride).map(|d| (d.to_vec(), message.ecn)));
             }
         }
         let sizes: Vec<usize> = received.iter().map(|(d, _)| d.len()).collect();
@@ -217,7 +228,8 @@ mod tests {
 
     #[test]
     fn an_ipv6_socket_carries_ipv4_too() {
-        let Ok(group) = ForwardSocket::bind_group(SocketAddr::from((Ipv6Addr::UNSPECIFIED, 0)), 1) else {
+        let Ok(group) = ForwardSocket::bind_group(SocketAddr::from((Ipv6Addr::UNSPECIFIED, 0)), 1)
+        else {
             return;
         };
         let v4 = ForwardSocket::bind_any_port(local(0).ip()).unwrap();

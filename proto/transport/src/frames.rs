@@ -1,6 +1,6 @@
-//! Messages on QUIC streams.
+//! Reads and writes framed messages on QUIC streams.
 //!
-//! Owns reading and writing whole frames; their layout and their limit of 1 MiB are `causeway-wire`'s.
+//! `causeway-wire` defines the frame layout and the 1 MiB limit.
 
 use crate::error::FrameError;
 use bytes::{Bytes, BytesMut};
@@ -8,10 +8,10 @@ use causeway_wire::codec::MAX_FRAME;
 use causeway_wire::{CodecError, Frame, FrameDecoder, Message};
 use quinn::{RecvStream, SendStream};
 
-/// The most bytes taken from quinn at once.
+/// Maximum bytes read from quinn at once.
 const READ_SIZE: usize = 64 << 10;
 
-/// Reads messages from a stream. Holds at most one frame and 64 KiB after it.
+/// Reads messages from a stream. Buffers at most one frame plus 64 KiB.
 #[derive(Debug)]
 pub struct FrameReader {
     stream: RecvStream,
@@ -21,16 +21,16 @@ pub struct FrameReader {
 }
 
 impl FrameReader {
-    /// A reader at the start of `stream`.
+    /// Creates a reader at the start of `stream`.
     pub fn new(stream: RecvStream) -> Self {
         Self { stream, buffer: BytesMut::new(), decoder: FrameDecoder::new(), skipped: 0 }
     }
 
-    /// The next message; `None` when the peer has finished the stream after a whole frame. Frames of kinds and versions that this
-    /// release does not know are skipped. Cancel safe: a call that is dropped has lost nothing.
+    /// Reads the next message, or `None` if the peer finished the stream at a frame boundary. Skips
+    /// frames of unknown kinds and versions. Cancel safe.
     ///
     /// # Errors
-    /// After an error the stream is of no more use.
+    /// The stream is unusable after any error.
     pub async fn next<M: Message>(&mut self) -> Result<Option<M>, FrameError> {
         loop {
             while let Some(frame) = self.take_frame()? {
@@ -38,7 +38,11 @@ impl FrameReader {
                     return Ok(Some(message));
                 }
                 self.skipped += 1;
-                tracing::debug!(kind = frame.kind, version = frame.version, "skipped an unknown message");
+                tracing::debug!(
+                    kind = frame.kind,
+                    version = frame.version,
+                    "skipped an unknown message"
+                );
             }
             match self.stream.read_chunk(READ_SIZE, true).await? {
                 Some(chunk) => self.buffer.extend_from_slice(&chunk.bytes),
@@ -48,11 +52,11 @@ impl FrameReader {
         }
     }
 
-    /// The next frame, once all of it is in the buffer. What follows it stays there.
+    /// Removes the next frame from the buffer, if it is complete.
     fn take_frame(&mut self) -> Result<Option<Frame>, CodecError> {
         let Some(head) = self.buffer.first_chunk::<4>() else { return Ok(None) };
         let whole = 4 + u64::from(u32::from_be_bytes(*head));
-        // a length that no frame has is given to the decoder at once: it says what is wrong
+        // pass an invalid length straight to the decoder, which reports the error
         let take = usize::try_from(whole).ok().filter(|&whole| whole <= MAX_FRAME).unwrap_or(4);
         if self.buffer.len() < take {
             return Ok(None);
@@ -61,12 +65,12 @@ impl FrameReader {
         self.decoder.next_frame()
     }
 
-    /// How many frames were skipped.
+    /// The number of skipped frames.
     pub fn skipped(&self) -> u64 {
         self.skipped
     }
 
-    /// The stream, and the bytes that were read beyond the last message: they come first.
+    /// Returns the stream and the bytes already read past the last message.
     pub fn into_inner(self) -> (RecvStream, Bytes) {
         (self.stream, self.buffer.freeze())
     }
@@ -79,34 +83,34 @@ pub struct FrameWriter {
 }
 
 impl FrameWriter {
-    /// A writer on `stream`.
+    /// Creates a writer on `stream`.
     pub fn new(stream: SendStream) -> Self {
         Self { stream }
     }
 
-    /// Writes `message`; returns when quinn has taken all of it. Not cancel safe: a call that is dropped may leave half a frame,
-    /// after which the stream can only be reset.
+    /// Writes `message` and returns once quinn has buffered it. Not cancel safe: cancellation may
+    /// leave a partial frame, after which the stream must be reset.
     ///
     /// # Errors
-    /// [`FrameError::Codec`] leaves the stream as it was; after any other it is of no more use.
+    /// [`FrameError::Codec`] leaves the stream intact. It is unusable after any other error.
     pub async fn send<M: Message>(&mut self, message: &M) -> Result<(), FrameError> {
         Ok(self.stream.write_chunk(message.to_frame()?).await?)
     }
 
-    /// Says that no message follows.
+    /// Finishes the stream.
     ///
     /// # Errors
-    /// [`FrameError::Closed`] if that was said before.
+    /// [`FrameError::Closed`] if it was already finished.
     pub fn finish(&mut self) -> Result<(), FrameError> {
         Ok(self.stream.finish()?)
     }
 
-    /// The stream, to reset it or to write what is no message.
+    /// The underlying stream, for resets or raw writes.
     pub fn get_mut(&mut self) -> &mut SendStream {
         &mut self.stream
     }
 
-    /// The stream.
+    /// Returns the underlying stream.
     pub fn into_inner(self) -> SendStream {
         self.stream
     }

@@ -1,12 +1,12 @@
-//! The gateway's own QUIC endpoint: control connections behind the forwarding sockets.
+//! The gateway's own QUIC endpoint, which shares the forwarding sockets.
 //!
-//! The forwarder receives every datagram; those that are for the gateway itself it puts into
-//! [`LocalPacketQueue`], from where this endpoint takes them. What the endpoint sends leaves
-//! through the forwarding socket of the same family. Control traffic is small, so the copies in
-//! between do not matter; they keep the packet path free of locks.
+//! The forwarder receives every datagram and puts those addressed to the gateway into a
+//! [`LocalPacketQueue`], which this endpoint reads. Outgoing packets use the forwarding socket of
+//! the matching family. The extra copy is cheap for control traffic and keeps the forwarding path
+//! lock-free.
 //!
-//! A gateway that is reached only through other clusters has an address that stands for it
-//! ([`transit_addr`]): what is sent there leaves by a [`TransitExit`].
+//! Gateways reachable only through other clusters have a synthetic address ([`transit_addr`]).
+//! Packets for it go to a [`TransitExit`].
 
 mod cids;
 mod local_socket;
@@ -25,10 +25,10 @@ use local_socket::LocalSocket;
 use std::net::SocketAddr;
 use std::sync::Arc;
 
-/// The most bytes of datagrams that wait on one connection.
+/// Receive buffer for QUIC datagrams per connection, in bytes.
 const DATAGRAM_BUFFER_SIZE: usize = 4 << 10;
 
-/// The gateway's endpoint: a server for control connections, a client towards other gateways.
+/// The gateway's endpoint: a server for control connections and a client to other gateways.
 #[derive(Clone, Debug)]
 pub struct GatewayEndpoint {
     endpoint: quinn::Endpoint,
@@ -36,8 +36,9 @@ pub struct GatewayEndpoint {
 }
 
 impl GatewayEndpoint {
-    /// An endpoint of gateway `node` of `cluster` that takes its packets from `packets` and sends through `sockets` (one
-    /// for each listening address, best first). Call it on the runtime that is to drive it.
+    /// Creates the endpoint of gateway `node` in `cluster`. It receives from `packets` and sends
+    /// through `sockets`, one per listen address, best first. Call it on the runtime that will
+    /// drive it.
     pub fn new(
         packets: &LocalPacketQueue,
         sockets: Vec<ForwardSocket>,
@@ -59,7 +60,8 @@ impl GatewayEndpoint {
         Ok(Self { endpoint, settings: settings.clone() })
     }
 
-    /// Connects to gateway `node` of `cluster` at `addr`, which may be [`transit_addr`]; [`NodeId::ANY`] takes whichever answers there.
+    /// Connects to gateway `node` of `cluster` at `addr`, which may be a [`transit_addr`].
+    /// [`NodeId::ANY`] accepts any gateway there.
     pub fn connect(
         &self,
         addr: SocketAddr,
@@ -67,7 +69,8 @@ impl GatewayEndpoint {
         tls: Arc<rustls::ClientConfig>,
         server_name: &str,
     ) -> Result<quinn::Connecting, ConnectError> {
-        let crypto = quinn::crypto::rustls::QuicClientConfig::try_from(tls).map_err(|_| ConnectError::Tls)?;
+        let crypto = quinn::crypto::rustls::QuicClientConfig::try_from(tls)
+            .map_err(|_| ConnectError::Tls)?;
         let mut config = quinn::ClientConfig::new(Arc::new(crypto));
         config.transport_config(Arc::new(with_datagrams(&self.settings)));
         config.initial_dst_cid_provider(Arc::new(move || {
@@ -81,24 +84,24 @@ impl GatewayEndpoint {
         self.endpoint.accept().await
     }
 
-    /// Connections that are open or in handshake.
+    /// Number of open or handshaking connections.
     pub fn open_connections(&self) -> usize {
         self.endpoint.open_connections()
     }
 
-    /// Closes every connection and takes no more.
+    /// Closes all connections and stops accepting new ones.
     pub fn close(&self, code: CloseCode, message: &str) {
         self.endpoint.close(code.code().into(), message.as_bytes());
     }
 
-    /// Waits until every connection has said goodbye.
+    /// Waits until all connections have closed.
     pub async fn wait_idle(&self) {
         self.endpoint.wait_idle().await;
     }
 }
 
-/// Control connections that take datagrams, of which those between clusters send heartbeats: loss shows in them, and no stream's
-/// resending hides it. Few wait to be read; the oldest go first.
+/// The control configuration with QUIC datagrams enabled. Links send heartbeats as datagrams so
+/// that retransmission does not hide loss. The buffer is small and drops the oldest first.
 fn with_datagrams(settings: &TransportSettings) -> quinn::TransportConfig {
     let mut config = settings.control();
     config.datagram_receive_buffer_size(Some(DATAGRAM_BUFFER_SIZE));
@@ -109,7 +112,8 @@ fn server_config(
     tls: Arc<rustls::ServerConfig>,
     settings: &TransportSettings,
 ) -> Result<quinn::ServerConfig, ConnectError> {
-    let crypto = quinn::crypto::rustls::QuicServerConfig::try_from(tls).map_err(|_| ConnectError::Tls)?;
+    let crypto =
+        quinn::crypto::rustls::QuicServerConfig::try_from(tls).map_err(|_| ConnectError::Tls)?;
     let mut config = quinn::ServerConfig::with_crypto(Arc::new(crypto));
     config.transport_config(Arc::new(with_datagrams(settings)));
     config.migration(false);

@@ -1,11 +1,12 @@
-//! QUIC endpoints, the overlay socket, probes and paths; the only user of quinn.
+//! QUIC endpoints, the overlay socket and path probing. The only crate that uses quinn.
 //!
-//! A sidecar binds an [`Overlay`] (one UDP socket whose packets go to whichever gateway answers) and runs an
-//! [`OverlayEndpoint`] over it; before it has keys it joins through a [`BootstrapEndpoint`]. A gateway forwards with
-//! [`forward`] and serves its own connections with [`gateway`]. [`PathState`] is the probe state machine of both.
+//! A sidecar binds an [`Overlay`], a UDP socket that sends each packet to a responsive gateway, and
+//! runs an [`OverlayEndpoint`] over it. Before it has keys, it joins through a
+//! [`BootstrapEndpoint`]. A gateway forwards with [`forward`] and serves its own connections with
+//! [`gateway`]. Both use [`PathState`] for probing.
 //!
-//! This crate owns every UDP socket and every setting of QUIC. Certificates are `causeway-identity`'s, the bytes of packets and
-//! messages are `causeway-wire`'s, and which peer to talk to is the caller's decision.
+//! This crate owns the mesh's UDP sockets and QUIC settings. Certificates belong to
+//! `causeway-identity`, wire formats to `causeway-wire`, and the choice of peer to the caller.
 
 mod congestion;
 pub mod endpoint;
@@ -19,21 +20,22 @@ pub mod path_liveness;
 pub mod settings;
 
 pub use endpoint::{
-    BootstrapEndpoint, ConnectionKind, OverlayDestination, OverlayEndpoint, alpn, close, close_reason,
-    close_reason_text, exporter, is_revoked_close, peer_chain, peer_identity, race_connect, resolve,
+    BootstrapEndpoint, ConnectionKind, OverlayDestination, OverlayEndpoint, alpn, close,
+    close_reason, close_reason_text, exporter, is_revoked_close, peer_chain, peer_identity,
+    race_connect, resolve,
 };
 pub use error::{ConnectError, FrameError, PeerError};
 pub use frames::{FrameReader, FrameWriter};
 pub use metrics::OverlayMetrics;
 pub use overlay::{
-    BufferSizes, GatewayPathStatus, MAX_ADDRESSES, MAX_GATEWAYS, Overlay, OverlayAttachment, OverlayGateway,
-    virtual_addr,
+    BufferSizes, GatewayPathStatus, MAX_ADDRESSES, MAX_GATEWAYS, Overlay, OverlayAttachment,
+    OverlayGateway, virtual_addr,
 };
 pub use path_liveness::{PathState, PathTransition, ProbeTiming};
 pub use settings::{HELLO_WINDOW, TransportSettings};
 
 pub use quinn::{
-    AcceptBi, Chunk, ClosedStream, Connecting, Connection, ConnectionError, ConnectionStats, Incoming,
-    ReadDatagram, ReadError, ReadExactError, ReadToEndError, RecvStream, ResetError, SendDatagramError,
-    SendStream, Side, StoppedError, StreamId, VarInt, WriteError,
+    AcceptBi, Chunk, ClosedStream, Connecting, Connection, ConnectionError, ConnectionStats,
+    Incoming, ReadDatagram, ReadError, ReadExactError, ReadToEndError, RecvStream, ResetError,
+    SendDatagramError, SendStream, Side, StoppedError, StreamId, VarInt, WriteError,
 };

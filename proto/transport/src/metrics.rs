@@ -1,4 +1,4 @@
-//! What the overlay counts.
+//! Metrics of the overlay socket.
 
 use prometheus_client::metrics::counter::Counter;
 use prometheus_client::metrics::gauge::Gauge;
@@ -9,37 +9,37 @@ use prometheus_client::registry::Registry;
 pub struct OverlayMetrics {
     /// QUIC datagrams handed to the kernel.
     pub sent_datagrams: Counter,
-    /// Their bytes of UDP payload.
+    /// UDP payload bytes sent.
     pub sent_bytes: Counter,
-    /// Of these, datagrams that went straight to a peer of the own cluster.
+    /// Datagrams sent directly to a peer in the local cluster.
     pub direct_datagrams: Counter,
     /// QUIC datagrams received from gateways and direct peers.
     pub received_datagrams: Counter,
-    /// Their bytes of UDP payload.
+    /// UDP payload bytes received.
     pub received_bytes: Counter,
-    /// Datagrams that quinn sent and that had nowhere to go: no gateway is known, or the destination is no connection ID of the mesh.
+    /// Outgoing datagrams dropped because no gateway is known or the connection ID is invalid.
     pub unrouted: Counter,
-    /// Datagrams dropped because they came from an address that is neither a gateway's nor a direct peer's.
+    /// Datagrams dropped because the source is neither a gateway nor a direct peer.
     pub foreign_source: Counter,
     /// Sends that found the socket's buffer full.
     pub send_would_block: Counter,
-    /// Batches that were split because they would not fit in one system call.
+    /// Batches split because they exceeded the limit of one system call.
     pub send_split: Counter,
-    /// Receive calls that failed for another reason than an empty socket.
+    /// Receive calls that failed with an error other than `WouldBlock`.
     pub receive_errors: Counter,
     /// Probes sent to gateways and direct peers.
     pub probes_sent: Counter,
-    /// Answers to them that were verified.
+    /// Verified probe replies.
     pub probes_answered: Counter,
-    /// Probes whose answer was overdue.
+    /// Probes that timed out.
     pub probes_missed: Counter,
-    /// Probes and answers that were dropped: malformed, or with a wrong tag.
+    /// Probes and replies dropped because they were malformed or had a wrong tag.
     pub probes_refused: Counter,
-    /// Times that a gateway which packets went to stopped answering, so that they went to another.
+    /// Failovers from a gateway in use that stopped responding.
     pub gateway_switches: Counter,
-    /// Gateways that answer now.
+    /// Responsive gateways.
     pub gateways_alive: Gauge,
-    /// Direct peers that answer now.
+    /// Responsive direct peers.
     pub direct_alive: Gauge,
 }
 
@@ -50,23 +50,35 @@ impl OverlayMetrics {
         for (name, help, counter) in [
             ("sent_datagrams", "QUIC datagrams sent", &self.sent_datagrams),
             ("sent_bytes", "Bytes of QUIC datagrams sent", &self.sent_bytes),
-            ("direct_datagrams", "QUIC datagrams sent straight to a peer", &self.direct_datagrams),
+            ("direct_datagrams", "QUIC datagrams sent directly to a peer", &self.direct_datagrams),
             ("received_datagrams", "QUIC datagrams received", &self.received_datagrams),
             ("received_bytes", "Bytes of QUIC datagrams received", &self.received_bytes),
-            ("unrouted", "Datagrams to send that had nowhere to go", &self.unrouted),
-            ("foreign_source", "Datagrams dropped for an unknown source address", &self.foreign_source),
+            ("unrouted", "Outgoing datagrams dropped for lack of a next hop", &self.unrouted),
+            (
+                "foreign_source",
+                "Datagrams dropped because of an unknown source address",
+                &self.foreign_source,
+            ),
             ("send_would_block", "Sends that found the socket buffer full", &self.send_would_block),
             ("send_split", "Batches split to fit in a system call", &self.send_split),
-            ("receive_errors", "Receive calls that failed", &self.receive_errors),
+            ("receive_errors", "Failed receive calls", &self.receive_errors),
             ("probes_sent", "Probes sent", &self.probes_sent),
-            ("probes_answered", "Probes answered", &self.probes_answered),
-            ("probes_missed", "Probes whose answer was overdue", &self.probes_missed),
-            ("probes_refused", "Probes and answers dropped as malformed or forged", &self.probes_refused),
-            ("gateway_switches", "Times a gateway in use stopped answering", &self.gateway_switches),
+            ("probes_answered", "Probe replies received", &self.probes_answered),
+            ("probes_missed", "Probes that timed out", &self.probes_missed),
+            (
+                "probes_refused",
+                "Probes and replies dropped as malformed or forged",
+                &self.probes_refused,
+            ),
+            (
+                "gateway_switches",
+                "Times a gateway in use stopped responding",
+                &self.gateway_switches,
+            ),
         ] {
             registry.register(name, help, counter.clone());
         }
-        registry.register("gateways_alive", "Gateways that answer", self.gateways_alive.clone());
-        registry.register("direct_alive", "Direct peers that answer", self.direct_alive.clone());
+        registry.register("gateways_alive", "Responsive gateways", self.gateways_alive.clone());
+        registry.register("direct_alive", "Responsive direct peers", self.direct_alive.clone());
     }
 }

@@ -1,7 +1,9 @@
-//! The overlay socket: one UDP socket under quinn, whose packets go to whichever gateway answers.
+//! The overlay socket: one UDP socket under quinn that sends each packet to a responsive gateway or
+//! a direct peer.
 //!
-//! Owns the socket, which gateways and direct peers there are and which of them answer, and the choice among them for each
-//! packet. It does not own connections, and it never learns an address by itself: gateways and direct peers are told to it.
+//! Tracks the liveness of gateways and direct peers. `gateway_selection` picks the next hop for
+//! each packet. The overlay has no connection state and never learns addresses from traffic: the
+//! caller sets them.
 
 mod addr;
 mod batch;
@@ -35,27 +37,29 @@ use tokio_util::sync::CancellationToken;
 
 pub use bind::BufferSizes;
 
-/// The most gateways that are kept; more are ignored.
+/// Maximum number of gateways. Further ones are ignored.
 pub const MAX_GATEWAYS: usize = 64;
-/// The most addresses of one gateway that are kept; more are ignored.
+/// Maximum number of addresses per gateway. Further ones are ignored.
 pub const MAX_ADDRESSES: usize = 4;
 
-/// The one peer address that quinn is told for every packet, so that a change of gateway is no migration: it costs neither path
-/// validation nor the congestion window. Nothing is ever sent to it.
+/// The peer address reported to quinn for every packet. A gateway change is therefore not a
+/// migration, so it needs no path validation and keeps the congestion window. Nothing is sent to
+/// this address.
 pub const fn virtual_addr() -> SocketAddr {
     SocketAddr::new(IpAddr::V4(Ipv4Addr::new(127, 255, 255, 254)), 4433)
 }
 
-/// What a sidecar is given when it attaches to its gateways.
+/// The ids and keys that a sidecar receives when it attaches.
 #[derive(Clone)]
 pub struct OverlayAttachment {
-    /// Its cluster.
+    /// The sidecar's cluster.
     pub cluster: ClusterId,
-    /// Its instance.
+    /// The sidecar's workload id.
     pub workload: WorkloadId,
     /// The cluster's keys for WORKLOAD ids.
     pub cid_keys: CidKeys,
-    /// The key of this workload's probes ([`causeway_wire::probe::workload_key`]); the cluster's own never leaves gateways.
+    /// This workload's probe key ([`causeway_wire::probe::workload_key`]). The cluster's key never
+    /// leaves the gateways.
     pub probe_key: [u8; 32],
     /// The low bits of the probe key's epoch.
     pub probe_epoch_bits: u8,
@@ -71,41 +75,42 @@ impl fmt::Debug for OverlayAttachment {
     }
 }
 
-/// A gateway of the own cluster and where it may be reached, best first.
+/// A gateway of the local cluster and its addresses.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct OverlayGateway {
-    /// Its node id; [`NodeId::ANY`] while it is not known, as with the addresses of a token.
+    /// Its node id, or [`NodeId::ANY`] if unknown, as for addresses from a token.
     pub node: NodeId,
-    /// Its addresses.
+    /// Its addresses, best first.
     pub addrs: Vec<SocketAddr>,
 }
 
-/// How one address of a gateway does.
+/// The probe status of one gateway address.
 #[derive(Clone, Debug, PartialEq)]
 pub struct GatewayPathStatus {
     /// The gateway.
     pub node: NodeId,
     /// The address.
     pub addr: SocketAddr,
-    /// Whether packets may go there.
+    /// Whether packets can be sent to it.
     pub alive: bool,
-    /// How often the cookie of its answers has changed: the gateway was started again, or sees this socket at another address. Its
-    /// connections from before are lost in the first case.
+    /// How often its cookie has changed. A change means that the gateway restarted and lost its
+    /// connections, or that it sees this socket at a new address.
     pub generation: u64,
-    /// The cookie of its newest answer: the same at all addresses of one process, unless it sees this socket at several; zeros before the first.
+    /// The cookie from its latest reply, or zeros before the first. One process uses the same
+    /// cookie at all addresses, unless it sees this socket at several.
     pub cookie: [u8; 16],
-    /// The smoothed round-trip time of its probes, once there was an answer.
+    /// The smoothed probe RTT, after the first reply.
     pub srtt: Option<Duration>,
-    /// The share of probes that were not answered in time, from 0 to 1.
+    /// The fraction of probes that timed out, from 0 to 1.
     pub loss: f32,
-    /// When it answered last.
+    /// When the last reply arrived.
     pub last_answer: Option<Instant>,
 }
 
-/// What an attachment means for the socket.
+/// The current attachment and its probe key.
 struct AttachedKeys {
     attachment: OverlayAttachment,
-    /// The key of this workload's probes.
+    /// This workload's probe key.
     key: [u8; 32],
 }
 
@@ -114,15 +119,15 @@ struct Inner {
     state: UdpSocketState,
     local: SocketAddr,
     buffers: BufferSizes,
-    /// How many datagrams of the largest size one call sends.
+    /// Number of maximum-size datagrams per send call.
     max_segments: usize,
-    /// How many batches the next receive call makes room for: about twice what the last one found.
+    /// Number of buffers for the next receive call: about twice what the last one filled.
     slots: AtomicUsize,
     table: ArcSwap<NextHopTable>,
-    /// Serialises changes of `table`.
+    /// Serializes updates of `table`.
     edits: Mutex<()>,
     created_at: Instant,
-    /// Wakes the prober: there is a path, a key or a use that it does not know of.
+    /// Wakes the prober when a path is added, keys change, or a path comes into use.
     wake: Notify,
     any_alive: watch::Sender<bool>,
     switches: AtomicU64,
@@ -137,22 +142,28 @@ impl fmt::Debug for Inner {
 
 /// The overlay socket of a sidecar. Clones share it.
 ///
-/// - It sends each packet by its destination connection ID: a WORKLOAD id of the own cluster goes straight to its workload, if that
-///   has a direct address that answers; a GATEWAY id of the own cluster to that gateway, if it answers; everything else to the
-///   gateway that the ID's hash picks among those that answer. If none answers, the hash picks among all.
-/// - It takes packets only from the addresses it was told, and gives quinn [`virtual_addr`] as their source.
-/// - Answers to probes are read while an [`OverlayEndpoint`](crate::OverlayEndpoint) drives the socket, and probes are sent while
-///   [`run_prober`](Self::run_prober) runs: without both, every gateway counts as dead.
+/// Packets are routed by destination connection ID. A WORKLOAD id of the local cluster goes
+/// directly to the workload if it has a responsive direct address. A GATEWAY id of the local
+/// cluster goes to that gateway if it is responsive. Everything else is hashed over the responsive
+/// gateways, or over all gateways if none responds.
+///
+/// Only packets from configured addresses are accepted, and quinn sees [`virtual_addr`] as their
+/// source.
+///
+/// Probes are sent by [`run_prober`](Self::run_prober), and replies are read while an
+/// [`OverlayEndpoint`](crate::OverlayEndpoint) drives the socket. Unless both run, every gateway
+/// counts as dead.
 #[derive(Clone, Debug)]
 pub struct Overlay {
     inner: Arc<Inner>,
 }
 
 impl Overlay {
-    /// A socket on `addr`; `[::]` takes IPv4 as well. Call it on the runtime that is to drive the endpoint.
+    /// Binds a socket to `addr`; `[::]` is dual-stack. Call it on the runtime that will drive the
+    /// endpoint.
     ///
     /// # Errors
-    /// What the system says; whoever knows what the address is for names it.
+    /// The OS error, to which the caller adds context.
     pub fn bind(addr: SocketAddr, settings: &TransportSettings) -> io::Result<Self> {
         let (socket, buffers) = bind::socket(addr)?;
         let state = UdpSocketState::new((&socket).into())?;
@@ -176,59 +187,67 @@ impl Overlay {
         Ok(Self { inner: Arc::new(inner) })
     }
 
-    /// The address that the socket is bound to.
+    /// The bound address.
     pub fn local_addr(&self) -> SocketAddr {
         self.inner.local
     }
 
-    /// The socket buffers that the system granted.
+    /// The socket buffer sizes that the kernel granted.
     pub fn buffer_sizes(&self) -> BufferSizes {
         self.inner.buffers
     }
 
-    /// Gives the socket its keys, or newer ones. Probes to gateways begin with the first.
+    /// Installs or replaces the keys. Probing starts after the first call.
     pub fn attach(&self, attachment: OverlayAttachment) {
         let key = attachment.probe_key;
         let attached = Arc::new(AttachedKeys { attachment, key });
         self.edit(|table| table.with_attached(attached));
     }
 
-    /// Sets the gateways of the own cluster. Those that stay keep what is known of them. At most [`MAX_GATEWAYS`] gateways with
-    /// [`MAX_ADDRESSES`] addresses each are kept; an address that another gateway has before, or that the socket's address
-    /// family cannot reach, is skipped.
+    /// Sets the gateways of the local cluster. Existing addresses keep their probe state.
+    ///
+    /// Keeps at most [`MAX_GATEWAYS`] gateways with [`MAX_ADDRESSES`] addresses each. Skips
+    /// addresses that an earlier gateway has or that the socket's family cannot reach.
     pub fn set_gateways(&self, targets: Vec<OverlayGateway>) {
         let v6 = self.inner.local.is_ipv6();
         self.edit(|table| table.with_gateways(targets, v6));
     }
 
-    /// Every address of every gateway, in the order given.
+    /// The status of every gateway address, in the configured order.
     pub fn gateways(&self) -> Vec<GatewayPathStatus> {
-        self.inner.table.load().gateways.iter().flat_map(gateway_selection::GatewayHops::status).collect()
+        self.inner
+            .table
+            .load()
+            .gateways
+            .iter()
+            .flat_map(gateway_selection::GatewayHops::status)
+            .collect()
     }
 
-    /// Whether any gateway answers.
+    /// Whether any gateway is responsive.
     pub fn any_alive(&self) -> watch::Receiver<bool> {
         self.inner.any_alive.subscribe()
     }
 
-    /// How often a gateway that packets went to stopped answering.
+    /// How often a gateway in use has stopped responding.
     pub fn switches(&self) -> u64 {
         self.inner.switches.load(Ordering::Relaxed)
     }
 
-    /// Says where `workload` of the own cluster may be reached without a gateway. It is probed under `key`, which both sides
-    /// export from their connection, and used once it has answered. An address that the socket's family cannot reach is ignored.
+    /// Sets the direct address of `workload` in the local cluster. It is probed with `key`, which
+    /// both sides export from their connection, and used once it responds. An address in an
+    /// unreachable family is ignored.
     pub fn set_direct(&self, workload: WorkloadId, addr: SocketAddr, key: [u8; 32]) {
         let v6 = self.inner.local.is_ipv6();
         self.edit(|table| table.with_direct(workload, addr, key, v6));
     }
 
-    /// Forgets the direct address of `workload`.
+    /// Removes the direct address of `workload`.
     pub fn remove_direct(&self, workload: WorkloadId) {
         self.edit(|table| table.without_direct(workload));
     }
 
-    /// Whether packets to `workload` go straight.
+    /// Whether packets to `workload` bypass the gateways.
     pub fn is_direct(&self, workload: WorkloadId) -> bool {
         self.inner.table.load().direct.get(&workload).is_some_and(|link| link.is_alive())
     }
@@ -238,9 +257,12 @@ impl Overlay {
         &self.inner.metrics
     }
 
-    /// Probes the gateways and direct peers until `token` is cancelled: every 20 ms those that packets go to, the others every
-    /// 500 ms (direct peers: 2 s). Spawn it on the runtime of the endpoint.
-    pub fn run_prober(&self, token: CancellationToken) -> impl Future<Output = ()> + Send + 'static {
+    /// Probes gateways and direct peers until `token` is cancelled: every 20 ms while in use,
+    /// otherwise every 500 ms (2 s for direct peers). Spawn it on the endpoint's runtime.
+    pub fn run_prober(
+        &self,
+        token: CancellationToken,
+    ) -> impl Future<Output = ()> + Send + 'static {
         prober::run(Arc::clone(&self.inner), token)
     }
 
@@ -248,7 +270,7 @@ impl Overlay {
         self.inner.table.load().attached.as_ref().map(|attached| attached.attachment.clone())
     }
 
-    /// The WORKLOAD id of a new connection; `None` while there is no key.
+    /// Generates a WORKLOAD id. Returns `None` before there is a key.
     pub(crate) fn mint(&self) -> Option<causeway_wire::Cid> {
         let table = self.inner.table.load();
         let attachment = &table.attached.as_ref()?.attachment;
@@ -271,18 +293,19 @@ impl Overlay {
 }
 
 impl Inner {
-    /// Milliseconds since the socket was made, from 1: 0 stands for never.
+    /// Milliseconds since the socket was created, starting at 1. Zero means never.
     fn clock(&self) -> u64 {
         u64::try_from(self.created_at.elapsed().as_millis()).unwrap_or(u64::MAX - 1) + 1
     }
 
-    /// Publishes how many paths answer. Called after each change, which is rare.
+    /// Publishes the number of live paths. Called on each change, which is rare.
     fn publish_liveness(&self) {
         let table = self.table.load();
         let gateways = table.gateways.iter().filter(|gateway| gateway.live_hop().is_some()).count();
         let direct = table.direct.values().filter(|link| link.is_alive()).count();
         self.metrics.gateways_alive.set(i64::try_from(gateways).unwrap_or(i64::MAX));
         self.metrics.direct_alive.set(i64::try_from(direct).unwrap_or(i64::MAX));
-        self.any_alive.send_if_modified(|alive| std::mem::replace(alive, gateways > 0) != (gateways > 0));
+        self.any_alive
+            .send_if_modified(|alive| std::mem::replace(alive, gateways > 0) != (gateways > 0));
     }
 }

@@ -1,9 +1,9 @@
-//! Whether a path answers: the probe state machine of one path, without I/O or clock.
+//! The probe state machine that decides whether a path is alive. Pure: no I/O or clock.
 //!
-//! The driver sends what [`PathState::poll_probe`] asks for, feeds answers and timeouts in, and
-//! acts on the [`PathTransition`] that comes out. It sleeps until the earlier of
-//! [`PathState::next_due`] and [`PathState::next_timeout`]. Keys, addresses and tags are the
-//! driver's: an answer is given here only after its tag has been verified.
+//! The driver sends the probes from [`PathState::poll_probe`], feeds in replies and timeouts, and
+//! acts on the returned [`PathTransition`]. It sleeps until the earlier of [`PathState::next_due`]
+//! and [`PathState::next_timeout`]. The driver handles keys and addresses, and must verify a
+//! reply's tag first.
 
 use causeway_wire::probe::ResponderState;
 use std::collections::VecDeque;
@@ -12,27 +12,28 @@ use std::time::{Duration, Instant};
 #[cfg(test)]
 mod tests;
 
-/// The most probes whose answers are waited for.
+/// Maximum number of outstanding probes.
 const MAX_OUTSTANDING: usize = 64;
-/// How long the first probe's answer may take, before the round-trip time is known (RFC 6298 section 2.1).
+/// Probe timeout before the RTT is known (RFC 6298 section 2.1).
 const INITIAL_TIMEOUT: Duration = Duration::from_secs(1);
-/// An answer later than this says nothing about the path now; also the longest timeout.
+/// Replies older than this are ignored. Also the maximum timeout.
 const MAX_PROBE_AGE: Duration = Duration::from_secs(3);
-/// The longest interval that a responder may ask for: a hostile or broken one must not stop detection.
+/// Cap on the interval that a responder may request, so that a hostile or broken one cannot disable
+/// detection.
 const MAX_REQUESTED_INTERVAL: Duration = Duration::from_secs(5);
-/// The clock granularity of RFC 6298: what a timer and a scheduler may be late by.
+/// The clock granularity of RFC 6298, which allows for timer and scheduler delay.
 const GRANULARITY: Duration = Duration::from_millis(2);
 
-/// When to probe and what counts as dead.
+/// Probe intervals and failure thresholds.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct ProbeTiming {
-    /// The interval while the path is in use, or has missed an answer.
+    /// The interval while the path is in use or has missed a reply.
     pub fast: Duration,
-    /// The interval otherwise.
+    /// The interval while the path is idle.
     pub slow: Duration,
-    /// The least time that an answer has.
+    /// The minimum reply timeout.
     pub min_timeout: Duration,
-    /// How many misses in a row mean dead.
+    /// Number of consecutive misses that mark the path dead.
     pub misses: u32,
 }
 
@@ -47,12 +48,12 @@ impl Default for ProbeTiming {
     }
 }
 
-/// A path that changed.
+/// A change in a path's liveness.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum PathTransition {
-    /// It answers and takes packets: use it.
+    /// The peer responds and accepts packets.
     Alive,
-    /// It stopped answering, or its responder takes no packets: use another.
+    /// The peer stopped responding or no longer accepts packets.
     Dead,
 }
 
@@ -79,22 +80,23 @@ struct SentProbe {
     seq: u64,
     at: Instant,
     missed: bool,
-    /// What it echoed.
+    /// The cookie that the probe echoed.
     cookie: [u8; 16],
-    /// Whether it was sent at once because the cookie had changed.
+    /// Whether it was sent immediately because the cookie had changed.
     urgent: bool,
 }
 
-/// The state of one path.
+/// The liveness of one path.
 ///
-/// A probe without an answer after max(20 ms, srtt + 4 rttvar) is a miss; three in a row mean dead, and only an answer makes the
-/// path alive again. It is dead until the first one: to assume otherwise costs seconds in the first handshake. An answer that comes
-/// after its timeout still counts, for the path is slower, not dead; misses of probes sent after the answered one stay. A responder
-/// that is not ready keeps the path dead, yet its cookie is taken, so that the path is admitted by the time it is.
+/// A probe without a reply after max(20 ms, srtt + 4 rttvar) is a miss. Three consecutive misses
+/// mark the path dead, and only a reply revives it. A path starts dead, because wrongly assuming
+/// that it works costs seconds in the first handshake. A late reply still counts, but does not
+/// clear the misses of later probes. A responder that is not ready keeps the path dead, but its
+/// cookie is stored so that the path is admitted by the time it is ready.
 ///
-/// A responder drops the packets of whom it has not admitted, and it admits who echoes its cookie: an answer makes the path alive
-/// only if its cookie is the one that its probe carried. A cookie that changes is that of a process that was started again, which
-/// has admitted nobody: the path is dead until the new cookie has been echoed, which the next probe does at once.
+/// A responder drops packets from a sender until that sender echoes its cookie. A reply therefore
+/// makes the path alive only if its probe carried the same cookie. A new cookie means that the
+/// responder restarted: the path is dead until the next probe, sent immediately, has echoed it.
 #[derive(Debug)]
 pub struct PathState {
     timing: ProbeTiming,
@@ -103,11 +105,11 @@ pub struct PathState {
     last_sent: Option<Instant>,
     was_in_use: bool,
     expedited: bool,
-    /// There is a cookie that no probe has carried.
+    /// There is a new cookie that no probe has echoed yet.
     urgent: bool,
-    /// Whether the newest probe that was answered had carried the cookie of its answer.
+    /// Whether the latest answered probe echoed the responder's current cookie.
     echoed: bool,
-    /// Whether its newest answer said that it takes packets.
+    /// Whether the latest reply reported that the responder accepts packets.
     ready: bool,
     requested_interval: Duration,
     rtt: Option<SmoothedRtt>,
@@ -122,7 +124,7 @@ pub struct PathState {
 }
 
 impl PathState {
-    /// A path that has not been probed.
+    /// Creates the state of an unprobed path.
     pub fn new(timing: ProbeTiming) -> Self {
         Self {
             timing,
@@ -147,8 +149,8 @@ impl PathState {
         }
     }
 
-    /// The sequence number of the probe to send now, if one is due; it counts as sent at `now`. `in_use` says whether packets go out
-    /// on this path.
+    /// Returns the sequence number of the probe to send, if one is due, and records it as sent at
+    /// `now`. `in_use` is whether the path has traffic.
     pub fn poll_probe(&mut self, now: Instant, in_use: bool) -> Option<u64> {
         let due = self.next_due(in_use);
         self.was_in_use = in_use;
@@ -170,21 +172,22 @@ impl PathState {
         Some(seq)
     }
 
-    /// Takes back a probe that could not be sent: it is due again at once, and no miss.
+    /// Cancels a probe that could not be sent. It is due again immediately and is not a miss.
     pub fn cancel(&mut self, seq: u64) {
         self.sent.retain(|sent| sent.seq != seq);
         self.last_sent = None;
     }
 
-    /// Makes the next probe due after one fast interval at the latest: something else says that the path may answer now.
+    /// Makes the next probe due within one fast interval, because the path may have recovered.
     pub fn expedite(&mut self) {
         self.expedited = true;
     }
 
-    /// When the next probe is due; `None` means at once.
+    /// When the next probe is due. `None` means immediately.
     pub fn next_due(&self, in_use: bool) -> Option<Instant> {
         let last = self.last_sent.filter(|_| !self.urgent)?;
-        let admission = self.last_answer.is_some() && !self.echoed && self.misses < self.timing.misses;
+        let admission =
+            self.last_answer.is_some() && !self.echoed && self.misses < self.timing.misses;
         let suspect = self.alive && self.misses > 0 || admission;
         let interval = if in_use && !self.was_in_use {
             Duration::ZERO
@@ -196,13 +199,13 @@ impl PathState {
         Some(last + interval.max(self.requested_interval))
     }
 
-    /// When [`on_timeout`](Self::on_timeout) is to be called; `None` while no answer is waited for.
+    /// When to call [`on_timeout`](Self::on_timeout). `None` if no reply is outstanding.
     pub fn next_timeout(&self) -> Option<Instant> {
         let timeout = self.timeout();
         self.sent.iter().find(|sent| !sent.missed).map(|sent| sent.at + timeout)
     }
 
-    /// Takes the verified answer to probe `seq`. An answer to a probe that was never sent, or was forgotten, changes nothing.
+    /// Handles the verified reply to probe `seq`. Replies to unknown or expired probes are ignored.
     pub fn on_answer(
         &mut self,
         now: Instant,
@@ -230,15 +233,16 @@ impl PathState {
         self.answered = seq;
         self.last_answer = Some(now);
         self.update_cookie(cookie, &sent);
-        self.requested_interval = Duration::from_millis(interval_ms.into()).min(MAX_REQUESTED_INTERVAL);
+        self.requested_interval =
+            Duration::from_millis(interval_ms.into()).min(MAX_REQUESTED_INTERVAL);
         let missed_since = self.sent.iter().filter(|sent| sent.missed && sent.seq > seq).count();
         self.misses = u32::try_from(missed_since).unwrap_or(u32::MAX);
         self.ready = state == ResponderState::Ready;
         self.set_alive(self.ready && self.is_admitted())
     }
 
-    /// Takes the cookie of the answer to `sent`. The next probe, which is to echo a new one, is due at once; but not after one that
-    /// was sent at once itself: a responder whose cookies always differ would be probed without a pause.
+    /// Stores the cookie from the reply to `sent`. A new cookie triggers an immediate probe, but
+    /// not twice in a row: a responder whose cookie always changes would cause a probe loop.
     fn update_cookie(&mut self, cookie: [u8; 16], sent: &SentProbe) {
         self.echoed = cookie == sent.cookie;
         let before = std::mem::replace(&mut self.cookie, cookie);
@@ -251,12 +255,12 @@ impl PathState {
         }
     }
 
-    /// Whether no probe is answered any more: as many as mean dead were not, one after the other.
+    /// Whether the consecutive misses have reached the threshold.
     pub fn is_unanswered(&self) -> bool {
         self.misses >= self.timing.misses
     }
 
-    /// Counts the probes whose answer is overdue at `now`.
+    /// Records a miss for each probe that is overdue at `now`.
     pub fn on_timeout(&mut self, now: Instant) -> Option<PathTransition> {
         let timeout = self.timeout();
         for at in 0..self.sent.len() {
@@ -297,54 +301,55 @@ impl PathState {
         })
     }
 
-    /// Whether packets may go this way.
+    /// Whether packets can be sent on this path.
     pub fn is_alive(&self) -> bool {
         self.alive
     }
 
-    /// Whether it answers and asks for packets to go elsewhere: it is about to stop, or has just been started. What is sent there
-    /// all the same is forwarded until it stops.
+    /// Whether the peer responds but wants traffic to go elsewhere, because it is stopping or has
+    /// just started. It still forwards packets until it stops.
     pub fn is_draining(&self) -> bool {
         !self.ready && self.is_admitted()
     }
 
-    /// Whether it answers, and knows this side.
+    /// Whether the peer responds and has admitted this side.
     fn is_admitted(&self) -> bool {
         self.echoed && self.misses < self.timing.misses
     }
 
-    /// The smoothed round-trip time, once there was an answer.
+    /// The smoothed RTT, after the first reply.
     pub fn srtt(&self) -> Option<Duration> {
         self.rtt.map(|rtt| rtt.smoothed)
     }
 
-    /// The share of probes that were not answered in time, from 0 to 1, smoothed over about 16.
+    /// The fraction of probes that timed out, from 0 to 1, smoothed over about 16 probes.
     pub fn loss(&self) -> f32 {
         self.loss
     }
 
-    /// How many probes were not answered in time since the path was made.
+    /// The total number of probes that timed out.
     pub fn missed(&self) -> u64 {
         self.missed
     }
 
-    /// How often the responder's cookie has changed, beyond the first: it was started again, or sees this side elsewhere.
+    /// How often the responder's cookie has changed, because it restarted or sees this side at a
+    /// new address.
     pub fn generation(&self) -> u64 {
         self.generation
     }
 
-    /// What to echo in the next probe: zeros before the first answer.
+    /// The cookie to echo in the next probe. Zeros before the first reply.
     pub fn cookie(&self) -> [u8; 16] {
         self.cookie
     }
 
-    /// When the newest probe that was answered was answered.
+    /// When the reply to the newest answered probe arrived.
     pub fn last_answer(&self) -> Option<Instant> {
         self.last_answer
     }
 }
 
-/// Marks a probe as missed; returns it as it was.
+/// Marks a probe as missed and returns its previous state.
 fn mark_missed(sent: &mut SentProbe) -> SentProbe {
     let before = *sent;
     sent.missed = true;

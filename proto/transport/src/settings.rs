@@ -1,7 +1,7 @@
-//! The settings of QUIC, and the quinn configurations that follow from them.
+//! QUIC settings and the quinn configurations derived from them.
 //!
-//! The defaults were measured; each says why it is what it is. Windows are what bounds the congestion controller: BBR's own
-//! window grows to hundreds of megabytes where nothing stops it.
+//! The defaults are based on measurements. The flow control windows also bound the congestion
+//! controller: unchecked, BBR's window grows to hundreds of megabytes.
 
 use crate::congestion::FlooredBbrFactory;
 use quinn::{Connection, IdleTimeout, MtuDiscoveryConfig, TransportConfig, VarInt};
@@ -10,69 +10,75 @@ use std::ops::RangeInclusive;
 use std::sync::Arc;
 use std::time::Duration;
 
-/// The datagram size that every path must carry (RFC 9000 section 14), in bytes.
+/// The datagram size that every path must support (RFC 9000 section 14), in bytes.
 pub(crate) const MIN_DATAGRAM: u16 = 1200;
-/// The largest datagram size that may be set: what an Ethernet frame of 9,000 bytes holds. Above 12,000 bytes quinn's initial
-/// congestion window does not hold the first flight and the handshake hangs.
+/// The maximum configurable datagram size, which fits a 9,000-byte Ethernet frame. Above 12,000
+/// bytes, the first flight exceeds quinn's initial congestion window and the handshake hangs.
 pub(crate) const MAX_DATAGRAM: u16 = 8900;
-/// The largest stream window that may be set. quinn closes the *whole connection* ("too many gaps in stream buffer") when one
-/// stream's reassembly has more than 1,024 separate spans. quinn-proto 0.11.19 merges contiguous and duplicate data before it
-/// counts (quinn issue 2809), so only real gaps are left: even if every other packet of the smallest size is lost, a window
-/// of 2 x 1,024 x 1,200 bytes has no more than 1,024 of them.
+/// The maximum configurable stream window.
+///
+/// quinn closes the *whole connection* ("too many gaps in stream buffer") when one stream's
+/// reassembly buffer has more than 1,024 separate spans. quinn-proto 0.11.19 merges contiguous and
+/// duplicate data first (quinn issue 2809), so only real gaps count. Even if every other
+/// minimum-size packet is lost, a window of 2 x 1,024 x 1,200 bytes stays within the limit.
 pub(crate) const MAX_STREAM_WINDOW: u32 = 2 * 1024 * MIN_DATAGRAM as u32;
 
-/// How much a peer that connected may send on a data connection, in bytes, before it is let in
-/// ([`TransportSettings::admit`]): its hello and no traffic.
+/// Bytes that a client may send on a data connection before [`TransportSettings::admit`]: enough
+/// for its hello, but not for traffic.
 pub const HELLO_WINDOW: u32 = 64 << 10;
-/// How many streams it may open until then: that of its hello.
+/// Streams that a client may open before it is admitted: only the hello stream.
 const HELLO_STREAMS: u32 = 1;
 
-/// How large a buffer of datagrams may be, in bytes: it holds dozens of the largest at least.
+/// Allowed sizes of a datagram buffer, in bytes. The minimum holds dozens of datagrams of the
+/// default size.
 const DATAGRAM_BUFFER: RangeInclusive<u32> = 64 << 10..=64 << 20;
 
-/// When a control connection without any packet is given up, at the latest.
+/// Maximum idle timeout of a control connection.
 const CONTROL_IDLE_TIMEOUT: Duration = Duration::from_secs(4);
-/// How often a packet is sent on a control connection, at least.
+/// Maximum keep-alive interval of a control connection.
 const CONTROL_KEEP_ALIVE: Duration = Duration::from_secs(1);
 
-/// What a QUIC connection of the mesh may use.
+/// Limits and timeouts of the mesh's QUIC connections.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default, deny_unknown_fields)]
 pub struct TransportSettings {
-    /// The largest datagram that is sent and accepted, in bytes of UDP payload: 1,200 to 8,900. Path MTU discovery finds what a
-    /// path really carries.
+    /// Maximum UDP payload size to send and accept: 1,200 to 8,900 bytes. Path MTU discovery finds
+    /// the actual limit of each path.
     pub datagram_size: u16,
-    /// How much one stream of a data connection may have in flight, in bytes: 64 KiB to 2,400 KiB, so that its reassembly has
-    /// at most 1,024 gaps.
+    /// Receive window per stream of a data connection, in bytes: 64 KiB to 2,400 KiB. The maximum
+    /// keeps reassembly within 1,024 gaps.
     pub stream_receive_window: u32,
-    /// How much of all streams of a data connection may be on the way or unread, in bytes; at least the stream window. Unread data
-    /// counts, so streams whose readers stand still would stall all others: see `stalled_receive_window`.
+    /// Receive window for all streams of a data connection, in bytes; at least the stream window.
+    /// Unread data counts, so stalled streams could block the others: see `stalled_receive_window`.
     pub connection_receive_window: u32,
-    /// How much streams whose readers stand still may have unread beyond half of their connection's window, in bytes, over all data
-    /// connections; at most 1 GiB. Each of them takes a stream window of this, so that the usual 256 MiB are enough for 128 paused
-    /// downloads, and others go on beside them.
+    /// Extra receive window for stalled streams, shared by all data connections, in bytes; at most
+    /// 1 GiB. Used once they fill half of a connection's window. Each stalled stream takes one
+    /// stream window, so the default of 256 MiB allows 128 paused downloads without blocking other
+    /// streams.
     pub stalled_receive_window: u32,
-    /// How much unacknowledged data a data connection keeps, in bytes.
+    /// Maximum unacknowledged data per data connection, in bytes.
     pub send_window: u32,
-    /// When a data connection without any packet is given up. It goes on after an outage that was shorter; the sender's timer
-    /// doubles meanwhile, so that it may find out only after as long again. Peers that are gone are known from the control plane:
-    /// this is the backstop.
+    /// Idle timeout of a data connection. A connection survives a shorter outage, although timer
+    /// backoff may delay recovery by as long again. This is only a fallback: the control plane
+    /// reports peers that are gone.
     #[serde(with = "humantime_serde")]
     pub idle_timeout: Duration,
-    /// How often a packet is sent when there is nothing to say; below half the idle timeout.
+    /// Keep-alive interval of an idle connection; at most half the idle timeout.
     #[serde(with = "humantime_serde")]
     pub keep_alive: Duration,
-    /// What the round-trip time is taken for before it is known.
+    /// The RTT assumed before the first measurement.
     #[serde(with = "humantime_serde")]
     pub initial_rtt: Duration,
-    /// How many streams the peer of a data connection may have open at once. quinn reserves about 70 bytes a side for each
-    /// *allowed* stream and connection: raise it on the live connection instead.
+    /// Maximum concurrent streams that the peer of a data connection may open. quinn reserves about
+    /// 70 bytes per side for each *allowed* stream, so prefer raising the limit on a live
+    /// connection.
     pub max_streams: u32,
-    /// How many bytes of a data connection's datagrams wait to be taken by their flows: 64 KiB to 64 MiB. The oldest make room for
-    /// new ones.
+    /// Receive buffer for a data connection's datagrams: 64 KiB to 64 MiB. The oldest are dropped
+    /// when it is full.
     pub datagram_receive_buffer: u32,
-    /// How many bytes of a data connection's datagrams wait to be sent, 64 KiB to 64 MiB; the oldest make room for new ones. The usual
-    /// 1 MiB is 100 ms at 84 Mbit/s: longer than a path takes to change, and no longer than late datagrams are good for.
+    /// Send buffer for a data connection's datagrams: 64 KiB to 64 MiB. The oldest are dropped when
+    /// it is full. The default of 1 MiB is 100 ms at 84 Mbit/s, which covers a failover without
+    /// delivering very stale datagrams.
     pub datagram_send_buffer: u32,
 }
 
@@ -95,7 +101,7 @@ impl Default for TransportSettings {
 }
 
 impl TransportSettings {
-    /// Every mistake in the settings, each as `KEY: what is wrong and what would be right`.
+    /// Validates the settings. Returns each error as `KEY: problem`.
     pub fn check(&self) -> Vec<String> {
         let mut errors = Vec::new();
         let mut demand = |holds: bool, error: String| {
@@ -106,18 +112,21 @@ impl TransportSettings {
         let size = self.datagram_size;
         demand(
             (MIN_DATAGRAM..=MAX_DATAGRAM).contains(&size),
-            format!("datagram_size: {size} is not from {MIN_DATAGRAM} to {MAX_DATAGRAM} bytes"),
+            format!("datagram_size: {size} is not between {MIN_DATAGRAM} and {MAX_DATAGRAM} bytes"),
         );
         let stream = self.stream_receive_window;
         demand(
             (64 << 10..=MAX_STREAM_WINDOW).contains(&stream),
-            format!("stream_receive_window: {stream} is not from 65536 to {MAX_STREAM_WINDOW} bytes"),
+            format!(
+                "stream_receive_window: {stream} is not between 65536 and {MAX_STREAM_WINDOW} bytes"
+            ),
         );
         let connection = self.connection_receive_window;
         demand(
             (stream..=1 << 30).contains(&connection),
             format!(
-                "connection_receive_window: {connection} is not from the stream window, {stream}, to 1 GiB"
+                "connection_receive_window: {connection} is not between the stream window \
+                 ({stream}) and 1 GiB"
             ),
         );
         let stalled = self.stalled_receive_window;
@@ -125,27 +134,33 @@ impl TransportSettings {
         let send = self.send_window;
         demand(
             (64 << 10..=1 << 30).contains(&send),
-            format!("send_window: {send} is not from 64 KiB to 1 GiB"),
+            format!("send_window: {send} is not between 64 KiB and 1 GiB"),
         );
         let idle = self.idle_timeout;
         demand(
             (Duration::from_secs(1)..=Duration::from_secs(300)).contains(&idle),
-            format!("idle_timeout: {idle:?} is not from 1s to 5m"),
+            format!("idle_timeout: {idle:?} is not between 1s and 5m"),
         );
         let alive = self.keep_alive;
         demand(
             alive >= Duration::from_millis(100) && alive <= idle / 2,
-            format!("keep_alive: {alive:?} is not from 100ms to half the idle timeout, {:?}", idle / 2),
+            format!(
+                "keep_alive: {alive:?} is not between 100ms and half the idle timeout ({:?})",
+                idle / 2
+            ),
         );
         let rtt = self.initial_rtt;
         demand(
             (Duration::from_millis(1)..=Duration::from_secs(2)).contains(&rtt),
-            format!("initial_rtt: {rtt:?} is not from 1ms to 2s"),
+            format!("initial_rtt: {rtt:?} is not between 1ms and 2s"),
         );
         let streams = self.max_streams;
         demand(
             (1..=10_000).contains(&streams),
-            format!("max_streams: {streams} is not from 1 to 10000; each allowed stream costs memory"),
+            format!(
+                "max_streams: {streams} is not between 1 and 10000; each allowed stream costs \
+                 memory"
+            ),
         );
         for (key, size) in [
             ("datagram_receive_buffer", self.datagram_receive_buffer),
@@ -154,14 +169,14 @@ impl TransportSettings {
             let [least, most] = [DATAGRAM_BUFFER.start(), DATAGRAM_BUFFER.end()];
             demand(
                 DATAGRAM_BUFFER.contains(&size),
-                format!("{key}: {size} is not from {least} to {most} bytes"),
+                format!("{key}: {size} is not between {least} and {most} bytes"),
             );
         }
         errors
     }
 
-    /// The settings with every value moved into its bounds, so that a caller who did not [`check`](Self::check) them cannot
-    /// hang a handshake.
+    /// Clamps every value to its valid range, so that settings that skipped [`check`](Self::check)
+    /// cannot hang a handshake.
     pub(crate) fn clamped(&self) -> Self {
         let idle = self.idle_timeout.clamp(Duration::from_secs(1), Duration::from_secs(300));
         let stream = self.stream_receive_window.clamp(64 << 10, MAX_STREAM_WINDOW);
@@ -181,25 +196,29 @@ impl TransportSettings {
         }
     }
 
-    /// For connections between sidecars: BBR, whose window flow control bounds, because on a WAN with any loss a loss-based
-    /// controller collapses and every stream queues behind it.
+    /// The server configuration for connections between sidecars. Uses BBR, bounded by flow
+    /// control, because loss-based controllers collapse on a lossy WAN and delay every stream.
     ///
-    /// This is the side that accepted: the other opens the streams, no more than one with [`HELLO_WINDOW`] bytes until it is
-    /// [let in](Self::let_in).
+    /// The client opens all streams. Until it is [admitted](Self::admit), it is limited to one
+    /// stream and [`HELLO_WINDOW`] bytes.
     pub fn data_server(&self) -> TransportConfig {
         let mut config = self.clamped().data_config();
-        config.receive_window(HELLO_WINDOW.into()).max_concurrent_bidi_streams(HELLO_STREAMS.into());
+        config
+            .receive_window(HELLO_WINDOW.into())
+            .max_concurrent_bidi_streams(HELLO_STREAMS.into());
         config
     }
 
-    /// Gives the peer of an accepted data connection the windows and streams of these settings: it has said its hello.
+    /// Grants an accepted data connection its full window and stream limit, after the client's
+    /// hello.
     pub fn admit(&self, connection: &Connection) {
         let settings = self.clamped();
         connection.set_receive_window(settings.connection_receive_window.into());
         connection.set_max_concurrent_bi_streams(settings.max_streams.into());
     }
 
-    /// Lets the peer of a data connection, which is let in, have so many stream windows unread beyond the connection window.
+    /// Sets the receive window of an admitted data connection to the configured size plus `streams`
+    /// stream windows.
     pub fn extend_receive_window(&self, connection: &Connection, streams: u32) {
         let settings = self.clamped();
         let more = u64::from(streams) * u64::from(settings.stream_receive_window);
@@ -207,14 +226,16 @@ impl TransportSettings {
         connection.set_receive_window(VarInt::from_u64(window).unwrap_or(VarInt::MAX));
     }
 
-    /// As [`data_server`](Self::data_server), for the side that connected: the other may open no streams.
+    /// The client counterpart of [`data_server`](Self::data_server). The server may not open
+    /// streams.
     pub fn data_client(&self) -> TransportConfig {
         let mut config = self.clamped().data_config();
         config.max_concurrent_bidi_streams(0u32.into());
         config
     }
 
-    /// With datagrams, for flows of UDP. Whoever has a data connection reads them from the start, or a peer could fill their buffer.
+    /// Enables QUIC datagrams for UDP flows. Both sides must read them from the start, or the peer
+    /// could fill the buffer.
     fn data_config(&self) -> TransportConfig {
         let mut config = self.base_config();
         config
@@ -227,8 +248,9 @@ impl TransportSettings {
         config
     }
 
-    /// For ctl, link and raft connections: few streams and small windows, and no datagrams. A peer that is gone is noticed within 4 s:
-    /// to connect again costs little, and what is not heard meanwhile costs much.
+    /// The configuration for ctl, link and raft connections: few streams, small windows and no
+    /// datagrams. A dead peer is detected within 4 s, because reconnecting is cheap and missed
+    /// updates are costly.
     pub fn control(&self) -> TransportConfig {
         let mut settings = self.clamped();
         settings.idle_timeout = settings.idle_timeout.min(CONTROL_IDLE_TIMEOUT);
@@ -247,7 +269,7 @@ impl TransportSettings {
     fn base_config(&self) -> TransportConfig {
         let mut mtu = MtuDiscoveryConfig::default();
         mtu.upper_bound(self.datagram_size);
-        // at most 300 s, which fits: the fall-back is quinn's own default
+        // always fits, since it is at most 300 s; the fallback is quinn's default
         let idle = u32::try_from(self.idle_timeout.as_millis()).unwrap_or(30_000);
         let mut config = TransportConfig::default();
         config
@@ -284,7 +306,8 @@ mod tests {
         assert!(usual.contains("max_idle_timeout: Some(4000)"), "{usual}");
         assert!(usual.contains("keep_alive_interval: Some(1s)"), "{usual}");
         let idle_timeout = Duration::from_secs(1);
-        let hasty = TransportSettings { idle_timeout, keep_alive: idle_timeout / 4, ..Default::default() };
+        let hasty =
+            TransportSettings { idle_timeout, keep_alive: idle_timeout / 4, ..Default::default() };
         let hasty = shown(&hasty);
         assert!(hasty.contains("max_idle_timeout: Some(1000)"), "{hasty}");
         assert!(hasty.contains("keep_alive_interval: Some(250ms)"), "{hasty}");

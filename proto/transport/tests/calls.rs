@@ -50,6 +50,9 @@ async fn an_address_that_is_silent_does_not_hold_up_the_next_one() {
     assert_eq!(connection.remote_address(), answering);
 
     let causes = race_connect(vec![other, silent], Duration::from_secs(1), call).await.unwrap_err();
-    assert!(causes.contains("[::1]:1: ") && causes.contains(&format!("{silent}: no answer")), "{causes}");
-    assert_eq!(race_connect(Vec::new(), LONG, call).await.unwrap_err(), "it has no address");
+    assert!(
+        causes.contains("[::1]:1: ") && causes.contains(&format!("{silent}: no answer")),
+        "{causes}"
+    );
+    assert_eq!(race_connect(Vec::new(), LONG, call).await.unwrap_err(), "no address to connect to");
 }

@@ -22,7 +22,8 @@ async fn a_payload_of_1400_bytes_fits_once_the_path_is_known() {
     for connection in [&pair.client, &pair.server] {
         let room = || connection.max_datagram_size().unwrap();
         until("1,400 bytes fit", || room() >= FLOW_PREFIX + USUAL).await;
-        // 1,452 bytes less short header, packet number, tag and the bound of the frame's header: nothing is left
+        // 1,452 bytes less short header, packet number, tag and the bound of the frame's header:
+        // nothing is left
         assert_eq!(room(), FLOW_PREFIX + USUAL);
     }
     let flow = FlowId(0xffff);
@@ -30,8 +31,10 @@ async fn a_payload_of_1400_bytes_fits_once_the_path_is_known() {
         for length in [0, 1, USUAL] {
             let payload = vec![7; length];
             from.send_datagram([&flow.prefix()[..], &payload].concat().into()).unwrap();
-            let got =
-                tokio::time::timeout(Duration::from_secs(10), to.read_datagram()).await.unwrap().unwrap();
+            let got = tokio::time::timeout(Duration::from_secs(10), to.read_datagram())
+                .await
+                .unwrap()
+                .unwrap();
             assert_eq!(FlowId::split(got), Some((flow, Bytes::from(payload))));
         }
         assert!(from.send_datagram(vec![0; FLOW_PREFIX + USUAL + 1].into()).is_err());
@@ -48,7 +51,8 @@ async fn what_nobody_takes_is_bounded_and_the_newest_stays() {
     while received() < 2 * most / 1000 {
         let mut datagram = vec![0; 1000];
         datagram[..8].copy_from_slice(&sent.to_be_bytes());
-        until("there is room for another", || pair.client.datagram_send_buffer_space() >= 1000).await;
+        until("there is room for another", || pair.client.datagram_send_buffer_space() >= 1000)
+            .await;
         pair.client.send_datagram(datagram.into()).unwrap();
         sent += 1;
         assert!(sent < 100 * most / 1000, "of {sent} only {} arrived", received());
@@ -63,11 +67,16 @@ async fn what_nobody_takes_is_bounded_and_the_newest_stays() {
     })
     .await;
     let mut kept = Vec::new();
-    while let Ok(got) = tokio::time::timeout(Duration::from_millis(200), pair.server.read_datagram()).await {
+    while let Ok(got) =
+        tokio::time::timeout(Duration::from_millis(200), pair.server.read_datagram()).await
+    {
         kept.push(usize::from_be_bytes(*got.unwrap().first_chunk().unwrap()));
     }
     assert!(!kept.is_empty() && kept.len() * 1000 <= most, "{} were kept", kept.len());
     // those that were thrown away came before
     let thrown = received() - kept.len();
-    assert!(kept.is_sorted() && kept[0] >= thrown, "{thrown} were thrown away, and these kept: {kept:?}");
+    assert!(
+        kept.is_sorted() && kept[0] >= thrown,
+        "{thrown} were thrown away, and these kept: {kept:?}"
+    );
 }

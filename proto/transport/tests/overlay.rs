@@ -6,8 +6,8 @@ mod support;
 
 use causeway_model::{ServiceHandle, WorkloadId};
 use causeway_transport::{
-    ConnectionKind, HELLO_WINDOW, OverlayDestination, OverlayGateway, SendStream, TransportSettings, alpn,
-    close, close_reason, exporter, peer_identity, virtual_addr,
+    ConnectionKind, HELLO_WINDOW, OverlayDestination, OverlayGateway, SendStream,
+    TransportSettings, alpn, close, close_reason, exporter, peer_identity, virtual_addr,
 };
 use causeway_wire::CloseCode;
 use std::sync::Arc;
@@ -46,7 +46,8 @@ async fn two_sidecars_authenticate_each_other_through_gateways() {
     close(&second, CloseCode::Done, "");
 
     // the other way round, by a service's handle
-    let destination = OverlayDestination::Service { cluster: support::cluster(), handle: ServiceHandle(10) };
+    let destination =
+        OverlayDestination::Service { cluster: support::cluster(), handle: ServiceHandle(10) };
     let tls = pair.identities.client("b", "a");
     let connecting = pair.b.endpoint.connect(destination, tls, NAME, ConnectionKind::Data).unwrap();
     let accepted = async { pair.a.endpoint.accept().await.unwrap().await };
@@ -82,7 +83,9 @@ async fn a_stream_outlives_the_gateway_it_went_through() {
     let (_, mut stream) = pair.server.accept_bi().await.unwrap();
     let count = Arc::clone(&received);
     let reader = tokio::spawn(async move {
-        while let Some(chunk) = stream.read_chunk(1 << 20, true).await.map_err(|error| error.to_string())? {
+        while let Some(chunk) =
+            stream.read_chunk(1 << 20, true).await.map_err(|error| error.to_string())?
+        {
             count.fetch_add(chunk.bytes.len() as u64, Ordering::Relaxed);
         }
         Ok::<(), String>(())
@@ -94,16 +97,23 @@ async fn a_stream_outlives_the_gateway_it_went_through() {
     };
     until("the transfer runs", got(4 << 20)).await;
 
-    let busiest =
-        pair.gateways.iter().max_by_key(|gateway| gateway.forwarded.load(Ordering::Relaxed)).unwrap();
+    let busiest = pair
+        .gateways
+        .iter()
+        .max_by_key(|gateway| gateway.forwarded.load(Ordering::Relaxed))
+        .unwrap();
     busiest.stopped.store(true, Ordering::Relaxed);
     let stopped = Instant::now();
     // what was in flight still arrives: the transfer goes on when more than the windows hold has
-    until("a gateway in use is missed", || pair.a.overlay.switches() + pair.b.overlay.switches() > 0).await;
+    until("a gateway in use is missed", || {
+        pair.a.overlay.switches() + pair.b.overlay.switches() > 0
+    })
+    .await;
     until("the transfer goes on", got(64 << 10)).await;
     let stall = stopped.elapsed();
     assert!(stall < Duration::from_millis(500), "the transfer stalled for {stall:?}");
-    let alive = |side: &Sidecar| side.overlay.gateways().iter().filter(|status| status.alive).count();
+    let alive =
+        |side: &Sidecar| side.overlay.gateways().iter().filter(|status| status.alive).count();
     until("both sides use the other gateway", || alive(&pair.a) == 1 && alive(&pair.b) == 1).await;
 
     busiest.stopped.store(false, Ordering::Relaxed);
@@ -142,7 +152,10 @@ async fn a_gateway_that_was_started_again_is_seen_even_if_no_answer_is_missed() 
     let status = || sidecar.overlay.gateways()[0].clone();
     assert_eq!((status().alive, status().generation), (true, 0));
     gateway.restart();
-    until("the new process has admitted the sidecar", || status().generation == 1 && status().alive).await;
+    until("the new process has admitted the sidecar", || {
+        status().generation == 1 && status().alive
+    })
+    .await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -191,9 +204,10 @@ async fn the_first_address_that_answers_stands_for_the_gateway() {
     // dual stack: the gateway is an IPv4 one
     let settings = TransportSettings::default();
     let sidecar = Sidecar::start_on("[::]:0", 10, None, &settings);
-    sidecar
-        .overlay
-        .set_gateways(vec![OverlayGateway { node: gateway.node, addrs: vec![silent.addr, gateway.addr] }]);
+    sidecar.overlay.set_gateways(vec![OverlayGateway {
+        node: gateway.node,
+        addrs: vec![silent.addr, gateway.addr],
+    }]);
     until("the second address answers", || sidecar.overlay.gateways()[1].alive).await;
     assert_eq!(sidecar.overlay.gateways()[1].addr, gateway.addr);
     assert!(!sidecar.overlay.gateways()[0].alive);
@@ -256,7 +270,8 @@ async fn the_path_carries_the_largest_datagrams() {
     let gateway = FakeGateway::start(1).await;
     let a = Sidecar::start_on("127.0.0.1:0", 10, None, &settings).with_gateways(&[&gateway]).await;
     let server = Some(identities.server("b"));
-    let b = Sidecar::start_on("127.0.0.1:0", 11, server, &settings).with_gateways(&[&gateway]).await;
+    let b =
+        Sidecar::start_on("127.0.0.1:0", 11, server, &settings).with_gateways(&[&gateway]).await;
     let (client, server) = a.connect(&b, identities.client("a", "b")).await;
     until("path MTU discovery ends", || client.stats().path.current_mtu > 8800).await;
     let (mut send, _) = client.open_bi().await.unwrap();

@@ -6,8 +6,8 @@ mod support;
 
 use causeway_model::NodeId;
 use causeway_transport::{
-    BootstrapEndpoint, FrameError, FrameReader, FrameWriter, RecvStream, SendStream, TransportSettings,
-    peer_identity,
+    BootstrapEndpoint, FrameError, FrameReader, FrameWriter, RecvStream, SendStream,
+    TransportSettings, peer_identity,
 };
 use causeway_wire::{Cid, CloseCode, CodecError, Frame, Message};
 use std::sync::Arc;
@@ -101,7 +101,7 @@ async fn a_broken_stream_says_why() {
     let error = reader.next::<Note>().await.unwrap_err();
     assert_eq!(
         (error.reason(), error.to_string().as_str()),
-        ("denied", "the peer gave up the stream: the access policies of the service deny it")
+        ("denied", "the peer aborted the stream: the service's access policies deny it")
     );
 
     let (_send, receive) = streams(&pair).await;
@@ -117,7 +117,8 @@ async fn a_process_without_keys_reaches_a_gateway() {
     let config = quinn::ServerConfig::with_crypto(Arc::new(crypto));
     let server = quinn::Endpoint::server(config, "127.0.0.1:0".parse().unwrap()).unwrap();
     for ip in ["127.0.0.1", "::"] {
-        let client = BootstrapEndpoint::bind(ip.parse().unwrap(), &TransportSettings::default()).unwrap();
+        let client =
+            BootstrapEndpoint::bind(ip.parse().unwrap(), &TransportSettings::default()).unwrap();
         let addr = server.local_addr().unwrap();
         assert_eq!(
             client.reachable(&[addr, "[::1]:1".parse().unwrap()]).len(),

@@ -1,4 +1,4 @@
-//! Connection IDs: 20 bytes in every packet of the mesh, so that short headers parse without state.
+//! Connection IDs. They always have 20 bytes, so short headers can be parsed without state.
 //!
 //! ```text
 //!  0        1         4                        20
@@ -8,13 +8,15 @@
 //!  +--------+---------+-------------------------+
 //! ```
 //!
-//! The body of a WORKLOAD id is one AES-128 block of workload id and nonce under the cluster's key of that epoch (the
-//! single-pass encryption of QUIC-LB, draft-ietf-quic-load-balancers section 5.4.1). It hides the workload from observers; it
-//! does not authenticate: a made-up id decodes to a workload that does not exist.
+//! The body of a WORKLOAD ID is the workload ID and a nonce, encrypted as one AES-128 block with
+//! the cluster's key for that epoch (QUIC-LB single-pass encryption, draft-ietf-quic-load-balancers
+//! section 5.4.1). This hides the workload but does not authenticate: a forged ID decodes to a
+//! workload that does not exist.
 //!
-//! A client's first flight carries an ENDPOINT id: the tag that the endpoint's cluster gave out, and a random half of the
-//! client's own. It cannot be a WORKLOAD id, which only the endpoint's cluster can mint: two clients that were given the same
-//! one would reach one connection of the server (QUIC takes first flights with one destination for one connection).
+//! A client's first flight carries an ENDPOINT ID: a tag from the endpoint's cluster and a random
+//! half chosen by the client. A WORKLOAD ID would not work, because only the endpoint's cluster can
+//! create one, and a QUIC server treats first flights with the same destination ID as one
+//! connection.
 
 use aes::Aes128;
 use aes::cipher::{BlockCipherDecrypt, BlockCipherEncrypt, KeyInit};
@@ -25,16 +27,16 @@ use std::fmt;
 /// The length of every connection ID in the mesh, in bytes.
 pub const CID_LEN: usize = 20;
 
-/// What a connection ID names.
+/// What a connection ID addresses.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub enum CidKind {
-    /// A workload, hidden under its cluster's key.
+    /// A workload, encrypted with its cluster's key.
     Workload,
-    /// A service, by the handle its cluster exports it under.
+    /// A service, by its export handle.
     Service,
     /// A gateway of a cluster, or any of them.
     Gateway,
-    /// An endpoint of a service, by the opaque tag that its cluster gave out for it.
+    /// An endpoint of a service, by the opaque tag that its cluster assigned.
     Endpoint,
 }
 
@@ -58,35 +60,37 @@ impl Cid {
         Self(bytes)
     }
 
-    /// The SERVICE id of `handle` in `cluster`; `random` picks the endpoint and must differ between connections.
+    /// Creates the SERVICE ID of `handle` in `cluster`. `random` selects the endpoint and must
+    /// differ between connections.
     pub fn service(cluster: ClusterId, handle: ServiceHandle, random: u64) -> Self {
         Self::new(Self::SERVICE, cluster, handle.0, random)
     }
 
-    /// The GATEWAY id of `node` in `cluster`; [`NodeId::ANY`] stands for any of its gateways.
+    /// Creates the GATEWAY ID of `node` in `cluster`. [`NodeId::ANY`] addresses any gateway.
     pub fn gateway(cluster: ClusterId, node: NodeId, random: u64) -> Self {
         Self::new(Self::GATEWAY, cluster, node.0, random)
     }
 
-    /// The ENDPOINT id of the endpoint that `key`'s cluster calls `tag` in `epoch`; `random` must differ between connections.
+    /// Creates the ENDPOINT ID for `tag` in `cluster` and `epoch`. `random` must differ between
+    /// connections.
     pub fn endpoint(cluster: ClusterId, epoch: Epoch, tag: u64, random: u64) -> Self {
         Self::new(Self::ENDPOINT | epoch.low_bits(), cluster, tag, random)
     }
 
-    /// The same id with another random half: what a client does for each connection to an endpoint, because a server takes
-    /// two first flights with one destination for the same connection.
+    /// Replaces the random half. Clients do this for each connection, because a server treats first
+    /// flights with the same destination ID as one connection.
     #[must_use]
     pub fn with_random(mut self, random: u64) -> Self {
         self.0[12..].copy_from_slice(&random.to_be_bytes());
         self
     }
 
-    /// A connection ID out of the bytes of a packet; any 20 bytes are one.
+    /// Converts from a slice. Any 20 bytes are valid.
     pub fn from_slice(bytes: &[u8]) -> Option<Self> {
         bytes.try_into().ok().map(Self)
     }
 
-    /// What the id names; `None` for a kind that the mesh does not know.
+    /// The kind of the ID. `None` if it is unknown.
     #[inline]
     pub fn kind(&self) -> Option<CidKind> {
         match self.0[0] & 0xf0 {
@@ -98,13 +102,13 @@ impl Cid {
         }
     }
 
-    /// The low bits of the epoch whose key hides the workload in a WORKLOAD or ENDPOINT id; 0 in the other kinds.
+    /// The low bits of the key epoch in a WORKLOAD or ENDPOINT ID; 0 for other kinds.
     #[inline]
     pub fn epoch_bits(&self) -> u8 {
         self.0[0] & 0x0f
     }
 
-    /// The cluster in which the id has a meaning; `None` for 0, which no cluster has.
+    /// The cluster that the ID belongs to. `None` for the reserved value 0.
     #[inline]
     pub fn cluster(&self) -> Option<ClusterId> {
         ClusterId::new(u32::from_be_bytes([0, self.0[1], self.0[2], self.0[3]]))
@@ -141,14 +145,15 @@ impl Cid {
         self.half(12)
     }
 
-    /// A well-mixed hash of the body, by which connections are spread over gateways, links and source ports.
+    /// A hash of the body, used to spread connections over gateways, links and source ports.
     #[inline]
     pub fn flow_hash(&self) -> u64 {
         mix(self.half(4) ^ self.half(12).rotate_left(32))
     }
 }
 
-/// A bijective mixer of 64 bits (the finalizer of MurmurHash3): every input bit changes half of the output bits.
+/// A bijective 64-bit mixer (the MurmurHash3 finalizer): each input bit flips about half of the
+/// output bits.
 #[inline]
 pub const fn mix(mut x: u64) -> u64 {
     x ^= x >> 33;
@@ -158,8 +163,8 @@ pub const fn mix(mut x: u64) -> u64 {
     x ^ (x >> 33)
 }
 
-/// The weight of `member` for `key` in rendezvous (highest random weight) hashing: the member with the greatest wins, and
-/// only the keys of a member that leaves move.
+/// The score of `member` for `key` in rendezvous (highest random weight) hashing. The highest score
+/// wins, so removing a member moves only its own keys.
 #[inline]
 pub const fn rendezvous(key: u64, member: u64) -> u64 {
     mix(key ^ mix(member ^ 0x9e37_79b9_7f4a_7c15))
@@ -177,7 +182,7 @@ impl fmt::Debug for Cid {
     }
 }
 
-/// A cluster's key for WORKLOAD ids, of one epoch.
+/// A cluster's key for WORKLOAD IDs in one epoch.
 #[derive(Clone)]
 pub struct CidKey {
     epoch: Epoch,
@@ -185,7 +190,7 @@ pub struct CidKey {
 }
 
 impl CidKey {
-    /// The key `secret` of `epoch`.
+    /// Creates the key for `epoch` from `secret`.
     pub fn new(epoch: Epoch, secret: [u8; 16]) -> Self {
         Self { epoch, cipher: Aes128::new(&secret.into()) }
     }
@@ -195,7 +200,7 @@ impl CidKey {
         self.epoch
     }
 
-    /// A WORKLOAD id of `workload` in `cluster`; `nonce` must not repeat for one workload.
+    /// Creates a WORKLOAD ID for `workload` in `cluster`. `nonce` must not repeat for a workload.
     pub fn encode(&self, cluster: ClusterId, workload: WorkloadId, nonce: u64) -> Cid {
         let mut cid = Cid::new(Cid::WORKLOAD | self.epoch.low_bits(), cluster, workload.0, nonce);
         let mut block = [0; 16];
@@ -205,8 +210,9 @@ impl CidKey {
         cid
     }
 
-    /// The tag by which ENDPOINT ids name `workload` while this key is in use: half of an AES block, so it tells
-    /// nothing of the workload and cannot be guessed, and every gateway of the cluster computes the same.
+    /// The tag for `workload` in ENDPOINT IDs of this epoch. It is half of an AES block, so it
+    /// reveals nothing and cannot be guessed, and all gateways of the cluster compute the same
+    /// value.
     pub fn endpoint_tag(&self, workload: WorkloadId) -> u64 {
         let mut block = [0xff; 16];
         block[..8].copy_from_slice(&workload.0.to_be_bytes());
@@ -233,7 +239,7 @@ impl fmt::Debug for CidKey {
     }
 }
 
-/// The keys of a cluster that are in use: at most one for each value of an epoch's low bits.
+/// A cluster's active keys, at most one for each value of the low epoch bits.
 #[derive(Clone, Debug)]
 pub struct CidKeys {
     cluster: ClusterId,
@@ -242,7 +248,7 @@ pub struct CidKeys {
 }
 
 impl CidKeys {
-    /// The keys of `cluster`. Where two epochs share their low bits the newer one counts.
+    /// Creates the key set of `cluster`. If two epochs share their low bits, the newer one wins.
     pub fn new(cluster: ClusterId, keys: impl IntoIterator<Item = (Epoch, [u8; 16])>) -> Self {
         let mut all = Self { cluster, slots: Default::default(), newest: None };
         for (epoch, secret) in keys {
@@ -255,17 +261,17 @@ impl CidKeys {
         all
     }
 
-    /// The cluster whose keys these are.
+    /// The cluster that the keys belong to.
     pub fn cluster(&self) -> ClusterId {
         self.cluster
     }
 
-    /// The newest key, with which ids are minted; `None` when there is none at all.
+    /// The newest key, which is used for new IDs. `None` if there are no keys.
     pub fn newest(&self) -> Option<&CidKey> {
         self.newest.and_then(|epoch| self.slots[usize::from(epoch.low_bits())].as_ref())
     }
 
-    /// A WORKLOAD id of `workload` under the newest key.
+    /// Creates a WORKLOAD ID for `workload` with the newest key.
     pub fn encode(&self, workload: WorkloadId, nonce: u64) -> Option<Cid> {
         self.newest().map(|key| key.encode(self.cluster, workload, nonce))
     }
@@ -275,8 +281,8 @@ impl CidKeys {
         self.slots.iter().flatten()
     }
 
-    /// The workload that `cid` names, when it is a WORKLOAD id of this cluster under a key that is in use. The workload
-    /// need not exist.
+    /// Decrypts `cid` if it is a WORKLOAD ID of this cluster with an active key. The resulting
+    /// workload may not exist.
     #[inline]
     pub fn decode(&self, cid: &Cid) -> Option<WorkloadId> {
         if cid.kind() != Some(CidKind::Workload) || cid.cluster() != Some(self.cluster) {
@@ -298,7 +304,8 @@ mod tests {
     proptest! {
         #[test]
         fn a_workload_id_opens_under_its_key_only(
-            id in 1u32..=ClusterId::MAX, workload: u64, nonce: u64, key: [u8; 16], other: [u8; 16], epoch: u64,
+            id in 1u32..=ClusterId::MAX, workload: u64, nonce: u64, key: [u8; 16], other: [u8; 16],
+            epoch: u64,
         ) {
             prop_assume!(key != other);
             let keys = CidKeys::new(cluster(id), [(Epoch(epoch), key)]);
@@ -312,7 +319,10 @@ mod tests {
         #[test]
         fn any_bytes_are_read_without_panic(bytes: [u8; CID_LEN]) {
             let cid = Cid(bytes);
-            let _ = (cid.kind(), cid.cluster(), cid.handle(), cid.node(), cid.flow_hash(), cid.to_string());
+            let _ = (
+                cid.kind(), cid.cluster(), cid.handle(), cid.node(), cid.flow_hash(),
+                cid.to_string()
+            );
             let _ = CidKeys::new(cluster(1), [(Epoch(0), [7; 16])]).decode(&cid);
         }
     }
@@ -331,8 +341,11 @@ mod tests {
 
     #[test]
     fn the_layout_is_the_documented_one() {
-        let cid =
-            Cid::service(cluster(0x0a_0b0c), ServiceHandle(0x1122_3344_5566_7788), 0x99aa_bbcc_ddee_ff00);
+        let cid = Cid::service(
+            cluster(0x0a_0b0c),
+            ServiceHandle(0x1122_3344_5566_7788),
+            0x99aa_bbcc_ddee_ff00,
+        );
         assert_eq!(cid.to_string(), "200a0b0c112233445566778899aabbccddeeff00");
         let cid = Cid::gateway(cluster(1), NodeId(2), 3);
         assert_eq!(cid.to_string(), "3000000100000000000000020000000000000003");

@@ -1,4 +1,4 @@
-//! Why a connection or a stream ended: the application error codes of RFC 9000 section 20.2.
+//! Application error codes for closing connections and streams (RFC 9000 section 20.2).
 
 macro_rules! codes {
     ($($(#[$doc:meta])* $name:ident = $value:literal, $reason:literal, $meaning:literal;)*) => {
@@ -17,27 +17,29 @@ macro_rules! codes {
                 match self { $(Self::$name => $value),* }
             }
 
-            /// The stable word for logs, metrics and HTTP answers.
+            /// A stable reason code for logs, metrics and HTTP responses.
             pub const fn reason(self) -> &'static str {
                 match self { $(Self::$name => $reason),* }
             }
 
-            /// What happened, in words for people: a clause about the side that says the code.
+            /// A human-readable explanation, in which "it" is the side that sent the code.
             pub const fn meaning(self) -> &'static str {
                 match self { $(Self::$name => $meaning),* }
             }
 
-            /// The code with this number; `None` for a number of a later release.
+            /// Looks up a code by number. `None` for codes of later releases.
             pub fn from_code(code: u64) -> Option<Self> {
                 Self::ALL.iter().copied().find(|known| u64::from(known.code()) == code)
             }
 
-            /// Whether it says that the application could not be connected to, so that it got nothing.
+            /// Whether connecting to the application failed, so that it received nothing.
             pub fn is_undelivered(self) -> bool {
-                matches!(self, Self::UpstreamRefused | Self::UpstreamTimeout | Self::UpstreamUnreachable)
+                matches!(
+                    self, Self::UpstreamRefused | Self::UpstreamTimeout | Self::UpstreamUnreachable
+                )
             }
 
-            /// The code with this reason.
+            /// Looks up a code by its reason.
             pub fn from_reason(reason: &str) -> Option<Self> {
                 Self::ALL.iter().copied().find(|known| known.reason() == reason)
             }
@@ -46,45 +48,45 @@ macro_rules! codes {
 }
 
 codes! {
-    /// The work is done.
+    /// Normal completion.
     Done = 0, "done",
         "it has finished";
     /// The process is shutting down.
     GoingAway = 1, "going-away",
-        "its process is about to stop";
-    /// The peer broke the protocol.
+        "it is shutting down";
+    /// The peer violated the protocol.
     ProtocolViolation = 2, "protocol-violation",
-        "what was sent breaks the protocol; the two sides may be of releases that do not fit together";
-    /// The certificate's role may not speak this protocol.
+        "it received a message that violates the protocol; the two releases may be incompatible";
+    /// The certificate's role may not use this protocol.
     WrongRole = 3, "wrong-role",
-        "the role in the certificate may not do this";
-    /// The certificate's identity is not the one that was expected.
+        "the certificate's role is not allowed to do this";
+    /// The certificate has an unexpected identity.
     WrongIdentity = 4, "wrong-identity",
-        "the certificate is of another identity than was expected";
-    /// The trust domain is that of no linked cluster.
+        "the certificate has an unexpected identity";
+    /// The trust domain does not belong to a linked cluster.
     NotLinked = 5, "not-linked",
-        "the trust domain is of no linked cluster";
-    /// The token is unknown, used, expired, revoked or for something else.
+        "the trust domain does not belong to a linked cluster";
+    /// The token is unknown, used, expired, revoked or for another purpose.
     TokenRefused = 6, "token-refused",
-        "the token is unknown, used, expired, revoked or for something else";
+        "the token is unknown, used, expired, revoked or for another purpose";
     /// The link was removed.
     LinkRemoved = 7, "link-removed",
         "the link between the clusters was removed";
     /// The instance at the other end is gone.
     InstanceGone = 8, "instance-gone",
-        "the workload has ended";
+        "the workload has stopped";
     /// The hello did not arrive in time.
     HelloTimeout = 9, "hello-timeout",
-        "the first message did not come in time";
-    /// A newer connection of the same peer took over.
+        "the first message did not arrive in time";
+    /// A newer connection from the same peer replaced this one.
     Superseded = 10, "superseded",
-        "a newer connection has taken its place";
+        "a newer connection replaced this one";
     /// A limit on connections, streams or memory was reached.
     Overloaded = 11, "overloaded",
-        "a limit on connections, streams or memory is reached there";
-    /// Our own mistake.
+        "it reached a limit on connections, streams or memory";
+    /// An internal error.
     Internal = 12, "internal",
-        "something went wrong there, which its log tells";
+        "it had an internal error, see its log";
     /// The peer's certificate was revoked.
     Revoked = 13, "revoked",
         "the certificate was revoked";
@@ -103,25 +105,26 @@ codes! {
         "the service is not exported to the cluster of the caller";
     /// The application behind the sidecar refused the connection.
     UpstreamRefused = 36, "upstream-refused",
-        "nobody listens at the port of the application behind the endpoint: start the application, or correct its address in --serve";
-    /// The application behind the sidecar did not answer in time.
+        "nothing is listening on the endpoint's application port: start the application, or \
+         correct its address in --serve";
+    /// The application behind the sidecar did not accept the connection in time.
     UpstreamTimeout = 37, "upstream-timeout",
-        "the application behind the endpoint did not accept the connection in time";
+        "the endpoint's application did not accept the connection in time";
     /// The application behind the sidecar could not be reached for another reason.
     UpstreamUnreachable = 38, "upstream-unreachable",
-        "the application behind the endpoint cannot be reached, and the log of its sidecar has the cause";
-    /// Policy denies the caller.
+        "the endpoint's application is unreachable, see its sidecar's log for the cause";
+    /// An access policy denies the caller.
     Denied = 39, "denied",
-        "the access policies of the service deny it";
-    /// The workload takes no new streams.
+        "the service's access policies deny it";
+    /// The workload accepts no new streams.
     Draining = 40, "draining",
-        "it takes nothing new at the moment, as it does before it stops";
-    /// The caller's identity has no role that may open streams.
+        "it is draining and accepts no new streams";
+    /// The caller is not a workload, so it may not open streams.
     NotAWorkload = 41, "not-a-workload",
-        "the identity of the caller is not one of a workload";
+        "the caller does not have a workload identity";
     /// The caller's deadline has passed.
     DeadlineExceeded = 42, "deadline-exceeded",
-        "it took longer than the caller waits";
+        "the caller's deadline passed";
 }
 
 #[cfg(test)]

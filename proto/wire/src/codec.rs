@@ -1,13 +1,14 @@
-//! How values become bytes: the serialization library, and the frames that messages travel in.
+//! Serialization and message framing.
 //!
-//! This is the only module of the workspace that names the serialization library. A frame is
+//! This is the only module in the workspace that uses the serialization library directly. A frame
+//! is
 //!
 //! ```text
 //! length of the rest (4) | kind (2) | version (2) | body
 //! ```
 //!
-//! in network byte order, at most [`MAX_FRAME`] bytes. A reader skips a frame whose kind or version it does not know, so each
-//! side may be of another release.
+//! in network byte order, at most [`MAX_FRAME`] bytes. Readers skip frames with an unknown kind or
+//! version, so the two sides can run different releases.
 
 use bincode::error::DecodeError;
 use bytes::{Buf, BufMut, Bytes, BytesMut};
@@ -15,9 +16,9 @@ use serde::Serialize;
 use serde::de::DeserializeOwned;
 use std::fmt::Display;
 
-/// The longest frame, with its header, in bytes.
+/// Maximum size of a frame including its header, in bytes.
 pub const MAX_FRAME: usize = 1 << 20;
-/// The bytes before a frame's body.
+/// Size of the frame header, in bytes.
 pub const FRAME_HEADER: usize = 8;
 
 const LIMIT: bincode::config::Configuration<
@@ -26,40 +27,40 @@ const LIMIT: bincode::config::Configuration<
     bincode::config::Limit<MAX_FRAME>,
 > = bincode::config::standard().with_limit::<MAX_FRAME>();
 
-/// A value that could not be written or read.
+/// An encoding or decoding error.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum CodecError {
-    /// A frame announces more than [`MAX_FRAME`] bytes, or fewer than its header has.
-    #[error("a frame announces {0} bytes; the least is 8 and the most 1048576")]
+    /// A frame's length exceeds [`MAX_FRAME`] or is shorter than its header.
+    #[error("invalid frame length of {0} bytes, expected 8 to 1048576")]
     Length(u64),
     /// The bytes are not a value of the expected type.
     #[error("malformed {what}: {cause}")]
     Malformed {
-        /// The type that was expected.
+        /// The expected type.
         what: &'static str,
-        /// What the decoder said.
+        /// The decoder's error.
         cause: String,
     },
     /// Bytes are left over after the value.
-    #[error("malformed {what}: {left} bytes are left over")]
+    #[error("malformed {what}: {left} trailing bytes")]
     TrailingBytes {
-        /// The type that was expected.
+        /// The expected type.
         what: &'static str,
-        /// How many bytes.
+        /// The number of trailing bytes.
         left: usize,
     },
     /// The value does not fit in [`MAX_FRAME`] bytes.
-    #[error("a {what} of {size} bytes does not fit in a frame of 1048576")]
+    #[error("a {what} of {size} bytes exceeds the frame limit of 1048576")]
     TooLarge {
         /// The type of the value.
         what: &'static str,
-        /// Its size in bytes, 0 when it was not counted.
+        /// The size in bytes, or 0 if unknown.
         size: usize,
     },
 }
 
 impl CodecError {
-    /// The stable word for logs and metrics.
+    /// A stable reason code for logs and metrics.
     pub fn reason(&self) -> &'static str {
         match self {
             Self::Length(_) => "frame-length",
@@ -74,37 +75,45 @@ fn short_name<T>() -> &'static str {
     name.rsplit("::").next().unwrap_or(name)
 }
 
-/// The bytes of `value`, at most [`MAX_FRAME`].
+/// Encodes `value` in at most [`MAX_FRAME`] bytes.
 pub fn to_vec<T: Serialize>(value: &T) -> Result<Vec<u8>, CodecError> {
-    let bytes = bincode::serde::encode_to_vec(value, LIMIT).map_err(|error| malformed::<T>(&error))?;
+    let bytes =
+        bincode::serde::encode_to_vec(value, LIMIT).map_err(|error| malformed::<T>(&error))?;
     if bytes.len() > MAX_FRAME {
         return Err(CodecError::TooLarge { what: short_name::<T>(), size: bytes.len() });
     }
     Ok(bytes)
 }
 
-/// The value of all of `bytes`, which may be hostile.
+/// Decodes a value from all of `bytes`, which may be untrusted.
 pub fn from_slice<T: DeserializeOwned>(bytes: &[u8]) -> Result<T, CodecError> {
     require_all_consumed(bytes, bincode::serde::decode_from_slice(bytes, LIMIT))
 }
 
-/// The bytes of `value` for our own disk, of any size.
+/// Encodes `value` for local storage, without a size limit.
 pub fn to_vec_unlimited<T: Serialize>(value: &T) -> Result<Vec<u8>, CodecError> {
-    bincode::serde::encode_to_vec(value, bincode::config::standard()).map_err(|error| malformed::<T>(&error))
+    bincode::serde::encode_to_vec(value, bincode::config::standard())
+        .map_err(|error| malformed::<T>(&error))
 }
 
-/// The value of all of `bytes`, which come from our own disk and may be damaged; their container lengths are bounded by
-/// 1 GiB.
+/// Decodes a value from all of `bytes`, read from local storage. The data may be corrupt, so
+/// container lengths are limited to 1 GiB.
 pub fn from_slice_unlimited<T: DeserializeOwned>(bytes: &[u8]) -> Result<T, CodecError> {
     let config = bincode::config::standard().with_limit::<{ 1 << 30 }>();
     require_all_consumed(bytes, bincode::serde::decode_from_slice(bytes, config))
 }
 
-/// What was `decoded`, if that is all of `bytes`.
-fn require_all_consumed<T>(bytes: &[u8], decoded: Result<(T, usize), DecodeError>) -> Result<T, CodecError> {
+/// Returns the decoded value if it consumed all of `bytes`.
+fn require_all_consumed<T>(
+    bytes: &[u8],
+    decoded: Result<(T, usize), DecodeError>,
+) -> Result<T, CodecError> {
     let (value, used) = decoded.map_err(|error| malformed::<T>(&error))?;
     if used != bytes.len() {
-        return Err(CodecError::TrailingBytes { what: short_name::<T>(), left: bytes.len() - used });
+        return Err(CodecError::TrailingBytes {
+            what: short_name::<T>(),
+            left: bytes.len() - used,
+        });
     }
     Ok(value)
 }
@@ -113,22 +122,22 @@ fn malformed<T>(error: &dyn Display) -> CodecError {
     CodecError::Malformed { what: short_name::<T>(), cause: error.to_string() }
 }
 
-/// One frame as it arrived: its body is not decoded.
+/// A received frame whose body is not decoded yet.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Frame {
-    /// Which message.
+    /// The message kind.
     pub kind: u16,
-    /// Which version of it.
+    /// The message version.
     pub version: u16,
     /// The encoded message.
     pub body: Bytes,
 }
 
 impl Frame {
-    /// The frame with `rest` behind its length.
+    /// Parses a frame from the bytes after its length prefix.
     ///
     /// # Errors
-    /// It is shorter than a frame's header.
+    /// `rest` is shorter than the remaining header.
     pub fn parse(mut rest: Bytes) -> Result<Self, CodecError> {
         if rest.len() < FRAME_HEADER - 4 {
             return Err(CodecError::Length(rest.len() as u64 + 4));
@@ -138,7 +147,7 @@ impl Frame {
     }
 }
 
-/// A set of messages of one protocol and direction, each with a kind of its own.
+/// The messages of one protocol and direction, each with its own kind.
 pub trait Message: Sized {
     /// The kind of this message.
     fn kind(&self) -> u16;
@@ -149,15 +158,16 @@ pub trait Message: Sized {
     /// The encoded body.
     fn body(&self) -> Result<Vec<u8>, CodecError>;
 
-    /// The message in `frame`; `None` when its kind or version is of another release.
+    /// Decodes `frame`. `None` if this release does not know its kind or version.
     fn from_frame(frame: &Frame) -> Result<Option<Self>, CodecError>;
 
-    /// The message as a frame's bytes.
+    /// Encodes the message as a frame.
     fn to_frame(&self) -> Result<Bytes, CodecError> {
         let body = self.body()?;
         let rest = body.len() + FRAME_HEADER - 4;
         let too_large = || CodecError::TooLarge { what: short_name::<Self>(), size: body.len() };
-        let length = u32::try_from(rest).ok().filter(|_| rest + 4 <= MAX_FRAME).ok_or_else(too_large)?;
+        let length =
+            u32::try_from(rest).ok().filter(|_| rest + 4 <= MAX_FRAME).ok_or_else(too_large)?;
         let mut out = BytesMut::with_capacity(rest + 4);
         out.put_u32(length);
         out.put_u16(self.kind());
@@ -167,24 +177,24 @@ pub trait Message: Sized {
     }
 }
 
-/// Cuts a stream of bytes into frames. Holds at most one frame and what was pushed after it.
+/// Splits a byte stream into frames. Buffers at most one frame plus any bytes pushed after it.
 #[derive(Debug, Default)]
 pub struct FrameDecoder {
     buffer: BytesMut,
 }
 
 impl FrameDecoder {
-    /// A decoder at the start of a stream.
+    /// Creates a decoder for the start of a stream.
     pub fn new() -> Self {
         Self::default()
     }
 
-    /// Takes the next bytes of the stream.
+    /// Appends bytes from the stream.
     pub fn push(&mut self, bytes: &[u8]) {
         self.buffer.extend_from_slice(bytes);
     }
 
-    /// The next whole frame, if it has arrived.
+    /// Returns the next frame, if it is complete.
     pub fn next_frame(&mut self) -> Result<Option<Frame>, CodecError> {
         let Some(head) = self.buffer.get(..4) else { return Ok(None) };
         let rest = u32::from_be_bytes([head[0], head[1], head[2], head[3]]) as usize;
@@ -199,18 +209,22 @@ impl FrameDecoder {
         Frame::parse(frame.freeze()).map(Some)
     }
 
-    /// Whether the stream may end here: no frame is half read.
+    /// Whether no partial frame is buffered, so that the stream may end here.
     pub fn is_empty(&self) -> bool {
         self.buffer.is_empty()
     }
 }
 
-/// Declares the messages of one protocol and direction: an enum with a variant a message and a frame kind for each.
+/// Declares the message enum of one protocol and direction, with a frame kind for each variant.
 macro_rules! messages {
     ($(#[$meta:meta])* $name:ident { $($(#[$vmeta:meta])* $kind:literal = $variant:ident($body:ty),)* }) => {
         $(#[$meta])*
         #[derive(Clone, Debug, PartialEq)]
-        #[allow(clippy::large_enum_variant, reason = "messages are built once and moved a few times")]
+        #[
+            allow(
+                clippy::large_enum_variant, reason = "messages are built once and moved a few times"
+            )
+        ]
         pub enum $name {
             $($(#[$vmeta])* $variant($body),)*
         }
@@ -224,12 +238,15 @@ macro_rules! messages {
                 match self { $(Self::$variant(body) => $crate::codec::to_vec(body)),* }
             }
 
-            fn from_frame(frame: &$crate::codec::Frame) -> Result<Option<Self>, $crate::codec::CodecError> {
+            fn from_frame(frame: &$crate::codec::Frame) -> Result<Option<Self>,
+            $crate::codec::CodecError> {
                 if frame.version != Self::VERSION {
                     return Ok(None);
                 }
                 match frame.kind {
-                    $($kind => $crate::codec::from_slice::<$body>(&frame.body).map(|body| Some(Self::$variant(body))),)*
+                    $($kind => $crate::codec::from_slice::<$body>(&frame.body).map(
+                        |body| Some(Self::$variant(body))
+                    ),)*
                     _ => Ok(None),
                 }
             }

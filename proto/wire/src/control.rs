@@ -1,8 +1,9 @@
-//! `causeway-ctl/1`: between a sidecar and its gateways.
+//! `causeway-ctl/1`: the control protocol between a sidecar and its gateways.
 //!
-//! The sidecar opens one bidirectional stream and both sides write frames on it for as long as the connection lives. The
-//! first frame is [`Hello`], answered by [`Welcome`]. A connection without a certificate may send [`Join`] or [`Attest`] only; one with
-//! an SVID may [`Attach`] (which gives it the workload id and keys of this start), [`Renew`], and, over the overlay, register and
+//! The sidecar opens one bidirectional stream, which carries frames both ways for the life of the
+//! connection. It starts with [`Hello`], and the gateway replies with [`Welcome`]. Without a
+//! certificate, a sidecar may only send [`Join`] or [`Attest`]. With an SVID it may [`Attach`] (to
+//! get the workload ID and keys for this run), [`Renew`], and, over the overlay, register and
 //! subscribe.
 
 pub use crate::evidence::{Evidence, SignedEvidence};
@@ -10,76 +11,78 @@ pub use crate::evidence::{Evidence, SignedEvidence};
 use crate::codec::messages;
 use crate::link::at_most;
 use crate::view::{
-    BundleView, CidSecret, EndpointView, ProbeSecret, Refusal, ServiceRoutes, ServiceView, VersionInfo,
+    BundleView, CidSecret, EndpointView, ProbeSecret, Refusal, ServiceRoutes, ServiceView,
+    VersionInfo,
 };
 use causeway_model::{
-    AccessPolicy, ClusterFacts, ClusterId, ClusterName, DryRunRefusal, GatewayFacts, Health, Locality,
-    NodeId, PolicyName, PortSet, Revision, ServiceName, ServicePort, TrustDomain, Vip, VipName, WorkloadId,
+    AccessPolicy, ClusterFacts, ClusterId, ClusterName, DryRunRefusal, GatewayFacts, Health,
+    Locality, NodeId, PolicyName, PortSet, Revision, ServiceName, ServicePort, TrustDomain, Vip,
+    VipName, WorkloadId,
 };
 use serde::{Deserialize, Serialize};
 use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
 
-/// The most services one workload may serve.
+/// Maximum number of services that one workload may serve.
 pub const MAX_SERVED: usize = 64;
-/// The most services one sidecar may subscribe to.
+/// Maximum number of services that one sidecar may subscribe to.
 pub const MAX_SUBSCRIPTIONS: usize = 4096;
-/// The most trust bundles that a gateway tells of: that of its cluster and those of all links.
+/// Maximum number of trust bundles that a gateway sends: its own cluster's and one per link.
 pub const MAX_BUNDLES: usize = 1024;
-/// The most instances one sidecar may watch.
+/// Maximum number of instances that one sidecar may watch.
 pub const MAX_WATCHED: usize = 65_536;
-/// The most questions for virtual addresses of one sidecar that a gateway holds while the registry allocates them; further ones are
+/// Maximum number of VIP requests per sidecar that may wait for the registry. Further requests are
 /// refused as `overloaded`.
 pub const MAX_PENDING_VIP_REQUESTS: usize = 256;
 
-/// The most ports on which a controller has a workload take connections.
+/// Maximum number of listeners that a controller may assign to a workload.
 pub const MAX_LISTENERS: usize = 4096;
 
-/// The longest name of an instance in [`RunsAs`], in bytes.
+/// Maximum length of the instance name in [`RunsAs`], in bytes.
 pub const MAX_INSTANCE: usize = 128;
 
-/// The longest message of an [`Advice`], in bytes.
+/// Maximum length of an [`Advice`] message, in bytes.
 pub const MAX_ADVICE: usize = 2048;
 
-/// The most refusals in one [`DryRunReport`].
+/// Maximum number of refusals in one [`DryRunReport`].
 pub const MAX_DRY_RUN_REFUSALS: usize = 256;
 
-/// The version of this protocol from which on gateways tell access policies, and sidecars enforce them.
+/// The first protocol version in which gateways send access policies and sidecars enforce them.
 pub const ACCESS_POLICIES: u16 = 2;
 
-/// The version of this protocol from which on gateways know [`Attest`].
+/// The first protocol version in which gateways support [`Attest`].
 pub const ATTESTATION: u16 = 3;
 
-/// The version of this protocol from which on sidecars count the requests of clients, and can read routes that say who counts.
+/// The first protocol version in which sidecars support `rateLimit.per` and per-client rate limits.
 pub const CLIENT_LIMITS: u16 = 4;
 
-/// The version of this protocol from which on sidecars find claims inside of others, by which access policies may deny.
+/// The first protocol version in which sidecars support nested claims in access policies.
 pub const INNER_CLAIMS: u16 = 4;
 
-/// The version of this protocol from which on gateways know [`RunsAs`] and [`FindEndpoint`].
+/// The first protocol version in which gateways support [`RunsAs`] and [`FindEndpoint`].
 pub const ASSIGNMENTS: u16 = 5;
 
-/// The version of this protocol from which on gateways know the instance identities of clouds in [`Attest`].
+/// The first protocol version in which gateways support cloud instance identities in [`Attest`].
 pub const INSTANCE_IDENTITIES: u16 = 6;
 
-/// What this release says of itself in [`Hello`] and [`Welcome`].
+/// The version that this release sends in [`Hello`] and [`Welcome`].
 pub fn own_version() -> VersionInfo {
     VersionInfo { protocol: INSTANCE_IDENTITIES, ..VersionInfo::current() }
 }
 
-/// The first frame of a sidecar.
+/// The sidecar's first message.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub struct Hello {
     /// Its release.
     pub version: VersionInfo,
-    /// Its instance, once it has one.
+    /// Its workload ID, once it has one.
     pub workload: Option<WorkloadId>,
 }
 
 /// Joins with a token.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub struct Join {
-    /// Echoed in the answer.
+    /// The request ID, echoed in the reply.
     pub request: u32,
     /// The token's id.
     pub token: [u8; 8],
@@ -89,51 +92,53 @@ pub struct Join {
     pub csr: Vec<u8>,
 }
 
-/// Joins by the word of a platform. A sidecar sends it only to a gateway whose root certificate it knows, and whose version is
-/// [`ATTESTATION`] at least, [`INSTANCE_IDENTITIES`] for those of clouds; an older one would pass it over, or refuse it.
+/// Joins with evidence from a platform. A sidecar sends it only to a gateway with a pinned root and
+/// at least version [`ATTESTATION`], or [`INSTANCE_IDENTITIES`] for cloud evidence. Older gateways
+/// would ignore or refuse it.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub struct Attest {
-    /// Echoed in the answer.
+    /// The request ID, echoed in the reply.
     pub request: u32,
-    /// What the evidence is, such as [`KUBERNETES`](Self::KUBERNETES).
+    /// The kind of evidence, such as [`KUBERNETES`](Self::KUBERNETES).
     pub method: String,
-    /// The evidence, of at most [`Evidence::MAX_LEN`].
+    /// The evidence, at most [`Evidence::MAX_LEN`] bytes.
     pub evidence: Evidence,
     /// A PKCS #10 request (RFC 2986, DER) with the sidecar's public key.
     pub csr: Vec<u8>,
-    /// The services that the workload is to serve; at most [`MAX_SERVED`].
+    /// The services that the workload will serve; at most [`MAX_SERVED`].
     pub services: Vec<ServiceName>,
 }
 
 impl Attest {
-    /// The method whose evidence is a service-account token of Kubernetes.
+    /// The evidence is a Kubernetes service account token.
     pub const KUBERNETES: &str = "kubernetes";
-    /// The method whose evidence is a [`SignedEvidence`]: the certificate of an instance of Oracle Cloud Infrastructure with its
-    /// intermediates (PEM), and the signature of its key over [`instance_challenge`](crate::evidence::instance_challenge).
+    /// The evidence is a [`SignedEvidence`]: an Oracle Cloud Infrastructure instance certificate
+    /// with its intermediates (PEM), and its key's signature over
+    /// [`instance_challenge`](crate::evidence::instance_challenge).
     pub const OCI: &str = "oci";
-    /// The method whose evidence is a [`SignedEvidence`]: the identity document of an instance of Amazon Web Services.
+    /// The evidence is a [`SignedEvidence`]: an AWS instance identity document.
     pub const AWS: &str = "aws";
-    /// The method whose evidence is the identity token of an instance of Google Cloud.
+    /// The evidence is a Google Cloud instance identity token.
     pub const GCP: &str = "gcp";
-    /// The method whose evidence is a token of a managed identity of Azure.
+    /// The evidence is an Azure managed identity token.
     pub const AZURE: &str = "azure";
     /// All methods.
     pub const METHODS: [&str; 5] = [Self::KUBERNETES, Self::OCI, Self::AWS, Self::GCP, Self::AZURE];
 }
 
-/// Asks for a new SVID of the same identity.
+/// Requests a new SVID for the same identity.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub struct Renew {
-    /// Echoed in the answer.
+    /// The request ID, echoed in the reply.
     pub request: u32,
     /// A PKCS #10 request (RFC 2986, DER).
     pub csr: Vec<u8>,
 }
 
-/// Asks for the workload id and keys of this start.
+/// Requests the workload ID and keys for this run.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub struct Attach {
-    /// Echoed in the answer.
+    /// The request ID, echoed in the reply.
     pub request: u32,
 }
 
@@ -142,24 +147,25 @@ pub struct Attach {
 pub struct ServedService {
     /// The service.
     pub name: ServiceName,
-    /// Its ports: all that the service has, or the registration is refused.
+    /// Its ports. The registration is refused unless these are all of the service's ports.
     pub ports: PortSet,
-    /// Whether it takes new requests.
+    /// Whether it accepts new requests.
     pub health: Health,
 }
 
-/// Registers this workload, or replaces its registration. It lasts as long as the control connection.
+/// Registers this workload, or replaces its registration. It lasts as long as the control
+/// connection.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub struct Register {
-    /// Echoed in the answer.
+    /// The request ID, echoed in the reply.
     pub request: u32,
-    /// What it serves; at most [`MAX_SERVED`].
+    /// The served services; at most [`MAX_SERVED`].
     pub services: Vec<ServedService>,
-    /// Where it runs; `None` means where the gateway runs.
+    /// Its locality. `None` means the gateway's locality.
     pub locality: Option<Locality>,
-    /// Its share of the load, 1 to 1000.
+    /// Its load balancing weight, 1 to 1000.
     pub weight: u16,
-    /// Where sidecars of its cluster may reach it directly; at most 8.
+    /// Addresses at which sidecars of the same cluster can reach it directly; at most 8.
     pub overlay: Vec<SocketAddr>,
 }
 
@@ -168,59 +174,60 @@ pub struct Register {
 pub struct ReportHealth {
     /// The service.
     pub service: ServiceName,
-    /// Whether it takes new requests.
+    /// Whether it accepts new requests.
     pub health: Health,
 }
 
-/// The services this sidecar uses, all of them: replaces what it said before.
+/// All services that this sidecar uses. Replaces the previous list.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub struct Subscribe {
     /// At most [`MAX_SUBSCRIPTIONS`].
     pub services: Vec<ServiceName>,
 }
 
-/// The instances this sidecar is connected to, all of them: replaces what it said before.
+/// All instances that this sidecar is connected to. Replaces the previous list.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub struct WatchInstances {
     /// At most [`MAX_WATCHED`].
     pub instances: Vec<(ClusterId, WorkloadId)>,
 }
 
-/// Whom this sidecar trusts and by whom it is signed: what a rotation of roots waits for.
+/// The sidecar's trust state, which a root rotation waits on.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub struct TrustReport {
-    /// The revision of the newest [`Bundles`] that it has taken.
+    /// The revision of the newest [`Bundles`] that it has applied.
     pub bundles: Revision,
     /// The first 8 bytes of SHA-256 of the root that its SVID chains to.
     pub root: [u8; 8],
 }
 
-/// Asks for the virtual address of a name, which is allocated if it has none. Refused as `service-unknown` when neither this cluster has
-/// the service nor a linked one offers it (a pinned name: when that very cluster does not), as `vip-exhausted` when there is none left,
-/// and with the reasons of every change when the registry cannot allocate it now (`no-quorum`, `timeout`, `not-ready`, `overloaded`).
+/// Requests the VIP of a name, allocating one if needed. Refused as `service-unknown` if neither
+/// this cluster nor a linked one has the service (for a pinned name, if that cluster does not), as
+/// `vip-exhausted` if no address is left, or with the usual registry errors (`no-quorum`,
+/// `timeout`, `not-ready`, `overloaded`).
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub struct AskVip {
-    /// Echoed in the answer.
+    /// The request ID, echoed in the reply.
     pub request: u32,
     /// The name.
     pub name: VipName,
 }
 
-/// Asks for the name that a virtual address stands for: an application may connect to one that it learned before its sidecar was
-/// started again. Refused as `vip-unknown` when no name was given it.
+/// Requests the name of a VIP. An application may use an address that it resolved before its
+/// sidecar restarted. Refused as `vip-unknown` if the address is not allocated.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub struct FindVip {
-    /// Echoed in the answer.
+    /// The request ID, echoed in the reply.
     pub request: u32,
     /// The address.
     pub vip: Vip,
 }
 
-/// Asks for the workload of this cluster that serves `service` and has the address `ip`: names of the platform may mean a single workload.
-/// Refused as `endpoint-unknown` when there is none.
+/// Requests the workload in this cluster that serves `service` at `ip`, since platform names can
+/// refer to a single workload. Refused as `endpoint-unknown` if there is none.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub struct FindEndpoint {
-    /// Echoed in the answer.
+    /// The request ID, echoed in the reply.
     pub request: u32,
     /// The service.
     pub service: ServiceName,
@@ -228,78 +235,78 @@ pub struct FindEndpoint {
     pub ip: IpAddr,
 }
 
-/// What access policies in dry-run mode would have refused on this workload's services, since this sidecar last told any gateway: each
-/// refusal is told to one.
+/// The dry-run denials on this workload's services since the last report. Each denial is reported
+/// to only one gateway.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub struct DryRunReport {
-    /// At most [`MAX_DRY_RUN_REFUSALS`]. More of them are not read.
+    /// At most [`MAX_DRY_RUN_REFUSALS`]; a longer list fails to decode.
     #[serde(deserialize_with = "at_most::<_, _, MAX_DRY_RUN_REFUSALS>")]
     pub refusals: Vec<DryRunRefusal>,
-    /// How many more there were, of which nothing else is known.
+    /// The number of further denials without details.
     pub others: u64,
 }
 
-/// The served services whose application other hosts can reach around this sidecar, where access policies do not count, all of them:
-/// replaces what it said before.
+/// All served services whose application is reachable from other hosts without this sidecar, which
+/// bypasses access policies. Replaces the previous list.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 pub struct Exposed {
     /// At most [`MAX_SERVED`].
     pub services: Vec<ServiceName>,
 }
 
-/// The name by which the platform knows this workload, such as the UID of its pod. A controller of the platform says by it what the
-/// workload serves: see [`Assigned`].
+/// The platform's name for this workload, such as its pod UID. The platform's controller uses it to
+/// assign services; see [`Assigned`].
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct RunsAs {
     /// At most [`MAX_INSTANCE`] bytes.
     pub instance: String,
 }
 
-/// This workload stops now: it is gone at once.
+/// The workload is stopping. The gateway removes it immediately.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub struct Deregister {}
 
 messages! {
-    /// What a sidecar says to a gateway.
+    /// Messages from a sidecar to a gateway.
     ToGateway {
-        /// The first frame.
+        /// The first message.
         1 = Hello(Hello),
         /// Joins with a token.
         2 = Join(Join),
-        /// Asks for a new SVID.
+        /// Requests a new SVID.
         3 = Renew(Renew),
-        /// Asks for workload id and keys.
+        /// Requests the workload ID and keys.
         4 = Attach(Attach),
         /// Registers the workload.
         5 = Register(Register),
         /// Reports health.
         6 = ReportHealth(ReportHealth),
-        /// Says which services it uses.
+        /// Lists the services in use.
         7 = Subscribe(Subscribe),
-        /// Says which instances it is connected to.
+        /// Lists the connected instances.
         8 = WatchInstances(WatchInstances),
-        /// Says goodbye.
+        /// Deregisters the workload.
         10 = Deregister(Deregister),
-        /// Says which trust bundles it has taken.
+        /// Reports the applied trust bundles.
         11 = Trust(TrustReport),
-        /// Asks for the virtual address of a name.
+        /// Requests the VIP of a name.
         12 = AskVip(AskVip),
-        /// Asks for the name of a virtual address.
+        /// Requests the name of a VIP.
         13 = FindVip(FindVip),
-        /// Joins by the word of a platform.
+        /// Joins with evidence from a platform.
         14 = Attest(Attest),
-        /// Says what access policies in dry-run mode would have refused.
+        /// Reports dry-run denials.
         15 = DryRuns(DryRunReport),
-        /// Says which services can be reached around it.
+        /// Lists the services that are reachable without the sidecar.
         16 = Exposed(Exposed),
-        /// Says how its platform calls it.
+        /// Reports the platform's name for the workload.
         17 = RunsAs(RunsAs),
-        /// Asks for the endpoint at an address.
+        /// Requests the endpoint at an address.
         18 = FindEndpoint(FindEndpoint),
     }
 }
 
-/// The first frame of a gateway.
+/// The gateway's first message.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub struct Welcome {
     /// Its release.
@@ -308,14 +315,14 @@ pub struct Welcome {
     pub cluster: ClusterFacts,
     /// Its node id.
     pub node: NodeId,
-    /// Its clock, in seconds since 1970, so that a sidecar can tell that its own is wrong.
+    /// Its clock in Unix seconds, so that the sidecar can detect clock skew.
     pub unix_time: u64,
 }
 
-/// The answer to [`Join`], [`Attest`] and [`Renew`].
+/// The reply to [`Join`], [`Attest`] and [`Renew`].
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub struct Issued {
-    /// The request.
+    /// The request ID.
     pub request: u32,
     /// The SVID's certificate chain (DER), leaf first, without the root.
     pub chain: Vec<Vec<u8>>,
@@ -323,85 +330,89 @@ pub struct Issued {
     pub bundle: BundleView,
 }
 
-/// The answer to [`Attach`].
+/// The reply to [`Attach`].
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub struct Attached {
-    /// The request.
+    /// The request ID.
     pub request: u32,
-    /// The instance's id.
+    /// The assigned workload ID.
     pub workload: WorkloadId,
-    /// The keys that mint and open WORKLOAD ids of this cluster.
+    /// The keys for this cluster's WORKLOAD connection IDs.
     pub cid_keys: Vec<CidSecret>,
-    /// The key of this workload's probes, already derived for it ([`crate::probe::workload_key`]).
+    /// This workload's probe key, already derived ([`crate::probe::workload_key`]).
     pub probe_key: ProbeSecret,
     /// The cluster's gateways.
     pub gateways: Vec<GatewayFacts>,
 }
 
-/// The registration stands.
+/// The registration succeeded.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub struct Registered {
-    /// The request.
+    /// The request ID.
     pub request: u32,
 }
 
-/// The cluster's gateways, all of them.
+/// All gateways of the cluster.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub struct Gateways {
     /// The gateways.
     pub gateways: Vec<GatewayFacts>,
 }
 
-/// A trust bundle, of the own cluster or of a linked one, that is new or differs from what this gateway said of that trust domain
-/// before. It counts from the next [`Bundles`] on. Each has a message of its own, because many links, or a few whose peers revoke
-/// much, would fill one.
+/// A new or changed trust bundle of this or a linked cluster. It takes effect with the next
+/// [`Bundles`]. Each bundle has its own message, because all of them together could exceed the
+/// frame limit.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub struct Bundle {
     /// The bundle.
     pub bundle: BundleView,
 }
 
-/// Whom to trust: the bundles of these trust domains as they were told by then, and no others.
+/// Commits the bundles sent so far. Only the listed trust domains are trusted.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub struct Bundles {
-    /// The revision of the registry that they are of: older ones do not replace newer ones, whichever gateway tells them.
+    /// The registry revision. An older revision never replaces a newer one, whichever gateway sends
+    /// it.
     pub revision: Revision,
-    /// The trust domains of the own cluster and of every linked one; at most [`MAX_BUNDLES`].
+    /// The trust domains of this cluster and all linked clusters; at most [`MAX_BUNDLES`].
     pub domains: Vec<TrustDomain>,
 }
 
-/// To which trust domains each service of the cluster that this workload serves is exported: replaces what was said before.
+/// The trust domains to which each of this workload's services is exported. Replaces the previous
+/// list.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub struct ExportedTo {
-    /// The revision of the registry that this is of, as in [`Bundles`].
+    /// The registry revision, as in [`Bundles`].
     pub revision: Revision,
     /// The services and the trust domains that may call them.
     pub services: Vec<(ServiceName, Vec<TrustDomain>)>,
 }
 
-/// Who may do what on a service that this workload serves. It counts from the next [`AccessKnown`] on. Each service has a message of its
-/// own, because the policies of several would not fit in one.
+/// The access policies of a served service. They take effect with the next [`AccessKnown`]. Each
+/// service has its own message, because several together could exceed the frame limit.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ServiceAccess {
     /// The service.
     pub service: ServiceName,
-    /// The policies that are for it; at most [`AccessPolicy::MAX_PER_SERVICE`]. Without any it is open to all that may reach it.
+    /// The policies that target it; at most [`AccessPolicy::MAX_PER_SERVICE`]. Without any, every
+    /// caller that can reach it is allowed.
     pub policies: Vec<(PolicyName, Arc<AccessPolicy>)>,
-    /// The own cluster and every linked one by trust domain, if a rule asks for clusters; at most [`MAX_BUNDLES`].
+    /// This cluster and all linked clusters by trust domain, if a rule matches on clusters; at most
+    /// [`MAX_BUNDLES`].
     pub clusters: Vec<(TrustDomain, ClusterName)>,
 }
 
-/// The access policies of these services are as they were told by then. They are told before a registration is answered: a sidecar
-/// that was told nothing refuses every stream.
+/// Commits the access policies sent so far for these services. It is sent before the registration
+/// reply, because a sidecar without it refuses every stream.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub struct AccessKnown {
-    /// The revision of the registry that this is of, as in [`Bundles`].
+    /// The registry revision, as in [`Bundles`].
     pub revision: Revision,
     /// The services that this workload serves; at most [`MAX_SERVED`].
     pub services: Vec<ServiceName>,
 }
 
-/// Instances that are gone, of those this sidecar watches.
+/// Watched instances that are gone.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub struct InstancesGone {
     /// The instances.
@@ -411,25 +422,26 @@ pub struct InstancesGone {
 /// The cluster's keys changed.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub struct Keys {
-    /// The keys that mint and open WORKLOAD ids.
+    /// The keys for WORKLOAD connection IDs.
     pub cid_keys: Vec<CidSecret>,
-    /// The key of this workload's probes.
+    /// This workload's probe key.
     pub probe_key: ProbeSecret,
 }
 
-/// The cluster signs with another root now: an SVID of an older one is to be renewed, at a random time within the given one.
+/// The cluster has a new signing root. An SVID from an older root must be renewed at a random time
+/// within `within_ms`.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub struct RenewNow {
-    /// The first 8 bytes of SHA-256 of the root that signs.
+    /// The first 8 bytes of SHA-256 of the signing root.
     pub root: [u8; 8],
-    /// The time, in milliseconds.
+    /// The renewal window, in milliseconds.
     pub within_ms: u32,
 }
 
-/// The answer to [`AskVip`] and [`FindVip`]. It holds for ever, in the whole cluster.
+/// The reply to [`AskVip`] and [`FindVip`]. The mapping is permanent and cluster-wide.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub struct VipIs {
-    /// The request.
+    /// The request ID.
     pub request: u32,
     /// The name.
     pub name: VipName,
@@ -437,10 +449,10 @@ pub struct VipIs {
     pub vip: Vip,
 }
 
-/// The answer to [`FindEndpoint`].
+/// The reply to [`FindEndpoint`].
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub struct EndpointIs {
-    /// The request.
+    /// The request ID.
     pub request: u32,
     /// The endpoint.
     pub endpoint: EndpointView,
@@ -450,16 +462,16 @@ pub struct EndpointIs {
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub struct Draining {}
 
-/// A port that a controller has a workload serve.
+/// A port that a controller assigns to a workload.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct AssignedPort {
-    /// The port that clients name, and what is spoken on it.
+    /// The service port and its protocol.
     pub port: ServicePort,
-    /// Where the application listens: on loopback, unless the workload is a proxy for others.
+    /// The application's address. It is on loopback, unless the workload proxies for others.
     pub target: SocketAddr,
 }
 
-/// A service that a controller has a workload serve.
+/// A service that a controller assigns to a workload.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct AssignedService {
     /// The service.
@@ -467,25 +479,28 @@ pub struct AssignedService {
     /// Its ports, at most [`PortSet::MAX`].
     #[serde(deserialize_with = "at_most::<_, _, { PortSet::MAX }>")]
     pub ports: Vec<AssignedPort>,
-    /// Whether the platform lets it take new requests.
+    /// Whether the platform considers it ready for new requests.
     pub health: Health,
 }
 
-/// A port on which a controller has a workload take connections for a service, whoever makes them: a proxy for others that have no sidecar.
+/// A listener that a controller assigns to a workload, which then proxies a service for clients
+/// without a sidecar.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub struct AssignedListener {
-    /// Where it listens, on all addresses of the workload.
+    /// The port to listen on, on all addresses of the workload.
     pub listen: u16,
     /// The service.
     pub service: ServiceName,
-    /// The port of the service, for connections.
+    /// The service's TCP port.
     pub port: u16,
 }
 
-/// What a controller has this workload serve beside what is configured, all of it: replaces what was said before.
+/// Everything that a controller assigns to this workload, in addition to its configuration.
+/// Replaces the previous assignment.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Assigned {
-    /// The platform's revision that this is of: older ones do not replace newer ones, whichever gateway tells them.
+    /// The platform's revision. An older revision never replaces a newer one, whichever gateway
+    /// sends it.
     pub revision: u64,
     /// At most [`MAX_SERVED`].
     #[serde(deserialize_with = "at_most::<_, _, MAX_SERVED>")]
@@ -496,41 +511,41 @@ pub struct Assigned {
 }
 
 impl Assigned {
-    /// Whether it says the same as `other`, perhaps of another revision.
+    /// Whether it equals `other`, ignoring the revision.
     pub fn has_same_content(&self, other: &Self) -> bool {
         self.services == other.services && self.listeners == other.listeners
     }
 }
 
-/// Something that whoever runs this workload should know, though nothing is refused for it: the sidecar logs it.
+/// A non-fatal notice for the workload's operator, which the sidecar logs.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Advice {
-    /// The stable word.
+    /// A stable reason code.
     pub reason: String,
-    /// What is the matter, and what to do; at most [`MAX_ADVICE`] bytes.
+    /// The problem and how to fix it; at most [`MAX_ADVICE`] bytes.
     pub message: String,
 }
 
 messages! {
-    /// What a gateway says to a sidecar.
+    /// Messages from a gateway to a sidecar.
     ToSidecar {
-        /// The first frame.
+        /// The first message.
         1 = Welcome(Welcome),
         /// An SVID.
         2 = Issued(Issued),
         /// Workload id and keys.
         3 = Attached(Attached),
-        /// The registration stands.
+        /// The registration succeeded.
         4 = Registered(Registered),
         /// A request was refused.
         5 = Refused(Refusal),
         /// The cluster's gateways.
         6 = Gateways(Gateways),
-        /// Which trust bundles count.
+        /// Commits the trust bundles.
         7 = Bundles(Bundles),
-        /// A service in use, as it is now: replaces what was said of it before.
+        /// The current state of a subscribed service. Replaces the previous one.
         8 = Service(ServiceView),
-        /// To whom the cluster's services are exported.
+        /// The exports of the served services.
         9 = ExportedTo(ExportedTo),
         /// Instances that are gone.
         10 = InstancesGone(InstancesGone),
@@ -538,21 +553,21 @@ messages! {
         11 = Keys(Keys),
         /// The gateway is about to stop.
         12 = Draining(Draining),
-        /// An SVID of an older root is to be renewed.
+        /// SVIDs from older roots must be renewed.
         13 = RenewNow(RenewNow),
         /// A trust bundle.
         14 = Bundle(Bundle),
         /// A virtual address and its name.
         15 = VipIs(VipIs),
-        /// Who may do what on a service.
+        /// The access policies of a service.
         16 = ServiceAccess(ServiceAccess),
-        /// Which of that counts.
+        /// Commits the access policies.
         17 = AccessKnown(AccessKnown),
-        /// What becomes of the requests for a service.
+        /// The routes of a service.
         18 = ServiceRoutes(ServiceRoutes),
-        /// Something to log.
+        /// A notice to log.
         19 = Advice(Advice),
-        /// What a controller has this workload serve.
+        /// The controller's assignments.
         20 = Assigned(Assigned),
         /// The endpoint at an address.
         21 = EndpointIs(EndpointIs),

@@ -1,11 +1,12 @@
-//! `causeway-data/1`: between sidecars, end to end.
+//! `causeway-data/1`: the end-to-end protocol between sidecars.
 //!
-//! The client opens the first bidirectional stream and both sides say [`DataHello`] on it; the client may open further
-//! streams at once. Each of those carries one TCP connection: the client writes [`StreamHeader`] and the application's bytes after it,
-//! the server writes [`StreamAnswer`] and, if it accepts, the application's bytes after that.
+//! The client opens the first bidirectional stream, on which both sides send [`DataHello`]. It may
+//! open more streams immediately. Each carries one TCP connection: the client sends
+//! [`StreamHeader`] followed by application data, and the server sends [`StreamAnswer`] followed by
+//! application data if it accepts.
 //!
-//! A stream whose header says UDP carries one flow: [`FlowStart`] follows the header, capsules with payloads follow that and the answer,
-//! and DATAGRAM frames carry the other payloads ([`crate::datagram`]). The flow ends with the stream.
+//! A UDP stream carries one flow. [`FlowStart`] follows the header, and payloads travel in capsules
+//! on the stream or in DATAGRAM frames ([`crate::datagram`]). The flow ends with the stream.
 
 use crate::codec::messages;
 use crate::datagram::FlowId;
@@ -14,19 +15,19 @@ use causeway_model::{ClusterId, Protocol, ServiceName, WorkloadId};
 use serde::{Deserialize, Serialize};
 use std::net::SocketAddr;
 
-/// The longest stream header, as a frame, in bytes.
+/// Maximum size of a stream header frame, in bytes.
 pub const MAX_STREAM_HEADER: usize = 1024;
 
-/// The version of this protocol from which on messages of HTTP can end in a reset that names its code, requests can wait for `100 Continue`,
-/// and [`HalfClosed`] is known.
+/// The first protocol version that supports HTTP resets with a code, `100 Continue` and
+/// [`HalfClosed`].
 pub const HTTP_SIGNALS: u16 = 2;
 
-/// What this release says of itself in [`DataHello`].
+/// The version that this release sends in [`DataHello`].
 pub fn own_version() -> VersionInfo {
     VersionInfo { protocol: HTTP_SIGNALS, ..VersionInfo::current() }
 }
 
-/// Who speaks, told once on each connection.
+/// Identifies the sender, once per connection.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub struct DataHello {
     /// The release.
@@ -35,59 +36,60 @@ pub struct DataHello {
     pub cluster: ClusterId,
     /// The instance.
     pub instance: WorkloadId,
-    /// Where sidecars of the same cluster may reach it directly; at most 8.
+    /// Addresses at which sidecars of the same cluster can reach it directly; at most 8.
     pub direct: Vec<SocketAddr>,
 }
 
-/// What a stream is for.
+/// The destination and protocol of a stream.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub struct StreamHeader {
-    /// The service that is called.
+    /// The target service.
     pub service: ServiceName,
     /// Its port.
     pub port: u16,
-    /// What will be spoken on it.
+    /// The stream's protocol.
     pub protocol: Protocol,
     /// A trace context: trace id and parent span id (W3C Trace Context, section 3.2.2).
     pub trace: Option<([u8; 16], [u8; 8])>,
-    /// How long the caller waits for the [`StreamAnswer`], in milliseconds; 0 means without end. How long a request may take is in its head.
+    /// How long the caller waits for the [`StreamAnswer`], in milliseconds; 0 means no limit.
+    /// Request timeouts are in the request head instead.
     pub deadline_ms: u32,
 }
 
-/// What follows the header of a flow.
+/// Follows the header of a UDP flow.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct FlowStart {
-    /// What its DATAGRAM frames are known by, in both directions, until the stream ends.
+    /// Identifies the flow's DATAGRAM frames in both directions, until the stream ends.
     pub id: FlowId,
 }
 
-/// The client of a request has said all that it will say on its connection, and still reads, as far as can be told. It is said on a stream of
-/// its own, without a header.
+/// The client of a request has closed the write half of its connection, and appears to be still
+/// reading. Sent on a separate stream without a header.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct HalfClosed {
     /// The QUIC stream that carries the request.
     pub stream: u64,
 }
 
-/// Whether the server takes the stream.
+/// Whether the server accepts the stream.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum StreamAnswer {
-    /// The application has the connection.
+    /// The application accepted the connection.
     Accepted,
-    /// It has not: a [`crate::CloseCode`] says why.
+    /// The stream was refused with this [`crate::CloseCode`].
     Refused(u32),
 }
 
 messages! {
-    /// What sidecars say to each other, before an application's bytes.
+    /// Messages between sidecars, sent before any application data.
     DataMessage {
-        /// Who speaks.
+        /// Identifies the sender.
         1 = Hello(DataHello),
-        /// What a stream is for.
+        /// Starts a stream.
         2 = Header(StreamHeader),
-        /// Whether it is taken.
+        /// Accepts or refuses a stream.
         3 = Answer(StreamAnswer),
-        /// What follows the header of a flow.
+        /// Starts a UDP flow.
         4 = Flow(FlowStart),
         /// The client of a request has closed its half of the connection.
         5 = HalfClosed(HalfClosed),

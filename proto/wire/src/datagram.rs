@@ -1,31 +1,34 @@
-//! Payloads of UDP flows: how one travels between sidecars, alone or on the stream of its flow.
+//! Encoding of UDP payloads between sidecars, as DATAGRAM frames or as capsules on the flow's
+//! stream.
 //!
 //! ```text
 //! DATAGRAM frame (RFC 9221)        flow id (2) | payload
 //! stream, after header and answer  type (varint) | length (varint) | value      capsules of RFC 9297 section 3.2
 //! ```
 //!
-//! A payload that fits goes in a DATAGRAM frame of its own. RFC 9297 would name the flow by a quarter of its stream's number, which
-//! takes four bytes once a connection has had 16,384 streams, and then the usual 1,400 bytes do not fit in a packet of 1,452 any
-//! more: two bytes of number, chosen by the client, are just what is left. A payload that does not fit goes as a capsule of type 0,
-//! and so does what the client sends before it has the answer: a datagram could overtake the stream that names its flow. Capsules of
-//! other types are skipped.
+//! A payload that fits is sent in its own DATAGRAM frame, with a two-byte flow ID chosen by the
+//! client. The quarter stream ID of RFC 9297 would take four bytes after 16,384 streams, and a
+//! typical 1,400-byte payload would then no longer fit in a 1,452-byte packet.
+//!
+//! Larger payloads are sent as capsules of type 0. So is everything that the client sends before
+//! the server's reply, because a datagram could overtake the stream that announces its flow. Other
+//! capsule types are skipped.
 
 use bytes::{Buf, BufMut, Bytes, BytesMut};
 use serde::{Deserialize, Serialize};
 use std::fmt;
 
-/// The largest UDP payload, in bytes: 65,527 over IPv6; over IPv4 it is 65,507.
+/// Maximum UDP payload in bytes: 65,527 over IPv6 (65,507 over IPv4).
 pub const MAX_PAYLOAD: usize = 65_527;
-/// The bytes before the payload in a DATAGRAM frame.
+/// Size of the flow ID prefix of a DATAGRAM frame, in bytes.
 pub const FLOW_PREFIX: usize = 2;
-/// The most bytes before the payload in a capsule.
+/// Maximum size of a capsule header, in bytes.
 pub const MAX_CAPSULE_HEAD: usize = 5;
 
-/// The type of a capsule with a payload (RFC 9297 section 3.5).
+/// The DATAGRAM capsule type (RFC 9297 section 3.5).
 const DATAGRAM: u64 = 0;
 
-/// The number of a flow: the client of a connection chooses one that none of its open flows has.
+/// Identifies a flow. The client picks an ID that is unique among the connection's open flows.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub struct FlowId(pub u16);
 
@@ -36,13 +39,13 @@ impl fmt::Display for FlowId {
 }
 
 impl FlowId {
-    /// What is written before a payload in a DATAGRAM frame.
+    /// The prefix of this flow's DATAGRAM frames.
     #[inline]
     pub fn prefix(self) -> [u8; FLOW_PREFIX] {
         self.0.to_be_bytes()
     }
 
-    /// The flow and the payload of a DATAGRAM frame; `None` if it is too short to name a flow.
+    /// Splits a DATAGRAM frame into flow ID and payload. `None` if it is too short.
     #[inline]
     pub fn split(mut datagram: Bytes) -> Option<(Self, Bytes)> {
         let prefix = datagram.first_chunk::<FLOW_PREFIX>()?;
@@ -52,16 +55,16 @@ impl FlowId {
     }
 }
 
-/// Capsules that cannot be written or read.
+/// A capsule encoding or decoding error.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum CapsuleError {
-    /// No UDP payload is so long.
-    #[error("a capsule of {0} bytes; the longest UDP payload has 65527")]
+    /// The length exceeds the maximum UDP payload.
+    #[error("a capsule of {0} bytes exceeds the maximum UDP payload of 65527")]
     Length(u64),
 }
 
 impl CapsuleError {
-    /// The stable word for logs and metrics.
+    /// A stable reason code for logs and metrics.
     pub fn reason(&self) -> &'static str {
         match self {
             Self::Length(_) => "capsule-length",
@@ -72,13 +75,13 @@ impl CapsuleError {
 /// Appends `payload` to `out` as a capsule.
 ///
 /// # Errors
-/// It is longer than [`MAX_PAYLOAD`]; nothing is appended.
+/// The payload exceeds [`MAX_PAYLOAD`]. Nothing is appended.
 pub fn put_capsule(out: &mut BytesMut, payload: &[u8]) -> Result<(), CapsuleError> {
     let length = u32::try_from(payload.len()).ok().filter(|_| payload.len() <= MAX_PAYLOAD);
     let length = length.ok_or(CapsuleError::Length(payload.len() as u64))?;
     out.reserve(MAX_CAPSULE_HEAD + payload.len());
     out.put_u8(0);
-    // RFC 9000 section 16, the shortest form
+    // The shortest varint encoding (RFC 9000 section 16).
     match (u8::try_from(length), u16::try_from(length)) {
         (Ok(length), _) if length < 1 << 6 => out.put_u8(length),
         (_, Ok(length)) if length < 1 << 14 => out.put_u16(length | 0x4000),
@@ -88,27 +91,27 @@ pub fn put_capsule(out: &mut BytesMut, payload: &[u8]) -> Result<(), CapsuleErro
     Ok(())
 }
 
-/// Cuts a stream of bytes into payloads. Holds at most one capsule and what was pushed after it.
+/// Splits a byte stream into payloads. Buffers at most one capsule plus any bytes pushed after it.
 #[derive(Debug, Default)]
 pub struct CapsuleDecoder {
     buffer: BytesMut,
 }
 
 impl CapsuleDecoder {
-    /// A decoder at the start of a stream's capsules.
+    /// Creates a decoder for the start of a stream's capsules.
     pub fn new() -> Self {
         Self::default()
     }
 
-    /// Takes the next bytes of the stream.
+    /// Appends bytes from the stream.
     pub fn push(&mut self, bytes: &[u8]) {
         self.buffer.extend_from_slice(bytes);
     }
 
-    /// The next whole payload, if it has arrived.
+    /// Returns the next payload, if it is complete.
     ///
     /// # Errors
-    /// A capsule announces more than any payload has; the stream cannot be read on.
+    /// A capsule's length exceeds [`MAX_PAYLOAD`]. The rest of the stream is unreadable.
     pub fn next_payload(&mut self) -> Result<Option<Bytes>, CapsuleError> {
         loop {
             let Some((kind, first)) = varint(&self.buffer) else { return Ok(None) };
@@ -127,18 +130,20 @@ impl CapsuleDecoder {
         }
     }
 
-    /// Whether the stream may end here: no capsule is half read.
+    /// Whether no partial capsule is buffered, so that the stream may end here.
     pub fn is_empty(&self) -> bool {
         self.buffer.is_empty()
     }
 }
 
-/// The number at the start of `bytes` and how many bytes it takes (RFC 9000 section 16); `None` if it is not all there.
+/// Decodes a varint (RFC 9000 section 16) and returns it with its length. `None` if it is
+/// incomplete.
 fn varint(bytes: &[u8]) -> Option<(u64, usize)> {
     let first = *bytes.first()?;
     let length = 1 << (first >> 6);
     let rest = bytes.get(1..length)?;
-    let value = rest.iter().fold(u64::from(first & 0x3f), |value, byte| value << 8 | u64::from(*byte));
+    let value =
+        rest.iter().fold(u64::from(first & 0x3f), |value, byte| value << 8 | u64::from(*byte));
     Some((value, length))
 }
 
@@ -147,8 +152,11 @@ mod tests {
     use super::*;
     use proptest::prelude::*;
 
-    /// The payloads of a stream that arrives in `pieces`, and how it ended: in an error, between two capsules, or inside one.
-    fn read<'a>(pieces: impl IntoIterator<Item = &'a [u8]>) -> (Vec<Bytes>, Result<bool, CapsuleError>) {
+    /// The payloads of a stream that arrives in `pieces`, and how it ended: in an error, between
+    /// two capsules, or inside one.
+    fn read<'a>(
+        pieces: impl IntoIterator<Item = &'a [u8]>,
+    ) -> (Vec<Bytes>, Result<bool, CapsuleError>) {
         let (mut decoder, mut payloads) = (CapsuleDecoder::new(), Vec::new());
         for piece in pieces {
             decoder.push(piece);
@@ -215,14 +223,18 @@ mod tests {
         }
 
         #[test]
-        fn any_bytes_are_read_the_same_in_pieces(bytes in prop::collection::vec(any::<u8>(), 0..300), step in 1usize..20) {
+        fn any_bytes_are_read_the_same_in_pieces(
+            bytes in prop::collection::vec(any::<u8>(), 0..300), step in 1usize..20
+        ) {
             prop_assert_eq!(read(bytes.chunks(step)), read([&bytes[..]]));
         }
 
         #[test]
         fn any_frame_is_split_or_too_short(bytes in prop::collection::vec(any::<u8>(), 0..50)) {
             match FlowId::split(bytes.clone().into()) {
-                Some((flow, payload)) => prop_assert_eq!([&flow.prefix()[..], &payload].concat(), bytes),
+                Some((flow, payload)) => prop_assert_eq!(
+                    [&flow.prefix()[..], &payload].concat(), bytes
+                ),
                 None => prop_assert!(bytes.len() < FLOW_PREFIX),
             }
         }

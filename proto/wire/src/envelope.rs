@@ -1,71 +1,74 @@
-//! Envelopes: how a packet travels between the gateways of two clusters that do not reach each other, through those of others.
+//! Transit envelopes, which relay packets through other clusters when two clusters cannot reach
+//! each other.
 //!
 //! ```text
 //! 0x31 | hops left (1) | origin cluster id (3) | QUIC packets, as the origin would send them directly
 //! ```
 //!
-//! The first byte is the kind, in its high half, and the version. The destination is the cluster in the connection ID of the packet
-//! inside. An envelope is not authenticated: it is taken only from the source address of a linked cluster's gateway, and what is inside
-//! is as private and as proven as it is without.
+//! The first byte holds the kind (high nibble) and the version. The destination is the cluster in
+//! the inner packet's connection ID. Envelopes are not authenticated, and are accepted only from
+//! the source address of a linked cluster's gateway. The inner packet keeps its own encryption and
+//! authentication.
 
 use crate::packet::{DatagramKind, PacketHeader};
 use causeway_model::ClusterId;
 
-/// The length of what is before the packet, in bytes.
+/// Size of the envelope header, in bytes.
 pub const ENVELOPE_LEN: usize = 5;
-/// Through how many clusters a packet may pass between its own and its destination's.
+/// Maximum number of clusters between origin and destination.
 pub const MAX_HOPS: u8 = 3;
-/// The first byte's high half.
+/// The high nibble of the first byte.
 const KIND: u8 = 0x30;
 const VERSION: u8 = 1;
 
-/// What an envelope says. What is in it follows.
+/// An envelope header, which is followed by the inner packet.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Envelope {
-    /// Through how many more clusters it may pass.
+    /// How many more clusters the packet may pass through.
     pub hops: u8,
-    /// The cluster whose gateway made it.
+    /// The cluster whose gateway created the envelope.
     pub origin: ClusterId,
 }
 
-/// Why a datagram is no envelope that can be used.
+/// Why a datagram is not a valid envelope.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum EnvelopeError {
-    /// It ends before the packet.
-    #[error("the datagram ends before the packet in the envelope")]
+    /// The datagram ends before the inner packet.
+    #[error("the envelope is truncated")]
     Truncated,
-    /// The first byte is not that of an envelope of this version.
-    #[error("the first byte is not that of an envelope of a version that is known")]
+    /// The first byte has an unknown kind or version.
+    #[error("unknown envelope kind or version")]
     Version,
-    /// It may pass through more clusters than any path has.
-    #[error("the envelope may pass through more clusters than any path has")]
+    /// The hop count exceeds [`MAX_HOPS`].
+    #[error("the envelope's hop count exceeds the limit")]
     Hops,
-    /// Its origin is no cluster.
-    #[error("the origin of the envelope is no cluster")]
+    /// The origin is not a valid cluster ID.
+    #[error("the envelope's origin is not a valid cluster id")]
     Origin,
-    /// What is in it is not a packet of the mesh.
-    #[error("the envelope does not hold a packet of the mesh")]
+    /// The content is not a mesh packet.
+    #[error("the envelope does not contain a mesh packet")]
     Content,
 }
 
 impl Envelope {
-    /// Whether a datagram with this first byte is an envelope, of whatever version.
+    /// Whether a datagram with this first byte is an envelope of any version.
     #[inline]
     pub(crate) fn is_kind(first: u8) -> bool {
         first & 0xf0 == KIND
     }
 
-    /// What is written before the packet.
+    /// Encodes the header.
     #[inline]
     pub fn encode(&self) -> [u8; ENVELOPE_LEN] {
         let [_, a, b, c] = self.origin.get().to_be_bytes();
         [KIND | VERSION, self.hops, a, b, c]
     }
 
-    /// Reads an envelope, and the header of the packet in it, which follows it.
+    /// Parses an envelope. Returns it with the inner packet's header and the inner packet.
     #[inline]
     pub fn parse(datagram: &[u8]) -> Result<(Self, PacketHeader, &[u8]), EnvelopeError> {
-        let (head, packet) = datagram.split_first_chunk::<ENVELOPE_LEN>().ok_or(EnvelopeError::Truncated)?;
+        let (head, packet) =
+            datagram.split_first_chunk::<ENVELOPE_LEN>().ok_or(EnvelopeError::Truncated)?;
         let [first, hops, a, b, c] = *head;
         if first != KIND | VERSION {
             return Err(EnvelopeError::Version);
@@ -73,10 +76,11 @@ impl Envelope {
         if hops > MAX_HOPS {
             return Err(EnvelopeError::Hops);
         }
-        let origin = ClusterId::new(u32::from_be_bytes([0, a, b, c])).ok_or(EnvelopeError::Origin)?;
+        let origin =
+            ClusterId::new(u32::from_be_bytes([0, a, b, c])).ok_or(EnvelopeError::Origin)?;
         match packet.first() {
             None => return Err(EnvelopeError::Truncated),
-            // neither a probe nor another envelope
+            // Probes and nested envelopes are not allowed.
             Some(&first) if DatagramKind::classify(first) != DatagramKind::Quic => {
                 return Err(EnvelopeError::Content);
             }
@@ -135,7 +139,9 @@ mod tests {
         }
 
         #[test]
-        fn what_is_read_is_written_the_same(bytes in prop::collection::vec(any::<u8>(), 0..80), real: bool) {
+        fn what_is_read_is_written_the_same(
+            bytes in prop::collection::vec(any::<u8>(), 0..80), real: bool
+        ) {
             let mut bytes = bytes;
             if real && bytes.len() > 6 {
                 (bytes[0], bytes[1], bytes[5]) = (0x31, bytes[1] % 4, bytes[5] | 0x40);

@@ -1,4 +1,4 @@
-//! What workloads show to join by the word of their platform.
+//! Platform evidence that workloads present for attestation.
 
 use data_encoding::{BASE64URL_NOPAD, DecodeError};
 use serde::{Deserialize, Serialize};
@@ -6,14 +6,14 @@ use sha2::{Digest, Sha256};
 use std::fmt;
 use std::str::FromStr;
 
-/// What a platform gave a workload to prove who it is. Who has it can join as that workload: it is
-/// never shown.
+/// A platform's proof of a workload's identity. Anyone who has it can join as that workload, so
+/// `Debug` omits it.
 #[derive(Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(transparent)]
 pub struct Evidence(pub String);
 
 impl Evidence {
-    /// The longest, in bytes.
+    /// Maximum length in bytes.
     pub const MAX_LEN: usize = 16 * 1024;
 }
 
@@ -23,23 +23,23 @@ impl fmt::Debug for Evidence {
     }
 }
 
-/// Evidence that consists of a text and a signature: both in base64url (RFC 4648 section 5), with a
-/// dot between them.
+/// Evidence that consists of a text and a signature, each in base64url (RFC 4648 section 5),
+/// separated by a dot.
 #[derive(Clone, PartialEq, Eq)]
 pub struct SignedEvidence {
-    /// The text, byte for byte as the platform gave it.
+    /// The text, exactly as the platform provided it.
     pub text: String,
     /// The signature.
     pub signature: Vec<u8>,
 }
 
-/// Why evidence is not a [`SignedEvidence`].
+/// Why evidence cannot be parsed as [`SignedEvidence`].
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum SignedEvidenceError {
-    /// There is no dot in it.
+    /// The dot separator is missing.
     #[error("the signature is missing")]
     Unsigned,
-    /// One of its parts is malformed.
+    /// A part is not valid base64url.
     #[error("it is not valid base64url: {0}")]
     Encoding(#[from] DecodeError),
     /// The text is not UTF-8.
@@ -67,13 +67,16 @@ impl FromStr for SignedEvidence {
         let (text, signature) = evidence.split_once('.').ok_or(SignedEvidenceError::Unsigned)?;
         let text = BASE64URL_NOPAD.decode(text.as_bytes())?;
         let signature = BASE64URL_NOPAD.decode(signature.as_bytes())?;
-        Ok(Self { text: String::from_utf8(text).map_err(|_| SignedEvidenceError::Text)?, signature })
+        Ok(Self {
+            text: String::from_utf8(text).map_err(|_| SignedEvidenceError::Text)?,
+            signature,
+        })
     }
 }
 
-/// What an instance signs that has a key from its cloud: it is bound to this TLS session by its
-/// exporter, with the label [`EXPORTER_LABEL`](crate::token::EXPORTER_LABEL), and to the CSR. So
-/// nobody else can join with the signature.
+/// The message that an instance signs with its cloud-provided key. It covers the TLS exporter value
+/// (label [`EXPORTER_LABEL`](crate::token::EXPORTER_LABEL)) and the CSR, so the signature cannot be
+/// replayed.
 pub fn instance_challenge(exporter: &[u8; 32], csr: &[u8]) -> Vec<u8> {
     [b"causeway join as instance\n", &exporter[..], &Sha256::digest(csr)].concat()
 }

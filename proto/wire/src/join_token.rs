@@ -1,8 +1,10 @@
-//! Tokens: what an operator copies from one side to the other, and the proofs of knowing one.
+//! Join tokens, link tokens and cluster pins, and proofs of token possession.
 //!
-//! A token is `cwj1_` (join) or `cwl1_` (link), a pin `cwp1_`, and the base64url (RFC 4648 section 5) of its encoded content with 4 bytes of
-//! SHA-256 over it, so that a token cut short by a copy is told from one that was never valid. Gateways store only the
-//! SHA-256 of the secret; it is the key of the proofs, which are bound to the TLS session by its exporter (RFC 8446 section 7.5).
+//! The text form is a prefix (`cwj1_` join, `cwl1_` link, `cwp1_` pin) followed by the base64url
+//! (RFC 4648 section 5) of the encoded content and 4 bytes of its SHA-256. The checksum
+//! distinguishes a truncated copy from an invalid token. Gateways store only the SHA-256 of the
+//! secret. That hash is the key for proofs, which are bound to the TLS session through its exporter
+//! (RFC 8446 section 7.5).
 
 use crate::codec::{self, CodecError};
 use crate::mac::{mac_tag, verify_tag};
@@ -14,19 +16,19 @@ use sha2::{Digest, Sha256};
 use std::fmt;
 use std::str::FromStr;
 
-/// The longest token, in characters.
+/// Maximum length of a token, in characters.
 pub const MAX_TOKEN: usize = 8192;
 /// The label of the TLS exporter that proofs are bound to.
 pub const EXPORTER_LABEL: &[u8] = b"EXPORTER-causeway-token";
 
-/// The facts that every token has.
+/// The fields common to join and link tokens.
 #[derive(Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct TokenCore {
-    /// Names the token in the registry and in logs.
+    /// Identifies the token in the registry and in logs.
     pub id: [u8; 8],
-    /// What proves it.
+    /// The secret.
     pub secret: [u8; 32],
-    /// The cluster that made it.
+    /// The issuing cluster.
     pub cluster: ClusterName,
     /// That cluster's id.
     pub cluster_id: ClusterId,
@@ -34,14 +36,14 @@ pub struct TokenCore {
     pub trust_domain: TrustDomain,
     /// SHA-256 of that cluster's root certificate (DER).
     pub root_fingerprint: [u8; 32],
-    /// Where its gateways are reached, best first.
+    /// Its gateways' addresses, in order of preference.
     pub gateways: Vec<HostPort>,
-    /// When it ends, in seconds since 1970.
+    /// The expiry, in Unix seconds.
     pub expires_at: u64,
 }
 
 impl TokenCore {
-    /// What the registry stores of the secret: its SHA-256, the key of the proofs.
+    /// The SHA-256 of the secret. The registry stores it, and proofs use it as their key.
     pub fn verifier(&self) -> [u8; 32] {
         Sha256::digest(self.secret).into()
     }
@@ -58,12 +60,12 @@ impl fmt::Debug for TokenCore {
     }
 }
 
-/// A token id as text: 16 hexadecimal digits.
+/// Formats a token ID as 16 hexadecimal digits.
 pub fn token_id_text(id: &[u8; 8]) -> String {
     data_encoding::HEXLOWER.encode(id)
 }
 
-/// A token id from its text.
+/// Parses a token ID.
 pub fn parse_token_id(text: &str) -> Option<[u8; 8]> {
     data_encoding::HEXLOWER_PERMISSIVE.decode(text.as_bytes()).ok()?.try_into().ok()
 }
@@ -77,26 +79,26 @@ pub enum JoinScope {
     Gateway(GatewayRole),
 }
 
-/// A token to join a cluster with.
+/// A token for joining a cluster.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct JoinToken {
-    /// The facts.
+    /// The common fields.
     pub core: TokenCore,
     /// Who may join.
     pub join: JoinScope,
 }
 
-/// A token to link a cluster with.
+/// A token for linking to a cluster.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct LinkToken {
-    /// The facts.
+    /// The common fields.
     pub core: TokenCore,
-    /// The cluster that it is for, if it is for one only.
+    /// Restricts the token to this cluster, if set.
     pub for_cluster: Option<ClusterName>,
 }
 
-/// Where a cluster is, and by what its gateways are known: what a token says of it, without a secret and without an end. For those who
-/// prove by other means who they are.
+/// A cluster's addresses and root fingerprints, as in a token but without a secret or expiry. Used
+/// by workloads that authenticate by attestation.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ClusterPin {
     /// The cluster.
@@ -105,9 +107,9 @@ pub struct ClusterPin {
     pub cluster_id: ClusterId,
     /// Its trust domain.
     pub trust_domain: TrustDomain,
-    /// SHA-256 of its root certificates (DER): during a rotation there are several.
+    /// SHA-256 of each root certificate (DER). There are several during a rotation.
     pub roots: Vec<[u8; 32]>,
-    /// Where its gateways are reached, best first.
+    /// Its gateways' addresses, in order of preference.
     pub gateways: Vec<HostPort>,
 }
 
@@ -123,29 +125,31 @@ impl From<&TokenCore> for ClusterPin {
     }
 }
 
-/// Why a text is not a token.
+/// Why a token cannot be parsed.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum TokenError {
-    /// It does not begin as a token of this kind does.
-    #[error("this is not a {expected} token: one begins with {prefix}; {hint}")]
+    /// The prefix does not match the expected kind.
+    #[error("this is not a {expected} token, which starts with {prefix}; {hint}")]
     Kind {
-        /// The kind that was expected.
+        /// The expected kind.
         expected: &'static str,
-        /// How it begins.
+        /// The expected prefix.
         prefix: &'static str,
         /// What was given instead, and what to do.
         hint: &'static str,
     },
-    /// It was cut short or changed.
-    #[error("the {0} token is damaged: its checksum does not match; copy all of it, without line breaks")]
+    /// The token was truncated or modified.
+    #[error(
+        "the {0} token is damaged: its checksum does not match; copy all of it, without line breaks"
+    )]
     Damaged(&'static str),
-    /// Its content cannot be read.
-    #[error("the {0} token is of another release: {1}")]
+    /// The content cannot be decoded.
+    #[error("the {0} token is from an incompatible release: {1}")]
     Content(&'static str, CodecError),
 }
 
 impl TokenError {
-    /// The stable word for logs and metrics.
+    /// A stable reason code for logs and metrics.
     pub fn reason(&self) -> &'static str {
         match self {
             Self::Kind { .. } => "token-kind",
@@ -160,7 +164,7 @@ const LINK: (&str, &str) = ("link", "cwl1_");
 const PIN: (&str, &str) = ("pin", "cwp1_");
 
 fn print<T: Serialize>(prefix: &str, token: &T) -> String {
-    // a token holds a handful of names and addresses: encoding it cannot fail, and an empty body is refused by `read`
+    // Encoding a few names and addresses cannot fail, and `read` would refuse an empty body.
     let mut body = codec::to_vec(token).unwrap_or_default();
     let sum = Sha256::digest(&body);
     body.extend_from_slice(&sum[..4]);
@@ -184,9 +188,9 @@ fn read<T: DeserializeOwned>(
         } else if prefix == PIN.1 {
             "`causeway ca pin` prints it"
         } else if prefix == LINK.1 {
-            "make one with `causeway link invite` in the other cluster"
+            "create one with `causeway link invite` in the other cluster"
         } else {
-            "make one with `causeway token create`"
+            "create one with `causeway token create`"
         },
     })?;
     if text.len() > MAX_TOKEN {
@@ -222,20 +226,25 @@ text_form!(JoinToken, JOIN);
 text_form!(LinkToken, LINK);
 text_form!(ClusterPin, PIN);
 
-/// The proof that the sender of a join request knows the token: over the TLS session's exporter and the CSR.
+/// Proves possession of a join token, with a MAC over the TLS exporter value and the CSR.
 pub fn join_proof(verifier: &[u8; 32], exporter: &[u8; 32], csr: &[u8]) -> [u8; 32] {
     mac_tag(verifier, &[b"causeway join", exporter, csr])
 }
 
 /// Checks a [`join_proof`].
-pub fn verify_join_proof(verifier: &[u8; 32], exporter: &[u8; 32], csr: &[u8], proof: &[u8; 32]) -> bool {
+pub fn verify_join_proof(
+    verifier: &[u8; 32],
+    exporter: &[u8; 32],
+    csr: &[u8],
+    proof: &[u8; 32],
+) -> bool {
     verify_tag(verifier, &[b"causeway join", exporter, csr], proof)
 }
 
-/// Which side of a pairing speaks.
+/// The side of a pairing that sends a proof.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum PairSide {
-    /// The side that made the token.
+    /// The side that created the token.
     Inviting,
     /// The side that accepts it.
     Accepting,
@@ -250,7 +259,8 @@ impl PairSide {
     }
 }
 
-/// The proof that one side of a pairing knows the token: over the TLS session's exporter and what it says of itself.
+/// Proves possession of a link token, with a MAC over the TLS exporter value and the sender's
+/// introduction.
 pub fn pair_proof(
     side: PairSide,
     verifier: &[u8; 32],
@@ -303,15 +313,24 @@ mod tests {
     #[test]
     fn a_wrong_or_damaged_token_says_what_to_do() {
         let text = token().to_string();
-        assert!(matches!(text[..text.len() - 3].parse::<JoinToken>(), Err(TokenError::Damaged("join"))));
+        assert!(matches!(
+            text[..text.len() - 3].parse::<JoinToken>(),
+            Err(TokenError::Damaged("join"))
+        ));
         let error = text.parse::<LinkToken>().unwrap_err().to_string();
         assert!(error.contains("causeway sidecar --token"), "{error}");
         let [join, link] = [
             "hunter2".parse::<JoinToken>().unwrap_err().to_string(),
             "hunter2".parse::<LinkToken>().unwrap_err().to_string(),
         ];
-        assert!(join.contains("causeway token create") && !join.contains("causeway link invite"), "{join}");
-        assert!(link.contains("causeway link invite") && !link.contains("causeway token create"), "{link}");
+        assert!(
+            join.contains("causeway token create") && !join.contains("causeway link invite"),
+            "{join}"
+        );
+        assert!(
+            link.contains("causeway link invite") && !link.contains("causeway token create"),
+            "{link}"
+        );
     }
 
     #[test]
@@ -336,7 +355,9 @@ mod tests {
     proptest! {
         #[test]
         fn any_text_is_read_without_panic(text in "(cwj1_|cwl1_|cwp1_)?[A-Za-z0-9_-]{0,200}") {
-            let _ = (text.parse::<JoinToken>(), text.parse::<LinkToken>(), text.parse::<ClusterPin>());
+            let _ = (
+                text.parse::<JoinToken>(), text.parse::<LinkToken>(), text.parse::<ClusterPin>()
+            );
         }
     }
 }

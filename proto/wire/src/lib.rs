@@ -1,8 +1,8 @@
-//! What crosses the network: connection IDs, packet headers, probes, control messages, tokens, close codes.
+//! Wire formats: connection IDs, packet headers, probes, control messages, join tokens and close
+//! codes.
 //!
-//! This crate owns the bytes: how each thing is laid out, how it is parsed, and the bounds that are checked before memory
-//! is taken. It owns no socket, no clock and no randomness. [`codec`] is the only place that names the serialization
-//! library.
+//! This crate defines layouts and parsing, and checks bounds before allocating. It has no sockets,
+//! clock or randomness. Only [`codec`] uses the serialization library directly.
 
 pub mod cid;
 pub mod close;
@@ -26,7 +26,7 @@ pub use codec::{CodecError, Frame, FrameDecoder, Message};
 pub use envelope::Envelope;
 pub use mac::{derive_key, mac_tag, verify_tag};
 
-/// The protocols of the mesh's QUIC connections, as ALPN names (RFC 7301).
+/// The ALPN names (RFC 7301) of the mesh's QUIC protocols.
 pub mod alpn {
     /// Between the gateways of one cluster: Raft, presence, forwarded writes.
     pub const RAFT: &[u8] = b"causeway-raft/1";

@@ -1,42 +1,46 @@
-//! `causeway-link/1`: between gateways of linked clusters.
+//! `causeway-link/1`: the protocol between gateways of linked clusters.
 //!
-//! The dialling gateway opens one bidirectional stream and both sides write frames on it for as long as the connection
-//! lives. A connection without a certificate may send [`Pair`] only: it makes a new link out of a token. On every other
-//! connection both certificates are gateways' of linked trust domains, and both sides say [`LinkHello`] first and then the same things:
-//! facts, exports, endpoints of services in use, instances that are gone, who hears whom, and whither packets may pass through. A [`Heartbeat`] may also come as a
-//! QUIC datagram (RFC 9221) that holds its frame and nothing else.
+//! The dialing gateway opens one bidirectional stream, which carries frames both ways for the life
+//! of the connection. Without a certificate, a client may only send [`Pair`], which creates a link
+//! from a token. Otherwise both sides are gateways of linked trust domains and the protocol is
+//! symmetric. Each sends [`LinkHello`], followed by cluster facts, exports, endpoints of services
+//! in use, gone instances, reachability reports and transit routes. A [`Heartbeat`] frame may also
+//! be sent alone in a QUIC datagram (RFC 9221).
 
 use crate::codec::messages;
 use crate::view::{BundleView, EndpointView, ExportSummary, Refusal, VersionInfo};
 use causeway_model::{
-    ClusterFacts, ClusterId, Epoch, GatewayFacts, NodeId, Revision, ServiceHandle, ServiceName, WorkloadId,
+    ClusterFacts, ClusterId, Epoch, GatewayFacts, NodeId, Revision, ServiceHandle, ServiceName,
+    WorkloadId,
 };
 use serde::de::{Error, SeqAccess, Visitor};
 use serde::{Deserialize, Deserializer, Serialize};
 use std::fmt;
 use std::marker::PhantomData;
 
-/// The most exports in one [`Exports`].
+/// Maximum number of exports in one [`Exports`].
 pub const MAX_EXPORTS_PER_FRAME: usize = 512;
-/// The most reports in one [`PairReports`]: of the directions between 16 gateways of each cluster.
+/// Maximum number of reports in one [`PairReports`]: enough for 16 gateways in each cluster.
 pub const MAX_PAIR_REPORTS: usize = 256;
-/// The most paths in one [`Routes`].
+/// Maximum number of paths in one [`Routes`].
 pub const MAX_PATHS: usize = 256;
-/// The most clusters in one [`TransitPath`]: those that are passed through ([`crate::envelope::MAX_HOPS`]), and the destination.
+/// Maximum number of clusters in a [`TransitPath`]: [`crate::envelope::MAX_HOPS`] transit clusters
+/// plus the destination.
 pub const MAX_PATH: usize = crate::envelope::MAX_HOPS as usize + 1;
-/// The longest frame of a [`Heartbeat`], in bytes.
+/// Maximum size of a [`Heartbeat`] frame, in bytes.
 pub const MAX_HEARTBEAT_FRAME: usize = 64;
-/// The most endpoints in one [`Endpoints`]: more than one sidecar is told of, so that the sidecars of a cluster together use them all.
+/// Maximum number of endpoints in one [`Endpoints`]. Each sidecar gets only a subset, so that a
+/// cluster's sidecars together use all of them.
 pub const MAX_LINK_ENDPOINTS: usize = 64;
-/// The most exports that are taken from one peer, unless configured otherwise.
+/// Default limit on the exports accepted from one peer.
 pub const DEFAULT_MAX_IMPORTS: usize = 10_000;
 
-/// The most services in one [`Descriptions`].
+/// Maximum number of services in one [`Descriptions`].
 pub const MAX_DESCRIPTIONS: usize = 64;
-/// The longest text of a [`Description`], in bytes.
+/// Maximum length of a [`Description`] text, in bytes.
 pub const MAX_DESCRIPTION: usize = 8 * 1024;
 
-/// What one cluster tells the other when a link is made.
+/// The cluster information exchanged when a link is created.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub struct Introduction {
     /// The cluster.
@@ -47,242 +51,250 @@ pub struct Introduction {
     pub gateways: Vec<GatewayFacts>,
 }
 
-/// Makes a link out of a token.
+/// Creates a link from a token.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub struct Pair {
     /// The token's id.
     pub token: [u8; 8],
-    /// [`crate::token::pair_proof`] of the accepting side over the TLS session's exporter and its introduction.
+    /// [`crate::token::pair_proof`] of the accepting side over the TLS session's exporter and its
+    /// introduction.
     pub proof: [u8; 32],
-    /// Who accepts.
+    /// The accepting cluster.
     pub introduction: Introduction,
 }
 
-/// The link is made on the inviting side.
+/// The inviting side has created the link.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub struct Paired {
-    /// [`crate::token::pair_proof`] of the inviting side over the TLS session's exporter and its introduction.
+    /// [`crate::token::pair_proof`] of the inviting side over the TLS session's exporter and its
+    /// introduction.
     pub proof: [u8; 32],
-    /// Who invited.
+    /// The inviting cluster.
     pub introduction: Introduction,
-    /// The link's key, from which the keys of its probes are derived.
+    /// The link key, from which its probe keys are derived.
     pub key: [u8; 32],
 }
 
-/// The first frame of each side.
+/// The first message of each side.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub struct LinkHello {
-    /// The speaker's release.
+    /// The sender's release.
     pub version: VersionInfo,
-    /// The speaker's cluster.
+    /// The sender's cluster.
     pub cluster: ClusterFacts,
-    /// The speaker.
+    /// The sender's node ID.
     pub node: NodeId,
-    /// The speaker's clock, in seconds since 1970.
+    /// The sender's clock, in Unix seconds.
     pub unix_time: u64,
-    /// Where the speaker's copy of the listener's exports ends: the listener goes on from there if it can.
+    /// The position of the sender's copy of the receiver's exports. The receiver resumes from there
+    /// if it can.
     pub have: Option<(Epoch, Revision)>,
 }
 
-/// The speaker's gateways and trust bundle, as they are now.
+/// The current gateways and trust bundle of the sender's cluster.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub struct Facts {
-    /// The registry's revision: an older one than was seen is ignored.
+    /// The registry revision. Messages with an older revision are ignored.
     pub revision: Revision,
     /// Its trust bundle.
     pub bundle: BundleView,
     /// Its gateways.
     pub gateways: Vec<GatewayFacts>,
-    /// Whether its operator has paused the link: it shares nothing for now.
+    /// Whether its operator has paused the link, so that it shares nothing.
     pub paused: bool,
 }
 
-/// Everybody in the speaker's cluster has taken the facts that the listener's cluster told at this revision.
+/// Everyone in the sender's cluster has applied the receiver's [`Facts`] of this revision.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub struct FactsTaken {
-    /// The listener's revision.
+    /// The receiver's revision.
     pub revision: Revision,
 }
 
-/// Exports that changed, or with `snapshot` a part of all of them.
+/// A delta of the exports, or one part of a snapshot.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub struct Exports {
-    /// The generation of the numbering: it changes when the speaker restarts.
+    /// The epoch of the revisions. It changes when the sender restarts.
     pub epoch: Epoch,
-    /// Where this delta starts: the revision it builds on. Of no meaning in a snapshot.
+    /// The revision that this delta builds on. Unused in a snapshot.
     pub from: Revision,
-    /// Where it ends.
+    /// The resulting revision.
     pub to: Revision,
-    /// Set in the parts of a snapshot: the first part replaces everything.
+    /// Set for snapshot parts. The first part replaces all exports.
     pub snapshot: Option<SnapshotPart>,
     /// Exports that are new or changed; at most [`MAX_EXPORTS_PER_FRAME`].
     pub upserts: Vec<ExportSummary>,
-    /// Exports that are no more.
+    /// Exports that were removed.
     pub removed: Vec<ServiceHandle>,
 }
 
 /// Which part of a snapshot a frame holds.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct SnapshotPart {
-    /// Counts from 0.
+    /// The part's index, from 0.
     pub index: u32,
-    /// No part follows.
+    /// Whether this is the last part.
     pub last: bool,
 }
 
-/// What the speaker's exports add up to, sent every few seconds; it also says that the speaker lives.
+/// A digest of the sender's exports, sent every few seconds. It also serves as a liveness signal.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub struct ExportsDigest {
-    /// The generation of the numbering.
+    /// The epoch of the revision.
     pub epoch: Epoch,
     /// The revision.
     pub revision: Revision,
-    /// How many exports.
+    /// The number of exports.
     pub count: u32,
-    /// A hash over all of them in order of their handles.
+    /// A hash of all exports, ordered by handle.
     pub digest: u64,
 }
 
-/// The speaker's copy differs: send everything.
+/// Requests a snapshot, because the sender's copy of the exports differs.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub struct SendSnapshot {}
 
-/// The speaker's copy is what a digest of the listener said of this position: deltas may go on from there, without a snapshot.
+/// The sender's copy matches the receiver's digest at this position, so deltas can resume without a
+/// snapshot.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub struct HaveExports {
-    /// The generation of the numbering.
+    /// The epoch of the revision.
     pub epoch: Epoch,
     /// The revision.
     pub revision: Revision,
 }
 
-/// The speaker's workloads use these services of the listener, all of them: replaces what it said before.
+/// All of the receiver's services that the sender's workloads use. Replaces the previous list.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub struct UseServices {
     /// The handles, at most 4096.
     pub handles: Vec<ServiceHandle>,
 }
 
-/// Endpoints of a service in use, as they are now.
+/// The current endpoints of a service in use.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub struct Endpoints {
     /// The service.
     pub handle: ServiceHandle,
-    /// At most [`MAX_LINK_ENDPOINTS`], those that take new requests first.
+    /// At most [`MAX_LINK_ENDPOINTS`], healthy ones first.
     pub endpoints: Vec<EndpointView>,
 }
 
-/// Instances of the listener's cluster that the speaker's workloads are connected to, all of them: replaces what it said
-/// before.
+/// All instances in the receiver's cluster that the sender's workloads are connected to. Replaces
+/// the previous list.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub struct WatchPeerInstances {
     /// The instances, at most 65536.
     pub instances: Vec<WorkloadId>,
 }
 
-/// Instances of the speaker's cluster that are gone, of those the listener watches.
+/// Instances in the sender's cluster that the receiver watches and that are gone.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub struct PeerInstancesGone {
     /// The instances.
     pub instances: Vec<WorkloadId>,
 }
 
-/// Said twice a second, and at once when `hearing` changed.
+/// Sent twice a second, and immediately when `hearing` changes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Heartbeat {
-    /// Counts the speaker's heartbeats to the listener from 1, over all connections of the two.
+    /// The sequence number, counted from 1 across all connections between the two gateways.
     pub seq: u64,
-    /// The speaker's clock, in milliseconds since 1970.
+    /// The sender's clock, in Unix milliseconds.
     pub unix_ms: u64,
-    /// The highest number that the speaker heard of the listener; 0 before the first.
+    /// The highest sequence number received from the peer; 0 before the first.
     pub heard: u64,
-    /// How many it heard.
+    /// The number of heartbeats received.
     pub received: u64,
-    /// How long ago the highest one arrived, or the connection was made if that is later, in milliseconds.
+    /// Milliseconds since the highest one arrived, or since the connection was established if that
+    /// is later.
     pub heard_ago_ms: u32,
-    /// Whether it hears the listener: 0 it does, 1 it does not and knows no more, 2 it does not and is heard, 3 nothing arrives
-    /// either way. Any other is as good as 1.
+    /// The sender's receive status. 0: it receives from the peer. 1: it does not, and the other
+    /// direction is unknown. 2: it does not, but the other direction works. 3: both directions are
+    /// down. Other values are treated as 1.
     pub hearing: u8,
 }
 
-/// A gateway of either of two linked clusters.
+/// A gateway in either of two linked clusters.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct PairEnd {
     /// Its cluster.
     pub cluster: ClusterId,
-    /// Its number there.
+    /// Its node ID.
     pub node: NodeId,
 }
 
-/// What the listener `to` says of the direction from `from`, as it is passed on.
+/// The status of the direction from `from` to `to`, as reported by `to` and relayed by others.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct PairReport {
-    /// Who speaks in this direction.
+    /// The sending gateway of this direction.
     pub from: PairEnd,
-    /// Who listens, and says so.
+    /// The receiving gateway, which made the report.
     pub to: PairEnd,
-    /// The clock of `to` when it said so, in milliseconds since 1970.
+    /// The clock of `to` at the time of the report, in Unix milliseconds.
     pub unix_ms: u64,
-    /// How long ago it heard something, in milliseconds.
+    /// Milliseconds since `to` last received anything.
     pub heard_ago_ms: u32,
-    /// How long ago it said so, in milliseconds.
+    /// The age of the report, in milliseconds.
     pub said_ago_ms: u32,
-    /// What it makes of it, as in [`Heartbeat::status`].
+    /// The receive status, as in [`Heartbeat::status`].
     pub hearing: u8,
 }
 
-/// Which directions between the gateways of two linked clusters work, as far as the speaker knows. A linked cluster has a say of
-/// those that lead to it only.
+/// The sender's view of which directions work between the gateways of two linked clusters. A linked
+/// cluster is authoritative only for directions that lead to it.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct PairReports {
     /// At most [`MAX_PAIR_REPORTS`].
     pub reports: Vec<PairReport>,
 }
 
-/// How the speaker reaches a cluster through others.
+/// A path from the sender to a cluster.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 #[serde(transparent)]
 pub struct TransitPath {
-    /// The clusters in the order in which a packet enters them: the speaker's own first, the destination last; 2 to [`MAX_PATH`], each
-    /// once. More of them are not read.
+    /// The clusters in path order, from the sender's own to the destination: 2 to [`MAX_PATH`],
+    /// without repeats. A longer list fails to decode.
     #[serde(deserialize_with = "at_most::<_, _, MAX_PATH>")]
     pub clusters: Vec<ClusterId>,
 }
 
-/// Whither the speaker forwards packets of the listener: replaces what it said before. It is not said before transit is on for the link
-/// at the speaker's end, and is worth nothing once the connection has ended.
+/// The destinations to which the sender forwards the receiver's packets. Replaces the previous
+/// list. It is first sent once the sender enables transit on the link, and expires with the
+/// connection.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Routes {
-    /// Whether transit is on at the speaker's end of the link. If not, it takes no envelope over it.
+    /// Whether the sender has transit enabled on this link. If not, it accepts no envelopes over
+    /// it.
     pub transit: bool,
-    /// The best path to each cluster, at most [`MAX_PATHS`]. More of them are not read.
+    /// The best path to each cluster; at most [`MAX_PATHS`]. A longer list fails to decode.
     #[serde(deserialize_with = "at_most::<_, _, MAX_PATHS>")]
     pub paths: Vec<TransitPath>,
 }
 
-/// What the platform of the speaker's cluster says of services that are exported to the listener: those that are new or have changed.
-/// Gateways pass it on as it is.
+/// New or changed platform metadata for services exported to the receiver. Gateways relay it
+/// unchanged.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Descriptions {
-    /// The platform's revision that this is of: of what several gateways say, the newest counts.
+    /// The platform's revision. The newest wins across gateways.
     pub revision: u64,
-    /// Set in the first message on a connection: what the speaker said before does not count any more.
+    /// Set in the first message on a connection, which replaces everything sent before.
     pub anew: bool,
-    /// At most [`MAX_DESCRIPTIONS`]. More of them are not read.
+    /// At most [`MAX_DESCRIPTIONS`]; a longer list fails to decode.
     #[serde(deserialize_with = "at_most::<_, _, MAX_DESCRIPTIONS>")]
     pub services: Vec<Description>,
 }
 
-/// What a platform says of a service.
+/// Platform metadata for a service.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Description {
     /// The service.
     pub service: ServiceName,
-    /// JSON of at most [`MAX_DESCRIPTION`] bytes; empty if nothing is said of it any more.
+    /// JSON of at most [`MAX_DESCRIPTION`] bytes. Empty if the description was removed.
     pub text: String,
 }
 
-/// Reads a list of so many elements, and takes a longer one for malformed before it reads more.
+/// Deserializes a list of at most `MAX` elements, and fails at the first excess element.
 pub(crate) fn at_most<'de, D: Deserializer<'de>, T: Deserialize<'de>, const MAX: usize>(
     deserializer: D,
 ) -> Result<Vec<T>, D::Error> {
@@ -310,50 +322,50 @@ pub(crate) fn at_most<'de, D: Deserializer<'de>, T: Deserialize<'de>, const MAX:
     deserializer.deserialize_seq(AtMostVisitor::<T, MAX>(PhantomData))
 }
 
-/// The speaker's cluster removed the link.
+/// The sender's cluster removed the link.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub struct Unlink {}
 
 messages! {
-    /// What gateways of linked clusters say to each other.
+    /// Messages between gateways of linked clusters.
     LinkMessage {
-        /// Makes a link out of a token.
+        /// Creates a link from a token.
         1 = Pair(Pair),
-        /// The link is made.
+        /// The link was created.
         2 = Paired(Paired),
         /// A request was refused.
         3 = Refused(Refusal),
-        /// The first frame on an established link.
+        /// The first message on an established link.
         4 = Hello(LinkHello),
         /// Gateways and trust bundle.
         5 = Facts(Facts),
         /// Exports that changed.
         6 = Exports(Exports),
-        /// What the exports add up to.
+        /// A digest of the exports.
         7 = Digest(ExportsDigest),
-        /// Asks for everything.
+        /// Requests a snapshot of the exports.
         8 = SendSnapshot(SendSnapshot),
-        /// Which services are in use.
+        /// The services in use.
         9 = UseServices(UseServices),
         /// Endpoints of a service in use.
         10 = Endpoints(Endpoints),
-        /// Which instances are watched.
+        /// The watched instances.
         11 = WatchInstances(WatchPeerInstances),
-        /// Which of them are gone.
+        /// Watched instances that are gone.
         12 = InstancesGone(PeerInstancesGone),
-        /// The link is removed.
+        /// The link was removed.
         13 = Unlink(Unlink),
-        /// Everybody here has your roots.
+        /// The sender's whole cluster has applied the receiver's roots.
         14 = FactsTaken(FactsTaken),
-        /// The speaker lives, and hears the listener or does not.
+        /// Liveness and receive status.
         15 = Heartbeat(Heartbeat),
         /// Which directions work.
         16 = PairReports(PairReports),
-        /// Whither packets of the listener are forwarded.
+        /// The sender's transit paths.
         17 = Routes(Routes),
-        /// The listener's digest is of what the speaker has.
+        /// The sender's copy matches the receiver's digest.
         18 = HaveExports(HaveExports),
-        /// What the platform says of exports.
+        /// Platform metadata for exports.
         19 = Descriptions(Descriptions),
     }
 }

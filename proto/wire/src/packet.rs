@@ -1,27 +1,28 @@
-//! The part of a QUIC packet that a gateway reads: the invariants of RFC 8999 with connection IDs of 20 bytes.
+//! The QUIC header fields that gateways read: the RFC 8999 invariants, with 20-byte connection IDs.
 
 use crate::cid::{CID_LEN, Cid};
 use crate::envelope::Envelope;
 
-/// The longest datagram that is read, in bytes (the largest UDP payload over IPv4).
+/// Maximum size of a received datagram, in bytes (the largest UDP payload over IPv4).
 pub const MAX_DATAGRAM: usize = 65_507;
 
-/// What a datagram is, by its first byte.
+/// The kind of a datagram, determined by its first byte.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum DatagramKind {
-    /// A QUIC packet: the long-header bit (RFC 8999 section 5.1) or the fixed bit (RFC 9000 section 17.3.1) is set.
+    /// A QUIC packet: the long-header bit (RFC 8999 section 5.1) or the fixed bit (RFC 9000 section
+    /// 17.3.1) is set.
     Quic,
-    /// A probe or its answer: neither bit is set, as in anything else that is no packet.
+    /// A probe or probe reply. Anything that is neither QUIC nor an envelope is classified as this.
     Probe,
-    /// A packet on its way through a third cluster ([`Envelope`]): neither bit is set, and the rest is not a probe's.
+    /// A packet in transit through a third cluster ([`Envelope`]). Neither QUIC bit is set.
     Envelope,
 }
 
 impl DatagramKind {
-    /// What the datagram with this first byte is.
+    /// Classifies a datagram by its first byte.
     #[inline]
     pub fn classify(first: u8) -> Self {
-        // packets first: they are nearly all there is
+        // Check for QUIC first, since it is nearly all traffic.
         if first & 0xc0 != 0 {
             Self::Quic
         } else if Envelope::is_kind(first) {
@@ -32,7 +33,7 @@ impl DatagramKind {
     }
 }
 
-/// The type of a packet, of QUIC version 1 (RFC 9000 section 17.2).
+/// A QUIC version 1 packet type (RFC 9000 section 17.2).
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum PacketType {
     /// The first flight.
@@ -41,9 +42,9 @@ pub enum PacketType {
     ZeroRtt,
     /// The rest of the handshake.
     Handshake,
-    /// A server's demand to prove the address.
+    /// A server's request for address validation.
     Retry,
-    /// A server that does not know the version.
+    /// A server's reply to an unsupported version.
     VersionNegotiation,
     /// Any packet with a short header.
     Short,
@@ -60,24 +61,25 @@ pub struct PacketHeader {
     pub scid: Option<Cid>,
 }
 
-/// Why a datagram is not a packet of the mesh.
+/// Why a datagram is not a mesh packet.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum PacketHeaderError {
     /// It ends inside the header.
-    #[error("the datagram ends inside the packet header")]
+    #[error("the packet header is truncated")]
     Truncated,
     /// Its destination connection ID does not have 20 bytes.
-    #[error("the destination connection id does not have 20 bytes")]
+    #[error("the destination connection id is not 20 bytes long")]
     CidLength,
-    /// It is of another QUIC version than 1.
-    #[error("the packet is not of QUIC version 1")]
+    /// Its QUIC version is not 1.
+    #[error("the packet is not QUIC version 1")]
     Version,
     /// Neither the long-header bit nor the fixed bit is set.
-    #[error("the first byte is not that of a QUIC packet")]
+    #[error("the datagram is not a QUIC packet")]
     NotQuic,
 }
 
-/// The destination connection ID of the first packet in `datagram`, without a look at anything else.
+/// The destination connection ID of the first packet in `datagram`, without validating anything
+/// else.
 #[inline]
 pub fn dcid(datagram: &[u8]) -> Option<&[u8; CID_LEN]> {
     let first = *datagram.first()?;
@@ -91,7 +93,7 @@ pub fn dcid(datagram: &[u8]) -> Option<&[u8; CID_LEN]> {
 }
 
 impl PacketHeader {
-    /// Reads the header of the first packet in `datagram`.
+    /// Parses the header of the first packet in `datagram`.
     #[inline]
     pub fn parse(datagram: &[u8]) -> Result<Self, PacketHeaderError> {
         let first = *datagram.first().ok_or(PacketHeaderError::Truncated)?;
@@ -101,7 +103,8 @@ impl PacketHeader {
         if first & 0x40 == 0 {
             return Err(PacketHeaderError::NotQuic);
         }
-        // a short-header packet has at least one byte of packet number and a tag of 16 after the id (RFC 9001 section 5.4.2)
+        // Header protection needs 4 bytes plus a 16-byte sample after the connection ID (RFC 9001
+        // section 5.4.2).
         if datagram.len() < 1 + CID_LEN + 4 + 16 {
             return Err(PacketHeaderError::Truncated);
         }
@@ -116,15 +119,18 @@ impl PacketHeader {
         }
         let dcid = Cid::from_slice(&head[6..6 + CID_LEN]).ok_or(PacketHeaderError::CidLength)?;
         let scid_len = usize::from(head[6 + CID_LEN]);
-        let scid = datagram.get(7 + CID_LEN..7 + CID_LEN + scid_len).ok_or(PacketHeaderError::Truncated)?;
-        let packet_type = match (u32::from_be_bytes([head[1], head[2], head[3], head[4]]), first & 0x30) {
-            (0, _) => PacketType::VersionNegotiation,
-            (1, 0x00) => PacketType::Initial,
-            (1, 0x10) => PacketType::ZeroRtt,
-            (1, 0x20) => PacketType::Handshake,
-            (1, _) => PacketType::Retry,
-            _ => return Err(PacketHeaderError::Version),
-        };
+        let scid = datagram
+            .get(7 + CID_LEN..7 + CID_LEN + scid_len)
+            .ok_or(PacketHeaderError::Truncated)?;
+        let packet_type =
+            match (u32::from_be_bytes([head[1], head[2], head[3], head[4]]), first & 0x30) {
+                (0, _) => PacketType::VersionNegotiation,
+                (1, 0x00) => PacketType::Initial,
+                (1, 0x10) => PacketType::ZeroRtt,
+                (1, 0x20) => PacketType::Handshake,
+                (1, _) => PacketType::Retry,
+                _ => return Err(PacketHeaderError::Version),
+            };
         if packet_type != PacketType::VersionNegotiation && first & 0x40 == 0 {
             return Err(PacketHeaderError::NotQuic);
         }
@@ -152,7 +158,10 @@ mod tests {
     fn long_and_short_headers_are_read() {
         let p = long(0xc0, 1, &[3; 20], &[4; 20]);
         let h = PacketHeader::parse(&p).unwrap();
-        assert_eq!((h.packet_type, h.dcid, h.scid), (PacketType::Initial, Cid([3; 20]), Some(Cid([4; 20]))));
+        assert_eq!(
+            (h.packet_type, h.dcid, h.scid),
+            (PacketType::Initial, Cid([3; 20]), Some(Cid([4; 20])))
+        );
         assert_eq!(dcid(&p), Some(&[3; 20]));
         assert_eq!(
             PacketHeader::parse(&long(0xe0, 1, &[3; 20], &[])).unwrap().packet_type,
@@ -172,9 +181,18 @@ mod tests {
     #[test]
     fn what_is_not_of_the_mesh_is_named() {
         assert_eq!(PacketHeader::parse(&[]), Err(PacketHeaderError::Truncated));
-        assert_eq!(PacketHeader::parse(&long(0xc0, 1, &[3; 8], &[])), Err(PacketHeaderError::CidLength));
-        assert_eq!(PacketHeader::parse(&long(0xc0, 2, &[3; 20], &[])), Err(PacketHeaderError::Version));
-        assert_eq!(PacketHeader::parse(&long(0x80, 1, &[3; 20], &[])), Err(PacketHeaderError::NotQuic));
+        assert_eq!(
+            PacketHeader::parse(&long(0xc0, 1, &[3; 8], &[])),
+            Err(PacketHeaderError::CidLength)
+        );
+        assert_eq!(
+            PacketHeader::parse(&long(0xc0, 2, &[3; 20], &[])),
+            Err(PacketHeaderError::Version)
+        );
+        assert_eq!(
+            PacketHeader::parse(&long(0x80, 1, &[3; 20], &[])),
+            Err(PacketHeaderError::NotQuic)
+        );
         assert_eq!(PacketHeader::parse(&[0x01; 64]), Err(PacketHeaderError::NotQuic));
         let cut = long(0xc0, 1, &[3; 20], &[4; 20]);
         for len in 0..47 {

@@ -1,26 +1,27 @@
-//! `causeway-raft/1`: between the gateways of one cluster.
+//! `causeway-raft/1`: the protocol between the gateways of one cluster.
 //!
-//! Each call is a bidirectional stream of its own: one [`Call`] and one [`Reply`] or [`Refusal`]. Liveness travels on one
-//! long stream per connection as [`Presence`] frames. What calls and presence carry is encoded by the registry's crates with
-//! [`crate::codec`].
+//! Each RPC uses its own bidirectional stream: one [`Call`], then one [`Reply`] or [`Refusal`].
+//! [`Presence`] frames use one long-lived stream per connection. The registry crates encode the
+//! bodies with [`crate::codec`].
 //!
-//! A gateway that joins has no certificate yet: on its first connection it may send [`JoinGateway`] only.
+//! A joining gateway has no certificate yet, and may only send [`JoinGateway`] on its first
+//! connection.
 
 use crate::codec::messages;
 use crate::link::{PairReports, at_most};
 use crate::view::{BundleView, Refusal, VersionInfo};
 use causeway_model::{
-    ClusterFacts, ClusterId, DryRunRefusal, GatewayFacts, GatewayName, GatewayRole, HostPort, Locality,
-    NodeId, Revision,
+    ClusterFacts, ClusterId, DryRunRefusal, GatewayFacts, GatewayName, GatewayRole, HostPort,
+    Locality, NodeId, Revision,
 };
 use serde::{Deserialize, Serialize};
 
-/// The most clusters in one [`Reaches`].
+/// Maximum number of clusters in one [`Reaches`].
 pub const MAX_REACHED: usize = 1024;
-/// The most refusals in [`DryRunCounts`].
+/// Maximum number of refusals in [`DryRunCounts`].
 pub const MAX_DRY_RUN_REFUSALS: usize = 1024;
 
-/// Which method of the registry a call is for.
+/// The registry method of a [`Call`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub enum RegistryMethod {
     /// Raft: append entries.
@@ -33,9 +34,9 @@ pub enum RegistryMethod {
     Propose,
     /// Adds a node to the group as a learner, or removes one.
     AddLearner,
-    /// The leader's commit index, for reads that must be current.
+    /// Gets the leader's commit index, for linearizable reads.
     ReadIndex,
-    /// The leader hands over: stand for election at once.
+    /// Leadership transfer: start an election immediately.
     Elect,
 }
 
@@ -48,102 +49,104 @@ pub struct Call {
     pub body: Vec<u8>,
 }
 
-/// The answer to a [`Call`].
+/// The reply to a [`Call`].
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub struct Reply {
     /// The result.
     pub body: Vec<u8>,
 }
 
-/// Liveness.
+/// A presence update.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub struct Presence {
     /// The encoded message.
     pub body: Vec<u8>,
 }
 
-/// The first frame of each side on the long stream.
+/// The first message of each side on the long-lived stream.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub struct PeerHello {
-    /// The speaker's release.
+    /// The sender's release.
     pub version: VersionInfo,
-    /// The speaker.
+    /// The sender's node ID.
     pub node: NodeId,
-    /// The numbers of the catalog commands that the speaker knows.
+    /// The numbers of the catalog commands that the sender supports.
     pub commands: Vec<u16>,
 }
 
-/// How the speaker is doing, said every half second on the long stream.
+/// The sender's status, sent twice a second on the long-lived stream.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct GatewayStatus {
-    /// The speaker's release.
+    /// The sender's release.
     pub release: String,
-    /// How far its replica of the registry is.
+    /// The revision of its registry replica.
     pub revision: Revision,
     /// The first 8 bytes of SHA-256 of the root that its SVID chains to.
     pub root: [u8; 8],
-    /// Whether it may be sent work: it has its tables, is not stopping, and can write what it must keep.
+    /// Whether it can take traffic: its tables are loaded, it is not stopping, and its storage is
+    /// writable.
     pub ready: bool,
-    /// Whether it is being taken out of use.
+    /// Whether it is draining.
     pub draining: bool,
-    /// Control connections of sidecars.
+    /// The number of sidecar control connections.
     pub attached: u32,
-    /// Packets that it forwarded since it started.
+    /// Packets forwarded since it started.
     pub packets: u64,
-    /// For how long it has been running, in seconds.
+    /// Its uptime, in seconds.
     pub up_secs: u64,
-    /// The least revision of the trust bundles that the sidecars attached to it have taken; nothing without sidecars.
+    /// The lowest trust bundle revision applied by its attached sidecars. `None` without sidecars.
     pub least_bundle: Option<Revision>,
-    /// The roots that SVIDs of sidecars attached to it chain to, as in `root`; at most 16.
+    /// The roots that its attached sidecars' SVIDs chain to, as in `root`; at most 16.
     pub roots: Vec<[u8; 8]>,
-    /// Where its admin API listens, if it serves one.
+    /// The address of its admin API, if it serves one.
     pub admin: Option<HostPort>,
-    /// The speaker's clock, in seconds since 1970.
+    /// The sender's clock, in Unix seconds.
     pub unix_time: u64,
 }
 
-/// The linked clusters that the speaker reaches, directly or through others: it sends on what the listener's sidecars have for them.
-/// Said every half second on the long stream; replaces what it said before.
+/// The linked clusters that the sender reaches, directly or by transit, and to which it relays
+/// packets from the receiver's sidecars. Sent twice a second on the long-lived stream; replaces the
+/// previous list.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Reaches {
-    /// At most [`MAX_REACHED`]. More of them are not read.
+    /// At most [`MAX_REACHED`]; a longer list fails to decode.
     #[serde(deserialize_with = "at_most::<_, _, MAX_REACHED>")]
     pub clusters: Vec<ClusterId>,
 }
 
-/// Joins a gateway with a token.
+/// Joins the cluster as a gateway, with a token.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub struct JoinGateway {
     /// The token's id.
     pub token: [u8; 8],
     /// [`crate::token::join_proof`] over the TLS session's exporter.
     pub proof: [u8; 32],
-    /// A PKCS #10 request (RFC 2986, DER) with the newcomer's public key.
+    /// A PKCS #10 request (RFC 2986, DER) with the new gateway's public key.
     pub csr: Vec<u8>,
-    /// What it is to do; the token must allow it.
+    /// The requested role, which the token must allow.
     pub role: GatewayRole,
     /// Where it runs.
     pub locality: Locality,
-    /// Where its own cluster reaches it.
+    /// Its addresses for its own cluster.
     pub cluster_addrs: Vec<HostPort>,
-    /// Where linked clusters reach it.
+    /// Its addresses for linked clusters.
     pub link_addrs: Vec<HostPort>,
 }
 
-/// The newcomer is a gateway of the cluster.
+/// The reply to a successful [`JoinGateway`].
 #[derive(Clone, PartialEq, Serialize, Deserialize)]
 pub struct GatewayJoined {
     /// The cluster.
     pub cluster: ClusterFacts,
-    /// The newcomer's node id.
+    /// The new gateway's node ID.
     pub node: NodeId,
     /// Its certificate chain (DER), leaf first, without the root.
     pub chain: Vec<Vec<u8>>,
     /// The cluster's trust bundle.
     pub bundle: BundleView,
-    /// The gateways it joins.
+    /// The cluster's gateways.
     pub gateways: Vec<GatewayFacts>,
-    /// The key that seals the certificate authority's key, in hexadecimal; only for a role that signs.
+    /// The seal key for the CA key, in hexadecimal. Sent only to signing gateways.
     pub seal_key: Option<String>,
 }
 
@@ -153,90 +156,92 @@ impl std::fmt::Debug for GatewayJoined {
     }
 }
 
-/// Asks for a new SVID of the caller's own identity, on an authenticated connection.
+/// Requests a new SVID for the caller's own identity, on an authenticated connection.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub struct RenewGateway {
     /// A PKCS #10 request (RFC 2986, DER).
     pub csr: Vec<u8>,
 }
 
-/// The answer to [`RenewGateway`].
+/// The reply to [`RenewGateway`].
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub struct GatewayRenewed {
     /// The certificate chain (DER), leaf first, without the root.
     pub chain: Vec<Vec<u8>>,
 }
 
-/// A forwarder's addresses or place changed: the gateway that hears it records it, as the forwarder may not.
+/// A forwarder's addresses or locality changed. The receiving gateway records this, because
+/// forwarders cannot write to the registry.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub struct UpdateFacts {
-    /// The caller.
+    /// The forwarder's new details.
     pub facts: GatewayFacts,
 }
 
-/// What people call a forwarder: the gateway that hears it records it.
+/// A forwarder's display name, which the receiving gateway records.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub struct TellName {
     /// The caller's name.
     pub name: GatewayName,
 }
 
-/// The answer to [`UpdateFacts`] and [`TellName`].
+/// The reply to [`UpdateFacts`] and [`TellName`].
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub struct FactsUpdated {}
 
-/// Asks what access policies in dry-run mode would have refused, as far as the listener's sidecars told it.
+/// Requests the dry-run denials that the receiver's sidecars have reported.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub struct AskDryRuns {}
 
-/// The answer to [`AskDryRuns`].
+/// The reply to [`AskDryRuns`].
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub struct DryRunCounts {
-    /// For how long the speaker has been counting, in milliseconds.
+    /// How long the sender has been counting, in milliseconds.
     pub for_ms: u64,
-    /// At most [`MAX_DRY_RUN_REFUSALS`]. More of them are not read.
+    /// At most [`MAX_DRY_RUN_REFUSALS`]; a longer list fails to decode.
     #[serde(deserialize_with = "at_most::<_, _, MAX_DRY_RUN_REFUSALS>")]
     pub refusals: Vec<DryRunRefusal>,
-    /// How many more there were, of which nothing else is known.
+    /// The number of further denials without details.
     pub others: u64,
 }
 
 messages! {
-    /// What gateways of one cluster say to each other.
+    /// Messages between the gateways of one cluster.
     PeerMessage {
         /// A request.
         1 = Call(Call),
-        /// Its answer.
+        /// The reply to a request.
         2 = Reply(Reply),
-        /// It was refused.
+        /// A request was refused.
         3 = Refused(Refusal),
-        /// The first frame of a long stream.
+        /// The first message on the long-lived stream.
         4 = Hello(PeerHello),
-        /// Liveness.
+        /// A presence update.
         5 = Presence(Presence),
         /// Joins with a token.
         6 = Join(JoinGateway),
-        /// The newcomer is in.
+        /// The join succeeded.
         7 = Joined(GatewayJoined),
-        /// Asks for a new SVID.
+        /// Requests a new SVID.
         8 = Renew(RenewGateway),
         /// A new SVID.
         9 = Renewed(GatewayRenewed),
         /// A forwarder's addresses changed.
         10 = UpdateFacts(UpdateFacts),
-        /// They are recorded.
+        /// The update was recorded.
         11 = FactsUpdated(FactsUpdated),
-        /// How the speaker is doing.
+        /// The sender's status.
         12 = Status(GatewayStatus),
-        /// Which directions between gateways of this cluster and of a linked one work, said twice a second on the long stream.
+        /// Which directions work between this cluster's gateways and a linked cluster's. Sent twice
+        /// a second on the long-lived stream.
         13 = PairReports(PairReports),
-        /// The linked clusters that the speaker reaches.
+        /// The linked clusters that the sender reaches.
         14 = Reaches(Reaches),
-        /// Asks what access policies in dry-run mode would have refused.
+        /// Requests the dry-run denials.
         15 = AskDryRuns(AskDryRuns),
-        /// What they would have.
+        /// The dry-run denials.
         16 = DryRunCounts(DryRunCounts),
-        /// What people call a forwarder.
+        /// A forwarder's display name.
         17 = TellName(TellName),
     }
 }

@@ -1,24 +1,24 @@
-//! Probes: how a sidecar or gateway learns which gateways live, and how its source address is admitted.
+//! Probes, which check that gateways are alive and get the sender's source address admitted.
 //!
-//! A probe and its answer are datagrams of [`PROBE_LEN`] bytes each, so answering amplifies nothing. Both carry a tag under a key
-//! that only the two ends can derive ([`ProbeScope`] says which).
+//! Probes and replies both have [`PROBE_LEN`] bytes, so there is no amplification. Both are
+//! authenticated with a key that only the two ends can derive; see [`ProbeScope`].
 //!
 //! ```text
 //! probe   0x01 version scope epoch | cluster id (4) | sender (8) | sequence (8) | cookie (16) | flags (8) | tag (16)
-//! answer  0x02 version scope state | interval ms (4) | responder (8) | sequence (8) | cookie (16) | zero (8) | tag (16)
+//! reply   0x02 version scope state | interval ms (4) | responder (8) | sequence (8) | cookie (16) | zero (8) | tag (16)
 //! ```
 
 use crate::mac::{derive_key, mac_tag, verify_tag};
 use causeway_model::{ClusterId, Epoch, NodeId, WorkloadId};
 
-/// The length of a probe and of an answer, in bytes.
+/// The length of a probe or reply, in bytes.
 pub const PROBE_LEN: usize = 64;
 const TAG_OFFSET: usize = 48;
 const PROBE: u8 = 0x01;
 const REPLY: u8 = 0x02;
 const VERSION: u8 = 1;
 
-/// Between whom a probe travels, and so under which key.
+/// The roles of a probe's two ends, which determine its key.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub enum ProbeScope {
     /// A sidecar to a gateway of its cluster; [`workload_key`].
@@ -27,7 +27,8 @@ pub enum ProbeScope {
     Sibling,
     /// A gateway to a gateway of a linked cluster; [`link_key`].
     Link,
-    /// A sidecar to a sidecar of its own cluster; a key exported from their connection (RFC 8446 section 7.5).
+    /// A sidecar to a sidecar of its own cluster; a key exported from their connection (RFC 8446
+    /// section 7.5).
     Direct,
 }
 
@@ -48,17 +49,17 @@ impl ProbeScope {
     }
 }
 
-/// The key of the probes of `workload`, out of its cluster's probe key.
+/// Derives the probe key of `workload` from the cluster's probe key.
 pub fn workload_key(cluster_key: &[u8; 32], workload: WorkloadId) -> [u8; 32] {
     derive_key(cluster_key, "causeway probe workload", &workload.0.to_be_bytes())
 }
 
-/// The key of the probes of gateway `node` to its siblings, out of its cluster's probe key.
+/// Derives the key for probes from gateway `node` to its siblings from the cluster's probe key.
 pub fn gateway_key(cluster_key: &[u8; 32], node: NodeId) -> [u8; 32] {
     derive_key(cluster_key, "causeway probe gateway", &node.0.to_be_bytes())
 }
 
-/// The key of the probes of gateway `node` of `cluster` over a link, out of the link's key.
+/// Derives the key for probes from gateway `node` of `cluster` over a link from the link key.
 pub fn link_key(link_key: &[u8; 32], cluster: ClusterId, node: NodeId) -> [u8; 32] {
     let mut context = [0; 12];
     context[..4].copy_from_slice(&cluster.get().to_be_bytes());
@@ -69,41 +70,44 @@ pub fn link_key(link_key: &[u8; 32], cluster: ClusterId, node: NodeId) -> [u8; 3
 /// A probe.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Probe {
-    /// Between whom it travels.
+    /// The scope.
     pub scope: ProbeScope,
-    /// The low bits of the epoch of the key; 0 where the key has no epoch.
+    /// The low bits of the key's epoch; 0 if the key has none.
     pub epoch_bits: u8,
     /// The sender's cluster.
     pub cluster: ClusterId,
-    /// The sender: a workload id, or a node id in the scopes of gateways.
+    /// The sender's workload ID, or its node ID if it is a gateway.
     pub sender: u64,
-    /// Counts the sender's probes on this path.
+    /// The sequence number on this path.
     pub seq: u64,
-    /// The cookie of the last answer from this responder to this source address; zeros before the first.
+    /// The cookie from this responder's last reply to this source address; zeros before the first.
     pub cookie: [u8; 16],
-    /// Whether packets go to this gateway now: it is told to expect the fast interval.
+    /// Whether the sender currently routes packets through this gateway, which should then expect
+    /// the fast probe interval.
     pub in_use: bool,
-    /// Whether the sender hears no answers any more, so that what is sent to it this way is probably lost, too.
+    /// Whether the sender has stopped receiving replies, so that packets sent to it on this path
+    /// are probably lost too.
     pub replies_lost: bool,
 }
 
-/// Whether the responder takes packets.
+/// Whether the responder accepts packets.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum ResponderState {
-    /// It has its tables and takes packets.
+    /// Its tables are loaded and it accepts packets.
     Ready,
-    /// It is alive but has not got its tables, or is about to stop: use another.
+    /// It is alive, but its tables are not loaded or it is stopping. Use another gateway.
     NotReady,
 }
 
-/// The answer to a probe.
+/// The reply to a probe.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct ProbeReply {
-    /// Between whom it travels.
+    /// The scope.
     pub scope: ProbeScope,
-    /// Whether the responder takes packets.
+    /// Whether the responder accepts packets.
     pub state: ResponderState,
-    /// The shortest interval between probes that the responder asks for, in milliseconds; 0 leaves it to the sender.
+    /// The minimum probe interval that the responder requests, in milliseconds; 0 lets the sender
+    /// choose.
     pub interval_ms: u32,
     /// The responder: a node id, or a workload id in the direct scope.
     pub responder: u64,
@@ -134,13 +138,13 @@ fn sign(bytes: &mut [u8; PROBE_LEN], key: &[u8; 32]) {
     bytes[TAG_OFFSET..].copy_from_slice(&tag[..PROBE_LEN - TAG_OFFSET]);
 }
 
-/// Whether the tag of a probe or an answer is right under `key`.
+/// Verifies the tag of a probe or reply with `key`.
 pub fn verify(bytes: &[u8; PROBE_LEN], key: &[u8; 32]) -> bool {
     verify_tag(key, &[&bytes[..TAG_OFFSET]], &bytes[TAG_OFFSET..])
 }
 
 impl Probe {
-    /// The bytes of the probe with its tag under `key`.
+    /// Encodes the probe and authenticates it with `key`.
     pub fn encode(&self, key: &[u8; 32]) -> [u8; PROBE_LEN] {
         let mut b = [0; PROBE_LEN];
         b[..4].copy_from_slice(&[PROBE, VERSION, self.scope.byte(), self.epoch_bits]);
@@ -153,7 +157,8 @@ impl Probe {
         b
     }
 
-    /// Reads a probe. Its tag is not checked: find the key by what it says, then call [`verify`].
+    /// Decodes a probe without checking its tag. Use its fields to find the key, then call
+    /// [`verify`].
     pub fn decode(bytes: &[u8; PROBE_LEN]) -> Option<Self> {
         if bytes[0] != PROBE || bytes[1] != VERSION {
             return None;
@@ -172,7 +177,7 @@ impl Probe {
 }
 
 impl ProbeReply {
-    /// The bytes of the answer with its tag under `key`, which is the key of the probe.
+    /// Encodes the reply and authenticates it with the probe's `key`.
     pub fn encode(&self, key: &[u8; 32]) -> [u8; PROBE_LEN] {
         let mut b = [0; PROBE_LEN];
         let state = match self.state {
@@ -188,7 +193,8 @@ impl ProbeReply {
         b
     }
 
-    /// Reads an answer. Its tag is not checked: find the key by whom it is from, then call [`verify`].
+    /// Decodes a reply without checking its tag. Use its source to find the key, then call
+    /// [`verify`].
     pub fn decode(bytes: &[u8; PROBE_LEN]) -> Option<Self> {
         if bytes[0] != REPLY || bytes[1] != VERSION {
             return None;
@@ -204,7 +210,7 @@ impl ProbeReply {
     }
 }
 
-/// The epoch among `epochs` whose low bits are `bits`; the newest where several match.
+/// The newest of `epochs` whose low bits are `bits`.
 pub fn epoch_of(bits: u8, epochs: impl IntoIterator<Item = Epoch>) -> Option<Epoch> {
     epochs.into_iter().filter(|epoch| epoch.low_bits() == bits).max()
 }
@@ -229,7 +235,9 @@ mod tests {
 
     proptest! {
         #[test]
-        fn a_probe_is_read_as_written_and_any_change_breaks_its_tag(seq: u64, flags: [bool; 2], at in 0usize..PROBE_LEN, bit in 0u8..8) {
+        fn a_probe_is_read_as_written_and_any_change_breaks_its_tag(
+            seq: u64, flags: [bool; 2], at in 0usize..PROBE_LEN, bit in 0u8..8
+        ) {
             let key = workload_key(&[1; 32], WorkloadId(5));
             let mut bytes = probe(seq, flags).encode(&key);
             prop_assert_eq!(Probe::decode(&bytes), Some(probe(seq, flags)));
@@ -240,7 +248,9 @@ mod tests {
         }
 
         #[test]
-        fn any_bytes_are_read_without_panic(mut bytes in proptest::array::uniform32(any::<u8>()), kind in 0u8..4) {
+        fn any_bytes_are_read_without_panic(
+            mut bytes in proptest::array::uniform32(any::<u8>()), kind in 0u8..4
+        ) {
             bytes[0] = kind;
             let mut all = [0; PROBE_LEN];
             all[..32].copy_from_slice(&bytes);

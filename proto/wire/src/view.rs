@@ -1,4 +1,4 @@
-//! What gateways tell of services: offers, endpoints, trust bundles. Shared by the control and the link protocol.
+//! Offers, endpoints, trust bundles and other types shared by the control and link protocols.
 
 use crate::cid::Cid;
 use causeway_model::{
@@ -7,95 +7,97 @@ use causeway_model::{
 };
 use serde::{Deserialize, Serialize};
 
-/// The most endpoints of one service that are handed out at a time.
+/// Maximum number of endpoints in one offer.
 pub const MAX_ENDPOINTS: usize = 16;
-/// The most identities that may serve one service.
+/// Maximum number of identities that may serve one service.
 pub const MAX_IDENTITIES: usize = 64;
-/// The most localities that an export summary names.
+/// Maximum number of localities in an export summary.
 pub const MAX_LOCALITIES: usize = 64;
 
 /// An endpoint that a client may choose.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub struct EndpointView {
-    /// The instance behind it; a new start is a new endpoint.
+    /// The workload instance. A restart creates a new endpoint.
     pub instance: WorkloadId,
-    /// An ENDPOINT id to send the first flight to, with a random half of the client's own ([`Cid::with_random`]); valid for
-    /// one epoch.
+    /// The ENDPOINT ID for the first flight, valid for one epoch. The client replaces its random
+    /// half ([`Cid::with_random`]).
     pub cid: Cid,
     /// Where it runs.
     pub locality: Locality,
-    /// Its share of the load among endpoints of its locality; 1 to 1000.
+    /// Its weight among the endpoints of its locality; 1 to 1000.
     pub weight: u16,
-    /// Whether it takes new requests.
+    /// Whether it accepts new requests.
     pub health: Health,
 }
 
 /// One cluster's offer of a service.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub struct Offer {
-    /// Who offers it.
+    /// The offering cluster.
     pub cluster: ClusterFacts,
     /// Its handle, when it is offered by another cluster.
     pub handle: Option<ServiceHandle>,
     /// Its ports.
     pub ports: PortSet,
-    /// The identities that may serve it: one of them must be the server's.
+    /// The identities that may serve it. The server must present one of them.
     pub identities: Vec<SpiffeId>,
-    /// Endpoints that take new requests.
+    /// The number of endpoints that accept new requests.
     pub healthy: u32,
-    /// Endpoints in all.
+    /// The total number of endpoints.
     pub total: u32,
-    /// How long the link to the offering cluster has been silent, in seconds; `None` while it speaks.
+    /// How long the link to the offering cluster has been unresponsive, in seconds. `None` while it
+    /// is up.
     pub stale_for: Option<u32>,
     /// Up to [`MAX_ENDPOINTS`] endpoints; empty until the service has been in use for a round trip.
     pub endpoints: Vec<EndpointView>,
 }
 
-/// Everything a sidecar needs to call a service: the offers of every cluster that has it, nearest first.
+/// Everything a sidecar needs to call a service: the offers of every cluster that has it, nearest
+/// first.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub struct ServiceView {
     /// The service.
     pub name: ServiceName,
-    /// Who offers it; empty when nobody does.
+    /// The offers. Empty if no cluster has the service.
     pub offers: Vec<Offer>,
 }
 
-/// What becomes of the requests for a service. It is told before the service's [`ServiceView`], also when there is no route, and again when
-/// it changes; to those that serve it before their registration is answered.
+/// The routes of a service. Sent before its [`ServiceView`], even if there are none, and again on
+/// every change. Sidecars that serve the service get them before their registration reply.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ServiceRoutes {
     /// The service.
     pub service: ServiceName,
-    /// The revision of the registry that this is of: of what gateways say the newest counts.
+    /// The registry revision. The newest wins across gateways.
     pub revision: Revision,
-    /// Its routes for all callers, and those that name this workload; at most [`Route::MAX_PER_SERVICE`](causeway_model::Route::MAX_PER_SERVICE)
-    /// of each.
+    /// The routes for all callers and those that name this workload; at most
+    /// [`Route::MAX_PER_SERVICE`](causeway_model::Route::MAX_PER_SERVICE) of each.
     pub routes: Vec<RouteView>,
 }
 
 /// A route of a service.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct RouteView {
-    /// What it is called.
+    /// The route's name.
     pub name: RouteName,
-    /// Since when there is one of that name.
+    /// The revision that created the route.
     pub created: Revision,
-    /// What it says, as JSON: a sidecar of an earlier release may not know all of it, and then keeps to what it knew.
+    /// The specification as JSON. An older sidecar that cannot parse it keeps its previous routes.
     pub spec: String,
 }
 
-/// A trust bundle with the name of the cluster that it is of.
+/// A trust bundle in wire form.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct BundleView {
     /// The trust domain.
     pub trust_domain: TrustDomain,
     /// Its root certificates (DER, RFC 5280).
     pub roots: Vec<Vec<u8>>,
-    /// Whose certificates it refuses; at most [`Revocation::MAX_PER_DOMAIN`].
+    /// Its revocations; at most [`Revocation::MAX_PER_DOMAIN`].
     pub revoked: Vec<Revocation>,
 }
 
-/// A service as an exporting cluster sums it up over a link.
+/// The summary of an exported service that is sent over a link.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub struct ExportSummary {
     /// The service.
@@ -104,13 +106,14 @@ pub struct ExportSummary {
     pub handle: ServiceHandle,
     /// Its ports.
     pub ports: PortSet,
-    /// The identities that may serve it, all of the exporting cluster's trust domain; at most [`MAX_IDENTITIES`].
+    /// The identities that may serve it, all in the exporting cluster's trust domain; at most
+    /// [`MAX_IDENTITIES`].
     pub identities: Vec<SpiffeId>,
-    /// Endpoints that take new requests.
+    /// The number of endpoints that accept new requests.
     pub healthy: u32,
-    /// Endpoints in all.
+    /// The total number of endpoints.
     pub total: u32,
-    /// Where the endpoints run and how many there; at most [`MAX_LOCALITIES`].
+    /// The number of endpoints in each locality; at most [`MAX_LOCALITIES`] entries.
     pub localities: Vec<(Locality, u32)>,
 }
 
@@ -149,7 +152,7 @@ impl std::fmt::Debug for ProbeSecret {
 pub struct VersionInfo {
     /// The release, at most 64 bytes.
     pub release: String,
-    /// The newest version of this protocol that it speaks.
+    /// The newest protocol version that it supports.
     pub protocol: u16,
 }
 
@@ -163,10 +166,10 @@ impl VersionInfo {
 /// Why a request was refused.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Refusal {
-    /// The request that was refused, 0 when none in particular.
+    /// The ID of the refused request, or 0 if there is none.
     pub request: u32,
-    /// A stable word.
+    /// A stable reason code.
     pub reason: String,
-    /// For the operator: name, value, cause, way out.
+    /// A message for the operator: what failed, why, and how to fix it.
     pub message: String,
 }

@@ -1,4 +1,4 @@
-//! What each command does. Every function checks everything before it changes anything, so that a refusal changes
+//! Command handlers. Each validates everything before it mutates, so a refused command changes
 //! nothing.
 
 mod access;

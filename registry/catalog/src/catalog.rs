@@ -1,120 +1,120 @@
-//! The state machine itself: its state, and how a command passes through it.
+//! The state machine: its state and command dispatch.
 
 use crate::limits::{self, MAX_ACTOR_LEN, MAX_AUDIT_ENTRIES, TOMBSTONE_SECS, truncate};
 use crate::persistent_map::PersistentMap;
 use crate::vip::VipTable;
 use crate::{
-    AuditEntry, CatalogEvent, ClusterState, Command, CommandBody, ExportRecord, InviteId, InviteRecord,
-    LinkRecord, Refusal, RevocationRecord, RouteRecord, ServiceRecord, TokenId, TokenKind, TokenRecord,
-    TokenUser,
+    AuditEntry, CatalogEvent, ClusterState, Command, CommandBody, ExportRecord, InviteId,
+    InviteRecord, LinkRecord, Refusal, RevocationRecord, RouteRecord, ServiceRecord, TokenId,
+    TokenKind, TokenRecord, TokenUser,
 };
 use causeway_model::{
-    AccessPolicy, AccessTarget, Attestor, ClusterName, GatewayFacts, GatewayName, Label, NodeId, PolicyName,
-    Revision, RevokedSubject, RouteName, ServiceHandle, ServiceName, SpiffeId, Vip,
+    AccessPolicy, AccessTarget, Attestor, ClusterName, GatewayFacts, GatewayName, Label, NodeId,
+    PolicyName, Revision, RevokedSubject, RouteName, ServiceHandle, ServiceName, SpiffeId, Vip,
 };
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
 
-/// The intent of one cluster.
+/// The desired state of one cluster.
 ///
-/// A catalog is a function of the commands that were applied to it, with their revisions: replicas that applied the same
-/// ones are equal. It serializes completely, so that a stored one goes on where it was. Whatever may be numerous is in a
-/// [`PersistentMap`], because readers hold the last revision while the next one is made.
+/// A catalog is a pure function of the commands and revisions applied to it, so replicas that
+/// applied the same log are equal. All of it is serialized. Large collections use
+/// [`PersistentMap`], because readers hold the previous revision while the next one is built.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Catalog {
     pub(crate) revision: Revision,
     pub(crate) cluster: Option<ClusterState>,
     pub(crate) gateways: BTreeMap<NodeId, GatewayFacts>,
-    /// Gateways that are being taken out of use.
+    /// Gateways that are draining.
     pub(crate) draining: BTreeSet<NodeId>,
-    /// Gateways that were removed, and when, in seconds since the Unix epoch.
+    /// Removed gateways, with the removal time in seconds since the Unix epoch.
     pub(crate) removed: BTreeMap<NodeId, u64>,
-    /// Whose certificates are refused.
+    /// Revocations, by subject.
     pub(crate) revoked: BTreeMap<RevokedSubject, RevocationRecord>,
     pub(crate) services: PersistentMap<ServiceName, ServiceRecord>,
-    /// What each identity may serve: the other way round of [`ServiceRecord::identities`].
+    /// Reverse index of [`ServiceRecord::identities`].
     pub(crate) by_identity: PersistentMap<SpiffeId, PersistentMap<ServiceName, ()>>,
     pub(crate) exports: PersistentMap<ServiceName, ExportRecord>,
-    /// The other way round of [`Exported::handle`].
+    /// Reverse index of [`ExportRecord::handle`].
     pub(crate) by_handle: PersistentMap<ServiceHandle, ServiceName>,
     pub(crate) links: PersistentMap<ClusterName, LinkRecord>,
     pub(crate) tokens: PersistentMap<TokenId, TokenRecord>,
     pub(crate) invites: PersistentMap<InviteId, InviteRecord>,
-    /// When whom this cluster trusts last changed: its own roots, those of a linked cluster, or a revocation.
+    /// Revision of the last change to any trusted roots or revocations, local or linked.
     pub(crate) trust_changed: Revision,
-    /// When the part of it that is this cluster's own last changed: its roots, or a revocation of its certificates.
+    /// Revision of the last change to this cluster's own roots or revocations.
     pub(crate) own_trust_changed: Revision,
-    /// Before this time nothing is to be purged.
+    /// The earliest time at which anything needs purging.
     pub(crate) purge_at: u64,
     pub(crate) audit: VecDeque<Arc<AuditEntry>>,
-    /// The last uses of tokens, oldest first.
+    /// Recent token uses, oldest first.
     pub(crate) last_uses: VecDeque<(TokenId, TokenUser)>,
-    /// What applications connect to.
+    /// Virtual address allocations.
     pub(crate) vips: VipTable,
-    /// Who may do what.
+    /// Access policies.
     pub(crate) access: PersistentMap<PolicyName, Arc<AccessPolicy>>,
-    /// The other way round of [`AccessPolicy::service`].
+    /// Reverse index of [`AccessPolicy::service`].
     pub(crate) by_target: PersistentMap<AccessTarget, BTreeSet<PolicyName>>,
-    /// When an access policy last changed.
+    /// Revision of the last access policy change.
     pub(crate) access_changed: Revision,
-    /// What becomes of requests.
+    /// Routes.
     pub(crate) routes: PersistentMap<RouteName, RouteRecord>,
-    /// The other way round of [`Route::parent_refs`](causeway_model::Route::parent_refs).
+    /// Reverse index of [`Route::parent_refs`](causeway_model::Route::parent_refs).
     pub(crate) by_parent: PersistentMap<ServiceName, BTreeSet<RouteName>>,
-    /// Whose word on who a workload is counts.
+    /// Attestors.
     pub(crate) attestors: BTreeMap<Label, Arc<Attestor>>,
-    /// What people call the gateways.
+    /// Human-readable gateway names.
     pub(crate) gateway_names: BTreeMap<NodeId, GatewayName>,
 }
 
-/// What a command answers when it is carried out.
+/// The result of a successful command.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum CommandOutcome {
-    /// It is done; there is nothing to tell.
+    /// Success, with no further data.
     Done,
-    /// The token may be used once more by whoever asked.
+    /// The token use was accepted.
     Token {
-        /// What it is for.
+        /// What the token grants.
         kind: TokenKind,
     },
     /// The service is exported.
     Exported {
-        /// Its handle, which may be an older one than the command's.
+        /// The export's handle. An existing export keeps its handle.
         handle: ServiceHandle,
-        /// Clusters that the command names and that no link leads to yet.
+        /// Target clusters that are not linked yet.
         unlinked: Vec<ClusterName>,
     },
-    /// The link is made.
+    /// The link is established.
     Link {
-        /// True when it replaced the link to the same cluster.
+        /// Whether it replaced an existing link to the same cluster.
         replaced: bool,
     },
-    /// The virtual addresses of the names, in their order, or why one has none.
+    /// The result of a virtual address allocation.
     Vips {
-        /// One for each.
+        /// One result per name, in request order.
         vips: Vec<Result<Vip, Refusal>>,
     },
-    /// What became of several changes.
+    /// The result of a batch of changes.
     Changed {
-        /// How many of the first ones were made.
+        /// The number of changes applied, counted from the first.
         done: u64,
-        /// Why the one after them was refused, if there is one.
+        /// Why the next change was refused, if one was.
         refused: Option<Refusal>,
     },
 }
 
-/// What became of a command.
+/// The result of applying a command.
 #[must_use]
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct AppliedCommand {
-    /// The answer to whoever proposed it.
+    /// The response for the proposer.
     pub outcome: Result<CommandOutcome, Refusal>,
-    /// What changed, for watchers. A refused command may still have purged what had expired.
+    /// Events for watchers. A refused command may still have purged expired records.
     pub events: Vec<CatalogEvent>,
 }
 
-/// When and for whom a command is applied.
+/// The revision, time and actor of a command.
 #[derive(Clone, Copy)]
 pub(crate) struct CommandContext<'a> {
     pub(crate) revision: Revision,
@@ -122,31 +122,31 @@ pub(crate) struct CommandContext<'a> {
     pub(crate) by: &'a str,
 }
 
-/// What a command that was carried out answers, and what it changed.
+/// The outcome and events of a successful command.
 pub(crate) type CommandEffect = (CommandOutcome, Vec<CatalogEvent>);
 
-/// The effect of a command that answers nothing.
+/// The effect of a command that returns no data.
 pub(crate) fn done(events: impl Into<Vec<CatalogEvent>>) -> CommandEffect {
     (CommandOutcome::Done, events.into())
 }
 
 impl Catalog {
-    /// The layout of an encoded catalog. A new layout adds fields at the end, and they start out empty.
+    /// The encoding version. New versions append fields, which start out empty.
     pub const VERSION: u16 = 3;
 
-    /// How many of the last fields a catalog encoded in the layout `version` lacks, or nothing if this release does not know that
-    /// layout. Empty, each of them is one zero byte.
+    /// The number of trailing fields missing from encoding `version`; `None` if the version is
+    /// unknown. An empty field encodes as one zero byte.
     pub fn missing_fields(version: u16) -> Option<usize> {
         match version {
             Self::VERSION => Some(0),
-            2 => Some(1), // names of gateways
-            1 => Some(7), // access policies, routes and attestors, too
+            2 => Some(1), // gateway names
+            1 => Some(7), // also access policies, routes and attestors
             _ => None,
         }
     }
 
-    /// The oldest layout that has room for what is in this catalog. It is written in that one, so that gateways of the release before
-    /// can read it for as long as nothing is in it that they do not know.
+    /// The oldest encoding version that can hold this catalog. Writing that version keeps it
+    /// readable by the previous release until a newer feature is used.
     pub fn layout(&self) -> u16 {
         if self.gateway_names.is_empty() { 2 } else { Self::VERSION }
     }
@@ -156,11 +156,11 @@ impl Catalog {
         Self::default()
     }
 
-    /// Carries out `command`, the log's entry at `revision`, or refuses it.
+    /// Applies or refuses `command`, the log entry at `revision`.
     ///
-    /// A refused command changes nothing except that it is audited and that long expired tokens and invites are purged. Every command
-    /// is audited but those that are not to be ([`CommandBody::is_audited`]).
-    /// A revision that is not newer than the catalog's changes nothing at all, so a log may be replayed.
+    /// A refused command only adds an audit entry and purges expired records.
+    /// [`CommandBody::is_audited`] decides which commands are audited. A revision that is not newer
+    /// than the catalog's changes nothing, so the log can be replayed.
     pub fn apply(&mut self, revision: Revision, command: &Command) -> AppliedCommand {
         if revision <= self.revision {
             let refusal = Refusal::RevisionReplayed { have: self.revision, asked: revision };
@@ -170,22 +170,27 @@ impl Catalog {
         let mut events = Vec::new();
         self.purge(command.at, &mut events);
         let context = CommandContext { revision, at: command.at, by: &command.by };
-        let outcome =
-            match limits::check_actor(&command.by).and_then(|()| self.execute(context, &command.body)) {
-                Ok((outcome, new)) => {
-                    let known = events.len();
-                    let new: Vec<CatalogEvent> =
-                        new.into_iter().filter(|event| !events[..known].contains(event)).collect();
-                    events.extend(new);
-                    Ok(outcome)
-                }
-                Err(refusal) => Err(refusal),
-            };
+        let outcome = match limits::check_actor(&command.by)
+            .and_then(|()| self.execute(context, &command.body))
+        {
+            Ok((outcome, new)) => {
+                let known = events.len();
+                let new: Vec<CatalogEvent> =
+                    new.into_iter().filter(|event| !events[..known].contains(event)).collect();
+                events.extend(new);
+                Ok(outcome)
+            }
+            Err(refusal) => Err(refusal),
+        };
         self.record_audit(context, &command.body, outcome.as_ref().err());
         AppliedCommand { outcome, events }
     }
 
-    fn execute(&mut self, context: CommandContext<'_>, body: &CommandBody) -> Result<CommandEffect, Refusal> {
+    fn execute(
+        &mut self,
+        context: CommandContext<'_>,
+        body: &CommandBody,
+    ) -> Result<CommandEffect, Refusal> {
         match body {
             CommandBody::InitCluster(c) => self.init_cluster(context, c),
             CommandBody::AddGateway(c) => self.add_gateway(&c.facts),
@@ -229,7 +234,7 @@ impl Catalog {
         }
     }
 
-    /// Forgets tokens and invites that expired a while before `at`, and revocations that refuse nothing any more.
+    /// Removes expired revocations, and tokens and invites whose tombstone period ended by `at`.
     fn purge(&mut self, at: u64, events: &mut Vec<CatalogEvent>) {
         if at < self.purge_at {
             return;
@@ -252,12 +257,12 @@ impl Catalog {
         }
     }
 
-    /// Whom this cluster trusts changes at `revision`, by something that this cluster says of itself.
+    /// Records that this cluster's own roots or revocations changed at `revision`.
     pub(crate) fn mark_own_trust_changed(&mut self, revision: Revision) {
         (self.trust_changed, self.own_trust_changed) = (revision, revision);
     }
 
-    /// Sees to it that something which expires at `expires_at` is purged in time.
+    /// Schedules a purge for a record that expires at `expires_at`.
     pub(crate) fn schedule_purge(&mut self, expires_at: u64) {
         self.purge_at = self.purge_at.min(purge_time(expires_at));
     }
@@ -286,7 +291,7 @@ impl Catalog {
     }
 }
 
-/// When something that expires at `expires_at` is forgotten.
+/// When to purge a record that expires at `expires_at`.
 fn purge_time(expires_at: u64) -> u64 {
     expires_at.saturating_add(TOMBSTONE_SECS)
 }

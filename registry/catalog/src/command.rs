@@ -1,4 +1,4 @@
-//! What can be asked of a catalog.
+//! Catalog commands.
 
 mod access;
 mod attestor;
@@ -14,53 +14,56 @@ mod vip;
 pub use access::{RemoveAccessPolicy, SetAccessPolicy};
 pub use attestor::{AdmitWorkload, RemoveAttestor, SetAttestor};
 pub use cluster::{
-    AddGateway, DrainGateway, DropKeys, InitCluster, NameGateway, RemoveGateway, RotateKeys, UpdateGateway,
+    AddGateway, DrainGateway, DropKeys, InitCluster, NameGateway, RemoveGateway, RotateKeys,
+    UpdateGateway,
 };
 pub use conditional::{ChangeAll, ChangeIf, LinkPrecondition, Precondition, ResourceChange};
 pub use link::{
-    CreateInvite, EstablishLink, MergeRule, PauseLink, RemoveLink, RevokeInvite, SetLinkPolicy, StalePolicy,
-    UpdateLinkPeer,
+    CreateInvite, EstablishLink, MergeRule, PauseLink, RemoveLink, RevokeInvite, SetLinkPolicy,
+    StalePolicy, UpdateLinkPeer,
 };
 pub use route::{RemoveRoute, SetRoute};
 pub use service::{DeclarePorts, DefineService, Export, ExportTo, RemoveService, Unexport};
-pub use token::{CreateToken, OperatorRole, RevokeToken, ServiceDeclaration, TokenKind, TokenUser, UseToken};
+pub use token::{
+    CreateToken, OperatorRole, RevokeToken, ServiceDeclaration, TokenKind, TokenUser, UseToken,
+};
 pub use trust::{ActivateRoot, ConfirmRoots, DropRoot, Reinstate, Revoke, StageRoot};
 pub use vip::AllocateVips;
 
 use causeway_model::{PortSet, Protocol, Route};
 use serde::{Deserialize, Serialize};
 
-/// One entry of the log: who asks for what, and when.
+/// A log entry: an operation with its actor and time.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Command {
-    /// The proposer's clock, in seconds since the Unix epoch. It decides what has expired.
+    /// The proposer's clock, in seconds since the Unix epoch. Used for expiry checks.
     pub at: u64,
-    /// Who asks, for the audit: 1 to [`crate::MAX_ACTOR_LEN`] bytes.
+    /// The actor, for the audit log: 1 to [`crate::MAX_ACTOR_LEN`] bytes.
     pub by: String,
-    /// What is asked.
+    /// The operation.
     pub body: CommandBody,
 }
 
 impl Command {
-    /// The layout of an encoded command.
+    /// The encoding version.
     pub const VERSION: u16 = 1;
 }
 
 macro_rules! bodies {
     ($($(#[$doc:meta])* $variant:ident = $number:literal, $name:literal;)*) => {
-        /// What a command asks for. New variants go at the end, with a number of their own: both the order and the
-        /// numbers are part of the log's layout.
+        /// The operation of a command. Append new variants with a new number: both the order and
+        /// the numbers are part of the log format.
         #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
         pub enum CommandBody {
             $($(#[$doc])* $variant($variant),)*
         }
 
         impl CommandBody {
-            /// The numbers of all commands that this release knows, in ascending order. A command is proposed only once
-            /// every member of the cluster has announced its number.
+            /// The numbers of all commands this release supports, ascending. A command is proposed
+            /// only after every member has announced its number.
             pub const KNOWN: &[u16] = &[$($number),*];
 
-            /// Every member knows the commands up to this one, whatever it announces.
+            /// Every member supports the commands up to this number, even without announcing them.
             pub const FIRST_RELEASE: u16 = 29;
 
             /// The command's stable number.
@@ -86,17 +89,17 @@ macro_rules! bodies {
 }
 
 bodies! {
-    /// Gives the cluster its facts, CA, keys and first gateway. The first command of every catalog.
+    /// Sets the cluster's facts, CA, keys and first gateway. The first command of every catalog.
     InitCluster = 1, "init-cluster";
     /// Admits a gateway.
     AddGateway = 2, "add-gateway";
-    /// Changes where a gateway runs and is reached.
+    /// Updates a gateway's locality and addresses.
     UpdateGateway = 3, "update-gateway";
     /// Removes a gateway.
     RemoveGateway = 4, "remove-gateway";
     /// Creates a join token.
     CreateToken = 5, "create-token";
-    /// Spends one use of a token.
+    /// Consumes one use of a token.
     UseToken = 6, "use-token";
     /// Revokes a token.
     RevokeToken = 7, "revoke-token";
@@ -104,106 +107,114 @@ bodies! {
     DeclarePorts = 8, "declare-ports";
     /// Removes a service.
     RemoveService = 9, "remove-service";
-    /// Offers a service to linked clusters.
+    /// Exports a service to linked clusters.
     Export = 10, "export";
-    /// Takes back an offer.
+    /// Withdraws an export.
     Unexport = 11, "unexport";
     /// Creates a link invite.
     CreateInvite = 12, "create-invite";
     /// Revokes a link invite.
     RevokeInvite = 13, "revoke-invite";
-    /// Makes a link to another cluster.
+    /// Creates a link to another cluster.
     EstablishLink = 14, "establish-link";
-    /// Records what a linked cluster says of its own gateways and roots.
+    /// Records the gateways and roots that a linked cluster reports.
     UpdateLinkPeer = 15, "update-link-peer";
     /// Removes a link.
     RemoveLink = 16, "remove-link";
-    /// Adds an epoch of keys.
+    /// Adds a key epoch.
     RotateKeys = 17, "rotate-keys";
-    /// Drops epochs of keys.
+    /// Drops key epochs.
     DropKeys = 18, "drop-keys";
-    /// Takes a gateway out of use, or into use again.
+    /// Drains or undrains a gateway.
     DrainGateway = 19, "drain-gateway";
-    /// Stops sharing services over a link for a while, or shares them again.
+    /// Pauses or resumes service sharing over a link.
     PauseLink = 20, "pause-link";
     /// Changes how the services of a linked cluster are used.
     SetLinkPolicy = 21, "set-link-policy";
-    /// Announces a further root.
+    /// Stages a new root.
     StageRoot = 22, "stage-root";
-    /// Signs with the announced root.
+    /// Starts signing with the staged root.
     ActivateRoot = 23, "activate-root";
-    /// Trusts a root no longer.
+    /// Removes a root from the trust bundle.
     DropRoot = 24, "drop-root";
-    /// Records that a linked cluster has taken this one's roots.
+    /// Records that a linked cluster has installed this cluster's roots.
     ConfirmRoots = 25, "confirm-roots";
-    /// Refuses all certificates of a subject that were issued until now.
+    /// Revokes all certificates issued to a subject so far.
     Revoke = 26, "revoke";
-    /// Takes back a revocation.
+    /// Removes a revocation.
     Reinstate = 27, "reinstate";
-    /// Changes a resource if it still is what it was.
+    /// Changes a resource if its precondition holds.
     ChangeIf = 28, "change-if";
-    /// Gives names virtual addresses.
+    /// Allocates virtual addresses.
     AllocateVips = 29, "allocate-vips";
-    /// Makes or replaces an access policy.
+    /// Creates or replaces an access policy.
     SetAccessPolicy = 30, "set-access-policy";
     /// Removes an access policy.
     RemoveAccessPolicy = 31, "remove-access-policy";
-    /// Makes or replaces a route.
+    /// Creates or replaces a route.
     SetRoute = 32, "set-route";
     /// Removes a route.
     RemoveRoute = 33, "remove-route";
-    /// Makes or replaces an attestor.
+    /// Creates or replaces an attestor.
     SetAttestor = 34, "set-attestor";
     /// Removes an attestor.
     RemoveAttestor = 35, "remove-attestor";
-    /// Takes a workload in for which an attestor vouches.
+    /// Admits an attested workload.
     AdmitWorkload = 36, "admit-workload";
-    /// Makes a service, or replaces its ports.
+    /// Creates a service or replaces its ports.
     DefineService = 37, "define-service";
-    /// Changes several resources, each if it still is what it was.
+    /// Changes several resources, each if its precondition holds.
     ChangeAll = 38, "change-all";
-    /// Says what people call a gateway.
+    /// Sets a gateway's human-readable name.
     NameGateway = 39, "name-gateway";
 }
 
 impl CommandBody {
-    /// Stands among the numbers of commands for those with a port that is [opaque](Protocol::Opaque), which came later than they.
+    /// Extension number for commands that contain an [opaque](Protocol::Opaque) port, which older
+    /// releases cannot read.
     const OPAQUE_PORTS: u16 = 1001;
-    /// The same for those with a route that [says who counts](causeway_model::Route::says_who_counts).
+    /// Extension number for commands with a route that [has per-client
+    /// limits](causeway_model::Route::says_who_counts).
     const CLIENT_LIMITS: u16 = 1002;
-    /// The same for those with an access policy that [denies by a claim inside of another](causeway_model::AccessPolicy::denies_by_inner_claims):
-    /// an earlier gateway can read it, and leaves sidecars in place that do not enforce it.
+    /// Extension number for commands with an access policy that [denies by a nested
+    /// claim](causeway_model::AccessPolicy::denies_by_inner_claims). An older gateway can read such
+    /// a policy, but would keep sidecars that do not enforce it.
     const INNER_CLAIMS: u16 = 1003;
 
-    /// Whoever knows this command or a later one knows those extensions, too.
+    /// A member that supports this command or a later one also supports the extensions above.
     const AFTER_EXTENSIONS: u16 = 37;
 
-    /// What a member announces that it knows: the commands, and what came later to some of them.
+    /// The command and extension numbers that a member announces.
     pub fn announced() -> Vec<u16> {
         let later = [Self::OPAQUE_PORTS, Self::CLIENT_LIMITS, Self::INNER_CLAIMS];
         Self::KNOWN.iter().copied().chain(later).collect()
     }
 
-    /// The command's name in the audit: of a change with a condition, that of the change.
+    /// The command's name in the audit log. A conditional change uses the inner change's name.
     pub fn name(&self) -> &'static str {
         match self {
             Self::ChangeIf(c) => Self::from(c.change.clone()).own_name(),
-            Self::CreateToken(CreateToken { kind: TokenKind::Operator { .. }, .. }) => "create-credential",
+            Self::CreateToken(CreateToken { kind: TokenKind::Operator { .. }, .. }) => {
+                "create-credential"
+            }
             other => other.own_name(),
         }
     }
 
-    /// The number that a member must know to read this one: a change with a condition is one of the changes it can hold.
+    /// The number a member must support to read this command, including any nested changes and
+    /// extensions.
     pub fn required_number(&self) -> u16 {
         let number = match self {
-            // who knows this command knows everything that came later to older ones
+            // support for this command implies support for all extensions
             Self::ChangeAll(c) => {
                 let each = c.changes.iter().map(|c| Self::from(c.change.clone()).number());
                 return each.fold(self.number(), u16::max);
             }
             Self::ChangeIf(c) => self.number().max(Self::from(c.change.clone()).number()),
-            // this kind of token came with the release that brought these commands
-            Self::CreateToken(CreateToken { kind: TokenKind::Operator { .. }, .. }) => Self::AFTER_EXTENSIONS,
+            // operator tokens were added in the same release as this command number
+            Self::CreateToken(CreateToken { kind: TokenKind::Operator { .. }, .. }) => {
+                Self::AFTER_EXTENSIONS
+            }
             other => other.number(),
         };
         if number >= Self::AFTER_EXTENSIONS {
@@ -225,9 +236,9 @@ impl CommandBody {
         let opaque = |ports: &PortSet| ports.iter().any(|port| port.protocol == Protocol::Opaque);
         match self {
             Self::DeclarePorts(c) => opaque(&c.ports),
-            Self::CreateToken(CreateToken { kind: TokenKind::Workload { services, .. }, .. }) => {
-                services.iter().any(|service| opaque(&service.ports))
-            }
+            Self::CreateToken(CreateToken {
+                kind: TokenKind::Workload { services, .. }, ..
+            }) => services.iter().any(|service| opaque(&service.ports)),
             Self::ChangeIf(c) => {
                 matches!(&c.was, Precondition::Service(Some(ports)) if opaque(ports))
                     || matches!(&c.change, ResourceChange::DeclarePorts(c) if opaque(&c.ports))
@@ -236,7 +247,7 @@ impl CommandBody {
         }
     }
 
-    /// The routes that it has, which is replaced included.
+    /// The routes in the command, including one in a precondition.
     fn routes(&self) -> impl Iterator<Item = &Route> {
         let (before, after) = match self {
             Self::SetRoute(c) => (None, Some(&c.route)),
@@ -253,18 +264,22 @@ impl CommandBody {
         match self {
             Self::SetAccessPolicy(c) => c.policy.denies_by_nested_claims(),
             Self::ChangeIf(c) => {
-                matches!(&c.change, ResourceChange::SetAccessPolicy(c) if c.policy.denies_by_nested_claims())
+                matches!(
+                    &c.change,
+                    ResourceChange::SetAccessPolicy(c) if c.policy.denies_by_nested_claims()
+                )
             }
             _ => false,
         }
     }
 
-    /// Whether the audit keeps it as a whole once it is carried out. Of several changes it keeps each.
+    /// Whether a successful command gets its own audit entry. A batch is audited change by change
+    /// instead.
     pub fn is_audited(&self) -> bool {
         !matches!(self, Self::AllocateVips(_) | Self::ChangeAll(_))
     }
 
-    /// The name of the thing that the command is about, for the audit.
+    /// The command's subject in the audit log.
     pub fn subject(&self) -> String {
         match self {
             Self::InitCluster(c) => c.facts.name.to_string(),
@@ -286,14 +301,20 @@ impl CommandBody {
             Self::RotateKeys(c) => c.to_string(),
             Self::DropKeys(c) => c.to_string(),
             Self::NameGateway(c) => format!("{}: {}", c.node, c.name),
-            Self::DrainGateway(c) => format!("{}: {}", c.node, if c.draining { "drain" } else { "serve" }),
-            Self::PauseLink(c) => format!("{}: {}", c.cluster, if c.paused { "pause" } else { "resume" }),
+            Self::DrainGateway(c) => {
+                format!("{}: {}", c.node, if c.draining { "drain" } else { "serve" })
+            }
+            Self::PauseLink(c) => {
+                format!("{}: {}", c.cluster, if c.paused { "pause" } else { "resume" })
+            }
             Self::SetLinkPolicy(c) => c.cluster.to_string(),
             Self::StageRoot(_) | Self::ActivateRoot(_) | Self::DropRoot(_) => {
                 "certificate authority".to_owned()
             }
             Self::ConfirmRoots(c) => format!("{} at {}", c.cluster, c.revision),
-            Self::Revoke(c) => c.subjects.iter().map(ToString::to_string).collect::<Vec<_>>().join(", "),
+            Self::Revoke(c) => {
+                c.subjects.iter().map(ToString::to_string).collect::<Vec<_>>().join(", ")
+            }
             Self::Reinstate(c) => c.subject.to_string(),
             Self::ChangeIf(c) => Self::from(c.change.clone()).subject(),
             Self::ChangeAll(c) => format!("{} resources", c.changes.len()),

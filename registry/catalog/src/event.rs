@@ -1,36 +1,36 @@
-//! What a command changed, for those who watch.
+//! Change events for catalog watchers.
 
 use causeway_model::{ClusterName, Label, PolicyName, RouteName, ServiceName};
 use serde::{Deserialize, Serialize};
 
-/// One thing that changed. An event names the thing and not its new value: a watcher reads that from the catalog, whose
-/// revision is the event's or newer.
+/// Identifies something that changed. Watchers read the new value from the catalog, whose revision
+/// is at least the event's.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub enum CatalogEvent {
     /// The cluster's facts or CA.
     ClusterChanged,
     /// The list of the cluster's own gateways.
     GatewaysChanged,
-    /// A service is new, or its ports or its serving identities changed.
+    /// A service was created, or its ports or identities changed.
     ServiceChanged(ServiceName),
-    /// A service is gone.
+    /// A service was removed.
     ServiceRemoved(ServiceName),
-    /// A service's export is new, gone, or goes to other clusters than before.
+    /// An export was created, removed or retargeted.
     ExportChanged(ServiceName),
-    /// A link is new, or its peer's facts, roots or gateways changed.
+    /// A link was created or changed.
     LinkChanged(ClusterName),
-    /// A link is gone.
+    /// A link was removed.
     LinkRemoved(ClusterName),
     /// Tokens or invites were created, used, revoked or purged.
     TokensChanged,
     /// Keys for connection IDs or probes were added or dropped.
     KeysChanged,
-    /// Names were given virtual addresses.
+    /// Virtual addresses were allocated.
     VipsAllocated,
-    /// An access policy is new, says something else, or is gone.
+    /// An access policy was created, changed or removed.
     AccessChanged(PolicyName),
-    /// A route is new, says something else, or is gone.
+    /// A route was created, changed or removed.
     RouteChanged(RouteName),
-    /// An attestor is new, says something else, or is gone.
+    /// An attestor was created, changed or removed.
     AttestorChanged(Label),
 }

@@ -1,27 +1,26 @@
-//! Everything since revision R, as one snapshot or the deltas.
+//! Lets watchers catch up from a revision, with deltas or a snapshot.
 //!
-//! An [`EventLog`] stands beside a catalog and is not part of it: each replica keeps its own, starting where that
-//! replica's memory starts.
+//! An [`EventLog`] is not part of the catalog: each replica keeps its own, in memory.
 
 use crate::CatalogEvent;
 use causeway_model::Revision;
 use std::collections::VecDeque;
 
-/// What a watcher that has seen everything up to some revision must do to catch up.
+/// How a watcher catches up from a revision.
 #[must_use]
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum EventReplay {
-    /// Read the whole catalog and go on from its revision: the log does not reach back far enough.
+    /// The log does not go back far enough. Read the whole catalog and continue from its revision.
     Snapshot,
-    /// Take these in order, each exactly once. Go on from [`EventLog::latest`]. Empty when nothing is new.
+    /// Apply these in order, then continue from [`EventLog::latest`]. Empty if nothing changed.
     Deltas(Vec<(Revision, CatalogEvent)>),
 }
 
-/// The most recent events of one replica, at most its capacity of them.
+/// A bounded log of one replica's most recent events.
 ///
-/// The contract: a watcher that starts with a snapshot at revision R and then asks again and again `since` the revision
-/// that it has reached sees, in order, each later event exactly once, or is told to take a snapshot. All events of one
-/// revision come in one answer or not at all.
+/// A watcher that starts from a snapshot and repeatedly calls `since` with the revision it has
+/// reached sees each later event exactly once and in order, or gets [`EventReplay::Snapshot`]. The
+/// events of one revision are never split.
 #[derive(Clone, Debug)]
 pub struct EventLog {
     capacity: usize,
@@ -35,7 +34,7 @@ impl EventLog {
     /// How many events [`EventLog::new`] keeps.
     pub const DEFAULT_CAPACITY: usize = 4096;
 
-    /// An empty log beside a catalog at revision `start`.
+    /// An empty log for a catalog at revision `start`.
     pub fn new(start: Revision) -> Self {
         Self::with_capacity(start, Self::DEFAULT_CAPACITY)
     }
@@ -50,8 +49,7 @@ impl EventLog {
         self.latest
     }
 
-    /// Adds the events of one applied command. A revision that is not newer than the latest one was recorded before and
-    /// is ignored.
+    /// Adds the events of one command. Revisions that are not newer than the latest are ignored.
     pub fn record(&mut self, revision: Revision, events: &[CatalogEvent]) {
         if revision <= self.latest {
             return;
@@ -59,23 +57,23 @@ impl EventLog {
         self.latest = revision;
         self.events.extend(events.iter().map(|event| (revision, event.clone())));
         while self.events.len() > self.capacity {
-            // what is left of a revision that is cut in two is below the floor, and so is never told
+            // the rest of a partly evicted revision is below the floor, so it is never returned
             if let Some((cut, _)) = self.events.pop_front() {
                 self.floor = cut;
             }
         }
     }
 
-    /// Forgets everything, because the catalog was replaced by a snapshot at `revision`. Watchers that have seen an
-    /// older revision must take a snapshot too.
+    /// Clears the log after the catalog was replaced by a snapshot at `revision`. Watchers at older
+    /// revisions need a snapshot too.
     pub fn reset(&mut self, revision: Revision) {
         self.events.clear();
         self.floor = revision;
         self.latest = revision;
     }
 
-    /// What happened after `revision`. A watcher that is ahead of this replica (it read from another one) gets nothing
-    /// until this replica has caught up.
+    /// The events after `revision`. A watcher that is ahead, because it read from another replica,
+    /// gets nothing until this one catches up.
     pub fn since(&self, revision: Revision) -> EventReplay {
         if revision < self.floor {
             return EventReplay::Snapshot;

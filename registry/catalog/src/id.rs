@@ -1,4 +1,4 @@
-//! The numbers of tokens and invites.
+//! Token and invite IDs.
 
 use causeway_model::ParseError;
 use serde::{Deserialize, Serialize};
@@ -40,7 +40,9 @@ macro_rules! hex_id {
                     .ok()
                     .filter(|_| exact)
                     .map(|id| Self(id.to_be_bytes()))
-                    .ok_or_else(|| ParseError::new($what, s, "write 16 lower-case hexadecimal digits"))
+                    .ok_or_else(
+                        || ParseError::new($what, s, "use 16 lower-case hexadecimal digits")
+                    )
             }
         }
 
@@ -61,13 +63,13 @@ macro_rules! hex_id {
 }
 
 hex_id!(
-    /// The public number of a join token; its secret is known only to who holds the token. Written as 16 hexadecimal
-    /// digits.
+    /// The public ID of a join token, written as 16 hexadecimal digits. Only the holder has the
+    /// secret.
     TokenId,
     "token id"
 );
 hex_id!(
-    /// The public number of a link invite. Written as 16 hexadecimal digits.
+    /// The public ID of a link invite, written as 16 hexadecimal digits.
     InviteId,
     "invite id"
 );

@@ -1,6 +1,6 @@
-//! How much of everything the catalog holds, and the checks of what a command brings.
+//! Catalog size limits and validation of command arguments.
 //!
-//! Peers and holders of tokens can cause commands, so nothing here grows without a limit.
+//! Peers and token holders can trigger commands, so everything is bounded.
 
 use crate::Refusal;
 use causeway_model::{
@@ -10,36 +10,38 @@ use serde::{Deserialize, Serialize};
 use std::collections::BTreeSet;
 use std::fmt;
 
-/// The longest actor of a command, in bytes.
+/// Maximum length of a command's actor, in bytes.
 pub const MAX_ACTOR_LEN: usize = 256;
-/// How many entries the audit keeps; older ones are forgotten.
+/// Maximum number of audit entries. The oldest are dropped first.
 pub const MAX_AUDIT_ENTRIES: usize = 1_000;
-/// How many uses of tokens are remembered, so that one that is repeated because its answer was lost spends nothing more.
+/// Number of token uses kept, so that a retry after a lost response does not consume another use.
 pub(crate) const MAX_LAST_USES: usize = 1_000;
-/// How many removed gateways are remembered.
+/// Number of removed gateways kept.
 pub(crate) const MAX_REMOVED: usize = 4_096;
-/// For how long, in seconds, an expired token or invite is kept, so that who uses it is told that it expired.
+/// How long an expired token or invite is kept, in seconds, so that using it reports the expiry.
 pub const TOMBSTONE_SECS: u64 = 3_600;
 
-/// How many places for revocations are kept for gateways: a full list must not keep one in the cluster whose machine was taken over.
+/// Revocation slots reserved for gateways, so that a full list cannot prevent the removal of a
+/// compromised one.
 pub const GATEWAY_REVOCATIONS: usize = 16;
-/// How many bytes of [`Revocation::MAX_TRUST_BYTES`] are kept for the same.
+/// Bytes of [`Revocation::MAX_TRUST_BYTES`] reserved for gateway revocations.
 const GATEWAY_TRUST_BYTES: usize = 4 * 1024;
 
-/// The most names that have a virtual address: with one in seventeen numbers taken a search looks at about one place.
+/// Maximum number of names with a virtual address. At this load factor (1/17) a lookup checks about
+/// one slot.
 pub const MAX_VIPS: usize = 1_000_000;
-/// The most names that one command gives virtual addresses to.
+/// Maximum number of virtual addresses allocated by one command.
 pub const MAX_VIP_BATCH: usize = 256;
 
-/// The most resources that one command changes.
+/// Maximum number of resources changed by one command.
 pub const MAX_CHANGES: usize = 1_000;
 
-/// The longest DER of one root certificate, in bytes.
+/// Maximum DER size of a root certificate, in bytes.
 const MAX_ROOT_LEN: usize = 16 * 1024;
-/// The longest sealed CA key, in bytes.
+/// Maximum size of a sealed CA key, in bytes.
 const MAX_SEALED_LEN: usize = 64 * 1024;
 
-/// A thing that the catalog holds a limited number of.
+/// A kind of item whose count is limited.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub enum CatalogLimit {
     /// Join tokens.
@@ -50,19 +52,19 @@ pub enum CatalogLimit {
     Services,
     /// Links to other clusters.
     Links,
-    /// Gateways of one cluster, the own one or a linked one.
+    /// Gateways of one cluster, local or linked.
     Gateways,
     /// Identities that may serve one service.
     Identities,
-    /// Services that one token declares, or one attested workload.
+    /// Services declared by one token or attested workload.
     TokenServices,
-    /// Clusters that one export names.
+    /// Clusters named by one export.
     ExportClusters,
-    /// Namespaces that one link names.
+    /// Namespaces merged over one link.
     MergeNamespaces,
     /// Root certificates of one trust domain.
     Roots,
-    /// Addresses of one kind of one gateway.
+    /// Cluster or link addresses of one gateway.
     Addresses,
     /// Live epochs of one kind of key.
     Epochs,
@@ -70,20 +72,20 @@ pub enum CatalogLimit {
     Revocations,
     /// Access policies.
     AccessPolicies,
-    /// Access policies of one service, those of its namespace included.
+    /// Access policies of one service, including its namespace's.
     ServicePolicies,
     /// Routes.
     Routes,
-    /// Routes of one service for all callers, or for those of one namespace.
+    /// Routes of one service for all clients, or for the clients of one namespace.
     ServiceRoutes,
     /// Attestors.
     Attestors,
-    /// Services that one identity may serve, where an attestor vouches for it.
+    /// Services that one attested identity may serve.
     IdentityServices,
 }
 
 impl CatalogLimit {
-    /// The most that the catalog holds.
+    /// The maximum count.
     pub const fn limit(self) -> usize {
         match self {
             Self::Services => 100_000,
@@ -91,7 +93,7 @@ impl CatalogLimit {
             Self::Invites | Self::Links | Self::ExportClusters | Self::MergeNamespaces => 1_000,
             Self::Gateways | Self::IdentityServices => 256,
             Self::Identities | Self::TokenServices => 64,
-            // as many as a trust bundle holds: one more would make it unusable
+            // the capacity of a trust bundle; more would make it unusable
             Self::Roots => 8,
             Self::Addresses => 16,
             Self::Epochs => 4,
@@ -102,7 +104,7 @@ impl CatalogLimit {
         }
     }
 
-    /// Refuses `count` of these, if that is more than fit.
+    /// Refuses a `count` above the limit.
     pub(crate) fn check(self, count: usize) -> Result<(), Refusal> {
         if count > self.limit() { Err(Refusal::LimitReached { bound: self }) } else { Ok(()) }
     }
@@ -115,39 +117,39 @@ impl fmt::Display for CatalogLimit {
             Self::Invites => "link invites",
             Self::Services => "services",
             Self::Links => "links",
-            Self::Gateways => "gateways of a cluster",
-            Self::Identities => "identities that may serve one service",
-            Self::TokenServices => "services declared by one token, or by one workload that joins,",
-            Self::ExportClusters => "clusters named by one export",
-            Self::MergeNamespaces => "namespaces merged over one link",
-            Self::Roots => "root certificates of a trust domain",
-            Self::Addresses => "addresses of a gateway",
-            Self::Epochs => "live epochs of a key",
-            Self::Revocations => "revocations, some of them kept for gateways that are removed,",
+            Self::Gateways => "gateways per cluster",
+            Self::Identities => "identities per service",
+            Self::TokenServices => "services per token or joining workload",
+            Self::ExportClusters => "clusters per export",
+            Self::MergeNamespaces => "merged namespaces per link",
+            Self::Roots => "root certificates per trust domain",
+            Self::Addresses => "addresses per gateway",
+            Self::Epochs => "live epochs per key",
+            Self::Revocations => "revocations (some reserved for removed gateways)",
             Self::AccessPolicies => "access policies",
-            Self::ServicePolicies => "access policies of one service, those of its namespace included,",
+            Self::ServicePolicies => "access policies per service (including its namespace's)",
             Self::Routes => "routes",
-            Self::ServiceRoutes => "routes of one service for the same callers",
+            Self::ServiceRoutes => "routes per service for the same callers",
             Self::Attestors => "attestors",
-            Self::IdentityServices => "services of one attested identity",
+            Self::IdentityServices => "services per attested identity",
         })
     }
 }
 
-/// The start of `text` that is at most `max` bytes long.
+/// Truncates `text` to at most `max` bytes, at a character boundary.
 pub(crate) fn truncate(text: &str, max: usize) -> &str {
     &text[..text.floor_char_boundary(max)]
 }
 
-/// Refuses an actor that is empty or too long to be kept in the audit.
+/// Refuses an actor that is empty or too long for the audit log.
 pub(crate) fn check_actor(by: &str) -> Result<(), Refusal> {
     if by.is_empty() || by.len() > MAX_ACTOR_LEN {
-        return Err(Refusal::invalid("actor", by, "name who asks, in 1 to 256 bytes"));
+        return Err(Refusal::invalid("actor", by, "use 1 to 256 bytes"));
     }
     Ok(())
 }
 
-/// Refuses a place whose names are too long to be carried.
+/// Refuses a region or zone name that is too long.
 pub(crate) fn check_locality(locality: &Locality) -> Result<(), Refusal> {
     for (what, value) in [("region", &locality.region), ("zone", &locality.zone)] {
         if value.len() > Locality::MAX_LEN {
@@ -157,13 +159,13 @@ pub(crate) fn check_locality(locality: &Locality) -> Result<(), Refusal> {
     Ok(())
 }
 
-/// Refuses a gateway without a number of its own, or with more addresses than fit.
+/// Refuses a gateway with node ID 0, an invalid locality or invalid addresses.
 pub(crate) fn check_gateway(gateway: &GatewayFacts) -> Result<(), Refusal> {
     if gateway.node == NodeId::ANY {
         return Err(Refusal::invalid(
             "gateway node id",
             &gateway.node.to_string(),
-            "0 stands for any gateway",
+            "0 is reserved and means any gateway",
         ));
     }
     check_locality(&gateway.locality)?;
@@ -173,14 +175,14 @@ pub(crate) fn check_gateway(gateway: &GatewayFacts) -> Result<(), Refusal> {
             return Err(Refusal::invalid(
                 "gateway address",
                 &addr.to_string(),
-                "give the port that it listens on",
+                "specify the listen port",
             ));
         }
     }
     Ok(())
 }
 
-/// Refuses a peer's list of gateways that is empty or names one twice.
+/// Refuses a peer's gateway list if it is empty or has duplicates.
 pub(crate) fn check_gateways(gateways: &[GatewayFacts]) -> Result<(), Refusal> {
     if gateways.is_empty() {
         return Err(Refusal::invalid(
@@ -204,31 +206,32 @@ pub(crate) fn check_gateways(gateways: &[GatewayFacts]) -> Result<(), Refusal> {
     Ok(())
 }
 
-/// Refuses a set of root certificates that is empty or larger than fits.
+/// Refuses a set of root certificates that is empty or too large.
 pub(crate) fn check_roots(roots: &[Vec<u8>]) -> Result<(), Refusal> {
     if roots.is_empty() {
         return Err(Refusal::invalid(
             "root certificates",
             "none",
-            "without one nobody of that cluster is believed",
+            "at least one is required to authenticate that cluster",
         ));
     }
     CatalogLimit::Roots.check(roots.len())?;
     roots.iter().try_for_each(|root| check_size("root certificate", root.len(), MAX_ROOT_LEN))
 }
 
-/// Refuses a chain of signers that is larger than fits.
+/// Refuses an intermediate chain that is too large.
 pub(crate) fn check_chain(chain: &[Vec<u8>]) -> Result<(), Refusal> {
     CatalogLimit::Roots.check(chain.len())?;
     chain.iter().try_for_each(|signer| check_size("signer certificate", signer.len(), MAX_ROOT_LEN))
 }
 
-/// Refuses more revocations than fit.
+/// Refuses too many revocations.
 pub(crate) fn check_revoked(revoked: &[Revocation]) -> Result<(), Refusal> {
     CatalogLimit::Revocations.check(revoked.len())
 }
 
-/// Refuses roots and revocations of one trust domain that take more room together than a message to sidecars has for them.
+/// Refuses a trust domain's roots and revocations if together they do not fit in a message to
+/// sidecars.
 pub(crate) fn check_trust_size<'a>(
     trust_domain: &TrustDomain,
     roots: &[Vec<u8>],
@@ -253,8 +256,8 @@ fn check_trust_within<'a>(
     })
 }
 
-/// As [`check_trust_size`], of the own cluster: what is kept for the revocations of gateways is
-/// left to them unless `reserved` is asked for.
+/// Like [`check_trust_size`], for the local cluster. The space reserved for gateway revocations is
+/// available only if `reserved` is set.
 pub(crate) fn check_own_trust_size<'a>(
     trust_domain: &TrustDomain,
     roots: &[Vec<u8>],
@@ -265,7 +268,7 @@ pub(crate) fn check_own_trust_size<'a>(
     check_trust_within(trust_domain, roots, revoked, Revocation::MAX_TRUST_BYTES - kept)
 }
 
-/// Refuses a sealed CA key that is empty or larger than fits.
+/// Refuses a sealed CA key that is empty or too large.
 pub(crate) fn check_sealed(sealed: &[u8]) -> Result<(), Refusal> {
     check_size("sealed CA key", sealed.len(), MAX_SEALED_LEN)
 }
@@ -277,6 +280,6 @@ fn check_size(what: &str, len: usize, max: usize) -> Result<(), Refusal> {
     Err(Refusal::invalid(
         what,
         &format!("{len} bytes"),
-        &format!("give 1 to {max} bytes of DER or sealed DER"),
+        &format!("provide 1 to {max} bytes of DER or sealed DER"),
     ))
 }

@@ -1,7 +1,7 @@
-//! An ordered map whose copies share what they have in common.
+//! An ordered map whose clones share structure.
 //!
-//! Readers hold the catalog of the last revision while the next one is made. A change then copies the few nodes on the path to one entry,
-//! however many entries there are. The encoding is that of a [`BTreeMap`].
+//! Readers hold the previous catalog revision while the next one is built. An update copies only
+//! the nodes on the path to one entry. The encoding is the same as a [`BTreeMap`]'s.
 
 use rpds::RedBlackTreeMapSync;
 use serde::ser::SerializeMap;
@@ -18,7 +18,7 @@ pub(crate) struct PersistentMap<K: Ord, V> {
 }
 
 impl<K: Ord + Clone, V: Clone> PersistentMap<K, V> {
-    /// The value at `key`, to be changed. It is copied first if another copy of the map has it too.
+    /// Mutable access to the value at `key`. Copies it first if it is shared with a clone.
     pub(crate) fn get_mut<Q: Ord + ?Sized>(&mut self, key: &Q) -> Option<&mut V>
     where
         K: Borrow<Q>,
@@ -26,14 +26,14 @@ impl<K: Ord + Clone, V: Clone> PersistentMap<K, V> {
         self.entries.get_mut(key)
     }
 
-    /// Puts `value` at `key` and returns what was there.
+    /// Inserts `value` and returns the previous one.
     pub(crate) fn insert(&mut self, key: K, value: V) -> Option<V> {
         let before = self.entries.get(&key).cloned();
         self.entries.insert_mut(key, value);
         before
     }
 
-    /// Takes out what is at `key`.
+    /// Removes and returns the value at `key`.
     pub(crate) fn remove<Q: Ord + ?Sized>(&mut self, key: &Q) -> Option<V>
     where
         K: Borrow<Q>,
@@ -43,7 +43,7 @@ impl<K: Ord + Clone, V: Clone> PersistentMap<K, V> {
         Some(before)
     }
 
-    /// Changes the value at `key`, which is `new` if there is none, and returns what `change` returns.
+    /// Applies `change` to the value at `key`, creating the value with `new` if absent.
     pub(crate) fn update<R>(
         &mut self,
         key: &K,
@@ -56,17 +56,24 @@ impl<K: Ord + Clone, V: Clone> PersistentMap<K, V> {
         changed
     }
 
-    /// Takes out every entry that `keep` is false for. Costs one removal for each of them.
+    /// Removes the entries for which `keep` is false, at the cost of one removal each.
     pub(crate) fn retain(&mut self, keep: impl Fn(&K, &V) -> bool) {
-        let gone: Vec<K> =
-            self.iter().filter(|(key, value)| !keep(key, value)).map(|(key, _)| key.clone()).collect();
+        let gone: Vec<K> = self
+            .iter()
+            .filter(|(key, value)| !keep(key, value))
+            .map(|(key, _)| key.clone())
+            .collect();
         for key in gone {
             self.entries.remove_mut(&key);
         }
     }
 
-    /// Changes the values that `concerned` is true for. False when there are none.
-    pub(crate) fn update_where(&mut self, concerned: impl Fn(&V) -> bool, change: impl Fn(&mut V)) -> bool {
+    /// Applies `change` to the values that match `predicate`. Returns whether any did.
+    pub(crate) fn update_where(
+        &mut self,
+        concerned: impl Fn(&V) -> bool,
+        change: impl Fn(&mut V),
+    ) -> bool {
         let keys: Vec<K> =
             self.iter().filter(|(_, value)| concerned(value)).map(|(key, _)| key.clone()).collect();
         for key in &keys {
@@ -106,7 +113,7 @@ impl<K: Ord, V> PersistentMap<K, V> {
         self.entries.get_key_value(key)
     }
 
-    /// In the order of the keys.
+    /// Iterates in key order.
     pub(crate) fn iter(&self) -> impl ExactSizeIterator<Item = (&K, &V)> {
         self.entries.iter()
     }
@@ -119,7 +126,7 @@ impl<K: Ord, V> PersistentMap<K, V> {
         self.entries.values()
     }
 
-    /// What comes after `key`, without a look at what comes before it; everything when there is no `key`.
+    /// The entries after `key`, without scanning earlier ones; all entries if `key` is `None`.
     pub(crate) fn after(&self, key: Option<&K>) -> impl Iterator<Item = (&K, &V)> {
         let from = key.map_or(Bound::Unbounded, Bound::Excluded);
         self.entries.range::<K, _>((from, Bound::Unbounded))
@@ -199,15 +206,21 @@ mod tests {
 
     proptest! {
         #[test]
-        fn it_holds_what_a_btree_map_holds(steps in prop::collection::vec(step(), 0..200), from in any::<u8>()) {
+        fn it_holds_what_a_btree_map_holds(
+            steps in prop::collection::vec(step(), 0..200), from in any::<u8>()
+        ) {
             let (mut map, mut model) = (PersistentMap::default(), BTreeMap::new());
             for step in steps {
                 let (before, expected) = (map.clone(), model.clone());
                 match step {
-                    Step::Insert(key, value) => prop_assert_eq!(map.insert(key, value), model.insert(key, value)),
+                    Step::Insert(key, value) => prop_assert_eq!(
+                        map.insert(key, value), model.insert(key, value)
+                    ),
                     Step::Update(key) => {
                         let add = |value: &mut u32| { *value = value.wrapping_add(1); *value };
-                        prop_assert_eq!(map.update(&key, || 7, add), add(model.entry(key).or_insert(7)));
+                        prop_assert_eq!(
+                            map.update(&key, || 7, add), add(model.entry(key).or_insert(7))
+                        );
                     }
                     Step::Remove(key) => prop_assert_eq!(map.remove(&key), model.remove(&key)),
                     Step::Retain(least) => {
@@ -216,7 +229,9 @@ mod tests {
                     }
                     Step::ChangeWhere(bits) => {
                         let bits = u32::from(bits);
-                        let any = map.update_where(|value| value & bits == bits, |value| *value ^= bits);
+                        let any = map.update_where(
+                            |value| value & bits == bits, |value| *value ^= bits
+                        );
                         let changed = model.values_mut().filter(|value| **value & bits == bits);
                         prop_assert_eq!(any, changed.map(|value| *value ^= bits).count() > 0);
                     }
@@ -226,7 +241,9 @@ mod tests {
                 prop_assert!(map.iter().eq(model.iter()));
             }
             prop_assert_eq!(map.len(), model.len());
-            prop_assert!(map.after(Some(&from)).eq(model.range((Bound::Excluded(from), Bound::Unbounded))));
+            prop_assert!(
+                map.after(Some(&from)).eq(model.range((Bound::Excluded(from), Bound::Unbounded)))
+            );
             let text = serde_json::to_string(&map).unwrap();
             prop_assert_eq!(&text, &serde_json::to_string(&model).unwrap());
             prop_assert_eq!(serde_json::from_str::<PersistentMap<u8, u32>>(&text).unwrap(), map);

@@ -1,4 +1,4 @@
-//! What can be read from a catalog. All of it is the state at [`Catalog::revision`], in the order of names and numbers.
+//! Catalog queries. Results reflect [`Catalog::revision`] and are ordered by name or ID.
 
 use crate::persistent_map::PersistentMap;
 use crate::{
@@ -6,8 +6,9 @@ use crate::{
     RevocationRecord, RouteRecord, ServiceRecord, TokenId, TokenRecord, TokenUser,
 };
 use causeway_model::{
-    AccessPolicy, AccessTarget, Attestor, ClusterId, ClusterName, GatewayFacts, GatewayName, Label, NodeId,
-    PolicyName, Revision, RouteName, ServiceHandle, ServiceName, SpiffeId, TrustDomain, Vip, VipName,
+    AccessPolicy, AccessTarget, Attestor, ClusterId, ClusterName, GatewayFacts, GatewayName, Label,
+    NodeId, PolicyName, Revision, RouteName, ServiceHandle, ServiceName, SpiffeId, TrustDomain,
+    Vip, VipName,
 };
 use std::collections::BTreeSet;
 use std::ops::Bound;
@@ -34,33 +35,33 @@ impl Catalog {
         self.gateways.get(&node)
     }
 
-    /// What people call that gateway, if it has said so.
+    /// The gateway's human-readable name, if it has one.
     pub fn gateway_name(&self, node: NodeId) -> Option<&GatewayName> {
         self.gateway_names.get(&node)
     }
 
-    /// Whether that gateway is being taken out of use.
+    /// Whether the gateway is draining.
     pub fn is_draining(&self, node: NodeId) -> bool {
         self.draining.contains(&node)
     }
 
-    /// When that gateway was removed, in seconds since the Unix epoch; known of the last 4,096.
+    /// When the gateway was removed, in seconds since the Unix epoch. Only the last 4,096 removals
+    /// are kept.
     pub fn removed_at(&self, node: NodeId) -> Option<u64> {
         self.removed.get(&node).copied()
     }
 
-    /// The revision at which it last changed whom this cluster trusts: its own roots, those of a linked cluster, or a
-    /// revocation.
+    /// The revision of the last change to any trusted roots or revocations, local or linked.
     pub fn trust_revision(&self) -> Revision {
         self.trust_changed
     }
 
-    /// The revision at which this cluster's own part of that last changed: its roots, or whom it refuses.
+    /// The revision of the last change to this cluster's own roots or revocations.
     pub fn own_trust_revision(&self) -> Revision {
         self.own_trust_changed
     }
 
-    /// Whose certificates are refused.
+    /// This cluster's revocations.
     pub fn revoked(&self) -> impl ExactSizeIterator<Item = &RevocationRecord> {
         self.revoked.values()
     }
@@ -70,8 +71,11 @@ impl Catalog {
         self.services.values()
     }
 
-    /// The services whose names come after `name`, in their order, without a look at those before it; all of them when there is none.
-    pub fn services_after(&self, name: Option<&ServiceName>) -> impl Iterator<Item = &ServiceRecord> {
+    /// The services after `name`, without scanning earlier ones; all services if `name` is `None`.
+    pub fn services_after(
+        &self,
+        name: Option<&ServiceName>,
+    ) -> impl Iterator<Item = &ServiceRecord> {
         self.services.after(name).map(|(_, service)| service)
     }
 
@@ -86,7 +90,7 @@ impl Catalog {
         names.filter_map(|name| self.services.get(name))
     }
 
-    /// May `identity` serve `service`? Says why not.
+    /// Checks that `identity` may serve `service`.
     pub fn may_serve(&self, identity: &SpiffeId, service: &ServiceName) -> Result<(), Refusal> {
         let unknown = || Refusal::ServiceUnknown { service: service.clone() };
         if self.services.get(service).ok_or_else(unknown)?.identities.contains(identity) {
@@ -105,19 +109,20 @@ impl Catalog {
         self.exports.get(service)
     }
 
-    /// What is exported to `cluster`, linked or not.
+    /// The exports to `cluster`, whether or not it is linked.
     pub fn exports_to(&self, cluster: &ClusterName) -> impl Iterator<Item = &ExportRecord> {
         self.exports.values().filter(move |export| export.to.includes(cluster))
     }
 
-    /// The trust domains of the linked clusters that `service` is exported to: whose workloads may use it from outside.
+    /// The trust domains of the linked clusters to which `service` is exported. Their workloads may
+    /// use it.
     pub fn export_domains(&self, service: &ServiceName) -> BTreeSet<TrustDomain> {
         let Some(export) = self.exports.get(service) else { return BTreeSet::new() };
         let linked = self.links.values().filter(|link| export.to.includes(&link.peer.name));
         linked.map(|link| link.peer.trust_domain.clone()).collect()
     }
 
-    /// The export that has that handle.
+    /// The export with this handle.
     pub fn service_by_handle(&self, handle: ServiceHandle) -> Option<&ExportRecord> {
         self.exports.get(self.by_handle.get(&handle)?)
     }
@@ -142,33 +147,33 @@ impl Catalog {
         self.links.values().find(|link| link.peer.id == id)
     }
 
-    /// All tokens, dead ones too for a while.
+    /// All tokens, including recently expired, revoked or exhausted ones.
     pub fn tokens(&self) -> impl ExactSizeIterator<Item = &TokenRecord> {
         self.tokens.values()
     }
 
-    /// The token with that number. [`TokenRecord::check_for`] tells whether it can be used.
+    /// The token with this ID. [`TokenRecord::check_for`] checks whether it is usable.
     pub fn token(&self, id: TokenId) -> Option<&TokenRecord> {
         self.tokens.get(&id)
     }
 
-    /// Has `user` used that token? Known of the last 1,000 uses of all tokens.
-    /// [`TokenRecord::check_retry`] tells whether it may be answered once more.
+    /// Whether `user` has used the token, among the last 1,000 uses of all tokens.
+    /// [`TokenRecord::check_retry`] checks whether the use may be repeated.
     pub fn used_by(&self, id: TokenId, user: TokenUser) -> bool {
         self.last_uses.contains(&(id, user))
     }
 
-    /// All link invites, dead ones too for a while.
+    /// All link invites, including recently expired, revoked or used ones.
     pub fn invites(&self) -> impl ExactSizeIterator<Item = &InviteRecord> {
         self.invites.values()
     }
 
-    /// The link invite with that number. [`InviteRecord::check_for`] tells whether it can be used.
+    /// The link invite with this ID. [`InviteRecord::check_for`] checks whether it is usable.
     pub fn invite(&self, id: InviteId) -> Option<&InviteRecord> {
         self.invites.get(&id)
     }
 
-    /// The virtual address of `name`, if it was given one. It says nothing of whether anybody offers the service now.
+    /// The virtual address of `name`, if allocated. The service may no longer exist.
     pub fn vip(&self, name: &VipName) -> Option<Vip> {
         self.vips.vip(name)
     }
@@ -178,12 +183,12 @@ impl Catalog {
         self.vips.name(vip)
     }
 
-    /// How many names have a virtual address, of at most [`crate::MAX_VIPS`].
+    /// The number of allocated virtual addresses; at most [`crate::MAX_VIPS`].
     pub fn vip_count(&self) -> usize {
         self.vips.len()
     }
 
-    /// The access policies whose names come after `name`; all of them when there is none.
+    /// The access policies after `name`; all of them if `name` is `None`.
     pub fn access_policies_after(
         &self,
         name: Option<&PolicyName>,
@@ -201,19 +206,25 @@ impl Catalog {
         self.access.get(name)
     }
 
-    /// The access policies that are for `service`, whether or not it exists: first its own, then those of its namespace.
+    /// The access policies for `service`, which need not exist: its own first, then its
+    /// namespace's.
     pub fn access_policies_of(
         &self,
         service: &ServiceName,
     ) -> impl Iterator<Item = (&PolicyName, &Arc<AccessPolicy>)> {
-        let targets =
-            [AccessTarget::Service(service.clone()), AccessTarget::Namespace(service.namespace().clone())];
+        let targets = [
+            AccessTarget::Service(service.clone()),
+            AccessTarget::Namespace(service.namespace().clone()),
+        ];
         let names = targets.into_iter().filter_map(|target| self.by_target.get(&target)).flatten();
         names.filter_map(|name| self.access.get_key_value(name))
     }
 
-    /// The routes whose names come after `name`; all of them when there is none.
-    pub fn routes_after(&self, name: Option<&RouteName>) -> impl Iterator<Item = (&RouteName, &RouteRecord)> {
+    /// The routes after `name`; all of them if `name` is `None`.
+    pub fn routes_after(
+        &self,
+        name: Option<&RouteName>,
+    ) -> impl Iterator<Item = (&RouteName, &RouteRecord)> {
         self.routes.after(name)
     }
 
@@ -222,14 +233,20 @@ impl Catalog {
         self.routes.get(name)
     }
 
-    /// The routes that are for `service`, whether or not it exists.
-    pub fn routes_of(&self, service: &ServiceName) -> impl Iterator<Item = (&RouteName, &RouteRecord)> {
+    /// The routes for `service`, which need not exist.
+    pub fn routes_of(
+        &self,
+        service: &ServiceName,
+    ) -> impl Iterator<Item = (&RouteName, &RouteRecord)> {
         let names = self.by_parent.get(service).into_iter().flatten();
         names.filter_map(|name| self.routes.get_key_value(name))
     }
 
-    /// The attestors whose names come after `name`; all of them when there is none.
-    pub fn attestors_after(&self, name: Option<&Label>) -> impl Iterator<Item = (&Label, &Arc<Attestor>)> {
+    /// The attestors after `name`; all of them if `name` is `None`.
+    pub fn attestors_after(
+        &self,
+        name: Option<&Label>,
+    ) -> impl Iterator<Item = (&Label, &Arc<Attestor>)> {
         let from = name.map_or(Bound::Unbounded, Bound::Excluded);
         self.attestors.range::<Label, _>((from, Bound::Unbounded))
     }
@@ -239,7 +256,7 @@ impl Catalog {
         self.attestors.get(name)
     }
 
-    /// The last commands, oldest first.
+    /// The audit log, oldest first.
     pub fn audit(&self) -> impl ExactSizeIterator<Item = &AuditEntry> {
         self.audit.iter().map(AsRef::as_ref)
     }

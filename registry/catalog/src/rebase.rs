@@ -1,13 +1,15 @@
-//! A catalog at another revision: what a restored backup starts with.
+//! Adjusts a catalog that is restored from a backup.
 
 use crate::Catalog;
 use causeway_model::{GatewayFacts, Revision};
 
 impl Catalog {
-    /// Sets the revision, unless the catalog is at a newer one, as if everything that others order by it had changed just now: whom
-    /// the cluster trusts. Sidecars and linked clusters that saw a later state of the lost registry would take the restored one for
-    /// older than theirs otherwise, and keep theirs; and what was confirmed to the lost one counts no longer. Nothing else changes;
-    /// what was recorded with revisions keeps them. The log has to go on after `revision`.
+    /// Advances the catalog to `revision` and marks all trust data as changed there. Does nothing
+    /// if the catalog is not older.
+    ///
+    /// Otherwise, sidecars and linked clusters that saw later revisions of the lost registry would
+    /// ignore the restored trust data, and earlier confirmations would still count. Other records
+    /// keep their revisions. The log must continue after `revision`.
     pub fn rebase(&mut self, revision: Revision) {
         if revision <= self.revision {
             return;
@@ -20,13 +22,14 @@ impl Catalog {
         self.links.update_where(|_| true, |link| link.trust_changed = revision);
     }
 
-    /// Gives the cluster one gateway, `gateway`, in the place of all that it had: those are removed for good, at `at` in seconds
-    /// since the Unix epoch, because their replicas belong to the group that was lost.
+    /// Replaces all gateways with `gateway`. The others are permanently removed at `at` (seconds
+    /// since the Unix epoch), because their replicas belong to the lost Raft group.
     pub fn replace_gateways(&mut self, gateway: GatewayFacts, at: u64) {
         self.draining.clear();
         self.gateway_names.retain(|node, _| *node == gateway.node);
         let old = std::mem::take(&mut self.gateways);
-        self.removed.extend(old.into_keys().filter(|node| *node != gateway.node).map(|node| (node, at)));
+        self.removed
+            .extend(old.into_keys().filter(|node| *node != gateway.node).map(|node| (node, at)));
         self.gateways.insert(gateway.node, gateway);
     }
 }
@@ -103,7 +106,10 @@ mod tests {
             "what was confirmed to it does not count"
         );
         let link = catalog.links().next().unwrap();
-        assert!(link.trust_changed > seen && link.confirmed < catalog.cluster().unwrap().ca.roots_changed);
+        assert!(
+            link.trust_changed > seen
+                && link.confirmed < catalog.cluster().unwrap().ca.roots_changed
+        );
         assert_eq!(
             link.established,
             backup.links().next().unwrap().established,

@@ -1,4 +1,4 @@
-//! What the catalog holds.
+//! Records stored in the catalog.
 
 mod audit;
 mod cluster;

@@ -1,10 +1,11 @@
-//! Why a command was not carried out.
+//! Reasons for refusing a command.
 
 use crate::limits::{MAX_VIPS, truncate};
 use crate::{CatalogLimit, InviteId, TokenId};
 use causeway_model::{
-    ClusterId, ClusterName, Epoch, GatewayRole, Label, NodeId, PolicyName, PortSet, Revision, Revocation,
-    RevokedSubject, RouteName, ServiceHandle, ServiceName, SpiffeId, TrustDomain, VipName,
+    ClusterId, ClusterName, Epoch, GatewayRole, Label, NodeId, PolicyName, PortSet, Revision,
+    Revocation, RevokedSubject, RouteName, ServiceHandle, ServiceName, SpiffeId, TrustDomain,
+    VipName,
 };
 use serde::{Deserialize, Serialize};
 
@@ -14,17 +15,20 @@ macro_rules! refusals {
         $text:literal $(, $arg:expr)? =>
         $code:literal $variant:ident $({ $($(#[$fdoc:meta])* $field:ident: $type:ty,)* })?
     )*) => {
-        /// Why a command was not carried out. The messages are for the operator; [`Refusal::reason`] is for programs.
+        /// Why a command was refused. The messages are for operators; [`Refusal::reason`] is for
+        /// programs.
         #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, thiserror::Error)]
         pub enum Refusal {
-            $($(#[$doc])* #[error($text $(, $arg)?)] $variant $({ $($(#[$fdoc])* $field: $type,)* })?,)*
+            $($(#[$doc])* #[error($text $(, $arg)?)] $variant $({
+                $($(#[$fdoc])* $field: $type,)*
+            })?,)*
         }
 
         impl Refusal {
-            /// All codes that [`Refusal::reason`] gives.
+            /// All codes that [`Refusal::reason`] returns.
             pub const REASONS: &[&'static str] = &[$($code),*];
 
-            /// The stable code that logs, metrics and answers share.
+            /// The stable code used in logs, metrics and responses.
             pub fn reason(&self) -> &'static str {
                 match self {
                     $(Self::$variant { .. } => $code,)*
@@ -36,185 +40,196 @@ macro_rules! refusals {
 
 refusals! {
     /// The catalog has no cluster yet.
-    "the registry holds no cluster yet: start its first gateway, which initialises it" =>
+    "the registry has no cluster yet: start the first gateway to initialise it" =>
     "not-initialised" NotInitialised
 
-    /// The catalog has a cluster already.
-    "the registry already belongs to cluster {cluster}: give a new cluster a state directory of its own" =>
+    /// The catalog already has a cluster.
+    "the registry already belongs to cluster {cluster}: use a separate state directory for a new \
+     cluster" =>
     "already-initialised" AlreadyInitialised {
         /// Its name.
         cluster: ClusterName,
     }
 
-    /// The command's revision is not newer than the catalog's: it was applied before.
+    /// The command was already applied: its revision is not newer than the catalog's.
     "revision {asked} is not newer than {have}: the log was replayed over a newer state" =>
     "revision-replayed" RevisionReplayed {
         /// The catalog's revision.
         have: Revision,
-        /// The command's.
+        /// The command's revision.
         asked: Revision,
     }
 
-    /// A value that the command brings breaks a rule.
+    /// A command argument is invalid.
     "invalid {what} {value:?}: {rule}" =>
     "invalid-value" Invalid {
-        /// What it is.
+        /// Which argument.
         what: String,
-        /// What was given, cut to 128 bytes.
+        /// The value, truncated to 128 bytes.
         value: String,
-        /// The rule, and what to write instead.
+        /// The violated rule and how to fix the value.
         rule: String,
     }
 
-    /// There is no room for another one.
-    "limit of {} {bound} reached: remove what is no longer needed, then ask again", bound.limit() =>
+    /// A limit was reached.
+    "limit of {} {bound} reached: remove what is no longer needed, then try again", bound.limit() =>
     "limit-reached" LimitReached {
-        /// What there are too many of.
+        /// The limit.
         bound: CatalogLimit,
     }
 
-    /// The gateway is known, with other facts.
-    "gateway {node} is already a member with other facts: update it, or remove it first" =>
+    /// The gateway already exists with different settings.
+    "gateway {node} is already a member with different settings: update it, or remove it first" =>
     "gateway-exists" GatewayExists {
-        /// Its number.
+        /// Its node ID.
         node: NodeId,
     }
 
     /// The gateway is not known.
-    "gateway {node} is not a member of this cluster: list the gateways, or let it join with a token" =>
+    "gateway {node} is not a member of this cluster: check the list of gateways, or join it with a \
+     token" =>
     "gateway-unknown" GatewayUnknown {
-        /// Its number.
+        /// Its node ID.
         node: NodeId,
     }
 
     /// The gateway was removed.
-    "gateway {node} was removed from this cluster: start it with a new --data-dir and a new token, as a new gateway" =>
+    "gateway {node} was removed from this cluster: start it as a new gateway, with a new \
+     --data-dir and a new token" =>
     "gateway-removed" GatewayRemoved {
-        /// Its number.
+        /// Its node ID.
         node: NodeId,
     }
 
-    /// No gateway that is ready would be left in use.
-    "gateway {node} would leave none in use that is ready: every other one is being drained, was removed, did not answer, or is a \
-     forwarder; take one into use again with causeway gateways undrain, or let another join, before this one goes" =>
+    /// No ready gateway would remain in use.
+    "gateway {node} is the last ready gateway in use: all others are draining, removed, \
+     unresponsive or forwarders; first run causeway gateways undrain on one, or add another \
+     gateway" =>
     "gateway-last-in-use" GatewayLastInUse {
-        /// Its number.
+        /// Its node ID.
         node: NodeId,
     }
 
-    /// The resource is not what the change was worked out from.
-    "{resource} was changed by somebody else meanwhile: look at what it is now, and run this again" =>
+    /// The resource changed after it was read.
+    "{resource} was changed concurrently: review its current state and run this again" =>
     "resource-changed" ResourceChanged {
         /// Its kind and name.
         resource: String,
     }
 
-    /// The roots and revocations of a trust domain take too much room.
-    "the roots and revocations of {trust_domain} take {bytes} bytes, of at most {}, some of them kept for gateways that are \
-     removed: end a rotation, or reinstate what need not be refused any more", Revocation::MAX_TRUST_BYTES =>
+    /// A trust domain's roots and revocations are too large.
+    "the roots and revocations of {trust_domain} take {bytes} bytes; the limit is {}, part of \
+     which is reserved for removed gateways: finish a rotation, or reinstate subjects that no \
+     longer need to be revoked",
+    Revocation::MAX_TRUST_BYTES =>
     "trust-too-large" TrustTooLarge {
         /// The trust domain.
         trust_domain: TrustDomain,
-        /// How many bytes they take.
+        /// Their size in bytes.
         bytes: u64,
     }
 
-    /// A rotation has not ended.
-    "a new root was announced at unix time {since} and does not sign yet: see causeway ca show, or end that rotation first" =>
+    /// A rotation is in progress.
+    "a new root was staged at unix time {since} and is not active yet: see causeway ca show, or \
+     end that rotation first" =>
     "rotation-under-way" RotationUnderWay {
         /// When it began, in seconds since the Unix epoch.
         since: u64,
     }
 
-    /// Only an announced root can begin to sign.
-    "that root was not announced: begin with causeway ca rotate" =>
+    /// Only a staged root can be activated.
+    "that root is not staged: start with causeway ca rotate" =>
     "root-not-staged" RootNotStaged
 
-    /// It is none of the cluster's roots.
-    "that root is none of this cluster's: list them with causeway ca show" =>
+    /// The root is not one of the cluster's.
+    "that root does not belong to this cluster: list the roots with causeway ca show" =>
     "root-unknown" RootUnknown
 
-    /// The root that signs stays.
+    /// The active root cannot be dropped.
     "that root signs the cluster's certificates: rotate to another one first" =>
     "root-active" RootActive
 
-    /// There is nothing to take back.
+    /// The subject is not revoked.
     "{subject} is not revoked: list the revocations with causeway revocations" =>
     "not-revoked" NotRevoked {
-        /// Who was named.
+        /// The subject.
         subject: RevokedSubject,
     }
 
-    /// The last gateway that keeps the registry cannot be removed.
-    "gateway {node} is the last one that keeps the registry: let another gateway join before this one goes" =>
+    /// The last signing gateway cannot be removed.
+    "gateway {node} is the last one that can run the registry: add another gateway before removing \
+     it" =>
     "gateway-last" GatewayLast {
-        /// Its number.
+        /// Its node ID.
         node: NodeId,
     }
 
-    /// A gateway keeps its role.
-    "gateway {node} has role {role} and asks for {asked}: remove it and let it join again with a token for that role" =>
+    /// A gateway's role cannot change.
+    "gateway {node} has role {role} and cannot change to {asked}: remove it and join it again with \
+     a token for that role" =>
     "gateway-role-fixed" GatewayRoleFixed {
-        /// Its number.
+        /// Its node ID.
         node: NodeId,
         /// Its role.
         role: GatewayRole,
-        /// The role that it asks for.
+        /// The requested role.
         asked: GatewayRole,
     }
 
-    /// The token's number is taken.
-    "token {id} exists already: ask again with a new number" =>
+    /// The token ID is in use.
+    "token {id} already exists: try again with a new id" =>
     "token-exists" TokenExists {
-        /// Its number.
+        /// Its ID.
         id: TokenId,
     }
 
-    /// There is no such token, or it ended a while ago.
-    "token {id} is unknown: it was made by another cluster, or ended long ago; create a new one here" =>
+    /// The token does not exist or was purged.
+    "token {id} is unknown: it belongs to another cluster or expired long ago; create a new one in \
+     this cluster" =>
     "token-unknown" TokenUnknown {
-        /// Its number.
+        /// Its ID.
         id: TokenId,
     }
 
-    /// The token has ended.
-    "token {id} expired at unix time {expires_at}, and it is {at}: create a new one, or correct the gateway's clock" =>
+    /// The token has expired.
+    "token {id} expired at unix time {expires_at} (now {at}): create a new one, or correct the \
+     gateway's clock" =>
     "token-expired" TokenExpired {
-        /// Its number.
+        /// Its ID.
         id: TokenId,
-        /// When it ended, in seconds since the Unix epoch.
+        /// When it expired, in seconds since the Unix epoch.
         expires_at: u64,
         /// The proposer's clock, in seconds since the Unix epoch.
         at: u64,
     }
 
-    /// The token was used as often as it may be.
+    /// The token has no uses left.
     "token {id} has no uses left: create a new one, with more uses if many workloads share it" =>
     "token-used-up" TokenUsedUp {
-        /// Its number.
+        /// Its ID.
         id: TokenId,
     }
 
     /// The token was revoked.
     "token {id} was revoked: ask the operator of this cluster for a new one" =>
     "token-revoked" TokenRevoked {
-        /// Its number.
+        /// Its ID.
         id: TokenId,
     }
 
-    /// The token is for something else.
-    "token {id} is for a {kind}, and {user} asks with it: create a token of the right kind" =>
+    /// The token's kind does not match its user.
+    "token {id} is for a {kind} but was presented by {user}: create a token of the right kind" =>
     "token-wrong-kind" TokenWrongKind {
-        /// Its number.
+        /// Its ID.
         id: TokenId,
-        /// What it is for.
+        /// The token's kind.
         kind: String,
-        /// Who asks.
+        /// Who presented it.
         user: String,
     }
 
-    /// The identity is not one of this cluster's.
-    "identity {identity} is not of this cluster's trust domain {own}: use an identity of {own}" =>
+    /// The identity belongs to another trust domain.
+    "identity {identity} is not in this cluster's trust domain {own}: use an identity in {own}" =>
     "identity-foreign" IdentityForeign {
         /// The identity.
         identity: SpiffeId,
@@ -222,8 +237,9 @@ refusals! {
         own: TrustDomain,
     }
 
-    /// The identity is not a workload's.
-    "identity {identity} is not a workload's: use the form spiffe://TRUST-DOMAIN/ns/NAMESPACE/sa/ACCOUNT" =>
+    /// The identity is not a workload identity.
+    "identity {identity} is not a workload identity: use the form \
+     spiffe://TRUST-DOMAIN/ns/NAMESPACE/sa/ACCOUNT" =>
     "identity-not-a-workload" IdentityNotAWorkload {
         /// The identity.
         identity: SpiffeId,
@@ -237,27 +253,28 @@ refusals! {
     }
 
     /// The service is exported.
-    "service {service} is exported: take back its export before removing it" =>
+    "service {service} is exported: unexport it before removing it" =>
     "service-exported" ServiceExported {
         /// Its name.
         service: ServiceName,
     }
 
-    /// The service has other ports.
-    "service {service} has ports {declared}, and {asked} was given: every endpoint serves the same ports; \
-     leave the ports out here, or change those of the service with `causeway apply` (kind Service)" =>
+    /// The ports differ from the service's.
+    "service {service} has ports {declared}, but {asked} was given: all endpoints must serve the \
+     same ports; omit the ports here, or change the service's ports with `causeway apply` (kind \
+     Service)" =>
     "ports-differ" PortsDiffer {
         /// Its name.
         service: ServiceName,
-        /// The ports that it has.
+        /// The service's ports.
         declared: PortSet,
         /// The ports that were given.
         asked: PortSet,
     }
 
     /// The identity may not serve the service.
-    "identity {identity} may not serve {service}: create a token for it that declares that service, or, if an \
-     attestor vouches for it, delete its state directory so that it joins anew" =>
+    "identity {identity} may not serve {service}: create a token for it that declares the service \
+     or, if it joined through an attestor, delete its state directory so that it joins again" =>
     "may-not-serve" MayNotServe {
         /// The identity.
         identity: SpiffeId,
@@ -266,7 +283,8 @@ refusals! {
     }
 
     /// A cluster cannot export to itself.
-    "service {service} cannot be exported to {cluster}, which is this cluster: name other clusters" =>
+    "service {service} cannot be exported to {cluster}, which is this cluster: name other \
+     clusters" =>
     "export-to-self" ExportToSelf {
         /// The service.
         service: ServiceName,
@@ -274,22 +292,24 @@ refusals! {
         cluster: ClusterName,
     }
 
-    /// The service is not exported, or not to any of the clusters that were named.
-    "service {service} is not exported, or not to the cluster that was named: `causeway exports` lists what is" =>
+    /// The service is not exported to any of the given clusters.
+    "service {service} is not exported, or not to the given cluster: list the exports with \
+     `causeway exports`" =>
     "not-exported" NotExported {
         /// The service.
         service: ServiceName,
     }
 
-    /// One cluster cannot be taken out of an export to all.
-    "service {service} is exported to all clusters: export it to the clusters that shall keep it, which replaces that" =>
+    /// A single cluster cannot be removed from an export to all clusters.
+    "service {service} is exported to all clusters: to narrow the export, export it to the \
+     clusters that should keep it" =>
     "exported-to-all" ExportedToAll {
         /// The service.
         service: ServiceName,
     }
 
-    /// The handle names another service.
-    "handle {handle} already names service {service}: ask again with a new random handle" =>
+    /// The handle belongs to another service.
+    "handle {handle} already belongs to service {service}: try again with a new random handle" =>
     "handle-clash" HandleClash {
         /// The handle.
         handle: ServiceHandle,
@@ -297,145 +317,151 @@ refusals! {
         service: ServiceName,
     }
 
-    /// The invite's number is taken.
-    "link invite {id} exists already: ask again with a new number" =>
+    /// The invite ID is in use.
+    "link invite {id} already exists: try again with a new id" =>
     "invite-exists" InviteExists {
-        /// Its number.
+        /// Its ID.
         id: InviteId,
     }
 
-    /// There is no such invite, or it ended a while ago.
-    "link invite {id} is unknown: it was made by another cluster, or ended long ago; create a new one here" =>
+    /// The invite does not exist or was purged.
+    "link invite {id} is unknown: it belongs to another cluster or expired long ago; create a new \
+     one in this cluster" =>
     "invite-unknown" InviteUnknown {
-        /// Its number.
+        /// Its ID.
         id: InviteId,
     }
 
-    /// The invite has ended.
-    "link invite {id} expired at unix time {expires_at}, and it is {at}: create a new one, \
-     or correct the gateway's clock" =>
+    /// The invite has expired.
+    "link invite {id} expired at unix time {expires_at} (now {at}): create a new one, or correct \
+     the gateway's clock" =>
     "invite-expired" InviteExpired {
-        /// Its number.
+        /// Its ID.
         id: InviteId,
-        /// When it ended, in seconds since the Unix epoch.
+        /// When it expired, in seconds since the Unix epoch.
         expires_at: u64,
         /// The proposer's clock, in seconds since the Unix epoch.
         at: u64,
     }
 
-    /// A link was made with the invite.
-    "link invite {id} was used: it makes one link only; create a new one, or remove the link that it made" =>
+    /// The invite was already used.
+    "link invite {id} was already used and is valid for one link only: create a new one, or remove \
+     the link it created" =>
     "invite-used" InviteUsed {
-        /// Its number.
+        /// Its ID.
         id: InviteId,
     }
 
     /// The invite was revoked.
     "link invite {id} was revoked: ask the operator of this cluster for a new one" =>
     "invite-revoked" InviteRevoked {
-        /// Its number.
+        /// Its ID.
         id: InviteId,
     }
 
     /// The invite is for another cluster.
-    "link invite {id} is for cluster {invited}, and {cluster} asks with it: create one for {cluster}" =>
+    "link invite {id} is for cluster {invited} but was presented by {cluster}: create one for \
+     {cluster}" =>
     "invite-for-another" InviteForAnother {
-        /// Its number.
+        /// Its ID.
         id: InviteId,
         /// The cluster that may use it.
         invited: ClusterName,
-        /// The cluster that asks.
+        /// The cluster that presented it.
         cluster: ClusterName,
     }
 
     /// There is no link to that cluster.
-    "no link to cluster {cluster}: list the links, or make one with an invite" =>
+    "no link to cluster {cluster}: list the links, or create one with an invite" =>
     "link-unknown" LinkUnknown {
         /// The cluster.
         cluster: ClusterName,
     }
 
-    /// The peer's cluster id is another cluster's.
-    "cluster {peer} has id {id}, which is that of cluster {holder}: start {peer} anew with another --cluster-id, \
-     or remove the link to {holder} if they are one cluster that was rebuilt" =>
+    /// Another cluster has the peer's ID.
+    "cluster {peer} has the same id {id} as cluster {holder}: recreate {peer} with another \
+     --cluster-id, or remove the link to {holder} if it is the same cluster, rebuilt" =>
     "link-id-clash" LinkIdClash {
         /// The peer.
         peer: ClusterName,
-        /// The id of both.
+        /// The shared ID.
         id: ClusterId,
-        /// The cluster that has it here: this one or a linked one.
+        /// The local or linked cluster that already has it.
         holder: ClusterName,
     }
 
-    /// The peer's trust domain is another cluster's.
-    "cluster {peer} has trust domain {trust_domain}, which is that of cluster {holder}: start {peer} anew with a trust \
-     domain of its own, or remove the link to {holder} if they are one cluster that was rebuilt" =>
+    /// Another cluster has the peer's trust domain.
+    "cluster {peer} has the same trust domain {trust_domain} as cluster {holder}: recreate {peer} \
+     with its own trust domain, or remove the link to {holder} if it is the same cluster, \
+     rebuilt" =>
     "link-trust-domain-clash" LinkTrustDomainClash {
         /// The peer.
         peer: ClusterName,
-        /// The trust domain of both.
+        /// The shared trust domain.
         trust_domain: TrustDomain,
-        /// The cluster that has it here: this one or a linked one.
+        /// The local or linked cluster that already has it.
         holder: ClusterName,
     }
 
-    /// The peer's name is another cluster's.
-    "the name {peer} belongs to another cluster here: rename the new one, \
-     or remove the link to {peer} if it was rebuilt with a new trust domain" =>
+    /// Another cluster has the peer's name.
+    "the name {peer} already belongs to another cluster: rename the new one, or remove the link to \
+     {peer} if it was rebuilt with a new trust domain" =>
     "link-name-clash" LinkNameClash {
-        /// The name of both.
+        /// The shared name.
         peer: ClusterName,
     }
 
-    /// What the peer says is not newer than what is known.
-    "cluster {cluster} says what it said at its revision {asked}, and {have} is known: nothing to do" =>
+    /// The peer's update is not newer than the recorded one.
+    "cluster {cluster} sent an update at revision {asked}, but revision {have} is already \
+     recorded: nothing to do" =>
     "link-peer-stale" LinkPeerStale {
         /// The peer.
         cluster: ClusterName,
-        /// The peer's revision that is known.
+        /// The recorded revision.
         have: Revision,
-        /// The one that was given.
+        /// The update's revision.
         asked: Revision,
     }
 
-    /// A new epoch has to be newer.
-    "epoch {asked} is not newer than {newest}: another rotation was faster; rotate again" =>
+    /// A new epoch must be newer than all others.
+    "epoch {asked} is not newer than {newest}: another rotation finished first; rotate again" =>
     "epoch-not-newer" EpochNotNewer {
         /// The newest epoch of that kind of key.
         newest: Epoch,
-        /// The one that was given.
+        /// The requested epoch.
         asked: Epoch,
     }
 
-    /// Connection IDs could not tell the epochs apart.
-    "epoch {asked} looks like live epoch {live} in connection IDs, which carry the low 4 bits: \
-     use the epoch after the newest" =>
+    /// Two epochs would be indistinguishable in connection IDs.
+    "epoch {asked} collides with live epoch {live} in connection IDs, which hold only the low 4 \
+     bits: use the epoch after the newest" =>
     "epoch-clash" EpochClash {
         /// The live epoch with the same low bits.
         live: Epoch,
-        /// The one that was given.
+        /// The requested epoch.
         asked: Epoch,
     }
 
-    /// There is no key of that epoch.
-    "no key of epoch {epoch}: list the epochs" =>
+    /// No key has that epoch.
+    "no key has epoch {epoch}: list the epochs" =>
     "epoch-unknown" EpochUnknown {
         /// The epoch.
         epoch: Epoch,
     }
 
     /// The newest key is in use.
-    "epoch {epoch} is the newest, and in use: rotate the keys before dropping it" =>
+    "epoch {epoch} is the newest and is in use: rotate the keys before dropping it" =>
     "epoch-newest" EpochNewest {
         /// The epoch.
         epoch: Epoch,
     }
 
     /// There is no virtual address left.
-    "all {} virtual addresses of this cluster are given out, and no name ever loses its own: {name} has none; let its callers reach it \
-     with --listen ADDR=SERVICE:PORT", MAX_VIPS =>
+    "cannot allocate a virtual address for {name}: all {} virtual addresses of this cluster are in \
+     use and are never released; its callers can use --listen ADDR=SERVICE:PORT instead",
+    MAX_VIPS =>
     "vip-exhausted" VipExhausted {
-        /// The name that has none.
+        /// The name that got no address.
         name: VipName,
     }
 
@@ -460,8 +486,9 @@ refusals! {
         name: Label,
     }
 
-    /// The attestor's document does not let the identity join.
-    "attestor {attestor} does not let {identity} join: add its namespace or service account to the attestor's spec.allow" =>
+    /// The attestor does not allow the identity to join.
+    "attestor {attestor} does not let {identity} join: add its namespace or service account to the \
+     attestor's spec.allow" =>
     "not-admitted" NotAdmitted {
         /// The identity.
         identity: SpiffeId,
@@ -469,8 +496,9 @@ refusals! {
         attestor: Label,
     }
 
-    /// The attestor's document does not let the identity serve the service.
-    "attestor {attestor} does not let {identity} serve {service}: name the service in the attestor's spec.allow, or do not serve it" =>
+    /// The attestor does not allow the identity to serve the service.
+    "attestor {attestor} does not let {identity} serve {service}: add the service to the \
+     attestor's spec.allow, or do not serve it" =>
     "service-not-admitted" ServiceNotAdmitted {
         /// The identity.
         identity: SpiffeId,
@@ -481,19 +509,24 @@ refusals! {
     }
 
     /// The identity was revoked after its evidence was issued.
-    "{identity} was revoked at unix time {issued_before}, and its evidence is from before: it joins again with a later one, which the \
-     platform issues by and by, or at once to a new pod; or take the revocation back with causeway reinstate" =>
+    "{identity} was revoked at unix time {issued_before}, after its evidence was issued: it can \
+     join again with newer evidence, which the platform issues periodically and to every new pod; \
+     or undo the revocation with causeway reinstate" =>
     "evidence-revoked" EvidenceRevoked {
         /// The identity.
         identity: SpiffeId,
-        /// Until when evidence does not count, in seconds since the Unix epoch.
+        /// Evidence issued up to this time is refused, in seconds since the Unix epoch.
         issued_before: u64,
     }
 }
 
 impl Refusal {
-    /// A value `value` of kind `what` that breaks `rule`.
+    /// A refusal for the argument `what`, whose `value` violates `rule`.
     pub(crate) fn invalid(what: &str, value: &str, rule: &str) -> Self {
-        Self::Invalid { what: what.to_owned(), value: truncate(value, 128).to_owned(), rule: rule.to_owned() }
+        Self::Invalid {
+            what: what.to_owned(),
+            value: truncate(value, 128).to_owned(),
+            rule: rule.to_owned(),
+        }
     }
 }

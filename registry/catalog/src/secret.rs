@@ -1,6 +1,6 @@
-//! Keys and verifiers that the catalog carries: arrays of bytes that never show in logs.
+//! Keys and verifiers stored in the catalog. Their `Debug` output is redacted.
 //!
-//! The catalog only stores them. What they are for, and how they are compared, belongs to whoever uses them.
+//! The catalog only stores them; other crates use and compare them.
 
 use serde::{Deserialize, Serialize};
 use std::fmt;
@@ -42,7 +42,8 @@ secret!(
     32
 );
 secret!(
-    /// What proves the secret of a token or an invite. Equality (`==`) is not in constant time: check a proof elsewhere.
+    /// Verifies the secret of a token or invite. `==` is not constant-time, so do not use it to
+    /// check proofs.
     Verifier,
     32
 );

@@ -1,4 +1,4 @@
-//! Which virtual address each name has.
+//! The virtual address table.
 
 use crate::limits::MAX_VIPS;
 use causeway_model::{ParseError, Vip, VipName};
@@ -8,15 +8,16 @@ use sha2::{Digest, Sha256};
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-/// How many numbers lie in one page, as a power of two.
+/// Base-2 logarithm of the number of addresses per page.
 const PAGE_BITS: u32 = 14;
 
-/// Numbers and the names that have them: a hash table with open addressing, in which a number is a place. As no name ever loses its
-/// number, a name that is there is found before the first free place, and one map answers both ways.
+/// An open-addressing hash table of names in which the slot number is the virtual address. Names
+/// are never removed, so a lookup ends at the first free slot, and one map serves both directions.
 ///
-/// Every replica clones its catalog for each command. So the names lie in pages which clones share, and a command copies only those
-/// that it writes to: with 1,000,000 names a page has about 1,000 of them. A name takes about 80 bytes (20 in its page, which is three
-/// quarters full, and some 50 for a text of usual length with its counts), so the most that there can be take 80 MB; 10,000 take 1 MB.
+/// Replicas clone the catalog for each command, so entries are stored in shared pages and a command
+/// copies only the pages it writes. With 1,000,000 names, a page holds about 1,000. A name takes
+/// about 80 bytes (20 in its page, about 50 for a typical string with its reference counts): 1 MB
+/// for 10,000 names, 80 MB at the limit.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Deserialize)]
 #[serde(try_from = "Vec<(Vip, String)>")]
 pub(crate) struct VipTable {
@@ -26,18 +27,18 @@ pub(crate) struct VipTable {
 
 type VipPage = BTreeMap<Vip, Arc<str>>;
 
-/// How many numbers and names there may be.
+/// Limits on addresses and names.
 #[derive(Clone, Copy, Debug)]
 struct VipSpace {
-    /// Numbers from 1 to this one.
+    /// Addresses range from 1 to this value.
     numbers: u32,
     names: usize,
 }
 
-/// Of the mesh.
+/// The production limits.
 const SPACE: VipSpace = VipSpace { numbers: Vip::MAX, names: MAX_VIPS };
 
-/// Where the search for a name ended.
+/// The result of searching for a name.
 enum VipSlot {
     Occupied(Vip),
     Vacant(Vip),
@@ -45,22 +46,22 @@ enum VipSlot {
 }
 
 impl VipTable {
-    /// How many names have a number.
+    /// The number of allocated addresses.
     pub(crate) fn len(&self) -> usize {
         self.len
     }
 
-    /// The number of `name`, if it has one.
+    /// The address of `name`, if it has one.
     pub(crate) fn vip(&self, name: &VipName) -> Option<Vip> {
         self.vip_in(SPACE, name)
     }
 
-    /// The name that has the number `vip`, if there is one.
+    /// The name that has the address `vip`, if any.
     pub(crate) fn name(&self, vip: Vip) -> Option<VipName> {
         self.text(vip)?.parse().ok()
     }
 
-    /// The number of `name`, a new one if it has none; nothing when all are given out.
+    /// The address of `name`, allocated if necessary; `None` if the table is full.
     pub(crate) fn allocate(&mut self, name: &VipName) -> Option<Vip> {
         self.allocate_in(SPACE, name)
     }
@@ -112,7 +113,8 @@ impl VipTable {
     }
 }
 
-/// Where the search for `text` begins: the first 24 bits of its SHA-256 (FIPS 180-4), which every replica computes alike.
+/// The first slot to try for `text`: the first 24 bits of its SHA-256 (FIPS 180-4), identical on
+/// every replica.
 fn initial_slot(space: VipSpace, text: &str) -> u32 {
     let hash = Sha256::digest(text);
     u32::from_be_bytes([0, hash[0], hash[1], hash[2]]) % space.numbers + 1
@@ -122,7 +124,7 @@ fn page_of(vip: Vip) -> u32 {
     vip.get() >> PAGE_BITS
 }
 
-/// In the order of the numbers.
+/// Serializes in address order.
 impl Serialize for VipTable {
     fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
         let mut names = serializer.serialize_seq(Some(self.len))?;
@@ -159,7 +161,9 @@ mod tests {
     fn a_number_is_that_of_the_hash_and_the_same_for_ever() {
         let mut table = VipTable::default();
         // what is written here is what every release has to answer: applications keep addresses
-        for (name, ip) in [("payments.shop", "240.115.50.95"), ("payments.shop@phx", "240.168.247.110")] {
+        for (name, ip) in
+            [("payments.shop", "240.115.50.95"), ("payments.shop@phx", "240.168.247.110")]
+        {
             let name: VipName = name.parse().unwrap();
             assert_eq!(table.vip(&name), None);
             let vip = table.allocate(&name).unwrap();
@@ -196,14 +200,23 @@ mod tests {
         let given: Vec<Vip> = (0..7).map(|n| table.allocate_in(space, &name(n)).unwrap()).collect();
         let numbers: std::collections::BTreeSet<u32> = given.iter().map(|vip| vip.get()).collect();
         assert!(numbers.iter().eq(&[1, 2, 3, 4, 5, 6, 7]));
-        assert_eq!((table.allocate_in(space, &name(7)), table.vip_in(space, &name(7))), (None, None));
+        assert_eq!(
+            (table.allocate_in(space, &name(7)), table.vip_in(space, &name(7))),
+            (None, None)
+        );
         for (n, vip) in (0..).zip(given) {
             assert_eq!(table.allocate_in(space, &name(n)), Some(vip));
         }
         let few = VipSpace { names: 2, ..SPACE };
         let mut table = VipTable::default();
-        assert!(table.allocate_in(few, &name(1)).is_some() && table.allocate_in(few, &name(2)).is_some());
-        assert!(table.allocate_in(few, &name(3)).is_none() && table.allocate_in(few, &name(2)).is_some());
+        assert!(
+            table.allocate_in(few, &name(1)).is_some()
+                && table.allocate_in(few, &name(2)).is_some()
+        );
+        assert!(
+            table.allocate_in(few, &name(3)).is_none()
+                && table.allocate_in(few, &name(2)).is_some()
+        );
     }
 
     #[test]
@@ -244,7 +257,9 @@ mod tests {
                 prop_assert_eq!(other.allocate_in(space, &name(n)), vip);
                 match vip {
                     Some(vip) => prop_assert_eq!(*given.entry(n).or_insert(vip), vip),
-                    None => prop_assert!(given.len() == 30.min(numbers as usize) && !given.contains_key(&n)),
+                    None => prop_assert!(
+                        given.len() == 30.min(numbers as usize) && !given.contains_key(&n)
+                    ),
                 }
                 prop_assert_eq!(table.len(), given.len());
             }

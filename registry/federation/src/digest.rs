@@ -1,13 +1,13 @@
-//! The hash by which both ends of a link compare what one of them exports.
+//! The hash that both ends of a link use to compare exports.
 //!
-//! It finds accidents, not attacks: a peer that wants its own exports to be misread may simply misstate them. Both ends may be
-//! of different releases, so the hash is defined here and over the values, whatever their encoding.
+//! It detects accidents, not attacks: a malicious peer could simply misreport its exports. The ends
+//! may run different releases, so the hash is defined over values, independent of their encoding.
 
 use causeway_model::{Protocol, ServiceHandle};
 use causeway_wire::cid::mix;
 use causeway_wire::view::ExportSummary;
 
-/// The hash of `summary`, all of it.
+/// Hashes all fields of `summary`.
 pub(crate) fn hash(summary: &ExportSummary) -> u64 {
     let mut hash = OfferHasher(0xcbf2_9ce4_8422_2325);
     hash.write_str(summary.name.namespace().as_str());
@@ -39,7 +39,8 @@ pub(crate) fn hash(summary: &ExportSummary) -> u64 {
     mix(hash.0)
 }
 
-/// What one offer adds to the digest of all: digests are sums, so that a change of one offer costs one addition.
+/// One offer's contribution to the digest. Digests are sums, so changing one offer takes constant
+/// time.
 pub(crate) fn term(handle: ServiceHandle, hash: u64) -> u64 {
     mix(mix(handle.0) ^ hash)
 }
@@ -84,7 +85,10 @@ mod tests {
         let changed = [
             ExportSummary { name: "pay.shops".parse().unwrap(), ..base.clone() },
             ExportSummary { handle: ServiceHandle(8), ..base.clone() },
-            ExportSummary { ports: vec!["80/tcp".parse().unwrap()].try_into().unwrap(), ..base.clone() },
+            ExportSummary {
+                ports: vec!["80/tcp".parse().unwrap()].try_into().unwrap(),
+                ..base.clone()
+            },
             ExportSummary { identities: Vec::new(), ..base.clone() },
             ExportSummary { identities: vec![base.identities[0].clone(); 2], ..base.clone() },
             ExportSummary { healthy: 2, ..base.clone() },
@@ -95,9 +99,14 @@ mod tests {
                 ..base.clone()
             },
         ];
-        let hashes: std::collections::BTreeSet<u64> = changed.iter().chain([&base]).map(hash).collect();
+        let hashes: std::collections::BTreeSet<u64> =
+            changed.iter().chain([&base]).map(hash).collect();
         assert_eq!(hashes.len(), changed.len() + 1);
-        assert_eq!(hash(&base), 2_256_415_835_649_484_218, "peers of other releases compute it, too");
+        assert_eq!(
+            hash(&base),
+            2_256_415_835_649_484_218,
+            "peers of other releases compute it, too"
+        );
     }
 
     #[test]

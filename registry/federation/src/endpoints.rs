@@ -1,4 +1,4 @@
-//! The endpoints of one peer's services that are in use here.
+//! Cached endpoints of the peer services that are in use locally.
 
 use crate::import::ImportRules;
 use crate::offer_validation::check_locality;
@@ -9,32 +9,32 @@ use causeway_wire::view::EndpointView;
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Instant;
 
-/// The weights that an endpoint may have.
+/// Valid endpoint weights.
 const WEIGHTS: std::ops::RangeInclusive<u16> = 1..=1000;
 
-/// The endpoints of a service as a peer told them last.
+/// The endpoints of a service, as last reported by the peer.
 #[derive(Clone, Debug, PartialEq)]
 pub struct CachedEndpoints {
-    /// The endpoints, each instance once; the random half of their ids is 0.
+    /// One endpoint per instance. The random half of each connection ID is 0.
     pub endpoints: Vec<EndpointView>,
-    /// When they were told.
+    /// When they were received.
     pub received_at: Instant,
 }
 
-/// What a frame of endpoints came to.
+/// The result of handling an endpoints frame.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct EndpointChange {
     /// Whether the service's endpoints changed.
     pub changed: bool,
-    /// How many endpoints were dropped as unacceptable.
+    /// The number of endpoints dropped.
     pub dropped: usize,
-    /// The frame was for a service that is not in use here and was ignored.
+    /// Whether the frame was ignored because the service is not in use.
     pub unsolicited: bool,
 }
 
-/// The endpoints of one peer's services in use.
+/// The endpoints of one peer's services that are in use.
 ///
-/// Only services named with [`Self::set_used`] are held, so its size is bounded by what was asked for.
+/// Only services passed to [`Self::set_used`] are cached, which bounds the size.
 #[derive(Debug)]
 pub struct EndpointCache {
     peer: ClusterId,
@@ -56,17 +56,21 @@ impl EndpointCache {
         }
     }
 
-    /// These services are in use and no others: the endpoints of others are forgotten.
+    /// Sets the services in use and drops the endpoints of all others.
     pub fn set_used(&mut self, used: BTreeSet<ServiceHandle>) {
         self.cached.retain(|handle, _| used.contains(handle));
         self.used = used;
     }
 
-    /// The peer told the endpoints of a service. Unacceptable ones are dropped, and so is what exceeds the bound.
+    /// Stores the endpoints that the peer sent, dropping invalid ones and those over the limit.
     pub fn handle_endpoints(&mut self, now: Instant, frame: Endpoints) -> EndpointChange {
         if !self.used.contains(&frame.handle) {
             self.dropped += frame.endpoints.len() as u64;
-            return EndpointChange { unsolicited: true, dropped: frame.endpoints.len(), changed: false };
+            return EndpointChange {
+                unsolicited: true,
+                dropped: frame.endpoints.len(),
+                changed: false,
+            };
         }
         let count = frame.endpoints.len();
         let mut instances = BTreeSet::new();
@@ -75,7 +79,8 @@ impl EndpointCache {
             .into_iter()
             .filter(|endpoint| self.is_acceptable(endpoint) && instances.insert(endpoint.instance))
             .take(self.max_endpoints)
-            // the random half is the client's to choose; without it, what several gateways tell is the same
+            // the client chooses the random half; clearing it makes different gateways' reports
+            // equal
             .map(|endpoint| EndpointView { cid: endpoint.cid.with_random(0), ..endpoint })
             .collect();
         let old = self.cached.get(&frame.handle).map_or(&[][..], |cached| &cached.endpoints);
@@ -90,12 +95,12 @@ impl EndpointCache {
         change
     }
 
-    /// The endpoints of `handle`; `None` until the peer told them.
+    /// The endpoints of `handle`; `None` until the peer has sent them.
     pub fn get(&self, handle: ServiceHandle) -> Option<&CachedEndpoints> {
         self.cached.get(&handle)
     }
 
-    /// How many endpoints were dropped so far.
+    /// The total number of dropped endpoints.
     pub fn dropped(&self) -> u64 {
         self.dropped
     }
@@ -176,7 +181,8 @@ mod tests {
         let (mut cache, now) = (cache(), Instant::now());
         let many = (0..100).map(|i| endpoint(i, 2, 1, i)).collect();
         assert_eq!(cache.handle_endpoints(now, told(many)).dropped, 100 - MAX_LINK_ENDPOINTS);
-        let unsolicited = Endpoints { handle: ServiceHandle(7), endpoints: vec![endpoint(1, 2, 1, 1)] };
+        let unsolicited =
+            Endpoints { handle: ServiceHandle(7), endpoints: vec![endpoint(1, 2, 1, 1)] };
         assert!(cache.handle_endpoints(now, unsolicited).unsolicited);
         assert!(cache.get(ServiceHandle(7)).is_none());
         cache.set_used(BTreeSet::new());

@@ -1,4 +1,4 @@
-//! What is told to one peer cluster: its exports, numbered.
+//! The versioned set of exports sent to one peer cluster.
 
 mod cursor;
 mod frames;
@@ -15,58 +15,59 @@ use frames::{ExportDelta, ExportPosition};
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::time::Instant;
 
-/// How many changes back a peer can resume; one that is further behind gets a snapshot.
+/// The number of changes a peer can resume from. A peer further behind needs a snapshot.
 pub const MAX_LOG: usize = 4096;
 
 #[derive(Debug)]
 struct ExportEntry {
     summary: ExportSummary,
     hash: u64,
-    /// Encoded, in bytes.
+    /// Encoded size in bytes.
     size: usize,
 }
 
-/// An export that the peer would refuse and that it is therefore not told of.
+/// An export that is not sent because the peer would refuse it.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct SkippedExport {
     /// The service.
     pub name: ServiceName,
     /// Its handle.
     pub handle: ServiceHandle,
-    /// What is wrong with it.
+    /// Why it is invalid.
     pub fault: OfferError,
 }
 
-/// What a new set of exports came to.
+/// The result of updating the exports.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct ExportOutcome {
-    /// How many exports are new, changed or removed: by so much the revision grew.
+    /// The number of exports added, changed or removed. The revision grows by the same amount.
     pub changed: usize,
-    /// What cannot be exported as it is.
+    /// Invalid exports that were skipped.
     pub skipped: Vec<SkippedExport>,
 }
 
-/// The exports meant for one peer cluster, as one gateway process tells them.
+/// The exports that one gateway process sends to one peer cluster.
 ///
-/// Every change of one export is a revision, counted from 1 in the epoch of the process. The handles of the last
-/// [`MAX_LOG`] changes are remembered, without the values: a delta always carries the value as it is now, and carries
-/// each export once, at the place of its last change. So, after a receiver has applied everything up to revision R, every
-/// export that has not changed since R is right, and every other one is in a later frame.
+/// Each change to an export gets a revision, counted from 1 within the process's epoch. The log
+/// keeps the handles, not the values, of the last [`MAX_LOG`] changes. A delta includes each export
+/// once, with its current value, at the position of its last change. A receiver at revision R
+/// therefore has the right value for every export unchanged since R, and gets all others in later
+/// frames.
 #[derive(Debug)]
 pub struct Exporter {
     epoch: Epoch,
     revision: u64,
     exports: BTreeMap<ServiceHandle, ExportEntry>,
-    /// The other way round.
+    /// Reverse index of `exports`.
     names: BTreeMap<ServiceName, ServiceHandle>,
     digest: u64,
-    /// What changed; the last one at `revision`.
+    /// Handles of recent changes. The last one is at `revision`.
     log: VecDeque<ServiceHandle>,
 }
 
 impl Exporter {
-    /// An exporter with nothing to tell. `epoch` must be new for every process, and should be greater than that of an
-    /// earlier process on the same node.
+    /// An empty exporter. `epoch` must be unique per process and should exceed that of earlier
+    /// processes on the same node.
     pub fn new(epoch: Epoch) -> Self {
         Self {
             epoch,
@@ -78,17 +79,17 @@ impl Exporter {
         }
     }
 
-    /// Where the numbering stands.
+    /// The current epoch and revision.
     pub fn position(&self) -> (Epoch, Revision) {
         (self.epoch, Revision(self.revision))
     }
 
-    /// What the peer is told of `handle`: nothing if it is not exported, and then the peer may not use it either.
+    /// The export with `handle`. If there is none, the peer may not use the service.
     pub fn get(&self, handle: ServiceHandle) -> Option<&ExportSummary> {
         self.exports.get(&handle).map(|entry| &entry.summary)
     }
 
-    /// How many services are exported.
+    /// The number of exported services.
     pub fn len(&self) -> usize {
         self.exports.len()
     }
@@ -103,10 +104,13 @@ impl Exporter {
         self.exports.values().all(|entry| entry.summary.total > 0)
     }
 
-    /// Replaces all exports by `desired`. What the peer would refuse is left out and reported.
+    /// Replaces all exports with `desired`. Invalid ones are skipped and reported.
     ///
-    /// The cost is a comparison for an export that did not change, and its encoding for one that did.
-    pub fn set_exports(&mut self, desired: BTreeMap<ServiceHandle, ExportSummary>) -> ExportOutcome {
+    /// An unchanged export costs one comparison; a changed one is also encoded.
+    pub fn set_exports(
+        &mut self,
+        desired: BTreeMap<ServiceHandle, ExportSummary>,
+    ) -> ExportOutcome {
         let (before, mut upserts, mut skipped) = (self.revision, Vec::new(), Vec::new());
         let mut names: BTreeMap<ServiceName, ServiceHandle> = BTreeMap::new();
         for (handle, mut summary) in desired {
@@ -133,8 +137,8 @@ impl Exporter {
         ExportOutcome { changed: self.changed_since(before), skipped }
     }
 
-    /// Replaces the exports of some services, each given once; `None` stands for one that is not exported. The others stay, and cost
-    /// nothing.
+    /// Updates the exports of the given services, each listed once. `None` removes an export. Other
+    /// exports are not touched.
     pub fn update(
         &mut self,
         desired: impl IntoIterator<Item = (ServiceName, Option<ExportSummary>)>,
@@ -144,9 +148,9 @@ impl Exporter {
         for (name, summary) in desired {
             let old = self.names.get(&name).copied();
             let handle = summary.as_ref().map(|summary| summary.handle);
-            match summary
-                .map(|summary| validate(summary, handle.and_then(|handle| self.exports.get(&handle))))
-            {
+            match summary.map(|summary| {
+                validate(summary, handle.and_then(|handle| self.exports.get(&handle)))
+            }) {
                 Some(Ok(ExportValidation::Same)) => continue,
                 Some(Ok(ExportValidation::New(entry))) => {
                     gone.extend(old.filter(|old| Some(*old) != handle));
@@ -167,7 +171,7 @@ impl Exporter {
         usize::try_from(self.revision - revision).unwrap_or(usize::MAX)
     }
 
-    /// Removals get their revisions first, so that a name is free before its new handle takes it.
+    /// Removals get their revisions first, so that a name is free before a new handle takes it.
     fn replace(&mut self, gone: Vec<ServiceHandle>, upserts: Vec<(ServiceHandle, ExportEntry)>) {
         for handle in gone {
             self.remove_export(handle);
@@ -198,14 +202,15 @@ impl Exporter {
         }
     }
 
-    /// The delta that brings a peer up to date whose copy ends at `have`, of no frame if it is. `None` when the log does not
-    /// reach back that far, or `have` is of another process.
+    /// The delta for a peer at position `have`; empty if the peer is up to date. `None` if the log
+    /// does not go back that far or `have` belongs to another process.
     pub fn resume(&self, have: (Epoch, Revision)) -> Option<Vec<Exports>> {
         if have.0 == self.epoch { self.delta(have.1.0) } else { None }
     }
 
-    /// What is to be sent on a connection now; `cursor` then counts it as sent. Nothing to a peer whose copy no delta leads on
-    /// from: it is told a digest, and may have what that adds up to from another gateway, or asks for a snapshot.
+    /// Returns the frames to send on a connection and advances `cursor`. Returns nothing if no
+    /// delta applies to the peer's position: after the next digest, the peer either reuses another
+    /// gateway's copy or requests a snapshot.
     pub fn poll(&self, now: Instant, cursor: &mut ExportCursor) -> Vec<Exports> {
         let frames = if cursor.take_snapshot_due(now) {
             Some(self.snapshot())
@@ -218,7 +223,7 @@ impl Exporter {
         frames.unwrap_or_default()
     }
 
-    /// What the exports add up to.
+    /// The digest of all exports.
     pub fn digest(&self) -> ExportsDigest {
         ExportsDigest {
             epoch: self.epoch,
@@ -232,12 +237,15 @@ impl Exporter {
         ExportPosition { epoch: self.epoch, revision: self.revision }
     }
 
-    /// All exports, in parts.
+    /// All exports, as snapshot parts.
     pub fn snapshot(&self) -> Vec<Exports> {
-        frames::snapshot(self.numbering(), self.exports.values().map(|entry| (&entry.summary, entry.size)))
+        frames::snapshot(
+            self.numbering(),
+            self.exports.values().map(|entry| (&entry.summary, entry.size)),
+        )
     }
 
-    /// The changes since `from`; `None` when the log does not reach back, or `from` lies in the future.
+    /// The changes since `from`; `None` if `from` is older than the log or in the future.
     fn delta(&self, from: u64) -> Option<Vec<Exports>> {
         let behind = usize::try_from(self.revision.checked_sub(from)?).ok()?;
         let start = self.log.len().checked_sub(behind)?;
@@ -262,7 +270,10 @@ enum ExportValidation {
     New(ExportEntry),
 }
 
-fn validate(summary: ExportSummary, old: Option<&ExportEntry>) -> Result<ExportValidation, OfferError> {
+fn validate(
+    summary: ExportSummary,
+    old: Option<&ExportEntry>,
+) -> Result<ExportValidation, OfferError> {
     if old.is_some_and(|old| old.summary == summary) {
         return Ok(ExportValidation::Same);
     }

@@ -1,4 +1,4 @@
-//! What is believed of one gateway of a peer cluster: its copy of the exports that it tells, in its numbering.
+//! The local copy of one peer gateway's exports, with that gateway's revisions.
 
 mod change;
 mod error;
@@ -26,38 +26,37 @@ use std::time::{Duration, Instant};
 use table::ImportContext;
 pub(crate) use table::ImportTable;
 
-/// How long a request for a snapshot may go unanswered before the next one.
+/// How long to wait for a requested snapshot before requesting it again.
 const SNAPSHOT_RETRY_INTERVAL: Duration = Duration::from_secs(2);
-/// How long to wait before the offers that the cap kept out are fetched again after room was made.
+/// Delay before refetching offers that exceeded the cap, once there is room.
 const REFILL_DELAY: Duration = Duration::from_secs(30);
-/// The longest that others wait for a snapshot that one gateway sends.
+/// How long other gateways' fetches wait for a snapshot in progress.
 const SNAPSHOT_WAIT_TIMEOUT: Duration = Duration::from_secs(10);
-/// Repairs that do not help are repeated ever more seldom: up to [`SNAPSHOT_RETRY_INTERVAL`] times
-/// two to this power.
+/// Failed repairs back off exponentially, up to [`SNAPSHOT_RETRY_INTERVAL`] times two to this
+/// power.
 const MAX_BACKOFF_EXPONENT: u32 = 7;
 
-/// What a digest says about our copy.
+/// What to do after comparing a digest with the local copy.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum DigestAction {
-    /// It is what the speaker has, as far as the cap lets us hold it: the first time on a connection send `HaveExports` with the
-    /// position in the digest, which the speaker may not know.
+    /// The copy matches, as far as the cap allows. The first time on a connection, send
+    /// `HaveExports` with the digest's position, which the sender may not know.
     InSync,
-    /// It differs: send `SendSnapshot`.
+    /// The copy differs: send `SendSnapshot`.
     RequestSnapshot,
-    /// It differs, or the digest is a late one; nothing to send now.
+    /// The copy differs or the digest is outdated, but there is nothing to send yet.
     Wait,
 }
 
-/// The copy of what one gateway of a peer cluster exports.
+/// The copy of one peer gateway's exports.
 ///
-/// Frames may come over several connections to that gateway, so they may repeat and overlap; within
-/// one connection they come in order. A gap leaves the copy as it is and asks for a snapshot. What
-/// is older than the copy is taken to be late and ignored while the copy was confirmed within
-/// [`IDLE_TIMEOUT`]; after that it is believed, so a gateway that lost its numbering is not shut
-/// out.
+/// Frames can arrive over several connections, so they may repeat or overlap; each connection is
+/// ordered. A gap leaves the copy unchanged and triggers a snapshot request. Frames older than the
+/// copy are ignored as late if the copy was confirmed within [`IDLE_TIMEOUT`]. After that they are
+/// accepted, so a gateway that lost its revision state is not locked out.
 ///
-/// Every offer takes a place, a refused one too: its hash is kept, so that the digests of both
-/// sides can be compared whatever was refused.
+/// Refused offers also count against the cap: their hashes are kept so that digests stay
+/// comparable.
 #[derive(Debug)]
 pub(crate) struct Importer {
     rules: ImportRules,
@@ -66,15 +65,15 @@ pub(crate) struct Importer {
     table: ImportTable,
     assembly: Option<SnapshotAssembly>,
     requested_at: Option<Instant>,
-    /// A snapshot was asked for then, and nothing of it has come.
+    /// When a snapshot was requested, if no part has arrived yet.
     awaiting_since: Option<Instant>,
-    /// When the copy of another gateway took the place of this one.
+    /// When this copy was last replaced with another gateway's.
     adopted: Option<Instant>,
     failed_repairs: u32,
 }
 
 impl Importer {
-    /// A copy of nothing.
+    /// An empty copy.
     pub(crate) fn new(rules: ImportRules) -> Self {
         Self {
             rules,
@@ -89,17 +88,17 @@ impl Importer {
         }
     }
 
-    /// Where the copy ends, for the hello.
+    /// The copy's position, for the hello.
     pub(crate) fn have(&self) -> Option<(Epoch, Revision)> {
         self.have
     }
 
-    /// When the copy was last known to be what the speaker has.
+    /// When the copy was last confirmed to match the sender's exports.
     pub(crate) fn confirmed(&self) -> Option<Instant> {
         self.confirmed
     }
 
-    /// Whether the cap keeps offers out.
+    /// Whether offers were dropped because of the cap.
     pub(crate) fn is_over_cap(&self) -> bool {
         self.table.is_over_cap()
     }
@@ -109,17 +108,18 @@ impl Importer {
         self.table.offers()
     }
 
-    /// Lets the copy have its offers in common with others: `equal` is the same set.
+    /// Replaces the offer set with the identical `equal`, to share memory.
     pub(crate) fn share_offer_set(&mut self, equal: &Arc<OfferSet>) {
         self.table.share_offer_set(equal);
     }
 
-    /// Lets an offer that is here share the memory of an equal one.
+    /// Replaces one offer with the identical `equal`, to share memory.
     pub(crate) fn share_offer(&mut self, equal: &Arc<PackedOffer>) {
         self.table.share_offer(equal);
     }
 
-    /// The bounds are others now: what exceeds them is dropped, and what fits is fetched when the next digest comes.
+    /// Applies new limits. Excess offers are dropped; offers that now fit are fetched after the
+    /// next digest.
     pub(crate) fn handle_rules(&mut self, rules: ImportRules) -> ImportTableChange {
         self.rules = rules;
         if let Some(assembly) = &mut self.assembly {
@@ -128,7 +128,7 @@ impl Importer {
         self.table.handle_rules(&self.rules)
     }
 
-    /// What the copy adds up to, in the form in which the speaker says it.
+    /// The copy's digest, in the form that the sender uses.
     #[cfg(test)]
     pub(crate) fn digest(&self) -> Option<ExportsDigest> {
         let (epoch, revision) = self.have?;
@@ -136,18 +136,19 @@ impl Importer {
         Some(ExportsDigest { epoch, revision, count, digest })
     }
 
-    /// A new connection to the gateway: a request on an earlier one may be lost.
+    /// Resets pending requests on a new connection, because earlier ones may have been lost.
     pub(crate) fn handle_open(&mut self) {
         self.requested_at = None;
         self.awaiting_since = None;
     }
 
-    /// A delta or a part of a snapshot. `known` is what other gateways of the peer offer, and `event` counts up.
+    /// Handles a delta or snapshot part. `known` holds the offers of the peer's other gateways;
+    /// `event` is an increasing counter.
     ///
     /// # Errors
     ///
-    /// [`ImportError::Gap`] when it does not follow from what is here; the rest when the frame breaks the protocol, and then
-    /// the connection should be closed. The copy is unchanged in either case.
+    /// [`ImportError::Gap`] if the frame does not continue the copy. Other errors are protocol
+    /// violations, and the connection should be closed. The copy is unchanged in both cases.
     pub(crate) fn handle_exports(
         &mut self,
         now: Instant,
@@ -160,7 +161,9 @@ impl Importer {
         }
         match frame.snapshot {
             Some(part) => self.handle_part(now, frame, part, (known, event)),
-            None if frame.to < frame.from => Err(ImportError::Backwards { from: frame.from, to: frame.to }),
+            None if frame.to < frame.from => {
+                Err(ImportError::Backwards { from: frame.from, to: frame.to })
+            }
             None => self.handle_delta(now, frame, (known, event)),
         }
     }
@@ -177,7 +180,9 @@ impl Importer {
                     return Ok(ImportTableChange::default());
                 }
             }
-            _ if self.is_late(now, (frame.epoch, frame.to)) => return Ok(ImportTableChange::default()),
+            _ if self.is_late(now, (frame.epoch, frame.to)) => {
+                return Ok(ImportTableChange::default());
+            }
             _ => return Err(self.gap(now, frame.epoch, frame.from)),
         }
         let change = self.table.apply(
@@ -205,7 +210,7 @@ impl Importer {
             SnapshotStep::Next => {}
             SnapshotStep::Begin => self.assembly = Some(SnapshotAssembly::new(at, now)),
             SnapshotStep::Repeated => return Ok(ImportTableChange::default()),
-            // the end of a copy of the snapshot that another connection completed
+            // the tail of a snapshot that already completed on another connection
             SnapshotStep::Missing if self.assembly.is_none() && self.have == Some(at) => {
                 return Ok(ImportTableChange::default());
             }
@@ -224,25 +229,30 @@ impl Importer {
         if !part.last {
             return Ok(ImportTableChange::default());
         }
-        let change = self.assembly.take().map(|done| done.finish(&mut self.table, event)).unwrap_or_default();
+        let change = self
+            .assembly
+            .take()
+            .map(|done| done.finish(&mut self.table, event))
+            .unwrap_or_default();
         self.have = Some(at);
         self.confirmed = Some(now);
         Ok(change)
     }
 
-    /// Whether the copy ends elsewhere than what `digest` is of, and not because that is a late one.
+    /// Whether the copy's position differs from `digest`'s and the digest is not merely late.
     pub(crate) fn is_behind(&self, now: Instant, digest: &ExportsDigest) -> bool {
         let theirs = (digest.epoch, digest.revision);
         self.have != Some(theirs) && !self.is_late(now, theirs)
     }
 
-    /// The copy, if it is what `digest` adds up to.
+    /// The copy's table, if it matches `digest`.
     pub(crate) fn matching_table(&self, digest: &ExportsDigest) -> Option<&ImportTable> {
         let whole = !self.table.is_over_cap() && !self.table.needs_repair();
         (whole && self.table.digest() == (digest.count, digest.digest)).then_some(&self.table)
     }
 
-    /// The copy is what `digest` adds up to: the speaker counts anew, or something was changed and changed back.
+    /// Moves the copy to `digest`'s position when the contents already match: the sender restarted
+    /// its revisions, or a change was reverted.
     pub(crate) fn renumber(&mut self, now: Instant, digest: &ExportsDigest) {
         self.assembly = None;
         self.requested_at = None;
@@ -252,12 +262,12 @@ impl Importer {
         self.confirmed = Some(now);
     }
 
-    /// Whether it is time to look at another gateway's copy: to take that over is much more work than to say a digest.
+    /// Rate-limits adopting another gateway's copy, which costs much more than sending a digest.
     pub(crate) fn may_adopt(&self, now: Instant) -> bool {
         self.adopted.is_none_or(|at| now.saturating_duration_since(at) >= SNAPSHOT_RETRY_INTERVAL)
     }
 
-    /// The copy is `table` now, which is what `digest` adds up to.
+    /// Replaces the copy with `table`, which matches `digest`.
     pub(crate) fn adopt(
         &mut self,
         now: Instant,
@@ -270,7 +280,7 @@ impl Importer {
         self.table.adopt(table, event)
     }
 
-    /// Whether a snapshot was asked for, or is under way, for no longer than a snapshot takes.
+    /// Whether a snapshot is requested or in progress and has not timed out.
     pub(crate) fn is_fetching(&self, now: Instant) -> bool {
         let lately = |at: Instant| now.saturating_duration_since(at) < SNAPSHOT_WAIT_TIMEOUT;
         match &self.assembly {
@@ -281,7 +291,8 @@ impl Importer {
         }
     }
 
-    /// What the speaker's exports add up to. A snapshot is asked for only if there is `room` for one.
+    /// Compares the copy with the sender's digest. A copy at another position requests a snapshot
+    /// only if `can_fetch` is set.
     pub(crate) fn handle_digest(
         &mut self,
         now: Instant,
@@ -309,33 +320,33 @@ impl Importer {
             self.failed_repairs = 0;
             return DigestAction::InSync;
         }
-        let action =
-            self.request_snapshot_after(now, SNAPSHOT_RETRY_INTERVAL * 2_u32.pow(self.failed_repairs));
+        let action = self
+            .request_snapshot_after(now, SNAPSHOT_RETRY_INTERVAL * 2_u32.pow(self.failed_repairs));
         if action == DigestAction::RequestSnapshot {
             self.failed_repairs = (self.failed_repairs + 1).min(MAX_BACKOFF_EXPONENT);
         }
         action
     }
 
-    /// Drops what is half received of a snapshot whose parts no longer come.
+    /// Drops a partial snapshot that has stalled.
     pub(crate) fn handle_timeout(&mut self, now: Instant) {
         self.assembly.take_if(|assembly| assembly.expires_at() <= now);
     }
 
-    /// When [`Self::handle_timeout`] has something to do.
+    /// When to call [`Self::handle_timeout`].
     pub(crate) fn poll_timeout(&self) -> Option<Instant> {
         self.assembly.as_ref().map(SnapshotAssembly::expires_at)
     }
 
-    /// Whether `at` lies before the copy, and the copy was confirmed so lately that it can be no more than late.
+    /// Whether `at` is older than a recently confirmed copy, and so can only be a delayed frame.
     fn is_late(&self, now: Instant, at: (Epoch, Revision)) -> bool {
         let recent = |seen| now.saturating_duration_since(seen) < IDLE_TIMEOUT;
         self.have.is_some_and(|have| at < have) && self.confirmed.is_some_and(recent)
     }
 
     fn gap(&mut self, now: Instant, epoch: Epoch, from: Revision) -> ImportError {
-        let needs_snapshot =
-            self.request_snapshot_after(now, SNAPSHOT_RETRY_INTERVAL) == DigestAction::RequestSnapshot;
+        let needs_snapshot = self.request_snapshot_after(now, SNAPSHOT_RETRY_INTERVAL)
+            == DigestAction::RequestSnapshot;
         ImportError::Gap { have: self.have, needed: (epoch, from), needs_snapshot }
     }
 

@@ -1,17 +1,16 @@
-//! Who wants to hear of what, added up for each cluster.
+//! Aggregates sidecars' subscriptions per cluster.
 
 use causeway_model::{ClusterId, WorkloadId};
 use std::collections::{BTreeMap, BTreeSet};
 
-/// What a new list of interests came to.
+/// The result of replacing a subscription list.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct InterestOutcome {
-    /// How many entries were left out because the list, or all lists together, were too long.
+    /// The number of entries skipped because of the per-list or total limit.
     pub skipped: usize,
 }
 
-/// The interests of many sidecars in things of other clusters. The bounds on a single list and on all together keep its
-/// size finite whatever the sidecars say.
+/// Sidecars' subscriptions to items in other clusters. Per-list and total limits bound its size.
 #[derive(Debug)]
 pub(crate) struct InterestIndex<K> {
     max_per_watcher: usize,
@@ -34,7 +33,7 @@ impl<K: Ord + Copy> InterestIndex<K> {
         }
     }
 
-    /// Replaces what `watcher` is interested in.
+    /// Replaces the subscriptions of `watcher`.
     pub(crate) fn set(
         &mut self,
         watcher: WorkloadId,
@@ -59,7 +58,7 @@ impl<K: Ord + Copy> InterestIndex<K> {
         InterestOutcome { skipped }
     }
 
-    /// What watchers want of `cluster`, in order.
+    /// The subscribed keys of `cluster`, in order.
     pub(crate) fn wanted(&self, cluster: ClusterId) -> impl Iterator<Item = K> + '_ {
         self.wanted.get(&cluster).into_iter().flat_map(|keys| keys.keys().copied())
     }
@@ -68,12 +67,12 @@ impl<K: Ord + Copy> InterestIndex<K> {
         self.wanted.get(&cluster).is_some_and(|keys| keys.contains_key(&key))
     }
 
-    /// The clusters of which something else is wanted than at the last call.
+    /// The clusters whose subscribed keys changed since the last call.
     pub(crate) fn take_changed(&mut self) -> BTreeSet<ClusterId> {
         std::mem::take(&mut self.changed)
     }
 
-    /// Takes `key` of `cluster` out of all lists; returns who had it.
+    /// Removes `key` of `cluster` from all lists and returns its watchers.
     pub(crate) fn forget(&mut self, cluster: ClusterId, key: K) -> Vec<WorkloadId> {
         let watchers: Vec<WorkloadId> = self
             .wanted
@@ -126,7 +125,9 @@ mod tests {
     proptest! {
         #[test]
         fn it_is_the_union_of_the_lists_and_says_when_it_changes(
-            steps in prop::collection::vec((0u64..5, prop::collection::vec((1u32..4, 0u8..6), 0..6), any::<bool>()), 0..40)
+            steps in prop::collection::vec(
+                (0u64..5, prop::collection::vec((1u32..4, 0u8..6), 0..6), any::<bool>()), 0..40
+            )
         ) {
             let mut interest = InterestIndex::new(4, 12);
             let mut lists: BTreeMap<u64, BTreeSet<(u32, u8)>> = BTreeMap::new();
@@ -134,11 +135,18 @@ mod tests {
                 let before = lists.clone();
                 if let (true, Some(&(cluster, key))) = (forget, list.first()) {
                     let told = interest.forget(ClusterId::new(cluster).unwrap(), key);
-                    let had: Vec<_> = lists.iter_mut().filter_map(|(w, l)| l.remove(&(cluster, key)).then_some(WorkloadId(*w))).collect();
+                    let had: Vec<_> = lists.iter_mut().filter_map(
+                        |(w, l)| l.remove(&(cluster, key)).then_some(WorkloadId(*w))
+                    ).collect();
                     prop_assert_eq!(told, had);
                 } else {
-                    let left = interest.set(WorkloadId(watcher), list.iter().map(|(c, k)| (ClusterId::new(*c).unwrap(), *k))).skipped;
-                    let others: usize = lists.iter().filter(|(w, _)| **w != watcher).map(|(_, l)| l.len()).sum();
+                    let left = interest.set(
+                        WorkloadId(watcher),
+                        list.iter().map(|(c, k)| (ClusterId::new(*c).unwrap(), *k))
+                    ).skipped;
+                    let others: usize = lists.iter().filter(
+                        |(w, _)| **w != watcher
+                    ).map(|(_, l)| l.len()).sum();
                     let mut kept = BTreeSet::new();
                     for entry in &list {
                         if kept.len() < 4.min(12 - others) { kept.insert(*entry); }
@@ -149,7 +157,9 @@ mod tests {
                 let changed = interest.take_changed();
                 for cluster in 1..4 {
                     let of = |lists: &BTreeMap<u64, BTreeSet<(u32, u8)>>| -> BTreeSet<u8> {
-                        lists.values().flatten().filter(|(c, _)| *c == cluster).map(|(_, k)| *k).collect()
+                        lists.values().flatten().filter(
+                            |(c, _)| *c == cluster
+                        ).map(|(_, k)| *k).collect()
                     };
                     let id = ClusterId::new(cluster).unwrap();
                     prop_assert_eq!(interest.wanted(id).collect::<BTreeSet<u8>>(), of(&lists));

@@ -1,17 +1,16 @@
-//! What to tell a linked cluster, and what to believe from it.
+//! Federation: what is exported to a linked cluster and what is imported from it.
 //!
-//! The core of federation, without I/O: what happens is passed in (`handle_*`) with the time of it,
-//! and what to do comes back. On the telling side an [`Exporter`] numbers the exports meant for one
-//! peer and cuts them into frames; each connection keeps an [`ExportCursor`] of what it has sent.
-//! On the believing side [`PeerImports`] holds what one peer cluster offers, as its gateways tell
-//! it, within the bounds of [`ImportRules`]; [`EndpointCache`] holds the endpoints of its services
-//! in use. [`merge_offers`] joins the offers of all clusters of one name. [`PeerInstanceWatch`] and
-//! [`UsedServices`] add up what the local sidecars want to hear of a peer. [`path_health`] tells
-//! which directions between gateways work, and [`transit`] which clusters are reached through
-//! others.
+//! This crate does no I/O: `handle_*` methods take events with their time and return actions.
 //!
-//! It owns no connection, no clock and no registry: links, tokens and trust bundles are the
-//! business of others.
+//! On the sending side, an [`Exporter`] versions the exports for one peer and splits them into
+//! frames, and each connection tracks its progress in an [`ExportCursor`]. On the receiving side,
+//! [`PeerImports`] holds one peer's offers within the limits of [`ImportRules`], and
+//! [`EndpointCache`] holds the endpoints of its services in use. [`merge_offers`] combines all
+//! clusters' offers for one name. [`PeerInstanceWatch`] and [`UsedServices`] aggregate local
+//! sidecars' subscriptions. [`path_health`] detects which directions between gateways work, and
+//! [`transit`] computes routes through other clusters.
+//!
+//! Connections, clocks, links, tokens and trust bundles belong to other crates.
 
 mod digest;
 mod endpoints;
@@ -28,7 +27,9 @@ pub mod transit;
 mod watch;
 
 pub use endpoints::{CachedEndpoints, EndpointCache, EndpointChange};
-pub use export::{ExportCursor, ExportOutcome, Exporter, MAX_LOG, SNAPSHOT_INTERVAL, SkippedExport};
+pub use export::{
+    ExportCursor, ExportOutcome, Exporter, MAX_LOG, SNAPSHOT_INTERVAL, SkippedExport,
+};
 pub use import::{
     DEFAULT_EJECT_AFTER, DigestAction, ImportChange, ImportError, ImportRules, ImportedOffer,
     StaleImportPolicy,
@@ -41,9 +42,10 @@ pub use watch::{PeerInstanceWatch, UsedServices};
 
 use std::time::Duration;
 
-/// How often a speaker sends its digest on every connection: several fit into [`IDLE_TIMEOUT`]. The
-/// first one follows the answer to the hello at once, because it is what confirms a resumed copy
-/// that has nothing to catch up on.
+/// How often a digest is sent on each connection; several fit into [`IDLE_TIMEOUT`]. The first one
+/// immediately follows the hello response, because it confirms a resumed copy that is already up to
+/// date.
 pub const DIGEST_INTERVAL: Duration = Duration::from_secs(1);
-/// A connection that said nothing for this long is silent. A peer all of whose connections are silent or closed is stale.
+/// A connection with no frames for this long is unresponsive. A peer is stale when all its
+/// connections are unresponsive or closed.
 pub const IDLE_TIMEOUT: Duration = Duration::from_secs(3);

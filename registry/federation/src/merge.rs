@@ -1,49 +1,53 @@
-//! Joins what all clusters offer under one name.
+//! Merges all clusters' offers for one service name.
 
-use causeway_model::{ClusterFacts, ClusterId, Locality, PortKey, PortSet, Protocol, Revision, ServiceName};
+use causeway_model::{
+    ClusterFacts, ClusterId, Locality, PortKey, PortSet, Protocol, Revision, ServiceName,
+};
 use causeway_wire::view::{Offer, ServiceView};
 use std::collections::{BTreeMap, BTreeSet};
 
 /// A linked cluster's offer of a service.
 #[derive(Clone, Debug, PartialEq)]
 pub struct PeerOffer {
-    /// The offer; stale if it says so.
+    /// The offer, which may be stale.
     pub offer: Offer,
     /// Whether the link allows its namespace to merge with a local service of the same name.
     pub may_merge: bool,
-    /// The revision of the local registry at which the link was made.
+    /// The local registry revision at which the link was established.
     pub linked_at: Revision,
 }
 
-/// Why an offer is not part of a service.
+/// Why an offer is excluded from a service.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum ConflictReason {
-    /// The service exists here and the link does not merge its namespace.
+    /// The service exists locally and the link does not merge its namespace.
     #[error(
-        "the service exists here and the link does not merge its namespace: allow it on the link, or rename one of the two"
+        "the service exists here and the link does not merge its namespace: allow it on the link, \
+         or rename one of the two"
     )]
     NotMerged,
-    /// A port speaks something else.
+    /// A port has a different protocol.
     #[error(
-        "its port {port} speaks {found}, by the definition of cluster {defined_by} it is {expected}: make them the same"
+        "its port {port} uses {found}, but cluster {defined_by} defines it as {expected}: make \
+         them the same"
     )]
     OtherProtocol {
         /// The port.
         port: u16,
-        /// What it speaks by the definition that counts.
+        /// The protocol in the winning definition.
         expected: Protocol,
-        /// What the offer says.
+        /// The protocol in the offer.
         found: Protocol,
-        /// The cluster whose definition counts.
+        /// The cluster whose definition wins.
         defined_by: ClusterId,
     },
-    /// The offer names our own cluster, or one that offered the service already.
-    #[error("another offer is from the same cluster: every cluster of a mesh needs an id of its own")]
+    /// The offer names the local cluster, or one that already offered the service.
+    #[error("another offer is from the same cluster: every cluster in a mesh needs a unique id")]
     SameCluster,
 }
 
 impl ConflictReason {
-    /// The stable word for logs and metrics.
+    /// The stable code for logs and metrics.
     pub fn reason(&self) -> &'static str {
         match self {
             Self::NotMerged => "not-merged",
@@ -53,42 +57,45 @@ impl ConflictReason {
     }
 }
 
-/// An offer that was left out.
+/// An offer that was excluded.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct OfferConflict {
     /// The service.
     pub service: ServiceName,
-    /// The cluster whose offer is left out.
+    /// The cluster whose offer is excluded.
     pub cluster: ClusterId,
-    /// The cluster whose offer or definition it lost to.
+    /// The cluster whose offer or definition won.
     pub against: ClusterId,
-    /// Why its offer does not count.
+    /// Why the offer is excluded.
     pub reason: ConflictReason,
 }
 
-/// A service as all clusters offer it.
+/// A service merged from all clusters' offers.
 #[derive(Clone, Debug, PartialEq)]
 pub struct MergedOffers {
-    /// What sidecars are told. Offers may have different ports; what a port speaks is the same in all.
+    /// The view sent to sidecars. Offers may have different ports, but agree on each port's
+    /// protocol.
     pub view: ServiceView,
-    /// Offers that were left out.
+    /// Excluded offers.
     pub conflicts: Vec<OfferConflict>,
 }
 
-/// Merges the offers of `name`: the `local` one of the `own` cluster, if there is one, and those of linked clusters.
+/// Merges the offers for `name`: the `local` offer of the `own` cluster, if any, and those of
+/// linked clusters.
 ///
-/// A service has the ports of all its offers, and callers of a port are led to those that have it, as the Multi-Cluster Services API
-/// (KEP-1645) wants it. What is spoken on a port is defined by the local offer, or else by that of the cluster that was linked first; offers that
-/// speak something else there are left out. A local one without endpoints, as a token that names the service makes it, defines nothing: nobody
-/// could be called by it. The KEP lets the oldest export win, and a majority might be asked; but a peer can state any age it likes, and a peer
-/// that makes up clusters of its own can be any majority. The order in which this cluster made its links is known here and cannot be forged, and
-/// it is the same at all its gateways. It holds for a stale peer too, so that a cut link does not redefine a service. What lost is reported with
-/// both sides, and traffic goes on by the definition that won.
+/// As in the Multi-Cluster Services API (KEP-1645), a service has the union of its offers' ports,
+/// and clients of a port are sent to the offers that have it. The local offer defines each port's
+/// protocol, or else the cluster that was linked first. Offers that disagree are excluded and
+/// reported as conflicts. A local offer without endpoints, such as one created by a token, defines
+/// nothing.
 ///
-/// The result is the same in whatever order the offers come.
+/// The KEP lets the oldest export win, but a peer can claim any age, and it could win a majority
+/// vote by inventing clusters. Link order cannot be forged and is the same on all local gateways.
+/// It also applies to stale peers, so a link outage does not redefine a service.
 ///
-/// The order of the offers: the local one, then those of peers that speak, those in `here`'s zone before those in its
-/// region before all others, then stale ones in the same order; among equals by name.
+/// The result does not depend on input order. The local offer comes first, then fresh offers, then
+/// stale ones. Each group is sorted by distance from `here` (zone, region, other), then by cluster
+/// name.
 pub fn merge_offers(
     name: &ServiceName,
     own: &ClusterFacts,
@@ -100,7 +107,7 @@ pub fn merge_offers(
     peers.sort_by_key(|peer| (peer.linked_at, peer.offer.cluster.id));
     let is_defined = local.as_ref().is_some_and(|offer| !offer.ports.is_empty());
     let served = local.as_ref().filter(|offer| offer.total > 0);
-    // what is spoken on each port, and by whose definition
+    // the protocol of each port, and the cluster that defines it
     let mut definition: BTreeMap<PortKey, (Protocol, ClusterId)> = BTreeMap::new();
     define(&mut definition, own.id, served.map(|offer| &offer.ports));
     let mut seen = BTreeSet::from([own.id]);
@@ -120,7 +127,7 @@ pub fn merge_offers(
                 kept.push(peer.offer);
             }
             Err(reason) => {
-                // that of the same cluster, of this one, or of the one that defines the ports
+                // the cluster whose offer or definition won
                 let against = match reason {
                     ConflictReason::SameCluster => cluster,
                     ConflictReason::NotMerged => own.id,
@@ -135,7 +142,7 @@ pub fn merge_offers(
         (offer.stale_for.is_some(), distance, offer.cluster.name.clone(), offer.cluster.id)
     });
     let local = local.map(|offer| match kept.first() {
-        // nobody is called by its own ports
+        // a local offer without endpoints serves none of its own ports
         Some(defined) if offer.total == 0 => Offer { ports: defined.ports.clone(), ..offer },
         _ => offer,
     });
@@ -143,8 +150,12 @@ pub fn merge_offers(
     MergedOffers { view: ServiceView { name: name.clone(), offers }, conflicts }
 }
 
-/// Adds the `ports` that nobody has defined yet.
-fn define(definition: &mut BTreeMap<PortKey, (Protocol, ClusterId)>, by: ClusterId, ports: Option<&PortSet>) {
+/// Adds the `ports` that are not defined yet.
+fn define(
+    definition: &mut BTreeMap<PortKey, (Protocol, ClusterId)>,
+    by: ClusterId,
+    ports: Option<&PortSet>,
+) {
     for port in ports.into_iter().flat_map(PortSet::iter) {
         definition.entry(port.key()).or_insert((port.protocol, by));
     }
@@ -155,12 +166,14 @@ fn check_ports(
     offered: &PortSet,
 ) -> Result<(), ConflictReason> {
     offered.iter().try_for_each(|port| match definition.get(&port.key()) {
-        Some((expected, defined_by)) if *expected != port.protocol => Err(ConflictReason::OtherProtocol {
-            port: port.port,
-            expected: *expected,
-            found: port.protocol,
-            defined_by: *defined_by,
-        }),
+        Some((expected, defined_by)) if *expected != port.protocol => {
+            Err(ConflictReason::OtherProtocol {
+                port: port.port,
+                expected: *expected,
+                found: port.protocol,
+                defined_by: *defined_by,
+            })
+        }
         _ => Ok(()),
     })
 }

@@ -1,4 +1,4 @@
-//! Accepted offers of one peer, by handle and by name.
+//! One peer's accepted offers, indexed by handle and by name.
 
 use crate::packed_offer::PackedOffer;
 use causeway_model::{ServiceHandle, ServiceName};
@@ -11,7 +11,7 @@ use std::sync::Arc;
 #[derive(Clone, Debug)]
 struct OfferByHandle(Arc<PackedOffer>);
 
-/// In order of names; those of one name in order of their handles.
+/// Ordered by name, then by handle.
 #[derive(Clone, Debug)]
 struct OfferByName(Arc<PackedOffer>);
 
@@ -48,8 +48,7 @@ macro_rules! keyed {
 keyed!(OfferByHandle, ServiceHandle, handle);
 keyed!(OfferByName, [u8], bytes);
 
-/// A set of offers with one for each handle. An entry is a pointer in each of two trees, so that sets of equal offers share
-/// them.
+/// A set with one offer per handle. Both trees store pointers, so sets can share equal offers.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct OfferSet {
     by_handle: BTreeSet<OfferByHandle>,
@@ -58,12 +57,12 @@ pub(crate) struct OfferSet {
 }
 
 impl OfferSet {
-    /// How many offers.
+    /// The number of offers.
     pub(crate) fn len(&self) -> usize {
         self.by_handle.len()
     }
 
-    /// How many names they have.
+    /// The number of distinct names.
     pub(crate) fn name_count(&self) -> usize {
         self.name_count
     }
@@ -72,23 +71,27 @@ impl OfferSet {
         self.by_handle.get(&handle).map(|entry| &entry.0)
     }
 
-    /// The offers of that name, in order of their handles.
+    /// The offers with this name, in handle order.
     pub(crate) fn named(&self, name: &ServiceName) -> impl Iterator<Item = &Arc<PackedOffer>> {
         let key = PackedOffer::key(name);
-        let from = self.by_name.range::<[u8], _>((Bound::Included(key.as_slice()), Bound::Unbounded));
+        let from =
+            self.by_name.range::<[u8], _>((Bound::Included(key.as_slice()), Bound::Unbounded));
         from.map(|entry| &entry.0).take_while(move |packed| packed.bytes().starts_with(&key))
     }
 
-    /// All in order of their handles.
+    /// All offers, in handle order.
     pub(crate) fn iter(&self) -> impl Iterator<Item = &Arc<PackedOffer>> {
         self.by_handle.iter().map(|entry| &entry.0)
     }
 
-    /// All in order of their names, after `name` if there is one.
-    pub(crate) fn after(&self, name: Option<&ServiceName>) -> impl Iterator<Item = &Arc<PackedOffer>> {
+    /// The offers in name order, starting after `name` if given.
+    pub(crate) fn after(
+        &self,
+        name: Option<&ServiceName>,
+    ) -> impl Iterator<Item = &Arc<PackedOffer>> {
         let key = name.map(|name| {
             let mut key = PackedOffer::key(name);
-            // above all keys that begin with this one, which go on after the 0 that ends a name
+            // a name ends with 0, so this sorts after every key with that name
             key.pop();
             key.push(1);
             key
@@ -97,20 +100,21 @@ impl OfferSet {
         self.by_name.range::<[u8], _>((start, Bound::Unbounded)).map(|entry| &entry.0)
     }
 
-    /// The greatest handle.
+    /// The highest handle.
     pub(crate) fn last(&self) -> Option<ServiceHandle> {
         self.by_handle.last().map(|entry| *entry.0.handle())
     }
 
-    /// Whether both are the same offers.
+    /// Whether both sets have the same offers.
     pub(crate) fn is_same(&self, other: &Self) -> bool {
         let same = |(a, b): (&Arc<PackedOffer>, &Arc<PackedOffer>)| {
             Arc::ptr_eq(a, b) || (a.handle() == b.handle() && a.is_same(b))
         };
-        std::ptr::eq(self, other) || (self.len() == other.len() && self.iter().zip(other.iter()).all(same))
+        std::ptr::eq(self, other)
+            || (self.len() == other.len() && self.iter().zip(other.iter()).all(same))
     }
 
-    /// Adds an offer of a handle that is not here.
+    /// Adds an offer whose handle is not in the set.
     pub(crate) fn insert(&mut self, packed: Arc<PackedOffer>) {
         self.name_count += usize::from(!self.has_name_of(&packed));
         self.by_name.insert(OfferByName(Arc::clone(&packed)));
@@ -124,13 +128,13 @@ impl OfferSet {
         Some(packed)
     }
 
-    /// Lets an offer that is here share the memory of an equal one.
+    /// Replaces one offer with the identical `equal`, to share memory.
     pub(crate) fn share(&mut self, equal: &Arc<PackedOffer>) {
         self.by_handle.replace(OfferByHandle(Arc::clone(equal)));
         self.by_name.replace(OfferByName(Arc::clone(equal)));
     }
 
-    /// Whether an offer has that name.
+    /// Whether any offer has the same name as `packed`.
     pub(crate) fn has_name_of(&self, packed: &PackedOffer) -> bool {
         let from = (Bound::Included(packed.name_bytes()), Bound::Unbounded);
         self.by_name.range::<[u8], _>(from).next().is_some_and(|entry| entry.0.shares_name(packed))

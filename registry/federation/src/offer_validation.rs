@@ -1,15 +1,16 @@
-//! What makes a single offer unacceptable. The same rules hold on both sides: an exporter leaves out what a peer would
-//! refuse, and says so at home, where somebody can mend it.
+//! Offer validation. Both sides apply the same rules, so an exporter skips what the peer would
+//! refuse and reports it locally, where it can be fixed.
 
 use causeway_model::{ClusterFacts, Locality, ServiceHandle, ServiceName, SpiffeRole, TrustDomain};
 use causeway_wire::view::{ExportSummary, MAX_IDENTITIES, MAX_LOCALITIES};
 
-/// Why an offer is not taken.
+/// Why an offer is refused.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum OfferError {
-    /// An identity belongs to a trust domain that the offering cluster does not speak for.
+    /// An identity is outside the offering cluster's trust domain.
     #[error(
-        "an identity is of trust domain {found}, the offering cluster speaks for {expected} only: it must not name servers of others"
+        "an identity is in trust domain {found}, but the offering cluster may only name servers in \
+         {expected}"
     )]
     ForeignIdentity {
         /// The trust domain of the offering cluster.
@@ -17,39 +18,45 @@ pub enum OfferError {
         /// The trust domain of the identity.
         found: TrustDomain,
     },
-    /// An identity is not a workload's.
-    #[error("an identity is not a workload's: name servers as spiffe://TRUST-DOMAIN/ns/NAMESPACE/sa/ACCOUNT")]
+    /// An identity is not a workload identity.
+    #[error(
+        "an identity is not a workload identity: use the form \
+         spiffe://TRUST-DOMAIN/ns/NAMESPACE/sa/ACCOUNT"
+    )]
     NotWorkload,
     /// No identity may serve it.
     #[error("no identity may serve it: grant one to the service in the offering cluster")]
     NoIdentity,
     /// More than [`MAX_IDENTITIES`] identities.
-    #[error("{0} identities may serve it, the most is 64: let its workloads share service accounts")]
+    #[error(
+        "{0} identities may serve it, but the limit is 64: let its workloads share service accounts"
+    )]
     TooManyIdentities(usize),
     /// No ports.
     #[error("it has no ports: declare them in the offering cluster")]
     NoPorts,
     /// More than [`MAX_LOCALITIES`] localities.
-    #[error("it names {0} localities, the most is 64")]
+    #[error("it has {0} localities, but the limit is 64")]
     TooManyLocalities(usize),
     /// A region or zone that is longer than [`Locality::MAX_LEN`].
     #[error(
-        "a region or zone has {0} bytes, the most is 128: shorten it in the configuration of its gateways"
+        "a region or zone name has {0} bytes, but the limit is 128: shorten it in the \
+         configuration of its gateways"
     )]
     LongLocality(usize),
     /// More healthy endpoints than endpoints.
-    #[error("{healthy} of {total} endpoints are healthy, which cannot be")]
+    #[error("invalid endpoint counts: {healthy} of {total} are healthy")]
     Counts {
         /// Healthy endpoints.
         healthy: u32,
-        /// Endpoints in all.
+        /// Total endpoints.
         total: u32,
     },
-    /// The same handle came twice at once.
-    #[error("its handle was offered twice: the first offer counts")]
+    /// The same handle appeared twice in one update.
+    #[error("its handle was offered twice: only the first offer is used")]
     HandleClash,
     /// Another handle already offers this name.
-    #[error("handle {0} offers the same name: the first offer counts")]
+    #[error("handle {0} offers the same name: only the first offer is used")]
     NameClash(ServiceHandle),
     /// It does not fit in a frame.
     #[error("it does not fit in a frame of 1048576 bytes")]
@@ -57,7 +64,7 @@ pub enum OfferError {
 }
 
 impl OfferError {
-    /// The stable word for logs and metrics.
+    /// The stable code for logs and metrics.
     pub fn reason(&self) -> &'static str {
         match self {
             Self::ForeignIdentity { .. } => "foreign-identity",
@@ -82,17 +89,17 @@ pub struct RefusedOffer {
     pub name: ServiceName,
     /// Its handle.
     pub handle: ServiceHandle,
-    /// Why.
+    /// Why it was refused.
     pub fault: OfferError,
 }
 
-/// Whether the strings of `locality` are of a length that is taken from a peer.
+/// Checks the length of the region and zone names.
 pub(crate) fn check_locality(locality: &Locality) -> Result<(), OfferError> {
     let longest = locality.region.len().max(locality.zone.len());
     if longest > Locality::MAX_LEN { Err(OfferError::LongLocality(longest)) } else { Ok(()) }
 }
 
-/// What must hold of an offer whoever makes it.
+/// Checks the rules that apply to any offer.
 pub(crate) fn check_well_formed(offer: &ExportSummary) -> Result<(), OfferError> {
     if offer.ports.is_empty() {
         return Err(OfferError::NoPorts);
@@ -116,7 +123,7 @@ pub(crate) fn check_well_formed(offer: &ExportSummary) -> Result<(), OfferError>
     Ok(())
 }
 
-/// What must hold of an offer of `peer`.
+/// Checks an offer received from `peer`.
 pub(crate) fn check_offer(peer: &ClusterFacts, offer: &ExportSummary) -> Result<(), OfferError> {
     check_well_formed(offer)?;
     match offer.identities.iter().find(|id| *id.trust_domain() != peer.trust_domain) {

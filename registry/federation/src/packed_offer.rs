@@ -1,21 +1,23 @@
-//! An accepted offer in few bytes: what gateways keep hundreds of thousands of.
+//! A compact form of an accepted offer. Gateways hold hundreds of thousands of them.
 //!
-//! It is packed against what is known already: the trust domain and the region of the peer, and the namespace of the service,
-//! which its identities mostly share. The layout is this process's own and is never sent or stored.
+//! It omits values known from context: the peer's trust domain and region, and the service's
+//! namespace, which most of its identities share. The layout is private to the process and is never
+//! sent or stored.
 
 mod codec;
 
 use crate::digest;
 use causeway_model::{
-    ClusterFacts, Label, Locality, PortSet, Protocol, ServiceHandle, ServiceName, ServicePort, SpiffeId,
+    ClusterFacts, Label, Locality, PortSet, Protocol, ServiceHandle, ServiceName, ServicePort,
+    SpiffeId,
 };
 use causeway_wire::view::ExportSummary;
 use codec::{PackedReader, PackedWriter};
 use std::sync::atomic::{AtomicU64, Ordering};
 
-/// Stands for the region of the peer.
+/// Marks a region equal to the peer's.
 const SAME_REGION: u8 = u8::MAX;
-/// Stands for the namespace of the service.
+/// Marks a namespace equal to the service's.
 const SAME_NAMESPACE: u8 = 0;
 
 /// An accepted offer.
@@ -23,9 +25,9 @@ const SAME_NAMESPACE: u8 = 0;
 pub(crate) struct PackedOffer {
     handle: ServiceHandle,
     hash: u64,
-    /// The event that made one of the peer's gateways offer it.
+    /// The event at which one of the peer's gateways last started offering it.
     changed: AtomicU64,
-    /// Begins with [`Self::key`] of the name, and the handle.
+    /// Starts with the name's [`Self::key`], followed by the handle.
     bytes: Box<[u8]>,
 }
 
@@ -66,11 +68,11 @@ impl PackedOffer {
         }
     }
 
-    /// What the bytes of an offer of that name begin with: in the order of names.
+    /// The byte prefix of offers with this name. It sorts in name order.
     pub(crate) fn key(name: &ServiceName) -> Vec<u8> {
         let (namespace, service) = (name.namespace().as_str(), name.service().as_str());
         let mut key = Vec::with_capacity(namespace.len() + service.len() + 64);
-        // no label has a 0, so no key begins another
+        // labels contain no 0 byte, so no key is a prefix of another
         for label in [namespace, service] {
             key.extend_from_slice(label.as_bytes());
             key.push(0);
@@ -78,7 +80,7 @@ impl PackedOffer {
         key
     }
 
-    /// What it takes in memory, without the tables that it is in.
+    /// Its memory use, excluding the tables that refer to it.
     pub(crate) fn size(&self) -> usize {
         size_of::<Self>() + self.bytes.len()
     }
@@ -95,22 +97,22 @@ impl PackedOffer {
         &self.bytes
     }
 
-    /// Whether both are the same offer of the same peer.
+    /// Whether two offers from the same peer are equal.
     pub(crate) fn is_same(&self, other: &Self) -> bool {
         std::ptr::eq(self, other) || self.hash == other.hash && self.bytes == other.bytes
     }
 
-    /// The event that last made a gateway offer it.
+    /// The event at which a gateway last started offering it.
     pub(crate) fn changed(&self) -> u64 {
         self.changed.load(Ordering::Relaxed)
     }
 
-    /// One of the peer's gateways offers this since `event`.
+    /// Records that one of the peer's gateways started offering this at `event`.
     pub(crate) fn mark_changed(&self, event: u64) {
         self.changed.fetch_max(event, Ordering::Relaxed);
     }
 
-    /// Whether both have one name.
+    /// Whether both have the same name.
     pub(crate) fn shares_name(&self, other: &Self) -> bool {
         self.name_bytes() == other.name_bytes()
     }
@@ -141,7 +143,7 @@ impl PackedOffer {
         (reader.number(), reader.number())
     }
 
-    /// The whole offer; `peer` is the one that it was packed for.
+    /// Unpacks the offer. `peer` must be the one it was packed for.
     pub(crate) fn unpack(&self, peer: &ClusterFacts) -> ExportSummary {
         let name = self.name();
         let mut reader = self.values();
@@ -169,7 +171,7 @@ impl PackedOffer {
     }
 }
 
-/// Namespace and account: whether the path has them was checked, an offer with any other role is refused.
+/// The namespace and account. Validation guarantees a workload identity, which has both.
 fn account(identity: &SpiffeId) -> (&str, &str) {
     let mut segments = identity.path().split('/').skip(2).step_by(2);
     (segments.next().unwrap_or_default(), segments.next().unwrap_or_default())

@@ -1,15 +1,13 @@
-//! Which directions between the gateways of two linked clusters work.
+//! Detects which directions work between the gateways of two linked clusters.
 //!
-//! Both ends of a pair of gateways send heartbeats and say in them when they last heard the other,
-//! so each end learns of both directions: [`PairHealth`] measures round trips and loss. When one
-//! direction is lost, the gateway that hears nothing cannot learn from the pair whether it is still
-//! heard. So the gateways of both clusters pass on what they say of each direction
-//! ([`DirectionReport`]) over all their connections, and [`LinkHealth`] makes a
-//! [`PairConnectivity`] of it which is the same at both ends: the gateway that hears nothing
-//! decides, and the other one adopts it.
+//! Both gateways of a pair send heartbeats that report when they last received one, so each learns
+//! about both directions. [`PairHealth`] measures round-trip time and loss. When one direction
+//! fails, the gateway that receives nothing cannot learn from the pair whether its own packets
+//! still arrive. Gateways therefore relay a [`DirectionReport`] for each direction over all their
+//! connections. [`LinkHealth`] derives a [`PairConnectivity`] on which both ends agree: the gateway
+//! that receives nothing decides, and the other adopts its result.
 //!
-//! It sends nothing itself and moves no traffic: which path packets take is the forwarder's
-//! business.
+//! This module sends nothing and does not affect traffic; the forwarder selects paths.
 
 mod link;
 mod loss_window;
@@ -21,31 +19,31 @@ pub use pair::PairHealth;
 use causeway_model::{ClusterId, NodeId};
 use std::time::Duration;
 
-/// How often a heartbeat is sent to each gateway of the peer; and reports, over every connection.
+/// How often heartbeats are sent to each peer gateway, and reports on each connection.
 pub const HEARTBEAT_INTERVAL: Duration = Duration::from_millis(500);
-/// A direction in which nothing was heard for this long is lost.
+/// A direction is lost when nothing has arrived for this long.
 pub const LOSS_TIMEOUT: Duration = Duration::from_secs(2);
 
-/// A gateway of either cluster: node ids are unique in a cluster only.
+/// A gateway of either cluster. Node IDs are unique only within a cluster.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct GatewayId {
     /// Its cluster.
     pub cluster: ClusterId,
-    /// Its number there.
+    /// Its node ID.
     pub node: NodeId,
 }
 
-/// What the gateway at the end of a direction says of it.
+/// The status of one direction, as reported by its receiver.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum ReceiveStatus {
-    /// It hears the other gateway.
+    /// Heartbeats are arriving.
     Receiving,
-    /// It does not, and does not know yet whether the other hears it.
+    /// Nothing arrives, and the reverse direction's status is not known yet.
     #[default]
     Undecided,
-    /// It does not, and knows that the other hears it.
+    /// Nothing arrives, but the reverse direction works.
     OneWay,
-    /// It does not, and knows of nothing that arrives at the other.
+    /// Nothing arrives, and there is no sign that the reverse direction works.
     Silent,
 }
 
@@ -61,7 +59,7 @@ impl From<ReceiveStatus> for u8 {
 }
 
 impl From<u8> for ReceiveStatus {
-    /// What a later release may say beyond this is undecided here.
+    /// Unknown values from later releases map to `Undecided`.
     fn from(byte: u8) -> Self {
         match byte {
             0 => Self::Receiving,
@@ -72,58 +70,60 @@ impl From<u8> for ReceiveStatus {
     }
 }
 
-/// What one gateway of a pair tells the other every [`HEARTBEAT_INTERVAL`], and at once when `hearing` changed.
+/// Sent to the other gateway of a pair every [`HEARTBEAT_INTERVAL`], and immediately when `status`
+/// changes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct PairHeartbeat {
-    /// Counts the speaker's heartbeats to the listener from 1.
+    /// Sequence number within the pair, starting at 1.
     pub seq: u64,
-    /// The speaker's clock, in milliseconds since 1970: of two things that it said the later one has the greater number.
+    /// The sender's clock, in milliseconds since the Unix epoch. Orders its reports.
     pub unix_ms: u64,
-    /// The highest number that the speaker heard of the listener; 0 before the first.
+    /// The highest sequence number the sender has received; 0 before the first.
     pub last_received_seq: u64,
-    /// How many it heard.
+    /// The number of heartbeats the sender has received.
     pub received: u64,
-    /// How long ago the highest one arrived, or the connection was made if that is later, in milliseconds.
+    /// Milliseconds since the highest one arrived, or since the connection opened if that is later.
     pub received_ago_ms: u32,
-    /// What the speaker makes of it.
+    /// The sender's status for the incoming direction.
     pub status: ReceiveStatus,
 }
 
-/// What `to` says of the direction from `from`, as it is passed on.
+/// The report of `to` on the direction from `from`, as relayed between gateways.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct DirectionReport {
-    /// Who speaks in this direction.
+    /// The sender in this direction.
     pub from: GatewayId,
-    /// Who listens, and says so.
+    /// The receiver, which is the report's author.
     pub to: GatewayId,
-    /// The clock of `to` when it said so, in milliseconds since 1970.
+    /// The author's clock at the time of the report, in milliseconds since the Unix epoch.
     pub unix_ms: u64,
-    /// How long ago something was heard, in milliseconds.
+    /// Milliseconds since the last heartbeat arrived.
     pub received_ago_ms: u32,
-    /// How long ago the listener said so, in milliseconds.
+    /// The report's age in milliseconds.
     pub reported_ago_ms: u32,
-    /// What the listener makes of it.
+    /// The receiver's status for this direction.
     pub status: ReceiveStatus,
 }
 
-/// Whether two gateways reach each other: both come to the same.
+/// Connectivity between two gateways. Both reach the same result.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum PairConnectivity {
     /// Both directions work.
     Up,
-    /// What `from` sends does not arrive at `to`; the other way it does, or did when this was found.
+    /// Packets from `from` do not reach `to`. The reverse direction works, or did when this was
+    /// detected.
     OneWay {
-        /// Who is not heard.
+        /// The gateway whose packets are lost.
         from: GatewayId,
-        /// Who does not hear.
+        /// The gateway that receives nothing.
         to: GatewayId,
     },
-    /// Nothing arrives either way, or nobody is left to say that it does.
+    /// Nothing arrives in either direction, or no gateway is left to report otherwise.
     Silent,
 }
 
 impl PairConnectivity {
-    /// The stable word for logs and metrics.
+    /// The stable code for logs and metrics.
     pub fn reason(&self) -> &'static str {
         match self {
             Self::Up => "up",

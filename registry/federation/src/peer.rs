@@ -1,4 +1,4 @@
-//! What is believed of one peer cluster: the imports of all of its gateways that speak, as one set.
+//! The imports from one peer cluster, merged from all its active gateways.
 
 mod activity;
 mod digest_sync;
@@ -7,7 +7,9 @@ mod stale;
 #[cfg(test)]
 mod tests;
 
-use crate::import::{DigestAction, ImportChange, ImportError, ImportRules, ImportedOffer, OfferRefusals};
+use crate::import::{
+    DigestAction, ImportChange, ImportError, ImportRules, ImportedOffer, OfferRefusals,
+};
 use crate::offer_set::OfferSet;
 use crate::packed_offer::PackedOffer;
 use activity::PeerActivity;
@@ -19,55 +21,55 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-/// The most gateways of one peer whose imports are held at a time.
+/// Maximum number of gateways per peer whose exports are stored.
 pub const MAX_PEER_NODES: usize = 16;
 
-/// What a peer's digest came to.
+/// The result of handling a digest.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct DigestOutcome {
-    /// Whether to ask for a snapshot on the connection that the digest came over.
+    /// Whether to request a snapshot on the digest's connection.
     pub action: DigestAction,
-    /// Whether what the speaker has was here already, from before it restarted or from another gateway of its cluster: send
-    /// `HaveExports` with the position in the digest.
+    /// Whether matching exports were already stored, from before the sender restarted or from
+    /// another of the peer's gateways. If so, send `HaveExports` with the digest's position.
     pub adopted: bool,
-    /// What changed by it.
+    /// The resulting changes.
     pub change: ImportChange,
 }
 
-/// The imports of one linked cluster.
+/// The imports from one linked cluster.
 ///
-/// Each of the peer's gateways tells its exports in a numbering of its own, so each has a copy
-/// here; equal offers share memory. The *voices* are the gateways with an open connection whose
-/// copy was confirmed within [`IDLE_TIMEOUT`](crate::SILENT_AFTER): a service is imported while any
-/// voice offers it, with the numbers of the voice where it changed last. When no gateway speaks any
-/// more the last voices stay, and so do the imports: they are stale, and withdrawn after
-/// [`ImportRules::withdraw_after`]. Until then [`ImportRules::stale`] says whether they are part of
-/// the answers ([`Self::imports`], [`Self::by_name`], [`Self::by_handle`], [`Self::len`]) or only
-/// remembered.
+/// Each peer gateway has its own revisions, so each has its own copy here; equal offers share
+/// memory. A gateway is *active* if it has an open connection and its copy was confirmed within
+/// [`IDLE_TIMEOUT`](crate::IDLE_TIMEOUT). A service is imported while any active gateway offers it,
+/// and the most recently changed offer wins.
+///
+/// When no gateway is active, the last active set and its imports are kept as stale, and withdrawn
+/// after [`ImportRules::withdraw_after`]. Until then, [`ImportRules::stale`] decides whether
+/// queries ([`Self::imports`], [`Self::by_name`], [`Self::by_handle`], [`Self::len`]) return them.
 #[derive(Debug)]
 pub struct PeerImports {
     rules: ImportRules,
     nodes: BTreeMap<NodeId, ImportSource>,
     active_nodes: BTreeSet<NodeId>,
-    /// No gateway speaks: the voices are the last ones that did.
+    /// Whether no gateway is active, so that `active_nodes` holds the last ones that were.
     frozen: bool,
     activity: PeerActivity,
     stale: bool,
-    /// Stale imports are no part of the answers.
+    /// Whether stale imports are hidden from queries.
     withheld: bool,
-    /// Counts what arrives.
+    /// Counts incoming events.
     event: u64,
     adopted: u64,
-    /// Up to when the passing of time is taken into account.
+    /// The time of the last refresh.
     refreshed_at: Option<Instant>,
-    /// What the voices offer. They may disagree for a moment, and then a name has two handles.
+    /// The active gateways' offers. They may briefly disagree, giving one name two handles.
     merged: Arc<OfferSet>,
-    /// When it last changed what the voices offer, until the voices and what is merged of them have one set in common.
+    /// When the active gateways' offers last changed. Cleared once equal sets share memory.
     changed: Option<Instant>,
 }
 
 impl PeerImports {
-    /// No imports yet of the cluster in `rules`.
+    /// Empty imports for the cluster in `rules`.
     pub fn new(rules: ImportRules) -> Self {
         Self {
             rules,
@@ -90,27 +92,30 @@ impl PeerImports {
         &self.rules.peer
     }
 
-    /// A connection to the peer's gateway `node` is open: returns where our copy of its exports ends, for our hello.
+    /// Records a new connection to the peer's gateway `node`. Returns the local copy's position,
+    /// for the hello.
     ///
     /// # Errors
     ///
-    /// [`ImportError::TooManyNodes`]: the connection may serve for everything else.
+    /// [`ImportError::TooManyNodes`]. The connection remains usable for everything else.
     pub fn handle_open(
         &mut self,
         now: Instant,
         node: NodeId,
     ) -> Result<Option<(Epoch, Revision)>, ImportError> {
         if !self.nodes.contains_key(&node) && self.nodes.len() >= MAX_PEER_NODES {
-            let idle = self.nodes.iter().filter(|(id, n)| !n.is_open() && !self.active_nodes.contains(id));
+            let idle =
+                self.nodes.iter().filter(|(id, n)| !n.is_open() && !self.active_nodes.contains(id));
             let oldest = idle.min_by_key(|(_, n)| n.closed_at()).map(|(id, _)| *id);
             self.nodes.remove(&oldest.ok_or(ImportError::TooManyNodes(node))?);
         }
         self.activity.handle_open();
-        let entry = self.nodes.entry(node).or_insert_with(|| ImportSource::new(now, self.rules.clone()));
+        let entry =
+            self.nodes.entry(node).or_insert_with(|| ImportSource::new(now, self.rules.clone()));
         Ok(entry.open())
     }
 
-    /// A connection to `node`, reported by [`Self::handle_open`], is closed.
+    /// Records that a connection passed to [`Self::handle_open`] closed.
     pub fn handle_closed(&mut self, now: Instant, node: NodeId) -> ImportChange {
         if self.nodes.get_mut(&node).is_some_and(|n| n.close(now)) {
             self.activity.handle_closed();
@@ -118,18 +123,19 @@ impl PeerImports {
         self.refresh(now, ImportChange::default())
     }
 
-    /// Any frame of the peer arrived.
+    /// Records that any frame arrived from the peer.
     pub fn handle_activity(&mut self, now: Instant) -> ImportChange {
         self.activity.handle_activity(now);
         self.refresh(now, ImportChange::default())
     }
 
-    /// Exports of the peer's gateway `node` arrived.
+    /// Handles an exports frame from the peer's gateway `node`.
     ///
     /// # Errors
     ///
-    /// [`ImportError::Gap`] when they do not follow from what is here; the rest when the frame breaks the protocol, and then the
-    /// connection should be closed. The imports are unchanged in either case. [`ImportError::NotOpen`] without a connection.
+    /// [`ImportError::Gap`] if the frame does not continue the copy, and [`ImportError::NotOpen`]
+    /// without a connection. Other errors are protocol violations, and the connection should be
+    /// closed. The imports are unchanged in all cases.
     pub fn handle_exports(
         &mut self,
         now: Instant,
@@ -138,7 +144,8 @@ impl PeerImports {
     ) -> Result<ImportChange, ImportError> {
         self.activity.handle_activity(now);
         self.event += 1;
-        let open = self.nodes.get_mut(&node).filter(|n| n.is_open()).ok_or(ImportError::NotOpen(node))?;
+        let open =
+            self.nodes.get_mut(&node).filter(|n| n.is_open()).ok_or(ImportError::NotOpen(node))?;
         let table_change = open.importer.handle_exports(now, frame, &self.merged, self.event)?;
         let mut change = ImportChange::default();
         if self.active_nodes.contains(&node) {
@@ -149,7 +156,7 @@ impl PeerImports {
         Ok(self.refresh(now, change))
     }
 
-    /// The time of [`Self::poll_timeout`] has come.
+    /// Call at the time returned by [`Self::poll_timeout`].
     pub fn handle_timeout(&mut self, now: Instant) -> ImportChange {
         let active_nodes = &self.active_nodes;
         self.nodes.retain(|id, node| active_nodes.contains(id) || !node.is_expired(now));
@@ -157,8 +164,8 @@ impl PeerImports {
         self.refresh(now, ImportChange::default())
     }
 
-    /// The rules are others now: what exceeds new bounds is dropped at once, what they let in is fetched after the next digest of
-    /// each gateway, and the policy for stale imports holds at once. The peer itself does not change: that of `rules` is ignored.
+    /// Applies new rules. Excess offers are dropped and the stale policy takes effect immediately.
+    /// Offers that now fit are fetched after each gateway's next digest. `rules.peer` is ignored.
     pub fn set_rules(&mut self, now: Instant, mut rules: ImportRules) -> ImportChange {
         rules.peer = self.rules.peer.clone();
         self.rules = rules;
@@ -177,25 +184,30 @@ impl PeerImports {
         self.refresh(now, change)
     }
 
-    /// When time alone changes something here.
+    /// When to call [`Self::handle_timeout`].
     pub fn poll_timeout(&self) -> Option<Instant> {
         let active_nodes =
             self.active_nodes.iter().filter(|_| !self.frozen).filter_map(|id| self.nodes.get(id));
         let withdraw = self.withdraw_at().filter(|_| self.stale);
-        let passing =
-            self.activity.next_change(self.stale).into_iter().chain(withdraw).chain(self.eject_at());
+        let passing = self
+            .activity
+            .next_change(self.stale)
+            .into_iter()
+            .chain(withdraw)
+            .chain(self.eject_at());
         let passing = passing.chain(active_nodes.filter_map(ImportSource::active_until));
-        let nodes = self.nodes.iter().filter_map(|(id, n)| n.poll_timeout(self.active_nodes.contains(id)));
+        let nodes =
+            self.nodes.iter().filter_map(|(id, n)| n.poll_timeout(self.active_nodes.contains(id)));
         passing
             .filter(|at| self.refreshed_at.is_none_or(|refreshed_at| *at > refreshed_at))
             .chain(nodes)
             .min()
     }
 
-    /// How long no connection to the peer has said anything; `None` while one speaks, and before any has.
+    /// How long the peer has been unresponsive; `None` while it responds and before first contact.
     ///
-    /// A peer that falls silent again and again counts as stale for a while after it speaks again, twice as long each
-    /// time up to 30 s, so that flapping does not reorder everybody's offers each time.
+    /// A flapping peer stays stale for a hold time after it recovers, doubling up to 30 s, so that
+    /// offers are not reordered on every flap.
     pub fn stale_for(&self, now: Instant) -> Option<Duration> {
         self.activity.stale_for(now)
     }
@@ -205,23 +217,23 @@ impl PeerImports {
         &self.rules
     }
 
-    /// Whether the imports are remembered only, because the peer is silent and [`ImportRules::stale`] keeps them out of the
-    /// answers.
+    /// Whether the imports are hidden from queries because the peer is stale; see
+    /// [`ImportRules::stale`].
     pub fn is_withheld(&self) -> bool {
         self.withheld
     }
 
-    /// The imports in order of their names.
+    /// The imports in name order.
     pub fn imports(&self) -> impl Iterator<Item = ImportedOffer<'_>> {
         self.after(None)
     }
 
-    /// The imports in order of their names, those after `name` only if there is one: a page of many begins here.
+    /// The imports in name order, starting after `name` if given. Used for pagination.
     pub fn after(&self, name: Option<&ServiceName>) -> impl Iterator<Item = ImportedOffer<'_>> {
         self.retained(name).filter(|_| !self.withheld)
     }
 
-    /// The same, also while they are no part of the answers.
+    /// Like [`Self::after`], but includes withheld imports.
     pub fn retained(&self, after: Option<&ServiceName>) -> impl Iterator<Item = ImportedOffer<'_>> {
         let mut offers = self.merged.after(after).peekable();
         std::iter::from_fn(move || {
@@ -235,10 +247,12 @@ impl PeerImports {
         })
     }
 
-    /// The import of this name.
+    /// The import with this name.
     pub fn by_name(&self, name: &ServiceName) -> Option<ImportedOffer<'_>> {
         let offers = self.merged.named(name).filter(|_| !self.withheld);
-        offers.max_by_key(|offer| (offer.changed(), Reverse(*offer.handle()))).map(|offer| self.import(offer))
+        offers
+            .max_by_key(|offer| (offer.changed(), Reverse(*offer.handle())))
+            .map(|offer| self.import(offer))
     }
 
     /// The import with this handle.
@@ -246,7 +260,7 @@ impl PeerImports {
         self.merged.get(handle).filter(|_| !self.withheld).map(|offer| self.import(offer))
     }
 
-    /// How many names are imported.
+    /// The number of imported names.
     pub fn len(&self) -> usize {
         if self.withheld { 0 } else { self.merged.name_count() }
     }
@@ -256,9 +270,12 @@ impl PeerImports {
         self.len() == 0
     }
 
-    /// Whether the cap keeps offers of a voice out.
+    /// Whether the cap excludes offers of any active gateway.
     pub fn is_over_cap(&self) -> bool {
-        self.active_nodes.iter().filter_map(|id| self.nodes.get(id)).any(|node| node.importer.is_over_cap())
+        self.active_nodes
+            .iter()
+            .filter_map(|id| self.nodes.get(id))
+            .any(|node| node.importer.is_over_cap())
     }
 
     /// The gateways whose copies make up the imports.
@@ -270,7 +287,7 @@ impl PeerImports {
         ImportedOffer::new(packed, &self.rules.peer)
     }
 
-    /// Brings voices, staleness and imports to where they are at `now`.
+    /// Updates the active gateways, staleness and imports for `now`.
     fn refresh(&mut self, now: Instant, mut change: ImportChange) -> ImportChange {
         let active: BTreeSet<NodeId> =
             self.nodes.iter().filter(|(_, node)| node.is_active(now)).map(|(id, _)| *id).collect();
@@ -296,7 +313,7 @@ impl PeerImports {
         change
     }
 
-    /// When the imports are withdrawn if the peer stays silent.
+    /// When the imports are withdrawn if the peer stays unresponsive.
     fn withdraw_at(&self) -> Option<Instant> {
         let holding = self.nodes.values().any(|node| node.importer.have().is_some());
         self.activity.last_seen().filter(|_| holding)?.checked_add(self.rules.withdraw_after)
@@ -316,14 +333,17 @@ impl PeerImports {
             self.mark_differences(&old, change);
             return;
         }
-        let active_nodes =
-            self.active_nodes.iter().filter_map(|id| self.nodes.get(id)).map(|node| node.importer.offers());
+        let active_nodes = self
+            .active_nodes
+            .iter()
+            .filter_map(|id| self.nodes.get(id))
+            .map(|node| node.importer.offers());
         let offers = active_nodes.chain([&self.merged]).flat_map(|offers| offers.iter());
         let handles: BTreeSet<ServiceHandle> = offers.map(|offer| *offer.handle()).collect();
         handles.into_iter().for_each(|handle| self.update(handle, change));
     }
 
-    /// Brings what is merged of `handle` up to date with the voices.
+    /// Recomputes the merged offer for `handle` from the active gateways.
     fn update(&mut self, handle: ServiceHandle, change: &mut ImportChange) {
         let active_nodes = self.active_nodes.iter().rev().filter_map(|id| self.nodes.get(id));
         let offers = active_nodes.filter_map(|node| node.importer.offers().get(handle));
@@ -336,7 +356,8 @@ impl PeerImports {
                 self.share_offer(&old);
             }
             (new, old) => {
-                let old = old.is_some().then(|| Arc::make_mut(&mut self.merged).remove(handle)).flatten();
+                let old =
+                    old.is_some().then(|| Arc::make_mut(&mut self.merged).remove(handle)).flatten();
                 for gone in old.iter().chain(&new).filter(|_| !self.withheld) {
                     change.mark_changed(gone.name(), handle);
                 }
@@ -348,7 +369,7 @@ impl PeerImports {
         }
     }
 
-    /// Lets equal offers of all voices share the memory of this one.
+    /// Makes equal offers of all active gateways share this one's memory.
     fn share_offer(&mut self, offer: &Arc<PackedOffer>) {
         let others = self.active_nodes.iter().filter(|_| self.active_nodes.len() > 1);
         for id in others {

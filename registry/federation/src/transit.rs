@@ -1,14 +1,12 @@
-//! Which clusters are reached through others: path vectors, as BGP has them (RFC 4271 section 9),
-//! between gateways of linked clusters.
+//! Transit routing: a path-vector protocol like BGP (RFC 4271 section 9) between gateways of linked
+//! clusters.
 //!
-//! A gateway hears from the gateways of linked clusters whither they forward ([`Routes`]), picks
-//! the shortest path to each cluster ([`TransitRib::plan`]), and tells each neighbour the paths
-//! that it may use. No path that contains the listener is told, and none that contains this cluster
-//! is taken, so once everybody has heard of everything no path has a loop; while they have not, the
-//! hop count in each envelope bounds what a stale path can do.
+//! A gateway receives its neighbors' paths ([`Routes`]), selects the shortest path to each cluster
+//! ([`TransitRib::plan`]) and advertises usable paths to each neighbor. It never advertises a path
+//! that contains the receiver or accepts one that contains the local cluster, so converged routes
+//! are loop-free. Until they converge, the envelope's hop count limits the effect of stale paths.
 //!
-//! It knows nothing of links, sessions and clocks: whoever drives it says which neighbours there
-//! are.
+//! This module has no links, sessions or clocks; the caller supplies the neighbors.
 
 mod plan;
 
@@ -18,10 +16,10 @@ use causeway_model::{ClusterId, NodeId};
 use causeway_wire::link::{MAX_PATH, MAX_PATHS, Routes, TransitPath};
 use std::collections::{BTreeMap, BTreeSet};
 
-/// A connection with a gateway of a neighbour: the gateway, and a number that tells its connections apart.
+/// Identifies a connection to a neighbor's gateway: the node ID and a connection number.
 pub type TransitSessionId = (NodeId, u64);
 
-/// What one connection says.
+/// The routes received on one connection.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 struct ReceivedRoutes {
     transit: bool,
@@ -29,14 +27,14 @@ struct ReceivedRoutes {
     paths: BTreeMap<ClusterId, Vec<ClusterId>>,
 }
 
-/// What a message changes of what its connection said before.
+/// How a message differs from the previous one on its connection.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum RoutesChange {
-    /// Nothing.
+    /// No change.
     Unchanged,
-    /// All that was said stands, and there is more.
+    /// Paths were only added.
     Added,
-    /// Some of what was said does not stand any more.
+    /// Some paths were withdrawn or changed.
     Withdrawn,
 }
 
@@ -52,12 +50,12 @@ impl ReceivedRoutes {
     }
 }
 
-/// What the gateways of linked clusters say of the clusters that they reach.
+/// The routing information base: the paths that gateways of linked clusters advertise.
 ///
-/// - Only who was told of by [`open`](Self::open) is heard, until [`close`](Self::close).
-/// - A message takes the place of the one before it from the same connection.
-/// - A path that does not begin with its speaker, is too short or too long, or names a cluster twice is refused and counted; one that
-///   contains this cluster is left out, as the way back is no way.
+/// Messages are accepted only between [`open`](Self::open) and [`close`](Self::close), and each
+/// replaces the previous one on its connection. A path is refused and counted if it does not start
+/// with its sender, is too short or too long, or repeats a cluster. A path that contains the local
+/// cluster is ignored.
 #[derive(Clone, Debug)]
 pub struct TransitRib {
     own: ClusterId,
@@ -66,17 +64,17 @@ pub struct TransitRib {
 }
 
 impl TransitRib {
-    /// Nobody has said anything to cluster `own`.
+    /// An empty table for the cluster `own`.
     pub fn new(own: ClusterId) -> Self {
         Self { own, neighbors: BTreeMap::new(), refused: 0 }
     }
 
-    /// A connection with a gateway of `cluster` is open.
+    /// Records a new connection to a gateway of `cluster`.
     pub fn open(&mut self, cluster: ClusterId, session: TransitSessionId) {
         self.neighbors.entry(cluster).or_default().insert(session, ReceivedRoutes::default());
     }
 
-    /// It ended: what was said on it counts no more.
+    /// Records a closed connection and discards its routes.
     pub fn close(&mut self, cluster: ClusterId, session: TransitSessionId) {
         let Some(sessions) = self.neighbors.get_mut(&cluster) else { return };
         sessions.remove(&session);
@@ -87,25 +85,32 @@ impl TransitRib {
 
     /// Whether a connection with this gateway is open.
     pub fn is_open(&self, cluster: ClusterId, node: NodeId) -> bool {
-        self.neighbors.get(&cluster).is_some_and(|sessions| sessions.keys().any(|session| session.0 == node))
+        self.neighbors
+            .get(&cluster)
+            .is_some_and(|sessions| sessions.keys().any(|session| session.0 == node))
     }
 
-    /// `routes` were said over it. Paths beyond [`MAX_PATHS`] are refused.
+    /// Handles the routes received on a connection. Paths beyond [`MAX_PATHS`] are refused.
     pub fn handle_routes(
         &mut self,
         cluster: ClusterId,
         session: TransitSessionId,
         routes: &Routes,
     ) -> RoutesChange {
-        let Some(received) = self.neighbors.get_mut(&cluster).and_then(|sessions| sessions.get_mut(&session))
+        let Some(received) =
+            self.neighbors.get_mut(&cluster).and_then(|sessions| sessions.get_mut(&session))
         else {
             return RoutesChange::Unchanged;
         };
-        let before =
-            std::mem::replace(received, ReceivedRoutes { transit: routes.transit, paths: BTreeMap::new() });
+        let before = std::mem::replace(
+            received,
+            ReceivedRoutes { transit: routes.transit, paths: BTreeMap::new() },
+        );
         for path in routes.paths.iter().take(MAX_PATHS) {
             match validate_path(self.own, cluster, path) {
-                PathValidation::Accepted(destination) if !received.paths.contains_key(&destination) => {
+                PathValidation::Accepted(destination)
+                    if !received.paths.contains_key(&destination) =>
+                {
                     received.paths.insert(destination, path.clusters.clone());
                 }
                 PathValidation::Loop => {}
@@ -116,17 +121,19 @@ impl TransitRib {
         received.diff(&before)
     }
 
-    /// How many paths were refused.
+    /// The number of refused paths.
     pub fn refused(&self) -> u64 {
         self.refused
     }
 
-    /// What follows from all that was said, if transit is on for the links with `on`, of which those with `up` reach a gateway.
+    /// Computes the routes. `on` lists the neighbors with transit enabled, and `up` those with a
+    /// reachable gateway.
     pub fn plan(&self, on: &BTreeSet<ClusterId>, up: &BTreeSet<ClusterId>) -> TransitPlan {
         TransitPlan::compute(self, on, up)
     }
 
-    /// The clusters that each neighbour of `among` says it reaches, over all connections together: the first [`MAX_PATHS`] of them.
+    /// The clusters that each neighbor in `among` advertises over all its connections, up to
+    /// [`MAX_PATHS`] per neighbor.
     fn reachable(&self, among: &BTreeSet<ClusterId>) -> BTreeMap<ClusterId, BTreeSet<ClusterId>> {
         let mut reachable: BTreeMap<ClusterId, BTreeSet<ClusterId>> = BTreeMap::new();
         for (neighbor, _, received) in self.transit_sessions(among) {
@@ -140,7 +147,7 @@ impl TransitRib {
         reachable
     }
 
-    /// The connections with neighbours of `among` at whose end transit is on, too.
+    /// The connections to neighbors in `among` that also have transit enabled.
     fn transit_sessions<'a>(
         &'a self,
         among: &'a BTreeSet<ClusterId>,
@@ -154,18 +161,18 @@ impl TransitRib {
 }
 
 enum PathValidation {
-    /// It leads to this cluster.
+    /// A valid path to the given cluster.
     Accepted(ClusterId),
-    /// It leads through this cluster.
+    /// The path contains the local cluster.
     Loop,
-    /// It is no path.
+    /// The path is malformed.
     Refused,
 }
 
 fn validate_path(own: ClusterId, sender: ClusterId, path: &TransitPath) -> PathValidation {
     let clusters = &path.clusters;
     let [first, .., last] = clusters[..] else { return PathValidation::Refused };
-    // the length comes first: nothing is done for each cluster of a path that is too long
+    // check the length first, to avoid per-cluster work on an oversized path
     if first != sender || clusters.len() > MAX_PATH {
         return PathValidation::Refused;
     }

@@ -1,21 +1,21 @@
-//! What the local sidecars want a peer to tell: which instances are gone, and the endpoints of which services.
+//! Local sidecars' subscriptions at peers: instance departures and service endpoints.
 
 use crate::interest::{InterestIndex, InterestOutcome};
 use causeway_model::{ClusterId, ServiceHandle, WorkloadId};
 use causeway_wire::link::{UseServices, WatchPeerInstances};
 use std::collections::BTreeSet;
 
-/// The most instances that one sidecar watches: it is connected to all of them.
+/// Maximum number of instances one sidecar watches. It is connected to each of them.
 const INSTANCES_PER_SIDECAR: usize = 4096;
-/// The most watches of all sidecars of a gateway.
+/// Maximum number of watches per gateway.
 const MAX_WATCHES: usize = 1 << 20;
-/// The most instances that one frame names.
+/// Maximum number of instances in one frame.
 const INSTANCES_PER_PEER: usize = 65_536;
-/// The most services that one sidecar uses in other clusters.
+/// Maximum number of remote services one sidecar uses.
 const SERVICES_PER_SIDECAR: usize = 4096;
-/// The most uses of all sidecars of a gateway.
+/// Maximum number of service subscriptions per gateway.
 const MAX_USES: usize = 1 << 18;
-/// The most services that one frame names.
+/// Maximum number of services in one frame.
 const SERVICES_PER_PEER: usize = 4096;
 
 /// The instances of linked clusters that local sidecars are connected to.
@@ -29,7 +29,7 @@ impl Default for PeerInstanceWatch {
 }
 
 impl PeerInstanceWatch {
-    /// `watcher` is connected to these instances and no others.
+    /// Replaces the instances that `watcher` is connected to.
     pub fn set(
         &mut self,
         watcher: WorkloadId,
@@ -38,23 +38,23 @@ impl PeerInstanceWatch {
         self.0.set(watcher, instances)
     }
 
-    /// `watcher` left.
+    /// Removes all watches of `watcher`.
     pub fn remove(&mut self, watcher: WorkloadId) {
         self.0.set(watcher, []);
     }
 
-    /// What to tell `cluster`: the first 65536 of its instances that are watched.
+    /// The message for `cluster`: the first 65536 of its watched instances.
     pub fn wanted(&self, cluster: ClusterId) -> WatchPeerInstances {
         WatchPeerInstances { instances: self.0.wanted(cluster).take(INSTANCES_PER_PEER).collect() }
     }
 
-    /// The clusters that are to be told anew: what is watched of them changed since the last call.
+    /// The clusters whose watched instances changed since the last call.
     pub fn take_changed(&mut self) -> BTreeSet<ClusterId> {
         self.0.take_changed()
     }
 
-    /// `cluster` says that `instance` of it is gone: returns who is to hear of it. It is not watched any longer, because an
-    /// instance that is gone never comes back. Only `cluster` itself may say so.
+    /// Handles the departure of `instance` and returns the watchers to notify. The watch ends,
+    /// because instances never return. Only `cluster` itself may report this.
     pub fn handle_gone(&mut self, cluster: ClusterId, instance: WorkloadId) -> Vec<WorkloadId> {
         self.0.forget(cluster, instance)
     }
@@ -71,7 +71,7 @@ impl Default for UsedServices {
 }
 
 impl UsedServices {
-    /// `subscriber` uses these services and no others.
+    /// Replaces the services that `subscriber` uses.
     pub fn set(
         &mut self,
         subscriber: WorkloadId,
@@ -80,12 +80,12 @@ impl UsedServices {
         self.0.set(subscriber, services)
     }
 
-    /// `subscriber` left.
+    /// Removes all subscriptions of `subscriber`.
     pub fn remove(&mut self, subscriber: WorkloadId) {
         self.0.set(subscriber, []);
     }
 
-    /// What to tell `cluster`: the first 4096 of its services that are in use.
+    /// The message for `cluster`: the first 4096 of its services in use.
     pub fn wanted(&self, cluster: ClusterId) -> UseServices {
         UseServices { handles: self.0.wanted(cluster).take(SERVICES_PER_PEER).collect() }
     }
@@ -95,7 +95,7 @@ impl UsedServices {
         self.0.is_wanted(cluster, handle)
     }
 
-    /// The clusters that are to be told anew: what is used of them changed since the last call.
+    /// The clusters whose used services changed since the last call.
     pub fn take_changed(&mut self) -> BTreeSet<ClusterId> {
         self.0.take_changed()
     }

@@ -1,9 +1,12 @@
-//! Two gateways of a peer tell their exports to one importing gateway, over connections that lose, repeat, reorder and
-//! break, from processes that restart. Once the network heals, what is imported is what is exported, within 10 s.
+//! Two gateways of a peer tell their exports to one importing gateway, over connections that lose,
+//! repeat, reorder and break, from processes that restart. Once the network heals, what is imported
+//! is what is exported, within 10 s.
 
 #![allow(clippy::unwrap_used, reason = "a test")]
 
-use causeway_federation::{DIGEST_INTERVAL, DigestAction, ExportCursor, Exporter, ImportRules, PeerImports};
+use causeway_federation::{
+    DIGEST_INTERVAL, DigestAction, ExportCursor, Exporter, ImportRules, PeerImports,
+};
 use causeway_model::{ClusterFacts, ClusterId, Epoch, Locality, NodeId, Revision, ServiceHandle};
 use causeway_wire::link::{Exports, ExportsDigest};
 use causeway_wire::view::ExportSummary;
@@ -69,7 +72,9 @@ fn summary(handle: u64, name: u64, healthy: u32) -> ExportSummary {
         name: format!("s{name}.shop").parse().unwrap(),
         handle: ServiceHandle(handle),
         ports: vec!["80/http".parse().unwrap()].try_into().unwrap(),
-        identities: (0..3).map(|i| format!("spiffe://phx.mesh/ns/shop/sa/w{i}").parse().unwrap()).collect(),
+        identities: (0..3)
+            .map(|i| format!("spiffe://phx.mesh/ns/shop/sa/w{i}").parse().unwrap())
+            .collect(),
         healthy,
         total: 9,
         localities: Vec::new(),
@@ -188,7 +193,11 @@ impl World {
         let at = self.now + Duration::from_millis(30 + jitter);
         for _ in 1..copies {
             if let Frame::Exports(frame) = &frame {
-                self.connections[index].queue.push((at + STEP * 3, self.sent, Frame::Exports(frame.clone())));
+                self.connections[index].queue.push((
+                    at + STEP * 3,
+                    self.sent,
+                    Frame::Exports(frame.clone()),
+                ));
             }
         }
         self.sent += 1;
@@ -239,8 +248,8 @@ impl World {
                         self.learn(told.change.changed);
                         self.verdicts.insert(node, told.action);
                         let in_step = told.action == DigestAction::InSync;
-                        let first =
-                            in_step && !std::mem::replace(&mut self.connections[index].have_said, true);
+                        let first = in_step
+                            && !std::mem::replace(&mut self.connections[index].have_said, true);
                         if first || told.adopted {
                             self.send(index, Frame::Have((digest.epoch, digest.revision)));
                         }
@@ -265,7 +274,9 @@ impl World {
 
     fn step(&mut self) {
         self.now += STEP;
-        for exporter in self.exporters.values_mut().filter(|exporter| self.dirty || exporter.is_empty()) {
+        for exporter in
+            self.exporters.values_mut().filter(|exporter| self.dirty || exporter.is_empty())
+        {
             assert!(exporter.set_exports(self.desired.clone()).skipped.is_empty());
         }
         self.dirty = false;
@@ -274,7 +285,10 @@ impl World {
         if self.imports.poll_timeout().is_some_and(|at| at <= self.now) {
             let change = self.imports.handle_timeout(self.now);
             self.learn(change.changed);
-            assert!(self.imports.poll_timeout().is_none_or(|at| at > self.now), "a timer fires for ever");
+            assert!(
+                self.imports.poll_timeout().is_none_or(|at| at > self.now),
+                "a timer fires for ever"
+            );
         }
     }
 
@@ -283,7 +297,10 @@ impl World {
             self.imports.imports().map(|import| (import.handle(), import.summary())).collect();
         let want = self.desired.values().map(|s| (s.name.to_string(), s.healthy)).collect();
         let in_step = self.verdicts.values().all(|verdict| *verdict == DigestAction::InSync);
-        in_step && held == self.desired && self.told == want && self.imports.active_nodes().eq(NODES)
+        in_step
+            && held == self.desired
+            && self.told == want
+            && self.imports.active_nodes().eq(NODES)
     }
 }
 

@@ -1,4 +1,5 @@
-//! A peer that means harm: each bound on what it may make us believe (design section 9), with a peer that goes past it.
+//! A peer that means harm: each bound on what it may make us believe (design section 9), with a
+//! peer that goes past it.
 //!
 //! - identities outside its trust domain, gateways and forwarders among them
 //! - more offers than the cap, more bytes than the bound, a cap that shrinks at run time
@@ -6,7 +7,8 @@
 //! - deltas that do not connect, snapshot parts out of order and without end
 //! - epochs that go back, revisions at the end of the numbers
 //! - digests that never match: no storm of snapshots
-//! - names of a namespace that the link does not merge, names equal to local ones, port sets that contradict
+//! - names of a namespace that the link does not merge, names equal to local ones, port sets that
+//!   contradict
 //! - flapping: work is bounded by what it sends, and orderings do not follow
 //! - made-up health: no place before others
 //! - made-up localities: how near it is, is what was known when the link was made
@@ -17,8 +19,8 @@
 #![allow(clippy::unwrap_used, reason = "a test")]
 
 use causeway_federation::{
-    DIGEST_INTERVAL, DigestAction, ImportChange, ImportError, ImportRules, MAX_PEER_NODES, PeerImports,
-    PeerOffer, StaleImportPolicy, merge_offers,
+    DIGEST_INTERVAL, DigestAction, ImportChange, ImportError, ImportRules, MAX_PEER_NODES,
+    PeerImports, PeerOffer, StaleImportPolicy, merge_offers,
 };
 use causeway_model::{ClusterFacts, ClusterId, Epoch, Locality, NodeId, Revision, ServiceHandle};
 use causeway_wire::link::{Exports, ExportsDigest, SnapshotPart};
@@ -111,7 +113,8 @@ impl Peer {
     }
 
     fn digest(&mut self, epoch: u64, revision: u64, digest: u64) -> DigestAction {
-        let digest = ExportsDigest { epoch: Epoch(epoch), revision: Revision(revision), count: 1, digest };
+        let digest =
+            ExportsDigest { epoch: Epoch(epoch), revision: Revision(revision), count: 1, digest };
         self.imports.handle_digest(self.now, NODE, &digest, true).action
     }
 
@@ -156,7 +159,8 @@ fn more_than_the_cap_is_kept_out_and_counted() {
         let change = peer.delta(10 + round, 11 + round, offers, &[]).unwrap();
         assert_eq!((peer.imports.len(), change.over_cap), (100, 500));
     }
-    // refused offers take places as well: they do not grow without bound, and cannot push out what is lower
+    // refused offers take places as well: they do not grow without bound, and cannot push out what
+    // is lower
     let bad = |handle| ExportSummary { identities: Vec::new(), ..offer(handle, "bad") };
     peer.delta(60, 61, (5000..5500).map(bad).collect(), &[]).unwrap();
     assert_eq!(peer.imports.len(), 100);
@@ -166,7 +170,9 @@ fn more_than_the_cap_is_kept_out_and_counted() {
 fn more_bytes_than_the_bound_are_kept_out() {
     let long = |n: u64| ExportSummary {
         identities: (0..64)
-            .map(|i| format!("spiffe://phx.mesh/ns/{}/sa/n{n}-{i}", "x".repeat(63)).parse().unwrap())
+            .map(|i| {
+                format!("spiffe://phx.mesh/ns/{}/sa/n{n}-{i}", "x".repeat(63)).parse().unwrap()
+            })
             .collect(),
         ..offer(n, &format!("s{n}"))
     };
@@ -184,7 +190,8 @@ fn a_cap_that_shrinks_drops_at_once_and_one_that_grows_fetches() {
     assert_eq!((peer.imports.len(), change.changed.len(), change.over_cap), (10, 90, 90));
     assert_eq!(peer.digest(1, 10, 7), DigestAction::InSync, "nothing to gain");
     let stranger = facts("evil", 9, "iad", "a");
-    let change = peer.imports.set_rules(now, ImportRules { max_imports: 50, peer: stranger, ..rules() });
+    let change =
+        peer.imports.set_rules(now, ImportRules { max_imports: 50, peer: stranger, ..rules() });
     assert!(change.is_empty());
     assert_eq!(peer.imports.peer().name.as_str(), "phx", "a link stays one with its peer");
     assert_eq!(peer.digest(1, 10, 7), DigestAction::RequestSnapshot);
@@ -198,7 +205,8 @@ fn the_first_of_two_counts() {
         Peer::with(rules(), vec![offer(1, "a"), offer(1, "b"), offer(2, "a"), offer(3, "c")]);
     assert_eq!(reasons(&change), ["handle-clash", "name-clash"]);
     assert_eq!(peer.names(), ["a", "c"]);
-    let change = peer.delta(10, 11, vec![offer(4, "c"), offer(5, "d"), offer(5, "e")], &[]).unwrap();
+    let change =
+        peer.delta(10, 11, vec![offer(4, "c"), offer(5, "d"), offer(5, "e")], &[]).unwrap();
     assert_eq!(reasons(&change), ["name-clash", "handle-clash"]);
     assert_eq!(peer.names(), ["a", "c", "d"]);
 }
@@ -244,7 +252,8 @@ fn snapshot_parts_out_of_order_are_dropped_with_what_came_before() {
 #[test]
 fn a_snapshot_without_end_is_a_violation() {
     let mut peer = Peer::new(ImportRules { max_imports: 50, ..rules() });
-    let error = (0..=u32::MAX).find_map(|index| peer.part(1, 10, index, false, many(0..8)).err()).unwrap();
+    let error =
+        (0..=u32::MAX).find_map(|index| peer.part(1, 10, index, false, many(0..8)).err()).unwrap();
     assert!(error.is_violation(), "{error}");
     assert_eq!(error.reason(), "endless-snapshot");
     assert!(peer.imports.is_empty());
@@ -280,7 +289,8 @@ fn the_end_of_the_numbers_is_no_end() {
     assert!(peer.say(last(u64::MAX, u64::MAX)).unwrap().is_empty(), "it leads nowhere");
     assert!(peer.say(last(u64::MAX, 0)).unwrap_err().is_violation());
     assert_eq!(peer.digest(u64::MAX, u64::MAX, 1), DigestAction::RequestSnapshot);
-    // the peer is not shut out for ever: a new numbering is believed once this one is not confirmed any longer
+    // the peer is not shut out for ever: a new numbering is believed once this one is not confirmed
+    // any longer
     peer.now += Duration::from_secs(5);
     assert_eq!(peer.digest(7, 7, 1), DigestAction::RequestSnapshot);
     peer.part(7, 7, 0, true, many(0..2)).unwrap();
@@ -314,10 +324,12 @@ fn digests_that_never_match_cause_no_storm() {
 /// What is told of `pay.shop` in cluster iad, which is at iad/a.
 fn merge(local: bool, peers: Vec<PeerOffer>) -> (Vec<String>, Vec<(String, &'static str)>) {
     let own = facts("iad", 1, "iad", "a");
-    let local = local.then(|| Offer { cluster: own.clone(), handle: None, ..told(&own, 1, "80/http") });
+    let local =
+        local.then(|| Offer { cluster: own.clone(), handle: None, ..told(&own, 1, "80/http") });
     let merged = merge_offers(&"pay.shop".parse().unwrap(), &own, local, peers, &own.locality);
     let order = merged.view.offers.iter().map(|offer| offer.cluster.name.to_string()).collect();
-    let conflicts = merged.conflicts.iter().map(|c| (c.cluster.to_string(), c.reason.reason())).collect();
+    let conflicts =
+        merged.conflicts.iter().map(|c| (c.cluster.to_string(), c.reason.reason())).collect();
     (order, conflicts)
 }
 
@@ -342,7 +354,10 @@ fn linked(offer: Offer, may_merge: bool, linked_at: u64) -> PeerOffer {
 fn a_local_name_is_not_taken_over() {
     let phx = facts("phx", 2, "iad", "a");
     let evil = |port, may_merge| vec![linked(told(&phx, u32::MAX, port), may_merge, 0)];
-    assert_eq!(merge(true, evil("80/http", false)), (vec!["iad".into()], vec![("2".into(), "not-merged")]));
+    assert_eq!(
+        merge(true, evil("80/http", false)),
+        (vec!["iad".into()], vec![("2".into(), "not-merged")])
+    );
     assert_eq!(merge(true, evil("80/tcp", true)).1, [("2".to_owned(), "other-protocol")]);
     assert_eq!(
         merge(true, evil("81/http", true)).0,
@@ -445,7 +460,8 @@ fn gateways_of_a_peer_that_contradict_each_other_stay_within_the_bounds() {
         let offers = (0..200).map(|n| offer(node * 1000 + n, &format!("s{n}"))).collect();
         let snapshot = Some(SnapshotPart { index: 0, last: true });
         let (from, to) = (Revision(0), Revision(1));
-        let frame = Exports { epoch: Epoch(1), from, to, snapshot, upserts: offers, removed: Vec::new() };
+        let frame =
+            Exports { epoch: Epoch(1), from, to, snapshot, upserts: offers, removed: Vec::new() };
         imports.handle_exports(now, NodeId(node), frame).unwrap();
         assert_eq!(imports.len(), 100, "names");
         assert_eq!(imports.imports().count(), 100, "a name has one offer");

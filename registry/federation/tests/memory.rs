@@ -1,5 +1,6 @@
-//! What an imported service costs in memory, and a cold sync in time: up to 20 linked clusters of 5,000 services in the normal run,
-//! 100 of them with `--ignored`. The figures are printed (`--nocapture`).
+//! What an imported service costs in memory, and a cold sync in time: up to 20 linked clusters of
+//! 5,000 services in the normal run, 100 of them with `--ignored`. The figures are printed
+//! (`--nocapture`).
 
 #![allow(clippy::unwrap_used, unsafe_code, reason = "a test; it counts allocations")]
 
@@ -14,7 +15,8 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::{Mutex, PoisonError};
 use std::time::{Duration, Instant};
 
-/// The bytes in use, as glibc's allocator hands them out: a header of 8 bytes, in steps of 16, 32 at least.
+/// The bytes in use, as glibc's allocator hands them out: a header of 8 bytes, in steps of 16, 32
+/// at least.
 static IN_USE: AtomicUsize = AtomicUsize::new(0);
 /// One measurement at a time.
 static ALONE: Mutex<()> = Mutex::new(());
@@ -57,9 +59,11 @@ fn facts(cluster: u32) -> ClusterFacts {
 /// A service as they are: two ports, two identities of its own, endpoints in three zones.
 fn summary(cluster: u32, number: u64) -> ExportSummary {
     let name = format!("payments-{number:05}");
-    let identity = |account: &str| format!("spiffe://c{cluster}.mesh/ns/shop/sa/{account}").parse().unwrap();
-    let zone =
-        |zone: u32| (Locality { region: "us-phoenix-1".into(), zone: format!("PHX-AD-{zone}") }, 3 + zone);
+    let identity =
+        |account: &str| format!("spiffe://c{cluster}.mesh/ns/shop/sa/{account}").parse().unwrap();
+    let zone = |zone: u32| {
+        (Locality { region: "us-phoenix-1".into(), zone: format!("PHX-AD-{zone}") }, 3 + zone)
+    };
     ExportSummary {
         name: format!("{name}.shop").parse().unwrap(),
         handle: ServiceHandle((number + 1).wrapping_mul(0x9e37_79b9_7f4a_7c15)),
@@ -74,7 +78,8 @@ fn summary(cluster: u32, number: u64) -> ExportSummary {
 /// What one cluster tells a new connection, as bytes.
 fn told(cluster: u32, services: u64) -> Vec<u8> {
     let mut exporter = Exporter::new(Epoch(1));
-    let all: BTreeMap<_, _> = (0..services).map(|n| summary(cluster, n)).map(|s| (s.handle, s)).collect();
+    let all: BTreeMap<_, _> =
+        (0..services).map(|n| summary(cluster, n)).map(|s| (s.handle, s)).collect();
     assert!(exporter.set_exports(all).skipped.is_empty());
     let frames = exporter.snapshot().into_iter().map(LinkMessage::from);
     let digest = LinkMessage::from(exporter.digest());
@@ -144,7 +149,8 @@ fn measure(clusters: u32, services: u64, tellers: u64) -> Measured {
     let count = clusters as usize * usize::try_from(services).unwrap();
     let measured = Measured { bytes_per_service: bytes / count, sync };
     println!(
-        "{clusters} clusters x {services} services told by {tellers}: {} bytes a service, cold sync in {:?}",
+        "{clusters} clusters x {services} services told by {tellers}: {} bytes a service, cold \
+         sync in {:?}",
         measured.bytes_per_service, measured.sync
     );
     measured

@@ -1,43 +1,48 @@
-//! Periods and limits.
+//! Intervals and limits.
 
 use crate::PresenceMessage;
 use std::time::Duration;
 
-/// The periods and limits of a [`PresenceTracker`](crate::Presence). All gateways of a cluster
-/// should use the same periods.
+/// Intervals and limits of a [`PresenceTracker`](crate::PresenceTracker). All gateways of a cluster
+/// should use the same intervals.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct PresenceConfig {
-    /// How long a local workload counts as alive after its last probe or control traffic. 1.5 s.
+    /// How long a local workload stays alive after its last probe or control message. Default: 1.5
+    /// s.
     pub lease: Duration,
-    /// How long a sibling gateway may be silent before it counts as dead. 1.5 s; keep it at three heartbeats or more.
+    /// Idle time after which a sibling counts as dead; keep it at three heartbeats or more.
+    /// Default: 1.5 s.
     pub gateway_timeout: Duration,
-    /// How long the rows of a dead or restarted gateway stay, so that its sidecars re-attach first. 5 s.
+    /// How long a dead or restarted gateway's rows are kept, so that its sidecars can re-attach.
+    /// Default: 5 s.
     pub dead_gateway_grace: Duration,
-    /// How often a sibling is told that this gateway is alive and what its version is. 500 ms.
+    /// Interval between heartbeats to each sibling. Default: 500 ms.
     pub heartbeat: Duration,
-    /// How often a sibling is told the digest of this gateway's table. 2 s.
+    /// Interval between table digests to each sibling. Default: 2 s.
     pub digest_interval: Duration,
-    /// The shortest time between two requests for the same sibling's rows, and between two answers to the same sibling.
-    /// 200 ms.
+    /// Minimum time between row requests to one sibling, and between replies to one sibling.
+    /// Default: 200 ms.
     pub request_interval: Duration,
-    /// The shortest time between two messages with changes to the same sibling, unless there are enough for a full one: changes
-    /// that come in a row travel together. 10 ms.
+    /// Minimum time between deltas to one sibling, unless a message is full. Batches bursts of
+    /// changes. Default: 10 ms.
     pub delta_interval: Duration,
-    /// The shortest time between two [`ServiceChanged`](crate::Event::ServiceChanged) of the same service: the first change is
-    /// told at once, those that follow together. 100 ms.
+    /// Minimum time between [`ServiceChanged`](crate::PresenceEvent::ServiceChanged) events for one
+    /// service. The first change is reported immediately; later ones are coalesced. Default: 100
+    /// ms.
     pub service_interval: Duration,
-    /// A timeout that is handled later than this after it was due means that this process itself stood still: whatever
-    /// fell silent meanwhile gets another lease, at most once in `dead_gateway_grace`. 400 ms.
+    /// A timeout handled this late means that the process itself stalled. All leases are then
+    /// extended, at most once per `dead_gateway_grace`. Default: 400 ms.
     pub stall_threshold: Duration,
-    /// The most rows held for all siblings together. 400,000: 100,000 workloads at two gateways each, and again while the rows
-    /// of dead gateways have their grace. Rows of local sidecars are not counted, so that siblings cannot crowd them out.
+    /// Maximum number of rows from all siblings. Local rows do not count, so siblings cannot crowd
+    /// them out. Default: 400,000, for 100,000 workloads on two gateways each, doubled for dead
+    /// gateways in their grace period.
     pub max_rows: usize,
-    /// The most rows that one gateway may own, this one or a sibling. 100,000.
+    /// Maximum number of rows per gateway, local or sibling. Default: 100,000.
     pub max_rows_per_gateway: usize,
-    /// The most rows in one message, cut to [`PresenceMessage::MAX_ROWS`]. 256.
+    /// Maximum number of rows per message, capped at [`PresenceMessage::MAX_ROWS`]. Default: 256.
     pub max_rows_per_message: usize,
-    /// How many departures are remembered, so that a sibling that missed some is told those instead of the whole table.
-    /// 65,536: more than leave one gateway at once, at about 60 bytes each.
+    /// Number of removals kept, so that a lagging sibling gets deltas instead of a snapshot. Each
+    /// takes about 60 bytes. Default: 65,536, more than leave one gateway at once.
     pub max_tombstones: usize,
 }
 

@@ -1,20 +1,20 @@
-//! What a core counts for the metrics of its driver.
+//! Counters that the caller exports as metrics.
 
-/// Counts since the start of this gateway. All only grow.
+/// Monotonic counters since the gateway started.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct PresenceCounters {
-    /// Messages that were not believed: malformed, oversized or from a node that is no sibling.
+    /// Messages rejected as malformed, oversized or not from a sibling.
     pub rejected_messages: u64,
-    /// Messages of an older incarnation of a sibling.
+    /// Messages from an older incarnation of a sibling.
     pub fenced_messages: u64,
-    /// Rows of siblings that were not taken because a limit was reached.
+    /// Sibling rows dropped because a row count limit was reached.
     pub refused_rows: u64,
-    /// Rows of siblings that were not taken because they break a limit of a row.
+    /// Sibling rows dropped as invalid.
     pub bad_rows: u64,
-    /// Requests for a sibling's rows, after a gap or a digest that differed.
+    /// Requests for a sibling's rows after a gap or digest mismatch.
     pub requests: u64,
-    /// Local workloads whose lease ran out.
+    /// Expired leases of local workloads.
     pub expired_leases: u64,
-    /// Times that this process stood still so long that leases were extended.
+    /// Process stalls that caused leases to be extended.
     pub stalls: u64,
 }

@@ -3,13 +3,13 @@
 use causeway_model::WorkloadId;
 use serde::{Deserialize, Serialize};
 
-/// A summary of the rows of one owner that does not depend on their order and is updated in constant time. Within one
-/// incarnation a row's content follows from its workload and sequence number, so only these two are summed up.
+/// An order-independent digest of one gateway's rows, updated in constant time. Within an
+/// incarnation, workload and sequence number determine a row's content, so only these are hashed.
 ///
-/// It detects what was lost, not what was forged: only the owner of a table sends its digest.
+/// It detects loss, not forgery: only a table's owner sends its digest.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct TableDigest {
-    /// How many rows.
+    /// The number of rows.
     pub count: u64,
     /// The sum of the rows' hashes, modulo 2^64.
     pub hash: u64,
@@ -31,7 +31,7 @@ fn hash(workload: WorkloadId, seq: u64) -> u64 {
     mix(mix(workload.0).wrapping_add(seq))
 }
 
-/// The finalizer of SplitMix64: fixed, so that gateways of different releases agree.
+/// The SplitMix64 finalizer. It must not change, so that different releases agree.
 fn mix(mut x: u64) -> u64 {
     x = x.wrapping_add(0x9e37_79b9_7f4a_7c15);
     x = (x ^ (x >> 30)).wrapping_mul(0xbf58_476d_1ce4_e5b9);

@@ -1,21 +1,21 @@
-//! What changed in the merged view, kept until it is asked for.
+//! Changes to the merged view, queued until polled.
 
 use causeway_model::{ServiceName, WorkloadId};
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::time::{Duration, Instant};
 
-/// A change of the merged view. Changes of the same workload or service between two polls become one.
+/// A change to the merged view. Changes to one workload or service between polls are coalesced.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum PresenceEvent {
     /// The workload is new in the view.
     Up(WorkloadId),
-    /// What the view says of the workload changed: its row, the gateways that vouch for it, or whether one of them is
-    /// alive. What its row says of certificates is not told: ask when it matters.
+    /// The workload's row, its gateways or their liveness changed. Certificate changes raise no
+    /// event; query them when needed.
     Changed(WorkloadId),
-    /// No gateway vouches for the workload any more, dead ones in their grace included.
+    /// No gateway reports the workload, not even a dead one in its grace period.
     Gone(WorkloadId),
-    /// An endpoint of the service came, went or changed. At most one in a
-    /// [`service_interval`](crate::PresenceConfig::service_interval) for one service.
+    /// An endpoint of the service was added, removed or changed. At most one event per service per
+    /// [`service_interval`](crate::PresenceConfig::service_interval).
     ServiceChanged(ServiceName),
 }
 
@@ -26,7 +26,7 @@ enum WorkloadEventKind {
     Gone,
 }
 
-/// Events not yet polled, told relative to what was polled last.
+/// Events not yet polled, relative to the last poll.
 #[derive(Debug, Default)]
 pub(crate) struct PendingEvents {
     workloads: BTreeMap<WorkloadId, WorkloadEventKind>,
@@ -34,22 +34,22 @@ pub(crate) struct PendingEvents {
     throttle: Option<ServiceEventThrottle>,
 }
 
-/// Services that were told a moment ago.
+/// Rate-limits events per service.
 #[derive(Debug)]
 struct ServiceEventThrottle {
     interval: Duration,
     now: Instant,
-    /// Told less than `interval` ago, and whether they changed since.
+    /// Services with an event in the last `interval`, and whether each changed since.
     emitted: BTreeMap<ServiceName, bool>,
-    /// When each of these may be told again, in order.
+    /// When each of them may have its next event, in order.
     deadlines: VecDeque<(Instant, ServiceName)>,
-    /// How many of these changed since.
+    /// The number of them that changed since.
     pending: usize,
 }
 
 impl PendingEvents {
     pub(crate) fn up(&mut self, workload: WorkloadId) {
-        // it left and came back before anyone asked
+        // it left and returned between polls
         let kind = if self.workloads.contains_key(&workload) {
             WorkloadEventKind::Changed
         } else {
@@ -64,7 +64,7 @@ impl PendingEvents {
 
     pub(crate) fn gone(&mut self, workload: WorkloadId) {
         if self.workloads.insert(workload, WorkloadEventKind::Gone) == Some(WorkloadEventKind::Up) {
-            // nobody was told that it came
+            // its `Up` event was never polled
             self.workloads.remove(&workload);
         }
     }
@@ -79,7 +79,7 @@ impl PendingEvents {
         }
     }
 
-    /// A service is told at most once in `interval` from now on.
+    /// Limits each service to one event per `interval`.
     pub(crate) fn throttle(&mut self, interval: Duration, now: Instant) {
         let (emitted, deadlines) = (BTreeMap::new(), VecDeque::new());
         self.throttle = (!interval.is_zero()).then_some(ServiceEventThrottle {
@@ -91,7 +91,7 @@ impl PendingEvents {
         });
     }
 
-    /// It is `now`: services that waited long enough are told.
+    /// Advances the clock and releases the service events that are due.
     pub(crate) fn advance(&mut self, now: Instant) {
         let Some(throttle) = &mut self.throttle else { return };
         throttle.now = now;
@@ -145,8 +145,14 @@ mod tests {
         let w = WorkloadId(1);
         assert_eq!(after(&[PendingEvents::up, PendingEvents::changed]), Some(PresenceEvent::Up(w)));
         assert_eq!(after(&[PendingEvents::up, PendingEvents::gone]), None);
-        assert_eq!(after(&[PendingEvents::changed, PendingEvents::gone]), Some(PresenceEvent::Gone(w)));
-        assert_eq!(after(&[PendingEvents::gone, PendingEvents::up]), Some(PresenceEvent::Changed(w)));
+        assert_eq!(
+            after(&[PendingEvents::changed, PendingEvents::gone]),
+            Some(PresenceEvent::Gone(w))
+        );
+        assert_eq!(
+            after(&[PendingEvents::gone, PendingEvents::up]),
+            Some(PresenceEvent::Changed(w))
+        );
         assert_eq!(
             after(&[PendingEvents::gone, PendingEvents::up, PendingEvents::gone]),
             Some(PresenceEvent::Gone(w))
@@ -177,9 +183,9 @@ mod tests {
         events.advance(due + slot);
         assert!(events.poll().is_none() && events.next_deadline().is_none());
         assert!(
-            events
-                .throttle
-                .is_some_and(|throttle| throttle.emitted.is_empty() && throttle.deadlines.is_empty())
+            events.throttle.is_some_and(
+                |throttle| throttle.emitted.is_empty() && throttle.deadlines.is_empty()
+            )
         );
     }
 }

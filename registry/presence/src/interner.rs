@@ -1,17 +1,17 @@
-//! Names that many rows share, kept once.
+//! Interns names that many rows share.
 //!
-//! Each decoded row brings copies of its own. Thousands of workloads have one identity and serve one service, so the copies are
-//! dropped for the first one seen. That saves memory and nothing depends on it: what was not seen for long is forgotten.
+//! Each decoded row has its own copies, but thousands of workloads can share one identity and
+//! service. Interning only saves memory, so names that have not been seen for a while are evicted.
 
 use crate::WorkloadRow;
 use causeway_model::{ServiceName, SpiffeId};
 use std::collections::HashSet;
 use std::hash::Hash;
 
-/// The most names of a kind in one generation; there are two.
+/// Maximum number of names of one kind in each of the two generations.
 const GENERATION_SIZE: usize = 16_384;
 
-/// The names seen lately.
+/// Recently seen names.
 #[derive(Debug, Default)]
 pub(crate) struct NameInterner {
     identities: GenerationalSet<SpiffeId>,
@@ -19,7 +19,7 @@ pub(crate) struct NameInterner {
 }
 
 impl NameInterner {
-    /// Replaces the names in `row` by equal ones that other rows have, and gives back memory that it does not use.
+    /// Replaces the names in `row` with shared copies and releases its spare capacity.
     pub(crate) fn intern(&mut self, row: &mut WorkloadRow) {
         self.identities.intern(&mut row.identity);
         row.services.iter_mut().for_each(|service| self.services.intern(&mut service.name));
@@ -31,8 +31,8 @@ impl NameInterner {
     }
 }
 
-/// Values seen lately, in two generations: when the younger is full the older is dropped. Only looked up, never iterated, so its
-/// order decides nothing.
+/// Recently seen values in two generations. When the young one is full, the old one is dropped.
+/// Never iterated, so its order does not affect determinism.
 #[derive(Debug)]
 struct GenerationalSet<T> {
     young: HashSet<T>,
@@ -82,6 +82,9 @@ mod tests {
         assert!(numbers.young.len() + numbers.old.len() <= 2 * GENERATION_SIZE);
         let (mut again, first) = (4 * GENERATION_SIZE - 1, numbers.old.len());
         numbers.intern(&mut again);
-        assert!(numbers.young.contains(&again) && numbers.old.len() <= first, "what is used stays young");
+        assert!(
+            numbers.young.contains(&again) && numbers.old.len() <= first,
+            "what is used stays young"
+        );
     }
 }

@@ -1,23 +1,23 @@
-//! Leases of local workloads: who has not been heard of for too long.
+//! Lease expiry for local workloads.
 //!
-//! A traffic sign only writes a time (constant time, no reordering). Each lease waits in one slot of a coarse agenda; when
-//! the slot comes up, the lease has run out or moves to the slot of its real deadline. So each lease is looked at about
-//! once per lease time, however often its workload is heard.
+//! Renewal only writes a timestamp, in constant time. Each lease sits in one slot of a coarse
+//! schedule. When the slot is due, the lease either expires or moves to the slot of its current
+//! deadline. A lease is therefore checked about once per lease period, however often it is renewed.
 
 use causeway_model::WorkloadId;
 use std::collections::{BTreeSet, HashMap};
 use std::time::{Duration, Instant};
 
-/// The granularity of the agenda: a lease runs out at most this much late.
+/// The schedule's granularity. A lease expires at most this late.
 const SLOT: Duration = Duration::from_millis(50);
 
 #[derive(Debug)]
 pub(crate) struct LeaseTable {
     lease: Duration,
     start: Instant,
-    /// Nobody counts as silent from before this time.
+    /// Every lease counts as renewed at this time or later.
     floor: Instant,
-    /// Only looked up by key, never iterated, so its order decides nothing.
+    /// Never iterated, so its order does not affect determinism.
     leases: HashMap<WorkloadId, WorkloadLease>,
     schedule: BTreeSet<(u64, WorkloadId)>,
 }
@@ -33,7 +33,7 @@ impl LeaseTable {
         Self { lease, start: now, floor: now, leases: HashMap::new(), schedule: BTreeSet::new() }
     }
 
-    /// The workload was heard of; returns whether it has a lease.
+    /// Renews the workload's lease. Returns false if it has none.
     pub(crate) fn renew(&mut self, now: Instant, workload: WorkloadId) -> bool {
         let Some(lease) = self.leases.get_mut(&workload) else { return false };
         lease.last_seen = lease.last_seen.max(now);
@@ -55,12 +55,12 @@ impl LeaseTable {
         }
     }
 
-    /// Gives every lease its full time from `now` on.
+    /// Restarts every lease at `now`.
     pub(crate) fn extend_all(&mut self, now: Instant) {
         self.floor = self.floor.max(now);
     }
 
-    /// One workload whose lease has run out; it is forgotten.
+    /// Removes and returns one workload whose lease has expired.
     pub(crate) fn expire(&mut self, now: Instant) -> Option<WorkloadId> {
         while let Some(&(slot, workload)) = self.schedule.first() {
             if self.time(slot) > now {
@@ -80,7 +80,7 @@ impl LeaseTable {
         None
     }
 
-    /// When a lease may run out next.
+    /// The earliest time at which a lease may expire.
     pub(crate) fn next_deadline(&self) -> Option<Instant> {
         self.schedule.first().map(|&(slot, _)| self.time(slot))
     }
@@ -148,7 +148,8 @@ mod tests {
             if step % 50 == 0 {
                 (0..count).for_each(|w| assert!(leases.renew(now, WorkloadId(w))));
             }
-            let due = leases.schedule.iter().take_while(|(slot, _)| leases.time(*slot) <= now).count();
+            let due =
+                leases.schedule.iter().take_while(|(slot, _)| leases.time(*slot) <= now).count();
             looked_at += due;
             assert_eq!(leases.expire(now), None);
         }

@@ -1,14 +1,14 @@
-//! Liveness: which workloads of a cluster are alive, at which gateways, serving what, how healthy.
+//! Presence: which workloads of a cluster are alive, where they are attached, what they serve and
+//! how healthy they are.
 //!
-//! Soft state, kept by the cluster's gateways among themselves. Each gateway owns a table with one
-//! [`WorkloadRow`] for every sidecar attached to it and sends changes of that table straight to its
-//! siblings, with digests that repair what was lost. The tables of all gateways, merged, are the
-//! view that is served: a workload is there while any gateway vouches for it.
+//! This is soft state shared between the cluster's gateways. Each gateway owns a table with one
+//! [`WorkloadRow`] per attached sidecar and sends changes directly to its siblings; digests detect
+//! lost updates. The merged view of all tables contains a workload while any gateway reports it.
 //!
-//! This crate owns leases, tables, their replication and the merged view. It owns no I/O, no clock
-//! and no encoding: a driver feeds [`PresenceTracker`] with inputs (`handle_*`, with the time as
-//! argument) and carries out its outputs (`poll_*`). Intent (which services exist, who may serve
-//! them) is the catalog's.
+//! This crate owns leases, tables, replication and the merged view. It has no I/O, clock or
+//! encoding: the caller feeds [`PresenceTracker`] with inputs (`handle_*`, with the current time)
+//! and acts on its outputs (`poll_*`). Desired state, such as which services exist and who may
+//! serve them, belongs to the catalog.
 
 mod config;
 mod counters;

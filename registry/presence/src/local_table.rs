@@ -1,4 +1,4 @@
-//! The table of this gateway: the rows of the sidecars attached to it, and the journal of their changes.
+//! This gateway's table: rows of locally attached sidecars and a journal of changes.
 
 use crate::message::PresenceMessage;
 use crate::{Incarnation, PresenceConfig, RowChange, TableDigest, WorkloadRow};
@@ -7,8 +7,8 @@ use std::collections::{BTreeMap, VecDeque};
 use std::ops::Bound;
 use std::sync::Arc;
 
-/// Rows and their journal. Each change takes the next version. The journal keeps the last change of every row that is
-/// there, and the last departures, so whoever has a version not older than `floor` is brought up to date from it.
+/// Rows and their journal. Each change increments the version. The journal keeps each row's last
+/// change and the most recent removals, so it can update any replica at version `floor` or later.
 #[derive(Debug)]
 pub(crate) struct LocalTable {
     pub(crate) incarnation: Incarnation,
@@ -30,7 +30,8 @@ impl LocalTable {
             rows: BTreeMap::new(),
             journal: BTreeMap::new(),
             tombstones: VecDeque::new(),
-            // the newest change must be in the journal, or a delta could not end at the current version
+            // the newest change must be in the journal, or a delta could not end at the current
+            // version
             max_tombstones: config.max_tombstones.max(1),
             floor: 0,
         }
@@ -61,11 +62,14 @@ impl LocalTable {
         version >= self.floor
     }
 
-    /// Adds or replaces a row; returns it as stored, or nothing if it says what is known already.
+    /// Adds or replaces a row. Returns the stored row, or `None` if nothing changed.
     pub(crate) fn put(&mut self, mut row: WorkloadRow) -> Option<Arc<WorkloadRow>> {
         let workload = row.workload;
         if let Some(old) = self.rows.get(&workload) {
-            if old.attached == row.attached && old.has_same_endpoint(&row) && old.has_same_keys(&row) {
+            if old.attached == row.attached
+                && old.has_same_endpoint(&row)
+                && old.has_same_keys(&row)
+            {
                 return None;
             }
             self.digest.remove(workload, old.seq);
@@ -97,7 +101,7 @@ impl LocalTable {
         true
     }
 
-    /// The next changes after `version`, as many as a message takes, and the version after them.
+    /// One message's worth of changes after `version`, and the resulting version.
     pub(crate) fn changes_after(&self, version: u64, max_rows: usize) -> (Vec<RowChange>, u64) {
         let (mut changes, mut bytes, mut to) = (Vec::new(), 0, version);
         for (&seq, change) in self.journal.range((Bound::Excluded(version), Bound::Unbounded)) {
@@ -118,7 +122,10 @@ mod tests {
     use crate::row::tests::row;
 
     fn table(max_tombstones: usize) -> LocalTable {
-        LocalTable::new(Incarnation(1), &PresenceConfig { max_tombstones, ..PresenceConfig::default() })
+        LocalTable::new(
+            Incarnation(1),
+            &PresenceConfig { max_tombstones, ..PresenceConfig::default() },
+        )
     }
 
     #[test]

@@ -1,4 +1,4 @@
-//! What gateways of one cluster tell each other about their tables.
+//! Table replication messages between gateways of one cluster.
 
 use crate::{TableDigest, WorkloadRow};
 use causeway_model::{NodeId, WorkloadId};
@@ -6,9 +6,11 @@ use serde::{Deserialize, Serialize};
 use std::fmt;
 use std::sync::Arc;
 
-/// One process of a gateway node. A newer one of the same node fences the older: what the older says is not believed any
-/// more, and its rows go after the grace of a dead gateway.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
+/// Identifies one process of a gateway node. A newer incarnation fences the older one: its messages
+/// are ignored, and its rows are removed after the dead-gateway grace period.
+#[derive(
+    Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize,
+)]
 #[serde(transparent)]
 pub struct Incarnation(pub u64);
 
@@ -18,12 +20,12 @@ impl fmt::Display for Incarnation {
     }
 }
 
-/// A change of the sender's table.
+/// A change to the sender's table.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum RowChange {
     /// The row is new or changed; its `seq` is the version of the change.
     Up(Arc<WorkloadRow>),
-    /// The sender no longer vouches for the workload.
+    /// The workload is no longer attached to the sender.
     Gone {
         /// The workload.
         workload: WorkloadId,
@@ -49,94 +51,97 @@ impl RowChange {
     }
 }
 
-/// A message between sibling gateways. Each speaks of the *sender's* table only, except
-/// `SnapshotRequest`, which is about the receiver's. The transport says who the sender is. At most
-/// [`PresenceMessage::MAX_ROWS`] rows and about [`PresenceMessage::MAX_BYTES`] in one.
+/// A message between sibling gateways. All describe the *sender's* table, except `SnapshotRequest`,
+/// which refers to the receiver's. The transport identifies the sender. A message has at most
+/// [`PresenceMessage::MAX_ROWS`] rows and about [`PresenceMessage::MAX_BYTES`] bytes.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum PresenceMessage {
-    /// The first message on a new connection: which process this is and what its table looks like.
+    /// The first message on a connection.
     Hello {
-        /// The sender's process.
+        /// The sender's incarnation.
         incarnation: Incarnation,
-        /// The version of the sender's table: how often it changed.
+        /// The version of the sender's table, incremented by each change.
         version: u64,
         /// The digest of the sender's table at that version.
         digest: TableDigest,
     },
-    /// What changed from one version to another. Of several changes of one workload only the last is sent.
+    /// The changes between two versions. Only the last change to each workload is sent.
     Deltas {
-        /// The sender's process.
+        /// The sender's incarnation.
         incarnation: Incarnation,
-        /// Applies to a copy of this version, or of a later one.
+        /// The minimum replica version to which the changes apply.
         from: u64,
-        /// The version of the copy afterwards.
+        /// The replica's version afterward.
         to: u64,
         /// The changes, in the order of their versions, all in (`from`, `to`].
         changes: Vec<RowChange>,
     },
-    /// What the sender's table looks like, sent now and then.
+    /// A periodic digest of the sender's table.
     Digest {
-        /// The sender's process.
+        /// The sender's incarnation.
         incarnation: Incarnation,
         /// The version of the sender's table.
         version: u64,
         /// The digest of the sender's table at that version.
         digest: TableDigest,
     },
-    /// The sender misses some of the receiver's rows. The answer is deltas, or a snapshot when `full` or too much has
-    /// happened since.
+    /// Requests missing rows. The reply is deltas, or a snapshot if `full` is set or the journal
+    /// does not go back far enough.
     SnapshotRequest {
-        /// The receiver's process as the sender knows it.
+        /// The receiver's incarnation, as known to the sender.
         incarnation: Incarnation,
-        /// The version of the sender's copy; 0 when it has none.
+        /// The version of the sender's replica; 0 if it has none.
         have: u64,
-        /// The digests differ, so only the whole table helps.
+        /// Whether the whole table is needed because the digests differ.
         full: bool,
     },
-    /// A part of the sender's whole table.
+    /// One part of a snapshot of the sender's table.
     Snapshot {
-        /// The sender's process.
+        /// The sender's incarnation.
         incarnation: Incarnation,
         /// The version at which the snapshot was taken.
         version: u64,
         /// The number of this part, from 0.
         part: u32,
-        /// Whether this is the last part. Rows that were in no part are gone.
+        /// Whether this is the last part. Rows absent from all parts are removed.
         last: bool,
         /// Rows, each with its `seq` at most `version`.
         rows: Vec<Arc<WorkloadRow>>,
     },
     /// The sender is alive.
     Heartbeat {
-        /// The sender's process.
+        /// The sender's incarnation.
         incarnation: Incarnation,
         /// The version of the sender's table.
         version: u64,
     },
 }
 
-/// Why a message was not believed.
+/// Why a message was rejected.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum PresenceMessageError {
-    /// The sender is not known as a sibling.
+    /// The sender is not a known sibling.
     #[error(
-        "message about liveness from node {node}, which is not a gateway of this cluster or was removed from it"
+        "presence message from node {node}, which is not a gateway of this cluster or was removed \
+         from it"
     )]
     NotASibling {
         /// The sender.
         node: NodeId,
     },
-    /// More rows than a message may carry.
+    /// The message has too many rows.
     #[error(
-        "message carries {count} rows, of at most 256: the sender is broken or of an incompatible release"
+        "message has {count} rows, but the limit is 256: the sender is faulty or runs an \
+         incompatible release"
     )]
     TooManyRows {
-        /// How many.
+        /// The number of rows.
         count: usize,
     },
-    /// Numbers that contradict each other.
+    /// The version numbers are inconsistent.
     #[error(
-        "message of versions {from} to {to} is inconsistent: the sender is broken or of an incompatible release"
+        "message for versions {from} to {to} is inconsistent: the sender is faulty or runs an \
+         incompatible release"
     )]
     BadVersions {
         /// The lower version.
@@ -147,7 +152,7 @@ pub enum PresenceMessageError {
 }
 
 impl PresenceMessageError {
-    /// A stable word for logs and metrics.
+    /// The stable code for logs and metrics.
     pub fn reason(&self) -> &'static str {
         match self {
             Self::NotASibling { .. } => "not_a_sibling",
@@ -158,16 +163,17 @@ impl PresenceMessageError {
 }
 
 impl PresenceMessage {
-    /// The most rows in a message.
+    /// Maximum number of rows per message.
     pub const MAX_ROWS: usize = 256;
-    /// Rows are added to a message only up to this many bytes: a quarter of what a control frame may hold.
+    /// No more rows are added once a message reaches this size: a quarter of the control frame
+    /// limit.
     pub const MAX_BYTES: usize = 256 * 1024;
 
-    /// Checks the bounds of a message: the number of rows, the order of versions. Each row is looked at by itself when it is taken:
-    /// one that breaks a limit must not keep those beside it out.
+    /// Checks the row count and version order. Rows are validated individually later, so that one
+    /// invalid row does not block the others.
     ///
     /// # Errors
-    /// The first bound that it breaks.
+    /// The first violation found.
     pub fn check(&self) -> Result<(), PresenceMessageError> {
         match self {
             Self::Deltas { from, to, changes, .. } => check_deltas(*from, *to, changes),
@@ -197,11 +203,15 @@ fn check_deltas(from: u64, to: u64, changes: &[RowChange]) -> Result<(), Presenc
     Ok(())
 }
 
-fn check_snapshot(version: u64, last: bool, rows: &[Arc<WorkloadRow>]) -> Result<(), PresenceMessageError> {
+fn check_snapshot(
+    version: u64,
+    last: bool,
+    rows: &[Arc<WorkloadRow>],
+) -> Result<(), PresenceMessageError> {
     if rows.len() > PresenceMessage::MAX_ROWS {
         return Err(PresenceMessageError::TooManyRows { count: rows.len() });
     }
-    // an empty part that is not the last would let a sender go on for ever
+    // empty non-final parts would let a snapshot go on forever
     if rows.is_empty() && !last {
         return Err(PresenceMessageError::BadVersions { from: 0, to: version });
     }
@@ -263,8 +273,10 @@ mod tests {
     fn the_largest_message_fits_a_control_frame() {
         let largest = PresenceMessage::MAX_BYTES + WorkloadRow::MAX_ENCODED + 64;
         assert!(largest < 1 << 20);
-        let message = deltas(3, 9, vec![up(1, 5), RowChange::Gone { workload: WorkloadId(2), seq: 9 }]);
-        let back: PresenceMessage = serde_json::from_slice(&serde_json::to_vec(&message).unwrap()).unwrap();
+        let message =
+            deltas(3, 9, vec![up(1, 5), RowChange::Gone { workload: WorkloadId(2), seq: 9 }]);
+        let back: PresenceMessage =
+            serde_json::from_slice(&serde_json::to_vec(&message).unwrap()).unwrap();
         assert_eq!(back, message);
     }
 }

@@ -1,7 +1,7 @@
-//! What one sibling has still to be told.
+//! Tracks what still has to be sent to one sibling.
 //!
-//! Nothing is queued: a message is made when it is asked for, from the table as it is then. A slow sibling costs no
-//! memory, and gets only the last of many changes of one row.
+//! Messages are not queued but built from the current table when polled. A slow sibling therefore
+//! uses no extra memory and gets only the last change to each row.
 
 use crate::local_table::LocalTable;
 use crate::replica::TableReplica;
@@ -15,19 +15,19 @@ pub(crate) struct PresenceOutbox {
     hello: bool,
     digest: bool,
     heartbeat: bool,
-    /// A request for the sibling's rows; whether it asks for all.
+    /// A pending request for the sibling's rows; true for a full snapshot.
     request: Option<bool>,
-    /// The version up to which the sibling was told.
+    /// The version sent so far.
     sent: u64,
     snapshot: Option<OutgoingSnapshot>,
-    /// The version up to which changes are told without a pause.
+    /// Changes up to this version are sent without delay.
     burst: u64,
-    /// Not before then are later changes told, unless there are enough for a full message.
+    /// Later changes wait until this time, unless they fill a message.
     rows_at: Option<Instant>,
     last_reply_at: Option<Instant>,
 }
 
-/// A snapshot on its way out.
+/// A snapshot being sent.
 #[derive(Debug)]
 struct OutgoingSnapshot {
     version: u64,
@@ -37,7 +37,8 @@ struct OutgoingSnapshot {
 }
 
 impl PresenceOutbox {
-    /// A new connection: greet, and go on from now. The sibling asks for what it misses.
+    /// Starts a new connection with a hello, at the current version. The sibling requests what it
+    /// is missing.
     pub(crate) fn open(&mut self, own: &LocalTable) {
         *self = Self { up: true, hello: true, sent: own.version(), ..Self::default() };
     }
@@ -62,7 +63,8 @@ impl PresenceOutbox {
         self.request = Some(full || self.request == Some(true));
     }
 
-    /// The sibling has `have` (nothing of this incarnation if 0) and asks for the rest, or for all.
+    /// Handles a request for the rows after version `have` (0 if the sibling has none of this
+    /// incarnation), or for all rows if `full`.
     pub(crate) fn handle_request(
         &mut self,
         now: Instant,
@@ -71,8 +73,9 @@ impl PresenceOutbox {
         own: &LocalTable,
         config: &PresenceConfig,
     ) {
-        let too_soon =
-            self.last_reply_at.is_some_and(|last_reply_at| now < last_reply_at + config.request_interval);
+        let too_soon = self
+            .last_reply_at
+            .is_some_and(|last_reply_at| now < last_reply_at + config.request_interval);
         if self.snapshot.is_some() || too_soon || have > own.version() {
             return;
         }
@@ -87,18 +90,22 @@ impl PresenceOutbox {
 
     fn start_snapshot(&mut self, own: &LocalTable) {
         let rows = own.rows().cloned().collect();
-        self.snapshot = Some(OutgoingSnapshot { version: own.version(), rows, next_row: 0, next_part: 0 });
+        self.snapshot =
+            Some(OutgoingSnapshot { version: own.version(), rows, next_row: 0, next_part: 0 });
     }
 
-    /// When changes that wait are told; nothing if none wait. Not once that time has come: they go when they are asked for.
+    /// When delayed changes become due. `None` if there are none, or if they are already due and
+    /// only need polling.
     pub(crate) fn next_deadline(&self, now: Instant, own: &LocalTable) -> Option<Instant> {
-        let waits =
-            self.up && self.snapshot.is_none() && own.version() > self.sent && self.sent >= self.burst;
+        let waits = self.up
+            && self.snapshot.is_none()
+            && own.version() > self.sent
+            && self.sent >= self.burst;
         self.rows_at.filter(|&at| waits && at > now)
     }
 
-    /// The next message. Rows come before the digest and the heartbeat, so that these never point at something that is
-    /// still to be sent.
+    /// The next message. Rows precede digests and heartbeats, so those never refer to unsent
+    /// changes.
     pub(crate) fn poll(
         &mut self,
         now: Instant,
@@ -114,7 +121,11 @@ impl PresenceOutbox {
             return Some(PresenceMessage::Hello { incarnation, version, digest });
         }
         if let Some((full, incarnation)) = self.request.take().zip(replica.incarnation()) {
-            return Some(PresenceMessage::SnapshotRequest { incarnation, have: replica.version(), full });
+            return Some(PresenceMessage::SnapshotRequest {
+                incarnation,
+                have: replica.version(),
+                full,
+            });
         }
         if let Some(message) = self.poll_rows(now, own, config) {
             return Some(message);
@@ -125,7 +136,8 @@ impl PresenceOutbox {
         if std::mem::take(&mut self.digest) {
             return Some(PresenceMessage::Digest { incarnation, version, digest });
         }
-        std::mem::take(&mut self.heartbeat).then_some(PresenceMessage::Heartbeat { incarnation, version })
+        std::mem::take(&mut self.heartbeat)
+            .then_some(PresenceMessage::Heartbeat { incarnation, version })
     }
 
     fn poll_rows(
@@ -189,7 +201,11 @@ mod tests {
     use causeway_model::{NodeId, WorkloadId};
     use std::time::Duration;
 
-    fn drain(outbox: &mut PresenceOutbox, own: &LocalTable, config: &PresenceConfig) -> Vec<PresenceMessage> {
+    fn drain(
+        outbox: &mut PresenceOutbox,
+        own: &LocalTable,
+        config: &PresenceConfig,
+    ) -> Vec<PresenceMessage> {
         let replica = TableReplica::new(NodeId(2));
         let now = Instant::now();
         std::iter::from_fn(|| outbox.poll(now, own, &replica, config)).collect()
@@ -224,8 +240,11 @@ mod tests {
 
     #[test]
     fn requests_are_answered_from_the_journal_or_with_a_snapshot_and_not_too_often() {
-        let config =
-            PresenceConfig { max_rows_per_message: 2, max_tombstones: 1, ..PresenceConfig::default() };
+        let config = PresenceConfig {
+            max_rows_per_message: 2,
+            max_tombstones: 1,
+            ..PresenceConfig::default()
+        };
         let mut own = LocalTable::new(Incarnation(1), &config);
         let (mut outbox, now) = (PresenceOutbox::default(), Instant::now());
         (1..=5).for_each(|w| drop(own.put(row(w, &[]))));
@@ -240,7 +259,10 @@ mod tests {
         outbox.handle_request(now + Duration::from_millis(200), 2, false, &own, &config);
         let sent = drain(&mut outbox, &own, &config);
         assert_eq!(kinds(&sent), ["snapshot", "snapshot"]);
-        assert!(matches!(sent[1], PresenceMessage::Snapshot { part: 1, last: true, version: 7, .. }));
+        assert!(matches!(
+            sent[1],
+            PresenceMessage::Snapshot { part: 1, last: true, version: 7, .. }
+        ));
         outbox.handle_request(now + Duration::from_millis(400), 8, false, &own, &config);
         assert!(drain(&mut outbox, &own, &config).is_empty());
     }
@@ -267,7 +289,8 @@ mod tests {
         outbox.open(&own);
         let poll = |outbox: &mut PresenceOutbox, own: &LocalTable, millis| {
             let now = start + Duration::from_millis(millis);
-            let sent: Vec<_> = std::iter::from_fn(|| outbox.poll(now, own, &replica, &config)).collect();
+            let sent: Vec<_> =
+                std::iter::from_fn(|| outbox.poll(now, own, &replica, &config)).collect();
             (
                 kinds(&sent).join(" "),
                 outbox.next_deadline(now, own).map(|at| at.duration_since(start).as_millis()),
@@ -283,6 +306,10 @@ mod tests {
         assert_eq!(poll(&mut outbox, &own, 9), (String::new(), Some(10)));
         assert_eq!(poll(&mut outbox, &own, 10), ("deltas digest heartbeat".into(), None));
         (4..=6).for_each(|w| drop(own.put(row(w, &[]))));
-        assert_eq!(poll(&mut outbox, &own, 11), ("deltas".into(), None), "a full message does not wait");
+        assert_eq!(
+            poll(&mut outbox, &own, 11),
+            ("deltas".into(), None),
+            "a full message does not wait"
+        );
     }
 }

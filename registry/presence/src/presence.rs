@@ -1,4 +1,4 @@
-//! The core: inputs, outputs, timers.
+//! The presence state machine: inputs, outputs and timers.
 
 mod query;
 #[cfg(test)]
@@ -10,48 +10,54 @@ use crate::replica::RowBudget;
 use crate::sibling::PresenceSibling;
 use crate::view::PresenceView;
 use crate::{
-    Incarnation, PresenceConfig, PresenceCounters, PresenceEvent, PresenceMessage, PresenceMessageError,
-    RowError, WorkloadRow,
+    Incarnation, PresenceConfig, PresenceCounters, PresenceEvent, PresenceMessage,
+    PresenceMessageError, RowError, WorkloadRow,
 };
 use causeway_model::{Health, NodeId, ServiceName, WorkloadId};
 use std::collections::{BTreeMap, HashMap};
 use std::ops::Bound;
 use std::time::Instant;
 
-/// The liveness core of one gateway.
+/// The presence state of one gateway.
 ///
-/// A driver calls `handle_*` as things happen, then sends what [`poll_transmit`](Self::poll_transmit) returns until it
-/// returns nothing, tells others what [`poll_event`](Self::poll_event) returns, and calls
-/// [`handle_timeout`](Self::handle_timeout) when the time of [`poll_timeout`](Self::poll_timeout) has come; that time may
-/// change with every input. The times given must not go backwards.
+/// Call `handle_*` as events occur. Then drain [`poll_transmit`](Self::poll_transmit) and
+/// [`poll_event`](Self::poll_event), and call [`handle_timeout`](Self::handle_timeout) at the time
+/// returned by [`poll_timeout`](Self::poll_timeout), which can change with every input. Times must
+/// not go backward.
 ///
-/// Messages to one sibling should arrive in the order in which they were polled, as on one stream; whatever is lost,
-/// repeated or reordered all the same is repaired within about two seconds.
+/// Messages to a sibling should arrive in order, as on one stream. Loss, duplication and reordering
+/// are repaired within about two seconds.
 #[derive(Debug)]
 pub struct PresenceTracker {
     node: NodeId,
     config: PresenceConfig,
     own: LocalTable,
     leases: LeaseTable,
-    /// Local workloads whose leases ran out while their control connections stood: they count as gone, and are back when they are
-    /// heard of again. A process that was stopped, or a machine that was paused, comes back like this.
+    /// Local workloads whose leases expired while their control connections stayed open. They count
+    /// as gone until they are seen again, as after a stopped process or paused machine resumes.
     lapsed: HashMap<WorkloadId, WorkloadRow>,
     peers: BTreeMap<NodeId, PresenceSibling>,
     view: PresenceView,
     counters: PresenceCounters,
-    /// The latest time that was given.
+    /// The latest time passed in.
     now: Instant,
-    /// When leases were last extended because this process stood still.
+    /// When leases were last extended because this process stalled.
     stalled: Option<Instant>,
-    /// This gateway hears so few of its siblings that it is itself the one that is cut off.
+    /// Whether this gateway sees so few siblings that it is the one cut off.
     isolated: bool,
-    /// The sibling that was served last, so that a talkative one does not starve the others.
+    /// The round-robin position, so that a busy sibling does not starve the others.
     last_polled: NodeId,
 }
 
 impl PresenceTracker {
-    /// The core of the gateway `node`. `incarnation` must be greater than that of every earlier process of that node.
-    pub fn new(node: NodeId, incarnation: Incarnation, config: PresenceConfig, now: Instant) -> Self {
+    /// Creates the tracker for the gateway `node`. `incarnation` must exceed that of all earlier
+    /// processes of the node.
+    pub fn new(
+        node: NodeId,
+        incarnation: Incarnation,
+        config: PresenceConfig,
+        now: Instant,
+    ) -> Self {
         let mut view = PresenceView::new(node);
         view.events.throttle(config.service_interval, now);
         Self {
@@ -70,18 +76,18 @@ impl PresenceTracker {
         }
     }
 
-    /// It is `now`.
     fn advance_clock(&mut self, now: Instant) {
         self.now = self.now.max(now);
         self.view.events.advance(self.now);
     }
 
-    /// A local sidecar registered its workload over a control connection, or updated it. Its `seq` and `attached` are set
-    /// here; the keys that gateways know it by already stay with it.
+    /// Registers or updates a local workload. Sets the row's `seq` and `attached`, and keeps the
+    /// workload's known keys.
     ///
     /// # Errors
-    /// The row breaks a limit, this gateway has as many workloads as it may, or the workload's id belongs to another
-    /// identity, so that nobody takes over what is sent to a workload that he is not; nothing changes then.
+    /// The row is invalid, this gateway is at its workload limit, or the workload ID belongs to
+    /// another identity, which prevents hijacking another workload's traffic. Nothing changes on
+    /// error.
     pub fn handle_attach(&mut self, now: Instant, mut row: WorkloadRow) -> Result<(), RowError> {
         self.advance_clock(now);
         row.check()?;
@@ -93,7 +99,7 @@ impl PresenceTracker {
         if own_differs || self.view.belongs_to_another(workload, &row.identity) {
             return Err(RowError::TakenId { workload, identity: row.identity });
         }
-        // also from a gateway that is lost: of a connection of then, peers judge the key of then
+        // include keys from lost gateways: peers check an old connection against its original key
         for known in self.own.get(workload).into_iter().chain(self.view.rows_of(workload)) {
             row.keep_keys_of(known);
         }
@@ -103,15 +109,15 @@ impl PresenceTracker {
         Ok(())
     }
 
-    /// A probe or control traffic of a workload arrived. Constant time, unless it brings the workload back; nothing happens if it is
-    /// not attached here.
+    /// Records a probe or control message from a workload. Takes constant time unless it restores a
+    /// lapsed workload. Ignored if the workload is not attached here.
     pub fn handle_seen(&mut self, now: Instant, workload: WorkloadId) {
         if !self.leases.renew(now, workload) {
             self.restore_lapsed(now, workload);
         }
     }
 
-    /// A workload that counted as gone although its control connection stands is heard of again.
+    /// Restores a workload whose lease expired while its control connection stayed open.
     fn restore_lapsed(&mut self, now: Instant, workload: WorkloadId) {
         let Some(row) = self.lapsed.remove(&workload) else { return };
         self.advance_clock(now);
@@ -122,17 +128,18 @@ impl PresenceTracker {
         }
     }
 
-    /// A local workload said goodbye: this gateway stops vouching for it at once.
+    /// Removes a local workload immediately when it deregisters.
     pub fn handle_deregister(&mut self, now: Instant, workload: WorkloadId) {
         self.advance_clock(now);
         self.lapsed.remove(&workload);
         self.leases.end(workload);
         self.withdraw(workload);
-        // what silent siblings said of it is older than its own word
+        // deregistration overrides older rows from dead siblings
         self.peers.values_mut().for_each(|peer| peer.drop_orphan(workload, &mut self.view));
     }
 
-    /// The last control connection of a local workload was lost. Its row stays while its probes keep the lease.
+    /// Records that a local workload lost its last control connection. Its row stays while probes
+    /// renew the lease.
     pub fn handle_detach(&mut self, now: Instant, workload: WorkloadId) {
         self.advance_clock(now);
         self.lapsed.remove(&workload);
@@ -141,7 +148,8 @@ impl PresenceTracker {
         }
     }
 
-    /// A local workload reports its health for one service. Nothing happens if it is not attached or does not serve it.
+    /// Updates a local workload's health for one service. Ignored if it is not attached or does not
+    /// serve it.
     pub fn handle_health(
         &mut self,
         now: Instant,
@@ -159,7 +167,8 @@ impl PresenceTracker {
         }
     }
 
-    /// A local workload renewed its SVID: its key is `key` now. Nothing happens if it is not attached, or has that key.
+    /// Records the key of a local workload's renewed SVID. Ignored if it is not attached or the key
+    /// is unchanged.
     pub fn handle_renewed(&mut self, now: Instant, workload: WorkloadId, key: [u8; 32]) {
         self.advance_clock(now);
         if let Some(row) = self.own.get(workload).filter(|row| row.svid_key != key) {
@@ -182,8 +191,8 @@ impl PresenceTracker {
         }
     }
 
-    /// A connection to a sibling is up; also when it replaces an earlier one. Messages of a node are believed only after
-    /// this.
+    /// Records a new or replacement connection to a sibling. A node's messages are accepted only
+    /// after this call.
     pub fn handle_peer_up(&mut self, now: Instant, node: NodeId) {
         self.advance_clock(now);
         if node != self.node {
@@ -192,7 +201,7 @@ impl PresenceTracker {
         }
     }
 
-    /// The connection to a sibling was lost. It counts as alive until its silence has lasted too long.
+    /// Records a lost connection to a sibling. The sibling stays alive until it times out.
     pub fn handle_peer_down(&mut self, now: Instant, node: NodeId) {
         self.advance_clock(now);
         if let Some(peer) = self.peers.get_mut(&node) {
@@ -200,7 +209,8 @@ impl PresenceTracker {
         }
     }
 
-    /// A sibling was removed from the cluster. It is not believed any more; its rows stay for the grace of a dead gateway.
+    /// Records that a sibling was removed from the cluster. Its messages are rejected, and its rows
+    /// stay for the dead-gateway grace period.
     pub fn handle_peer_removed(&mut self, now: Instant, node: NodeId) {
         self.advance_clock(now);
         if let Some(peer) = self.peers.get_mut(&node) {
@@ -209,11 +219,11 @@ impl PresenceTracker {
         self.peers.retain(|_, peer| !peer.is_removable());
     }
 
-    /// A message of the sibling `from`, as the transport authenticated it. Whatever it says concerns only the rows of
-    /// `from` itself.
+    /// Handles a message from the sibling `from`, as authenticated by the transport. It can affect
+    /// only that sibling's rows.
     ///
     /// # Errors
-    /// The message is not believed and nothing changed, except that it was counted.
+    /// The message was rejected and counted; nothing else changed.
     pub fn handle_message(
         &mut self,
         now: Instant,
@@ -244,8 +254,8 @@ impl PresenceTracker {
         Ok(())
     }
 
-    /// What the first row of the sibling's process that was not taken broke, once: what is beside such rows is taken, so nobody
-    /// would notice them.
+    /// Returns, once, the error for the first invalid row from the sibling's incarnation. Other
+    /// rows are still accepted, so invalid ones would otherwise go unnoticed.
     pub fn take_bad_row(&mut self, node: NodeId) -> Option<RowError> {
         self.peers.get_mut(&node)?.replica.take_first_bad()
     }
@@ -256,7 +266,7 @@ impl PresenceTracker {
         RowBudget { per_gateway: self.config.max_rows_per_gateway, remaining }
     }
 
-    /// Time has passed.
+    /// Handles expired timers.
     pub fn handle_timeout(&mut self, now: Instant) {
         self.compensate_stall(now);
         self.advance_clock(now);
@@ -279,12 +289,13 @@ impl PresenceTracker {
         self.peers.retain(|_, peer| !peer.is_removable());
     }
 
-    /// A gateway that hears less than half of a cluster of three or more is itself the one that is cut off: it goes on with what it
-    /// was told last, and calls no workload gone that others vouched for. Of two none can tell.
+    /// A gateway that sees at most half of a cluster of three or more, counting itself, is
+    /// isolated. It keeps its siblings' last rows instead of declaring their workloads gone. With
+    /// two gateways, neither can tell.
     fn update_isolation(&mut self, now: Instant) {
         let members = self.peers.values().filter(|peer| peer.is_member());
-        let (all, alive) =
-            members.fold((1, 1), |(all, alive), peer| (all + 1, alive + usize::from(peer.is_alive())));
+        let (all, alive) = members
+            .fold((1, 1), |(all, alive), peer| (all + 1, alive + usize::from(peer.is_alive())));
         let isolated = all > 2 && 2 * alive <= all;
         if self.isolated && !isolated {
             self.peers.values_mut().for_each(|peer| peer.begin_grace(now, &self.config));
@@ -292,11 +303,12 @@ impl PresenceTracker {
         self.isolated = isolated;
     }
 
-    /// When this process stood still (stopped, starved, its machine paused), the probes that came meanwhile wait unread.
-    /// To believe in that silence would declare every workload of this gateway gone at once.
+    /// While this process is stalled (stopped, starved or paused), probes wait unread. Treating
+    /// that as idle time would expire all local workloads at once.
     fn compensate_stall(&mut self, now: Instant) {
         let late = self.poll_timeout().is_some_and(|due| due + self.config.stall_threshold < now);
-        let recent = self.stalled.is_some_and(|stalled| now < stalled + self.config.dead_gateway_grace);
+        let recent =
+            self.stalled.is_some_and(|stalled| now < stalled + self.config.dead_gateway_grace);
         if late && !recent {
             self.stalled = Some(now);
             self.counters.stalls += 1;
@@ -305,15 +317,17 @@ impl PresenceTracker {
         }
     }
 
-    /// When [`handle_timeout`](Self::handle_timeout) is due; not before anything happens if nothing.
+    /// When to call [`handle_timeout`](Self::handle_timeout); `None` if no timer is pending.
     pub fn poll_timeout(&self) -> Option<Instant> {
-        let peers =
-            self.peers.values().filter_map(|peer| peer.next_timeout(self.now, &self.own, &self.config));
+        let peers = self
+            .peers
+            .values()
+            .filter_map(|peer| peer.next_timeout(self.now, &self.own, &self.config));
         peers.chain(self.leases.next_deadline()).chain(self.view.events.next_deadline()).min()
     }
 
-    /// The next message, and the sibling to send it to. Messages are made when asked for, so a driver that cannot send
-    /// should not ask; see [`poll_transmit_to`](Self::poll_transmit_to).
+    /// The next message and its destination. Messages are built on demand, so poll only when able
+    /// to send; see [`poll_transmit_to`](Self::poll_transmit_to).
     pub fn poll_transmit(&mut self) -> Option<(NodeId, PresenceMessage)> {
         let later = (Bound::Excluded(self.last_polled), Bound::Unbounded);
         for range in [later, (Bound::Unbounded, Bound::Included(self.last_polled))] {
@@ -327,19 +341,19 @@ impl PresenceTracker {
         None
     }
 
-    /// The next message to one sibling, for a driver with a send queue for each: a sibling whose queue is full is not
-    /// asked for, and later gets only the last of many changes.
+    /// The next message for one sibling, for callers with per-sibling queues. Skip a sibling whose
+    /// queue is full; it later gets only the latest changes.
     pub fn poll_transmit_to(&mut self, node: NodeId) -> Option<PresenceMessage> {
         self.peers.get_mut(&node)?.poll(self.now, &self.own, &self.config)
     }
 
-    /// The next change of the merged view: those of workloads first, then those of services.
+    /// The next change to the merged view. Workload events precede service events.
     pub fn poll_event(&mut self) -> Option<PresenceEvent> {
         self.view.events.poll()
     }
 }
 
-/// The process that a message speaks for; nothing for a request, which names its receiver's.
+/// The sender's incarnation; `None` for a request, which names the receiver's.
 fn sender_incarnation(message: &PresenceMessage) -> Option<Incarnation> {
     match message {
         PresenceMessage::Hello { incarnation, .. }

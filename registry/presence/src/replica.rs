@@ -1,11 +1,12 @@
-//! The copy of a sibling's table.
+//! The replica of a sibling's table.
 //!
-//! Invariant that makes lost, repeated and reordered messages harmless: a copy at version `v` holds the final state of
-//! every row whose last change is not after `v`. Deltas apply only to a copy that is not older than their start, and only
-//! their changes after `v` are taken; a snapshot replaces everything.
+//! One invariant makes lost, duplicated and reordered messages harmless: a replica at version `v`
+//! holds the final state of every row last changed at or before `v`. Deltas apply only if the
+//! replica is not older than their start, and only their changes after `v` are used. A snapshot
+//! replaces everything.
 //!
-//! Rows that are refused are the exception. Of a workload whose new row breaks a limit the row before stays until the sibling says
-//! something better, or that the workload is gone; the digests differ meanwhile.
+//! Refused rows are the exception. If a workload's new row is invalid, the previous row stays until
+//! a valid one or a removal arrives, and the digests differ until then.
 
 use crate::view::PresenceView;
 use crate::{Incarnation, RowChange, RowError, TableDigest, WorkloadRow};
@@ -14,28 +15,28 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-/// A snapshot that pauses longer than this between two parts is asked for again.
+/// A snapshot is requested again if no part arrives for this long.
 const STAGING_TIMEOUT: Duration = Duration::from_secs(1);
 
-/// How much of what a sibling says may be taken.
+/// Limits on accepting a sibling's rows.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct RowBudget {
-    /// The most rows of one gateway.
+    /// Maximum number of rows per gateway.
     pub(crate) per_gateway: usize,
-    /// How many more rows of siblings fit in all.
+    /// Remaining capacity for the rows of all siblings.
     pub(crate) remaining: usize,
 }
 
-/// What a sibling's words mean for its copy.
+/// What a message reveals about the replica.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum ReplicaSyncStatus {
-    /// Nothing is missing, as far as these words tell.
+    /// No missing changes were detected.
     NoGap,
-    /// The copy equals the table.
+    /// The replica matches the table.
     Equal,
     /// Changes are missing.
     Behind,
-    /// Same version, other digest: only the whole table helps.
+    /// Same version but a different digest: a snapshot is needed.
     Different,
 }
 
@@ -48,25 +49,25 @@ pub(crate) struct TableReplica {
     digest: TableDigest,
     rows: BTreeMap<WorkloadId, ReplicatedRow>,
     staging: Option<StagedSnapshot>,
-    /// Not after the first row of an older incarnation goes. Kept, because to search for it takes a look at every row.
+    /// No later than the first orphaned row's expiry. Cached, because finding it scans all rows.
     next_orphan: Option<Instant>,
-    /// Rows not taken because a limit was reached, since they were last counted.
+    /// Rows dropped because of a count limit since the last `take_refused`.
     refused: u64,
     bad: BadRows,
 }
 
-/// Rows not taken because they break a limit of a row.
+/// Rows dropped as invalid.
 #[derive(Debug, Default)]
 struct BadRows {
-    /// How many, since they were last counted.
+    /// The count since the last `take_bad`.
     count: u64,
-    /// The first of this incarnation, until it is told.
+    /// The first error of this incarnation, until it is taken.
     first: Option<RowError>,
     reported: bool,
 }
 
 impl BadRows {
-    /// Whether `row` keeps to the limits; noted if not.
+    /// Validates `row` and records any error.
     fn accept(&mut self, row: &WorkloadRow) -> bool {
         let Err(error) = row.check() else { return true };
         self.count += 1;
@@ -80,19 +81,19 @@ impl BadRows {
 #[derive(Debug)]
 struct ReplicatedRow {
     row: Arc<WorkloadRow>,
-    /// Set when the row is of an older incarnation: when it goes.
+    /// The expiry time, if the row is an orphan from an older incarnation.
     orphan_until: Option<Instant>,
 }
 
-/// The parts of a snapshot that have come so far, in any order. Snapshots of the same version have the same parts, so a
-/// repeated one fills the holes.
+/// The snapshot parts received so far, in any order. Snapshots of one version have identical parts,
+/// so a repeated snapshot fills the gaps.
 #[derive(Debug)]
 struct StagedSnapshot {
     version: u64,
     parts: BTreeSet<u32>,
     last_part: Option<u32>,
     rows: BTreeMap<WorkloadId, Arc<WorkloadRow>>,
-    /// Workloads with rows that were not taken: what is known of them stays.
+    /// Workloads whose rows were invalid. Their existing rows are kept.
     bad: BTreeSet<WorkloadId>,
     last_part_at: Instant,
 }
@@ -103,7 +104,7 @@ impl StagedSnapshot {
         Self { version, parts: BTreeSet::new(), last_part: None, rows, bad, last_part_at: now }
     }
 
-    /// Takes a part; returns how many rows were left out because there are too many.
+    /// Adds a part and returns the number of rows dropped over the limit.
     fn add(&mut self, part: TableSnapshotPart, budget: RowBudget, bad: &mut BadRows) -> u64 {
         if !self.parts.insert(part.number) {
             return 0;
@@ -124,7 +125,7 @@ impl StagedSnapshot {
         refused
     }
 
-    /// All parts up to the last have come.
+    /// Whether all parts have arrived.
     fn is_complete(&self) -> bool {
         let wanted = self.last_part.and_then(|last| usize::try_from(last).ok());
         wanted.is_some_and(|last| self.parts.len() > last)
@@ -163,12 +164,12 @@ impl TableReplica {
         self.version
     }
 
-    /// Rows held, those of older incarnations included.
+    /// The number of rows, including those of older incarnations.
     pub(crate) fn len(&self) -> usize {
         self.rows.len()
     }
 
-    /// Whether a snapshot is on its way.
+    /// Whether a snapshot is being received.
     pub(crate) fn is_staging(&self, now: Instant) -> bool {
         self.staging.as_ref().is_some_and(|staging| now < staging.last_part_at + STAGING_TIMEOUT)
     }
@@ -177,7 +178,7 @@ impl TableReplica {
         self.staging = None;
     }
 
-    /// The sibling came alive or fell silent.
+    /// Marks the sibling as alive or dead.
     pub(crate) fn set_alive(&mut self, alive: bool, view: &mut PresenceView) {
         if self.alive != alive {
             self.alive = alive;
@@ -186,8 +187,13 @@ impl TableReplica {
         }
     }
 
-    /// Takes a new incarnation of the sibling: what the older one said stays until `until` at most.
-    pub(crate) fn fence(&mut self, incarnation: Incarnation, until: Instant, view: &mut PresenceView) {
+    /// Switches to a new incarnation. The old one's rows become orphans that expire by `until`.
+    pub(crate) fn fence(
+        &mut self,
+        incarnation: Incarnation,
+        until: Instant,
+        view: &mut PresenceView,
+    ) {
         for (&workload, held) in &mut self.rows {
             if held.orphan_until.is_none() {
                 held.orphan_until = Some(until);
@@ -202,8 +208,8 @@ impl TableReplica {
         self.bad.reported = false;
     }
 
-    /// Keeps what a dead sibling said until `until`, but for what live gateways say better. When it is heard again it has to say
-    /// everything again.
+    /// Keeps a dead sibling's rows until `until`, except those that a live sibling also reports.
+    /// The sibling must resend its table when it returns.
     pub(crate) fn hold(&mut self, until: Instant, view: &mut PresenceView) {
         if let Some(incarnation) = self.incarnation {
             self.fence(incarnation, until, view);
@@ -211,7 +217,7 @@ impl TableReplica {
         let node = self.node;
         self.rows.retain(|&workload, held| {
             held.orphan_until = Some(until);
-            // what is attached here as well may be lost here first
+            // the local row does not count, because it may expire first
             let elsewhere = view.is_known_elsewhere(workload);
             if elsewhere {
                 view.remove(node, workload);
@@ -221,7 +227,7 @@ impl TableReplica {
         self.next_orphan = self.first_orphan();
     }
 
-    /// What is held stays until `until` at most.
+    /// Makes held rows expire by `until`.
     pub(crate) fn release(&mut self, until: Instant) {
         let held = self.rows.values_mut().filter_map(|held| held.orphan_until.as_mut());
         held.for_each(|orphan_until| *orphan_until = until.min(*orphan_until));
@@ -237,17 +243,17 @@ impl TableReplica {
         self.rows.values().filter_map(|held| held.orphan_until).min()
     }
 
-    /// The rows refused since this was last asked.
+    /// The number of rows dropped over a limit since the last call.
     pub(crate) fn take_refused(&mut self) -> u64 {
         std::mem::take(&mut self.refused)
     }
 
-    /// How many rows broke a limit since this was last asked.
+    /// The number of invalid rows since the last call.
     pub(crate) fn take_bad(&mut self) -> u64 {
         std::mem::take(&mut self.bad.count)
     }
 
-    /// What the first such row of this incarnation broke, once.
+    /// Returns, once, the error for this incarnation's first invalid row.
     pub(crate) fn take_first_bad(&mut self) -> Option<RowError> {
         self.bad.first.take()
     }
@@ -269,25 +275,27 @@ impl TableReplica {
         self.next_orphan = self.first_orphan();
     }
 
-    /// Forgets everything, the incarnation included.
+    /// Clears everything, including the incarnation.
     pub(crate) fn clear(&mut self, view: &mut PresenceView) {
         self.rows.keys().for_each(|&workload| view.remove(self.node, workload));
         let bad = BadRows { reported: false, ..std::mem::take(&mut self.bad) };
         *self = Self { refused: self.refused, bad, ..Self::new(self.node) };
     }
 
-    /// The sibling says what its table looks like.
+    /// Compares the replica with the sibling's version and digest.
     pub(crate) fn compare(&self, version: u64, digest: Option<TableDigest>) -> ReplicaSyncStatus {
         match (version.cmp(&self.version), digest) {
             (std::cmp::Ordering::Greater, _) => ReplicaSyncStatus::Behind,
-            (std::cmp::Ordering::Equal, Some(digest)) if digest == self.digest => ReplicaSyncStatus::Equal,
+            (std::cmp::Ordering::Equal, Some(digest)) if digest == self.digest => {
+                ReplicaSyncStatus::Equal
+            }
             (std::cmp::Ordering::Equal, Some(_)) => ReplicaSyncStatus::Different,
-            // overtaken by what was sent later, or no digest
+            // superseded by later messages, or no digest
             _ => ReplicaSyncStatus::NoGap,
         }
     }
 
-    /// The sibling says what changed. `changes` are in the order of their versions.
+    /// Applies deltas. `changes` must be in version order.
     pub(crate) fn apply(
         &mut self,
         (from, to): (u64, u64),
@@ -314,7 +322,7 @@ impl TableReplica {
         ReplicaSyncStatus::NoGap
     }
 
-    /// A part of the sibling's whole table. Rows beyond the limit of one gateway are counted and left out.
+    /// Stages a snapshot part. Rows over the per-gateway limit are counted and dropped.
     pub(crate) fn stage(
         &mut self,
         now: Instant,
@@ -322,7 +330,7 @@ impl TableReplica {
         budget: RowBudget,
         view: &mut PresenceView,
     ) {
-        // every part but the last has a row, so the number of parts is bounded as the number of rows is
+        // every part but the last has a row, so the row limit also bounds the parts
         let too_many = usize::try_from(part.number).is_ok_and(|number| number > budget.per_gateway);
         if part.version < self.version || too_many {
             return;
@@ -342,8 +350,13 @@ impl TableReplica {
         }
     }
 
-    /// Makes the copy equal to a snapshot. Rows of an older incarnation are not the snapshot's to remove.
-    fn replace(&mut self, snapshot: StagedSnapshot, mut budget: RowBudget, view: &mut PresenceView) {
+    /// Replaces the replica with a snapshot. Orphaned rows are left to expire.
+    fn replace(
+        &mut self,
+        snapshot: StagedSnapshot,
+        mut budget: RowBudget,
+        view: &mut PresenceView,
+    ) {
         let missing = |(workload, held): (&WorkloadId, &ReplicatedRow)| {
             let named = snapshot.rows.contains_key(workload) || snapshot.bad.contains(workload);
             (held.orphan_until.is_none() && !named).then_some(*workload)
@@ -423,7 +436,10 @@ mod tests {
             replica.apply((0, 2), vec![up(1, 1), up(2, 2)], ROOM, &mut view),
             ReplicaSyncStatus::NoGap
         );
-        assert_eq!(replica.apply((3, 4), vec![up(4, 4)], ROOM, &mut view), ReplicaSyncStatus::Behind);
+        assert_eq!(
+            replica.apply((3, 4), vec![up(4, 4)], ROOM, &mut view),
+            ReplicaSyncStatus::Behind
+        );
         assert_eq!(
             replica.apply((1, 4), vec![gone(2, 3), up(4, 4)], ROOM, &mut view),
             ReplicaSyncStatus::NoGap

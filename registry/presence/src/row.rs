@@ -1,46 +1,46 @@
-//! The row of a workload, and what makes one acceptable.
+//! A workload's row and its validation.
 
 use causeway_model::{Health, Locality, PortSet, ServiceName, SpiffeId, WorkloadId};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeSet;
 use std::net::SocketAddr;
 
-/// A service that a workload serves, as an endpoint of it.
+/// A service that a workload is an endpoint of.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct WorkloadService {
     /// The service.
     pub name: ServiceName,
     /// The ports it serves.
     pub ports: PortSet,
-    /// Whether it takes new requests for that service.
+    /// Whether it accepts new requests for the service.
     pub health: Health,
 }
 
-/// What one gateway knows of one workload that is attached to it.
+/// One gateway's record of an attached workload.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct WorkloadRow {
     /// The workload; new at every start of its process.
     pub workload: WorkloadId,
-    /// Who it is.
+    /// Its identity.
     pub identity: SpiffeId,
-    /// What it serves, each service once; at most [`WorkloadRow::MAX_SERVICES`].
+    /// The services it serves, without duplicates; at most [`WorkloadRow::MAX_SERVICES`].
     pub services: Vec<WorkloadService>,
     /// Where it runs.
     pub locality: Locality,
-    /// Its share of the requests among the endpoints of a service; no unit.
+    /// Its relative load-balancing weight.
     pub weight: u16,
     /// Its direct addresses, best first; at most [`WorkloadRow::MAX_OVERLAY`].
     pub overlay: Vec<SocketAddr>,
     /// The release that it runs; at most [`WorkloadRow::MAX_RELEASE`] bytes.
     pub release: String,
-    /// SHA-256 of the SubjectPublicKeyInfo of its newest SVID that this gateway knows of; zero when unknown.
+    /// SHA-256 of the SubjectPublicKeyInfo of its newest known SVID; zero if unknown.
     pub svid_key: [u8; 32],
-    /// The same of those before, whose connections may still stand, the newest first; at most
+    /// Key hashes of older SVIDs that may still have open connections, newest first; at most
     /// [`WorkloadRow::MAX_OLDER_KEYS`].
     pub older_keys: Box<[[u8; 32]]>,
-    /// The owner's version at which this row last changed. The owning gateway sets it; what a
-    /// caller of [`PresenceTracker::handle_attach`](crate::Presence::handle_attach) gives is not
-    /// looked at.
+    /// The table version at which this row last changed. Set by the owning gateway;
+    /// [`PresenceTracker::handle_attach`](crate::PresenceTracker::handle_attach) ignores the value
+    /// passed in.
     pub seq: u64,
     /// Whether the owner has a control connection to it. The owning gateway sets it, like `seq`.
     pub attached: bool,
@@ -49,35 +49,37 @@ pub struct WorkloadRow {
 /// Why a row was not accepted.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum RowError {
-    /// More services than a workload may serve.
+    /// Too many services.
     #[error(
-        "workload {workload} registers {count} services: at most 64 are possible; split it into several workloads"
+        "workload {workload} registers {count} services, but the limit is 64: split it into \
+         several workloads"
     )]
     TooManyServices {
         /// The workload.
         workload: WorkloadId,
-        /// How many it gave.
+        /// The number given.
         count: usize,
     },
     /// A service given twice.
-    #[error("workload {workload} registers service {name} twice: name it once, with all its ports")]
+    #[error("workload {workload} registers service {name} twice: list it once, with all its ports")]
     DuplicateService {
         /// The workload.
         workload: WorkloadId,
         /// The service.
         name: ServiceName,
     },
-    /// More direct addresses than a workload may have.
-    #[error("workload {workload} registers {count} direct addresses: give the best 8")]
+    /// Too many direct addresses.
+    #[error("workload {workload} registers {count} direct addresses: specify at most 8")]
     TooManyAddresses {
         /// The workload.
         workload: WorkloadId,
-        /// How many it gave.
+        /// The number given.
         count: usize,
     },
-    /// A direct address that nobody can send to.
+    /// A direct address that is not a valid destination.
     #[error(
-        "workload {workload} registers direct address {address}, which cannot be sent to: give a unicast address and a port"
+        "workload {workload} registers invalid direct address {address}: specify a unicast address \
+         and a port"
     )]
     BadAddress {
         /// The workload.
@@ -85,31 +87,33 @@ pub enum RowError {
         /// The address.
         address: SocketAddr,
     },
-    /// A text that is too long or holds control characters.
+    /// A string that is too long or contains control characters.
     #[error(
-        "the {what} of workload {workload} is {len} bytes long or has control characters: use at most {max} plain bytes"
+        "the {what} of workload {workload} is too long ({len} bytes) or contains control \
+         characters: use at most {max} bytes of printable text"
     )]
     BadText {
-        /// Which text: release, region or zone.
+        /// The field: release, region or zone.
         what: &'static str,
         /// The workload.
         workload: WorkloadId,
         /// Its length in bytes.
         len: usize,
-        /// The longest allowed, in bytes.
+        /// The maximum length in bytes.
         max: usize,
     },
-    /// More older keys than are kept.
-    #[error("workload {workload} has {count} keys of older SVIDs: 3 are kept")]
+    /// Too many older keys.
+    #[error("workload {workload} has {count} keys of older SVIDs, but the limit is 3")]
     TooManyKeys {
         /// The workload.
         workload: WorkloadId,
-        /// How many it gave.
+        /// The number given.
         count: usize,
     },
-    /// A row that is too large as a whole.
+    /// The row is too large.
     #[error(
-        "the row of workload {workload} takes {len} bytes, of at most 16384: register fewer services or ports"
+        "the registration of workload {workload} takes {len} bytes, but the limit is 16384: \
+         register fewer services or ports"
     )]
     TooLarge {
         /// The workload.
@@ -118,16 +122,19 @@ pub enum RowError {
         len: usize,
     },
     /// Another identity has that workload id.
-    #[error("workload id {workload} belongs to another identity than {identity}: start again with a new id")]
+    #[error(
+        "workload id {workload} belongs to an identity other than {identity}: restart with a new id"
+    )]
     TakenId {
         /// The workload.
         workload: WorkloadId,
-        /// The identity that asks for it.
+        /// The identity that requested it.
         identity: SpiffeId,
     },
-    /// This gateway owns as many rows as it may.
+    /// This gateway is at its row limit.
     #[error(
-        "workload {workload} cannot be attached: this gateway holds {limit} workloads already; attach to another gateway or add one"
+        "workload {workload} cannot be attached: this gateway already has {limit} workloads; \
+         attach to another gateway or add one"
     )]
     TooManyRows {
         /// The workload.
@@ -138,7 +145,7 @@ pub enum RowError {
 }
 
 impl RowError {
-    /// A stable word for logs, metrics and answers.
+    /// The stable code for logs, metrics and responses.
     pub fn reason(&self) -> &'static str {
         match self {
             Self::TooManyServices { .. } => "too_many_services",
@@ -155,22 +162,22 @@ impl RowError {
 }
 
 impl WorkloadRow {
-    /// The most services in a row.
+    /// Maximum number of services per row.
     pub const MAX_SERVICES: usize = 64;
-    /// The most direct addresses in a row.
+    /// Maximum number of direct addresses per row.
     pub const MAX_OVERLAY: usize = 8;
-    /// The most keys of older SVIDs in a row: an SVID is renewed after two thirds of its life, so two are good at a time unless a
-    /// rotation of roots, or the sidecar itself, renews more often.
+    /// Maximum number of older SVID keys per row. An SVID is renewed after two thirds of its
+    /// lifetime, so two are valid at a time unless a root rotation or the sidecar renews earlier.
     pub const MAX_OLDER_KEYS: usize = 3;
-    /// The longest release, in bytes.
+    /// Maximum length of the release, in bytes.
     pub const MAX_RELEASE: usize = 64;
-    /// The largest row, in bytes as [`WorkloadRow::encoded_len`] counts them.
+    /// Maximum row size in bytes, as computed by [`WorkloadRow::encoded_len`].
     pub const MAX_ENCODED: usize = 16 * 1024;
 
-    /// Checks the limits of a row.
+    /// Validates the row.
     ///
     /// # Errors
-    /// The first limit that it breaks.
+    /// The first violation found.
     pub fn check(&self) -> Result<(), RowError> {
         let workload = self.workload;
         if self.services.len() > Self::MAX_SERVICES {
@@ -205,27 +212,30 @@ impl WorkloadRow {
         Ok(())
     }
 
-    /// An upper bound of this row's size on the wire, in bytes, where an integer takes at most 9, and of the sizes that it may grow
-    /// to while its workload renews its SVID. The encoding is not this crate's: the store's golden files hold the two together.
+    /// An upper bound on the row's encoded size in bytes, with 9 bytes per integer and room for
+    /// keys added by SVID renewals. The encoding is defined elsewhere; the store's golden tests
+    /// keep the two consistent.
     pub fn encoded_len(&self) -> usize {
         const INTEGER: usize = 9;
         const SCHEME: usize = "spiffe://".len();
         const PORT: usize = 8;
         const ADDRESS: usize = 32;
         let text = |len: usize| INTEGER + len;
-        let name =
-            |name: &ServiceName| text(name.service().as_str().len() + 1 + name.namespace().as_str().len());
+        let name = |name: &ServiceName| {
+            text(name.service().as_str().len() + 1 + name.namespace().as_str().len())
+        };
         let services: usize = self
             .services
             .iter()
             .map(|service| name(&service.name) + 2 * INTEGER + PORT * service.ports.iter().count())
             .sum();
-        let identity = SCHEME + self.identity.trust_domain().as_str().len() + self.identity.path().len();
+        let identity =
+            SCHEME + self.identity.trust_domain().as_str().len() + self.identity.path().len();
         let texts = text(identity)
             + text(self.locality.region.len())
             + text(self.locality.zone.len())
             + text(self.release.len());
-        // as many as it may come to have: it gets further ones after it was checked
+        // assume the maximum, because keys are added after validation
         let keys = self.svid_key.len() * (1 + Self::MAX_OLDER_KEYS) + INTEGER;
         // workload, weight, seq, attached, and the lengths of the two other lists
         texts + services + keys + ADDRESS * self.overlay.len() + 6 * INTEGER
@@ -236,29 +246,29 @@ impl WorkloadRow {
         self.services.iter().find(|service| service.name == *name)
     }
 
-    /// Whether `other` says the same of the workload as an endpoint; who says it, when, and which keys it has does not count.
+    /// Whether `other` describes the same endpoint, ignoring owner state, version and keys.
     pub fn has_same_endpoint(&self, other: &Self) -> bool {
         self.differs_only_in_services(other) && self.services == other.services
     }
 
-    /// Whether `other` says the same of its keys.
+    /// Whether `other` has the same keys.
     pub(crate) fn has_same_keys(&self, other: &Self) -> bool {
         self.svid_key == other.svid_key && self.older_keys == other.older_keys
     }
 
-    /// The keys of its SVIDs, as far as they are known, the newest first.
+    /// The known SVID keys, newest first.
     pub fn svid_keys(&self) -> impl Iterator<Item = &[u8; 32]> {
         std::iter::once(&self.svid_key).chain(&self.older_keys).filter(|key| **key != [0; 32])
     }
 
-    /// Counts `key` as that of its newest SVID.
+    /// Makes `key` the newest SVID key.
     pub(crate) fn renew(&mut self, key: [u8; 32]) {
         let before = Self { svid_key: key, older_keys: Box::default(), ..self.clone() };
         let after = std::mem::replace(self, before);
         self.keep_keys_of(&after);
     }
 
-    /// Takes the keys of `other`, a row of the same instance, as older ones.
+    /// Appends the keys of `other`, a row of the same instance, as older keys.
     pub(crate) fn keep_keys_of(&mut self, other: &Self) {
         let mut keys: Vec<[u8; 32]> = Vec::new();
         for key in self.svid_keys().chain(other.svid_keys()) {
@@ -339,7 +349,8 @@ pub(crate) mod tests {
     #[test]
     fn a_row_that_is_too_large_as_a_whole_is_refused() {
         let mut large = row(1, &[]);
-        let ports = (1..=64).map(|port| ServicePort { port, protocol: Protocol::Grpc }).collect::<Vec<_>>();
+        let ports =
+            (1..=64).map(|port| ServicePort { port, protocol: Protocol::Grpc }).collect::<Vec<_>>();
         for i in 0..64 {
             let name = format!("{}{i}.{}", "s".repeat(60), "n".repeat(63)).parse().unwrap();
             let ports = PortSet::try_from(ports.clone()).unwrap();
@@ -357,7 +368,11 @@ pub(crate) mod tests {
         let ports = PortSet::try_from((1..=25).map(port).collect::<Vec<_>>()).unwrap();
         while room(&large) > WorkloadRow::MAX_RELEASE + 2 * Locality::MAX_LEN {
             let name = format!("{}{:02}.n", "s".repeat(40), large.services.len()).parse().unwrap();
-            large.services.push(WorkloadService { name, ports: ports.clone(), health: Health::Healthy });
+            large.services.push(WorkloadService {
+                name,
+                ports: ports.clone(),
+                health: Health::Healthy,
+            });
         }
         large.release = "r".repeat(room(&large).min(WorkloadRow::MAX_RELEASE));
         large.locality.region = "r".repeat(room(&large).min(Locality::MAX_LEN));

@@ -1,4 +1,4 @@
-//! A sibling gateway: whether it lives, the copy of its table, and what it has still to be told.
+//! Per-sibling state: liveness, the replica of its table and its outbox.
 
 use crate::local_table::LocalTable;
 use crate::outbox::PresenceOutbox;
@@ -8,28 +8,28 @@ use crate::{Incarnation, PresenceConfig, PresenceMessage};
 use causeway_model::{NodeId, WorkloadId};
 use std::time::Instant;
 
-/// A sibling as this gateway sees it, for operators.
+/// A sibling's status, for operators.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct SiblingPresenceStatus {
     /// The sibling.
     pub node: NodeId,
     /// Whether a connection to it is up.
     pub connected: bool,
-    /// Whether it was heard of lately.
+    /// Whether it was seen recently.
     pub alive: bool,
-    /// Its process, if it was heard of.
+    /// Its incarnation, if known.
     pub incarnation: Option<Incarnation>,
-    /// The version of the copy of its table.
+    /// The version of the replica of its table.
     pub version: u64,
-    /// How many of its rows are held.
+    /// The number of its rows stored here.
     pub rows: usize,
-    /// Whether its process has said what its table looks like, and the copy is as new as that.
+    /// Whether it has announced a table version and the replica has reached it.
     pub synced: bool,
 }
 
 #[derive(Clone, Copy, Debug)]
 enum SiblingLiveness {
-    /// Nothing was heard since it was forgotten, or ever; no rows.
+    /// Never seen, or expired. It has no rows.
     Unknown,
     Alive {
         last_seen: Instant,
@@ -39,7 +39,7 @@ enum SiblingLiveness {
     },
 }
 
-/// When something is to be sent again.
+/// When the next periodic messages are due.
 #[derive(Clone, Copy, Debug)]
 struct SendSchedule {
     heartbeat: Instant,
@@ -49,18 +49,19 @@ struct SendSchedule {
 #[derive(Debug)]
 pub(crate) struct PresenceSibling {
     node: NodeId,
-    /// False once it was removed from the cluster: it is not believed any more, and forgotten after the grace.
+    /// False once it is removed from the cluster. Its messages are then rejected, and it is dropped
+    /// after the grace period.
     member: bool,
     liveness: SiblingLiveness,
     schedule: Option<SendSchedule>,
     outbox: PresenceOutbox,
     pub(crate) replica: TableReplica,
-    /// Its rows stay so long although it is dead, because this gateway is the one that is cut off.
+    /// Keeps a dead sibling's rows until this time, because this gateway is the isolated one.
     held_until: Option<Instant>,
     requested: Option<Instant>,
-    /// The newest version that its process said its table has.
+    /// The newest table version that its incarnation announced.
     announced: Option<u64>,
-    /// Requests for the whole table since a digest was last equal.
+    /// The number of full requests since the last matching digest.
     full_requests: u32,
 }
 
@@ -84,7 +85,7 @@ impl PresenceSibling {
         self.member
     }
 
-    /// Whether nothing of it is left to remember.
+    /// Whether this entry can be dropped.
     pub(crate) fn is_removable(&self) -> bool {
         !self.member && matches!(self.liveness, SiblingLiveness::Unknown)
     }
@@ -106,8 +107,10 @@ impl PresenceSibling {
         self.outbox.open(own);
         self.replica.abandon_staging();
         self.requested = None;
-        self.schedule =
-            Some(SendSchedule { heartbeat: now + config.heartbeat, digest: now + config.digest_interval });
+        self.schedule = Some(SendSchedule {
+            heartbeat: now + config.heartbeat,
+            digest: now + config.digest_interval,
+        });
     }
 
     pub(crate) fn disconnected(&mut self) {
@@ -128,32 +131,32 @@ impl PresenceSibling {
         self.replica.set_alive(false, view);
     }
 
-    /// Whether it was heard of lately.
+    /// Whether it was seen recently.
     pub(crate) fn is_alive(&self) -> bool {
         matches!(self.liveness, SiblingLiveness::Alive { .. })
     }
 
-    /// This gateway hears most of its siblings again: those that are not heard yet have their grace from now on.
+    /// Restarts a dead sibling's grace period, after this gateway stops being isolated.
     pub(crate) fn begin_grace(&mut self, now: Instant, config: &PresenceConfig) {
         if let SiblingLiveness::Dead { .. } = self.liveness {
             self.held_until = Some(now + config.dead_gateway_grace);
         }
     }
 
-    /// Until when the rows of a gateway that died at `since` stay.
+    /// When the rows of a sibling that died at `since` expire.
     fn rows_expire_at(&self, since: Instant, config: &PresenceConfig) -> Instant {
         let grace = since + config.dead_gateway_grace;
         self.held_until.map_or(grace, |held| held.max(grace))
     }
 
-    /// This process stood still, so the silence may have been its own.
+    /// Resets the idle time after a local stall, which may have caused it.
     pub(crate) fn reset_last_seen(&mut self, now: Instant) {
         if let SiblingLiveness::Alive { last_seen: handle_incarnation } = &mut self.liveness {
             *handle_incarnation = now;
         }
     }
 
-    /// A message of `incarnation` came; returns false if a newer one fences it.
+    /// Records a message from `incarnation`. Returns false if a newer incarnation fences it.
     pub(crate) fn handle_incarnation(
         &mut self,
         now: Instant,
@@ -165,7 +168,8 @@ impl PresenceSibling {
             Some(known) if incarnation < known => return false,
             Some(known) if incarnation == known => {}
             _ => {
-                let since = if let SiblingLiveness::Dead { since } = self.liveness { since } else { now };
+                let since =
+                    if let SiblingLiveness::Dead { since } = self.liveness { since } else { now };
                 self.replica.fence(incarnation, since + config.dead_gateway_grace, view);
                 self.requested = None;
                 self.announced = None;
@@ -174,14 +178,14 @@ impl PresenceSibling {
         }
         self.liveness = SiblingLiveness::Alive { last_seen: now };
         if self.held_until.take().is_some() {
-            // it says everything again, and what it does not say has its grace
+            // the sibling resends its table; rows that it omits expire after the grace period
             self.replica.release(now + config.dead_gateway_grace);
         }
         self.replica.set_alive(true, view);
         true
     }
 
-    /// What a message of the current incarnation says of its sender's table; returns whether rows were asked for.
+    /// Applies a message from the current incarnation. Returns whether rows were requested.
     pub(crate) fn handle_message(
         &mut self,
         now: Instant,
@@ -198,7 +202,9 @@ impl PresenceSibling {
         }
         let status = match message {
             PresenceMessage::Hello { version, digest, .. }
-            | PresenceMessage::Digest { version, digest, .. } => self.replica.compare(version, Some(digest)),
+            | PresenceMessage::Digest { version, digest, .. } => {
+                self.replica.compare(version, Some(digest))
+            }
             PresenceMessage::Heartbeat { version, .. } => self.replica.compare(version, None),
             PresenceMessage::Deltas { from, to, changes, .. } => {
                 self.replica.apply((from, to), changes, budget, view)
@@ -225,8 +231,9 @@ impl PresenceSibling {
         }
     }
 
-    /// Asks for what is missing, unless it is on its way. Asking for everything backs off, so that a copy that can never
-    /// be equal (a limit was reached, the sibling lies) does not cost a whole table every few seconds.
+    /// Requests missing rows, unless they are already in transit. Full requests back off, so that a
+    /// replica that can never match (a limit was reached, or the sibling is faulty) does not cost a
+    /// snapshot every few seconds.
     fn request(&mut self, now: Instant, full: bool, config: &PresenceConfig) -> bool {
         const MAX_DOUBLINGS: u32 = 7;
         let doublings = if full { self.full_requests.min(MAX_DOUBLINGS) } else { 0 };
@@ -241,7 +248,8 @@ impl PresenceSibling {
         true
     }
 
-    /// The sibling asks for rows: it has a version of the table of an incarnation, and wants the rest or all.
+    /// Handles the sibling's request for rows, given as (incarnation, version it has, whether it
+    /// needs all).
     pub(crate) fn handle_request(
         &mut self,
         now: Instant,
@@ -250,7 +258,7 @@ impl PresenceSibling {
         config: &PresenceConfig,
     ) {
         let (incarnation, have, full) = request;
-        // what it has of another process is worth nothing
+        // a version from another incarnation is meaningless
         let have = if incarnation == own.incarnation { have } else { 0 };
         if self.outbox.is_up() {
             self.outbox.handle_request(now, have, full, own, config);
@@ -266,18 +274,20 @@ impl PresenceSibling {
         self.outbox.poll(now, own, &self.replica, config)
     }
 
-    /// Whether the sibling fell silent a whole lease before a workload whose lease runs out `now`: then what it said of that one is the
-    /// older word. If both fell silent together, this gateway may be the one that is cut off.
+    /// Whether the sibling died more than one lease before `now`. If so, its rows are older than a
+    /// local lease that expires now. If both went idle together, this gateway may be the isolated
+    /// one.
     pub(crate) fn died_before_lease(&self, now: Instant, config: &PresenceConfig) -> bool {
         matches!(self.liveness, SiblingLiveness::Dead { since } if since + config.lease < now)
     }
 
-    /// `workload` is gone by a newer word: what is still held of what a silent or older sibling said of it goes.
+    /// Drops an orphaned row for `workload`, which newer information shows to be gone.
     pub(crate) fn drop_orphan(&mut self, workload: WorkloadId, view: &mut PresenceView) {
         self.replica.drop_orphan(workload, view);
     }
 
-    /// Time has passed. `isolated`: this gateway hears so few of its siblings that it is itself the one that is cut off.
+    /// Handles timers. `isolated` means that this gateway sees so few siblings that it is the one
+    /// cut off.
     pub(crate) fn handle_timeout(
         &mut self,
         now: Instant,
@@ -306,7 +316,7 @@ impl PresenceSibling {
             if isolated && self.member {
                 let until = now + config.dead_gateway_grace;
                 self.held_until = Some(until);
-                // a moment longer than the next look: they are not to go in between
+                // hold past the next check, so that the rows do not expire in between
                 self.replica.hold(until + config.dead_gateway_grace, view);
             } else {
                 self.replica.clear(view);

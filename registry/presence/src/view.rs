@@ -1,4 +1,4 @@
-//! The merged view: what all tables together say, with an index by service.
+//! The merged view of all gateways' tables, indexed by service.
 
 use crate::WorkloadRow;
 use crate::event::PendingEvents;
@@ -7,20 +7,21 @@ use causeway_model::{Health, NodeId, ServiceName, SpiffeId, WorkloadId};
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-/// What the cluster's gateways together say of a workload.
+/// The merged state of a workload.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct WorkloadPresence<'a> {
-    /// What it is and serves, as its best gateway has it: a live one before a dead one, one with a control connection
-    /// before one without, this gateway before its siblings, then the lowest node id.
+    /// The row from its best gateway. Preference: alive, then with a control connection, then
+    /// local, then lowest node ID.
     pub row: &'a Arc<WorkloadRow>,
-    /// The live gateways that vouch for it, those with a control connection first. Empty while only dead gateways do.
+    /// The live gateways that report it, those with a control connection first. Empty if only dead
+    /// gateways do.
     pub gateways: Vec<NodeId>,
-    /// Whether a live gateway vouches for it. When false its gateways died or restarted less than the grace ago, and its
-    /// sidecar is likely to re-attach: it is not gone yet.
+    /// Whether a live gateway reports it. If false, its gateways died or restarted within the grace
+    /// period, and its sidecar will probably re-attach.
     pub alive: bool,
 }
 
-/// One gateway's word for one workload.
+/// One gateway's row for one workload.
 #[derive(Clone, Debug)]
 struct GatewayRow {
     node: NodeId,
@@ -35,7 +36,8 @@ struct EndpointIndex {
     healthy: usize,
 }
 
-/// All vouchers by workload, best first, and the index of the best rows by service. Every edit records what it changed.
+/// Each workload's rows, best first, and an index of the best rows by service. Every edit queues
+/// its events.
 #[derive(Debug)]
 pub(crate) struct PresenceView {
     own: NodeId,
@@ -46,7 +48,7 @@ pub(crate) struct PresenceView {
 }
 
 impl PresenceView {
-    /// An empty view of the gateway `own`.
+    /// An empty view for the gateway `own`.
     pub(crate) fn new(own: NodeId) -> Self {
         Self {
             own,
@@ -57,13 +59,14 @@ impl PresenceView {
         }
     }
 
-    /// `node` vouches for the workload of `row`.
+    /// Adds or replaces the row that `node` reports.
     pub(crate) fn put(&mut self, node: NodeId, row: Arc<WorkloadRow>, live: bool) {
         self.edit(row.workload, |gateway_rows| {
             match gateway_rows.iter_mut().find(|entry| entry.node == node) {
                 Some(entry) => (entry.row, entry.live) = (row, live),
                 None => {
-                    // one or two are usual: room for four would be most of what a workload takes here
+                    // there are usually one or two; the default capacity of four would dominate
+                    // per-workload memory
                     gateway_rows.reserve_exact(1);
                     gateway_rows.push(GatewayRow { node, live, row });
                 }
@@ -71,15 +74,19 @@ impl PresenceView {
         });
     }
 
-    /// `node` no longer vouches for `workload`.
+    /// Removes the row that `node` reports for `workload`.
     pub(crate) fn remove(&mut self, node: NodeId, workload: WorkloadId) {
         self.edit(workload, |gateway_rows| gateway_rows.retain(|entry| entry.node != node));
     }
 
-    /// The word of `node` for `workload` is that of a live gateway, or of a dead one in its grace.
+    /// Marks the row of `node` for `workload` as coming from a live gateway, or from a dead one in
+    /// its grace period.
     pub(crate) fn set_live(&mut self, node: NodeId, workload: WorkloadId, live: bool) {
         self.edit(workload, |gateway_rows| {
-            gateway_rows.iter_mut().filter(|entry| entry.node == node).for_each(|entry| entry.live = live);
+            gateway_rows
+                .iter_mut()
+                .filter(|entry| entry.node == node)
+                .for_each(|entry| entry.live = live);
         });
     }
 
@@ -88,9 +95,10 @@ impl PresenceView {
         let gateway_rows = self.entries.entry(workload).or_default();
         let before = gateway_rows.clone();
         change(gateway_rows);
-        gateway_rows.sort_by_key(|entry| (!entry.live, !entry.row.attached, entry.node != own, entry.node));
-        let same_gateways =
-            live(&before).eq(live(gateway_rows)) && other_than(own, &before) == other_than(own, gateway_rows);
+        gateway_rows
+            .sort_by_key(|entry| (!entry.live, !entry.row.attached, entry.node != own, entry.node));
+        let same_gateways = live(&before).eq(live(gateway_rows))
+            && other_than(own, &before) == other_than(own, gateway_rows);
         match (
             before.into_iter().next().map(|best| best.row),
             gateway_rows.first().map(|best| best.row.clone()),
@@ -116,7 +124,7 @@ impl PresenceView {
         }
     }
 
-    /// Replaces `old` by `new` in the index; services whose endpoint stayed the same are not told as changed.
+    /// Replaces `old` with `new` in the index. Services whose endpoint is unchanged get no event.
     fn reindex(&mut self, old: &WorkloadRow, new: &Arc<WorkloadRow>) {
         let same_base = old.differs_only_in_services(new);
         for gone in old.services.iter().filter(|service| new.service(&service.name).is_none()) {
@@ -157,12 +165,12 @@ impl PresenceView {
         self.events.service(name);
     }
 
-    /// Whether gateways vouch for `workload`, and none of them for that identity. One that agrees is enough, so that a
-    /// lying sibling cannot lock out a workload that others know.
+    /// Whether `workload` is known and no gateway reports it with this identity. One match is
+    /// enough, so a faulty sibling cannot lock out a workload that others know.
     pub(crate) fn belongs_to_another(&self, workload: WorkloadId, identity: &SpiffeId) -> bool {
-        self.entries
-            .get(&workload)
-            .is_some_and(|gateway_rows| gateway_rows.iter().all(|entry| entry.row.identity != *identity))
+        self.entries.get(&workload).is_some_and(|gateway_rows| {
+            gateway_rows.iter().all(|entry| entry.row.identity != *identity)
+        })
     }
 
     pub(crate) fn contains(&self, workload: WorkloadId) -> bool {
@@ -173,7 +181,7 @@ impl PresenceView {
         self.entries.get(&workload).and_then(|gateway_rows| summary(gateway_rows))
     }
 
-    /// What every gateway that vouches for `workload` says of it, best first.
+    /// All gateways' rows for `workload`, best first.
     pub(crate) fn rows_of(&self, workload: WorkloadId) -> impl Iterator<Item = &Arc<WorkloadRow>> {
         self.entries.get(&workload).into_iter().flatten().map(|entry| &entry.row)
     }
@@ -186,19 +194,23 @@ impl PresenceView {
         self.entries.len()
     }
 
-    /// The gateway to reach `workload` through: the own one if it vouches, else the best live one.
+    /// The gateway through which to reach `workload`: the local one if attached, else the best live
+    /// one.
     pub(crate) fn gateway_of(&self, workload: WorkloadId) -> Option<NodeId> {
         let gateway_rows = self.entries.get(&workload)?;
         let live = || gateway_rows.iter().filter(|entry| entry.live);
-        live().find(|entry| entry.node == self.own).or_else(|| live().next()).map(|entry| entry.node)
+        live()
+            .find(|entry| entry.node == self.own)
+            .or_else(|| live().next())
+            .map(|entry| entry.node)
     }
 
-    /// The best gateway but the own one to reach `workload` through, also one that is not heard, if there is no other.
+    /// The best other gateway for `workload`, falling back to a dead one.
     pub(crate) fn other_gateway_of(&self, workload: WorkloadId) -> Option<NodeId> {
         other_than(self.own, self.entries.get(&workload)?)
     }
 
-    /// Whether a live gateway besides the own one vouches for `workload`.
+    /// Whether a live sibling reports `workload`.
     pub(crate) fn is_known_elsewhere(&self, workload: WorkloadId) -> bool {
         let gateway_rows = self.entries.get(&workload);
         gateway_rows.is_some_and(|gateway_rows| live(gateway_rows).any(|node| node != self.own))
@@ -219,10 +231,14 @@ impl PresenceView {
 
 fn summary(gateway_rows: &[GatewayRow]) -> Option<WorkloadPresence<'_>> {
     let best = gateway_rows.first()?;
-    Some(WorkloadPresence { row: &best.row, gateways: live(gateway_rows).collect(), alive: best.live })
+    Some(WorkloadPresence {
+        row: &best.row,
+        gateways: live(gateway_rows).collect(),
+        alive: best.live,
+    })
 }
 
-/// The best gateway but `own`.
+/// The best gateway other than `own`.
 fn other_than(own: NodeId, gateway_rows: &[GatewayRow]) -> Option<NodeId> {
     // live ones come first
     gateway_rows.iter().map(|entry| entry.node).find(|node| *node != own)

@@ -6,7 +6,8 @@ mod counting;
 
 use causeway_model::{Health, Locality, NodeId, PortSet, Protocol, ServicePort, WorkloadId};
 use causeway_presence::{
-    Incarnation, PresenceConfig, PresenceMessage, PresenceTracker, RowChange, WorkloadRow, WorkloadService,
+    Incarnation, PresenceConfig, PresenceMessage, PresenceTracker, RowChange, WorkloadRow,
+    WorkloadService,
 };
 use std::sync::Arc;
 use std::time::Instant;
@@ -42,15 +43,20 @@ fn row(number: u64) -> WorkloadRow {
 #[test]
 fn a_row_of_a_sibling_takes_a_few_hundred_bytes() {
     let (start, sibling, incarnation) = (Instant::now(), NodeId(2), Incarnation(1));
-    let mut core = PresenceTracker::new(NodeId(1), Incarnation(1), PresenceConfig::default(), start);
+    let mut core =
+        PresenceTracker::new(NodeId(1), Incarnation(1), PresenceConfig::default(), start);
     core.handle_peer_up(start, sibling);
     let before = counting::live();
     let rows = PresenceMessage::MAX_ROWS as u64;
     for from in (0..WORKLOADS).step_by(PresenceMessage::MAX_ROWS) {
         let to = WORKLOADS.min(from + rows);
         let changes = (from + 1..=to).map(|number| RowChange::Up(Arc::new(row(number)))).collect();
-        core.handle_message(start, sibling, PresenceMessage::Deltas { incarnation, from, to, changes })
-            .unwrap();
+        core.handle_message(
+            start,
+            sibling,
+            PresenceMessage::Deltas { incarnation, from, to, changes },
+        )
+        .unwrap();
         while core.poll_event().is_some() {}
     }
     assert_eq!(core.workload_count() as u64, WORKLOADS);

@@ -1,12 +1,15 @@
-//! A gateway with 50,000 sidecars dies, and they attach to the two others: nobody is taken for gone, and what the gateways tell
-//! each other and their sidecars is bounded. Virtual time; the driver polls after every single input, which is the worst there is.
+//! A gateway with 50,000 sidecars dies, and they attach to the two others: nobody is taken for
+//! gone, and what the gateways tell each other and their sidecars is bounded. Virtual time; the
+//! driver polls after every single input, which is the worst there is.
 
 #![allow(clippy::unwrap_used, reason = "test code outside test functions")]
 
-use causeway_model::{Health, Locality, NodeId, PortSet, Protocol, ServiceName, ServicePort, WorkloadId};
+use causeway_model::{
+    Health, Locality, NodeId, PortSet, Protocol, ServiceName, ServicePort, WorkloadId,
+};
 use causeway_presence::{
-    Incarnation, PresenceConfig, PresenceEvent, PresenceMessage, PresenceTracker, RowChange, WorkloadRow,
-    WorkloadService,
+    Incarnation, PresenceConfig, PresenceEvent, PresenceMessage, PresenceTracker, RowChange,
+    WorkloadRow, WorkloadService,
 };
 use std::collections::VecDeque;
 use std::time::{Duration, Instant};
@@ -81,7 +84,9 @@ fn row(number: u64, weight: u16) -> WorkloadRow {
 /// An upper bound of a message's size, in bytes.
 fn size(message: &PresenceMessage) -> usize {
     match message {
-        PresenceMessage::Deltas { changes, .. } => changes.iter().map(change_size).sum::<usize>() + 40,
+        PresenceMessage::Deltas { changes, .. } => {
+            changes.iter().map(change_size).sum::<usize>() + 40
+        }
         PresenceMessage::Snapshot { rows, .. } => {
             rows.iter().map(|row| row.encoded_len()).sum::<usize>() + 40
         }
@@ -99,7 +104,9 @@ fn change_size(change: &RowChange) -> usize {
 impl World {
     fn new() -> Self {
         let now = Instant::now();
-        let core = |index| PresenceTracker::new(node(index), Incarnation(1), PresenceConfig::default(), now);
+        let core = |index| {
+            PresenceTracker::new(node(index), Incarnation(1), PresenceConfig::default(), now)
+        };
         let gateway = |index| Gateway { core: core(index), alive: true, tally: Tally::default() };
         let homes = (0..ALL).map(|number| if number < LOST { DEAD } else { 1 + index(number % 2) });
         let mut world = Self {
@@ -147,7 +154,9 @@ impl World {
 
     fn step(&mut self) {
         self.now += STEP;
-        while let Some((_, from, to, message)) = self.wire.pop_front_if(|(due, ..)| *due <= self.now) {
+        while let Some((_, from, to, message)) =
+            self.wire.pop_front_if(|(due, ..)| *due <= self.now)
+        {
             let at = index(to.0 - 1);
             self.with(at, |core, now| core.handle_message(now, node(from), message).unwrap());
         }
@@ -223,10 +232,17 @@ fn check(world: &World) {
         let (core, tally) = (&gateway.core, &gateway.tally);
         assert_eq!((tally.gone, tally.up, core.workload_count() as u64), (0, 0, ALL));
         assert!(core.workloads().all(|view| view.alive));
-        assert!(core.counters().requests == 0 && core.counters().refused_rows == 0, "{:?}", core.counters());
+        assert!(
+            core.counters().requests == 0 && core.counters().refused_rows == 0,
+            "{:?}",
+            core.counters()
+        );
         // told that its gateway died, and that another one vouches for it
         assert!(tally.changed <= 2 * LOST + LOST, "{}", tally.changed);
-        assert!(tally.frames < 2_000 && tally.bytes < 25_000_000 && tally.largest < 1 << 20, "{tally:?}");
+        assert!(
+            tally.frames < 2_000 && tally.bytes < 25_000_000 && tally.largest < 1 << 20,
+            "{tally:?}"
+        );
     }
 }
 
@@ -234,7 +250,10 @@ fn check(world: &World) {
 fn a_gateway_with_fifty_thousand_sidecars_dies_without_a_storm() {
     let world = storm(100);
     check(&world);
-    assert!(world.gateways[1..].iter().all(|gateway| gateway.tally.services == 0), "no endpoint changed");
+    assert!(
+        world.gateways[1..].iter().all(|gateway| gateway.tally.services == 0),
+        "no endpoint changed"
+    );
 }
 
 #[test]
@@ -244,7 +263,11 @@ fn endpoints_that_come_back_changed_are_told_in_few_changes_of_their_service() {
     let services = LOST / EACH;
     let most = services * ((REATTACH.1 - REATTACH.0) / 100 + 2);
     for gateway in &world.gateways[1..] {
-        assert!((services..=most).contains(&gateway.tally.services), "{} of {most}", gateway.tally.services);
+        assert!(
+            (services..=most).contains(&gateway.tally.services),
+            "{} of {most}",
+            gateway.tally.services
+        );
     }
     let name: ServiceName = "s0.shop".parse().unwrap();
     assert!(world.gateways[1].core.endpoints(&name).all(|row| row.weight == 50));

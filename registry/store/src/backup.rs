@@ -1,12 +1,12 @@
-//! A backup: the catalog in a file of its own, and the way back from it.
+//! Backup and restore of the catalog.
 //!
 //! ```text
-//! magic (16) | record of the backup, which holds the record of the catalog
+//! magic (16) | backup record, which contains the catalog record
 //! ```
 //!
-//! Each record has its version, length and checksum (`envelope`), so that a catalog of another release is told from a
-//! backup of one. What is in it is secret: the keys of connection IDs and probes, and the sealed key of the certificate
-//! authority.
+//! Each record has its own version, length and checksum (`record`), so the catalog and backup
+//! formats are versioned separately. Backups are secret: they contain the connection ID keys, the
+//! probe keys and the sealed CA key.
 
 use crate::config::StoreConfig;
 use crate::disk::{self, put, unencodable};
@@ -24,48 +24,47 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::{SystemTime, UNIX_EPOCH};
 
 const MAGIC: &[u8; 16] = b"CAUSEWAY-BACKUP\n";
-/// How much newer than its backup a restored registry starts: more changes than a cluster makes between two backups, so
-/// that no revision is given out a second time.
+/// How far a restored registry's revision jumps ahead of its backup: more changes than a cluster
+/// makes between two backups, so that no revision is reused.
 pub const REVISION_GAP: u64 = 1_000_000;
-/// More revisions than a cluster gives out in a second.
+/// Upper bound on a cluster's rate of change.
 const REVISIONS_PER_SECOND: u64 = 1_000;
 
 /// Why a file cannot be restored.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum BackupError {
-    /// It does not begin like a backup.
-    #[error("this is not a backup of a registry: give the file that `causeway backup` wrote")]
+    /// The file does not start with the backup magic.
+    #[error("this is not a registry backup: specify a file written by `causeway backup`")]
     NotABackup,
-    /// The end is missing.
-    #[error(
-        "the backup is cut off after {found} bytes: it was not copied whole; take another copy or another backup"
-    )]
+    /// The file is truncated.
+    #[error("the backup is truncated after {found} bytes: copy it again or take another backup")]
     Truncated {
-        /// How many bytes there are.
+        /// The file's size in bytes.
         found: usize,
     },
-    /// It is not what was written.
-    #[error("the backup is damaged: {cause}; take another copy or another backup")]
+    /// The contents are corrupt.
+    #[error("the backup is damaged: {cause}; copy it again or take another backup")]
     Damaged {
         /// What is wrong.
         cause: String,
     },
     /// A later release wrote it.
     #[error(
-        "the {what} has version {found} and this release knows {known}: restore it with the release that made it, or a later one"
+        "the {what} has version {found}, but this release supports up to {known}: restore it with \
+         the release that made it, or a later one"
     )]
     Newer {
         /// Which part.
         what: &'static str,
         /// Its version.
         found: u16,
-        /// The newest that this release reads.
+        /// The newest version this release reads.
         known: u16,
     },
 }
 
 impl BackupError {
-    /// The stable word for logs and answers.
+    /// The stable code for logs and responses.
     pub fn reason(&self) -> &'static str {
         match self {
             Self::NotABackup => "not-a-backup",
@@ -78,14 +77,18 @@ impl BackupError {
     fn from_envelope(kind: RecordKind, error: &RecordError, found: usize) -> Self {
         match *error {
             RecordError::Short(_) => Self::Truncated { found },
-            RecordError::Length { announced, found: there } if there < announced => Self::Truncated { found },
-            RecordError::Version { found, known } => Self::Newer { what: kind.name(), found, known },
+            RecordError::Length { announced, found: there } if there < announced => {
+                Self::Truncated { found }
+            }
+            RecordError::Version { found, known } => {
+                Self::Newer { what: kind.name(), found, known }
+            }
             _ => Self::Damaged { cause: error.to_string() },
         }
     }
 }
 
-/// What is told of a backup before its catalog is read.
+/// A backup's metadata and its still encoded catalog.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 struct BackupRecord {
     created_at: u64,
@@ -97,35 +100,37 @@ struct BackupRecord {
     catalog: Vec<u8>,
 }
 
-/// A backup that was read and is whole.
+/// A decoded and verified backup.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct RegistryBackup {
     /// When it was taken, in seconds since the Unix epoch.
     pub created_at: u64,
-    /// Of which cluster.
+    /// The cluster's name.
     pub cluster: ClusterName,
-    /// The cluster's number.
+    /// The cluster's ID.
     pub id: ClusterId,
     /// The cluster's trust domain.
     pub trust_domain: TrustDomain,
     /// The revision of the catalog.
     pub revision: Revision,
-    /// Which release took it.
+    /// The release that created it.
     pub release: String,
     /// The catalog.
     pub catalog: Catalog,
 }
 
 impl Registry {
-    /// The local replica's catalog as a backup; [`Registry::current`] before it brings the replica up to date.
+    /// Encodes the local catalog as a backup. Call [`Registry::current`] first to bring it up to
+    /// date.
     ///
     /// # Errors
-    /// There is no cluster yet, or the catalog has no encoding.
+    /// There is no cluster yet, or the catalog cannot be encoded.
     pub fn backup(&self) -> Result<Vec<u8>, StoreError> {
         let catalog = self.catalog();
         let facts = &catalog.cluster().ok_or(StoreError::NotInitialised)?.facts;
         let now = SystemTime::now().duration_since(UNIX_EPOCH).map_or(0, |since| since.as_secs());
-        let unencodable = |error: causeway_wire::CodecError| StoreError::Config { cause: error.to_string() };
+        let unencodable =
+            |error: causeway_wire::CodecError| StoreError::Config { cause: error.to_string() };
         let head = BackupRecord {
             created_at: now,
             cluster: facts.name.clone(),
@@ -141,10 +146,10 @@ impl Registry {
 }
 
 impl RegistryBackup {
-    /// Reads a backup and checks all of it.
+    /// Decodes and verifies a backup.
     ///
     /// # Errors
-    /// It is no backup, is cut off, was changed, or was made by a later release.
+    /// The file is not a backup, is truncated or corrupt, or was written by a later release.
     pub fn read(bytes: &[u8]) -> Result<Self, BackupError> {
         if bytes.len() < MAGIC.len() && !bytes.is_empty() && MAGIC.starts_with(bytes) {
             return Err(BackupError::Truncated { found: bytes.len() });
@@ -152,13 +157,15 @@ impl RegistryBackup {
         let record = bytes.strip_prefix(MAGIC).ok_or(BackupError::NotABackup)?;
         let head: BackupRecord = decode_record(RecordKind::Backup, record)
             .map_err(|error| BackupError::from_envelope(RecordKind::Backup, &error, bytes.len()))?;
-        let catalog: Catalog = decode_record(RecordKind::Snapshot, &head.catalog)
-            .map_err(|error| BackupError::from_envelope(RecordKind::Snapshot, &error, bytes.len()))?;
+        let catalog: Catalog =
+            decode_record(RecordKind::Snapshot, &head.catalog).map_err(|error| {
+                BackupError::from_envelope(RecordKind::Snapshot, &error, bytes.len())
+            })?;
         let same = catalog.revision() == head.revision
             && catalog.cluster().is_some_and(|cluster| cluster.facts.name == head.cluster);
         if !same {
             return Err(BackupError::Damaged {
-                cause: "its catalog is not the one that it describes".to_owned(),
+                cause: "its catalog does not match its header".to_owned(),
             });
         }
         Ok(Self {
@@ -173,16 +180,21 @@ impl RegistryBackup {
     }
 }
 
-/// Makes a database in the directory of `config`, in which its node is the only voter and which holds `catalog`: that of
-/// `backup`, or one made from it, and returns the revision after which its own begin. They go on [`REVISION_GAP`] after the
-/// backup's and 1,000 further for each second of its age at `now` (in seconds since the Unix epoch), so that all are newer than any
-/// that was given out after the backup was taken, by the lost cluster or by one that was restored from it earlier. Blocks.
+/// Creates a database in `config`'s directory that holds `catalog`, with this node as the only
+/// voter. `catalog` is the backup's or is derived from it, and must list the node as a gateway for
+/// clients to find it. Blocks.
 ///
-/// The catalog has to name the node as a gateway, or nobody will find it.
+/// Returns the starting revision: [`REVISION_GAP`] after the backup's, plus 1,000 per second of its
+/// age at `now` (seconds since the Unix epoch). That is newer than any revision issued since the
+/// backup, by the lost cluster or by an earlier restore.
 ///
 /// # Errors
-/// There is a database already, the settings are wrong, or the disk fails: then nothing is left behind that would open.
-#[allow(clippy::needless_pass_by_value, reason = "what was restored is not to be restored again")]
+/// A database already exists, the settings are invalid, or the disk fails. No usable database is
+/// left behind.
+#[allow(
+    clippy::needless_pass_by_value,
+    reason = "consumes the backup so that it is not restored twice"
+)]
 pub fn restore(
     config: &StoreConfig,
     backup: RegistryBackup,
@@ -200,7 +212,7 @@ pub fn restore(
     Ok(at)
 }
 
-/// As if the node had been alone and taken a snapshot at the catalog's revision.
+/// Writes the state of a sole voter that took a snapshot at the catalog's revision.
 fn write_restored_state(
     transaction: &WriteTransaction,
     node: NodeId,
@@ -209,7 +221,8 @@ fn write_restored_state(
 ) -> Result<(), DatabaseError> {
     let last = EntryId { term: 1, node: node.0, index: catalog.revision().0 };
     let voters = vec![BTreeSet::from([node.0])];
-    let members = RaftMembership::new(voters, BTreeMap::from([(node.0, RaftMember { disk: Some(disk) })]));
+    let members =
+        RaftMembership::new(voters, BTreeMap::from([(node.0, RaftMember { disk: Some(disk) })]));
     let meta = SnapshotMeta {
         last_log_id: Some(last.into()),
         last_membership: StoredMembership::new(Some(last.into()), members),
@@ -218,7 +231,8 @@ fn write_restored_state(
     put(transaction, RecordKind::Vote, &StoredVote { term: 1, node: node.0, committed: false })?;
     put(transaction, RecordKind::Purged, &last)?;
     put(transaction, RecordKind::SnapshotMeta, &SnapshotHeader::from(&meta))?;
-    let record = encode_catalog(catalog).map_err(|error| unencodable(RecordKind::Snapshot, &error))?;
+    let record =
+        encode_catalog(catalog).map_err(|error| unencodable(RecordKind::Snapshot, &error))?;
     transaction.open_table(disk::STATE)?.insert(RecordKind::Snapshot.name(), record.as_slice())?;
     Ok(())
 }

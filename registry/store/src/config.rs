@@ -1,4 +1,4 @@
-//! What a registry is opened with. Owns the translation to openraft's settings.
+//! Registry settings and their translation to openraft's.
 
 use crate::StoreError;
 use causeway_catalog::CommandBody;
@@ -7,18 +7,21 @@ use openraft::{Config, SnapshotPolicy};
 use std::path::PathBuf;
 use std::time::Duration;
 
-/// How long one chunk of a snapshot may take, the last one with its installation, which syncs the disk.
+/// Timeout per snapshot chunk. The last chunk's includes installing the snapshot and syncing the
+/// disk.
 const SNAPSHOT_CHUNK_TIMEOUT: Duration = Duration::from_secs(10);
 
-/// The rhythm of a Raft group. All its members use the same.
+/// Raft timing. All members of a group use the same values.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct RaftTiming {
-    /// How often a leader speaks to each member, and how long a member may take to answer; 75 ms.
+    /// The leader's heartbeat interval, and the timeout for a reply. Default: 75 ms.
     pub heartbeat: Duration,
-    /// The shortest time between the end of a leader's lease and an election; 150 ms, and more than a heartbeat.
+    /// Minimum time from the end of a leader's lease to an election. Must exceed the heartbeat
+    /// interval. Default: 150 ms.
     pub election_min: Duration,
-    /// The longest, and for how long a leader that was heard has its lease: nobody else is elected meanwhile; 300 ms. A
-    /// leader that dies is replaced after two of these and a heartbeat at the latest, usually after one and a half.
+    /// Maximum election timeout, and the length of the leader's lease, during which no other node
+    /// is elected. A dead leader is usually replaced after 1.5 times this, and at most after twice
+    /// this plus a heartbeat. Default: 300 ms.
     pub election_max: Duration,
 }
 
@@ -33,33 +36,35 @@ impl Default for RaftTiming {
 }
 
 impl RaftTiming {
-    /// How long an election takes at the worst in a group that has a majority: after that it is said to have no leader.
+    /// Worst-case election time when a majority is available. After this, the group is reported as
+    /// having no leader.
     pub(crate) fn leaderless_timeout(&self) -> Duration {
-        // the lease, the wait of each voter, and once more when the first to stand had not the newest log
+        // the lease, one election timeout, and another in case the first candidate's log was behind
         self.election_max * 3 + self.heartbeat * 2
     }
 }
 
-/// What a registry is opened with.
+/// Registry settings.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct StoreConfig {
-    /// The directory of the database; it exists, and belongs to this node alone.
+    /// The database directory. It must exist and be used by this node only.
     pub dir: PathBuf,
-    /// This node. The database is bound to it when it is made.
+    /// This node. The database is bound to it at creation.
     pub node: NodeId,
-    /// The rhythm of the group.
+    /// Raft timing.
     pub timing: RaftTiming,
-    /// After how many log entries a snapshot is taken; 5,000, and at least 1.
+    /// The number of log entries between snapshots; at least 1. Default: 5,000.
     pub snapshot_every: u64,
-    /// The commands up to this number are known to every member, whatever it says; [`CommandBody::FIRST_RELEASE`].
+    /// All members are assumed to support the commands up to this number. Default:
+    /// [`CommandBody::FIRST_RELEASE`].
     pub known_to_all: u16,
-    /// How many log entries that are in the snapshot are kept, so that a member that was away briefly needs no snapshot;
-    /// 1,000.
+    /// The number of log entries kept after a snapshot covers them, so that a briefly absent member
+    /// needs no snapshot. Default: 1,000.
     pub keep_entries: u64,
 }
 
 impl StoreConfig {
-    /// The usual settings for `node`, with its database in `dir`.
+    /// The default settings for `node`, with its database in `dir`.
     pub fn new(dir: impl Into<PathBuf>, node: NodeId) -> Self {
         Self {
             dir: dir.into(),
@@ -74,11 +79,13 @@ impl StoreConfig {
     pub(crate) fn raft_config(&self) -> Result<Config, StoreError> {
         if self.node == NodeId::ANY {
             return Err(StoreError::Config {
-                cause: "node id 0 stands for any gateway: give this one its own".into(),
+                cause: "node id 0 is reserved and means any gateway: use a unique id".into(),
             });
         }
         if self.snapshot_every == 0 {
-            return Err(StoreError::Config { cause: "a snapshot every 0 entries: use 1 or more".into() });
+            return Err(StoreError::Config {
+                cause: "the snapshot interval is 0 entries: use 1 or more".into(),
+            });
         }
         let ms = |time: Duration| u64::try_from(time.as_millis()).unwrap_or(u64::MAX);
         let config = Config {
@@ -90,7 +97,7 @@ impl StoreConfig {
             snapshot_max_chunk_size: crate::message::SNAPSHOT_CHUNK,
             snapshot_policy: SnapshotPolicy::LogsSinceLast(self.snapshot_every),
             max_in_snapshot_log_to_keep: self.keep_entries,
-            // a member that is further behind is better served by a snapshot than by the log
+            // beyond this lag, a snapshot is cheaper than the log
             replication_lag_threshold: self.snapshot_every.saturating_add(self.keep_entries),
             ..Config::default()
         };

@@ -1,5 +1,6 @@
-//! The database file: making, opening, checking and closing it, and transactions on it. Owns the mapping of every error
-//! of redb to one that names the file, and remembers the first failure. It does not know what Raft does with its tables.
+//! The database file: creation, opening, checking, transactions and closing. Maps redb errors to
+//! errors that name the file, and latches the first failure. Independent of how Raft uses the
+//! tables.
 
 mod check;
 mod file;
@@ -14,7 +15,9 @@ use crate::member::DiskId;
 use crate::record::{RecordError, RecordKind, decode_record, encode_record};
 use causeway_model::NodeId;
 use causeway_wire::CodecError;
-use redb::{Database, Durability, ReadTransaction, ReadableDatabase, TableDefinition, WriteTransaction};
+use redb::{
+    Database, Durability, ReadTransaction, ReadableDatabase, TableDefinition, WriteTransaction,
+};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 use std::io::ErrorKind;
@@ -22,12 +25,12 @@ use std::path::{Path, PathBuf};
 use std::sync::{Arc, PoisonError, RwLock};
 use tokio::sync::watch;
 
-/// The log: index to record.
+/// The log: records by index.
 pub(crate) const LOG: TableDefinition<'_, u64, &[u8]> = TableDefinition::new("log");
-/// One record of each other kind, by its name.
+/// All other records, one per kind, by the kind's name.
 pub(crate) const STATE: TableDefinition<'_, &str, &[u8]> = TableDefinition::new("state");
 
-/// What went wrong inside a transaction. [`RegistryDisk`] adds the file.
+/// An error inside a transaction. [`RegistryDisk`] adds the file's path.
 #[derive(Debug)]
 pub(crate) enum DatabaseError {
     Database(redb::Error),
@@ -42,7 +45,9 @@ impl DatabaseError {
 
     pub(crate) fn record(what: impl Into<String>, error: &RecordError) -> Self {
         match *error {
-            RecordError::Version { found, known } => Self::Newer { what: what.into(), found, known },
+            RecordError::Version { found, known } => {
+                Self::Newer { what: what.into(), found, known }
+            }
             _ => Self::damaged(what, error.to_string()),
         }
     }
@@ -54,7 +59,7 @@ impl<E: Into<redb::Error>> From<E> for DatabaseError {
     }
 }
 
-/// The open database of one node. Its operations run on the blocking pool, one write at a time.
+/// A node's open database. Operations run on the blocking pool, one write at a time.
 #[derive(Debug)]
 pub(crate) struct RegistryDisk {
     path: PathBuf,
@@ -64,7 +69,7 @@ pub(crate) struct RegistryDisk {
     failure: watch::Sender<Option<Arc<StoreError>>>,
 }
 
-/// Makes the database of `node` in `dir`, which has none, and fills it. Blocks.
+/// Creates and fills the database of `node` in `dir`, which must not have one. Blocks.
 pub(crate) fn create(
     dir: &Path,
     node: NodeId,
@@ -79,8 +84,8 @@ pub(crate) fn create(
     }
 }
 
-/// Looks at every record of the database at `path` and changes nothing: how many bytes it has, what was found, and what is wrong with
-/// it. `entry` is given each entry of the log. Blocks.
+/// Reads every record of the database at `path` without modifying it, calling `entry` for each log
+/// entry. Returns the file size, the contents and any errors found. Blocks.
 pub(crate) fn inspect(
     path: &Path,
     entry: impl FnMut(&mut DatabaseContents, LogEntry) -> Option<DatabaseError>,
@@ -88,11 +93,15 @@ pub(crate) fn inspect(
     let inspected = || file::inspect(path, |database| check::scan_all(database, entry));
     let inspected = std::panic::catch_unwind(std::panic::AssertUnwindSafe(inspected));
     let (bytes, (found, faults)) = inspected.unwrap_or_else(|_| Err(panicked(path)))?;
-    Ok((bytes, found, faults.into_iter().map(|fault| to_store_error(path, "read", fault)).collect()))
+    Ok((
+        bytes,
+        found,
+        faults.into_iter().map(|fault| to_store_error(path, "read", fault)).collect(),
+    ))
 }
 
 impl RegistryDisk {
-    /// Opens the database of `node` in `dir`, or makes it, and checks all of it.
+    /// Opens or creates the database of `node` in `dir`, and verifies all of it.
     pub(crate) async fn open(dir: &Path, node: NodeId) -> Result<Arc<Self>, StoreError> {
         let dir = dir.to_owned();
         let path = file::path_in(&dir);
@@ -105,16 +114,20 @@ impl RegistryDisk {
         Self { path, id, database: RwLock::new(Some(database)), failure: watch::Sender::new(None) }
     }
 
-    /// A database that is not a file of its own, for tests of failing disks.
+    /// A database on a custom backend, for testing disk failures.
     #[cfg(test)]
-    pub(crate) fn on_backend(path: PathBuf, backend: impl redb::StorageBackend, node: NodeId) -> Arc<Self> {
+    pub(crate) fn on_backend(
+        path: PathBuf,
+        backend: impl redb::StorageBackend,
+        node: NodeId,
+    ) -> Arc<Self> {
         let database = file::builder().create_with_backend(backend).unwrap();
         let owner = crate::member::DatabaseOwner { node, disk: DiskId(7) };
         file::prepare(&database, owner).unwrap();
         Arc::new(Self::new(path, database, owner.disk))
     }
 
-    /// The number of this database.
+    /// This database's ID.
     pub(crate) fn id(&self) -> DiskId {
         self.id
     }
@@ -123,24 +136,27 @@ impl RegistryDisk {
         &self.path
     }
 
-    /// The first failure of this database, after which nothing more is read or written.
+    /// The first failure, after which all reads and writes fail.
     pub(crate) fn failure(&self) -> watch::Receiver<Option<Arc<StoreError>>> {
         self.failure.subscribe()
     }
 
-    /// Records a failure, unless there was one before.
+    /// Records a failure, unless one is already recorded.
     pub(crate) fn fail(&self, error: &StoreError) {
         self.failure.send_if_modified(|failure| {
             let first = failure.is_none();
             if first {
-                tracing::error!(reason = error.reason(), %error, "the registry stops taking part");
+                tracing::error!(
+                    reason = error.reason(), %error,
+                    "the registry failed and stopped participating in the Raft group"
+                );
                 *failure = Some(Arc::new(error.clone()));
             }
             first
         });
     }
 
-    /// Reads, in one consistent view.
+    /// Runs a read transaction.
     pub(crate) async fn read<T: Send + 'static>(
         self: &Arc<Self>,
         read: impl FnOnce(&ReadTransaction) -> Result<T, DatabaseError> + Send + 'static,
@@ -148,7 +164,7 @@ impl RegistryDisk {
         self.run("read", move |database| read(&database.begin_read()?)).await
     }
 
-    /// Writes, all or nothing; on the disk when it returns.
+    /// Runs a write transaction, which is durable on return.
     pub(crate) async fn write<T: Send + 'static>(
         self: &Arc<Self>,
         write: impl FnOnce(&WriteTransaction) -> Result<T, DatabaseError> + Send + 'static,
@@ -163,7 +179,7 @@ impl RegistryDisk {
         .await
     }
 
-    /// Writes what need not be on the disk before the next [`RegistryDisk::write`] is.
+    /// Runs a write transaction that becomes durable with the next [`RegistryDisk::write`].
     pub(crate) async fn write_lazily(
         self: &Arc<Self>,
         write: impl FnOnce(&WriteTransaction) -> Result<(), DatabaseError> + Send + 'static,
@@ -189,7 +205,8 @@ impl RegistryDisk {
         let disk = self.clone();
         let done = tokio::task::spawn_blocking(move || {
             let database = disk.database.read().unwrap_or_else(PoisonError::into_inner);
-            let database = database.as_ref().ok_or_else(|| StoreError::Closed { path: disk.path.clone() })?;
+            let database =
+                database.as_ref().ok_or_else(|| StoreError::Closed { path: disk.path.clone() })?;
             work(database).map_err(|fault| to_store_error(&disk.path, action, fault))
         });
         let result = flatten_join(&self.path, done.await);
@@ -201,7 +218,7 @@ impl RegistryDisk {
         result
     }
 
-    /// Waits for the operations that run, then closes the file. Later ones fail.
+    /// Waits for running operations, then closes the file. Later operations fail.
     pub(crate) async fn close(self: &Arc<Self>) -> Result<(), StoreError> {
         let disk = self.clone();
         let closed = tokio::task::spawn_blocking(move || {
@@ -213,7 +230,8 @@ impl RegistryDisk {
     }
 }
 
-/// The result of work on the blocking pool. redb may panic over a file that was damaged in memory or on disk.
+/// Flattens the result of a blocking task. redb can panic on data that is corrupt in memory or on
+/// disk.
 fn flatten_join<T>(
     path: &Path,
     done: Result<Result<T, StoreError>, tokio::task::JoinError>,
@@ -225,26 +243,33 @@ fn flatten_join<T>(
 }
 
 fn panicked(path: &Path) -> StoreError {
-    let (what, cause) = ("pages".to_owned(), "the storage engine panicked over it".to_owned());
+    let (what, cause) = ("pages".to_owned(), "the storage engine panicked".to_owned());
     StoreError::Corrupt { path: path.to_owned(), what, cause }
 }
 
-/// The error for `fault` while doing `action` to `path`.
+/// The error for `fault` during `action` on `path`.
 fn to_store_error(path: &Path, action: &'static str, fault: DatabaseError) -> StoreError {
     let path = path.to_owned();
-    let corrupt = |cause: String| StoreError::Corrupt { path: path.clone(), what: "pages".to_owned(), cause };
+    let corrupt =
+        |cause: String| StoreError::Corrupt { path: path.clone(), what: "pages".to_owned(), cause };
     match fault {
         DatabaseError::Damaged { what, cause } => StoreError::Corrupt { path, what, cause },
-        DatabaseError::Newer { what, found, known } => StoreError::Newer { path, what, found, known },
-        DatabaseError::Database(redb::Error::DatabaseAlreadyOpen | redb::Error::LockProtocolMismatch) => {
-            StoreError::Locked { path }
+        DatabaseError::Newer { what, found, known } => {
+            StoreError::Newer { path, what, found, known }
         }
-        // the kind that redb gives a file that is not a database
-        DatabaseError::Database(redb::Error::Io(error)) if error.kind() == ErrorKind::InvalidData => {
+        DatabaseError::Database(
+            redb::Error::DatabaseAlreadyOpen | redb::Error::LockProtocolMismatch,
+        ) => StoreError::Locked { path },
+        // redb reports this kind for a file that is not a database
+        DatabaseError::Database(redb::Error::Io(error))
+            if error.kind() == ErrorKind::InvalidData =>
+        {
             corrupt(error.to_string())
         }
-        DatabaseError::Database(redb::Error::Io(error)) if error.kind() == ErrorKind::UnexpectedEof => {
-            corrupt("the file ends too soon".to_owned())
+        DatabaseError::Database(redb::Error::Io(error))
+            if error.kind() == ErrorKind::UnexpectedEof =>
+        {
+            corrupt("the file is truncated".to_owned())
         }
         DatabaseError::Database(redb::Error::Io(error)) => {
             StoreError::Disk { action, path, cause: error.to_string() }
@@ -257,13 +282,15 @@ fn to_store_error(path: &Path, action: &'static str, fault: DatabaseError) -> St
     }
 }
 
-/// The record of `kind` among the state, if it was ever written.
+/// Reads the state record of `kind`, if it exists.
 pub(crate) fn get<T: DeserializeOwned>(
     state: &impl redb::ReadableTable<&'static str, &'static [u8]>,
     kind: RecordKind,
 ) -> Result<Option<T>, DatabaseError> {
     let Some(record) = state.get(kind.name())? else { return Ok(None) };
-    decode_record(kind, record.value()).map(Some).map_err(|error| DatabaseError::record(kind.name(), &error))
+    decode_record(kind, record.value())
+        .map(Some)
+        .map_err(|error| DatabaseError::record(kind.name(), &error))
 }
 
 /// Writes the record of `kind`.
@@ -277,7 +304,7 @@ pub(crate) fn put<T: Serialize>(
     Ok(())
 }
 
-/// A value that has no encoding: a bug, reported as damage so that nothing goes on from it.
+/// An encoding failure is a bug. It is reported as corruption so that the node stops.
 pub(crate) fn unencodable(kind: RecordKind, error: &CodecError) -> DatabaseError {
     DatabaseError::damaged(kind.name(), error.to_string())
 }

@@ -1,7 +1,8 @@
-//! A look at the database of a node that does not run: what is in it, and what is wrong with it. Nothing is changed.
+//! Read-only examination of a stopped node's database.
 //!
-//! redb opens no file without writing to it, so it is given the file with a layer over it, in memory, which takes what it writes. No
-//! lock is taken. A gateway that has the file, or comes to have it meanwhile, is told of instead: then the pages are on the move.
+//! redb always writes when it opens a file, so it gets a copy-on-write layer. No lock is taken. If
+//! a gateway has the file open, or opens it during the scan, that is reported instead, because the
+//! pages may be changing.
 
 use crate::disk::{self, DatabaseContents, DatabaseError};
 use crate::format::LogEntry;
@@ -14,55 +15,57 @@ use std::fmt;
 use std::path::{Path, PathBuf};
 use std::time::{SystemTime, UNIX_EPOCH};
 
-/// What a database holds.
+/// The contents and errors of a database.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct DatabaseReport {
     /// The file.
     pub path: PathBuf,
     /// Its size in bytes.
     pub bytes: u64,
-    /// The node that it was made for.
+    /// The node it was created for.
     pub node: Option<NodeId>,
-    /// The number of this database: a vote is bound to it.
+    /// The database ID, to which the node's vote is bound.
     pub disk: Option<String>,
-    /// The cluster that its catalog is of; nothing before a first command was committed.
+    /// The catalog's cluster; `None` before the first command is committed.
     pub cluster: Option<ClusterName>,
     /// The newest term in which the node voted, and for whom.
     pub vote: Option<(u64, NodeId)>,
-    /// How many entries its log has.
+    /// The number of log entries.
     pub entries: u64,
-    /// The index of the first one.
+    /// The index of the first entry.
     pub first: Option<u64>,
-    /// The index of the last one.
+    /// The index of the last entry.
     pub last: Option<u64>,
-    /// Up to which index it is known to be committed; all of it, if the node is the only voter.
+    /// The highest index known to be committed. For a sole voter, the whole log is.
     pub committed: Option<u64>,
-    /// The index up to which everything is in the snapshot.
+    /// The last index in the snapshot.
     pub snapshot: Option<Revision>,
-    /// The revision of the catalog: the snapshot, with every later command of the log that is known to be committed.
+    /// The catalog's revision after replaying the committed log onto the snapshot.
     pub revision: Revision,
-    /// Who votes, by the newest entry that says so.
+    /// The voters in the latest membership.
     pub voters: Vec<NodeId>,
-    /// Who follows without a vote.
+    /// The learners in the latest membership.
     pub learners: Vec<NodeId>,
-    /// Whether a change of the voters was begun and not completed.
+    /// Whether a voter change is incomplete.
     pub changing_voters: bool,
-    /// What is wrong: what a start of the gateway would end with, first. [`StoreError::Locked`] alone when a gateway has the file.
+    /// The errors found, starting with the one that would stop the gateway. Only
+    /// [`StoreError::Locked`] if a gateway has the file open.
     pub faults: Vec<StoreError>,
 }
 
-/// Examines the database in `dir`, the registry's directory: every page, every record and how they fit together; and replays the log
-/// onto the snapshot. Of what the state machine made of the log there is the audit in the snapshot, which has to agree with those
-/// entries that it covers. Blocks, and takes as long as reading the file.
+/// Examines the database in the registry directory `dir`. Verifies every page and record and their
+/// consistency, replays the log onto the snapshot, and compares the snapshot's audit log with the
+/// entries it covers. Blocks while it reads the whole file.
 pub fn examine(dir: &Path) -> DatabaseReport {
     examine_with_catalog(dir).0
 }
 
-/// What the registry in `dir` held, for a cluster that lost the majority of its voters: the snapshot with every later command of the log,
-/// whether or not it is known to be committed, for one that was acknowledged may not be known here to be. Blocks.
+/// Recovers the catalog in `dir` for a cluster that lost a majority of its voters. Replays the
+/// whole log, including entries not known to be committed, because they may have been acknowledged.
+/// Blocks.
 ///
 /// # Errors
-/// The first thing that is wrong with the database, or it is of no cluster yet.
+/// The first error found in the database, or it has no cluster yet.
 pub fn salvage(dir: &Path) -> Result<RegistryBackup, StoreError> {
     let (report, catalog) = replay_database(dir, ReplayScope::All);
     if let Some(fault) = report.faults.into_iter().next() {
@@ -81,15 +84,15 @@ pub fn salvage(dir: &Path) -> Result<RegistryBackup, StoreError> {
     })
 }
 
-/// Which commands of the log are applied.
+/// Which log entries to replay.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum ReplayScope {
-    /// Those that are known to be committed.
+    /// Those known to be committed.
     Committed,
     All,
 }
 
-/// The report, and the catalog that the replay came to.
+/// Returns the report and the replayed catalog.
 pub(crate) fn examine_with_catalog(dir: &Path) -> (DatabaseReport, Option<Catalog>) {
     replay_database(dir, ReplayScope::Committed)
 }
@@ -113,7 +116,7 @@ fn replay_database(dir: &Path, scope: ReplayScope) -> (DatabaseReport, Option<Ca
     }
 }
 
-/// Applies an entry, or compares it with what came of it.
+/// Replays an entry, or checks it against the snapshot that covers it.
 fn visit_entry(
     found: &mut DatabaseContents,
     entry: LogEntry,
@@ -128,19 +131,26 @@ fn visit_entry(
             *members = Some(membership);
             None
         }
-        EntryPayload::Normal(command) if found.snapshot_index().is_some_and(|covered| index <= covered) => {
+        EntryPayload::Normal(command)
+            if found.snapshot_index().is_some_and(|covered| index <= covered) =>
+        {
             check_against_audit(found, index, &command)
         }
         EntryPayload::Normal(command) => {
             let known = found.committed.is_some_and(|committed| index <= committed.index);
-            let known = known || scope == ReplayScope::All || is_sole_voter(found, members.as_ref());
+            let known =
+                known || scope == ReplayScope::All || is_sole_voter(found, members.as_ref());
             known.then(|| replay(found, index, &command)).flatten()
         }
     }
 }
 
-/// The audit of the snapshot names the command, if it goes back that far.
-fn check_against_audit(found: &DatabaseContents, index: u64, command: &Command) -> Option<DatabaseError> {
+/// Checks that the snapshot's audit log has the command, if it goes back that far.
+fn check_against_audit(
+    found: &DatabaseContents,
+    index: u64,
+    command: &Command,
+) -> Option<DatabaseError> {
     let catalog = found.catalog.as_ref()?;
     let mut audit = catalog.audit().skip_while(|entry| entry.revision.0 < index);
     catalog.audit().next().filter(|oldest| oldest.revision.0 <= index)?;
@@ -152,11 +162,12 @@ fn check_against_audit(found: &DatabaseContents, index: u64, command: &Command) 
     if noted.is_some_and(|noted| noted.command == body.name() && noted.at == command.at) {
         return None;
     }
-    let cause = format!("it does not know of log entry {index}, {}", body.name());
+    let cause = format!("its audit log does not contain log entry {index}, {}", body.name());
     Some(DatabaseError::damaged(RecordKind::Snapshot.name(), cause))
 }
 
-/// Whether the log of this node is the group's: then all that is in it is committed, whatever the mark says, which is written late.
+/// Whether this node is the only voter. Its whole log is then committed, even if the lazily written
+/// commit mark is behind.
 fn is_sole_voter(found: &DatabaseContents, newest: Option<&RaftMembership>) -> bool {
     let Some(owner) = found.owner else { return false };
     let alone = |members: &RaftMembership| members.voter_ids().eq([owner.node.0]);
@@ -166,20 +177,20 @@ fn is_sole_voter(found: &DatabaseContents, newest: Option<&RaftMembership>) -> b
     }
 }
 
-/// The group as the snapshot has it.
+/// The membership in the snapshot.
 fn snapshot_membership(found: &DatabaseContents) -> Option<RaftMembership> {
     Some(SnapshotMeta::from(found.head.clone()?).last_membership.membership().clone())
 }
 
 fn replay(found: &mut DatabaseContents, index: u64, command: &Command) -> Option<DatabaseError> {
-    // a snapshot that cannot be read is no ground to build on
+    // cannot replay onto an unreadable snapshot
     if found.head.is_some() && found.catalog.is_none() {
         return None;
     }
     let applied = found.catalog.get_or_insert_default().apply(Revision(index), command);
     match applied.outcome {
         Err(Refusal::RevisionReplayed { have, .. }) => {
-            let cause = format!("the catalog is at revision {have} before it");
+            let cause = format!("the catalog is already at revision {have}");
             Some(DatabaseError::damaged(format!("log entry {index}"), cause))
         }
         _ => None,
@@ -187,7 +198,7 @@ fn replay(found: &mut DatabaseContents, index: u64, command: &Command) -> Option
 }
 
 impl DatabaseReport {
-    /// Whether it was not looked into, because a gateway has it.
+    /// Whether the scan was skipped because a gateway has the file open.
     pub fn is_in_use(&self) -> bool {
         matches!(self.faults[..], [StoreError::Locked { .. }])
     }
@@ -220,19 +231,21 @@ fn join_nodes(nodes: &[NodeId]) -> String {
 }
 
 impl fmt::Display for DatabaseReport {
-    /// What it holds, in a line; not what is wrong.
+    /// A one-line summary of the contents, without the errors.
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match (self.node, &self.cluster) {
             (Some(node), Some(cluster)) => write!(f, "gateway {node} of cluster {cluster}")?,
-            (Some(node), None) => write!(f, "gateway {node}, of no cluster yet")?,
-            (None, _) => write!(f, "of nobody")?,
+            (Some(node), None) => write!(f, "gateway {node}, not in a cluster yet")?,
+            (None, _) => write!(f, "unknown owner")?,
         }
         write!(f, ": revision {}", self.revision)?;
         if let Some(snapshot) = self.snapshot {
             write!(f, ", snapshot at {snapshot}")?;
         }
         match (self.first, self.last) {
-            (Some(first), Some(last)) => write!(f, ", {} log entries {first} to {last}", self.entries)?,
+            (Some(first), Some(last)) => {
+                write!(f, ", {} log entries {first} to {last}", self.entries)?
+            }
             _ => write!(f, ", no log entries")?,
         }
         let after = self.last.unwrap_or(0).saturating_sub(self.committed.unwrap_or(0));
@@ -240,7 +253,7 @@ impl fmt::Display for DatabaseReport {
             write!(f, ", the last {after} not known to be committed")?;
         }
         if let Some((term, node)) = self.vote {
-            write!(f, "; term {term}, its vote for {node}")?;
+            write!(f, "; term {term}, voted for {node}")?;
         }
         if !self.voters.is_empty() {
             write!(f, "; voters {}", join_nodes(&self.voters))?;
@@ -249,7 +262,7 @@ impl fmt::Display for DatabaseReport {
             write!(f, "; learners {}", join_nodes(&self.learners))?;
         }
         if self.changing_voters {
-            write!(f, "; a change of the voters is not complete")?;
+            write!(f, "; a voter change is incomplete")?;
         }
         if let Some(disk) = &self.disk {
             write!(f, "; database {disk}")?;

@@ -1,13 +1,16 @@
-//! How Raft's values are laid out, on disk and between nodes: our own types, so that openraft may change its.
+//! Disk and wire formats of Raft's values. They are separate types, so that changes in openraft do
+//! not affect them.
 
 use crate::member::RaftMember;
-use crate::raft::{EntryPayload, LogId, RaftEntry, RaftMembership, RaftVote, SnapshotMeta, StoredMembership};
+use crate::raft::{
+    EntryPayload, LogId, RaftEntry, RaftMembership, RaftVote, SnapshotMeta, StoredMembership,
+};
 use causeway_catalog::Command;
 use openraft::{CommittedLeaderId, LeaderId};
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
 
-/// The place of an entry: who led when it was proposed, and its index.
+/// A log entry's ID: the term and leader that proposed it, and its index.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct EntryId {
     pub(crate) term: u64,
@@ -27,7 +30,7 @@ impl From<EntryId> for LogId {
     }
 }
 
-/// Whom a node votes for.
+/// A node's vote.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct StoredVote {
     pub(crate) term: u64,
@@ -47,7 +50,7 @@ impl From<StoredVote> for RaftVote {
     }
 }
 
-/// Who is in the group: the sets of voters (two while they change), and everybody.
+/// Group membership: the voter sets (two during joint consensus) and all members.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct StoredMembers {
     voters: Vec<BTreeSet<u64>>,
@@ -69,15 +72,15 @@ impl From<StoredMembers> for RaftMembership {
     }
 }
 
-/// What an entry holds.
+/// A log entry's payload.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[allow(clippy::large_enum_variant, reason = "built once, encoded and dropped")]
 pub(crate) enum LogPayload {
-    /// Nothing: a leader's first entry.
+    /// A leader's first, empty entry.
     Blank,
-    /// A change of intent.
+    /// A catalog command.
     Command(Command),
-    /// A change of the group.
+    /// A membership change.
     Members(StoredMembers),
 }
 
@@ -110,7 +113,7 @@ impl From<LogEntry> for RaftEntry {
     }
 }
 
-/// What a snapshot covers.
+/// Snapshot metadata.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct SnapshotHeader {
     pub(crate) last: Option<EntryId>,
@@ -134,7 +137,10 @@ impl From<SnapshotHeader> for SnapshotMeta {
     fn from(head: SnapshotHeader) -> Self {
         Self {
             last_log_id: head.last.map(Into::into),
-            last_membership: StoredMembership::new(head.members_at.map(Into::into), head.members.into()),
+            last_membership: StoredMembership::new(
+                head.members_at.map(Into::into),
+                head.members.into(),
+            ),
             snapshot_id: head.name,
         }
     }
@@ -153,14 +159,19 @@ mod tests {
     #[test]
     fn the_layout_of_release_0_1_is_kept() {
         let id = EntryId { term: 3, node: 7, index: 300 };
-        let blank = encode_record(RecordKind::Entry, &LogEntry { id, content: LogPayload::Blank }).unwrap();
+        let blank =
+            encode_record(RecordKind::Entry, &LogEntry { id, content: LogPayload::Blank }).unwrap();
         assert_eq!(
             hex(&blank),
             concat!("0001", "00000006", "d009d862531778690cef00dc2d5b7289", "0307fb2c0100")
         );
         let ballot =
-            encode_record(RecordKind::Vote, &StoredVote { term: 3, node: 7, committed: true }).unwrap();
-        assert_eq!(hex(&ballot), concat!("0001", "00000003", "179a5df49f3adf9ebf2707ffec2e6b70", "030701"));
+            encode_record(RecordKind::Vote, &StoredVote { term: 3, node: 7, committed: true })
+                .unwrap();
+        assert_eq!(
+            hex(&ballot),
+            concat!("0001", "00000003", "179a5df49f3adf9ebf2707ffec2e6b70", "030701")
+        );
         assert_eq!(decode_record::<LogEntry>(RecordKind::Entry, &blank).unwrap().id, id);
     }
 
@@ -175,6 +186,9 @@ mod tests {
             payload: EntryPayload::Membership(membership),
         };
         let record = encode_record(RecordKind::Entry, &LogEntry::from(entry.clone())).unwrap();
-        assert_eq!(RaftEntry::from(decode_record::<LogEntry>(RecordKind::Entry, &record).unwrap()), entry);
+        assert_eq!(
+            RaftEntry::from(decode_record::<LogEntry>(RecordKind::Entry, &record).unwrap()),
+            entry
+        );
     }
 }

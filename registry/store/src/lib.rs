@@ -1,46 +1,41 @@
-//! The registry: the catalog, replicated by Raft and kept on disk.
+//! The registry: the catalog, replicated by Raft and stored on disk.
 //!
-//! This crate owns the log, the votes, the snapshots, the file they are in, and the rules by which
-//! a change reaches the leader; it is the only user of openraft. It owns no socket (a
-//! [`RaftTransport`] carries its calls between gateways), no meaning of a command (the catalog
-//! crate) and no liveness (the presence crate).
+//! This crate owns the log, votes, snapshots, their file, and forwarding changes to the leader. It
+//! is the only user of openraft. Calls between gateways go through a [`RaftTransport`]. Command
+//! semantics belong to the catalog crate, and liveness to the presence crate.
 //!
-//! # What is promised
-//! - A change that [`Registry::propose`] reports as made is on the disks of a majority of the
-//!   voters.
-//! - A change that times out is *unknown*, never known to be absent.
-//! - [`Registry::catalog`] is a state that the cluster did agree on, perhaps not the newest;
-//!   [`Registry::current`] is.
-//! - Damaged or foreign files are refused with an error that names the file; nothing is served from
-//!   them.
-//! - After a disk error the node takes no more part in the group and says so through
-//!   [`Registry::failure`]. The last catalog stays readable.
+//! # Guarantees
+//! - A change that [`Registry::propose`] reports as committed is on disk on a majority of voters.
+//! - The outcome of a change that times out is *unknown*.
+//! - [`Registry::catalog`] is committed but may be stale; [`Registry::current`] is up to date.
+//! - Corrupt or foreign files are refused with an error that names the file.
+//! - After a disk error the node stops participating; see [`Registry::failure`].
+//! - The last catalog stays readable after a failure.
 //!
-//! # The file
-//! Everything is in one redb database, `registry.redb`. Chosen because it is one file, is
-//! crash-safe by copy-on-write pages with checksums, fsyncs at every commit, has no background
-//! threads and is small, pure Rust. The alternatives: RocksDB is a large C++ library with
-//! compaction threads; sled is unmaintained; fjall is a log-structured tree with many files,
-//! journals and worker threads, built for far more data than the few megabytes here; a log file of
-//! our own would need its own recovery. Every commit is two-phase, because redb's one-phase commit
-//! answers a damaged newest page by silently going back to the commit before, and Raft must not
-//! forget what it has acknowledged; for the same reason every page is checked when the file is
-//! opened.
+//! # Storage
+//! Everything is in one redb database, `registry.redb`. redb is small and pure Rust, uses a single
+//! file and no background threads, fsyncs every commit, and is crash-safe through checksummed
+//! copy-on-write pages. By comparison, RocksDB is a large C++ library with compaction threads, sled
+//! is unmaintained, fjall uses many files and threads and targets far more than these few
+//! megabytes, and a custom log would need its own recovery.
 //!
-//! [`examine`] looks at all of a file whose node does not run, and tells everything that is wrong
-//! with it and not only the first thing.
+//! Commits are two-phase. With one-phase commits, redb silently rolls back when the newest page is
+//! corrupt, and Raft must never forget what it acknowledged. For the same reason, every page is
+//! verified at open.
 //!
-//! # A disk that is lost
-//! A learner that comes back with an empty disk is filled again by the leader. A *voter* that does
-//! so has forgotten what it acknowledged and whom it voted for; with its help the others could lose
-//! both. The group records with which database each voter got its vote, every call to a voter names
-//! that database, and a voter that has another one refuses all of them (`wrong-disk`): it takes no
-//! part, as if it were dead, until it is removed and added again.
+//! [`examine`] checks the file of a stopped node and reports all errors, not just the first.
 //!
-//! # Who leads
-//! openraft keeps a leader's lease: for the longest election timeout after a voter heard its leader
-//! it elects nobody else. [`Registry::transfer_leadership`] therefore lets the lease run out before
-//! another voter stands for election, and changes wait for it, for less than half a second.
+//! # Lost disks
+//! The leader refills a learner that returns with an empty disk. A *voter* with an empty disk has
+//! forgotten its acknowledgments and votes, and could help form a majority that loses both. The
+//! group therefore records each voter's database ID, and every call to a voter includes it. A voter
+//! with another database refuses all calls (`wrong-disk`) and counts as dead until it is removed
+//! and added again.
+//!
+//! # Leadership
+//! openraft uses a leader lease: after a message from the leader, a voter elects nobody else for
+//! the maximum election timeout. [`Registry::transfer_leadership`] therefore lets the lease expire
+//! before the successor starts an election. Changes wait for less than half a second.
 
 mod backup;
 mod config;
@@ -65,7 +60,7 @@ mod status;
 mod tests;
 mod voters;
 
-/// Whether there is a registry's database in the directory `dir`.
+/// Whether `dir` contains a registry database.
 pub fn has_database(dir: &std::path::Path) -> bool {
     disk::path_in(dir).exists()
 }

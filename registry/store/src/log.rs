@@ -1,4 +1,4 @@
-//! The log and the vote, as openraft wants them stored. Owns the tables' contents, not the file.
+//! openraft's log and vote storage. Owns the tables' contents, not the file.
 
 use crate::disk::{DatabaseError, LOG, RegistryDisk, STATE, get, put, unencodable};
 use crate::format::{EntryId, LogEntry, StoredVote};
@@ -6,15 +6,21 @@ use crate::raft::{LogId, RaftEntry, RaftVote, StorageError, TypeConfig};
 use crate::record::{RecordKind, decode_record, encode_record};
 use crate::{StoreError, message};
 use openraft::storage::{LogFlushed, RaftLogStorage};
-use openraft::{AnyError, ErrorSubject, ErrorVerb, LogState, OptionalSend, RaftLogReader, StorageIOError};
+use openraft::{
+    AnyError, ErrorSubject, ErrorVerb, LogState, OptionalSend, RaftLogReader, StorageIOError,
+};
 use redb::ReadableTable;
 use std::fmt::Debug;
 use std::io;
 use std::ops::{Bound, RangeBounds};
 use std::sync::Arc;
 
-/// openraft's name for a failure of the database.
-pub(crate) fn storage_error(subject: ErrorSubject<u64>, verb: ErrorVerb, error: &StoreError) -> StorageError {
+/// Converts a database failure to openraft's error type.
+pub(crate) fn storage_error(
+    subject: ErrorSubject<u64>,
+    verb: ErrorVerb,
+    error: &StoreError,
+) -> StorageError {
     StorageIOError::new(subject, verb, AnyError::new(error)).into()
 }
 
@@ -29,7 +35,7 @@ impl LogStore {
         Self { disk }
     }
 
-    /// The entries in `range`, in order, as many as fit in `budget` bytes but at least one.
+    /// The entries in `range`, in order, up to `budget` bytes but at least one.
     async fn entries(
         &self,
         range: (Bound<u64>, Bound<u64>),
@@ -45,8 +51,10 @@ impl LogStore {
                 if size > budget && !entries.is_empty() {
                     break;
                 }
-                let entry: LogEntry = decode_record(RecordKind::Entry, record)
-                    .map_err(|error| DatabaseError::record(format!("log entry {}", index.value()), &error))?;
+                let entry: LogEntry =
+                    decode_record(RecordKind::Entry, record).map_err(|error| {
+                        DatabaseError::record(format!("log entry {}", index.value()), &error)
+                    })?;
                 entries.push(entry.into());
             }
             Ok(entries)
@@ -92,7 +100,7 @@ impl RaftLogReader<TypeConfig> for LogStore {
         start: u64,
         end: u64,
     ) -> Result<Vec<RaftEntry>, StorageError> {
-        // what is read here becomes one call to another node, which has a greatest size
+        // the result is sent in one call, which has a size limit
         self.entries((Bound::Included(start), Bound::Excluded(end)), message::MAX_ENTRIES_LEN).await
     }
 }
@@ -106,14 +114,17 @@ impl RaftLogStorage<TypeConfig> for LogStore {
             let last = match transaction.open_table(LOG)?.last()? {
                 None => purged,
                 Some((index, record)) => {
-                    let entry: LogEntry =
-                        decode_record(RecordKind::Entry, record.value()).map_err(|error| {
+                    let entry: LogEntry = decode_record(RecordKind::Entry, record.value())
+                        .map_err(|error| {
                             DatabaseError::record(format!("log entry {}", index.value()), &error)
                         })?;
                     Some(entry.id)
                 }
             };
-            Ok(LogState { last_purged_log_id: purged.map(Into::into), last_log_id: last.map(Into::into) })
+            Ok(LogState {
+                last_purged_log_id: purged.map(Into::into),
+                last_log_id: last.map(Into::into),
+            })
         });
         read.await.map_err(|error| storage_error(ErrorSubject::Logs, ErrorVerb::Read, &error))
     }
@@ -132,12 +143,13 @@ impl RaftLogStorage<TypeConfig> for LogStore {
         Ok(self.state::<StoredVote>(RecordKind::Vote, ErrorSubject::Vote).await?.map(Into::into))
     }
 
-    /// Only says how much of the log may be applied at the next start before a leader is heard, so it need not be
-    /// synced: an older mark is as true.
+    /// Not synced: the mark only limits how much is applied at startup before a leader is known,
+    /// and an older value is still correct.
     async fn save_committed(&mut self, committed: Option<LogId>) -> Result<(), StorageError> {
         let Some(committed) = committed.map(EntryId::from) else { return Ok(()) };
-        let write =
-            self.disk.write_lazily(move |transaction| put(transaction, RecordKind::Committed, &committed));
+        let write = self
+            .disk
+            .write_lazily(move |transaction| put(transaction, RecordKind::Committed, &committed));
         write.await.map_err(|error| storage_error(ErrorSubject::Logs, ErrorVerb::Write, &error))
     }
 
@@ -145,7 +157,11 @@ impl RaftLogStorage<TypeConfig> for LogStore {
         Ok(self.state::<EntryId>(RecordKind::Committed, ErrorSubject::Logs).await?.map(Into::into))
     }
 
-    async fn append<I>(&mut self, entries: I, callback: LogFlushed<TypeConfig>) -> Result<(), StorageError>
+    async fn append<I>(
+        &mut self,
+        entries: I,
+        callback: LogFlushed<TypeConfig>,
+    ) -> Result<(), StorageError>
     where
         I: IntoIterator<Item = RaftEntry> + OptionalSend,
         I::IntoIter: OptionalSend,
@@ -168,7 +184,9 @@ impl RaftLogStorage<TypeConfig> for LogStore {
             transaction.open_table(LOG)?.retain_in(since.index.., |_, _| false)?;
             Ok(())
         });
-        write.await.map_err(|error| storage_error(ErrorSubject::Log(since), ErrorVerb::Delete, &error))
+        write
+            .await
+            .map_err(|error| storage_error(ErrorSubject::Log(since), ErrorVerb::Delete, &error))
     }
 
     async fn purge(&mut self, upto: LogId) -> Result<(), StorageError> {
@@ -176,6 +194,8 @@ impl RaftLogStorage<TypeConfig> for LogStore {
             transaction.open_table(LOG)?.retain_in(..=upto.index, |_, _| false)?;
             put(transaction, RecordKind::Purged, &EntryId::from(upto))
         });
-        write.await.map_err(|error| storage_error(ErrorSubject::Log(upto), ErrorVerb::Delete, &error))
+        write
+            .await
+            .map_err(|error| storage_error(ErrorSubject::Log(upto), ErrorVerb::Delete, &error))
     }
 }

@@ -1,15 +1,14 @@
-//! The state machine: applies the log to the catalog, takes and installs snapshots.
+//! The state machine: applies the log to the catalog, and builds and installs snapshots.
 //!
-//! The catalog lives in memory. On disk are the last snapshot and the log behind it, from which it is built again at the
-//! start.
+//! The catalog is in memory. At startup it is rebuilt from the last snapshot and the log after it.
 
 use crate::StoreError;
 use crate::disk::{DatabaseError, RegistryDisk, STATE, get, put};
 use crate::format::SnapshotHeader;
 use crate::log::storage_error;
 use crate::raft::{
-    ApplyResult, EntryPayload, LogId, RaftEntry, RaftSnapshot, SnapshotMeta, StorageError, StoredMembership,
-    TypeConfig,
+    ApplyResult, EntryPayload, LogId, RaftEntry, RaftSnapshot, SnapshotMeta, StorageError,
+    StoredMembership, TypeConfig,
 };
 use crate::record::{RecordError, RecordKind, decode_record, encode_catalog};
 use crate::replica::CatalogReplica;
@@ -21,7 +20,7 @@ use redb::WriteTransaction;
 use std::io::Cursor;
 use std::sync::Arc;
 
-/// The catalog of this node and how far the log was applied to it.
+/// This node's catalog and last applied log entry.
 #[derive(Clone, Debug)]
 pub(crate) struct StateMachine {
     disk: Arc<RegistryDisk>,
@@ -32,7 +31,7 @@ pub(crate) struct StateMachine {
 }
 
 impl StateMachine {
-    /// The state at the last snapshot.
+    /// Loads the last snapshot.
     pub(crate) async fn load(
         disk: Arc<RegistryDisk>,
         replica: Arc<CatalogReplica>,
@@ -90,13 +89,17 @@ fn revision(applied: Option<LogId>) -> Revision {
     Revision(applied.map_or(0, |id| id.index))
 }
 
-/// The catalog in the bytes of a snapshot, which may come from another node.
+/// Decodes the catalog in a snapshot, which may come from another node.
 pub(crate) fn decode_snapshot(bytes: &[u8]) -> Result<Catalog, RecordError> {
     decode_record(RecordKind::Snapshot, bytes)
 }
 
-/// Stores a snapshot, unless a newer one is there: one that is being built may be overtaken by one from the leader.
-fn store(transaction: &WriteTransaction, head: &SnapshotHeader, record: &[u8]) -> Result<(), DatabaseError> {
+/// Stores a snapshot unless a newer one exists. One from the leader can overtake a local build.
+fn store(
+    transaction: &WriteTransaction,
+    head: &SnapshotHeader,
+    record: &[u8],
+) -> Result<(), DatabaseError> {
     let index = |head: &SnapshotHeader| head.last.map(|last| last.index);
     let stored = get::<SnapshotHeader>(&transaction.open_table(STATE)?, RecordKind::SnapshotMeta)?;
     if stored.is_some_and(|stored| index(&stored) > index(head)) {
@@ -123,8 +126,12 @@ impl RaftSnapshotBuilder<TypeConfig> for StateMachine {
             store(transaction, &head, &record)?;
             Ok(record)
         });
-        let record = build.await.map_err(|error| storage_error(subject(), ErrorVerb::Write, &error))?;
-        tracing::info!(applied = %revision(self.last_applied), bytes = record.len(), "took a snapshot of the registry");
+        let record =
+            build.await.map_err(|error| storage_error(subject(), ErrorVerb::Write, &error))?;
+        tracing::info!(
+            applied = %revision(self.last_applied), bytes = record.len(),
+            "took a snapshot of the registry"
+        );
         Ok(RaftSnapshot { meta, snapshot: Box::new(Cursor::new(record)) })
     }
 }
@@ -142,13 +149,14 @@ impl RaftStateMachine<TypeConfig> for StateMachine {
         I::IntoIter: OptionalSend,
     {
         let mut events = Vec::new();
-        let responses = entries.into_iter().map(|entry| self.apply_one(entry, &mut events)).collect();
+        let responses =
+            entries.into_iter().map(|entry| self.apply_one(entry, &mut events)).collect();
         self.replica.publish(&self.catalog, revision(self.last_applied), &events);
         Ok(responses)
     }
 
     async fn get_snapshot_builder(&mut self) -> Self {
-        // shares the catalog as it is now: the next batch changes a copy
+        // shares the current catalog; the next batch modifies a copy
         self.clone()
     }
 
@@ -169,9 +177,13 @@ impl RaftStateMachine<TypeConfig> for StateMachine {
             store(transaction, &head, &record)?;
             Ok(catalog)
         });
-        let catalog = install.await.map_err(|error| storage_error(subject, ErrorVerb::Write, &error))?;
+        let catalog =
+            install.await.map_err(|error| storage_error(subject, ErrorVerb::Write, &error))?;
         self.restore(meta, catalog);
-        tracing::info!(applied = %revision(self.last_applied), "installed a snapshot of the registry");
+        tracing::info!(
+            applied = %revision(self.last_applied),
+            "installed a snapshot of the registry"
+        );
         Ok(())
     }
 
@@ -182,12 +194,14 @@ impl RaftStateMachine<TypeConfig> for StateMachine {
                 return Ok(None);
             };
             let missing = || DatabaseError::damaged(RecordKind::Snapshot.name(), "it is missing");
-            let record = state.get(RecordKind::Snapshot.name())?.ok_or_else(missing)?.value().to_vec();
+            let record =
+                state.get(RecordKind::Snapshot.name())?.ok_or_else(missing)?.value().to_vec();
             Ok(Some((head, record)))
         });
         let read = read.await;
-        let stored =
-            read.map_err(|error| storage_error(ErrorSubject::Snapshot(None), ErrorVerb::Read, &error))?;
+        let stored = read.map_err(|error| {
+            storage_error(ErrorSubject::Snapshot(None), ErrorVerb::Read, &error)
+        })?;
         Ok(stored.map(|(head, record)| RaftSnapshot {
             meta: head.into(),
             snapshot: Box::new(Cursor::new(record)),

@@ -1,15 +1,16 @@
-//! What the group records of a member beside its number: whose disk it was given a vote with.
+//! Binds each voter to its database.
 //!
-//! A voter that comes back with an empty disk has forgotten what it acknowledged and whom it voted for. With its help a
-//! majority could be found that knows nothing of an acknowledged change. So every database has a random number of its
-//! own; the group records that of each voter when it gets its vote; every Raft call to a voter says for which database it is
-//! meant, and one that has another refuses it. A member without a vote may lose its disk: it is filled again.
+//! A voter that returns with an empty disk has forgotten its acknowledgments and votes, and could
+//! help form a majority that lacks a committed change. Each database therefore has a random ID,
+//! which the group records when the member becomes a voter. Every Raft call to a voter includes
+//! that ID, and a voter with another database refuses it. A learner may lose its disk and is
+//! refilled.
 
 use causeway_model::NodeId;
 use serde::{Deserialize, Serialize};
 use std::fmt;
 
-/// The number of one database, drawn when it is made.
+/// A database's ID, chosen randomly at creation.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct DiskId(pub(crate) u64);
 
@@ -19,7 +20,7 @@ impl fmt::Display for DiskId {
     }
 }
 
-/// Whose database it is, and which.
+/// A database's node and ID.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct DatabaseOwner {
     pub(crate) node: NodeId,
@@ -29,6 +30,6 @@ pub(crate) struct DatabaseOwner {
 /// A member of the group.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct RaftMember {
-    /// The database that its vote is bound to; nothing for one without a vote.
+    /// The database to which its vote is bound; `None` for a learner.
     pub(crate) disk: Option<DiskId>,
 }

@@ -1,8 +1,7 @@
-//! What the calls to and from other members tell of them: who answered when, with which database, and which commands each
-//! knows.
+//! Tracks other members: when each last responded, its database ID and the commands it supports.
 //!
-//! When somebody answered counts for one term only: between two leaderships a node calls nobody, and the silence of that time
-//! says nothing about the others.
+//! Response times are valid for one term only. A node sends no calls while it is not the leader, so
+//! idle time from that period is meaningless.
 
 use crate::member::DiskId;
 use causeway_model::NodeId;
@@ -11,15 +10,15 @@ use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 use tokio::time::Instant;
 
-/// How many other nodes are remembered: far more than a cluster has gateways.
+/// Maximum number of tracked nodes: far more than a cluster has gateways.
 const MAX_NODES: usize = 4096;
-/// How many command numbers of one node are remembered.
+/// Maximum number of command numbers stored per node.
 const MAX_COMMANDS: usize = 1024;
 
-/// What is known of one other node.
+/// The tracked state of one other node.
 #[derive(Clone, Debug, Default)]
 struct TrackedMember {
-    /// The term of the calls that the times are of.
+    /// The term to which the timestamps belong.
     term: u64,
     first_request: Option<Instant>,
     last_response: Option<Instant>,
@@ -27,7 +26,7 @@ struct TrackedMember {
     commands: Option<Vec<u16>>,
 }
 
-/// What is known of the other nodes.
+/// The tracked state of all other nodes.
 #[derive(Debug, Default)]
 pub(crate) struct MemberTracker {
     nodes: Mutex<BTreeMap<NodeId, TrackedMember>>,
@@ -45,7 +44,7 @@ impl MemberTracker {
         }
     }
 
-    /// A Raft call of `term` to `node` is made.
+    /// Records a Raft call to `node` in `term`.
     pub(crate) fn record_request(&self, node: NodeId, term: u64) {
         self.update(node, |member| {
             if member.term < term {
@@ -57,7 +56,7 @@ impl MemberTracker {
         });
     }
 
-    /// `node` answered a Raft call of `term`.
+    /// Records a response from `node` in `term`.
     pub(crate) fn record_response(&self, node: NodeId, term: u64) {
         self.update(node, |member| {
             if member.term == term {
@@ -66,39 +65,39 @@ impl MemberTracker {
         });
     }
 
-    /// `node` said which database it has.
+    /// Records the database ID that `node` reported.
     pub(crate) fn record_disk(&self, node: NodeId, disk: DiskId) {
         self.update(node, |member| member.disk = Some(disk));
     }
 
-    /// `node` said which commands it knows.
+    /// Records the commands that `node` supports.
     pub(crate) fn record_commands(&self, node: NodeId, mut commands: Vec<u16>) {
         commands.truncate(MAX_COMMANDS);
         self.update(node, |member| member.commands = Some(commands));
     }
 
-    /// How long ago `node` answered a call of `term` last; `None` if it never did.
+    /// The time since `node` last responded in `term`; `None` if it has not.
     pub(crate) fn since_last_response(&self, node: NodeId, term: u64) -> Option<Duration> {
         self.get_in_term(node, term)?.last_response.map(|when| when.elapsed())
     }
 
-    /// For how long `node` has not answered in `term`, at least: counted from the first call if it never did.
+    /// The time since `node` last responded in `term`, or since the first call if it has not.
     pub(crate) fn unresponsive_for(&self, node: NodeId, term: u64) -> Option<Duration> {
         let member = self.get_in_term(node, term)?;
         member.last_response.or(member.first_request).map(|when| when.elapsed())
     }
 
-    /// The contact with `node`, if its times are of `term`.
+    /// The state of `node`, if its timestamps belong to `term`.
     fn get_in_term(&self, node: NodeId, term: u64) -> Option<TrackedMember> {
         self.nodes().get(&node).filter(|member| member.term == term).cloned()
     }
 
-    /// The database that `node` has.
+    /// The database ID of `node`.
     pub(crate) fn disk(&self, node: NodeId) -> Option<DiskId> {
         self.nodes().get(&node)?.disk
     }
 
-    /// Whether `node` said that it knows the command with this number.
+    /// Whether `node` announced the command with this number.
     pub(crate) fn supports_command(&self, node: NodeId, number: u16) -> bool {
         let nodes = self.nodes();
         nodes
@@ -107,7 +106,7 @@ impl MemberTracker {
             .is_some_and(|known| known.contains(&number))
     }
 
-    /// Forgets a node that left the group.
+    /// Removes a node that left the group.
     pub(crate) fn remove(&self, node: NodeId) {
         self.nodes().remove(&node);
     }
@@ -135,7 +134,10 @@ mod tests {
         assert_eq!(contacts.since_last_response(node, 1), Some(long));
 
         // it leads again, and has not called anybody yet
-        assert_eq!((contacts.since_last_response(node, 9), contacts.unresponsive_for(node, 9)), (None, None));
+        assert_eq!(
+            (contacts.since_last_response(node, 9), contacts.unresponsive_for(node, 9)),
+            (None, None)
+        );
         contacts.record_request(node, 9);
         advance(short).await;
         assert_eq!(

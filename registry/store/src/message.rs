@@ -1,7 +1,7 @@
-//! What the calls between nodes carry, and how large it may be.
+//! Messages between nodes and their size limits.
 //!
-//! The first byte of every body is the version of its layout. Log entries and snapshots travel in the same records that
-//! are on disk, each with a version and checksum of its own.
+//! The first byte of each body is its format version. Log entries and snapshots are sent as on-disk
+//! records, with their own version and checksum.
 
 use crate::RaftCallError;
 use crate::format::{EntryId, SnapshotHeader, StoredVote};
@@ -17,15 +17,15 @@ use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeSet;
 
-/// The longest body of a call or its answer, in bytes: a frame, less what the frame itself needs.
+/// Maximum size of a request or response body, in bytes: a frame minus its overhead.
 pub const MAX_BODY: usize = MAX_FRAME - 4096;
-/// The longest encoded command, in bytes.
+/// Maximum size of an encoded command, in bytes.
 pub(crate) const MAX_COMMAND_LEN: usize = 256 << 10;
-/// How many bytes of log entries go into one call; one entry always does.
+/// Maximum bytes of log entries per call. A single entry is always sent.
 pub(crate) const MAX_ENTRIES_LEN: usize = 512 << 10;
-/// How much of a snapshot goes into one call, in bytes.
+/// Snapshot bytes per call.
 pub(crate) const SNAPSHOT_CHUNK: u64 = 512 << 10;
-/// The longest snapshot that is accepted, in bytes: several times the largest catalog.
+/// Maximum accepted snapshot size, in bytes: several times the largest catalog.
 pub(crate) const MAX_SNAPSHOT_LEN: usize = 256 << 20;
 
 const VERSION: u8 = 1;
@@ -33,7 +33,7 @@ const VERSION: u8 = 1;
 /// Raft's append-entries. Each entry is a record.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub(crate) struct AppendRequest {
-    /// For which database it is meant; nothing if the receiver has no vote.
+    /// The receiver's expected database; `None` for a learner.
     pub(crate) disk: Option<DiskId>,
     pub(crate) ballot: StoredVote,
     pub(crate) previous: Option<EntryId>,
@@ -41,14 +41,14 @@ pub(crate) struct AppendRequest {
     pub(crate) entries: Vec<Bytes>,
 }
 
-/// The answer to [`AppendRequest`], and which database it comes from.
+/// The reply to [`AppendRequest`], with the responder's database ID.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct AppendReply {
     pub(crate) disk: DiskId,
     pub(crate) appended: AppendOutcome,
 }
 
-/// What became of an [`AppendRequest`].
+/// The result of an [`AppendRequest`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) enum AppendOutcome {
     All,
@@ -87,7 +87,7 @@ pub(crate) struct RaftVoteRequest {
     pub(crate) last: Option<EntryId>,
 }
 
-/// The answer to [`RaftVoteRequest`].
+/// The reply to [`RaftVoteRequest`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct RaftVoteReply {
     ballot: StoredVote,
@@ -115,30 +115,30 @@ impl From<RaftVoteReply> for VoteResponse<u64> {
     }
 }
 
-/// A piece of a snapshot's record.
+/// A chunk of a snapshot record.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct SnapshotChunk {
     pub(crate) disk: Option<DiskId>,
     pub(crate) ballot: StoredVote,
     pub(crate) head: SnapshotHeader,
-    /// Where it belongs, in bytes from the record's start.
+    /// Byte offset within the record.
     pub(crate) offset: u64,
     pub(crate) data: Bytes,
-    /// It is the last one.
+    /// Whether this is the last chunk.
     pub(crate) done: bool,
 }
 
-/// The answer to [`SnapshotChunk`].
+/// The reply to [`SnapshotChunk`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) enum SnapshotChunkReply {
-    /// It was taken, and if it was the last one the snapshot is installed; or a higher vote says that the sender no
-    /// longer leads.
+    /// The chunk was accepted and, if it was the last, the snapshot is installed. A higher vote
+    /// instead means that the sender is no longer the leader.
     Taken(StoredVote),
-    /// Pieces before it are missing: start again.
+    /// Earlier chunks are missing: restart the transfer.
     StartAgain,
 }
 
-/// A change of the group.
+/// A membership change.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) enum MemberChange {
     Add(NodeId),
@@ -146,7 +146,7 @@ pub(crate) enum MemberChange {
     Vote(BTreeSet<NodeId>),
 }
 
-/// What only the leader can do.
+/// A request that only the leader can execute.
 #[derive(Clone, Debug, PartialEq)]
 #[allow(clippy::large_enum_variant, reason = "one at a time")]
 pub(crate) enum LeaderRequest {
@@ -164,7 +164,7 @@ impl LeaderRequest {
         }
     }
 
-    /// Doing it twice is doing it once.
+    /// Whether the request is safe to retry.
     pub(crate) fn is_idempotent(&self) -> bool {
         !matches!(self, Self::Propose(_))
     }
@@ -178,19 +178,19 @@ impl LeaderRequest {
     }
 }
 
-/// What the leader did.
+/// The leader's reply.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) enum LeaderReply {
     Proposed(CommittedChange),
     Done,
-    /// What is committed up to this log index was committed when it was asked.
+    /// The commit index at the time of the request.
     Index(u64),
 }
 
-/// Why the leader did nothing, or could not tell.
+/// Why a leader request failed or has an unknown outcome.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) enum LeaderError {
-    /// Nothing was done: the node does not lead, or cannot reach a majority.
+    /// Nothing was done: the node is not the leader or cannot reach a majority.
     NotLeader,
     Error(ProposeError),
 }
@@ -205,7 +205,10 @@ pub(crate) fn encode<T: Serialize>(value: &T) -> Result<Vec<u8>, RaftCallError> 
     let bytes = to_vec(value).map_err(|error| refused(error.reason(), &error))?;
     if bytes.len() >= MAX_BODY {
         let size = bytes.len() + 1;
-        return Err(refused("too-large", &format!("a body of {size} bytes; the most is {MAX_BODY}")));
+        return Err(refused(
+            "too-large",
+            &format!("the body has {size} bytes, but the limit is {MAX_BODY}"),
+        ));
     }
     let mut body = Vec::with_capacity(bytes.len() + 1);
     body.push(VERSION);
@@ -215,14 +218,17 @@ pub(crate) fn encode<T: Serialize>(value: &T) -> Result<Vec<u8>, RaftCallError> 
 
 pub(crate) fn decode<T: DeserializeOwned>(body: &[u8]) -> Result<T, RaftCallError> {
     match body.split_first() {
-        Some((&VERSION, bytes)) => from_slice(bytes).map_err(|error| refused(error.reason(), &error)),
+        Some((&VERSION, bytes)) => {
+            from_slice(bytes).map_err(|error| refused(error.reason(), &error))
+        }
         Some((version, _)) => Err(refused(
             "unknown-version",
             &format!(
-                "a body has version {version} and this release knows {VERSION}: upgrade the older gateway"
+                "the body has version {version}, but this release supports {VERSION}: upgrade the \
+                 older gateway"
             ),
         )),
-        None => Err(refused("malformed", &"an empty body")),
+        None => Err(refused("malformed", &"the body is empty")),
     }
 }
 

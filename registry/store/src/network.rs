@@ -1,11 +1,11 @@
-//! Raft's calls to other nodes, over whatever carries them.
+//! Raft calls to other nodes, over an abstract transport.
 
 use crate::format::LogEntry;
 use crate::member::RaftMember;
 use crate::member_tracker::MemberTracker;
 use crate::message::{
-    self, AppendReply, AppendRequest, RaftVoteReply, RaftVoteRequest, SnapshotChunk, SnapshotChunkReply,
-    decode, encode,
+    self, AppendReply, AppendRequest, RaftVoteReply, RaftVoteRequest, SnapshotChunk,
+    SnapshotChunkReply, decode, encode,
 };
 use crate::raft::{RaftVote, TypeConfig};
 use crate::record::{RecordKind, encode_record};
@@ -27,36 +27,37 @@ use std::pin::Pin;
 use std::sync::Arc;
 use std::time::Duration;
 
-/// How long a leader leaves a member alone that it could not reach: less than it takes the member to miss it.
+/// Delay before a leader retries an unreachable member. Shorter than the time after which the
+/// member starts an election.
 const UNREACHABLE_BACKOFF: Duration = Duration::from_millis(150);
 
-/// How much earlier than openraft this side gives up a request for a vote.
+/// How much earlier than openraft this side times out a vote request.
 const VOTE_MARGIN: Duration = Duration::from_millis(5);
 
-/// The reason of a refusal by a node that has another database than its vote is bound to.
+/// The refusal reason of a voter whose database differs from the one its vote is bound to.
 pub(crate) const WRONG_DISK: &str = "wrong-disk";
 
-/// Why a call to another node brought no answer.
+/// Why a call to another node failed.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum RaftCallError {
-    /// It was not sent: there is no connection to the node. The other side did nothing.
+    /// The call was not sent because there is no connection to the node.
     #[error("the node is not reachable: {0}")]
     Unreachable(String),
-    /// It may have been sent, and no answer came in time.
-    #[error("the node did not answer in time")]
+    /// The call may have been sent, but no response arrived in time.
+    #[error("the node did not respond in time")]
     Timeout,
-    /// The other side answered that it does not do this.
+    /// The other node refused the call.
     #[error("refused ({reason}): {message}")]
     Refused {
-        /// A stable word.
+        /// A stable code.
         reason: String,
-        /// For the operator.
+        /// A message for the operator.
         message: String,
     },
 }
 
 impl RaftCallError {
-    /// The stable word for logs, metrics and answers.
+    /// The stable code for logs, metrics and responses.
     pub fn reason(&self) -> &str {
         match self {
             Self::Unreachable(_) => "unreachable",
@@ -66,20 +67,26 @@ impl RaftCallError {
     }
 }
 
-/// The answer to a call, to come.
+/// The pending response to a call.
 pub type RaftCallFuture = Pin<Box<dyn Future<Output = Result<Vec<u8>, RaftCallError>> + Send>>;
 
-/// Carries calls to the other nodes of the group. Whoever receives one hands it to [`crate::Registry::handle_call`], with
-/// the caller's *authenticated* node id.
+/// Sends calls to other nodes of the group. The receiver passes each to
+/// [`crate::Registry::handle_call`] with the caller's *authenticated* node ID.
 ///
-/// A call is answered or fails within `timeout`; an answer that comes later is dropped. Calls may overtake each other.
+/// A call completes or fails within `timeout`; late responses are dropped. Calls may be reordered.
 /// Bodies have at most [`crate::MAX_BODY`] bytes.
 pub trait RaftTransport: Send + Sync + 'static {
-    /// Calls `method` of `to`.
-    fn call(&self, to: NodeId, method: RegistryMethod, body: Vec<u8>, timeout: Duration) -> RaftCallFuture;
+    /// Calls `method` on the node `to`.
+    fn call(
+        &self,
+        to: NodeId,
+        method: RegistryMethod,
+        body: Vec<u8>,
+        timeout: Duration,
+    ) -> RaftCallFuture;
 }
 
-/// Makes the clients that openraft calls other nodes with.
+/// Creates openraft's clients for other nodes.
 pub(crate) struct RaftClientFactory {
     me: NodeId,
     peers: Arc<dyn RaftTransport>,
@@ -87,7 +94,11 @@ pub(crate) struct RaftClientFactory {
 }
 
 impl RaftClientFactory {
-    pub(crate) fn new(me: NodeId, peers: Arc<dyn RaftTransport>, tracker: Arc<MemberTracker>) -> Self {
+    pub(crate) fn new(
+        me: NodeId,
+        peers: Arc<dyn RaftTransport>,
+        tracker: Arc<MemberTracker>,
+    ) -> Self {
         Self { me, peers, tracker }
     }
 }
@@ -106,7 +117,7 @@ impl RaftNetworkFactory<TypeConfig> for RaftClientFactory {
     }
 }
 
-/// Calls one other node.
+/// A client for one other node.
 pub(crate) struct RaftClient {
     me: NodeId,
     target: NodeId,
@@ -138,13 +149,16 @@ impl RaftClient {
         let reply = call.await.inspect(|_| self.tracker.record_response(self.target, term));
         reply.map_err(|error| match error {
             RaftCallError::Refused { reason, message } if reason == WRONG_DISK => {
-                tracing::warn!(to = %self.target, %message, "a member came back without its disk");
+                tracing::warn!(
+                    to = %self.target, %message,
+                    "a member returned with a different database"
+                );
                 Unreachable::new(&RaftCallError::Refused { reason, message }).into()
             }
             RaftCallError::Timeout => {
                 Timeout { action, id: self.me.0, target: self.target.0, timeout }.into()
             }
-            // openraft answers this with a pause; what was refused once would be refused again at once
+            // makes openraft back off; an immediate retry would be refused again
             error => {
                 tracing::debug!(to = %self.target, ?method, %error, "a call to a member failed");
                 Unreachable::new(&error).into()
@@ -160,7 +174,8 @@ impl RaftNetwork<TypeConfig> for RaftClient {
         option: RPCOption,
     ) -> Result<AppendEntriesResponse<u64>, RpcError<RaftError<u64>>> {
         let term = rpc.vote.leader_id.term;
-        let record = |entry| encode_record(RecordKind::Entry, &LogEntry::from(entry)).map(Bytes::from);
+        let record =
+            |entry| encode_record(RecordKind::Entry, &LogEntry::from(entry)).map(Bytes::from);
         let records: Result<Vec<Bytes>, _> = rpc.entries.into_iter().map(record).collect();
         let append = AppendRequest {
             disk: self.member.disk,
@@ -170,7 +185,12 @@ impl RaftNetwork<TypeConfig> for RaftClient {
             entries: records.map_err(|error| Unreachable::new(&error))?,
         };
         let reply: AppendReply = self
-            .call(RegistryMethod::Append, RPCTypes::AppendEntries, (term, &append), option.hard_ttl())
+            .call(
+                RegistryMethod::Append,
+                RPCTypes::AppendEntries,
+                (term, &append),
+                option.hard_ttl(),
+            )
             .await?;
         self.tracker.record_disk(self.target, reply.disk);
         Ok(reply.appended.into())
@@ -191,12 +211,20 @@ impl RaftNetwork<TypeConfig> for RaftClient {
             done: rpc.done,
         };
         let taken: SnapshotChunkReply = self
-            .call(RegistryMethod::Snapshot, RPCTypes::InstallSnapshot, (term, &chunk), option.hard_ttl())
+            .call(
+                RegistryMethod::Snapshot,
+                RPCTypes::InstallSnapshot,
+                (term, &chunk),
+                option.hard_ttl(),
+            )
             .await?;
         match taken {
-            SnapshotChunkReply::Taken(ballot) => Ok(InstallSnapshotResponse { vote: ballot.into() }),
+            SnapshotChunkReply::Taken(ballot) => {
+                Ok(InstallSnapshotResponse { vote: ballot.into() })
+            }
             SnapshotChunkReply::StartAgain => {
-                let segment = |offset| SnapshotSegmentId { id: rpc.meta.snapshot_id.clone(), offset };
+                let segment =
+                    |offset| SnapshotSegmentId { id: rpc.meta.snapshot_id.clone(), offset };
                 let mismatch = SnapshotMismatch { expect: segment(0), got: segment(rpc.offset) };
                 let error = RaftError::APIError(InstallSnapshotError::SnapshotMismatch(mismatch));
                 Err(RemoteError::new(self.target.0, error).into())
@@ -218,9 +246,10 @@ impl RaftNetwork<TypeConfig> for RaftClient {
         let time_limit = option.hard_ttl().saturating_sub(VOTE_MARGIN);
         let voted: Result<RaftVoteReply, RpcError<RaftError<u64>>> =
             self.call(RegistryMethod::Vote, RPCTypes::Vote, (term, &request), time_limit).await;
-        // openraft logs an error for each call that fails, several times a second as long as there is no majority; and a member that
-        // does not answer has granted nothing
-        let refused = VoteResponse { vote: RaftVote::new(0, 0), vote_granted: false, last_log_id: None };
+        // treat a failure as a denied vote; otherwise openraft logs several errors per second while
+        // there is no majority
+        let refused =
+            VoteResponse { vote: RaftVote::new(0, 0), vote_granted: false, last_log_id: None };
         Ok(voted.map_or(refused, Into::into))
     }
 
@@ -229,9 +258,12 @@ impl RaftNetwork<TypeConfig> for RaftClient {
     }
 }
 
-/// Whether the node answers calls at all, be it with a refusal.
+/// Whether the node responds at all, even with a refusal.
 pub(crate) async fn ping(peers: &dyn RaftTransport, node: NodeId, time_limit: Duration) -> bool {
     let Ok(body) = message::LeaderRequest::ReadIndex.encode() else { return false };
     let call = peers.call(node, RegistryMethod::ReadIndex, body, time_limit);
-    matches!(tokio::time::timeout(time_limit, call).await, Ok(Ok(_) | Err(RaftCallError::Refused { .. })))
+    matches!(
+        tokio::time::timeout(time_limit, call).await,
+        Ok(Ok(_) | Err(RaftCallError::Refused { .. }))
+    )
 }

@@ -1,62 +1,64 @@
-//! What becomes of a change that is proposed.
+//! Results of proposing a change.
 
 use causeway_catalog::{CommandOutcome, Refusal};
 use causeway_model::{NodeId, Revision};
 use serde::{Deserialize, Serialize};
 
-/// A change that was made.
+/// A committed change.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct CommittedChange {
-    /// The revision that it made. The local replica may reach it a little later.
+    /// Its revision. The local replica may reach it slightly later.
     pub revision: Revision,
-    /// What the catalog answered.
+    /// The catalog's result.
     pub outcome: CommandOutcome,
 }
 
-/// Why a change was not made, or is not known to have been.
+/// Why a change failed or has an unknown outcome.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, thiserror::Error)]
 pub enum ProposeError {
     /// The catalog refused it. Nothing changed.
     #[error(transparent)]
     Refused(#[from] Refusal),
-    /// No leader with a majority behind it was found. Nothing changed.
+    /// No leader with a quorum was found. Nothing changed.
     #[error(
-        "the registry has no leader: {answering} of {voters} voters answer; changes are refused until a majority is back; \
-         running traffic and discovery go on"
+        "the registry has no leader: {answering} of {voters} voters respond; changes are refused \
+         until a majority is back; existing traffic and discovery continue"
     )]
     NoLeader {
-        /// How many voters answered a moment ago, this node among them if it votes.
+        /// The number of voters that just responded, including this node if it is one.
         answering: usize,
-        /// How many there are.
+        /// The total number of voters.
         voters: usize,
     },
-    /// This node is in no group. Nothing changed.
-    #[error("this gateway has no registry yet: initialise a cluster with it, or let it join one")]
+    /// This node is not in a group. Nothing changed.
+    #[error("this gateway has no registry yet: initialise a cluster with it, or join it to one")]
     NotInitialised,
-    /// The command is larger than the log takes. Nothing changed.
-    #[error("the command has {size} bytes and the most is {max}: split it into several")]
+    /// The command is too large for the log. Nothing changed.
+    #[error("the command has {size} bytes, but the limit is {max}: split it into several")]
     TooLarge {
         /// Its encoded size in bytes.
         size: usize,
-        /// The most.
+        /// The limit.
         max: usize,
     },
-    /// It may or may not have been made, or may still be.
-    #[error("whether the change was made is unknown: {cause}; read the current state before asking again")]
+    /// The change may have been committed, or may still be.
+    #[error(
+        "the outcome of the change is unknown: {cause}; read the current state before retrying"
+    )]
     Timeout {
         /// What happened.
         cause: String,
     },
-    /// The registry does not work here or at the leader. Whether the change was made is unknown.
+    /// The registry failed here or on the leader. The outcome is unknown.
     #[error("the registry could not make the change: {cause}")]
     Failed {
         /// Why.
         cause: String,
     },
-    /// A member of the group would not understand the command. Nothing changed.
+    /// A member does not support the command. Nothing changed.
     #[error(
-        "gateway {node} does not know the command {command} (number {number}): update that gateway first, or remove it if it \
-         is gone"
+        "gateway {node} does not support the command {command} (number {number}): update that \
+         gateway first, or remove it if it is gone"
     )]
     MemberTooOld {
         /// The member, which has not announced the command.
@@ -66,8 +68,8 @@ pub enum ProposeError {
         /// Its number.
         number: u16,
     },
-    /// The group cannot be changed in this way. Nothing changed.
-    #[error("the registry's members stay as they are: {cause}")]
+    /// The membership change is not allowed. Nothing changed.
+    #[error("cannot change the registry's members: {cause}")]
     Membership {
         /// Why.
         cause: String,
@@ -75,7 +77,7 @@ pub enum ProposeError {
 }
 
 impl ProposeError {
-    /// The stable word for logs, metrics and answers.
+    /// The stable code for logs, metrics and responses.
     pub fn reason(&self) -> &'static str {
         match self {
             Self::Refused(refusal) => refusal.reason(),

@@ -1,4 +1,4 @@
-//! The types that openraft is instantiated with.
+//! openraft's type configuration and aliases.
 
 use crate::member::RaftMember;
 use causeway_catalog::{Command, CommandOutcome, Refusal};
@@ -7,7 +7,7 @@ use openraft::error::{CheckIsLeaderError, ClientWriteError, RaftError};
 use std::io::Cursor;
 
 openraft::declare_raft_types!(
-    /// The registry's group: its log holds commands.
+    /// The registry's Raft types. The log holds catalog commands.
     pub(crate) TypeConfig:
         D = Command,
         R = ApplyResult,
@@ -18,7 +18,7 @@ openraft::declare_raft_types!(
         AsyncRuntime = TokioRuntime,
 );
 
-/// What the catalog said to a log entry; `None` when the entry holds no command.
+/// The catalog's result for a log entry; `None` if the entry is not a command.
 pub(crate) type ApplyResult = Option<Result<CommandOutcome, Refusal>>;
 
 pub(crate) type Raft = openraft::Raft<TypeConfig>;

@@ -1,11 +1,11 @@
-//! The wrapping of every record: its version, its length and a checksum over what it is.
+//! Record framing: version, length and checksum.
 //!
 //! ```text
 //! version (2) | length of the payload (4) | checksum (16) | payload
 //! ```
 //!
-//! in network byte order. The checksum is the start of SHA-256 over the kind's name, the version, the length and the
-//! payload, so that a record of one kind does not pass for one of another.
+//! Integers use network byte order. The checksum is a truncated SHA-256 of the kind's name,
+//! version, length and payload, so a record cannot pass for one of another kind.
 
 use causeway_catalog::{Catalog, Command};
 use causeway_wire::CodecError;
@@ -17,10 +17,10 @@ use sha2::{Digest, Sha256};
 const CHECKSUM_LEN: usize = 16;
 const HEADER_LEN: usize = 2 + 4 + CHECKSUM_LEN;
 
-/// What a record is.
+/// The kind of a record.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum RecordKind {
-    /// Whose database it is.
+    /// The database's owner.
     Identity,
     /// The last vote.
     Vote,
@@ -30,7 +30,7 @@ pub(crate) enum RecordKind {
     Purged,
     /// One log entry.
     Entry,
-    /// What a snapshot covers.
+    /// Snapshot metadata.
     SnapshotMeta,
     /// A whole catalog.
     Snapshot,
@@ -52,7 +52,8 @@ impl RecordKind {
         }
     }
 
-    /// How many zero bytes make a payload of `version` one of the present version, if this release reads it.
+    /// The number of zero bytes to append to upgrade a payload of `version`; `None` if it is
+    /// unsupported.
     fn missing_bytes(self, version: u16) -> Option<usize> {
         match self {
             Self::Snapshot => Catalog::missing_fields(version),
@@ -60,7 +61,8 @@ impl RecordKind {
         }
     }
 
-    /// The newest version that this release reads, which it writes, too, but for a catalog that an older one has room for.
+    /// The newest version this release reads. It is also the version written, except for a catalog
+    /// that fits an older one.
     pub(crate) fn version(self) -> u16 {
         match self {
             Self::Entry => Command::VERSION,
@@ -73,13 +75,13 @@ impl RecordKind {
 /// Why a record was not accepted.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub(crate) enum RecordError {
-    #[error("{0} bytes are too few for a record")]
+    #[error("{0} bytes are too short for a record")]
     Short(usize),
-    #[error("it announces {announced} bytes and has {found}")]
+    #[error("its header specifies {announced} bytes, but it has {found}")]
     Length { announced: usize, found: usize },
     #[error("its checksum does not match")]
     Checksum,
-    #[error("it has version {found} and this release knows {known}")]
+    #[error("it has version {found}, but this release supports up to {known}")]
     Version { found: u16, known: u16 },
     #[error(transparent)]
     Codec(#[from] CodecError),
@@ -96,12 +98,15 @@ fn checksum(kind: RecordKind, head: &[u8], payload: &[u8]) -> [u8; CHECKSUM_LEN]
     sum
 }
 
-/// The record of `value`.
-pub(crate) fn encode_record<T: Serialize>(kind: RecordKind, value: &T) -> Result<Vec<u8>, CodecError> {
+/// Encodes `value` as a record.
+pub(crate) fn encode_record<T: Serialize>(
+    kind: RecordKind,
+    value: &T,
+) -> Result<Vec<u8>, CodecError> {
     wrap(kind, kind.version(), &to_vec_unlimited(value)?)
 }
 
-/// The record of a catalog, in the oldest layout that has room for it.
+/// Encodes a catalog in the oldest version that can hold it.
 pub(crate) fn encode_catalog(catalog: &Catalog) -> Result<Vec<u8>, CodecError> {
     let payload = to_vec_unlimited(catalog)?;
     let version = catalog.layout();
@@ -121,15 +126,19 @@ fn wrap(kind: RecordKind, version: u16, payload: &[u8]) -> Result<Vec<u8>, Codec
     Ok(record)
 }
 
-/// A record as another release might write it.
+/// Encodes a record as another release might.
 #[cfg(test)]
 pub(crate) fn seal_as(kind: RecordKind, version: u16, payload: &[u8]) -> Vec<u8> {
     wrap(kind, version, payload).unwrap()
 }
 
-/// The value of a record, which may be damaged or of another release.
-pub(crate) fn decode_record<T: DeserializeOwned>(kind: RecordKind, record: &[u8]) -> Result<T, RecordError> {
-    let (head, payload) = record.split_at_checked(HEADER_LEN).ok_or(RecordError::Short(record.len()))?;
+/// Decodes a record, which may be corrupt or from another release.
+pub(crate) fn decode_record<T: DeserializeOwned>(
+    kind: RecordKind,
+    record: &[u8],
+) -> Result<T, RecordError> {
+    let (head, payload) =
+        record.split_at_checked(HEADER_LEN).ok_or(RecordError::Short(record.len()))?;
     let (head, sum) = head.split_at(HEADER_LEN - CHECKSUM_LEN);
     let announced = u32::from_be_bytes([head[2], head[3], head[4], head[5]]) as usize;
     if announced != payload.len() {
@@ -138,7 +147,7 @@ pub(crate) fn decode_record<T: DeserializeOwned>(kind: RecordKind, record: &[u8]
     if checksum(kind, head, payload) != *sum {
         return Err(RecordError::Checksum);
     }
-    // after the checksum: a damaged version is damage, not a later release
+    // checked after the checksum, so that a corrupt version is not mistaken for a later release
     let found = u16::from_be_bytes([head[0], head[1]]);
     match kind.missing_bytes(found) {
         Some(0) => Ok(from_slice_unlimited(payload)?),
@@ -154,7 +163,9 @@ mod tests {
 
     proptest! {
         #[test]
-        fn a_record_reads_back_and_no_changed_bit_passes(text in ".{0,40}", at: prop::sample::Index, bit in 0u8..8) {
+        fn a_record_reads_back_and_no_changed_bit_passes(
+            text in ".{0,40}", at: prop::sample::Index, bit in 0u8..8
+        ) {
             let mut record = encode_record(RecordKind::Vote, &text).unwrap();
             prop_assert_eq!(decode_record::<String>(RecordKind::Vote, &record).unwrap(), text);
             let at = at.index(record.len());
@@ -171,18 +182,28 @@ mod tests {
     #[test]
     fn a_record_of_one_kind_is_not_one_of_another() {
         let record = encode_record(RecordKind::Purged, &7u64).unwrap();
-        assert_eq!(decode_record::<u64>(RecordKind::Committed, &record), Err(RecordError::Checksum));
+        assert_eq!(
+            decode_record::<u64>(RecordKind::Committed, &record),
+            Err(RecordError::Checksum)
+        );
     }
 
     #[test]
     fn a_snapshot_of_before_access_policies_and_routes_is_read() {
         let hex: String = include_str!("../tests/catalog.1.hex").split_whitespace().collect();
-        let bytes: Vec<u8> =
-            (0..hex.len()).step_by(2).map(|at| u8::from_str_radix(&hex[at..at + 2], 16).unwrap()).collect();
+        let bytes: Vec<u8> = (0..hex.len())
+            .step_by(2)
+            .map(|at| u8::from_str_radix(&hex[at..at + 2], 16).unwrap())
+            .collect();
         let catalog: Catalog =
             decode_record(RecordKind::Snapshot, &seal_as(RecordKind::Snapshot, 1, &bytes)).unwrap();
-        assert!(catalog.cluster().is_some() && catalog.vip_count() > 0 && catalog.exports().count() > 0);
-        assert_eq!((catalog.access_policies_after(None).count(), catalog.routes_after(None).count()), (0, 0));
+        assert!(
+            catalog.cluster().is_some() && catalog.vip_count() > 0 && catalog.exports().count() > 0
+        );
+        assert_eq!(
+            (catalog.access_policies_after(None).count(), catalog.routes_after(None).count()),
+            (0, 0)
+        );
         assert_eq!(
             decode_record::<Catalog>(
                 RecordKind::Snapshot,

@@ -1,5 +1,5 @@
-//! One node of the registry: its opening, its local reads, its end. Changes are in `lead`,
-//! those of the group in `members` and `transfer`, calls from others in `serve`.
+//! A registry node: startup, local reads and shutdown. Writes are in `leader_requests`, membership
+//! in `members` and `transfer`, and incoming calls in `serve`.
 
 mod command_support;
 mod leader_requests;
@@ -31,30 +31,32 @@ use std::time::Duration;
 use tokio::sync::watch;
 use tokio::time::{Instant, timeout};
 
-/// How long a change or a current read may take.
+/// Timeout for a change or a consistent read.
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(3);
-/// How long a node that forms a group of one, or finds itself in one, waits until it leads.
+/// How long the only voter of a group waits to become leader.
 const STARTUP_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// Why a cluster was not initialised.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum InitError {
-    /// The node is in a group.
-    #[error("this registry is initialised already: give a new cluster a state directory of its own")]
+    /// The node is already in a group.
+    #[error(
+        "this registry is already initialised: use a separate state directory for a new cluster"
+    )]
     AlreadyInitialised,
-    /// The first command of a catalog gives the cluster its facts.
-    #[error("a registry starts with the command init-cluster, and {0} was given")]
+    /// The first command is not init-cluster.
+    #[error("the first command of a registry must be init-cluster, not {0}")]
     NotInit(&'static str),
-    /// The group of one did not come up.
-    #[error("the new registry does not come up: {0}")]
+    /// The single-node group did not start.
+    #[error("the new registry failed to start: {0}")]
     NotReady(String),
-    /// The command failed. It can be tried again.
+    /// The command failed and can be retried.
     #[error(transparent)]
     Propose(#[from] ProposeError),
 }
 
 impl InitError {
-    /// The stable word for logs, metrics and answers.
+    /// The stable code for logs, metrics and responses.
     pub fn reason(&self) -> &'static str {
         match self {
             Self::AlreadyInitialised => "already-initialised",
@@ -68,12 +70,13 @@ impl InitError {
 /// The local replica did not reach a revision in time.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 #[error(
-    "this gateway's replica is at revision {applied} and did not reach {wanted} in time: its leader may be unreachable"
+    "this gateway's replica is at revision {applied} and did not reach {wanted} in time: the \
+     leader may be unreachable"
 )]
 pub struct ReplicaLagError {
-    /// What was waited for.
+    /// The awaited revision.
     pub wanted: Revision,
-    /// Where it is.
+    /// The replica's revision.
     pub applied: Revision,
 }
 
@@ -86,7 +89,7 @@ pub struct Registry {
 struct Inner {
     node: NodeId,
     timing: RaftTiming,
-    /// The commands up to this number are known to every member.
+    /// All members support the commands up to this number.
     known_to_all: u16,
     raft: Raft,
     peers: Arc<dyn RaftTransport>,
@@ -94,24 +97,28 @@ struct Inner {
     replica: Arc<CatalogReplica>,
     tracker: Arc<MemberTracker>,
     incoming: tokio::sync::Mutex<IncomingSnapshot>,
-    /// Held while the group is changed.
+    /// Held during a membership change.
     membership_lock: tokio::sync::Mutex<()>,
-    /// This leader takes nothing more, so that another one can take over.
+    /// Set while this leader refuses requests so that another node can take over.
     transferring: AtomicBool,
-    /// Which leader spoke last, and when.
+    /// The last leader seen, and when.
     leader_last_seen: Mutex<Option<(NodeId, Instant)>>,
     closing: Arc<AtomicBool>,
-    /// Why the group refuses this database.
+    /// Set if this node's vote is bound to another database.
     disk_mismatch: watch::Sender<Option<String>>,
 }
 
 impl Registry {
-    /// Opens the node's database, or makes it, and takes part in the group that it belongs to, if it does.
+    /// Opens or creates the node's database and rejoins its group, if it has one.
     ///
     /// # Errors
-    /// The settings are wrong, or the database cannot be read or is damaged, locked, another node's or a later release's.
-    pub async fn open(config: StoreConfig, peers: Arc<dyn RaftTransport>) -> Result<Self, StoreError> {
-        // before the disk is touched
+    /// The settings are invalid, or the database is unreadable, corrupt, locked, owned by another
+    /// node or from a later release.
+    pub async fn open(
+        config: StoreConfig,
+        peers: Arc<dyn RaftTransport>,
+    ) -> Result<Self, StoreError> {
+        // validate before touching the disk
         config.raft_config()?;
         let disk = RegistryDisk::open(&config.dir, config.node).await?;
         Self::start(&config, disk, peers).await
@@ -127,7 +134,8 @@ impl Registry {
         let tracker = Arc::<MemberTracker>::default();
         let network = RaftClientFactory::new(config.node, peers.clone(), tracker.clone());
         let log = LogStore::new(disk.clone());
-        let raft = Raft::new(config.node.0, Arc::new(config.raft_config()?), network, log, machine).await;
+        let raft =
+            Raft::new(config.node.0, Arc::new(config.raft_config()?), network, log, machine).await;
         let raft = raft.map_err(|fatal| stopped(&disk, &fatal))?;
         let closing = Arc::new(AtomicBool::new(false));
         tokio::spawn(monitor_raft(raft.metrics(), disk.clone(), closing.clone()));
@@ -153,30 +161,33 @@ impl Registry {
         Ok(registry)
     }
 
-    /// Waits until the engine runs, and on the only voter until the whole log is in the catalog: nobody can take it back.
+    /// Waits for the engine to start. A sole voter also waits until its whole log is applied, since
+    /// all of it is committed.
     async fn wait_started(&self) -> Result<(), StoreError> {
         let inner = &self.inner;
-        // it answers only after it has started up and reported its state
+        // returns only after the engine has started and published its state
         inner.raft.with_raft_state(|_| ()).await.map_err(|fatal| stopped(&inner.disk, &fatal))?;
         let last = inner.raft.metrics().borrow().last_log_index;
         let Some(last) = last.filter(|_| self.is_sole_voter()) else { return Ok(()) };
         if let Err(lagging) = self.wait_applied(Revision(last), STARTUP_TIMEOUT).await {
-            tracing::warn!(%lagging, "the registry starts before its whole log is applied");
+            tracing::warn!(%lagging, "the registry is starting before its whole log is applied");
         }
         Ok(())
     }
 
-    /// Whether the node belongs to a group. Not yet if the cluster's very first command was cut short: then
-    /// [`Registry::initialise`] completes it.
+    /// Whether the node belongs to a group. False if initialization was interrupted before the
+    /// first command; [`Registry::initialise`] then completes it.
     pub fn is_initialised(&self) -> bool {
         let voters = self.voters();
         self.catalog().cluster().is_some() || !voters.is_empty() && !self.is_sole_voter()
     }
 
-    /// Forms a group of which this node is the only voter, and applies `command`, an init-cluster.
+    /// Forms a group with this node as the only voter and applies `command`, which must be
+    /// init-cluster.
     ///
     /// # Errors
-    /// The node is in a group already, the command is another one or is refused, or the disk fails.
+    /// The node is already in a group, the command is of another kind or is refused, or the disk
+    /// fails.
     pub async fn initialise(&self, command: Command) -> Result<CommittedChange, InitError> {
         if !matches!(command.body, CommandBody::InitCluster(_)) {
             return Err(InitError::NotInit(command.body.name()));
@@ -185,29 +196,34 @@ impl Registry {
             return Err(InitError::AlreadyInitialised);
         }
         match self.inner.raft.initialize(self.sole_membership()).await {
-            // a group that was formed before the process was cut short
+            // the group was formed by an earlier, interrupted attempt
             Ok(()) | Err(RaftError::APIError(InitializeError::NotAllowed(_))) => {}
             Err(error) => return Err(InitError::NotReady(error.to_string())),
         }
         let me = self.inner.node.0;
         let mut metrics = self.inner.raft.metrics();
-        let leads = |metrics: &Metrics| metrics.current_leader == Some(me) && metrics.state.is_leader();
+        let leads =
+            |metrics: &Metrics| metrics.current_leader == Some(me) && metrics.state.is_leader();
         match timeout(STARTUP_TIMEOUT, metrics.wait_for(leads)).await {
             Ok(Ok(_)) => {}
             Ok(Err(_)) => return Err(InitError::NotReady(self.stop_cause())),
-            Err(_) => return Err(InitError::NotReady(format!("it does not lead after {STARTUP_TIMEOUT:?}"))),
+            Err(_) => {
+                return Err(InitError::NotReady(format!(
+                    "it did not become leader within {STARTUP_TIMEOUT:?}"
+                )));
+            }
         }
         Ok(self.propose(command).await?)
     }
 
-    /// Makes a change, here if this node leads, else through the leader. Answers within 3 s.
+    /// Commits a change, forwarding it to the leader if necessary. Returns within 3 s.
     ///
     /// # Errors
-    /// See [`ProposeError`]: which of them leave the outcome unknown.
+    /// See [`ProposeError`], which documents when the outcome is unknown.
     pub async fn propose(&self, command: Command) -> Result<CommittedChange, ProposeError> {
         match self.execute_on_leader(LeaderRequest::Propose(command), REQUEST_TIMEOUT).await? {
             LeaderReply::Proposed(proposed) => Ok(proposed),
-            _ => Err(ProposeError::failed("the leader answered something else")),
+            _ => Err(ProposeError::failed("unexpected reply from the leader")),
         }
     }
 
@@ -221,17 +237,18 @@ impl Registry {
         self.catalog().revision()
     }
 
-    /// Every catalog from now on, the newest first; when they come fast, some are skipped.
+    /// Watches the catalog, starting with the current one. Rapid updates are coalesced.
     pub fn watch(&self) -> watch::Receiver<Arc<Catalog>> {
         self.inner.replica.watch()
     }
 
-    /// What changed in the local replica after `revision`, as far back as it remembers.
+    /// The local replica's events after `revision`, if its event log goes back that far.
     pub fn events_since(&self, revision: Revision) -> EventReplay {
         self.inner.replica.since(revision)
     }
 
-    /// A catalog that has every change which was made before the call, anywhere in the cluster. Answers within 3 s.
+    /// A linearizable read: the catalog includes every change committed before the call. Returns
+    /// within 3 s.
     ///
     /// # Errors
     /// As for [`Registry::propose`], except that nothing is changed.
@@ -240,7 +257,7 @@ impl Registry {
         let LeaderReply::Index(index) =
             self.execute_on_leader(LeaderRequest::ReadIndex, REQUEST_TIMEOUT).await?
         else {
-            return Err(ProposeError::failed("the leader answered something else"));
+            return Err(ProposeError::failed("unexpected reply from the leader"));
         };
         let left = deadline.saturating_duration_since(Instant::now());
         self.wait_applied(Revision(index), left)
@@ -249,11 +266,15 @@ impl Registry {
         Ok(self.catalog())
     }
 
-    /// Waits until the local replica has every change up to `revision`.
+    /// Waits until the local replica reaches `revision`.
     ///
     /// # Errors
-    /// It has not `within` that time.
-    pub async fn wait_applied(&self, revision: Revision, within: Duration) -> Result<(), ReplicaLagError> {
+    /// It did not reach it `within` the given time.
+    pub async fn wait_applied(
+        &self,
+        revision: Revision,
+        within: Duration,
+    ) -> Result<(), ReplicaLagError> {
         let mut applied = self.inner.replica.applied();
         let reached = timeout(within, applied.wait_for(|applied| *applied >= revision)).await;
         if matches!(reached, Ok(Ok(_))) {
@@ -262,7 +283,7 @@ impl Registry {
         Err(ReplicaLagError { wanted: revision, applied: *self.inner.replica.applied().borrow() })
     }
 
-    /// How this node is doing.
+    /// This node's status.
     pub fn status(&self) -> RegistryStatus {
         let metrics = self.inner.raft.metrics().borrow().clone();
         let leader = metrics.current_leader.map(NodeId);
@@ -274,40 +295,43 @@ impl Registry {
         RegistryStatus::new(&metrics, *self.inner.replica.applied().borrow(), leader, failure)
     }
 
-    /// Why the node takes no part any more; `None` while all is well. What it served before it goes on serving.
+    /// Why the node stopped participating; `None` while it is healthy. It keeps serving its last
+    /// catalog.
     pub fn failure(&self) -> watch::Receiver<Option<Arc<StoreError>>> {
         self.inner.disk.failure()
     }
 
-    /// Why this node takes no part, though its database is whole: it votes, and its vote is bound to another database, which was lost.
+    /// Set if this node cannot participate, although its database is intact, because its vote is
+    /// bound to a lost database.
     pub fn disk_mismatch(&self) -> watch::Receiver<Option<String>> {
         self.inner.disk_mismatch.subscribe()
     }
 
-    /// Leaves off taking part and closes the database. Later calls fail; the last catalog stays readable.
+    /// Stops Raft and closes the database. Later calls fail; the last catalog stays readable.
     ///
     /// # Errors
-    /// The database could not be closed cleanly; the next open recovers it.
+    /// The database was not closed cleanly. The next open recovers it.
     pub async fn shutdown(&self) -> Result<(), StoreError> {
         self.inner.closing.store(true, Ordering::Relaxed);
-        // its own error can only say that the engine had ended before
+        // an error only means that the engine had already stopped
         let _ = self.inner.raft.shutdown().await;
         self.inner.disk.close().await
     }
 
-    /// A group of this node alone.
+    /// A membership with only this node.
     fn sole_membership(&self) -> BTreeMap<u64, RaftMember> {
         BTreeMap::from([(self.inner.node.0, RaftMember { disk: Some(self.inner.disk.id()) })])
     }
 
-    /// Who votes; while that changes, the old voters and the new ones.
+    /// The voters. During a voter change, both the old and the new ones.
     pub fn voters(&self) -> BTreeSet<NodeId> {
         let metrics = self.inner.raft.metrics();
         metrics.borrow().membership_config.membership().voter_ids().map(NodeId).collect()
     }
 
-    /// Whether a change of the voters was begun and is not complete: majorities of both the old ones and the new ones are needed for
-    /// everything. [`Registry::set_voters`] with the new ones completes it, if the leader that began it is gone.
+    /// Whether a voter change is in progress, so that every commit needs a majority of both old and
+    /// new voters. If the leader that started it is gone, [`Registry::set_voters`] with the new
+    /// voters completes it.
     pub fn is_changing_voters(&self) -> bool {
         let metrics = self.inner.raft.metrics();
         metrics.borrow().membership_config.membership().get_joint_config().len() > 1
@@ -323,31 +347,32 @@ impl Registry {
     }
 
     fn leader_seen_within(&self, leader: NodeId, time: Duration) -> bool {
-        let leader_last_seen = *self.inner.leader_last_seen.lock().unwrap_or_else(PoisonError::into_inner);
+        let leader_last_seen =
+            *self.inner.leader_last_seen.lock().unwrap_or_else(PoisonError::into_inner);
         leader_last_seen.is_some_and(|(who, when)| who == leader && when.elapsed() <= time)
     }
 
-    /// Forms the group, as an initialisation does that is cut short after it.
+    /// Forms the group without the first command, like an interrupted initialization.
     #[cfg(test)]
     pub(crate) async fn form_group_of_one(&self) {
         self.inner.raft.initialize(self.sole_membership()).await.unwrap();
     }
 
-    /// Why the engine ended.
+    /// Why the engine stopped.
     fn stop_cause(&self) -> String {
         let failure = self.inner.disk.failure().borrow().clone();
         failure.map_or_else(|| "the registry was shut down".to_owned(), |error| error.to_string())
     }
 }
 
-/// The error for an engine that ended: the disk's own, which is more telling, if it has one.
+/// The error for a stopped engine. Prefers the disk's error, which is more specific.
 fn stopped(disk: &RegistryDisk, fatal: &Fatal<u64>) -> StoreError {
     let failure = disk.failure().borrow().clone();
     let own = || StoreError::Stopped { path: disk.path().to_owned(), cause: fatal.to_string() };
     failure.map_or_else(own, |error| StoreError::clone(&error))
 }
 
-/// Reports an engine that ends although nobody asked it to.
+/// Records a failure if the engine stops unexpectedly.
 async fn monitor_raft(
     mut metrics: watch::Receiver<Metrics>,
     disk: Arc<RegistryDisk>,

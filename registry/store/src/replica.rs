@@ -1,15 +1,15 @@
-//! What the rest of the process sees of the local copy: the newest catalog, and what happened lately.
+//! Publishes the local catalog and its recent events to the rest of the process.
 
 use causeway_catalog::{Catalog, CatalogEvent, EventLog, EventReplay};
 use causeway_model::Revision;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use tokio::sync::watch;
 
-/// The published face of the state machine. Catalogs are published whole and in order.
+/// The state machine's published output. Catalogs are published atomically and in order.
 #[derive(Debug)]
 pub(crate) struct CatalogReplica {
     catalog: watch::Sender<Arc<Catalog>>,
-    /// The index of the last log entry that was applied, commands and others.
+    /// The index of the last applied log entry of any kind.
     applied: watch::Sender<Revision>,
     events: Mutex<EventLog>,
 }
@@ -18,7 +18,11 @@ impl CatalogReplica {
     pub(crate) fn new() -> Self {
         let catalog = Arc::new(Catalog::new());
         let events = Mutex::new(EventLog::new(catalog.revision()));
-        Self { catalog: watch::Sender::new(catalog), applied: watch::Sender::new(Revision(0)), events }
+        Self {
+            catalog: watch::Sender::new(catalog),
+            applied: watch::Sender::new(Revision(0)),
+            events,
+        }
     }
 
     fn events(&self) -> MutexGuard<'_, EventLog> {
@@ -41,7 +45,7 @@ impl CatalogReplica {
         self.events().since(revision)
     }
 
-    /// Shows the catalog after a batch of commands, whose last log entry has the index `applied`.
+    /// Publishes the catalog after a batch whose last log entry has the index `applied`.
     pub(crate) fn publish(
         &self,
         catalog: &Arc<Catalog>,
@@ -53,14 +57,15 @@ impl CatalogReplica {
             events.record(*revision, new_events);
         }
         drop(events);
-        // whoever is woken by the catalog finds its events, and whoever waits for an index finds its catalog
+        // publish events, then the catalog, then the index, so that woken waiters find the data
+        // they need
         if self.catalog.borrow().revision() != catalog.revision() {
             self.catalog.send_replace(catalog.clone());
         }
         self.applied.send_replace(applied);
     }
 
-    /// Shows a catalog that came as a whole.
+    /// Publishes a catalog loaded from a snapshot.
     pub(crate) fn replace(&self, catalog: &Arc<Catalog>, applied: Revision) {
         self.events().reset(catalog.revision());
         self.catalog.send_replace(catalog.clone());

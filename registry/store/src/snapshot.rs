@@ -1,29 +1,32 @@
-//! A snapshot that arrives in pieces. Owns the bound on the memory that this takes.
+//! Reassembles a snapshot from chunks, within a memory limit.
 
 use crate::RaftCallError;
 use crate::format::SnapshotHeader;
 use crate::message::{MAX_SNAPSHOT_LEN, SnapshotChunk, refused};
 
-/// What became of a piece.
+/// The result of adding a chunk.
 #[derive(Debug, PartialEq, Eq)]
 pub(crate) enum ChunkProgress {
-    /// More are to come.
+    /// More chunks are expected.
     Incomplete,
-    /// It was the last one: the whole record.
+    /// The complete record.
     Complete(Vec<u8>),
-    /// Pieces before it are missing.
+    /// Earlier chunks are missing.
     Gap,
 }
 
-/// The snapshot that is arriving, one at a time: a new one replaces it.
+/// The snapshot being received. A new one replaces it.
 #[derive(Debug, Default)]
 pub(crate) struct IncomingSnapshot {
     current: Option<(SnapshotHeader, Vec<u8>)>,
 }
 
 impl IncomingSnapshot {
-    /// Takes the next piece. Pieces come in order; one that came before may come again.
-    pub(crate) fn add_chunk(&mut self, chunk: &SnapshotChunk) -> Result<ChunkProgress, RaftCallError> {
+    /// Adds a chunk. Chunks arrive in order but may repeat.
+    pub(crate) fn add_chunk(
+        &mut self,
+        chunk: &SnapshotChunk,
+    ) -> Result<ChunkProgress, RaftCallError> {
         if chunk.offset == 0 {
             self.current = Some((chunk.head.clone(), Vec::new()));
         }
@@ -34,14 +37,20 @@ impl IncomingSnapshot {
         }
         if offset + chunk.data.len() > MAX_SNAPSHOT_LEN {
             self.current = None;
-            return Err(refused("too-large", &format!("a snapshot of more than {MAX_SNAPSHOT_LEN} bytes")));
+            return Err(refused(
+                "too-large",
+                &format!("the snapshot exceeds {MAX_SNAPSHOT_LEN} bytes"),
+            ));
         }
         bytes.truncate(offset);
         bytes.extend_from_slice(&chunk.data);
         if !chunk.done {
             return Ok(ChunkProgress::Incomplete);
         }
-        Ok(self.current.take().map_or(ChunkProgress::Gap, |(_, bytes)| ChunkProgress::Complete(bytes)))
+        Ok(self
+            .current
+            .take()
+            .map_or(ChunkProgress::Gap, |(_, bytes)| ChunkProgress::Complete(bytes)))
     }
 }
 
@@ -67,7 +76,9 @@ mod tests {
 
     proptest! {
         #[test]
-        fn pieces_that_come_twice_still_make_the_whole(bytes: Vec<u8>, size in 1usize..9, again: Vec<bool>) {
+        fn pieces_that_come_twice_still_make_the_whole(
+            bytes: Vec<u8>, size in 1usize..9, again: Vec<bool>
+        ) {
             let mut incoming = IncomingSnapshot::default();
             let mut again = again.into_iter().cycle();
             let mut taken = ChunkProgress::Incomplete;
@@ -89,10 +100,16 @@ mod tests {
     fn a_gap_or_another_snapshot_starts_again() {
         let mut incoming = IncomingSnapshot::default();
         assert_eq!(incoming.add_chunk(&chunk("a", 4, b"x", false)).unwrap(), ChunkProgress::Gap);
-        assert_eq!(incoming.add_chunk(&chunk("a", 0, b"x", false)).unwrap(), ChunkProgress::Incomplete);
+        assert_eq!(
+            incoming.add_chunk(&chunk("a", 0, b"x", false)).unwrap(),
+            ChunkProgress::Incomplete
+        );
         assert_eq!(incoming.add_chunk(&chunk("a", 2, b"x", false)).unwrap(), ChunkProgress::Gap);
         assert_eq!(incoming.add_chunk(&chunk("b", 1, b"x", false)).unwrap(), ChunkProgress::Gap);
-        assert_eq!(incoming.add_chunk(&chunk("a", usize::MAX, b"x", false)).unwrap(), ChunkProgress::Gap);
+        assert_eq!(
+            incoming.add_chunk(&chunk("a", usize::MAX, b"x", false)).unwrap(),
+            ChunkProgress::Gap
+        );
         assert_eq!(
             incoming.add_chunk(&chunk("a", 1, b"y", true)).unwrap(),
             ChunkProgress::Complete(b"xy".to_vec())

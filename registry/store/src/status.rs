@@ -1,4 +1,4 @@
-//! How a registry node is doing, for operators.
+//! Registry node status, for operators.
 
 use crate::raft::Metrics;
 use causeway_model::{NodeId, Revision};
@@ -7,19 +7,19 @@ use serde::{Deserialize, Serialize};
 use std::fmt;
 use std::time::Duration;
 
-/// What a node does in its group.
+/// A node's Raft role.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
 pub enum RegistryRole {
     /// Orders the changes.
     Leader,
-    /// Votes and follows.
+    /// A voter that follows the leader.
     Follower,
-    /// Votes and stands for election.
+    /// A voter that is running for election.
     Candidate,
-    /// Follows without a vote, or is in no group yet.
+    /// Replicates without a vote, or is not in a group yet.
     Learner,
-    /// Takes no part any more: it failed or was shut down.
+    /// Failed or shut down.
     Stopped,
 }
 
@@ -35,52 +35,53 @@ impl fmt::Display for RegistryRole {
     }
 }
 
-/// How far a member is behind its leader.
+/// A member's replication lag.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct LearnerLag {
     /// The member.
     pub node: NodeId,
-    /// By how many log entries; `None` until it has answered this leader.
+    /// The lag in log entries; `None` until it has responded to this leader.
     pub behind: Option<u64>,
 }
 
-/// A member of the group, as seen from the node that is asked.
+/// A group member, as seen by the queried node.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct MemberStatus {
     /// The member.
     pub node: NodeId,
-    /// It votes; else it is a learner.
+    /// True for a voter, false for a learner.
     pub votes: bool,
-    /// By how many log entries it is behind the leader; only the leader knows, and it only once the member answered.
+    /// The lag in log entries. Known only on the leader, once the member has responded.
     pub behind: Option<u64>,
-    /// On the leader, how long ago the member last answered it; `None` if it has not, and for the leader itself.
+    /// On the leader, the time since the member's last response. `None` if there was none, and for
+    /// the leader itself.
     pub silent: Option<Duration>,
 }
 
-/// How a registry node is doing.
+/// The status of a registry node.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct RegistryStatus {
     /// The node.
     pub node: NodeId,
-    /// What it does.
+    /// Its role.
     pub role: RegistryRole,
-    /// Who leads, as far as this node hears: `None` when the leader has been silent for longer than an election takes.
+    /// The leader; `None` if it has been unresponsive for longer than an election takes.
     pub leader: Option<NodeId>,
-    /// The newest term that it knows.
+    /// Its current term.
     pub term: u64,
     /// The index of its last log entry.
     pub last_log: Revision,
-    /// The index of the last log entry that is in its catalog.
+    /// The index of the last log entry applied to its catalog.
     pub applied: Revision,
-    /// The index of the last log entry that is in its snapshot.
+    /// The index of the last log entry in its snapshot.
     pub snapshot: Revision,
-    /// The members that vote.
+    /// The voters.
     pub voters: Vec<NodeId>,
-    /// The members that do not.
+    /// The learners.
     pub learners: Vec<NodeId>,
-    /// On the leader, how far each other member is behind.
+    /// On the leader, the lag of each other member.
     pub lag: Vec<LearnerLag>,
-    /// Why it takes no part any more.
+    /// Why it stopped participating, if it did.
     pub failure: Option<String>,
 }
 

@@ -1,29 +1,28 @@
-//! Who votes. Pure: from who votes now and how the gateways are doing follows who should.
+//! Voter selection: a pure function of the current voters and the gateways' health.
 //!
-//! # The rules
-//! - Only gateways that keep signing keys vote; a forwarder never does.
-//! - One voter, three or five, never an even number: a fourth makes nothing safer than three do,
-//!   and one more disk has to answer. A group of one grows to three at once, as soon as two others
-//!   have caught up; a group of two could lose neither.
-//! - A voter that lives keeps its vote. A better zone is no reason to take it away.
-//! - One that drains, is dead for [`VOTER_DEAD_TIMEOUT`] or is no gateway any more is replaced by
-//!   one that lives and has caught up, as far as there are such.
-//! - Where there is a choice, newcomers are taken from the zones with the fewest voters.
-//! - One step never takes away the votes of a majority of the voters that live, so that whatever
-//!   was acknowledged is on a voter that stays. The exception is a lone voter that drains: its only
-//!   successor takes over.
-//! - A voter that stops in an orderly way gives up its vote before ([`voters_after_shutdown`]) if
-//!   somebody can take its place, or if too few of the others would be left to make changes.
+//! # Rules
+//! Only signing gateways vote; forwarders never do. There are one, three or five voters, because an
+//! even number adds a disk to wait for but no fault tolerance. A group of one grows straight to
+//! three once two others have caught up; a group of two could lose neither.
 //!
-//! # Why three do not become one by themselves
-//! With two of three dead nothing can be changed: a majority has to agree to every change, that of
-//! the voters too. With one of three dead, two still agree, and could make one of them the only
-//! voter. That would survive the loss of the other, but it gives up the dead one's copy for good
-//! and leaves everything on one disk, while the dead one is most often back in a minute. So a group
-//! of three stays one of three while nobody can take the place of the missing one. It shrinks only
-//! when the operator removes a voter ([`voters_after_removal`]), and then to its leader, whose log
-//! is the one that is known to be complete. A group of five shrinks to three by itself: three that
-//! live lose nothing by that.
+//! A live voter keeps its vote, even if another gateway is in a better zone. A voter that is
+//! draining, dead for [`VOTER_DEAD_TIMEOUT`] or no longer a gateway is replaced by a live,
+//! caught-up one if available. New voters come from the zones with the fewest voters.
+//!
+//! One step never demotes a majority of the live voters, so every acknowledged change stays on a
+//! remaining voter. The exception is a draining sole voter, whose successor takes over.
+//!
+//! A voter that shuts down gracefully first gives up its vote ([`voters_after_shutdown`]) if it can
+//! be replaced, or if the others would lack a quorum.
+//!
+//! # Why three voters never shrink to one automatically
+//! With two of three dead there is no quorum for any change, including of the voters. With one
+//! dead, the other two could make one of them the sole voter. That would survive the loss of the
+//! second, but it gives up the dead voter's copy and leaves everything on one disk, although the
+//! dead voter usually returns within a minute. A group of three therefore stays at three until a
+//! replacement exists. It shrinks only when an operator removes a voter ([`voters_after_removal`]),
+//! and then to the leader, whose log is known to be complete. A group of five does shrink to three
+//! automatically, because three live voters lose nothing by it.
 
 #[cfg(test)]
 mod tests;
@@ -32,43 +31,42 @@ use causeway_model::NodeId;
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-/// How long a voter must have been dead before it is replaced: a restart takes less.
+/// How long a voter must be dead before it is replaced. A restart takes less.
 pub const VOTER_DEAD_TIMEOUT: Duration = Duration::from_secs(30);
-/// By how many log entries a member may be behind and still count as having caught up: a busy leader is always a few
+/// Maximum lag in log entries at which a member counts as caught up. A busy leader is always a few
 /// ahead.
 pub const MAX_VOTER_LAG: u64 = 256;
-/// The most voters that are of use.
 const MAX_VOTERS: usize = 5;
 
-/// A gateway, as far as its vote is concerned.
+/// A gateway's state, for voter selection.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct VoterCandidate {
     /// The gateway.
     pub node: NodeId,
-    /// It has the role `gateway`; any other never votes.
+    /// Whether it has the role `gateway`. Other roles never vote.
     pub is_signer: bool,
-    /// It answers.
+    /// Whether it responds.
     pub alive: bool,
-    /// It says that it is not ready: it starts or stops, or its disk fails. It keeps a vote that it has, and gets none.
+    /// Whether it reports that it is not ready: starting, stopping or with a failing disk. It keeps
+    /// an existing vote but is not promoted.
     pub unready: bool,
-    /// It is being taken out of use.
+    /// Whether it is draining.
     pub draining: bool,
-    /// How many log entries its replica is behind the leader's; `None` when it is not known.
+    /// Its lag in log entries; `None` if unknown.
     pub behind: Option<u64>,
-    /// Where it runs: voters are spread over zones.
+    /// Its zone. Voters are spread across zones.
     pub zone: String,
-    /// For how long it has not answered.
+    /// How long it has been unresponsive.
     pub dead_for: Option<Duration>,
 }
 
 impl VoterCandidate {
-    /// May go on voting.
     fn may_keep_vote(&self) -> bool {
         let dead = !self.alive && self.dead_for.is_some_and(|time| time >= VOTER_DEAD_TIMEOUT);
         self.is_signer && !self.draining && !dead
     }
 
-    /// May be given a vote.
+    /// Whether it may be promoted to voter.
     fn is_eligible(&self) -> bool {
         self.alive
             && !self.unready
@@ -77,10 +75,10 @@ impl VoterCandidate {
     }
 }
 
-/// Who should vote instead of `current`; `None` when it should stay as it is.
+/// The voter set that should replace `current`; `None` if no change is needed.
 ///
-/// A voter that is not among `candidates` is no gateway any more. Where more voters leave than one step may take, the next
-/// call with the result goes on.
+/// A voter missing from `candidates` is no longer a gateway. If more voters must leave than one
+/// step allows, call again with the result.
 pub(crate) fn choose_voters(
     current: &BTreeSet<NodeId>,
     candidates: &[VoterCandidate],
@@ -91,10 +89,10 @@ pub(crate) fn choose_voters(
     (!chosen.is_empty() && chosen != *current).then_some(chosen)
 }
 
-/// Who votes once `gone` is removed from `current` at the operator's wish: somebody else in its place if there is one, else
-/// as many as make an odd number, `leader` among them.
+/// The voters after an operator removes `gone`: with a replacement if there is one, else an odd
+/// number that includes `leader`.
 ///
-/// `None` when nobody could vote.
+/// `None` if no voter would remain.
 pub(crate) fn voters_after_removal(
     current: &BTreeSet<NodeId>,
     gone: NodeId,
@@ -107,7 +105,7 @@ pub(crate) fn voters_after_removal(
         candidates.iter().filter(|candidate| candidate.node != gone).cloned().collect();
     let pool = VoterPool::new(&rest, &others);
     let mut chosen = rest.iter().copied().filter(|&node| node == leader).collect::<BTreeSet<_>>();
-    // those that vote already come first, so there is one too many only if nobody new was found
+    // existing voters come first, so the count is even only if no replacement was found
     let voting = current.len().min(MAX_VOTERS);
     let size = if voting.is_multiple_of(2) { voting - 1 } else { voting };
     pool.pick(&mut chosen, size);
@@ -124,11 +122,12 @@ pub(crate) fn voters_after_removal(
     (!chosen.is_empty()).then_some(chosen)
 }
 
-/// Who should vote once `leaving` has stopped in an orderly way: as many as before if enough gateways are ready, else as many
-/// of them as make an odd number.
+/// The voters after `leaving` shuts down gracefully: as many as before if enough gateways are
+/// eligible, else the largest possible odd number.
 ///
-/// `None` when `leaving` had better keep its vote: it has none, nobody is ready, or the other voters can make changes without
-/// it, and nobody could take its place. Then it votes again as soon as it is back.
+/// `None` if no change is needed or possible: `leaving` is not a voter, no gateway is eligible, or
+/// the others have a quorum and there is no replacement. It then keeps any vote for when it
+/// returns.
 pub fn voters_after_shutdown(
     current: &BTreeSet<NodeId>,
     leaving: NodeId,
@@ -149,15 +148,16 @@ pub fn voters_after_shutdown(
     (!chosen.is_empty()).then_some(chosen)
 }
 
-/// Everybody who can vote, the best first.
+/// All possible voters, best first.
 struct VoterPool<'a> {
-    /// Voters that stay, then whoever is ready, then voters that live and should go, then the others.
+    /// Voters that stay, then eligible non-voters, then live voters that should leave, then the
+    /// rest.
     order: Vec<&'a VoterCandidate>,
-    /// Voters that are no gateways any more.
+    /// Voters that are no longer gateways.
     unknown: Vec<NodeId>,
     stay: usize,
     ready: usize,
-    /// The voters that live, those first that stay.
+    /// The live voters, starting with those that stay.
     alive: Vec<NodeId>,
 }
 
@@ -165,13 +165,14 @@ impl<'a> VoterPool<'a> {
     fn new(current: &BTreeSet<NodeId>, candidates: &'a [VoterCandidate]) -> Self {
         let known: BTreeMap<NodeId, &VoterCandidate> =
             candidates.iter().map(|candidate| (candidate.node, candidate)).collect();
-        let rank =
-            |candidate: &VoterCandidate| match (current.contains(&candidate.node), candidate.may_keep_vote())
-            {
-                (true, true) => Some(u8::from(!candidate.alive)),
-                (true, false) => Some(if candidate.alive { 3 } else { 4 }),
-                (false, _) => candidate.is_eligible().then_some(2),
-            };
+        let rank = |candidate: &VoterCandidate| match (
+            current.contains(&candidate.node),
+            candidate.may_keep_vote(),
+        ) {
+            (true, true) => Some(u8::from(!candidate.alive)),
+            (true, false) => Some(if candidate.alive { 3 } else { 4 }),
+            (false, _) => candidate.is_eligible().then_some(2),
+        };
         let mut ranked: Vec<(u8, &VoterCandidate)> =
             known.values().filter_map(|&candidate| Some((rank(candidate)?, candidate))).collect();
         ranked.sort_by_key(|(rank, candidate)| (*rank, candidate.node));
@@ -184,7 +185,7 @@ impl<'a> VoterPool<'a> {
         Self { order, unknown, stay, ready, alive }
     }
 
-    /// How many should vote, of a group that has `now`.
+    /// The target number of voters for a group that has `now`.
     fn size(&self, now: usize) -> usize {
         let wanted = match self.stay + self.ready {
             0 => 0,
@@ -195,7 +196,7 @@ impl<'a> VoterPool<'a> {
         if now == 0 || wanted >= now {
             return wanted;
         }
-        // an even group comes of a change that was cut short
+        // an even count results from an interrupted change
         if now.is_multiple_of(2) {
             return wanted.max(now - 1).min(MAX_VOTERS);
         }
@@ -203,10 +204,10 @@ impl<'a> VoterPool<'a> {
         if now <= MAX_VOTERS && keeps { now } else { wanted.max(3) }
     }
 
-    /// The `size` best, with enough of the voters that live.
+    /// The best `size` voters, keeping enough of the live ones.
     fn fill(&self, size: usize) -> BTreeSet<NodeId> {
         let alive = self.alive.len();
-        // a lone voter may hand over to its only successor
+        // a sole voter may hand over to its only successor
         let may_go = if alive == 1 && self.stay == 0 && self.ready > 0 { 1 } else { alive / 2 };
         let mut chosen = self.alive[..alive - may_go].iter().copied().collect::<BTreeSet<_>>();
         let size = if chosen.len() > size { chosen.len() | 1 } else { size };
@@ -224,8 +225,9 @@ impl<'a> VoterPool<'a> {
         for class in [stay, ready] {
             while chosen.len() < size {
                 let free = class.iter().filter(|one| !chosen.contains(&one.node));
-                // the first of equals, which is one that lives
-                let Some(best) = free.min_by_key(|one| (!one.alive, zone(chosen, &one.zone), one.node))
+                // prefer live candidates, then the least used zone
+                let Some(best) =
+                    free.min_by_key(|one| (!one.alive, zone(chosen, &one.zone), one.node))
                 else {
                     break;
                 };

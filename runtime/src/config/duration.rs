@@ -1,4 +1,4 @@
-//! Durations as people write them.
+//! Human-readable durations.
 
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 use std::fmt;
@@ -6,8 +6,8 @@ use std::ops::Deref;
 use std::str::FromStr;
 use std::time::Duration;
 
-/// A duration written as `"15s"`, `"1m 30s"` or `"250ms"`, in files, flags and the effective config alike. A number
-/// without a unit is refused.
+/// A duration such as `"15s"`, `"1m 30s"` or `"250ms"`, used in files, flags and the effective
+/// configuration. The unit is required.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct ConfigDuration(pub Duration);
 
@@ -48,9 +48,9 @@ impl From<ConfigDuration> for Duration {
     }
 }
 
-/// A text that is no duration.
+/// A string that is not a valid duration.
 #[derive(Debug, thiserror::Error)]
-#[error("{0}; write a number and a unit, for example 15s, 500ms or 1h 30m")]
+#[error("{0}; use a number and a unit, for example 15s, 500ms or 1h 30m")]
 pub struct ParseDurationError(humantime::DurationError);
 
 impl FromStr for ConfigDuration {
@@ -89,7 +89,8 @@ mod tests {
         assert_eq!("1m 30s".parse::<ConfigDuration>().unwrap(), ConfigDuration::from_secs(90));
         assert_eq!(ConfigDuration::from_millis(250).to_string(), "250ms");
         assert!("15".parse::<ConfigDuration>().unwrap_err().to_string().contains("unit"));
-        for bad in ["", "s", "15 parsecs", "-1s", "99999999999999999999s", "18446744073709551615y"] {
+        for bad in ["", "s", "15 parsecs", "-1s", "99999999999999999999s", "18446744073709551615y"]
+        {
             assert!(bad.parse::<ConfigDuration>().is_err(), "{bad}");
         }
     }
@@ -98,7 +99,10 @@ mod tests {
     fn serde_keeps_the_text() {
         let json = serde_json::to_string(&ConfigDuration::from_secs(15)).unwrap();
         assert_eq!(json, "\"15s\"");
-        assert_eq!(serde_json::from_str::<ConfigDuration>(&json).unwrap(), ConfigDuration::from_secs(15));
+        assert_eq!(
+            serde_json::from_str::<ConfigDuration>(&json).unwrap(),
+            ConfigDuration::from_secs(15)
+        );
     }
 
     proptest! {

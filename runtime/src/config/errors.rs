@@ -1,35 +1,37 @@
-//! What is wrong with a configuration, in words for whoever wrote it.
+//! Configuration errors and their formatting.
 
 use std::fmt;
 use std::path::PathBuf;
 
-/// Everything that is wrong with a configuration, in the order of its lines. Displayed one mistake a line, as
-/// `FILE:LINE: KEY = VALUE: PROBLEM`, without the value where the problem names it. A mistake of a flag is not the file's.
+/// All errors in a configuration, in line order.
+///
+/// Each is displayed on its own line as `FILE:LINE: KEY = VALUE: PROBLEM`. The value is omitted if
+/// the problem quotes it, and the file is omitted for flags.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ConfigErrors {
-    /// The file; empty if there is none and all comes from flags.
+    /// The file, or an empty path if only flags were used.
     pub path: PathBuf,
-    /// The mistakes, at least one.
+    /// The errors, at least one.
     pub errors: Vec<ConfigError>,
 }
 
-/// One mistake.
+/// One configuration error.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ConfigError {
-    /// The key with the tables that it is in (`limits.streams`), or the flag (`--listen`); empty if the file as a whole is
-    /// wrong.
+    /// The full key (`limits.streams`) or the flag (`--listen`). Empty for an error in the file as
+    /// a whole.
     pub key: String,
-    /// The value as written, cut to 60 characters. `None` if there is none, if it is a secret, or if the key is unknown
-    /// (it may be a misspelt secret).
+    /// The value as written, truncated to 60 characters. `None` if it is missing or secret, or if
+    /// the key is unknown and could be a misspelled secret.
     pub value: Option<String>,
-    /// What is wrong and what to write instead.
+    /// What is wrong and how to fix it.
     pub problem: String,
-    /// The line, from 1. `None` for what is missing.
+    /// The line number, starting at 1. `None` if there is no line to point to.
     pub line: Option<usize>,
 }
 
 impl ConfigErrors {
-    /// The stable name of this kind of error in logs and metrics.
+    /// The stable reason code for logs and metrics.
     pub fn reason(&self) -> &'static str {
         "config"
     }
@@ -40,7 +42,7 @@ impl fmt::Display for ConfigError {
         match (self.key.as_str(), &self.value) {
             ("", _) => {}
             (key, None) => write!(f, "{key}: ")?,
-            // most errors of the project's own types name the value
+            // most of our own parse errors already quote the value
             (key, Some(value)) if value.starts_with('"') && self.problem.contains(value) => {
                 write!(f, "{key}: ")?;
             }

@@ -1,4 +1,4 @@
-//! A whole configuration file: opening it, and the verdict once everything was read.
+//! Opens a configuration file and reports its errors after all keys have been read.
 
 use super::errors::{ConfigError, ConfigErrors};
 use super::section::ConfigSection;
@@ -7,23 +7,23 @@ use crate::files;
 use std::ops::Deref;
 use std::path::{Path, PathBuf};
 
-/// The largest configuration file that is read, in bytes.
+/// Maximum size of a configuration file, in bytes.
 pub const MAX_FILE_SIZE: u64 = 1 << 20;
 
-/// A configuration that is being read. It is a [`ConfigSection`] (the top of the file), and
-/// [`ConfigReader::finish`] or [`ConfigReader::build`] says whether all was well.
+/// A configuration being read. Dereferences to the root [`ConfigSection`]. Call
+/// [`ConfigReader::finish`] or [`ConfigReader::build`] to get the errors.
 #[derive(Debug)]
-#[must_use = "mistakes are reported only by finish() or build()"]
+#[must_use = "errors are reported only by finish() or build()"]
 pub struct ConfigReader {
     path: PathBuf,
     root: ConfigSection,
 }
 
 impl ConfigReader {
-    /// Reads `text`; `path` is for messages.
+    /// Parses `text`. `path` is used in messages.
     ///
     /// # Errors
-    /// Every place where the text is not TOML.
+    /// All TOML syntax errors.
     pub fn parse(path: impl Into<PathBuf>, text: &str) -> Result<Self, ConfigErrors> {
         let path = path.into();
         match tree::parse(text) {
@@ -32,19 +32,21 @@ impl ConfigReader {
         }
     }
 
-    /// Reads the file at `path`, of [`MAX_FILE_SIZE`] bytes at most; without one, everything comes
-    /// from flags and defaults.
+    /// Reads the file at `path`, up to [`MAX_FILE_SIZE`] bytes. Without a path, only flags and
+    /// defaults apply.
     ///
     /// # Errors
-    /// The file cannot be read, is not UTF-8, or is not TOML.
+    /// The file is unreadable, or is not valid UTF-8 or TOML.
     pub fn open(path: Option<&Path>) -> Result<Self, ConfigErrors> {
         let Some(path) = path else { return Ok(Self::empty()) };
         let whole = |problem: String| ConfigErrors {
             path: path.to_owned(),
             errors: vec![ConfigError { key: String::new(), value: None, problem, line: None }],
         };
-        let bytes = files::read_limited(path, MAX_FILE_SIZE).map_err(|error| whole(error.without_path()))?;
-        let text = String::from_utf8(bytes).map_err(|error| whole(format!("not UTF-8: {error}")))?;
+        let bytes = files::read_limited(path, MAX_FILE_SIZE)
+            .map_err(|error| whole(error.without_path()))?;
+        let text =
+            String::from_utf8(bytes).map_err(|error| whole(format!("not UTF-8: {error}")))?;
         Self::parse(path, &text)
     }
 
@@ -53,26 +55,26 @@ impl ConfigReader {
         Self { path: PathBuf::new(), root: ConfigSection::root(TomlTable::default()) }
     }
 
-    /// Gives `key` a value in place of the one that is written, as a flag says; the key of a table is `TABLE.KEY`. Call it before anything
-    /// is read.
+    /// Overrides `key` with a value from a flag. Use `TABLE.KEY` for nested keys. Call it before
+    /// reading any key.
     pub fn set(&self, key: &str, value: &str) {
         self.root.set(key, value);
     }
 
-    /// The keys that were asked for until now, those of tables as `TABLE.KEY` if the table is written.
+    /// The keys read so far. Nested keys appear as `TABLE.KEY` if their table is in the file.
     pub fn known_keys(&self) -> Vec<String> {
         self.root.known_keys()
     }
 
-    /// The top of the file, to hand to functions that read sections.
+    /// The root section.
     pub fn root(&self) -> &ConfigSection {
         &self.root
     }
 
-    /// The verdict. Call it after everything was read: keys that nobody asked for are unknown.
+    /// Finishes reading. Keys that were never read are reported as unknown.
     ///
     /// # Errors
-    /// All mistakes, in the order of their lines.
+    /// All errors, in line order.
     pub fn finish(self) -> Result<(), ConfigErrors> {
         self.root.report_unknown();
         let mut errors = self.root.take_errors();
@@ -85,17 +87,17 @@ impl ConfigReader {
         Err(ConfigErrors { path: self.path, errors })
     }
 
-    /// [`ConfigReader::finish`], and the value that was put together from what was read: `None`
-    /// stands for "something that is required is missing", which has been reported by whoever
-    /// looked for it.
+    /// Calls [`ConfigReader::finish`] and returns `value`. Pass `None` if a required key was
+    /// missing, which has already been recorded as an error.
     ///
     /// # Errors
-    /// All mistakes, in the order of their lines.
+    /// All errors, in line order.
     pub fn build<T>(self, value: Option<T>) -> Result<T, ConfigErrors> {
         let path = self.path.clone();
         self.finish()?;
         value.ok_or_else(|| {
-            let problem = "it is incomplete, and nothing said what is missing".to_owned();
+            let problem =
+                "the configuration is incomplete, but no missing key was reported".to_owned();
             ConfigErrors {
                 path,
                 errors: vec![ConfigError { key: String::new(), value: None, problem, line: None }],

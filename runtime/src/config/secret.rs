@@ -1,33 +1,33 @@
-//! Values that must not be shown.
+//! Values that must never be displayed.
 
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 use std::fmt;
 use std::str::FromStr;
 
-/// What is shown in place of a secret.
+/// The text displayed in place of a secret.
 const MASK: &str = "***";
 
-/// A value that prints, logs and serializes as `***`. Only [`Secret::expose`] gives it out.
+/// A value that prints, logs and serializes as `***`. Use [`Secret::expose`] to read it.
 #[derive(Clone, Default, PartialEq, Eq)]
 pub struct Secret<T>(T);
 
-/// A secret that is not what its type requires. It does not repeat the value, nor the cause, which might.
+/// An invalid secret. Omits the value and the cause, which might quote it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
-#[error("not a valid value (not shown, because it is a secret)")]
+#[error("invalid value (not shown because it is a secret)")]
 pub struct SecretError;
 
 impl<T> Secret<T> {
-    /// Hides `value`.
+    /// Wraps `value`.
     pub const fn new(value: T) -> Self {
         Self(value)
     }
 
-    /// The value. Take care where it goes.
+    /// Returns the secret value. Do not log it.
     pub const fn expose(&self) -> &T {
         &self.0
     }
 
-    /// The value, no longer hidden.
+    /// Unwraps the secret value.
     pub fn into_exposed(self) -> T {
         self.0
     }
@@ -79,7 +79,9 @@ mod tests {
     fn a_secret_never_shows() {
         let secret = "hunter2".parse::<Secret<String>>().unwrap();
         let json = serde_json::to_string(&secret).unwrap();
-        for shown in [format!("{secret}"), format!("{secret:?}"), format!("{:#?}", Some(&secret)), json] {
+        for shown in
+            [format!("{secret}"), format!("{secret:?}"), format!("{:#?}", Some(&secret)), json]
+        {
             assert!(shown.contains("***") && !shown.contains("hunter2"), "{shown}");
         }
         assert_eq!(secret.expose(), "hunter2");

@@ -11,17 +11,18 @@ use std::fmt;
 use std::rc::Rc;
 use std::str::FromStr;
 
-/// A table of the file. Every method that reads a key makes that key known; a value that does not parse is noted as a
-/// mistake and reads as absent, so that reading goes on. Clones and sub-tables share the notes.
+/// A table of the configuration file.
 ///
-/// Strings, numbers, booleans and dates all parse through `FromStr`, as flags do.
+/// Reading a key marks it as known. An invalid value is recorded as an error and treated as absent,
+/// so reading can continue. Clones and sub-tables share the error list. Strings, numbers, booleans
+/// and dates are all parsed with `FromStr`, like flags.
 #[derive(Clone, Debug)]
 pub struct ConfigSection {
     table: TomlTable,
     errors: Rc<RefCell<Vec<ConfigError>>>,
-    /// The keys that lead here, ending with a dot unless empty.
+    /// The key path of this table, with a trailing dot unless empty.
     prefix: String,
-    /// Where the table is written, if it is.
+    /// The table's line, if it is in the file.
     line: Option<usize>,
 }
 
@@ -30,12 +31,12 @@ impl ConfigSection {
         Self { table, errors: Rc::default(), prefix: String::new(), line: None }
     }
 
-    /// Whether the key is written. Does not make it known.
+    /// Whether `key` is present. Does not mark it as known.
     pub fn has(&self, key: &str) -> bool {
         self.table.borrow().entries.contains_key(key)
     }
 
-    /// The value of `key`, if it is written and parses.
+    /// The value of `key`, if it is present and valid.
     pub fn optional<T>(&self, key: &str) -> Option<T>
     where
         T: FromStr<Err: fmt::Display> + 'static,
@@ -43,7 +44,7 @@ impl ConfigSection {
         self.with_node(key, |node| self.parse(&self.full_key(key), node)).flatten()
     }
 
-    /// The value of `key`, or `default` if it is not written.
+    /// The value of `key`, or `default` if it is absent.
     pub fn or<T>(&self, key: &str, default: T) -> T
     where
         T: FromStr<Err: fmt::Display> + 'static,
@@ -51,7 +52,7 @@ impl ConfigSection {
         self.optional(key).unwrap_or(default)
     }
 
-    /// The value of `key`. Notes a mistake if it is not written.
+    /// The value of `key`. Records an error if it is absent.
     pub fn required<T>(&self, key: &str) -> Option<T>
     where
         T: FromStr<Err: fmt::Display> + 'static,
@@ -64,7 +65,7 @@ impl ConfigSection {
         self.optional(key)
     }
 
-    /// The flag if it was given, else the value of `key`, which is checked even when the flag wins.
+    /// The flag if given, otherwise the value of `key`. The key is validated either way.
     pub fn merged<T>(&self, key: &str, flag: Option<T>) -> Option<T>
     where
         T: FromStr<Err: fmt::Display> + 'static,
@@ -73,7 +74,7 @@ impl ConfigSection {
         flag.or(written)
     }
 
-    /// [`ConfigSection::merged`], where one of both is required. The flag is taken to be `--KEY`.
+    /// Like [`ConfigSection::merged`], but either the key or the flag `--KEY` is required.
     pub fn merged_required<T>(&self, key: &str, flag: Option<T>) -> Option<T>
     where
         T: FromStr<Err: fmt::Display> + 'static,
@@ -82,15 +83,18 @@ impl ConfigSection {
             self.mark_known(key);
             self.record_missing(
                 key,
-                &format!("required, but missing: write it in the file or give --{}", key.replace('_', "-")),
+                &format!(
+                    "required, but missing: set it in the file or pass --{}",
+                    key.replace('_', "-")
+                ),
             );
             return None;
         }
         self.merged(key, flag)
     }
 
-    /// The values of an array. A single value stands for an array of one; an absent key is an empty array. Each item that
-    /// does not parse is a mistake of its own.
+    /// The values of an array. A single value counts as an array of one, and an absent key as
+    /// empty. Each invalid item is a separate error.
     pub fn list<T>(&self, key: &str) -> Vec<T>
     where
         T: FromStr<Err: fmt::Display> + 'static,
@@ -102,7 +106,7 @@ impl ConfigSection {
         read.unwrap_or_default()
     }
 
-    /// The flags if any were given, else the array, which is checked even when the flags win.
+    /// The flags if any were given, otherwise the array. The array is validated either way.
     pub fn merged_list<T>(&self, key: &str, flags: Vec<T>) -> Vec<T>
     where
         T: FromStr<Err: fmt::Display> + 'static,
@@ -111,24 +115,28 @@ impl ConfigSection {
         if flags.is_empty() { written } else { flags }
     }
 
-    /// The value of `key` as a secret: mistakes do not show it.
+    /// The value of `key` as a secret, which errors never show.
     pub fn secret<T>(&self, key: &str) -> Option<Secret<T>>
     where
         T: FromStr + 'static,
     {
         let read = self.with_node(key, |node| {
             let parsed = match &node.value {
-                TomlValue::Scalar(text) => text.parse::<Secret<T>>().map_err(|error| error.to_string()),
-                other => Err(format!("write a single value, not {}", other.describe())),
+                TomlValue::Scalar(text) => {
+                    text.parse::<Secret<T>>().map_err(|error| error.to_string())
+                }
+                other => Err(format!("expected a single value, not {}", other.describe())),
             };
             parsed
-                .map_err(|problem| self.record_error(self.full_key(key), None, problem, Some(node.line)))
+                .map_err(|problem| {
+                    self.record_error(self.full_key(key), None, problem, Some(node.line))
+                })
                 .ok()
         });
         read.flatten()
     }
 
-    /// A table with keys of the user's choice, such as labels. Empty if it is not written.
+    /// A table with arbitrary keys, such as labels. Empty if absent.
     pub fn map<T>(&self, key: &str) -> BTreeMap<String, T>
     where
         T: FromStr<Err: fmt::Display> + 'static,
@@ -142,7 +150,7 @@ impl ConfigSection {
         keys.entries.iter().filter_map(parse).collect()
     }
 
-    /// The table `key`; one without keys if it is not written.
+    /// The table `key`. Empty if absent.
     pub fn table(&self, key: &str) -> Self {
         let read = self.with_node(key, |node| match &node.value {
             TomlValue::Table(table) => Some(self.sub(&self.full_key(key), table, node.line)),
@@ -150,7 +158,7 @@ impl ConfigSection {
                 self.record_invalid(
                     &self.full_key(key),
                     node,
-                    &format!("write a table [{}]", self.full_key(key)),
+                    &format!("expected a table [{}]", self.full_key(key)),
                 );
                 None
             }
@@ -158,9 +166,9 @@ impl ConfigSection {
         read.flatten().unwrap_or_else(|| self.sub(&self.full_key(key), &TomlTable::default(), None))
     }
 
-    /// The tables of the array `[[key]]`. Empty if it is not written.
+    /// The tables of the array `[[key]]`. Empty if absent.
     pub fn tables(&self, key: &str) -> Vec<Self> {
-        let rule = || format!("write tables [[{}]]", self.full_key(key));
+        let rule = || format!("expected an array of tables [[{}]]", self.full_key(key));
         let read = self.with_node(key, |node| match &node.value {
             TomlValue::List(items) => self.items(key, items, |name, item| match &item.value {
                 TomlValue::Table(table) => Some(self.sub(name, table, item.line)),
@@ -177,7 +185,7 @@ impl ConfigSection {
         read.unwrap_or_default()
     }
 
-    /// The value of the flag `--KEY` as it was given; a mistake under that name if it does not parse.
+    /// Parses the value of the flag `--KEY`. Records an error under that name if it is invalid.
     pub fn flag<T>(&self, key: &str, given: &str) -> Option<T>
     where
         T: FromStr<Err: fmt::Display> + 'static,
@@ -191,7 +199,8 @@ impl ConfigSection {
             .ok()
     }
 
-    /// Whether a mistake in `key`, in an item of it or in its flag was noted: then it is not missing.
+    /// Whether an error was recorded for `key`, one of its items or its flag. Such a key should not
+    /// also be reported as missing.
     pub fn is_rejected(&self, key: &str) -> bool {
         let (flag, name) = (format!("--{key}"), self.full_key(key));
         let of_key = |noted: &str| match noted.strip_prefix(&name) {
@@ -201,21 +210,24 @@ impl ConfigSection {
         self.errors.borrow().iter().any(|error| of_key(&error.key))
     }
 
-    /// Notes a mistake that the type of a value does not show: out of bounds, or at odds with another key. `key` may be
-    /// one that is not written.
+    /// Records a validation error, such as a value out of range or a conflict with another key.
+    /// `key` may be absent from the file.
     pub fn reject(&self, key: &str, problem: impl Into<String>) {
         let problem = problem.into();
         match self.table.borrow().entries.get(key) {
-            Some(node) => {
-                self.record_error(self.full_key(key), Some(node.excerpt.clone()), problem, Some(node.line))
-            }
+            Some(node) => self.record_error(
+                self.full_key(key),
+                Some(node.excerpt.clone()),
+                problem,
+                Some(node.line),
+            ),
             None => self.record_error(self.full_key(key), None, problem, self.line),
         }
     }
 
-    /// Gives `key` a value in place of the one that is written; the key of a table is `TABLE.KEY`.
+    /// Overrides the value of `key`. Use `TABLE.KEY` for nested keys.
     pub(super) fn set(&self, key: &str, value: &str) {
-        // it stands on no line
+        // line 0 means not from the file
         let node = |body| TomlNode { line: 0, excerpt: display_value(value), value: body };
         let mut keys = self.table.borrow_mut();
         let Some((table, rest)) = key.split_once('.') else {
@@ -224,18 +236,20 @@ impl ConfigSection {
         };
         let entry = keys.entries.entry(table.to_owned());
         let entry = entry.or_insert_with(|| node(TomlValue::Table(TomlTable::default())));
-        // what is no table is reported when it is read
+        // a value that is not a table is reported when it is read
         if let TomlValue::Table(table) = &entry.value {
             Self::root(table.clone()).set(rest, value);
         }
     }
 
-    /// The keys that somebody asked for, here and in the tables that are written.
+    /// The keys read so far, including those of sub-tables in the file.
     pub(super) fn known_keys(&self) -> Vec<String> {
         let keys = self.table.borrow();
         let known_keys =
             keys.known.iter().flat_map(|key| match keys.entries.get(key).map(|node| &node.value) {
-                Some(TomlValue::Table(table)) => self.sub(&self.full_key(key), table, None).known_keys(),
+                Some(TomlValue::Table(table)) => {
+                    self.sub(&self.full_key(key), table, None).known_keys()
+                }
                 _ => vec![self.full_key(key)],
             });
         known_keys.collect()
@@ -245,14 +259,19 @@ impl ConfigSection {
         self.errors.take()
     }
 
-    /// Notes the keys that nobody asked for, here and in every table below.
+    /// Records an error for every key that was never read, recursively.
     pub(super) fn report_unknown(&self) {
         let keys = self.table.borrow();
         for (key, node) in &keys.entries {
             if keys.open || keys.known.contains(key) {
                 self.report_below(key, node);
             } else {
-                self.record_error(self.full_key(key), None, unknown_key_message(key, &keys), Some(node.line));
+                self.record_error(
+                    self.full_key(key),
+                    None,
+                    unknown_key_message(key, &keys),
+                    Some(node.line),
+                );
             }
         }
     }
@@ -293,7 +312,12 @@ impl ConfigSection {
         self.table.borrow().entries.get(key).map(read)
     }
 
-    fn items<T>(&self, key: &str, items: &[TomlNode], read: impl Fn(&str, &TomlNode) -> Option<T>) -> Vec<T> {
+    fn items<T>(
+        &self,
+        key: &str,
+        items: &[TomlNode],
+        read: impl Fn(&str, &TomlNode) -> Option<T>,
+    ) -> Vec<T> {
         let read = |(index, item)| read(&format!("{}[{index}]", self.full_key(key)), item);
         items.iter().enumerate().filter_map(read).collect()
     }
@@ -303,7 +327,11 @@ impl ConfigSection {
         T: FromStr<Err: fmt::Display> + 'static,
     {
         let TomlValue::Scalar(text) = &node.value else {
-            self.record_invalid(name, node, &format!("write a single value, not {}", node.value.describe()));
+            self.record_invalid(
+                name,
+                node,
+                &format!("expected a single value, not {}", node.value.describe()),
+            );
             return None;
         };
         match text.parse() {
@@ -317,20 +345,31 @@ impl ConfigSection {
     }
 
     fn record_invalid(&self, name: &str, node: &TomlNode, problem: &str) {
-        self.record_error(name.to_owned(), Some(node.excerpt.clone()), problem.to_owned(), Some(node.line));
+        self.record_error(
+            name.to_owned(),
+            Some(node.excerpt.clone()),
+            problem.to_owned(),
+            Some(node.line),
+        );
     }
 
     fn record_missing(&self, key: &str, problem: &str) {
         self.record_error(self.full_key(key), None, problem.to_owned(), self.line);
     }
 
-    fn record_error(&self, key: String, value: Option<String>, problem: String, line: Option<usize>) {
+    fn record_error(
+        &self,
+        key: String,
+        value: Option<String>,
+        problem: String,
+        line: Option<usize>,
+    ) {
         let line = line.filter(|line| *line > 0);
         self.errors.borrow_mut().push(ConfigError { key, value, problem, line });
     }
 }
 
-/// What was given on the command line, as a file would have it, cut.
+/// Quotes and truncates a command line value for display.
 fn display_value(given: &str) -> String {
     const MAX_LEN: usize = 60;
     let quoted = format!("{given:?}");
@@ -347,7 +386,7 @@ fn unknown_key_message(key: &str, keys: &TomlKeys) -> String {
         None if keys.known.is_empty() => "unknown key".to_owned(),
         None => {
             let known: Vec<&str> = keys.known.iter().map(String::as_str).collect();
-            format!("unknown key, the keys here are {}", known.join(", "))
+            format!("unknown key, valid keys are {}", known.join(", "))
         }
     }
 }

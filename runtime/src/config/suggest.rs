@@ -1,20 +1,23 @@
-//! "Did you mean": the known key nearest to an unknown one.
+//! "Did you mean" suggestions for unknown keys.
 
-/// The candidate that `word` was probably meant to be: at most one slip in three letters away, case and `_` against `-`
-/// not counted.
-pub(super) fn closest<'a>(word: &str, candidates: impl Iterator<Item = &'a str>) -> Option<&'a str> {
+/// The candidate closest to `word`, within one edit per three letters. Ignores case and treats `-`
+/// as `_`.
+pub(super) fn closest<'a>(
+    word: &str,
+    candidates: impl Iterator<Item = &'a str>,
+) -> Option<&'a str> {
     let word = normalize(word);
     let near = (word.chars().count() / 3).clamp(1, 3);
     let distances = candidates.map(|candidate| (distance(&word, &normalize(candidate)), candidate));
     distances.filter(|(distance, _)| *distance <= near).min().map(|(_, candidate)| candidate)
 }
 
-/// Keys longer than any real one are cut, so that a hostile file costs no time.
+/// Normalizes a key and truncates it, so that very long keys cannot slow down the comparison.
 fn normalize(word: &str) -> String {
     word.chars().take(64).map(|c| if c == '-' { '_' } else { c.to_ascii_lowercase() }).collect()
 }
 
-/// Optimal string alignment: insertions, deletions, replacements and swaps of neighbours.
+/// Optimal string alignment distance: insertions, deletions, substitutions and adjacent swaps.
 fn distance(a: &str, b: &str) -> usize {
     let (a, b): (Vec<char>, Vec<char>) = (a.chars().collect(), b.chars().collect());
     let mut rows: [Vec<usize>; 3] = [vec![], vec![], (0..=b.len()).collect()];

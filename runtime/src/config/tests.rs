@@ -11,7 +11,8 @@ fn report(text: &str, read: impl FnOnce(&ConfigSection)) -> String {
 
 #[test]
 fn all_mistakes_are_named_at_once_with_their_lines() {
-    let text = "cluster = \"iad\"\n\nlisten = \"localhost\"\nidle = 15\n\n[limits]\n# a comment\nstreems = 100\nconnections = -1\n";
+    let text = "cluster = \"iad\"\n\nlisten = \"localhost\"\nidle = 15\n\n[limits]\n# a comment\n\
+        streems = 100\nconnections = -1\n";
     let said = report(text, |top| {
         assert_eq!(top.required::<String>("cluster").as_deref(), Some("iad"));
         assert_eq!(top.required::<SocketAddr>("listen"), None);
@@ -23,10 +24,13 @@ fn all_mistakes_are_named_at_once_with_their_lines() {
     });
     let lines: Vec<&str> = said.lines().collect();
     assert_eq!(lines.len(), 5, "{said}");
-    assert!(lines[0].starts_with("gw.toml:3: listen = \"localhost\": write IP:PORT"), "{said}");
+    assert!(lines[0].starts_with("gw.toml:3: listen = \"localhost\": expected IP:PORT"), "{said}");
     assert!(lines[1].starts_with("gw.toml:4: idle = 15: time unit needed"), "{said}");
     assert_eq!(lines[2], "gw.toml:8: limits.streems: unknown key, did you mean \"streams\"?");
-    assert_eq!(lines[3], "gw.toml:9: limits.connections = -1: write a whole number from 0 to 4294967295");
+    assert_eq!(
+        lines[3],
+        "gw.toml:9: limits.connections = -1: expected an integer from 0 to 4294967295"
+    );
     assert_eq!(lines[4], "gw.toml: node: required, but missing");
 }
 
@@ -43,7 +47,8 @@ fn every_syntax_error_is_listed() {
 
 #[test]
 fn values_parse_by_their_type() {
-    let text = "count = 0x10\nratio = 1.5\non = true\nname = \"x\"\nbig = 18_446_744_073_709_551_615\nwait = \"15s\"\n";
+    let text = "count = 0x10\nratio = 1.5\non = true\nname = \"x\"\nbig = \
+        18_446_744_073_709_551_615\nwait = \"15s\"\n";
     let said = report(text, |top| {
         assert_eq!(top.optional("count"), Some(16u16));
         assert_eq!(top.optional("ratio"), Some(1.5f64));
@@ -62,23 +67,25 @@ fn each_item_of_a_list_is_checked() {
         assert_eq!(top.list::<u8>("one"), [5]);
         assert!(top.list::<u8>("none").is_empty());
     });
-    assert!(said.starts_with("gw.toml:3: listen[1] = \"nonsense\": write IP:PORT"), "{said}");
+    assert!(said.starts_with("gw.toml:3: listen[1] = \"nonsense\": expected IP:PORT"), "{said}");
 }
 
 #[test]
 fn tables_lists_of_tables_and_maps_are_checked_to_the_bottom() {
-    let text = "[[route]]\nto = \"a\"\n[[route]]\nto = \"b\"\nweigth = 2\n[labels]\napp = \"x\"\nany-key = \"y\"\n[other]\nx = 1\n";
+    let text = "[[route]]\nto = \"a\"\n[[route]]\nto = \"b\"\nweigth = 2\n[labels]\napp = \"x\"\n\
+        any-key = \"y\"\n[other]\nx = 1\n";
     let said = report(text, |top| {
         let routes = top.tables("route");
-        let read =
-            routes.iter().map(|route| (route.required::<String>("to").unwrap(), route.or("weight", 1)));
+        let read = routes
+            .iter()
+            .map(|route| (route.required::<String>("to").unwrap(), route.or("weight", 1)));
         assert_eq!(read.collect::<Vec<_>>(), [("a".to_owned(), 1), ("b".to_owned(), 1)]);
         assert_eq!(top.map::<String>("labels").len(), 2);
     });
     assert_eq!(
         said,
-        "gw.toml:5: route[1].weigth: unknown key, did you mean \"weight\"?\n\
-         gw.toml:9: other: unknown key, the keys here are labels, route"
+        "gw.toml:5: route[1].weigth: unknown key, did you mean \"weight\"?\ngw.toml:9: other: \
+         unknown key, valid keys are labels, route"
     );
 }
 
@@ -89,9 +96,9 @@ fn the_wrong_shape_is_a_mistake() {
         assert_eq!(top.optional::<String>("name"), None);
         assert!(top.tables("route").is_empty());
     });
-    let expected = "gw.toml:1: limits = 5: write a table [limits]\n\
-        gw.toml:2: name = [\"a\"]: write a single value, not an array\n\
-        gw.toml:3: route[0] = 1: write tables [[route]]";
+    let expected = "gw.toml:1: limits = 5: expected a table [limits]\ngw.toml:2: name = [\"a\"]: \
+        expected a single value, not an array\ngw.toml:3: route[0] = 1: expected an array of \
+        tables [[route]]";
     assert_eq!(said, expected);
 }
 
@@ -119,8 +126,9 @@ fn a_flag_that_does_not_parse_is_told_under_its_name_and_is_not_missing() {
         assert!(top.is_rejected("listen") && top.is_rejected("list"));
         assert!(!top.is_rejected("a") && !top.is_rejected("lis") && !top.is_rejected("idle"));
     });
-    let expected = "gw.toml:2: list[0] = \"x\": write a whole number from 0 to 255\n\
-        configuration: --listen \"nowhere\": write IP:PORT, an IPv6 address in brackets: 0.0.0.0:7443 or [::]:7443";
+    let expected = "gw.toml:2: list[0] = \"x\": expected an integer from 0 to 255\nconfiguration: \
+        --listen \"nowhere\": expected IP:PORT, with an IPv6 address in brackets: 0.0.0.0:7443 or \
+        [::]:7443";
     assert_eq!(said, expected);
 }
 
@@ -138,7 +146,7 @@ fn without_a_file_flags_are_asked_for() {
     let value = reader.merged_required::<String>("state_dir", None);
     let errors = reader.build(value).unwrap_err();
     let expected =
-        "configuration: state_dir: required, but missing: write it in the file or give --state-dir";
+        "configuration: state_dir: required, but missing: set it in the file or pass --state-dir";
     assert_eq!(errors.to_string(), expected);
     assert_eq!(ConfigReader::empty().build(Some(7)), Ok(7));
     assert_eq!(ConfigReader::empty().build(None::<u8>).unwrap_err().errors.len(), 1);
@@ -191,9 +199,13 @@ proptest! {
     }
 
     #[test]
-    fn every_key_that_nobody_asked_for_is_reported(keys in proptest::collection::btree_set("[a-z]{1,8}", 0..10)) {
+    fn every_key_that_nobody_asked_for_is_reported(
+        keys in proptest::collection::btree_set("[a-z]{1,8}", 0..10)
+    ) {
         let text: String = keys.iter().map(|key| format!("{key} = 1\n")).collect();
-        let count = ConfigReader::parse("x", &text).unwrap().finish().map_or_else(|errors| errors.errors.len(), |()| 0);
+        let count = ConfigReader::parse("x", &text).unwrap().finish().map_or_else(
+            |errors| errors.errors.len(), |()| 0
+        );
         prop_assert_eq!(count, keys.len());
     }
 }
@@ -210,5 +222,8 @@ fn what_a_flag_sets_counts_and_its_mistakes_have_no_line() {
     assert_eq!(file.table("times").optional::<ConfigDuration>("idle"), None);
     assert_eq!(file.known_keys(), ["limits.least", "limits.most", "name", "times.idle"]);
     let mistakes = file.finish().unwrap_err().errors;
-    assert_eq!((mistakes.len(), mistakes[0].key.as_str(), mistakes[0].line), (1, "times.idle", None));
+    assert_eq!(
+        (mistakes.len(), mistakes[0].key.as_str(), mistakes[0].line),
+        (1, "times.idle", None)
+    );
 }

@@ -1,4 +1,4 @@
-//! A TOML document as a tree whose nodes know their lines.
+//! A TOML document as a tree with line numbers.
 
 use super::errors::ConfigError;
 use std::cell::RefCell;
@@ -8,43 +8,44 @@ use std::rc::Rc;
 use toml::Spanned;
 use toml::de::{DeInteger, DeTable, DeValue};
 
-/// The keys of a table, and which of them somebody asked for.
+/// The entries of a table and the keys that have been read.
 #[derive(Debug, Default)]
 pub(super) struct TomlKeys {
     pub(super) entries: BTreeMap<String, TomlNode>,
     pub(super) known: BTreeSet<String>,
-    /// Every key is accepted, as in a map.
+    /// Any key is accepted, as in a map.
     pub(super) open: bool,
-    /// Somebody read it as a table. If not, its keys are not unknown: the whole is in the wrong place, and was noted.
+    /// Whether it was read as a table. If not, the table itself was reported and its keys are
+    /// skipped.
     pub(super) read: bool,
 }
 
-/// A table that sections share.
+/// A table shared between sections.
 pub(super) type TomlTable = Rc<RefCell<TomlKeys>>;
 
-/// A value and where it stands.
+/// A value and its location.
 #[derive(Debug)]
 pub(super) struct TomlNode {
-    /// The line of the value, from 1.
+    /// The line number, starting at 1.
     pub(super) line: usize,
-    /// The value as written, cut.
+    /// The value as written, truncated.
     pub(super) excerpt: String,
     pub(super) value: TomlValue,
 }
 
-/// What a value is.
+/// A TOML value.
 #[derive(Debug)]
 pub(super) enum TomlValue {
-    /// A string, number, boolean or date, as `FromStr` sees it.
+    /// A string, number, boolean or date, as text for `FromStr`.
     Scalar(String),
-    /// An array, of tables too.
+    /// An array, including arrays of tables.
     List(Vec<TomlNode>),
-    /// A table, inline too.
+    /// A table, including inline tables.
     Table(TomlTable),
 }
 
 impl TomlValue {
-    /// What it is, for messages.
+    /// The kind of value, for messages.
     pub(super) fn describe(&self) -> &'static str {
         match self {
             Self::Scalar(_) => "a single value",
@@ -54,11 +55,11 @@ impl TomlValue {
     }
 }
 
-/// Of a file that is something else altogether, this many lines are enough.
+/// Limits the output for a file that is not TOML at all.
 const MAX_SYNTAX_ERRORS: usize = 20;
 
-/// Parses a document, or lists the lines (20 at most) that are not TOML, each with its first error: what follows on a
-/// line is mostly a consequence.
+/// Parses a document. On failure, returns the first error of each invalid line, for up to 20 lines.
+/// Later errors on a line usually follow from the first.
 pub(super) fn parse(text: &str) -> Result<TomlTable, Vec<ConfigError>> {
     let (document, errors) = DeTable::parse_recoverable(text);
     let source = TomlSource::new(text);
@@ -106,7 +107,8 @@ impl<'a> TomlSource<'a> {
     }
 
     fn table(&self, table: &DeTable<'_>) -> TomlTable {
-        let entries = table.iter().map(|(key, value)| (key.get_ref().to_string(), self.node(value)));
+        let entries =
+            table.iter().map(|(key, value)| (key.get_ref().to_string(), self.node(value)));
         Rc::new(RefCell::new(TomlKeys { entries: entries.collect(), ..TomlKeys::default() }))
     }
 
@@ -117,14 +119,20 @@ impl<'a> TomlSource<'a> {
             DeValue::Float(float) => TomlValue::Scalar(float.as_str().to_owned()),
             DeValue::Boolean(boolean) => TomlValue::Scalar(boolean.to_string()),
             DeValue::Datetime(datetime) => TomlValue::Scalar(datetime.to_string()),
-            DeValue::Array(items) => TomlValue::List(items.iter().map(|item| self.node(item)).collect()),
+            DeValue::Array(items) => {
+                TomlValue::List(items.iter().map(|item| self.node(item)).collect())
+            }
             DeValue::Table(table) => TomlValue::Table(self.table(table)),
         };
-        TomlNode { line: self.line(value.span().start), excerpt: self.excerpt(value.span()), value: body }
+        TomlNode {
+            line: self.line(value.span().start),
+            excerpt: self.excerpt(value.span()),
+            value: body,
+        }
     }
 }
 
-/// An integer as `FromStr` of the number types takes it: `0x10` is 16.
+/// Formats an integer in decimal for `FromStr`: `0x10` becomes `16`.
 fn decimal(integer: &DeInteger<'_>) -> String {
     match i128::from_str_radix(integer.as_str(), integer.radix()) {
         Ok(number) => number.to_string(),

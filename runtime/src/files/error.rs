@@ -1,17 +1,17 @@
-//! What a disk refused, in words for an operator.
+//! Disk errors with hints for operators.
 
 use std::fmt;
 use std::io::{self, ErrorKind};
 use std::path::{Path, PathBuf};
 
-/// A disk operation that failed. Its text has all that the system said, so that it has no further source.
+/// A failed disk operation. The message includes the OS error, so `source()` returns `None`.
 #[derive(Debug)]
 pub struct DiskError {
-    /// What was tried: "write", "create folder", ...
+    /// The operation, such as "write" or "create directory".
     pub op: &'static str,
-    /// On what.
+    /// The affected path.
     pub path: PathBuf,
-    /// What the system said.
+    /// The OS error.
     pub source: io::Error,
 }
 
@@ -24,25 +24,25 @@ impl fmt::Display for DiskError {
 impl std::error::Error for DiskError {}
 
 impl DiskError {
-    /// An error of `op` ("write", "create folder", ...) on `path`.
+    /// Creates an error for `op` ("write", "create directory", ...) on `path`.
     pub fn new(op: &'static str, path: impl AsRef<Path>, source: io::Error) -> Self {
         Self { op, path: path.as_ref().to_owned(), source }
     }
 
-    /// The error without the path, for a message that begins with it.
+    /// Formats the error without the path, for messages that already start with it.
     pub(crate) fn without_path(&self) -> String {
         format!("cannot {} it: {}{}", self.op, self.source, self.hint())
     }
 
     fn hint(&self) -> String {
         match self.source.kind() {
-            // what is to be read has to be there already
+            // do not suggest creating a directory for a read
             ErrorKind::NotFound if self.op.starts_with("read") => "; check the path".to_owned(),
             _ => hint(&self.source),
         }
     }
 
-    /// The stable name of this error in logs and metrics.
+    /// The stable reason code for logs and metrics.
     pub fn reason(&self) -> &'static str {
         match self.source.kind() {
             ErrorKind::StorageFull | ErrorKind::QuotaExceeded => "disk_full",
@@ -56,21 +56,29 @@ impl DiskError {
 
 fn hint(error: &io::Error) -> String {
     match error.kind() {
-        ErrorKind::StorageFull => "; free space on that file system or choose another folder".to_owned(),
-        ErrorKind::QuotaExceeded => "; raise the quota of the user or choose another folder".to_owned(),
+        ErrorKind::StorageFull => {
+            "; free up space on that file system or choose another directory".to_owned()
+        }
+        ErrorKind::QuotaExceeded => {
+            "; raise the user's quota or choose another directory".to_owned()
+        }
         ErrorKind::PermissionDenied => {
             let user = rustix::process::geteuid();
             format!(
-                "; check owner and mode of the path and of the folders above (this process runs as uid {user})"
+                "; check the owner and mode of the path and its parent directories (this process \
+                 runs as uid {user})"
             )
         }
         ErrorKind::ReadOnlyFilesystem => {
-            "; it is mounted read-only (after a disk error, or by the container): choose a writable folder"
+            "; it is mounted read-only (after a disk error, or by the container): choose a \
+             writable directory"
                 .to_owned()
         }
-        ErrorKind::NotFound => "; check the path, or create its folder".to_owned(),
-        ErrorKind::AlreadyExists => "; it is a file where a folder is needed: choose another path".to_owned(),
-        ErrorKind::NotADirectory => "; a part of the path is a file".to_owned(),
+        ErrorKind::NotFound => "; check the path, or create its directory".to_owned(),
+        ErrorKind::AlreadyExists => {
+            "; it is a file, but a directory is needed: choose another path".to_owned()
+        }
+        ErrorKind::NotADirectory => "; a component of the path is a file".to_owned(),
         _ => String::new(),
     }
 }
@@ -83,7 +91,7 @@ mod tests {
     #[test]
     fn what_operators_meet_has_a_reason_and_a_hint() {
         let cases = [
-            (Errno::NOSPC, "disk_full", "free space"),
+            (Errno::NOSPC, "disk_full", "free up space"),
             (Errno::DQUOT, "disk_full", "quota"),
             (Errno::ACCESS, "disk_denied", "runs as uid"),
             (Errno::ROFS, "disk_read_only", "read-only"),

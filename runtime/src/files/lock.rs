@@ -1,4 +1,4 @@
-//! One process to a data folder.
+//! Locks a data directory against other processes.
 
 use super::{DiskError, open_no_follow};
 use std::fs::{File, OpenOptions, TryLockError};
@@ -10,7 +10,8 @@ use std::path::{Path, PathBuf};
 /// The name of the lock file.
 const LOCK_FILE: &str = "lock";
 
-/// The lock of a data folder, held until it is dropped or the process ends, however it ends. The file `lock` stays.
+/// The lock on a data directory, held until it is dropped or the process exits. The `lock` file is
+/// not removed.
 #[derive(Debug)]
 pub struct DirLock {
     file: File,
@@ -18,15 +19,15 @@ pub struct DirLock {
 }
 
 impl DirLock {
-    /// The folder that is locked.
+    /// The locked directory.
     pub fn dir(&self) -> &Path {
         &self.path
     }
 
-    /// Writes into the lock file that this process has the folder, for whoever finds it locked.
+    /// Writes this process's id to the lock file, for error messages in other processes.
     ///
     /// # Errors
-    /// The file cannot be written; the folder is locked all the same.
+    /// The file cannot be written. The lock is still held.
     pub fn write_pid(&self) -> Result<(), DiskError> {
         let mut file = &self.file;
         let written = file
@@ -43,15 +44,18 @@ impl AsFd for DirLock {
     }
 }
 
-/// Why a folder was not locked.
+/// Why a directory could not be locked.
 #[derive(Debug, thiserror::Error)]
 pub enum LockError {
-    /// Another process has it.
-    #[error("{} is in use by {}: stop that process or choose another folder", dir.display(), describe_process(*pid))]
+    /// Another process holds the lock.
+    #[error(
+        "{} is in use by {}: stop that process or choose another directory", dir.display(),
+        describe_process(*pid)
+    )]
     InUse {
-        /// The folder.
+        /// The directory.
         dir: PathBuf,
-        /// The other process, as it sees itself (in a container its id may mean nothing outside).
+        /// The holder's process id in its own PID namespace.
         pid: Option<u32>,
     },
     /// The lock file cannot be opened or written.
@@ -60,7 +64,7 @@ pub enum LockError {
 }
 
 impl LockError {
-    /// The stable name of this error in logs and metrics.
+    /// The stable reason code for logs and metrics.
     pub fn reason(&self) -> &'static str {
         match self {
             Self::InUse { .. } => "dir_in_use",
@@ -73,10 +77,11 @@ fn describe_process(pid: Option<u32>) -> String {
     pid.map_or_else(|| "another process".to_owned(), |pid| format!("process {pid}"))
 }
 
-/// Locks an existing folder for this process, with `flock` on its file `lock`.
+/// Locks an existing directory with `flock` on its `lock` file.
 ///
 /// # Errors
-/// Another process (or another lock of this one) has it, or the lock file cannot be opened or written.
+/// The lock is already held, possibly by this process, or the lock file cannot be opened or
+/// written.
 pub fn lock_dir(dir: impl AsRef<Path>) -> Result<DirLock, LockError> {
     let dir = dir.as_ref();
     let path = dir.join(LOCK_FILE);
@@ -96,8 +101,8 @@ pub fn lock_dir(dir: impl AsRef<Path>) -> Result<DirLock, LockError> {
     Ok(lock)
 }
 
-/// The lock of `dir` that another process has and shares: `fd` is its descriptor. Both have it then, and the folder is free once
-/// neither does. The file goes on naming the other process until this one [signs](DirLock::sign) it.
+/// Adopts the lock on `dir` from the descriptor `fd` of another process. Both then hold it until
+/// each has released it. The file names the other process until [`DirLock::write_pid`] is called.
 ///
 /// # Errors
 /// `fd` is not the lock file of `dir`, or does not hold the lock.
@@ -106,13 +111,16 @@ pub fn adopt_lock(dir: impl AsRef<Path>, fd: OwnedFd) -> Result<DirLock, LockErr
     let path = dir.join(LOCK_FILE);
     let failed = |source| DiskError::new("lock", &path, source);
     let mut file = File::from(fd);
-    let (given, there) = (file.metadata().map_err(failed)?, std::fs::metadata(&path).map_err(failed)?);
+    let (given, there) =
+        (file.metadata().map_err(failed)?, std::fs::metadata(&path).map_err(failed)?);
     if (given.dev(), given.ino()) != (there.dev(), there.ino()) {
-        let other =
-            io::Error::new(io::ErrorKind::InvalidInput, "the lock that was handed over is another folder's");
+        let other = io::Error::new(
+            io::ErrorKind::InvalidInput,
+            "the received lock belongs to another directory",
+        );
         return Err(failed(other).into());
     }
-    // one that is held already is had again by the same descriptor, and by no other
+    // only the descriptor that holds the lock can lock it again
     match file.try_lock() {
         Ok(()) => Ok(DirLock { file, path: dir.to_owned() }),
         Err(TryLockError::WouldBlock) => {
@@ -171,7 +179,12 @@ mod tests {
         let first = lock_dir(dir.path()).unwrap();
         let shared = || first.as_fd().try_clone_to_owned().unwrap();
         let _other = lock_dir(other.path()).unwrap();
-        assert!(adopt_lock(other.path(), shared()).unwrap_err().to_string().contains("another folder's"));
+        assert!(
+            adopt_lock(other.path(), shared())
+                .unwrap_err()
+                .to_string()
+                .contains("belongs to another directory")
+        );
         let second = adopt_lock(dir.path(), shared()).unwrap();
         drop(first);
         assert_eq!(lock_dir(dir.path()).unwrap_err().reason(), "dir_in_use");

@@ -1,15 +1,15 @@
-//! Packets with descriptors over a Unix socket, between two processes of one user.
+//! Messages with file descriptors over a Unix socket, between two processes of the same user.
 //!
-//! The socket keeps the bounds of packets (`SOCK_SEQPACKET`), so that a descriptor belongs to its document, and tells the end of
-//! the other process as the end of the stream. tokio has no type for such sockets: its streams and listeners wait for them, and
-//! what is read and written goes past them.
+//! `SOCK_SEQPACKET` keeps descriptors with their message and reports the peer's exit as end of
+//! stream. tokio has no type for it, so its stream and listener types are used only for readiness
+//! and I/O bypasses them.
 
 use super::error::HandoverError;
 use rustix::io::Errno;
 use rustix::net::{
-    AddressFamily, RecvAncillaryBuffer, RecvAncillaryMessage, RecvFlags, ReturnFlags, SendAncillaryBuffer,
-    SendAncillaryMessage, SendFlags, SocketAddrUnix, SocketFlags, SocketType, bind, connect, listen, recvmsg,
-    sendmsg, socket_with, sockopt,
+    AddressFamily, RecvAncillaryBuffer, RecvAncillaryMessage, RecvFlags, ReturnFlags,
+    SendAncillaryBuffer, SendAncillaryMessage, SendFlags, SocketAddrUnix, SocketFlags, SocketType,
+    bind, connect, listen, recvmsg, sendmsg, socket_with, sockopt,
 };
 use rustix::process::geteuid;
 use serde::Serialize;
@@ -21,14 +21,14 @@ use std::path::{Path, PathBuf};
 use tokio::io::Interest;
 use tokio::net::{UnixListener, UnixStream};
 
-/// The most descriptors of one packet.
+/// Maximum number of descriptors in one packet.
 pub(super) const MAX_FDS: usize = 64;
-/// The longest packet, in bytes.
+/// Maximum packet size, in bytes.
 const MAX_PACKET: usize = 128 << 10;
-/// How many processes may wait to be heard.
+/// Listen backlog.
 const BACKLOG: i32 = 8;
 
-/// One end of a conversation.
+/// One end of a handover connection.
 #[derive(Debug)]
 pub(super) struct HandoverChannel {
     stream: UnixStream,
@@ -36,7 +36,7 @@ pub(super) struct HandoverChannel {
     peer: u32,
 }
 
-/// Where conversations begin.
+/// Accepts handover connections.
 #[derive(Debug)]
 pub(super) struct ChannelListener {
     listener: UnixListener,
@@ -53,7 +53,8 @@ fn socket() -> io::Result<OwnedFd> {
 }
 
 impl ChannelListener {
-    /// Listens at `path`, whatever was there before: the caller has the folder's lock. Call it on a tokio runtime.
+    /// Listens at `path`, replacing any existing file. The caller must hold the directory lock and
+    /// be on a tokio runtime.
     pub(super) fn bind(path: &Path) -> Result<Self, HandoverError> {
         let bound = || -> io::Result<UnixListener> {
             match std::fs::remove_file(path) {
@@ -72,21 +73,24 @@ impl ChannelListener {
         })
     }
 
-    /// The next process of the same user that connects.
+    /// Accepts the next connection. Fails if the peer runs as another user.
     pub(super) async fn accept(&self) -> Result<HandoverChannel, HandoverError> {
-        let (stream, _) =
-            self.listener.accept().await.map_err(|error| io_error("accept on", &self.path, error))?;
+        let (stream, _) = self
+            .listener
+            .accept()
+            .await
+            .map_err(|error| io_error("accept on", &self.path, error))?;
         HandoverChannel::new(stream, &self.path)
     }
 
-    /// Where it listens.
+    /// The socket's path.
     pub(super) fn path(&self) -> &Path {
         &self.path
     }
 }
 
 impl HandoverChannel {
-    /// A conversation with whoever listens at `path`; `None` if nobody does. Call it on a tokio runtime.
+    /// Connects to `path`. Returns `None` if nothing is listening. Must run on a tokio runtime.
     pub(super) fn connect(path: &Path) -> Result<Option<Self>, HandoverError> {
         let connected = || -> io::Result<UnixStream> {
             let socket = socket()?;
@@ -96,7 +100,10 @@ impl HandoverChannel {
         match connected() {
             Ok(stream) => Self::new(stream, path).map(Some),
             Err(error)
-                if matches!(error.kind(), io::ErrorKind::NotFound | io::ErrorKind::ConnectionRefused) =>
+                if matches!(
+                    error.kind(),
+                    io::ErrorKind::NotFound | io::ErrorKind::ConnectionRefused
+                ) =>
             {
                 Ok(None)
             }
@@ -105,7 +112,8 @@ impl HandoverChannel {
     }
 
     fn new(stream: UnixStream, path: &Path) -> Result<Self, HandoverError> {
-        let peer = sockopt::socket_peercred(&stream).map_err(|error| io_error("look at", path, error))?;
+        let peer = sockopt::socket_peercred(&stream)
+            .map_err(|error| io_error("get the peer credentials of", path, error))?;
         let (uid, own) = (peer.uid.as_raw(), geteuid().as_raw());
         if uid != own {
             return Err(HandoverError::WrongUser { path: path.to_owned(), uid, own });
@@ -114,21 +122,25 @@ impl HandoverChannel {
         Ok(Self { stream, path: path.to_owned(), peer })
     }
 
-    /// The process at the other end, as the system numbers it.
+    /// The peer's process id.
     pub(super) fn peer(&self) -> u32 {
         self.peer
     }
 
-    /// Says `message`; `fds` come with it, at most [`MAX_FDS`].
+    /// Sends `message` with up to [`MAX_FDS`] descriptors.
     pub(super) async fn send(
         &self,
         message: &impl Serialize,
         fds: &[BorrowedFd<'_>],
     ) -> Result<(), HandoverError> {
-        let text =
-            serde_json::to_vec(message).map_err(|error| HandoverError::Malformed(error.to_string()))?;
+        let text = serde_json::to_vec(message)
+            .map_err(|error| HandoverError::Malformed(error.to_string()))?;
         if text.len() > MAX_PACKET || fds.len() > MAX_FDS {
-            let size = format!("{} bytes and {} descriptors at once", text.len(), fds.len());
+            let size = format!(
+                "{} bytes and {} descriptors exceed the packet limit",
+                text.len(),
+                fds.len()
+            );
             return Err(HandoverError::Malformed(size));
         }
         let sent = self.stream.async_io(Interest::WRITABLE, || {
@@ -142,12 +154,15 @@ impl HandoverChannel {
         sent.await.map(drop).map_err(|error| io_error("write to", &self.path, error))
     }
 
-    /// The next message with its descriptors; `None` once the other end is gone.
+    /// Receives the next message and its descriptors. Returns `None` once the peer has closed.
     pub(super) async fn receive<M: DeserializeOwned>(
         &self,
     ) -> Result<Option<(M, Vec<OwnedFd>)>, HandoverError> {
-        let received = self.stream.async_io(Interest::READABLE, || receive_packet(self.stream.as_fd())).await;
-        let Some((text, fds)) = received.map_err(|error| io_error("read from", &self.path, error))? else {
+        let received =
+            self.stream.async_io(Interest::READABLE, || receive_packet(self.stream.as_fd())).await;
+        let Some((text, fds)) =
+            received.map_err(|error| io_error("read from", &self.path, error))?
+        else {
             return Ok(None);
         };
         let message = serde_json::from_slice(&text);
@@ -164,8 +179,10 @@ fn receive_packet(socket: BorrowedFd<'_>) -> io::Result<Option<ChannelPacket>> {
     let mut control = RecvAncillaryBuffer::new(&mut space);
     let mut parts = [IoSliceMut::new(&mut text)];
     let got = match recvmsg(socket, &mut parts, &mut control, RecvFlags::CMSG_CLOEXEC) {
-        // the other end is gone and did not read all that it was told; what it said before is there all the same
-        Err(Errno::CONNRESET) => recvmsg(socket, &mut parts, &mut control, RecvFlags::CMSG_CLOEXEC)?,
+        // the peer closed with unread data, but what it sent earlier can still be read
+        Err(Errno::CONNRESET) => {
+            recvmsg(socket, &mut parts, &mut control, RecvFlags::CMSG_CLOEXEC)?
+        }
         got => got?,
     };
     let mut fds = Vec::new();
@@ -175,9 +192,9 @@ fn receive_packet(socket: BorrowedFd<'_>) -> io::Result<Option<ChannelPacket>> {
         }
     }
     if got.flags.intersects(ReturnFlags::TRUNC | ReturnFlags::CTRUNC) {
-        return Err(io::Error::new(io::ErrorKind::InvalidData, "a packet is too long"));
+        return Err(io::Error::new(io::ErrorKind::InvalidData, "packet too large"));
     }
-    // no packet of ours is empty
+    // our packets are never empty, so this is the end of the stream
     if got.bytes == 0 {
         return Ok(None);
     }

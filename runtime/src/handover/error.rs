@@ -1,50 +1,54 @@
-//! Why sockets were not handed over, in words for an operator.
+//! Socket handover errors.
 
 use std::io;
 use std::path::PathBuf;
 
-/// A hand-over that did not come about.
+/// Why a handover failed.
 #[derive(Debug, thiserror::Error)]
 pub enum HandoverError {
-    /// The running process does not hand over.
-    #[error("the process that runs does not hand over: {why}")]
+    /// The running process refused the handover.
+    #[error("the running process refused the handover: {why}")]
     Refused {
         /// Its reason.
         why: String,
     },
-    /// The process at the other end belongs to another user.
-    #[error("the process at the other end of {} runs as uid {uid}, not as uid {own}: start both as one user", path.display())]
+    /// The peer runs as another user.
+    #[error(
+        "the process at the other end of {} runs as uid {uid}, not as uid {own}: run both as the \
+         same user",
+        path.display()
+    )]
     WrongUser {
-        /// The socket.
+        /// The socket's path.
         path: PathBuf,
-        /// Its user.
+        /// The peer's uid.
         uid: u32,
-        /// The own user.
+        /// This process's uid.
         own: u32,
     },
-    /// The other end did not keep to the protocol.
-    #[error("what the other process says cannot be used: {0}; stop it, then start this one")]
+    /// The peer violated the protocol.
+    #[error("invalid handover message: {0}; stop the other process, then start this one")]
     Malformed(String),
     /// Another process has taken over.
-    #[error("another process has taken over and listens from now on: try again there")]
+    #[error("another process has taken over the listeners: retry with that process")]
     AlreadyHandedOver,
-    /// The other end said nothing in time.
-    #[error("the process that runs did not answer: stop it, then start this one")]
+    /// The peer did not respond in time.
+    #[error("the running process did not respond: stop it, then start this one")]
     Timeout,
-    /// The socket cannot be used.
+    /// An operation on the handover socket failed.
     #[error("cannot {op} {}: {source}", path.display())]
     Io {
-        /// What was tried.
+        /// The operation.
         op: &'static str,
-        /// The socket.
+        /// The socket's path.
         path: PathBuf,
-        /// What the system said.
+        /// The OS error.
         source: io::Error,
     },
 }
 
 impl HandoverError {
-    /// The stable name of this error in logs and metrics.
+    /// The stable reason code for logs and metrics.
     pub fn reason(&self) -> &'static str {
         match self {
             Self::Refused { .. } => "handover_refused",

@@ -1,60 +1,60 @@
-//! What the two processes say to each other: one JSON document a packet. Pure.
+//! Handover messages, one JSON document per packet. Pure.
 
 use serde::{Deserialize, Serialize};
 use std::net::SocketAddr;
 
-/// The version of what is said. Another one is refused: then the old process is to be stopped first.
+/// The protocol version. On a mismatch, the old process must be stopped first.
 pub(super) const VERSION: u32 = 1;
 
-/// What the new process says.
+/// A message from the new process.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(tag = "say", rename_all = "kebab-case")]
 pub(super) enum SuccessorMessage {
-    /// It is there.
+    /// Requests the handover.
     Hello {
         /// [`VERSION`].
         version: u32,
     },
-    /// It does the work from now on.
+    /// The new process is now serving.
     Ready,
 }
 
-/// What the old process says.
+/// A message from the old process.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(tag = "say", rename_all = "kebab-case")]
 pub(super) enum PredecessorMessage {
-    /// It does not hand over.
+    /// The handover is refused.
     Refused {
-        /// Why.
+        /// The reason.
         why: String,
     },
-    /// What comes with this packet, one descriptor each: everything after the hello, and after
-    /// [`SuccessorMessage::Ready`] what has been added since.
+    /// Describes the descriptors in this packet. All of them are sent after the hello, and any
+    /// added since after [`SuccessorMessage::Ready`].
     Offer {
-        /// What the descriptors are, in their order.
+        /// One item per descriptor, in order.
         items: Vec<DescriptorInfo>,
         /// Whether another offer follows.
         more: bool,
     },
-    /// It takes nothing new from now on.
+    /// The old process has stopped accepting new work.
     Leaving,
 }
 
-/// What a descriptor is.
+/// Describes one descriptor.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) struct DescriptorInfo {
     pub(super) kind: DescriptorKind,
-    /// What it is for, in the words of the process.
+    /// The name that the process uses for it.
     pub(super) name: String,
-    /// Where it is bound, if it is a socket.
+    /// The bound address, if it is a socket.
     pub(super) addr: Option<SocketAddr>,
 }
 
-/// The kinds of descriptors.
+/// The kind of a descriptor.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 pub(super) enum DescriptorKind {
-    /// The lock of the folder.
+    /// The directory lock.
     Lock,
     /// A listening TCP socket.
     Tcp,
@@ -82,7 +82,10 @@ mod tests {
         );
         assert_eq!(serde_json::from_str::<PredecessorMessage>(&text).unwrap(), offer);
         let ready = serde_json::to_string(&SuccessorMessage::Ready).unwrap();
-        assert_eq!(serde_json::from_str::<SuccessorMessage>(&ready).unwrap(), SuccessorMessage::Ready);
+        assert_eq!(
+            serde_json::from_str::<SuccessorMessage>(&ready).unwrap(),
+            SuccessorMessage::Ready
+        );
     }
 
     proptest! {

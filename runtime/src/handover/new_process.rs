@@ -1,8 +1,10 @@
-//! The new process: what it got, and what of that it wants.
+//! The new process's side of a handover: receives the sockets and picks those that it needs.
 
 use super::channel::HandoverChannel;
 use super::error::HandoverError;
-use super::message::{DescriptorInfo, DescriptorKind, PredecessorMessage, SuccessorMessage, VERSION};
+use super::message::{
+    DescriptorInfo, DescriptorKind, PredecessorMessage, SuccessorMessage, VERSION,
+};
 use super::{HandoverSocket, MAX_SOCKETS, socket_path};
 use crate::files::{DirLock, LockError, adopt_lock};
 use rustix::net::{SocketType, sockopt};
@@ -14,10 +16,11 @@ use tokio::time::timeout;
 
 const LOG_TARGET: &str = "causeway_runtime::handover::take";
 
-/// How long the process that runs may take to answer.
+/// Timeout for the old process's response.
 const RESPONSE_TIMEOUT: Duration = Duration::from_secs(10);
 
-/// The process that runs, and what it handed over. Dropped, it goes on as before.
+/// The old process and the descriptors received from it. If this is dropped, the old process
+/// continues.
 #[derive(Debug)]
 pub struct Predecessor {
     channel: HandoverChannel,
@@ -25,11 +28,11 @@ pub struct Predecessor {
     sockets: Vec<(String, HandoverSocket)>,
 }
 
-/// Asks the process that runs with the folder `dir` for its sockets; `None` if there is none, or it does not hand over at all. Call it
-/// on a tokio runtime.
+/// Requests the sockets of the process that runs in `dir`. Returns `None` if no process is
+/// listening for a handover. Must run on a tokio runtime.
 ///
 /// # Errors
-/// It refuses, or what it says cannot be used. The folder is then in use.
+/// The process refused or sent an invalid message. The directory is then still in use.
 pub async fn take_over(dir: &Path) -> Result<Option<Predecessor>, HandoverError> {
     let Some(channel) = HandoverChannel::connect(&socket_path(dir))? else { return Ok(None) };
     let mut taken = Predecessor { channel, lock: None, sockets: Vec::new() };
@@ -39,18 +42,20 @@ pub async fn take_over(dir: &Path) -> Result<Option<Predecessor>, HandoverError>
 
 impl Predecessor {
     async fn receive(&mut self) -> Result<(), HandoverError> {
-        // one that refuses at once may be gone by now, and still be read
+        // the peer may have refused and closed already, and its refusal can still be read
         let sent = self.channel.send(&SuccessorMessage::Hello { version: VERSION }, &[]).await;
         loop {
             let Some((message, fds)) = self.channel.receive().await? else {
                 sent?;
-                return Err(HandoverError::Refused { why: "it is about to end".to_owned() });
+                return Err(HandoverError::Refused { why: "it is shutting down".to_owned() });
             };
             let (items, more) = match message {
                 PredecessorMessage::Offer { items, more } => (items, more),
                 PredecessorMessage::Refused { why } => return Err(HandoverError::Refused { why }),
                 PredecessorMessage::Leaving => {
-                    return Err(HandoverError::Malformed("it leaves before anybody took over".to_owned()));
+                    return Err(HandoverError::Malformed(
+                        "the old process left before the handover".to_owned(),
+                    ));
                 }
             };
             self.add(items, fds)?;
@@ -61,27 +66,36 @@ impl Predecessor {
     }
 
     fn add(&mut self, items: Vec<DescriptorInfo>, fds: Vec<OwnedFd>) -> Result<(), HandoverError> {
-        if items.len() != fds.len() || items.is_empty() || self.sockets.len() + items.len() > MAX_SOCKETS + 1
+        if items.len() != fds.len()
+            || items.is_empty()
+            || self.sockets.len() + items.len() > MAX_SOCKETS + 1
         {
             let counts = format!("{} descriptors for {} names", fds.len(), items.len());
             return Err(HandoverError::Malformed(counts));
         }
         for (item, fd) in items.into_iter().zip(fds) {
-            let socket = match item.kind {
-                DescriptorKind::Lock => {
-                    self.lock = Some(fd);
-                    continue;
-                }
-                DescriptorKind::Tcp => {
-                    HandoverSocket::Tcp(TcpListener::from(check_socket_type(&item, fd, SocketType::STREAM)?))
-                }
-                DescriptorKind::Udp => {
-                    HandoverSocket::Udp(UdpSocket::from(check_socket_type(&item, fd, SocketType::DGRAM)?))
-                }
-            };
+            let socket =
+                match item.kind {
+                    DescriptorKind::Lock => {
+                        self.lock = Some(fd);
+                        continue;
+                    }
+                    DescriptorKind::Tcp => HandoverSocket::Tcp(TcpListener::from(
+                        check_socket_type(&item, fd, SocketType::STREAM)?,
+                    )),
+                    DescriptorKind::Udp => HandoverSocket::Udp(UdpSocket::from(check_socket_type(
+                        &item,
+                        fd,
+                        SocketType::DGRAM,
+                    )?)),
+                };
             if item.addr.is_none() || socket.local_addr() != item.addr {
-                let text =
-                    format!("{} is bound to {:?}, not to {:?}", item.name, socket.local_addr(), item.addr);
+                let text = format!(
+                    "{} is bound to {:?}, not to {:?}",
+                    item.name,
+                    socket.local_addr(),
+                    item.addr
+                );
                 return Err(HandoverError::Malformed(text));
             }
             self.sockets.push((item.name, socket));
@@ -89,15 +103,15 @@ impl Predecessor {
         Ok(())
     }
 
-    /// Its process id.
+    /// The old process's id.
     pub fn pid(&self) -> u32 {
         self.channel.peer()
     }
 
-    /// The lock of the folder, which both have from now on.
+    /// Adopts the directory lock, which both processes then hold.
     ///
     /// # Errors
-    /// It did not hand over the lock of `dir`.
+    /// The lock on `dir` was not handed over.
     pub fn lock(&mut self, dir: &Path) -> Result<DirLock, LockError> {
         match self.lock.take() {
             Some(fd) => adopt_lock(dir, fd),
@@ -105,12 +119,13 @@ impl Predecessor {
         }
     }
 
-    /// What is there to take: what each socket was used for, and where it is bound.
+    /// The names and addresses of the sockets that have not been taken yet.
     pub fn remaining(&self) -> impl Iterator<Item = (&str, SocketAddr)> {
         self.sockets.iter().filter_map(|(name, socket)| Some((name.as_str(), socket.local_addr()?)))
     }
 
-    /// The listener that it used for `name`, or another one on `addr` unless that leaves the port to the system.
+    /// Takes the listener named `name` if it matches `addr`, or else any listener on `addr` if its
+    /// port is not 0.
     pub fn tcp(&mut self, name: &str, addr: SocketAddr) -> Option<TcpListener> {
         match self.take(name, addr, |socket| matches!(socket, HandoverSocket::Tcp(_)))? {
             HandoverSocket::Tcp(listener) => Some(listener),
@@ -118,7 +133,7 @@ impl Predecessor {
         }
     }
 
-    /// As [`Predecessor::tcp`], for a UDP socket.
+    /// Like [`Predecessor::tcp`], for a UDP socket.
     pub fn udp(&mut self, name: &str, addr: SocketAddr) -> Option<UdpSocket> {
         match self.take(name, addr, |socket| matches!(socket, HandoverSocket::Udp(_)))? {
             HandoverSocket::Udp(socket) => Some(socket),
@@ -143,18 +158,25 @@ impl Predecessor {
         let same_addr = |(_, socket): &(String, HandoverSocket)| {
             addr.port() != 0 && kind(socket) && socket.local_addr() == Some(addr)
         };
-        let at = self.sockets.iter().position(named).or_else(|| self.sockets.iter().position(same_addr))?;
+        let at = self
+            .sockets
+            .iter()
+            .position(named)
+            .or_else(|| self.sockets.iter().position(same_addr))?;
         Some(self.sockets.swap_remove(at).1)
     }
 
-    /// Tells it that this process does the work from now on, and waits until it takes nothing new. What it handed over and nobody
-    /// took is closed. That it has ended meanwhile is no failure.
+    /// Reports that this process is ready and waits until the old one stops accepting work. Closes
+    /// the sockets that were not taken. It is not an error if the old process has exited.
     ///
-    /// Returns the sockets that it has come to use since it was asked, each with what for.
+    /// Returns the named sockets that the old process opened during the handover.
     pub async fn confirm(mut self) -> Vec<(String, HandoverSocket)> {
         let pid = self.pid();
         for (name, _) in self.sockets.drain(..) {
-            tracing::info!(target: LOG_TARGET, socket = name, "a socket of the process before is not used any more");
+            tracing::info!(
+                target: LOG_TARGET, socket = name,
+                "closing an unused socket from the previous process"
+            );
         }
         let leaves = async {
             self.channel.send(&SuccessorMessage::Ready, &[]).await?;
@@ -167,26 +189,38 @@ impl Predecessor {
         };
         match timeout(RESPONSE_TIMEOUT, leaves).await {
             Ok(Ok(Some((PredecessorMessage::Leaving, _)))) => {
-                tracing::info!(target: LOG_TARGET, pid, "took over; the process before drains and ends");
+                tracing::info!(
+                    target: LOG_TARGET, pid,
+                    "took over; the previous process drains and exits"
+                );
             }
             Ok(Ok(None)) => {
-                tracing::warn!(target: LOG_TARGET, pid, "took over from a process that has ended")
+                tracing::warn!(target: LOG_TARGET, pid, "took over from a process that has exited")
             }
             Ok(Ok(Some(_))) => {
-                tracing::warn!(target: LOG_TARGET, pid, "took over from a process that did not say that it leaves")
+                tracing::warn!(
+                    target: LOG_TARGET, pid,
+                    "took over from a process that did not confirm the handover"
+                )
             }
             Ok(Err(error)) => {
-                tracing::warn!(target: LOG_TARGET, pid, %error, reason = error.reason(), "took over from a process that does not answer");
+                tracing::warn!(
+                    target: LOG_TARGET, pid, %error, reason = error.reason(),
+                    "took over from a process that does not respond"
+                );
             }
             Err(_) => {
-                tracing::warn!(target: LOG_TARGET, pid, "took over from a process that does not answer")
+                tracing::warn!(
+                    target: LOG_TARGET, pid,
+                    "took over from a process that does not respond"
+                )
             }
         }
         self.sockets
     }
 }
 
-/// The descriptor, if it is a socket of this type.
+/// Returns `fd` if it is a socket of the `wanted` type, and listening if it is a stream socket.
 fn check_socket_type(
     item: &DescriptorInfo,
     fd: OwnedFd,
@@ -197,7 +231,7 @@ fn check_socket_type(
     let listens = wanted != SocketType::STREAM
         || sockopt::socket_acceptconn(&fd).map_err(|error| malformed(error.to_string()))?;
     if kind != wanted || !listens {
-        return Err(malformed("it is no socket of its kind".to_owned()));
+        return Err(malformed("wrong socket type".to_owned()));
     }
     Ok(fd)
 }

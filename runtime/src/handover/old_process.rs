@@ -1,8 +1,10 @@
-//! The process that runs: what it would hand over, and to whom it did.
+//! The old process's side of a handover: tracks its sockets and sends them to the new process.
 
 use super::channel::{ChannelListener, HandoverChannel, MAX_FDS};
 use super::error::HandoverError;
-use super::message::{DescriptorInfo, DescriptorKind, PredecessorMessage, SuccessorMessage, VERSION};
+use super::message::{
+    DescriptorInfo, DescriptorKind, PredecessorMessage, SuccessorMessage, VERSION,
+};
 use super::{HandoverSocket, MAX_NAME, MAX_SOCKETS, socket_path};
 use crate::files::DirLock;
 use std::io;
@@ -14,38 +16,38 @@ use tokio::time::{sleep, timeout};
 
 const LOG_TARGET: &str = "causeway_runtime::handover::offer";
 
-/// How long the other process may take to say what it wants.
+/// Timeout for receiving the hello and for each send.
 const MESSAGE_TIMEOUT: Duration = Duration::from_secs(5);
-/// How long to wait after an accept that failed, mostly for want of descriptors.
+/// Delay after a failed accept, which usually means that descriptors ran out.
 const ACCEPT_RETRY_DELAY: Duration = Duration::from_millis(100);
 
-/// What goes with a packet: what it is, and its descriptor.
+/// A descriptor and its description.
 type HandoverDescriptor = (DescriptorInfo, OwnedFd);
 
-/// What a process hands over: the lock of its folder, and sockets. Clones share it.
+/// The directory lock and sockets to hand over. Clones share the set.
 #[derive(Clone, Debug)]
 pub struct HandoverSet {
     lock: Arc<DirLock>,
     state: Arc<Mutex<HandoverSetState>>,
 }
 
-/// The sockets of an offer.
+/// The sockets of a [`HandoverSet`].
 #[derive(Debug)]
 enum HandoverSetState {
-    /// Those that a process gets that takes over.
+    /// Available for handover.
     Open(Vec<HandoverEntry>),
-    /// None, for nobody is to take over.
+    /// Closed, because no handover will happen.
     Cleared,
-    /// Another process has them all, and gets no more.
+    /// Handed over. No more sockets can be added.
     HandedOver,
 }
 
 #[derive(Debug)]
 struct HandoverEntry {
-    /// What it is used for.
+    /// The socket's purpose.
     name: String,
     socket: HandoverSocket,
-    /// Whether the process that is about to take over has it.
+    /// Whether it was already sent to the new process.
     sent: bool,
 }
 
@@ -59,51 +61,59 @@ impl HandoverEntry {
     }
 }
 
-/// The process that takes the work over.
+/// The process that took over.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Successor {
     /// Its process id.
     pub pid: u32,
 }
 
-/// Waits for a process that takes the work over. Dropping it ends that.
+/// Listens for a new process that wants to take over, until dropped.
 #[derive(Debug)]
 pub struct HandoverListener {
     listener: ChannelListener,
 }
 
 impl HandoverSet {
-    /// Nothing but the lock.
+    /// Creates a set that contains only the lock.
     pub fn new(lock: Arc<DirLock>) -> Self {
         Self { lock, state: Arc::new(Mutex::new(HandoverSetState::Open(Vec::new()))) }
     }
 
-    /// Adds a handle of a socket that is used for `name`. Beyond [`MAX_SOCKETS`], and under a name longer than [`MAX_NAME`], it is
-    /// left out, which the log says.
+    /// Adds a duplicate of a socket under `name`. Logs and skips it beyond [`MAX_SOCKETS`], or if
+    /// the name is longer than [`MAX_NAME`].
     ///
     /// # Errors
-    /// Another process has taken over, and will never have this socket: nobody should be sent there.
+    /// Another process has taken over and will never receive this socket, so its address must not
+    /// be advertised.
     pub fn add(&self, name: String, socket: HandoverSocket) -> Result<(), HandoverError> {
         match &mut *self.state() {
-            HandoverSetState::Open(sockets) if sockets.len() >= MAX_SOCKETS || name.len() > MAX_NAME => {
-                tracing::warn!(target: LOG_TARGET, socket = name, "a socket cannot be handed over to the next process");
+            HandoverSetState::Open(sockets)
+                if sockets.len() >= MAX_SOCKETS || name.len() > MAX_NAME =>
+            {
+                tracing::warn!(
+                    target: LOG_TARGET, socket = name,
+                    "a socket cannot be handed over: too many sockets, or its name is too long"
+                );
             }
-            HandoverSetState::Open(sockets) => sockets.push(HandoverEntry { name, socket, sent: false }),
+            HandoverSetState::Open(sockets) => {
+                sockets.push(HandoverEntry { name, socket, sent: false })
+            }
             HandoverSetState::Cleared => {}
             HandoverSetState::HandedOver => return Err(HandoverError::AlreadyHandedOver),
         }
         Ok(())
     }
 
-    /// Closes the handle of the socket that is used for `name`: it is not used any more.
+    /// Closes the duplicate of the socket `name`, which is no longer used.
     pub fn remove(&self, name: &str) {
         if let HandoverSetState::Open(sockets) = &mut *self.state() {
             sockets.retain(|entry| entry.name != name);
         }
     }
 
-    /// Closes all handles of sockets, and those that would be added later: what waits in a socket that nobody accepts from would hang
-    /// instead of being refused.
+    /// Closes all duplicates, including any added later. Otherwise connections would hang in a
+    /// socket that nobody accepts from, instead of being refused.
     pub fn clear(&self) {
         let mut state = self.state();
         if let HandoverSetState::Open(_) = *state {
@@ -111,7 +121,7 @@ impl HandoverSet {
         }
     }
 
-    /// The lock.
+    /// The directory lock.
     pub fn lock(&self) -> &Arc<DirLock> {
         &self.lock
     }
@@ -120,9 +130,10 @@ impl HandoverSet {
         self.state.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Everything, with a handle of its own.
+    /// Duplicates the lock and all sockets, and marks the sockets as sent.
     fn descriptors(&self) -> io::Result<Vec<HandoverDescriptor>> {
-        let lock = DescriptorInfo { kind: DescriptorKind::Lock, name: "lock".to_owned(), addr: None };
+        let lock =
+            DescriptorInfo { kind: DescriptorKind::Lock, name: "lock".to_owned(), addr: None };
         let mut descriptors = vec![(lock, self.lock.as_fd().try_clone_to_owned()?)];
         if let HandoverSetState::Open(sockets) = &mut *self.state() {
             for entry in sockets {
@@ -137,8 +148,8 @@ impl HandoverSet {
         Ok(descriptors)
     }
 
-    /// What was added since [`descriptors`](Self::all). The rest is closed, and nothing is added
-    /// any more.
+    /// Returns the sockets added since [`descriptors`](Self::descriptors), closes the others, and
+    /// rejects further additions.
     fn take_unsent(&self) -> Vec<HandoverDescriptor> {
         let HandoverSetState::Open(sockets) =
             std::mem::replace(&mut *self.state(), HandoverSetState::HandedOver)
@@ -157,7 +168,10 @@ impl HandoverSet {
     }
 }
 
-async fn send(descriptors: &[HandoverDescriptor], to: &HandoverChannel) -> Result<(), HandoverError> {
+async fn send(
+    descriptors: &[HandoverDescriptor],
+    to: &HandoverChannel,
+) -> Result<(), HandoverError> {
     let mut left = descriptors.len();
     for part in descriptors.chunks(MAX_FDS) {
         left -= part.len();
@@ -169,22 +183,22 @@ async fn send(descriptors: &[HandoverDescriptor], to: &HandoverChannel) -> Resul
 }
 
 impl HandoverListener {
-    /// Listens in `dir`, whose lock the caller has. Call it on a tokio runtime.
+    /// Listens in `dir`. The caller must hold its lock and be on a tokio runtime.
     ///
     /// # Errors
-    /// The socket cannot be made; a path of more than 107 bytes is one cause.
+    /// The socket cannot be created, for example if its path exceeds 107 bytes.
     pub fn bind(dir: &Path) -> Result<Self, HandoverError> {
         Ok(Self { listener: ChannelListener::bind(&socket_path(dir))? })
     }
 
-    /// Resolves when another process has taken over all that is offered until it is ready, and been told that this one takes nothing
-    /// new: the caller stops now, and the handles in `offers` are closed. A process that ends before it is ready is waited out.
+    /// Resolves when a new process has taken over and is ready. The duplicates in `set` are then
+    /// closed and the caller must stop. Keeps waiting if a new process exits before it is ready.
     pub async fn hand_over(&self, set: &HandoverSet) -> Successor {
         loop {
             let Some(channel) = self.accept().await else { continue };
             let pid = channel.peer();
             let outcome = tokio::select! {
-                // one that has ended does not stand in the way of the next
+                // notice that a process has exited before refusing the next one
                 biased;
                 outcome = run_handover(&channel, set) => outcome,
                 () = self.refuse_others(pid) => continue,
@@ -195,21 +209,27 @@ impl HandoverListener {
                     tracing::warn!(
                         target: LOG_TARGET,
                         pid,
-                        "the process that was to take over ended before it was ready; this one goes on"
+                        "the new process exited before it was ready; this process continues"
                     );
                 }
                 Err(error) => {
-                    tracing::warn!(target: LOG_TARGET, pid, %error, reason = error.reason(), "could not hand over; this process goes on");
+                    tracing::warn!(
+                        target: LOG_TARGET, pid, %error, reason = error.reason(),
+                        "could not hand over; this process continues"
+                    );
                 }
             }
         }
     }
 
-    /// Removes the socket from the folder, so that nobody finds it. Only while the folder's lock is this process' alone.
+    /// Removes the handover socket. Call it only while no other process shares the directory lock.
     pub fn remove(self) {
         let path = self.listener.path();
         if let Err(error) = std::fs::remove_file(path) {
-            tracing::debug!(target: LOG_TARGET, path = %path.display(), %error, "the socket for hand-overs was gone already");
+            tracing::debug!(
+                target: LOG_TARGET, path = %path.display(), %error,
+                "the handover socket was already removed"
+            );
         }
     }
 
@@ -217,7 +237,10 @@ impl HandoverListener {
         match self.listener.accept().await {
             Ok(channel) => Some(channel),
             Err(error) => {
-                tracing::warn!(target: LOG_TARGET, %error, reason = error.reason(), "refused a process that would take over");
+                tracing::warn!(
+                    target: LOG_TARGET, %error, reason = error.reason(),
+                    "refused a handover connection"
+                );
                 sleep(ACCEPT_RETRY_DELAY).await;
                 None
             }
@@ -227,37 +250,43 @@ impl HandoverListener {
     async fn refuse_others(&self, pid: u32) {
         loop {
             let Some(channel) = self.accept().await else { continue };
-            let why = format!("process {pid} is taking over already");
-            // whoever does not hear it finds the conversation at its end
-            let _ = timeout(MESSAGE_TIMEOUT, channel.send(&PredecessorMessage::Refused { why }, &[])).await;
+            let why = format!("process {pid} is already taking over");
+            // if the send fails, the peer sees the connection close
+            let _ =
+                timeout(MESSAGE_TIMEOUT, channel.send(&PredecessorMessage::Refused { why }, &[]))
+                    .await;
         }
     }
 }
 
-/// Whether the process at the other end took over.
+/// Runs the protocol with one peer. Returns whether it took over.
 async fn run_handover(channel: &HandoverChannel, set: &HandoverSet) -> Result<bool, HandoverError> {
-    let hello = timeout(MESSAGE_TIMEOUT, channel.receive()).await.map_err(|_| HandoverError::Timeout)?;
+    let hello =
+        timeout(MESSAGE_TIMEOUT, channel.receive()).await.map_err(|_| HandoverError::Timeout)?;
     match hello? {
         Some((SuccessorMessage::Hello { version: VERSION }, _)) => {}
         Some((SuccessorMessage::Hello { version }, _)) => {
-            let why = format!("it speaks version {VERSION} of the hand-over, not {version}: stop it first");
+            let why = format!(
+                "it uses handover protocol version {VERSION}, not {version}: stop it first"
+            );
             channel.send(&PredecessorMessage::Refused { why }, &[]).await?;
             return Ok(false);
         }
         Some((SuccessorMessage::Ready, _)) => {
-            return Err(HandoverError::Malformed("it was ready before it had anything".to_owned()));
+            return Err(HandoverError::Malformed("ready before hello".to_owned()));
         }
         None => return Ok(false),
     }
-    tracing::info!(target: LOG_TARGET, pid = channel.peer(), "another process is about to take over");
+    tracing::info!(target: LOG_TARGET, pid = channel.peer(), "starting handover to a new process");
     let all = set.descriptors();
-    let all = all.map_err(|error| HandoverError::Malformed(format!("a socket cannot be shared: {error}")))?;
+    let all = all
+        .map_err(|error| HandoverError::Malformed(format!("cannot duplicate a socket: {error}")))?;
     timeout(MESSAGE_TIMEOUT, send(&all, channel)).await.map_err(|_| HandoverError::Timeout)??;
     drop(all);
     match channel.receive().await? {
         Some((SuccessorMessage::Ready, _)) => {}
         Some((SuccessorMessage::Hello { .. }, _)) => {
-            return Err(HandoverError::Malformed("it said hello twice".to_owned()));
+            return Err(HandoverError::Malformed("duplicate hello".to_owned()));
         }
         None => return Ok(false),
     }
@@ -266,14 +295,14 @@ async fn run_handover(channel: &HandoverChannel, set: &HandoverSet) -> Result<bo
         send(&rest, channel).await?;
         channel.send(&PredecessorMessage::Leaving, &[]).await
     };
-    // it is ready and does the work, whatever it hears
+    // the new process is already serving, even if this send fails
     if !matches!(timeout(MESSAGE_TIMEOUT, leaving).await, Ok(Ok(()))) {
         let sockets = rest.len();
         tracing::warn!(
             target: LOG_TARGET,
             pid = channel.peer(),
             sockets,
-            "the process that took over did not hear the last word"
+            "the new process did not receive the final handover message"
         );
     }
     Ok(true)

@@ -1,4 +1,5 @@
-//! Two halves in one process: what is handed over works, and what fails leaves everything as it was.
+//! Two halves in one process: what is handed over works, and what fails leaves everything as it
+//! was.
 
 use super::*;
 use crate::bind_tcp;
@@ -117,7 +118,12 @@ async fn one_at_a_time_takes_over() {
     let first = take(&old).await;
     let error = timeout(SOON, take_over(old.dir.path())).await.unwrap().unwrap_err();
     assert_eq!(error.reason(), "handover_refused");
-    assert!(error.to_string().contains(&format!("process {} is taking over", std::process::id())), "{error}");
+    assert!(
+        error
+            .to_string()
+            .contains(&format!("process {} is already taking over", std::process::id())),
+        "{error}"
+    );
     timeout(SOON, first.confirm()).await.unwrap();
     timeout(SOON, old.handing).await.unwrap().unwrap();
 }
@@ -186,13 +192,24 @@ async fn the_socket_is_private_and_a_path_that_is_too_long_is_named() {
 #[tokio::test]
 async fn what_is_said_wrongly_ends_the_conversation_only() {
     let old = old(0);
-    let rude = channel::HandoverChannel::connect(&old.dir.path().join(SOCKET_FILE)).unwrap().unwrap();
+    let rude =
+        channel::HandoverChannel::connect(&old.dir.path().join(SOCKET_FILE)).unwrap().unwrap();
     rude.send(&"what?", &[]).await.unwrap();
-    assert!(timeout(SOON, rude.receive::<message::PredecessorMessage>()).await.unwrap().unwrap().is_none());
-    let later = channel::HandoverChannel::connect(&old.dir.path().join(SOCKET_FILE)).unwrap().unwrap();
+    assert!(
+        timeout(SOON, rude.receive::<message::PredecessorMessage>())
+            .await
+            .unwrap()
+            .unwrap()
+            .is_none()
+    );
+    let later =
+        channel::HandoverChannel::connect(&old.dir.path().join(SOCKET_FILE)).unwrap().unwrap();
     later.send(&message::SuccessorMessage::Hello { version: 99 }, &[]).await.unwrap();
-    let heard =
-        timeout(SOON, later.receive::<message::PredecessorMessage>()).await.unwrap().unwrap().unwrap();
+    let heard = timeout(SOON, later.receive::<message::PredecessorMessage>())
+        .await
+        .unwrap()
+        .unwrap()
+        .unwrap();
     assert!(matches!(heard.0, message::PredecessorMessage::Refused { .. }), "{heard:?}");
     drop(later);
     timeout(SOON, take(&old).await.confirm()).await.unwrap();

@@ -1,7 +1,7 @@
-//! At most so many connections at once, shared fairly between clients.
+//! A limit on concurrent connections, shared fairly between clients.
 //!
-//! When all places are taken, a new connection gets that of an idle one, so that whoever holds connections open without a use keeps
-//! neither probes nor operators away.
+//! At the limit, a new connection evicts an idle one, so idle connections cannot lock out health
+//! probes or operators.
 
 use axum_server::accept::Accept;
 use futures_util::task::AtomicWaker;
@@ -17,11 +17,11 @@ use std::time::Instant;
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tokio::net::TcpStream;
 
-/// Accepts at most so many connections at once.
+/// An acceptor that limits concurrent connections.
 ///
-/// One more takes the place of another, which is closed: of one that has sent nothing, or else of one that waits for nothing, of the
-/// client that has the most connections. If every connection has a request in progress, the new one is closed, unless its client has
-/// fewer connections than another.
+/// At the limit, a new connection evicts another: preferably an unused one, then an idle one, from
+/// the client with the most connections. If all connections are busy, the new one is closed, unless
+/// its client has at least two fewer connections than another.
 #[derive(Clone, Debug)]
 pub(crate) struct ConnectionLimiter {
     max: usize,
@@ -31,7 +31,7 @@ pub(crate) struct ConnectionLimiter {
 #[derive(Debug, Default)]
 struct LimiterTable {
     last_id: u64,
-    /// The oldest first.
+    /// Oldest first.
     open: BTreeMap<u64, LimiterEntry>,
 }
 
@@ -41,24 +41,24 @@ struct LimiterEntry {
     activity: Arc<ConnectionActivity>,
 }
 
-/// What a connection is busy with, in the order in which they are given up.
+/// The state of a connection, in eviction order.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 enum ConnectionUsage {
-    /// Nothing has come yet.
+    /// Nothing has been received yet.
     Unused,
-    /// The last thing was an answer.
+    /// The last activity was a response.
     Idle,
-    /// Something came that was not answered yet.
+    /// A request is waiting for a response.
     Busy,
 }
 
 #[derive(Debug)]
 struct ConnectionActivity {
     began: Instant,
-    /// When something was last read and written, in microseconds from 1; 0 is never.
+    /// Time of the last read and write, in microseconds starting at 1. Zero means never.
     read: AtomicU64,
     written: AtomicU64,
-    /// It has to give up its place.
+    /// The connection was evicted.
     closed: AtomicBool,
     reader: AtomicWaker,
 }
@@ -101,7 +101,7 @@ impl ConnectionLimiter {
         self.table.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// A place for a connection of `client`; nothing if there is none.
+    /// Acquires a slot for a connection from `client`, evicting another if needed.
     fn acquire(&self, client: IpAddr) -> Option<LimiterSlot> {
         let mut table = self.table();
         if table.open.len() >= self.max {
@@ -118,7 +118,7 @@ impl ConnectionLimiter {
 }
 
 impl LimiterTable {
-    /// The connection whose place one of `client` gets.
+    /// The connection to evict in favor of `client`, if any.
     fn eviction_candidate(&self, client: IpAddr) -> Option<u64> {
         let mut counts: BTreeMap<IpAddr, usize> = BTreeMap::new();
         self.open.values().for_each(|entry| *counts.entry(entry.client).or_default() += 1);
@@ -133,7 +133,7 @@ impl LimiterTable {
     }
 }
 
-/// A place of a [`ConnectionLimiter`], free again when this is dropped.
+/// A slot of a [`ConnectionLimiter`], released on drop.
 #[derive(Debug)]
 struct LimiterSlot {
     limit: ConnectionLimiter,
@@ -156,7 +156,7 @@ impl<S> Accept<TcpStream, S> for ConnectionLimiter {
         let limited = || {
             let client = stream.peer_addr()?.ip().to_canonical();
             let slot = self.acquire(client).ok_or_else(|| {
-                io::Error::new(io::ErrorKind::QuotaExceeded, "too many connections at once")
+                io::Error::new(io::ErrorKind::QuotaExceeded, "too many concurrent connections")
             })?;
             stream.set_nodelay(true)?;
             Ok(slot)
@@ -165,7 +165,7 @@ impl<S> Accept<TcpStream, S> for ConnectionLimiter {
     }
 }
 
-/// A connection that counts towards a [`ConnectionLimiter`].
+/// A connection that counts toward a [`ConnectionLimiter`].
 #[derive(Debug)]
 pub(crate) struct LimitedStream {
     stream: TcpStream,
@@ -203,7 +203,11 @@ impl AsyncRead for LimitedStream {
 }
 
 impl AsyncWrite for LimitedStream {
-    fn poll_write(mut self: Pin<&mut Self>, cx: &mut Context<'_>, buf: &[u8]) -> Poll<io::Result<usize>> {
+    fn poll_write(
+        mut self: Pin<&mut Self>,
+        cx: &mut Context<'_>,
+        buf: &[u8],
+    ) -> Poll<io::Result<usize>> {
         let written = Pin::new(&mut self.stream).poll_write(cx, buf);
         self.record_write(written)
     }
@@ -276,7 +280,8 @@ mod tests {
     #[test]
     fn a_client_with_many_requests_makes_room_for_another_client() {
         let limit = ConnectionLimiter::new(4);
-        let mut places: Vec<LimiterSlot> = (0..4).map(|_| limit.acquire(client(1)).unwrap()).collect();
+        let mut places: Vec<LimiterSlot> =
+            (0..4).map(|_| limit.acquire(client(1)).unwrap()).collect();
         places.iter().for_each(|slot| note(slot, ConnectionUsage::Busy));
         for taken in 1..=2 {
             let slot = limit.acquire(client(2)).unwrap();

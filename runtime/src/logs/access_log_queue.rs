@@ -1,8 +1,7 @@
-//! The lines of the access log on their way to standard error: one for each connection, so that a reader which stalls would hold up
-//! the threads that carry traffic.
+//! Queues access log lines so that a slow reader of standard error cannot block data path threads.
 //!
-//! They wait in a queue that a thread of their own empties; when it is full they are dropped and counted. All other lines are few
-//! and are written at once, so that the last words of a process that fails are not lost.
+//! A dedicated thread drains the queue. When it is full, lines are dropped and counted. Other log
+//! lines are rare and written synchronously, so a failing process does not lose its last messages.
 
 use std::io::{self, Write};
 use std::sync::Arc;
@@ -13,28 +12,28 @@ use tracing_subscriber::fmt::MakeWriter;
 
 const LOG_TARGET: &str = "causeway_runtime::logs::queue";
 
-/// The target of the lines that are queued.
+/// The log target whose lines are queued.
 const QUEUED_TARGET: &str = "access";
-/// How many lines wait at most: at about 500 bytes each, 2 MiB.
+/// Maximum number of queued lines: about 2 MiB at 500 bytes each.
 const QUEUE_CAPACITY: usize = 4096;
 
-/// Where lines go.
+/// The destination of log lines.
 #[derive(Clone, Debug)]
 pub(super) struct LogSink {
-    /// `None` if the thread could not be started: then lines are written at once.
+    /// `None` if the thread could not be started. Lines are then written synchronously.
     queue: Option<SyncSender<Vec<u8>>>,
     dropped: Arc<AtomicU64>,
 }
 
-/// One line.
+/// The writer for one log line.
 pub(super) struct LogLineWriter<'a> {
-    /// Where it goes when it is dropped; `None` writes it at once.
+    /// The sink that receives the line on drop. `None` writes synchronously.
     sink: Option<&'a LogSink>,
     text: Vec<u8>,
 }
 
 impl LogSink {
-    /// To standard error, with a thread for those that are queued. The thread ends with the process.
+    /// Creates a sink for standard error and starts its thread, which runs until the process exits.
     pub(super) fn start() -> Self {
         let (lines, queued) = Self::new(QUEUE_CAPACITY);
         let dropped = Arc::clone(&lines.dropped);
@@ -56,17 +55,17 @@ impl LogSink {
     }
 }
 
-/// Writes what is queued until nobody is left who may queue.
+/// Writes queued lines until all senders are gone.
 fn write_out(queued: &Receiver<Vec<u8>>, dropped: &AtomicU64, mut out: impl Write) {
     for line in queued {
-        // there is nowhere to say that the log cannot be written
+        // a failed log write cannot be reported anywhere
         let _ = out.write_all(&line);
         let lost = dropped.swap(0, Relaxed);
         if lost > 0 {
             tracing::warn!(
                 target: LOG_TARGET,
                 lost,
-                "lines of the access log were dropped, because standard error is read too slowly"
+                "dropped access log lines because standard error is read too slowly"
             );
         }
     }

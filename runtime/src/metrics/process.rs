@@ -1,4 +1,4 @@
-//! The standard process metrics, read from `/proc` at each scrape. What cannot be read is left out.
+//! The standard process metrics, read from `/proc` on each scrape. Unreadable values are omitted.
 
 use prometheus_client::collector::Collector;
 use prometheus_client::encoding::{DescriptorEncoder, EncodeMetric};
@@ -18,20 +18,36 @@ impl Collector for ProcessCollector {
         let mut encode = |name: &str, help: &str, metric: &dyn ProcessMetric| -> fmt::Result {
             metric.encode_as(&mut encoder, name, help)
         };
-        if let Some(stat) = fs::read_to_string("/proc/self/stat").ok().as_deref().and_then(ProcStat::parse) {
+        if let Some(stat) =
+            fs::read_to_string("/proc/self/stat").ok().as_deref().and_then(ProcStat::parse)
+        {
             let cpu = ConstCounter::new(seconds(stat.cpu_ticks));
             encode("process_cpu_seconds", "User and system CPU time", &cpu)?;
             encode("process_threads", "Threads", &ConstGauge::new(stat.threads))?;
-            if let Some(boot) = fs::read_to_string("/proc/stat").ok().as_deref().and_then(boot_time) {
+            if let Some(boot) = fs::read_to_string("/proc/stat").ok().as_deref().and_then(boot_time)
+            {
                 let start = ConstGauge::new(boot + seconds(stat.start_ticks));
-                encode("process_start_time_seconds", "When the process started, since the epoch", &start)?;
+                encode(
+                    "process_start_time_seconds",
+                    "Process start time, in Unix seconds",
+                    &start,
+                )?;
             }
         }
-        if let Some([all, resident]) = fs::read_to_string("/proc/self/statm").ok().as_deref().and_then(pages)
+        if let Some([all, resident]) =
+            fs::read_to_string("/proc/self/statm").ok().as_deref().and_then(pages)
         {
             let page = u64::try_from(page_size()).unwrap_or(4096);
-            encode("process_virtual_memory_bytes", "Address space in use", &ConstGauge::new(all * page))?;
-            encode("process_resident_memory_bytes", "Memory in use", &ConstGauge::new(resident * page))?;
+            encode(
+                "process_virtual_memory_bytes",
+                "Virtual memory size",
+                &ConstGauge::new(all * page),
+            )?;
+            encode(
+                "process_resident_memory_bytes",
+                "Resident memory size",
+                &ConstGauge::new(resident * page),
+            )?;
         }
         if let Some(open) = open_fds() {
             encode("process_open_fds", "Open descriptors", &ConstGauge::new(open))?;
@@ -43,18 +59,24 @@ impl Collector for ProcessCollector {
     }
 }
 
-/// A metric of either kind, so that one closure encodes both.
+/// A counter or gauge, so that one closure can encode both.
 trait ProcessMetric {
-    fn encode_as(&self, encoder: &mut DescriptorEncoder<'_>, name: &str, help: &str) -> fmt::Result;
+    fn encode_as(&self, encoder: &mut DescriptorEncoder<'_>, name: &str, help: &str)
+    -> fmt::Result;
 }
 
 impl<M: EncodeMetric> ProcessMetric for M {
-    fn encode_as(&self, encoder: &mut DescriptorEncoder<'_>, name: &str, help: &str) -> fmt::Result {
+    fn encode_as(
+        &self,
+        encoder: &mut DescriptorEncoder<'_>,
+        name: &str,
+        help: &str,
+    ) -> fmt::Result {
         self.encode(encoder.encode_descriptor(name, help, None, self.metric_type())?)
     }
 }
 
-/// What we use of `/proc/self/stat`, see proc_pid_stat(5).
+/// The fields used from `/proc/self/stat`, see proc_pid_stat(5).
 #[derive(Debug, PartialEq, Eq)]
 struct ProcStat {
     cpu_ticks: u64,
@@ -64,7 +86,8 @@ struct ProcStat {
 
 impl ProcStat {
     fn parse(text: &str) -> Option<Self> {
-        // the second field is the name in parentheses, which may hold anything; field 3 comes after the last of them
+        // field 2 is the process name in parentheses and may contain anything, so split at the last
+        // ") "
         let (_, rest) = text.rsplit_once(") ")?;
         let fields: Vec<&str> = rest.split_whitespace().collect();
         let field = |number: usize| fields.get(number - 3)?.parse::<u64>().ok();
@@ -76,19 +99,19 @@ impl ProcStat {
     }
 }
 
-/// When the system started, from `/proc/stat`, in seconds since the epoch.
+/// The boot time from `/proc/stat`, in Unix seconds.
 fn boot_time(text: &str) -> Option<f64> {
     text.lines().find_map(|line| line.strip_prefix("btime "))?.trim().parse().ok()
 }
 
-/// Pages in use and resident, from `/proc/self/statm`.
+/// Total and resident pages, from `/proc/self/statm`.
 fn pages(text: &str) -> Option<[u64; 2]> {
     let mut numbers = text.split_whitespace().map_while(|number| number.parse().ok());
     Some([numbers.next()?, numbers.next()?])
 }
 
-/// How many descriptors are open. Since Linux 6.2 the size of the folder says so; before, they are counted, less the one
-/// that counting opens.
+/// The number of open descriptors. Since Linux 6.2 this is the directory's size. On older kernels,
+/// counts the entries minus the one opened for counting.
 fn open_fds() -> Option<u64> {
     match fs::metadata("/proc/self/fd").ok()?.len() {
         0 => Some((fs::read_dir("/proc/self/fd").ok()?.count() as u64).saturating_sub(1)),
@@ -107,7 +130,10 @@ mod tests {
     #[test]
     fn a_stat_line_with_a_nasty_name_is_read() {
         let line = "17 (a ) b) S 1 2 3 4 5 6 7 8 9 10 250 50 13 14 20 0 9 0 12345 16 17";
-        assert_eq!(ProcStat::parse(line), Some(ProcStat { cpu_ticks: 300, threads: 9, start_ticks: 12345 }));
+        assert_eq!(
+            ProcStat::parse(line),
+            Some(ProcStat { cpu_ticks: 300, threads: 9, start_ticks: 12345 })
+        );
         assert_eq!(ProcStat::parse("17 (a) S 1"), None);
         assert_eq!(ProcStat::parse(""), None);
     }

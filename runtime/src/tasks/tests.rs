@@ -50,14 +50,13 @@ async fn a_critical_panic_in_a_child_cancels_everything() {
     tasks.child().spawn_critical("forwarder 0", async { panic!("lost {}", "it") });
     within(tasks.cancelled()).await;
     let failure = tasks.failure().unwrap();
-    assert_eq!(failure.to_string(), "forwarder 0 failed: it panicked: lost it");
+    assert_eq!(failure.to_string(), "forwarder 0 failed: panicked: lost it");
     assert_eq!(tasks.shutdown(SOON).await, Ok(()));
 }
 
 #[tokio::test]
 async fn a_critical_task_that_fails_or_ends_early_cancels_everything() {
-    for (task, reason) in [(Err("disk full"), "disk full"), (Ok(()), "it ended although nothing asked it to")]
-    {
+    for (task, reason) in [(Err("disk full"), "disk full"), (Ok(()), "exited unexpectedly")] {
         let tasks = Tasks::new();
         tasks.spawn_critical("store", async move { task });
         within(tasks.cancelled()).await;
@@ -90,7 +89,10 @@ async fn the_first_failure_is_kept() {
     let tasks = Tasks::new();
     tasks.fail("store", "disk full");
     tasks.fail("raft", "the store is gone");
-    assert_eq!(tasks.failure(), Some(TaskFailure { task: "store".into(), reason: "disk full".into() }));
+    assert_eq!(
+        tasks.failure(),
+        Some(TaskFailure { task: "store".into(), reason: "disk full".into() })
+    );
 }
 
 #[tokio::test]

@@ -1,4 +1,4 @@
-//! The choice for one service.
+//! Endpoint selection for one service.
 
 mod eligibility;
 
@@ -12,51 +12,53 @@ use eligibility::{EjectionStatus, Eligibility};
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
 
-/// How long an endpoint is remembered that is no candidate any more, and has no connection.
+/// How long to keep the statistics of an endpoint that is no longer a candidate and has no
+/// connections.
 const IDLE_RETENTION: Duration = Duration::from_secs(120);
-/// How often those that are not remembered any more are looked for.
+/// How often to remove expired endpoints.
 const PRUNE_INTERVAL: Duration = Duration::from_secs(10);
-/// The latency that is assumed of an endpoint while none is known at all, in seconds.
+/// The latency assumed while no endpoint has a sample, in seconds.
 const UNKNOWN_LATENCY: f64 = 0.0;
 
-/// An endpoint that a connection may go to.
+/// An endpoint that can be selected for a connection.
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub struct EndpointCandidate<K> {
-    /// Which one.
+    /// Identifies the endpoint.
     pub key: K,
-    /// How near it is.
+    /// Its locality tier.
     pub tier: LocalityTier,
-    /// Its share of the load of its tier; at least 1.
+    /// Its weight within the tier, at least 1.
     pub weight: u16,
-    /// It takes connections, by what its cluster says.
+    /// Its cluster reports it as healthy.
     pub healthy: bool,
-    /// Nobody suspects its cluster to be silent.
+    /// Its cluster is not suspected of being unreachable.
     pub reachable: bool,
-    /// A connection to it stands.
+    /// A connection to its sidecar is established.
     pub connected: bool,
-    /// It was tried for this connection already.
+    /// It has already been tried for this connection.
     pub tried: bool,
 }
 
-/// What was chosen.
+/// The selected endpoint.
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub struct BalancerChoice<K> {
-    /// Which endpoint.
+    /// Identifies the endpoint.
     pub key: K,
     /// Its tier.
     pub tier: LocalityTier,
-    /// The share of the load that its tier has, 0 to 1.
+    /// Its tier's share of the load, from 0 to 1.
     pub share: f64,
-    /// The share of all tiers but the nearest.
+    /// The combined share of all tiers except the nearest.
     pub spilled: f64,
-    /// It was ejected, and this connection shows whether it is well again.
+    /// The endpoint was ejected, and this connection tests whether it has recovered.
     pub trial: bool,
 }
 
-/// Chooses among the endpoints `K` of one service, and learns how they do.
+/// Balances connections over the endpoints `K` of one service and tracks their performance.
 ///
-/// After [`choose`](Self::choose) the caller says how it went: first [`accepted`](Self::accepted) or [`failed`](Self::failed), perhaps
-/// [`answered`](Self::answered), and in the end [`ended`](Self::ended), exactly once for each choice.
+/// After [`choose`](Self::choose), the caller reports the outcome: first
+/// [`accepted`](Self::accepted) or [`failed`](Self::failed), optionally
+/// [`answered`](Self::answered), and finally [`ended`](Self::ended), exactly once per choice.
 #[derive(Debug)]
 pub struct Balancer<K> {
     settings: BalancerSettings,
@@ -66,7 +68,8 @@ pub struct Balancer<K> {
 }
 
 impl<K: Copy + Ord> Balancer<K> {
-    /// Nothing is known yet. `pace` is this client's own number around 1, by which its returns differ from those of others.
+    /// Creates an empty balancer. `jitter` is a per-client factor near 1 that varies the failback
+    /// rate between clients.
     pub fn new(settings: BalancerSettings, jitter: f64) -> Self {
         Self {
             settings,
@@ -76,8 +79,8 @@ impl<K: Copy + Ord> Balancer<K> {
         }
     }
 
-    /// Which of `candidates` gets a connection at `now`: an untried one, and one that takes connections if there is any. `random` are
-    /// three numbers from 0 to 1, without 1.
+    /// Selects an untried candidate, preferring available ones. `random` holds three uniform values
+    /// in `0.0..1.0`.
     pub fn choose(
         &mut self,
         candidates: &[EndpointCandidate<K>],
@@ -108,7 +111,8 @@ impl<K: Copy + Ord> Balancer<K> {
             eligible.tiers().map(|tier| self.load(candidates, &eligible, tier)).collect();
         let shares = self.spillover.step(&loads, now);
         let near = shares.first().copied().unwrap_or_default();
-        let parts: Vec<(LocalityTier, f64)> = loads.iter().map(|load| load.tier).zip(shares).collect();
+        let parts: Vec<(LocalityTier, f64)> =
+            loads.iter().map(|load| load.tier).zip(shares).collect();
         let (open, trial) = eligible.pool(candidates, &parts, random[0])?;
         let at = self.pick_of_two(candidates, &open, now, [random[1], random[2]])?;
         let chosen = candidates.get(at)?;
@@ -117,9 +121,11 @@ impl<K: Copy + Ord> Balancer<K> {
         if trial {
             endpoint.outlier.start_trial(now);
         }
-        let effective_weight = endpoint.weight(f64::from(chosen.weight.max(1)), &self.settings, now);
+        let effective_weight =
+            endpoint.weight(f64::from(chosen.weight.max(1)), &self.settings, now);
         endpoint.served += 1.0 / effective_weight;
-        let share = parts.iter().find(|(tier, _)| *tier == chosen.tier).map_or(0.0, |(_, share)| *share);
+        let share =
+            parts.iter().find(|(tier, _)| *tier == chosen.tier).map_or(0.0, |(_, share)| *share);
         Some(BalancerChoice {
             key: chosen.key,
             tier: chosen.tier,
@@ -129,11 +135,12 @@ impl<K: Copy + Ord> Balancer<K> {
         })
     }
 
-    /// The choice of the `only` candidate, where it is well and has had all the load: there is nothing to weigh.
+    /// Fast path for a single healthy candidate whose tier already has all the load.
     fn single(&mut self, single: &EndpointCandidate<K>, now: Instant) -> Option<BalancerChoice<K>> {
         let weight = f64::from(single.weight.max(1));
         let endpoint = self.endpoints.get_mut(&single.key)?;
-        let usable = single.healthy && single.reachable && !single.tried && endpoint.outlier.is_active();
+        let usable =
+            single.healthy && single.reachable && !single.tried && endpoint.outlier.is_active();
         let in_flight = f64::from(endpoint.in_flight);
         let load = TierLoad { tier: single.tier, total: weight, available: weight, in_flight };
         if !usable || !self.spillover.keeps_full_share(&load, now) {
@@ -143,10 +150,16 @@ impl<K: Copy + Ord> Balancer<K> {
         endpoint.best = (known(&endpoint.accept), known(&endpoint.response));
         endpoint.in_flight = endpoint.in_flight.saturating_add(1);
         endpoint.served += 1.0 / endpoint.weight(weight, &self.settings, now);
-        Some(BalancerChoice { key: single.key, tier: single.tier, share: 1.0, spilled: 0.0, trial: false })
+        Some(BalancerChoice {
+            key: single.key,
+            tier: single.tier,
+            share: 1.0,
+            spilled: 0.0,
+            trial: false,
+        })
     }
 
-    /// The endpoint took the connection, after `took`.
+    /// Records that the endpoint accepted the connection after `elapsed`.
     pub fn accepted(&mut self, key: K, elapsed: Duration, now: Instant) {
         let Some(endpoint) = self.endpoints.get_mut(&key) else { return };
         if endpoint.outlier.accepted(&self.settings) {
@@ -155,7 +168,8 @@ impl<K: Copy + Ord> Balancer<K> {
         endpoint.accept.sample(elapsed, endpoint.best.0, now);
     }
 
-    /// The first byte of the answer came, `took` after the client's first byte, if that was before it.
+    /// Records the first response byte. `elapsed` is the time since the client's first byte, if the
+    /// client sent first.
     pub fn answered(&mut self, key: K, elapsed: Option<Duration>, now: Instant) {
         let Some(endpoint) = self.endpoints.get_mut(&key) else { return };
         endpoint.outlier.answered();
@@ -164,14 +178,16 @@ impl<K: Copy + Ord> Balancer<K> {
         }
     }
 
-    /// No answer had come `after` the client's first byte, and now nobody waits for one: it takes so long at least.
+    /// Records that the caller stopped waiting for a response. `after` is measured from the
+    /// client's first byte and is a lower bound on the latency.
     pub fn abandoned(&mut self, key: K, after: Duration, now: Instant) {
         if let Some(endpoint) = self.endpoints.get_mut(&key) {
             endpoint.response.sample(after, endpoint.best.1, now);
         }
     }
 
-    /// The endpoint failed, in an attempt that began at `began`. Returns whether that ejects it. `random` is from 0 to 1.
+    /// Records a failed attempt that started at `began`. Returns the resulting ejection, if any.
+    /// `random` is from 0 to 1.
     pub fn failed(
         &mut self,
         key: K,
@@ -183,8 +199,8 @@ impl<K: Copy + Ord> Balancer<K> {
         endpoint.outlier.failed(fault, (began, now), random, &self.settings)
     }
 
-    /// A connection that was chosen has ended, or did not come about. `trial` is whether its choice was one: if nothing was said
-    /// of the endpoint since, another connection will show whether it is well.
+    /// Records that a selected connection ended or was never established. `trial` comes from the
+    /// choice; a trial without a result is repeated with another connection.
     pub fn ended(&mut self, key: K, trial: bool, now: Instant) {
         let Some(endpoint) = self.endpoints.get_mut(&key) else { return };
         endpoint.in_flight = endpoint.in_flight.saturating_sub(1);
@@ -193,34 +209,35 @@ impl<K: Copy + Ord> Balancer<K> {
         }
     }
 
-    /// Whether a connection between sidecars may be made to it without being asked for: it is not ejected, or its time is over.
+    /// Whether the endpoint may be connected to in advance: it is not ejected, or its ejection has
+    /// expired.
     pub fn may_connect(&self, key: K, now: Instant) -> bool {
         self.endpoints
             .get(&key)
             .is_none_or(|endpoint| endpoint.outlier.is_active() || endpoint.outlier.is_due(now))
     }
 
-    /// How many endpoints are ejected, or were and have not been tried since.
+    /// Number of endpoints that are ejected or awaiting a trial.
     pub fn ejected(&self) -> usize {
         self.endpoints.values().filter(|endpoint| !endpoint.outlier.is_active()).count()
     }
 
-    /// How many endpoints are remembered.
+    /// Number of tracked endpoints.
     pub fn len(&self) -> usize {
         self.endpoints.len()
     }
 
-    /// Whether none is.
+    /// Whether no endpoints are tracked.
     pub fn is_empty(&self) -> bool {
         self.endpoints.is_empty()
     }
 
-    /// Whether `key` is remembered.
+    /// Whether `key` is tracked.
     pub fn contains(&self, key: K) -> bool {
         self.endpoints.contains_key(&key)
     }
 
-    /// Connections of `key` that are open.
+    /// Number of open connections to `key`.
     pub fn in_flight(&self, key: K) -> u32 {
         self.endpoints.get(&key).map_or(0, |endpoint| endpoint.in_flight)
     }
@@ -228,8 +245,10 @@ impl<K: Copy + Ord> Balancer<K> {
     fn track(&mut self, candidates: &[EndpointCandidate<K>], now: Instant) {
         let others = !self.endpoints.is_empty();
         for candidate in candidates {
-            let endpoint =
-                self.endpoints.entry(candidate.key).or_insert_with(|| EndpointStats::new(now, others));
+            let endpoint = self
+                .endpoints
+                .entry(candidate.key)
+                .or_insert_with(|| EndpointStats::new(now, others));
             endpoint.seen = now;
         }
         if self.pruned_at.is_none_or(|at| now.saturating_duration_since(at) >= PRUNE_INTERVAL) {
@@ -256,7 +275,9 @@ impl<K: Copy + Ord> Balancer<K> {
         tier: LocalityTier,
     ) -> TierLoad {
         let (mut total, mut available, mut in_flight, mut count) = (0.0, 0.0, 0.0, 0.0);
-        for (at, candidate) in candidates.iter().enumerate().filter(|(_, candidate)| candidate.tier == tier) {
+        for (at, candidate) in
+            candidates.iter().enumerate().filter(|(_, candidate)| candidate.tier == tier)
+        {
             let weight = f64::from(candidate.weight.max(1));
             total += weight;
             if eligible.available(at) {
@@ -265,10 +286,15 @@ impl<K: Copy + Ord> Balancer<K> {
                 count += 1.0;
             }
         }
-        TierLoad { tier, total, available, in_flight: if count > 0.0 { in_flight / count } else { 0.0 } }
+        TierLoad {
+            tier,
+            total,
+            available,
+            in_flight: if count > 0.0 { in_flight / count } else { 0.0 },
+        }
     }
 
-    /// The better of two that are drawn from those at `open`.
+    /// Draws two of the candidates at the indices `open` and returns the better one.
     fn pick_of_two(
         &mut self,
         candidates: &[EndpointCandidate<K>],
@@ -289,11 +315,16 @@ impl<K: Copy + Ord> Balancer<K> {
         }
         let (first, second) = draw_pair(&weights, random)?;
         let best = self.best_latencies(&open);
-        let mean = weights.iter().sum::<f64>() / f64::from(u32::try_from(weights.len()).unwrap_or(1));
+        let mean =
+            weights.iter().sum::<f64>() / f64::from(u32::try_from(weights.len()).unwrap_or(1));
         let cost = |at: usize| {
             let endpoint = self.endpoints.get(&open.get(at)?.1.key)?;
             let load = f64::from(endpoint.in_flight) / weights.get(at)? + 1.0 / mean;
-            Some(EndpointCost { latency: endpoint.latency(best, now), load, served: endpoint.served })
+            Some(EndpointCost {
+                latency: endpoint.latency(best, now),
+                load,
+                served: endpoint.served,
+            })
         };
         let winner = if cost(second)?.beats(&cost(first)?) { second } else { first };
         let (at, chosen) = *open.get(winner)?;
@@ -301,10 +332,12 @@ impl<K: Copy + Ord> Balancer<K> {
         Some(at)
     }
 
-    /// The best latencies that are known of any.
+    /// The lowest known accept and response latencies among `open`.
     fn best_latencies(&self, open: &[(usize, &EndpointCandidate<K>)]) -> (f64, f64) {
         let least = |latency: fn(&EndpointStats) -> Option<f64>| {
-            let known = open.iter().filter_map(|(_, candidate)| latency(self.endpoints.get(&candidate.key)?));
+            let known = open
+                .iter()
+                .filter_map(|(_, candidate)| latency(self.endpoints.get(&candidate.key)?));
             known.reduce(f64::min).unwrap_or(UNKNOWN_LATENCY)
         };
         (
@@ -320,24 +353,38 @@ mod tests {
     use crate::EndpointFault;
     use proptest::prelude::*;
 
-    /// What happens to the only endpoint between two choices: it may be told ill or silent, the last connection may go wrong, and time passes.
+    /// What happens to the only endpoint between two choices: it may be told ill or silent, the
+    /// last connection may go wrong, and time passes.
     fn history() -> impl Strategy<Value = Vec<(bool, bool, Option<EndpointFault>, u64)>> {
-        let fault = prop_oneof![4 => Just(None), 1 => Just(Some(EndpointFault::Refused)), 1 => Just(Some(EndpointFault::Broken))];
+        let fault = prop_oneof![
+            4 => Just(None), 1 => Just(Some(EndpointFault::Refused)),
+            1 => Just(Some(EndpointFault::Broken))
+        ];
         let step = (prop::bool::weighted(0.9), prop::bool::weighted(0.9), fault, 0u64..4000);
         prop::collection::vec(step, 1..60)
     }
 
     proptest! {
         #[test]
-        fn the_only_endpoint_is_chosen_as_if_there_were_more_to_weigh(history in history(), saturated in prop::option::of(1u32..4)) {
-            let settings = BalancerSettings { spill_in_flight: saturated, ..BalancerSettings::default() };
+        fn the_only_endpoint_is_chosen_as_if_there_were_more_to_weigh(
+            history in history(), saturated in prop::option::of(1u32..4)
+        ) {
+            let settings = BalancerSettings {
+                spill_in_flight: saturated, ..BalancerSettings::default()
+            };
             let [mut short, mut long] = [(); 2].map(|()| Balancer::new(settings, 1.0));
             let mut now = Instant::now();
             for (healthy, reachable, fault, passes) in history {
                 let tier = LocalityTier { last_resort: false, distance: 0, path: 0, stale: false };
-                let only = [EndpointCandidate { key: 1, tier, weight: 3, healthy, reachable, connected: true, tried: false }];
+                let only = [
+                    EndpointCandidate {
+                        key: 1, tier, weight: 3, healthy, reachable, connected: true, tried: false
+                    }
+                ];
                 long.track(&only, now);
-                prop_assert_eq!(short.choose(&only, now, [0.5; 3]), long.choose_weighted(&only, now, [0.5; 3]));
+                prop_assert_eq!(
+                    short.choose(&only, now, [0.5; 3]), long.choose_weighted(&only, now, [0.5; 3])
+                );
                 for balancer in [&mut short, &mut long] {
                     match fault {
                         Some(fault) => drop(balancer.failed(1, fault, (now, now), 0.5)),

@@ -1,38 +1,40 @@
-//! What a balancer knows of one endpoint.
+//! Per-endpoint load balancing statistics.
 
 use crate::BalancerSettings;
 use crate::latency::LatencyEstimate;
 use crate::outlier_detection::OutlierDetector;
 use std::time::{Duration, Instant};
 
-/// The share with which a slow start begins.
+/// The initial fraction of the weight during slow start.
 const SLOW_START_MIN_SHARE: f64 = 0.1;
-/// An endpoint that had fewer connections than others is given so many more than them at most: enough to make up for a short
-/// time in which it was slow, and few beside what its turn in pairs, two of all endpoints, lets it have at once.
+/// Maximum number of connections by which an endpoint may catch up on others. Enough to compensate
+/// for a brief slowdown, but small enough to avoid a burst.
 const MAX_CREDIT: f64 = 32.0;
 
-/// The record of one endpoint.
+/// The statistics of one endpoint.
 #[derive(Debug)]
 pub(crate) struct EndpointStats {
-    /// From the stream's header to the answer that it is accepted, which may wait 2 ms for the first byte of the application's.
+    /// Time from the stream header to its acceptance, which may wait 2 ms for the application's
+    /// first byte.
     pub(crate) accept: LatencyEstimate,
-    /// From the client's first byte to the first one of the answer.
+    /// Time from the client's first byte to the first response byte.
     pub(crate) response: LatencyEstimate,
-    /// Connections that are open, or being opened.
+    /// Connections that are open or opening.
     pub(crate) in_flight: u32,
-    /// Connections that it was given, for its weight.
+    /// Connections assigned so far, divided by weight.
     pub(crate) served: f64,
     pub(crate) outlier: OutlierDetector,
-    /// The best latencies of the candidates when it was chosen last, in seconds: to accept, and to answer.
+    /// The best accept and response latencies of all candidates when it was last selected, in
+    /// seconds.
     pub(crate) best: (f64, f64),
-    /// Since when it takes part, if that was not always.
+    /// When slow start began, if it applies.
     joined: Option<Instant>,
-    /// When it was last among the candidates.
+    /// When it was last a candidate.
     pub(crate) seen: Instant,
 }
 
 impl EndpointStats {
-    /// One that is known from `now` on. If others were before, it starts slowly.
+    /// Creates the statistics of a new endpoint. Slow start applies if `others` already exist.
     pub(crate) fn new(now: Instant, others: bool) -> Self {
         Self {
             accept: LatencyEstimate::default(),
@@ -46,32 +48,34 @@ impl EndpointStats {
         }
     }
 
-    /// Lets it start slowly from now on, with what it was like before forgotten.
+    /// Restarts slow start and clears the latency estimates.
     pub(crate) fn rejoin(&mut self, now: Instant) {
         self.joined = Some(now);
         self.accept.clear();
         self.response.clear();
     }
 
-    /// The part of `weight` that counts at `now`.
+    /// The effective weight at `now`, reduced during slow start.
     pub(crate) fn weight(&self, weight: f64, settings: &BalancerSettings, now: Instant) -> f64 {
-        let Some(joined) = self.joined.filter(|_| !settings.slow_start.is_zero()) else { return weight };
-        let part = now.saturating_duration_since(joined).as_secs_f64() / settings.slow_start.as_secs_f64();
+        let Some(joined) = self.joined.filter(|_| !settings.slow_start.is_zero()) else {
+            return weight;
+        };
+        let part =
+            now.saturating_duration_since(joined).as_secs_f64() / settings.slow_start.as_secs_f64();
         weight * part.clamp(SLOW_START_MIN_SHARE, 1.0)
     }
 
-    /// What it has been given for its weight, when the most that another has is `most`: it may lag behind that by a few
-    /// connections only, so that it gets no burst.
+    /// Limits how far `served` lags behind `max_served`, so that the endpoint does not get a burst.
     pub(crate) fn cap_credit(&mut self, weight: f64, max_served: f64) {
         self.served = self.served.max(max_served - MAX_CREDIT / weight);
     }
 
-    /// How long it takes, in seconds, when the best of all candidates takes `best`.
+    /// The estimated total latency in seconds, given the best latencies of all candidates.
     pub(crate) fn latency(&self, (accept, response): (f64, f64), now: Instant) -> f64 {
         self.accept.estimate(accept, now) + self.response.estimate(response, now)
     }
 
-    /// Whether nothing is lost when it is forgotten.
+    /// Whether it has no connections and has not been a candidate for `after`.
     pub(crate) fn is_expired(&self, now: Instant, after: Duration) -> bool {
         self.in_flight == 0 && now.saturating_duration_since(self.seen) > after
     }

@@ -1,28 +1,28 @@
-//! How long an endpoint takes, as far as it is known.
+//! Latency estimation for an endpoint.
 
 use crate::power_of_two::is_worse;
 use std::time::{Duration, Instant};
 
-/// What a new sample counts that is above the estimate: bad news is believed sooner.
+/// Weight of a sample above the estimate. Higher than `ALPHA_DOWN`, to react quickly to slowdowns.
 const ALPHA_UP: f64 = 0.5;
-/// What one counts that is below it.
+/// Weight of a sample below the estimate.
 const ALPHA_DOWN: f64 = 0.3;
-/// Without samples, an estimate comes near the best one of others with a time constant, so that a slow endpoint is tried again: first
-/// with this one, in seconds.
+/// Initial decay time constant, in seconds. Without samples, an estimate decays toward the best
+/// endpoint's, so a slow endpoint is retried.
 const MIN_DECAY: f64 = 0.05;
-/// The time constant doubles each time that a slow endpoint is found to be slow still, up to this, in seconds.
+/// Maximum decay time constant, in seconds. It doubles each time an endpoint is still slow.
 const MAX_DECAY: f64 = 3.0;
 
-/// A moving estimate of a time, in seconds.
+/// A moving latency estimate, in seconds.
 ///
-/// Each sample counts as the median of itself and the last two: one that waited for a scheduler or a lost packet says nothing of
-/// the endpoint. After a pause one counts as it is, and what was before is forgotten.
+/// Each sample is replaced by the median of the last three, which filters out scheduling delays and
+/// packet loss. After a pause, the next sample resets the estimate.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct LatencyEstimate {
     estimate: f64,
-    /// The last samples, the newest first.
+    /// The previous samples, newest first.
     last: [f64; 2],
-    /// How many of `last` there are.
+    /// Number of valid entries in `last`.
     count: u8,
     at: Option<Instant>,
     decay: f64,
@@ -35,7 +35,7 @@ impl Default for LatencyEstimate {
 }
 
 impl LatencyEstimate {
-    /// Takes note that it took `took`, when the best of all candidates takes `best`, in seconds.
+    /// Records a sample. `best` is the lowest latency of all candidates, in seconds.
     pub(crate) fn sample(&mut self, elapsed: Duration, best: f64, now: Instant) {
         let elapsed = elapsed.as_secs_f64();
         if self.at.is_none_or(|at| now.saturating_duration_since(at).as_secs_f64() > self.decay) {
@@ -58,19 +58,19 @@ impl LatencyEstimate {
         self.at = Some(now);
     }
 
-    /// The estimate as it was at the last sample, if there was one.
+    /// The estimate at the time of the last sample, if any.
     pub(crate) fn last_estimate(&self) -> Option<f64> {
         self.at.map(|_| self.estimate)
     }
 
-    /// The estimate at `now`, when the best of all candidates is `best`. What is not known is taken for the best.
+    /// The estimate at `now`, decayed toward `best`. Without samples, returns `best`.
     pub(crate) fn estimate(&self, best: f64, now: Instant) -> f64 {
         let Some(at) = self.at else { return best };
         let unused = now.saturating_duration_since(at).as_secs_f64();
         best + (self.estimate - best) * (-unused / self.decay).exp()
     }
 
-    /// Forgets everything.
+    /// Discards all samples.
     pub(crate) fn clear(&mut self) {
         *self = Self::default();
     }

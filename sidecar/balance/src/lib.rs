@@ -1,23 +1,21 @@
-//! Which endpoint gets a connection.
+//! Load balancing: selects the endpoint for each connection.
 //!
-//! Owns the choice: how good each endpoint of a service is (latency, load, failures), which tier of
-//! localities gets which share of the load, and whom to leave alone for how long. Time and
-//! randomness are arguments, and nothing here does I/O. What an endpoint is, whether it is
-//! connected, and what happens on the way to it are the caller's.
+//! Tracks latency, load and failures per endpoint, splits load between locality tiers, and ejects
+//! failing endpoints. Pure: time and randomness are arguments. The caller defines endpoints and
+//! manages connections.
 //!
-//! A [`Balancer`] is of one service. [`Balancer::choose`] takes all candidates and does this:
+//! Each service has one [`Balancer`]. [`Balancer::choose`] groups the candidates by
+//! [`LocalityTier`]: same zone, same region, remote by RTT, and stale links. The nearest tier gets
+//! all load while enough of it is available. Excess load spills over to the next tier immediately
+//! and returns gradually ([`Spillover`]).
 //!
-//! 1. candidates of one [`LocalityTier`] belong together: the same zone, the same region, elsewhere
-//!    by round-trip time, silent links;
-//! 2. the nearest tier gets all the load while enough of it is available. What it cannot take
-//!    spills over to the next at once, and comes back gradually ([`Spillover`]);
-//! 3. in the tier, of two candidates drawn by weight the better one is taken. Costs that differ by
-//!    less than a factor of two, or by less than noise, are equal: then it is the one that had
-//!    fewer connections for its weight.
+//! Within a tier, two candidates are drawn by weight and the better one wins. Costs within a factor
+//! of two, or within noise, are equal; the candidate with fewer connections for its weight then
+//! wins.
 //!
-//! An endpoint that fails is ejected ([`EndpointFault`]), and then tried with one connection before
-//! it gets its share again. A cluster that is silent is no endpoint's fault: [`SuspectClusters`]
-//! keeps those, so that connections go to another cluster meanwhile.
+//! A failing endpoint is ejected ([`EndpointFault`]) and must pass a trial connection to regain its
+//! share. Endpoints are not blamed for an unreachable cluster: [`SuspectClusters`] tracks those, so
+//! that connections go to another cluster.
 
 mod balancer;
 mod endpoint;

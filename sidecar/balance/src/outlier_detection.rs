@@ -1,21 +1,21 @@
-//! Whether an endpoint is left alone because it failed.
+//! Outlier detection: ejects failing endpoints.
 
 use crate::BalancerSettings;
 use std::time::{Duration, Instant};
 
-/// What an endpoint did wrong. What a gateway, a link or the caller did is none.
+/// A failure caused by an endpoint, as opposed to a gateway, a link or the client.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub enum EndpointFault {
-    /// Its application takes no connections, or it says that it takes none itself: the next one would fare no better.
+    /// The application or its sidecar refused the connection, and would refuse the next one too.
     Refused,
-    /// It did not answer in time, while others of its cluster did.
+    /// The endpoint did not respond in time, while others in its cluster did.
     Unresponsive,
-    /// A connection to it failed before it answered anything. That may happen, but not several times in a row.
+    /// A connection failed before any response. Only consecutive failures cause an ejection.
     Broken,
 }
 
 impl EndpointFault {
-    /// The word for metrics.
+    /// The metric label value.
     pub fn reason(self) -> &'static str {
         match self {
             Self::Refused => "refused",
@@ -25,12 +25,12 @@ impl EndpointFault {
     }
 }
 
-/// An endpoint was ejected.
+/// The ejection of an endpoint.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Ejection {
-    /// What it did last.
+    /// The failure that triggered it.
     pub fault: EndpointFault,
-    /// For how long it is left alone.
+    /// How long it lasts.
     pub duration: Duration,
 }
 
@@ -41,15 +41,15 @@ enum OutlierState {
     Trial,
 }
 
-/// The failures of one endpoint.
+/// The failure history of one endpoint.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct OutlierDetector {
     state: OutlierState,
-    /// Failures in a row.
+    /// Consecutive failures.
     failures: u32,
-    /// Ejections, each not long after the last.
+    /// Recent ejections, which determine the next duration.
     ejections: u32,
-    /// What began before this says nothing new.
+    /// Attempts that started before this time are ignored.
     counts_from: Option<Instant>,
 }
 
@@ -60,12 +60,12 @@ impl Default for OutlierDetector {
 }
 
 impl OutlierDetector {
-    /// Whether it takes its share.
+    /// Whether the endpoint is neither ejected nor under trial.
     pub(crate) fn is_active(&self) -> bool {
         self.state == OutlierState::Active
     }
 
-    /// Until when it is left alone; `None` if it is not.
+    /// When the ejection ends, or `None` if the endpoint is not ejected.
     pub(crate) fn ejected_until(&self) -> Option<Instant> {
         match self.state {
             OutlierState::Ejected { until: ejected_until } => Some(ejected_until),
@@ -73,41 +73,42 @@ impl OutlierDetector {
         }
     }
 
-    /// Whether its time is over and nobody has tried it since.
+    /// Whether the ejection has expired and no trial has started.
     pub(crate) fn is_due(&self, now: Instant) -> bool {
         self.ejected_until().is_some_and(|until| until <= now)
     }
 
-    /// It is tried with one connection.
+    /// Starts a trial with one connection.
     pub(crate) fn start_trial(&mut self, now: Instant) {
         self.state = OutlierState::Trial;
         self.counts_from = Some(now);
     }
 
-    /// The trial came to no result.
+    /// Ends a trial that had no result.
     pub(crate) fn cancel_trial(&mut self, now: Instant) {
         if self.state == OutlierState::Trial {
             self.state = OutlierState::Ejected { until: now };
         }
     }
 
-    /// It took a connection. Returns whether that brings it back; then its next failure ejects it, unless it answers before.
+    /// Records an accepted connection and returns whether that readmits the endpoint. If so, one
+    /// failure before a response ejects it again.
     pub(crate) fn accepted(&mut self, settings: &BalancerSettings) -> bool {
         if self.state != OutlierState::Trial {
             return false;
         }
-        // what the trial comes to still counts: it may break after it was accepted
+        // keep counting the trial: it may still fail after being accepted
         self.state = OutlierState::Active;
         self.failures = settings.consecutive_failures.saturating_sub(1);
         true
     }
 
-    /// It did what it is there for.
+    /// Records a response, which resets the failure count.
     pub(crate) fn answered(&mut self) {
         self.failures = 0;
     }
 
-    /// An attempt that began at `began` failed by its fault. `random` is from 0 to 1.
+    /// Records a failed attempt that started at `began`. `random` is from 0 to 1.
     pub(crate) fn failed(
         &mut self,
         fault: EndpointFault,
@@ -120,11 +121,12 @@ impl OutlierDetector {
             return None;
         }
         self.failures = self.failures.saturating_add(1);
-        let enough = fault != EndpointFault::Broken || self.failures >= settings.consecutive_failures;
+        let enough =
+            fault != EndpointFault::Broken || self.failures >= settings.consecutive_failures;
         if !enough && self.state == OutlierState::Active {
             return None;
         }
-        // one that did well for as long as the longest ejection begins anew
+        // reset the backoff if the endpoint has been healthy for the maximum ejection time
         let healthy_for = self.counts_from.map(|from| now.saturating_duration_since(from));
         if self.state == OutlierState::Active
             && healthy_for.is_none_or(|healthy_for| healthy_for >= settings.longest_ejection)
@@ -132,10 +134,12 @@ impl OutlierDetector {
             self.ejections = 0;
         }
         let doubled = settings.ejection.saturating_mul(1 << self.ejections.min(16));
-        let duration = doubled.min(settings.longest_ejection).mul_f64(0.8 + 0.4 * random.clamp(0.0, 1.0));
+        let duration =
+            doubled.min(settings.longest_ejection).mul_f64(0.8 + 0.4 * random.clamp(0.0, 1.0));
         let until = now + duration;
         self.ejections = self.ejections.saturating_add(1);
-        (self.state, self.counts_from, self.failures) = (OutlierState::Ejected { until }, Some(until), 0);
+        (self.state, self.counts_from, self.failures) =
+            (OutlierState::Ejected { until }, Some(until), 0);
         Some(Ejection { fault, duration })
     }
 }
@@ -159,8 +163,14 @@ mod tests {
     #[test]
     fn one_refusal_is_enough_and_breaking_takes_three_in_a_row() {
         let now = Instant::now();
-        assert_eq!(fail(&mut OutlierDetector::default(), EndpointFault::Refused, now), Some(ms(500)));
-        assert_eq!(fail(&mut OutlierDetector::default(), EndpointFault::Unresponsive, now), Some(ms(500)));
+        assert_eq!(
+            fail(&mut OutlierDetector::default(), EndpointFault::Refused, now),
+            Some(ms(500))
+        );
+        assert_eq!(
+            fail(&mut OutlierDetector::default(), EndpointFault::Unresponsive, now),
+            Some(ms(500))
+        );
         let mut outlier = OutlierDetector::default();
         for _ in 0..5 {
             assert_eq!(fail(&mut outlier, EndpointFault::Broken, now), None);
@@ -209,7 +219,10 @@ mod tests {
             outlier.failed(EndpointFault::Refused, (now, ejected_until + ms(2)), MIDDLE, &settings),
             None
         );
-        assert_eq!(fail(&mut outlier, EndpointFault::Refused, ejected_until + ms(3)), Some(ms(1000)));
+        assert_eq!(
+            fail(&mut outlier, EndpointFault::Refused, ejected_until + ms(3)),
+            Some(ms(1000))
+        );
     }
 
     #[test]
@@ -223,7 +236,10 @@ mod tests {
             if answers {
                 outlier.answered();
             }
-            assert_eq!(fail(&mut outlier, EndpointFault::Broken, ejected_until + ms(1)).is_none(), answers);
+            assert_eq!(
+                fail(&mut outlier, EndpointFault::Broken, ejected_until + ms(1)).is_none(),
+                answers
+            );
         }
     }
 
@@ -234,8 +250,12 @@ mod tests {
         let ejected_until = now + fail(&mut outlier, EndpointFault::Refused, now).unwrap();
         outlier.start_trial(ejected_until);
         assert!(outlier.accepted(&settings));
-        let ejection =
-            outlier.failed(EndpointFault::Broken, (ejected_until, ejected_until + ms(5)), MIDDLE, &settings);
+        let ejection = outlier.failed(
+            EndpointFault::Broken,
+            (ejected_until, ejected_until + ms(5)),
+            MIDDLE,
+            &settings,
+        );
         assert_eq!(ejection.map(|ejection| ejection.duration), Some(ms(1000)));
     }
 

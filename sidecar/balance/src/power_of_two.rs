@@ -1,36 +1,37 @@
-//! The better of two candidates.
+//! Power of two choices: draws two candidates and compares their costs.
 
-/// Latencies that differ by less, in seconds, are equal: that much is noise.
+/// Latency differences up to this value are noise, in seconds.
 const LATENCY_NOISE: f64 = 0.002;
-/// Costs whose ratio is less are equal.
+/// Costs within this ratio are equal.
 const EQUAL_COST_RATIO: f64 = 2.0;
 
-/// What it costs to give a candidate one more connection.
+/// The cost of giving a candidate one more connection.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct EndpointCost {
-    /// How long it takes, in seconds.
+    /// Estimated latency, in seconds.
     pub(crate) latency: f64,
-    /// How many connections it has for its weight, with the one that it would get.
+    /// Open connections, including the new one, divided by weight.
     pub(crate) load: f64,
-    /// How many it was given for its weight in all.
+    /// Total connections assigned, divided by weight.
     pub(crate) served: f64,
 }
 
 impl EndpointCost {
-    /// Whether this is better than `other`; between equals, the one that was given less.
+    /// Whether this cost is lower than `other`. On a tie, the candidate that has served less wins.
     pub(crate) fn beats(&self, other: &Self) -> bool {
-        let ratio = ratio(self.latency, other.latency, LATENCY_NOISE) * ratio(self.load, other.load, 0.0);
+        let ratio =
+            ratio(self.latency, other.latency, LATENCY_NOISE) * ratio(self.load, other.load, 0.0);
         if ratio == 1.0 { self.served < other.served } else { ratio < 1.0 }
     }
 }
 
-/// Whether a latency is worse than the best one by more than noise.
+/// Whether `latency` is significantly worse than `best`.
 pub(crate) fn is_worse(latency: f64, best: f64) -> bool {
     ratio(latency, best, LATENCY_NOISE) > 1.0
 }
 
-/// How much greater `one` is than `other`; 1 if they count as equal.
-#[expect(clippy::float_cmp, reason = "equals may be 0, which nothing can be divided by")]
+/// The ratio of `one` to `other`, or 1 if they count as equal.
+#[expect(clippy::float_cmp, reason = "equal values may be 0, which cannot be a divisor")]
 fn ratio(one: f64, other: f64, noise: f64) -> f64 {
     if one == other || (one - other).abs() <= noise {
         return 1.0;
@@ -39,14 +40,16 @@ fn ratio(one: f64, other: f64, noise: f64) -> f64 {
     if ratio > 1.0 / EQUAL_COST_RATIO && ratio < EQUAL_COST_RATIO { 1.0 } else { ratio }
 }
 
-/// Two different places in `weights`, drawn by weight; the same one twice if only one has any weight. `None` if none has.
+/// Draws two distinct indices by weight. Returns the same index twice if only one weight is
+/// positive, and `None` if none is.
 pub(crate) fn draw_pair(weights: &[f64], random: [f64; 2]) -> Option<(usize, usize)> {
     let first = draw_one(weights, None, random[0])?;
     Some((first, draw_one(weights, Some(first), random[1]).unwrap_or(first)))
 }
 
 fn draw_one(weights: &[f64], without: Option<usize>, random: f64) -> Option<usize> {
-    let open = || weights.iter().enumerate().filter(|(at, weight)| Some(*at) != without && **weight > 0.0);
+    let open =
+        || weights.iter().enumerate().filter(|(at, weight)| Some(*at) != without && **weight > 0.0);
     let mut left = random * open().map(|(_, weight)| weight).sum::<f64>();
     for (at, weight) in open() {
         left -= weight;
@@ -54,7 +57,7 @@ fn draw_one(weights: &[f64], without: Option<usize>, random: f64) -> Option<usiz
             return Some(at);
         }
     }
-    // rounding may leave a rest
+    // rounding may leave a remainder
     open().next_back().map(|(at, _)| at)
 }
 
@@ -88,7 +91,10 @@ mod tests {
 
     proptest! {
         #[test]
-        fn two_are_drawn_and_they_differ(weights in prop::collection::vec(0.0f64..1000.0, 0..20), a in 0.0f64..1.0, b in 0.0f64..1.0) {
+        fn two_are_drawn_and_they_differ(
+            weights in prop::collection::vec(0.0f64..1000.0, 0..20), a in 0.0f64..1.0,
+            b in 0.0f64..1.0
+        ) {
             let open = weights.iter().filter(|weight| **weight > 0.0).count();
             match draw_pair(&weights, [a, b]) {
                 None => prop_assert_eq!(open, 0),
@@ -100,7 +106,10 @@ mod tests {
         }
 
         #[test]
-        fn of_two_at_most_one_is_better(a in (0.0f64..1.0, 0.01f64..9.0, 0.0f64..9.0), b in (0.0f64..1.0, 0.01f64..9.0, 0.0f64..9.0)) {
+        fn of_two_at_most_one_is_better(
+            a in (0.0f64..1.0, 0.01f64..9.0, 0.0f64..9.0),
+            b in (0.0f64..1.0, 0.01f64..9.0, 0.0f64..9.0)
+        ) {
             let (a, b) = (cost(a.0, a.1, a.2), cost(b.0, b.1, b.2));
             prop_assert!(!(a.beats(&b) && b.beats(&a)));
         }

@@ -1,25 +1,29 @@
-//! What the choice can be tuned by.
+//! Load balancer settings.
 
 use std::time::Duration;
 
 /// The settings of a [`Balancer`](crate::Balancer).
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub struct BalancerSettings {
-    /// So many failures of an endpoint in a row eject it; at least 1. Where an application refuses, one is enough.
+    /// Consecutive failures that eject an endpoint, at least 1. A refusal or timeout ejects it
+    /// immediately.
     pub consecutive_failures: u32,
-    /// For how long an endpoint is ejected first. It doubles with each further ejection.
+    /// Duration of the first ejection. It doubles with each further ejection.
     pub ejection: Duration,
-    /// The longest ejection.
+    /// Maximum duration of an ejection.
     pub longest_ejection: Duration,
-    /// The most endpoints of a tier that are ejected at a time, in percent. One always may be, if there is another.
+    /// Maximum percentage of a tier's endpoints that can be ejected. Unless this is 0, one can
+    /// always be ejected if another is available.
     pub max_ejected: u8,
-    /// A tier gets all its load while at least so many percent of its endpoints are available; 1 to 100.
+    /// Percentage of a tier's endpoints that must be available for it to take its full load, 1
+    /// to 100.
     pub healthy_share: u8,
-    /// When a tier has more open connections for each endpoint than this, new ones go to the next; `None` is never.
+    /// Open connections per endpoint above which new ones spill over to the next tier. `None`
+    /// disables this.
     pub spill_in_flight: Option<u32>,
-    /// How long an endpoint that is new, or was ejected, takes to get its whole share.
+    /// Time for a new or readmitted endpoint to reach its full weight.
     pub slow_start: Duration,
-    /// How long a nearer tier takes to get all the load back.
+    /// Time for all load to return to a recovered nearer tier.
     pub return_time: Duration,
 }
 

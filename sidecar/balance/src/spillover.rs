@@ -1,67 +1,70 @@
-//! The shares of tiers over time: away at once, back gradually.
+//! Spillover between locality tiers: load fails over immediately and returns gradually.
 
 use crate::split::normalize;
 use crate::{BalancerSettings, LocalityTier};
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
 
-/// A tier that was gone for no longer gets back what it had at once: nobody has got used to its absence.
+/// A tier that was down for at most this long regains its share immediately.
 const BRIEF_OUTAGE: Duration = Duration::from_millis(1500);
-/// However long nobody chose, a step back is as after this time at most: a return is made of several connections.
+/// Maximum elapsed time counted in one step, so that failback spans several connections even after
+/// an idle period.
 const MAX_STEP: Duration = Duration::from_secs(1);
-/// In which time a saturated tier would lose all its share.
+/// Seconds in which a saturated tier would lose its entire share.
 const SHED_SECONDS: f64 = 1.0;
-/// A tier that was saturated takes more again when it is below this part of the threshold.
+/// Fraction of the saturation threshold below which a tier's share grows again.
 const RESUME_THRESHOLD: f64 = 0.9;
 
-/// What one tier can take.
+/// The capacity and load of one tier.
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub struct TierLoad {
     /// The tier.
     pub tier: LocalityTier,
-    /// The weight of all its endpoints.
+    /// The total weight of its endpoints.
     pub total: f64,
-    /// The weight of those that take connections.
+    /// The weight of its available endpoints.
     pub available: f64,
-    /// How many connections each of those has on average.
+    /// Average open connections per available endpoint.
     pub in_flight: f64,
 }
 
 #[derive(Clone, Copy, Debug, Default, PartialEq)]
 struct TierShare {
     share: f64,
-    /// What it had when it could take nothing any more, and when that was.
+    /// The share that it had when its capacity dropped to zero, and when that happened.
     gone: Option<(f64, Instant)>,
 }
 
-/// The shares of the tiers of one service.
+/// The load shares of one service's tiers.
 ///
-/// What a tier cannot take any more goes to the next one at once. A nearer tier that takes load again grows by a constant pace, so that
-/// many clients together do not run it over. A tier that nobody could stand in for gets everything.
+/// Load that a tier cannot take moves to the next one immediately. A recovered nearer tier regains
+/// load at a constant rate, so that many clients together do not overwhelm it. A tier without an
+/// alternative gets everything.
 #[derive(Clone, Debug)]
 pub struct Spillover {
     healthy: f64,
     saturated: Option<f64>,
-    /// How much a share may grow in a second.
+    /// Maximum growth of a share per second.
     ramp_rate: f64,
     entries: BTreeMap<LocalityTier, TierShare>,
     last: Option<Instant>,
 }
 
-/// One step's view of a tier.
+/// A tier's working state during one step.
 struct TierAllocation {
     tier: LocalityTier,
     entry: TierShare,
     offered: bool,
-    /// What it can take by its health.
+    /// The share that its health allows.
     capacity: f64,
-    /// What it should take at most.
+    /// Its capacity, reduced if it is saturated.
     wanted: f64,
     share: f64,
 }
 
 impl Spillover {
-    /// Nothing has been shared yet. `pace` is this client's own, around 1: the pace of a return differs with it.
+    /// Creates the initial state. `jitter` is a per-client factor near 1 that scales the failback
+    /// rate.
     pub fn new(settings: &BalancerSettings, jitter: f64) -> Self {
         Self {
             healthy: f64::from(settings.healthy_share.clamp(1, 100)) / 100.0,
@@ -72,8 +75,8 @@ impl Spillover {
         }
     }
 
-    /// The shares of `tiers` at `now`, in their order, which is nearest first. They add up to 1, unless none can take anything: then
-    /// all are 0.
+    /// Updates and returns the shares of `tiers`, which are ordered nearest first. The shares sum
+    /// to 1, or are all 0 if no tier has capacity.
     pub fn step(&mut self, tiers: &[TierLoad], now: Instant) -> Vec<f64> {
         let first = self.last.is_none();
         let since = self.last.map_or(Duration::ZERO, |last| now.saturating_duration_since(last));
@@ -98,9 +101,9 @@ impl Spillover {
         tiers.iter().map(share).collect()
     }
 
-    /// Whether the only tier, which has had everything until `now`, keeps that.
+    /// Whether `only` is the sole tier and keeps all the load.
     pub(crate) fn keeps_full_share(&mut self, only: &TierLoad, now: Instant) -> bool {
-        // however saturated it is, there is nobody else
+        // ignore saturation: there is no other tier
         let all = TierShare { share: 1.0, gone: None };
         let keeps_full_share = self.entries.len() == 1
             && self.entries.get(&only.tier) == Some(&all)
@@ -111,7 +114,8 @@ impl Spillover {
         keeps_full_share
     }
 
-    /// All tiers that are offered or were at the last step, nearest first. One that is not offered can take nothing.
+    /// The current tiers and those from the last step, nearest first. A tier that is no longer
+    /// offered has no capacity.
     fn parts(&self, tiers: &[TierLoad], since: Duration) -> Vec<TierAllocation> {
         let none = |(tier, entry): (&LocalityTier, &TierShare)| {
             (
@@ -126,14 +130,22 @@ impl Spillover {
                 },
             )
         };
-        let mut parts: BTreeMap<LocalityTier, TierAllocation> = self.entries.iter().map(none).collect();
+        let mut parts: BTreeMap<LocalityTier, TierAllocation> =
+            self.entries.iter().map(none).collect();
         for load in tiers {
             let entry = self.entries.get(&load.tier).copied().unwrap_or_default();
             let capacity = self.capacity(load);
             let wanted = capacity.min(self.saturation_limit(load, entry.share, since));
             parts.insert(
                 load.tier,
-                TierAllocation { tier: load.tier, entry, offered: true, capacity, wanted, share: 0.0 },
+                TierAllocation {
+                    tier: load.tier,
+                    entry,
+                    offered: true,
+                    capacity,
+                    wanted,
+                    share: 0.0,
+                },
             );
         }
         parts.into_values().collect()
@@ -146,18 +158,21 @@ impl Spillover {
         (load.available / load.total.max(load.available) / self.healthy).min(1.0)
     }
 
-    /// What a tier should take at most for the connections that it has.
+    /// The maximum share that a tier's open connections allow.
     fn saturation_limit(&self, load: &TierLoad, share: f64, since: Duration) -> f64 {
         match self.saturated {
-            Some(most) if load.in_flight > most => (share - since.as_secs_f64() / SHED_SECONDS).max(0.0),
+            Some(most) if load.in_flight > most => {
+                (share - since.as_secs_f64() / SHED_SECONDS).max(0.0)
+            }
             Some(most) if load.in_flight > most * RESUME_THRESHOLD => share,
             _ => 1.0,
         }
     }
 
-    /// Gives each what it wants of what is left, as far as it may grow: by `up`, and by what nearer ones gave up.
+    /// Allocates shares from near to far. A share grows by at most `up` plus what nearer tiers
+    /// released.
     fn allocate(&self, parts: &mut [TierAllocation], up: f64, now: Instant) {
-        // what is not offered any more may be offered as another tier now
+        // the endpoints of a vanished tier may have moved to another tier
         let lost = parts.iter().filter(|part| !part.offered).map(|part| part.entry.share);
         let (mut left, mut released) = (1.0, lost.sum::<f64>());
         for part in parts {
@@ -176,7 +191,7 @@ impl Spillover {
     }
 }
 
-/// Gives what is left to whoever can take it: there is nobody else.
+/// Gives unallocated load to any tier with capacity, ignoring the ramp and saturation.
 fn distribute_remainder(parts: &mut [TierAllocation]) {
     let mut left = 1.0 - parts.iter().map(|part| part.share).sum::<f64>();
     for part in parts.iter_mut() {

@@ -1,8 +1,10 @@
-//! How a load is split over tiers that can take a part of it each.
+//! Splits load over tiers by capacity.
 
-/// The shares of a load over tiers, nearest first, of which each can take the part of it that `capacities` says, 0 to 1. Each
-/// takes what it can of what the nearer ones left. If all of them together cannot take it, they share it by what they can;
-/// if none can take anything, the nearest gets all. The shares add up to 1, unless there is no tier.
+/// Splits load over tiers, nearest first. Each takes as much of the remainder as its capacity (0
+/// to 1) allows.
+///
+/// If the total capacity is insufficient, load is split in proportion to capacity. If it is zero,
+/// the nearest tier gets everything. The shares sum to 1 unless there are no tiers.
 pub fn split(capacities: &[f64]) -> Vec<f64> {
     let mut left = 1.0;
     let mut shares: Vec<f64> = capacities
@@ -17,7 +19,7 @@ pub fn split(capacities: &[f64]) -> Vec<f64> {
     shares
 }
 
-/// Makes `shares` add up to 1, in proportion.
+/// Scales `shares` to sum to 1.
 pub(crate) fn normalize(shares: &mut [f64]) {
     let total: f64 = shares.iter().sum();
     if total > 0.0 {
@@ -35,7 +37,10 @@ mod tests {
     fn is(capacities: &[f64], expected: &[f64]) {
         let shares = split(capacities);
         let same = shares.iter().zip(expected).all(|(a, b)| (a - b).abs() < 1e-9);
-        assert!(same && shares.len() == expected.len(), "{capacities:?}: {shares:?}, not {expected:?}");
+        assert!(
+            same && shares.len() == expected.len(),
+            "{capacities:?}: {shares:?}, not {expected:?}"
+        );
     }
 
     #[test]
@@ -56,22 +61,31 @@ mod tests {
             prop_assert!((shares.iter().sum::<f64>() - 1.0).abs() < 1e-9, "{:?}", shares);
             prop_assert!(shares.iter().all(|share| (0.0..=1.0).contains(share)));
             if capacities.iter().sum::<f64>() >= 1.0 {
-                let within = shares.iter().zip(&capacities).all(|(share, capacity)| *share <= capacity + 1e-9);
+                let within = shares.iter().zip(&capacities).all(
+                    |(share, capacity)| *share <= capacity + 1e-9
+                );
                 prop_assert!(within, "{:?} {:?}", capacities, shares);
             }
         }
 
         #[test]
-        fn a_farther_tier_gets_nothing_while_a_nearer_one_has_room(capacities in prop::collection::vec(0.0f64..=1.0, 2..8)) {
+        fn a_farther_tier_gets_nothing_while_a_nearer_one_has_room(
+            capacities in prop::collection::vec(0.0f64..=1.0, 2..8)
+        ) {
             let shares = split(&capacities);
-            for (at, share) in shares.iter().enumerate().skip(1).filter(|(_, share)| **share > 1e-9) {
+            for (at, share) in shares.iter().enumerate().skip(1).filter(
+                |(_, share)| **share > 1e-9
+            ) {
                 let full = (0..at).all(|near| shares[near] >= capacities[near] - 1e-9);
                 prop_assert!(full, "{}: {} of {:?}", at, share, capacities);
             }
         }
 
         #[test]
-        fn more_capacity_never_means_less_load(capacities in prop::collection::vec(0.0f64..=1.0, 1..6), at in 0usize..6, more in 0.0f64..1.0) {
+        fn more_capacity_never_means_less_load(
+            capacities in prop::collection::vec(0.0f64..=1.0, 1..6), at in 0usize..6,
+            more in 0.0f64..1.0
+        ) {
             let at = at % capacities.len();
             let mut greater = capacities.clone();
             greater[at] = (greater[at] + more).min(1.0);

@@ -1,24 +1,25 @@
-//! Clusters that are silent: nothing is heard of them although something should be.
+//! Tracks clusters that are suspected of being unreachable.
 
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
 
-/// If a cluster is heard of so soon, it was never away, and whoever did not answer in time is to blame.
+/// If a cluster responds within this time, it was never down and the unresponsive endpoints are at
+/// fault.
 const FALSE_ALARM_WINDOW: Duration = Duration::from_secs(1);
-/// The most endpoints that are remembered as silent, for each cluster.
+/// Maximum number of unresponsive endpoints tracked per cluster.
 const MAX_BLAMED: usize = 64;
 
 #[derive(Clone, Debug)]
 struct ClusterSuspicion<K> {
     since: Instant,
-    /// Who did not answer, and since when.
+    /// The unresponsive endpoints, each with the start of its attempt.
     unanswered: Vec<(K, Instant)>,
 }
 
-/// Which clusters `C` are silent, and which of their endpoints `K` showed it.
+/// The suspected clusters `C` and the endpoints `K` that caused each suspicion.
 ///
-/// An endpoint that does not answer may be dead, or behind a path that is. Its cluster is suspected until anything is heard of
-/// it; only then is it known whose fault it was.
+/// An unresponsive endpoint may be dead or behind a dead path. Its cluster stays suspect until
+/// anything in it responds, which shows where the fault was.
 #[derive(Clone, Debug)]
 pub struct SuspectClusters<C, K> {
     clusters: BTreeMap<C, ClusterSuspicion<K>>,
@@ -36,18 +37,19 @@ impl<C: Copy + Ord, K: Copy + Eq> SuspectClusters<C, K> {
         self.clusters.contains_key(&cluster)
     }
 
-    /// How many clusters are.
+    /// Number of suspected clusters.
     pub fn len(&self) -> usize {
         self.clusters.len()
     }
 
-    /// Whether none is.
+    /// Whether no cluster is suspected.
     pub fn is_empty(&self) -> bool {
         self.clusters.is_empty()
     }
 
-    /// Suspects `cluster`. `unanswered` is the endpoint that a connection could not be made to, and since when; what a connection
-    /// that stands carries says nothing of an endpoint. Returns whether it was not suspected before.
+    /// Marks `cluster` as suspect and returns whether that is new. `unanswered` is the endpoint
+    /// that could not be connected to, with the start of the attempt. Pass `None` for a stall on an
+    /// established connection, which does not implicate an endpoint.
     pub fn suspect(&mut self, cluster: C, unanswered: Option<(K, Instant)>, now: Instant) -> bool {
         let new = !self.contains(cluster);
         let suspicion = self
@@ -63,8 +65,9 @@ impl<C: Copy + Ord, K: Copy + Eq> SuspectClusters<C, K> {
         new
     }
 
-    /// Something was heard of `cluster`, of its endpoint `answered` if that is known. Returns who is to blame for the suspicion, and
-    /// since when, if there was one; nobody is if the cluster was really silent.
+    /// Clears the suspicion after a response from `cluster`, from the endpoint `answered` if known.
+    /// Returns the endpoints at fault, which are none if the cluster really was unreachable.
+    /// Returns `None` if it was not suspected.
     pub fn on_response(
         &mut self,
         cluster: C,
@@ -102,7 +105,10 @@ mod tests {
     fn nobody_is_to_blame_for_a_cluster_that_was_away() {
         let (mut suspects, now) = (SuspectClusters::default(), Instant::now());
         suspects.suspect('a', Some((1, now)), now);
-        assert_eq!(suspects.on_response('a', Some(2), now + Duration::from_secs(10)), Some(Vec::new()));
+        assert_eq!(
+            suspects.on_response('a', Some(2), now + Duration::from_secs(10)),
+            Some(Vec::new())
+        );
         assert!(suspects.is_empty());
     }
 
@@ -112,6 +118,9 @@ mod tests {
         for key in 0..1000 {
             suspects.suspect('a', Some((key, now)), now);
         }
-        assert_eq!(suspects.on_response('a', None, now).map(|blamed| blamed.len()), Some(MAX_BLAMED));
+        assert_eq!(
+            suspects.on_response('a', None, now).map(|blamed| blamed.len()),
+            Some(MAX_BLAMED)
+        );
     }
 }

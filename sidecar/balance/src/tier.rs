@@ -1,39 +1,44 @@
-//! How near candidates are.
+//! Locality tiers and RTT classes.
 
 use causeway_model::Locality;
 use std::time::Duration;
 
-/// The class of a path whose round-trip time is not known: after all that are.
+/// The class of a path with an unknown RTT. Sorts after all others.
 pub const UNKNOWN_PATH: u8 = u8::MAX;
 
-/// Each class of paths is so many times longer than the one before.
+/// The RTT ratio between adjacent classes.
 const CLASS_RATIO: f64 = 1.5;
-/// The shortest path that is told apart from none, in seconds.
+/// RTTs up to this value are in class 0, in seconds.
 const MIN_RTT: f64 = 0.001;
-/// A path keeps its class until it is so many classes away from its middle: half a class would be the border.
+/// A path keeps its class until it is this many classes from the center. The boundary is at 0.5.
 const HYSTERESIS: f64 = 0.8;
 
-/// How near a candidate is, and how much its offer is worth; the smallest is best.
+/// The priority of a candidate by freshness and distance. Lower is better.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct LocalityTier {
-    /// The link to the offering cluster is silent.
+    /// The link to the offering cluster is unresponsive.
     pub stale: bool,
-    /// A last resort: nobody knows which endpoint it leads to, although endpoints are known.
+    /// A last resort: the gateway picks the endpoint, although endpoints are known.
     pub last_resort: bool,
-    /// 0 the same zone, 1 the same region, 2 elsewhere.
+    /// 0 for the same zone, 1 for the same region, 2 otherwise.
     pub distance: u8,
-    /// The class of the path there ([`path_class`]), if it is elsewhere; else 0.
+    /// The RTT class ([`path_class`]) for another region, otherwise 0.
     pub path: u8,
 }
 
 impl LocalityTier {
-    /// The tier of what runs at `place`, seen from `own`, over a path of class `path`.
+    /// The tier of an endpoint at `locality`, seen from `own` over a path of class `path`.
     pub fn new(own: &Locality, locality: &Locality, path: u8) -> Self {
         let distance = own.distance(locality);
-        Self { stale: false, last_resort: false, distance, path: if distance < 2 { 0 } else { path } }
+        Self {
+            stale: false,
+            last_resort: false,
+            distance,
+            path: if distance < 2 { 0 } else { path },
+        }
     }
 
-    /// The word for metrics.
+    /// The metric label value.
     pub fn kind(self) -> &'static str {
         match self {
             Self { stale: true, .. } => "stale",
@@ -45,8 +50,8 @@ impl LocalityTier {
     }
 }
 
-/// The class of a path with the round-trip time `rtt`, which was `before`: paths of one class are taken for equally long. Each is half
-/// as long again as the last one. A path near the border of two classes stays in the one that it is in.
+/// The class of a path with `rtt`. Paths in one class count as equally near, and each class is 1.5
+/// times the previous one. Near a boundary, a path stays in its previous class, `before`.
 pub fn path_class(before: Option<u8>, rtt: Duration) -> u8 {
     let exact = (rtt.as_secs_f64().max(MIN_RTT) / MIN_RTT).ln() / CLASS_RATIO.ln();
     if let Some(before) = before.filter(|before| *before != UNKNOWN_PATH)
@@ -54,7 +59,11 @@ pub fn path_class(before: Option<u8>, rtt: Duration) -> u8 {
     {
         return before;
     }
-    #[expect(clippy::cast_possible_truncation, clippy::cast_sign_loss, reason = "it is from 0 to 254")]
+    #[expect(
+        clippy::cast_possible_truncation,
+        clippy::cast_sign_loss,
+        reason = "clamped to 0..=254"
+    )]
     let class = exact.round().clamp(0.0, f64::from(UNKNOWN_PATH - 1)) as u8;
     class
 }
@@ -85,7 +94,8 @@ mod tests {
 
     #[test]
     fn a_path_counts_only_elsewhere() {
-        let place = |region: &str, zone: &str| Locality { region: region.into(), zone: zone.into() };
+        let place =
+            |region: &str, zone: &str| Locality { region: region.into(), zone: zone.into() };
         let own = place("east", "1");
         assert_eq!(LocalityTier::new(&own, &place("east", "2"), 9), tier(false, false, 1, 0));
         assert_eq!(LocalityTier::new(&own, &place("west", "1"), 9), tier(false, false, 2, 9));
@@ -93,13 +103,17 @@ mod tests {
 
     proptest! {
         #[test]
-        fn a_longer_path_is_never_in_a_nearer_class(one in 0u64..10_000_000, more in 0u64..10_000_000) {
+        fn a_longer_path_is_never_in_a_nearer_class(
+            one in 0u64..10_000_000, more in 0u64..10_000_000
+        ) {
             let (near, far) = (Duration::from_micros(one), Duration::from_micros(one + more));
             prop_assert!(path_class(None, near) <= path_class(None, far));
         }
 
         #[test]
-        fn a_path_that_changes_little_stays_in_its_class(micros in 1000u64..10_000_000, percent in 92u64..=108) {
+        fn a_path_that_changes_little_stays_in_its_class(
+            micros in 1000u64..10_000_000, percent in 92u64..=108
+        ) {
             let class = path_class(None, Duration::from_micros(micros));
             let after = Duration::from_micros(micros * percent / 100);
             prop_assert_eq!(path_class(Some(class), after), class);

@@ -1,24 +1,24 @@
-//! Whether connections of a service carry much.
+//! Classifies a service's traffic as small or bulk.
 
-/// What an average connection carries beyond which a service is bulk, in bytes.
+/// Average bytes per connection above which a service is bulk.
 const BULK_THRESHOLD: f64 = 1_048_576.0;
-/// A service that is bulk stays so until its average is below this.
+/// A bulk service stays bulk until its average falls below this.
 const SMALL_THRESHOLD: f64 = BULK_THRESHOLD / 2.0;
-/// What a new connection counts.
+/// Weight of a new connection in the moving average.
 const ALPHA: f64 = 0.125;
 
-/// What kind of traffic a connection between sidecars is for. They have one for each, so that small requests do not wait
-/// behind what fills the path.
+/// The traffic class of a connection between sidecars. Each class has its own connection, so small
+/// requests do not queue behind bulk transfers.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum TrafficClass {
-    /// Everything, unless it is known to be bulk.
+    /// All traffic that is not known to be bulk.
     #[default]
     Small,
-    /// Connections that carried more than 1 MiB on average lately.
+    /// Services whose recent connections averaged more than 1 MiB.
     Bulk,
 }
 
-/// A moving average of the bytes that connections of one service carried.
+/// A moving average of the bytes transferred per connection of one service.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct TrafficVolume {
     average: f64,
@@ -26,14 +26,14 @@ pub struct TrafficVolume {
 }
 
 impl TrafficVolume {
-    /// Takes note of `bytes` more of a connection that goes on: one that lasts is not to be known only at its end.
+    /// Records `bytes` from an open connection, so that a long transfer is detected before it ends.
     pub fn record_progress(&mut self, bytes: u64) {
         #[expect(clippy::cast_precision_loss, reason = "an estimate")]
         let bytes = bytes as f64;
         self.classify(self.average + bytes * ALPHA);
     }
 
-    /// Takes note of a connection that carried `bytes` which are not noted yet.
+    /// Records a finished connection with the `bytes` that were not yet recorded.
     pub fn record_end(&mut self, bytes: u64) {
         #[expect(clippy::cast_precision_loss, reason = "an estimate")]
         let bytes = bytes as f64;
@@ -49,7 +49,7 @@ impl TrafficVolume {
         };
     }
 
-    /// What connections are expected to be.
+    /// The expected class of new connections.
     pub fn class(&self) -> TrafficClass {
         self.class
     }
@@ -69,7 +69,10 @@ mod tests {
         let (mut whole, before) = (TrafficVolume::default(), volume.average);
         whole.record_end(16 << 20);
         volume.record_end(0);
-        assert!(before >= volume.average && (whole.average - before).abs() < 1.0, "{volume:?} {whole:?}");
+        assert!(
+            before >= volume.average && (whole.average - before).abs() < 1.0,
+            "{volume:?} {whole:?}"
+        );
     }
 
     #[test]

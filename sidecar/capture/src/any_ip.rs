@@ -1,27 +1,32 @@
-//! Sockets that listen on virtual addresses, for `--capture vip`: a local route has made every one of them an address of this
-//! host, so binding one needs no privilege.
+//! Sockets that listen on virtual addresses, for `--capture vip`. A local route makes these
+//! addresses local, so binding needs no privilege.
 //!
-//! They take from loopback only. A neighbour on the same network could otherwise send packets for a virtual address to this host
-//! and use the mesh in the workload's name. How differs: kernels let only the privileged attach a filter to a TCP socket, and a socket that
-//! is bound to an interface cannot answer, over IPv6, who sends from an address of another. So an application that binds an IPv6 address
-//! of this host other than `::1` before it connects to a virtual one is served over UDP, but not over TCP.
+//! The sockets accept only loopback traffic; otherwise a neighbor could send packets to a virtual
+//! address and use the mesh as this workload. TCP binds to the interface, because a TCP socket
+//! filter needs privileges. UDP uses a filter, because a socket bound to an interface cannot reply
+//! over IPv6 to an address of another interface. As a result, an application that binds a local
+//! IPv6 address other than `::1` can reach virtual addresses over UDP but not TCP.
 
 use crate::error::CaptureSocketError;
 use crate::socket::{bind_virtual, grow_receive_buffer, open};
 use socket2::{SockFilter, Type};
 use std::net::{SocketAddr, TcpListener, UdpSocket};
 
-/// How many connections may wait to be accepted; the kernel cuts it to `net.core.somaxconn`.
+/// Listen backlog. The kernel caps it at `net.core.somaxconn`.
 const BACKLOG: i32 = 4096;
 
-/// A non-blocking listener on a virtual address.
+/// Binds a non-blocking listener to a virtual address.
 ///
 /// # Errors
-/// There is no local route to it, the port is taken or needs a privilege, or the system refuses a socket.
+/// The local route is missing, the port is in use or privileged, or the socket cannot be created.
 pub fn bind_tcp(addr: SocketAddr) -> Result<TcpListener, CaptureSocketError> {
     let socket = open(addr, Type::STREAM)?;
     let bound = socket.bind_device(Some(b"lo"));
-    bound.map_err(|source| CaptureSocketError::System { what: "bind to loopback", addr, source })?;
+    bound.map_err(|source| CaptureSocketError::System {
+        what: "bind to loopback",
+        addr,
+        source,
+    })?;
     bind_virtual(&socket, addr)?;
     socket.listen(BACKLOG).map_err(|source| CaptureSocketError::System {
         what: "listen on",
@@ -31,7 +36,7 @@ pub fn bind_tcp(addr: SocketAddr) -> Result<TcpListener, CaptureSocketError> {
     Ok(socket.into())
 }
 
-/// A non-blocking socket for datagrams to a virtual address; what it sends comes from that address.
+/// Binds a non-blocking UDP socket to a virtual address, which is also its source address.
 ///
 /// # Errors
 /// As for [`bind_tcp`].
@@ -44,11 +49,11 @@ pub fn bind_udp(addr: SocketAddr) -> Result<UdpSocket, CaptureSocketError> {
     Ok(socket.into())
 }
 
-/// A filter program of socket(7), SO_ATTACH_FILTER: take a packet as a whole if its interface is loopback, else nothing of it.
+/// A BPF program for SO_ATTACH_FILTER (socket(7)) that accepts only packets from loopback.
 const FROM_LOOPBACK: [SockFilter; 4] = [
-    // load a word of ancillary data: the index of the interface (SKF_AD_OFF + SKF_AD_IFINDEX of linux/filter.h)
+    // Load the interface index (SKF_AD_OFF + SKF_AD_IFINDEX in linux/filter.h).
     SockFilter::new(0x20, 0, 0, 0xffff_f008),
-    // go on if it is loopback's, which is 1 in every network namespace; else skip one
+    // Accept if it is 1, loopback's index in every network namespace; otherwise drop.
     SockFilter::new(0x15, 0, 1, 1),
     SockFilter::new(0x06, 0, 0, u32::MAX),
     SockFilter::new(0x06, 0, 0, 0),
@@ -65,9 +70,13 @@ mod tests {
         let addr = "[fd9c:43a6:77c1::1]:80".parse().unwrap();
         for error in [bind_tcp(addr).unwrap_err(), bind_udp(addr).unwrap_err()] {
             if error.reason() == "route_missing" {
-                assert!(error.to_string().contains("causeway sidecar init --capture vip"), "{error}");
+                assert!(
+                    error.to_string().contains("causeway sidecar init --capture vip"),
+                    "{error}"
+                );
             } else {
-                // a host without IPv6 has no such socket, one without CAP_NET_BIND_SERVICE no such port
+                // a host without IPv6 has no such socket, one without CAP_NET_BIND_SERVICE no such
+                // port
                 assert!(["socket_error", "address_denied"].contains(&error.reason()), "{error}");
             }
         }

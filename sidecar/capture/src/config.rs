@@ -1,4 +1,5 @@
-//! What is to be captured, complete and checked. Reading it from flags is in `options`; nothing here touches the host.
+//! The validated capture configuration. `options` builds it from flags. Nothing here changes the
+//! host.
 
 mod host_info;
 mod options;
@@ -15,20 +16,20 @@ use std::net::IpAddr;
 use std::path::PathBuf;
 use std::str::FromStr;
 
-/// The port on loopback that captured TCP and UDP is led to, unless configured.
+/// The default loopback port for captured TCP and UDP.
 pub const OUTBOUND_PORT: u16 = 15001;
-/// The port on loopback that captured DNS questions are led to, unless configured.
+/// The default loopback port for captured DNS queries.
 pub const DNS_PORT: u16 = 15053;
 
 /// How an application's traffic reaches the sidecar.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
 pub enum CaptureMode {
-    /// By nftables rules; the application notices nothing.
+    /// Through nftables rules, transparently.
     Redirect,
-    /// By local routes for virtual addresses, which DNS answers.
+    /// Through local routes for the virtual addresses that DNS returns.
     Vip,
-    /// By local addresses that the application is given; nothing is installed.
+    /// Through local addresses configured in the application; nothing is installed.
     Listen,
 }
 
@@ -57,72 +58,72 @@ impl FromStr for CaptureMode {
 
     fn from_str(s: &str) -> Result<Self, String> {
         let found = Self::ALL.into_iter().find(|mode| mode.as_str() == s);
-        found.ok_or_else(|| format!("{s:?} is no way to capture: write redirect, vip or listen"))
+        found.ok_or_else(|| format!("unknown capture mode {s:?}: use redirect, vip or listen"))
     }
 }
 
-/// What becomes of plain traffic from other hosts to a port that the workload serves in the mesh.
+/// How to treat plain traffic from other hosts to a port that the workload serves in the mesh.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
 pub enum InboundMode {
     /// It reaches the application.
     #[default]
     Pass,
-    /// New connections are reset, datagrams answered as unreachable.
+    /// New connections are reset, and datagrams get ICMP port unreachable.
     Refuse,
 }
 
-/// What is to be captured, and how.
+/// What to capture, and how.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct CaptureConfig {
     /// Whether IPv4 is captured.
     pub ipv4: bool,
     /// Whether IPv6 is captured.
     pub ipv6: bool,
-    /// Whether a process without privilege may bind ports below 1024 from then on.
+    /// Whether to let unprivileged processes bind ports below 1024.
     pub unprivileged_ports: bool,
-    /// By which means.
+    /// The capture method.
     pub method: CaptureMethod,
 }
 
-/// The means of capture, with what belongs to each only.
+/// A capture method with its specific settings.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum CaptureMethod {
-    /// Rules.
+    /// nftables rules.
     Redirect(Box<RedirectConfig>),
     /// Local routes.
     Vip(Option<ResolvConfOverride>),
-    /// None.
+    /// Nothing is installed.
     Listen,
 }
 
-/// What the rules select.
+/// Settings of the redirect rules.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct RedirectConfig {
-    /// The users that the sidecar runs as: what they send is left alone.
+    /// The sidecar's users, whose traffic is not captured.
     pub uids: Vec<u32>,
-    /// The groups that the sidecar runs as, the same.
+    /// The sidecar's groups, whose traffic is not captured.
     pub gids: Vec<u32>,
-    /// Users whose traffic is left alone, but for what goes to virtual addresses.
+    /// Users whose traffic is captured only if it goes to a virtual address.
     pub exclude_uids: Vec<u32>,
-    /// The users of resolvers of this host, whose own questions are left alone.
+    /// The users of local resolvers, whose DNS queries are not captured.
     pub resolver_uids: Vec<u32>,
-    /// Where TCP and UDP is led to, on loopback.
+    /// The loopback port for captured TCP and UDP.
     pub outbound_port: u16,
-    /// Where DNS questions are led to, on loopback.
+    /// The loopback port for captured DNS queries.
     pub dns_port: u16,
-    /// The ports that TCP is captured to; empty means all.
+    /// Destination ports to capture TCP for; empty means all.
     pub include_ports: PortRanges,
-    /// The ports that nothing is captured to; 53 leaves DNS alone.
+    /// Destination ports to exclude; 53 also disables DNS capture.
     pub exclude_ports: PortRanges,
-    /// The destinations that TCP is captured to.
+    /// Destination networks to capture TCP for.
     pub include: IpNetworks,
-    /// The destinations that TCP is not captured to. DNS is: the resolver is often in such a network, and asking the sidecar instead
-    /// is what makes names of the mesh work.
+    /// Destination networks to exclude for TCP. DNS is still captured, because the resolver is
+    /// often in such a network and mesh names only resolve through the sidecar.
     pub exclude: IpNetworks,
-    /// What becomes of plain traffic to served ports.
+    /// How to treat plain traffic to served ports.
     pub inbound: InboundMode,
-    /// From where plain traffic to served ports reaches the application all the same.
+    /// Sources whose plain traffic to served ports is always allowed.
     pub inbound_from: IpNetworks,
     /// The TCP ports that the workload serves.
     pub served_tcp: PortRanges,
@@ -130,7 +131,7 @@ pub struct RedirectConfig {
     pub served_udp: PortRanges,
 }
 
-/// Destinations by network, aggregated.
+/// Aggregated IP networks.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct IpNetworks {
     /// IPv4 networks.
@@ -140,23 +141,23 @@ pub struct IpNetworks {
 }
 
 impl IpNetworks {
-    /// Whether there is none.
+    /// Whether there are no networks.
     pub fn is_empty(&self) -> bool {
         self.v4.is_empty() && self.v6.is_empty()
     }
 }
 
-/// A `resolv.conf` that is to name the sidecar.
+/// A `resolv.conf` to point at the sidecar.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ResolvConfOverride {
     /// The file.
     pub path: PathBuf,
-    /// Where the sidecar answers DNS, on port 53.
+    /// The address where the sidecar serves DNS on port 53.
     pub dns: IpAddr,
 }
 
 impl CaptureConfig {
-    /// The mode that this is of.
+    /// The capture mode.
     pub fn mode(&self) -> CaptureMode {
         match self.method {
             CaptureMethod::Redirect(_) => CaptureMode::Redirect,

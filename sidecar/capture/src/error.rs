@@ -1,41 +1,42 @@
-//! What can go wrong, told so that an operator knows what to do.
+//! Capture errors, with advice for operators.
 
 use std::io;
 use std::net::SocketAddr;
 use std::path::PathBuf;
 
-/// Capture could not be installed, removed or looked at.
+/// Why capture could not be installed, removed or inspected.
 #[derive(Debug, thiserror::Error)]
 pub enum CaptureError {
-    /// A program is not there.
-    #[error("there is no {tool:?} in PATH; install the package {package}")]
+    /// A required program is missing.
+    #[error("{tool:?} not found in PATH; install the package {package}")]
     ToolMissing {
         /// The program.
         tool: String,
-        /// The package that has it, in most distributions.
+        /// The package that provides it in most distributions.
         package: &'static str,
     },
-    /// The caller may not change the network.
+    /// The process lacks the privilege to change the network.
     #[error(
-        "changing the network of this host or container needs CAP_NET_ADMIN: run it as root, in systemd with ExecStartPre=+, \
-         in Kubernetes in an init container with securityContext.capabilities.add: [NET_ADMIN]{}",
+        "changing the network of this host or container needs CAP_NET_ADMIN: run as root, use \
+         ExecStartPre=+ in systemd, or use a Kubernetes init container with \
+         securityContext.capabilities.add: [NET_ADMIN]{}",
         stderr_suffix(.stderr)
     )]
     NotPermitted {
-        /// What a program said; empty if it was not even tried.
+        /// The program's error output; empty if none was run.
         stderr: String,
     },
-    /// The kernel cannot do what a rule asks for.
+    /// The kernel lacks a feature that a rule needs.
     #[error(
-        "this kernel has no {feature} (module {module}): load it with `modprobe {module}` on the host, or use --capture vip, \
-         which needs no rules; nft says: {stderr}"
+        "this kernel has no {feature} (module {module}): load it with `modprobe {module}` on the \
+         host, or use --capture vip, which needs no rules; nft output: {stderr}"
     )]
     MissingKernelFeature {
-        /// What is missing, in words.
+        /// The missing feature.
         feature: &'static str,
-        /// The module that would have it.
+        /// The kernel module that provides it.
         module: &'static str,
-        /// What `nft` said.
+        /// The error output of `nft`.
         stderr: String,
     },
     /// A program failed.
@@ -43,7 +44,7 @@ pub enum CaptureError {
     Failed {
         /// The program with its arguments.
         command: String,
-        /// What it wrote to standard error.
+        /// Its error output.
         stderr: String,
     },
     /// A program could not be run.
@@ -51,36 +52,37 @@ pub enum CaptureError {
     Spawn {
         /// The program with its arguments.
         command: String,
-        /// Why.
+        /// The cause.
         source: io::Error,
     },
-    /// A setting of the kernel could not be changed.
+    /// A sysctl could not be changed.
     #[error(
-        "cannot write {value:?} to {path}: {source}; where /proc/sys is read-only set it from outside: \
-         docker run --sysctl net.ipv4.ip_unprivileged_port_start=0, in Kubernetes securityContext.sysctls of the pod"
+        "cannot write {value:?} to {path}: {source}; if /proc/sys is read-only, set it from \
+         outside with docker run --sysctl net.ipv4.ip_unprivileged_port_start=0, or with the pod's \
+         securityContext.sysctls in Kubernetes"
     )]
     Sysctl {
         /// The file in /proc/sys.
         path: &'static str,
-        /// What was to be written.
+        /// The value to write.
         value: String,
-        /// Why not.
+        /// The cause.
         source: io::Error,
     },
     /// A file could not be read or written.
     #[error("cannot {what} {}: {source}", path.display())]
     File {
-        /// "read", "write", ...
+        /// The operation, such as "read" or "write".
         what: &'static str,
         /// The file.
         path: PathBuf,
-        /// Why.
+        /// The cause.
         source: io::Error,
     },
 }
 
 fn stderr_suffix(stderr: &str) -> String {
-    if stderr.is_empty() { String::new() } else { format!("; it was refused: {stderr}") }
+    if stderr.is_empty() { String::new() } else { format!("; output: {stderr}") }
 }
 
 impl CaptureError {
@@ -97,55 +99,57 @@ impl CaptureError {
     }
 }
 
-/// A socket for captured traffic could not be had.
+/// Why a socket for captured traffic could not be opened.
 #[derive(Debug, thiserror::Error)]
 pub enum CaptureSocketError {
-    /// The process may not have a transparent socket.
+    /// The process lacks the privilege for a transparent socket.
     #[error(
-        "redirected UDP needs CAP_NET_RAW or CAP_NET_ADMIN, which this process has not ({addr}: {source}): grant one of them \
-         (AmbientCapabilities=CAP_NET_RAW, capabilities.add: [NET_RAW]), or use --capture vip, which needs none"
+        "redirected UDP needs CAP_NET_RAW or CAP_NET_ADMIN, and this process has neither ({addr}: \
+         {source}): grant one of them (AmbientCapabilities=CAP_NET_RAW, capabilities.add: \
+         [NET_RAW]), or use --capture vip, which needs none"
     )]
     NotTransparent {
-        /// Where it should have been bound.
+        /// The address to bind.
         addr: SocketAddr,
-        /// What the system said.
+        /// The OS error.
         source: io::Error,
     },
-    /// Virtual addresses are not addresses of this host.
+    /// The local route for virtual addresses is missing.
     #[error(
-        "cannot bind the virtual address {addr}: no local route leads to it; run `causeway sidecar init --capture vip` (or \
-         redirect) before the sidecar"
+        "cannot bind the virtual address {addr}: it has no local route; run `causeway sidecar init \
+         --capture vip` (or redirect) before starting the sidecar"
     )]
     NoRoute {
         /// The address.
         addr: SocketAddr,
     },
-    /// The port is one of those that need a privilege.
+    /// The port is privileged.
     #[error(
-        "cannot bind {addr}: ports below net.ipv4.ip_unprivileged_port_start need CAP_NET_BIND_SERVICE; lower that with \
-         `causeway sidecar init --unprivileged-ports`, or grant the capability"
+        "cannot bind {addr}: ports below net.ipv4.ip_unprivileged_port_start need \
+         CAP_NET_BIND_SERVICE; lower that limit with `causeway sidecar init --unprivileged-ports`, \
+         or grant the capability"
     )]
     PortDenied {
         /// The address.
         addr: SocketAddr,
     },
-    /// Somebody listens there, or on every address.
+    /// Another socket has the port, on this address or the wildcard address.
     #[error(
-        "cannot bind {addr}: another socket has the port, on this address or on all; let the application listen on an address \
-         of its own, or use --capture redirect"
+        "cannot bind {addr}: the port is in use, on this address or the wildcard address; make the \
+         application listen on a specific address, or use --capture redirect"
     )]
     InUse {
         /// The address.
         addr: SocketAddr,
     },
-    /// Anything else.
-    #[error("cannot {what} the socket of {addr}: {source}")]
+    /// Any other socket error.
+    #[error("cannot {what} the socket for {addr}: {source}")]
     System {
-        /// "open", "bind", ...
+        /// The operation, such as "open" or "bind".
         what: &'static str,
         /// The address.
         addr: SocketAddr,
-        /// What the system said.
+        /// The OS error.
         source: io::Error,
     },
 }

@@ -1,5 +1,5 @@
-//! Carries out plans on this host, or in the network namespace of the calling thread: installs, removes, and looks at what is
-//! there. What to do is the plan's; this is the part that needs privilege.
+//! Installs, removes and inspects capture in the calling thread's network namespace. The plan
+//! decides what to do; this is the privileged part that does it.
 
 mod leftover;
 mod record;
@@ -15,31 +15,31 @@ use record::InstallRecord;
 use rustix::thread::{CapabilitySet, capabilities};
 use tools::{ToolOutput, run};
 
-/// One thing that a plan installs, or that another one has left.
+/// One item that a plan needs, or that an earlier plan left behind.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct CaptureFinding {
-    /// What it is.
+    /// A description of the item.
     pub what: String,
-    /// Whether it belongs to the configuration.
+    /// Whether the configuration needs it.
     pub wanted: bool,
     /// Whether it is installed.
     pub installed: bool,
 }
 
-/// What an installation has changed, a line each.
+/// The changes that an installation made, one line each.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct CaptureChanges {
-    /// What an earlier configuration had installed, and this one does not need.
+    /// Items of an earlier configuration that were removed.
     pub removed: Vec<String>,
-    /// What is there now; it may have been before.
+    /// Items that are installed, including those that already were.
     pub installed: Vec<String>,
 }
 
-/// Installs what `config` needs, and removes what it does not need of an earlier installation; what is there already is replaced.
+/// Installs what `config` needs, replacing existing items and removing obsolete ones.
 ///
 /// # Errors
-/// The caller may not, a tool or a feature of the kernel is missing, or a file cannot be changed. What was done until then stays;
-/// [`remove`] takes it away.
+/// A privilege, tool or kernel feature is missing, or a file cannot be changed. Completed steps are
+/// not rolled back; [`remove`] undoes them.
 pub fn install(config: &CaptureConfig) -> Result<CaptureChanges, CaptureError> {
     let plan = CapturePlan::new(config);
     if !plan.nft_script.is_empty() || !plan.commands.is_empty() {
@@ -52,7 +52,7 @@ pub fn install(config: &CaptureConfig) -> Result<CaptureChanges, CaptureError> {
         tools::find("ip")?;
     }
     let removed = match remove_leftovers(&plan) {
-        // who may not install rules and needs none has none to remove
+        // Without the privilege, and with a plan that needs none, there is nothing to remove.
         Err(CaptureError::NotPermitted { .. }) => Vec::new(),
         removed => removed?,
     };
@@ -61,7 +61,7 @@ pub fn install(config: &CaptureConfig) -> Result<CaptureChanges, CaptureError> {
 
 fn apply_plan(plan: &CapturePlan) -> Result<Vec<String>, CaptureError> {
     let mut done = Vec::new();
-    // routes first: with rules and without them, virtual addresses would be unreachable for a moment
+    // Add routes first. With rules but no routes, virtual addresses would briefly be unreachable.
     for (command, route) in plan.commands.iter().zip(&plan.routes) {
         run(command, None)?.or_failed(command)?;
         done.push(route_name(route));
@@ -70,7 +70,11 @@ fn apply_plan(plan: &CapturePlan) -> Result<Vec<String>, CaptureError> {
         tools::nft(&plan.nft_script)?;
         done.push(table_name());
         if let Err(error) = tools::nft(&plan.nft_optional_script) {
-            tracing::warn!(%error, "the sidecar's own traffic cannot be tracked apart from the application's: now and then a DNS question goes the other's way");
+            tracing::warn!(
+                %error,
+                "cannot track the sidecar's connections separately from the application's: DNS \
+                 queries may occasionally be misrouted"
+            );
         }
     }
     if plan.unprivileged_ports || plan.resolv_conf.is_some() {
@@ -87,16 +91,16 @@ fn apply_plan(plan: &CapturePlan) -> Result<Vec<String>, CaptureError> {
     Ok(done)
 }
 
-/// Removes what [`install`] has installed, with whatever configuration. Returns what was removed, a line each; nothing if there was
-/// nothing.
+/// Removes everything that [`install`] installed, for any configuration. Returns one line per
+/// removed item.
 ///
 /// # Errors
-/// The caller may not, or the system refuses. It goes as far as it gets, and can be called again.
+/// A privilege is missing or a step fails. It is safe to call again.
 pub fn remove() -> Result<Vec<String>, CaptureError> {
     remove_leftovers(&CapturePlan::default())
 }
 
-/// Removes what is installed and not in `plan`.
+/// Removes installed items that are not in `plan`.
 fn remove_leftovers(plan: &CapturePlan) -> Result<Vec<String>, CaptureError> {
     require_net_admin()?;
     let mut record = InstallRecord::load()?;
@@ -109,15 +113,16 @@ fn remove_leftovers(plan: &CapturePlan) -> Result<Vec<String>, CaptureError> {
     Ok(done)
 }
 
-/// Everything that `config` needs, and whether it is there; and what is there, but not needed, as far as the caller may see that.
-/// Changes nothing.
+/// Reports whether each item that `config` needs is installed, and which obsolete items the caller
+/// can see. Changes nothing.
 ///
 /// # Errors
-/// The caller may not look, or a tool is missing.
+/// A privilege or tool is missing.
 pub fn inspect(config: &CaptureConfig) -> Result<Vec<CaptureFinding>, CaptureError> {
     let plan = CapturePlan::new(config);
     let mut findings = Vec::new();
-    let mut found = |what: String, installed| findings.push(CaptureFinding { what, wanted: true, installed });
+    let mut found =
+        |what: String, installed| findings.push(CaptureFinding { what, wanted: true, installed });
     for route in &plan.routes {
         found(route_name(route), is_routed(route)?);
     }
@@ -156,7 +161,7 @@ fn is_routed(route: &LocalRoute) -> Result<bool, CaptureError> {
     Ok(output.ok && !output.stdout.trim().is_empty())
 }
 
-/// The listing of our table; `None` if there is none.
+/// Lists Causeway's nftables table; `None` if it does not exist.
 fn table() -> Result<Option<String>, CaptureError> {
     let mut command = vec!["nft".to_owned(), "list".to_owned(), "table".to_owned()];
     command.extend(TABLE.split(' ').map(str::to_owned));
@@ -167,15 +172,20 @@ fn table() -> Result<Option<String>, CaptureError> {
     }
 }
 
-/// Whether a program says that what it was to remove or show is not there.
+/// Whether a program's error output means that the object does not exist.
 fn is_not_found(stderr: &str) -> bool {
-    // a kernel without IPv6 has no such routes either, and one without nf_tables no such table
-    let needles =
-        ["No such file or directory", "No such process", "Operation not supported", "Protocol not supported"];
+    // A kernel without IPv6 has no such routes, and one without nf_tables has no such table.
+    let needles = [
+        "No such file or directory",
+        "No such process",
+        "Operation not supported",
+        "Protocol not supported",
+    ];
     needles.iter().any(|needles| stderr.contains(needles))
 }
 
-/// The tools say the same, but each in its own words, and some only half way through.
+/// Checks up front, because the tools report a missing privilege inconsistently, and some only
+/// after partial changes.
 fn require_net_admin() -> Result<(), CaptureError> {
     let mine = capabilities(None).map(|sets| sets.effective).unwrap_or(CapabilitySet::empty());
     if mine.contains(CapabilitySet::NET_ADMIN) {

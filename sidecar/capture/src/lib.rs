@@ -1,19 +1,18 @@
-//! Capture of an application's traffic: how it reaches the sidecar, and where it was meant to go.
+//! Captures an application's traffic and recovers its original destination.
 //!
-//! Two halves. A privileged step, run once before the application, reads a [`CaptureConfig`], makes
-//! a [`CapturePlan`] of it and installs that ([`install()`], [`remove()`], [`inspect()`]). The
-//! sidecar itself, without privilege, asks each connection where it was meant to go
-//! ([`original_destination`]), receives redirected datagrams ([`TransparentUdp`]) and answers them
-//! ([`ReplySocket`]), or listens on virtual addresses ([`any_ip`]).
+//! A privileged step runs once before the application. It turns a [`CaptureConfig`] into a
+//! [`CapturePlan`] and applies it ([`install()`], [`remove()`], [`inspect()`]). The unprivileged
+//! sidecar then reads each connection's [`original_destination`], receives redirected datagrams
+//! ([`TransparentUdp`]) and replies to them ([`ReplySocket`]), or listens on virtual addresses
+//! ([`any_ip`]).
 //!
-//! | mode | what is installed | what the application notices |
+//! | mode | what is installed | effect on the application |
 //! | --- | --- | --- |
-//! | `redirect` | nftables rules, local routes for virtual addresses | nothing: all of its TCP and DNS, and UDP to virtual addresses, go through the sidecar |
-//! | `vip` | local routes for virtual addresses | it needs a resolver that answers them; the rest of its traffic is not touched |
-//! | `listen` | nothing | it is given a local address for each service |
+//! | `redirect` | nftables rules, local routes for virtual addresses | none: all TCP and DNS, and UDP to virtual addresses, goes through the sidecar |
+//! | `vip` | local routes for virtual addresses | it needs a resolver that returns them; other traffic is untouched |
+//! | `listen` | nothing | it must use a local address for each service |
 //!
-//! What a captured connection means and where it goes is the sidecar's; names and their addresses
-//! are `causeway-dns`'s.
+//! The sidecar routes captured connections, and `causeway-dns` resolves names.
 
 pub mod any_ip;
 pub mod config;
@@ -27,7 +26,8 @@ mod socket;
 mod transparent;
 
 pub use config::{
-    CaptureConfig, CaptureMode, CaptureOptions, DNS_PORT, HostInfo, InboundMode, LocalHost, OUTBOUND_PORT,
+    CaptureConfig, CaptureMode, CaptureOptions, DNS_PORT, HostInfo, InboundMode, LocalHost,
+    OUTBOUND_PORT,
 };
 pub use error::{CaptureError, CaptureSocketError};
 pub use install::{CaptureChanges, CaptureFinding, inspect, install, remove};

@@ -1,15 +1,16 @@
-//! Where a redirected TCP connection was meant to go.
+//! The original destination of a redirected TCP connection.
 
 use rustix::net::{getsockname, sockopt};
 use std::io;
 use std::net::{IpAddr, SocketAddr};
 use std::os::fd::AsFd;
 
-/// Where the application wanted to connect, for a connection that a rule redirected to the listener that accepted `socket`.
+/// Returns the address that the application connected to before a rule redirected it.
 ///
 /// # Errors
-/// `NotConnected` if the connection was not redirected: somebody connected to the listener itself, and passing that on would go in
-/// circles. Otherwise what the system says; `NotFound` means that connections are not tracked here, so that no rule redirected it.
+/// `NotConnected` if the client connected directly to the listener; proxying that would loop.
+/// Otherwise the OS error. `NotFound` means that the connection is not tracked, so it was not
+/// redirected.
 pub fn original_destination(socket: &impl AsFd) -> io::Result<SocketAddr> {
     let local = SocketAddr::try_from(getsockname(socket)?)?;
     let original = match local.ip().to_canonical() {

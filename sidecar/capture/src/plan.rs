@@ -1,5 +1,5 @@
-//! What is to be installed for a configuration, as text: a script for `nft`, and commands. Pure; carrying it out is
-//! [`crate::install()`]'s.
+//! Turns a configuration into an `nft` script and commands. Does no I/O; [`crate::install()`]
+//! applies the plan.
 
 mod routes;
 mod rules;
@@ -10,30 +10,30 @@ pub use rules::{INBOUND_CHECK, TABLE};
 use crate::config::{CaptureConfig, CaptureMethod, ResolvConfOverride};
 use std::fmt;
 
-/// Where the kernel keeps the first port that needs no privilege.
+/// The sysctl with the first unprivileged port.
 pub const UNPRIVILEGED_PORTS: &str = "/proc/sys/net/ipv4/ip_unprivileged_port_start";
 
-/// What is to be installed. Each part can be carried out again without harm.
+/// What to install. Every step is idempotent.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct CapturePlan {
     /// For `nft -f -`, one transaction; empty if there are no rules.
     pub nft_script: String,
-    /// The same for rules that are added after that, and left out where the kernel cannot have them.
+    /// A second script for optional rules, which are skipped if the kernel does not support them.
     pub nft_optional_script: String,
     /// Commands to run, each a program and its arguments.
     pub commands: Vec<Vec<String>>,
-    /// Whether ports below 1024 are to be free for all.
+    /// Whether to make ports below 1024 unprivileged.
     pub unprivileged_ports: bool,
-    /// The `resolv.conf` that is to name the sidecar.
+    /// The `resolv.conf` to point at the sidecar.
     pub resolv_conf: Option<ResolvConfOverride>,
-    /// The local routes that the commands make.
+    /// The local routes that the commands add.
     pub routes: Vec<LocalRoute>,
-    /// The comments by which the script's rules are found again.
+    /// The comments that identify the script's rules.
     pub rule_comments: Vec<String>,
 }
 
 impl CapturePlan {
-    /// What `config` needs.
+    /// Builds the plan for `config`.
     pub fn new(config: &CaptureConfig) -> Self {
         let mut plan = Self { unprivileged_ports: config.unprivileged_ports, ..Self::default() };
         match &config.method {
@@ -53,7 +53,8 @@ impl CapturePlan {
         plan
     }
 
-    /// What takes away whatever any plan has installed, but for what [`crate::install()`] has noted down to be restored.
+    /// A plan that removes all rules and routes. It does not restore the settings that
+    /// [`crate::install()`] recorded.
     pub fn removal() -> Self {
         let commands = LocalRoute::ALL.iter().map(LocalRoute::delete_command).collect();
         Self { nft_script: rules::removal_script(), commands, ..Self::default() }
@@ -65,11 +66,12 @@ impl CapturePlan {
     }
 }
 
-/// As a script for a shell that does the same, but notes nothing down.
+/// Prints an equivalent shell script, which records nothing for restoring.
 impl fmt::Display for CapturePlan {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        for script in
-            [&self.nft_script, &self.nft_optional_script].into_iter().filter(|script| !script.is_empty())
+        for script in [&self.nft_script, &self.nft_optional_script]
+            .into_iter()
+            .filter(|script| !script.is_empty())
         {
             write!(f, "nft -f - <<'END'\n{script}END\n")?;
         }

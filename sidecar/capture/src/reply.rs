@@ -1,4 +1,4 @@
-//! Answers from virtual addresses: the application takes them for those of whom it asked.
+//! Sends UDP replies from the virtual address that the application sent to.
 
 use crate::error::CaptureSocketError;
 use crate::socket::{bind_virtual, open};
@@ -6,33 +6,35 @@ use socket2::{Domain, Protocol, Socket, Type};
 use std::io::{self, ErrorKind, IoSlice};
 use std::net::SocketAddr;
 
-/// The protocol number of UDP, and how long its header is.
+/// The IP protocol number and header length of UDP.
 const UDP: u8 = 17;
 const UDP_HEADER: usize = 8;
-/// The longest headers: of IPv6 and UDP.
+/// Length of the IPv6 and UDP headers, the longest case.
 const MAX_HEADERS_LEN: usize = 40 + UDP_HEADER;
 const TTL: u8 = 64;
 
-/// Sends from the address that datagrams were for. Nobody reads from it: what is sent to that address comes to
-/// [`TransparentUdp`](crate::TransparentUdp).
+/// Sends datagrams from their original destination address. It is never read: traffic to that
+/// address arrives at [`TransparentUdp`](crate::TransparentUdp).
 ///
-/// It writes the headers itself, which takes CAP_NET_RAW. A socket that is bound to the address would keep the application from listening on
-/// the same port of all addresses, and could not be bound where it does already. Only with CAP_NET_ADMIN alone there is no other way.
+/// With CAP_NET_RAW it uses a raw socket and writes the headers itself, because a bound socket
+/// conflicts with an application that listens on the same port of the wildcard address. With only
+/// CAP_NET_ADMIN it has to bind.
 #[derive(Debug)]
 pub struct ReplySocket {
     socket: Socket,
-    /// Where it sends from; `None` if the socket is bound there.
+    /// The source address for a raw socket; `None` for a bound socket.
     from: Option<SocketAddr>,
 }
 
 impl ReplySocket {
-    /// A non-blocking socket that sends from `original`.
+    /// Opens a non-blocking socket that sends from `original`.
     ///
     /// # Errors
-    /// The system refuses a socket; or, without CAP_NET_RAW, there is no local route to the address, the port is taken or needs a privilege.
+    /// The socket cannot be created. Without CAP_NET_RAW, also if the local route is missing or the
+    /// port is in use or privileged.
     pub fn new(original: SocketAddr) -> Result<Self, CaptureSocketError> {
         let failed = |source| CaptureSocketError::System { what: "open", addr: original, source };
-        // such a socket receives nothing
+        // An IPPROTO_RAW socket is send-only.
         let raw = Protocol::from(libc::IPPROTO_RAW);
         match Socket::new(Domain::for_address(original), Type::RAW, Some(raw)) {
             Ok(socket) => {
@@ -41,7 +43,7 @@ impl ReplySocket {
             }
             Err(error) if error.kind() == ErrorKind::PermissionDenied => {
                 let socket = open(original, Type::DGRAM)?;
-                // the least that the kernel allows
+                // The kernel rounds this up to its minimum.
                 let _ = socket.set_recv_buffer_size(0);
                 bind_virtual(&socket, original)?;
                 Ok(Self { socket, from: None })
@@ -50,22 +52,27 @@ impl ReplySocket {
         }
     }
 
-    /// Sends `payload` to `to`, an address of this host.
+    /// Sends `payload` to the local address `to`.
     ///
     /// # Errors
-    /// What the system says; [`ErrorKind::WouldBlock`] if there is no room.
+    /// The OS error; [`ErrorKind::WouldBlock`] if the send buffer is full.
     pub fn send_to(&self, payload: &[u8], to: SocketAddr) -> io::Result<()> {
-        let Some(from) = self.from else { return self.socket.send_to(payload, &to.into()).map(drop) };
+        let Some(from) = self.from else {
+            return self.socket.send_to(payload, &to.into()).map(drop);
+        };
         let mut buffer = [0; MAX_HEADERS_LEN];
         let headers = headers(&mut buffer, from, to, payload).ok_or(ErrorKind::InvalidInput)?;
-        // a port would be taken for a protocol
+        // A raw socket would interpret the port as a protocol number.
         let to = SocketAddr::new(to.ip(), 0);
-        self.socket.send_to_vectored(&[IoSlice::new(headers), IoSlice::new(payload)], &to.into()).map(drop)
+        self.socket
+            .send_to_vectored(&[IoSlice::new(headers), IoSlice::new(payload)], &to.into())
+            .map(drop)
     }
 }
 
-/// Writes the headers of IP and UDP (RFC 791, RFC 8200, RFC 768) into `room`; `None` if the addresses are not of one family, or the payload is
-/// too long. The kernel adds the checksum of an IPv4 header.
+/// Writes the IP and UDP headers (RFC 791, RFC 8200, RFC 768) into `buffer`. Returns `None` if the
+/// address families differ or the payload is too long. The kernel fills in the IPv4 header
+/// checksum.
 fn headers<'a>(
     buffer: &'a mut [u8; MAX_HEADERS_LEN],
     from: SocketAddr,
@@ -97,13 +104,14 @@ fn headers<'a>(
         }
         _ => return None,
     };
-    let sum = u64::from(UDP) + u64::from(length) + sum(&buffer[addresses]) + sum(&udp) + sum(payload);
+    let sum =
+        u64::from(UDP) + u64::from(length) + sum(&buffer[addresses]) + sum(&udp) + sum(payload);
     udp[6..].copy_from_slice(&checksum(sum).to_be_bytes());
     buffer[ip..ip + UDP_HEADER].copy_from_slice(&udp);
     Some(&buffer[..ip + UDP_HEADER])
 }
 
-/// The sum of 16-bit words, the last of which may be half a one.
+/// Sums 16-bit words, padding an odd last byte with zero.
 fn sum(bytes: &[u8]) -> u64 {
     let words = bytes.chunks(2).map(|word| match *word {
         [high, low] => u64::from(u16::from_be_bytes([high, low])),
@@ -113,7 +121,7 @@ fn sum(bytes: &[u8]) -> u64 {
     words.sum()
 }
 
-/// The Internet checksum (RFC 1071); 0 would mean that there is none.
+/// The Internet checksum (RFC 1071). Never 0, which means "no checksum".
 fn checksum(mut sum: u64) -> u16 {
     while let rest @ 1.. = sum >> 16 {
         sum = (sum & 0xffff) + rest;

@@ -1,37 +1,38 @@
-//! Sockets bound to virtual addresses, and what it means when one cannot be.
+//! Opens and binds sockets on virtual addresses, and classifies the errors.
 
 use crate::error::CaptureSocketError;
 use socket2::{Domain, Protocol, Socket, Type};
 use std::io::{self, ErrorKind};
 use std::net::SocketAddr;
 
-/// How many bytes of datagrams may wait in the kernel: 100 ms of 300 Mbit/s. It is cut to `net.core.rmem_max`.
+/// UDP receive buffer in bytes: 100 ms at 300 Mbit/s. The kernel caps it at `net.core.rmem_max`.
 const RECEIVE_BUFFER: usize = 4 << 20;
-/// Less than this loses datagrams in a burst.
+/// A smaller buffer loses datagrams in bursts.
 const MIN_RECEIVE_BUFFER: usize = 1 << 20;
 
-/// A non-blocking socket, not bound yet.
+/// Opens an unbound, non-blocking socket.
 pub(crate) fn open(addr: SocketAddr, kind: Type) -> Result<Socket, CaptureSocketError> {
     let protocol = if kind == Type::STREAM { Protocol::TCP } else { Protocol::UDP };
     let failed = |what| move |source| CaptureSocketError::System { what, addr, source };
-    let socket =
-        Socket::new(Domain::for_address(addr), kind.nonblocking(), Some(protocol)).map_err(failed("open"))?;
+    let socket = Socket::new(Domain::for_address(addr), kind.nonblocking(), Some(protocol))
+        .map_err(failed("open"))?;
     if addr.is_ipv6() {
         socket.set_only_v6(true).map_err(failed("set up"))?;
     }
-    // connections of a former process may still be closing, and a process that is replaced still has its datagram socket
+    // A previous process may have connections still closing or, during a hot restart, still hold
+    // its UDP socket.
     socket.set_reuse_address(true).map_err(failed("set up"))?;
     Ok(socket)
 }
 
-/// Binds, with an error that says what is missing.
+/// Binds the socket and classifies any error.
 pub(crate) fn bind(socket: &Socket, addr: SocketAddr) -> Result<(), CaptureSocketError> {
     socket.bind(&addr.into()).map_err(|source| bind_error(addr, source))
 }
 
-/// The same for a virtual address.
+/// Binds the socket to a virtual address.
 pub(crate) fn bind_virtual(socket: &Socket, addr: SocketAddr) -> Result<(), CaptureSocketError> {
-    // for IPv6 a local route alone makes no address of this host (for IPv4 it does), so the kernel is told not to ask
+    // Unlike IPv4, a local IPv6 route does not make the address bindable, so use freebind.
     if addr.is_ipv6() && !addr.ip().is_loopback() {
         if !has_local_route(addr) {
             return Err(CaptureSocketError::NoRoute { addr });
@@ -45,14 +46,17 @@ pub(crate) fn bind_virtual(socket: &Socket, addr: SocketAddr) -> Result<(), Capt
     bind(socket, addr)
 }
 
-/// Whether what is sent to `addr` comes from loopback, as the local route has it. Nothing is sent.
+/// Whether the route to `addr` has a loopback source, as the local route does. Sends nothing.
 fn has_local_route(addr: SocketAddr) -> bool {
     let source = || {
         let socket = Socket::new(Domain::for_address(addr), Type::DGRAM, Some(Protocol::UDP))?;
         socket.connect(&SocketAddr::new(addr.ip(), 9).into())?;
         socket.local_addr()
     };
-    source().ok().and_then(|source| source.as_socket()).is_some_and(|source| source.ip().is_loopback())
+    source()
+        .ok()
+        .and_then(|source| source.as_socket())
+        .is_some_and(|source| source.ip().is_loopback())
 }
 
 fn bind_error(addr: SocketAddr, source: io::Error) -> CaptureSocketError {
@@ -64,17 +68,17 @@ fn bind_error(addr: SocketAddr, source: io::Error) -> CaptureSocketError {
     }
 }
 
-/// Makes room for bursts of datagrams, as far as the system allows.
+/// Enlarges the receive buffer for bursts, as far as the system allows.
 pub(crate) fn grow_receive_buffer(socket: &Socket, addr: SocketAddr) {
     let _ = socket.set_recv_buffer_size(RECEIVE_BUFFER);
-    // the kernel counts its own book-keeping and tells twice what was asked for
+    // The kernel reports twice the requested size, to cover its bookkeeping.
     let got = socket.recv_buffer_size().unwrap_or_default() / 2;
     if got < MIN_RECEIVE_BUFFER {
         tracing::warn!(
             %addr,
             bytes = got,
             wanted = MIN_RECEIVE_BUFFER,
-            "small receive buffer for UDP, bursts may be lost: raise net.core.rmem_max"
+            "the UDP receive buffer is small, so bursts may be lost: raise net.core.rmem_max"
         );
     }
 }

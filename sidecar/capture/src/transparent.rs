@@ -1,4 +1,4 @@
-//! Datagrams that TPROXY brings: the socket that receives them all, whatever address they are for.
+//! The TPROXY socket that receives all redirected datagrams.
 
 mod batch;
 
@@ -12,46 +12,53 @@ use std::net::{SocketAddr, UdpSocket};
 use std::os::fd::{AsFd, BorrowedFd};
 use tokio::io::Interest;
 
-/// The socket that redirected datagrams come to: bound to the outbound port on `127.0.0.1` or `::1`, one for each family.
+/// Receives redirected datagrams. There is one per address family, bound to the outbound port on
+/// `127.0.0.1` or `::1`.
 #[derive(Debug)]
 pub struct TransparentUdp {
     socket: tokio::net::UdpSocket,
 }
 
 impl TransparentUdp {
-    /// Binds one to `addr`. Must be called in a Tokio runtime with I/O.
+    /// Binds to `addr`. Must be called in a Tokio runtime with I/O.
     ///
     /// # Errors
-    /// The process has neither CAP_NET_RAW nor CAP_NET_ADMIN, the port is taken, or the system refuses a socket.
+    /// The process has neither CAP_NET_RAW nor CAP_NET_ADMIN, the port is in use, or the socket
+    /// cannot be created.
     pub fn bind(addr: SocketAddr) -> Result<Self, CaptureSocketError> {
         let socket = bind_transparent(addr)?;
-        Self::from_std(socket).map_err(|source| CaptureSocketError::System { what: "register", addr, source })
+        Self::from_std(socket).map_err(|source| CaptureSocketError::System {
+            what: "register",
+            addr,
+            source,
+        })
     }
 
-    /// One that was bound before ([`bind_transparent`]), perhaps by another process, which handed it over. Must be called in a Tokio runtime with I/O.
+    /// Wraps a socket from [`bind_transparent`], possibly handed over by another process. Must be
+    /// called in a Tokio runtime with I/O.
     ///
     /// # Errors
-    /// What the system says.
+    /// The OS error.
     pub fn from_std(socket: UdpSocket) -> io::Result<Self> {
         socket.set_nonblocking(true)?;
         Ok(Self { socket: tokio::net::UdpSocket::from_std(socket)? })
     }
 
-    /// Where it is bound.
+    /// The bound address.
     ///
     /// # Errors
-    /// What the system says.
+    /// The OS error.
     pub fn local_addr(&self) -> io::Result<SocketAddr> {
         self.socket.local_addr()
     }
 
-    /// Waits for datagrams and takes as many as there are, up to the room of `batch`, with one system call.
+    /// Waits for datagrams and reads up to a full `batch` with one system call.
     ///
-    /// Cancel safe: a datagram is taken only when this returns. A batch may turn out empty, if all that came was sent straight to
-    /// this socket and not to a virtual address.
+    /// Cancel safe. The batch may be empty if all datagrams were sent directly to this socket
+    /// instead of a virtual address.
     ///
     /// # Errors
-    /// What the system says; the socket stays usable.
+    /// The OS error; the socket stays usable.
     pub async fn recv(&self, batch: &mut RedirectedBatch) -> io::Result<()> {
         self.socket.async_io(Interest::READABLE, || batch.receive(self.socket.as_fd())).await
     }
@@ -63,7 +70,7 @@ impl AsFd for TransparentUdp {
     }
 }
 
-/// The socket of a [`TransparentUdp`], which any process may read from then on.
+/// Binds the socket for a [`TransparentUdp`]. Reading from it needs no privilege.
 ///
 /// # Errors
 /// As for [`TransparentUdp::bind`].
@@ -77,16 +84,14 @@ pub fn bind_transparent(addr: SocketAddr) -> Result<UdpSocket, CaptureSocketErro
 
 fn set_transparent(socket: &Socket, addr: SocketAddr) -> Result<(), CaptureSocketError> {
     let v4 = Domain::for_address(addr) == Domain::IPV4;
-    let set = if v4 { socket.set_ip_transparent_v4(true) } else { socket.set_ip_transparent_v6(true) };
+    let set =
+        if v4 { socket.set_ip_transparent_v4(true) } else { socket.set_ip_transparent_v6(true) };
     set.map_err(|source| match source.kind() {
         io::ErrorKind::PermissionDenied => CaptureSocketError::NotTransparent { addr, source },
         _ => CaptureSocketError::System { what: "set up", addr, source },
     })?;
-    batch::enable_original_destination(socket.as_fd(), v4).map_err(|source| CaptureSocketError::System {
-        what: "set up",
-        addr,
-        source,
-    })
+    batch::enable_original_destination(socket.as_fd(), v4)
+        .map_err(|source| CaptureSocketError::System { what: "set up", addr, source })
 }
 
 #[cfg(test)]
@@ -94,7 +99,8 @@ mod tests {
     use super::*;
     use std::time::Duration;
 
-    /// A root without network namespace has the capability but no route to a virtual address; others have neither.
+    /// A root without network namespace has the capability but no route to a virtual address;
+    /// others have neither.
     #[tokio::test]
     async fn datagrams_come_with_source_and_destination() {
         for host in ["127.0.0.1", "[::1]"] {
@@ -119,7 +125,10 @@ mod tests {
                 tokio::time::timeout(Duration::from_secs(5), received).await.unwrap().unwrap();
                 let got: Vec<_> = batch.all().collect();
                 assert_eq!(got.len(), 1);
-                assert_eq!((got[0].payload.len(), got[0].source), (size, client.local_addr().unwrap()));
+                assert_eq!(
+                    (got[0].payload.len(), got[0].source),
+                    (size, client.local_addr().unwrap())
+                );
                 assert_eq!(got[0].original, to);
                 assert_eq!(batch.iter().count(), 0, "what was not redirected is not handed on");
             }

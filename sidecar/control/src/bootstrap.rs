@@ -1,7 +1,7 @@
-//! The start: from a credential or a saved identity to the keys of this start.
+//! Sidecar startup: from a credential or a saved identity to an attached workload with keys.
 //!
-//! Owns what is checked before anything is sent, and the retrying: that no gateway can be reached is waited out, a refusal
-//! is not. How gateways are dialled and asked is in the modules below.
+//! Runs the preflight checks and the retry loop. Unreachable gateways are retried; a permanent
+//! refusal is not. The submodules dial gateways and send the requests.
 
 mod dial;
 mod enroll;
@@ -30,49 +30,49 @@ use std::time::{Duration, Instant, SystemTime};
 
 const LOG_TARGET: &str = "causeway_client::bootstrap";
 
-/// How often a waiting sidecar says that it waits.
+/// Minimum interval between warnings while waiting for a gateway.
 const LOG_INTERVAL: Duration = Duration::from_secs(5);
-/// The shortest and the longest wait between rounds over the gateways.
+/// Minimum and maximum delay between dial rounds.
 const RETRY_BACKOFF: (Duration, Duration) = (Duration::from_millis(100), Duration::from_secs(2));
 
-/// A sidecar that has an identity and the keys of this start.
+/// A sidecar that has an identity and has attached to its cluster.
 pub struct JoinedSidecar {
     pub(crate) config: WorkloadConfig,
     pub(crate) svid: SvidSource,
     pub(crate) bundles: BundleStore,
-    /// The revision that `bundles` are of.
+    /// Registry revision of `bundles`.
     pub(crate) trust_revision: Revision,
     pub(crate) cluster: ClusterFacts,
     pub(crate) attached: Attached,
     pub(crate) services: Vec<ServiceView>,
     pub(crate) vips: Vec<(VipName, Vip)>,
-    /// Who may do what on the services that it serves, as last known.
+    /// Last known access policies of the served services.
     pub(crate) access: ServedPolicies,
-    /// What becomes of the requests for the services, as last known.
+    /// Last known routes.
     pub(crate) routes: RouteCache,
-    /// What a controller had it serve, as last known.
+    /// Last known assignment from a platform controller.
     pub(crate) assigned: Option<Arc<Assigned>>,
     pub(crate) state: Option<Arc<StateDir>>,
     pub(crate) enroller: Enroller,
 }
 
 impl JoinedSidecar {
-    /// Its identity; what it renews later is seen through it too.
+    /// The sidecar's SVID, including later renewals.
     pub fn svid(&self) -> &SvidSource {
         &self.svid
     }
 
-    /// Whom it believes.
+    /// The trust bundles.
     pub fn bundles(&self) -> &BundleStore {
         &self.bundles
     }
 
-    /// Its cluster.
+    /// The cluster that the sidecar joined.
     pub fn cluster(&self) -> &ClusterFacts {
         &self.cluster
     }
 
-    /// What the gateway gave it: instance id, keys, gateways.
+    /// The attach response: workload id, keys and gateways.
     pub fn attached(&self) -> &Attached {
         &self.attached
     }
@@ -88,20 +88,21 @@ impl std::fmt::Debug for JoinedSidecar {
     }
 }
 
-/// The cluster that is to be joined.
+/// The cluster to join.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct ExpectedCluster {
     pub(crate) id: ClusterId,
     pub(crate) trust_domain: TrustDomain,
 }
 
-/// Makes the sidecar a member of its cluster: joins with its credential unless there is a saved
-/// identity that still lives, and attaches. `ip` is the overlay's: a free UDP port of it is used.
-/// Waits for as long as no gateway can be reached, and says so in the log; drop the future to give
-/// up. Call it on a tokio runtime.
+/// Joins the cluster with the credential, unless a saved identity is still valid, and then
+/// attaches.
+///
+/// Binds a free UDP port on `ip`, the overlay's IP address. Retries and logs for as long as no
+/// gateway is reachable; drop the future to give up. Must run on a tokio runtime.
 ///
 /// # Errors
-/// A [`BootstrapError`] when waiting would not help.
+/// A [`BootstrapError`] if retrying would not help.
 pub async fn bootstrap(
     config: WorkloadConfig,
     ip: IpAddr,
@@ -120,17 +121,19 @@ pub async fn bootstrap(
     let key = match (&state, &identity) {
         (Some(state), None) => state.join_key()?,
         (state, _) => {
-            // of a start that ended just before it would have done this
+            // a previous start may have exited before removing the key
             state.iter().for_each(|state| state.remove_join_key());
             KeyPair::generate()?
         }
     };
-    let trust_revision = saved.snapshot.as_ref().map_or_else(Revision::default, |known| known.trust);
+    let trust_revision =
+        saved.snapshot.as_ref().map_or_else(Revision::default, |known| known.trust);
     let vips = saved.snapshot.as_ref().map(|known| known.vips.clone()).unwrap_or_default();
     let access = saved.snapshot.as_ref().map(|known| known.access.clone()).unwrap_or_default();
     let routes = saved.snapshot.as_ref().map(|known| known.routes.clone()).unwrap_or_default();
     let assigned = saved.snapshot.as_ref().and_then(|known| known.assigned.clone());
-    let (bundles, services, enroller) = prepare(&config, ip, settings, saved.snapshot, (key, identity))?;
+    let (bundles, services, enroller) =
+        prepare(&config, ip, settings, saved.snapshot, (key, identity))?;
     let mut start = BootstrapState {
         config,
         bundles,
@@ -160,7 +163,7 @@ pub async fn bootstrap(
         enroller,
         ..
     } = start;
-    // gateways elsewhere would each take it for a neighbour of their own
+    // without a locality, every gateway would treat the sidecar as local
     let near = attached.gateways.iter().find(|gateway| Some(gateway.node) == enroller.gateway());
     config.locality = config.locality.or_else(|| near.map(|gateway| gateway.locality.clone()));
     let joined = JoinedSidecar {
@@ -196,7 +199,8 @@ fn prepare(
     (key, identity): (KeyPair, Option<Svid>),
 ) -> Result<(BundleStore, Vec<ServiceView>, Enroller), BootstrapError> {
     let bundles = BundleStore::new();
-    let saved_bundles: Vec<TrustBundle> = known.iter().flat_map(|known| known.bundles.clone()).collect();
+    let saved_bundles: Vec<TrustBundle> =
+        known.iter().flat_map(|known| known.bundles.clone()).collect();
     bundles.replace_all(saved_bundles)?;
     let expected = preflight::expected_cluster(config, known.as_ref())?;
     let gateways = known.as_ref().map_or(&[][..], |known| &known.gateways);
@@ -207,11 +211,12 @@ fn prepare(
         return Err(BootstrapError::NoGateway { with, cluster: pin.cluster, command });
     }
     let svid = identity.map(SvidSource::new);
-    let enroller = Enroller::new(expected, config, hosts, key, svid, bundles.clone(), ip, settings.clone());
+    let enroller =
+        Enroller::new(expected, config, hosts, key, svid, bundles.clone(), ip, settings.clone());
     Ok((bundles, known.map(|known| known.services).unwrap_or_default(), enroller))
 }
 
-/// A start that is under way.
+/// State of a bootstrap in progress.
 struct BootstrapState {
     config: WorkloadConfig,
     bundles: BundleStore,
@@ -223,7 +228,7 @@ struct BootstrapState {
     vips: Vec<(VipName, Vip)>,
     state: Option<Arc<StateDir>>,
     enroller: Enroller,
-    /// The saved identity was refused as revoked, and given up.
+    /// The saved identity was refused as revoked and has been discarded.
     revoked: bool,
 }
 
@@ -235,12 +240,14 @@ impl BootstrapState {
             match self.try_attach().await {
                 Ok(done) => return Ok(done),
                 Err(AttemptError::Fatal(error)) => return Err(error),
-                Err(AttemptError::Retry(cause)) if log_throttle.allow(Instant::now()) => tracing::warn!(
-                    target: LOG_TARGET,
-                    cluster = %self.enroller.expected().trust_domain,
-                    cause,
-                    "no gateway takes this sidecar yet; it keeps trying"
-                ),
+                Err(AttemptError::Retry(cause)) if log_throttle.allow(Instant::now()) => {
+                    tracing::warn!(
+                        target: LOG_TARGET,
+                        cluster = %self.enroller.expected().trust_domain,
+                        cause,
+                        "cannot attach to a gateway yet, retrying"
+                    )
+                }
                 Err(AttemptError::Retry(_)) => {}
             }
             tokio::time::sleep(backoff.next_delay(rand::random())).await;
@@ -248,14 +255,20 @@ impl BootstrapState {
     }
 
     async fn try_attach(&mut self) -> Result<(ClusterFacts, Attached), AttemptError> {
-        preflight::check_token_expiry(&self.config, self.enroller.needs_to_join(), SystemTime::now())?;
+        preflight::check_token_expiry(
+            &self.config,
+            self.enroller.needs_to_join(),
+            SystemTime::now(),
+        )?;
         if let Some(member) = self.enroller.join_if_needed().await? {
             if !member.trusted_before {
                 self.trust_revision = Revision::default();
             }
             self.save(&member.cluster, &[])?;
             if let Some(state) = &self.state {
-                state.save_identity(&self.enroller.svid()?.current()).map_err(BootstrapError::from)?;
+                state
+                    .save_identity(&self.enroller.svid()?.current())
+                    .map_err(BootstrapError::from)?;
                 state.remove_join_key();
             }
         }
@@ -269,17 +282,23 @@ impl BootstrapState {
         Ok((cluster, attached))
     }
 
-    /// After the saved identity was refused as revoked: the next try joins with the credential, once.
+    /// Discards a revoked identity so that the next attempt joins with the credential. Allowed only
+    /// once.
     fn discard_revoked_identity(&mut self, cause: &str) -> Result<(), BootstrapError> {
         let credential = self.config.credential.as_ref().filter(|_| !self.revoked);
         let Some(credential) = credential else {
             return Err(BootstrapError::Revoked { cause: cause.to_owned() });
         };
         preflight::check_token_scope(credential, &self.config)?;
-        tracing::warn!(target: LOG_TARGET, cause, with = %credential, "this workload's SVID was revoked, joining again");
+        tracing::warn!(
+            target: LOG_TARGET, cause, with = %credential,
+            "this workload's SVID was revoked, joining again"
+        );
         self.revoked = true;
         self.enroller.forget_identity(
-            self.state.as_ref().map_or_else(|| Ok(KeyPair::generate()?), |state| state.join_key())?,
+            self.state
+                .as_ref()
+                .map_or_else(|| Ok(KeyPair::generate()?), |state| state.join_key())?,
         );
         Ok(())
     }

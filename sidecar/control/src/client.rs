@@ -1,11 +1,12 @@
-//! The control connections of a running sidecar, and what they brought.
+//! The control connections of a running sidecar and the state received over them.
 //!
-//! [`ControlClient`] is the face: it answers from memory and never waits for a gateway, except
-//! where a virtual address is asked for the first time. Behind it a supervisor keeps sessions with
-//! two gateways, whose messages are merged into one picture, and small tasks renew the SVID,
-//! resolve the gateways' names, save what was learned, and attach again when every gateway is lost.
-//! A sidecar whose SVID is revoked joins anew if it has a token; otherwise the task
-//! "control-reattach" fails, and with it the process.
+//! [`ControlClient`] is the public handle. It reads from memory and only waits for a gateway to
+//! look up an endpoint or an uncached virtual address. A supervisor keeps sessions with two
+//! gateways and merges their updates into one shared state. Background tasks renew the SVID,
+//! resolve gateway names, save the state, and reattach when all gateways are lost.
+//!
+//! A sidecar whose SVID is revoked rejoins if it has a credential. Otherwise the "control-reattach"
+//! task fails, which stops the process.
 
 mod access_policies;
 mod advice;
@@ -64,18 +65,18 @@ use vips::VipQuery;
 
 const LOG_TARGET: &str = "causeway_client::control";
 
-/// How long a goodbye may take.
+/// Timeout for deregistering from all gateways.
 const DEREGISTER_TIMEOUT: Duration = Duration::from_millis(500);
 
-/// A running sidecar's face to its cluster. Clones are handles to the same.
+/// A running sidecar's handle to its control plane. Clones share the same state.
 #[derive(Clone)]
 pub struct ControlClient {
     shared: Arc<ClientState>,
 }
 
 impl ControlClient {
-    /// Gives `overlay` its keys and gateways and keeps control connections over `endpoint` until `tasks` are cancelled. Call it
-    /// on a tokio runtime; it is the one that control runs on.
+    /// Installs keys and gateways in `overlay` and keeps control connections over `endpoint` until
+    /// `tasks` is cancelled. The tasks run on the calling tokio runtime.
     pub fn start(
         joined: JoinedSidecar,
         endpoint: OverlayEndpoint,
@@ -91,7 +92,10 @@ impl ControlClient {
             "control-outages",
             outage_recovery::run(endpoint.clone(), overlay.any_alive(), token.clone()),
         );
-        tasks.spawn_critical("control-directory", gateway_resolver::run(shared.clone(), token.clone()));
+        tasks.spawn_critical(
+            "control-directory",
+            gateway_resolver::run(shared.clone(), token.clone()),
+        );
         let supervisor =
             supervisor::SessionSupervisor::new(shared.clone(), endpoint, gateways, tasks.clone());
         tasks.spawn_critical("control-sessions", supervisor.run());
@@ -101,12 +105,12 @@ impl ControlClient {
         Self { shared }
     }
 
-    /// The sidecar's identity, renewed in time.
+    /// The sidecar's SVID, renewed automatically.
     pub fn svid(&self) -> SvidSource {
         self.shared.svid.clone()
     }
 
-    /// Whom the sidecar believes: its own cluster and the linked ones.
+    /// The trust bundles of the local and linked clusters.
     pub fn bundles(&self) -> BundleStore {
         self.shared.bundles.clone()
     }
@@ -116,63 +120,67 @@ impl ControlClient {
         self.shared.cluster.clone()
     }
 
-    /// Where the sidecar runs: as configured, or where the gateway does that it joined through.
+    /// The configured locality, or that of the gateway that the sidecar joined through.
     pub fn locality(&self) -> Locality {
         self.shared.locality()
     }
 
-    /// The sidecar's instance id, which is that of this start.
+    /// The workload id, which is new on every start.
     pub fn workload(&self) -> WorkloadId {
         self.shared.workload
     }
 
-    /// The cluster's gateways, as last learned.
+    /// The last known gateways of the cluster.
     pub fn gateways(&self) -> watch::Receiver<Arc<Vec<GatewayFacts>>> {
         self.shared.gateways.subscribe()
     }
 
-    /// Uses `service` until the last of its subscriptions is dropped. Known at once if it was in
-    /// use before, else within a round trip. Beyond [`causeway_wire::control::MAX_SUBSCRIPTIONS`]
-    /// services in use it learns nothing, which is logged and counted.
+    /// Subscribes to `service` until its last subscription is dropped.
+    ///
+    /// Data is available immediately if the service is cached, otherwise after one round trip.
+    /// Subscriptions beyond [`causeway_wire::control::MAX_SUBSCRIPTIONS`] receive no updates, and
+    /// are logged and counted.
     pub fn subscribe(&self, service: &ServiceName) -> ServiceSubscription {
         self.shared.services.subscribe(service)
     }
 
-    /// The virtual address of `name`: from memory, or from a gateway, within 2 s. It is the same on
-    /// every sidecar of the cluster, and for ever; it says nothing of whether anybody offers the
-    /// service now, which [`ControlClient::subscribe`] tells. Call it on a tokio runtime.
+    /// Returns the virtual address of `name` from the cache, or from a gateway within 2 s.
+    ///
+    /// The address is permanent and the same on every sidecar of the cluster. It does not imply
+    /// that the service has endpoints; use [`ControlClient::subscribe`] for that. Must run on a
+    /// tokio runtime.
     ///
     /// # Errors
-    /// A [`VipQueryError`] when the name is of no service, or no gateway could answer.
+    /// A [`VipQueryError`] if the service does not exist or no gateway could respond.
     pub async fn vip(&self, name: VipName) -> Result<Vip, VipQueryError> {
         vips::resolve(&self.shared, VipQuery::Name(name)).await.map(|(_, vip)| vip)
     }
 
-    /// The virtual address of `name`, if it is remembered. Neither waits nor asks.
+    /// The cached virtual address of `name`. Never queries a gateway.
     pub fn cached_vip(&self, name: &VipName) -> Option<Vip> {
         self.shared.vips.vip(name)
     }
 
-    /// The names whose virtual addresses are remembered, from this start or an earlier one; what was learned last last. Neither waits
-    /// nor asks.
+    /// All cached virtual addresses, including saved ones, roughly oldest first. Never queries a
+    /// gateway.
     pub fn cached_vips(&self) -> Vec<(VipName, Vip)> {
         self.shared.vips.entries()
     }
 
-    /// The name that `vip` was given to: from memory, or from a gateway, within 2 s. Call it on a
-    /// tokio runtime.
+    /// Returns the name that `vip` is allocated to, from the cache or from a gateway within 2 s.
+    /// Must run on a tokio runtime.
     ///
     /// # Errors
-    /// A [`VipQueryError`] when it was given to none, or no gateway could answer.
+    /// A [`VipQueryError`] if the address is not allocated or no gateway could respond.
     pub async fn vip_name(&self, vip: Vip) -> Result<VipName, VipQueryError> {
         vips::resolve(&self.shared, VipQuery::Address(vip)).await.map(|(name, _)| name)
     }
 
-    /// The workload of this cluster that serves `service` and has the address `ip`, from a gateway, within 2 s. Nothing if there is none.
-    /// Call it on a tokio runtime.
+    /// Queries a gateway for the local workload that serves `service` at `ip`, within 2 s. Returns
+    /// `None` if there is none. Must run on a tokio runtime.
     ///
     /// # Errors
-    /// No gateway could say.
+    /// No gateway could respond.
     pub async fn endpoint_at(
         &self,
         service: ServiceName,
@@ -181,80 +189,89 @@ impl ControlClient {
         endpoint_lookup::find(&self.shared, EndpointQuery { service, ip }).await
     }
 
-    /// To which trust domains the cluster's services that this workload serves are exported.
+    /// The trust domains that each served service is exported to.
     pub fn exported(&self) -> watch::Receiver<ExportedDomains> {
         self.shared.exported.subscribe()
     }
 
-    /// Who may do what on the services that this workload serves.
+    /// The access policies of the served services.
     pub fn access(&self) -> watch::Receiver<Arc<ServedPolicies>> {
         self.shared.access.subscribe()
     }
 
-    /// What becomes of the requests for the services in use, and for those that this workload serves.
+    /// The routes of the subscribed and served services.
     pub fn routes(&self) -> watch::Receiver<Arc<RouteCache>> {
         self.shared.routes.subscribe()
     }
 
-    /// Watches an instance of any cluster until the guard is dropped. Beyond
-    /// [`causeway_wire::control::MAX_WATCHED`] instances it learns nothing, which is counted; the
-    /// idle timeout of the connection is the backstop.
+    /// Watches an instance in any cluster until the guard is dropped.
+    ///
+    /// Watches beyond [`causeway_wire::control::MAX_WATCHED`] never fire and are counted. The
+    /// connection's idle timeout is the fallback.
     pub fn watch_instance(&self, cluster: ClusterId, workload: WorkloadId) -> InstanceWatchGuard {
         self.shared.watches.watch(cluster, workload)
     }
 
-    /// How the control connections are.
+    /// The status of the control connections.
     pub fn status(&self) -> watch::Receiver<ControlStatus> {
         self.shared.status.subscribe()
     }
 
-    /// What a controller of the platform has this workload serve, beside what is configured; `None` if none has said anything.
+    /// Services that a platform controller assigned in addition to the configured ones. `None`
+    /// until an assignment is received.
     pub fn assigned(&self) -> watch::Receiver<Option<Arc<Assigned>>> {
         self.shared.assignment.subscribe()
     }
 
-    /// Serves `services` from now on, at most [`causeway_wire::control::MAX_SERVED`] of them, and
-    /// no others.
+    /// Replaces the served services, at most [`causeway_wire::control::MAX_SERVED`].
     pub fn serve(&self, services: Vec<ServedService>) {
         self.shared.registration.send_if_modified(|registration| registration.serve(services));
     }
 
-    /// Says whether a service that this workload serves takes new requests. Other services are ignored.
+    /// Reports the health of a served service. Other services are ignored.
     pub fn report_health(&self, service: &ServiceName, health: Health) {
-        self.shared.registration.send_if_modified(|registration| registration.set_health(service, health));
+        self.shared
+            .registration
+            .send_if_modified(|registration| registration.set_health(service, health));
     }
 
-    /// Says which served services can be reached around the sidecar, where access policies do not count.
+    /// Reports which served services are reachable without the sidecar, bypassing access policies.
     pub fn report_exposed(&self, services: Vec<ServiceName>) {
         let now = Exposed { services };
-        self.shared.exposed.send_if_modified(|current| std::mem::replace(current, now.clone()) != now);
+        self.shared
+            .exposed
+            .send_if_modified(|current| std::mem::replace(current, now.clone()) != now);
     }
 
-    /// Registers every service as draining: no new requests come, those under way go on.
+    /// Marks every service as draining: new requests go elsewhere and requests in flight continue.
     pub fn drain(&self) {
         self.shared.registration.send_if_modified(registration::LocalRegistration::drain);
     }
 
-    /// Saves nothing from now on: another process has taken over the state folder.
+    /// Stops saving state, because another process has taken over the state directory.
     pub fn release_state_dir(&self) {
         self.shared.state_dir.iter().for_each(|state| state.release());
     }
 
-    /// Tells every gateway that this workload is gone now, and makes no control connection any more. Takes at most 500 ms.
+    /// Deregisters this workload from every gateway and stops opening control connections. Takes at
+    /// most 500 ms.
     pub async fn deregister(&self) {
         self.shared.leaving.cancel();
         let mut pending = JoinSet::new();
         for requests in self.shared.sessions() {
             let (done, confirmed) = oneshot::channel();
             pending.spawn(async move {
-                // a session that ends meanwhile is as good as told: its gateway sees it go
+                // if the session ends first, its gateway sees the close, which has the same effect
                 if requests.send(SessionRequest::Deregister(done)).await.is_ok() {
                     let _ = confirmed.await;
                 }
             });
         }
         if tokio::time::timeout(DEREGISTER_TIMEOUT, pending.join_all()).await.is_err() {
-            tracing::warn!(target: LOG_TARGET, "a gateway did not confirm the goodbye within {DEREGISTER_TIMEOUT:?}");
+            tracing::warn!(
+                target: LOG_TARGET,
+                "a gateway did not confirm deregistration within {DEREGISTER_TIMEOUT:?}"
+            );
         }
     }
 }

@@ -1,4 +1,4 @@
-//! The identity that a cloud gives to its instances, as the metadata service of this one has it.
+//! Reads a cloud instance's identity from its metadata service.
 
 mod metadata;
 #[cfg(test)]
@@ -14,11 +14,11 @@ use metadata::{MetadataError, fetch, get};
 use serde::Deserialize;
 use std::net::{Ipv4Addr, SocketAddr, SocketAddrV4};
 
-/// Where the metadata service of an instance is, in each of the clouds.
+/// The address of the instance metadata service in all supported clouds.
 pub const METADATA_SERVICE: SocketAddr =
     SocketAddr::V4(SocketAddrV4::new(Ipv4Addr::new(169, 254, 169, 254), 80));
 
-/// A cloud that tells its instances who they are.
+/// A cloud provider that issues instance identities.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum CloudProvider {
     /// Oracle Cloud Infrastructure: a certificate and its key.
@@ -27,12 +27,12 @@ pub enum CloudProvider {
     Aws,
     /// Google Cloud: a token for this audience.
     Gcp(String),
-    /// Azure: a token of the managed identity for this application, by its URI.
+    /// Azure: a managed identity token for the application with this URI.
     Azure(String),
 }
 
 impl CloudProvider {
-    /// What gateways call it.
+    /// The name of the attestation method on the wire.
     pub fn method(&self) -> &'static str {
         match self {
             Self::Oci => Attest::OCI,
@@ -42,7 +42,7 @@ impl CloudProvider {
         }
     }
 
-    /// Whom its tokens are for, if it has such.
+    /// The token audience, for providers that issue tokens.
     pub fn audience(&self) -> Option<&str> {
         match self {
             Self::Oci | Self::Aws => None,
@@ -50,20 +50,21 @@ impl CloudProvider {
         }
     }
 
-    /// What its instances need for an identity.
+    /// Advice on what an instance needs in order to have an identity.
     fn requirements(&self) -> &'static str {
         match self {
-            Self::Oci => "run the sidecar on an instance of Oracle Cloud Infrastructure",
-            Self::Aws => "run the sidecar on an instance of EC2 whose metadata service is enabled",
-            Self::Gcp(_) => "run the sidecar on an instance of Google Cloud that has a service account",
+            Self::Oci => "run the sidecar on an Oracle Cloud Infrastructure instance",
+            Self::Aws => "run the sidecar on an EC2 instance with the metadata service enabled",
+            Self::Gcp(_) => "run the sidecar on a Google Cloud instance that has a service account",
             Self::Azure(_) => {
-                "run the sidecar on a virtual machine of Azure that has a managed identity, and \
-                 name an application of its tenant with --join-with azure:URI"
+                "run the sidecar on an Azure virtual machine that has a managed identity, and \
+                 specify an application in its tenant with --join-with azure:URI"
             }
         }
     }
 
-    /// What the service at `service` tells, and for a key the signature over `challenge`.
+    /// Fetches the evidence from the metadata service at `service`. If it includes a key, signs
+    /// `challenge` with it.
     pub(crate) async fn evidence(
         &self,
         service: SocketAddr,
@@ -77,7 +78,8 @@ impl CloudProvider {
         };
         read.and_then(|evidence| match evidence.0.len() {
             length if length > Evidence::MAX_LEN => {
-                let cause = format!("the identity has {length} bytes, at most {}", Evidence::MAX_LEN);
+                let cause =
+                    format!("the identity has {length} bytes, the limit is {}", Evidence::MAX_LEN);
                 Err(MetadataError { path: String::new(), cause, retryable: false })
             }
             _ => Ok(evidence),
@@ -85,26 +87,29 @@ impl CloudProvider {
         .map_err(|MetadataError { path, cause, retryable }| {
             let url = format!("http://{service}{path}");
             let error = BootstrapError::Metadata { url, cause, needs: self.requirements() };
-            if retryable { AttemptError::Retry(error.to_string()) } else { AttemptError::Fatal(error) }
+            if retryable {
+                AttemptError::Retry(error.to_string())
+            } else {
+                AttemptError::Fatal(error)
+            }
         })
     }
 }
 
-/// The certificate with its intermediate, and a signature of its key.
+/// Fetches the certificate and its intermediate, and signs `challenge` with the instance key.
 async fn oci_evidence(service: SocketAddr, challenge: &[u8]) -> Result<Evidence, MetadataError> {
     const HEADER: (&str, &str) = ("authorization", "Bearer Oracle");
     const KEY: &str = "/opc/v2/identity/key.pem";
     let certificate = get(service, "/opc/v2/identity/cert.pem", HEADER).await?;
     let intermediate = get(service, "/opc/v2/identity/intermediate.pem", HEADER).await?;
     let key = get(service, KEY, HEADER).await?;
-    let signature =
-        sign_as_instance(&key, challenge).map_err(|error| MetadataError::new(KEY, error.to_string()))?;
+    let signature = sign_as_instance(&key, challenge)
+        .map_err(|error| MetadataError::new(KEY, error.to_string()))?;
     let text = format!("{}\n{}\n", certificate.trim(), intermediate.trim());
     Ok((&SignedEvidence { text, signature }).into())
 }
 
-/// The identity document, and Amazon's signature. The service is asked as its second version wants
-/// it: with a token of its own.
+/// Fetches the identity document and Amazon's signature, using an IMDSv2 session token.
 async fn aws_evidence(service: SocketAddr) -> Result<Evidence, MetadataError> {
     const DOCUMENT: &str = "/latest/dynamic/instance-identity/document";
     const SIGNATURE: &str = "/latest/dynamic/instance-identity/signature";
@@ -116,9 +121,9 @@ async fn aws_evidence(service: SocketAddr) -> Result<Evidence, MetadataError> {
     let header = ("x-aws-ec2-metadata-token", session.trim());
     let text = get(service, DOCUMENT, header).await?;
     let signature: String = get(service, SIGNATURE, header).await?.split_whitespace().collect();
-    let signature = data_encoding::BASE64
-        .decode(signature.as_bytes())
-        .map_err(|error| MetadataError::new(SIGNATURE, format!("the answer is no base64: {error}")))?;
+    let signature = data_encoding::BASE64.decode(signature.as_bytes()).map_err(|error| {
+        MetadataError::new(SIGNATURE, format!("the response is not valid base64: {error}"))
+    })?;
     Ok((&SignedEvidence { text, signature }).into())
 }
 
@@ -131,23 +136,25 @@ async fn gcp_evidence(service: SocketAddr, audience: &str) -> Result<Evidence, M
     Ok(Evidence(token.trim().to_owned()))
 }
 
-/// The part of Azure's answer that matters here.
+/// The relevant part of Azure's token response.
 #[derive(Deserialize)]
 struct AzureTokenResponse {
     access_token: String,
 }
 
 async fn azure_evidence(service: SocketAddr, audience: &str) -> Result<Evidence, MetadataError> {
-    let path =
-        format!("/metadata/identity/oauth2/token?api-version=2018-02-01&resource={}", url_encode(audience));
+    let path = format!(
+        "/metadata/identity/oauth2/token?api-version=2018-02-01&resource={}",
+        url_encode(audience)
+    );
     let response = get(service, &path, ("metadata", "true")).await?;
-    // the answer is a secret: what serde says of it may quote it
+    // the response is secret, and serde's error might quote it
     let token = serde_json::from_str::<AzureTokenResponse>(&response)
-        .map_err(|_| MetadataError::new(&path, "the answer has no access_token".to_owned()))?;
+        .map_err(|_| MetadataError::new(&path, "the response has no access_token".to_owned()))?;
     Ok(Evidence(token.access_token))
 }
 
-/// `text` as a value in a query.
+/// Encodes `text` as a query parameter value.
 fn url_encode(text: &str) -> String {
     form_urlencoded::byte_serialize(text.as_bytes()).collect()
 }

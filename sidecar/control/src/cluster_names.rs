@@ -1,21 +1,22 @@
-//! What clusters are called, as far as gateways have told: identities and messages between sidecars have trust domains and numbers only.
+//! Cluster names learned from gateways. Identities and messages between sidecars only contain trust
+//! domains and ids.
 
 use causeway_model::{ClusterName, TrustDomain};
 use causeway_wire::control::MAX_BUNDLES;
 use std::collections::BTreeMap;
 use std::sync::{Arc, PoisonError, RwLock};
 
-/// The names of clusters by trust domain, for logs. Clones share them.
+/// Cluster names by trust domain, for logs. Clones share the map.
 #[derive(Clone, Debug, Default)]
 pub struct ClusterNames(Arc<RwLock<BTreeMap<TrustDomain, ClusterName>>>);
 
 impl ClusterNames {
-    /// The name of the cluster with `domain`, if it is known.
+    /// The name of the cluster with `domain`, if known.
     pub fn get(&self, domain: &TrustDomain) -> Option<ClusterName> {
         self.0.read().unwrap_or_else(PoisonError::into_inner).get(domain).cloned()
     }
 
-    /// A gateway has told a name.
+    /// Records a name received from a gateway.
     pub(crate) fn insert(&self, domain: &TrustDomain, name: &ClusterName) {
         if self.get(domain).as_ref() == Some(name) {
             return;

@@ -1,4 +1,4 @@
-//! What a sidecar is told about its part in the mesh.
+//! Configuration of the control client.
 
 use crate::cluster_names::ClusterNames;
 use crate::credential::JoinCredential;
@@ -11,37 +11,40 @@ use std::net::SocketAddr;
 use std::path::PathBuf;
 use std::sync::Arc;
 
-/// Who a sidecar is and what it serves.
+/// A sidecar's credential, state directory and services.
 #[derive(Clone, Debug, Default)]
 pub struct WorkloadConfig {
-    /// What it joins with; not needed while a saved identity lives.
+    /// The credential to join with. Not needed while a saved identity is valid.
     pub credential: Option<JoinCredential>,
-    /// Where key, SVID and what was last learned are kept over a restart; `None` keeps nothing.
+    /// Directory that keeps the key, SVID and cached state across restarts. `None` saves nothing.
     pub state_dir: Option<PathBuf>,
-    /// The lock of that folder, where the caller has it already; it is taken otherwise.
+    /// The lock on `state_dir`, if the caller already holds it. Otherwise it is acquired at
+    /// startup.
     pub lock: Option<Arc<DirLock>>,
-    /// The services it serves, at most [`causeway_wire::control::MAX_SERVED`].
+    /// The services to serve, at most [`causeway_wire::control::MAX_SERVED`].
     pub serve: Vec<ServedService>,
-    /// How the platform calls this workload, such as the UID of its pod; a controller may then say what it serves.
+    /// The platform's name for this workload, such as its pod UID. Lets a controller assign
+    /// services to it.
     pub instance: Option<String>,
-    /// Where it runs; `None` means where the gateway runs that it joins through.
+    /// Where the workload runs. Defaults to the locality of the gateway that it joins through.
     pub locality: Option<Locality>,
-    /// Its share of the load, 1 to 1000; 0 is taken as 1.
+    /// Load balancing weight, 1 to 1000. Zero counts as 1.
     pub weight: u16,
-    /// Where sidecars of its cluster may reach it directly; of more than 8 the first are told.
+    /// Addresses at which sidecars of the same cluster can reach it directly. Only the first 8 are
+    /// advertised.
     pub overlay: Vec<SocketAddr>,
 }
 
-/// How [`ControlClient`](crate::Control) runs.
+/// Settings of a [`ControlClient`](crate::ControlClient).
 #[derive(Clone, Debug)]
 pub struct ControlConfig {
-    /// What it counts.
+    /// The metrics to update.
     pub metrics: ClientMetrics,
-    /// What it tells gateways of dry runs.
+    /// Dry-run denials to report to gateways.
     pub dry_runs: DryRunBuffer,
-    /// Where it writes down what clusters are called.
+    /// The map in which to record cluster names.
     pub cluster_names: ClusterNames,
-    /// How many gateways it keeps control connections to, 1 to 3.
+    /// Number of gateways to keep control connections to, 1 to 3.
     pub gateways: usize,
 }
 

@@ -1,6 +1,6 @@
-//! A control connection's stream: hello and welcome, then questions with one answer each.
+//! The stream of a control connection: hello and welcome, then requests with one response each.
 //!
-//! Owns the order of the first frames and how long each is waited for. What the answers mean is the caller's.
+//! Handles the order and timeouts of these frames. The caller interprets the responses.
 
 use causeway_model::WorkloadId;
 use causeway_transport::is_revoked_close;
@@ -9,14 +9,14 @@ use causeway_wire::control::{Hello, ToGateway, ToSidecar, Welcome, own_version};
 use causeway_wire::view::Refusal;
 use std::time::Duration;
 
-/// How long a gateway may take to welcome.
+/// Timeout for the gateway's welcome.
 const WELCOME_TIMEOUT: Duration = Duration::from_secs(3);
-/// How long a gateway may take to answer: joining is a write to the registry, which may elect a leader meanwhile.
+/// Timeout for a response. Joining writes to the registry, which may have to elect a leader first.
 const RESPONSE_TIMEOUT: Duration = Duration::from_secs(10);
-/// The most frames that are passed over while an answer is awaited.
+/// Maximum number of unrelated frames skipped while waiting for a response.
 const MAX_SKIPPED_FRAMES: usize = 256;
 
-/// Why an exchange failed.
+/// Why a control stream failed.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum ControlStreamError {
     /// The connection or its stream ended.
@@ -25,16 +25,16 @@ pub(crate) enum ControlStreamError {
     /// The gateway refused the request.
     #[error("{} ({})", .0.message, .0.reason)]
     Refused(Refusal),
-    /// There was no answer.
-    #[error("it did not answer to {0} within {1:?}")]
+    /// The gateway did not respond in time.
+    #[error("no response to {0} within {1:?}")]
     Timeout(&'static str, Duration),
-    /// The gateway ended the stream, or said what does not fit.
-    #[error("it broke the protocol: {0}")]
+    /// The gateway closed the stream or sent an unexpected message.
+    #[error("protocol violation: {0}")]
     Protocol(&'static str),
 }
 
 impl ControlStreamError {
-    /// Whether the gateway ended the connection because this sidecar's certificate is revoked.
+    /// Whether the gateway closed the connection because this sidecar's certificate is revoked.
     pub(crate) fn is_revoked(&self) -> bool {
         matches!(self, Self::Stream(FrameError::Connection(error)) if is_revoked_close(error))
     }
@@ -49,7 +49,7 @@ pub(crate) struct ControlStream {
 }
 
 impl ControlStream {
-    /// Opens the stream of `connection` and greets, as `workload` once there is one.
+    /// Opens the stream and exchanges hello and welcome. Pass `workload` if already attached.
     pub(crate) async fn open(
         connection: &Connection,
         workload: Option<WorkloadId>,
@@ -60,10 +60,14 @@ impl ControlStream {
             let hello = Hello { version: own_version(), workload };
             writer.send(&ToGateway::from(hello)).await?;
             match reader.next::<ToSidecar>().await? {
-                Some(ToSidecar::Welcome(welcome)) => Ok(Self { reader, writer, welcome, requests: 0 }),
+                Some(ToSidecar::Welcome(welcome)) => {
+                    Ok(Self { reader, writer, welcome, requests: 0 })
+                }
                 Some(ToSidecar::Refused(refusal)) => Err(ControlStreamError::Refused(refusal)),
-                Some(_) => Err(ControlStreamError::Protocol("its first message is no welcome")),
-                None => Err(ControlStreamError::Protocol("it ended the stream without a welcome")),
+                Some(_) => Err(ControlStreamError::Protocol("the first message is not a welcome")),
+                None => Err(ControlStreamError::Protocol(
+                    "the gateway closed the stream without a welcome",
+                )),
             }
         };
         tokio::time::timeout(WELCOME_TIMEOUT, handshake)
@@ -71,7 +75,7 @@ impl ControlStream {
             .unwrap_or(Err(ControlStreamError::Timeout("hello", WELCOME_TIMEOUT)))
     }
 
-    /// Asks with the message that `build` makes of the request's number; the answer to it, whatever it is.
+    /// Sends the message that `build` creates from a request id, and returns the matching response.
     pub(crate) async fn request(
         &mut self,
         what: &'static str,
@@ -83,8 +87,9 @@ impl ControlStream {
             self.writer.send(&build(request)).await?;
             for _ in 0..MAX_SKIPPED_FRAMES {
                 let message = self.reader.next::<ToSidecar>().await?;
-                let message =
-                    message.ok_or(ControlStreamError::Protocol("it ended the stream without an answer"))?;
+                let message = message.ok_or(ControlStreamError::Protocol(
+                    "the gateway closed the stream without a response",
+                ))?;
                 match message {
                     ToSidecar::Refused(refusal) if [0, request].contains(&refusal.request) => {
                         return Err(ControlStreamError::Refused(refusal));
@@ -93,7 +98,7 @@ impl ControlStream {
                     _ => {}
                 }
             }
-            Err(ControlStreamError::Protocol("it said much and did not answer"))
+            Err(ControlStreamError::Protocol("the gateway sent other messages but no reply"))
         };
         tokio::time::timeout(RESPONSE_TIMEOUT, response)
             .await
@@ -101,7 +106,7 @@ impl ControlStream {
     }
 }
 
-/// The request that a message answers.
+/// The id of the request that `message` responds to.
 fn request_id(message: &ToSidecar) -> Option<u32> {
     match message {
         ToSidecar::Issued(issued) => Some(issued.request),

@@ -1,4 +1,4 @@
-//! What a sidecar joins with: a token, or what its platform gave it to prove who it is.
+//! Credentials for joining a cluster: a token or platform evidence.
 
 use crate::bootstrap::AttemptError;
 use crate::cloud_identity::CloudProvider;
@@ -10,35 +10,35 @@ use std::fmt;
 use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
 
-/// What a sidecar joins with.
+/// The credential that a sidecar joins with.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum JoinCredential {
     /// A join token.
     Token(JoinToken),
-    /// The word of a platform.
+    /// Identity evidence from a platform.
     Platform(PlatformCredential),
 }
 
-/// A platform that says who its workloads are.
+/// A credential based on a platform's workload identity.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct PlatformCredential {
-    /// The cluster to join, whose gateways alone get the evidence.
+    /// The cluster to join. Only its gateways receive the evidence.
     pub pin: ClusterPin,
-    /// Where the evidence is. It is read each time that the sidecar joins: the platform replaces it long before it expires.
+    /// Where to read the evidence. It is read on every join because the platform rotates it.
     pub source: EvidenceSource,
 }
 
-/// Where the evidence of who a workload is can be read.
+/// Where to read a workload's identity evidence.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum EvidenceSource {
-    /// A file with a service-account token of Kubernetes.
+    /// A file containing a Kubernetes service account token.
     ServiceAccount(PathBuf),
-    /// The metadata service at this address, on an instance of the cloud.
+    /// The metadata service of a cloud instance, at this address.
     Instance(CloudProvider, SocketAddr),
 }
 
 impl EvidenceSource {
-    /// What gateways call the evidence.
+    /// The name of the attestation method on the wire.
     pub(crate) fn method(&self) -> &'static str {
         match self {
             Self::ServiceAccount(_) => Attest::KUBERNETES,
@@ -46,7 +46,7 @@ impl EvidenceSource {
         }
     }
 
-    /// The version of the protocol from which on gateways know it.
+    /// The first protocol version that supports this method.
     pub(crate) fn min_protocol(&self) -> u16 {
         match self {
             Self::ServiceAccount(_) => ATTESTATION,
@@ -54,7 +54,7 @@ impl EvidenceSource {
         }
     }
 
-    /// What the platform gave this workload, as it is now. A key from there signs `challenge`.
+    /// Reads the current evidence. If the platform provides a key, it signs `challenge`.
     pub(crate) async fn evidence(&self, challenge: &[u8]) -> Result<Evidence, AttemptError> {
         match self {
             Self::ServiceAccount(path) => Ok(read_service_account_token(path)?),
@@ -67,9 +67,10 @@ fn read_service_account_token(path: &Path) -> Result<Evidence, BootstrapError> {
     let failed = |cause: String| BootstrapError::Evidence { path: path.to_owned(), cause };
     let bytes = files::read_limited(path, Evidence::MAX_LEN as u64)
         .map_err(|error| failed(error.source.to_string()))?;
-    let text = String::from_utf8(bytes).map_err(|_| failed("it is not UTF-8".to_owned()))?;
+    let text =
+        String::from_utf8(bytes).map_err(|_| failed("the file is not valid UTF-8".to_owned()))?;
     match text.trim() {
-        "" => Err(failed("it is empty".to_owned())),
+        "" => Err(failed("the file is empty".to_owned())),
         text => Ok(Evidence(text.to_owned())),
     }
 }
@@ -83,7 +84,7 @@ impl JoinCredential {
         }
     }
 
-    /// The command that makes another.
+    /// The command that creates a new credential of this kind.
     pub(crate) fn create_command(&self) -> &'static str {
         match self {
             Self::Token(_) => "causeway token create",
@@ -98,7 +99,7 @@ impl From<JoinToken> for JoinCredential {
     }
 }
 
-/// What of it says which cluster is to be joined.
+/// Names the part of the credential that identifies the cluster.
 impl fmt::Display for JoinCredential {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {

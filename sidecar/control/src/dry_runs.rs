@@ -1,4 +1,4 @@
-//! What access policies in dry-run mode would have refused, from when it is seen until a gateway is told.
+//! Buffers the denials of dry-run access policies until they are reported to a gateway.
 
 use causeway_model::DryRunRefusal;
 use causeway_policy::DryRunCounter;
@@ -6,8 +6,9 @@ use causeway_wire::control::{DryRunReport, MAX_DRY_RUN_REFUSALS};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Instant;
 
-/// What access policies in dry-run mode would have refused and no gateway was told yet. Clones share it. It tells
-/// [`MAX_DRY_RUN_REFUSALS`] callers apart, and only counts the rest.
+/// Unreported denials of dry-run access policies. Clones share the buffer.
+///
+/// Tracks [`MAX_DRY_RUN_REFUSALS`] clients individually and only counts the rest.
 #[derive(Clone, Debug)]
 pub struct DryRunBuffer(Arc<Mutex<DryRunCounter>>);
 
@@ -22,24 +23,26 @@ impl DryRunBuffer {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Counts `refusal`; a gateway is told within a few seconds.
+    /// Counts `refusal`. It is reported to a gateway within a few seconds.
     pub fn add(&self, refusal: DryRunRefusal) {
         self.tally().add(Instant::now(), refusal);
     }
 
-    /// What is to be told, if there is something: whoever takes it tells it.
+    /// Removes and returns the pending report, if any. The caller must send it.
     pub fn take(&self) -> Option<DryRunReport> {
         let mut tally = self.tally();
         if tally.is_empty() {
             return None;
         }
-        let report =
-            DryRunReport { refusals: tally.refusals(Instant::now()).collect(), others: tally.others() };
+        let report = DryRunReport {
+            refusals: tally.refusals(Instant::now()).collect(),
+            others: tally.others(),
+        };
         tally.clear();
         Some(report)
     }
 
-    /// It could not be told.
+    /// Restores a report that could not be sent.
     pub(crate) fn put_back(&self, report: DryRunReport) {
         let (mut tally, now) = (self.tally(), Instant::now());
         report.refusals.into_iter().for_each(|refusal| tally.add(now, refusal));

@@ -1,4 +1,4 @@
-//! Why a sidecar cannot become a member of its cluster.
+//! Errors that prevent a sidecar from joining its cluster.
 
 use crate::state_dir::StateDirError;
 use crate::timestamp::format_timestamp;
@@ -7,239 +7,247 @@ use causeway_model::{ClusterFacts, ClusterName, ServiceName, TrustDomain};
 use causeway_transport::ConnectError;
 use std::path::PathBuf;
 
-/// Why joining failed for good: asking again would not help. That no gateway can be reached is never one of these.
+/// A permanent failure to join or attach. Unreachable gateways are retried and never cause this
+/// error.
 #[derive(Debug, thiserror::Error)]
 #[non_exhaustive]
 pub enum BootstrapError {
     /// There is neither a token nor a saved identity.
     #[error(
-        "there is nothing to join with: {}; make a token with `causeway token create` on a gateway and give it with --token",
+        "cannot join the cluster: {}; create a token with `causeway token create` on a gateway and \
+         pass it with --token",
         describe_state_dir(state_dir.as_ref())
     )]
     NoToken {
-        /// Where an identity was looked for.
+        /// The directory that was searched for an identity.
         state_dir: Option<PathBuf>,
     },
     /// The SVID has expired and there is no token.
     #[error(
-        "the identity {id}{} expired at {} and there is no token; make one with `causeway token create` on a gateway and \
-         give it with --token",
-        state_dir.as_ref().map(|dir| format!(" in {}", dir.display())).unwrap_or_default(), format_timestamp(*expired_at)
+        "the identity {id}{} expired at {} and no token was given; create one with `causeway token \
+         create` on a gateway and pass it with --token",
+        state_dir.as_ref().map(|dir| format!(" in {}", dir.display())).unwrap_or_default(),
+        format_timestamp(*expired_at)
     )]
     SvidExpired {
-        /// The identity.
+        /// The SPIFFE ID.
         id: String,
-        /// The folder that it was saved in.
+        /// The directory that it was saved in.
         state_dir: Option<PathBuf>,
-        /// When it expired, in seconds since 1970.
+        /// Expiry time, in Unix seconds.
         expired_at: u64,
     },
-    /// The token has expired by this machine's clock.
+    /// The token has expired according to the local clock.
     #[error(
-        "token {token} of cluster {cluster} expired at {}, and it is {} by this machine's clock; make a new one with \
-         `causeway token create`, or correct the clock",
+        "token {token} of cluster {cluster} expired at {}, and it is now {} by this machine's \
+         clock; create a new one with `causeway token create`, or correct the clock",
         format_timestamp(*expired_at), format_timestamp(*now)
     )]
     TokenExpired {
         /// The token's id.
         token: String,
-        /// The cluster that made it.
+        /// The cluster that issued it.
         cluster: ClusterName,
-        /// When it ended, in seconds since 1970.
+        /// Expiry time, in Unix seconds.
         expired_at: u64,
-        /// What this machine's clock says.
+        /// The local time, in Unix seconds.
         now: u64,
     },
-    /// The token is for gateways.
+    /// The token is for a gateway or forwarder.
     #[error(
-        "token {token} of cluster {cluster} is for a {role}, not for a sidecar; make one with `causeway token create \
-         --service ...`"
+        "token {token} of cluster {cluster} is for a {role}, not for a sidecar; create one with \
+         `causeway token create --service ...`"
     )]
     TokenRole {
         /// The token's id.
         token: String,
-        /// The cluster that made it.
+        /// The cluster that issued it.
         cluster: ClusterName,
-        /// Whom it is for.
+        /// The role that it grants.
         role: String,
     },
-    /// The token does not cover a service that is to be served.
+    /// The token does not allow one of the configured services.
     #[error(
-        "token {token} of cluster {cluster} does not allow to serve {service} (it allows {}); make one that does with \
-         `causeway token create --service {service}`, or do not serve it",
+        "token {token} of cluster {cluster} does not allow serving {service} (it allows {}); \
+         create one with `causeway token create --service {service}`, or remove the service from \
+         this sidecar",
         format_services(allowed)
     )]
     TokenService {
         /// The token's id.
         token: String,
-        /// The cluster that made it.
+        /// The cluster that issued it.
         cluster: ClusterName,
-        /// The first service that it does not cover.
+        /// The first service that it does not allow.
         service: ServiceName,
-        /// Those that it covers.
+        /// The services that it allows.
         allowed: Vec<ServiceName>,
     },
     /// More services than one workload may serve.
-    #[error("{count} services are to be served, at most {} may be", causeway_wire::control::MAX_SERVED)]
+    #[error("cannot serve {count} services: the limit is {}", causeway_wire::control::MAX_SERVED)]
     TooManyServices {
-        /// How many.
+        /// The number of configured services.
         count: usize,
     },
     /// The credential has no gateway address, and none is saved.
     #[error(
-        "{with} of cluster {cluster} names no gateway address; make a new one with `{command}` on a gateway that has --advertise"
+        "{with} of cluster {cluster} contains no gateway address; create a new one with \
+         `{command}` on a gateway that has --advertise"
     )]
     NoGateway {
         /// The token or pin.
         with: String,
-        /// The cluster that made it.
+        /// The cluster that issued it.
         cluster: ClusterName,
-        /// The command that makes another.
+        /// The command that creates a new one.
         command: &'static str,
     },
-    /// What the platform gave this workload cannot be read.
+    /// The platform's evidence file cannot be read.
     #[error(
-        "there is no evidence of who this workload is in {}: {cause}; have the platform put it there, in Kubernetes by a volume \
-         with a serviceAccountToken (see \"Kubernetes\" in deploy/README.md), or name its file with --join-with",
+        "cannot read the workload's identity evidence from {}: {cause}; have the platform provide \
+         it (on Kubernetes, with a serviceAccountToken volume; see \"Kubernetes\" in \
+         deploy/README.md), or specify the file with --join-with",
         path.display()
     )]
     Evidence {
         /// The file.
         path: PathBuf,
-        /// What is wrong with it.
+        /// Why it cannot be read.
         cause: String,
     },
-    /// The metadata service of the instance does not say who it is.
+    /// The metadata service did not return the instance's identity.
     #[error(
-        "cannot read the identity of this instance from {url}: {cause}; {needs}, or give the address of its metadata service with \
-         --metadata-service"
+        "cannot read the identity of this instance from {url}: {cause}; {needs}, or set the \
+         metadata service address with --metadata-service"
     )]
     Metadata {
-        /// What was asked.
+        /// The requested URL.
         url: String,
-        /// What is wrong with the answer.
+        /// Why the request failed.
         cause: String,
-        /// What an instance needs for an identity.
+        /// What an instance needs in order to have an identity.
         needs: &'static str,
     },
-    /// The state folder belongs to another cluster than the credential.
+    /// The state directory and the credential belong to different clusters.
     #[error(
-        "{} holds the state of cluster {saved} ({saved_domain}), and {with} is for cluster {joins} ({joins_domain}); \
-         give each cluster a --state-dir of its own, or delete the folder if {saved} is gone",
+        "{} holds the state of cluster {saved} ({saved_domain}), but {with} is for cluster {joins} \
+         ({joins_domain}); use a separate --state-dir for each cluster, or delete the directory if \
+         {saved} no longer exists",
         state_dir.display()
     )]
     OtherCluster {
-        /// The folder.
+        /// The state directory.
         state_dir: PathBuf,
-        /// Whose state it holds.
+        /// The cluster of the saved state.
         saved: ClusterName,
         /// Its trust domain.
         saved_domain: TrustDomain,
         /// The token or pin.
         with: String,
-        /// The cluster that it is for.
+        /// The cluster of the credential.
         joins: ClusterName,
         /// Its trust domain.
         joins_domain: TrustDomain,
     },
-    /// The gateway that answered is of another cluster.
+    /// The gateway belongs to a different cluster.
     #[error(
-        "the gateway at {peer} is of cluster {} (id {}, {}), and cluster id {expected} ({expected_domain}) was expected; \
-         check the address in the token or pin, and that no other cluster took it over",
+        "the gateway at {peer} belongs to cluster {} (id {}, {}), expected cluster id {expected} \
+         ({expected_domain}); check the address in the token or pin, and that no other cluster has \
+         taken it over",
         found.name, found.id, found.trust_domain
     )]
     WrongCluster {
-        /// The address.
+        /// The gateway's address.
         peer: String,
-        /// Its cluster.
+        /// The gateway's cluster.
         found: Box<ClusterFacts>,
-        /// The id that was expected.
+        /// The expected cluster id.
         expected: u32,
-        /// The trust domain that was expected.
+        /// The expected trust domain.
         expected_domain: TrustDomain,
     },
-    /// No gateway at the credential's addresses has a root certificate that it names.
+    /// No gateway at the credential's addresses has a pinned root certificate.
     #[error(
-        "no gateway at its addresses has the root certificate that {with} names ({causes}); it is of another cluster or its \
-         root was replaced: make a new one with `{command}`"
+        "no gateway has the root certificate that {with} requires ({causes}); it is for another \
+         cluster, or the root was replaced: create a new one with `{command}`"
     )]
     WrongRoot {
         /// The token or pin.
         with: String,
-        /// What each address said.
+        /// The failure at each address.
         causes: String,
-        /// The command that makes another.
+        /// The command that creates a new one.
         command: &'static str,
     },
-    /// The clocks of this machine and of the gateway differ too much for certificates.
+    /// The clock skew to the gateway exceeds what certificates allow.
     #[error(
-        "the clocks differ by {} s: this machine's says {}, that of the gateway at {peer} says {}; correct the wrong one \
-         (at most 300 s are allowed)",
+        "the clocks differ by {} s: this machine has {}, the gateway at {peer} has {}; correct the \
+         wrong one (the limit is 300 s)",
         ours.abs_diff(*theirs), format_timestamp(*ours), format_timestamp(*theirs)
     )]
     ClockSkew {
         /// The gateway's address.
         peer: String,
-        /// This machine's clock, in seconds since 1970.
+        /// The local time, in Unix seconds.
         ours: u64,
-        /// The gateway's.
+        /// The gateway's time, in Unix seconds.
         theirs: u64,
     },
-    /// A gateway refused.
+    /// A gateway refused the request.
     #[error("the gateway at {peer} refused to {what} ({reason}): {message}")]
     Refused {
         /// The gateway's address.
         peer: String,
-        /// What was asked.
+        /// The refused operation.
         what: &'static str,
-        /// Its stable word.
+        /// The gateway's stable reason code.
         reason: String,
-        /// What it said to the operator.
+        /// The gateway's message for the operator.
         message: String,
     },
-    /// A gateway issued something that cannot be used.
-    #[error("the gateway at {peer} issued an identity that cannot be used: {cause}")]
+    /// A gateway issued an invalid SVID.
+    #[error("the gateway at {peer} issued an invalid identity: {cause}")]
     InvalidSvid {
         /// The gateway's address.
         peer: String,
         /// What is wrong with it.
         cause: String,
     },
-    /// This workload's SVID was revoked, and no token brought it back.
+    /// This workload's SVID was revoked and could not be replaced.
     #[error(
-        "this workload's SVID was revoked: {cause}; join again with a new token: make one with `causeway token create` on a \
-         gateway and give it with --token"
+        "this workload's SVID was revoked: {cause}; join again with a new token: create one with \
+         `causeway token create` on a gateway and pass it with --token"
     )]
     Revoked {
-        /// What the gateway, or the trust bundle, says of it.
+        /// The cause, from the gateway or the trust bundle.
         cause: String,
     },
-    /// The gateways at the credential's addresses are of another trust domain.
+    /// The gateways at the credential's addresses belong to a different trust domain.
     #[error(
-        "no gateway at its addresses is of trust domain {trust_domain}, for which {with} is ({causes}); check the addresses, \
-         and that no other cluster took them over"
+        "no gateway belongs to trust domain {trust_domain}, which {with} requires ({causes}); \
+         check the addresses, and that no other cluster has taken them over"
     )]
     OtherDomain {
         /// The token or pin.
         with: String,
         /// Its trust domain.
         trust_domain: TrustDomain,
-        /// What each address said.
+        /// The failure at each address.
         causes: String,
     },
-    /// The state folder cannot be used.
+    /// The state directory is unusable.
     #[error(transparent)]
     State(#[from] StateDirError),
-    /// A key or TLS configuration could not be made.
+    /// A key or TLS configuration could not be created.
     #[error(transparent)]
     Identity(#[from] IdentityError),
-    /// The endpoint to join through could not be made.
+    /// The bootstrap endpoint could not be created.
     #[error("cannot join: {0}")]
     Endpoint(#[from] ConnectError),
 }
 
 impl BootstrapError {
-    /// The stable word for logs and metrics; a gateway's own where it refused.
+    /// The stable reason code for logs and metrics. A refusal keeps the gateway's code.
     pub fn reason(&self) -> &str {
         match self {
             Self::NoToken { .. } => "no-token",
@@ -268,7 +276,7 @@ impl BootstrapError {
 fn describe_state_dir(state_dir: Option<&PathBuf>) -> String {
     state_dir.map_or_else(
         || "no token was given and there is no --state-dir".to_owned(),
-        |dir| format!("no token was given and {} holds no identity", dir.display()),
+        |dir| format!("no token was given and {} contains no identity", dir.display()),
     )
 }
 

@@ -1,14 +1,12 @@
-//! What a sidecar asks of its gateways: join, attach, register, subscribe, renew; the last known
-//! good cache.
+//! The sidecar's control plane client: join, attach, register, subscribe and renew, with a last
+//! known good cache.
 //!
-//! A start is [`bootstrap`], which ends with an identity and the keys of this start
-//! ([`JoinedSidecar`]), then [`ControlClient::start`], which keeps control connections to two
-//! gateways for as long as the sidecar lives. What was learned is kept when every gateway is gone
-//! (fail static), and on disk over a restart.
+//! Startup calls [`bootstrap`], which yields an identity and keys ([`JoinedSidecar`]), and then
+//! [`ControlClient::start`], which keeps control connections to two gateways. Cached state stays in
+//! use when all gateways are lost (fail static) and is saved across restarts.
 //!
-//! This crate owns the sidecar's side of `causeway-ctl/1` and the folder of its state. It owns no
-//! socket and no quinn (`causeway-transport` does), and it decides nothing about traffic: which
-//! endpoint a request goes to is the sidecar's.
+//! This crate implements the sidecar's side of `causeway-ctl/1` and manages the state directory.
+//! Sockets and quinn belong to `causeway-transport`, and endpoint selection belongs to the sidecar.
 
 #![forbid(unsafe_code)]
 
@@ -30,8 +28,9 @@ mod trust_bundles;
 
 pub use bootstrap::{JoinedSidecar, bootstrap};
 pub use client::{
-    CachedRoute, ControlClient, ControlStatus, EndpointLookupError, ExportedDomains, InstanceWatchGuard,
-    RegistrationError, RouteCache, ServedPolicies, ServiceSubscription, VipQueryError,
+    CachedRoute, ControlClient, ControlStatus, EndpointLookupError, ExportedDomains,
+    InstanceWatchGuard, RegistrationError, RouteCache, ServedPolicies, ServiceSubscription,
+    VipQueryError,
 };
 pub use cloud_identity::{CloudProvider, METADATA_SERVICE};
 pub use cluster_names::ClusterNames;

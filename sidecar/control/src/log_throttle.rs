@@ -1,8 +1,8 @@
-//! Saying the same thing not too often.
+//! Rate limiting for repeated log messages.
 
 use std::time::{Duration, Instant};
 
-/// Lets one message through in each period.
+/// Allows one message per interval.
 #[derive(Debug)]
 pub(crate) struct MessageThrottle {
     interval: Duration,
@@ -14,9 +14,10 @@ impl MessageThrottle {
         Self { interval, last: None }
     }
 
-    /// Whether it may be said at `now`.
+    /// Whether a message may be logged at `now`.
     pub(crate) fn allow(&mut self, now: Instant) -> bool {
-        let allow = self.last.is_none_or(|last| now.saturating_duration_since(last) >= self.interval);
+        let allow =
+            self.last.is_none_or(|last| now.saturating_duration_since(last) >= self.interval);
         if allow {
             self.last = Some(now);
         }

@@ -1,4 +1,4 @@
-//! What the client counts.
+//! Metrics of the control client.
 
 use prometheus_client::metrics::counter::Counter;
 use prometheus_client::metrics::gauge::Gauge;
@@ -7,39 +7,39 @@ use prometheus_client::registry::Registry;
 /// The metrics of a sidecar's control connections. Clones share their values.
 #[derive(Clone, Debug, Default)]
 pub struct ClientMetrics {
-    /// Control connections that a gateway has welcomed.
+    /// Established control connections.
     pub connections: Gauge,
-    /// Control connections that ended and were not ended by this side.
+    /// Control connections that were lost rather than closed locally.
     pub reconnects: Counter,
-    /// SVIDs that were renewed.
+    /// Successful SVID renewals.
     pub renewals: Counter,
-    /// Tries to renew the SVID that failed.
+    /// Failed SVID renewals.
     pub renewals_failed: Counter,
-    /// When the SVID in use expires, in seconds since 1970.
+    /// Expiry time of the current SVID, in Unix seconds.
     pub svid_expires_at: Gauge,
     /// Services in use.
     pub subscriptions: Gauge,
-    /// Subscriptions that were not made because there were too many.
+    /// Subscriptions refused because of the limit.
     pub subscriptions_refused: Counter,
-    /// Names whose virtual address is remembered.
+    /// Cached virtual addresses.
     pub vips: Gauge,
-    /// Questions for virtual addresses, or for their names, that were not answered.
+    /// Failed lookups of virtual addresses or their names.
     pub vip_failures: Counter,
-    /// Instances that are watched.
+    /// Watched instances.
     pub watched: Gauge,
-    /// Watches that were not made because there were too many.
+    /// Watches refused because of the limit.
     pub watches_refused: Counter,
-    /// Instances that gateways said are gone.
+    /// Watched instances that were reported gone.
     pub instances_gone: Counter,
-    /// Changes of a service that were published.
+    /// Published service updates.
     pub service_updates: Counter,
-    /// Messages of gateways that were dropped because they break a limit or a rule.
+    /// Gateway messages dropped because they were invalid or exceeded a limit.
     pub refused_messages: Counter,
-    /// Gateways of the own cluster that answer probes.
+    /// Gateways of the local cluster that respond to probes.
     pub gateways_alive: Gauge,
-    /// 1 while no gateway answers and the sidecar goes on with what it knows, else 0.
+    /// 1 while no gateway is reachable and the sidecar runs on cached state, otherwise 0.
     pub alone: Gauge,
-    /// Writes of the state folder that failed.
+    /// Failed writes to the state directory.
     pub save_errors: Counter,
 }
 
@@ -48,31 +48,43 @@ impl ClientMetrics {
     pub fn register(&self, registry: &mut Registry) {
         let registry = registry.sub_registry_with_prefix("control");
         for (name, help, gauge) in [
-            ("connections", "Control connections that stand", &self.connections),
-            ("svid_expires_at", "When the SVID expires, in seconds since 1970", &self.svid_expires_at),
+            ("connections", "Established control connections", &self.connections),
+            ("svid_expires_at", "Expiry time of the SVID, in Unix seconds", &self.svid_expires_at),
             ("subscriptions", "Services in use", &self.subscriptions),
-            ("vips", "Names whose virtual address is remembered", &self.vips),
-            ("watched", "Instances that are watched", &self.watched),
-            ("gateways_alive", "Gateways of the own cluster that answer", &self.gateways_alive),
-            ("alone", "1 while no gateway answers", &self.alone),
+            ("vips", "Cached virtual addresses", &self.vips),
+            ("watched", "Watched instances", &self.watched),
+            (
+                "gateways_alive",
+                "Gateways of the local cluster that respond to probes",
+                &self.gateways_alive,
+            ),
+            ("alone", "1 while no gateway is reachable", &self.alone),
         ] {
             registry.register(name, help, gauge.clone());
         }
         for (name, help, counter) in [
-            ("reconnects", "Control connections that were lost", &self.reconnects),
+            ("reconnects", "Lost control connections", &self.reconnects),
             ("renewals", "SVIDs renewed", &self.renewals),
-            ("renewals_failed", "Tries to renew the SVID that failed", &self.renewals_failed),
+            ("renewals_failed", "Failed SVID renewals", &self.renewals_failed),
             (
                 "subscriptions_refused",
-                "Subscriptions beyond the limit, which learn nothing",
+                "Subscriptions over the limit, which receive no updates",
                 &self.subscriptions_refused,
             ),
-            ("watches_refused", "Watches beyond the limit, which learn nothing", &self.watches_refused),
-            ("vip_failures", "Questions for virtual addresses that were not answered", &self.vip_failures),
-            ("instances_gone", "Watched instances that are gone", &self.instances_gone),
-            ("service_updates", "Changes of services in use", &self.service_updates),
-            ("refused_messages", "Messages of gateways that break a rule", &self.refused_messages),
-            ("save_errors", "Writes of the state folder that failed", &self.save_errors),
+            (
+                "watches_refused",
+                "Watches over the limit, which receive no updates",
+                &self.watches_refused,
+            ),
+            ("vip_failures", "Failed virtual address lookups", &self.vip_failures),
+            ("instances_gone", "Watched instances reported gone", &self.instances_gone),
+            ("service_updates", "Updates to services in use", &self.service_updates),
+            (
+                "refused_messages",
+                "Invalid gateway messages that were dropped",
+                &self.refused_messages,
+            ),
+            ("save_errors", "Failed writes to the state directory", &self.save_errors),
         ] {
             registry.register(name, help, counter.clone());
         }

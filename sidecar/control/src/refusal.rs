@@ -1,15 +1,15 @@
-//! What a gateway's refusals mean for a sidecar: whether to ask again, and which end it.
+//! Classifies gateway refusals as retryable or fatal.
 
 use std::time::{Duration, Instant};
 
-/// A gateway asks the leader before it refuses what its own registry does not allow. One that took longer than this has waited
-/// for a leader in vain, and its registry may lag.
+/// A gateway checks with the leader before it refuses a registration. A refusal slower than this
+/// means that it found no leader, so its replica may be lagging.
 const PROMPT_REFUSAL: Duration = Duration::from_millis(500);
-/// How long prompt refusals have to go on until they are believed.
+/// How long prompt refusals must persist before they count as fatal.
 const FATAL_AFTER: Duration = Duration::from_millis(400);
 
-/// Whether the same request may succeed later without anybody's doing: the gateway is busy, starting, stopping or without a
-/// leader.
+/// Whether a retry may succeed without intervention: the gateway is busy, starting, stopping or has
+/// no leader.
 pub(crate) fn is_transient(reason: &str) -> bool {
     matches!(
         reason,
@@ -32,24 +32,25 @@ pub(crate) fn is_transient(reason: &str) -> bool {
     )
 }
 
-/// Whether a gateway ended a connection because of who the sidecar is or what it has, which asking again does not change.
+/// Whether the gateway closed the connection because of the sidecar's identity or token, which a
+/// retry cannot fix.
 pub(crate) fn is_fatal_close(reason: &str) -> bool {
     matches!(reason, "token-refused" | "wrong-role" | "wrong-identity")
 }
 
-/// What a refused registration means.
+/// The severity of a refused registration.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum RefusalSeverity {
     /// The configuration is wrong.
     Fatal,
-    /// The configuration is wrong unless the gateway has no leader to ask at the moment, and its registry lags behind the one
-    /// that was joined: it asks the leader before it refuses.
+    /// The configuration is wrong, unless the gateway's replica is lagging and it has no leader to
+    /// check with.
     FatalIfPersistent,
-    /// Asking again may help.
+    /// A retry may succeed.
     Transient,
 }
 
-/// What the refusal of a registration means.
+/// Classifies the reason for a refused registration.
 pub(crate) fn registration_severity(reason: &str) -> RefusalSeverity {
     match reason {
         "ports-differ" | "identity-foreign" | "identity-not-a-workload" | "invalid-value" => {
@@ -60,15 +61,16 @@ pub(crate) fn registration_severity(reason: &str) -> RefusalSeverity {
     }
 }
 
-/// Whether the refusals of one gateway are for good.
+/// Tracks one gateway's refusals to decide when they are fatal.
 #[derive(Debug, Default)]
 pub(crate) struct RefusalTracker {
-    /// Since when it has refused promptly.
+    /// When the current series of prompt refusals began.
     since: Option<Instant>,
 }
 
 impl RefusalTracker {
-    /// Whether the refusal at `now` of what was asked at `asked` is for good.
+    /// Records a refusal received at `now` for a request sent at `requested_at`. Returns whether it
+    /// is fatal.
     pub(crate) fn is_fatal(
         &mut self,
         severity: RefusalSeverity,
@@ -96,7 +98,8 @@ mod tests {
 
     #[test]
     fn a_token_is_never_tried_again_after_it_was_refused() {
-        for reason in ["token-unknown", "token-expired", "token-used-up", "token-revoked", "token-wrong-kind"]
+        for reason in
+            ["token-unknown", "token-expired", "token-used-up", "token-revoked", "token-wrong-kind"]
         {
             assert!(!is_transient(reason), "{reason}");
         }

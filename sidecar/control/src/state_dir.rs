@@ -1,10 +1,12 @@
-//! The state folder: the identity and what was last learned, kept over a restart.
+//! The state directory, which keeps the identity and cached state across restarts.
 //!
-//! Two files: `identity.pem` (key and SVID) and `state.json` (the cluster, its bundles and gateways, the services in use, access policies, routes,
-//! virtual addresses); and
-//! while it joins `join-key.der`, the key that it asks with, so that a start after a lost answer is the same use of the token.
-//! All are of mode 0600 and each is written whole or not at all. The folder is locked for as long as the process lives;
-//! where a process hands its work over to the next, both have the lock for a while, and only one writes.
+//! `identity.pem` holds the key and SVID. `state.json` holds the cluster, trust bundles, gateways,
+//! services, access policies, routes and virtual addresses. While joining, `join-key.der` holds the
+//! key, so that a restart after a lost response counts as the same use of the token. All files have
+//! mode 0600 and are written atomically.
+//!
+//! The directory is locked for the life of the process. During a hot restart both processes hold
+//! the lock, but only one writes.
 
 mod compat;
 mod error;
@@ -25,100 +27,105 @@ use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 
 const LOG_TARGET: &str = "causeway_client::state";
 
-/// The name of the file with key and SVID.
+/// The file with the key and SVID.
 const IDENTITY_FILE: &str = "identity.pem";
-/// The name of the file with the key that a sidecar asks to join with.
+/// The file with the key of a join in progress.
 const JOIN_KEY_FILE: &str = "join-key.der";
-/// The name of the file with everything else.
+/// The file with all other state.
 const STATE_FILE: &str = "state.json";
-/// The format that this release writes and reads.
+/// The format version that this release reads and writes.
 const FORMAT_VERSION: u32 = 1;
-/// The largest identity that is read, in bytes.
+/// Maximum size of the identity file, in bytes.
 const MAX_IDENTITY_SIZE: u64 = 1 << 20;
-/// The largest state that is read and written, in bytes.
+/// Maximum size of the state file, in bytes.
 const MAX_STATE_SIZE: usize = 64 << 20;
 
-/// Whether the state directory `dir` has an identity, with which a sidecar needs no token; it may have expired.
+/// Whether `dir` contains a saved identity, which makes a token unnecessary. Does not check expiry.
 pub fn has_identity(dir: &Path) -> bool {
     dir.join(IDENTITY_FILE).is_file()
 }
 
-/// What was last learned of the cluster.
+/// The cached control plane state that is saved to disk.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub(crate) struct StateSnapshot {
-    /// The cluster.
+    /// The local cluster.
     pub(crate) cluster: ClusterFacts,
-    /// Its bundle and those of linked clusters, with what they revoke.
+    /// Trust bundles of the local and linked clusters, with their revocations.
     pub(crate) bundles: Vec<TrustBundle>,
-    /// The revision of the registry that the bundles are of; 0 if no gateway has said one. No older trust is taken after a restart.
+    /// Registry revision of the bundles; 0 until a gateway reports one. Older bundles are rejected
+    /// after a restart.
     #[serde(default)]
     pub(crate) trust: Revision,
-    /// Its gateways.
+    /// The cluster's gateways.
     pub(crate) gateways: Vec<GatewayFacts>,
     /// The services that were in use.
     #[serde(default)]
     pub(crate) services: Vec<ServiceView>,
-    /// Who may do what on the services that this workload serves.
+    /// Access policies of the served services.
     #[serde(default)]
     pub(crate) access: ServedPolicies,
-    /// What becomes of the requests for the services that were in use.
+    /// Routes of the used and served services.
     #[serde(default)]
     pub(crate) routes: RouteCache,
-    /// What a controller of the platform had this workload serve.
+    /// The assignment from a platform controller.
     #[serde(default)]
     pub(crate) assigned: Option<Arc<Assigned>>,
-    /// The virtual addresses of names that were asked for.
+    /// Cached virtual addresses.
     #[serde(default)]
     pub(crate) vips: Vec<(VipName, Vip)>,
 }
 
-/// [`StateSnapshot`] as it is on disk.
+/// The on-disk form of [`StateSnapshot`].
 #[derive(Serialize, Deserialize)]
 struct StateFile<K> {
     format: u32,
     known: K,
 }
 
-/// Only the format, so that the state of another release is told from a damaged one.
+/// Only the format version, to distinguish another release's file from a damaged one.
 #[derive(Deserialize)]
 struct StateFileHeader {
     format: u32,
 }
 
-/// What a state folder held.
+/// The contents of a state directory.
 #[derive(Debug, Default)]
 pub(crate) struct SavedState {
-    /// The identity, expired or not.
+    /// The identity, which may have expired.
     pub(crate) identity: Option<Svid>,
-    /// What was last learned.
+    /// The cached state.
     pub(crate) snapshot: Option<StateSnapshot>,
 }
 
-/// A locked state folder.
+/// A locked state directory.
 #[derive(Debug)]
 pub(crate) struct StateDir {
     dir: PathBuf,
     _lock: Arc<DirLock>,
-    /// Another process writes it now.
+    /// Another process has taken over writing.
     released: AtomicBool,
 }
 
 impl StateDir {
-    /// Creates the folder if need be, locks it unless the caller has its `lock`, and reads what is in it.
-    pub(crate) fn open(dir: &Path, lock: Option<Arc<DirLock>>) -> Result<(Self, SavedState), StateDirError> {
+    /// Creates the directory if needed, locks it unless `lock` is given, and reads its contents.
+    pub(crate) fn open(
+        dir: &Path,
+        lock: Option<Arc<DirLock>>,
+    ) -> Result<(Self, SavedState), StateDirError> {
         files::create_private_dir(dir)?;
         let lock = lock.map_or_else(|| files::lock_dir(dir).map(Arc::new), Ok)?;
         let state = Self { dir: dir.to_owned(), _lock: lock, released: AtomicBool::new(false) };
-        let saved = SavedState { identity: state.read_identity()?, snapshot: state.read_snapshot()? };
+        let saved =
+            SavedState { identity: state.read_identity()?, snapshot: state.read_snapshot()? };
         Ok((state, saved))
     }
 
-    /// Writes nothing from now on: the folder is another process' to write.
+    /// Stops writing, because another process has taken over the directory.
     pub(crate) fn release(&self) {
         self.released.store(true, Relaxed);
     }
 
-    /// Writes key and SVID.
+    /// Saves the key and SVID.
     pub(crate) fn save_identity(&self, svid: &Svid) -> Result<(), StateDirError> {
         if self.released.load(Relaxed) {
             return Ok(());
@@ -126,30 +133,36 @@ impl StateDir {
         Ok(files::write_private(self.dir.join(IDENTITY_FILE), svid.to_pem().as_bytes())?)
     }
 
-    /// The key to join with: that of a start that was interrupted, or a new one, which is on disk when this returns.
+    /// Returns the key of an interrupted join, or generates and saves a new one.
     pub(crate) fn join_key(&self) -> Result<KeyPair, BootstrapError> {
         let path = self.dir.join(JOIN_KEY_FILE);
         if let Some(bytes) = read_optional(&path, MAX_IDENTITY_SIZE)? {
             let key = KeyPair::from_pkcs8(&bytes);
-            return Ok(key.map_err(|error| StateDirError::Damaged { path, cause: error.to_string() })?);
+            return Ok(
+                key.map_err(|error| StateDirError::Damaged { path, cause: error.to_string() })?
+            );
         }
         let key = KeyPair::generate()?;
         files::write_private(&path, &key.pkcs8()).map_err(StateDirError::from)?;
         Ok(key)
     }
 
-    /// Removes the key to join with: what it was for is done, and the identity has it.
+    /// Removes the join key once the identity file contains it.
     pub(crate) fn remove_join_key(&self) {
         let path = self.dir.join(JOIN_KEY_FILE);
         match std::fs::remove_file(&path) {
             Err(error) if error.kind() != std::io::ErrorKind::NotFound => {
-                tracing::warn!(target: LOG_TARGET, path = %path.display(), %error, "the key that this sidecar joined with cannot be removed");
+                tracing::warn!(
+                    target: LOG_TARGET, path = %path.display(), %error,
+                    "cannot remove the join key file"
+                );
             }
             _ => {}
         }
     }
 
-    /// Writes what was learned. Services are left out where they would make the file too large to be read again.
+    /// Saves the cached state. Services and routes are omitted if the file would be too large to
+    /// read back.
     pub(crate) fn save_snapshot(&self, known: &StateSnapshot) -> Result<(), StateDirError> {
         if self.released.load(Relaxed) {
             return Ok(());
@@ -157,10 +170,17 @@ impl StateDir {
         let path = self.dir.join(STATE_FILE);
         let mut text = encode(&path, known)?;
         if text.len() > MAX_STATE_SIZE {
-            tracing::warn!(target: LOG_TARGET, path = %path.display(), size = text.len(), "the services in use are too many to be saved");
+            tracing::warn!(
+                target: LOG_TARGET, path = %path.display(), size = text.len(),
+                "the state file would be too large, saving it without services and routes"
+            );
             text = encode(
                 &path,
-                &StateSnapshot { services: Vec::new(), routes: RouteCache::default(), ..known.clone() },
+                &StateSnapshot {
+                    services: Vec::new(),
+                    routes: RouteCache::default(),
+                    ..known.clone()
+                },
             )?;
         }
         Ok(files::write_private(&path, &text)?)
@@ -198,7 +218,7 @@ fn encode(path: &Path, known: &StateSnapshot) -> Result<Vec<u8>, StateDirError> 
         .map_err(|error| StateDirError::Encode { path: path.to_owned(), cause: error.to_string() })
 }
 
-/// The content of a file; `None` if there is none.
+/// Reads a file. Returns `None` if it does not exist.
 fn read_optional(path: &Path, max: u64) -> Result<Option<Vec<u8>>, StateDirError> {
     match files::read_limited(path, max) {
         Ok(bytes) => Ok(Some(bytes)),

@@ -1,11 +1,11 @@
-//! Times as operators read them.
+//! Timestamp conversion and formatting for messages.
 
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
-/// The last second of the year 9999, in seconds since 1970.
+/// The last second of the year 9999, in Unix seconds.
 const MAX_TIMESTAMP: u64 = 253_402_300_799;
 
-/// Seconds since 1970 as RFC 3339 writes them, in UTC.
+/// Formats Unix seconds as RFC 3339 in UTC.
 pub(crate) fn format_timestamp(secs: u64) -> String {
     if secs > MAX_TIMESTAMP {
         return "a time after the year 9999".to_owned();
@@ -13,7 +13,7 @@ pub(crate) fn format_timestamp(secs: u64) -> String {
     humantime::format_rfc3339_seconds(UNIX_EPOCH + Duration::from_secs(secs)).to_string()
 }
 
-/// Whole seconds since 1970; 0 for a time before.
+/// Converts to whole Unix seconds. Times before 1970 yield 0.
 pub(crate) fn unix_secs(time: SystemTime) -> u64 {
     time.duration_since(UNIX_EPOCH).unwrap_or_default().as_secs()
 }

@@ -1,4 +1,4 @@
-//! Trust bundles as gateways tell them, and what of them is kept. Pure.
+//! Conversion and merging of trust bundles received from gateways. Pure.
 
 use causeway_identity::{BundleStore, IdentityError, TrustBundle, VerifyError};
 use causeway_model::{Revocation, RevokedSubject, TrustDomain, trust_bundle_len};
@@ -9,17 +9,17 @@ use std::collections::{BTreeMap, BTreeSet};
 
 const LOG_TARGET: &str = "causeway_client::trust";
 
-/// The bundle that a gateway told, with its revocations.
+/// Converts a received bundle, including its revocations.
 pub(crate) fn bundle(view: BundleView) -> Result<TrustBundle, IdentityError> {
     TrustBundle::new(view.trust_domain, view.roots)?.with_revoked(view.revoked)
 }
 
-/// The bundles that a gateway has told over a session, until it says which of them count.
+/// Bundles received on a session, held until the gateway lists the ones in effect.
 #[derive(Debug, Default)]
 pub(crate) struct PendingBundles(BTreeMap<TrustDomain, BundleView>);
 
 impl PendingBundles {
-    /// It tells `view`, in the place of what it told of that trust domain before; whether there was room for it.
+    /// Adds or replaces the bundle of a trust domain. Returns `false` if the limit is reached.
     pub(crate) fn insert(&mut self, view: BundleView) -> bool {
         let has_room = self.0.len() < MAX_BUNDLES || self.0.contains_key(&view.trust_domain);
         if has_room {
@@ -28,20 +28,29 @@ impl PendingBundles {
         has_room
     }
 
-    /// What it told is believed, or known to be older than what is.
+    /// Drops the pending bundles after they were applied or superseded.
     pub(crate) fn clear(&mut self) {
         self.0.clear();
     }
 
-    /// The bundles of `domains` as they were told, or as they are believed, in the order of the trust domains. One that cannot be used
-    /// is left out. Nothing if there are more than a gateway may name.
-    pub(crate) fn resolve(&self, domains: &[TrustDomain], trusted: &BundleStore) -> Option<Vec<TrustBundle>> {
+    /// The pending or else the trusted bundle of each of `domains`, sorted by trust domain. Skips
+    /// invalid bundles. Returns `None` if there are too many domains.
+    pub(crate) fn resolve(
+        &self,
+        domains: &[TrustDomain],
+        trusted: &BundleStore,
+    ) -> Option<Vec<TrustBundle>> {
         if domains.len() > MAX_BUNDLES {
             return None;
         }
         let usable = |view: &BundleView| {
             bundle(view.clone())
-                .inspect_err(|error| tracing::warn!(target: LOG_TARGET, %error, "a bundle that a gateway told is left out"))
+                .inspect_err(|error| {
+                    tracing::warn!(
+                        target: LOG_TARGET, %error,
+                        "skipped an invalid trust bundle from a gateway"
+                    )
+                })
                 .ok()
         };
         let lookup = |domain: &TrustDomain| match self.0.get(domain) {
@@ -52,15 +61,17 @@ impl PendingBundles {
     }
 }
 
-/// The bundles that are believed now, in the order of their trust domains.
+/// The currently trusted bundles, sorted by trust domain.
 pub(crate) fn trusted_bundles(bundles: &BundleStore) -> Vec<TrustBundle> {
     let domains = bundles.domains();
     let known = domains.iter().filter_map(|domain| bundles.get(domain));
     known.map(|bundle| TrustBundle::clone(&bundle)).collect()
 }
 
-/// A bundle that came with an SVID, with what is `known` to be revoked: it bears no revision, so the gateway that issued it may
-/// lag, and no certificate is believed again for that. Of more than a bundle may have, the latest stay.
+/// Adds the `known` revocations to a bundle that came with an SVID.
+///
+/// That bundle has no revision and may come from a lagging gateway, so it must not undo a
+/// revocation. If the limits are exceeded, the newest revocations are kept.
 pub(crate) fn merge_revocations(
     issued: TrustBundle,
     known: Option<&TrustBundle>,
@@ -70,22 +81,24 @@ pub(crate) fn merge_revocations(
         let until = latest.entry(revocation.subject.clone()).or_default();
         *until = revocation.issued_before.max(*until);
     }
-    let all = latest.into_iter().map(|(subject, issued_before)| Revocation { subject, issued_before });
+    let all =
+        latest.into_iter().map(|(subject, issued_before)| Revocation { subject, issued_before });
     let mut revoked: Vec<Revocation> = all.collect();
     revoked.sort_by_key(|revocation| Reverse(revocation.issued_before));
     revoked.truncate(Revocation::MAX_PER_DOMAIN);
-    while trust_bundle_len(&issued.roots, &revoked) > Revocation::MAX_TRUST_BYTES && revoked.pop().is_some() {
-    }
+    while trust_bundle_len(&issued.roots, &revoked) > Revocation::MAX_TRUST_BYTES
+        && revoked.pop().is_some()
+    {}
     issued.with_revoked(revoked)
 }
 
-/// The first bytes of a root's fingerprint, by which gateways name it.
+/// The fingerprint prefix by which gateways identify a root.
 pub(crate) fn root_id(fingerprint: &[u8; 32]) -> [u8; 8] {
     let [a, b, c, d, e, f, g, h, ..] = *fingerprint;
     [a, b, c, d, e, f, g, h]
 }
 
-/// Whether a certificate is refused because it, or one above it, was revoked.
+/// Whether verification failed because the certificate or one of its issuers is revoked.
 pub(crate) fn is_revoked(error: &VerifyError) -> bool {
     matches!(error, VerifyError::Revoked { .. } | VerifyError::SignerRevoked { .. })
 }
@@ -106,19 +119,24 @@ mod tests {
         let ca = ClusterCa::create(&"iad.mesh".parse().unwrap(), SystemTime::now()).unwrap();
         let with = |revoked| ca.bundle().with_revoked(revoked).unwrap();
         let known = with(vec![revoked(1, 50), revoked(2, 50)]);
-        let kept = merge_revocations(with(vec![revoked(2, 60), revoked(3, 40)]), Some(&known)).unwrap();
+        let kept =
+            merge_revocations(with(vec![revoked(2, 60), revoked(3, 40)]), Some(&known)).unwrap();
         assert_eq!(kept.revoked, [revoked(2, 60), revoked(1, 50), revoked(3, 40)]);
         assert_eq!(merge_revocations(ca.bundle(), None).unwrap(), ca.bundle());
         // as many as there may be, of which the oldest give way
-        let full = with((0..Revocation::MAX_PER_DOMAIN).map(|n| revoked(n, 100 + n as u64)).collect());
+        let full =
+            with((0..Revocation::MAX_PER_DOMAIN).map(|n| revoked(n, 100 + n as u64)).collect());
         let kept = merge_revocations(with(vec![revoked(9999, 5000)]), Some(&full)).unwrap();
         assert_eq!(kept.revoked.len(), Revocation::MAX_PER_DOMAIN);
-        assert!(kept.revoked.contains(&revoked(9999, 5000)) && !kept.revoked.contains(&revoked(0, 100)));
+        assert!(
+            kept.revoked.contains(&revoked(9999, 5000)) && !kept.revoked.contains(&revoked(0, 100))
+        );
     }
 
     #[test]
     fn what_was_told_counts_before_what_is_believed_and_nothing_else_counts() {
-        let ca = |domain: &str| ClusterCa::create(&domain.parse().unwrap(), SystemTime::now()).unwrap();
+        let ca =
+            |domain: &str| ClusterCa::create(&domain.parse().unwrap(), SystemTime::now()).unwrap();
         let (iad, phx, lhr) = (ca("iad.mesh"), ca("phx.mesh"), ca("lhr.mesh"));
         let store = BundleStore::new();
         for known in [&iad, &phx] {
@@ -132,10 +150,12 @@ mod tests {
         let mut telling = PendingBundles::default();
         let key = Revocation { subject: RevokedSubject::Key([7; 32]), issued_before: 9 };
         assert!(
-            telling.insert(view(&iad, vec![key.clone()])) && telling.insert(view(&lhr, vec![revoked(1, 7)]))
+            telling.insert(view(&iad, vec![key.clone()]))
+                && telling.insert(view(&lhr, vec![revoked(1, 7)]))
         );
-        let domains =
-            |lookup: &[&ClusterCa]| lookup.iter().map(|ca| ca.trust_domain().clone()).collect::<Vec<_>>();
+        let domains = |lookup: &[&ClusterCa]| {
+            lookup.iter().map(|ca| ca.trust_domain().clone()).collect::<Vec<_>>()
+        };
         let count = |telling: &PendingBundles, lookup: &[&ClusterCa]| {
             let counted = telling.resolve(&domains(lookup), &store).unwrap();
             counted

@@ -1,7 +1,9 @@
 //! Serves `s0.shop.mesh` to `s999.shop.mesh`, to be asked by dig or dnsperf:
 //! `cargo run --release -p causeway-dns --example names -- 127.0.0.1:5300 [UPSTREAM...]`.
 
-use causeway_dns::{DnsConfig, DnsMetrics, DnsServer, DnsUpstreams, MeshNameError, MeshNames, ResolvedVip};
+use causeway_dns::{
+    DnsConfig, DnsMetrics, DnsServer, DnsUpstreams, MeshNameError, MeshNames, ResolvedVip,
+};
 use causeway_model::{PortSet, ServicePort, Vip, VipName};
 use std::error::Error;
 use std::net::SocketAddr;
@@ -17,7 +19,8 @@ struct Thousand {
 impl MeshNames for Thousand {
     fn cached(&self, name: &VipName) -> Option<ResolvedVip> {
         let number: u32 = name.service.service().as_str().strip_prefix('s')?.parse().ok()?;
-        let known = number < 1_000 && name.service.namespace().as_str() == "shop" && name.cluster.is_none();
+        let known =
+            number < 1_000 && name.service.namespace().as_str() == "shop" && name.cluster.is_none();
         let vip = Vip::new(number + 1).filter(|_| known)?;
         Some(ResolvedVip { vip, ports: self.ports.clone(), is_local: true })
     }
@@ -32,9 +35,11 @@ impl MeshNames for Thousand {
 
 fn main() -> Result<(), Box<dyn Error>> {
     let mut addresses = std::env::args().skip(1).map(|address| address.parse::<SocketAddr>());
-    let listen = addresses.next().ok_or("name the address to listen on, for example 127.0.0.1:5300")??;
+    let listen =
+        addresses.next().ok_or("name the address to listen on, for example 127.0.0.1:5300")??;
     let upstreams = addresses.collect::<Result<Vec<_>, _>>()?;
-    let upstream = if upstreams.is_empty() { DnsUpstreams::None } else { DnsUpstreams::List(upstreams) };
+    let upstream =
+        if upstreams.is_empty() { DnsUpstreams::None } else { DnsUpstreams::List(upstreams) };
     let config = DnsConfig { listen: vec![listen], upstream, ..DnsConfig::default() };
     let names = Thousand { ports: vec!["80/http".parse::<ServicePort>()?].try_into()? };
     let server = DnsServer::bind(&config, Arc::new(names), DnsMetrics::new())?;

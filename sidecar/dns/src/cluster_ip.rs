@@ -1,4 +1,4 @@
-//! Which Service of the Kubernetes cluster has an address: its own DNS server answers reverse questions for ClusterIPs.
+//! Finds the Kubernetes Service of a ClusterIP with a reverse query to the cluster DNS.
 
 use crate::forward::DnsForwardResult;
 use crate::handler::DnsHandler;
@@ -10,18 +10,18 @@ use hickory_proto::rr::{Name, RData, RecordType};
 use std::net::IpAddr;
 use std::sync::Arc;
 
-/// Whose an address is in the Kubernetes cluster.
+/// The owner of an address in the Kubernetes cluster.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum AddressOwner {
     /// It is the ClusterIP of this Service.
     Service(VipName),
-    /// It is no ClusterIP.
+    /// It is not a ClusterIP.
     Other,
-    /// Nobody says.
+    /// The lookup failed or is not available.
     Unknown,
 }
 
-/// Finds Services by address. Answers are kept as those to other questions are.
+/// Finds Services by address. Answers go through the forwarder's cache.
 #[derive(Clone, Debug)]
 pub struct ClusterIpLookup(Arc<DnsHandler>);
 
@@ -30,7 +30,8 @@ impl ClusterIpLookup {
         Self(Arc::clone(handler))
     }
 
-    /// Whose `ip` is; unknown without [`crate::DnsConfig::kubernetes`]. The caller bounds how long it takes.
+    /// Looks up the owner of `ip`, which is unknown without [`crate::DnsConfig::kubernetes`]. The
+    /// caller applies the timeout.
     pub async fn owner(&self, ip: IpAddr) -> AddressOwner {
         let forwarder = self.0.forwarder().filter(|_| self.0.zones().has_kubernetes());
         let (Some(question), Some(forwarder)) = (question(ip), forwarder) else {
@@ -49,14 +50,14 @@ impl ClusterIpLookup {
     }
 }
 
-/// Asks for the name of `ip`.
+/// Builds the PTR query for `ip`.
 fn question(ip: IpAddr) -> Option<DnsQuestion> {
     let mut message = Message::new(0, MessageType::Query, OpCode::Query);
     message.add_query(Query::query(Name::from(ip), RecordType::PTR));
     DnsQuestion::read(&message.to_vec().ok()?, DnsTransport::Tcp).ok()
 }
 
-/// The Service that an answer names: SERVICE.NAMESPACE.svc.DOMAIN. Names of single pods are longer.
+/// Extracts the Service from an answer: SERVICE.NAMESPACE.svc.DOMAIN. Pod names have more labels.
 fn parse_owner(message: &[u8], zones: &ServedZones) -> AddressOwner {
     let Ok(message) = Message::from_vec(message) else { return AddressOwner::Unknown };
     let mut services = message.answers.iter().filter_map(|record| match &record.data {
@@ -93,7 +94,8 @@ mod tests {
             answered("pay.shop.svc.cluster.local."),
             AddressOwner::Service("pay.shop".parse().unwrap())
         );
-        for other in ["10-0-0-7.pay.shop.svc.cluster.local.", "db.example.com.", "pay.shop.svc.example.com."]
+        for other in
+            ["10-0-0-7.pay.shop.svc.cluster.local.", "db.example.com.", "pay.shop.svc.example.com."]
         {
             assert_eq!(answered(other), AddressOwner::Other, "{other}");
         }
@@ -101,6 +103,9 @@ mod tests {
         let mut failed = Message::new(0, MessageType::Response, OpCode::Query);
         failed.metadata.response_code = ResponseCode::ServFail;
         assert_eq!(parse_owner(&failed.to_vec().unwrap(), &zones), AddressOwner::Unknown);
-        assert_eq!(question("10.96.0.1".parse().unwrap()).unwrap().name, name("1.0.96.10.in-addr.arpa."));
+        assert_eq!(
+            question("10.96.0.1".parse().unwrap()).unwrap().name,
+            name("1.0.96.10.in-addr.arpa.")
+        );
     }
 }

@@ -1,4 +1,4 @@
-//! What an operator may set.
+//! DNS server settings.
 
 use crate::DnsError;
 use hickory_proto::rr::Name;
@@ -9,33 +9,35 @@ use std::time::Duration;
 /// The settings of a DNS server.
 #[derive(Clone, Debug)]
 pub struct DnsConfig {
-    /// Where it listens, over UDP and TCP; port 0 takes any that is free for both. Name an address of the machine: with
-    /// `0.0.0.0` or `::` the kernel chooses from which address it answers. Not read if the sockets are handed over.
+    /// The UDP and TCP listen addresses; port 0 picks a port that is free for both. Prefer a
+    /// specific address: with `0.0.0.0` or `::` the kernel chooses the source address of answers.
+    /// Ignored if sockets are handed over.
     pub listen: Vec<SocketAddr>,
-    /// The zone of the mesh's names.
+    /// The zone of mesh names.
     pub zone: Name,
-    /// Whether it also answers for `clusterset.local`, the zone of the Kubernetes Multi-Cluster Services API.
+    /// Whether to also serve `clusterset.local`, the zone of the Kubernetes Multi-Cluster Services
+    /// API.
     pub clusterset: bool,
-    /// The domain of a Kubernetes cluster, such as `cluster.local`: `SERVICE.NAMESPACE.svc` in it is the mesh's service if there is one, and
-    /// everything else is forwarded.
+    /// The Kubernetes cluster domain, such as `cluster.local`. `SERVICE.NAMESPACE.svc` in it
+    /// resolves to the mesh service if there is one; everything else is forwarded.
     pub kubernetes: Option<Name>,
-    /// Whether connections to any address are captured. Then names of the Kubernetes cluster keep
-    /// the addresses that its own DNS server gives, which
-    /// [`MeshNames::observe_addresses`](crate::Names::has_addresses) hears of, and virtual ones are
-    /// for when it does not answer.
+    /// Whether connections to all addresses are captured. If so, Kubernetes names keep the
+    /// addresses from the cluster DNS, which are reported to
+    /// [`MeshNames::observe_addresses`](crate::Names::has_addresses). Virtual addresses are the
+    /// fallback when it does not answer.
     pub captures_addresses: bool,
-    /// How long an asker may keep an answer. Virtual addresses are stable, so this only bounds how often it asks again, which
-    /// is what begins a connection early.
+    /// The TTL of answers. Virtual addresses are stable, so this only sets how often clients query,
+    /// and a query starts a connection early.
     pub ttl: Duration,
-    /// How long an asker may keep the answer that there is no such name. Short: services come.
+    /// The TTL of NXDOMAIN answers. Short, because services can appear at any time.
     pub negative_ttl: Duration,
-    /// Who is asked about everything else.
+    /// The resolvers for all other names.
     pub upstream: DnsUpstreams,
     /// Whether names have IPv4 addresses.
     pub ipv4: bool,
     /// Whether names have IPv6 addresses.
     pub ipv6: bool,
-    /// Bounds.
+    /// Resource limits and timeouts.
     pub limits: DnsLimits,
 }
 
@@ -58,40 +60,44 @@ impl Default for DnsConfig {
 }
 
 impl DnsConfig {
-    /// Refuses what cannot work.
+    /// Rejects invalid settings.
     pub(crate) fn validate(&self) -> Result<(), DnsError> {
         let zone = &self.zone;
         let wrong = |name, value: String, fix| Err(DnsError::Config { name, value, fix });
         if zone.is_root() || zone.iter().any(|label| label.starts_with(b"_")) {
-            return wrong("zone", zone.to_string(), "name a zone of its own, for example mesh");
+            return wrong("zone", zone.to_string(), "use a dedicated zone, for example mesh");
         }
         let taken = clusterset_zone();
         if self.clusterset && (taken.zone_of(zone) || zone.zone_of(&taken)) {
-            return wrong("zone", zone.to_string(), "choose another, or turn clusterset off");
+            return wrong("zone", zone.to_string(), "choose another zone, or turn clusterset off");
         }
         if !self.ipv4 && !self.ipv6 {
             return wrong(
                 "ipv4, ipv6",
                 "false, false".to_owned(),
-                "names need addresses of one family at least",
+                "enable at least one address family",
             );
         }
         if matches!(&self.upstream, DnsUpstreams::List(list) if list.is_empty()) {
-            return wrong("upstream", "an empty list".to_owned(), "name one, or say that there is none");
+            return wrong(
+                "upstream",
+                "an empty list".to_owned(),
+                "list at least one resolver, or disable forwarding",
+            );
         }
         self.limits.validate()
     }
 }
 
-/// Who is asked about names that are not the mesh's.
+/// The resolvers for names outside the mesh.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum DnsUpstreams {
-    /// The name servers of this file (resolv.conf(5)) as it is at the start, on port 53, without the server's own addresses;
-    /// `/dev/null` is nobody.
+    /// The name servers in this resolv.conf(5) at startup, on port 53, excluding this server's own
+    /// addresses. `/dev/null` means none.
     ResolvConf(PathBuf),
-    /// These, the first one first; the others when it does not answer.
+    /// These resolvers, tried in order.
     List(Vec<SocketAddr>),
-    /// Nobody: such questions are refused.
+    /// No resolvers: such queries are refused.
     None,
 }
 
@@ -101,23 +107,23 @@ impl Default for DnsUpstreams {
     }
 }
 
-/// The bounds of a DNS server.
+/// Resource limits and timeouts of a DNS server.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct DnsLimits {
-    /// TCP connections at a time; further ones are closed.
+    /// Maximum number of concurrent TCP connections; further ones are closed.
     pub tcp_connections: usize,
-    /// How long a TCP connection may be silent (RFC 7766 section 6.2.3).
+    /// Idle timeout of a TCP connection (RFC 7766 section 6.2.3).
     pub tcp_idle: Duration,
-    /// Questions of one TCP connection that wait for an answer; the next one is not read before.
+    /// Maximum number of pending queries per TCP connection. Reading pauses at the limit.
     pub tcp_pipeline: usize,
-    /// Questions that wait for an upstream or for [`crate::MeshNames::resolve`] at a time; each may
-    /// have a socket. Further ones are answered with SERVFAIL at once.
+    /// Maximum number of queries waiting for an upstream or for [`crate::MeshNames::resolve`]; each
+    /// may hold a socket. Further ones get SERVFAIL immediately.
     pub pending: usize,
-    /// How long a question may wait. An application's own resolver usually waits five seconds.
+    /// Timeout of a query. Stub resolvers usually wait five seconds.
     pub question_timeout: Duration,
-    /// How long one upstream may take before the next one is asked.
+    /// Timeout of one upstream before the next is tried.
     pub upstream_timeout: Duration,
-    /// Bytes of forwarded answers that are kept.
+    /// Size of the cache for forwarded answers, in bytes.
     pub cache_bytes: usize,
     /// The receive buffer of each UDP socket in bytes; the kernel may cap it.
     pub udp_buffer: usize,
@@ -147,7 +153,11 @@ impl DnsLimits {
         ];
         for (name, value) in counts {
             if !(1..=1 << 20).contains(&value) {
-                return Err(DnsError::Config { name, value: value.to_string(), fix: "use 1 to 1048576" });
+                return Err(DnsError::Config {
+                    name,
+                    value: value.to_string(),
+                    fix: "use 1 to 1048576",
+                });
             }
         }
         let times = [
@@ -157,7 +167,11 @@ impl DnsLimits {
         ];
         for (name, value) in times {
             if value.is_zero() {
-                return Err(DnsError::Config { name, value: "0".to_owned(), fix: "use more than no time" });
+                return Err(DnsError::Config {
+                    name,
+                    value: "0".to_owned(),
+                    fix: "use a duration greater than zero",
+                });
             }
         }
         Ok(())
@@ -169,10 +183,11 @@ pub(crate) fn clusterset_zone() -> Name {
     zone(["clusterset", "local"])
 }
 
-/// A zone with labels that are known to be good.
+/// Builds a zone name from labels that are known to be valid.
 pub(crate) fn zone<'a>(labels: impl IntoIterator<Item = &'a str>) -> Name {
-    let mut name =
-        labels.into_iter().fold(Name::root(), |name, label| name.clone().append_label(label).unwrap_or(name));
+    let mut name = labels
+        .into_iter()
+        .fold(Name::root(), |name, label| name.clone().append_label(label).unwrap_or(name));
     name.set_fqdn(true);
     name
 }

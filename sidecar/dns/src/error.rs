@@ -1,13 +1,13 @@
-//! Why a server could not begin.
+//! DNS server startup errors.
 
 use std::io;
 use std::net::SocketAddr;
 use std::path::PathBuf;
 
-/// Why a DNS server could not begin.
+/// Why a DNS server could not start.
 #[derive(Debug, thiserror::Error)]
 pub enum DnsError {
-    /// A setting cannot work.
+    /// A setting is invalid.
     #[error("the DNS setting {name} is {value}: {fix}")]
     Config {
         /// The setting.
@@ -19,30 +19,30 @@ pub enum DnsError {
     },
     /// A socket could not be bound.
     #[error(
-        "cannot listen for DNS on {protocol} {address}: {source}; \
-         see what else listens there, or whether the port needs CAP_NET_BIND_SERVICE"
+        "cannot listen for DNS on {protocol} {address}: {source}; check whether the port is in use \
+         or needs CAP_NET_BIND_SERVICE"
     )]
     Bind {
         /// `udp` or `tcp`.
         protocol: &'static str,
-        /// Where.
+        /// The address.
         address: SocketAddr,
-        /// What the system said.
+        /// The OS error.
         source: io::Error,
     },
     /// A socket that was handed over cannot be used.
-    #[error("cannot use a socket for DNS that was handed over: {source}")]
+    #[error("cannot use a DNS socket that was handed over: {source}")]
     Socket {
-        /// What the system said.
+        /// The OS error.
         source: io::Error,
     },
-    /// There is nothing to listen on.
-    #[error("DNS has no address to listen on: name one, for example 127.0.0.1:53")]
+    /// No listen address is configured.
+    #[error("DNS has no address to listen on: set one, for example 127.0.0.1:53")]
     NoListener,
     /// An upstream is this server.
     #[error(
-        "the DNS upstream {upstream} is this server itself, which listens on {listen}: \
-         questions would go round in circles; name the resolver that was used before"
+        "the DNS upstream {upstream} is this server itself, which listens on {listen}: queries \
+         would loop; configure the resolver that was used before"
     )]
     Loop {
         /// The upstream.
@@ -50,32 +50,41 @@ pub enum DnsError {
         /// Where this server listens.
         listen: SocketAddr,
     },
-    /// The file names only this server.
-    #[error("{} names no name server but this one: \
-         questions for other names would go round in circles; name the upstream resolver in the settings", path.display())]
+    /// The file lists only this server.
+    #[error(
+        "{} lists only this server as a name server: queries for other names would loop; configure \
+         the upstream resolver in the settings",
+        path.display()
+    )]
     SelfReference {
         /// The file.
         path: PathBuf,
     },
-    /// The file names nobody.
-    #[error("{} names no name server: name the upstream resolver in the settings (dns-upstream), \
-         or say that there is none with dns-resolv-conf = \"/dev/null\"", path.display())]
+    /// The file lists no name server.
+    #[error(
+        "{} lists no name server: configure the upstream resolver (dns-upstream), or disable \
+         forwarding with dns-resolv-conf = \"/dev/null\"",
+        path.display()
+    )]
     NoUpstream {
         /// The file.
         path: PathBuf,
     },
     /// The file cannot be read.
-    #[error("cannot read {}, where the upstream resolvers of DNS are: {source}; name them in the settings", path.display())]
+    #[error(
+        "cannot read the upstream DNS resolvers from {}: {source}; configure them in the settings",
+        path.display()
+    )]
     ResolvConf {
         /// The file.
         path: PathBuf,
-        /// What the system said.
+        /// The OS error.
         source: io::Error,
     },
 }
 
 impl DnsError {
-    /// The stable word for logs and metrics.
+    /// The stable reason for logs and metrics.
     pub fn reason(&self) -> &'static str {
         match self {
             Self::Config { .. } => "dns-config",

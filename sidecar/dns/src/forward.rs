@@ -1,5 +1,5 @@
-//! Everything that is not ours: asked of the upstreams, once for all who ask the same at the same time, and kept for as long
-//! as the answer may be.
+//! Forwards queries outside the mesh zones to the upstreams. Identical concurrent queries are
+//! coalesced, and answers are cached for their TTL.
 
 mod cache;
 mod exchange;
@@ -25,17 +25,17 @@ use std::time::{Duration, Instant};
 use tokio_util::sync::CancellationToken;
 use upstream::DnsUpstream;
 
-/// How often all upstreams are asked before a question fails: a datagram may be lost.
+/// How many times the list of upstreams is tried, since a datagram may be lost.
 const ROUNDS: u32 = 2;
 
-/// What came of a forwarded question.
+/// The result of a forwarded query.
 #[derive(Clone, Debug)]
 pub(crate) enum DnsForwardResult {
     Answer(Arc<UpstreamAnswer>),
     Failed(ExtendedDnsError),
 }
 
-/// Asks upstreams and keeps their answers.
+/// Queries upstreams and caches their answers.
 #[derive(Debug)]
 pub(crate) struct DnsForwarder {
     upstreams: Vec<DnsUpstream>,
@@ -47,8 +47,12 @@ pub(crate) struct DnsForwarder {
 }
 
 impl DnsForwarder {
-    /// One for these upstreams, or none if there is nobody to ask.
-    pub(crate) fn new(upstreams: &[SocketAddr], limits: &DnsLimits, metrics: DnsMetrics) -> Option<Self> {
+    /// Creates a forwarder; `None` if there are no upstreams.
+    pub(crate) fn new(
+        upstreams: &[SocketAddr],
+        limits: &DnsLimits,
+        metrics: DnsMetrics,
+    ) -> Option<Self> {
         (!upstreams.is_empty()).then(|| Self {
             upstreams: upstreams.iter().map(|&address| DnsUpstream::new(address)).collect(),
             cache: Mutex::new(DnsCache::new(limits.cache_bytes)),
@@ -59,7 +63,7 @@ impl DnsForwarder {
         })
     }
 
-    /// The answer to `question` that is kept, and its age in seconds.
+    /// The cached answer to `question` and its age in seconds.
     pub(crate) fn cached(&self, question: &DnsQuestion) -> Option<(Arc<UpstreamAnswer>, u32)> {
         let cached = self.cache().get(&DnsCacheKey::of(question), Instant::now());
         match cached {
@@ -69,7 +73,7 @@ impl DnsForwarder {
         cached
     }
 
-    /// Asks the upstreams. Bounded in time by the caller.
+    /// Queries the upstreams. The caller applies the timeout.
     pub(crate) async fn query(&self, question: &DnsQuestion) -> DnsForwardResult {
         let key = DnsCacheKey::of(question);
         let pending = self.in_flight.join(key.clone(), async {
@@ -83,7 +87,7 @@ impl DnsForwarder {
         });
         pending
             .await
-            .unwrap_or_else(|| DnsForwardResult::Failed(no_answer("an equal question got none in time")))
+            .unwrap_or_else(|| DnsForwardResult::Failed(no_answer("an identical query timed out")))
     }
 
     async fn query_upstreams(&self, question: &DnsQuestion) -> DnsForwardResult {
@@ -92,7 +96,7 @@ impl DnsForwarder {
         for _ in 0..ROUNDS {
             for upstream in upstream::by_preference(&self.upstreams, Instant::now()) {
                 match self.query_one(upstream, question).await {
-                    // it could not or would not say: another one may
+                    // Another upstream may do better.
                     Ok(answer) if is_server_failure(answer.code()) => error_response = Some(answer),
                     Ok(answer) => return DnsForwardResult::Answer(answer),
                     Err(failure) => last = Some(format!("{}: {failure}", upstream.address)),
@@ -103,7 +107,7 @@ impl DnsForwarder {
             }
         }
         DnsForwardResult::Failed(no_answer(
-            last.as_deref().unwrap_or("every upstream sends questions back to this server"),
+            last.as_deref().unwrap_or("every upstream forwards queries back to this server"),
         ))
     }
 
@@ -128,12 +132,12 @@ impl DnsForwarder {
         result
     }
 
-    /// Whether `question` is one that this server sent to see whether it comes back.
+    /// Whether `question` is one of this server's loop detection probes.
     pub(crate) fn is_own_probe(&self, question: &DnsQuestion) -> bool {
         question.kind == RecordType::HINFO && self.probes.mark_returned(question.raw_name())
     }
 
-    /// Looks for upstreams that send questions back, at the start and when one does not answer, until `stop`.
+    /// Probes the upstreams for loops, at startup and after a timeout, until `stop`.
     pub(crate) async fn watch_for_loops(&self, stop: &CancellationToken) {
         let watch = self.probes.watch(&self.upstreams, self.upstream_timeout, &self.metrics);
         tokio::select! {
@@ -147,7 +151,7 @@ impl DnsForwarder {
     }
 }
 
-/// Whether an upstream says only that it cannot or will not say.
+/// Whether the code only means that the upstream cannot or will not answer.
 pub(crate) fn is_server_failure(code: ResponseCode) -> bool {
     matches!(code, ResponseCode::ServFail | ResponseCode::Refused | ResponseCode::NotImp)
 }

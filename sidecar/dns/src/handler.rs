@@ -1,4 +1,4 @@
-//! From a message to its answer: what can be said at once is said at once, everything else waits within bounds.
+//! Answers DNS queries: immediately if possible, otherwise after a bounded wait.
 
 use crate::config::DnsConfig;
 use crate::forward::{DnsForwardResult, DnsForwarder, UpstreamAnswer, is_server_failure};
@@ -17,10 +17,10 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 
-/// How long the mesh may take to say whether it has a service of the Kubernetes cluster.
+/// How long to wait for the mesh to resolve the name of a Kubernetes Service.
 const KUBERNETES_LOOKUP_TIMEOUT: Duration = Duration::from_millis(500);
 
-/// What every loop of a server shares.
+/// State shared by all tasks of a server.
 pub(crate) struct DnsHandler {
     names: Arc<dyn MeshNames>,
     zones: ServedZones,
@@ -30,7 +30,7 @@ pub(crate) struct DnsHandler {
     in_flight: SingleFlight<VipName, Result<ResolvedVip, MeshNameError>>,
     pending: Arc<Semaphore>,
     question_timeout: Duration,
-    /// Whether names of the Kubernetes cluster keep their addresses.
+    /// Whether Kubernetes names resolve to their addresses in the cluster DNS.
     keeps_addresses: bool,
     pub(crate) metrics: DnsMetrics,
 }
@@ -38,15 +38,15 @@ pub(crate) struct DnsHandler {
 /// What to do with a message.
 #[derive(Debug)]
 pub(crate) enum DnsAction {
-    /// Send what was written.
+    /// Send the answer in the output buffer.
     Send,
-    /// Nothing.
+    /// Send nothing.
     Drop,
-    /// Wait for the answer, see [`DnsHandler::finish`].
+    /// Wait for the answer with [`DnsHandler::finish`].
     Wait(Box<PendingQuestion>),
 }
 
-/// A question that cannot be answered yet.
+/// A query that cannot be answered yet.
 #[derive(Debug)]
 pub(crate) struct PendingQuestion {
     question: DnsQuestion,
@@ -55,20 +55,20 @@ pub(crate) struct PendingQuestion {
     permit: OwnedSemaphorePermit,
 }
 
-/// What must be found out about to answer a question.
+/// The lookup that a query needs.
 #[derive(Debug)]
 enum DnsLookup {
-    /// A service.
+    /// A mesh service.
     Service(VipName),
-    /// A service, or else what an upstream says.
+    /// A mesh service, falling back to an upstream.
     Kubernetes(VipName),
-    /// What the upstream says of a service of the Kubernetes cluster, or else the virtual address of the service.
+    /// A Kubernetes Service from the upstream, falling back to its virtual address.
     ClusterIp(VipName),
-    /// What the upstream says of a pod of that service.
+    /// A pod of this service, from the upstream.
     Pod(VipName),
     /// The name of a virtual address.
     Reverse(Vip),
-    /// What an upstream says.
+    /// Any other name, from an upstream.
     Other,
 }
 
@@ -76,12 +76,14 @@ impl DnsLookup {
     fn source(&self) -> AnswerSource {
         match self {
             Self::Service(_) | Self::Reverse(_) => AnswerSource::Mesh,
-            Self::Kubernetes(_) | Self::ClusterIp(_) | Self::Pod(_) | Self::Other => AnswerSource::Forwarded,
+            Self::Kubernetes(_) | Self::ClusterIp(_) | Self::Pod(_) | Self::Other => {
+                AnswerSource::Forwarded
+            }
         }
     }
 }
 
-/// What can be said of a question without waiting.
+/// The result of trying to answer without waiting.
 enum ImmediateAnswer {
     Written(Result<ResponseCode, ProtoError>),
     Deferred(DnsLookup),
@@ -116,8 +118,13 @@ impl DnsHandler {
         self.forwarder.as_ref()
     }
 
-    /// Takes a message. With [`DnsAction::Send`] the answer is in `out`.
-    pub(crate) fn begin(&self, packet: &[u8], transport: DnsTransport, out: &mut Vec<u8>) -> DnsAction {
+    /// Handles a message. With [`DnsAction::Send`], the answer is in `out`.
+    pub(crate) fn begin(
+        &self,
+        packet: &[u8],
+        transport: DnsTransport,
+        out: &mut Vec<u8>,
+    ) -> DnsAction {
         let started = Instant::now();
         let question = match DnsQuestion::read(packet, transport) {
             Ok(question) => question,
@@ -131,7 +138,9 @@ impl DnsHandler {
         self.metrics.count_question(source, question.kind);
         let known = match ours {
             Some((zone, owner)) => match self.look_up(owner) {
-                Ok(found) => ImmediateAnswer::Written(self.writer.write(&question, zone, &found, out)),
+                Ok(found) => {
+                    ImmediateAnswer::Written(self.writer.write(&question, zone, &found, out))
+                }
                 Err(lookup) => ImmediateAnswer::Deferred(lookup),
             },
             None => match self.look_up_kubernetes(&question, out) {
@@ -148,7 +157,7 @@ impl DnsHandler {
         }
     }
 
-    /// What is known about a name of ours, or what to find out about.
+    /// Resolves a name in a mesh zone from local state, or returns the lookup that it needs.
     fn look_up(&self, owner: ZoneNode) -> Result<ZoneLookup, DnsLookup> {
         match owner {
             ZoneNode::Reverse(vip) => self
@@ -167,13 +176,19 @@ impl DnsHandler {
         }
     }
 
-    /// The same for a name in the domain of the Kubernetes cluster, if it may be one of ours.
-    fn look_up_kubernetes(&self, question: &DnsQuestion, out: &mut Vec<u8>) -> Option<ImmediateAnswer> {
+    /// Resolves a name in the Kubernetes cluster domain; `None` if it is simply forwarded.
+    fn look_up_kubernetes(
+        &self,
+        question: &DnsQuestion,
+        out: &mut Vec<u8>,
+    ) -> Option<ImmediateAnswer> {
         let (zone, name) = self.zones.find_kubernetes(&question.name)?;
         let name = match name {
             KubernetesName::NonExistent => {
                 let nothing = ZoneLookup::Fixed(ZoneNode::NonExistent);
-                return Some(ImmediateAnswer::Written(self.writer.write(question, zone, &nothing, out)));
+                return Some(ImmediateAnswer::Written(
+                    self.writer.write(question, zone, &nothing, out),
+                ));
             }
             KubernetesName::Service(name) if self.keeps_addresses => {
                 self.names.prefetch(&name);
@@ -187,7 +202,7 @@ impl DnsHandler {
             }
         };
         if let Some(resolved) = self.names.cached(&name) {
-            // one of the same name in another cluster is another Service here
+            // A service with the same name in another cluster is not this Kubernetes Service.
             return resolved.is_local.then(|| {
                 ImmediateAnswer::Written(self.writer.write(
                     question,
@@ -205,16 +220,26 @@ impl DnsHandler {
         let why = |text| ExtendedDnsError::new(ExtendedErrorCode::Prohibited, text);
         let Some(forwarder) = &self.forwarder else {
             let why = why("no upstream resolver is configured");
-            return ImmediateAnswer::Written(self.refuse(question, ResponseCode::Refused, Some(&why), out));
+            return ImmediateAnswer::Written(self.refuse(
+                question,
+                ResponseCode::Refused,
+                Some(&why),
+                out,
+            ));
         };
         if forwarder.is_own_probe(question) {
-            let why = why("this question was sent to find resolver loops, and is in one");
-            return ImmediateAnswer::Written(self.refuse(question, ResponseCode::Refused, Some(&why), out));
+            let why = why("this query is a loop detection probe that came back");
+            return ImmediateAnswer::Written(self.refuse(
+                question,
+                ResponseCode::Refused,
+                Some(&why),
+                out,
+            ));
         }
         self.look_up_cached(question, DnsLookup::Other, out)
     }
 
-    /// An answer of an upstream that is kept, or what is `wanted`.
+    /// Answers from the forwarder's cache, or defers to `lookup`.
     fn look_up_cached(
         &self,
         question: &DnsQuestion,
@@ -244,17 +269,15 @@ impl DnsHandler {
             }
             Err(_) => {
                 self.metrics.count_refused("pending");
-                let why = ExtendedDnsError::new(
-                    ExtendedErrorCode::Other,
-                    "too many questions wait for an answer already",
-                );
+                let why =
+                    ExtendedDnsError::new(ExtendedErrorCode::Other, "too many pending queries");
                 self.to_action(self.refuse(&question, ResponseCode::ServFail, Some(&why), out))
             }
         }
     }
 
-    /// Waits for the answer to a question and writes it to `out`; false if there is nothing to
-    /// send. Ends within [`crate::DnsLimits::question_timeout`].
+    /// Waits for the answer and writes it to `out`. Returns false if there is nothing to send.
+    /// Completes within [`crate::DnsLimits::question_timeout`].
     pub(crate) async fn finish(&self, waiting: PendingQuestion, out: &mut Vec<u8>) -> bool {
         let PendingQuestion { question, lookup, started, permit } = waiting;
         let source = lookup.source();
@@ -275,8 +298,13 @@ impl DnsHandler {
         matches!(self.to_action(result), DnsAction::Send)
     }
 
-    async fn resolve(&self, name: VipName, timeout: Duration) -> Result<ResolvedVip, MeshNameError> {
-        let resolve = self.in_flight.join(name.clone(), async { self.names.resolve(name.clone()).await });
+    async fn resolve(
+        &self,
+        name: VipName,
+        timeout: Duration,
+    ) -> Result<ResolvedVip, MeshNameError> {
+        let resolve =
+            self.in_flight.join(name.clone(), async { self.names.resolve(name.clone()).await });
         let resolved = match tokio::time::timeout(timeout, resolve).await {
             Ok(Some(resolved)) => resolved,
             Ok(None) | Err(_) => Err(self.timeout_error(&name.to_string())),
@@ -284,21 +312,22 @@ impl DnsHandler {
         match &resolved {
             Err(MeshNameError::Unknown) => self.negative_cache.insert(name, Instant::now()),
             Err(MeshNameError::Unavailable(why)) => {
-                tracing::debug!(%name, why, "a name cannot be resolved now")
+                tracing::debug!(%name, why, "cannot resolve a name")
             }
             Ok(_) => {}
         }
         resolved
     }
 
-    /// What the mesh does not have, or cannot say in time, the cluster's own DNS server is asked for.
+    /// Falls back to the cluster DNS if the mesh lacks the service or does not respond in time.
     async fn finish_kubernetes(
         &self,
         question: &DnsQuestion,
         name: VipName,
         out: &mut Vec<u8>,
     ) -> Result<ResponseCode, ProtoError> {
-        let resolved = self.resolve(name, KUBERNETES_LOOKUP_TIMEOUT.min(self.question_timeout)).await;
+        let resolved =
+            self.resolve(name, KUBERNETES_LOOKUP_TIMEOUT.min(self.question_timeout)).await;
         match (resolved, self.zones.find_kubernetes(&question.name)) {
             (Ok(resolved), Some((zone, _))) if resolved.is_local => {
                 self.writer.write(question, zone, &ZoneLookup::Service(Ok(resolved), None), out)
@@ -307,7 +336,7 @@ impl DnsHandler {
         }
     }
 
-    /// The Kubernetes cluster's own DNS server is asked; while it cannot say, the mesh may know the service.
+    /// Queries the cluster DNS, and falls back to the mesh if that fails.
     async fn finish_cluster_ip(
         &self,
         question: &DnsQuestion,
@@ -337,7 +366,8 @@ impl DnsHandler {
         }
     }
 
-    /// Passes on what the Kubernetes cluster says of `service`, or of a pod of it if `is_pod`.
+    /// Relays the cluster DNS answer for `service`, or for one of its pods if `is_pod`, and reports
+    /// the addresses.
     fn relay_answer(
         &self,
         question: &DnsQuestion,
@@ -347,7 +377,7 @@ impl DnsHandler {
     ) -> Result<ResponseCode, ProtoError> {
         let ips = answer.addresses();
         if !ips.is_empty() {
-            // a Service has one address of each family
+            // A ClusterIP Service has one address per family, so several addresses must be pods.
             self.names.observe_addresses(service, &ips, is_pod || ips.len() > 1);
         }
         answer.write(question, 0, out);
@@ -385,7 +415,7 @@ impl DnsHandler {
 
     fn timeout_error(&self, what: &str) -> MeshNameError {
         let timeout = self.question_timeout;
-        MeshNameError::Unavailable(format!("nobody could say within {timeout:?} what {what} is"))
+        MeshNameError::Unavailable(format!("resolving {what} timed out after {timeout:?}"))
     }
 
     async fn finish_other(
@@ -405,7 +435,7 @@ impl DnsHandler {
         }
     }
 
-    /// What an upstream answers.
+    /// Forwards a query to the upstreams, with a timeout.
     async fn forward(
         &self,
         question: &DnsQuestion,
@@ -439,7 +469,7 @@ impl DnsHandler {
                 DnsAction::Send
             }
             Err(error) => {
-                tracing::warn!(%error, "a DNS answer cannot be written");
+                tracing::warn!(%error, "cannot encode a DNS answer");
                 DnsAction::Drop
             }
         }

@@ -1,15 +1,14 @@
-//! A sidecar's DNS server: names of services, and the upstream resolver for everything else.
+//! The sidecar's DNS server. It resolves service names and forwards all other queries.
 //!
-//! It owns the zones of the mesh (`SERVICE.NAMESPACE.mesh`, `SERVICE.NAMESPACE.at.CLUSTER.mesh`,
-//! `SERVICE.NAMESPACE.svc.clusterset.local`, and the reverse zones of virtual addresses), and it
-//! forwards every other question. It does not know gateways, services or virtual addresses itself:
-//! a [`MeshNames`] tells it.
+//! It is authoritative for the mesh zones: `SERVICE.NAMESPACE.mesh`,
+//! `SERVICE.NAMESPACE.at.CLUSTER.mesh`, `SERVICE.NAMESPACE.svc.clusterset.local`, and the reverse
+//! zones of virtual addresses. A [`MeshNames`] implementation supplies the services and their
+//! addresses.
 //!
-//! Messages are hickory-proto's, the loops around them are not hickory-server's: that one starts a
-//! task and copies the message for each datagram and bounds neither its connections nor its pending
-//! questions, while here the answer for a known name is written by the loop that read the question.
-//! Forwarded answers are passed on as the upstream wrote them, which a resolver that follows
-//! aliases itself (hickory-resolver) cannot do.
+//! It uses hickory-proto for messages, but not hickory-server, which spawns a task and copies the
+//! message for each datagram and limits neither connections nor pending queries. Here the read loop
+//! answers known names directly. Forwarded answers are relayed verbatim, which hickory-resolver
+//! cannot do because it follows aliases itself.
 
 mod cluster_ip;
 mod config;

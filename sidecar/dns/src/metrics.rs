@@ -1,4 +1,4 @@
-//! What a DNS server counts.
+//! DNS server metrics.
 
 use hickory_proto::op::ResponseCode;
 use hickory_proto::rr::RecordType;
@@ -16,7 +16,7 @@ type OneLabelFamily<M> = Family<[(&'static str, &'static str); 1], M>;
 type DnsLatencyFamily = Family<[(&'static str, &'static str); 1], Histogram, fn() -> Histogram>;
 type TwoLabelFamily<M> = Family<[(&'static str, &'static str); 2], M>;
 
-/// The types of questions that are told apart; the last one stands for all others.
+/// The query types with their own label value; the last covers all others.
 const TYPES: [(RecordType, &str); 9] = [
     (RecordType::A, "A"),
     (RecordType::AAAA, "AAAA"),
@@ -29,15 +29,16 @@ const TYPES: [(RecordType, &str); 9] = [
     (RecordType::ZERO, "other"),
 ];
 
-/// The codes of answers that are told apart, in the order of their numbers; the last one stands for all others.
-const CODES: [&str; 7] = ["NOERROR", "FORMERR", "SERVFAIL", "NXDOMAIN", "NOTIMP", "REFUSED", "other"];
+/// The response codes with their own label value, in numeric order; the last covers all others.
+const CODES: [&str; 7] =
+    ["NOERROR", "FORMERR", "SERVFAIL", "NXDOMAIN", "NOTIMP", "REFUSED", "other"];
 
-/// Who answers for a name.
+/// The source of an answer.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum AnswerSource {
-    /// The zones of the mesh.
+    /// The mesh zones.
     Mesh,
-    /// An upstream, or what is kept of its answers.
+    /// An upstream or the cache.
     Forwarded,
 }
 
@@ -47,7 +48,7 @@ const SOURCES: [&str; 2] = ["mesh", "forwarded"];
 #[derive(Clone, Debug)]
 pub struct DnsMetrics(Arc<DnsMetricHandles>);
 
-/// What [`DnsMetrics`] shares.
+/// The metric handles behind [`DnsMetrics`].
 #[derive(Debug)]
 pub struct DnsMetricHandles {
     questions: TwoLabelFamily<Counter>,
@@ -57,18 +58,18 @@ pub struct DnsMetricHandles {
     by_code: [Counter; CODES.len()],
     by_source: [Histogram; SOURCES.len()],
     upstream_failures: Family<[(&'static str, String); 2], Counter>,
-    /// Forwarded questions that were answered from what is kept.
+    /// Forwarded queries answered from the cache.
     pub cache_hits: Counter,
-    /// Forwarded questions that were not.
+    /// Forwarded queries not found in the cache.
     pub cache_misses: Counter,
-    /// Bytes of answers that are kept.
+    /// Cache size in bytes.
     pub cache_bytes: Gauge,
     refused: OneLabelFamily<Counter>,
-    /// Questions that wait for an upstream or for a name.
+    /// Queries waiting for an upstream or a name lookup.
     pub pending: Gauge,
-    /// TCP connections that are open.
+    /// Open TCP connections.
     pub tcp_open: Gauge,
-    /// Upstreams that send questions back to this server.
+    /// Upstreams that forward queries back to this server.
     pub loops: Gauge,
 }
 
@@ -86,19 +87,20 @@ impl Default for DnsMetrics {
     }
 }
 
-/// From 4 us, a known name, to 8 s, beyond what an application waits.
+/// Buckets from 4 us (a known name) to about 4 s.
 fn seconds() -> Histogram {
     Histogram::new(exponential_buckets(0.000_004, 4.0, 11))
 }
 
 impl DnsMetrics {
-    /// Metrics at zero.
+    /// Creates zeroed metrics.
     pub fn new() -> Self {
         let (questions, answers) =
             (TwoLabelFamily::<Counter>::default(), OneLabelFamily::<Counter>::default());
         let seconds = Family::new_with_constructor(seconds as fn() -> Histogram);
         let by_type = SOURCES.map(|source| {
-            TYPES.map(|(_, kind)| questions.get_or_create_owned(&[("zone", source), ("type", kind)]))
+            TYPES
+                .map(|(_, kind)| questions.get_or_create_owned(&[("zone", source), ("type", kind)]))
         });
         let by_code = CODES.map(|code| answers.get_or_create_owned(&[("rcode", code)]));
         let by_source = SOURCES.map(|source| seconds.get_or_create_owned(&[("zone", source)]));
@@ -123,21 +125,37 @@ impl DnsMetrics {
     /// Adds the metrics to `registry`, under `dns_`.
     pub fn register(&self, registry: &mut Registry) {
         let r = registry.sub_registry_with_prefix("dns");
-        r.register("questions", "Questions by type, and by who answers for the name", self.questions.clone());
-        r.register("answers", "Answers by their code", self.answers.clone());
-        r.register("seconds", "Time from a question to its answer", self.seconds.clone());
+        r.register("questions", "Queries by zone and type", self.questions.clone());
+        r.register("answers", "Answers by response code", self.answers.clone());
+        r.register("seconds", "Time from a query to its answer", self.seconds.clone());
         r.register(
             "upstream_failures",
-            "Questions that an upstream did not answer, by reason",
+            "Failed upstream queries, by upstream and reason",
             self.upstream_failures.clone(),
         );
-        r.register("cache_hits", "Forwarded questions answered from memory", self.cache_hits.clone());
-        r.register("cache_misses", "Forwarded questions not in memory", self.cache_misses.clone());
-        r.register("cache_bytes", "Bytes of answers in memory", self.cache_bytes.clone());
-        r.register("refused", "Questions and connections beyond a bound, by bound", self.refused.clone());
-        r.register("pending", "Questions that wait", self.pending.clone());
-        r.register("tcp_open", "TCP connections that are open", self.tcp_open.clone());
-        r.register("loops", "Upstreams that send questions back here", self.loops.clone());
+        r.register(
+            "cache_hits",
+            "Forwarded queries answered from the cache",
+            self.cache_hits.clone(),
+        );
+        r.register(
+            "cache_misses",
+            "Forwarded queries not found in the cache",
+            self.cache_misses.clone(),
+        );
+        r.register("cache_bytes", "Size of the answer cache in bytes", self.cache_bytes.clone());
+        r.register(
+            "refused",
+            "Queries and connections refused, by the limit that was reached",
+            self.refused.clone(),
+        );
+        r.register("pending", "Queries waiting for an answer", self.pending.clone());
+        r.register("tcp_open", "Open TCP connections", self.tcp_open.clone());
+        r.register(
+            "loops",
+            "Upstreams that forward queries back to this server",
+            self.loops.clone(),
+        );
     }
 
     pub(crate) fn count_question(&self, source: AnswerSource, kind: RecordType) {

@@ -1,14 +1,15 @@
-//! Names that were found not to exist a moment ago, so that an application that asks in a loop does not ask the gateways.
+//! Negative cache for mesh names, so that an application that queries in a loop does not load the
+//! gateways.
 
 use causeway_model::VipName;
 use std::collections::HashMap;
 use std::sync::{Mutex, PoisonError};
 use std::time::{Duration, Instant};
 
-/// The most names; further ones are asked for again.
+/// Further names are not cached.
 const MAX_ENTRIES: usize = 4096;
 
-/// Names that do not exist, each until a time.
+/// Nonexistent names with their expiry times.
 #[derive(Debug)]
 pub(crate) struct NegativeCache {
     names: Mutex<HashMap<VipName, Instant>>,

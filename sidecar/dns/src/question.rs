@@ -1,56 +1,57 @@
-//! A question as it came in: read, bounded, and judged as far as that needs no knowledge of names.
+//! Parses and validates incoming queries.
 
 use hickory_proto::op::{Edns, Header, MessageType, Metadata, OpCode, ResponseCode};
 use hickory_proto::rr::{DNSClass, Name, RData, Record, RecordType};
 use hickory_proto::serialize::binary::{BinDecodable, BinDecoder};
 
-/// The largest answer over UDP, and what we say we take: fits any path unfragmented (the DNS flag day of 2020).
+/// The largest UDP answer, and the advertised payload size. It avoids fragmentation on any path
+/// (DNS Flag Day 2020).
 pub(crate) const UDP_PAYLOAD: u16 = 1232;
-/// The largest answer over UDP for an asker without EDNS (RFC 1035 section 4.2.1).
+/// The largest UDP answer without EDNS (RFC 1035 section 4.2.1).
 const UDP_PLAIN: u16 = 512;
-/// The length of a header.
+/// The length of a DNS header.
 pub(crate) const HEADER: usize = 12;
-/// Records after the question that are read at most: EDNS, a signature, and some.
+/// Maximum number of additional records in a query: EDNS, a signature and a few spare.
 const MAX_EXTRA_RECORDS: u16 = 4;
 
-/// How a question came, which bounds the answer.
+/// The transport of a query, which limits the answer's size.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum DnsTransport {
     Udp,
     Tcp,
 }
 
-/// What an asker said of itself with EDNS(0) (RFC 6891).
+/// The client's EDNS(0) parameters (RFC 6891).
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct ClientEdns {
     pub(crate) payload: u16,
     pub(crate) dnssec_ok: bool,
 }
 
-/// One question.
+/// A parsed query.
 #[derive(Clone, Debug)]
 pub(crate) struct DnsQuestion {
     pub(crate) meta: Metadata,
-    /// Name, type and class as they came: the answer repeats them to the letter.
+    /// The name, type and class as received. The answer echoes them exactly.
     pub(crate) raw: Vec<u8>,
     pub(crate) name: Name,
     pub(crate) kind: RecordType,
     pub(crate) edns: Option<ClientEdns>,
-    /// The most bytes of an answer.
+    /// The maximum size of the answer in bytes.
     pub(crate) limit: u16,
 }
 
-/// A message that is not a question to be answered with records.
+/// A message that is not a valid query.
 #[derive(Debug)]
 pub(crate) enum QuestionError {
-    /// It gets no answer: not a message, or one that is an answer itself.
+    /// Send nothing: it is not DNS, or it is a response.
     Drop,
-    /// It gets this code, with as much of the question as was understood.
+    /// Respond with this code, echoing as much of the question as was parsed.
     Code(Box<DnsQuestion>, ResponseCode),
 }
 
 impl DnsQuestion {
-    /// Reads a message that somebody sent to us.
+    /// Parses a received message.
     pub(crate) fn read(packet: &[u8], transport: DnsTransport) -> Result<Self, QuestionError> {
         let mut decoder = BinDecoder::new(packet);
         let header = Header::read(&mut decoder).map_err(|_| QuestionError::Drop)?;
@@ -70,7 +71,8 @@ impl DnsQuestion {
             return refuse(question, ResponseCode::Refused);
         }
         let counts = header.counts;
-        if counts.answers != 0 || counts.authorities != 0 || counts.additionals > MAX_EXTRA_RECORDS {
+        if counts.answers != 0 || counts.authorities != 0 || counts.additionals > MAX_EXTRA_RECORDS
+        {
             return refuse(question, ResponseCode::FormErr);
         }
         match question.read_edns(&mut decoder, counts.additionals, transport) {
@@ -82,7 +84,14 @@ impl DnsQuestion {
 
     fn empty(meta: Metadata, transport: DnsTransport) -> Self {
         let limit = if transport == DnsTransport::Tcp { u16::MAX } else { UDP_PLAIN };
-        Self { meta, raw: Vec::new(), name: Name::root(), kind: RecordType::ZERO, edns: None, limit }
+        Self {
+            meta,
+            raw: Vec::new(),
+            name: Name::root(),
+            kind: RecordType::ZERO,
+            edns: None,
+            limit,
+        }
     }
 
     fn clear_question(&mut self) {
@@ -91,7 +100,7 @@ impl DnsQuestion {
 
     fn read_query(&mut self, decoder: &mut BinDecoder<'_>, packet: &[u8]) -> Option<()> {
         self.name = Name::read(decoder).ok()?;
-        // nothing stands before it that it could be compressed with
+        // The first name in a message cannot be compressed.
         if decoder.index() != HEADER + wire_len(&self.name) {
             return None;
         }
@@ -105,7 +114,7 @@ impl DnsQuestion {
         self.raw.ends_with(&u16::from(DNSClass::IN).to_be_bytes())
     }
 
-    /// Reads the records after the question; the version of EDNS, or nothing if they are malformed.
+    /// Parses the additional records. Returns the EDNS version, or `None` if they are malformed.
     fn read_edns(
         &mut self,
         decoder: &mut BinDecoder<'_>,
@@ -132,13 +141,13 @@ impl DnsQuestion {
         Some(version)
     }
 
-    /// The name with its length in a message, without the type and class.
+    /// The name in wire format, without the type and class.
     pub(crate) fn raw_name(&self) -> &[u8] {
         &self.raw[..self.raw.len().saturating_sub(4)]
     }
 }
 
-/// The length of `name` in a message, uncompressed.
+/// The uncompressed wire length of `name`.
 pub(crate) fn wire_len(name: &Name) -> usize {
     1 + name.iter().map(|label| 1 + label.len()).sum::<usize>()
 }
@@ -156,9 +165,11 @@ mod tests {
     }
 
     fn read(message: &Message) -> Result<DnsQuestion, ResponseCode> {
-        DnsQuestion::read(&message.to_vec().unwrap(), DnsTransport::Udp).map_err(|refused| match refused {
-            QuestionError::Code(_, code) => code,
-            QuestionError::Drop => panic!("dropped"),
+        DnsQuestion::read(&message.to_vec().unwrap(), DnsTransport::Udp).map_err(|refused| {
+            match refused {
+                QuestionError::Code(_, code) => code,
+                QuestionError::Drop => panic!("dropped"),
+            }
         })
     }
 
@@ -213,7 +224,10 @@ mod tests {
         answer.metadata.message_type = MessageType::Response;
         let packet = answer.to_vec().unwrap();
         assert!(matches!(DnsQuestion::read(&packet, DnsTransport::Udp), Err(QuestionError::Drop)));
-        assert!(matches!(DnsQuestion::read(&packet[..11], DnsTransport::Udp), Err(QuestionError::Drop)));
+        assert!(matches!(
+            DnsQuestion::read(&packet[..11], DnsTransport::Udp),
+            Err(QuestionError::Drop)
+        ));
         assert!(matches!(DnsQuestion::read(&[], DnsTransport::Udp), Err(QuestionError::Drop)));
     }
 
@@ -224,7 +238,9 @@ mod tests {
         }
 
         #[test]
-        fn a_damaged_question_never_panics(at in 0usize..60, byte in any::<u8>(), cut in 0usize..60) {
+        fn a_damaged_question_never_panics(
+            at in 0usize..60, byte in any::<u8>(), cut in 0usize..60
+        ) {
             let mut asked = message("_http._tcp.pay.shop.mesh.", RecordType::SRV);
             asked.set_edns(Edns::new());
             let mut packet = asked.to_vec().unwrap();

@@ -1,4 +1,4 @@
-//! An answer of our own, written into a buffer that is used again.
+//! Encodes locally generated answers into a reusable buffer.
 
 use crate::question::{DnsQuestion, HEADER, UDP_PAYLOAD};
 use hickory_proto::ProtoError;
@@ -6,16 +6,16 @@ use hickory_proto::op::{Header, HeaderCounts, Metadata, ResponseCode};
 use hickory_proto::rr::{DNSClass, RData, RecordType};
 use hickory_proto::serialize::binary::{BinEncodable, BinEncoder, Place};
 
-/// The code of the option with an extended error (RFC 8914).
+/// The EDNS option code for extended errors (RFC 8914).
 pub(crate) const EXTENDED_ERROR: u16 = 15;
-/// The longest text of an extended error in bytes.
+/// Maximum length of an extended error's text in bytes.
 const MAX_ERROR_TEXT: usize = 200;
-/// An OPT record without options.
+/// The length of an OPT record without options.
 const OPT_LEN: usize = 11;
-/// A pointer to the question's name.
+/// The offset of the question's name, for compression pointers.
 pub(crate) const QUESTION_NAME: usize = HEADER;
 
-/// Why a question failed, for people (RFC 8914 section 4).
+/// An extended DNS error with a human-readable text (RFC 8914 section 4).
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct ExtendedDnsError {
     pub(crate) code: ExtendedErrorCode,
@@ -35,30 +35,35 @@ impl ExtendedDnsError {
         Self { code, text: text.into() }
     }
 
-    /// The option, with its code and length.
+    /// Encodes the EDNS option, with its code and length.
     fn option(&self) -> Vec<u8> {
         let end = self.text.floor_char_boundary(MAX_ERROR_TEXT);
         let text = &self.text.as_bytes()[..end];
-        // at most EXTENDED_TEXT + 2
+        // At most MAX_ERROR_TEXT + 2.
         let len = u16::try_from(text.len() + 2).unwrap_or(u16::MAX);
-        [&EXTENDED_ERROR.to_be_bytes()[..], &len.to_be_bytes(), &(self.code as u16).to_be_bytes(), text]
-            .concat()
+        [
+            &EXTENDED_ERROR.to_be_bytes()[..],
+            &len.to_be_bytes(),
+            &(self.code as u16).to_be_bytes(),
+            text,
+        ]
+        .concat()
     }
 }
 
-/// Writes the OPT record that answers an asker with EDNS (RFC 6891 section 6.1.1).
+/// Writes an OPT record (RFC 6891 section 6.1.1).
 pub(crate) fn opt_record(out: &mut Vec<u8>, code_high: u8, dnssec_ok: bool, options: &[u8]) {
     out.push(0);
     out.extend_from_slice(&u16::from(RecordType::OPT).to_be_bytes());
     out.extend_from_slice(&UDP_PAYLOAD.to_be_bytes());
     out.extend_from_slice(&[code_high, 0, if dnssec_ok { 0x80 } else { 0 }, 0]);
-    // callers' options are bounded well below
+    // Callers keep the options far below this limit.
     out.extend_from_slice(&u16::try_from(options.len()).unwrap_or(u16::MAX).to_be_bytes());
     out.extend_from_slice(options);
 }
 
-/// An answer under construction. Records that do not fit into what the asker takes are left out: of the answer with the bit
-/// that says so, of the additional section without (RFC 2181 section 9).
+/// Builds an answer. Records that exceed the client's size limit are dropped. That sets TC, except
+/// for additional records (RFC 2181 section 9).
 pub(crate) struct DnsReplyBuilder<'a> {
     encoder: BinEncoder<'a>,
     header: Place<Header>,
@@ -68,7 +73,7 @@ pub(crate) struct DnsReplyBuilder<'a> {
 }
 
 impl<'a> DnsReplyBuilder<'a> {
-    /// Begins the answer to `question` in `out`, which is emptied.
+    /// Clears `out` and starts the answer to `question` in it.
     pub(crate) fn new(
         out: &'a mut Vec<u8>,
         question: &DnsQuestion,
@@ -77,8 +82,9 @@ impl<'a> DnsReplyBuilder<'a> {
     ) -> Result<Self, ProtoError> {
         out.clear();
         let mut encoder = BinEncoder::new(out);
-        let opt =
-            question.edns.map(|edns| (edns.dnssec_ok, why.map(ExtendedDnsError::option).unwrap_or_default()));
+        let opt = question
+            .edns
+            .map(|edns| (edns.dnssec_ok, why.map(ExtendedDnsError::option).unwrap_or_default()));
         let reserved = opt.as_ref().map_or(0, |(_, options)| OPT_LEN + options.len());
         let limit = usize::from(question.limit).saturating_sub(reserved);
         encoder.set_max_size(u16::try_from(limit).unwrap_or(u16::MAX));
@@ -91,19 +97,19 @@ impl<'a> DnsReplyBuilder<'a> {
         Ok(Self { encoder, header, meta, counts, opt })
     }
 
-    /// We have this from our own zone.
+    /// Sets the AA flag.
     pub(crate) fn authoritative(mut self) -> Self {
         self.meta.authoritative = true;
         self
     }
 
-    /// Everything else can be asked here as well.
+    /// Sets the RA flag.
     pub(crate) fn recursive(mut self, available: bool) -> Self {
         self.meta.recursion_available = available;
         self
     }
 
-    /// Adds a record to the answer. Its owner is the name at `owner`, an offset in the message.
+    /// Adds an answer record whose name is at offset `owner` in the message.
     pub(crate) fn answer(&mut self, owner: usize, ttl: u32, data: &RData) {
         if self.meta.truncation {
             return;
@@ -122,7 +128,7 @@ impl<'a> DnsReplyBuilder<'a> {
         }
     }
 
-    /// Adds a record that spares the asker another question, if it fits.
+    /// Adds an additional record if it fits, to save the client a query.
     pub(crate) fn additional(&mut self, owner: usize, ttl: u32, data: &RData) {
         if !self.meta.truncation && self.record(owner, ttl, data) {
             self.counts.additionals += 1;
@@ -141,7 +147,7 @@ impl<'a> DnsReplyBuilder<'a> {
 
     fn write(&mut self, owner: usize, ttl: u32, data: &RData) -> Result<(), ProtoError> {
         let encoder = &mut self.encoder;
-        // owners are in the question, at most 267 bytes from the start
+        // Owner names are in the question, at most 267 bytes from the start.
         encoder.emit_u16(0xC000 | u16::try_from(owner).unwrap_or(0))?;
         data.record_type().emit(encoder)?;
         DNSClass::IN.emit(encoder)?;
@@ -152,7 +158,7 @@ impl<'a> DnsReplyBuilder<'a> {
         place.replace(encoder, len)
     }
 
-    /// Ends the message.
+    /// Finishes the message.
     pub(crate) fn finish(mut self) -> Result<ResponseCode, ProtoError> {
         let code = self.meta.response_code;
         self.encoder.set_max_size(u16::MAX);
@@ -162,7 +168,8 @@ impl<'a> DnsReplyBuilder<'a> {
             self.encoder.emit_vec(&record)?;
             self.counts.additionals += 1;
         }
-        self.header.replace(&mut self.encoder, Header { metadata: self.meta, counts: self.counts })?;
+        self.header
+            .replace(&mut self.encoder, Header { metadata: self.meta, counts: self.counts })?;
         Ok(code)
     }
 }

@@ -1,4 +1,4 @@
-//! The sockets of a DNS server and its life.
+//! The sockets and lifecycle of a DNS server.
 
 mod tcp;
 mod udp;
@@ -14,21 +14,21 @@ use std::sync::Arc;
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 
-/// How often a free port is looked for that UDP and TCP both have.
+/// How many times to look for a port that is free for both UDP and TCP.
 const MAX_BIND_ATTEMPTS: usize = 16;
-/// Connections that the kernel keeps until they are taken.
+/// The TCP listen backlog.
 const BACKLOG: i32 = 256;
 
-/// The sockets of a DNS server, to be handed to the process that comes after.
+/// The sockets of a DNS server, for handover in a hot restart.
 #[derive(Debug)]
 pub struct DnsSockets {
-    /// For datagrams.
+    /// The UDP sockets.
     pub udp: Vec<UdpSocket>,
-    /// For connections.
+    /// The TCP listeners.
     pub tcp: Vec<TcpListener>,
 }
 
-/// A DNS server that has its sockets.
+/// A DNS server with bound sockets.
 #[derive(Debug)]
 pub struct DnsServer {
     sockets: DnsSockets,
@@ -37,10 +37,11 @@ pub struct DnsServer {
 }
 
 impl DnsServer {
-    /// Binds the addresses of `config.listen`, over UDP and TCP.
+    /// Binds the addresses of `config.listen` for UDP and TCP.
     ///
     /// # Errors
-    /// If a setting cannot work, an address is taken, the upstreams cannot be read, or one of them is this server.
+    /// A setting is invalid, an address is in use, the upstreams cannot be read, or one of them is
+    /// this server.
     pub fn bind(
         config: &DnsConfig,
         names: Arc<dyn MeshNames>,
@@ -56,10 +57,10 @@ impl DnsServer {
         Self::from_sockets(sockets, config, names, metrics)
     }
 
-    /// Takes sockets that are bound, and listen, already; `config.listen` is not read.
+    /// Uses sockets that are already bound and listening, and ignores `config.listen`.
     ///
     /// # Errors
-    /// As [`DnsServer::bind`].
+    /// As for [`DnsServer::bind`].
     pub fn from_sockets(
         sockets: DnsSockets,
         config: &DnsConfig,
@@ -72,25 +73,25 @@ impl DnsServer {
             return Err(DnsError::NoListener);
         }
         let upstreams = upstream_config::upstreams(&config.upstream, &listen)?;
-        tracing::info!(?listen, ?upstreams, zone = %config.zone, "DNS begins");
+        tracing::info!(?listen, ?upstreams, zone = %config.zone, "starting the DNS server");
         let handler = Arc::new(DnsHandler::new(config, &upstreams, names, metrics));
         Ok(Self { sockets, handler, limits: config.limits.clone() })
     }
 
-    /// Finds Services of the Kubernetes cluster by their addresses, from now on.
+    /// Returns a handle that finds Kubernetes Services by address.
     pub fn cluster_ips(&self) -> ClusterIpLookup {
         ClusterIpLookup::new(&self.handler)
     }
 
-    /// Where it listens; each address once, though it has two sockets.
+    /// The listen addresses, without duplicates.
     pub fn local_addrs(&self) -> Vec<SocketAddr> {
         addresses(&self.sockets).unwrap_or_default()
     }
 
-    /// Its sockets once more, for the process that comes after: both may serve them at the same time.
+    /// Duplicates the sockets for a successor process. Both processes may serve them at once.
     ///
     /// # Errors
-    /// If there are no descriptors left.
+    /// The process is out of file descriptors.
     pub fn sockets(&self) -> io::Result<DnsSockets> {
         Ok(DnsSockets {
             udp: self.sockets.udp.iter().map(UdpSocket::try_clone).collect::<Result<_, _>>()?,
@@ -98,10 +99,11 @@ impl DnsServer {
         })
     }
 
-    /// Answers until `stop`, and then the questions that are waiting already. Needs a tokio runtime with I/O and time.
+    /// Serves until `stop`, then finishes the pending queries. Needs a Tokio runtime with I/O and
+    /// time.
     ///
     /// # Errors
-    /// If the runtime does not take a socket.
+    /// A socket cannot be registered with the runtime.
     pub async fn serve(self, stop: CancellationToken) -> Result<(), DnsError> {
         let tasks = TaskTracker::new();
         let Self { sockets, handler, limits } = self;
@@ -143,8 +145,9 @@ fn spawn_tasks(
 
 fn addresses(sockets: &DnsSockets) -> io::Result<Vec<SocketAddr>> {
     let udp = sockets.udp.iter().map(UdpSocket::local_addr);
-    let mut all =
-        udp.chain(sockets.tcp.iter().map(TcpListener::local_addr)).collect::<Result<Vec<_>, _>>()?;
+    let mut all = udp
+        .chain(sockets.tcp.iter().map(TcpListener::local_addr))
+        .collect::<Result<Vec<_>, _>>()?;
     let mut seen = Vec::new();
     all.retain(|address| {
         let new = !seen.contains(address);
@@ -154,7 +157,10 @@ fn addresses(sockets: &DnsSockets) -> io::Result<Vec<SocketAddr>> {
     Ok(all)
 }
 
-fn bind_both(address: SocketAddr, limits: &DnsLimits) -> Result<(UdpSocket, TcpListener), DnsError> {
+fn bind_both(
+    address: SocketAddr,
+    limits: &DnsLimits,
+) -> Result<(UdpSocket, TcpListener), DnsError> {
     let failed = |protocol, source| DnsError::Bind { protocol, address, source };
     let mut attempts = 1;
     loop {
@@ -162,7 +168,7 @@ fn bind_both(address: SocketAddr, limits: &DnsLimits) -> Result<(UdpSocket, TcpL
         let bound = udp.local_addr().map_err(|source| failed("udp", source))?;
         match bind_tcp(bound) {
             Ok(tcp) => return Ok((udp, tcp)),
-            // a port that happens to be free for UDP need not be for TCP
+            // A port that is free for UDP may be in use for TCP.
             Err(source)
                 if address.port() == 0
                     && source.kind() == io::ErrorKind::AddrInUse
@@ -178,7 +184,7 @@ fn bind_both(address: SocketAddr, limits: &DnsLimits) -> Result<(UdpSocket, TcpL
 fn open(address: SocketAddr, kind: Type, protocol: Protocol) -> io::Result<Socket> {
     let socket = Socket::new(Domain::for_address(address), kind, Some(protocol))?;
     if address.is_ipv6() {
-        // so that `::` and `0.0.0.0` can both be listened on
+        // Allows listening on both `::` and `0.0.0.0`.
         socket.set_only_v6(true)?;
     }
     Ok(socket)
@@ -186,9 +192,9 @@ fn open(address: SocketAddr, kind: Type, protocol: Protocol) -> io::Result<Socke
 
 fn bind_udp(address: SocketAddr, limits: &DnsLimits) -> io::Result<UdpSocket> {
     let socket = open(address, Type::DGRAM, Protocol::UDP)?;
-    // a smaller buffer than asked for works, only not as well in a burst
+    // A smaller buffer still works, but handles bursts less well.
     if let Err(error) = socket.set_recv_buffer_size(limits.udp_buffer) {
-        tracing::debug!(%error, "the receive buffer of DNS stays as it is");
+        tracing::debug!(%error, "cannot set the DNS receive buffer size");
     }
     socket.bind(&address.into())?;
     Ok(socket.into())

@@ -1,11 +1,11 @@
-//! One piece of work for all who ask the same at the same time.
+//! Coalesces concurrent identical lookups into one.
 
 use std::collections::HashMap;
 use std::hash::Hash;
 use std::sync::{Arc, Mutex, PoisonError};
 use tokio::sync::watch;
 
-/// Work under way, by what it is about. Bounded by its callers: each entry has one that waits for it.
+/// The lookups in flight, by key. Bounded by the callers, since each entry has at least one waiter.
 #[derive(Debug)]
 pub(crate) struct SingleFlight<K: Eq + Hash + Clone, V: Clone> {
     in_flight: Arc<Mutex<HashMap<K, watch::Receiver<Option<V>>>>>,
@@ -17,7 +17,7 @@ impl<K: Eq + Hash + Clone, V: Clone> Default for SingleFlight<K, V> {
     }
 }
 
-/// Takes the entry away, also when the one who does the work is dropped.
+/// Removes the entry, even if the future that does the work is dropped.
 struct InFlightGuard<K: Eq + Hash, V> {
     in_flight: Arc<Mutex<HashMap<K, watch::Receiver<Option<V>>>>>,
     key: K,
@@ -30,7 +30,8 @@ impl<K: Eq + Hash, V> Drop for InFlightGuard<K, V> {
 }
 
 impl<K: Eq + Hash + Clone, V: Clone> SingleFlight<K, V> {
-    /// What `work` comes to, or the same work of somebody who began before; nothing if that one was dropped.
+    /// Runs `work`, or waits for the result of an identical lookup in flight. Returns `None` if
+    /// that lookup is dropped.
     pub(crate) async fn join(&self, key: K, work: impl Future<Output = V>) -> Option<V> {
         let sender = {
             let mut in_flight = self.in_flight.lock().unwrap_or_else(PoisonError::into_inner);
@@ -65,11 +66,13 @@ mod tests {
 
     #[tokio::test]
     async fn those_who_ask_the_same_share_the_work() {
-        let (flights, runs) = (Arc::new(SingleFlight::<u8, u8>::default()), Arc::new(AtomicUsize::new(0)));
+        let (flights, runs) =
+            (Arc::new(SingleFlight::<u8, u8>::default()), Arc::new(AtomicUsize::new(0)));
         let (open, gate) = watch::channel(false);
         let tasks: Vec<_> = (0..10)
             .map(|_| {
-                let (flights, runs, mut gate) = (Arc::clone(&flights), Arc::clone(&runs), gate.clone());
+                let (flights, runs, mut gate) =
+                    (Arc::clone(&flights), Arc::clone(&runs), gate.clone());
                 tokio::spawn(async move {
                     let work = async {
                         gate.wait_for(|open| *open).await.unwrap();

@@ -1,4 +1,4 @@
-//! Who is asked about other names: the list of upstreams, and that none of them is this server.
+//! Determines the upstream resolvers and checks that none of them is this server.
 
 use crate::{DnsError, DnsUpstreams};
 use std::net::{IpAddr, SocketAddr, UdpSocket};
@@ -6,18 +6,23 @@ use std::path::{Path, PathBuf};
 
 /// The port of name servers in resolv.conf(5).
 const PORT: u16 = 53;
-/// The file of those who have no upstream.
+/// The path that disables forwarding.
 const NO_UPSTREAMS: &str = "/dev/null";
-/// How lines begin in which `causeway sidecar init` keeps what a file said before it was pointed at this server.
+/// Prefix of the lines in which `causeway sidecar init` saves the original name servers.
 const ORIGINAL_PREFIX: &str = "# before: ";
 
 /// The upstreams of a server that listens on `listen`.
-pub(crate) fn upstreams(from: &DnsUpstreams, listen: &[SocketAddr]) -> Result<Vec<SocketAddr>, DnsError> {
+pub(crate) fn upstreams(
+    from: &DnsUpstreams,
+    listen: &[SocketAddr],
+) -> Result<Vec<SocketAddr>, DnsError> {
     match from {
         DnsUpstreams::None => Ok(Vec::new()),
         DnsUpstreams::List(list) => {
             for &upstream in list {
-                if let Some(&listen) = listen.iter().find(|&&listen| reaches_listener(upstream, listen)) {
+                if let Some(&listen) =
+                    listen.iter().find(|&&listen| reaches_listener(upstream, listen))
+                {
                     return Err(DnsError::Loop { upstream, listen });
                 }
             }
@@ -28,7 +33,7 @@ pub(crate) fn upstreams(from: &DnsUpstreams, listen: &[SocketAddr]) -> Result<Ve
     }
 }
 
-/// The upstreams that `path` names, without this server.
+/// The name servers in `path`, excluding this server.
 fn from_file(path: &Path, listen: &[SocketAddr]) -> Result<Vec<SocketAddr>, DnsError> {
     let others = |mut named: Vec<SocketAddr>| {
         named.retain(|&upstream| !listen.iter().any(|&listen| reaches_listener(upstream, listen)));
@@ -43,11 +48,16 @@ fn from_file(path: &Path, listen: &[SocketAddr]) -> Result<Vec<SocketAddr>, DnsE
     if named.is_empty() {
         named = others(original_name_servers(path, &text)?);
     }
-    if named.is_empty() { Err(DnsError::SelfReference { path: path.to_owned() }) } else { Ok(named) }
+    if named.is_empty() {
+        Err(DnsError::SelfReference { path: path.to_owned() })
+    } else {
+        Ok(named)
+    }
 }
 
-/// Whom a file named before `causeway sidecar init` pointed it at this server. The original beside it may be a link to what is kept up
-/// to date, so it comes first; the containers of a pod have only what `text`, the file itself, says.
+/// The name servers from before `causeway sidecar init` rewrote the file. Prefers the backup, which
+/// may link to a file that is kept current. The containers of a pod see only the comments in
+/// `text`.
 fn original_name_servers(path: &Path, text: &str) -> Result<Vec<SocketAddr>, DnsError> {
     let kept = backup_path(path);
     if kept.exists() {
@@ -56,7 +66,7 @@ fn original_name_servers(path: &Path, text: &str) -> Result<Vec<SocketAddr>, Dns
     Ok(text.lines().filter_map(|line| name_server(line.strip_prefix(ORIGINAL_PREFIX)?)).collect())
 }
 
-/// Where the original of a `resolv.conf` is that `causeway sidecar init` has pointed at this server.
+/// The path of the backup that `causeway sidecar init` makes of a `resolv.conf`.
 fn backup_path(path: &Path) -> PathBuf {
     let mut name = path.as_os_str().to_owned();
     name.push(".causeway");
@@ -64,7 +74,8 @@ fn backup_path(path: &Path) -> PathBuf {
 }
 
 fn read(path: &Path) -> Result<String, DnsError> {
-    std::fs::read_to_string(path).map_err(|source| DnsError::ResolvConf { path: path.to_owned(), source })
+    std::fs::read_to_string(path)
+        .map_err(|source| DnsError::ResolvConf { path: path.to_owned(), source })
 }
 
 /// The addresses of the `nameserver` lines.
@@ -78,7 +89,7 @@ fn name_server(line: &str) -> Option<SocketAddr> {
     parse(address)
 }
 
-/// Reads an address, with the interface if it is of one link only (`fe80::1%eth0`).
+/// Parses an address, with an interface if it is link-local (`fe80::1%eth0`).
 fn parse(address: &str) -> Option<SocketAddr> {
     if let Ok(ip) = address.parse::<IpAddr>() {
         return Some(SocketAddr::new(ip, PORT));
@@ -86,25 +97,28 @@ fn parse(address: &str) -> Option<SocketAddr> {
     let (ip, interface) = address.split_once('%')?;
     let index = match interface.parse() {
         Ok(index) => index,
-        Err(_) => std::fs::read_to_string(format!("/sys/class/net/{}/ifindex", interface.replace('/', "")))
-            .ok()?
-            .trim()
-            .parse()
-            .ok()?,
+        Err(_) => std::fs::read_to_string(format!(
+            "/sys/class/net/{}/ifindex",
+            interface.replace('/', "")
+        ))
+        .ok()?
+        .trim()
+        .parse()
+        .ok()?,
     };
     Some(std::net::SocketAddrV6::new(ip.parse().ok()?, PORT, 0, index).into())
 }
 
-/// Whether what is sent to `upstream` comes to a socket that is bound to `listen`.
+/// Whether traffic to `upstream` would reach a socket bound to `listen`.
 fn reaches_listener(upstream: SocketAddr, listen: SocketAddr) -> bool {
     let (to, at) = (upstream.ip().to_canonical(), listen.ip().to_canonical());
-    // our own sockets for `::` take no IPv4
+    // This server's sockets on `::` are IPv6-only.
     let any = at.is_unspecified() && at.is_ipv4() == to.is_ipv4();
     let reaches = to == at || (any && (to.is_unspecified() || is_local(to)));
     upstream.port() == listen.port() && reaches
 }
 
-/// Whether `ip` is an address of this machine: only then can a socket have it.
+/// Whether `ip` is a local address, tested by binding to it.
 fn is_local(ip: IpAddr) -> bool {
     ip.is_loopback() || UdpSocket::bind((ip, 0)).is_ok()
 }
@@ -142,18 +156,25 @@ mod tests {
     #[test]
     fn without_the_original_the_file_itself_says_whom_it_named() {
         // what `causeway sidecar init` writes, as the other containers of a pod see it
-        let text = "# written by `causeway sidecar init`\n# before: nameserver 127.0.0.1\n# before: nameserver 192.0.2.1 # x\n\
-            nameserver 127.0.0.1\nsearch mesh\n";
+        let text = "# written by `causeway sidecar init`\n# before: nameserver 127.0.0.1\n# \
+            before: nameserver 192.0.2.1 # x\nnameserver 127.0.0.1\nsearch mesh\n";
         let (_file, from) = file(text);
-        assert_eq!(upstreams(&from, &addresses(&["127.0.0.1:53"])).unwrap(), addresses(&["192.0.2.1:53"]));
+        assert_eq!(
+            upstreams(&from, &addresses(&["127.0.0.1:53"])).unwrap(),
+            addresses(&["192.0.2.1:53"])
+        );
         // pointed at another address than this server has, it is as good as any file
-        assert_eq!(upstreams(&from, &addresses(&["127.0.0.2:53"])).unwrap(), addresses(&["127.0.0.1:53"]));
+        assert_eq!(
+            upstreams(&from, &addresses(&["127.0.0.2:53"])).unwrap(),
+            addresses(&["127.0.0.1:53"])
+        );
     }
 
     #[test]
     fn name_servers_are_read_and_our_own_addresses_left_out() {
-        let text = "# nameserver 192.0.2.9\nsearch mesh\n\
-            nameserver 127.0.0.53\n nameserver\t192.0.2.1 # x\nnameserver 2001:db8::1\nnameserver nonsense\noptions ndots:5\n";
+        let text = "# nameserver 192.0.2.9\nsearch mesh\nnameserver 127.0.0.53\n \
+            nameserver\t192.0.2.1 # x\nnameserver 2001:db8::1\nnameserver nonsense\noptions \
+            ndots:5\n";
         let (_file, from) = file(text);
         let all = addresses(&["127.0.0.53:53", "192.0.2.1:53", "[2001:db8::1]:53"]);
         assert_eq!(upstreams(&from, &addresses(&["127.0.0.1:53"])).unwrap(), all);
@@ -166,13 +187,20 @@ mod tests {
     fn a_loop_is_a_clear_error() {
         let (_file, from) = file("nameserver 127.0.0.1\n");
         let error = upstreams(&from, &addresses(&["127.0.0.1:53"])).unwrap_err();
-        assert!(error.reason() == "dns-loop" && error.to_string().contains("circles"), "{error}");
+        assert!(
+            error.reason() == "dns-loop" && error.to_string().contains("would loop"),
+            "{error}"
+        );
         let own = addresses(&["127.0.0.1:5300"]);
         let error =
-            upstreams(&DnsUpstreams::List(addresses(&["192.0.2.1:53", "127.0.0.1:5300"])), &own).unwrap_err();
+            upstreams(&DnsUpstreams::List(addresses(&["192.0.2.1:53", "127.0.0.1:5300"])), &own)
+                .unwrap_err();
         assert!(error.to_string().contains("127.0.0.1:5300"), "{error}");
         for listen in ["0.0.0.0:5300", "[::ffff:127.0.0.1]:5300"] {
-            assert!(upstreams(&DnsUpstreams::List(own.clone()), &addresses(&[listen])).is_err(), "{listen}");
+            assert!(
+                upstreams(&DnsUpstreams::List(own.clone()), &addresses(&[listen])).is_err(),
+                "{listen}"
+            );
         }
     }
 

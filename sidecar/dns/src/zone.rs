@@ -1,4 +1,5 @@
-//! The zones that we answer for, and what a name in them means. It does not know which services exist.
+//! The authoritative zones, and parsing of the names in them. It does not check which services
+//! exist.
 
 mod answer;
 mod kubernetes;
@@ -13,19 +14,19 @@ use causeway_model::{ClusterName, Label, Protocol, ServiceName, ServicePort, Vip
 use hickory_proto::rr::Name;
 use std::str::FromStr;
 
-/// The most labels before a zone that mean anything: `_http._tcp.pay.shop.at.phx`.
+/// Maximum number of meaningful labels before the zone: `_http._tcp.pay.shop.at.phx`.
 const MAX_LABELS: usize = 6;
 
-/// What a name in one of our zones means.
+/// What a name in an authoritative zone refers to.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum ZoneNode {
     /// The zone itself.
     Apex,
-    /// A name with nothing of its own, above others (RFC 8020).
+    /// A name without records that has names below it (RFC 8020).
     EmptyNonTerminal,
     /// `dns-version.clusterset.local`.
     SchemaVersion,
-    /// A service, or ports of it.
+    /// A service, or some of its ports.
     Service(VipName, Option<SrvPorts>),
     /// A virtual address, in a reverse zone.
     Reverse(Vip),
@@ -33,19 +34,19 @@ pub(crate) enum ZoneNode {
     NonExistent,
 }
 
-/// The ports of a service that a name with underscores means (RFC 2782).
+/// The service ports that an SRV name selects (RFC 2782).
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct SrvPorts {
-    /// `_udp`, or else `_tcp`.
+    /// True for `_udp`, false for `_tcp`.
     udp: bool,
     selector: SrvPortSelector,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum SrvPortSelector {
-    /// `_tcp` without anything before it: a name between others.
+    /// `_tcp` alone, an empty non-terminal.
     All,
-    /// Ports have no names, so the protocol that is declared takes the place of one.
+    /// Ports have no names, so the declared protocol serves as one.
     ByProtocol(Protocol),
     ByNumber(u16),
 }
@@ -60,17 +61,17 @@ impl SrvPorts {
         selector && self.udp == (port.protocol == Protocol::Udp)
     }
 
-    /// Whether the name stands for ports, and not only above names that do.
+    /// Whether the name selects ports, rather than being an empty non-terminal.
     pub(crate) fn is_leaf(self) -> bool {
         self.selector != SrvPortSelector::All
     }
 
-    /// How many labels of a name stand before the service's.
+    /// The number of labels before the service name.
     pub(crate) fn labels(self) -> usize {
         if self.is_leaf() { 2 } else { 1 }
     }
 
-    /// Reads `_tcp` or `_http._tcp`.
+    /// Parses `_tcp` or `_http._tcp`.
     fn read(labels: &[&[u8]]) -> Option<Self> {
         let (selector, transport) = match labels {
             [transport] => (SrvPortSelector::All, transport),
@@ -92,16 +93,16 @@ impl SrvPortSelector {
             return Some(Self::ByProtocol(protocol));
         }
         let number = port.parse::<u16>().ok()?;
-        // one spelling each, so that no name has two
+        // Accept only the canonical spelling of a number.
         (number.to_string() == port).then_some(Self::ByNumber(number))
     }
 }
 
-/// A zone of ours.
+/// An authoritative zone.
 #[derive(Clone, Debug)]
 pub(crate) struct ServedZone {
     pub(crate) apex: Name,
-    /// The length of `apex` in a message.
+    /// The wire length of `apex`.
     pub(crate) wire_len: usize,
     kind: ServedZoneKind,
 }
@@ -115,7 +116,7 @@ enum ServedZoneKind {
     Reverse6,
 }
 
-/// All zones that names are looked for in.
+/// All zones that the server handles.
 #[derive(Clone, Debug)]
 pub(crate) struct ServedZones {
     own: Vec<ServedZone>,
@@ -138,21 +139,22 @@ impl ServedZones {
         }
     }
 
-    /// Whether a domain of a Kubernetes cluster is known.
+    /// Whether a Kubernetes cluster domain is configured.
     pub(crate) fn has_kubernetes(&self) -> bool {
         self.kubernetes.is_some()
     }
 
-    /// The zone of ours that `name` lies in, if it does, and what `name` means there.
+    /// Finds the authoritative zone that contains `name`, and parses the name.
     pub(crate) fn find(&self, name: &Name) -> Option<(&ServedZone, ZoneNode)> {
         let zone = self.own.iter().find(|zone| zone.apex.zone_of(name))?;
         Some((zone, zone.owner(name)))
     }
 
-    /// What `name` means to us if it lies in the domain of the Kubernetes cluster, which others answer for otherwise.
+    /// Parses `name` if it is in the Kubernetes cluster domain and relevant to the mesh.
     pub(crate) fn find_kubernetes(&self, name: &Name) -> Option<(&ServedZone, KubernetesName)> {
         let zone = self.kubernetes.as_ref().filter(|zone| zone.apex.zone_of(name))?;
-        let labels: Vec<&[u8]> = name.iter().take(name.iter().len() - zone.apex.iter().len()).collect();
+        let labels: Vec<&[u8]> =
+            name.iter().take(name.iter().len() - zone.apex.iter().len()).collect();
         Some((zone, KubernetesName::read(&labels, self)?))
     }
 }
@@ -173,8 +175,9 @@ impl ServedZone {
     }
 }
 
-/// A namespace or cluster exists though it has no records: that it did not would deny the services in it, too (RFC 8020), and resolvers that
-/// ask for one label after the other (RFC 9156) would never get to them. Nobody here knows which there are, so all do.
+/// Namespaces and clusters are empty non-terminals. NXDOMAIN would also deny the services below
+/// them (RFC 8020) and stop resolvers that minimize query names (RFC 9156). The server has no list
+/// of them, so every valid label exists.
 fn mesh_owner(labels: &[&[u8]]) -> ZoneNode {
     let (ports, name) = split_ports(labels);
     match name {
@@ -198,8 +201,8 @@ fn non_terminal(label: &[u8]) -> ZoneNode {
     if parse::<Label>(label).is_some() { ZoneNode::EmptyNonTerminal } else { ZoneNode::NonExistent }
 }
 
-/// The Kubernetes multi-cluster DNS specification 1.0.0, sections 2.2 and 2.3. There are no names for a service in one cluster
-/// (section 2.3.4).
+/// Follows the Kubernetes multi-cluster DNS specification 1.0.0, sections 2.2 and 2.3. There are no
+/// per-cluster service names (section 2.3.4).
 fn clusterset_owner(labels: &[&[u8]]) -> ZoneNode {
     let (ports, name) = split_ports(labels);
     match name {
@@ -208,7 +211,9 @@ fn clusterset_owner(labels: &[&[u8]]) -> ZoneNode {
         [version] if ports.is_empty() && version.eq_ignore_ascii_case(b"dns-version") => {
             ZoneNode::SchemaVersion
         }
-        [namespace, svc] if ports.is_empty() && svc.eq_ignore_ascii_case(b"svc") => non_terminal(namespace),
+        [namespace, svc] if ports.is_empty() && svc.eq_ignore_ascii_case(b"svc") => {
+            non_terminal(namespace)
+        }
         [service, namespace, svc] if svc.eq_ignore_ascii_case(b"svc") => {
             service_owner(ports, service, namespace, None)
         }
@@ -220,7 +225,12 @@ fn split_ports<'a, 'b>(labels: &'b [&'a [u8]]) -> (&'b [&'a [u8]], &'b [&'a [u8]
     labels.split_at(labels.iter().take_while(|label| label.starts_with(b"_")).count())
 }
 
-fn service_owner(ports: &[&[u8]], service: &[u8], namespace: &[u8], cluster: Option<&[u8]>) -> ZoneNode {
+fn service_owner(
+    ports: &[&[u8]],
+    service: &[u8],
+    namespace: &[u8],
+    cluster: Option<&[u8]>,
+) -> ZoneNode {
     let name = || {
         let service = ServiceName::new(parse::<Label>(service)?, parse::<Label>(namespace)?);
         let cluster = match cluster {
@@ -239,9 +249,11 @@ fn service_owner(ports: &[&[u8]], service: &[u8], namespace: &[u8], cluster: Opt
     }
 }
 
-/// A label in lower case (RFC 4343), if it is ASCII.
+/// Lowercases an ASCII label (RFC 4343).
 fn text(label: &[u8]) -> Option<String> {
-    label.is_ascii().then(|| label.iter().map(|byte| char::from(byte.to_ascii_lowercase())).collect())
+    label
+        .is_ascii()
+        .then(|| label.iter().map(|byte| char::from(byte.to_ascii_lowercase())).collect())
 }
 
 fn parse<T: FromStr>(label: &[u8]) -> Option<T> {
@@ -251,7 +263,7 @@ fn parse<T: FromStr>(label: &[u8]) -> Option<T> {
     }
 }
 
-/// The name that answers reverse questions for `name`.
+/// The PTR target for `name`.
 pub(crate) fn forward_name(mesh: &Name, name: &VipName) -> Option<Name> {
     let service = [name.service.service().as_str(), name.service.namespace().as_str()];
     let cluster = name.cluster.as_ref().map(|cluster| ["at", cluster.as_str()]);
@@ -294,12 +306,21 @@ mod tests {
         assert_eq!(owner("_http._tcp.pay.shop.mesh."), ports("pay.shop", false, http));
         assert_eq!(owner("_HTTP._TCP.pay.shop.mesh."), ports("pay.shop", false, http));
         assert_eq!(owner("_http._tcp.pay.shop.at.phx.mesh."), ports("pay.shop@phx", false, http));
-        assert_eq!(owner("_http._tcp.pay.shop.svc.clusterset.local."), ports("pay.shop", false, http));
-        assert_eq!(owner("_53._udp.pay.shop.mesh."), ports("pay.shop", true, SrvPortSelector::ByNumber(53)));
+        assert_eq!(
+            owner("_http._tcp.pay.shop.svc.clusterset.local."),
+            ports("pay.shop", false, http)
+        );
+        assert_eq!(
+            owner("_53._udp.pay.shop.mesh."),
+            ports("pay.shop", true, SrvPortSelector::ByNumber(53))
+        );
         assert_eq!(owner("_udp.pay.shop.mesh."), ports("pay.shop", true, SrvPortSelector::All));
-        for nothing in
-            ["_http.pay.shop.mesh.", "_053._udp.pay.shop.mesh.", "_x._tcp.pay.shop.mesh.", "_tcp.mesh."]
-        {
+        for nothing in [
+            "_http.pay.shop.mesh.",
+            "_053._udp.pay.shop.mesh.",
+            "_x._tcp.pay.shop.mesh.",
+            "_tcp.mesh.",
+        ] {
             assert_eq!(owner(nothing), Some(ZoneNode::NonExistent), "{nothing}");
         }
         assert_eq!(owner("_a._http._tcp.pay.shop.mesh."), Some(ZoneNode::NonExistent));
@@ -327,7 +348,9 @@ mod tests {
         ] {
             assert_eq!(owner(nothing), Some(ZoneNode::NonExistent), "{nothing}");
         }
-        for other in ["pay.shop.", ".", "pay.shop.default.svc.cluster.local.", "mesh.example.", "notmesh."] {
+        for other in
+            ["pay.shop.", ".", "pay.shop.default.svc.cluster.local.", "mesh.example.", "notmesh."]
+        {
             assert_eq!(owner(other), None, "{other}");
         }
     }
@@ -344,7 +367,9 @@ mod tests {
     #[test]
     fn names_of_kubernetes_are_ours_if_they_are_of_services_or_cannot_exist() {
         let zones = ServedZones::new(&zone(["mesh"]), true, Some(&zone(["cluster", "local"])));
-        let find = |name: &str| zones.find_kubernetes(&Name::from_ascii(name).unwrap()).map(|(_, name)| name);
+        let find = |name: &str| {
+            zones.find_kubernetes(&Name::from_ascii(name).unwrap()).map(|(_, name)| name)
+        };
         let service = KubernetesName::Service("pay.shop".parse().unwrap());
         assert_eq!(find("Pay.shop.svc.cluster.local."), Some(service));
         // what the search list makes of pay.shop.mesh and pay.shop.svc.clusterset.local
@@ -387,7 +412,9 @@ mod tests {
 
     proptest! {
         #[test]
-        fn labels_never_panic(labels in proptest::collection::vec(proptest::collection::vec(any::<u8>(), 1..12), 0..9)) {
+        fn labels_never_panic(
+            labels in proptest::collection::vec(proptest::collection::vec(any::<u8>(), 1..12), 0..9)
+        ) {
             let zones = ServedZones::new(&zone(["mesh"]), true, None);
             for apex in zones.own.iter().map(|zone| &zone.apex) {
                 let name = Name::from_labels(labels.iter().map(Vec::as_slice)).unwrap();

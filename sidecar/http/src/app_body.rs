@@ -1,4 +1,4 @@
-//! What applications send, whichever version of HTTP they speak: the bodies of their messages, and why there is none.
+//! Body and error types for application messages, for both HTTP versions.
 
 use crate::http1::{self, Http1ParseError};
 use crate::http2::{self, ResetCode};
@@ -18,37 +18,39 @@ pub enum AppBody {
     Http2(http2::Http2Body),
 }
 
-/// Why an application's message ended early, or there is none.
+/// Why an application's message is missing or incomplete.
 #[derive(Debug, thiserror::Error)]
 pub enum AppError {
-    /// The connection of HTTP/1.1 failed.
+    /// The HTTP/1.1 connection failed.
     #[error(transparent)]
     Http1(#[from] io::Error),
-    /// The message is none of HTTP/1.1.
-    #[error("the response cannot be read: {0}")]
+    /// The response is not valid HTTP/1.1.
+    #[error("invalid response: {0}")]
     Invalid(#[from] Http1ParseError),
-    /// What h2 says of HTTP/2.
+    /// An HTTP/2 error.
     #[error(transparent)]
     Http2(#[from] h2::Error),
-    /// The request was cut short.
-    #[error("the request was cut short")]
+    /// The request body failed or had the wrong length.
+    #[error("the request was truncated")]
     RequestTruncated,
 }
 
-/// A request that an application did not answer.
+/// A request that got no response from the application.
 #[derive(Debug)]
 pub struct SendRequestError<B> {
-    /// Why.
+    /// The cause.
     pub error: AppError,
-    /// The request's body, if the application certainly did nothing with the request.
+    /// The request body, if the application certainly did not process the request.
     pub unprocessed: Option<B>,
 }
 
 impl AppError {
-    /// The code by which the application reset the stream of HTTP/2, if it did.
+    /// The HTTP/2 error code, if the application reset the stream.
     pub fn reset(&self) -> Option<u32> {
         match self {
-            Self::Http2(error) if error.is_reset() && error.is_remote() => error.reason().map(u32::from),
+            Self::Http2(error) if error.is_reset() && error.is_remote() => {
+                error.reason().map(u32::from)
+            }
             _ => None,
         }
     }

@@ -1,16 +1,17 @@
-//! Who is authenticated with a whole connection (RFC 4559 section 6): what comes on it later speaks for him, too, so that it is nobody else's.
+//! Detects connection-based authentication (RFC 4559 section 6). Later requests on such a
+//! connection inherit the identity, so it must not be shared.
 
 use http::HeaderMap;
 use http::header::{AUTHORIZATION, PROXY_AUTHENTICATE, PROXY_AUTHORIZATION, WWW_AUTHENTICATE};
 
-/// The schemes that do so.
+/// The connection-based schemes.
 const SCHEMES: [&[u8]; 2] = [b"ntlm", b"negotiate"];
 
-/// Whether a request or an answer with `fields` may authenticate the connection that it comes on.
+/// Whether a request or response with `headers` may authenticate its connection.
 pub fn binds_connection(headers: &HeaderMap) -> bool {
     let names = [AUTHORIZATION, PROXY_AUTHORIZATION, WWW_AUTHENTICATE, PROXY_AUTHENTICATE];
     let mut values = names.iter().flat_map(|name| headers.get_all(name));
-    // one value may offer several
+    // One value may list several schemes.
     values.any(|value| value.as_bytes().split(|byte| *byte == b',').any(known))
 }
 

@@ -1,35 +1,37 @@
-//! The frames of a message on its stream: one byte of kind, three of length, and so many bytes.
+//! The frames of a message on its stream: a one-byte kind, a three-byte length and the payload.
 
 use bytes::{Buf, Bytes, BytesMut};
 use std::mem;
 
-/// The bytes before a frame's payload.
+/// The length of a frame header.
 pub(crate) const HEADER: usize = 4;
-/// The longest payload that a frame can have, in bytes.
+/// Maximum payload length in bytes.
 const MAX_PAYLOAD: usize = (1 << 24) - 1;
-/// The longest head, and the longest trailers, in bytes; applications allow 8 to 64 KiB.
+/// Maximum size of a head or of trailers in bytes. Applications typically allow 8 to 64 KiB.
 pub(crate) const MAX_HEAD: usize = 64 << 10;
 
-/// What a frame carries.
+/// The type of a frame.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum HttpFrameKind {
-    /// The head of a request or of an answer; before the last one of an answer there may be others, with status codes from 100 to 199.
+    /// A request or response head. Interim (1xx) heads may precede the final response head.
     Head,
-    /// Some of the body.
+    /// Part of the body.
     Data,
     /// The trailers, after the body.
     Trailers,
-    /// The message ends here, for the reason that the application gave: an error code of HTTP/2, in four bytes.
+    /// The application reset the message. The payload is a four-byte HTTP/2 error code.
     Reset,
 }
 
 impl HttpFrameKind {
     fn from_byte(byte: u8) -> Option<Self> {
-        [Self::Head, Self::Data, Self::Trailers, Self::Reset].into_iter().find(|kind| *kind as u8 + 1 == byte)
+        [Self::Head, Self::Data, Self::Trailers, Self::Reset]
+            .into_iter()
+            .find(|kind| *kind as u8 + 1 == byte)
     }
 }
 
-/// What comes before a payload of `length` bytes.
+/// Encodes the header for a payload of `length` bytes.
 ///
 /// # Errors
 /// The payload is too long for one frame.
@@ -40,15 +42,15 @@ pub(crate) fn header(kind: HttpFrameKind, length: usize) -> Result<[u8; HEADER],
     Ok([kind as u8 + 1, a, b, c])
 }
 
-/// What a peer said that is no message.
+/// An invalid frame.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum HttpFrameError {
-    /// A frame is longer than one of its kind may be.
-    #[error("a frame of {length} bytes, where at most {max} are allowed")]
+    /// A frame exceeds the limit for its kind.
+    #[error("a frame of {length} bytes exceeds the limit of {max}")]
     Length {
         /// Its length.
         length: usize,
-        /// The longest one.
+        /// The limit.
         max: usize,
     },
     /// The stream ended within a frame.
@@ -56,32 +58,32 @@ pub enum HttpFrameError {
     Truncated,
 }
 
-/// What was read.
+/// A decoded piece of a message.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum MessagePiece {
-    /// A whole head.
+    /// A complete head.
     Head(Bytes),
-    /// Some of the body: a frame of it may come in several pieces.
+    /// Part of the body. One data frame may yield several pieces.
     Data(Bytes),
-    /// The whole trailers.
+    /// The complete trailers.
     Trailers(Bytes),
-    /// The error code of HTTP/2 by which the application ended the message.
+    /// The HTTP/2 error code with which the application reset the message.
     Reset(u32),
 }
 
 #[derive(Debug)]
 enum HttpDecoderState {
-    /// So many bytes of a frame's header are here.
+    /// Reading a frame header, with the number of bytes received.
     Header([u8; HEADER], usize),
-    /// So many bytes of the body are left of the frame.
+    /// Passing through a data frame, with the number of bytes left.
     Data(usize),
-    /// So many bytes are left of a frame that is read as a whole.
+    /// Buffering a frame, with the number of bytes left.
     Buffered(HttpFrameKind, BytesMut, usize),
-    /// So many bytes are left of a frame of a kind that a later release may know.
+    /// Skipping a frame of unknown kind, with the number of bytes left.
     Skip(usize),
 }
 
-/// Takes the chunks of a stream, and gives their pieces. Holds at most one head beside the chunk.
+/// Decodes stream chunks into pieces. Buffers at most one head besides the current chunk.
 #[derive(Debug)]
 pub(crate) struct HttpFrameDecoder {
     chunk: Bytes,
@@ -95,7 +97,7 @@ impl Default for HttpFrameDecoder {
 }
 
 impl HttpFrameDecoder {
-    /// Adds the next chunk, once there is [no further piece](Self::next).
+    /// Adds the next chunk. Call it when [`next`](Self::next) returns `None`.
     pub(crate) fn push(&mut self, chunk: Bytes) {
         if self.chunk.is_empty() {
             self.chunk = chunk;
@@ -104,12 +106,12 @@ impl HttpFrameDecoder {
         }
     }
 
-    /// Whether the stream may end here.
+    /// Whether the decoder is between frames, where the stream may end.
     pub(crate) fn is_at_boundary(&self) -> bool {
         self.chunk.is_empty() && matches!(self.state, HttpDecoderState::Header(_, 0))
     }
 
-    /// The next piece of what was added; `None` if more must be added first.
+    /// Decodes the next piece; `None` if more data is needed.
     ///
     /// # Errors
     /// A frame is too long.
@@ -162,7 +164,10 @@ impl HttpFrameDecoder {
         Ok(None)
     }
 
-    fn begin_frame(&mut self, [kind, a, b, c]: [u8; HEADER]) -> Result<Option<MessagePiece>, HttpFrameError> {
+    fn begin_frame(
+        &mut self,
+        [kind, a, b, c]: [u8; HEADER],
+    ) -> Result<Option<MessagePiece>, HttpFrameError> {
         let length = u32::from_be_bytes([0, a, b, c]) as usize;
         let kind = HttpFrameKind::from_byte(kind);
         self.state = match kind {
@@ -176,12 +181,14 @@ impl HttpFrameDecoder {
             }
             None => HttpDecoderState::Skip(length),
             Some(HttpFrameKind::Data) => HttpDecoderState::Data(length),
-            Some(_) if length > MAX_HEAD => return Err(HttpFrameError::Length { length, max: MAX_HEAD }),
+            Some(_) if length > MAX_HEAD => {
+                return Err(HttpFrameError::Length { length, max: MAX_HEAD });
+            }
             Some(kind) if length <= self.chunk.len() => {
                 let complete_frame = self.chunk.split_to(length);
                 return Ok(Some(self.complete_frame(kind, complete_frame)));
             }
-            // grows as bytes arrive, not by what the peer says
+            // Grow the buffer as bytes arrive instead of trusting the declared length.
             Some(kind) => HttpDecoderState::Buffered(kind, BytesMut::new(), length),
         };
         Ok(None)
@@ -191,7 +198,7 @@ impl HttpFrameDecoder {
         self.state = HttpDecoderState::Header([0; HEADER], 0);
         match kind {
             HttpFrameKind::Trailers => MessagePiece::Trailers(bytes),
-            // one of another length says as much as an unknown code does
+            // Treat a payload of the wrong length as an unknown code.
             HttpFrameKind::Reset => {
                 MessagePiece::Reset(bytes[..].try_into().map_or(u32::MAX, u32::from_be_bytes))
             }
@@ -209,7 +216,9 @@ mod tests {
         [&header(kind, payload.len()).unwrap()[..], payload].concat()
     }
 
-    fn read(chunks: impl IntoIterator<Item = Bytes>) -> Result<(Vec<MessagePiece>, bool), HttpFrameError> {
+    fn read(
+        chunks: impl IntoIterator<Item = Bytes>,
+    ) -> Result<(Vec<MessagePiece>, bool), HttpFrameError> {
         let (mut decoder, mut pieces) = (HttpFrameDecoder::default(), Vec::new());
         for chunk in chunks {
             decoder.push(chunk);
@@ -236,7 +245,9 @@ mod tests {
             let half = body.len() / 2;
             let unknown = [&[9, 0, 0, 5][..], b"later"].concat();
             let all: Bytes = [
-                frame(HttpFrameKind::Head, &head), unknown, frame(HttpFrameKind::Data, &body[..half]), frame(HttpFrameKind::Data, &body[half..]),
+                frame(HttpFrameKind::Head, &head), unknown,
+                frame(HttpFrameKind::Data, &body[..half]),
+                frame(HttpFrameKind::Data, &body[half..]),
                 frame(HttpFrameKind::Trailers, &trailers),
             ].concat().into();
             let mut rest = all;
@@ -247,12 +258,17 @@ mod tests {
             });
             let (pieces, whole) = read(chunks).unwrap();
             prop_assert!(whole);
-            let expected = vec![MessagePiece::Head(head.into()), MessagePiece::Data(body.into()), MessagePiece::Trailers(trailers.into())];
+            let expected = vec![
+                MessagePiece::Head(head.into()), MessagePiece::Data(body.into()),
+                MessagePiece::Trailers(trailers.into())
+            ];
             prop_assert_eq!(pieces, expected);
         }
 
         #[test]
-        fn what_a_peer_makes_up_is_refused_or_read(bytes in prop::collection::vec(any::<u8>(), 0..200)) {
+        fn what_a_peer_makes_up_is_refused_or_read(
+            bytes in prop::collection::vec(any::<u8>(), 0..200)
+        ) {
             let _ = read([Bytes::from(bytes)]);
         }
     }
@@ -263,7 +279,8 @@ mod tests {
         assert_eq!(header(HttpFrameKind::Head, MAX_HEAD + 1), Err(long));
         let [_, a, b, c] = u32::try_from(MAX_HEAD + 1).unwrap().to_be_bytes();
         assert_eq!(read([Bytes::from(vec![1, a, b, c])]), Err(long));
-        let (pieces, whole) = read([Bytes::from(frame(HttpFrameKind::Head, b"hello")).slice(..7)]).unwrap();
+        let (pieces, whole) =
+            read([Bytes::from(frame(HttpFrameKind::Head, b"hello")).slice(..7)]).unwrap();
         assert!(pieces.is_empty() && !whole);
     }
 }

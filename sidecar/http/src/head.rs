@@ -1,4 +1,5 @@
-//! The head of a message in a frame: numbers, then texts with their lengths. Names of fields are in lower case.
+//! Encodes message heads in frames: fixed fields, then length-prefixed strings. Header names are
+//! lower case.
 
 use crate::headers;
 use crate::http1::{
@@ -12,34 +13,36 @@ use http::uri::{Authority, Parts, PathAndQuery, Scheme};
 use http::{HeaderMap, Method, Request, Response, StatusCode, Uri, Version};
 use hyper::body::Body;
 
-/// Says how a path and its query were written. Releases that do not know it leave it out, and the application gets them in percent encoding.
+/// Holds the raw path and query. Older releases drop it, and the application gets them
+/// percent-encoded.
 const TARGET: HeaderName = HeaderName::from_static("causeway-target");
-/// Says the reason phrase of a response. Releases that do not know it pass it on, so that they are not told.
+/// Holds the reason phrase. Older releases would forward it as a header, so it is not sent to them.
 const PHRASE: HeaderName = HeaderName::from_static("causeway-phrase");
 /// Nothing follows the head.
 const EMPTY: u8 = 1;
-/// The caller would change to another protocol, whose bytes would follow in both directions.
+/// Flag: a protocol upgrade, after which raw bytes follow in both directions.
 const TUNNEL: u8 = 2;
-/// The same after the body, which ends in trailers. The protocol is among the fields then, where releases that do not know this leave it out.
+/// Flag: an upgrade after the body, which ends with trailers. The protocol is then sent as a
+/// header, which older releases drop.
 const TUNNEL_AFTER_BODY: u8 = 4;
 
-/// A head that cannot be said, or makes no sense.
+/// A head that is invalid or cannot be encoded.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("{0}")]
 pub struct HeadError(pub(crate) &'static str);
 
-/// What a request and an answer have in common.
+/// Encoding and decoding of request and response heads.
 pub trait HeadCodec: Sized {
-    /// Adds it to `out`.
+    /// Appends the encoded head to `out`.
     ///
     /// # Errors
     /// It is too large.
     fn write(&self, out: &mut BytesMut) -> Result<(), HeadError>;
 
-    /// Reads one.
+    /// Decodes a head.
     ///
     /// # Errors
-    /// It is none.
+    /// It is invalid.
     fn read(bytes: Bytes) -> Result<Self, HeadError>;
 }
 
@@ -48,56 +51,58 @@ pub trait HeadCodec: Sized {
 pub struct RequestHead {
     /// The method.
     pub method: Method,
-    /// The version that the caller speaks, which the application is spoken to as well.
+    /// The client's HTTP version, which is also used toward the application.
     pub version: Version,
-    /// Whom the request is for, as the caller names it.
+    /// The authority that the client sent.
     pub authority: Option<Authority>,
-    /// What is asked for; none with `CONNECT`.
+    /// The path and query; `None` for `CONNECT`.
     pub path: Option<PathAndQuery>,
-    /// The same as the application gets it, where it was written in a way that `path` cannot have.
+    /// The raw target for the application, if `path` cannot represent it.
     raw_target: Option<Bytes>,
-    /// The fields, without `Host` and those of the connection.
+    /// The headers, without `Host` and hop-by-hop headers.
     pub headers: HeaderMap,
-    /// The protocol that the caller would change to.
+    /// The requested upgrade protocol.
     pub upgrade: Option<HeaderValue>,
     /// There is no body and there are no trailers.
     pub empty: bool,
-    /// There is a body before the bytes of another protocol.
+    /// A body precedes the upgraded protocol's bytes.
     pub body_first: bool,
 }
 
-/// The head of an answer.
+/// The head of a response.
 #[derive(Clone, Debug)]
 pub struct ResponseHead {
     /// The status.
     pub status: StatusCode,
-    /// Its reason phrase, where that is another one than in the standards.
+    /// The reason phrase, if it is not the standard one.
     pub phrase: Option<HeaderValue>,
-    /// The fields, without those of the connection.
+    /// The headers, without hop-by-hop headers.
     pub headers: HeaderMap,
-    /// The protocol that is changed to.
+    /// The accepted upgrade protocol.
     pub upgrade: Option<HeaderValue>,
     /// There is no body and there are no trailers.
     pub empty: bool,
 }
 
 impl RequestHead {
-    /// That of `request`, as an application sent it.
+    /// Takes the head from an application's `request`.
     ///
     /// # Errors
-    /// What it is for cannot be told for certain.
+    /// Its host, path or length is invalid or ambiguous.
     pub fn of<B: Body>(request: &mut Request<B>) -> Result<Self, HeadError> {
         let mut headers = std::mem::take(request.headers_mut());
         let authority = headers::authority(request.uri(), &mut headers).map_err(HeadError)?;
         if authority.is_none() && request.version() == Version::HTTP_11 {
-            return Err(HeadError("a request has no Host"));
+            return Err(HeadError("missing Host header"));
         }
         let connects = request.method() == Method::CONNECT;
-        let upgrade =
-            headers::sanitize_from_app(&mut headers).filter(|upgrade| !headers::hides_requests(upgrade));
-        // servers may change to the protocol without having read a body that has no meaning (RFC 9110 section 9.3.1)
+        let upgrade = headers::sanitize_from_app(&mut headers)
+            .filter(|upgrade| !headers::hides_requests(upgrade));
+        // Servers may upgrade without reading a GET or HEAD body, which has no defined meaning (RFC
+        // 9110 section 9.3.1).
         let no_body = request.body().is_end_stream();
-        let upgrade = upgrade.filter(|_| no_body || !matches!(*request.method(), Method::GET | Method::HEAD));
+        let upgrade =
+            upgrade.filter(|_| no_body || !matches!(*request.method(), Method::GET | Method::HEAD));
         if connects {
             headers.remove(CONTENT_LENGTH);
         }
@@ -105,7 +110,7 @@ impl RequestHead {
             headers::join_cookies(&mut headers);
         }
         if request.version() == Version::HTTP_10 || request.body().is_end_stream() {
-            // nobody waits with a body
+            // The client is not waiting to send a body.
             headers.remove(EXPECT);
         }
         let path = request.uri().path_and_query().filter(|_| !connects).map(rooted).transpose()?;
@@ -129,35 +134,35 @@ impl RequestHead {
         .validated()
     }
 
-    /// It, if its length can be that of its body.
+    /// Checks that Content-Length is consistent with the body.
     fn validated(self) -> Result<Self, HeadError> {
         let empty = self.empty || (self.may_tunnel() && !self.body_first);
         if headers::is_valid_length(&self.headers, empty) {
             Ok(self)
         } else {
-            Err(HeadError("a request has another length than it says"))
+            Err(HeadError("Content-Length does not match the body"))
         }
     }
 
-    /// The request for an application that gets `body`, and speaks what the caller does.
+    /// Builds the request for the application, in the client's HTTP version.
     ///
     /// # Errors
-    /// The target makes no sense.
+    /// The target is invalid.
     pub fn request<B>(&self, body: B) -> Result<Request<B>, HeadError> {
         self.request_in(self.version, body)
     }
 
-    /// The request for an application that gets `body`, and is spoken to in `version`.
+    /// Builds the request for the application, in HTTP `version`.
     ///
     /// # Errors
-    /// The target makes no sense.
+    /// The target is invalid.
     pub fn request_in<B>(&self, version: Version, body: B) -> Result<Request<B>, HeadError> {
         let mut request = Request::new(body);
         let mut target = Parts::default();
         target.path_and_query.clone_from(&self.path);
         *request.headers_mut() = self.headers.clone();
         if version == Version::HTTP_2 {
-            // a field of connections, which HTTP/2 does not have
+            // HTTP/2 forbids this hop-by-hop header.
             request.headers_mut().remove(TRANSFER_ENCODING);
             *request.version_mut() = Version::HTTP_2;
             let default_host = || Authority::from_static("localhost");
@@ -165,7 +170,8 @@ impl RequestHead {
             target.scheme = self.path.as_ref().map(|_| Scheme::HTTP);
         } else {
             if let Some(host) = &self.authority {
-                let host = HeaderValue::from_str(host.as_str()).map_err(|_| HeadError("no host"))?;
+                let host =
+                    HeaderValue::from_str(host.as_str()).map_err(|_| HeadError("invalid host"))?;
                 request.headers_mut().insert(HOST, host);
             }
             if self.method == Method::CONNECT {
@@ -179,39 +185,42 @@ impl RequestHead {
                 request.headers_mut().insert(CONNECTION, HeaderValue::from_static("upgrade"));
             }
         }
-        *request.uri_mut() = Uri::from_parts(target).map_err(|_| HeadError("no target"))?;
+        *request.uri_mut() =
+            Uri::from_parts(target).map_err(|_| HeadError("invalid request target"))?;
         request.method_mut().clone_from(&self.method);
         Ok(request)
     }
 
-    /// What it asks for, and whom: as rules see it.
+    /// The target URI that rules match against.
     ///
     /// # Errors
-    /// It makes no sense.
+    /// The target is invalid.
     pub fn target(&self) -> Result<Uri, HeadError> {
         let mut target = Parts::default();
         target.authority.clone_from(&self.authority);
         target.path_and_query.clone_from(&self.path);
         target.scheme = self.authority.as_ref().and(self.path.as_ref()).map(|_| Scheme::HTTP);
-        Uri::from_parts(target).map_err(|_| HeadError("no target"))
+        Uri::from_parts(target).map_err(|_| HeadError("invalid request target"))
     }
 
-    /// Asks for `path` instead, with the same query.
+    /// Replaces the path and keeps the query.
     ///
     /// # Errors
-    /// It is no path.
+    /// The path is invalid.
     pub fn set_path(&mut self, path: &str) -> Result<(), HeadError> {
         let Some(current) = &mut self.path else { return Ok(()) };
         if current.path() != path {
             let query = current.query().map(|query| format!("?{query}")).unwrap_or_default();
-            *current = PathAndQuery::try_from(format!("{path}{query}")).map_err(|_| INVALID_PATH)?;
+            *current =
+                PathAndQuery::try_from(format!("{path}{query}")).map_err(|_| INVALID_PATH)?;
         }
-        // the application gets the path that was compared
-        self.raw_target = self.raw_target.take().and_then(|raw_target| with_path(&raw_target, current));
+        // The application must get the path that the rules matched.
+        self.raw_target =
+            self.raw_target.take().and_then(|raw_target| with_path(&raw_target, current));
         Ok(())
     }
 
-    /// Whether it may be asked for twice (RFC 9110 section 9.2.2).
+    /// Whether the request may be repeated (RFC 9110 section 9.2.2).
     pub fn is_idempotent(&self) -> bool {
         self.method.is_idempotent() && !self.may_tunnel()
     }
@@ -222,18 +231,19 @@ impl RequestHead {
     }
 }
 
-const INVALID_PATH: HeadError = HeadError("a request has no path");
+const INVALID_PATH: HeadError = HeadError("missing or invalid path");
 
-/// `path` with a slash before it: a target may leave that out before its query, as in `http://host?query`.
+/// Adds the leading slash that a target like `http://host?query` omits.
 fn rooted(path: &PathAndQuery) -> Result<PathAndQuery, HeadError> {
     if path.as_str().starts_with('?') {
-        // it is shown with the slash
+        // `Display` adds the slash.
         return PathAndQuery::try_from(path.to_string()).map_err(|_| INVALID_PATH);
     }
     Ok(path.clone())
 }
 
-/// What a peer says that is asked for. Anything else than a path would be read by the application as whom it is for.
+/// Parses the path that a peer sent. Other target forms are rejected, because the application would
+/// read a host from them.
 fn parse_path(text: Bytes, method: &Method) -> Result<Option<PathAndQuery>, HeadError> {
     match &*text {
         [] if method == Method::CONNECT => Ok(None),
@@ -245,7 +255,7 @@ fn parse_path(text: Bytes, method: &Method) -> Result<Option<PathAndQuery>, Head
 }
 
 fn parse_authority(text: Bytes) -> Result<Option<Authority>, HeadError> {
-    const INVALID_AUTHORITY: HeadError = HeadError("no authority");
+    const INVALID_AUTHORITY: HeadError = HeadError("invalid authority");
     if text.is_empty() {
         return Ok(None);
     }
@@ -254,12 +264,12 @@ fn parse_authority(text: Bytes) -> Result<Option<Authority>, HeadError> {
 }
 
 impl ResponseHead {
-    /// One with `status` and `fields`, that nothing follows if it is `empty`.
+    /// Creates a head. No body follows if `empty`.
     pub fn new(status: StatusCode, headers: HeaderMap, empty: bool) -> Self {
         Self { status, phrase: None, headers, upgrade: None, empty }
     }
 
-    /// That of `response`, as an application sent it.
+    /// Takes the head from an application's `response`.
     pub fn of<B: Body>(response: &mut Response<B>) -> Self {
         let mut headers = std::mem::take(response.headers_mut());
         let upgrade = headers::sanitize_from_app(&mut headers);
@@ -269,17 +279,17 @@ impl ResponseHead {
         Self { status: response.status(), phrase, headers, upgrade, empty }
     }
 
-    /// Whether another head follows.
+    /// Whether this is an interim response, so that another head follows.
     pub fn is_interim(&self) -> bool {
         self.status.is_informational() && self.status != StatusCode::SWITCHING_PROTOCOLS
     }
 
-    /// Whether bytes of another protocol follow, if this answers a request of `method`.
+    /// Whether this response to a `method` request starts a tunnel.
     pub fn is_tunnel(&self, method: &Method) -> bool {
         is_tunnel(self.status, method)
     }
 
-    /// The same of an answer of an application.
+    /// Whether an application's `response` to a `method` request starts a tunnel.
     pub fn is_tunnel_of<B>(response: &Response<B>, method: &Method) -> bool {
         is_tunnel(response.status(), method)
     }
@@ -293,7 +303,9 @@ impl HeadCodec for RequestHead {
     fn write(&self, out: &mut BytesMut) -> Result<(), HeadError> {
         let (immediate, later) =
             if self.body_first { (None, &self.upgrade) } else { (self.upgrade.as_ref(), &None) };
-        out.put_u8(flags(self.empty, immediate) | if later.is_some() { TUNNEL_AFTER_BODY } else { 0 });
+        out.put_u8(
+            flags(self.empty, immediate) | if later.is_some() { TUNNEL_AFTER_BODY } else { 0 },
+        );
         out.put_u8(match self.version {
             Version::HTTP_10 => 10,
             Version::HTTP_2 => 20,
@@ -316,14 +328,15 @@ impl HeadCodec for RequestHead {
 
     fn read(mut bytes: Bytes) -> Result<Self, HeadError> {
         let (flags, version) = (read_u8(&mut bytes)?, read_u8(&mut bytes)?);
-        let method = Method::from_bytes(&read_text(&mut bytes)?).map_err(|_| HeadError("no method"))?;
+        let method =
+            Method::from_bytes(&read_text(&mut bytes)?).map_err(|_| HeadError("invalid method"))?;
         let authority = parse_authority(read_text(&mut bytes)?)?;
         let path = parse_path(read_text(&mut bytes)?, &method)?;
         let (upgrade, mut headers) = read_headers(&mut bytes, flags)?;
         let raw_target =
             headers.remove(TARGET).map(|raw_target| Bytes::copy_from_slice(raw_target.as_bytes()));
         if raw_target.as_ref().is_some_and(|raw_target| normalize_target(raw_target) != path) {
-            return Err(HeadError("a request is written in another way than for its path"));
+            return Err(HeadError("the raw request target does not match the path"));
         }
         let body_first = flags & TUNNEL_AFTER_BODY != 0 && headers.contains_key(UPGRADE);
         let upgrade = if body_first { headers.remove(UPGRADE) } else { upgrade };
@@ -360,7 +373,8 @@ impl HeadCodec for ResponseHead {
 
     fn read(mut bytes: Bytes) -> Result<Self, HeadError> {
         let flags = read_u8(&mut bytes)?;
-        let status = StatusCode::from_u16(read_u16(&mut bytes)?).map_err(|_| HeadError("no status"))?;
+        let status = StatusCode::from_u16(read_u16(&mut bytes)?)
+            .map_err(|_| HeadError("invalid status code"))?;
         let (upgrade, mut headers) = read_headers(&mut bytes, flags)?;
         headers::strip_hop_by_hop(&mut headers);
         let phrase = headers.remove(PHRASE);
@@ -368,12 +382,13 @@ impl HeadCodec for ResponseHead {
     }
 }
 
-/// Adds `fields` to `out`, as trailers have them.
+/// Appends `headers` to `out` as trailers.
 pub(crate) fn write_trailers(out: &mut BytesMut, headers: &HeaderMap) -> Result<(), HeadError> {
     write_headers(out, None, headers)
 }
 
-/// Reads what [`write_trailers`] wrote. There are applications that take trailers for fields of the head, so that the same is taken out.
+/// Decodes the output of [`write_trailers`]. Some applications merge trailers into the headers, so
+/// they are sanitized in the same way.
 pub(crate) fn read_trailers(mut bytes: Bytes) -> Result<HeaderMap, HeadError> {
     let mut headers = read_headers(&mut bytes, 0)?.1;
     headers::sanitize_from_peer(&mut headers);
@@ -390,7 +405,7 @@ fn write_headers(
     headers: &HeaderMap,
 ) -> Result<(), HeadError> {
     if headers.len() > MAX_HEADER_COUNT {
-        return Err(HeadError("it has more than 256 fields"));
+        return Err(HeadError("more than 256 headers"));
     }
     if let Some(upgrade) = upgrade {
         text(out, upgrade.as_bytes())?;
@@ -402,31 +417,37 @@ fn write_headers(
     Ok(())
 }
 
-fn read_headers(bytes: &mut Bytes, flags: u8) -> Result<(Option<HeaderValue>, HeaderMap), HeadError> {
+fn read_headers(
+    bytes: &mut Bytes,
+    flags: u8,
+) -> Result<(Option<HeaderValue>, HeaderMap), HeadError> {
     let upgrade = if flags & TUNNEL == 0 { None } else { Some(read_value(bytes)?) };
     let mut headers = HeaderMap::with_capacity(16);
     for count in 0.. {
         if bytes.is_empty() {
             break;
         }
-        // the mesh may add two
+        // The mesh may add two headers.
         if count >= MAX_HEADER_COUNT + 2 {
-            return Err(HeadError("it has more than 256 fields"));
+            return Err(HeadError("more than 256 headers"));
         }
-        let name = HeaderName::from_bytes(&read_text(bytes)?).map_err(|_| HeadError("no name of a field"))?;
+        let name = HeaderName::from_bytes(&read_text(bytes)?)
+            .map_err(|_| HeadError("invalid header name"))?;
         let value = read_value(bytes)?;
-        headers.try_append(name, value).map_err(|_| HeadError("too many fields"))?;
+        headers.try_append(name, value).map_err(|_| HeadError("too many headers"))?;
     }
     Ok((upgrade, headers))
 }
 
 fn text(out: &mut BytesMut, text: &[u8]) -> Result<(), HeadError> {
-    out.put_u16(u16::try_from(text.len()).map_err(|_| HeadError("a text of 64 KiB or more"))?);
+    out.put_u16(
+        u16::try_from(text.len()).map_err(|_| HeadError("a header or target of 64 KiB or more"))?,
+    );
     out.put_slice(text);
     Ok(())
 }
 
-const TRUNCATED: HeadError = HeadError("it ends too early");
+const TRUNCATED: HeadError = HeadError("truncated head");
 
 fn read_u8(bytes: &mut Bytes) -> Result<u8, HeadError> {
     bytes.try_get_u8().map_err(|_| TRUNCATED)
@@ -445,7 +466,7 @@ fn read_text(bytes: &mut Bytes) -> Result<Bytes, HeadError> {
 }
 
 fn read_value(bytes: &mut Bytes) -> Result<HeaderValue, HeadError> {
-    HeaderValue::from_maybe_shared(read_text(bytes)?).map_err(|_| HeadError("no value of a field"))
+    HeaderValue::from_maybe_shared(read_text(bytes)?).map_err(|_| HeadError("invalid header value"))
 }
 
 #[cfg(test)]
@@ -465,7 +486,13 @@ mod tests {
         let rows = [
             ("GET", "/a?b=c", Some("web.shop"), Version::HTTP_11, "GET web.shop /a?b=c"),
             ("OPTIONS", "*", Some("web.shop"), Version::HTTP_11, "OPTIONS web.shop *"),
-            ("CONNECT", "db.shop:5432", Some("web.shop"), Version::HTTP_11, "CONNECT db.shop:5432 -"),
+            (
+                "CONNECT",
+                "db.shop:5432",
+                Some("web.shop"),
+                Version::HTTP_11,
+                "CONNECT db.shop:5432 -",
+            ),
             ("BREW", "http://pot.shop/tea", None, Version::HTTP_2, "BREW pot.shop /tea"),
             ("GET", "/", None, Version::HTTP_10, "GET - /"),
             ("GET", "http://web.shop?x", None, Version::HTTP_11, "GET web.shop /?x"),
@@ -489,7 +516,7 @@ mod tests {
     #[test]
     fn a_request_without_a_host_is_refused() {
         let mut request = Request::builder().uri("/").body(Empty::<Bytes>::new()).unwrap();
-        assert_eq!(RequestHead::of(&mut request).unwrap_err().to_string(), "a request has no Host");
+        assert_eq!(RequestHead::of(&mut request).unwrap_err().to_string(), "missing Host header");
     }
 
     /// What a peer that is not to be trusted may say in the place of an authority and a path.
@@ -497,11 +524,15 @@ mod tests {
     fn a_peer_cannot_say_whom_a_request_is_for_in_its_path() {
         let said = |method: &str, authority: &str, path: &str| {
             let mut out = BytesMut::from(&[EMPTY, 11][..]);
-            [method, authority, path].iter().for_each(|part| text(&mut out, part.as_bytes()).unwrap());
+            [method, authority, path]
+                .iter()
+                .for_each(|part| text(&mut out, part.as_bytes()).unwrap());
             RequestHead::read(out.freeze()).is_ok()
         };
         assert!(
-            said("GET", "a.shop", "/x") && said("OPTIONS", "a.shop", "*") && said("CONNECT", "a.shop:1", "")
+            said("GET", "a.shop", "/x")
+                && said("OPTIONS", "a.shop", "*")
+                && said("CONNECT", "a.shop:1", "")
         );
         for (method, authority, path) in [
             ("GET", "a.shop", "http://b.shop/x"),
@@ -519,7 +550,9 @@ mod tests {
     fn a_length_is_that_of_the_body() {
         let said = |flags: u8, lengths: &[&str]| {
             let mut out = BytesMut::from(&[flags, 11][..]);
-            ["GET", "a.shop", "/x"].iter().for_each(|part| text(&mut out, part.as_bytes()).unwrap());
+            ["GET", "a.shop", "/x"]
+                .iter()
+                .for_each(|part| text(&mut out, part.as_bytes()).unwrap());
             let upgrade = (flags & TUNNEL != 0).then(|| HeaderValue::from_static("websocket"));
             let mut headers = HeaderMap::new();
             for length in lengths {
@@ -528,7 +561,9 @@ mod tests {
             write_headers(&mut out, upgrade.as_ref(), &headers).unwrap();
             RequestHead::read(out.freeze()).is_ok()
         };
-        assert!(said(0, &["34"]) && said(EMPTY, &["0"]) && said(TUNNEL, &["0"]) && said(EMPTY, &[]));
+        assert!(
+            said(0, &["34"]) && said(EMPTY, &["0"]) && said(TUNNEL, &["0"]) && said(EMPTY, &[])
+        );
         for (flags, lengths) in [
             (EMPTY, &["34"][..]),
             (TUNNEL, &["34"]),
@@ -544,7 +579,8 @@ mod tests {
 
     #[test]
     fn a_path_is_replaced_and_its_query_stays() {
-        let mut request = Request::get("http://a.shop/x/../y?z=/../1").body(Empty::<Bytes>::new()).unwrap();
+        let mut request =
+            Request::get("http://a.shop/x/../y?z=/../1").body(Empty::<Bytes>::new()).unwrap();
         let mut head = RequestHead::of(&mut request).unwrap();
         head.set_path("/y").unwrap();
         assert_eq!(head.target().unwrap(), "http://a.shop/y?z=/../1");
@@ -565,10 +601,16 @@ mod tests {
 
     #[test]
     fn answers_are_read_as_they_were_written() {
-        let build = || Response::builder().header("connection", "upgrade").header("upgrade", "websocket");
-        let moved = Response::builder().extension(ReasonPhrase("Moved Temporarily".parse().unwrap()));
-        let head = again(&ResponseHead::of(&mut moved.status(302).body(Empty::<Bytes>::new()).unwrap()));
-        assert_eq!((head.phrase.unwrap(), head.headers.len()), ("Moved Temporarily".parse().unwrap(), 0));
+        let build =
+            || Response::builder().header("connection", "upgrade").header("upgrade", "websocket");
+        let moved =
+            Response::builder().extension(ReasonPhrase("Moved Temporarily".parse().unwrap()));
+        let head =
+            again(&ResponseHead::of(&mut moved.status(302).body(Empty::<Bytes>::new()).unwrap()));
+        assert_eq!(
+            (head.phrase.unwrap(), head.headers.len()),
+            ("Moved Temporarily".parse().unwrap(), 0)
+        );
         let mut switching = build().status(101).body(Empty::<Bytes>::new()).unwrap();
         let head = again(&ResponseHead::of(&mut switching));
         assert_eq!(
@@ -593,7 +635,9 @@ mod tests {
 
     proptest! {
         #[test]
-        fn what_a_peer_makes_up_is_refused_or_read(bytes in prop::collection::vec(any::<u8>(), 0..100)) {
+        fn what_a_peer_makes_up_is_refused_or_read(
+            bytes in prop::collection::vec(any::<u8>(), 0..100)
+        ) {
             let _ = RequestHead::read(bytes.clone().into());
             let _ = ResponseHead::read(bytes.clone().into());
             let _ = read_trailers(bytes.into());

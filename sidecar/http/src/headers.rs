@@ -1,42 +1,50 @@
-//! Which fields of a message pass from hop to hop (RFC 9110 section 7.6.1), and which are the mesh's own.
+//! Header filtering: hop-by-hop headers (RFC 9110 section 7.6.1) and headers reserved for the mesh.
 
-use http::header::{CONNECTION, CONTENT_LENGTH, CONTENT_TYPE, COOKIE, HOST, TE, TRANSFER_ENCODING, UPGRADE};
+use http::header::{
+    CONNECTION, CONTENT_LENGTH, CONTENT_TYPE, COOKIE, HOST, TE, TRANSFER_ENCODING, UPGRADE,
+};
 use http::uri::Authority;
 use http::{HeaderMap, HeaderName, HeaderValue, Uri};
 
-/// Says in an answer that the mesh made why it did: one word of the documented list.
+/// The reason in a response that the mesh generated: one word from the documented list.
 pub const REASON: HeaderName = HeaderName::from_static("causeway-reason");
-/// Says in an answer that the mesh made which hop did.
+/// The hop that generated a response.
 pub const HOP: HeaderName = HeaderName::from_static("causeway-hop");
-/// Tells an application who calls it, in the form that Envoy uses: `By=SPIFFE-ID;URI=SPIFFE-ID`. What callers say there is dropped.
+/// The client's identity for the application, in Envoy's format: `By=SPIFFE-ID;URI=SPIFFE-ID`.
+/// Values sent by clients are dropped.
 pub const IDENTITY: HeaderName = HeaderName::from_static("x-forwarded-client-cert");
-/// What the names of the mesh's own fields begin with.
+/// The prefix of the mesh's own headers.
 const MESH_PREFIX: &str = "causeway-";
 const KEEP_ALIVE: HeaderName = HeaderName::from_static("keep-alive");
 const PROXY_CONNECTION: HeaderName = HeaderName::from_static("proxy-connection");
 const HTTP2_SETTINGS: HeaderName = HeaderName::from_static("http2-settings");
 const TRAILERS: HeaderValue = HeaderValue::from_static("trailers");
-/// Codings that a body may have beside chunks (RFC 9112 section 7). Nobody undoes them on the way, so that they are passed on with it.
+/// Transfer codings allowed besides chunked (RFC 9112 section 7). They are not decoded, so they are
+/// forwarded with the body.
 const CODINGS: [&str; 5] = ["gzip", "x-gzip", "deflate", "compress", "x-compress"];
-const INVALID_HOST: &str = "the Host of a request is none";
+const INVALID_HOST: &str = "invalid Host header";
 
-/// Whether one of the protocols that `upgrade` names carries requests: HTTP itself, or TLS with whatever is in it. Nobody would see them,
-/// so nobody changes to it, as any server may choose (RFC 9110 section 7.8).
+/// Whether `upgrade` lists HTTP or TLS. Requests inside those would bypass the sidecar, so the
+/// upgrade is ignored, as RFC 9110 section 7.8 allows.
 pub(crate) fn hides_requests(upgrade: &HeaderValue) -> bool {
     let mut names = upgrade.as_bytes().split(|byte| *byte == b',').map(<[u8]>::trim_ascii_start);
-    let begins =
-        |name: &[u8], with: &[u8]| name.get(..with.len()).is_some_and(|head| head.eq_ignore_ascii_case(with));
+    let begins = |name: &[u8], with: &[u8]| {
+        name.get(..with.len()).is_some_and(|head| head.eq_ignore_ascii_case(with))
+    };
     names.any(|name| [&b"h2"[..], b"h3", b"http", b"tls"].iter().any(|with| begins(name, with)))
 }
 
-/// Takes out of `fields`, as an application sent them, what is for its connection alone and what only the mesh says. Returns the
-/// protocol that it wants to change to, if any.
+/// Removes hop-by-hop and mesh headers from an application's message. Returns the requested upgrade
+/// protocol, if any.
 pub(crate) fn sanitize_from_app(headers: &mut HeaderMap) -> Option<HeaderValue> {
-    let upgrade = if has_token(headers, &CONNECTION, "upgrade") { headers.remove(UPGRADE) } else { None };
+    let upgrade =
+        if has_token(headers, &CONNECTION, "upgrade") { headers.remove(UPGRADE) } else { None };
     let trailers = has_token(headers, &TE, "trailers");
     let named: Vec<HeaderName> = tokens(headers, &CONNECTION)
-        // these say what the message is, whatever a client would like
-        .filter(|name| ![HOST.as_str(), CONTENT_LENGTH.as_str(), "close", "keep-alive"].contains(name))
+        // These define the message, so `Connection` must not remove them.
+        .filter(|name| {
+            ![HOST.as_str(), CONTENT_LENGTH.as_str(), "close", "keep-alive"].contains(name)
+        })
         .filter_map(|name| HeaderName::from_bytes(name.as_bytes()).ok())
         .collect();
     named.iter().for_each(|name| drop(headers.remove(name)));
@@ -51,24 +59,25 @@ pub(crate) fn sanitize_from_app(headers: &mut HeaderMap) -> Option<HeaderValue> 
     upgrade
 }
 
-/// Leaves of `Transfer-Encoding` what is passed on with the body. The framing of a connection is its own.
+/// Keeps only the forwarded codings in `Transfer-Encoding`. Each connection has its own framing.
 fn strip_chunked(headers: &mut HeaderMap) {
     let all: Vec<&str> = tokens(headers, &TRANSFER_ENCODING).collect();
     let codings: Vec<&str> = all.iter().copied().filter(|coding| is_coding(coding)).collect();
-    let codings = HeaderValue::try_from(codings.join(", ")).ok().filter(|codings| !codings.is_empty());
+    let codings =
+        HeaderValue::try_from(codings.join(", ")).ok().filter(|codings| !codings.is_empty());
     if headers.remove(TRANSFER_ENCODING).is_some() {
-        // RFC 9112 section 6.3: the length was overridden, and must not be passed on
+        // RFC 9112 section 6.3: an overridden length must not be forwarded.
         headers.remove(CONTENT_LENGTH);
     }
     headers.extend(codings.map(|codings| (TRANSFER_ENCODING, codings)));
 }
 
-/// Whether a body may have `coding` beside chunks.
+/// Whether `coding` is allowed besides chunked.
 pub(crate) fn is_coding(coding: &str) -> bool {
     CODINGS.iter().any(|known| coding.eq_ignore_ascii_case(known))
 }
 
-/// Makes one field of several cookies, as whoever does not speak HTTP/2 expects them (RFC 9113 section 8.2.3).
+/// Joins cookie headers into one, as HTTP/1.1 requires (RFC 9113 section 8.2.3).
 pub(crate) fn join_cookies(headers: &mut HeaderMap) {
     let cookies: Vec<&[u8]> = headers.get_all(COOKIE).iter().map(HeaderValue::as_bytes).collect();
     if cookies.len() > 1
@@ -78,8 +87,8 @@ pub(crate) fn join_cookies(headers: &mut HeaderMap) {
     }
 }
 
-/// Whether a body may have the length that `fields` say, and `empty` is whether there is none. A wrong one would have the application take
-/// the next request on its connection for the rest of this one.
+/// Whether Content-Length is valid and consistent with `empty`. A wrong length would make the
+/// application read the next request as part of this one.
 pub(crate) fn is_valid_length(headers: &HeaderMap, empty: bool) -> bool {
     let mut lengths = headers.get_all(CONTENT_LENGTH).iter();
     let Some(length) = lengths.next() else { return true };
@@ -88,8 +97,7 @@ pub(crate) fn is_valid_length(headers: &HeaderMap, empty: bool) -> bool {
     lengths.next().is_none() && length.is_some_and(|length| length == 0 || !empty)
 }
 
-/// Takes out of the `fields` of a request, as another sidecar said them, what would be taken for the words of this one or of HTTP's own
-/// framing.
+/// Removes hop-by-hop headers and those that only this sidecar may set from a peer's message.
 pub fn sanitize_from_peer(headers: &mut HeaderMap) {
     strip_hop_by_hop(headers);
     for name in [HOST, IDENTITY] {
@@ -98,7 +106,7 @@ pub fn sanitize_from_peer(headers: &mut HeaderMap) {
     strip_mesh_headers(headers);
 }
 
-/// Takes out of `fields`, as another sidecar said them, what is for a connection alone.
+/// Removes hop-by-hop headers from a peer's message.
 pub(crate) fn strip_hop_by_hop(headers: &mut HeaderMap) {
     strip_chunked(headers);
     for name in [CONNECTION, KEEP_ALIVE, PROXY_CONNECTION, UPGRADE] {
@@ -106,7 +114,8 @@ pub(crate) fn strip_hop_by_hop(headers: &mut HeaderMap) {
     }
 }
 
-/// Takes out what only the mesh says. Many applications take `_` for `-` in the name of a field, as CGI does (RFC 3875 section 4.1.18).
+/// Removes the mesh's own headers. Treats `_` as `-`, as CGI and many applications do (RFC 3875
+/// section 4.1.18).
 fn strip_mesh_headers(headers: &mut HeaderMap) {
     let begins = |name: &str, with: &str| {
         let mut pairs = name.bytes().zip(with.bytes());
@@ -114,25 +123,31 @@ fn strip_mesh_headers(headers: &mut HeaderMap) {
             && pairs.all(|(has, wanted)| has == wanted || (has == b'_' && wanted == b'-'))
     };
     let identity = IDENTITY;
-    let is_identity = |name: &str| name.len() == identity.as_str().len() && begins(name, identity.as_str());
+    let is_identity =
+        |name: &str| name.len() == identity.as_str().len() && begins(name, identity.as_str());
     let is_own = |name: &str| begins(name, MESH_PREFIX) || is_identity(name);
-    let own: Vec<HeaderName> = headers.keys().filter(|name| is_own(name.as_str())).cloned().collect();
+    let own: Vec<HeaderName> =
+        headers.keys().filter(|name| is_own(name.as_str())).cloned().collect();
     own.iter().for_each(|name| drop(headers.remove(name)));
 }
 
-/// Whom a request is for: the authority of its target, or its `Host`, which is taken out.
+/// Returns the authority from the request target or from `Host`, and removes that header.
 ///
 /// # Errors
-/// There are several hosts, or one that is none, or has a user before it: what the mesh and the application take for the host might differ.
-pub(crate) fn authority(uri: &Uri, headers: &mut HeaderMap) -> Result<Option<Authority>, &'static str> {
+/// The host is repeated, invalid or has userinfo, so the mesh and the application might read it
+/// differently.
+pub(crate) fn authority(
+    uri: &Uri,
+    headers: &mut HeaderMap,
+) -> Result<Option<Authority>, &'static str> {
     let mut hosts = headers.get_all(HOST).iter();
     let (host, more) = (hosts.next().cloned(), hosts.next().is_some());
     if more {
-        return Err("a request has more than one Host");
+        return Err("more than one Host header");
     }
     headers.remove(HOST);
     let authority = match (uri.authority(), host) {
-        // RFC 9112 section 3.2.2: that of an absolute target counts
+        // RFC 9112 section 3.2.2: an absolute target takes precedence.
         (Some(authority), _) => Some(authority.clone()),
         (None, Some(host)) if !host.is_empty() => {
             Authority::try_from(host.as_bytes()).map(Some).map_err(|_| INVALID_HOST)?
@@ -142,24 +157,29 @@ pub(crate) fn authority(uri: &Uri, headers: &mut HeaderMap) -> Result<Option<Aut
     if authority.as_ref().is_some_and(has_userinfo) { Err(INVALID_HOST) } else { Ok(authority) }
 }
 
-/// Whether a user is before the host, as in `user@host`: there is none in a request (RFC 9110 section 4.2.4).
+/// Whether the authority has userinfo (`user@host`), which requests must not have (RFC 9110 section
+/// 4.2.4).
 pub(crate) fn has_userinfo(authority: &Authority) -> bool {
     authority.as_str().contains('@')
 }
 
-/// Whether `fields` are those of a gRPC call.
+/// Whether `headers` belong to a gRPC call.
 pub fn is_grpc(headers: &HeaderMap) -> bool {
     let kind = headers.get(CONTENT_TYPE).map(HeaderValue::as_bytes).unwrap_or_default();
-    kind.strip_prefix(b"application/grpc").is_some_and(|rest| matches!(rest, [] | [b'+' | b';', ..]))
+    kind.strip_prefix(b"application/grpc")
+        .is_some_and(|rest| matches!(rest, [] | [b'+' | b';', ..]))
 }
 
-pub(crate) fn tokens<'a>(headers: &'a HeaderMap, name: &HeaderName) -> impl Iterator<Item = &'a str> {
+pub(crate) fn tokens<'a>(
+    headers: &'a HeaderMap,
+    name: &HeaderName,
+) -> impl Iterator<Item = &'a str> {
     let values = headers.get_all(name).iter().filter_map(|value| value.to_str().ok());
     values.flat_map(|value| value.split(',')).map(str::trim).filter(|token| !token.is_empty())
 }
 
 pub(crate) fn has_token(headers: &HeaderMap, name: &HeaderName, token: &str) -> bool {
-    // TE may have a weight
+    // TE values may have a weight.
     tokens(headers, name)
         .any(|one| one.split(';').next().is_some_and(|one| one.trim().eq_ignore_ascii_case(token)))
 }
@@ -169,8 +189,9 @@ mod tests {
     use super::*;
 
     fn headers(list: &[(&str, &str)]) -> HeaderMap {
-        let parsed =
-            list.iter().map(|(name, value)| (name.parse::<HeaderName>().unwrap(), value.parse().unwrap()));
+        let parsed = list
+            .iter()
+            .map(|(name, value)| (name.parse::<HeaderName>().unwrap(), value.parse().unwrap()));
         let mut headers = HeaderMap::new();
         for (name, value) in parsed {
             headers.append::<HeaderName>(name, value);
@@ -181,14 +202,18 @@ mod tests {
     fn left(list: &[(&str, &str)]) -> (String, Option<HeaderValue>) {
         let mut fields = headers(list);
         let upgrade = sanitize_from_app(&mut fields);
-        let left = fields.iter().map(|(name, value)| format!("{name}: {}", value.to_str().unwrap()));
+        let left =
+            fields.iter().map(|(name, value)| format!("{name}: {}", value.to_str().unwrap()));
         (left.collect::<Vec<_>>().join("\n"), upgrade)
     }
 
     #[test]
     fn only_what_is_for_the_other_end_passes() {
         let rows: &[(&[(&str, &str)], &str)] = &[
-            (&[("accept", "*/*"), ("connection", "keep-alive"), ("keep-alive", "timeout=5")], "accept: */*"),
+            (
+                &[("accept", "*/*"), ("connection", "keep-alive"), ("keep-alive", "timeout=5")],
+                "accept: */*",
+            ),
             (&[("connection", "x-hop, close"), ("x-hop", "1"), ("x-end", "2")], "x-end: 2"),
             (&[("connection", "content-length"), ("content-length", "5")], "content-length: 5"),
             (&[("transfer-encoding", "chunked"), ("content-length", "5")], ""),
@@ -221,7 +246,10 @@ mod tests {
     fn cookies_are_one_field() {
         let mut fields = headers(&[("cookie", "a=1"), ("cookie", "b=2; c=3")]);
         join_cookies(&mut fields);
-        assert_eq!((fields.len(), &fields[COOKIE]), (1, &HeaderValue::from_static("a=1; b=2; c=3")));
+        assert_eq!(
+            (fields.len(), &fields[COOKIE]),
+            (1, &HeaderValue::from_static("a=1; b=2; c=3"))
+        );
     }
 
     #[test]
@@ -265,7 +293,8 @@ mod tests {
         for (target, list, expected) in rows {
             let mut fields = headers(&list);
             let got = authority(&target.parse().unwrap(), &mut fields);
-            let got = got.as_ref().map(|found| found.as_ref().map(Authority::as_str)).map_err(|_| ());
+            let got =
+                got.as_ref().map(|found| found.as_ref().map(Authority::as_str)).map_err(|_| ());
             assert_eq!(got, expected, "{target} {list:?}");
         }
     }

@@ -1,7 +1,8 @@
-//! HTTP/1.1 (RFC 9112) with applications, on both sides of the mesh.
+//! HTTP/1.1 (RFC 9112) toward applications, as client and server.
 //!
-//! hyper is made for the ends of a connection: it answers what is for the application behind a proxy (`100 Continue`), refuses targets that
-//! applications understand, and leaves out trailers that nobody has announced. So this is on `httparse`, and passes on what it reads.
+//! hyper is designed for endpoints, not proxies: it sends `100 Continue` itself, rejects targets
+//! that applications accept, and drops undeclared trailers. This module uses `httparse` directly
+//! and forwards what it reads.
 
 mod body;
 mod chunk;
@@ -25,24 +26,24 @@ pub use tunnel::{Http1Tunnel, PendingUpgrade, TunnelReader, TunnelWriter};
 
 use std::time::Duration;
 
-/// The most fields of a header section, and of trailers.
+/// Maximum number of headers or trailers.
 pub(crate) const MAX_HEADER_COUNT: usize = 256;
-/// The longest header section, and the longest trailers, in bytes.
+/// Maximum size of a head or of trailers in bytes.
 const MAX_HEAD: usize = 64 << 10;
 
-/// How long the rest of a request may take whose response is over. A connection that is closed before that is reset, which can cost whoever
-/// made the request the response.
+/// How long to wait for the rest of a request after its response is complete. Closing earlier
+/// resets the connection, which can make the client lose the response.
 const LINGER: Duration = Duration::from_secs(30);
 
-/// How the end of a body is told (RFC 9112 section 6.3).
+/// How the end of a body is delimited (RFC 9112 section 6.3).
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum BodyFraming {
-    /// There is none.
+    /// There is no body.
     Empty,
-    /// It has so many bytes.
+    /// The body has this many bytes.
     Length(u64),
-    /// It comes in chunks, of which the last one is empty.
+    /// Chunked encoding.
     Chunked,
-    /// It goes on until the connection ends.
+    /// The body ends when the connection closes.
     UntilClose,
 }

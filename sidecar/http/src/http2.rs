@@ -1,7 +1,7 @@
-//! HTTP/2 (RFC 9113) with applications, on both sides of the mesh.
+//! HTTP/2 (RFC 9113) toward applications, as client and server.
 //!
-//! It stands on `h2` itself, for hyper tells neither of interim responses nor of the codes of resets, and sends all requests on one connection,
-//! however few that may carry.
+//! It uses `h2` directly, because hyper exposes neither interim responses nor reset codes, and
+//! sends all requests on one connection regardless of its stream limit.
 
 mod body;
 mod client;
@@ -14,15 +14,16 @@ pub use server::{ResetStream, serve};
 
 use h2::Reason;
 
-/// How many bytes of a body may arrive before they are passed on. With applications on the same host this limits no throughput, and it bounds
-/// the memory that a body takes whose reader is slow.
+/// The flow control window per stream. It does not limit throughput on the same host, and it bounds
+/// the memory used for a slow reader.
 const STREAM_WINDOW: u32 = 256 << 10;
-/// The same for all bodies of a connection: more than they can have together, so that none waits for the reader of another one.
+/// The connection window. It exceeds the sum of the stream windows, so that a slow reader cannot
+/// block other streams.
 const CONNECTION_WINDOW: u32 = (1 << 31) - 1;
-/// The longest header section, in bytes.
+/// Maximum size of a header list in bytes.
 const MAX_HEADER_LIST_SIZE: u32 = 64 << 10;
 
-/// An error by which a body ends, and the code that the other end is told.
+/// A body error that maps to an HTTP/2 reset code.
 pub trait ResetCode {
     /// The error code (RFC 9113 section 7).
     fn reset_code(&self) -> u32 {

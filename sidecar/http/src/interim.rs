@@ -1,5 +1,4 @@
-//! Answers that come before the last one, with a status from 100 to 199 (RFC 9110 section 15.2): what an application says of them, and how a
-//! client of HTTP/1.1 gets them.
+//! Collects and forwards interim (1xx) responses (RFC 9110 section 15.2).
 
 use crate::head::ResponseHead;
 use crate::headers::{sanitize_from_app, sanitize_from_peer};
@@ -10,16 +9,17 @@ use http::{HeaderMap, Response, StatusCode};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use tokio::sync::Notify;
 
-/// How many of them may come before the last answer. A caller's sidecar that gets more takes that for a breach of the protocol.
+/// Maximum number of interim responses per request. The client's sidecar treats more as a protocol
+/// violation.
 pub const MAX_INTERIM: usize = 15;
-/// How many bytes all of them may take, as frames: as many as one head.
+/// Maximum total size of their frames, the same as for one head.
 const MAX_BYTES: usize = 64 << 10;
 
 #[derive(Debug, Default)]
 struct InterimQueue {
-    /// Those that nobody took.
+    /// Frames that were not taken yet.
     frames: Vec<Bytes>,
-    /// How many there were, and their bytes.
+    /// The total number and size so far.
     count: usize,
     bytes: usize,
 }
@@ -30,26 +30,30 @@ struct SharedInterimQueue {
     wake: Notify,
 }
 
-/// What an application says before it answers one request. What is too much is left out: nobody may count on it. Clones share it.
+/// The interim responses to one request. Those over the limit are dropped, since clients cannot
+/// rely on them. Clones share the queue.
 #[derive(Clone, Debug, Default)]
 pub struct InterimResponses {
     shared: Arc<SharedInterimQueue>,
-    /// The caller waits with the body until it is told to go on.
+    /// Whether the client sent `Expect` and waits for 100 Continue.
     expects_continue: bool,
 }
 
 impl InterimResponses {
-    /// Those to a request with `fields`.
+    /// Creates the queue for a request with `headers`.
     pub fn for_request(headers: &HeaderMap) -> Self {
         Self { shared: Arc::default(), expects_continue: headers.contains_key(EXPECT) }
     }
 
-    /// Hears one.
+    /// Queues an interim response.
     pub(crate) fn push(&self, status: StatusCode, headers: &HeaderMap) {
         if status == StatusCode::CONTINUE && !self.expects_continue {
             return;
         }
-        let Some(Ok(frame)) = ResponseHead::interim(status, headers).map(|head| frame(&head)) else { return };
+        let Some(Ok(frame)) = ResponseHead::interim(status, headers).map(|head| frame(&head))
+        else {
+            return;
+        };
         let mut queue = self.lock();
         let bytes = queue.bytes + frame.len();
         if queue.count < MAX_INTERIM && bytes <= MAX_BYTES {
@@ -60,12 +64,12 @@ impl InterimResponses {
         }
     }
 
-    /// Those that came since they were last taken, as frames.
+    /// Takes the queued frames.
     pub fn take(&self) -> Vec<Bytes> {
         std::mem::take(&mut self.lock().frames)
     }
 
-    /// Waits until there may be some to [take](Self::take). One waiter at a time.
+    /// Waits until there may be frames to [take](Self::take). Supports one waiter at a time.
     pub async fn wait(&self) {
         self.shared.wake.notified().await;
     }
@@ -76,7 +80,7 @@ impl InterimResponses {
 }
 
 impl ResponseHead {
-    /// That of an answer before the last one.
+    /// Builds the head of an interim response; `None` for any other status.
     fn interim(status: StatusCode, headers: &HeaderMap) -> Option<Self> {
         let mut head = Self::new(status, headers.clone(), false);
         if !head.is_interim() {
@@ -87,7 +91,7 @@ impl ResponseHead {
         Some(head)
     }
 
-    /// What a client of HTTP/2 is told of it, if it [is early](Self::is_early).
+    /// Converts an [interim](Self::is_early) head for an HTTP/2 client.
     pub(crate) fn into_interim(mut self) -> Response<()> {
         sanitize_from_peer(&mut self.headers);
         self.headers.remove(CONTENT_LENGTH);
@@ -96,9 +100,9 @@ impl ResponseHead {
         response
     }
 
-    /// What a client of HTTP/1.1 is told of it, if it [is early](Self::is_early).
+    /// Encodes an [interim](Self::is_early) head for an HTTP/1.1 client.
     pub fn into_interim_http1(mut self) -> Vec<u8> {
-        // the mesh says nothing in such an answer, so that what has its names is not its own
+        // The mesh adds no headers to interim responses, so any with its names are forged.
         sanitize_from_peer(&mut self.headers);
         self.headers.remove(CONTENT_LENGTH);
         let reason = self.status.canonical_reason().unwrap_or_default();
@@ -130,7 +134,8 @@ mod tests {
     fn early_answers_are_told_without_what_is_the_meshs_or_a_connections() {
         let interim = InterimResponses::default();
         let link = ("link", "</style.css>; rel=preload");
-        let said = headers(&[link, ("content-length", "5"), ("connection", "x-hop"), ("x-hop", "1")]);
+        let said =
+            headers(&[link, ("content-length", "5"), ("connection", "x-hop"), ("x-hop", "1")]);
         // nobody waits for this one
         interim.push(StatusCode::CONTINUE, &said);
         interim.push(StatusCode::SWITCHING_PROTOCOLS, &said);
@@ -143,7 +148,11 @@ mod tests {
         let text = "HTTP/1.1 103 Early Hints\r\nlink: </style.css>; rel=preload\r\n\r\n";
         assert_eq!(head.into_interim_http1(), text.as_bytes());
         // a peer need not be as careful
-        let said = headers(&[("causeway-reason", "denied"), ("transfer-encoding", "chunked"), ("x-a", "b")]);
+        let said = headers(&[
+            ("causeway-reason", "denied"),
+            ("transfer-encoding", "chunked"),
+            ("x-a", "b"),
+        ]);
         let head = ResponseHead::new(StatusCode::PROCESSING, said, false);
         assert_eq!(head.into_interim_http1(), b"HTTP/1.1 102 Processing\r\nx-a: b\r\n\r\n");
     }

@@ -1,8 +1,8 @@
-//! HTTP between sidecars. A request has a QUIC stream of its own: its head, its body and its trailers as frames after the stream's header,
-//! and the answer in the same way back.
+//! HTTP between sidecars. Each request has its own QUIC stream. Its head, body and trailers follow
+//! the stream header as frames, and the response returns in the same way.
 //!
-//! Owns the frames, what of a message's fields passes and what is the mesh's own, the answers that the mesh itself makes, and HTTP/1.1 and HTTP/2
-//! with the applications at both ends. It chooses no endpoint and decides no access.
+//! This crate owns the framing, header filtering, the responses that the mesh generates, and
+//! HTTP/1.1 and HTTP/2 toward applications. It does not select endpoints or authorize requests.
 
 mod app_body;
 mod connection_auth;
@@ -19,7 +19,7 @@ mod stream_reader;
 mod stream_writer;
 mod unacknowledged;
 
-/// How long the header of a request may take, from its first byte.
+/// Timeout for a request head, from its first byte.
 pub const HEADER_TIMEOUT: std::time::Duration = std::time::Duration::from_secs(10);
 
 pub use app_body::{AppBody, AppError, SendRequestError};

@@ -1,4 +1,5 @@
-//! The plain connections to an application: one request at a time on those of HTTP/1.1, as many as it allows on those of HTTP/2.
+//! Pools plain connections to applications. HTTP/1.1 connections serve one request at a time;
+//! HTTP/2 connections are shared up to their stream limit.
 
 use crate::app_body::{AppBody, SendRequestError};
 use crate::http1::{self, HalfCloseHandle, Http1Tunnel};
@@ -15,16 +16,16 @@ use std::time::{Duration, Instant};
 use tokio::net::TcpStream;
 use tokio::time::sleep;
 
-/// The most connections to one application that are kept while nobody uses them.
+/// Maximum number of idle HTTP/1.1 connections per application.
 const MAX_IDLE: usize = 256;
-/// How long a connection of HTTP/2 is kept that nobody uses, if there is another one.
+/// Idle timeout of all but the first HTTP/2 connection.
 const HTTP2_IDLE_TIMEOUT: Duration = Duration::from_secs(30);
-/// After so long an application is asked anew whether it speaks HTTP/2.
+/// How long to remember that an application does not support HTTP/2.
 const HTTP1_ONLY_TTL: Duration = Duration::from_secs(60);
-/// How often idle connections are looked at, which the application may have closed.
+/// Interval between checks for idle connections that the application closed.
 const REAP_INTERVAL: Duration = Duration::from_secs(5);
 
-/// What an application is spoken to in.
+/// The HTTP version used toward an application.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum AppHttpVersion {
     /// HTTP/1.1.
@@ -33,14 +34,14 @@ pub enum AppHttpVersion {
     Http2,
 }
 
-/// A connection that cannot be used.
+/// Why a new connection is unusable.
 #[derive(Debug, thiserror::Error)]
 pub enum AppPoolError {
-    /// The application does not speak HTTP/2, or not on this connection.
+    /// The application does not support HTTP/2, at least on this connection.
     #[error("{0}")]
     OtherProtocol(String),
-    /// The application hung up.
-    #[error("the application hung up: {0}")]
+    /// The application closed the connection.
+    #[error("the application closed the connection: {0}")]
     Closed(Box<dyn Error + Send + Sync>),
 }
 
@@ -50,12 +51,12 @@ enum PooledConnection {
     Http2(Arc<Http2StreamPermit>),
 }
 
-/// A connection to an application, or room for one request on a connection of HTTP/2.
+/// An HTTP/1.1 connection to an application, or a permit for one request on an HTTP/2 connection.
 #[derive(Debug)]
 pub struct AppSender(PooledConnection);
 
 impl AppSender {
-    /// What is spoken on it.
+    /// The HTTP version of the connection.
     pub fn version(&self) -> AppHttpVersion {
         match self.0 {
             PooledConnection::Http1(_) => AppHttpVersion::Http1,
@@ -63,7 +64,8 @@ impl AppSender {
         }
     }
 
-    /// What ends this side's half of the connection after the request, if the connection is for that alone.
+    /// Returns a handle that half-closes the connection after the request; `None` for shared
+    /// connections.
     pub fn half_close(&self) -> Option<HalfCloseHandle> {
         match &self.0 {
             PooledConnection::Http1(connection) => Some(connection.half_close()),
@@ -71,7 +73,7 @@ impl AppSender {
         }
     }
 
-    /// The connection, whose application has answered that it changes to another protocol.
+    /// Converts the connection into a tunnel after the application accepted an upgrade.
     pub async fn into_tunnel(self) -> Option<Http1Tunnel> {
         match self.0 {
             PooledConnection::Http1(connection) => connection.into_tunnel().await,
@@ -79,10 +81,10 @@ impl AppSender {
         }
     }
 
-    /// Sends a request, and waits for the head of its answer. `early` hears those before it.
+    /// Sends a request and waits for the response head. Interim responses go to `interim`.
     ///
     /// # Errors
-    /// The connection ended before, or the application refused the request.
+    /// The connection closed first, or the application refused the request.
     pub async fn send<B>(
         &mut self,
         request: Request<B>,
@@ -96,7 +98,9 @@ impl AppSender {
             PooledConnection::Http1(connection) => {
                 Ok(connection.send(request, interim).await?.map(AppBody::Http1))
             }
-            PooledConnection::Http2(permit) => Ok(permit.send(request, interim).await?.map(AppBody::Http2)),
+            PooledConnection::Http2(permit) => {
+                Ok(permit.send(request, interim).await?.map(AppBody::Http2))
+            }
         }
     }
 }
@@ -104,28 +108,30 @@ impl AppSender {
 #[derive(Debug, Default)]
 struct PoolEntry {
     http1: Vec<http1::Http1Connection>,
-    /// Somebody looks after idle connections.
+    /// Whether a task is removing closed idle connections.
     has_reaper: bool,
     http2: Vec<Http2Connection>,
-    /// When it was found out that the application does not speak HTTP/2.
+    /// When the application was found not to support HTTP/2.
     http1_only_since: Option<Instant>,
-    /// Held by who makes a connection of HTTP/2, for which others wait.
+    /// Held while opening an HTTP/2 connection, so that other requests wait for it.
     connect_lock: Arc<tokio::sync::Mutex<()>>,
 }
 
 impl PoolEntry {
-    /// Room on a connection of HTTP/2: on the first ones, so that those which few requests needed are closed after a while.
+    /// Reserves an HTTP/2 stream. Prefers the oldest connections, so that surplus ones become idle
+    /// and close.
     fn reserve_http2(&mut self) -> Option<Http2StreamPermit> {
         self.http2.retain(|connection| !connection.is_closed());
         let permit = self.http2.iter().find_map(Http2Connection::try_reserve);
         let mut first = true;
-        self.http2
-            .retain(|connection| std::mem::take(&mut first) || connection.idle_time() < HTTP2_IDLE_TIMEOUT);
+        self.http2.retain(|connection| {
+            std::mem::take(&mut first) || connection.idle_time() < HTTP2_IDLE_TIMEOUT
+        });
         permit
     }
 }
 
-/// The connections to the applications `K`. Clones share them.
+/// Connections to applications, keyed by `K`. Clones share the pool.
 #[derive(Debug)]
 pub struct AppConnectionPool<K>(Arc<Mutex<HashMap<K, PoolEntry>>>);
 
@@ -142,7 +148,7 @@ impl<K> Default for AppConnectionPool<K> {
 }
 
 impl<K: Clone + Eq + Hash + Send + 'static> AppConnectionPool<K> {
-    /// A connection to `key` that stands and has room.
+    /// Takes an open connection to `key` with spare capacity.
     pub fn take(&self, key: &K, version: AppHttpVersion) -> Option<AppSender> {
         let mut entry = self.lock();
         let entry = entry.get_mut(key)?;
@@ -155,13 +161,13 @@ impl<K: Clone + Eq + Hash + Send + 'static> AppConnectionPool<K> {
                 }
                 None
             }
-            AppHttpVersion::Http2 => {
-                entry.reserve_http2().map(|permit| AppSender(PooledConnection::Http2(Arc::new(permit))))
-            }
+            AppHttpVersion::Http2 => entry
+                .reserve_http2()
+                .map(|permit| AppSender(PooledConnection::Http2(Arc::new(permit)))),
         }
     }
 
-    /// Whether the application was found not to speak HTTP/2 lately.
+    /// Whether the application was recently found not to support HTTP/2.
     pub fn is_http1_only(&self, key: &K) -> bool {
         let entry = self.lock();
         entry
@@ -170,21 +176,23 @@ impl<K: Clone + Eq + Hash + Send + 'static> AppConnectionPool<K> {
             .is_some_and(|since| since.elapsed() < HTTP1_ONLY_TTL)
     }
 
-    /// Waits until nobody else makes a connection of HTTP/2 to `key`; then there may be [one](Self::take).
+    /// Waits until no other task is opening an HTTP/2 connection to `key`. Try [`take`](Self::take)
+    /// again afterwards.
     pub async fn lock_connect(&self, key: &K) -> tokio::sync::OwnedMutexGuard<()> {
         let lock_connect = Arc::clone(&self.lock().entry(key.clone()).or_default().connect_lock);
         lock_connect.lock_owned().await
     }
 
-    /// Speaks HTTP/1.1 on `tcp`; `held` is dropped when that ends.
+    /// Uses `tcp` for HTTP/1.1. `guard` is dropped when the connection closes.
     pub fn add_http1(&self, tcp: TcpStream, guard: impl Send + Sync + 'static) -> AppSender {
         AppSender(PooledConnection::Http1(Box::new(http1::Http1Connection::new(tcp, guard))))
     }
 
-    /// Speaks HTTP/2 on `tcp`, a connection to `key` that others may share; `held` is dropped when that ends.
+    /// Starts HTTP/2 on `tcp` and shares it under `key`. `guard` is dropped when the connection
+    /// closes.
     ///
     /// # Errors
-    /// The application hung up, or does not speak this version.
+    /// The application closed the connection or does not support HTTP/2.
     pub async fn add_http2(
         &self,
         key: &K,
@@ -196,20 +204,24 @@ impl<K: Clone + Eq + Hash + Send + 'static> AppConnectionPool<K> {
         let entry = entry.entry(key.clone()).or_default();
         let connection = match connection {
             Ok(connection) => connection,
-            Err(Http2ConnectError::Failed(error)) => return Err(AppPoolError::Closed(error.into())),
+            Err(Http2ConnectError::Failed(error)) => {
+                return Err(AppPoolError::Closed(error.into()));
+            }
             Err(error) => {
-                // one that only closes the connection may be about to start
-                entry.http1_only_since = matches!(error, Http2ConnectError::OtherProtocol).then(Instant::now);
+                // An application that only closes the connection may still be starting.
+                entry.http1_only_since =
+                    matches!(error, Http2ConnectError::OtherProtocol).then(Instant::now);
                 return Err(AppPoolError::OtherProtocol(error.to_string()));
             }
         };
-        let permit =
-            connection.try_reserve().ok_or_else(|| AppPoolError::Closed("it allows no requests".into()))?;
+        let permit = connection
+            .try_reserve()
+            .ok_or_else(|| AppPoolError::Closed("its stream limit is zero".into()))?;
         entry.http2.push(connection);
         Ok(AppSender(PooledConnection::Http2(Arc::new(permit))))
     }
 
-    /// Gives a connection back whose last answer was read. It is kept if it can take another request.
+    /// Returns a connection after its response was read. It is pooled if it can be reused.
     pub async fn release(&self, key: &K, AppSender(pooled): AppSender) {
         let PooledConnection::Http1(mut connection) = pooled else { return };
         if !connection.wait_until_reusable().await {
@@ -228,7 +240,7 @@ impl<K: Clone + Eq + Hash + Send + 'static> AppConnectionPool<K> {
         }
     }
 
-    /// Closes idle connections that the application has closed, as long as there are any.
+    /// Periodically drops idle connections that the application closed, until none are left.
     async fn reap_closed(self, key: K) {
         loop {
             sleep(REAP_INTERVAL).await;

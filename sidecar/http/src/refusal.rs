@@ -1,4 +1,5 @@
-//! The answers that the mesh itself makes: a status, one reason from the documented list, which hop says so, and a text for people.
+//! Error responses that the mesh generates: a status, a documented reason, the hop and a
+//! human-readable text.
 
 use crate::headers::{HOP, REASON};
 use bytes::Bytes;
@@ -9,35 +10,35 @@ use std::fmt::Write;
 
 const GRPC_STATUS: HeaderName = HeaderName::from_static("grpc-status");
 const GRPC_MESSAGE: HeaderName = HeaderName::from_static("grpc-message");
-/// The status of gRPC that has clients try again.
+/// The gRPC status on which clients retry.
 const UNAVAILABLE: u16 = 14;
-/// What a client is told whose token does not count (RFC 6750 section 3).
+/// The challenge for an invalid token (RFC 6750 section 3).
 const INVALID_TOKEN: HeaderValue = HeaderValue::from_static("Bearer error=\"invalid_token\"");
 
-/// The reason for refusing a client that makes more requests than a route allows.
+/// The reason for a request that exceeds a route's rate limit.
 pub const RATE_LIMITED: &str = "rate-limited";
 
-/// Whether an answer with `fields` refuses a client for its [rate](RATE_LIMITED).
+/// Whether a response with `headers` reports a [rate limit](RATE_LIMITED).
 pub fn is_rate_limited(headers: &HeaderMap) -> bool {
     headers.get(REASON).is_some_and(|reason| reason == RATE_LIMITED)
 }
 
-/// Whether an answer with `fields` says that access policies deny the request.
+/// Whether a response with `headers` reports a denial by access policies.
 pub fn is_denied(headers: &HeaderMap) -> bool {
     headers.get(REASON).is_some_and(|reason| reason == CloseCode::Denied.reason())
 }
 
-/// Which part of the mesh makes an answer.
+/// The part of the mesh that generates a response.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum RefusingHop {
-    /// The sidecar of the caller.
+    /// The client's sidecar.
     Client,
-    /// The sidecar of the called workload.
+    /// The server's sidecar.
     Server,
 }
 
 impl RefusingHop {
-    /// As the field says it.
+    /// The header value.
     pub fn as_str(self) -> &'static str {
         match self {
             Self::Client => "client-sidecar",
@@ -46,21 +47,24 @@ impl RefusingHop {
     }
 }
 
-/// Why a request was not answered by an application.
+/// Why the mesh responded instead of an application.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct HttpRefusal {
-    /// The stable word.
+    /// The machine-readable reason.
     pub reason: &'static str,
-    /// For people; what only the operator of the other side should know is not in it.
+    /// The human-readable text. It omits details meant only for the other side's operator.
     pub text: String,
 }
 
 impl HttpRefusal {
-    /// The status that says it: whose fault it is.
+    /// The HTTP status for the reason.
     pub fn status(&self) -> StatusCode {
         let status = match CloseCode::from_reason(self.reason) {
             Some(
-                CloseCode::Denied | CloseCode::NotExported | CloseCode::NotAWorkload | CloseCode::Revoked,
+                CloseCode::Denied
+                | CloseCode::NotExported
+                | CloseCode::NotAWorkload
+                | CloseCode::Revoked,
             ) => 403,
             Some(CloseCode::DeadlineExceeded | CloseCode::UpstreamTimeout) => 504,
             Some(
@@ -91,13 +95,14 @@ impl HttpRefusal {
         StatusCode::from_u16(status).unwrap_or(StatusCode::BAD_GATEWAY)
     }
 
-    /// The status of a gRPC call. One that reached nobody can be repeated, whoever took too long for that.
+    /// The gRPC status. A call that never reached an application is retryable, even after a
+    /// timeout.
     fn grpc_status(&self, status: StatusCode) -> u16 {
         let unreached = ["connect-timeout", "timed-out", CloseCode::UpstreamTimeout.reason()];
         if unreached.contains(&self.reason) { UNAVAILABLE } else { grpc_status(status) }
     }
 
-    /// The answer that `hop` gives to a request, or to a gRPC call (which knows no other status than 200).
+    /// Builds the response that `hop` sends. A gRPC response always has HTTP status 200.
     pub fn to_response(&self, hop: RefusingHop, grpc: bool) -> (StatusCode, HeaderMap, Bytes) {
         let (status, mut headers) = (self.status(), HeaderMap::with_capacity(8));
         headers.insert(REASON, HeaderValue::from_static(self.reason));
@@ -120,8 +125,9 @@ impl HttpRefusal {
     }
 }
 
-/// The status of a gRPC call for that of an answer, as the gRPC project maps them for what is between client and server; but whoever asks
-/// too much is told that (`RESOURCE_EXHAUSTED`), for clients ask again at once what is `UNAVAILABLE`.
+/// Maps an HTTP status to a gRPC status, following the gRPC project's table for intermediaries. 429
+/// becomes `RESOURCE_EXHAUSTED`, because clients retry `UNAVAILABLE` immediately, and 504 becomes
+/// `DEADLINE_EXCEEDED`.
 fn grpc_status(status: StatusCode) -> u16 {
     match status.as_u16() {
         400 | 431 => 13,
@@ -134,13 +140,13 @@ fn grpc_status(status: StatusCode) -> u16 {
     }
 }
 
-/// A text as `grpc-message` has it: all but printable ASCII, and the percent sign, in percent encoding.
+/// Percent-encodes a text for `grpc-message`: the percent sign and everything but printable ASCII.
 fn percent_encoded(text: &str) -> String {
     text.bytes().fold(String::with_capacity(text.len()), |mut out, byte| {
         match byte {
             b'%' => out.push_str("%25"),
             b' '..=b'~' => out.push(byte.into()),
-            // writing to a string cannot fail
+            // Writing to a string cannot fail.
             _ => drop(write!(out, "%{byte:02X}")),
         }
         out
@@ -181,7 +187,11 @@ mod tests {
             assert_eq!(headers[CONTENT_LENGTH], text.len().to_string());
             assert_eq!(headers.contains_key(WWW_AUTHENTICATE), status == 401);
             let (got, headers, _) = refusal(reason).to_response(RefusingHop::Client, true);
-            assert_eq!((got.as_u16(), headers[GRPC_STATUS].to_str().unwrap()), (200, grpc), "{reason}");
+            assert_eq!(
+                (got.as_u16(), headers[GRPC_STATUS].to_str().unwrap()),
+                (200, grpc),
+                "{reason}"
+            );
             assert_eq!(headers[GRPC_MESSAGE], "100 %25 gone, %C3%A9");
         }
     }

@@ -1,4 +1,5 @@
-//! The body of a request that an application may refuse without having looked at it: its first bytes are kept, so that they can be sent again.
+//! Buffers the start of a request body, so that it can be resent if the application refuses the
+//! request unprocessed.
 
 use bytes::Bytes;
 use http::HeaderMap;
@@ -7,9 +8,9 @@ use std::pin::Pin;
 use std::sync::{Arc, Weak};
 use std::task::{Context, Poll, ready};
 
-/// How many bytes are kept.
+/// Maximum number of buffered bytes.
 const MAX_BUFFERED_BYTES: usize = 64 << 10;
-/// In how many parts they may have come, each of which takes memory of its own.
+/// Maximum number of buffered frames, since each has its own memory overhead.
 const MAX_BUFFERED_FRAMES: usize = 256;
 
 #[derive(Clone, Debug)]
@@ -27,37 +28,44 @@ impl From<ReplayFrame> for Frame<Bytes> {
     }
 }
 
-/// A body that can begin anew, as long as it is short.
+/// A body that can be rewound while it is short.
 #[derive(Debug)]
 pub struct ReplayBody<B> {
     body: B,
-    /// What was read so far; none if that is too much.
+    /// The frames read so far; `None` once a limit is exceeded.
     buffered: Option<Vec<ReplayFrame>>,
     bytes: usize,
-    /// What of it is read next.
+    /// The index of the next frame to replay.
     next: usize,
-    /// What is known of its length before anything is read.
+    /// The size hint from before the first read.
     hint: SizeHint,
-    /// Held by whoever may want it again.
+    /// Alive as long as a replay may be needed.
     interest: Weak<()>,
 }
 
 impl<B> ReplayBody<B> {
-    /// Keeps what is read of `body`, as long as somebody holds `wanted`.
+    /// Buffers `body` as it is read, as long as `interest` is alive.
     pub fn new(body: B, interest: &Arc<()>) -> Self
     where
         B: Body,
     {
         let hint = body.size_hint();
-        Self { body, buffered: Some(Vec::new()), bytes: 0, next: 0, hint, interest: Arc::downgrade(interest) }
+        Self {
+            body,
+            buffered: Some(Vec::new()),
+            bytes: 0,
+            next: 0,
+            hint,
+            interest: Arc::downgrade(interest),
+        }
     }
 
-    /// The same body from its beginning; `None` if not all is kept that was read of it.
+    /// Rewinds the body; `None` if it was not fully buffered.
     pub fn rewind(self) -> Option<Self> {
         self.buffered.is_some().then_some(Self { next: 0, ..self })
     }
 
-    /// What is to be read again.
+    /// The next frame to replay.
     fn next_buffered(&self) -> Option<&ReplayFrame> {
         self.buffered.as_ref()?.get(self.next)
     }

@@ -1,4 +1,4 @@
-//! What the peer says on its half of a stream: heads, then the body, as hyper reads it.
+//! Reads an HTTP message from the peer's half of a QUIC stream: the heads, then the body.
 
 use crate::frame::{HttpFrameDecoder, HttpFrameError, MessagePiece};
 use crate::head::{HeadCodec, HeadError, read_trailers};
@@ -14,37 +14,42 @@ use std::future::poll_fn;
 use std::pin::Pin;
 use std::task::{Context, Poll, ready};
 
-/// The most that is taken of a stream at once, in bytes: what waits for a slow reader stays in the stream's window.
+/// Maximum bytes per read. Data for a slow reader stays in the stream's flow control window.
 const MAX_READ: usize = 64 << 10;
 
-/// Why nothing more is heard of a message.
+/// Why a message could not be read to its end.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum BodyError {
-    /// The peer reset the stream, with a [`CloseCode`] perhaps of a later release.
-    #[error("the peer reset the stream: {}", CloseCode::from_code(*.0).map_or("for a reason of a later release", CloseCode::meaning))]
+    /// The peer reset the stream with a [`CloseCode`], possibly from a newer release.
+    #[error(
+        "the peer reset the stream: {}",
+        CloseCode::from_code(*.0).map_or("unknown code from a newer release", CloseCode::meaning)
+    )]
     Reset(u64),
-    /// The application at the other end reset the message, with an error code of HTTP/2.
-    #[error("the application reset the stream with code {0} of HTTP/2")]
+    /// The remote application reset the message with an HTTP/2 error code.
+    #[error("the application reset the stream with HTTP/2 error code {0}")]
     ResetStream(u32),
-    /// The connection is gone.
-    #[error("the connection is gone: {}", CloseCode::from_reason(.0).map_or(*.0, CloseCode::meaning))]
+    /// The connection was lost.
+    #[error("connection lost: {}", CloseCode::from_reason(.0).map_or(*.0, CloseCode::meaning))]
     ConnectionLost(&'static str),
-    /// It is no frame.
+    /// A frame is invalid.
     #[error(transparent)]
     Frame(#[from] HttpFrameError),
-    /// It is no head, or no trailers.
-    #[error("the peer said no message: {0}")]
+    /// A head or the trailers are invalid.
+    #[error("the peer sent an invalid message: {0}")]
     Head(#[from] HeadError),
-    /// Something is where it does not belong.
-    #[error("the peer said no message: {0}")]
+    /// A frame arrived out of order.
+    #[error("the peer sent an invalid message: {0}")]
     UnexpectedFrame(&'static str),
 }
 
 impl BodyError {
-    /// The stable word for logs, metrics and answers.
+    /// The stable reason for logs, metrics and responses.
     pub fn reason(&self) -> &'static str {
         match self {
-            Self::Reset(code) => CloseCode::from_code(*code).map_or("stream-reset", CloseCode::reason),
+            Self::Reset(code) => {
+                CloseCode::from_code(*code).map_or("stream-reset", CloseCode::reason)
+            }
             Self::ResetStream(_) => "upstream-closed",
             Self::ConnectionLost(reason) => reason,
             Self::Frame(HttpFrameError::Truncated) => "stream-closed",
@@ -56,7 +61,7 @@ impl BodyError {
 }
 
 impl BodyError {
-    /// Whether the application certainly did nothing with the request (RFC 9113 section 8.7).
+    /// Whether the application certainly did not process the request (RFC 9113 section 8.7).
     pub fn is_unprocessed(&self) -> bool {
         *self == Self::ResetStream(h2::Reason::REFUSED_STREAM.into())
     }
@@ -81,7 +86,7 @@ impl From<ReadError> for BodyError {
     }
 }
 
-/// Where the chunks of a stream come from.
+/// A source of stream data.
 pub trait ChunkSource: Send + 'static {
     /// The next chunk; `None` at the end.
     fn poll_chunk(&mut self, cx: &mut Context<'_>) -> Poll<Result<Option<Bytes>, BodyError>>;
@@ -92,8 +97,8 @@ thread_local! {
 }
 
 impl ChunkSource for RecvStream {
-    /// Each packet's part of the stream is mostly a chunk of its own to quinn, and each piece of a body costs hyper a turn and a part of a
-    /// write: to copy them into one costs less.
+    /// quinn usually returns one chunk per packet, and each body piece costs a poll and part of a
+    /// write. Copying them into one buffer is cheaper.
     fn poll_chunk(&mut self, cx: &mut Context<'_>) -> Poll<Result<Option<Bytes>, BodyError>> {
         BUFFER.with_borrow_mut(|buffer| {
             let count = ready!(self.poll_read(cx, buffer))?;
@@ -112,13 +117,16 @@ pub struct MessageReader<C> {
 }
 
 impl<C: ChunkSource> MessageReader<C> {
-    /// Reads what `chunks` has from now on.
+    /// Creates a reader for `chunks`.
     pub fn new(chunks: C) -> Self {
         Self { chunks, decoder: HttpFrameDecoder::default(), eof: false }
     }
 
     /// The next piece; `None` at the end.
-    fn poll_piece(&mut self, cx: &mut Context<'_>) -> Poll<Result<Option<MessagePiece>, BodyError>> {
+    fn poll_piece(
+        &mut self,
+        cx: &mut Context<'_>,
+    ) -> Poll<Result<Option<MessagePiece>, BodyError>> {
         loop {
             if let Some(piece) = self.decoder.next()? {
                 return Poll::Ready(Ok(Some(piece)));
@@ -138,7 +146,7 @@ impl<C: ChunkSource> MessageReader<C> {
         }
     }
 
-    /// Sees whether the stream has ended, as far as that is known without waiting: then nobody needs to ask again.
+    /// Checks without waiting whether the stream has ended, which saves the caller another poll.
     fn check_eof(&mut self, cx: &mut Context<'_>) -> Result<(), BodyError> {
         if !self.eof && self.decoder.is_at_boundary() {
             match self.chunks.poll_chunk(cx)? {
@@ -150,10 +158,10 @@ impl<C: ChunkSource> MessageReader<C> {
         Ok(())
     }
 
-    /// The next head. Cancel safe.
+    /// Reads the next head. Cancel safe.
     ///
     /// # Errors
-    /// The stream ended, or the peer said something else.
+    /// The stream ended, or the peer sent something else.
     pub async fn head<H: HeadCodec>(&mut self) -> Result<H, BodyError> {
         match poll_fn(|cx| self.poll_piece(cx)).await? {
             Some(MessagePiece::Head(bytes)) => Ok(H::read(bytes)?),
@@ -163,7 +171,7 @@ impl<C: ChunkSource> MessageReader<C> {
         }
     }
 
-    /// What follows a head with `fields`; nothing if it is `empty`.
+    /// Converts into the body that follows a head with `headers`. There is no body if `empty`.
     pub fn body(self, headers: &HeaderMap, empty: bool) -> PeerBody<C> {
         let length = headers.get(CONTENT_LENGTH).map(HeaderValue::to_str);
         let length = length.and_then(|length| length.ok()?.parse().ok());
@@ -175,11 +183,11 @@ impl<C: ChunkSource> MessageReader<C> {
 #[derive(Debug)]
 pub struct PeerBody<C> {
     reader: MessageReader<C>,
-    /// Bytes, as the head says.
+    /// The Content-Length of the head.
     length: Option<u64>,
     /// Nothing follows.
     ended: bool,
-    /// What was found out too early to tell.
+    /// An error found while reading ahead, returned by the next poll.
     deferred_error: Option<BodyError>,
 }
 
@@ -195,7 +203,9 @@ impl<C: ChunkSource + Unpin> PeerBody<C> {
         let frame = match ready!(self.reader.poll_piece(cx))? {
             Some(MessagePiece::Data(data)) => Some(Frame::data(data)),
             Some(MessagePiece::Trailers(bytes)) => Some(Frame::trailers(read_trailers(bytes)?)),
-            Some(MessagePiece::Reset(code)) => return Poll::Ready(Err(BodyError::ResetStream(code))),
+            Some(MessagePiece::Reset(code)) => {
+                return Poll::Ready(Err(BodyError::ResetStream(code)));
+            }
             Some(MessagePiece::Head(_)) => {
                 return Poll::Ready(Err(BodyError::UnexpectedFrame("a head within a body")));
             }
@@ -283,8 +293,8 @@ mod tests {
 
     #[tokio::test]
     async fn the_end_is_known_with_the_last_bytes() {
-        let mut body =
-            script(data(b"hello".to_vec().into()).into_iter().map(Ok)).body(&HeaderMap::new(), false);
+        let mut body = script(data(b"hello".to_vec().into()).into_iter().map(Ok))
+            .body(&HeaderMap::new(), false);
         assert!(!body.is_end_stream());
         body.frame().await.unwrap().unwrap();
         assert!(body.is_end_stream());

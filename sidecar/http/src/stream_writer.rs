@@ -1,4 +1,4 @@
-//! What is said on this side's half of a stream.
+//! Writes an HTTP message to the local half of a QUIC stream.
 
 use crate::frame::{HEADER, HttpFrameKind, header};
 use crate::head::{HeadCodec, HeadError, write_trailers};
@@ -9,10 +9,10 @@ use http::HeaderMap;
 use http_body_util::BodyExt;
 use hyper::body::{Body, Frame};
 
-/// The most bytes of a body that one frame gets.
+/// Maximum number of body bytes per frame.
 const MAX_DATA_FRAME: usize = 1 << 20;
 
-/// `head` as a frame.
+/// Encodes `head` as a frame.
 ///
 /// # Errors
 /// It is too large.
@@ -20,7 +20,7 @@ pub fn frame<H: HeadCodec>(head: &H) -> Result<Bytes, HeadError> {
     encode_frame(HttpFrameKind::Head, |out| head.write(out))
 }
 
-/// `fields` as a frame.
+/// Encodes `headers` as a trailers frame.
 ///
 /// # Errors
 /// They are too large.
@@ -35,19 +35,19 @@ fn encode_frame(
     let mut out = BytesMut::with_capacity(512);
     out.extend_from_slice(&[0; HEADER]);
     write(&mut out)?;
-    let header =
-        header(kind, out.len() - HEADER).map_err(|_| HeadError("its fields take more than 64 KiB"))?;
+    let header = header(kind, out.len() - HEADER)
+        .map_err(|_| HeadError("the headers are longer than 64 KiB"))?;
     out[..HEADER].copy_from_slice(&header);
     Ok(out.freeze())
 }
 
-/// The frame by which a message ends that the application reset with `code` of HTTP/2.
+/// Encodes the frame for an application's reset with the HTTP/2 error `code`.
 pub fn encode_reset(code: u32) -> Vec<Bytes> {
     let header = header(HttpFrameKind::Reset, size_of::<u32>());
     header.into_iter().map(|header| [&header[..], &code.to_be_bytes()].concat().into()).collect()
 }
 
-/// Some of a body as frames, each in two parts.
+/// Encodes body data as frames, each as a header buffer and a payload buffer.
 pub fn data(mut data: Bytes) -> Vec<Bytes> {
     let mut parts = Vec::with_capacity(2);
     while !data.is_empty() {
@@ -59,7 +59,7 @@ pub fn data(mut data: Bytes) -> Vec<Bytes> {
     parts
 }
 
-/// What a frame of a body is on the stream, and how many bytes of the body it has.
+/// Encodes a body frame. Also returns its number of body bytes.
 ///
 /// # Errors
 /// The trailers are too large.
@@ -76,28 +76,30 @@ pub fn part(frame: Frame<Bytes>) -> Result<(Vec<Bytes>, usize), HeadError> {
     }
 }
 
-/// Why something could not be said.
+/// Why a message could not be written.
 #[derive(Debug, thiserror::Error)]
 pub enum MessageWriteError<E> {
-    /// The peer does not listen any more.
+    /// The peer stopped reading, with this code.
     #[error("the peer stopped reading")]
     Stopped(u64),
-    /// The connection is gone.
-    #[error("the connection is gone: {0}")]
+    /// The connection was lost.
+    #[error("connection lost: {0}")]
     ConnectionLost(&'static str),
-    /// The body ended in an error.
-    #[error("the application's message was cut short")]
+    /// The body returned an error.
+    #[error("the application's message was truncated")]
     Body(E),
-    /// It is too large.
+    /// The head or the trailers are too large.
     #[error(transparent)]
     Head(#[from] HeadError),
 }
 
 impl<E> MessageWriteError<E> {
-    /// The stable word for logs and metrics.
+    /// The stable reason for logs and metrics.
     pub fn reason(&self) -> &'static str {
         match self {
-            Self::Stopped(code) => CloseCode::from_code(*code).map_or("stream-reset", CloseCode::reason),
+            Self::Stopped(code) => {
+                CloseCode::from_code(*code).map_or("stream-reset", CloseCode::reason)
+            }
             Self::ConnectionLost(reason) => reason,
             Self::Body(_) => CloseCode::TcpReset.reason(),
             Self::Head(_) => CloseCode::ProtocolViolation.reason(),
@@ -115,8 +117,8 @@ impl<E> From<WriteError> for MessageWriteError<E> {
     }
 }
 
-/// This side's half of a stream. Unless it is [finished](Speaker::finish), dropping it resets it: quinn would finish it, and the peer
-/// would take what it got so far for all.
+/// The sending half of a stream. Dropping it before [`finish`](Speaker::finish) resets the stream.
+/// quinn would finish it, and the peer would take a partial message as complete.
 #[derive(Debug)]
 pub struct MessageWriter {
     send: SendStream,
@@ -124,33 +126,35 @@ pub struct MessageWriter {
 }
 
 impl MessageWriter {
-    /// Speaks on `send`.
+    /// Wraps `send`.
     pub fn new(send: SendStream) -> Self {
         Self { send, ended: false }
     }
 
-    /// Says `parts`, as far as there is room, and takes them out. Cancel safe.
+    /// Writes as much of `parts` as flow control allows, and removes that from `parts`. Cancel
+    /// safe.
     ///
     /// # Errors
-    /// The peer does not listen.
+    /// The peer stopped reading or the connection was lost.
     pub async fn write_some(&mut self, parts: &mut Vec<Bytes>) -> Result<(), WriteError> {
         let written = self.send.write_chunks(parts).await?;
         parts.drain(..written.chunks);
         Ok(())
     }
 
-    /// Says all of `parts`.
+    /// Writes all of `parts`.
     ///
     /// # Errors
-    /// The peer does not listen.
+    /// The peer stopped reading or the connection was lost.
     pub async fn write_all(&mut self, mut parts: Vec<Bytes>) -> Result<(), WriteError> {
         if parts.is_empty() { Ok(()) } else { self.send.write_all_chunks(&mut parts).await }
     }
 
-    /// Says `before`, what is left of `body`, and that this was all. `told` is told of each bytes of the body, once they are said.
+    /// Writes `pending` and the rest of `body`, then finishes the stream. Calls `on_written` with
+    /// the number of body bytes after each write.
     ///
     /// # Errors
-    /// The peer does not listen, or the body is cut short; the stream is to be [given up](Self::abort) then.
+    /// The write or the body failed. The caller should then [abort](Self::abort) the stream.
     pub async fn write_body<B: Body<Data = Bytes> + Unpin>(
         &mut self,
         mut pending: Vec<Bytes>,
@@ -169,7 +173,7 @@ impl MessageWriter {
         Ok(())
     }
 
-    /// The next frame of `body`; what was to be said `before` it is said at once if the frame lets wait.
+    /// Waits for the next frame of `body`, writing `pending` in the meantime if no frame is ready.
     async fn next_frame<B: Body<Data = Bytes> + Unpin>(
         &mut self,
         pending: &mut Vec<Bytes>,
@@ -188,7 +192,8 @@ impl MessageWriter {
         }
     }
 
-    /// Resolves when the peer does not listen any more, or is gone; never if it has heard all.
+    /// Resolves when the peer stops reading or the connection is lost. Never resolves if the peer
+    /// received everything.
     pub fn peer_stopped(&self) -> impl Future<Output = ()> + Send + use<> {
         let stopped = self.send.stopped();
         async move {
@@ -198,20 +203,21 @@ impl MessageWriter {
         }
     }
 
-    /// Says that this was all.
+    /// Finishes the stream.
     pub fn finish(&mut self) {
-        // it fails only if that was said already, or the peer stopped reading
+        // Fails only if the stream is already finished or the peer stopped reading.
         let _ = self.send.finish();
         self.ended = true;
     }
 
-    /// Waits until the peer has all that was said. Without this the end of a connection could overtake the last bytes.
+    /// Waits until the peer has received everything. Otherwise closing the connection could discard
+    /// the last bytes.
     pub async fn wait_for_ack(self) {
-        // an error means that the connection is gone, and nothing is left to wait for
+        // An error means that the connection is lost, so there is nothing to wait for.
         let _ = self.send.stopped().await;
     }
 
-    /// Gives the stream up.
+    /// Resets the stream with `code`.
     pub fn abort(&mut self, code: CloseCode) {
         let _ = self.send.reset(VarInt::from_u32(code.code()));
         self.ended = true;

@@ -1,16 +1,17 @@
-//! How much of what was written on a connection the system at the other end has not acknowledged. The standard library and `socket2` cannot
-//! ask for that.
+//! Queries the number of unacknowledged bytes on a TCP connection, which neither the standard
+//! library nor `socket2` exposes.
 
 #![allow(unsafe_code)]
 
 use std::os::fd::AsRawFd;
 use tokio::net::TcpStream;
 
-/// Bytes that were written on `tcp` and not acknowledged. After the connection has ended, these are the ones that never arrived; 0 if that cannot
-/// be told.
+/// The number of bytes written to `tcp` but not acknowledged, or 0 if unknown. After the connection
+/// has closed, these never arrived.
 pub(crate) fn bytes(tcp: &TcpStream) -> usize {
     let mut count: libc::c_int = 0;
-    // SAFETY: the descriptor is open as long as `tcp` lives, and TIOCOUTQ writes one c_int to the address that it gets, which is that of one.
+    // SAFETY: the descriptor is open while `tcp` lives, and TIOCOUTQ writes one c_int to the
+    // pointer, which points to a c_int.
     let result = unsafe { libc::ioctl(tcp.as_raw_fd(), libc::TIOCOUTQ, &raw mut count) };
     if result == 0 { usize::try_from(count).unwrap_or_default() } else { 0 }
 }

@@ -110,7 +110,10 @@ fn unhealthy_ones_are_candidates_and_those_that_drain_are_not() {
     {
         let view = of(health);
         assert_eq!(
-            (CandidateSelector::has_healthy(&view, port), CandidateSelector::has_unhealthy(&view, port)),
+            (
+                CandidateSelector::has_healthy(&view, port),
+                CandidateSelector::has_unhealthy(&view, port)
+            ),
             (well, ill)
         );
         assert_eq!(chooser(9).candidates(&view, port, unknown).is_empty(), !well && !ill);
@@ -154,7 +157,11 @@ fn sidecars_keep_to_different_endpoints() {
         found.iter().for_each(|candidate| *uses.entry(candidate.target).or_default() += 1);
         let again: Vec<_> =
             chooser.candidates(&view, PortKey::tcp(80), unknown).iter().map(|c| c.target).collect();
-        assert_eq!(again, found.iter().map(|c| c.target).collect::<Vec<_>>(), "the order is its own");
+        assert_eq!(
+            again,
+            found.iter().map(|c| c.target).collect::<Vec<_>>(),
+            "the order is its own"
+        );
     }
     // 400 x 4 over 16: 100 each, and a binomial deviation of 9
     assert!(uses.len() == 16 && uses.values().all(|n| (55..=145).contains(n)), "{uses:?}");
@@ -169,14 +176,19 @@ fn elsewhere_the_shorter_path_goes_first() {
     ];
     let view = view(offers);
     assert_eq!(chosen(&view, &[]), [1, 2, 3], "nothing is known of any");
-    let path = |cluster: ClusterId| [9, 4, causeway_balance::UNKNOWN_PATH][cluster.get() as usize - 1];
+    let path =
+        |cluster: ClusterId| [9, 4, causeway_balance::UNKNOWN_PATH][cluster.get() as usize - 1];
     let found = chooser(9).candidates(&view, PortKey::tcp(80), path);
-    assert_eq!(found.iter().map(|candidate| number(candidate.target)).collect::<Vec<_>>(), [2, 1, 3]);
+    assert_eq!(
+        found.iter().map(|candidate| number(candidate.target)).collect::<Vec<_>>(),
+        [2, 1, 3]
+    );
 }
 
 #[test]
 fn those_that_take_nothing_are_shown_in_proportion() {
-    let endpoints = (0..30).map(|n| endpoint(n, "east/1", 1, if n < 20 { UP } else { Health::Unhealthy }));
+    let endpoints =
+        (0..30).map(|n| endpoint(n, "east/1", 1, if n < 20 { UP } else { Health::Unhealthy }));
     let endpoints = endpoints.chain([endpoint(99, "east/1", 1, Health::Draining)]).collect();
     let view = view(vec![offer(1, "east/1", endpoints)]);
     let found = chooser(3).candidates(&view, PortKey::tcp(80), unknown);
@@ -189,21 +201,31 @@ proptest! {
     fn the_nearest_come_first(
         places in prop::collection::vec((0u8..3, 0u8..3, any::<bool>(), 0u8..3), 1..24), own: u64
     ) {
-        let offers: Vec<Offer> = places.iter().enumerate().map(|(n, (region, zone, stale, health))| {
+        let offers: Vec<Offer> = places.iter().enumerate().map(|(
+            n, (region, zone, stale, health)
+        )| {
             let region = ["east", "west", "north"][usize::from(*region)];
             let health = [UP, Health::Draining, Health::Unhealthy][usize::from(*health)];
             let place = format!("{region}/{zone}");
-            let mut offer = offer(1 + u32::try_from(n).unwrap(), &place, vec![endpoint(n as u64, &place, 1, health)]);
+            let mut offer = offer(
+                1 + u32::try_from(n).unwrap(), &place, vec![endpoint(n as u64, &place, 1, health)]
+            );
             offer.stale_for = stale.then_some(1);
             offer
         }).collect();
         let view = view(offers);
         let chooser = chooser(own);
-        let score = |offer: &Offer| (offer.stale_for.is_some(), chooser.locality.distance(&offer.endpoints[0].locality));
+        let score = |offer: &Offer| (
+            offer.stale_for.is_some(), chooser.locality.distance(&offer.endpoints[0].locality)
+        );
         let candidates = chooser.candidates(&view, PortKey::tcp(80), unknown);
         prop_assert!(candidates.iter().map(|candidate| score(candidate.offer)).is_sorted());
-        prop_assert_eq!(candidates.iter().map(|c| c.target).collect::<BTreeSet<_>>().len(), candidates.len());
-        let best = view.offers.iter().filter(|offer| offer.endpoints[0].health == UP).map(score).min();
+        prop_assert_eq!(
+            candidates.iter().map(|c| c.target).collect::<BTreeSet<_>>().len(), candidates.len()
+        );
+        let best = view.offers.iter().filter(
+            |offer| offer.endpoints[0].health == UP
+        ).map(score).min();
         let first = candidates.iter().find(|candidate| candidate.healthy);
         prop_assert_eq!(first.map(|candidate| score(candidate.offer)), best);
     }

@@ -1,41 +1,42 @@
-//! How connections are spread over endpoints, and what happens when some fail.
+//! The `[balance]` table: load balancing, retries and outlier ejection.
 
 use causeway_balance::BalancerSettings;
 use causeway_runtime::config::{ConfigDuration, ConfigSection};
 use serde::Serialize;
 use std::time::Duration;
 
-/// How endpoints are chosen, and left alone when they fail.
+/// Load balancing and outlier ejection settings.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
 #[serde(rename_all = "kebab-case")]
 pub struct BalanceConfig {
-    /// How many endpoints are tried for one connection, while its application cannot have noticed; 1 to 16.
+    /// Maximum endpoints tried per connection while retrying is safe; 1 to 16.
     pub attempts: u32,
-    /// How long one of these attempts may take while there are others to try: to connect, to find room for a stream, and for the
-    /// application to accept; 100 ms to 1 min. A second is longer than a handshake over any distance.
+    /// Timeout of one attempt while other endpoints remain; 100 ms to 1 min. Covers dialing,
+    /// opening a stream and the application's accept. One second exceeds any WAN handshake.
     pub attempt_timeout: ConfigDuration,
-    /// When nothing at all is heard of another cluster for so long although something should be, new connections go to other
-    /// clusters, if any has the service; 100 ms to 1 min. A change of gateway takes less than half of the usual 600 ms.
+    /// How long a remote cluster may be unresponsive before new connections prefer other clusters;
+    /// 100 ms to 1 min. A gateway failover takes less than half of the default 600 ms.
     pub suspect_after: ConfigDuration,
-    /// So many failures of an endpoint in a row eject it; 1 to 100. A refusal of its application does at once.
+    /// Consecutive failures that eject an endpoint; 1 to 100. A refused connection ejects it
+    /// immediately.
     pub consecutive_failures: u32,
-    /// For how long an endpoint is ejected first, 10 ms to 1 h; it doubles with each further ejection.
+    /// Duration of the first ejection; 10 ms to 1 h. Doubles with each further ejection.
     pub ejection_time: ConfigDuration,
-    /// The longest ejection; from `ejection-time` to 1 h.
+    /// Maximum ejection time; from `ejection-time` to 1 h.
     pub max_ejection_time: ConfigDuration,
-    /// How many percent of the endpoints of a locality may be ejected at a time; 0 to 100. If it is not 0, one always may be
-    /// while there is another endpoint.
+    /// Maximum percentage of a locality's endpoints ejected at once; 0 to 100. Unless 0, one
+    /// ejection is always allowed while another endpoint remains.
     pub max_ejected: u8,
-    /// A locality gets its whole load while so many percent of its endpoints are well; 1 to 100. What is missing below that
-    /// spills over to the next. 70 is Envoy's over-provisioning factor of 1.4.
+    /// Percentage of healthy endpoints at which a locality gets its full load; 1 to 100. Below it,
+    /// traffic spills to the next locality. 70 matches Envoy's overprovisioning factor of 1.4.
     pub healthy_share: u8,
-    /// A locality whose endpoints have more open connections of this sidecar than so many each shares new ones with the next;
-    /// 0 is no bound.
+    /// Open connections per endpoint, from this sidecar, above which a locality spills to the next;
+    /// 0 means no limit.
     pub spill_in_flight: u32,
-    /// How long an endpoint that is new, or was ejected, takes to get its whole share; at most 10 min.
+    /// Ramp-up time for a new or previously ejected endpoint; at most 10 min.
     pub slow_start: ConfigDuration,
-    /// How long it takes until all connections go to a nearer locality again that had failed; 100 ms to 10 min. Each sidecar
-    /// takes up to a fifth more or less.
+    /// Time to shift all traffic back to a nearer locality that has recovered; 100 ms to 10 min.
+    /// Each sidecar varies it by up to 20%.
     pub return_time: ConfigDuration,
 }
 
@@ -88,7 +89,7 @@ impl BalanceConfig {
             ("spill-in-flight", self.spill_in_flight, (0, 1_000_000)),
         ] {
             if !(least..=most).contains(&value) {
-                section.reject(key, format!("write a whole number from {least} to {most}"));
+                section.reject(key, format!("expected an integer from {least} to {most}"));
             }
         }
         let (ms, minutes) = (Duration::from_millis, |count: u64| Duration::from_secs(count * 60));
@@ -100,15 +101,15 @@ impl BalanceConfig {
             ("return-time", self.return_time, (ms(100), minutes(10)), "from 100ms to 10m"),
         ] {
             if !(least..=most).contains(&*value) {
-                section.reject(key, format!("write a duration {text}"));
+                section.reject(key, format!("expected a duration {text}"));
             }
         }
         if !(*self.ejection_time..=minutes(60)).contains(&*self.max_ejection_time) {
-            section.reject("max-ejection-time", "write a duration from ejection-time to 1h");
+            section.reject("max-ejection-time", "expected a duration from ejection-time to 1h");
         }
     }
 
-    /// What the choice itself needs of it.
+    /// The settings for `causeway-balance`.
     pub(crate) fn settings(&self) -> BalancerSettings {
         BalancerSettings {
             consecutive_failures: self.consecutive_failures,

@@ -1,4 +1,4 @@
-//! How the application's traffic comes to the sidecar, and what its names are answered with.
+//! Traffic capture and DNS settings.
 
 use crate::intercept::OutsidePolicy;
 use causeway_capture::{CaptureMode, DNS_PORT, HostInfo, LocalHost, OUTBOUND_PORT};
@@ -10,66 +10,68 @@ use std::path::PathBuf;
 use std::str::FromStr;
 use std::time::Duration;
 
-/// The port of DNS (RFC 1035 section 4.2).
+/// The DNS port (RFC 1035 section 4.2).
 const STANDARD_DNS_PORT: u16 = 53;
 
-/// How the application's traffic comes to the sidecar. What the system needs for it is set up by `causeway sidecar init`.
+/// Traffic capture and DNS settings. `causeway sidecar init` prepares the host for them.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
 #[serde(rename_all = "kebab-case")]
 pub struct CaptureSpec {
-    /// By rules, by local routes for virtual addresses, or by `listen` alone, which works beside the others, too.
+    /// The capture mode: nftables rules, local routes for virtual addresses, or `listen` only.
+    /// `listen` entries work in every mode.
     pub capture: CaptureMode,
-    /// The port on loopback that rules lead to; as given to `causeway sidecar init`.
+    /// The loopback port that rules redirect to. Must match `causeway sidecar init`.
     pub outbound_port: u16,
-    /// Whether datagrams to virtual addresses are captured by rules, too, for which the sidecar needs CAP_NET_RAW.
+    /// Whether rules also capture UDP to virtual addresses. Requires CAP_NET_RAW.
     pub capture_udp: bool,
-    /// What becomes of captured traffic to destinations outside the mesh.
+    /// How to handle captured traffic to destinations outside the mesh.
     pub outside: OutsidePolicy,
-    /// Whether names and virtual addresses of IPv4 are used.
+    /// Whether to use IPv4 virtual addresses and DNS records.
     pub ipv4: bool,
-    /// Whether those of IPv6 are.
+    /// Whether to use IPv6 virtual addresses and DNS records.
     pub ipv6: bool,
-    /// Where questions for names are answered; none unless traffic is captured.
+    /// Addresses of the DNS server, which runs only when traffic is captured.
     pub dns_listen: Vec<SocketAddr>,
-    /// Who is asked about names that are not the mesh's; empty means the name servers of `dns-resolv-conf`.
+    /// Name servers for names outside the mesh; empty uses those in `dns-resolv-conf`.
     pub dns_upstream: Vec<SocketAddr>,
-    /// The file that names the upstream name servers (resolv.conf(5)).
+    /// The file that lists the upstream name servers (resolv.conf(5)).
     pub dns_resolv_conf: PathBuf,
-    /// The zone of the mesh's names.
+    /// The DNS zone of mesh names.
     pub dns_zone: DnsZoneName,
-    /// Whether `clusterset.local` is answered, too (the Kubernetes Multi-Cluster Services API).
+    /// Whether to also answer for `clusterset.local` (Kubernetes Multi-Cluster Services API).
     pub dns_clusterset: bool,
-    /// The domain of the Kubernetes cluster that the workload runs in: names of Services there are the mesh's where it has them.
+    /// The Kubernetes cluster domain. Service names in it resolve into the mesh if the mesh has the
+    /// service.
     pub dns_kubernetes: Option<DnsZoneName>,
-    /// How long an answer may be kept.
+    /// TTL of positive answers.
     pub dns_ttl: ConfigDuration,
-    /// How long the answer may be kept that there is no such name.
+    /// TTL of negative answers.
     pub dns_negative_ttl: ConfigDuration,
 }
 
-/// What flags say of it; `None` and empty lists leave it to the file and the defaults.
+/// Capture flags. `None` and empty lists fall back to the file and the defaults.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct CaptureFlags {
-    /// By which means.
+    /// The capture mode.
     pub capture: Option<CaptureMode>,
-    /// The port that rules lead to.
+    /// The port that rules redirect to.
     pub outbound_port: Option<u16>,
-    /// What becomes of traffic to destinations outside the mesh.
+    /// How to handle traffic to destinations outside the mesh.
     pub outside: Option<OutsidePolicy>,
-    /// Where questions for names are answered.
+    /// Addresses of the DNS server.
     pub dns_listen: Vec<SocketAddr>,
-    /// Who is asked about other names.
+    /// Name servers for names outside the mesh.
     pub dns_upstream: Vec<SocketAddr>,
 }
 
-/// The families of virtual addresses that are used.
+/// The IP families used for virtual addresses.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct IpFamilies {
     pub(crate) v4: bool,
     pub(crate) v6: bool,
 }
 
-/// A zone of DNS names.
+/// The name of a DNS zone.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct DnsZoneName(pub Name);
 
@@ -77,7 +79,8 @@ impl FromStr for DnsZoneName {
     type Err = String;
 
     fn from_str(s: &str) -> Result<Self, String> {
-        let mut name = Name::from_ascii(s).map_err(|error| format!("{s:?} is no zone: {error}"))?;
+        let mut name = Name::from_ascii(s)
+            .map_err(|error| format!("{s:?} is not a valid DNS zone: {error}"))?;
         name.set_fqdn(true);
         Ok(Self(name))
     }
@@ -90,12 +93,14 @@ impl Serialize for DnsZoneName {
 }
 
 impl CaptureSpec {
-    /// What `file` says, over which `flags` win.
+    /// Reads the settings from `file`; `flags` override them.
     pub(super) fn read(file: &ConfigSection, flags: CaptureFlags) -> Self {
         let defaults = DnsConfig::default();
         let spec = Self {
             capture: file.merged("capture", flags.capture).unwrap_or(CaptureMode::Listen),
-            outbound_port: file.merged("outbound-port", flags.outbound_port).unwrap_or(OUTBOUND_PORT),
+            outbound_port: file
+                .merged("outbound-port", flags.outbound_port)
+                .unwrap_or(OUTBOUND_PORT),
             capture_udp: file.or("capture-udp", true),
             outside: file.merged("outside", flags.outside).unwrap_or_default(),
             ipv4: file.or("ipv4", true),
@@ -115,25 +120,31 @@ impl CaptureSpec {
 
     fn check(&self, file: &ConfigSection) {
         if self.outbound_port == 0 {
-            file.reject("outbound-port", "write a port, 1 to 65535, the same as for causeway sidecar init");
+            file.reject(
+                "outbound-port",
+                "expected a port from 1 to 65535, the same as given to causeway sidecar init",
+            );
         }
         if !self.ipv4 && !self.ipv6 {
-            file.reject("ipv4", "one of ipv4 and ipv6 must be used");
+            file.reject("ipv4", "at least one of ipv4 and ipv6 must be enabled");
         }
         if self.outside == OutsidePolicy::Refuse && self.capture != CaptureMode::Redirect {
-            file.reject("outside", "only capture = \"redirect\" brings such connections here, to be refused");
+            file.reject("outside", "refusing outside traffic requires capture = \"redirect\"");
         }
         if self.capture == CaptureMode::Listen && !self.dns_listen.is_empty() {
-            file.reject("dns-listen", "virtual addresses lead nowhere unless capture is redirect or vip");
+            file.reject("dns-listen", "virtual addresses require capture mode redirect or vip");
         }
-        for (key, value) in [("dns-ttl", *self.dns_ttl), ("dns-negative-ttl", *self.dns_negative_ttl)] {
+        for (key, value) in
+            [("dns-ttl", *self.dns_ttl), ("dns-negative-ttl", *self.dns_negative_ttl)]
+        {
             if value > Duration::from_secs(86_400) {
-                file.reject(key, "write a duration of at most 24h");
+                file.reject(key, "expected a duration of at most 24h");
             }
         }
     }
 
-    /// Where questions for names are answered: as configured, or on loopback, on the port that rules lead to or on that of DNS.
+    /// The DNS server's addresses. Defaults to loopback, on the redirect port or on port 53
+    /// depending on the mode.
     pub fn dns_addresses(&self) -> Vec<SocketAddr> {
         let port = match self.capture {
             CaptureMode::Listen => return Vec::new(),
@@ -146,7 +157,7 @@ impl CaptureSpec {
         self.loopback(port)
     }
 
-    /// The addresses on loopback that rules lead captured traffic to.
+    /// The loopback addresses that rules redirect captured traffic to.
     pub fn outbound_addresses(&self) -> Vec<SocketAddr> {
         match self.capture {
             CaptureMode::Redirect => self.loopback(self.outbound_port),
@@ -154,7 +165,8 @@ impl CaptureSpec {
         }
     }
 
-    /// The families that are used, and that this host has; `causeway sidecar init` looks the same way.
+    /// The families that are enabled and available on this host. `causeway sidecar init` uses the
+    /// same test.
     pub(crate) fn families(&self) -> IpFamilies {
         self.families_of(&LocalHost)
     }
@@ -231,7 +243,11 @@ mod tests {
             ("ipv4 = false", true, false, true),
             ("ipv6 = false", true, true, false),
         ] {
-            assert_eq!(spec(text).families_of(&Host { ipv6 }), IpFamilies { v4, v6 }, "{text}, {ipv6}");
+            assert_eq!(
+                spec(text).families_of(&Host { ipv6 }),
+                IpFamilies { v4, v6 },
+                "{text}, {ipv6}"
+            );
         }
         // DNS answers, listeners and their sockets all go by it
         let (here, spec) = (LocalHost.has_ipv6(), spec(""));

@@ -1,4 +1,4 @@
-//! Checks of what the workload serves: the tables `[[health]]`, and the flag for the common case.
+//! Health check configuration: the `[[health]]` tables and the shorthand flag.
 
 use super::ServeSpec;
 use causeway_model::{Health, ParseError, Protocol, ServiceName};
@@ -8,80 +8,83 @@ use std::fmt;
 use std::str::FromStr;
 use std::time::Duration;
 
-/// The most checks that may be configured.
+/// Maximum number of configured checks.
 const MAX_CHECKS: usize = 64;
 
-/// How a port of a service is checked.
+/// A health check of a service port.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
 #[serde(rename_all = "kebab-case")]
 pub struct HealthCheck {
     /// The service.
     pub service: ServiceName,
-    /// Its port; `None` checks every TCP port that is served.
+    /// The port; `None` checks every served TCP port.
     pub port: Option<u16>,
-    /// What is done.
+    /// The kind of check.
     pub kind: HealthCheckKind,
-    /// What is asked for, by an HTTP check; `/` unless given.
+    /// Request path of an HTTP check; defaults to `/`.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub path: Option<String>,
-    /// The `Host` of an HTTP check; the name of the service unless given.
+    /// `Host` header of an HTTP check; defaults to the service name.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub host: Option<String>,
-    /// Which status an HTTP check expects; 200 to 399 unless given.
+    /// Expected status of an HTTP check; defaults to 200-399.
     pub expect: StatusRange,
-    /// The time from one check to the next; 100 ms to 1 h, usually 5 s. One that was refused is repeated sooner, see
+    /// Time between checks; 100 ms to 1 h, default 5 s. A refused check is repeated sooner, see
     /// [`crate::SidecarConfig::passive_health`].
     pub interval: ConfigDuration,
-    /// How long a check may take; 10 ms to 5 min, usually 1 s.
+    /// Timeout of a check; 10 ms to 5 min, default 1 s.
     pub timeout: ConfigDuration,
-    /// After how many checks in a row that passed it is healthy again; 1 to 100, usually 1.
+    /// Consecutive passes needed to become healthy; 1 to 100, default 1.
     pub healthy_threshold: u32,
-    /// After how many checks in a row that failed it is unhealthy; 1 to 100, usually 3. A connection that is refused needs no second
-    /// one: then nobody listens.
+    /// Consecutive failures needed to become unhealthy; 1 to 100, default 3. One refused connection
+    /// is enough.
     pub unhealthy_threshold: u32,
-    /// What it counts as until the first check is done; unhealthy unless given, so that nobody is sent to an application that
-    /// has not started yet.
+    /// Health before the first check completes. Defaults to unhealthy, so that an application gets
+    /// no traffic before it has started.
     pub start: StartHealth,
 }
 
-/// The kinds of checks.
+/// The kind of a health check.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize)]
 #[serde(rename_all = "kebab-case")]
 pub enum HealthCheckKind {
-    /// A TCP connection that is made.
+    /// Opens a TCP connection.
     Tcp,
-    /// A `GET` over HTTP/1.1, whose status is as expected.
+    /// Sends an HTTP/1.1 `GET` and checks the status.
     Http,
 }
 
-/// What counts until the first check is done.
+/// Health before the first check completes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize)]
 #[serde(rename_all = "kebab-case")]
 pub enum StartHealth {
-    /// Nobody is sent there.
+    /// The endpoint receives no traffic.
     Unhealthy,
     /// As if a check had passed.
     Healthy,
 }
 
-/// A range of HTTP status codes, both ends included: `200-399`, or `204`.
+/// An inclusive range of HTTP status codes: `200-399`, or `204`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct StatusRange {
     first: u16,
     last: u16,
 }
 
-/// A check as a flag says it: `SERVICE.NAMESPACE[:PORT]=tcp` or `SERVICE.NAMESPACE[:PORT]=http:/PATH`. The rest is as usual.
+/// A check given as a flag: `SERVICE.NAMESPACE[:PORT]=tcp` or
+/// `SERVICE.NAMESPACE[:PORT]=http:/PATH`. Other settings use their defaults.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct HealthSpec(HealthCheck);
 
-const KIND_HINT: &str = "write tcp or http";
-const START_HINT: &str = "write unhealthy or healthy";
-const RANGE_HINT: &str = "write a status such as 204 or a range such as 200-399, from 100 to 599";
-const SPEC_HINT: &str = "write SERVICE.NAMESPACE=tcp or SERVICE.NAMESPACE=http:/PATH, for example payments.shop=http:/healthz; a port may follow the name, as in payments.shop:80=tcp";
+const KIND_HINT: &str = "expected tcp or http";
+const START_HINT: &str = "expected unhealthy or healthy";
+const RANGE_HINT: &str =
+    "expected a status such as 204 or a range such as 200-399, from 100 to 599";
+const SPEC_HINT: &str = "expected SERVICE.NAMESPACE=tcp or SERVICE.NAMESPACE=http:/PATH, for \
+    example payments.shop=http:/healthz; a port may follow the name, as in payments.shop:80=tcp";
 
 impl HealthCheck {
-    /// The check of `kind` that is usual.
+    /// A check of `kind` with default settings.
     fn with_defaults(service: ServiceName, port: Option<u16>, kind: HealthCheckKind) -> Self {
         Self {
             service,
@@ -98,14 +101,14 @@ impl HealthCheck {
         }
     }
 
-    /// Whether it is a check of `serve`.
+    /// Whether this check applies to `serve`.
     pub(crate) fn covers(&self, serve: &ServeSpec) -> bool {
         serve.service == self.service
             && serve.port.protocol != Protocol::Udp
             && self.port.is_none_or(|port| port == serve.port.port)
     }
 
-    /// What it counts as until the first check is done.
+    /// Health before the first check completes.
     pub(crate) fn initial(&self) -> Health {
         match self.start {
             StartHealth::Healthy => Health::Healthy,
@@ -115,25 +118,30 @@ impl HealthCheck {
 }
 
 impl StatusRange {
-    /// Whether `status` is in it.
+    /// Whether `status` is in the range.
     pub fn contains(&self, status: u16) -> bool {
         (self.first..=self.last).contains(&status)
     }
 }
 
-/// Reads the tables `[[health]]`; flags win over all of them.
-pub(super) fn read(file: &ConfigSection, flags: Vec<HealthSpec>, serve: &[ServeSpec]) -> Vec<HealthCheck> {
+/// Reads the `[[health]]` tables. Flags, if any, replace all of them.
+pub(super) fn read(
+    file: &ConfigSection,
+    flags: Vec<HealthSpec>,
+    serve: &[ServeSpec],
+) -> Vec<HealthCheck> {
     let written: Vec<HealthCheck> = file.tables("health").iter().filter_map(read_one).collect();
-    let checks = if flags.is_empty() { written } else { flags.into_iter().map(|spec| spec.0).collect() };
+    let checks =
+        if flags.is_empty() { written } else { flags.into_iter().map(|spec| spec.0).collect() };
     if checks.len() > MAX_CHECKS {
-        file.reject("health", format!("{} checks, at most {MAX_CHECKS}", checks.len()));
+        file.reject("health", format!("{} checks, at most {MAX_CHECKS} are allowed", checks.len()));
     }
     for check in &checks {
         if !serve.iter().any(|serve| check.covers(serve)) {
             let port = check.port.map_or_else(String::new, |port| format!(":{port}"));
             file.reject(
                 "health",
-                format!("{}{port} is not served over TCP: check what serve names", check.service),
+                format!("{}{port} is not served over TCP: check the serve entries", check.service),
             );
         }
     }
@@ -151,7 +159,7 @@ fn read_one(section: &ConfigSection) -> Option<HealthCheck> {
     let healthy = section.optional("healthy-threshold");
     let unhealthy = section.optional("unhealthy-threshold");
     let start = section.optional("start");
-    // every key was read by now, so that whatever is wrong with the others is told as well
+    // read all keys before returning early, so that their errors are reported too
     let defaults = HealthCheck::with_defaults(service?, port, kind?);
     let check = HealthCheck {
         expect: expect.unwrap_or(defaults.expect),
@@ -170,44 +178,47 @@ fn read_one(section: &ConfigSection) -> Option<HealthCheck> {
 
 fn check_bounds(section: &ConfigSection, check: &HealthCheck) {
     if check.port == Some(0) {
-        section.reject("port", "write a port from 1 to 65535");
+        section.reject("port", "expected a port from 1 to 65535");
     }
     if check.kind == HealthCheckKind::Tcp {
         for key in ["path", "host", "expect"] {
             if section.has(key) {
-                section.reject(key, "only a check of kind \"http\" has it");
+                section.reject(key, "only valid for checks of kind \"http\"");
             }
         }
     }
     if check.path.as_ref().is_some_and(|path| !is_path(path)) {
-        section.reject("path", "write an absolute path, such as /healthz");
+        section.reject("path", "expected an absolute path, such as /healthz");
     }
     if check
         .host
         .as_ref()
         .is_some_and(|host| host.is_empty() || !host.bytes().all(|byte| byte.is_ascii_graphic()))
     {
-        section.reject("host", "write a host name");
+        section.reject("host", "expected a host name");
     }
     for (key, value, least, most, hint) in [
-        ("interval", check.interval, 100, 3_600_000, "write a duration from 100ms to 1h"),
-        ("timeout", check.timeout, 10, 300_000, "write a duration from 10ms to 5m"),
+        ("interval", check.interval, 100, 3_600_000, "expected a duration from 100ms to 1h"),
+        ("timeout", check.timeout, 10, 300_000, "expected a duration from 10ms to 5m"),
     ] {
         if !(Duration::from_millis(least)..=Duration::from_millis(most)).contains(&*value) {
             section.reject(key, hint);
         }
     }
-    for (key, value) in
-        [("healthy-threshold", check.healthy_threshold), ("unhealthy-threshold", check.unhealthy_threshold)]
-    {
+    for (key, value) in [
+        ("healthy-threshold", check.healthy_threshold),
+        ("unhealthy-threshold", check.unhealthy_threshold),
+    ] {
         if !(1..=100).contains(&value) {
-            section.reject(key, "write a whole number from 1 to 100");
+            section.reject(key, "expected an integer from 1 to 100");
         }
     }
 }
 
 fn is_path(path: &str) -> bool {
-    path.starts_with('/') && path.len() <= 1024 && path.parse::<hyper::http::uri::PathAndQuery>().is_ok()
+    path.starts_with('/')
+        && path.len() <= 1024
+        && path.parse::<hyper::http::uri::PathAndQuery>().is_ok()
 }
 
 impl FromStr for HealthSpec {
@@ -263,8 +274,9 @@ impl FromStr for StatusRange {
     fn from_str(s: &str) -> Result<Self, ParseError> {
         let error = || ParseError::new("expect", s, RANGE_HINT);
         let (first, last) = s.split_once('-').unwrap_or((s, s));
-        let number =
-            |text: &str| text.parse().ok().filter(|code| (100..=599).contains(code)).ok_or_else(error);
+        let number = |text: &str| {
+            text.parse().ok().filter(|code| (100..=599).contains(code)).ok_or_else(error)
+        };
         let range = Self { first: number(first)?, last: number(last)? };
         if range.first <= range.last { Ok(range) } else { Err(error()) }
     }
@@ -302,20 +314,33 @@ mod tests {
             (HealthCheckKind::Http, Some(80), Some("/healthz?deep=1"))
         );
         assert_eq!(check("pay.shop=http").path, None);
-        for wrong in
-            ["pay.shop", "pay=tcp", "pay.shop=udp", "pay.shop=http:healthz", "pay.shop:0=tcp", "=tcp"]
-        {
+        for wrong in [
+            "pay.shop",
+            "pay=tcp",
+            "pay.shop=udp",
+            "pay.shop=http:healthz",
+            "pay.shop:0=tcp",
+            "=tcp",
+        ] {
             let said = wrong.parse::<HealthSpec>().unwrap_err().to_string();
-            assert!(said.contains("write SERVICE.NAMESPACE=tcp"), "{wrong}: {said}");
+            assert!(said.contains("expected SERVICE.NAMESPACE=tcp"), "{wrong}: {said}");
         }
     }
 
     #[test]
     fn a_range_of_status_codes_is_read_and_shown() {
         let range: StatusRange = "200-399".parse().unwrap();
-        assert!(range.contains(200) && range.contains(399) && !range.contains(199) && !range.contains(400));
+        assert!(
+            range.contains(200)
+                && range.contains(399)
+                && !range.contains(199)
+                && !range.contains(400)
+        );
         assert_eq!(
-            (range.to_string().as_str(), "204".parse::<StatusRange>().unwrap().to_string().as_str()),
+            (
+                range.to_string().as_str(),
+                "204".parse::<StatusRange>().unwrap().to_string().as_str()
+            ),
             ("200-399", "204")
         );
         for wrong in ["", "2xx", "99", "600", "300-200", "200-", "-200"] {

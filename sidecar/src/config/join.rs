@@ -1,4 +1,4 @@
-//! How a sidecar without a token proves who its workload is.
+//! The `join-with` setting: joining by platform attestation instead of a token.
 
 use causeway_control::{CloudProvider, EvidenceSource};
 use causeway_model::{ParseError, PlatformIssuer};
@@ -9,13 +9,13 @@ use std::net::SocketAddr;
 use std::path::PathBuf;
 use std::str::FromStr;
 
-/// A platform by whose word a sidecar joins: `kubernetes[:PATH]` with the file of its evidence, or a cloud, `oci`, `aws`,
-/// `gcp[:AUDIENCE]` or `azure[:AUDIENCE]`, whose metadata service has it.
+/// The platform that attests the workload: `kubernetes[:PATH]` with a token file, or a cloud
+/// metadata service (`oci`, `aws`, `gcp[:AUDIENCE]`, `azure[:AUDIENCE]`).
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum JoinWith {
-    /// Kubernetes, by the service-account token in this file.
+    /// Kubernetes, using the service-account token in this file.
     Kubernetes(PathBuf),
-    /// A cloud, by the identity of the instance.
+    /// A cloud, using the instance identity.
     Instance(CloudProvider),
 }
 
@@ -23,7 +23,7 @@ impl JoinWith {
     /// Where the examples mount the token.
     const KUBERNETES_PATH: &str = "/var/run/secrets/tokens/causeway";
 
-    /// Where the evidence is, on an instance at the metadata service `service`.
+    /// The source of the evidence. `service` is the address of the cloud metadata service.
     pub fn source(&self, service: SocketAddr) -> EvidenceSource {
         match self {
             Self::Kubernetes(path) => EvidenceSource::ServiceAccount(path.clone()),
@@ -36,16 +36,22 @@ impl FromStr for JoinWith {
     type Err = ParseError;
 
     fn from_str(text: &str) -> Result<Self, ParseError> {
-        const HINT: &str = "write kubernetes, or kubernetes:PATH with the file of the service-account token; or oci, aws, gcp, azure, \
-                            gcp:AUDIENCE or azure:AUDIENCE with whom the token is for, as the attestor has it";
-        let (method, more) = text.split_once(':').map_or((text, None), |(method, more)| (method, Some(more)));
+        const HINT: &str = "expected kubernetes, kubernetes:PATH (the service-account token file), \
+            oci, aws, gcp, azure, gcp:AUDIENCE or azure:AUDIENCE (the token audience configured in \
+            the attestor)";
+        let (method, more) =
+            text.split_once(':').map_or((text, None), |(method, more)| (method, Some(more)));
         let audience = |default: &str| more.unwrap_or(default).to_owned();
         match (method, more) {
             (_, Some("")) => Err(ParseError::new("platform", text, HINT)),
-            (Attest::KUBERNETES, path) => Ok(Self::Kubernetes(path.unwrap_or(Self::KUBERNETES_PATH).into())),
+            (Attest::KUBERNETES, path) => {
+                Ok(Self::Kubernetes(path.unwrap_or(Self::KUBERNETES_PATH).into()))
+            }
             (Attest::OCI, None) => Ok(Self::Instance(CloudProvider::Oci)),
             (Attest::AWS, None) => Ok(Self::Instance(CloudProvider::Aws)),
-            (Attest::GCP, _) => Ok(Self::Instance(CloudProvider::Gcp(audience(PlatformIssuer::AUDIENCE)))),
+            (Attest::GCP, _) => {
+                Ok(Self::Instance(CloudProvider::Gcp(audience(PlatformIssuer::AUDIENCE))))
+            }
             (Attest::AZURE, _) => {
                 Ok(Self::Instance(CloudProvider::Azure(audience(PlatformIssuer::AZURE_AUDIENCE))))
             }
@@ -72,7 +78,7 @@ impl Serialize for JoinWith {
     }
 }
 
-/// Writes what is there as its text.
+/// Serializes an optional value using `Display`.
 pub(super) fn as_text<T: fmt::Display, S: Serializer>(
     value: &Option<T>,
     serializer: S,
@@ -102,7 +108,10 @@ mod tests {
             assert_eq!(shown.parse::<JoinWith>().unwrap(), read);
         }
         for bad in ["", "kubernetes:", "docker", "/var/run/token", "oci:x", "aws:", "gcp:"] {
-            assert!(bad.parse::<JoinWith>().unwrap_err().to_string().contains("kubernetes:PATH"), "{bad}");
+            assert!(
+                bad.parse::<JoinWith>().unwrap_err().to_string().contains("kubernetes:PATH"),
+                "{bad}"
+            );
         }
     }
 }

@@ -1,40 +1,45 @@
-//! The bounds of a sidecar.
+//! The `[limits]` table.
 
 use causeway_runtime::config::{ConfigDuration, ConfigSection};
 use serde::Serialize;
 use std::time::Duration;
 
-/// What a sidecar takes on at most, and how long it waits.
+/// Resource limits and timeouts of a sidecar.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
 #[serde(rename_all = "kebab-case")]
 pub struct SidecarLimits {
-    /// TCP connections that it carries at once, in each direction; 1 to 1,000,000. Also the most peers that may be
-    /// connected to it.
+    /// Maximum concurrent TCP connections per direction; 1 to 1,000,000. Also limits connected
+    /// peers.
     pub max_connections: u32,
-    /// Peers with one SPIFFE ID that may be connected to it at once; 1 to 1,000,000. All replicas of a workload have the same. Half of
-    /// `max-connections` unless it is set, so that no caller takes the places of all others.
+    /// Maximum connected peers per SPIFFE ID, which all replicas of a workload share; 1 to
+    /// 1,000,000. Defaults to half of `max-connections`, so that one client cannot take every slot.
     pub max_peers_per_identity: u32,
-    /// Streams that one peer may have open at once; 1 to 100,000. Usually as many as connections and flows together, for one workload
-    /// at the edge may be the only caller. They cost memory as they are used.
+    /// Maximum concurrent streams per peer; 1 to 100,000. The default equals connections plus
+    /// flows, because one edge workload may be the only client. Memory grows with use.
     pub max_streams_per_peer: u32,
-    /// How long an application's connection waits for its service to answer; 100 ms to 5 min.
+    /// How long an outbound connection waits for the service to accept; 100 ms to 5 min.
     pub connect_timeout: ConfigDuration,
-    /// How long the application that is served may take to accept a connection; 100 ms to 5 min.
+    /// How long the local application may take to accept a connection; 100 ms to 5 min.
     pub upstream_connect_timeout: ConfigDuration,
-    /// How long a TCP connection may carry nothing either way before it is reset; `0s` is for ever, 1 s to 7 days. An hour, as
-    /// Envoy and Istio have it: connections whose other end is gone without a word do not pile up, and protocols with
-    /// long pauses send keep-alives more often than that.
+    /// Idle time after which a TCP connection is reset; 1 s to 7 days, or `0s` for none. Defaults
+    /// to one hour, as in Envoy and Istio: dead connections do not pile up, and protocols with long
+    /// pauses send keepalives more often than that.
     pub idle_timeout: ConfigDuration,
-    /// Flows of UDP that it carries at once, in each direction; 1 to 1,000,000. A flow is what comes from one address of an
-    /// application for one port of a service; each that is served takes a descriptor.
+    /// Maximum concurrent UDP flows per direction; 1 to 1,000,000. A flow is the traffic from one
+    /// application address to one service port. Each inbound flow takes a descriptor.
     pub max_flows: u32,
-    /// How long a flow may carry nothing either way before it ends, 1 s to 1 h; what comes later begins another, perhaps to
-    /// another endpoint. Two minutes, the least that RFC 4787 (REQ-5) asks of a NAT: applications count on that.
+    /// Idle time after which a UDP flow ends; 1 s to 1 h. Later datagrams start a new flow,
+    /// possibly to another endpoint. Defaults to two minutes, the NAT minimum of RFC 4787 (REQ-5)
+    /// that applications rely on.
     pub udp_idle_timeout: ConfigDuration,
-    /// How many descriptors connections leave for everything else; 16 to 100,000. A connection takes one, and one out of the mesh
-    /// two; so do listeners on virtual addresses. The soft limit is raised to the hard limit at the start. The usual 128 are enough for gateways, telemetry, checks and files.
+    /// File descriptors that connections may not use; 16 to 100,000. The default 128 covers
+    /// gateways, telemetry, checks and files.
+    ///
+    /// A connection takes one descriptor, or two for passthrough. Listeners on virtual addresses
+    /// also count. The soft limit is raised to the hard limit at startup.
     pub reserved_descriptors: u32,
-    /// How many endpoints of a locality it uses for one service, and stays connected to; 1 to 16. Gateways tell no more than 16.
+    /// Endpoints per service and locality that the sidecar uses and stays connected to; 1 to 16.
+    /// Gateways send at most 16.
     pub endpoints_per_service: u32,
 }
 
@@ -62,7 +67,8 @@ impl SidecarLimits {
         let max_connections = section.or("max-connections", defaults.max_connections);
         let limits = Self {
             max_connections,
-            max_peers_per_identity: section.or("max-peers-per-identity", max_connections.div_ceil(2).max(1)),
+            max_peers_per_identity: section
+                .or("max-peers-per-identity", max_connections.div_ceil(2).max(1)),
             max_streams_per_peer: section.or("max-streams-per-peer", defaults.max_streams_per_peer),
             connect_timeout: section.or("connect-timeout", defaults.connect_timeout),
             upstream_connect_timeout: section
@@ -71,7 +77,8 @@ impl SidecarLimits {
             max_flows: section.or("max-flows", defaults.max_flows),
             udp_idle_timeout: section.or("udp-idle-timeout", defaults.udp_idle_timeout),
             reserved_descriptors: section.or("reserved-descriptors", defaults.reserved_descriptors),
-            endpoints_per_service: section.or("endpoints-per-service", defaults.endpoints_per_service),
+            endpoints_per_service: section
+                .or("endpoints-per-service", defaults.endpoints_per_service),
         };
         for (key, value, most) in [
             ("max-connections", limits.max_connections, 1_000_000),
@@ -81,7 +88,7 @@ impl SidecarLimits {
             ("endpoints-per-service", limits.endpoints_per_service, 16),
         ] {
             if !(1..=most).contains(&value) {
-                section.reject(key, format!("write a whole number from 1 to {most}"));
+                section.reject(key, format!("expected an integer from 1 to {most}"));
             }
         }
         for (key, value) in [
@@ -89,18 +96,21 @@ impl SidecarLimits {
             ("upstream-connect-timeout", limits.upstream_connect_timeout),
         ] {
             if !(Duration::from_millis(100)..=Duration::from_secs(300)).contains(&*value) {
-                section.reject(key, "write a duration from 100ms to 5m");
+                section.reject(key, "expected a duration from 100ms to 5m");
             }
         }
         if !(16..=100_000).contains(&limits.reserved_descriptors) {
-            section.reject("reserved-descriptors", "write a whole number from 16 to 100000");
+            section.reject("reserved-descriptors", "expected an integer from 16 to 100000");
         }
-        if !(Duration::from_secs(1)..=Duration::from_secs(3600)).contains(&*limits.udp_idle_timeout) {
-            section.reject("udp-idle-timeout", "write a duration from 1s to 1h");
+        if !(Duration::from_secs(1)..=Duration::from_secs(3600)).contains(&*limits.udp_idle_timeout)
+        {
+            section.reject("udp-idle-timeout", "expected a duration from 1s to 1h");
         }
         let idle = limits.idle_timeout.get();
-        if !idle.is_zero() && !(Duration::from_secs(1)..=Duration::from_secs(7 * 86_400)).contains(&idle) {
-            section.reject("idle-timeout", "write a duration from 1s to 7d, or 0s for none");
+        if !idle.is_zero()
+            && !(Duration::from_secs(1)..=Duration::from_secs(7 * 86_400)).contains(&idle)
+        {
+            section.reject("idle-timeout", "expected a duration from 1s to 7d, or 0s for none");
         }
         limits
     }

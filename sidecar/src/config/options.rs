@@ -1,9 +1,10 @@
-//! The keys as flags and as a file give them, and how they become a configuration.
+//! Merges flags and file into a configuration, and validates it.
 
 use super::capture::{CaptureFlags, CaptureSpec};
 use super::health::{self, HealthSpec};
 use super::{
-    BalanceConfig, DEFAULT_DELIVERY_SOURCE_V4, JoinWith, ListenSpec, ServeSpec, SidecarConfig, SidecarLimits,
+    BalanceConfig, DEFAULT_DELIVERY_SOURCE_V4, JoinWith, ListenSpec, ServeSpec, SidecarConfig,
+    SidecarLimits,
 };
 use causeway_control::METADATA_SERVICE;
 use causeway_model::{Locality, PortSet};
@@ -18,57 +19,60 @@ use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-/// What flags say; `None` and empty lists leave it to the file and the defaults. A flag is named as its field, with
-/// hyphens.
+/// Values from flags. `None` and empty lists fall back to the file and the defaults. Each flag is
+/// named after its field, with hyphens.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct SidecarOptions {
     /// The join token.
     pub token: Option<Secret<String>>,
     /// A file with the join token.
     pub token_file: Option<PathBuf>,
-    /// The platform by whose word it joins.
+    /// The platform attestation to join with.
     pub join_with: Option<JoinWith>,
-    /// The cluster that it joins so.
+    /// The cluster to join by attestation.
     pub pin: Option<ClusterPin>,
-    /// Where the metadata service of the instance is.
+    /// Address of the instance metadata service.
     pub metadata_service: Option<SocketAddr>,
-    /// Where key, SVID and last snapshot are kept.
+    /// Directory for the key, SVID and last snapshot.
     pub state_dir: Option<PathBuf>,
     /// The UDP address of the overlay socket.
     pub overlay: Option<SocketAddr>,
     /// The services that the workload serves.
     pub serve: Vec<ServeSpec>,
-    /// The local addresses that lead to services.
+    /// Local listeners that forward to services.
     pub listen: Vec<ListenSpec>,
-    /// How the application's other traffic comes here.
+    /// Traffic capture and DNS flags.
     pub capture: CaptureFlags,
-    /// Where metrics and health are served.
+    /// Address for metrics and health endpoints.
     pub telemetry: Option<SocketAddr>,
-    /// The name by which the platform knows this workload.
+    /// The platform's name for this workload.
     pub instance: Option<String>,
     /// The region that the workload runs in.
     pub region: Option<String>,
     /// The zone in that region.
     pub zone: Option<String>,
-    /// The workload's share of the load.
+    /// The workload's load balancing weight.
     pub weight: Option<u16>,
-    /// How long connections may finish at the end.
+    /// How long open connections may take to finish at shutdown.
     pub drain: Option<ConfigDuration>,
-    /// Where deliveries to the application come from.
+    /// Source address of connections to the application.
     pub delivery_source: Option<IpAddr>,
-    /// Whether listeners go over to the next process, and come from the one before.
+    /// Whether hot restart is enabled.
     pub handover: Option<bool>,
-    /// How what is served is checked.
+    /// Health checks of the served services.
     pub health: Vec<HealthSpec>,
     /// The log filter.
     pub log: Option<String>,
-    /// How log lines look.
+    /// The log format.
     pub log_format: Option<LogFormat>,
-    /// Other keys of the file with their values; the key of a table is `TABLE.KEY`.
+    /// Overrides for other file keys. Keys in tables are written `TABLE.KEY`.
     pub settings: Vec<(String, String)>,
 }
 
-pub(super) fn load(file: Option<&Path>, flags: SidecarOptions) -> Result<SidecarConfig, ConfigErrors> {
+pub(super) fn load(
+    file: Option<&Path>,
+    flags: SidecarOptions,
+) -> Result<SidecarConfig, ConfigErrors> {
     read(ConfigReader::open(file)?, flags)
 }
 
@@ -80,9 +84,10 @@ pub(super) fn from_toml(
     read(ConfigReader::parse(path, text)?, flags)
 }
 
-/// Every key that a file may have, but for those of [`HealthCheck`](super::HealthCheck); the key of a table is `TABLE.KEY`.
+/// All valid keys except those of [`HealthCheck`](super::HealthCheck). Keys in tables are written
+/// `TABLE.KEY`.
 pub(super) fn keys() -> Vec<String> {
-    // the keys of a table are known only if it is written
+    // a table's keys are only recorded if the table is present
     let file = ConfigReader::parse("", "[balance]\n[limits]\n[transport]");
     file.map(|file| {
         let _ = merge(&file, SidecarOptions::default());
@@ -105,7 +110,9 @@ fn merge(file: &ConfigReader, flags: SidecarOptions) -> SidecarConfig {
         token_file: file.merged("token-file", flags.token_file),
         join_with: file.merged("join-with", flags.join_with),
         pin: file.merged("pin", flags.pin),
-        metadata_service: file.merged("metadata-service", flags.metadata_service).unwrap_or(METADATA_SERVICE),
+        metadata_service: file
+            .merged("metadata-service", flags.metadata_service)
+            .unwrap_or(METADATA_SERVICE),
         state_dir: file.merged("state-dir", flags.state_dir),
         overlay: file.merged("overlay", flags.overlay).unwrap_or_else(|| all_addresses(0)),
         health: health::read(file, flags.health, &serve),
@@ -146,13 +153,15 @@ fn transport(section: &ConfigSection) -> TransportSettings {
         stream_receive_window: section.or("stream-receive-window", defaults.stream_receive_window),
         connection_receive_window: section
             .or("connection-receive-window", defaults.connection_receive_window),
-        stalled_receive_window: section.or("stalled-receive-window", defaults.stalled_receive_window),
+        stalled_receive_window: section
+            .or("stalled-receive-window", defaults.stalled_receive_window),
         send_window: section.or("send-window", defaults.send_window),
         idle_timeout: duration("idle-timeout", defaults.idle_timeout),
         keep_alive: duration("keep-alive", defaults.keep_alive),
         initial_rtt: duration("initial-rtt", defaults.initial_rtt),
         max_streams: section.or("max-streams", defaults.max_streams),
-        datagram_receive_buffer: section.or("datagram-receive-buffer", defaults.datagram_receive_buffer),
+        datagram_receive_buffer: section
+            .or("datagram-receive-buffer", defaults.datagram_receive_buffer),
         datagram_send_buffer: section.or("datagram-send-buffer", defaults.datagram_send_buffer),
     };
     for mistake in settings.check() {
@@ -166,7 +175,7 @@ fn check_token(file: &ConfigSection, config: &SidecarConfig) {
     if config.token.is_some() && config.token_file.is_some() {
         file.reject("token-file", "give either token or token-file, not both");
     }
-    // a token that does not parse is already a mistake of its own
+    // an unparsable token is reported separately
     check_platform(file, config);
     let platform = config.join_with.is_some() || file.has("join-with");
     if config.token.is_none()
@@ -177,12 +186,13 @@ fn check_token(file: &ConfigSection, config: &SidecarConfig) {
     {
         file.reject(
             "token",
-            "a sidecar joins with a token: give token, token-file, or a state-dir with an SVID; or by the word of its platform: give \
-             join-with and pin",
+            "no way to join the cluster: give token, token-file, or a state-dir with an SVID; for \
+             platform attestation, give join-with and pin",
         );
     }
-    if let Some(Err(error)) = config.token.as_ref().map(|token| token.expose().parse::<JoinToken>()) {
-        // under a name that is no key, for a key is reported with its value
+    if let Some(Err(error)) = config.token.as_ref().map(|token| token.expose().parse::<JoinToken>())
+    {
+        // not reported under the real key, which would print the secret value
         file.reject("join token", error.to_string());
     }
 }
@@ -194,7 +204,7 @@ fn check_platform(file: &ConfigSection, config: &SidecarConfig) {
     if config.token.is_some() || config.token_file.is_some() {
         file.reject("join-with", "give either a token or join-with, not both");
     }
-    // a pin that does not parse is already a mistake of its own
+    // an unparsable pin is reported separately
     if config.pin.is_none() && !file.has("pin") {
         file.reject("pin", "required with join-with: `causeway ca pin` prints it");
     }
@@ -211,10 +221,16 @@ fn check_serve(file: &ConfigSection, serve: &[ServeSpec]) {
         ports.entry(&spec.service).or_default().push(spec.port);
     }
     if ports.len() > MAX_SERVED {
-        file.reject("serve", format!("{} services, a workload serves at most {MAX_SERVED}", ports.len()));
+        file.reject(
+            "serve",
+            format!("{} services, a workload serves at most {MAX_SERVED}", ports.len()),
+        );
     }
     for (service, list) in ports.iter().filter(|(_, list)| list.len() > PortSet::MAX) {
-        file.reject("serve", format!("{service} has {} ports, at most {}", list.len(), PortSet::MAX));
+        file.reject(
+            "serve",
+            format!("{service} has {} ports, at most {} are allowed", list.len(), PortSet::MAX),
+        );
     }
 }
 
@@ -222,15 +238,21 @@ fn check_listen(file: &ConfigSection, config: &SidecarConfig) {
     let mut seen = BTreeSet::new();
     for spec in config.listen.iter().filter(|spec| spec.addr.port() != 0) {
         if !seen.insert((spec.addr, spec.udp)) {
-            file.reject("listen", format!("{} is listened on twice", spec.addr));
+            file.reject("listen", format!("{} is used by more than one listener", spec.addr));
         }
         if config.telemetry == Some(spec.addr) && !spec.udp {
-            file.reject("telemetry", format!("{} is listened on for {}", spec.addr, spec.service));
+            file.reject(
+                "telemetry",
+                format!("{} is already the listener for {}", spec.addr, spec.service),
+            );
         }
     }
     let services: BTreeSet<_> = config.listen.iter().map(|spec| &spec.service).collect();
     if services.len() > MAX_SUBSCRIPTIONS {
-        file.reject("listen", format!("{} services, at most {MAX_SUBSCRIPTIONS}", services.len()));
+        file.reject(
+            "listen",
+            format!("{} services, at most {MAX_SUBSCRIPTIONS} are allowed", services.len()),
+        );
     }
 }
 
@@ -242,7 +264,7 @@ fn check_locality(file: &ConfigSection, config: &SidecarConfig) {
     }
     for (key, value) in [("region", &config.region), ("zone", &config.zone)] {
         if value.as_ref().is_some_and(|value| value.is_empty() || value.len() > Locality::MAX_LEN) {
-            file.reject(key, format!("write 1 to {} bytes", Locality::MAX_LEN));
+            file.reject(key, format!("expected 1 to {} bytes", Locality::MAX_LEN));
         }
     }
 }
@@ -251,20 +273,23 @@ fn check_values(file: &ConfigSection, config: &SidecarConfig) {
     if config.instance.as_ref().is_some_and(|name| name.is_empty() || name.len() > MAX_INSTANCE) {
         file.reject(
             "instance",
-            format!("write a name of 1 to {MAX_INSTANCE} bytes, such as the UID of a pod"),
+            format!("expected a name of 1 to {MAX_INSTANCE} bytes, such as the UID of a pod"),
         );
     }
     if !(1..=1000).contains(&config.weight) {
-        file.reject("weight", "write a whole number from 1 to 1000");
+        file.reject("weight", "expected an integer from 1 to 1000");
     }
     if *config.drain > Duration::from_secs(3600) {
-        file.reject("drain", "write a duration of at most 1h");
+        file.reject("drain", "expected a duration of at most 1h");
     }
     let source = config.delivery_source;
-    if source.is_unspecified() || source.is_multicast() || source == IpAddr::from(Ipv4Addr::LOCALHOST) {
+    if source.is_unspecified()
+        || source.is_multicast()
+        || source == IpAddr::from(Ipv4Addr::LOCALHOST)
+    {
         file.reject(
             "delivery-source",
-            "write an address of this host that is not 127.0.0.1, such as 127.0.0.6",
+            "expected an address of this host other than 127.0.0.1, such as 127.0.0.6",
         );
     }
 }

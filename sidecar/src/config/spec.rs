@@ -1,4 +1,4 @@
-//! What `serve` and `listen` are written as.
+//! Syntax of the `serve` and `listen` entries.
 
 use causeway_model::{ParseError, ServiceName, ServicePort};
 use serde::{Serialize, Serializer};
@@ -6,33 +6,35 @@ use std::fmt;
 use std::net::SocketAddr;
 use std::str::FromStr;
 
-/// A port of a service that the workload serves, and where its application listens:
+/// A served service port and the application's address:
 /// `SERVICE.NAMESPACE:PORT[/PROTOCOL]=IP:PORT`.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct ServeSpec {
     /// The service.
     pub service: ServiceName,
-    /// The port that clients name, and what is spoken on it.
+    /// The service port and its protocol.
     pub port: ServicePort,
-    /// The application.
+    /// The application's address.
     pub upstream: SocketAddr,
 }
 
-/// A local address that leads to a port of a service: `IP:PORT=SERVICE.NAMESPACE:PORT[/udp]`.
+/// A local listener that forwards to a service port: `IP:PORT=SERVICE.NAMESPACE:PORT[/udp]`.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct ListenSpec {
-    /// Where the application connects to; port 0 lets the system choose.
+    /// The address to listen on; port 0 lets the system choose.
     pub addr: SocketAddr,
     /// The service.
     pub service: ServiceName,
     /// Its port.
     pub port: u16,
-    /// Whether it takes datagrams, and no connections.
+    /// Whether it listens for UDP instead of TCP.
     pub udp: bool,
 }
 
-const SERVE_HINT: &str = "write SERVICE.NAMESPACE:PORT=IP:PORT, for example payments.shop:80/http=127.0.0.1:8080; the protocol is tcp if not given";
-const LISTEN_HINT: &str = "write IP:PORT=SERVICE.NAMESPACE:PORT, for example 127.0.0.1:8080=payments.shop:80, or 127.0.0.1:5353=dns.net:53/udp for UDP";
+const SERVE_HINT: &str = "expected SERVICE.NAMESPACE:PORT=IP:PORT, for example \
+    payments.shop:80/http=127.0.0.1:8080; the protocol defaults to tcp";
+const LISTEN_HINT: &str = "expected IP:PORT=SERVICE.NAMESPACE:PORT, for example \
+    127.0.0.1:8080=payments.shop:80, or 127.0.0.1:5353=dns.net:53/udp for UDP";
 
 impl FromStr for ServeSpec {
     type Err = ParseError;

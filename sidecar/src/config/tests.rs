@@ -89,90 +89,122 @@ fn the_overlay_takes_all_families_unless_an_address_is_given() {
 fn three_mistakes_are_reported_at_once() {
     let said = report("weigth = 3\noverlay = \"here\"\n[limits]\nconnect-timeout = \"1h\"\n");
     assert!(said.contains("side.toml:1: weigth: unknown key, did you mean \"weight\"?"), "{said}");
-    assert!(said.contains("side.toml:2: overlay = \"here\": write IP:PORT"), "{said}");
+    assert!(said.contains("side.toml:2: overlay = \"here\": expected IP:PORT"), "{said}");
     assert!(
-        said.contains("side.toml:4: limits.connect-timeout = \"1h\": write a duration from 100ms to 5m"),
+        said.contains(
+            "side.toml:4: limits.connect-timeout = \"1h\": expected a duration from 100ms to 5m"
+        ),
         "{said}"
     );
-    assert!(said.contains("a sidecar joins with a token: give token, token-file, or a state-dir"), "{said}");
+    assert!(
+        said.contains("no way to join the cluster: give token, token-file, or a state-dir"),
+        "{said}"
+    );
     assert_eq!(said.lines().count(), 4, "{said}");
 }
 
 #[test]
 fn every_mistake_is_named() {
     for (text, expected) in [
-        ("serve = [\"payments:80=127.0.0.1:1\"]", "write SERVICE.NAMESPACE:PORT=IP:PORT"),
-        ("serve = [\"pay.shop:80=127.0.0.1:0\"]", "write SERVICE.NAMESPACE:PORT=IP:PORT"),
-        ("serve = [\"pay.shop:80=0.0.0.0:80\"]", "write SERVICE.NAMESPACE:PORT=IP:PORT"),
+        ("serve = [\"payments:80=127.0.0.1:1\"]", "expected SERVICE.NAMESPACE:PORT=IP:PORT"),
+        ("serve = [\"pay.shop:80=127.0.0.1:0\"]", "expected SERVICE.NAMESPACE:PORT=IP:PORT"),
+        ("serve = [\"pay.shop:80=0.0.0.0:80\"]", "expected SERVICE.NAMESPACE:PORT=IP:PORT"),
         (
             "serve = [\"pay.shop:80=127.0.0.1:1\", \"pay.shop:80/http=127.0.0.1:2\"]",
             "pay.shop:80 is served twice",
         ),
         (
             "listen = [\"127.0.0.1:1=a.b:1/udp\", \"127.0.0.1:1=c.d:1/udp\"]",
-            "127.0.0.1:1 is listened on twice",
+            "127.0.0.1:1 is used by more than one listener",
         ),
-        ("listen = [\"127.0.0.1:1=a.b:1/http\"]", "write IP:PORT=SERVICE.NAMESPACE:PORT"),
-        ("[limits]\nmax-flows = 0", "limits.max-flows = 0: write a whole number from 1 to 1000000"),
-        ("[limits]\nudp-idle-timeout = \"2h\"", "write a duration from 1s to 1h"),
-        ("listen = [\"8080=pay.shop:80\"]", "write IP:PORT=SERVICE.NAMESPACE:PORT"),
-        ("listen = [\"127.0.0.1:1=pay.shop:0\"]", "write IP:PORT=SERVICE.NAMESPACE:PORT"),
-        ("listen = [\"127.0.0.1:1=a.b:1\", \"127.0.0.1:1=c.d:1\"]", "127.0.0.1:1 is listened on twice"),
-        ("listen = \"127.0.0.1:1=a.b:1\"\ntelemetry = \"127.0.0.1:1\"", "127.0.0.1:1 is listened on for a.b"),
+        ("listen = [\"127.0.0.1:1=a.b:1/http\"]", "expected IP:PORT=SERVICE.NAMESPACE:PORT"),
+        ("[limits]\nmax-flows = 0", "limits.max-flows = 0: expected an integer from 1 to 1000000"),
+        ("[limits]\nudp-idle-timeout = \"2h\"", "expected a duration from 1s to 1h"),
+        ("listen = [\"8080=pay.shop:80\"]", "expected IP:PORT=SERVICE.NAMESPACE:PORT"),
+        ("listen = [\"127.0.0.1:1=pay.shop:0\"]", "expected IP:PORT=SERVICE.NAMESPACE:PORT"),
+        (
+            "listen = [\"127.0.0.1:1=a.b:1\", \"127.0.0.1:1=c.d:1\"]",
+            "127.0.0.1:1 is used by more than one listener",
+        ),
+        (
+            "listen = \"127.0.0.1:1=a.b:1\"\ntelemetry = \"127.0.0.1:1\"",
+            "127.0.0.1:1 is already the listener for a.b",
+        ),
         ("outside = \"refuse\"", "outside = \"refuse\": only capture = \"redirect\""),
-        ("capture = \"vip\"\noutside = \"refuse\"", "outside = \"refuse\": only capture = \"redirect\""),
+        (
+            "capture = \"vip\"\noutside = \"refuse\"",
+            "outside = \"refuse\": only capture = \"redirect\"",
+        ),
         ("region = \"here\"", "zone: required with region"),
         ("zone = \"here\"", "region: required with zone"),
-        ("region = \"\"\nzone = \"a\"", "region = \"\": write 1 to 128 bytes"),
-        ("weight = 0", "weight = 0: write a whole number from 1 to 1000"),
-        ("drain = \"2h\"", "write a duration of at most 1h"),
+        ("region = \"\"\nzone = \"a\"", "region = \"\": expected 1 to 128 bytes"),
+        ("weight = 0", "weight = 0: expected an integer from 1 to 1000"),
+        ("drain = \"2h\"", "expected a duration of at most 1h"),
         ("drain = \"15\"", "unit"),
-        ("delivery-source = \"127.0.0.1\"", "that is not 127.0.0.1"),
-        ("log-format = \"xml\"", "write text or json"),
+        ("delivery-source = \"127.0.0.1\"", "other than 127.0.0.1"),
+        ("log-format = \"xml\"", "use text or json"),
         ("token-file = \"/t\"\ntoken = \"cwj1_x\"", "give either token or token-file, not both"),
         ("join-with = \"kubernetes\"", "pin: required with join-with: `causeway ca pin` prints it"),
-        ("join-with = \"vault\"", "write kubernetes, or kubernetes:PATH"),
-        ("join-with = \"kubernetes\"\ntoken-file = \"/t\"", "give either a token or join-with, not both"),
+        ("join-with = \"vault\"", "expected kubernetes, kubernetes:PATH"),
+        (
+            "join-with = \"kubernetes\"\ntoken-file = \"/t\"",
+            "give either a token or join-with, not both",
+        ),
         ("pin = \"iad\"", "`causeway ca pin` prints it"),
         ("token = \"cwl1_secret\"", "join token: this is not a join token"),
         (
             "[limits]\nmax-connections = 0",
-            "limits.max-connections = 0: write a whole number from 1 to 1000000",
+            "limits.max-connections = 0: expected an integer from 1 to 1000000",
         ),
-        ("[limits]\nidle-timeout = \"10ms\"", "write a duration from 1s to 7d, or 0s for none"),
-        ("[limits]\nreserved-descriptors = 1", "write a whole number from 16 to 100000"),
+        ("[limits]\nidle-timeout = \"10ms\"", "expected a duration from 1s to 7d, or 0s for none"),
+        ("[limits]\nreserved-descriptors = 1", "expected an integer from 16 to 100000"),
         ("[[health]]\nkind = \"tcp\"", "health[0].service: required, but missing"),
         (
             "[[health]]\nservice = \"pay.shop\"\nkind = \"icmp\"",
-            "health[0].kind: invalid kind \"icmp\": write tcp or http",
+            "health[0].kind: invalid kind \"icmp\": expected tcp or http",
         ),
         ("[[health]]\nservice = \"pay.shop\"\nkind = \"tcp\"", "pay.shop is not served over TCP"),
-        ("[[health]]\nservice = \"pay.shop\"\nkind = \"tcp\"\npath = \"/\"", "only a check of kind"),
-        ("[[health]]\nservice = \"pay.shop\"\nkind = \"http\"\npath = \"up\"", "write an absolute path"),
+        (
+            "[[health]]\nservice = \"pay.shop\"\nkind = \"tcp\"\npath = \"/\"",
+            "only valid for checks of kind",
+        ),
+        (
+            "[[health]]\nservice = \"pay.shop\"\nkind = \"http\"\npath = \"up\"",
+            "expected an absolute path",
+        ),
         (
             "[[health]]\nservice = \"pay.shop\"\nkind = \"http\"\nexpect = \"2xx\"",
-            "write a status such as 204",
+            "expected a status such as 204",
         ),
-        ("[[health]]\nservice = \"pay.shop\"\nkind = \"http\"\ninterval = \"1ms\"", "from 100ms to 1h"),
-        ("[[health]]\nservice = \"pay.shop\"\nkind = \"http\"\nhealthy-threshold = 0", "from 1 to 100"),
+        (
+            "[[health]]\nservice = \"pay.shop\"\nkind = \"http\"\ninterval = \"1ms\"",
+            "from 100ms to 1h",
+        ),
+        (
+            "[[health]]\nservice = \"pay.shop\"\nkind = \"http\"\nhealthy-threshold = 0",
+            "from 1 to 100",
+        ),
         (
             "[[health]]\nservice = \"pay.shop\"\nkind = \"http\"\nstart = \"maybe\"",
-            "write unhealthy or healthy",
+            "expected unhealthy or healthy",
         ),
-        ("[[health]]\nservice = \"pay.shop\"\nkind = \"http\"\nexpected = 200", "did you mean \"expect\"?"),
-        ("[balance]\nattempts = 0", "balance.attempts = 0: write a whole number from 1 to 16"),
-        ("[balance]\nhealthy-share = 0", "write a whole number from 1 to 100"),
-        ("[balance]\nmax-ejected = 101", "write a whole number from 0 to 100"),
-        ("[balance]\nattempt-timeout = \"2m\"", "write a duration from 100ms to 1m"),
-        ("[balance]\nreturn-time = \"0s\"", "write a duration from 100ms to 10m"),
+        (
+            "[[health]]\nservice = \"pay.shop\"\nkind = \"http\"\nexpected = 200",
+            "did you mean \"expect\"?",
+        ),
+        ("[balance]\nattempts = 0", "balance.attempts = 0: expected an integer from 1 to 16"),
+        ("[balance]\nhealthy-share = 0", "expected an integer from 1 to 100"),
+        ("[balance]\nmax-ejected = 101", "expected an integer from 0 to 100"),
+        ("[balance]\nattempt-timeout = \"2m\"", "expected a duration from 100ms to 1m"),
+        ("[balance]\nreturn-time = \"0s\"", "expected a duration from 100ms to 10m"),
         (
             "[balance]\nejection-time = \"1m\"",
-            "balance.max-ejection-time: write a duration from ejection-time to 1h",
+            "balance.max-ejection-time: expected a duration from ejection-time to 1h",
         ),
-        ("[limits]\nendpoints-per-service = 17", "write a whole number from 1 to 16"),
+        ("[limits]\nendpoints-per-service = 17", "expected an integer from 1 to 16"),
         (
             "[transport]\ndatagram-size = 12000",
-            "transport.datagram-size = 12000: 12000 is not from 1200 to 8900",
+            "transport.datagram-size = 12000: 12000 is not between 1200 and 8900",
         ),
         ("[transport]\nsend-windw = 1", "did you mean \"send-window\"?"),
     ] {
@@ -194,11 +226,18 @@ fn flags_win_and_stand_alone() {
     };
     let config = SidecarConfig::load(None, flags.clone()).unwrap();
     assert_eq!((config.weight, *config.drain), (7, std::time::Duration::from_secs(15)));
-    let both = SidecarConfig::from_toml(Path::new("x"), "weight = 3\nlisten = \"127.0.0.1:1=c.d:1\"", flags)
-        .unwrap();
+    let both = SidecarConfig::from_toml(
+        Path::new("x"),
+        "weight = 3\nlisten = \"127.0.0.1:1=c.d:1\"",
+        flags,
+    )
+    .unwrap();
     assert_eq!((both.weight, both.listen[0].to_string().as_str()), (7, "[::1]:0=a.b:1"));
     let check = &both.health[0];
-    assert_eq!((check.path.as_deref(), both.handover, both.passive_health), (Some("/up"), true, true));
+    assert_eq!(
+        (check.path.as_deref(), both.handover, both.passive_health),
+        (Some("/up"), true, true)
+    );
     let error = SidecarConfig::load(None, SidecarOptions::default()).unwrap_err();
     assert_eq!(error.errors.len(), 1);
 }
@@ -206,13 +245,17 @@ fn flags_win_and_stand_alone() {
 #[test]
 fn a_delivery_never_comes_from_localhost_over_ipv4() {
     let config = load(STATE).unwrap();
-    let from =
-        |upstream: &str| config.delivery_source_for(upstream.parse().unwrap()).map(|ip| ip.to_string());
+    let from = |upstream: &str| {
+        config.delivery_source_for(upstream.parse().unwrap()).map(|ip| ip.to_string())
+    };
     assert_eq!(from("127.0.0.1:80").as_deref(), Some("127.0.0.6"));
     assert_eq!(from("[::1]:80").as_deref(), Some("::1"));
     assert_eq!(from("192.0.2.1:80"), None);
     let config = load(&format!("{STATE}delivery-source = \"192.0.2.7\"")).unwrap();
-    assert_eq!(config.delivery_source_for("192.0.2.1:80".parse().unwrap()).unwrap().to_string(), "192.0.2.7");
+    assert_eq!(
+        config.delivery_source_for("192.0.2.1:80".parse().unwrap()).unwrap().to_string(),
+        "192.0.2.7"
+    );
 }
 
 #[test]
@@ -223,7 +266,9 @@ fn a_flow_may_be_silent_for_as_long_as_a_nat_allows() {
 
 proptest! {
     #[test]
-    fn specs_print_as_they_parse(s in "(\\[::1\\]|127.0.0.1|[a-z.]{0,6}):[0-9]{1,5}(/(tcp|http|udp))?=([a-z.]{0,6}|127.0.0.1):[0-9]{1,5}") {
+    fn specs_print_as_they_parse(
+        s in "(\\[::1\\]|127.0.0.1|[a-z.]{0,6}):[0-9]{1,5}(/(tcp|http|udp))?=([a-z.]{0,6}|127.0.0.1):[0-9]{1,5}"
+    ) {
         if let Ok(spec) = s.parse::<ListenSpec>() {
             prop_assert_eq!(spec.to_string().parse::<ListenSpec>().unwrap(), spec);
         }

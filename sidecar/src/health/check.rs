@@ -1,4 +1,4 @@
-//! One check: a connection to the application, and over it perhaps a request.
+//! A single health check: a connection to the application, optionally with an HTTP request.
 
 use super::state::HealthCheckResult;
 use crate::config::StatusRange;
@@ -18,47 +18,47 @@ use std::time::Duration;
 use tokio::net::TcpStream;
 use tokio::time::timeout;
 
-/// How the application's log sees a check.
+/// The `User-Agent` of HTTP checks.
 const CHECK_USER_AGENT: &str = concat!("causeway-health/", env!("CARGO_PKG_VERSION"));
-/// The most that is read of an answer before its headers are complete, in bytes.
+/// Maximum size of the response head, in bytes.
 const MAX_HEAD: usize = 64 << 10;
 
-/// What a check does.
+/// How a port is checked.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) enum HealthCheckMethod {
-    /// It looks whether somebody listens, and connects where that cannot be seen.
+    /// Looks for a listener in the host's socket table, and connects if none is found.
     SocketTable,
-    /// It connects.
+    /// Opens a TCP connection.
     Tcp,
-    /// It asks.
+    /// Sends an HTTP request.
     Http {
-        /// For what.
+        /// The request path.
         path: String,
-        /// Of whom.
+        /// The `Host` header.
         host: String,
-        /// The answers that will do.
+        /// The accepted status codes.
         expect: StatusRange,
     },
 }
 
-/// What came of a check.
+/// The detailed outcome of a check.
 #[derive(Debug)]
 pub(super) enum HealthCheckOutcome {
     Passed,
-    /// It could not be connected to.
+    /// The connection failed.
     NotConnected(io::Error),
-    /// It answered with this status.
+    /// The status was outside the expected range.
     Status(u16, StatusRange),
-    /// It did not answer, or not in HTTP.
+    /// There was no valid HTTP response.
     NoResponse(hyper::Error),
-    /// It took too long.
+    /// The check timed out.
     TimedOut(Duration),
-    /// What was to be asked cannot be.
+    /// The request could not be built.
     InvalidRequest(hyper::http::Error),
 }
 
 impl HealthCheckOutcome {
-    /// What it shows.
+    /// Classifies the outcome.
     pub(super) fn result(&self) -> HealthCheckResult {
         match self {
             Self::Passed => HealthCheckResult::Passed,
@@ -74,11 +74,13 @@ impl fmt::Display for HealthCheckOutcome {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Self::Passed => f.write_str("the check passed"),
-            Self::NotConnected(error) => write!(f, "it cannot be connected to: {error}"),
-            Self::Status(status, expect) => write!(f, "it answered with status {status}, not {expect}"),
-            Self::NoResponse(error) => write!(f, "it did not answer over HTTP/1.1: {error}"),
-            Self::TimedOut(limit) => write!(f, "the check was not done within {limit:?}"),
-            Self::InvalidRequest(error) => write!(f, "the check cannot be made: {error}"),
+            Self::NotConnected(error) => write!(f, "cannot connect: {error}"),
+            Self::Status(status, expect) => {
+                write!(f, "responded with status {status}, expected {expect}")
+            }
+            Self::NoResponse(error) => write!(f, "no HTTP/1.1 response: {error}"),
+            Self::TimedOut(limit) => write!(f, "the check timed out after {limit:?}"),
+            Self::InvalidRequest(error) => write!(f, "cannot build the check request: {error}"),
         }
     }
 }
@@ -102,23 +104,30 @@ pub(super) async fn check(
         };
         match method {
             HealthCheckMethod::SocketTable | HealthCheckMethod::Tcp => HealthCheckOutcome::Passed,
-            HealthCheckMethod::Http { path, host, expect } => match http_status(tcp, path, host).await {
-                Ok(status) if expect.contains(status.as_u16()) => HealthCheckOutcome::Passed,
-                Ok(status) => HealthCheckOutcome::Status(status.as_u16(), *expect),
-                Err(outcome) => outcome,
-            },
+            HealthCheckMethod::Http { path, host, expect } => {
+                match http_status(tcp, path, host).await {
+                    Ok(status) if expect.contains(status.as_u16()) => HealthCheckOutcome::Passed,
+                    Ok(status) => HealthCheckOutcome::Status(status.as_u16(), *expect),
+                    Err(outcome) => outcome,
+                }
+            }
         }
     };
     timeout(limit, check).await.unwrap_or(HealthCheckOutcome::TimedOut(limit))
 }
 
-/// The status with which the application answers; its body is not read.
-async fn http_status(tcp: TcpStream, path: &str, host: &str) -> Result<StatusCode, HealthCheckOutcome> {
+/// Sends the request and returns the response status, without reading the body.
+async fn http_status(
+    tcp: TcpStream,
+    path: &str,
+    host: &str,
+) -> Result<StatusCode, HealthCheckOutcome> {
     let request = Request::get(path)
         .header(HOST, host)
         .header(USER_AGENT, CHECK_USER_AGENT)
         .header(CONNECTION, "close");
-    let request = request.body(Empty::<Bytes>::new()).map_err(HealthCheckOutcome::InvalidRequest)?;
+    let request =
+        request.body(Empty::<Bytes>::new()).map_err(HealthCheckOutcome::InvalidRequest)?;
     let mut http = http1::Builder::new();
     let made = http.max_buf_size(MAX_HEAD).handshake(TokioIo::new(tcp)).await;
     let (mut sender, connection) = made.map_err(HealthCheckOutcome::NoResponse)?;
@@ -126,7 +135,7 @@ async fn http_status(tcp: TcpStream, path: &str, host: &str) -> Result<StatusCod
     let response = tokio::select! {
         biased;
         response = &mut response => response,
-        // a short answer may be complete with the end of the connection
+        // a short response may complete only when the connection closes
         _ = connection => response.await,
     };
     response.map(|response| response.status()).map_err(HealthCheckOutcome::NoResponse)

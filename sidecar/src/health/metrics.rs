@@ -1,4 +1,4 @@
-//! What checks count, by service: a workload serves few.
+//! Health check metrics, labeled by service. A workload serves only a few.
 
 use causeway_model::{Health, ServiceName};
 use prometheus_client::metrics::counter::Counter;
@@ -10,7 +10,7 @@ use std::time::Duration;
 
 type ServiceLabel = [(&'static str, String); 1];
 
-/// The metrics of checks. Clones share their values.
+/// Health check metrics. Clones share their values.
 #[derive(Clone, Debug)]
 pub(crate) struct HealthMetrics {
     healthy: Family<ServiceLabel, Gauge>,
@@ -25,8 +25,10 @@ impl Default for HealthMetrics {
             healthy: Family::default(),
             transitions: Family::default(),
             checks: Family::default(),
-            // from 100 us, a connection on the host, to 6.5 s, beyond the usual timeout
-            seconds: Family::new_with_constructor(|| Histogram::new(exponential_buckets(0.0001, 4.0, 9))),
+            // from 100 us (a local connection) to 6.5 s (above the default timeout)
+            seconds: Family::new_with_constructor(|| {
+                Histogram::new(exponential_buckets(0.0001, 4.0, 9))
+            }),
         }
     }
 }
@@ -37,16 +39,16 @@ impl HealthMetrics {
         let r = registry.sub_registry_with_prefix("sidecar_health");
         r.register(
             "state",
-            "1 while the application of a service is healthy, 0 while it is not",
+            "1 if the service's application is healthy, otherwise 0",
             self.healthy.clone(),
         );
         r.register(
             "transitions",
-            "Changes of a service's health, by what it became",
+            "Health transitions of a service, by new state",
             self.transitions.clone(),
         );
-        r.register("checks", "Checks of a service, by what they showed", self.checks.clone());
-        r.register("check_seconds", "How long checks of a service took", self.seconds.clone());
+        r.register("checks", "Health checks of a service, by result", self.checks.clone());
+        r.register("check_seconds", "Duration of a service's health checks", self.seconds.clone());
     }
 
     pub(super) fn set_state(&self, service: &ServiceName, health: Health) {
@@ -56,7 +58,9 @@ impl HealthMetrics {
 
     pub(super) fn transitions(&self, service: &ServiceName, to: Health) {
         self.set_state(service, to);
-        self.transitions.get_or_create(&vec![("service", service.to_string()), ("to", to.to_string())]).inc();
+        self.transitions
+            .get_or_create(&vec![("service", service.to_string()), ("to", to.to_string())])
+            .inc();
     }
 
     pub(super) fn record_check(&self, service: &ServiceName, result: &'static str, took: Duration) {

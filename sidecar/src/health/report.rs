@@ -1,4 +1,4 @@
-//! What the checks of a service's ports say of the service.
+//! Derives a service's health from the health of its ports.
 
 use super::metrics::HealthMetrics;
 use super::state::HealthCheckResult;
@@ -8,21 +8,21 @@ use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 use tokio::sync::Notify;
 
-/// Who is told of a change of health.
+/// Called when a service's health changes.
 pub(crate) type HealthCallback = Arc<dyn Fn(&ServiceName, Health) + Send + Sync>;
 
-/// A port that is checked.
+/// The health of one checked port.
 #[derive(Debug)]
 pub(super) struct PortHealth {
     pub(super) service: ServiceName,
     pub(super) healthy: bool,
-    /// Somebody asked for the check: the service is not healthy without this port.
+    /// The check is configured, so the service is unhealthy if it fails.
     pub(super) required: bool,
-    /// Has it checked now.
+    /// Triggers an immediate check.
     pub(super) check_now: Arc<Notify>,
 }
 
-/// The health of every port that is checked.
+/// Tracks the health of all checked ports and reports changes.
 pub(super) struct HealthReporter {
     ports: Mutex<Vec<PortHealth>>,
     on_change: HealthCallback,
@@ -30,7 +30,7 @@ pub(super) struct HealthReporter {
 }
 
 impl HealthReporter {
-    /// The ports as they are before the first check; nobody is told of that.
+    /// Starts from the initial port states, without calling `on_change`.
     pub(super) fn new(
         ports: impl Iterator<Item = PortHealth>,
         on_change: HealthCallback,
@@ -43,12 +43,14 @@ impl HealthReporter {
         Self { ports: Mutex::new(ports), on_change, metrics }
     }
 
-    /// Sets the health of the port at `at`, and tells if that changes its service. Where nobody listens on a port that nobody asked to
-    /// check, the others of the service are looked at: it may be that port, or the application.
+    /// Sets the health of the port at `index` and reports any change to its service. If a passively
+    /// checked port fails, rechecks the service's other passive ports, since the whole application
+    /// may be down.
     pub(super) fn set(&self, index: usize, healthy: bool) {
-        // held while it is told, so that two changes are told in their order
+        // held during the callback to keep changes in order
         let mut ports = self.ports.lock().unwrap_or_else(PoisonError::into_inner);
-        let Some((service, required)) = ports.get(index).map(|port| (port.service.clone(), port.required))
+        let Some((service, required)) =
+            ports.get(index).map(|port| (port.service.clone(), port.required))
         else {
             return;
         };
@@ -58,8 +60,9 @@ impl HealthReporter {
         }
         let now = service_health(&ports, &service);
         if !healthy && !required {
-            let others =
-                ports.iter().filter(|port| port.service == service && port.healthy && !port.required);
+            let others = ports
+                .iter()
+                .filter(|port| port.service == service && port.healthy && !port.required);
             others.for_each(|port| port.check_now.notify_one());
         }
         if now != before {
@@ -69,7 +72,12 @@ impl HealthReporter {
     }
 
     /// Counts a check.
-    pub(super) fn record_check(&self, service: &ServiceName, result: HealthCheckResult, took: Duration) {
+    pub(super) fn record_check(
+        &self,
+        service: &ServiceName,
+        result: HealthCheckResult,
+        took: Duration,
+    ) {
         self.metrics.record_check(service, result.as_str(), took);
     }
 }
@@ -80,19 +88,24 @@ impl fmt::Debug for HealthReporter {
     }
 }
 
-/// A service needs every port that somebody asked to check, and one that takes connections: callers leave a single port alone by
-/// themselves, while the service goes on at its others.
+/// A service is healthy if all required ports are healthy and at least one port is. Clients eject a
+/// single failing port themselves, while the others keep serving.
 pub(super) fn service_health(ports: &[PortHealth], service: &ServiceName) -> Health {
     let mut of_service = ports.iter().filter(|port| port.service == *service);
     let complete = of_service.clone().all(|port| port.healthy || !port.required);
-    if complete && of_service.any(|port| port.healthy) { Health::Healthy } else { Health::Unhealthy }
+    if complete && of_service.any(|port| port.healthy) {
+        Health::Healthy
+    } else {
+        Health::Unhealthy
+    }
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
 
-    /// A report on ports of these services, and what it tells when the health of some is set one after the other.
+    /// A report on ports of these services, and what it tells when the health of some is set one
+    /// after the other.
     fn changes(ports: &[(&str, bool)]) -> impl Fn(&[(usize, bool)]) -> Vec<(String, Health)> {
         let told: Arc<Mutex<Vec<(String, Health)>>> = Arc::default();
         let note = Arc::clone(&told);
@@ -105,7 +118,8 @@ mod tests {
             required: *required,
             check_now: Arc::default(),
         };
-        let report = HealthReporter::new(ports.iter().map(port), on_change, HealthMetrics::default());
+        let report =
+            HealthReporter::new(ports.iter().map(port), on_change, HealthMetrics::default());
         move |sets| {
             sets.iter().for_each(|&(index, healthy)| report.set(index, healthy));
             std::mem::take(&mut *told.lock().unwrap())

@@ -1,36 +1,37 @@
-//! When the next check is. Pure: randomness is an argument.
+//! Health check scheduling. No I/O; randomness is passed in.
 
 use super::state::HealthCheckResult;
 use causeway_runtime::Backoff;
 use std::time::Duration;
 
-/// The first wait after a check that was refused, and the longest: an application that starts again is found soon, and a
-/// connection to a port where nobody listens costs next to nothing.
+/// Initial and maximum delay after a refused check. Short delays detect a restart quickly, and
+/// refused connections are cheap.
 const REFUSED_BACKOFF: (Duration, Duration) = (Duration::from_millis(100), Duration::from_secs(1));
-/// From one look at who listens on this host to the next, while somebody does and while nobody does: it costs no connection.
-const SOCKET_TABLE_INTERVALS: (Duration, Duration) = (Duration::from_secs(1), Duration::from_millis(100));
+/// Interval between socket table reads while healthy and while unhealthy. They need no connection.
+const SOCKET_TABLE_INTERVALS: (Duration, Duration) =
+    (Duration::from_secs(1), Duration::from_millis(100));
 
-/// The times of one port's checks.
+/// The check schedule of one port.
 #[derive(Clone, Debug)]
 pub(super) struct HealthCheckSchedule {
-    /// From one check to the next while nothing is wrong; without it there is none.
+    /// The regular interval; `None` for passive checks.
     interval: Option<Duration>,
     backoff: Backoff,
-    /// The first check is done.
     first_done: bool,
-    /// Whether somebody listens can be seen without a connection.
+    /// The listener is visible in the host's socket table.
     has_socket_table: bool,
-    /// That is enough at present.
+    /// Checks currently read the socket table instead of connecting.
     uses_socket_table: bool,
 }
 
 impl HealthCheckSchedule {
-    /// A check each `every`, the second after a random part of that, so that many sidecars do not check at once.
+    /// Checks every `interval`. The second check comes after a random fraction of it, so that
+    /// sidecars do not check in step.
     pub(super) fn interval(interval: Duration) -> Self {
         Self { interval: Some(interval), ..Self::passive() }
     }
 
-    /// No check until a delivery is refused, and then until one passes.
+    /// Checks only after a refused connection, until a check passes.
     pub(super) fn passive() -> Self {
         Self {
             interval: None,
@@ -41,23 +42,23 @@ impl HealthCheckSchedule {
         }
     }
 
-    /// The same for an application on this host: whether it listens is looked at all the time.
+    /// A passive schedule for an application on this host, which also polls the socket table.
     pub(super) fn socket_table() -> Self {
         Self { has_socket_table: true, uses_socket_table: true, ..Self::passive() }
     }
 
-    /// Whether a check is a look from now on, where that is possible, or a connection.
+    /// Switches between reading the socket table, where possible, and connecting.
     pub(super) fn use_socket_table(&mut self, uses_socket_table: bool) {
         self.uses_socket_table = uses_socket_table && self.has_socket_table;
     }
 
-    /// Whether it checks without being asked.
+    /// Whether it checks at a configured interval.
     pub(super) fn is_active(&self) -> bool {
         self.interval.is_some()
     }
 
-    /// The wait after a check with `sign` that left the port `healthy`; `None` until a delivery is refused. `random` is drawn
-    /// from 0 to 1.
+    /// The delay after a check with `result` that left the port `healthy`. `None` means wait for a
+    /// refused connection. `random` is between 0 and 1.
     pub(super) fn next_delay(
         &mut self,
         result: HealthCheckResult,
@@ -68,7 +69,8 @@ impl HealthCheckSchedule {
             return Some(if healthy { SOCKET_TABLE_INTERVALS.0 } else { SOCKET_TABLE_INTERVALS.1 });
         }
         let first = !std::mem::replace(&mut self.first_done, true);
-        let retry_soon = result == HealthCheckResult::Refused || (self.interval.is_none() && !healthy);
+        let retry_soon =
+            result == HealthCheckResult::Refused || (self.interval.is_none() && !healthy);
         if !retry_soon {
             self.backoff.reset();
             let part = if first { random.clamp(0.0, 1.0) } else { 1.0 };
@@ -100,21 +102,28 @@ mod tests {
         assert!(!schedule.is_active());
         for _ in 0..50 {
             assert!(
-                schedule.next_delay(HealthCheckResult::Refused, false, 1.0).unwrap() <= REFUSED_BACKOFF.1
+                schedule.next_delay(HealthCheckResult::Refused, false, 1.0).unwrap()
+                    <= REFUSED_BACKOFF.1
             );
         }
         // it listens, but does not accept yet
         assert!(schedule.next_delay(HealthCheckResult::Failed, false, 1.0).is_some());
         assert_eq!(schedule.next_delay(HealthCheckResult::Passed, true, 1.0), None);
         assert_eq!(schedule.next_delay(HealthCheckResult::Failed, true, 1.0), None);
-        assert!(schedule.next_delay(HealthCheckResult::Refused, false, 0.0).unwrap() >= REFUSED_BACKOFF.0);
+        assert!(
+            schedule.next_delay(HealthCheckResult::Refused, false, 0.0).unwrap()
+                >= REFUSED_BACKOFF.0
+        );
     }
 
     #[test]
     fn an_application_on_this_host_is_looked_for_all_the_time() {
         let mut schedule = HealthCheckSchedule::socket_table();
         assert!(!schedule.is_active(), "nothing waits for it");
-        assert_eq!(schedule.next_delay(HealthCheckResult::Passed, true, 0.5), Some(SOCKET_TABLE_INTERVALS.0));
+        assert_eq!(
+            schedule.next_delay(HealthCheckResult::Passed, true, 0.5),
+            Some(SOCKET_TABLE_INTERVALS.0)
+        );
         assert_eq!(
             schedule.next_delay(HealthCheckResult::Refused, false, 0.5),
             Some(SOCKET_TABLE_INTERVALS.1)
@@ -123,11 +132,15 @@ mod tests {
 
     proptest! {
         #[test]
-        fn no_wait_is_longer_than_the_interval(interval in 100u64..10_000, random in 0.0..1.0, signs: Vec<bool>) {
+        fn no_wait_is_longer_than_the_interval(
+            interval in 100u64..10_000, random in 0.0..1.0, signs: Vec<bool>
+        ) {
             let interval = Duration::from_millis(interval);
             let mut schedule = HealthCheckSchedule::interval(interval);
             for refused in signs {
-                let result = if refused { HealthCheckResult::Refused } else { HealthCheckResult::Passed };
+                let result = if refused {
+                    HealthCheckResult::Refused
+                } else { HealthCheckResult::Passed };
                 prop_assert!(schedule.next_delay(result, !refused, random).unwrap() <= interval);
             }
         }

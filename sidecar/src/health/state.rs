@@ -1,21 +1,21 @@
-//! What the results of checks add up to. Pure.
+//! Applies thresholds to check results to decide a port's health. No I/O.
 
 use crate::config::HealthCheck;
 use causeway_model::Health;
 
-/// What one check shows.
+/// The result of one check.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum HealthCheckResult {
-    /// The application takes what comes.
+    /// The application is working.
     Passed,
-    /// It does not, or not in time, or not as expected.
+    /// The check failed, timed out or got an unexpected response.
     Failed,
-    /// Nobody listens: that needs no second sign.
+    /// Nothing is listening. One such result makes the port unhealthy.
     Refused,
 }
 
 impl HealthCheckResult {
-    /// The stable word for metrics.
+    /// The stable label value for metrics.
     pub(super) fn as_str(self) -> &'static str {
         match self {
             Self::Passed => "passed",
@@ -25,18 +25,18 @@ impl HealthCheckResult {
     }
 }
 
-/// The verdict on one port.
+/// The health state of one port.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct PortHealthState {
     healthy: bool,
-    /// Signs in a row that speak against it.
+    /// Consecutive results that contradict the current state.
     contrary_results: u32,
-    /// How many it takes while healthy, and while unhealthy.
+    /// Contrary results needed to leave the healthy and the unhealthy state.
     thresholds: (u32, u32),
 }
 
 impl PortHealthState {
-    /// Before the first check.
+    /// The state before the first check.
     pub(super) fn new(check: &HealthCheck) -> Self {
         Self {
             healthy: check.initial() == Health::Healthy,
@@ -45,18 +45,18 @@ impl PortHealthState {
         }
     }
 
-    /// Of a port that nobody checks until a delivery is refused. Only what is refused counts against it: an application that is
-    /// slow to accept may be busy.
+    /// The state of a passively checked port. Only refusals count against it: an application that
+    /// accepts slowly may just be busy.
     pub(super) fn passive(healthy: bool) -> Self {
         Self { healthy, contrary_results: 0, thresholds: (u32::MAX, 1) }
     }
 
-    /// Whether it takes requests.
+    /// Whether the port is healthy.
     pub(super) fn is_healthy(&self) -> bool {
         self.healthy
     }
 
-    /// Takes note of a check; whether the verdict changed.
+    /// Records a result. Returns whether the health changed.
     pub(super) fn record(&mut self, result: HealthCheckResult) -> bool {
         let confirms = (result == HealthCheckResult::Passed) == self.healthy;
         if confirms {
@@ -65,8 +65,8 @@ impl PortHealthState {
         }
         self.contrary_results = self.contrary_results.saturating_add(1);
         let threshold = if self.healthy { self.thresholds.0 } else { self.thresholds.1 };
-        let changed =
-            self.contrary_results >= threshold || (self.healthy && result == HealthCheckResult::Refused);
+        let changed = self.contrary_results >= threshold
+            || (self.healthy && result == HealthCheckResult::Refused);
         if changed {
             self.healthy = !self.healthy;
             self.contrary_results = 0;
@@ -109,10 +109,14 @@ mod tests {
     fn one_refusal_is_enough_and_a_slow_application_without_checks_stays() {
         let mut strict = verdict(true, (100, 1));
         assert!(strict.record(HealthCheckResult::Refused) && !strict.is_healthy());
-        assert!(!strict.record(HealthCheckResult::Refused) && strict.record(HealthCheckResult::Passed));
+        assert!(
+            !strict.record(HealthCheckResult::Refused) && strict.record(HealthCheckResult::Passed)
+        );
         let mut passive = PortHealthState::passive(true);
         assert!((0..1000).all(|_| !passive.record(HealthCheckResult::Failed)));
-        assert!(passive.record(HealthCheckResult::Refused) && passive.record(HealthCheckResult::Passed));
+        assert!(
+            passive.record(HealthCheckResult::Refused) && passive.record(HealthCheckResult::Passed)
+        );
     }
 
     fn result() -> impl Strategy<Value = HealthCheckResult> {
@@ -127,7 +131,8 @@ mod tests {
         /// Against the definition: the last signs in a row.
         #[test]
         fn the_verdict_follows_from_the_last_signs(
-            signs in proptest::collection::vec(result(), 0..60), start: bool, down in 1u32..5, up in 1u32..5,
+            signs in proptest::collection::vec(result(), 0..60), start: bool, down in 1u32..5,
+            up in 1u32..5,
         ) {
             let mut verdict = verdict(start, (down, up));
             let mut run: (bool, u32) = (start, 0);

@@ -31,9 +31,11 @@ fn run(upstream: SocketAddr, more: &str) -> Running {
 }
 
 fn run_ports(ports: &[(u16, SocketAddr)], more: &str) -> Running {
-    let serve: Vec<String> = ports.iter().map(|(port, addr)| format!("pay.shop:{port}={addr}")).collect();
+    let serve: Vec<String> =
+        ports.iter().map(|(port, addr)| format!("pay.shop:{port}={addr}")).collect();
     let text = format!("state-dir = \"/s\"\nserve = {serve:?}\n{more}");
-    let config = SidecarConfig::from_toml(Path::new("x"), &text, SidecarOptions::default()).unwrap();
+    let config =
+        SidecarConfig::from_toml(Path::new("x"), &text, SidecarOptions::default()).unwrap();
     let (delivery, tasks, readiness) = (AppConnector::new(&config), Tasks::new(), Readiness::new());
     let refusing = RefusingPorts::default();
     let (said, told) = watch::channel(None);
@@ -76,7 +78,11 @@ async fn again(addr: SocketAddr) -> TcpListener {
 }
 
 /// An HTTP server that answers with `status` and notes what it was asked.
-fn http(listener: TcpListener, status: watch::Receiver<&'static str>, heads: Arc<Mutex<Vec<String>>>) {
+fn http(
+    listener: TcpListener,
+    status: watch::Receiver<&'static str>,
+    heads: Arc<Mutex<Vec<String>>>,
+) {
     tokio::spawn(async move {
         while let Ok((mut tcp, from)) = listener.accept().await {
             let mut head = vec![0; 4096];
@@ -93,7 +99,8 @@ fn http(listener: TcpListener, status: watch::Receiver<&'static str>, heads: Arc
 async fn an_application_that_starts_later_is_found() {
     let (closed, addr) = listener().await;
     drop(closed);
-    let mut running = run(addr, "[[health]]\nservice = \"pay.shop\"\nkind = \"tcp\"\ninterval = \"1h\"\n");
+    let mut running =
+        run(addr, "[[health]]\nservice = \"pay.shop\"\nkind = \"tcp\"\ninterval = \"1h\"\n");
     // the first result makes it ready, whatever it is
     timeout(SOON, running.readiness.wait()).await.unwrap();
     assert_eq!(*running.told.borrow(), None, "it was unhealthy from the start");
@@ -109,12 +116,16 @@ async fn http_checks_see_the_status_and_go_the_way_of_deliveries() {
     http(listener, said, Arc::clone(&heads));
     let mut running = run(
         addr,
-        "[[health]]\nservice = \"pay.shop\"\nkind = \"http\"\npath = \"/up?x=1\"\nexpect = \"200-299\"\ninterval = \"100ms\"\nunhealthy-threshold = 2\n",
+        "[[health]]\nservice = \"pay.shop\"\nkind = \"http\"\npath = \"/up?x=1\"\nexpect = \
+         \"200-299\"\ninterval = \"100ms\"\nunhealthy-threshold = 2\n",
     );
     running.becomes(Health::Healthy).await;
     let head = heads.lock().unwrap()[0].clone();
     assert!(head.starts_with("127.0.0.6 GET /up?x=1 HTTP/1.1\r\n"), "{head}");
-    assert!(head.contains("host: pay.shop\r\n") && head.contains("user-agent: causeway-health/"), "{head}");
+    assert!(
+        head.contains("host: pay.shop\r\n") && head.contains("user-agent: causeway-health/"),
+        "{head}"
+    );
     status.send_replace("503 Service Unavailable");
     running.becomes(Health::Unhealthy).await;
     status.send_replace("302 Found");
@@ -145,7 +156,8 @@ async fn an_application_that_answers_nothing_or_nonsense_fails() {
     let (mute, addr) = listener().await;
     let mut running = run(
         addr,
-        "[[health]]\nservice = \"pay.shop\"\nkind = \"http\"\nstart = \"healthy\"\ntimeout = \"100ms\"\ninterval = \"100ms\"\n",
+        "[[health]]\nservice = \"pay.shop\"\nkind = \"http\"\nstart = \"healthy\"\ntimeout = \
+         \"100ms\"\ninterval = \"100ms\"\n",
     );
     running.becomes(Health::Unhealthy).await;
     tokio::spawn(async move {
@@ -193,7 +205,8 @@ async fn a_port_where_nobody_listens_does_not_take_out_the_others() {
     running.delivery.dial(&service(), 9090, SOON).await.unwrap_err();
     // then the other one is looked at
     timeout(SOON, async {
-        let passed = "causeway_sidecar_health_checks_total{service=\"pay.shop\",result=\"passed\"} 1";
+        let passed =
+            "causeway_sidecar_health_checks_total{service=\"pay.shop\",result=\"passed\"} 1";
         while !running.text.encode().contains(passed) {
             tokio::time::sleep(Duration::from_millis(5)).await;
         }
@@ -220,7 +233,8 @@ async fn an_application_that_is_gone_is_found_out_at_any_of_its_ports() {
 #[tokio::test]
 async fn a_refused_delivery_does_not_wait_for_the_next_check() {
     let (open, addr) = listener().await;
-    let mut running = run(addr, "[[health]]\nservice = \"pay.shop\"\nkind = \"tcp\"\ninterval = \"1h\"\n");
+    let mut running =
+        run(addr, "[[health]]\nservice = \"pay.shop\"\nkind = \"tcp\"\ninterval = \"1h\"\n");
     running.becomes(Health::Healthy).await;
     drop(open);
     running.refused().await;
@@ -231,21 +245,28 @@ async fn a_refused_delivery_does_not_wait_for_the_next_check() {
 async fn refusals_can_be_left_to_checks() {
     let (closed, addr) = listener().await;
     drop(closed);
-    let text = format!("state-dir = \"/s\"\nserve = \"pay.shop:80={addr}\"\npassive-health = false");
-    let config = SidecarConfig::from_toml(Path::new("x"), &text, SidecarOptions::default()).unwrap();
-    assert!(checked_ports(&config, &AppConnector::new(&config), &RefusingPorts::default()).is_empty());
+    let text =
+        format!("state-dir = \"/s\"\nserve = \"pay.shop:80={addr}\"\npassive-health = false");
+    let config =
+        SidecarConfig::from_toml(Path::new("x"), &text, SidecarOptions::default()).unwrap();
+    assert!(
+        checked_ports(&config, &AppConnector::new(&config), &RefusingPorts::default()).is_empty()
+    );
 }
 
 #[test]
 fn a_service_starts_as_its_checks_say() {
     let of = |more: &str| {
         let text = format!(
-            "state-dir = \"/s\"\nserve = [\"pay.shop:80=127.0.0.1:1\", \"pay.shop:81=127.0.0.1:2\"]\n{more}"
+            "state-dir = \"/s\"\nserve = [\"pay.shop:80=127.0.0.1:1\", \
+             \"pay.shop:81=127.0.0.1:2\"]\n{more}"
         );
-        let config = SidecarConfig::from_toml(Path::new("x"), &text, SidecarOptions::default()).unwrap();
+        let config =
+            SidecarConfig::from_toml(Path::new("x"), &text, SidecarOptions::default()).unwrap();
         initial_health(&config, &RefusingPorts::default(), &service())
     };
-    let check = |more: &str| format!("[[health]]\nservice = \"pay.shop\"\nkind = \"tcp\"\n{more}\n");
+    let check =
+        |more: &str| format!("[[health]]\nservice = \"pay.shop\"\nkind = \"tcp\"\n{more}\n");
     assert_eq!(of(""), Health::Healthy);
     assert_eq!(of(&check("")), Health::Unhealthy);
     assert_eq!(of(&check("start = \"healthy\"")), Health::Healthy);
@@ -285,7 +306,13 @@ async fn a_port_where_nobody_listens_is_unhealthy_from_the_start() {
         let _ = tell.send(health);
     });
     let (delivery, tasks) = (AppConnector::new(&config), Tasks::new());
-    start(&config, (&delivery, &refusing), tell, &HealthMetrics::default(), (&tasks, &Readiness::new()));
+    start(
+        &config,
+        (&delivery, &refusing),
+        tell,
+        &HealthMetrics::default(),
+        (&tasks, &Readiness::new()),
+    );
     let _listener = again(closed).await;
     assert_eq!(timeout(SOON, told.recv()).await.unwrap(), Some(Health::Healthy));
     tasks.cancel();

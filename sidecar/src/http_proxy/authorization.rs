@@ -1,5 +1,5 @@
-//! Whether a peer may make a request: by the access policies of the service, which see its method, path, host, fields and end user, and by how
-//! many requests the routes allow a client.
+//! Authorization of inbound requests: access policies (method, path, host, headers, end user) and
+//! per-client rate limits.
 
 use super::end_user::{EndUser, RejectedToken};
 use super::route_filters::LocalResponse;
@@ -20,36 +20,37 @@ use std::sync::Arc;
 use std::time::Duration;
 use tokio::time::{Instant, timeout};
 
-/// How much longer than its caller waits a request may take: word of the caller's end is on its way, and says more.
+/// Time allowed beyond the client's deadline, so that its more informative cancellation arrives
+/// first.
 const DEADLINE_SLACK: Duration = Duration::from_millis(100);
-/// Those of a request that speaks for nobody.
+/// The claims of a request without an end user.
 static NO_CLAIMS: Claims = Claims::new();
 
-/// A request that a peer may make, as long as nothing changes.
+/// A request that the current policy allows.
 pub(super) struct AdmittedRequest {
-    /// What the application gets.
+    /// The head to send to the application.
     pub(super) head: RequestHead,
-    /// What was asked for.
+    /// The original request target.
     target: Uri,
-    /// Whom it speaks for.
+    /// The authenticated end user.
     user: Option<Arc<EndUser>>,
-    /// When, in seconds since 1970.
+    /// Start time, in Unix seconds.
     began: u64,
-    /// When it is ended here, if the caller does not wait for ever.
+    /// When this side ends the request, if the client set a deadline.
     pub(super) deadline: Option<Instant>,
 }
 
-/// Why a request is not carried.
+/// Why an inbound request is rejected.
 pub(super) enum RequestRejection {
-    /// The peer may not make it.
+    /// The peer is not allowed to make it.
     Refused(StreamRefusal),
-    /// It speaks for an end user whose token does not count.
+    /// The end user's token is invalid.
     BadToken {
         why: RejectedToken,
         /// It is a gRPC call.
         grpc: bool,
     },
-    /// A route says so.
+    /// A route generates the response.
     Local {
         own: LocalResponse,
         /// It is a gRPC call.
@@ -64,10 +65,11 @@ impl From<StreamRefusal> for RequestRejection {
 }
 
 impl AdmittedRequest {
-    /// As rules see it.
+    /// The request as access rules see it.
     fn operation<'a>(&'a self, port: PortKey, user: Option<&'a EndUser>) -> Operation<'a> {
-        let request =
-            |claims| AccessRequest::new(&self.head.method, &self.target, &self.head.headers, claims);
+        let request = |claims| {
+            AccessRequest::new(&self.head.method, &self.target, &self.head.headers, claims)
+        };
         let request = match user {
             Some(user) => request(&user.claims).trusted_by(&user.trusting_policies),
             None => request(&NO_CLAIMS),
@@ -75,8 +77,8 @@ impl AdmittedRequest {
         Operation::Request { port, request }
     }
 
-    /// Resolves when the peer may no longer make it. A token that was valid when the request began stays so: only a policy that believes
-    /// it no more ends the request.
+    /// Resolves when a policy change denies the request. A token that was valid at the start stays
+    /// valid unless the policy stops trusting it.
     pub(super) async fn revoked(
         &self,
         inbound: &InboundProxy,
@@ -101,7 +103,8 @@ impl AdmittedRequest {
     }
 }
 
-/// The request that `listener` hears, if this peer may make it. Who may make none is not listened to.
+/// Reads the request head from `reader` and authorizes it. Reads nothing from a peer that may make
+/// no requests at all.
 pub(super) async fn admit(
     inbound: &InboundProxy,
     peer: &PeerConnection,
@@ -112,14 +115,15 @@ pub(super) async fn admit(
     let (service, port) = (&header.service, PortKey::tcp(header.port));
     authorize(inbound, peer, service, &Operation::Opening { port }, access)?;
     let head = timeout(HEADER_TIMEOUT, reader.head::<RequestHead>()).await;
-    let head = head.map_err(|_| violation(&format!("no head of a request within {HEADER_TIMEOUT:?}")))?;
+    let head =
+        head.map_err(|_| violation(&format!("no request head within {HEADER_TIMEOUT:?}")))?;
     let mut head = head.map_err(|error| violation(&error))?;
     access.http = Some(HttpLogFields::from_head(&head));
     let now = since_epoch();
-    // the moment would be one of another clock
+    // an absolute deadline refers to another host's clock
     head.headers.remove(DEADLINE_HEADER);
     let caller_timeout = time_left(&head.headers, now);
-    // what the peer's sidecar let pass is not taken on trust, and no rule sees it
+    // do not rely on the peer's header filtering; strip before any rule is evaluated
     causeway_http::sanitize_from_peer(&mut head.headers);
     let own = inbound.membership.svid.current().id().clone();
     if let Ok(identity) = HeaderValue::from_str(&format!("By={own};URI={}", peer.identity)) {
@@ -129,7 +133,8 @@ pub(super) async fn admit(
     let target = head.target().map_err(|error| violation(&error))?;
     let began = unix_now();
     let user = inbound.end_users.authenticate(&inbound.policy, service, &head.headers, began).await;
-    let user = user.map_err(|why| RequestRejection::BadToken { why, grpc: is_grpc(&head.headers) })?;
+    let user =
+        user.map_err(|why| RequestRejection::BadToken { why, grpc: is_grpc(&head.headers) })?;
     let mut admitted = AdmittedRequest { head, target, user, began, deadline };
     let operation = admitted.operation(port, admitted.user.as_deref());
     let path = authorize_request(inbound, peer, (service, &operation), access)?;
@@ -140,16 +145,16 @@ pub(super) async fn admit(
     Ok(admitted)
 }
 
-/// Tells the application how long its caller waits, which is `left` at `now`. Returns when the request is ended here, if the caller has not done
-/// so.
+/// Sets the deadline headers from the time `left` at `now`. Returns when this side ends the request
+/// if the client has not.
 fn propagate_deadline(head: &mut RequestHead, left: Duration, now: Duration) -> Option<Instant> {
     set_time_left(&mut head.headers, left);
     set_deadline(&mut head.headers, left, now);
     Instant::now().checked_add(left.saturating_add(DEADLINE_SLACK))
 }
 
-/// Counts a request with `head` where a route limits clients. As where callers' sidecars follow routes, a path that is compared is passed on
-/// in its normal form.
+/// Applies the route's per-client rate limit. As in outbound routing, a path that was matched is
+/// forwarded in normalized form.
 fn apply_client_limit(
     inbound: &InboundProxy,
     peer: &PeerConnection,
@@ -157,7 +162,9 @@ fn apply_client_limit(
     head: &mut RequestHead,
     access: &mut AccessLogEntry,
 ) -> Result<(), RequestRejection> {
-    let Some(limits) = inbound.clients.for_port(&header.service, header.port) else { return Ok(()) };
+    let Some(limits) = inbound.clients.for_port(&header.service, header.port) else {
+        return Ok(());
+    };
     let grpc = is_grpc(&head.headers);
     let (mut parts, ()) = head.request(()).map_err(|error| violation(&error))?.into_parts();
     let original_uri = parts.uri.clone();
@@ -181,7 +188,8 @@ fn violation(detail: &impl ToString) -> StreamRefusal {
     StreamRefusal::new(CloseCode::ProtocolViolation, detail)
 }
 
-/// Whether the peer may do `operation`, and the path that the application is to get in the place of the caller's: the one that rules saw.
+/// Authorizes `operation`. If rules match on paths, returns the normalized path, which the
+/// application must receive.
 fn authorize_request(
     inbound: &InboundProxy,
     peer: &PeerConnection,

@@ -1,4 +1,4 @@
-//! A connection on which an application makes requests: which version of HTTP it speaks, and until when requests are taken on it.
+//! An HTTP connection from the application: version detection, idle timeout and draining.
 
 use super::half_close::HalfCloseNotifier;
 use super::idle::RequestTracker;
@@ -13,14 +13,14 @@ use std::time::Duration;
 use tokio::net::TcpStream;
 use tokio::time::sleep;
 
-/// What a connection of HTTP/2 begins with (RFC 9113 section 3.4), as far as it takes to tell it from any method.
+/// Enough of the HTTP/2 preface (RFC 9113 section 3.4) to distinguish it from any method.
 const PREFACE: &[u8] = b"PRI ";
-/// How often a connection is looked at again that may begin so.
+/// Time between peeks at a partial preface.
 const PEEK_INTERVAL: Duration = Duration::from_millis(2);
-/// After so many looks it is left to whoever reads requests of HTTP/1.1, for whom its header takes too long.
+/// After this many peeks, the HTTP/1.1 server takes over and applies its header timeout.
 const MAX_PEEKS: u32 = 500;
 
-/// Where the requests of a connection go, and who makes them.
+/// The route and client of one connection's requests.
 struct HttpConnectionContext<'a> {
     outbound: &'a Arc<OutboundProxy>,
     route: &'a OutboundRoute,
@@ -28,8 +28,8 @@ struct HttpConnectionContext<'a> {
     requests: &'a RequestTracker,
 }
 
-/// Serves the requests on `tcp` to their end. Once the drain has begun, or none was open for the idle timeout, no others are taken. Returns
-/// why the last one could not be read, if that is so: it has no record.
+/// Serves requests on `tcp` until it closes, the drain begins or it is idle for too long. Returns
+/// the parse error of an invalid last request, which has no log entry of its own.
 pub(crate) async fn serve(
     outbound: &Arc<OutboundProxy>,
     tcp: TcpStream,
@@ -44,27 +44,29 @@ pub(crate) async fn serve(
     let served = HttpConnectionContext { outbound, route, from, requests: &requests };
     let served = async {
         let http2 = tokio::select! {
-            // what has come is read before the connection ends, which would lose a first request
+            // read pending data before stopping, or a first request would be lost
             biased;
             http2 = is_http2(&tcp) => http2,
             () = &mut stop => return None,
         };
         if http2 { served.run_http2(tcp, stop).await } else { served.run_http1(tcp, stop).await }
     };
-    tokio::select! { biased; refusal = served => refusal, () = outbound.admission.force_close.cancelled() => None }
+    tokio::select! {
+        biased; refusal = served => refusal, () = outbound.admission.force_close.cancelled() => None
+    }
 }
 
-/// Whether the application speaks HTTP/2. Nothing is taken of what it says.
+/// Peeks at whether the application uses HTTP/2.
 async fn is_http2(tcp: &TcpStream) -> bool {
     let mut peeked = [0; PREFACE.len()];
     for _ in 0..MAX_PEEKS {
         match tcp.peek(&mut peeked).await {
-            // whoever reads it finds the end, or the error
+            // the next reader sees the EOF or the error
             Ok(0) | Err(_) => return false,
             Ok(count) if count == PREFACE.len() || peeked[..count] != PREFACE[..count] => {
                 return peeked == PREFACE;
             }
-            // as long as there is something to read, no event tells that there is more
+            // while unread data is pending, no event signals that more has arrived
             Ok(_) => sleep(PEEK_INTERVAL).await,
         }
     }
@@ -89,7 +91,8 @@ impl HttpConnectionContext<'_> {
             };
             let half_close_guard = half.request();
             async move {
-                let response = outbound.proxy_request(request.map(AppBody::Http1), route, caller).await;
+                let response =
+                    outbound.proxy_request(request.map(AppBody::Http1), route, caller).await;
                 response.map(|body| open.attach_to(body, Some(half_close_guard)))
             }
         });
@@ -111,11 +114,15 @@ impl HttpConnectionContext<'_> {
                 upgrade: None,
             };
             async move {
-                let response = outbound.proxy_request(request.map(AppBody::Http2), route, caller).await;
+                let response =
+                    outbound.proxy_request(request.map(AppBody::Http2), route, caller).await;
                 response.map(|body| open.attach_to(body, None))
             }
         });
         let error = served.await.err().filter(|error| error.is_library())?;
-        Some(HttpRefusal { reason: "bad-request", text: format!("a request cannot be read: {error}") })
+        Some(HttpRefusal {
+            reason: "bad-request",
+            text: format!("cannot parse a request: {error}"),
+        })
     }
 }

@@ -1,11 +1,11 @@
-//! Requests whose callers wait for a time only: whoever is asked is told how much of it is left then.
+//! Deadline propagation: each attempt carries the time that remains.
 
 use bytes::Bytes;
 use causeway_http::{RequestHead, frame};
 use causeway_policy::route::{Deadline, set_time_left};
 use std::time::Instant;
 
-/// The head of such a request.
+/// A request head with its deadline.
 #[derive(Clone)]
 pub(super) struct DeadlineHead {
     head: RequestHead,
@@ -13,16 +13,16 @@ pub(super) struct DeadlineHead {
 }
 
 impl DeadlineHead {
-    /// None if the caller of the request with `head` waits without end.
+    /// Returns `None` if the request has no deadline.
     pub(super) fn new(head: RequestHead, deadline: Deadline) -> Option<Self> {
         deadline.at().map(|_| Self { head, deadline })
     }
 
-    /// Puts the head into the place of the first of `said`, as it is for an endpoint that is asked now.
+    /// Replaces the first of `frames` with the head, updated with the time remaining now.
     pub(super) fn refresh(&mut self, frames: &mut [Bytes]) {
         let Some(left) = self.deadline.remaining(Instant::now()) else { return };
         set_time_left(&mut self.head.headers, left);
-        // one that is too large with it goes as it came
+        // if the header makes the head too large, send the head unchanged
         if let (Ok(head), Some(first)) = (frame(&self.head), frames.first_mut()) {
             *first = head;
         }

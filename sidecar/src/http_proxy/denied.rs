@@ -1,4 +1,5 @@
-//! A request that access policies deny: its caller is told by which, in the answer of the called workload's sidecar.
+//! The response text for a request that access policies deny: written by the server's sidecar, read
+//! by the client's.
 
 use super::outbound_request::{ReceivedResponse, RequestRemainder};
 use crate::inbound::InboundProxy;
@@ -10,12 +11,12 @@ use http_body_util::{BodyExt, Limited};
 use std::time::Duration;
 use tokio::time::timeout;
 
-/// The longest text that is read, in bytes.
+/// Maximum size of the text, in bytes.
 const MAX_BODY_BYTES: usize = 8 * 1024;
-/// How long it may take to come after the head of the answer.
+/// Time allowed for the text after the response head.
 const BODY_TIMEOUT: Duration = Duration::from_secs(1);
 
-/// What `peer` is told, whose request `ruling` refuses. Those of other clusters are not told what is in a policy.
+/// The text sent to `peer` for `ruling`. Peers in other clusters get no policy details.
 pub(super) fn denial_text(
     inbound: &InboundProxy,
     peer: &PeerConnection,
@@ -26,14 +27,18 @@ pub(super) fn denial_text(
     let domain = own.id().trust_domain();
     let cluster = inbound.metrics.cluster_names.get(domain);
     let cluster = cluster.map_or_else(|| domain.to_string(), |name| name.to_string());
-    let ruling = if caller.trust_domain() == domain { ruling.to_string() } else { ruling.external_message() };
-    // which the answer begins with
+    let ruling = if caller.trust_domain() == domain {
+        ruling.to_string()
+    } else {
+        ruling.external_message()
+    };
+    // the response adds this prefix itself
     let ruling = ruling.strip_prefix(&denial_prefix()).unwrap_or(&ruling);
     let (service, port) = (&header.service, header.port);
     format!("{service}:{port} of cluster {cluster}, called by {caller}: {ruling}")
 }
 
-/// What an answer says that denies a request.
+/// Reads the text of a denial response.
 pub(super) async fn read_denial_text(received: ReceivedResponse) -> String {
     let (head, reader, _lease, rest) = received.into_parts();
     if let RequestRemainder::Writer(mut writer) = rest {
@@ -46,7 +51,7 @@ pub(super) async fn read_denial_text(received: ReceivedResponse) -> String {
     text.unwrap_or(CloseCode::Denied.meaning()).trim_end().to_owned()
 }
 
-/// What an answer begins with that denies a request.
+/// The prefix of a denial response's body.
 fn denial_prefix() -> String {
     format!("{}: ", CloseCode::Denied.reason())
 }

@@ -1,7 +1,7 @@
-//! Whom a request speaks for: the end user whose token it brings (`Authorization: Bearer`, RFC 6750 section 2.1).
+//! End-user authentication with bearer tokens (RFC 6750 section 2.1).
 //!
-//! Tokens are looked at where an access policy of the service believes their issuers; elsewhere they are the application's business alone.
-//! Their signatures are checked once: what a token says is remembered until it expires, or the policies or the keys of an issuer change.
+//! Tokens are verified only if an access policy of the service trusts token issuers. A verified
+//! token is cached until it expires, or until the policies or the issuer's keys change.
 
 #[cfg(test)]
 mod tests;
@@ -10,7 +10,9 @@ mod trusted_issuers;
 
 use causeway_jwks::{JwksClient, JwksGeneration, JwksSubscription};
 use causeway_jwt::JwtError;
-use causeway_model::{IssuerKeys, JwksUri, KeyLocation, KeySource, PolicyName, ServiceName, TokenIssuer};
+use causeway_model::{
+    IssuerKeys, JwksUri, KeyLocation, KeySource, PolicyName, ServiceName, TokenIssuer,
+};
 use causeway_policy::{Claims, InboundPolicy};
 use http::header::AUTHORIZATION;
 use http::{HeaderMap, HeaderValue};
@@ -21,31 +23,31 @@ use token_cache::TokenCache;
 use tokio::sync::watch;
 use trusted_issuers::TrustedIssuers;
 
-/// What a token says that is valid.
+/// The contents of a valid token.
 #[derive(Debug, PartialEq, Eq)]
 pub(super) struct EndUser {
     pub(super) claims: Claims,
-    /// The policies that believe it.
+    /// The policies that trust the token.
     pub(super) trusting_policies: Vec<PolicyName>,
-    /// By whose word, as these policies name them.
+    /// The issuer entries that verified it.
     issuers: Vec<Arc<TokenIssuer>>,
-    /// When it is no longer valid, in seconds since 1970.
+    /// Expiry, in Unix seconds.
     expires_at: u64,
 }
 
-/// A token that does not count.
+/// A token that failed verification.
 pub(super) struct RejectedToken {
-    /// Why, in a word for the caller.
+    /// The stable reason, sent to the client.
     pub(super) reason: &'static str,
-    /// For the operator.
+    /// Details for the operator.
     pub(super) detail: String,
-    /// Waits for newer keys of its issuer, if these are under way; whether they came.
+    /// Waits for a pending refresh of the issuer's keys, and returns whether new keys arrived.
     key_refresh: Option<KeyRefresh>,
 }
 
 type KeyRefresh = Pin<Box<dyn Future<Output = bool> + Send>>;
 
-/// The [reason](BadToken::reason) while an issuer has not told its keys yet.
+/// The [reason](RejectedToken::reason) while an issuer's keys have not been fetched.
 const NO_KEYS: &str = "no-issuer-keys";
 
 impl RejectedToken {
@@ -53,15 +55,16 @@ impl RejectedToken {
         Self { reason, detail, key_refresh: None }
     }
 
-    /// This and `later` as one, for a token that counts by neither of two sets of keys: newer ones of both are waited for. While one set is
-    /// not there yet, what the other lacks says nothing; but if a key of it signed the token, what is wrong with that is known.
+    /// Merges the rejections by two key sets, and waits for refreshes of both. An error from a set
+    /// that verified the signature wins, then a set that is not fetched yet, then any other.
     fn merge(self, later: Self) -> Self {
         let weight = |why: &Self| match why.reason {
             "other-audience" | "expired" | "not-yet-valid" => 2,
             NO_KEYS => 1,
             _ => 0,
         };
-        let (why, other) = if weight(&self) > weight(&later) { (self, later) } else { (later, self) };
+        let (why, other) =
+            if weight(&self) > weight(&later) { (self, later) } else { (later, self) };
         let key_refresh = match (why.key_refresh, other.key_refresh) {
             (Some(one), Some(other)) => Some(Box::pin(async {
                 let (one, other) = tokio::join!(one, other);
@@ -72,11 +75,14 @@ impl RejectedToken {
         Self { key_refresh, ..why }
     }
 
-    /// What its request is answered: the reason, and a text for the caller.
+    /// The reason and text for the response to the client.
     pub(super) fn client_error(&self) -> (&'static str, String) {
         match self.reason {
-            NO_KEYS => ("issuer-unavailable", "the keys of the end user's issuer are not known".to_owned()),
-            reason => ("invalid-token", format!("the end user's token does not count: {reason}")),
+            NO_KEYS => (
+                "issuer-unavailable",
+                "the keys of the end user's token issuer are not available".to_owned(),
+            ),
+            reason => ("invalid-token", format!("the end user's token is invalid: {reason}")),
         }
     }
 }
@@ -87,31 +93,31 @@ impl From<JwtError> for RejectedToken {
     }
 }
 
-/// The end users of all requests to this workload.
+/// Verifies the end-user tokens of all inbound requests.
 pub(crate) struct EndUserVerifier {
     publishers: JwksClient,
     changes: JwksGeneration,
     cache: Mutex<VerifierCache>,
 }
 
-/// What is known under one policy.
+/// Cached state for one version of the policy.
 #[derive(Default)]
 struct VerifierCache {
     policy: Option<Arc<InboundPolicy>>,
     issuers: BTreeMap<ServiceName, Arc<TrustedIssuers>>,
     published: BTreeMap<JwksUri, Arc<JwksSubscription>>,
     recent: TokenCache,
-    /// The changes of keys that `recent` knows.
+    /// The key change count for which `recent` is valid.
     changes: u64,
 }
 
 impl EndUserVerifier {
-    /// Has keys fetched by `publishers`.
+    /// Fetches keys through `publishers`.
     pub(crate) fn new(publishers: JwksClient) -> Self {
         Self { publishers, changes: JwksGeneration::default(), cache: Mutex::default() }
     }
 
-    /// Has the keys fetched that `policy` asks for, before a token comes.
+    /// Fetches the keys that `policy` needs before any token arrives.
     pub(crate) async fn prefetch_keys(&self, mut policy: watch::Receiver<Arc<InboundPolicy>>) {
         loop {
             let current = Arc::clone(&policy.borrow_and_update());
@@ -122,8 +128,8 @@ impl EndUserVerifier {
         }
     }
 
-    /// [`EndUserVerifier::verify`] a request that has just come. If its issuer may have signed it
-    /// with a new key, it waits until that is fetched.
+    /// Runs [`Self::verify`] on a new request. If the token may use a new key, waits for the key
+    /// refresh and retries.
     pub(super) async fn authenticate(
         &self,
         policy: &watch::Receiver<Arc<InboundPolicy>>,
@@ -132,7 +138,7 @@ impl EndUserVerifier {
         now: u64,
     ) -> Result<Option<Arc<EndUser>>, RejectedToken> {
         let ask = || {
-            // keeping the policy borrowed would hold its changes up
+            // holding the borrow would block policy updates
             let policy = Arc::clone(&policy.borrow());
             self.verify(&policy, service, fields, now)
         };
@@ -146,11 +152,11 @@ impl EndUserVerifier {
         found
     }
 
-    /// The end user of a request to `service` with these `fields`, as of `now` in seconds since 1970; nothing if it brings no token, or
-    /// nobody asks for one.
+    /// Returns the end user of a request at `now` (Unix seconds). `None` if it has no token or no
+    /// policy uses tokens.
     ///
     /// # Errors
-    /// It brings a token that no enforced policy believes, though some believe others.
+    /// Enforced policies trust some issuers, but none accepts this token.
     pub(super) fn verify(
         &self,
         policy: &Arc<InboundPolicy>,
@@ -170,7 +176,7 @@ impl EndUserVerifier {
         let user = issuers.verify(token, now, None)?.map(Arc::new);
         if let Some(user) = &user {
             let mut cache = self.lock();
-            // else nobody may believe it any more
+            // do not cache if the policy or keys changed during verification
             if cache.is_for(policy) && self.changes.get() == changes {
                 cache.recent.put(key, user);
             }
@@ -178,8 +184,8 @@ impl EndUserVerifier {
         Ok(user)
     }
 
-    /// [`EndUserVerifier::verify`] a request that began `then`, when its end user was `user`. A key
-    /// that its issuer has changed since takes nothing back: only another policy does.
+    /// Re-verifies a request that started at `then` with `user`. Only a policy change can
+    /// invalidate the token; a key rotation cannot.
     pub(super) fn reverify(
         &self,
         policy: &Arc<InboundPolicy>,
@@ -196,13 +202,17 @@ impl EndUserVerifier {
         self.cache.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// What is known under `policy`: what was known under another one is forgotten, but for keys that both name the place of.
+    /// Locks the cache, resetting it if `policy` changed. Key sources used by both versions are
+    /// kept.
     fn cache_for(&self, policy: &Arc<InboundPolicy>) -> MutexGuard<'_, VerifierCache> {
         let mut cache = self.lock();
         if !cache.is_for(policy) {
             let published = self.published(policy, std::mem::take(&mut cache.published));
-            *cache =
-                VerifierCache { policy: Some(Arc::clone(policy)), published, ..VerifierCache::default() };
+            *cache = VerifierCache {
+                policy: Some(Arc::clone(policy)),
+                published,
+                ..VerifierCache::default()
+            };
         }
         let changes = self.changes.get();
         if cache.changes != changes {
@@ -211,7 +221,7 @@ impl EndUserVerifier {
         cache
     }
 
-    /// The keys that `policy` names the place of; those of `before` go on.
+    /// The key sources of `policy`, reusing those in `before`.
     fn published(
         &self,
         policy: &InboundPolicy,
@@ -220,7 +230,8 @@ impl EndUserVerifier {
         let mut all = BTreeMap::new();
         for issuer in policy.issuers() {
             if let IssuerKeys::Published(uri) = &issuer.keys {
-                let source = || KeySource { location: KeyLocation::Keys(uri.clone()), authority: None };
+                let source =
+                    || KeySource { location: KeyLocation::Keys(uri.clone()), authority: None };
                 let follow = || self.publishers.subscribe(source(), &self.changes);
                 all.entry(uri.clone()).or_insert_with(|| before.remove(uri).unwrap_or_else(follow));
             }
@@ -245,7 +256,7 @@ impl VerifierCache {
     }
 }
 
-/// The token that a request to `service` brings, if it does and a policy asks for it.
+/// The request's token, if it has one and a policy of `service` uses tokens.
 fn token_for<'a>(
     policy: &InboundPolicy,
     service: &ServiceName,
@@ -254,24 +265,27 @@ fn token_for<'a>(
     if policy.jwt_policies(service).next().is_none() { Ok(None) } else { bearer(fields) }
 }
 
-/// The token that a request brings, if it does.
+/// The request's bearer token, if any.
 ///
 /// # Errors
-/// It stands beside another authorization, of which an application might look at either; or it is no text.
+/// The token is not UTF-8, or there is a second `Authorization` header that the application might
+/// use instead.
 fn bearer(fields: &HeaderMap) -> Result<Option<&str>, RejectedToken> {
     let bad = |detail: &str| RejectedToken::new("no-token", detail.to_owned());
     let all: Vec<Option<&[u8]>> = fields.get_all(AUTHORIZATION).iter().map(token).collect();
     match all[..] {
-        [Some(token)] => {
-            str::from_utf8(token).map(Some).map_err(|_| bad("the request's Authorization is no text"))
+        [Some(token)] => str::from_utf8(token)
+            .map(Some)
+            .map_err(|_| bad("the request's Authorization header is not valid UTF-8")),
+        _ if all.iter().any(Option::is_some) => {
+            Err(bad("the request has more than one Authorization header"))
         }
-        _ if all.iter().any(Option::is_some) => Err(bad("the request has more than one Authorization")),
         _ => Ok(None),
     }
 }
 
-/// What follows on `Bearer` (RFC 9110 section 11.1: case does not matter); nothing in an authorization of another kind. Whatever stands
-/// before and after the word does not hide it: applications that read it generously would find a token that nobody has looked at.
+/// The value after `Bearer` (case-insensitive, RFC 9110 section 11.1); `None` for other schemes.
+/// Parsing is lenient, because a lenient application would otherwise see an unverified token.
 fn token(authorization: &HeaderValue) -> Option<&[u8]> {
     let named = |byte: &&u8| byte.is_ascii_alphanumeric() || b"!#$%&'*+-.^_`|~".contains(byte);
     let all = authorization.as_bytes();

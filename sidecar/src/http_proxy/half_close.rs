@@ -1,5 +1,7 @@
-//! What a client of HTTP/1.1 means that closes its half of a connection while it waits for a response, or resets it: perhaps that it has said
-//! all, as `nc -N` does, and perhaps that it wants no response. Only its server can judge that, so that it is told in the same way.
+//! Propagates an HTTP/1.1 client's half-close or reset to the server.
+//!
+//! The client may have finished sending, like `nc -N`, or may no longer want the response. Only the
+//! server can decide which.
 
 use crate::peer::PeerConnection;
 use causeway_wire::Message;
@@ -12,22 +14,22 @@ use tokio::sync::Notify;
 #[derive(Debug, Default)]
 struct HalfCloseShared {
     state: Mutex<HalfCloseState>,
-    /// The peer cannot be told.
+    /// Notified if the peer does not support half-close signals.
     unsupported: Notify,
 }
 
 #[derive(Debug, Default)]
 struct HalfCloseState {
     closed: bool,
-    /// Who answers the request that is open, and on which QUIC stream.
+    /// The peer and QUIC stream of the open request.
     upstream: Option<(Arc<PeerConnection>, u64)>,
 }
 
-/// Tells the peer that answers a request whether its client has closed its half of the connection. Clones share it.
+/// Notifies the peer serving a request when the client half-closes. Clones share state.
 #[derive(Clone, Debug, Default)]
 pub(super) struct HalfCloseNotifier(Arc<HalfCloseShared>);
 
-/// A request of a client that may close its half of the connection.
+/// Clears the notifier's peer when the request ends.
 #[derive(Debug)]
 pub(super) struct HalfCloseGuard(HalfCloseNotifier);
 
@@ -38,20 +40,20 @@ impl Drop for HalfCloseGuard {
 }
 
 impl HalfCloseNotifier {
-    /// `peer` answers the request that is open, on `stream`.
+    /// Records the peer and stream of the open request.
     pub(super) fn set_upstream(&self, peer: &Arc<PeerConnection>, stream: u64) {
         self.update(|state| state.upstream = Some((Arc::clone(peer), stream)));
     }
 
-    /// A request that is open while this lives.
+    /// Returns a guard that lives as long as the request.
     pub(super) fn request(&self) -> HalfCloseGuard {
         HalfCloseGuard(self.clone())
     }
 
-    /// Tells when the client has closed its half of `tcp`. Resolves if the peer is of a release that cannot be told: the client is taken for
-    /// gone then, or the server would work for nobody.
+    /// Watches `tcp` for a half-close and notifies the peer. Resolves if the peer is too old for
+    /// that: the client then counts as gone, so the server does no useless work.
     pub(super) async fn watch(&self, tcp: &TcpStream) {
-        // of this interest only the end is ever reported, however much there is to read
+        // this interest fires only on close, regardless of unread data
         let _ = tcp.ready(Interest::PRIORITY).await;
         self.update(|state| state.closed = true);
         self.0.unsupported.notified().await;
@@ -74,7 +76,7 @@ impl HalfCloseNotifier {
 
 async fn send_half_closed(peer: &PeerConnection, stream: u64) {
     let Ok(message) = DataMessage::from(HalfClosed { stream }).to_frame() else { return };
-    // who cannot be told is gone, which ends the request
+    // if this fails the peer is gone, which ends the request
     if let Ok((mut send, _)) = peer.connection.open_bi().await
         && send.write_chunk(message).await.is_ok()
     {

@@ -1,4 +1,4 @@
-//! A second endpoint for a request whose first one takes long, where its rule says so.
+//! Request hedging: sends a slow request to a second endpoint, if its rule allows.
 
 use super::interim::InterimForwarder;
 use super::mirror::BufferedRequest;
@@ -15,22 +15,22 @@ use std::pin::{Pin, pin};
 use std::time::Duration;
 use tokio::time::timeout;
 
-/// Whose answer counts.
+/// Which response is used.
 pub(super) enum HedgeWinner {
-    /// That of the first endpoint, or how that ended.
+    /// The first endpoint's response or error.
     First(Result<ResponseHead, BodyError>),
-    /// That of another one.
+    /// The hedge's response.
     Second(AcceptedRequest, ResponseHead),
 }
 
-/// An answer of another endpoint.
+/// The response to a hedge.
 struct HedgeResponse {
     accepted: AcceptedRequest,
     head: ResponseHead,
     access: AccessLogEntry,
 }
 
-/// An endpoint took a request, and did not answer.
+/// Records that an endpoint accepted a request but failed to respond.
 fn record_stream_error(error: &BodyError, access: &mut AccessLogEntry) {
     if let (Some(end), Some(pick)) = (relay_end_of(error), access.pick()) {
         pick.record_end(end, access.meter.bytes());
@@ -39,8 +39,8 @@ fn record_stream_error(error: &BodyError, access: &mut AccessLogEntry) {
 }
 
 impl OutboundProxy {
-    /// Waits for `first`, the answer to a request of which all was said. If it takes longer than `after`, another endpoint is asked, too.
-    /// `access` is that of the endpoint whose answer counts.
+    /// Awaits `first`, the response to a fully sent request, and sends a hedge if it takes longer
+    /// than `after`. `access` becomes the winner's log entry.
     pub(super) async fn hedged(
         &self,
         mut first: Pin<&mut (impl Future<Output = Result<ResponseHead, BodyError>> + Send)>,
@@ -86,7 +86,8 @@ impl OutboundProxy {
         }
     }
 
-    /// Has another endpoint answer, or the same if there is no other. One that fails has not answered.
+    /// Sends the hedge to another endpoint, or to the same one if there is no other. Returns `None`
+    /// for errors, 5xx, rate limits and denials.
     async fn send_hedge(
         &self,
         mut copy: BufferedRequest,
@@ -100,8 +101,9 @@ impl OutboundProxy {
         let head = read_final_head(&mut accepted.reader, &InterimForwarder::default()).await;
         let head = head.inspect_err(|error| access.record_failure(error.reason(), error)).ok()?;
         access.record_response(head.status);
-        let is_usable =
-            !head.status.is_server_error() && !is_rate_limited(&head.headers) && !is_denied(&head.headers);
+        let is_usable = !head.status.is_server_error()
+            && !is_rate_limited(&head.headers)
+            && !is_denied(&head.headers);
         is_usable.then_some(HedgeResponse { accepted, head, access })
     }
 }

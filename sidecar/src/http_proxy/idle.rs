@@ -1,4 +1,5 @@
-//! Since when no request is open on a connection of the application: only then is it idle, however long an answer takes.
+//! Idle detection for HTTP connections. A connection is idle only while no request is open, however
+//! slow the response.
 
 use super::half_close::HalfCloseGuard;
 use super::response_body::ProxyResponseBody;
@@ -22,24 +23,25 @@ struct RequestCounts {
 #[derive(Debug, Default)]
 pub(super) struct RequestTracker(Arc<RequestCounts>);
 
-/// A request that is open while this lives.
+/// Counts a request as open until dropped.
 #[derive(Debug)]
 pub(super) struct OpenRequestGuard(Arc<RequestCounts>);
 
-/// An answer, with whose end its request ends.
+/// A response body that keeps its request open until dropped.
 pub(super) struct TrackedBody {
     body: ProxyResponseBody,
     _open: (OpenRequestGuard, Option<HalfCloseGuard>),
 }
 
 impl RequestTracker {
-    /// One that begins now.
+    /// Starts a request.
     pub(super) fn begin(&self) -> OpenRequestGuard {
         self.0.begun.fetch_add(1, Relaxed);
         OpenRequestGuard(Arc::clone(&self.0))
     }
 
-    /// Resolves when none was open for `limit`, or up to an eighth of that longer; never if it is zero.
+    /// Resolves once no request has been open for `limit`, up to an eighth of it late. Zero
+    /// disables it.
     pub(super) async fn idle(&self, limit: Duration) {
         let counts = || (self.0.begun.load(Relaxed), self.0.ended.load(Relaxed));
         loop {
@@ -53,8 +55,12 @@ impl RequestTracker {
 }
 
 impl OpenRequestGuard {
-    /// `answer`, until whose end it is open, and `request` is.
-    pub(super) fn attach_to(self, body: ProxyResponseBody, request: Option<HalfCloseGuard>) -> TrackedBody {
+    /// Keeps this guard and `request` alive as long as `body`.
+    pub(super) fn attach_to(
+        self,
+        body: ProxyResponseBody,
+        request: Option<HalfCloseGuard>,
+    ) -> TrackedBody {
         TrackedBody { body, _open: (self, request) }
     }
 }

@@ -1,4 +1,4 @@
-//! The called workload's side: a request that a peer says on a stream, and the plain connection to the application that answers it.
+//! The server side of the HTTP proxy: forwards a request from a peer's stream to the application.
 
 use super::authorization::{AdmittedRequest, RequestRejection, admit};
 use super::mesh_body::{MeshBody, TunnelSource};
@@ -26,9 +26,9 @@ use std::time::Duration;
 use tokio::sync::watch;
 use tokio::time::{sleep_until, timeout};
 
-/// How long a connection may take to be free again after its answer was read.
+/// How long to wait for a connection to become reusable after its response was read.
 const POOL_RETURN_TIMEOUT: Duration = Duration::from_secs(1);
-/// Resolves when the caller has long stopped waiting for the answer. What another protocol takes is not counted.
+/// Resolves shortly after the client's deadline. Tunnels have no deadline.
 async fn deadline_passed(admitted: &AdmittedRequest) {
     match admitted.deadline.filter(|_| !admitted.head.may_tunnel()) {
         Some(until) => sleep_until(until).await,
@@ -36,7 +36,7 @@ async fn deadline_passed(admitted: &AdmittedRequest) {
     }
 }
 
-/// Ends this side's half of the application's connection when the client of the request on `stream` has ended its own.
+/// Half-closes the application's connection when the client of the request on `stream` does.
 async fn forward_half_close(
     peer: &PeerConnection,
     stream: u64,
@@ -54,7 +54,7 @@ async fn forward_half_close(
         };
         tokio::select! {
             never = ended => return never,
-            // the request may be sent once more, on another one
+            // the request may be resent on another connection
             changed = half.changed() => if changed.is_err() {
                 return pending().await;
             },
@@ -62,7 +62,7 @@ async fn forward_half_close(
     }
 }
 
-/// Serves a stream whose header says that a request follows.
+/// Serves a stream whose header announces an HTTP request.
 pub(crate) async fn serve(
     inbound: &InboundProxy,
     peer: &Arc<PeerConnection>,
@@ -78,15 +78,17 @@ pub(crate) async fn serve(
         Ok(admitted) => {
             let left = responder.writer.peer_stopped();
             tokio::select! {
-                () = forward_request(inbound, peer, (&mut responder, reader), (header, &admitted.head, &half), access) => None,
+                () = forward_request(
+                    inbound, peer, (&mut responder, reader), (header, &admitted.head, &half), access
+                ) => None,
                 never = forward_half_close(peer, stream, &half) => match never {},
                 refused = admitted.revoked(inbound, peer, header) => Some(refused),
-                // as when the caller leaves, if word of that does not come
+                // a fallback in case the client's cancellation does not arrive
                 () = deadline_passed(&admitted) => {
                     responder.deadline_exceeded(&admitted.head, access).await;
                     None
                 }
-                // the application is told by the end of its connection, and works for nobody
+                // dropping the connection tells the application to stop working on the request
                 () = left => {
                     access.set_reason(CloseCode::TcpReset.reason());
                     return responder.writer.abort(CloseCode::Done);
@@ -109,7 +111,7 @@ pub(crate) async fn serve(
         None => responder.writer.wait_for_ack().await,
         Some(refused) if !responder.accepted => {
             match refused.ruling.as_deref() {
-                // the caller's sidecar makes an answer of gRPC of it where that is needed
+                // the client's sidecar converts this to a gRPC response if needed
                 Some(ruling) => {
                     let (reason, text) =
                         (refused.code.reason(), denied::denial_text(inbound, peer, header, ruling));
@@ -131,7 +133,11 @@ async fn forward_request(
     inbound: &InboundProxy,
     peer: &Arc<PeerConnection>,
     (responder, reader): (&mut PeerResponder, MessageReader<RecvStream>),
-    (header, head, half_close): (&StreamHeader, &RequestHead, &watch::Sender<Option<HalfCloseHandle>>),
+    (header, head, half_close): (
+        &StreamHeader,
+        &RequestHead,
+        &watch::Sender<Option<HalfCloseHandle>>,
+    ),
     access: &mut AccessLogEntry,
 ) {
     let Ok(_permit) = Arc::clone(&inbound.streams).try_acquire_owned() else {
@@ -140,8 +146,9 @@ async fn forward_request(
     let Some(addr) = inbound.delivery.addr(&header.service, header.port) else {
         return responder.refuse(&CloseCode::PortUnknown.into(), peer, false, access).await;
     };
-    // over HTTP/2 the bytes of another protocol are a body like any other
-    let (grpc, tunnels) = (is_grpc(&head.headers), head.may_tunnel() && head.version != Version::HTTP_2);
+    // over HTTP/2, tunneled bytes are an ordinary body
+    let (grpc, tunnels) =
+        (is_grpc(&head.headers), head.may_tunnel() && head.version != Version::HTTP_2);
     let incoming = reader.body(&head.headers, head.empty);
     let (body, tunnel_source) = match tunnels {
         true if head.body_first => {
@@ -154,18 +161,24 @@ async fn forward_request(
     let bytes = body.bytes();
     let call = UpstreamRequest { inbound, header, head, addr, half_close };
     match call.send(body, responder, access).await {
-        Ok((response, sender)) if tunnels && ResponseHead::is_tunnel_of(&response, &head.method) => {
+        Ok((response, sender))
+            if tunnels && ResponseHead::is_tunnel_of(&response, &head.method) =>
+        {
             switch_protocol(response, (sender, tunnel_source), responder, access).await;
         }
         Ok((response, sender)) => {
             let bound = binds_connection(&head.headers) || binds_connection(response.headers());
             send_response(response, responder, peer, access).await;
             if !bound {
-                // one that still takes the request is of no use to others
-                let _ = timeout(POOL_RETURN_TIMEOUT, inbound.delivery.pool().release(&addr, sender)).await;
+                // a connection that is still sending the request cannot be reused
+                let _ =
+                    timeout(POOL_RETURN_TIMEOUT, inbound.delivery.pool().release(&addr, sender))
+                        .await;
             }
         }
-        Err(UpstreamRequestError::Refused(refused)) => responder.refuse(&refused, peer, grpc, access).await,
+        Err(UpstreamRequestError::Refused(refused)) => {
+            responder.refuse(&refused, peer, grpc, access).await
+        }
         Err(UpstreamRequestError::Reset(code)) => responder.reset(code, peer, grpc, access).await,
         Err(UpstreamRequestError::NoResponse { reason, text, detail }) => {
             responder.respond_locally(reason, text, grpc, access).await;
@@ -175,7 +188,7 @@ async fn forward_request(
     access.meter.add_from_mesh(usize::try_from(bytes.load(Relaxed)).unwrap_or(usize::MAX));
 }
 
-/// Tells the peer what the application answers.
+/// Sends the application's response to the peer.
 async fn send_response(
     mut response: Response<AppBody>,
     responder: &mut PeerResponder,
@@ -191,7 +204,7 @@ async fn send_response(
         Ok(head) => before.push(head),
         Err(error) => {
             let (reason, text) =
-                ("upstream-invalid", "the head of the application's answer cannot be passed on");
+                ("upstream-invalid", "cannot forward the head of the application's response");
             responder.respond_locally(reason, text, false, access).await;
             return access.record_failure(reason, &error);
         }
@@ -214,7 +227,7 @@ async fn send_response(
     }
 }
 
-/// The code of HTTP/2 by which the application ended its answer, if it did so.
+/// The HTTP/2 error code, if the application reset its response.
 fn reset_code(error: &MessageWriteError<AppError>) -> Option<u32> {
     match error {
         MessageWriteError::Body(error) => error.reset(),
@@ -222,7 +235,7 @@ fn reset_code(error: &MessageWriteError<AppError>) -> Option<u32> {
     }
 }
 
-/// Tells the peer that the application changes to another protocol, and carries that.
+/// Sends the upgrade response to the peer and relays the tunnel.
 async fn switch_protocol(
     mut response: Response<AppBody>,
     (sender, tunnel_source): (AppSender, Option<TunnelSource>),

@@ -1,35 +1,35 @@
-//! Answers that come before the last one (RFC 9110 section 15.2), for the application that made the request.
+//! Forwards interim (1xx) responses to the application (RFC 9110 section 15.2).
 
 use causeway_http::ResponseHead;
 use http::{HeaderMap, StatusCode};
 use tokio::sync::mpsc;
 
-/// Tells the application answers before the last one to the request that it waits for, if it may be told any. Clones share it.
+/// Forwards interim responses to a client that accepts them. Clones share the channel.
 #[derive(Clone, Debug, Default)]
 pub(super) struct InterimForwarder {
     interim: Option<mpsc::Sender<ResponseHead>>,
-    /// It is told to go on with the body of its request, and nothing else.
+    /// Forward only `100 Continue`.
     only_continue: bool,
 }
 
 impl InterimForwarder {
-    /// Tells them to whoever takes them from `interim`.
+    /// Forwards to `interim`.
     pub(super) fn new(interim: mpsc::Sender<ResponseHead>) -> Self {
         Self { interim: Some(interim), only_continue: false }
     }
 
-    /// Tells it to go on with the body of its request, and nothing else.
+    /// Restricts forwarding to `100 Continue`.
     pub(super) fn only_continue(self) -> Self {
         Self { only_continue: true, ..self }
     }
 
-    /// Tells it to go on with the body of its request.
+    /// Sends `100 Continue`.
     pub(super) fn send_continue(&self) {
         let (status, fields) = (StatusCode::CONTINUE, HeaderMap::new());
         self.forward(ResponseHead::new(status, fields, false));
     }
 
-    /// Tells it `head`, or nothing if too many wait already.
+    /// Forwards `head`, or drops it if the queue is full.
     pub(super) fn forward(&self, head: ResponseHead) {
         let allowed = !self.only_continue || head.status == StatusCode::CONTINUE;
         if let Some(interim) = self.interim.as_ref().filter(|_| allowed) {

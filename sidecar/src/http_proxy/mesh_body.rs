@@ -1,5 +1,7 @@
-//! A body that comes out of the mesh. One that is short is read when the application takes it. One that is long has a task that reads it,
-//! which notices when the application takes nothing: then others must not be stalled by it.
+//! A body received from the mesh.
+//!
+//! A short body is read on demand. A long one gets a reader task, which detects a stalled
+//! application so that it does not block other streams.
 
 use crate::peer::PeerConnection;
 use bytes::Bytes;
@@ -12,7 +14,7 @@ use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 use std::task::{Context, Poll};
 use tokio::sync::{mpsc, oneshot};
 
-/// So many bytes are short.
+/// Bodies longer than this move to a reader task.
 const MAX_INLINE_BYTES: u64 = 64 << 10;
 
 type BodyFrameResult = Result<Frame<Bytes>, BodyError>;
@@ -20,20 +22,20 @@ type BodyFrameResult = Result<Frame<Bytes>, BodyError>;
 enum MeshBodySource {
     Stream(Box<PeerBody<RecvStream>>),
     Task(mpsc::Receiver<BodyFrameResult>),
-    /// Nowhere, all was read.
+    /// The body has been fully read.
     End,
 }
 
-/// What the bytes of another protocol are heard from.
+/// The source of tunneled bytes after a protocol upgrade.
 pub(super) enum TunnelSource {
-    /// The stream, on which nothing else comes.
+    /// The stream, directly after the head.
     Head(PeerBody<RecvStream>),
-    /// The stream, once the body is over.
+    /// The stream, once the body has ended.
     Body(oneshot::Receiver<Box<PeerBody<RecvStream>>>),
 }
 
 impl TunnelSource {
-    /// The stream; `None` if the body was cut short.
+    /// Returns the stream; `None` if the body was truncated.
     pub(super) async fn stream(self) -> Option<PeerBody<RecvStream>> {
         match self {
             Self::Head(body) => Some(body),
@@ -42,35 +44,41 @@ impl TunnelSource {
     }
 }
 
-/// The body, and how many bytes of it were read.
+/// A body from a peer, with a count of the bytes read.
 pub(crate) struct MeshBody {
     source: MeshBodySource,
     hint: SizeHint,
     bytes: Arc<AtomicU64>,
     peer: Arc<PeerConnection>,
-    /// Takes the stream at the end of the body, if another protocol follows.
+    /// Receives the stream after the body, if a tunnel follows.
     tunnel_sender: Option<oneshot::Sender<Box<PeerBody<RecvStream>>>>,
 }
 
 impl MeshBody {
-    /// What `heard` has, which comes from `peer`.
+    /// Wraps `body`, received from `peer`.
     pub(super) fn new(body: PeerBody<RecvStream>, peer: &Arc<PeerConnection>) -> Self {
         let hint = body.size_hint();
-        let source =
-            if body.is_end_stream() { MeshBodySource::End } else { MeshBodySource::Stream(Box::new(body)) };
+        let source = if body.is_end_stream() {
+            MeshBodySource::End
+        } else {
+            MeshBodySource::Stream(Box::new(body))
+        };
         Self { source, hint, bytes: Arc::default(), peer: Arc::clone(peer), tunnel_sender: None }
     }
 
-    /// The same of a body after which another protocol follows, and what it is heard from then.
+    /// Wraps a body that precedes a tunnel, and returns the tunnel's source.
     pub(super) fn before_tunnel(
         body: PeerBody<RecvStream>,
         peer: &Arc<PeerConnection>,
     ) -> (Self, TunnelSource) {
         let (tunnel_sender, stream) = oneshot::channel();
-        (Self { tunnel_sender: Some(tunnel_sender), ..Self::new(body, peer) }, TunnelSource::Body(stream))
+        (
+            Self { tunnel_sender: Some(tunnel_sender), ..Self::new(body, peer) },
+            TunnelSource::Body(stream),
+        )
     }
 
-    /// Nothing, for `peer`.
+    /// An empty body.
     pub(super) fn empty(peer: &Arc<PeerConnection>) -> Self {
         let hint = SizeHint::with_exact(0);
         Self {
@@ -82,17 +90,18 @@ impl MeshBody {
         }
     }
 
-    /// Whose it is.
+    /// The peer that sends it.
     pub(super) fn peer(&self) -> &Arc<PeerConnection> {
         &self.peer
     }
 
-    /// Whether as many bytes were read as are said to come. Who knows that does not ask for the end.
+    /// Whether the declared length has been read. Readers that know the length may never poll for
+    /// the end.
     pub(super) fn is_complete(&self) -> bool {
         self.hint.exact() == Some(self.bytes.load(Relaxed))
     }
 
-    /// Counts the bytes that were read.
+    /// A shared count of the bytes read.
     pub(super) fn bytes(&self) -> Arc<AtomicU64> {
         Arc::clone(&self.bytes)
     }
@@ -102,12 +111,13 @@ impl MeshBody {
             MeshBodySource::Stream(body) => {
                 let polled = Pin::new(&mut **body).poll_frame(cx);
                 let ended = body.is_end_stream();
-                let trailers = matches!(&polled, Poll::Ready(Some(Ok(frame))) if frame.is_trailers());
+                let trailers =
+                    matches!(&polled, Poll::Ready(Some(Ok(frame))) if frame.is_trailers());
                 if trailers && let Some(tunnel_sender) = self.tunnel_sender.take() {
                     if let MeshBodySource::Stream(body) =
                         std::mem::replace(&mut self.source, MeshBodySource::End)
                     {
-                        // nobody may want it
+                        // the receiver may be gone
                         let _ = tunnel_sender.send(body);
                     }
                     return Poll::Ready(None);
@@ -122,7 +132,7 @@ impl MeshBody {
         }
     }
 
-    /// Leaves the rest to a task, unless one has it already.
+    /// Moves the rest of the body to a reader task, unless it has one.
     fn spawn_reader(&mut self) {
         if self.tunnel_sender.is_some() {
             return;
@@ -138,7 +148,7 @@ impl MeshBody {
     }
 }
 
-/// Reads `heard` as fast as `frames` are taken.
+/// Reads `body` as fast as `frames` is drained.
 async fn read(
     mut body: Box<PeerBody<RecvStream>>,
     frames: mpsc::Sender<BodyFrameResult>,

@@ -1,4 +1,4 @@
-//! Copies of requests: for other services (`requestMirror` of a route), whose answers nobody gets, and for other endpoints.
+//! Request mirroring (`requestMirror`), and the buffered requests that mirrors and hedges send.
 
 use super::deadline::DeadlineHead;
 use super::interim::InterimForwarder;
@@ -7,7 +7,8 @@ use super::request_stream::AcceptedRequest;
 use crate::access_log::{AccessLogEntry, ByteMeter, TrafficDirection};
 use crate::candidates::PeerTarget;
 use crate::outbound::{
-    OpenAttemptError, OutboundProxy, OutboundRoute, StreamHalves, StreamOpener, check_reply, connection_lost,
+    OpenAttemptError, OutboundProxy, OutboundRoute, StreamHalves, StreamOpener, check_reply,
+    connection_lost,
 };
 use crate::peer::StreamLease;
 use crate::relay::read_frame;
@@ -21,27 +22,31 @@ use std::sync::Arc;
 use std::time::Duration;
 use tokio::time::timeout;
 
-/// How long a copy may take.
+/// Timeout of a mirrored request.
 const MIRROR_TIMEOUT: Duration = Duration::from_secs(30);
 
-/// A request that was said, with all of its body.
+/// A complete encoded request, including its body.
 #[derive(Clone)]
 pub(super) struct BufferedRequest {
     frames: Vec<Bytes>,
-    /// It may be carried out twice.
+    /// It is safe to execute twice.
     idempotent: bool,
-    /// Endpoints that it is not to go to, as long as there are others.
+    /// Endpoints to avoid while others are available.
     tried: Vec<PeerTarget>,
     deadline_head: Option<DeadlineHead>,
 }
 
 impl BufferedRequest {
-    /// A request that was `said`.
-    pub(super) fn new(frames: &[Bytes], idempotent: bool, deadline_head: Option<DeadlineHead>) -> Self {
+    /// Buffers the encoded `frames`.
+    pub(super) fn new(
+        frames: &[Bytes],
+        idempotent: bool,
+        deadline_head: Option<DeadlineHead>,
+    ) -> Self {
         Self { frames: frames.to_vec(), idempotent, tried: Vec::new(), deadline_head }
     }
 
-    /// From now on it is for others than `endpoint`.
+    /// Avoids `endpoint` from now on.
     pub(super) fn avoid(&mut self, endpoint: Option<PeerTarget>) {
         self.tried.extend(endpoint);
     }
@@ -78,9 +83,11 @@ impl StreamOpener for BufferedRequest {
         let first = DataMessage::from(header.clone()).to_frame();
         let first = first.map_err(|error| gone(error.reason(), error.to_string()))?;
         let mut writer = MessageWriter::new(send);
-        self.deadline_head.iter_mut().for_each(|deadline_head| deadline_head.refresh(&mut self.frames));
+        self.deadline_head
+            .iter_mut()
+            .for_each(|deadline_head| deadline_head.refresh(&mut self.frames));
         let all = std::iter::once(first).chain(self.frames.iter().cloned()).collect();
-        // a peer that stopped reading still answers, which says why
+        // a peer that stopped reading still sends a reply with the reason
         let _ = writer.write_all(all).await;
         writer.finish();
         check_reply(peer, read_frame::<DataMessage>(&mut recv, MAX_STREAM_HEADER).await, false)?;
@@ -89,7 +96,7 @@ impl StreamOpener for BufferedRequest {
 }
 
 impl OutboundProxy {
-    /// Sends `request` to each of `routes`, as long as there is room for copies.
+    /// Mirrors `request` to each of `routes`, up to the limit on concurrent mirrors.
     pub(super) fn mirror(self: &Arc<Self>, request: &BufferedRequest, routes: &[OutboundRoute]) {
         for route in routes {
             let Some(permit) = self.routing.try_acquire_mirror() else { return };
@@ -128,7 +135,9 @@ impl OutboundProxy {
         };
         match drained.await {
             Ok(()) => access.set_reason(CloseCode::Done.reason()),
-            Err::<_, causeway_http::BodyError>(error) => access.record_failure(error.reason(), &error),
+            Err::<_, causeway_http::BodyError>(error) => {
+                access.record_failure(error.reason(), &error)
+            }
         }
     }
 }

@@ -1,4 +1,4 @@
-//! The caller's side: carries each request to an endpoint of its own.
+//! The client side of the HTTP proxy: sends each request to an endpoint picked for it.
 
 use super::deadline::DeadlineHead;
 use super::half_close::HalfCloseNotifier;
@@ -17,8 +17,8 @@ use crate::peer::StreamLease;
 use crate::routing::{BackendPermit, RoutedRequest};
 use bytes::Bytes;
 use causeway_http::{
-    AppBody, BodyError, HttpRefusal, MAX_INTERIM, MessageReader, MessageWriter, PendingUpgrade, ReasonPhrase,
-    RefusingHop, RequestHead, ResetStream, ResponseHead, is_denied, is_grpc,
+    AppBody, BodyError, HttpRefusal, MAX_INTERIM, MessageReader, MessageWriter, PendingUpgrade,
+    ReasonPhrase, RefusingHop, RequestHead, ResetStream, ResponseHead, is_denied, is_grpc,
 };
 use causeway_policy::route::{Deadline, time_left};
 use causeway_runtime::clock::since_epoch;
@@ -34,41 +34,45 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 use tokio::time::Instant;
 
-/// The application that makes a request.
+/// Client connection details for one request.
 #[derive(Default)]
 pub(super) struct HttpClientContext {
-    /// Where its connection comes from.
+    /// The connection's source address.
     pub(super) from: Option<SocketAddr>,
-    /// Tells it answers before the last one.
+    /// Forwards interim responses to the client.
     pub(super) interim: InterimForwarder,
-    /// Tells whether it has closed its half of the connection, if that has a meaning for the request.
+    /// Reports a half-close by the client, where that applies to the request.
     pub(super) half_close: Option<HalfCloseNotifier>,
-    /// Its connection, if the request asks for another protocol on it.
+    /// The client connection, if the request asks for a protocol upgrade.
     pub(super) upgrade: Option<PendingUpgrade>,
 }
 
-/// A request that an endpoint has answered.
+/// A response head from an endpoint, with its stream.
 pub(super) struct ReceivedResponse {
     pub(super) head: ResponseHead,
     reader: MessageReader<RecvStream>,
     lease: StreamLease,
-    /// What is left of the request.
+    /// The unsent part of the request.
     rest: RequestRemainder,
     pub(super) guards: RouteGuards,
 }
 
-/// What a route has to do with a request until its answer is over.
+/// Route state held until the response is complete.
 #[derive(Default)]
 pub(super) struct RouteGuards {
-    /// Its place among those that are under way.
+    /// The backend's in-flight permit.
     pub(super) permit: Option<BackendPermit>,
-    /// When the answer must be over.
+    /// The response deadline.
     pub(super) deadline: Option<Instant>,
 }
 
 impl ReceivedResponse {
-    /// `opening` is answered with `head`, perhaps before all of it was said.
-    pub(super) fn new(opening: RequestOpener, accepted: AcceptedRequest, head: ResponseHead) -> Self {
+    /// The response `head` to `opening`, which may not be fully sent yet.
+    pub(super) fn new(
+        opening: RequestOpener,
+        accepted: AcceptedRequest,
+        head: ResponseHead,
+    ) -> Self {
         let AcceptedRequest { writer, reader, lease, rest } = accepted;
         let rest = if opening.is_fully_sent() && rest.is_empty() {
             RequestRemainder::Writer(writer)
@@ -79,30 +83,30 @@ impl ReceivedResponse {
         Self { head, reader, lease, rest, guards: RouteGuards::default() }
     }
 
-    /// What is left to be done with it.
+    /// Splits it into head, reader, lease and unsent request.
     pub(super) fn into_parts(
         self,
     ) -> (ResponseHead, MessageReader<RecvStream>, StreamLease, RequestRemainder) {
         (self.head, self.reader, self.lease, self.rest)
     }
 
-    /// The same, if it is over by then.
+    /// Sets the response deadline.
     fn with_deadline(mut self, with_deadline: Option<std::time::Instant>) -> Self {
         self.guards.deadline = with_deadline.map(Into::into);
         self
     }
 }
 
-/// What may follow of a request that is answered.
+/// What may still be sent after the response head has arrived.
 pub(super) enum RequestRemainder {
-    /// Bytes of another protocol, or nothing.
+    /// Tunneled bytes, or nothing.
     Writer(MessageWriter),
-    /// The body; its bytes are counted as they are said.
+    /// The rest of the body, and a count of the bytes sent.
     Upload(UploadFuture, Arc<AtomicU64>),
 }
 
 impl OutboundProxy {
-    /// Answers one request.
+    /// Proxies one request.
     pub(super) async fn proxy_request(
         self: Arc<Self>,
         mut proxy_request: Request<AppBody>,
@@ -127,8 +131,13 @@ impl OutboundProxy {
         let mut routed = None;
         let caller_timeout = time_left(proxy_request.headers(), since_epoch());
         if let Some(table) = self.routing.table(&route.service, route.port.port) {
-            match Box::pin(self.apply_route(&table, (proxy_request, caller_timeout), &mut route, &mut access))
-                .await
+            match Box::pin(self.apply_route(
+                &table,
+                (proxy_request, caller_timeout),
+                &mut route,
+                &mut access,
+            ))
+            .await
             {
                 Ok((changed, rule)) => (proxy_request, routed) = (changed, Some(rule)),
                 Err(own) => return own.response(grpc, &mut access),
@@ -142,35 +151,55 @@ impl OutboundProxy {
             None => Deadline::new(None, caller_timeout, Instant::now().into_std()),
         };
         if deadline.remaining(Instant::now().into_std()).is_some_and(|left| left.is_zero()) {
-            let text = "the time that the caller waits was over before the request was sent".to_owned();
+            let text = "the client's deadline expired before the request was sent".to_owned();
             return refuse(access, "request-timeout", text, RefusingHop::Client);
         }
         let mut head = match RequestHead::of(&mut proxy_request) {
             Ok(head) => head,
-            Err(error) => return refuse(access, "bad-request", error.to_string(), RefusingHop::Client),
+            Err(error) => {
+                return refuse(access, "bad-request", error.to_string(), RefusingHop::Client);
+            }
         };
         if head.version == Version::HTTP_10 && head.authority.is_none() {
-            // applications of HTTP/1.1 refuse requests for nobody
+            // HTTP/1.1 servers reject requests without a host
             head.authority = Authority::try_from(route.service.to_string()).ok();
         }
-        // what a rule changes in answers is for the last one, and may be what nobody is to see
+        // header filters apply only to the final response, and may remove headers that must not
+        // leak
         let edits = |routed: &RoutedRequest| routed.chosen.edits_response();
-        let interim = if routed.as_ref().is_some_and(edits) { interim.only_continue() } else { interim };
-        let mut opening = match RequestOpener::new(&head, proxy_request.into_body(), interim, half_close) {
-            Ok(opening) => opening,
-            Err(error) => return refuse(access, "head-too-large", error.to_string(), RefusingHop::Client),
-        };
-        // over HTTP/2 the bytes of another protocol are a body like any other
+        let interim =
+            if routed.as_ref().is_some_and(edits) { interim.only_continue() } else { interim };
+        let mut opening =
+            match RequestOpener::new(&head, proxy_request.into_body(), interim, half_close) {
+                Ok(opening) => opening,
+                Err(error) => {
+                    return refuse(
+                        access,
+                        "head-too-large",
+                        error.to_string(),
+                        RefusingHop::Client,
+                    );
+                }
+            };
+        // over HTTP/2, tunneled bytes are an ordinary body
         let (method, version) = (head.method.clone(), head.version);
         opening.set_deadline_head(DeadlineHead::new(head, deadline));
         let received = match (&routed, deadline.at()) {
             (None, None) => self.exchange(opening, &mut route, &mut access).await,
             (None, until) => {
-                let received = with_deadline(until, self.exchange(opening, &mut route, &mut access));
+                let received =
+                    with_deadline(until, self.exchange(opening, &mut route, &mut access));
                 Box::pin(received).await.map(|received| received.with_deadline(until))
             }
             (Some(routed), _) => {
-                Box::pin(self.exchange_with_retries(routed, &method, opening, &mut route, &mut access)).await
+                Box::pin(self.exchange_with_retries(
+                    routed,
+                    &method,
+                    opening,
+                    &mut route,
+                    &mut access,
+                ))
+                .await
             }
         };
         match received {
@@ -183,9 +212,11 @@ impl OutboundProxy {
                 self.tunnel(received, upgrade, access)
             }
             Ok(received)
-                if version != Version::HTTP_11 && received.head.headers.contains_key(TRANSFER_ENCODING) =>
+                if version != Version::HTTP_11
+                    && received.head.headers.contains_key(TRANSFER_ENCODING) =>
             {
-                let text = "the application's response has a transfer coding, which only HTTP/1.1 knows";
+                let text =
+                    "the application's response uses a transfer coding, which requires HTTP/1.1";
                 refuse(access, "upstream-invalid", text.to_owned(), RefusingHop::Server)
             }
             Ok(received) => response(received, routed.as_ref(), access),
@@ -206,7 +237,8 @@ impl OutboundProxy {
         }
     }
 
-    /// Has an endpoint answer. What may be said twice is said to another one where the first is gone before it answers.
+    /// Sends the request and awaits the response. If the endpoint fails first and a resend is safe,
+    /// tries another.
     async fn exchange(
         &self,
         mut opening: RequestOpener,
@@ -216,14 +248,17 @@ impl OutboundProxy {
         let mut left = self.balancers.config.attempts;
         loop {
             left = left.saturating_sub(1);
-            let mut accepted = Box::pin(self.open_with_retries(&mut opening, route, access)).await?;
+            let mut accepted =
+                Box::pin(self.open_with_retries(&mut opening, route, access)).await?;
             access.mark_connected();
             if opening.may_tunnel() && !opening.is_fully_sent() {
                 if let Some(head) = send_before_tunnel(&mut opening, &mut accepted, access).await? {
                     return Ok(ReceivedResponse::new(opening, accepted, head));
                 }
             } else if !opening.is_fully_sent() || !accepted.rest.is_empty() {
-                return upload(opening, accepted).await.map_err(|error| response_error(&error, access));
+                return upload(opening, accepted)
+                    .await
+                    .map_err(|error| response_error(&error, access));
             }
             match read_final_head(&mut accepted.reader, &opening.interim).await {
                 Ok(head) => return Ok(ReceivedResponse::new(opening, accepted, head)),
@@ -231,14 +266,15 @@ impl OutboundProxy {
                     if let (Some(end), Some(pick)) = (relay_end_of(&error), access.pick()) {
                         pick.record_end(end, access.meter.bytes());
                     }
-                    let again = if error.is_unprocessed() || undelivered_code(&error).is_some() {
-                        opening.avoid(
-                            access.dst.map(|(cluster, instance)| PeerTarget::Endpoint(cluster, instance)),
-                        );
-                        opening.is_replayable()
-                    } else {
-                        opening.may_repeat() && relay_end_of(&error).is_some()
-                    };
+                    let again =
+                        if error.is_unprocessed() || undelivered_code(&error).is_some() {
+                            opening.avoid(access.dst.map(|(cluster, instance)| {
+                                PeerTarget::Endpoint(cluster, instance)
+                            }));
+                            opening.is_replayable()
+                        } else {
+                            opening.may_repeat() && relay_end_of(&error).is_some()
+                        };
                     if left == 0 || !again {
                         return Err(response_error(&error, access));
                     }
@@ -248,7 +284,7 @@ impl OutboundProxy {
         }
     }
 
-    /// Lets the bytes of another protocol pass, once the application has its answer.
+    /// Returns the upgrade response and then relays the tunnel.
     fn tunnel(
         &self,
         received: ReceivedResponse,
@@ -272,8 +308,9 @@ impl OutboundProxy {
                 let changed = upgrade?.wait().await?;
                 Some(tunnel::relay(changed, &mut writer, body, &access.meter).await)
             };
-            let relayed =
-                tokio::select! { relayed = relayed => relayed, () = force_close.cancelled() => None };
+            let relayed = tokio::select! {
+                relayed = relayed => relayed, () = force_close.cancelled() => None
+            };
             match relayed {
                 Some(Ok(())) => access.set_reason(CloseCode::Done.reason()),
                 Some(Err(error)) => access.record_failure(error.reason(), &error),
@@ -285,21 +322,26 @@ impl OutboundProxy {
     }
 }
 
-/// Says the rest of a request after which another protocol may follow. Returns the answer if that comes before.
+/// Sends the rest of a request that may start a tunnel. Returns the response if it arrives first.
 async fn send_before_tunnel(
     opening: &mut RequestOpener,
     accepted: &mut AcceptedRequest,
     access: &AccessLogEntry,
 ) -> Result<Option<ResponseHead>, OutboundError> {
-    let (AcceptedRequest { writer, reader, rest, .. }, interim) = (accepted, opening.interim.clone());
+    let (AcceptedRequest { writer, reader, rest, .. }, interim) =
+        (accepted, opening.interim.clone());
     tokio::select! {
         biased;
-        head = read_final_head(reader, &interim) => head.map(Some).map_err(|error| response_error(&error, access)),
-        send_before_tunnel = opening.send_body(writer, rest, &access.meter) => send_before_tunnel.map(|_| None).map_err(|attempt| attempt.failure),
+        head = read_final_head(reader, &interim) => head.map(Some).map_err(
+            |error| response_error(&error, access)
+        ),
+        send_before_tunnel = opening.send_body(
+            writer, rest, &access.meter
+        ) => send_before_tunnel.map(|_| None).map_err(|attempt| attempt.failure),
     }
 }
 
-/// The last head that the endpoint says. Those before it are told to the application.
+/// Reads the final response head, forwarding interim ones to the application.
 pub(super) async fn read_final_head(
     reader: &mut MessageReader<RecvStream>,
     interim: &InterimForwarder,
@@ -311,10 +353,10 @@ pub(super) async fn read_final_head(
         }
         interim.forward(head);
     }
-    Err(BodyError::UnexpectedFrame("too many answers before the last"))
+    Err(BodyError::UnexpectedFrame("too many interim responses"))
 }
 
-/// Says the rest of a request, and waits for the answer, which may come before all is said.
+/// Sends the rest of the request while awaiting the response, which may arrive first.
 pub(super) async fn upload(
     opening: RequestOpener,
     accepted: AcceptedRequest,
@@ -345,7 +387,7 @@ pub(super) async fn upload(
     })
 }
 
-/// Says `rest` and what follows of a request; its bytes are counted as they are said.
+/// Returns a future that sends `rest` and the remaining body, and a count of the bytes sent.
 fn upload_remainder(
     opening: RequestOpener,
     mut writer: MessageWriter,
@@ -364,13 +406,14 @@ fn upload_remainder(
     (Box::pin(upload), bytes)
 }
 
-/// The code by which an endpoint took back that it takes a request, if the application got nothing of it.
+/// The close code, if the endpoint accepted the request but delivered none of it to the
+/// application.
 fn undelivered_code(error: &BodyError) -> Option<CloseCode> {
     let BodyError::Reset(code) = error else { return None };
     CloseCode::from_code(*code).filter(|code| code.is_undelivered())
 }
 
-/// The endpoint took a request, and is gone.
+/// Converts an error that occurred after the endpoint accepted the request.
 pub(super) fn response_error(error: &BodyError, access: &AccessLogEntry) -> OutboundError {
     let endpoint = access.dst.map_or_else(String::new, |(_, instance)| instance.to_string());
     if let BodyError::ResetStream(code) = error {

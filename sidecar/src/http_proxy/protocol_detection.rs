@@ -1,8 +1,9 @@
-//! What an application speaks, told by the port or by its first bytes.
+//! Protocol detection, from the port's declaration or the application's first bytes.
 //!
-//! Owns that nobody waits for a guess: an application that says nothing may be waiting for its server to speak first. Nothing is taken out of
-//! a connection here, so whoever serves it finds all of it. What is taken for opaque bytes may still be a request to the application that
-//! is called, so its sidecar does not rely on this: see `Operation::Opaque` of `causeway-policy`.
+//! Detection must not stall a client that is waiting for a server-first protocol. It only peeks, so
+//! no data is consumed. Traffic classified as opaque may still be a request to the server
+//! application, so the server's sidecar does not rely on it: see `Operation::Opaque` in
+//! `causeway-policy`.
 
 use crate::outbound::{OutboundProxy, OutboundRoute};
 use crate::outbound_error::OutboundError;
@@ -17,40 +18,41 @@ use tokio::io::{Interest, ReadBuf};
 use tokio::net::TcpStream;
 use tokio::time::{Instant, sleep, timeout};
 
-/// How much of what was said is looked at, in bytes. The target of a request may be longer.
+/// Maximum bytes inspected. A request target may be longer.
 const PEEK_BYTES: usize = 1024;
-/// The longest method, in bytes. Of those that are registered, `UPDATEREDIRECTREF` is.
+/// Maximum method length. The longest registered method is `UPDATEREDIRECTREF`.
 const MAX_METHOD_LEN: usize = 20;
-/// How long an application is given for its first bytes, and up to a millisecond more. On the same host, requests begin 0.02 to 0.4 ms
-/// after the connection; TLS, which is opaque anyway, after 2 to 4 ms.
+/// How long to wait for the first bytes, plus up to 1 ms of timer slack. Local HTTP requests start
+/// 0.02 to 0.4 ms after connecting; TLS, which is opaque anyway, after 2 to 4 ms.
 pub(crate) const DETECTION_TIMEOUT: Duration = Duration::from_millis(1);
-/// The same where no connection is carried but of requests, so that who waits for a server waits in vain.
+/// The detection timeout where only HTTP is allowed, so a server-first client would fail anyway.
 pub(crate) const LONG_DETECTION_TIMEOUT: Duration = Duration::from_secs(2);
-/// How long an application may take for its first word that is to get an answer although its connection is not carried.
+/// How long a refused connection waits for a first request, so that it can get an error response.
 pub(crate) const LATE_REQUEST_TIMEOUT: Duration = Duration::from_millis(100);
-/// How often what may be half the line of a request is looked at again.
+/// Time between peeks at a partial request line.
 const PEEK_INTERVAL: Duration = Duration::from_millis(2);
-/// When nothing was added to it for so many looks, which is half a second, it is none.
+/// After this many peeks without new data (about half a second), the connection is opaque.
 const MAX_PEEKS: u32 = 200;
 
-/// What is spoken on a connection.
+/// The protocol detected on a connection.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum DetectedProtocol {
-    /// Requests, each of which is carried on its own.
+    /// HTTP; each request is proxied individually.
     Http,
-    /// Something else, which is carried as it is.
+    /// Anything else; relayed unchanged.
     Opaque,
 }
 
-/// What is spoken to the port of `route`, if that is known without a word: it is declared opaque.
+/// The protocol, if the port is declared opaque and needs no detection.
 pub(crate) fn from_port(route: &OutboundRoute) -> Option<DetectedProtocol> {
     (declared_protocol(route)? == Protocol::Opaque).then_some(DetectedProtocol::Opaque)
 }
 
-/// What the application speaks on `tcp`; `None` if it says nothing, and perhaps waits for its server to begin.
+/// Detects the protocol on `tcp`. `None` if the application sends nothing and may be waiting for
+/// the server.
 ///
 /// # Errors
-/// The service is not known, or has no endpoint; or the application is gone.
+/// The service is unknown or has no endpoint, or the application disconnected.
 pub(crate) async fn detect(
     outbound: &OutboundProxy,
     tcp: &TcpStream,
@@ -72,8 +74,15 @@ pub(crate) async fn detect(
             tokio::select! {
                 biased;
                 peeked = tcp.peek(&mut first) => peeked
-                    .map(|_| Some(if first[0].is_ascii_uppercase() { DetectedProtocol::Http } else { DetectedProtocol::Opaque })),
-                // it ends as others do on which no request is open, unless its first one is on its way
+                    .map(
+                        |_| Some(
+                            if first[0].is_ascii_uppercase() { DetectedProtocol::Http } else {
+                                DetectedProtocol::Opaque
+                            }
+                        )
+                    ),
+                // close it like any idle HTTP connection, after a moment for a first request in
+                // flight
                 () = async {
                     outbound.admission.drain.started().await;
                     sleep(LATE_REQUEST_TIMEOUT).await;
@@ -86,8 +95,13 @@ pub(crate) async fn detect(
     protocol.map_err(|_| OutboundError::ClientGone)
 }
 
-/// Resolves when the application makes a request for a service, or a port, that is offered nowhere: it is told so in a response, and at once.
-async fn wait_for_unroutable_request(outbound: &OutboundProxy, tcp: &TcpStream, mut route: OutboundRoute) {
+/// Resolves when the application sends a request for an unknown service or port, so that it gets an
+/// error response immediately.
+async fn wait_for_unroutable_request(
+    outbound: &OutboundProxy,
+    tcp: &TcpStream,
+    mut route: OutboundRoute,
+) {
     if !matches!(sniff(tcp).await, Ok(DetectedProtocol::Http)) {
         return pending().await;
     }
@@ -103,8 +117,7 @@ fn declared_protocol(route: &OutboundRoute) -> Option<Protocol> {
     view.iter().flat_map(|view| &view.offers).find_map(|offer| offer.ports.protocol(route.port))
 }
 
-/// What is [`sniff`] at once or within the time that applications of this port are given. They get
-/// none where servers speak first.
+/// Runs [`sniff`] with the port's detection timeout, which is zero for server-first protocols.
 async fn sniff_with_timeout(
     outbound: &OutboundProxy,
     tcp: &TcpStream,
@@ -123,15 +136,18 @@ async fn sniff_with_timeout(
     timeout(limit, sniffing).await.ok().transpose()
 }
 
-/// What the application speaks on `tcp`, once it has said enough to tell. Cancel safe.
+/// Peeks at `tcp` until the protocol is clear. Cancel safe.
 ///
 /// # Errors
-/// The connection failed. The system says so only once: whoever reads it next would take that for its end.
+/// The connection failed. The system reports that only once; the next reader would see a normal
+/// EOF.
 pub(crate) async fn sniff(tcp: &TcpStream) -> io::Result<DetectedProtocol> {
     let (mut before, mut peeks) = (0, 0);
     loop {
         let ready = tcp.ready(Interest::READABLE).await?;
-        let Poll::Ready(result) = poll_fn(|cx| Poll::Ready(poll_classify(tcp, cx))).await else { continue };
+        let Poll::Ready(result) = poll_fn(|cx| Poll::Ready(poll_classify(tcp, cx))).await else {
+            continue;
+        };
         let (protocol, count) = result?;
         if let Some(protocol) = protocol {
             return Ok(protocol);
@@ -141,12 +157,12 @@ pub(crate) async fn sniff(tcp: &TcpStream) -> io::Result<DetectedProtocol> {
         if ready.is_read_closed() || peeks >= MAX_PEEKS {
             return Ok(DetectedProtocol::Opaque);
         }
-        // as long as there is something to read, no event tells that there is more
+        // while unread data is pending, no event signals that more has arrived
         sleep(PEEK_INTERVAL).await;
     }
 }
 
-/// What the bytes mean that wait in `tcp`, and how many were looked at.
+/// Classifies the unread bytes of `tcp`, and returns how many were inspected.
 fn poll_classify(
     tcp: &TcpStream,
     cx: &mut Context<'_>,
@@ -154,15 +170,17 @@ fn poll_classify(
     let mut buffer = [0; PEEK_BYTES];
     let mut peeked = ReadBuf::new(&mut buffer);
     let count = ready!(tcp.poll_peek(cx, &mut peeked))?;
-    // nothing at all is the end
-    let protocol = if count == 0 { Some(DetectedProtocol::Opaque) } else { classify(peeked.filled()) };
+    // zero bytes means EOF
+    let protocol =
+        if count == 0 { Some(DetectedProtocol::Opaque) } else { classify(peeked.filled()) };
     Poll::Ready(Ok((protocol, count)))
 }
 
-/// What begins with `said`, if that is enough to tell. HTTP begins with method, target and version (RFC 9112 section 3), also version 2
-/// (RFC 9113 section 3.4).
+/// Classifies `peeked`; `None` if more bytes are needed. HTTP starts with method, target and
+/// version (RFC 9112 section 3), as does the HTTP/2 preface (RFC 9113 section 3.4).
 ///
-/// The version is waited for because others begin alike: `SET /a 1` is one of Redis, `OPTIONS * RTSP/1.0` one of a camera.
+/// The version is required because other protocols look similar: `SET /a 1` is Redis, `OPTIONS *
+/// RTSP/1.0` is RTSP.
 fn classify(peeked: &[u8]) -> Option<DetectedProtocol> {
     const VERSION: &[u8] = b"HTTP/";
     let part = |bytes: &[u8], ends: fn(&u8) -> bool| bytes.iter().position(ends);
@@ -179,7 +197,11 @@ fn classify(peeked: &[u8]) -> Option<DetectedProtocol> {
     let Some(target) = part(rest, |byte| *byte <= b' ' || *byte == 0x7f) else {
         let all = peeked.len() >= PEEK_BYTES;
         let may_be = if connects { !all } else { is_path_prefix(rest) };
-        return if may_be { all.then_some(DetectedProtocol::Http) } else { Some(DetectedProtocol::Opaque) };
+        return if may_be {
+            all.then_some(DetectedProtocol::Http)
+        } else {
+            Some(DetectedProtocol::Opaque)
+        };
     };
     let (target, rest) = rest.split_at(target);
     let is_target = if connects { Authority::try_from(target).is_ok() } else { is_path(target) };
@@ -190,7 +212,8 @@ fn classify(peeked: &[u8]) -> Option<DetectedProtocol> {
     }
 }
 
-/// Whether requests may be for `target`. A whole URI is for a forward proxy, which has to get it as it is (RFC 9112 section 3.2.2).
+/// Whether `target` is a path or `*`. An absolute URI is meant for a forward proxy, which must
+/// receive it unchanged (RFC 9112 section 3.2.2).
 fn is_path(target: &[u8]) -> bool {
     match target {
         b"*" => true,
@@ -199,7 +222,7 @@ fn is_path(target: &[u8]) -> bool {
     }
 }
 
-/// Whether what begins with `said`, which may end in half a character, can be such a target.
+/// Whether `peeked`, which may end inside a character, can start such a target.
 fn is_path_prefix(peeked: &[u8]) -> bool {
     let whole = peeked.iter().rposition(u8::is_ascii).map_or(0, |last| last + 1);
     peeked.is_empty() || is_path(&peeked[..whole])
@@ -248,7 +271,12 @@ mod tests {
             b"\x00\x00\x00\x08\x04\xd2\x16\x2f",
         ];
         for peeked in opaque {
-            assert_eq!(classify(peeked), Some(DetectedProtocol::Opaque), "{}", peeked.escape_ascii());
+            assert_eq!(
+                classify(peeked),
+                Some(DetectedProtocol::Opaque),
+                "{}",
+                peeked.escape_ascii()
+            );
         }
     }
 
@@ -263,9 +291,13 @@ mod tests {
             ("DESCRIBE rtsp://a/ RTSP/1.0\r\n", DetectedProtocol::Opaque),
             ("HELLO\r\n", DetectedProtocol::Opaque),
         ] {
-            let judged: Vec<_> = (0..=whole.len()).map(|end| classify(&whole.as_bytes()[..end])).collect();
+            let judged: Vec<_> =
+                (0..=whole.len()).map(|end| classify(&whole.as_bytes()[..end])).collect();
             let told = judged.iter().position(Option::is_some).unwrap();
-            assert!(judged[told..].iter().all(|judged| *judged == Some(protocol)), "{whole}: {judged:?}");
+            assert!(
+                judged[told..].iter().all(|judged| *judged == Some(protocol)),
+                "{whole}: {judged:?}"
+            );
         }
     }
 }

@@ -1,4 +1,5 @@
-//! Opening a stream for a request: its head, as much of its body as may be said again elsewhere, and the peer's answer.
+//! Opens a stream for a request: sends the head and a replayable part of the body, and awaits the
+//! peer's reply.
 
 use super::deadline::DeadlineHead;
 use super::half_close::HalfCloseNotifier;
@@ -7,7 +8,8 @@ use super::mirror::BufferedRequest;
 use crate::access_log::ByteMeter;
 use crate::candidates::PeerTarget;
 use crate::outbound::{
-    OpenAttemptError, StreamHalves, StreamOpener, check_reply, client_gone, connection_lost, wait_suspect,
+    OpenAttemptError, StreamHalves, StreamOpener, check_reply, client_gone, connection_lost,
+    wait_suspect,
 };
 use crate::peer::{PeerConnection, StreamLease};
 use crate::relay::read_frame;
@@ -23,41 +25,41 @@ use http_body_util::BodyExt;
 use hyper::body::Frame;
 use std::pin::pin;
 
-/// How many bytes of a body are sent before the answer.
+/// Maximum body bytes sent, and kept for replay, before the peer replies.
 const MAX_REPLAY_BYTES: usize = 64 << 10;
 
-/// A request that is not answered yet. What was said of it is kept, so that it can be said again to another endpoint.
+/// A request without a response yet. Keeps what was sent, for replay to another endpoint.
 pub(super) struct RequestOpener {
     sent: Vec<Bytes>,
-    /// Bytes of the body among them.
+    /// Body bytes sent so far.
     bytes: usize,
-    /// Nothing follows.
+    /// The whole body has been read.
     complete: bool,
     pub(super) body: AppBody,
-    /// It may be carried out twice.
+    /// It is safe to execute twice.
     idempotent: bool,
-    /// Bytes of another protocol may follow.
+    /// A tunnel may follow.
     tunnel: bool,
-    /// Endpoints that were asked in vain.
+    /// Endpoints that already failed.
     tried: Vec<PeerTarget>,
-    /// What it has in common with others that go to the same endpoint.
+    /// The session affinity hash.
     session: Option<u64>,
-    /// What tells the application answers before the last one.
+    /// Forwards interim responses to the application.
     pub(super) interim: InterimForwarder,
-    /// The application waits with the body until it is told to go on.
+    /// The application waits for `100 Continue` before sending the body.
     expects_continue: bool,
-    /// Tells the peer whether the application has closed its half of the connection.
+    /// Notifies the peer of a half-close by the application.
     half_close: Option<HalfCloseNotifier>,
-    /// Its head, if the caller waits for a time only.
+    /// The head, if the request has a deadline.
     deadline_head: Option<DeadlineHead>,
 }
 
-/// A request that a peer takes.
+/// A request that a peer has accepted.
 pub(super) struct AcceptedRequest {
     pub(super) writer: MessageWriter,
     pub(super) reader: MessageReader<RecvStream>,
     pub(super) lease: StreamLease,
-    /// What is still to be said, before the rest of the body.
+    /// Frames to send before the rest of the body.
     pub(super) rest: Vec<Bytes>,
 }
 
@@ -70,7 +72,7 @@ impl RequestOpener {
         interim: InterimForwarder,
         half_close: Option<HalfCloseNotifier>,
     ) -> Result<Self, HeadError> {
-        // over HTTP/2 the bytes of another protocol are a body like any other
+        // over HTTP/2, tunneled bytes are an ordinary body
         let tunnel = head.may_tunnel() && head.version != Version::HTTP_2;
         let (sent, idempotent) = (vec![frame(head)?], head.is_idempotent());
         Ok(Self {
@@ -84,54 +86,55 @@ impl RequestOpener {
             session: None,
             interim,
             expects_continue: head.headers.contains_key(EXPECT),
-            // where another protocol may follow, its bytes end as the client ends them
+            // in a tunnel, a half-close is relayed as the end of the data
             half_close: half_close.filter(|_| !tunnel),
             deadline_head: None,
         })
     }
 
-    /// Whether all of it can be said to another endpoint, although one may have carried it out.
+    /// Whether it can be resent even if an endpoint may have executed it.
     pub(super) fn may_repeat(&self) -> bool {
         self.idempotent && self.complete
     }
 
-    /// Whether all that was taken of it can be said again.
+    /// Whether everything read so far can be replayed.
     pub(super) fn is_replayable(&self) -> bool {
         !self.tunnel && (self.complete || self.bytes == 0)
     }
 
-    /// Whether all of the body was said.
+    /// Whether the whole body has been read and queued for sending.
     pub(super) fn is_fully_sent(&self) -> bool {
         self.complete
     }
 
-    /// Whether the bytes of another protocol may follow, so that the stream goes on after the body.
+    /// Whether a tunnel may follow, so that the stream stays open after the body.
     pub(super) fn may_tunnel(&self) -> bool {
         self.tunnel
     }
 
-    /// A copy of it, if all of it was said.
+    /// A buffered copy, if the request is complete.
     pub(super) fn buffered(&self) -> Option<BufferedRequest> {
         (self.complete && !self.tunnel)
             .then(|| BufferedRequest::new(&self.sent, self.idempotent, self.deadline_head.clone()))
     }
 
-    /// It has the head and the time of `timed`.
+    /// Sets the head whose deadline is refreshed for each attempt.
     pub(super) fn set_deadline_head(&mut self, deadline_head: Option<DeadlineHead>) {
         self.deadline_head = deadline_head;
     }
 
-    /// From now on it goes to the same endpoint as others of `session`.
+    /// Sets the session affinity hash.
     pub(super) fn set_session(&mut self, session: Option<u64>) {
         self.session = session;
     }
 
-    /// Whom it is not to go to again, as long as there are others.
+    /// Avoids `endpoint` while others are available.
     pub(super) fn avoid(&mut self, endpoint: Option<PeerTarget>) {
         self.tried.extend(endpoint);
     }
 
-    /// Says `rest` and what follows, to a peer that takes the request, as far as it is kept; whether that is all. Cancel safe.
+    /// Sends `rest` and the body, up to the replay limit, on an accepted stream. Returns whether
+    /// that was all of it. Cancel safe.
     pub(super) async fn send_body(
         &mut self,
         writer: &mut MessageWriter,
@@ -141,7 +144,7 @@ impl RequestOpener {
         loop {
             while !rest.is_empty() {
                 if writer.write_some(rest).await.is_err() {
-                    // a peer that stopped reading still answers, which says why
+                    // a peer that stopped reading still sends a reply with the reason
                     return std::future::pending().await;
                 }
             }
@@ -158,11 +161,11 @@ impl RequestOpener {
         }
     }
 
-    /// What follows of the body.
+    /// Reads and encodes the next part of the body.
     async fn next_frames(&mut self, meter: &ByteMeter) -> Result<Vec<Bytes>, OpenAttemptError> {
         let frame = match self.body.frame().await {
             Some(next) => next.map_err(|_| client_gone())?,
-            // the end of the stream is that of the other protocol, which follows
+            // the stream stays open for the tunnel, so empty trailers end the body
             None if self.tunnel => Frame::trailers(HeaderMap::new()),
             None => {
                 self.complete = true;
@@ -179,7 +182,7 @@ impl RequestOpener {
         Ok(parts)
     }
 
-    /// Says `rest` and what follows, until the peer answers. Every wait is cancel safe.
+    /// Sends `rest` and the body until the peer replies. Every await is cancel safe.
     async fn send_until_reply(
         &mut self,
         writer: &mut MessageWriter,
@@ -189,15 +192,17 @@ impl RequestOpener {
         leave: Option<&PeerConnection>,
     ) -> Result<Result<DataMessage, FrameError>, OpenAttemptError> {
         let mut reply = pin!(read_frame::<DataMessage>(recv, MAX_STREAM_HEADER));
-        // a peer that stopped reading still answers, which says why
+        // a peer that stopped reading still sends a reply with the reason
         let mut peer_reading = true;
         let mut finished = false;
         loop {
-            let may_send = peer_reading && rest.is_empty() && !self.complete && self.bytes < MAX_REPLAY_BYTES;
+            let may_send =
+                peer_reading && rest.is_empty() && !self.complete && self.bytes < MAX_REPLAY_BYTES;
             let may_leave = leave.filter(|_| self.idempotent);
             tokio::select! {
                 biased;
-                sent = writer.write_some(rest), if peer_reading && !rest.is_empty() => peer_reading = sent.is_ok(),
+                sent = writer.write_some(rest),
+                if peer_reading && !rest.is_empty() => peer_reading = sent.is_ok(),
                 reply = &mut reply => return Ok(reply),
                 next_frames = self.next_frames(meter), if may_send => *rest = next_frames?,
                 attempt = wait_suspect(may_leave) => return Err(attempt),
@@ -226,7 +231,7 @@ impl StreamOpener for RequestOpener {
         self.session
     }
 
-    /// Its head may be all that there is to it.
+    /// The head alone may be the whole request.
     fn is_retryable(&self) -> bool {
         self.idempotent
     }
@@ -239,20 +244,24 @@ impl StreamOpener for RequestOpener {
         may_leave: bool,
     ) -> Result<AcceptedRequest, OpenAttemptError> {
         let peer = lease.peer();
-        self.half_close
-            .iter()
-            .for_each(|half_close| half_close.set_upstream(peer, VarInt::from(send.id()).into_inner()));
+        self.half_close.iter().for_each(|half_close| {
+            half_close.set_upstream(peer, VarInt::from(send.id()).into_inner())
+        });
         if self.expects_continue && !peer.supports_http_signals() {
-            // its release does not pass on that the server says so
+            // older releases do not forward the server's `100 Continue`
             self.interim.send_continue();
         }
         let mut writer = MessageWriter::new(send);
-        let first = DataMessage::from(header.clone()).to_frame().map_err(|error| OpenAttemptError {
-            failure: connection_lost(peer, error.reason(), error.to_string()),
-            retryable: true,
-        })?;
-        self.deadline_head.iter_mut().for_each(|deadline_head| deadline_head.refresh(&mut self.sent));
-        let mut rest: Vec<Bytes> = std::iter::once(first).chain(self.sent.iter().cloned()).collect();
+        let first =
+            DataMessage::from(header.clone()).to_frame().map_err(|error| OpenAttemptError {
+                failure: connection_lost(peer, error.reason(), error.to_string()),
+                retryable: true,
+            })?;
+        self.deadline_head
+            .iter_mut()
+            .for_each(|deadline_head| deadline_head.refresh(&mut self.sent));
+        let mut rest: Vec<Bytes> =
+            std::iter::once(first).chain(self.sent.iter().cloned()).collect();
         peer.expect_ack();
         let leave = may_leave.then_some(&**peer);
         let reply = self.send_until_reply(&mut writer, &mut recv, &mut rest, meter, leave).await;

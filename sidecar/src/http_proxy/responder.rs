@@ -1,11 +1,12 @@
-//! What the caller's sidecar is told of a request: that it is taken, what comes before the answer, and why there is none.
+//! Replies to the client's sidecar: acceptance, interim responses and errors.
 
 use crate::access_log::AccessLogEntry;
 use crate::inbound::StreamRefusal;
 use crate::peer::PeerConnection;
 use bytes::Bytes;
 use causeway_http::{
-    HttpRefusal, MessageWriter, RefusingHop, RequestHead, ResponseHead, encode_reset, frame, is_grpc,
+    HttpRefusal, MessageWriter, RefusingHop, RequestHead, ResponseHead, encode_reset, frame,
+    is_grpc,
 };
 use causeway_transport::SendStream;
 use causeway_wire::data::{DataMessage, StreamAnswer};
@@ -13,22 +14,22 @@ use causeway_wire::{CloseCode, Message};
 use http::{HeaderName, HeaderValue};
 use http_body_util::Full;
 
-/// The answering half of a stream.
+/// The sending half of an inbound request's stream.
 pub(super) struct PeerResponder {
     pub(super) writer: MessageWriter,
-    /// The peer was told that its request is taken.
+    /// The acceptance has been sent.
     pub(super) accepted: bool,
-    /// The head of an answer was said, or is being said.
+    /// The response head has been sent or is being sent.
     pub(super) responded: bool,
 }
 
 impl PeerResponder {
-    /// Nothing was said on `send`.
+    /// Wraps a stream on which nothing has been sent.
     pub(super) fn new(send: SendStream) -> Self {
         Self { writer: MessageWriter::new(send), accepted: false, responded: false }
     }
 
-    /// What the peer is told before an answer, unless it was told that already.
+    /// The acceptance frame on the first call; empty afterwards.
     pub(super) fn accept_frames(&mut self) -> Vec<Bytes> {
         if std::mem::replace(&mut self.accepted, true) {
             Vec::new()
@@ -37,15 +38,15 @@ impl PeerResponder {
         }
     }
 
-    /// Says what comes before the answer: `early` ones, and before them that the request is taken.
+    /// Sends the acceptance, if still due, and the interim responses in `early`.
     pub(super) async fn send_interim(&mut self, early: Vec<Bytes>) {
         let mut parts = self.accept_frames();
         parts.extend(early);
-        // if nobody listens, that shows when the answer is said
+        // a write error resurfaces when the response is sent
         let _ = self.writer.write_all(parts).await;
     }
 
-    /// Tells why there is no answer of the application.
+    /// Reports why the application will not respond.
     pub(super) async fn refuse(
         &mut self,
         refused: &StreamRefusal,
@@ -53,8 +54,12 @@ impl PeerResponder {
         grpc: bool,
         access: &mut AccessLogEntry,
     ) {
-        if self.accepted && !self.responded && peer.supports_http_signals() && refused.code.is_undelivered() {
-            // the peer may ask another endpoint
+        if self.accepted
+            && !self.responded
+            && peer.supports_http_signals()
+            && refused.code.is_undelivered()
+        {
+            // the peer can retry on another endpoint
             access.record_failure(refused.code.reason(), &refused.detail);
             return self.writer.abort(refused.code);
         }
@@ -63,15 +68,22 @@ impl PeerResponder {
             return access.record_failure(refused.code.reason(), &refused.detail);
         }
         access.record_failure(refused.code.reason(), &refused.detail);
-        // it fails only if nobody listens
-        let _ = self.writer.write_all(reply_frames(StreamAnswer::Refused(refused.code.code()))).await;
+        // fails only if the peer stopped reading
+        let _ =
+            self.writer.write_all(reply_frames(StreamAnswer::Refused(refused.code.code()))).await;
         self.writer.finish();
     }
 
-    /// Ends a request with `head` that took longer than the caller waits.
-    pub(super) async fn deadline_exceeded(&mut self, head: &RequestHead, access: &mut AccessLogEntry) {
-        let (reason, text) =
-            (CloseCode::DeadlineExceeded.reason(), "the application took longer than the caller waits");
+    /// Ends a request that exceeded the client's deadline.
+    pub(super) async fn deadline_exceeded(
+        &mut self,
+        head: &RequestHead,
+        access: &mut AccessLogEntry,
+    ) {
+        let (reason, text) = (
+            CloseCode::DeadlineExceeded.reason(),
+            "the application did not finish before the client's deadline",
+        );
         if self.responded {
             access.record_failure(reason, &text);
             return self.writer.abort(CloseCode::DeadlineExceeded);
@@ -79,7 +91,7 @@ impl PeerResponder {
         self.respond_locally(reason, text, is_grpc(&head.headers), access).await;
     }
 
-    /// Ends the request, or its answer, as the application did: with `code` of HTTP/2. Peers that do not know this are told that it hung up.
+    /// Forwards the application's HTTP/2 reset `code`. Older peers see a closed connection instead.
     pub(super) async fn reset(
         &mut self,
         code: u32,
@@ -88,11 +100,11 @@ impl PeerResponder {
         access: &mut AccessLogEntry,
     ) {
         let (reason, text) = ("upstream-closed", "the application reset the request");
-        access.record_failure(reason, &format!("{text} with code {code} of HTTP/2"));
+        access.record_failure(reason, &format!("{text} with HTTP/2 error code {code}"));
         if peer.supports_http_signals() {
             let mut parts = self.accept_frames();
             parts.extend(encode_reset(code));
-            // it fails only if nobody listens
+            // fails only if the peer stopped reading
             let _ = self.writer.write_all(parts).await;
             self.writer.finish();
         } else if self.responded {
@@ -102,7 +114,8 @@ impl PeerResponder {
         }
     }
 
-    /// Answers in the place of the application. `text` is for the caller, who need not know more of what is behind this sidecar.
+    /// Responds on behalf of the application. `text` goes to the client and must not reveal
+    /// internal details.
     pub(super) async fn respond_locally(
         &mut self,
         reason: &'static str,
@@ -114,7 +127,7 @@ impl PeerResponder {
         self.respond_with_headers((refusal, Vec::new()), grpc, access).await;
     }
 
-    /// The same with fields beside those that tell the reason.
+    /// Like [`respond_locally`](Self::respond_locally), with additional headers.
     pub(super) async fn respond_with_headers(
         &mut self,
         (refusal, more): (HttpRefusal, Vec<(HeaderName, HeaderValue)>),

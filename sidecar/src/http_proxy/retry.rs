@@ -1,7 +1,9 @@
-//! A request that has a rule: its tries, as long as the rule allows further ones.
+//! Retries and per-attempt timeouts of routed requests.
 
 use super::hedge::HedgeWinner;
-use super::outbound_request::{ReceivedResponse, RouteGuards, read_final_head, response_error, upload};
+use super::outbound_request::{
+    ReceivedResponse, RouteGuards, read_final_head, response_error, upload,
+};
 use super::relay_end_of;
 use super::request_stream::{AcceptedRequest, RequestOpener};
 use crate::access_log::AccessLogEntry;
@@ -18,15 +20,15 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 use tokio::time::{sleep, timeout_at};
 
-/// A try that an endpoint took.
+/// An attempt that an endpoint accepted.
 struct RequestAttempt {
     accepted: AcceptedRequest,
-    /// Its answer; none if the request is too long to be kept until there is one.
+    /// The response head; `None` if the request outgrew the replay buffer before a response.
     head: Option<ResponseHead>,
 }
 
 impl OutboundProxy {
-    /// Has an endpoint answer, within the time that the rule gives. What it says to be tried again is tried again.
+    /// Sends the request and awaits the response, applying the rule's timeouts and retry policy.
     pub(super) async fn exchange_with_retries(
         self: &Arc<Self>,
         routed: &RoutedRequest,
@@ -46,16 +48,20 @@ impl OutboundProxy {
             access.dst = None;
             let hedge = routed.hedge_delay(method).map(|after| (routed, after));
             let attempt =
-                with_deadline(until, self.attempt_request(&mut opening, hedge, route, access)).await;
+                with_deadline(until, self.attempt_request(&mut opening, hedge, route, access))
+                    .await;
             if let Ok(RequestAttempt { head: Some(head), .. }) = &attempt {
                 access.record_response(head.status);
             }
-            // no application need answer within less
+            // a shorter timeout is not held against the endpoint
             let min_time = self.balancers.config.attempt_timeout.get() / 10;
             let too_short = matches!(&attempt, Err(OutboundError::RequestTimeout { .. }))
                 && !routed.deadline.is_backend_timeout(began, Instant::now(), min_time);
-            let (causes, end) =
-                if too_short { (vec![Cause::TimedOut], None) } else { classify_attempt(&attempt, access) };
+            let (causes, end) = if too_short {
+                (vec![Cause::TimedOut], None)
+            } else {
+                classify_attempt(&attempt, access)
+            };
             let recorded = too_short || end.is_some();
             if let Some((permit, end)) = permit.as_mut().zip(end) {
                 permit.record(end);
@@ -71,9 +77,13 @@ impl OutboundProxy {
                 let response = finish(opening, attempt?, until, access).await;
                 let end = match &response {
                     Ok(response) => classify_response(&response.head).1,
-                    // it may have been the caller who took so long to say all
+                    // the client's slow upload may have caused the timeout
                     Err(OutboundError::RequestTimeout { .. })
-                        if !routed.deadline.is_backend_timeout(began, Instant::now(), Duration::MAX) =>
+                        if !routed.deadline.is_backend_timeout(
+                            began,
+                            Instant::now(),
+                            Duration::MAX,
+                        ) =>
                     {
                         None
                     }
@@ -83,19 +93,24 @@ impl OutboundProxy {
                     permit.record(end);
                 }
                 let mut response = response?;
-                response.guards =
-                    RouteGuards { permit, deadline: routed.deadline.for_response_end(began).map(Into::into) };
+                response.guards = RouteGuards {
+                    permit,
+                    deadline: routed.deadline.for_response_end(began).map(Into::into),
+                };
                 return Ok(response);
             };
             self.admission.metrics.retries.inc();
-            opening.avoid(access.dst.map(|(cluster, instance)| PeerTarget::Endpoint(cluster, instance)));
+            opening.avoid(
+                access.dst.map(|(cluster, instance)| PeerTarget::Endpoint(cluster, instance)),
+            );
             drop((attempt, permit));
             sleep(pause).await;
             before += 1;
         }
     }
 
-    /// Without a word of the rule, what may be said twice goes to another endpoint where the first is gone before it answers.
+    /// The default without a retry policy: resend immediately if the endpoint failed before
+    /// responding and a resend is safe.
     fn default_retry_delay(
         &self,
         attempt: &Result<RequestAttempt, OutboundError>,
@@ -110,7 +125,8 @@ impl OutboundProxy {
         (gone && before + 1 < self.balancers.config.attempts).then_some(Duration::ZERO)
     }
 
-    /// Has an endpoint take the request, and hears its answer while what is kept of the body is said.
+    /// Makes one attempt: opens a stream and sends the replayable part of the body while awaiting
+    /// the response.
     async fn attempt_request(
         &self,
         opening: &mut RequestOpener,
@@ -127,18 +143,22 @@ impl OutboundProxy {
             let all = tokio::select! {
                 biased;
                 head = &mut head => Err(head),
-                all = opening.send_body(writer, rest, &access.meter) => Ok(all.map_err(|attempt| attempt.failure)?),
+                all = opening.send_body(writer, rest, &access.meter) => Ok(
+                    all.map_err(|attempt| attempt.failure)?
+                ),
             };
             match (all, hedge) {
                 (Err(head), _) => Some(head),
                 (Ok(false), _) => None,
                 (Ok(true), None) => Some(head.await),
-                (Ok(true), Some(hedge)) => match self.hedged(head, hedge, opening, route, access).await {
-                    HedgeWinner::First(head) => Some(head),
-                    HedgeWinner::Second(accepted, head) => {
-                        return Ok(RequestAttempt { accepted, head: Some(head) });
+                (Ok(true), Some(hedge)) => {
+                    match self.hedged(head, hedge, opening, route, access).await {
+                        HedgeWinner::First(head) => Some(head),
+                        HedgeWinner::Second(accepted, head) => {
+                            return Ok(RequestAttempt { accepted, head: Some(head) });
+                        }
                     }
-                },
+                }
             }
         };
         let head = received.transpose().map_err(|error| {
@@ -151,7 +171,7 @@ impl OutboundProxy {
     }
 }
 
-/// What `work` brings until then; a failure if it takes longer.
+/// Awaits `work`, failing with a request timeout at `until`.
 pub(super) async fn with_deadline<T>(
     until: Option<Instant>,
     work: impl Future<Output = Result<T, OutboundError>>,
@@ -162,7 +182,7 @@ pub(super) async fn with_deadline<T>(
     timeout_at(until.into(), work).await.unwrap_or_else(late)
 }
 
-/// The answer to a request that is not tried again. One that is too long to be kept is said to its end meanwhile.
+/// Completes the last attempt. Uploads the rest of a request that was too long to replay.
 async fn finish(
     opening: RequestOpener,
     RequestAttempt { accepted, head }: RequestAttempt,
@@ -172,34 +192,41 @@ async fn finish(
     match head {
         Some(head) => Ok(ReceivedResponse::new(opening, accepted, head)),
         None => {
-            let rest =
-                async { upload(opening, accepted).await.map_err(|error| response_error(&error, access)) };
+            let rest = async {
+                upload(opening, accepted).await.map_err(|error| response_error(&error, access))
+            };
             with_deadline(until, rest).await
         }
     }
 }
 
-/// By what a try may be tried again, and what it says of its backend.
+/// Returns an attempt's retry causes and its outcome for the backend's circuit breaker.
 fn classify_attempt(
     attempt: &Result<RequestAttempt, OutboundError>,
     access: &AccessLogEntry,
 ) -> (Vec<Cause>, Option<BackendOutcome>) {
     match attempt {
         Ok(RequestAttempt { head: Some(head), .. }) => classify_response(head),
-        Ok(RequestAttempt { head: None, .. }) | Err(OutboundError::ClientGone) => (Vec::new(), None),
+        Ok(RequestAttempt { head: None, .. }) | Err(OutboundError::ClientGone) => {
+            (Vec::new(), None)
+        }
         Err(OutboundError::RequestTimeout { .. }) => {
-            // one that took the request, and said nothing
+            // the endpoint accepted the request but did not respond
             if let Some(pick) = access.pick().filter(|_| access.dst.is_some()) {
                 pick.record_failure(EndpointFault::Unresponsive);
             }
             (vec![Cause::TimedOut], Some(BackendOutcome::Lost))
         }
-        Err(OutboundError::ResetStream { .. }) => (vec![Cause::Reset], Some(BackendOutcome::Failed)),
-        // it was sent, and may have been carried out
+        Err(OutboundError::ResetStream { .. }) => {
+            (vec![Cause::Reset], Some(BackendOutcome::Failed))
+        }
+        // the request was sent and may have been executed
         Err(OutboundError::Timeout { .. }) if access.dst.is_some() => {
             (vec![Cause::TimedOut], Some(BackendOutcome::Lost))
         }
-        Err(OutboundError::Refused { code, .. }) if !is_retryable_refusal(*code) => (Vec::new(), None),
+        Err(OutboundError::Refused { code, .. }) if !is_retryable_refusal(*code) => {
+            (Vec::new(), None)
+        }
         Err(OutboundError::Refused { .. } | OutboundError::Undelivered { .. }) => {
             (vec![Cause::Refused], Some(BackendOutcome::Lost))
         }
@@ -215,7 +242,8 @@ fn classify_response(head: &ResponseHead) -> (Vec<Cause>, Option<BackendOutcome>
         return (Vec::new(), None);
     }
     if is_rate_limited(&head.headers) {
-        // another endpoint counts for itself, so that trying it would lift the limit; and the backend was not asked
+        // endpoints count separately, so a retry would bypass the limit; the backend was never
+        // reached
         return (Vec::new(), None);
     }
     let grpc = head.headers.get("grpc-status").filter(|_| head.empty);
@@ -224,7 +252,7 @@ fn classify_response(head: &ResponseHead) -> (Vec<Cause>, Option<BackendOutcome>
     if head.status.is_client_error() || head.status.is_server_error() {
         causes.push(Cause::Status(head.status));
     }
-    // the server's sidecar says so of an application that hung up
+    // the server's sidecar sends this when the application closed the connection
     if head.headers.contains_key(REASON) && head.status == StatusCode::BAD_GATEWAY {
         causes.push(Cause::Reset);
     }

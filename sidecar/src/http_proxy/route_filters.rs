@@ -1,4 +1,5 @@
-//! What the routes say of a request, before it is sent: whether and where it goes, and what the mesh answers itself.
+//! Applies route rules to a request before it is sent: matching, rate limits, faults, redirects and
+//! backend selection.
 
 use super::response_body::{ProxyResponseBody, refusal_response};
 use crate::access_log::AccessLogEntry;
@@ -16,34 +17,37 @@ use tokio::time::sleep;
 
 const GRPC_STATUS: HeaderName = HeaderName::from_static("grpc-status");
 
-/// An answer that the mesh gives because a route says so.
+/// A response generated because of a route rule.
 #[derive(Debug)]
 pub(super) struct LocalResponse {
     refusal: HttpRefusal,
-    /// Its status, where that does not follow from the reason.
+    /// Overrides the status implied by the reason.
     status: Option<StatusCode>,
-    /// What it has beside the reason.
+    /// Additional headers.
     fields: Vec<(HeaderName, HeaderValue)>,
 }
 
 impl LocalResponse {
     fn new(reason: &'static str, text: &impl ToString) -> Self {
-        Self { refusal: HttpRefusal { reason, text: text.to_string() }, status: None, fields: Vec::new() }
+        Self {
+            refusal: HttpRefusal { reason, text: text.to_string() },
+            status: None,
+            fields: Vec::new(),
+        }
     }
 
-    /// A rule lets the next request pass when `left` is over.
+    /// A rate limit response. The next request is allowed after `left`.
     pub(super) fn rate_limited(left: Duration) -> Self {
-        // whole seconds, so that whoever waits for them is let through
+        // round up, so that a client that waits this long is admitted
         let seconds = left.as_secs() + u64::from(left.subsec_nanos() > 0);
         Self {
             fields: vec![(RETRY_AFTER, HeaderValue::from(seconds))],
-            ..Self::new(RATE_LIMITED, &"there are more requests than rateLimit of the route allows")
+            ..Self::new(RATE_LIMITED, &"the route's rateLimit is exceeded")
         }
     }
 
     fn aborted(abort: InjectedAbort) -> Self {
-        let local =
-            Self::new("fault-injected", &"faultInjection of the route answers this request with an error");
+        let local = Self::new("fault-injected", &"the route's faultInjection aborted this request");
         match abort {
             InjectedAbort::Http(status) => Self { status: Some(status), ..local },
             InjectedAbort::Grpc(code) => {
@@ -53,27 +57,30 @@ impl LocalResponse {
     }
 
     fn redirected(redirect: RedirectResponse) -> Self {
-        let local = Self::new("redirected", &"the route sends clients elsewhere");
+        let local = Self::new("redirected", &"redirected by the route");
         Self { status: Some(redirect.status), fields: vec![(LOCATION, redirect.location)], ..local }
     }
 
-    /// A browser is told what scripts from elsewhere may do.
+    /// The response to a CORS preflight request.
     fn preflight(fields: Vec<(HeaderName, HeaderValue)>) -> Self {
-        let local =
-            Self::new("cors", &"cors of the route answers what a browser asks before a script's request");
+        let local = Self::new("cors", &"preflight request answered by the route's cors settings");
         Self { status: Some(StatusCode::OK), fields, ..local }
     }
 
-    /// Why, and what the answer has beside the reason.
+    /// Returns the refusal and the additional headers.
     pub(super) fn into_parts(self) -> (HttpRefusal, Vec<(HeaderName, HeaderValue)>) {
         (self.refusal, self.fields)
     }
 
-    /// The answer; `access` is told of it.
-    pub(super) fn response(self, grpc: bool, access: &mut AccessLogEntry) -> Response<ProxyResponseBody> {
+    /// Builds the response and records it in `access`.
+    pub(super) fn response(
+        self,
+        grpc: bool,
+        access: &mut AccessLogEntry,
+    ) -> Response<ProxyResponseBody> {
         access.record_refusal(&self.refusal, RefusingHop::Client);
         let mut response = refusal_response(&self.refusal, RefusingHop::Client, grpc);
-        // a gRPC call knows no status but 200
+        // gRPC responses always use status 200
         if let Some(status) = self.status.filter(|status| !grpc || status.is_redirection()) {
             *response.status_mut() = status;
             access.set_status(status);
@@ -98,10 +105,10 @@ impl From<RewriteError> for LocalResponse {
 }
 
 impl OutboundProxy {
-    /// Does to `request` what its rule in `table` says, and leads `route` to its backend. Its caller `waits` for so long.
+    /// Applies the matching rule in `table` to `request` and points `route` at its backend.
     ///
     /// # Errors
-    /// The answer, if it is the mesh that gives one.
+    /// The local response, if the mesh generates one.
     pub(super) async fn apply_route(
         &self,
         table: &PortRouteTable,
@@ -112,7 +119,7 @@ impl OutboundProxy {
         let arrived = Instant::now();
         let (mut parts, body) = request.into_parts();
         let no_route =
-            || LocalResponse::new("no-route", &"no rule of the service's routes is for this request");
+            || LocalResponse::new("no-route", &"no route rule of the service matches this request");
         let chosen = table.find(&mut parts)?.ok_or_else(no_route)?;
         access.rule = Some(chosen.rule.id().to_string());
         if let Some(fields) = chosen.preflight(&parts) {
@@ -128,13 +135,14 @@ impl OutboundProxy {
         let mut routed = table.route_request(chosen, deadline, route).ok_or_else(no_route)?;
         routed.chosen.edit_request(&mut parts)?;
         let source = self.selector.instance.0.to_be_bytes();
-        routed.session = affinity.and_then(|affinity| session_hash(&affinity, &parts.headers, &source));
+        routed.session =
+            affinity.and_then(|affinity| session_hash(&affinity, &parts.headers, &source));
         access.service = Some((route.service.clone(), route.port.port));
         Ok((Request::from_parts(parts, body), routed))
     }
 }
 
-/// Makes the trouble that the rule makes on purpose.
+/// Injects the rule's delay and abort faults.
 async fn fault(
     chosen: &MatchedRoute,
     parts: &request::Parts,
@@ -147,7 +155,7 @@ async fn fault(
         if left.is_some_and(|left| left <= delay) {
             return Err(LocalResponse::new(
                 "request-timeout",
-                &"faultInjection of the route delayed it for longer than it may take",
+                &"the route's faultInjection delayed the request beyond its timeout",
             ));
         }
     }

@@ -1,8 +1,9 @@
-//! What follows a request that changed to another protocol: bytes both ways, as the body of both messages.
+//! Tunnels after a protocol upgrade. The bytes travel as the request and response bodies.
 
 use crate::access_log::ByteMeter;
 use causeway_http::{
-    BodyError, Http1Tunnel, MessageWriteError, MessageWriter, PeerBody, TunnelReader, TunnelWriter, data,
+    BodyError, Http1Tunnel, MessageWriteError, MessageWriter, PeerBody, TunnelReader, TunnelWriter,
+    data,
 };
 use causeway_transport::RecvStream;
 use causeway_wire::CloseCode;
@@ -12,19 +13,19 @@ use std::io;
 /// Why a tunnel ended early.
 #[derive(Debug, thiserror::Error)]
 pub(super) enum TunnelError {
-    /// The application's side.
-    #[error("the application's connection was cut: {0}")]
+    /// The application's connection failed.
+    #[error("the application's connection failed: {0}")]
     Application(#[from] io::Error),
-    /// The peer said nothing more.
+    /// Receiving from the peer failed.
     #[error(transparent)]
     Receive(#[from] BodyError),
-    /// The peer did not listen any more.
+    /// Sending to the peer failed.
     #[error(transparent)]
     Send(#[from] MessageWriteError<io::Error>),
 }
 
 impl TunnelError {
-    /// The stable word for logs and metrics.
+    /// The stable reason for logs and metrics.
     pub(super) fn reason(&self) -> &'static str {
         match self {
             Self::Application(_) => CloseCode::TcpReset.reason(),
@@ -34,7 +35,7 @@ impl TunnelError {
     }
 }
 
-/// Carries bytes both ways until both ends have said all.
+/// Relays bytes in both directions until both ends have finished.
 pub(super) async fn relay(
     tunnel: Http1Tunnel,
     writer: &mut MessageWriter,
@@ -42,7 +43,8 @@ pub(super) async fn relay(
     meter: &ByteMeter,
 ) -> Result<(), TunnelError> {
     let (read, write) = tunnel.split();
-    tokio::try_join!(copy_to_peer(read, writer, meter), copy_from_peer(body, write, meter)).map(|_| ())
+    tokio::try_join!(copy_to_peer(read, writer, meter), copy_from_peer(body, write, meter))
+        .map(|_| ())
 }
 
 async fn copy_to_peer(

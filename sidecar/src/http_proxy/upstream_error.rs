@@ -1,34 +1,34 @@
-//! Why an application did not answer a request, and what its caller is told.
+//! Errors of requests to the local application.
 
 use crate::inbound::StreamRefusal;
 use causeway_http::{AppError, AppPoolError, Http1ParseError};
 
-/// Why an application did not answer.
+/// Why the application did not respond.
 pub(super) enum UpstreamRequestError {
-    /// It cannot be reached.
+    /// It is unreachable.
     Refused(StreamRefusal),
-    /// It reset the request with a code of HTTP/2.
+    /// It reset the request with an HTTP/2 error code.
     Reset(u32),
-    /// It took the request, perhaps.
+    /// It may have received the request, but sent no valid response.
     NoResponse {
-        /// The stable word.
+        /// The stable reason.
         reason: &'static str,
-        /// For the caller, who need not know more of what is behind this sidecar.
+        /// Text for the client, without internal details.
         text: &'static str,
-        /// For the operator.
+        /// Details for the operator.
         detail: String,
     },
 }
 
 impl UpstreamRequestError {
     fn closed(detail: String) -> Self {
-        let text = "the application hung up before it answered";
+        let text = "the application closed the connection before responding";
         Self::NoResponse { reason: "upstream-closed", text, detail }
     }
 
-    /// The application cannot be asked in a way that it understands.
+    /// The application does not support the required HTTP version.
     pub(super) fn protocol(detail: String) -> Self {
-        let text = "the application does not speak the version of HTTP that the request needs";
+        let text = "the application does not support the HTTP version that the request requires";
         Self::NoResponse { reason: "upstream-invalid", text, detail }
     }
 }
@@ -37,7 +37,7 @@ impl From<AppError> for UpstreamRequestError {
     fn from(error: AppError) -> Self {
         let text = match &error {
             AppError::Invalid(Http1ParseError::TooManyHeaders | Http1ParseError::TooLong) => {
-                "the header of the application's response has more than 256 fields or 64 KiB"
+                "the application's response head exceeds 256 headers or 64 KiB"
             }
             AppError::Invalid(_) => "the application's response is not valid HTTP",
             _ => return error.reset().map_or_else(|| Self::closed(error.to_string()), Self::Reset),

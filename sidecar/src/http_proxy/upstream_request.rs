@@ -1,4 +1,4 @@
-//! A request on its way to the application: the connection that it is sent on, and how often.
+//! Sends an inbound request to the application: connection choice and resends.
 
 use super::mesh_body::MeshBody;
 use super::responder::PeerResponder;
@@ -6,8 +6,8 @@ use super::upstream_error::UpstreamRequestError;
 use crate::access_log::AccessLogEntry;
 use crate::inbound::{InboundProxy, StreamRefusal};
 use causeway_http::{
-    AppBody, AppHttpVersion, AppPoolError, AppSender, HalfCloseHandle, InterimResponses, ReplayBody,
-    RequestHead, SendRequestError, is_grpc,
+    AppBody, AppHttpVersion, AppPoolError, AppSender, HalfCloseHandle, InterimResponses,
+    ReplayBody, RequestHead, SendRequestError, is_grpc,
 };
 use causeway_wire::CloseCode;
 use causeway_wire::data::StreamHeader;
@@ -20,34 +20,35 @@ use tokio::net::TcpStream;
 use tokio::sync::{OwnedSemaphorePermit, watch};
 use tokio::time::sleep;
 
-/// An application that answers within this time spares the packet that says that the request is taken.
+/// If the application responds within this time, the acceptance shares the response's packet.
 const ACCEPT_DELAY: Duration = Duration::from_millis(5);
-/// How often a request is sent that the application refuses without having looked at it: the last time on a new connection, on which it is
-/// mostly the first one.
+/// Maximum sends of a request that the application refuses unprocessed. The last one uses a new
+/// connection.
 const MAX_SEND_ATTEMPTS: u32 = 4;
 
-/// A request on its way to the application.
+/// A request to be sent to the application.
 pub(super) struct UpstreamRequest<'a> {
     pub(super) inbound: &'a InboundProxy,
     pub(super) header: &'a StreamHeader,
     pub(super) head: &'a RequestHead,
-    /// Where the application listens.
+    /// The application's address.
     pub(super) addr: SocketAddr,
-    /// What ends this side's half of the connection that the request was sent on last.
+    /// Publishes the half-close handle of the connection most recently used.
     pub(super) half_close: &'a watch::Sender<Option<HalfCloseHandle>>,
 }
 
 impl UpstreamRequest<'_> {
-    /// Has the application answer. What it certainly did nothing with is sent again on another connection: one that it hung up on while nobody
-    /// used it, or a request that it refused.
+    /// Sends the request and returns the response. Resends on another connection if the application
+    /// refused it unprocessed, or had closed the idle connection.
     pub(super) async fn send(
         &self,
         body: MeshBody,
         responder: &mut PeerResponder,
         access: &mut AccessLogEntry,
     ) -> Result<(Response<AppBody>, AppSender), UpstreamRequestError> {
-        let (peer, early) = (Arc::clone(body.peer()), InterimResponses::for_request(&self.head.headers));
-        // until there is an answer
+        let (peer, early) =
+            (Arc::clone(body.peer()), InterimResponses::for_request(&self.head.headers));
+        // keeps the body replayable until there is a response
         let wanted = Arc::new(());
         let (mut body, mut sent, mut fresh) = (ReplayBody::new(body, &wanted), 0, false);
         loop {
@@ -56,7 +57,10 @@ impl UpstreamRequest<'_> {
             self.half_close.send_replace(sender.half_close());
             let request = self.head.request_in(upstream_version(sender.version(), self.head), body);
             let request = request.map_err(|error| {
-                UpstreamRequestError::Refused(StreamRefusal::new(CloseCode::ProtocolViolation, &error))
+                UpstreamRequestError::Refused(StreamRefusal::new(
+                    CloseCode::ProtocolViolation,
+                    &error,
+                ))
             })?;
             sent += 1;
             let SendRequestError { error, unprocessed } =
@@ -64,9 +68,11 @@ impl UpstreamRequest<'_> {
                     Ok(response) => return Ok((response, sender)),
                     Err(unanswered) => unanswered,
                 };
-            let again = unprocessed.and_then(ReplayBody::rewind).filter(|_| sent < MAX_SEND_ATTEMPTS);
+            let again =
+                unprocessed.and_then(ReplayBody::rewind).filter(|_| sent < MAX_SEND_ATTEMPTS);
             let retryable = reused && self.head.empty && self.head.is_idempotent();
-            // after the end of a connection of HTTP/2 others can be shared, instead of one for each of its requests
+            // after an HTTP/2 connection closes, its requests share another instead of dialing one
+            // each
             fresh = sender.version() == AppHttpVersion::Http1
                 || error.reset().is_some()
                 || sent + 1 >= MAX_SEND_ATTEMPTS;
@@ -80,10 +86,11 @@ impl UpstreamRequest<'_> {
         }
     }
 
-    /// A connection to the application, and whether it was used before. It speaks what the caller does, if the application can.
+    /// Returns a connection to the application and whether it is reused. Uses the client's HTTP
+    /// version if the application supports it.
     async fn connect(&self, fresh: bool) -> Result<(AppSender, bool), UpstreamRequestError> {
         let pool = self.inbound.delivery.pool();
-        // calls of gRPC are possible over HTTP/2 only
+        // gRPC requires HTTP/2
         let needs_http2 = is_grpc(&self.head.headers) || self.head.may_tunnel();
         let is_http2 = self.head.version == http::Version::HTTP_2;
         if !is_http2 || (!needs_http2 && pool.is_http1_only(&self.addr)) {
@@ -107,7 +114,7 @@ impl UpstreamRequest<'_> {
         }
     }
 
-    /// The same of HTTP/1.1.
+    /// Like [`connect`](Self::connect), for HTTP/1.1.
     async fn connect_http1(&self, fresh: bool) -> Result<(AppSender, bool), UpstreamRequestError> {
         let pool = self.inbound.delivery.pool();
         let kept = if fresh { None } else { pool.take(&self.addr, AppHttpVersion::Http1) };
@@ -121,20 +128,21 @@ impl UpstreamRequest<'_> {
     async fn dial(&self) -> Result<DialedUpstream, UpstreamRequestError> {
         let (inbound, began) = (self.inbound, Instant::now());
         let overloaded = |detail: String| StreamRefusal::new(CloseCode::Overloaded, &detail);
-        let descriptor = inbound.descriptors.try_acquire().map_err(|error| overloaded(error.to_string()))?;
+        let descriptor =
+            inbound.descriptors.try_acquire().map_err(|error| overloaded(error.to_string()))?;
         let tcp = crate::inbound::dial(inbound, self.header).await?;
         inbound.metrics.upstream_seconds.observe(began.elapsed().as_secs_f64());
         Ok(DialedUpstream { tcp, descriptor })
     }
 }
 
-/// A plain connection to an application, on which nothing was said.
+/// A new TCP connection to the application.
 struct DialedUpstream {
     tcp: TcpStream,
     descriptor: OwnedSemaphorePermit,
 }
 
-/// In which version a request with `head` is written to an application that is spoken to in `spoken`.
+/// The HTTP version to use for `head` on a connection that uses `negotiated`.
 fn upstream_version(negotiated: AppHttpVersion, head: &RequestHead) -> http::Version {
     match negotiated {
         AppHttpVersion::Http2 => http::Version::HTTP_2,
@@ -143,7 +151,8 @@ fn upstream_version(negotiated: AppHttpVersion, head: &RequestHead) -> http::Ver
     }
 }
 
-/// Waits for an answer, and says what comes before it. If it does not come [soon](SOON), the peer is told that its request is taken.
+/// Awaits the response and forwards interim responses. Sends the acceptance on its own after
+/// [`ACCEPT_DELAY`].
 async fn await_response<T>(
     response: impl Future<Output = T>,
     early: &InterimResponses,
@@ -155,7 +164,8 @@ async fn await_response<T>(
             biased;
             response = &mut response => break response,
             () = early.wait() => responder.send_interim(early.take()).await,
-            () = sleep(ACCEPT_DELAY), if !responder.accepted => responder.send_interim(Vec::new()).await,
+            () = sleep(ACCEPT_DELAY),
+            if !responder.accepted => responder.send_interim(Vec::new()).await,
         }
     };
     let late = early.take();

@@ -1,4 +1,4 @@
-//! How many connections each identity has, so that one caller cannot take the places of all.
+//! The limit on peer connections per identity, so that one client cannot take every slot.
 
 use causeway_model::SpiffeId;
 use rustc_hash::FxHashMap;
@@ -10,7 +10,7 @@ pub(crate) struct IdentityCounts {
     open: Arc<Mutex<FxHashMap<SpiffeId, u32>>>,
 }
 
-/// One connection's place.
+/// One connection's slot, released on drop.
 #[derive(Debug)]
 pub(super) struct IdentitySlot {
     counts: IdentityCounts,
@@ -18,8 +18,8 @@ pub(super) struct IdentitySlot {
 }
 
 impl IdentityCounts {
-    /// A place for a connection of `identity`; `None` if it has `most` already. Instances of one workload share their identity and each has
-    /// one connection, or two while it renews its certificate.
+    /// Takes a slot for `identity`; `None` if it already has `max`. Instances of a workload share
+    /// an identity. Each has one connection, or two during certificate renewal.
     pub(super) fn try_acquire(&self, identity: &SpiffeId, max: u32) -> Option<IdentitySlot> {
         let mut open = self.lock();
         let count = open.entry(identity.clone()).or_default();
@@ -54,8 +54,9 @@ mod tests {
     #[test]
     fn one_identity_takes_no_more_than_its_share() {
         let counts = IdentityCounts::default();
-        let id =
-            |account: &str| format!("spiffe://iad.mesh/ns/shop/sa/{account}").parse::<SpiffeId>().unwrap();
+        let id = |account: &str| {
+            format!("spiffe://iad.mesh/ns/shop/sa/{account}").parse::<SpiffeId>().unwrap()
+        };
         let mut shares: Vec<IdentitySlot> =
             (0..300).map(|_| counts.try_acquire(&id("web"), 300).unwrap()).collect();
         assert!(counts.try_acquire(&id("web"), 300).is_none());

@@ -1,22 +1,23 @@
-//! The one socket option that no library offers: `IP_BIND_ADDRESS_NO_PORT`.
+//! The `IP_BIND_ADDRESS_NO_PORT` socket option, which no library exposes.
 #![allow(unsafe_code)]
 
 use socket2::Socket;
 use std::io;
 use std::os::fd::AsRawFd;
 
-/// Makes a bind to port 0 leave the choice of the port to the connect, which can share one between destinations.
+/// Defers the choice of a source port from bind to connect, so that destinations can share ports.
 ///
-/// Otherwise each delivery would take one of some 28,000 ports of its source address for itself, and keep it for a minute
-/// after its end.
+/// Otherwise each connection would hold one of about 28,000 ports of its source address, until a
+/// minute after it closes.
 ///
 /// # Errors
-/// What the system says.
+/// The system error.
 pub(super) fn defer_port_choice(socket: &Socket) -> io::Result<()> {
     let on: libc::c_int = 1;
-    // a c_int has four bytes everywhere
+    // a c_int is four bytes on all supported platforms
     let length: libc::socklen_t = 4;
-    // SAFETY: the descriptor is open as long as `socket` is borrowed, and the option's value is a c_int that outlives the call
+    // SAFETY: the descriptor is open as long as `socket` is borrowed, and the option's value is a
+    // c_int that outlives the call
     let result = unsafe {
         libc::setsockopt(
             socket.as_raw_fd(),
@@ -28,7 +29,7 @@ pub(super) fn defer_port_choice(socket: &Socket) -> io::Result<()> {
     };
     match io::Error::last_os_error() {
         _ if result == 0 => Ok(()),
-        // some emulated kernels do not know it, and have fewer ports then
+        // some emulated kernels lack the option, which only leaves fewer ports
         error if error.raw_os_error() == Some(libc::ENOPROTOOPT) => Ok(()),
         error => Err(error),
     }

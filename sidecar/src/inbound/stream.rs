@@ -1,10 +1,12 @@
-//! One stream of a peer: its header, the decision, the delivery, and the relay, which ends when the decision changes.
+//! One inbound stream: header, authorization, connection to the application, and the relay, which
+//! ends if authorization is revoked.
 
 use super::InboundProxy;
 use crate::access_log::{AccessLogEntry, TrafficDirection};
 use crate::peer::PeerConnection;
 use crate::relay::{
-    FirstSender, RelayEnd, RelayPrelude, RelayStream, read_frame, relay, reset_tcp, wait_first_sender,
+    FirstSender, RelayEnd, RelayPrelude, RelayStream, read_frame, relay, reset_tcp,
+    wait_first_sender,
 };
 use crate::wake_filter::poll_when_woken;
 use causeway_model::{PortKey, Protocol, ServiceName};
@@ -19,19 +21,19 @@ use tokio::net::TcpStream;
 use tokio::sync::OwnedSemaphorePermit;
 use tokio::time::timeout;
 
-/// How long a peer may take to send the header of a stream that it opened.
+/// How long a peer may take to send the header of a new stream.
 pub(crate) const HEADER_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// A stream that is not served: what the peer is told, and what the operator is.
+/// A refused stream: the code for the peer and the details for the operator.
 pub(crate) struct StreamRefusal {
     pub(crate) code: CloseCode,
     pub(crate) detail: String,
-    /// What the access policies say, if they are the reason.
+    /// The access policy decision, if that is the cause.
     pub(crate) ruling: Option<Box<AccessOutcome>>,
 }
 
 impl StreamRefusal {
-    /// One for `code`, of which the operator is told `detail`.
+    /// A refusal with `code`. `detail` goes to the log.
     pub(crate) fn new(code: CloseCode, detail: &impl ToString) -> Self {
         Self { code, detail: detail.to_string(), ruling: None }
     }
@@ -46,7 +48,7 @@ impl From<CloseCode> for StreamRefusal {
 impl From<RefuseReason> for StreamRefusal {
     fn from(reason: RefuseReason) -> Self {
         let code = match &reason {
-            // a moment later it will be known, and until then another endpoint may know
+            // the policy will arrive shortly; until then, let the client try another endpoint
             RefuseReason::PolicyUnknown { .. } => CloseCode::Draining,
             reason => CloseCode::from_reason(reason.reason()).unwrap_or(CloseCode::Denied),
         };
@@ -59,7 +61,7 @@ impl From<RefuseReason> for StreamRefusal {
     }
 }
 
-/// Serves a stream to its end.
+/// Serves a stream until it ends.
 pub(crate) async fn serve(
     inbound: &InboundProxy,
     peer: &Arc<PeerConnection>,
@@ -69,8 +71,11 @@ pub(crate) async fn serve(
     if let Ok(Ok(DataMessage::HalfClosed(half))) = &header {
         return peer.half_closed.insert(half.stream);
     }
-    let mut access =
-        AccessLogEntry::for_connection(TrafficDirection::Inbound, &inbound.metrics, inbound.drain.guard());
+    let mut access = AccessLogEntry::for_connection(
+        TrafficDirection::Inbound,
+        &inbound.metrics,
+        inbound.drain.guard(),
+    );
     access.src = Some(peer.identity.clone());
     access.src_instance = Some((peer.cluster, peer.instance));
     access.dst_identity = Some(inbound.membership.svid.current().id().clone());
@@ -80,7 +85,7 @@ pub(crate) async fn serve(
         access.service = Some((header.service.clone(), header.port));
         access.is_served = inbound.policy.borrow().serves(&header.service);
         access.protocol = header.protocol;
-        // in memory of its own, for streams of connections are open for longer
+        // boxed to keep the future of long-lived TCP streams small
         return Box::pin(crate::http_proxy::inbound_request::serve(
             inbound,
             peer,
@@ -92,7 +97,9 @@ pub(crate) async fn serve(
     }
     let mut stream = RelayStream::new((send, recv));
     match header {
-        Ok(Ok(DataMessage::Header(header))) => serve_opaque(inbound, peer, stream, header, &mut access).await,
+        Ok(Ok(DataMessage::Header(header))) => {
+            serve_opaque(inbound, peer, stream, header, &mut access).await
+        }
         Ok(Ok(_)) => {
             access.record_failure(
                 CloseCode::ProtocolViolation.reason(),
@@ -105,7 +112,10 @@ pub(crate) async fn serve(
             None => access.record_failure(error.reason(), &error),
         },
         Err(_) => {
-            access.record_failure("header-timeout", &format!("no header within {HEADER_TIMEOUT:?}"));
+            access.record_failure(
+                "header-timeout",
+                &format!("no stream header within {HEADER_TIMEOUT:?}"),
+            );
             stream.abort(CloseCode::ProtocolViolation);
         }
     }
@@ -123,7 +133,7 @@ async fn serve_opaque(
     access.is_served = inbound.policy.borrow().serves(&service);
     access.protocol = header.protocol;
     if header.protocol == Protocol::Udp {
-        // in memory of its own, for streams of connections are many more
+        // boxed to keep the future of the far more common TCP streams small
         return Box::pin(crate::udp::serve(inbound, peer, stream, &header, access)).await;
     }
     match admit(inbound, peer, &header).await {
@@ -136,7 +146,10 @@ async fn serve_opaque(
                     None if stream.is_abandoned().await => {
                         return access.set_reason(CloseCode::Done.reason());
                     }
-                    None => access.record_failure("stream-closed", &"the peer did not wait for the answer"),
+                    None => access.record_failure(
+                        "stream-closed",
+                        &"the peer closed the stream before the reply",
+                    ),
                 }
                 return reset_tcp(&tcp);
             };
@@ -147,7 +160,9 @@ async fn serve_opaque(
                 tokio::select! {
                     biased;
                     refused = poll_when_woken(revoked) => Err(refused),
-                    end = relay_connection((&tcp, &mut stream), (prelude, would_refuse), (&mut *access, peer), idle) => Ok(end),
+                    end = relay_connection(
+                        (&tcp, &mut stream), (prelude, would_refuse), (&mut *access, peer), idle
+                    ) => Ok(end),
                 }
             };
             match ended {
@@ -173,8 +188,9 @@ async fn serve_opaque(
     }
 }
 
-/// Tells the peer that its stream is accepted; `None` if it could not be told. What was said before the relay may be part of that: unless
-/// it is told `at_once`, the acceptance goes with the answer of an application that was asked something.
+/// Accepts the stream and returns any data already received; `None` if the reply could not be sent.
+/// Unless `at_once`, the acceptance after a short request waits to share a packet with the
+/// application's response.
 async fn accept(stream: &mut RelayStream, at_once: bool) -> Option<Option<Box<RelayPrelude>>> {
     let accepted = DataMessage::from(StreamAnswer::Accepted).to_frame().ok()?;
     let mut prelude = if at_once { None } else { RelayPrelude::from_stream(stream) };
@@ -185,7 +201,7 @@ async fn accept(stream: &mut RelayStream, at_once: bool) -> Option<Option<Box<Re
     Some(prelude)
 }
 
-/// Carries a connection to its end, of which something was said before, and which access policies in dry-run mode may refuse.
+/// Relays an accepted connection until it ends, recording any dry-run refusal.
 async fn relay_connection(
     (tcp, stream): (&TcpStream, &mut RelayStream),
     (mut prelude, would_refuse): (Option<Box<RelayPrelude>>, Option<Box<AccessOutcome>>),
@@ -201,8 +217,8 @@ async fn relay_connection(
     relay(tcp, stream, prelude, (&access.meter, &peer.readers), idle).await
 }
 
-/// Waits until something is said on a connection before it tells that access policies in dry-run mode would refuse it, by `ruling`: until then
-/// it may come to nothing, and its caller make requests, which are asked about one by one.
+/// Records the dry-run `ruling` once either side sends data. Before that, the client may abandon
+/// the stream and send HTTP requests, which are evaluated individually.
 async fn record_dry_run_on_data(
     (tcp, stream): (&TcpStream, &mut RelayStream),
     ruling: &AccessOutcome,
@@ -233,7 +249,7 @@ async fn record_dry_run_on_data(
     }
 }
 
-/// Whether the peer may do `operation` on `service` now. `access` is told of access policies in dry-run mode that would refuse it.
+/// Authorizes `operation` on `service` for the peer. Records dry-run refusals in `access`.
 pub(crate) fn authorize(
     inbound: &InboundProxy,
     peer: &PeerConnection,
@@ -241,7 +257,7 @@ pub(crate) fn authorize(
     operation: &Operation<'_>,
     access: &mut AccessLogEntry,
 ) -> Result<(), StreamRefusal> {
-    // where requests follow, each is asked about
+    // the requests that follow are evaluated individually
     let should_record = !matches!(operation, Operation::Opening { .. });
     if let Some(ruling) = evaluate(inbound, peer, service, operation)?.filter(|_| should_record) {
         access.record_dry_run_refusal(&ruling);
@@ -249,14 +265,15 @@ pub(crate) fn authorize(
     Ok(())
 }
 
-/// Whether the peer may do `operation` on `service` now, and how access policies in dry-run mode would refuse it.
+/// Evaluates `operation` on `service` for the peer. On success, returns the dry-run refusal, if
+/// any.
 fn evaluate(
     inbound: &InboundProxy,
     peer: &PeerConnection,
     service: &ServiceName,
     operation: &Operation<'_>,
 ) -> Result<Option<AccessOutcome>, StreamRefusal> {
-    // those who may not have heard of the drain yet are served
+    // keep serving clients that may not have learned of the drain yet
     if inbound.drain.is_closed() {
         return Err(CloseCode::Draining.into());
     }
@@ -269,16 +286,16 @@ fn evaluate(
     judgement.refused.map_or(Ok(would_refuse), |reason| Err(reason.into()))
 }
 
-/// A connection to the application that a peer may have.
+/// An authorized connection to the application.
 struct AdmittedConnection {
     tcp: TcpStream,
-    /// How access policies in dry-run mode would refuse it.
+    /// The dry-run refusal, if any.
     would_refuse: Option<Box<AccessOutcome>>,
     descriptor: OwnedSemaphorePermit,
     permit: OwnedSemaphorePermit,
 }
 
-/// A connection to the application, if this peer may have one.
+/// Authorizes the stream and connects to the application.
 async fn admit(
     inbound: &InboundProxy,
     peer: &PeerConnection,
@@ -287,7 +304,8 @@ async fn admit(
     let began = Instant::now();
     let operation = Operation::Opaque { port: PortKey::tcp(header.port) };
     let would_refuse = evaluate(inbound, peer, &header.service, &operation)?.map(Box::new);
-    let permit = Arc::clone(&inbound.streams).try_acquire_owned().map_err(|_| CloseCode::Overloaded)?;
+    let permit =
+        Arc::clone(&inbound.streams).try_acquire_owned().map_err(|_| CloseCode::Overloaded)?;
     let descriptor = inbound
         .descriptors
         .try_acquire()
@@ -297,8 +315,11 @@ async fn admit(
     Ok(AdmittedConnection { tcp, would_refuse, descriptor, permit })
 }
 
-/// A connection to the application, within the caller's time.
-pub(crate) async fn dial(inbound: &InboundProxy, header: &StreamHeader) -> Result<TcpStream, StreamRefusal> {
+/// Connects to the application within the client's deadline.
+pub(crate) async fn dial(
+    inbound: &InboundProxy,
+    header: &StreamHeader,
+) -> Result<TcpStream, StreamRefusal> {
     let own = inbound.limits.upstream_connect_timeout.get();
     let theirs = match header.deadline_ms {
         0 => own,
@@ -312,7 +333,7 @@ pub(crate) async fn dial(inbound: &InboundProxy, header: &StreamHeader) -> Resul
     })
 }
 
-/// Resolves when the peer may no longer do `operation`, which it was permitted.
+/// Resolves when a previously allowed `operation` is denied.
 pub(crate) async fn wait_revoked(
     inbound: &InboundProxy,
     peer: &PeerConnection,
@@ -325,7 +346,7 @@ pub(crate) async fn wait_revoked(
     .await
 }
 
-/// Resolves when `refuses` has a reason, which it is asked for now and whenever the policy changes.
+/// Resolves when `refuses` returns a refusal. It is called now and on every policy change.
 pub(crate) async fn wait_policy_refusal(
     inbound: &InboundProxy,
     refuses: impl Fn(&Arc<InboundPolicy>) -> Option<StreamRefusal>,
@@ -338,13 +359,13 @@ pub(crate) async fn wait_policy_refusal(
         }
         drop(now);
         if policy.changed().await.is_err() {
-            // the control plane has stopped, so nothing changes any more
+            // the control plane has stopped, so the policy cannot change
             return std::future::pending().await;
         }
     }
 }
 
-/// Whether the peer could be told.
+/// Sends `reply` to the peer. Returns whether that succeeded.
 pub(crate) async fn send_reply(stream: &mut RelayStream, reply: StreamAnswer) -> bool {
     match DataMessage::from(reply).to_frame() {
         Ok(frame) => stream.halves().0.write_chunk(frame).await.is_ok(),

@@ -1,4 +1,4 @@
-//! Delivery to the application: where it listens, and where a connection to it comes from.
+//! Connections to the local application: its addresses and the source address to use.
 
 use super::source_port;
 use crate::config::{ServeSpec, SidecarConfig};
@@ -22,30 +22,30 @@ use tokio::time::timeout;
 struct AppUpstream {
     addr: SocketAddr,
     from: Option<IpAddr>,
-    /// Other addresses of this host where it may listen instead.
+    /// Other local addresses on which it may listen.
     fallback_ips: Arc<[IpAddr]>,
-    /// Told of each delivery that the application refused.
+    /// Notified when the application refuses a connection.
     refused: Arc<Notify>,
 }
 
-/// Where each port of each served service is delivered.
+/// The upstream of each served port.
 type AppUpstreams = FxHashMap<(ServiceName, PortKey), AppUpstream>;
 
-/// The way to the application. Clones are handles to the same.
+/// Connects to the application. Clones share state.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct AppConnector {
     upstreams: Arc<ArcSwap<AppUpstreams>>,
-    /// Connections on which requests go, by where the application listens.
+    /// Pooled HTTP connections, by application address.
     pool: AppConnectionPool<SocketAddr>,
 }
 
 /// The application could not be reached.
 #[derive(Debug, thiserror::Error)]
-#[error("the application at {addr} {what}; check that it runs and listens there")]
+#[error("the application at {addr} {what}; check that it is running and listening there")]
 pub(crate) struct AppConnectError {
     addr: SocketAddr,
     what: String,
-    /// What the peer is told.
+    /// The code sent to the peer.
     pub(crate) code: CloseCode,
 }
 
@@ -58,41 +58,43 @@ impl AppConnectError {
 }
 
 impl AppConnector {
-    /// To what is configured.
+    /// Creates a connector for the configured ports.
     pub(crate) fn new(config: &SidecarConfig) -> Self {
         let delivery = Self::default();
         delivery.set_served(config, &config.serve);
         delivery
     }
 
-    /// Delivers to `specs` from now on, and to nothing else. An application whose port a controller has assigned may listen on any address of
-    /// this host.
+    /// Replaces the served ports with `specs`. For a port assigned by a controller, the application
+    /// may listen on any local address.
     pub(crate) fn set_served(&self, config: &SidecarConfig, specs: &[ServeSpec]) {
         let before = self.upstreams.load();
         let upstream = |spec: &ServeSpec| {
             let key = (spec.service.clone(), spec.port.key());
-            // whoever waits for its refusals goes on
+            // reuse the entry, so that waiters on its refusals keep working
             let known = before.get(&key).filter(|known| known.addr == spec.upstream).cloned();
             let fallback_ips = match config.serve.contains(spec) {
                 true => Arc::default(),
                 false => own_ips(config.overlay),
             };
             let from = config.delivery_source_for(spec.upstream);
-            let new = || AppUpstream { addr: spec.upstream, from, fallback_ips, refused: Arc::default() };
+            let new =
+                || AppUpstream { addr: spec.upstream, from, fallback_ips, refused: Arc::default() };
             (key, known.unwrap_or_else(new))
         };
         self.upstreams.store(Arc::new(specs.iter().map(upstream).collect()));
     }
 
-    /// What is told of each delivery to TCP port `port` of `service` that the application refused; `None` if it is not served.
+    /// Notified when the application refuses a connection for TCP `port` of `service`; `None` if
+    /// that is not served.
     pub(crate) fn refusal_notify(&self, service: &ServiceName, port: u16) -> Option<Arc<Notify>> {
         self.find(service, PortKey::tcp(port)).map(|upstream| upstream.refused)
     }
 
-    /// A connection to the application as a delivery makes it, of which nobody is told.
+    /// Connects like [`dial`](Self::dial), without reporting a refusal.
     ///
     /// # Errors
-    /// What the system says; that it is not served is [`ErrorKind::NotFound`].
+    /// The system error, or [`ErrorKind::NotFound`] if the port is not served.
     pub(crate) async fn probe(&self, service: &ServiceName, port: u16) -> io::Result<TcpStream> {
         match self.find(service, PortKey::tcp(port)) {
             Some(upstream) => connect(&upstream).await,
@@ -100,19 +102,20 @@ impl AppConnector {
         }
     }
 
-    /// Where the application behind TCP port `port` of `service` listens.
+    /// The application's address for TCP `port` of `service`.
     pub(crate) fn addr(&self, service: &ServiceName, port: u16) -> Option<SocketAddr> {
         self.find(service, PortKey::tcp(port)).map(|upstream| upstream.addr)
     }
 
-    /// The same, and where else it may listen.
+    /// The application's address, followed by the fallback addresses.
     pub(crate) fn addrs(&self, service: &ServiceName, port: u16) -> Vec<SocketAddr> {
         let Some(upstream) = self.find(service, PortKey::tcp(port)) else { return Vec::new() };
-        let fallback_ips = upstream.fallback_ips.iter().map(|ip| SocketAddr::new(*ip, upstream.addr.port()));
+        let fallback_ips =
+            upstream.fallback_ips.iter().map(|ip| SocketAddr::new(*ip, upstream.addr.port()));
         std::iter::once(upstream.addr).chain(fallback_ips).collect()
     }
 
-    /// The connections on which requests go.
+    /// The pool of HTTP connections.
     pub(crate) fn pool(&self) -> &AppConnectionPool<SocketAddr> {
         &self.pool
     }
@@ -121,18 +124,23 @@ impl AppConnector {
         self.upstreams.load().get(&(service.clone(), port)).cloned()
     }
 
-    /// A socket of its own for a flow to the application behind `port` of `service`.
-    pub(crate) fn connect_udp(&self, service: &ServiceName, port: u16) -> Result<UdpSocket, AppConnectError> {
-        let upstream =
-            self.find(service, PortKey::udp(port)).ok_or_else(|| AppConnectError::unknown(service, port))?;
+    /// Opens a UDP socket to the application for one flow.
+    pub(crate) fn connect_udp(
+        &self,
+        service: &ServiceName,
+        port: u16,
+    ) -> Result<UdpSocket, AppConnectError> {
+        let upstream = self
+            .find(service, PortKey::udp(port))
+            .ok_or_else(|| AppConnectError::unknown(service, port))?;
         udp::connect(upstream.addr, upstream.from).map_err(|cause| AppConnectError {
             addr: upstream.addr,
-            what: format!("cannot be sent to: {cause}"),
+            what: format!("cannot be reached over UDP: {cause}"),
             code: CloseCode::UpstreamUnreachable,
         })
     }
 
-    /// A connection to the application behind `port` of `service`, within `limit`.
+    /// Connects to the application for `port` of `service`, within `limit`.
     pub(crate) async fn dial(
         &self,
         service: &ServiceName,
@@ -155,18 +163,23 @@ impl AppConnector {
                 };
                 Err(error(format!("cannot be reached: {cause}"), code))
             }
-            Err(_) => Err(error(format!("did not accept within {limit:?}"), CloseCode::UpstreamTimeout)),
+            Err(_) => Err(error(
+                format!("did not accept the connection within {limit:?}"),
+                CloseCode::UpstreamTimeout,
+            )),
         }
     }
 }
 
-/// The addresses of this host where an application may listen that does not listen at 127.0.0.1.
+/// Local addresses other than 127.0.0.1 on which an application may listen.
 fn own_ips(overlay: SocketAddr) -> Arc<[IpAddr]> {
     let own = own_addresses(overlay, &[]).into_iter().map(|addr| addr.ip());
-    std::iter::once(IpAddr::from(Ipv6Addr::LOCALHOST)).chain(own.filter(|ip| !ip.is_loopback())).collect()
+    std::iter::once(IpAddr::from(Ipv6Addr::LOCALHOST))
+        .chain(own.filter(|ip| !ip.is_loopback()))
+        .collect()
 }
 
-/// A connection to the application, wherever it listens.
+/// Connects to the application, trying the fallback addresses if refused.
 async fn connect(upstream: &AppUpstream) -> io::Result<TcpStream> {
     let refused = match connect_to(upstream.addr, upstream.from).await {
         Err(error) if error.kind() == ErrorKind::ConnectionRefused => error,
@@ -180,8 +193,8 @@ async fn connect(upstream: &AppUpstream) -> io::Result<TcpStream> {
     Err(refused)
 }
 
-/// A connection to `addr`. On the same host the handshake is over when `connect` returns, although it says that it is in
-/// progress: asking once more spares a turn of the event loop.
+/// Connects to `addr`. A local handshake completes inside `connect` even though it returns
+/// `EINPROGRESS`, so a second call saves an event loop iteration.
 async fn connect_to(addr: SocketAddr, from: Option<IpAddr>) -> io::Result<TcpStream> {
     let socket = Socket::new(Domain::for_address(addr), Type::STREAM.nonblocking(), None)?;
     if let Some(ip) = from {
@@ -231,7 +244,10 @@ mod tests {
         let service = "pay.shop".parse().unwrap();
         let _open = delivery.dial(&service, 80, LONG).await.unwrap();
         assert_eq!(listener.accept().await.unwrap().1.ip().to_string(), "127.0.0.6");
-        assert_eq!(delivery.dial(&service, 81, LONG).await.unwrap_err().code, CloseCode::PortUnknown);
+        assert_eq!(
+            delivery.dial(&service, 81, LONG).await.unwrap_err().code,
+            CloseCode::PortUnknown
+        );
     }
 
     #[tokio::test]

@@ -1,6 +1,6 @@
-//! What a captured connection takes before anybody knows where it goes: a place, a descriptor and a record.
+//! Admission of outbound connections: each needs a permit, a descriptor and an access log entry.
 //!
-//! It is there from the start, when there is no gateway yet and so no outbound side, which shares all of it later.
+//! This exists from startup, before any gateway is reachable. The outbound proxy shares it later.
 
 use crate::access_log::{AccessLogEntry, TrafficDirection};
 use crate::config::SidecarLimits;
@@ -16,7 +16,7 @@ use tokio::net::TcpStream;
 use tokio::sync::Semaphore;
 use tokio_util::sync::CancellationToken;
 
-/// What the connections of applications share. Clones share it.
+/// Limits and metrics shared by all outbound connections. Clones share state.
 #[derive(Clone, Debug)]
 pub(crate) struct OutboundAdmission {
     pub(crate) limits: SidecarLimits,
@@ -24,15 +24,19 @@ pub(crate) struct OutboundAdmission {
     pub(crate) drain: Drain,
     /// One permit for each connection that may be open.
     pub(crate) permits: Arc<Semaphore>,
-    /// What all connections take one of.
+    /// Each connection takes one descriptor from this budget.
     pub(crate) descriptors: DescriptorBudget,
-    /// Cuts what is left at the end.
+    /// Closes the connections that remain after the drain.
     pub(crate) force_close: CancellationToken,
 }
 
 impl OutboundAdmission {
-    /// That of a sidecar that starts.
-    pub(crate) fn new(limits: &SidecarLimits, drain: Drain, force_close: CancellationToken) -> Self {
+    /// Creates the admission state from the configured limits.
+    pub(crate) fn new(
+        limits: &SidecarLimits,
+        drain: Drain,
+        force_close: CancellationToken,
+    ) -> Self {
         Self {
             metrics: SidecarMetrics::new(),
             drain,
@@ -43,8 +47,8 @@ impl OutboundAdmission {
         }
     }
 
-    /// Takes a connection that was accepted; `None` if there are too many, and it is reset. `src` is the workload's identity, once it
-    /// has one, and `service` the one that is called and its port, if that is known.
+    /// Admits an accepted connection, or resets it and returns `None` if a limit is reached. `src`
+    /// is the workload's identity and `service` the destination, where known.
     pub(crate) fn admit(
         &self,
         tcp: TcpStream,
@@ -52,10 +56,14 @@ impl OutboundAdmission {
         src: Option<SpiffeId>,
         service: Option<(ServiceName, u16)>,
     ) -> Option<AcceptedConnection> {
-        // what came before its listener was set up has not inherited this; an error means that the connection is gone
+        // connections queued before the listener was configured did not inherit this; an error
+        // means the connection is gone
         let _ = tcp.set_nodelay(true);
-        let mut access =
-            AccessLogEntry::for_connection(TrafficDirection::Outbound, &self.metrics, self.drain.guard());
+        let mut access = AccessLogEntry::for_connection(
+            TrafficDirection::Outbound,
+            &self.metrics,
+            self.drain.guard(),
+        );
         (access.src, access.src_addr, access.service) = (src, Some(from), service);
         let Ok(permit) = Arc::clone(&self.permits).try_acquire_owned() else {
             let failure = OutboundError::Overloaded { limit: self.limits.max_connections };

@@ -1,4 +1,4 @@
-//! What was captured and is not for the mesh: it goes where it was meant to go, or nowhere, as the operator says.
+//! Intercepted traffic to destinations outside the mesh: passed through or refused, as configured.
 
 use super::OutboundAdmission;
 use crate::outbound::AcceptedConnection;
@@ -13,20 +13,20 @@ use std::time::Duration;
 use tokio::net::{TcpSocket, TcpStream};
 use tokio::time::timeout;
 
-/// How long the far end may be silent before it is asked whether it is there: applications' own keep-alives end at the sidecar, and
-/// firewalls forget connections after a few minutes, some after one.
+/// Idle time before TCP keepalive probes start. The application's own keepalives end at the
+/// sidecar, and some firewalls drop idle connections after a minute.
 const KEEP_ALIVE_IDLE: Duration = Duration::from_secs(30);
-/// How often it is asked then, and how many times, before the connection counts as broken.
+/// Interval and count of keepalive probes before the connection is considered broken.
 const KEEP_ALIVE_PROBES: (Duration, u32) = (Duration::from_secs(10), 6);
 
-/// What becomes of captured traffic to destinations outside the mesh.
+/// How to handle captured traffic to destinations outside the mesh.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
 pub enum OutsidePolicy {
-    /// It goes there, untouched.
+    /// Pass it through unchanged.
     #[default]
     Pass,
-    /// It is refused.
+    /// Refuse it.
     Refuse,
 }
 
@@ -37,7 +37,7 @@ impl FromStr for OutsidePolicy {
         match s {
             "pass" => Ok(Self::Pass),
             "refuse" => Ok(Self::Refuse),
-            _ => Err(causeway_model::ParseError::new("policy", s, "write pass or refuse")),
+            _ => Err(causeway_model::ParseError::new("policy", s, "expected pass or refuse")),
         }
     }
 }
@@ -52,7 +52,7 @@ impl fmt::Display for OutsidePolicy {
 }
 
 impl OutsidePolicy {
-    /// Carries a connection that was meant for `original`, to its end.
+    /// Proxies a connection to `original` until it ends, or refuses it.
     pub(crate) async fn proxy(
         self,
         admission: &OutboundAdmission,
@@ -62,7 +62,7 @@ impl OutsidePolicy {
         if self == Self::Refuse {
             return accepted.refuse(&OutboundError::OutsideMesh { addr: original });
         }
-        // one for each of its two ends; the other is in its record
+        // the descriptor for the upstream socket; the access log entry holds the client's
         let _descriptor = match admission.descriptors.try_acquire() {
             Ok(descriptor) => descriptor,
             Err(exhausted) => return accepted.refuse(&exhausted.into()),
@@ -79,10 +79,18 @@ impl OutsidePolicy {
         let broken = tokio::select! {
             result = relay_plain(tcp, &upstream, count) => match result {
                 Ok(()) => return access.set_reason("outside"),
-                Err(RelaySide::One) => Some(("outside-reset", "the application reset the connection")),
-                Err(RelaySide::Other) => Some(("outside-reset", "the destination reset the connection")),
+                Err(RelaySide::One) => Some((
+                    "outside-reset",
+                    "the application reset the connection"
+                )),
+                Err(RelaySide::Other) => Some((
+                    "outside-reset",
+                    "the destination reset the connection"
+                )),
             },
-            () = access.meter.idle(admission.limits.idle_timeout.get()) => Some((RelayEnd::Idle.reason(), "")),
+            () = access.meter.idle(
+                admission.limits.idle_timeout.get()
+            ) => Some((RelayEnd::Idle.reason(), "")),
             () = admission.force_close.cancelled() => None,
         };
         if let Some((reason, detail)) = broken {
@@ -94,18 +102,25 @@ impl OutsidePolicy {
 }
 
 async fn connect(addr: SocketAddr, limit: Duration) -> Result<TcpStream, OutboundError> {
-    let failed = |error: std::io::Error| OutboundError::OutsideUnreachable { addr, error: error.to_string() };
-    let socket = if addr.is_ipv4() { TcpSocket::new_v4() } else { TcpSocket::new_v6() }.map_err(failed)?;
+    let failed = |error: std::io::Error| OutboundError::OutsideUnreachable {
+        addr,
+        error: error.to_string(),
+    };
+    let socket =
+        if addr.is_ipv4() { TcpSocket::new_v4() } else { TcpSocket::new_v6() }.map_err(failed)?;
     socket.set_nodelay(true).map_err(failed)?;
     let (interval, retries) = KEEP_ALIVE_PROBES;
-    let keep_alive =
-        TcpKeepalive::new().with_time(KEEP_ALIVE_IDLE).with_interval(interval).with_retries(retries);
+    let keep_alive = TcpKeepalive::new()
+        .with_time(KEEP_ALIVE_IDLE)
+        .with_interval(interval)
+        .with_retries(retries);
     SockRef::from(&socket).set_tcp_keepalive(&keep_alive).map_err(failed)?;
     match timeout(limit, socket.connect(addr)).await {
         Ok(connected) => connected.map_err(failed),
-        Err(_) => {
-            Err(OutboundError::Timeout { what: "the destination outside the mesh did not accept", limit })
-        }
+        Err(_) => Err(OutboundError::Timeout {
+            what: "the destination outside the mesh did not accept the connection",
+            limit,
+        }),
     }
 }
 
@@ -117,7 +132,8 @@ mod tests {
     #[tokio::test]
     async fn the_far_end_is_asked_whether_it_is_there() {
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
-        let upstream = connect(listener.local_addr().unwrap(), Duration::from_secs(20)).await.unwrap();
+        let upstream =
+            connect(listener.local_addr().unwrap(), Duration::from_secs(20)).await.unwrap();
         let socket = SockRef::from(&upstream);
         assert!(socket.keepalive().unwrap() && upstream.nodelay().unwrap());
         assert_eq!(socket.tcp_keepalive_time().unwrap(), KEEP_ALIVE_IDLE);

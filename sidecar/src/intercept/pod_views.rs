@@ -1,4 +1,4 @@
-//! Single workloads of a service, for connections to their own addresses: what is known of the service with that endpoint alone.
+//! Service views restricted to one endpoint, for connections to a pod's own address.
 
 use crate::membership::ServiceWatch;
 use crate::names::{ActiveName, NameTable};
@@ -12,12 +12,13 @@ use tokio::sync::watch;
 type PodKey = (ServiceName, IpAddr);
 type PodViewSender = Arc<watch::Sender<Option<Arc<ServiceView>>>>;
 
-/// Those that connections are open to. Clones share them.
+/// Views of the pods that have open connections. Clones share state.
 #[derive(Clone, Default)]
 pub(super) struct PodViews(Arc<Mutex<FxHashMap<PodKey, PodViewSender>>>);
 
 impl PodViews {
-    /// What `name` offers at `ip`, and nowhere else. Nothing if no workload of the cluster has that address, or nobody says.
+    /// The view of `name` restricted to the endpoint at `ip`. `None` if no local workload has that
+    /// address or the lookup fails.
     pub(super) async fn view(
         &self,
         name: &Arc<ActiveName>,
@@ -25,7 +26,9 @@ impl PodViews {
         names: &Arc<NameTable>,
     ) -> Option<ServiceWatch> {
         let key = (name.name.service.clone(), ip);
-        if let Some(known) = self.views().get(&key).filter(|known| endpoint(&known.borrow()).is_some()) {
+        if let Some(known) =
+            self.views().get(&key).filter(|known| endpoint(&known.borrow()).is_some())
+        {
             return Some(known.subscribe());
         }
         let found = names.endpoint_at(key.0.clone(), ip).await.ok()??;
@@ -45,7 +48,7 @@ impl PodViews {
         Some(view)
     }
 
-    /// Keeps `tell` up to date for as long as anybody looks: the workload may start anew, as another instance.
+    /// Keeps `sender` updated while it has receivers. The workload may restart as a new instance.
     async fn follow(
         &self,
         key: PodKey,
@@ -67,8 +70,11 @@ impl PodViews {
             }
             let Some(view) = all.borrow_and_update().clone() else { continue };
             let before = endpoint(&sender.borrow()).map(|endpoint| endpoint.instance);
-            let mut endpoints =
-                view.offers.iter().filter(|offer| offer.handle.is_none()).flat_map(|offer| &offer.endpoints);
+            let mut endpoints = view
+                .offers
+                .iter()
+                .filter(|offer| offer.handle.is_none())
+                .flat_map(|offer| &offer.endpoints);
             let same = endpoints.find(|endpoint| Some(endpoint.instance) == before).cloned();
             let now = match same {
                 Some(same) => Some(same),
@@ -88,19 +94,21 @@ impl PodViews {
     }
 }
 
-/// The one endpoint of such a view.
+/// The only endpoint of a restricted view.
 fn endpoint(view: &Option<Arc<ServiceView>>) -> Option<EndpointView> {
     view.iter().flat_map(|view| &view.offers).flat_map(|offer| &offer.endpoints).next().cloned()
 }
 
-/// What `view` says of the own cluster, with `endpoint` alone. Whoever connects to its address does not ask whether it is ready.
+/// Restricts `view` to `endpoint` in the local cluster. The endpoint counts as healthy, because a
+/// client that dials a pod address ignores readiness.
 fn restrict_to_endpoint(view: &ServiceView, endpoint: Option<EndpointView>) -> Arc<ServiceView> {
     let mut view = view.clone();
     let endpoint = endpoint.map(|endpoint| EndpointView { health: Health::Healthy, ..endpoint });
     view.offers.retain(|offer| offer.handle.is_none());
     for offer in &mut view.offers {
         offer.endpoints = endpoint.iter().cloned().collect();
-        (offer.healthy, offer.total) = (u32::from(endpoint.is_some()), u32::from(endpoint.is_some()));
+        (offer.healthy, offer.total) =
+            (u32::from(endpoint.is_some()), u32::from(endpoint.is_some()));
     }
     Arc::new(view)
 }
@@ -152,7 +160,8 @@ mod tests {
             let handle = Some(causeway_model::ServiceHandle(7));
             let far = Offer { handle, ..own.clone() };
             let name = "db.shop".parse().unwrap();
-            self.endpoints.send_replace(Some(Arc::new(ServiceView { name, offers: vec![far, own] })));
+            self.endpoints
+                .send_replace(Some(Arc::new(ServiceView { name, offers: vec![far, own] })));
         }
     }
 
@@ -193,7 +202,9 @@ mod tests {
     fn leads_to(view: &ServiceWatch) -> Vec<u64> {
         let view = view.borrow().clone().unwrap();
         let endpoints = view.offers.iter().flat_map(|offer| &offer.endpoints);
-        endpoints.map(|one| if one.health == Health::Healthy { one.instance.0 } else { 0 }).collect()
+        endpoints
+            .map(|one| if one.health == Health::Healthy { one.instance.0 } else { 0 })
+            .collect()
     }
 
     #[tokio::test]
@@ -201,15 +212,19 @@ mod tests {
         let cluster = Arc::new(Cluster { endpoints: watch::channel(None).0, at: Mutex::default() });
         cluster.sender(Some(3), &[1, 2]);
         let names = NameTable::new(Arc::clone(&cluster) as _, 8, mpsc::channel(1).0);
-        let (name, pods) = (names.find("db.shop".parse().unwrap()).await.unwrap(), PodViews::default());
+        let (name, pods) =
+            (names.find("db.shop".parse().unwrap()).await.unwrap(), PodViews::default());
         assert!(pods.view(&name, [10, 1, 0, 8].into(), &names).await.is_none(), "it is in no mesh");
         let mut view = pods.view(&name, DB_0.into(), &names).await.unwrap();
         assert_eq!(leads_to(&view), [3], "though others are told of");
         for (at, leads) in [(Some(4), vec![4]), (None, vec![]), (Some(5), vec![5])] {
             cluster.sender(at, &[1, 2]);
             let changed = view.wait_for(|view| {
-                let first =
-                    view.iter().flat_map(|view| &view.offers).flat_map(|offer| &offer.endpoints).next();
+                let first = view
+                    .iter()
+                    .flat_map(|view| &view.offers)
+                    .flat_map(|offer| &offer.endpoints)
+                    .next();
                 first.map(|endpoint| endpoint.instance.0) == at
             });
             drop(tokio::time::timeout(SOON, changed).await.unwrap().unwrap());

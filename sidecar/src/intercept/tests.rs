@@ -27,13 +27,18 @@ impl World {
         let text = Metrics::new();
         text.registry(|registry| entrance.metrics.register(registry));
         let server = TcpListener::bind("127.0.0.1:0").await.unwrap();
-        Self { captured: Arc::new(Interceptor::new(entrance, OutsidePolicy::Pass, None)), server, text }
+        Self {
+            captured: Arc::new(Interceptor::new(entrance, OutsidePolicy::Pass, None)),
+            server,
+            text,
+        }
     }
 
     /// The application's end of a connection that was captured on its way to `original`.
     async fn connect(&self, original: SocketAddr) -> TcpStream {
         let port = TcpListener::bind("127.0.0.1:0").await.unwrap();
-        let (client, accepted) = tokio::join!(TcpStream::connect(port.local_addr().unwrap()), port.accept());
+        let (client, accepted) =
+            tokio::join!(TcpStream::connect(port.local_addr().unwrap()), port.accept());
         let (tcp, from) = accepted.unwrap();
         let taken = self.captured.admission.admit(tcp, from, None, None).unwrap();
         let captured = Arc::clone(&self.captured);
@@ -116,7 +121,10 @@ async fn what_was_said_before_a_reset_leaves_the_mesh_before_it() {
         drop(from);
         let mut said = Vec::new();
         let error = timeout(SOON, to.read_to_end(&mut said)).await.unwrap().unwrap_err();
-        assert_eq!((error.kind(), said.as_slice()), (ErrorKind::ConnectionReset, &b"last words"[..]));
+        assert_eq!(
+            (error.kind(), said.as_slice()),
+            (ErrorKind::ConnectionReset, &b"last words"[..])
+        );
     }
 }
 

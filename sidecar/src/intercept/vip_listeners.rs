@@ -1,4 +1,5 @@
-//! Listeners on virtual addresses, for `--capture vip`: one for each port of each name in use, in both families.
+//! Listeners on virtual addresses for `--capture vip`: one per port and IP family of each name in
+//! use.
 
 mod application_ports;
 mod sockets;
@@ -27,16 +28,16 @@ use tokio_util::sync::{CancellationToken, DropGuard};
 
 const LOG_TARGET: &str = "causeway_sidecar::captured::vips";
 
-/// An address, and whether it is of UDP.
+/// An address, and whether it is for UDP.
 pub(crate) type ListenAddr = (SocketAddr, bool);
 
 /// The listeners of one name. Dropping them closes them.
 #[derive(Default)]
 struct NameListeners {
     ports: FxHashMap<ListenAddr, VipListener>,
-    /// What was last said to be in the way of one.
+    /// The last bind error that was logged.
     last_error: Option<String>,
-    /// What was known of the name when all of its ports were had.
+    /// The service view for which all ports were bound.
     bound_view: Option<Arc<ServiceView>>,
 }
 
@@ -46,10 +47,10 @@ struct VipListener {
     _resources: ListenerResources,
 }
 
-/// What a listener holds besides its socket.
+/// Resources that a listener holds besides its socket.
 struct ListenerResources {
     _handover: Option<HandoverRegistration>,
-    /// Its descriptors, of those that connections may take.
+    /// Permits from the descriptor budget.
     _descriptors: Option<OwnedSemaphorePermit>,
 }
 
@@ -57,7 +58,7 @@ struct ListenerResources {
 pub(crate) struct VipListeners {
     outbound: Arc<OutboundProxy>,
     tasks: Tasks,
-    /// Where connections are carried.
+    /// The runtime that proxies connections.
     data: Handle,
     ownership: SocketOwnership,
     families: IpFamilies,
@@ -66,7 +67,8 @@ pub(crate) struct VipListeners {
 }
 
 impl VipListeners {
-    /// Listeners that accept once it is this process' turn, from `sockets` where the address is among them.
+    /// The listeners start accepting once this process owns the sockets. They reuse inherited
+    /// `sockets` where possible.
     pub(crate) fn new(
         outbound: Arc<OutboundProxy>,
         (tasks, data, ownership): (Tasks, Handle, SocketOwnership),
@@ -76,9 +78,11 @@ impl VipListeners {
         Self { outbound, tasks, data, ownership, families, sockets, open: Mutex::default() }
     }
 
-    /// Finds the names of the listeners that the process before had and this one has not claimed: they came into use after the state was
-    /// saved, some only while this process started. Those of which nobody knows the name are closed at last: whoever connects there is
-    /// refused, and asks for the name again.
+    /// Claims listeners of the previous process whose names came into use after its state was
+    /// saved.
+    ///
+    /// Listeners whose name cannot be found are closed. Their clients are refused and resolve the
+    /// name again.
     pub(crate) async fn inherit(self: Arc<Self>, names: Arc<NameTable>) {
         let inherited = self.sockets.inherited();
         self.claim(&names).await;
@@ -89,13 +93,17 @@ impl VipListeners {
 
     async fn claim(&self, names: &NameTable) {
         let unclaimed = self.sockets.inherited().unclaimed();
-        let vips: BTreeSet<Vip> = unclaimed.iter().filter_map(|addr| Vip::from_ip(addr.ip())).collect();
+        let vips: BTreeSet<Vip> =
+            unclaimed.iter().filter_map(|addr| Vip::from_ip(addr.ip())).collect();
         for vip in vips {
             match names.by_vip(vip).await {
-                // it may be in use already, without them
+                // the name may already be in use without these listeners
                 Ok(name) => self.name_in_use(&name),
                 Err(error) => {
-                    tracing::warn!(target: LOG_TARGET, vip = %vip.v4(), %error, "a virtual address of the process before cannot be listened on now");
+                    tracing::warn!(
+                        target: LOG_TARGET, vip = %vip.v4(), %error,
+                        "cannot listen on a virtual address inherited from the previous process"
+                    );
                 }
             }
         }
@@ -103,9 +111,11 @@ impl VipListeners {
 }
 
 impl NameObserver for VipListeners {
-    /// Listens on every port of `name` that is not listened on yet, and no more on those that it has not got any more. While one cannot
-    /// be had, nobody is told the name's address: an application that listens on all addresses would reach itself. A name without
-    /// any offer keeps its listeners, which say why there is no answer.
+    /// Opens and closes listeners to match the ports of `name`.
+    ///
+    /// While a port cannot be bound, DNS withholds the address, because an application with a
+    /// wildcard listener would connect to itself. A name without offers keeps its listeners, so
+    /// that they can report why connections fail.
     fn name_in_use(&self, name: &Arc<ActiveName>) {
         if self.outbound.admission.drain.is_draining() {
             return;
@@ -113,7 +123,8 @@ impl NameObserver for VipListeners {
         let view = name.view.borrow().clone();
         let mut open = self.open.lock().unwrap_or_else(PoisonError::into_inner);
         let of = open.entry(name.name.clone()).or_default();
-        let same = matches!((&of.bound_view, &view), (Some(of), Some(view)) if Arc::ptr_eq(of, view));
+        let same =
+            matches!((&of.bound_view, &view), (Some(of), Some(view)) if Arc::ptr_eq(of, view));
         if same {
             return;
         }
@@ -121,7 +132,11 @@ impl NameObserver for VipListeners {
         let hindrance = self.listen_on(wanted_addrs, of, name).err().map(|error| error.to_string());
         of.bound_view = view.filter(|_| hindrance.is_none());
         if let Some(why) = hindrance.as_ref().filter(|why| of.last_error.as_ref() != Some(why)) {
-            tracing::warn!(target: LOG_TARGET, name = %name.name, why, "cannot listen on a virtual address; until then questions for its name fail");
+            tracing::warn!(
+                target: LOG_TARGET, name = %name.name, why,
+                "cannot listen on a virtual address; DNS queries for its name fail until this is \
+                 fixed"
+            );
         }
         of.last_error.clone_from(&hindrance);
         name.set_unavailable_reason(hindrance);
@@ -133,21 +148,29 @@ impl NameObserver for VipListeners {
 }
 
 impl VipListeners {
-    /// The addresses of the ports of `name`; `None` while nobody offers it.
+    /// The addresses to listen on for `name`; `None` while no cluster offers it.
     fn wanted_addrs(&self, name: &ActiveName) -> Option<Vec<ListenAddr>> {
-        let ips = [(self.families.v4, IpAddr::from(name.vip.v4())), (self.families.v6, name.vip.v6().into())];
+        let ips = [
+            (self.families.v4, IpAddr::from(name.vip.v4())),
+            (self.families.v6, name.vip.v6().into()),
+        ];
         let places = |port: u16, udp: bool| {
             let used = ips.iter().filter(|(on, _)| *on);
             used.map(move |(_, ip)| (SocketAddr::new(*ip, port), udp))
         };
         let ports = name.ports()?;
-        Some(ports.iter().flat_map(|port| places(port.port, port.protocol == Protocol::Udp)).collect())
+        Some(
+            ports
+                .iter()
+                .flat_map(|port| places(port.port, port.protocol == Protocol::Udp))
+                .collect(),
+        )
     }
 
-    /// Listens on `wanted` and nothing else, as far as that can be had.
+    /// Listens on as many of `wanted` as possible and closes all others.
     ///
     /// # Errors
-    /// The first thing in the way.
+    /// The first error encountered.
     fn listen_on(
         &self,
         mut wanted_addrs: Vec<ListenAddr>,
@@ -157,10 +180,14 @@ impl VipListeners {
         of.ports.retain(|listen_addr, _| wanted_addrs.contains(listen_addr));
         wanted_addrs.retain(|listen_addr| !of.ports.contains_key(listen_addr));
         let takes = |udp: bool| self.sockets.descriptors(udp);
-        // for all or none: a name without an answer is to take nothing from connections
+        // all or nothing: an unusable name must not take descriptors from connections
         let descriptors = wanted_addrs.iter().map(|(_, udp)| takes(*udp)).sum();
-        let mut descriptors =
-            self.outbound.admission.descriptors.try_acquire_many(descriptors).map_err(io::Error::other)?;
+        let mut descriptors = self
+            .outbound
+            .admission
+            .descriptors
+            .try_acquire_many(descriptors)
+            .map_err(io::Error::other)?;
         let mut result = Ok(());
         for listen_addr in wanted_addrs {
             let own = descriptors.split(takes(listen_addr.1) as usize);
@@ -182,12 +209,20 @@ impl VipListeners {
         let held = |handover| ListenerResources { _handover: handover, _descriptors: descriptors };
         if udp {
             let (socket, handover) = self.sockets.udp(addr, name.is_requested())?;
-            Ok(self.spawn(format!("vip {addr}/udp"), held(handover), self.serve_udp(socket, addr, name)))
+            Ok(self.spawn(
+                format!("vip {addr}/udp"),
+                held(handover),
+                self.serve_udp(socket, addr, name),
+            ))
         } else {
             let (listener, handover) = self.sockets.tcp(addr, name.is_requested())?;
-            // the table keeps the name, and its listeners go when it does
+            // the table owns the name; its listeners close when it is evicted
             let (outbound, name) = (Arc::clone(&self.outbound), Arc::downgrade(name));
-            Ok(self.spawn(format!("vip {addr}"), held(handover), serve(outbound, listener, addr, name)))
+            Ok(self.spawn(
+                format!("vip {addr}"),
+                held(handover),
+                serve(outbound, listener, addr, name),
+            ))
         }
     }
 
@@ -201,13 +236,14 @@ impl VipListeners {
             (Arc::clone(&self.outbound), OutboundRoute::to(name, PortKey::udp(addr.port())));
         let ownership = self.ownership.clone();
         async move {
-            let flows = UdpListener::new(&outbound, FlowSource::port(socket)?, FlowRoutes::One(route));
+            let flows =
+                UdpListener::new(&outbound, FlowSource::port(socket)?, FlowRoutes::One(route));
             flows.run(ownership.released()).await;
             Ok(())
         }
     }
 
-    /// Does `work` once it is this process' turn, until what is returned is dropped.
+    /// Runs `work` once this process owns the sockets, until the returned value is dropped.
     fn spawn(
         &self,
         name: String,

@@ -1,4 +1,4 @@
-//! How far other clusters are, by the connections that stand.
+//! Round-trip times to other clusters, measured on open connections.
 
 use crate::peer::PeerConnection;
 use causeway_balance::{UNKNOWN_PATH, path_class};
@@ -9,22 +9,21 @@ use std::time::{Duration, Instant};
 
 const LOG_TARGET: &str = "causeway_sidecar::balance::paths";
 
-/// How often paths are measured at most.
+/// Minimum time between measurements.
 const MEASURE_INTERVAL: Duration = Duration::from_secs(1);
-/// For how long a measurement is believed after the last connection has ended. A path that was longer for a while, so that everybody left
-/// it, may be short again.
+/// How long a measurement stays fresh after the last connection closed. A path that lost its
+/// traffic while it was slow may have recovered.
 const MEASUREMENT_TTL: Duration = Duration::from_secs(60);
 
-/// What is known of a path.
+/// The latest measurement of a path.
 #[derive(Clone, Copy, Debug)]
 struct RttMeasurement {
     class: u8,
     rtt: Duration,
-    /// When it was measured last.
     measured_at: Instant,
 }
 
-/// The paths that were measured. What is known of one is kept when no connection stands any more, until it is measured anew.
+/// Measurements by cluster. Each is kept after its connections close, until it is replaced.
 #[derive(Debug, Default)]
 pub(super) struct ClusterRtts {
     by_cluster: FxHashMap<ClusterId, RttMeasurement>,
@@ -42,15 +41,21 @@ impl ClusterRtts {
         self.by_cluster.get(&cluster).map(|path| path.rtt)
     }
 
-    /// Whether the path to `cluster` should be measured by a connection that is made for that: it never was, or long ago.
+    /// Whether the measurement for `cluster` is missing or stale, so that a dial is needed to take
+    /// one.
     pub(super) fn is_due(&self, cluster: ClusterId, now: Instant) -> bool {
         self.by_cluster
             .get(&cluster)
             .is_none_or(|path| now.saturating_duration_since(path.measured_at) > MEASUREMENT_TTL)
     }
 
-    /// Measures all, if it is time to, or nothing is known yet. The shortest of a cluster counts.
-    pub(super) fn measure(&mut self, peers: impl FnOnce() -> Vec<Arc<PeerConnection>>, now: Instant) {
+    /// Measures all clusters if due, or if nothing is known yet. Uses the lowest round-trip time
+    /// per cluster.
+    pub(super) fn measure(
+        &mut self,
+        peers: impl FnOnce() -> Vec<Arc<PeerConnection>>,
+        now: Instant,
+    ) {
         let wait = if self.by_cluster.is_empty() { Duration::ZERO } else { MEASURE_INTERVAL };
         if self.last_measured.is_some_and(|at| now.saturating_duration_since(at) < wait) {
             return;
@@ -59,7 +64,10 @@ impl ClusterRtts {
         let mut shortest: FxHashMap<ClusterId, Duration> = FxHashMap::default();
         for peer in peers().iter().filter(|peer| peer.is_usable()) {
             let rtt = peer.connection.rtt();
-            shortest.entry(peer.cluster).and_modify(|least| *least = rtt.min(*least)).or_insert(rtt);
+            shortest
+                .entry(peer.cluster)
+                .and_modify(|least| *least = rtt.min(*least))
+                .or_insert(rtt);
         }
         for (cluster, rtt) in shortest {
             self.record(cluster, rtt, now);
@@ -70,7 +78,10 @@ impl ClusterRtts {
         let before = self.by_cluster.get(&cluster).map(|path| path.class);
         let class = path_class(before, rtt);
         if before != Some(class) {
-            tracing::debug!(target: LOG_TARGET, %cluster, ?rtt, class, "a path is judged anew");
+            tracing::debug!(
+                target: LOG_TARGET, %cluster, ?rtt, class,
+                "cluster path class changed"
+            );
         }
         self.by_cluster.insert(cluster, RttMeasurement { class, rtt, measured_at });
     }
@@ -82,7 +93,8 @@ mod tests {
 
     #[test]
     fn what_was_measured_is_kept() {
-        let (mut paths, cluster, now) = (ClusterRtts::default(), ClusterId::new(7).unwrap(), Instant::now());
+        let (mut paths, cluster, now) =
+            (ClusterRtts::default(), ClusterId::new(7).unwrap(), Instant::now());
         assert_eq!((paths.class(cluster), paths.round_trip(cluster)), (UNKNOWN_PATH, None));
         paths.record(cluster, Duration::from_millis(80), now);
         let class = paths.class(cluster);
@@ -97,7 +109,8 @@ mod tests {
 
     #[test]
     fn a_path_that_nobody_uses_is_measured_again() {
-        let (mut paths, cluster, now) = (ClusterRtts::default(), ClusterId::new(7).unwrap(), Instant::now());
+        let (mut paths, cluster, now) =
+            (ClusterRtts::default(), ClusterId::new(7).unwrap(), Instant::now());
         assert!(paths.is_due(cluster, now));
         paths.record(cluster, Duration::from_millis(300), now);
         assert!(!paths.is_due(cluster, now + MEASUREMENT_TTL));

@@ -1,4 +1,4 @@
-//! Whose fault a failure is: the endpoint's, or that of what is between.
+//! Decides whether a failure is the endpoint's fault or the network path's.
 
 use crate::outbound::is_retryable_refusal;
 use crate::outbound_error::OutboundError;
@@ -6,11 +6,12 @@ use crate::relay::RelayEnd;
 use causeway_balance::EndpointFault;
 use causeway_wire::CloseCode;
 
-/// What the endpoint did wrong by which an attempt failed; `None` if it was the path, a gateway, the caller or nobody.
+/// The endpoint's fault in a failed attempt; `None` if the path, a gateway or the client caused it.
 pub(crate) fn endpoint_fault(failure: &OutboundError) -> Option<EndpointFault> {
     match failure {
         OutboundError::Refused { code, .. } => {
-            // how much time it had is the caller's to judge, and this side asked for what it does not have
+            // the client sets the deadline, and a protocol violation means this side sent something
+            // unsupported
             let ours = matches!(
                 CloseCode::from_code(*code),
                 Some(CloseCode::DeadlineExceeded | CloseCode::ProtocolViolation)
@@ -23,7 +24,7 @@ pub(crate) fn endpoint_fault(failure: &OutboundError) -> Option<EndpointFault> {
     }
 }
 
-/// The same for a connection that was carried, and ended with `end` before the endpoint's first byte.
+/// The endpoint's fault when a relay ended with `end` before the endpoint's first byte.
 pub(crate) fn relay_end_fault(end: RelayEnd) -> Option<EndpointFault> {
     match end {
         RelayEnd::Connection(reason) => connection_fault(reason).map(|_| EndpointFault::Broken),
@@ -39,8 +40,10 @@ pub(crate) fn relay_end_fault(end: RelayEnd) -> Option<EndpointFault> {
 
 fn connection_fault(reason: &str) -> Option<EndpointFault> {
     match CloseCode::from_reason(reason) {
-        // it took another connection, or this side ended it
-        Some(CloseCode::Done | CloseCode::Superseded | CloseCode::Revoked | CloseCode::LinkRemoved) => None,
+        // the connection was replaced, or this side closed it
+        Some(
+            CloseCode::Done | CloseCode::Superseded | CloseCode::Revoked | CloseCode::LinkRemoved,
+        ) => None,
         Some(
             CloseCode::GoingAway
             | CloseCode::WrongIdentity
@@ -50,7 +53,7 @@ fn connection_fault(reason: &str) -> Option<EndpointFault> {
             | CloseCode::Overloaded,
         ) => Some(EndpointFault::Refused),
         Some(_) => Some(EndpointFault::Broken),
-        // nothing is heard: that is the path until the contrary is known
+        // assume that a timeout is caused by the path
         None if reason == "timed-out" => None,
         None => Some(EndpointFault::Broken),
     }
@@ -105,6 +108,9 @@ mod tests {
         assert_eq!(endpoint_fault(&lost("protocol-violation")), Some(EndpointFault::Broken));
         assert_eq!(endpoint_fault(&lost("stream-closed")), Some(EndpointFault::Broken));
         assert_eq!(relay_end_fault(RelayEnd::Stream(32)), Some(EndpointFault::Broken));
-        assert_eq!(relay_end_fault(RelayEnd::Connection("going-away")), Some(EndpointFault::Broken));
+        assert_eq!(
+            relay_end_fault(RelayEnd::Connection("going-away")),
+            Some(EndpointFault::Broken)
+        );
     }
 }

@@ -1,4 +1,4 @@
-//! What is counted of choices.
+//! Load balancing metrics.
 
 use causeway_model::{PortKey, ServiceName};
 use prometheus_client::metrics::counter::Counter;
@@ -8,7 +8,7 @@ use prometheus_client::registry::Registry;
 use std::sync::atomic::AtomicU64;
 
 type CounterByLabel = Family<[(&'static str, &'static str); 1], Counter>;
-/// The service and the port.
+/// Labeled by service and port.
 type FamilyByPort<M> = Family<[(&'static str, String); 2], M>;
 type ShareGauge = Gauge<f64, AtomicU64>;
 
@@ -25,7 +25,7 @@ pub(crate) struct BalanceMetrics {
     retries: CounterByLabel,
 }
 
-/// The gauges of one port of a service, which are gone when it is forgotten.
+/// The gauges of one service port. Dropping this removes them.
 #[derive(Debug)]
 pub(super) struct PortBalancerMetrics {
     totals: BalanceMetrics,
@@ -35,21 +35,29 @@ pub(super) struct PortBalancerMetrics {
 }
 
 impl BalanceMetrics {
-    /// Adds them to `registry`, which has the prefix of the sidecar.
+    /// Registers the metrics. `registry` already has the sidecar's prefix.
     pub(crate) fn register(&self, registry: &mut Registry) {
         let r = registry.sub_registry_with_prefix("balance");
-        r.register("picks", "Choices of an endpoint, by how near it is", self.picks.clone());
-        r.register("trials", "Choices of an endpoint that was ejected before", self.trials.clone());
-        r.register("ejections", "Endpoints that were left alone for a while", self.ejections.clone());
-        r.register("ejected", "Endpoints that are ejected, or not tried since", self.ejected.clone());
+        r.register("picks", "Endpoint picks, by locality tier", self.picks.clone());
+        r.register("trials", "Trial picks of previously ejected endpoints", self.trials.clone());
+        r.register("ejections", "Endpoint ejections", self.ejections.clone());
+        r.register(
+            "ejected",
+            "Endpoints that are ejected or awaiting a trial",
+            self.ejected.clone(),
+        );
         r.register(
             "spilled_share",
-            "Share of new connections that does not go to the nearest locality",
+            "Share of new connections sent outside the nearest locality",
             self.spilled.clone(),
         );
-        r.register("retries", "Attempts beyond the first, by why the last one failed", self.retries.clone());
-        r.register("suspicions", "Times that a cluster was found silent", self.suspicions.clone());
-        r.register("suspected", "Clusters that are silent", self.suspected.clone());
+        r.register(
+            "retries",
+            "Retries, by the reason the previous attempt failed",
+            self.retries.clone(),
+        );
+        r.register("suspicions", "Times a cluster became suspect", self.suspicions.clone());
+        r.register("suspected", "Clusters that are currently suspect", self.suspected.clone());
     }
 
     pub(super) fn record_pick(&self, tier: &'static str) {
@@ -60,7 +68,7 @@ impl BalanceMetrics {
         self.ejections.get_or_create(&[("reason", reason)]).inc();
     }
 
-    /// Another attempt is made because the last one failed for `reason`.
+    /// Counts a retry after an attempt that failed with `reason`.
     pub(crate) fn record_retry(&self, reason: &'static str) {
         self.retries.get_or_create(&[("reason", reason)]).inc();
     }

@@ -1,4 +1,4 @@
-//! One choice of an endpoint, from when it is made until its connection ends.
+//! One endpoint pick, from selection until its connection ends.
 
 use super::{PortBalancer, relay_end_fault};
 use crate::candidates::PeerTarget;
@@ -9,32 +9,33 @@ use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 use std::sync::{Arc, OnceLock};
 use std::time::Instant;
 
-/// A connection that carried so many bytes one way is told of then, and whenever they have doubled.
+/// A connection's volume is reported at this many bytes in one direction, and at each doubling.
 const REPORT_THRESHOLD: u64 = 1 << 20;
 
-/// How much of `bytes` that went one way was told of before the end.
+/// How many of `bytes` in one direction were reported while the connection was open.
 fn reported_bytes(bytes: u64) -> u64 {
     if bytes < REPORT_THRESHOLD { 0 } else { 1 << bytes.ilog2() }
 }
 
-/// What was chosen for one attempt. Tells the balancer how it went; dropping it is the end of the connection.
+/// The endpoint picked for one attempt. Reports results to the balancer; dropping it releases the
+/// endpoint.
 pub(crate) struct EndpointPick {
     balancer: Arc<PortBalancer>,
     choice: BalancerChoice<PeerTarget>,
     began: Instant,
-    /// Whether its bytes are counted when they come and go.
+    /// Whether bytes are counted as they are transferred.
     timed: bool,
-    /// When the application said its first byte, if it spoke first.
+    /// When the application sent its first byte, if it sent first.
     first_byte_sent: OnceLock<Instant>,
-    /// The first byte of the answer was there.
+    /// The first response byte has arrived.
     responded: AtomicBool,
-    /// The endpoint hung up on an application that had said something and was not done.
+    /// The endpoint closed after the application had sent data and before it finished.
     closed_early: AtomicBool,
 }
 
 impl EndpointPick {
-    /// The choice among `candidates`, if there is any. `timed` is whether the bytes of the connection are counted when they come
-    /// and go, so that they show how long an answer takes.
+    /// Picks among `candidates`. `timed` means that bytes are counted as they are transferred, so
+    /// they can measure response latency.
     pub(crate) fn new(
         balancer: &Arc<PortBalancer>,
         candidates: &[EndpointCandidate<PeerTarget>],
@@ -42,30 +43,32 @@ impl EndpointPick {
     ) -> Option<Self> {
         let choice = balancer.choose(candidates)?;
         let (responded, closed_early) = (AtomicBool::new(false), AtomicBool::new(false));
-        let (balancer, began, first_byte_sent) = (Arc::clone(balancer), Instant::now(), OnceLock::new());
+        let (balancer, began, first_byte_sent) =
+            (Arc::clone(balancer), Instant::now(), OnceLock::new());
         Some(Self { balancer, choice, began, timed, first_byte_sent, responded, closed_early })
     }
 
-    /// What was chosen.
+    /// The balancer's choice.
     pub(crate) fn choice(&self) -> &BalancerChoice<PeerTarget> {
         &self.choice
     }
 
-    /// The endpoint accepted a stream that was opened at `opened`. `spoken` is whether the application said something by then.
+    /// Records that the endpoint accepted a stream opened at `opened`. `has_sent` is whether the
+    /// application had sent data by then.
     pub(crate) fn record_accepted(&self, opened: Instant, has_sent: bool) {
         if has_sent {
-            // it may have spoken on an earlier attempt
+            // it may have sent data in an earlier attempt
             self.first_byte_sent.get_or_init(|| opened);
         }
         self.balancer.record_accepted(self.choice.key, opened.elapsed());
     }
 
-    /// The application says its first byte.
+    /// Records the application's first byte.
     pub(crate) fn first_byte_sent(&self) {
         self.first_byte_sent.get_or_init(Instant::now);
     }
 
-    /// The first byte of the answer is here, or some later one.
+    /// Records response data. Only the first call counts.
     pub(crate) fn record_response(&self) {
         if self.responded.swap(true, Relaxed) {
             return;
@@ -74,14 +77,14 @@ impl EndpointPick {
         self.balancer.record_response(self.choice.key, took);
     }
 
-    /// Another endpoint, which was asked later, answered sooner.
+    /// Records that a hedge responded before this endpoint.
     pub(crate) fn record_hedge_loss(&self) {
         if let Some(first_byte_sent) = self.first_byte_sent.get() {
             self.balancer.record_hedge_loss(self.choice.key, first_byte_sent.elapsed());
         }
     }
 
-    /// The connection has carried `now` bytes one way, `before` until now.
+    /// Records that the byte count of one direction rose from `before` to `now`.
     pub(crate) fn record_progress(&self, before: u64, now: u64) {
         if now >= REPORT_THRESHOLD && self.timed {
             let more = reported_bytes(now) - reported_bytes(before);
@@ -91,20 +94,20 @@ impl EndpointPick {
         }
     }
 
-    /// The endpoint has said all that it has, and the application has not. One that nothing was said to may have waited for long
-    /// enough.
+    /// Records that the endpoint finished before the application. That is no fault if nothing was
+    /// sent to it: it may have timed out.
     pub(crate) fn peer_finished_first(&self) {
         self.closed_early.store(self.first_byte_sent.get().is_some(), Relaxed);
     }
 
-    /// The endpoint failed.
+    /// Records an endpoint failure.
     pub(crate) fn record_failure(&self, fault: EndpointFault) {
         if matches!(self.choice.key, PeerTarget::Endpoint(..)) {
             self.balancer.record_failure(self.choice.key, fault, self.began);
         }
     }
 
-    /// A connection that was carried ended with `end`, after so many bytes into the mesh and out of it.
+    /// Records the end of a relay, with its bytes to and from the mesh.
     pub(crate) fn record_end(&self, end: RelayEnd, (to_mesh, from_mesh): (u64, u64)) {
         if !self.timed {
             return;
@@ -116,7 +119,7 @@ impl EndpointPick {
         }
         match relay_end_fault(end) {
             Some(fault) => self.record_failure(fault),
-            // that one is asked and hangs up without a word may be, but not several times in a row
+            // closing without a response is acceptable, but not several times in a row
             None if end == RelayEnd::Done && self.closed_early.load(Relaxed) => {
                 self.record_failure(EndpointFault::Broken)
             }

@@ -1,11 +1,12 @@
-//! The balancer of one port of a service, with what is counted of it.
+//! The balancer and metrics of one service port.
 
 use super::lock;
 use super::metrics::{BalanceMetrics, PortBalancerMetrics};
 use crate::candidates::PeerTarget;
 use crate::http_proxy::protocol_detection::DETECTION_TIMEOUT;
 use causeway_balance::{
-    Balancer, BalancerChoice, BalancerSettings, EndpointCandidate, EndpointFault, TrafficClass, TrafficVolume,
+    Balancer, BalancerChoice, BalancerSettings, EndpointCandidate, EndpointFault, TrafficClass,
+    TrafficVolume,
 };
 use causeway_model::{PortKey, ServiceName};
 use std::sync::Mutex;
@@ -13,13 +14,13 @@ use std::time::{Duration, Instant};
 
 const LOG_TARGET: &str = "causeway_sidecar::balance::line";
 
-/// When nobody has waited for a healthy endpoint for so long, the next one to find none waits again.
+/// After this long without anyone waiting for a healthy endpoint, the wait starts over.
 const UNHEALTHY_RESET_AFTER: Duration = Duration::from_secs(10);
 
-/// Since when connections find no healthy endpoint, and when the last one did.
+/// When connections first and last found no healthy endpoint.
 type UnhealthyPeriod = Option<(Instant, Instant)>;
 
-/// What is known of the endpoints of one port of a service, and of what it carries.
+/// Endpoint state and traffic class of one service port.
 pub(crate) struct PortBalancer {
     name: String,
     balancer: Mutex<Balancer<PeerTarget>>,
@@ -46,32 +47,32 @@ impl PortBalancer {
         }
     }
 
-    /// What is counted of all.
+    /// The metrics shared by all balancers.
     pub(crate) fn metrics(&self) -> &BalanceMetrics {
         self.counts.totals()
     }
 
-    /// How long an application is given for its first word, before its server may have the first.
+    /// How long to wait for the client's first bytes before assuming a server-first protocol.
     pub(crate) fn detection_timeout(&self) -> Duration {
         *lock(&self.detection_timeout)
     }
 
-    /// What an application is to be given from now on, after what was seen of those before.
+    /// Adjusts the detection timeout, based on earlier connections.
     pub(crate) fn set_detection_timeout(&self, detection_timeout: Duration) {
         *lock(&self.detection_timeout) = detection_timeout;
     }
 
-    /// What kind of traffic it carries lately.
+    /// The class of recent traffic.
     pub(crate) fn class(&self) -> TrafficClass {
         lock(&self.volume).class()
     }
 
-    /// A connection that goes on carried `bytes` more.
+    /// Records `bytes` more on an open connection.
     pub(super) fn record_progress(&self, bytes: u64) {
         self.update_volume(|volume| volume.record_progress(bytes));
     }
 
-    /// A connection ended that carried `bytes` which nobody told yet, both ways together.
+    /// Records the end of a connection with `bytes` not yet reported, both directions combined.
     pub(super) fn record_final_bytes(&self, bytes: u64) {
         self.update_volume(|volume| volume.record_end(bytes));
     }
@@ -82,22 +83,26 @@ impl PortBalancer {
         note(&mut volume);
         let class = volume.class();
         if class != before {
-            tracing::debug!(target: LOG_TARGET, service = self.name, ?class, "what a service carries is judged anew");
+            tracing::debug!(
+                target: LOG_TARGET, service = self.name, ?class,
+                "service traffic class changed"
+            );
         }
     }
 
-    /// Until when a connection that finds only unhealthy endpoints at `now` waits for another: for `patience` from when the first one found
-    /// none, so that what goes on for long delays nobody.
+    /// Returns how long a connection that finds only unhealthy endpoints waits for a healthy one.
+    /// `max_wait` counts from the first such connection, so a long outage does not delay them all.
     pub(crate) fn healthy_wait_deadline(&self, now: Instant, max_wait: Duration) -> Instant {
         let mut unhealthy_period = lock(&self.unhealthy_period);
-        let is_recent =
-            |(_, last): &(Instant, Instant)| now.saturating_duration_since(*last) < UNHEALTHY_RESET_AFTER;
+        let is_recent = |(_, last): &(Instant, Instant)| {
+            now.saturating_duration_since(*last) < UNHEALTHY_RESET_AFTER
+        };
         let since = unhealthy_period.filter(is_recent).map_or(now, |(since, _)| since);
         *unhealthy_period = Some((since, now));
         since + max_wait
     }
 
-    /// Which of `candidates` gets a connection. Whoever calls this tells [`release`](Self::ended).
+    /// Picks one of `candidates`. The caller must later call [`release`](Self::release).
     pub(super) fn choose(
         &self,
         candidates: &[EndpointCandidate<PeerTarget>],
@@ -128,7 +133,7 @@ impl PortBalancer {
         Some(choice)
     }
 
-    /// Whether a connection to `target` may be made without being asked for.
+    /// Whether `target` may be dialed ahead of demand.
     pub(crate) fn may_connect(&self, target: PeerTarget) -> bool {
         lock(&self.balancer).may_connect(target, Instant::now())
     }
@@ -153,10 +158,12 @@ impl PortBalancer {
         self.counts.set_ejected(ejected);
     }
 
-    /// `target` failed, in an attempt that began at `began`.
+    /// Records a failure of `target` in an attempt that started at `began`.
     pub(super) fn record_failure(&self, target: PeerTarget, fault: EndpointFault, began: Instant) {
         let mut balancer = lock(&self.balancer);
-        let Some(ejection) = balancer.failed(target, fault, (began, Instant::now()), rand::random()) else {
+        let Some(ejection) =
+            balancer.failed(target, fault, (began, Instant::now()), rand::random())
+        else {
             return;
         };
         let ejected = balancer.ejected();
@@ -174,7 +181,7 @@ impl PortBalancer {
         );
     }
 
-    /// Whether `target` is ejected, or was and has not been tried since.
+    /// Whether `target` is ejected or awaiting a trial.
     #[cfg(test)]
     pub(crate) fn ejected(&self) -> usize {
         lock(&self.balancer).ejected()

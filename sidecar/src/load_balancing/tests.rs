@@ -100,7 +100,10 @@ fn what_is_lost_while_a_cluster_is_silent_ejects_nobody() {
     let (balances, _gateways) = balances();
     let line = line(&balances, 80, &[target(2, 1), target(2, 2)]);
     let began = Instant::now();
-    assert_eq!(balances.record_unresponsive(cluster(2), &silence()), SuspicionOutcome::NewlySuspected);
+    assert_eq!(
+        balances.record_unresponsive(cluster(2), &silence()),
+        SuspicionOutcome::NewlySuspected
+    );
     balances.record_connect_failure(target(2, 1), &timed_out(), began, &silence());
     balances.record_activity(cluster(2), None);
     balances.record_connect_failure(target(2, 2), &timed_out(), began, &silence());
@@ -112,8 +115,11 @@ fn what_a_gateway_picked_is_never_ejected() {
     let (balances, _gateways) = balances();
     let any = PeerTarget::Service(cluster(2), causeway_model::ServiceHandle(7));
     let line = line(&balances, 80, &[any, target(2, 2)]);
-    let refused =
-        OutboundError::Connection { endpoint: "x".into(), reason: "going-away", text: String::new() };
+    let refused = OutboundError::Connection {
+        endpoint: "x".into(),
+        reason: "going-away",
+        text: String::new(),
+    };
     for _ in 0..10 {
         balances.record_connect_failure(any, &refused, Instant::now(), &silence());
     }

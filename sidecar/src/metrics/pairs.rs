@@ -1,7 +1,7 @@
-//! What was carried between each caller and each service: the families by source and destination.
+//! Metrics by source identity and destination service.
 //!
-//! Owns that there are no more than [`MAX_PAIRS`] of them, however many peers call: what is beyond counts as one, called
-//! `other`. A connection resolves its pair once.
+//! At most [`MAX_PAIRS`] pairs get their own labels; the rest count as `other`. A connection looks
+//! up its pair once.
 
 use crate::access_log::TrafficDirection;
 use causeway_model::{ServiceName, SpiffeId};
@@ -13,15 +13,15 @@ use rustc_hash::FxHashMap;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
-/// The most pairs of a source and a destination that are told apart.
+/// Maximum number of distinct source and destination pairs.
 pub(crate) const MAX_PAIRS: usize = 512;
-/// What the rest is called.
+/// The label value for all other pairs.
 const OTHER: &str = "other";
 
 type ServicePairLabels = [(&'static str, String); 3];
 type PairOutcomeLabels = [(&'static str, String); 4];
 
-/// Whom connections are between, and what of them is counted.
+/// The metrics of one source and destination.
 #[derive(Debug)]
 pub(crate) struct PairMetrics {
     labels: ServicePairLabels,
@@ -31,11 +31,11 @@ pub(crate) struct PairMetrics {
     duration: Histogram,
     connect: Histogram,
     all_outcomes: Family<PairOutcomeLabels, Counter>,
-    /// Those that occurred: few.
+    /// Counters for the few outcomes seen so far.
     outcomes: Mutex<Vec<(&'static str, Counter)>>,
 }
 
-/// The families.
+/// The metric families labeled by source and destination.
 #[derive(Debug)]
 pub(crate) struct PairFamilies {
     connections: Family<ServicePairLabels, Counter>,
@@ -47,7 +47,7 @@ pub(crate) struct PairFamilies {
     index: Mutex<PairIndex>,
 }
 
-/// The pairs that are told apart, by direction.
+/// The tracked pairs, by direction.
 #[derive(Debug, Default)]
 struct PairIndex {
     outbound: PairsBySource,
@@ -64,9 +64,13 @@ impl Default for PairFamilies {
             to_mesh: Family::default(),
             from_mesh: Family::default(),
             // from 1 ms to 70 min
-            duration: Family::new_with_constructor(|| Histogram::new(exponential_buckets(0.001, 4.0, 12))),
-            // from 250 us, a peer in the same rack, to 4 s, about the usual timeout
-            connect: Family::new_with_constructor(|| Histogram::new(exponential_buckets(0.00025, 2.0, 15))),
+            duration: Family::new_with_constructor(|| {
+                Histogram::new(exponential_buckets(0.001, 4.0, 12))
+            }),
+            // from 250 us (a peer in the same rack) to 4 s (about the default timeout)
+            connect: Family::new_with_constructor(|| {
+                Histogram::new(exponential_buckets(0.00025, 2.0, 15))
+            }),
             outcomes: Family::default(),
             index: Mutex::default(),
         }
@@ -74,28 +78,37 @@ impl Default for PairFamilies {
 }
 
 impl PairFamilies {
-    /// Adds them under `prefix`; `what` is counted.
+    /// Registers the families under `prefix`. `what` names the counted unit in help texts.
     pub(super) fn register(&self, r: &mut Registry, prefix: &str, what: &str) {
         let get = "by source and destination service";
         let name = |name: &str| format!("{prefix}_{name}");
         let begun = if prefix == "service" { "connections" } else { "begun" };
         r.register(name(begun), format!("{what} {get}"), self.connections.clone());
-        r.register(name("to_mesh_bytes"), format!("Bytes into the mesh {get}"), self.to_mesh.clone());
-        r.register(name("from_mesh_bytes"), format!("Bytes out of the mesh {get}"), self.from_mesh.clone());
+        r.register(
+            name("to_mesh_bytes"),
+            format!("Bytes sent to the mesh {get}"),
+            self.to_mesh.clone(),
+        );
+        r.register(
+            name("from_mesh_bytes"),
+            format!("Bytes received from the mesh {get}"),
+            self.from_mesh.clone(),
+        );
         r.register(
             name("duration_seconds"),
-            format!("{what}, how long they lasted {get}"),
+            format!("{what}: duration {get}"),
             self.duration.clone(),
         );
         r.register(
             name("connect_seconds"),
-            format!("{what}, the time until an endpoint accepted {get}"),
+            format!("{what}: time until an endpoint accepted, {get}"),
             self.connect.clone(),
         );
-        r.register(name("outcomes"), format!("{what} {get} and how they ended"), self.outcomes.clone());
+        r.register(name("outcomes"), format!("{what} {get} and outcome"), self.outcomes.clone());
     }
 
-    /// The pair of `source` and `destination`; without one of them, and beyond [`MAX_PAIRS`], that of the rest.
+    /// The metrics for `source` and `destination`. Returns the `other` pair if either is missing or
+    /// [`MAX_PAIRS`] is reached.
     pub(crate) fn get(
         &self,
         direction: TrafficDirection,
@@ -106,8 +119,10 @@ impl PairFamilies {
             return Arc::new(self.pair(direction, OTHER, OTHER));
         };
         let mut index = self.index();
-        if let Some(pair) =
-            index.for_direction(direction).get(source).and_then(|of_source| of_source.get(destination))
+        if let Some(pair) = index
+            .for_direction(direction)
+            .get(source)
+            .and_then(|of_source| of_source.get(destination))
         {
             return Arc::clone(pair);
         }
@@ -154,7 +169,7 @@ impl PairIndex {
 }
 
 impl PairMetrics {
-    /// A connection with what it said so far, in bytes, that took `connect` to be accepted, if it was.
+    /// Counts a new connection, with its bytes so far and its connect time if it was accepted.
     pub(crate) fn record_start(&self, (to_mesh, from_mesh): (u64, u64), connect: Option<Duration>) {
         self.connections.inc();
         self.to_mesh.inc_by(to_mesh);
@@ -164,7 +179,7 @@ impl PairMetrics {
         }
     }
 
-    /// A connection ended.
+    /// Records the end of a connection.
     pub(crate) fn record_end(&self, reason: &'static str, duration: Duration) {
         self.duration.observe(duration.as_secs_f64());
         let mut outcomes = self.outcomes.lock().unwrap_or_else(PoisonError::into_inner);
@@ -227,12 +242,16 @@ mod tests {
         let pay = "pay.shop".parse().unwrap();
         for caller in 0..MAX_PAIRS + 100 {
             let source = id(&format!("web{caller}"));
-            pairs.get(TrafficDirection::Inbound, Some(&source), Some(&pay)).record_start((0, 0), None);
+            pairs
+                .get(TrafficDirection::Inbound, Some(&source), Some(&pay))
+                .record_start((0, 0), None);
         }
         pairs.get(TrafficDirection::Outbound, None, Some(&pay)).record_start((0, 0), None);
         let text = all.encode();
-        let lines: Vec<&str> =
-            text.lines().filter(|line| line.starts_with("causeway_service_connections_total")).collect();
+        let lines: Vec<&str> = text
+            .lines()
+            .filter(|line| line.starts_with("causeway_service_connections_total"))
+            .collect();
         assert_eq!(lines.len(), MAX_PAIRS + 2);
         let other = |direction| {
             format!(

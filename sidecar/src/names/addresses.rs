@@ -1,39 +1,40 @@
-//! Addresses that services have outside the mesh, as the DNS server of their Kubernetes cluster gives them.
+//! Kubernetes addresses of services, learned from the cluster DNS server's answers.
 
 use causeway_model::ServiceName;
 use rustc_hash::FxHashMap;
 use std::net::IpAddr;
 use std::sync::{Arc, Mutex, PoisonError};
 
-/// The most addresses that are remembered.
+/// Maximum number of cached addresses.
 const MAX_ADDRESSES: usize = 16_384;
 
-/// What an address was given for.
+/// The service for which DNS returned an address.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct AddressOrigin {
     pub(crate) service: ServiceName,
-    /// It is that of a single pod, and not of the service.
+    /// The address belongs to one pod rather than the Service.
     pub(crate) is_pod: bool,
 }
 
 #[derive(Debug, Default)]
 struct AddressIndex {
     by_ip: FxHashMap<IpAddr, (AddressOrigin, u64)>,
-    /// How many were learned.
+    /// Insertion counter, used as the age of entries.
     learned: u64,
 }
 
-/// What each was last given for. Clones share them.
+/// The latest origin of each address. Clones share state.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct KnownAddresses(Arc<Mutex<AddressIndex>>);
 
 impl KnownAddresses {
-    /// Remembers that `service` has `ips`. Of too many the half that was learned first is forgotten.
+    /// Records that `service` has `ips`. Drops the older half when the cache is full.
     pub(super) fn learn(&self, service: &ServiceName, ips: &[IpAddr], are_pods: bool) {
         let mut known = self.0.lock().unwrap_or_else(PoisonError::into_inner);
         for ip in ips {
             known.learned += 1;
-            let (get, at) = (AddressOrigin { service: service.clone(), is_pod: are_pods }, known.learned);
+            let (get, at) =
+                (AddressOrigin { service: service.clone(), is_pod: are_pods }, known.learned);
             known.by_ip.insert(*ip, (get, at));
         }
         if known.by_ip.len() > MAX_ADDRESSES {
@@ -44,7 +45,7 @@ impl KnownAddresses {
         }
     }
 
-    /// What `ip` was last given for.
+    /// The latest origin of `ip`.
     pub(crate) fn get(&self, ip: IpAddr) -> Option<AddressOrigin> {
         let known = self.0.lock().unwrap_or_else(PoisonError::into_inner);
         known.by_ip.get(&ip).map(|(get, _)| get.clone())
@@ -59,7 +60,8 @@ mod tests {
     #[test]
     fn the_newest_are_remembered() {
         let known = KnownAddresses::default();
-        let of = |service: &str, is_pod| AddressOrigin { service: service.parse().unwrap(), is_pod };
+        let of =
+            |service: &str, is_pod| AddressOrigin { service: service.parse().unwrap(), is_pod };
         let (db, web) = (of("db.shop", true), of("web.shop", false));
         let ip = |n: usize| IpAddr::from(Ipv4Addr::from(u32::try_from(n).unwrap()));
         for n in 0..=MAX_ADDRESSES {

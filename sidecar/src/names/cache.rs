@@ -1,4 +1,4 @@
-//! The names in use by name and by virtual address, and those that nobody knows.
+//! The cache of names in use, by name and by virtual address, and of unknown names.
 
 use super::{ActiveName, SubscribedService, offered_ports};
 use causeway_model::{Vip, VipName};
@@ -8,22 +8,23 @@ use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 use tokio::time::Instant;
 
-/// How long a name without an address is not asked for again.
+/// How long a name without a virtual address is cached as unknown.
 const NEGATIVE_TTL: Duration = Duration::from_secs(2);
-/// How long a name that nobody offers stays in use after the last question for it.
+/// How long a name without offers stays subscribed after its last query.
 const AWAITED_TTL: Duration = Duration::from_secs(60);
-/// The most names that nobody knows.
+/// Maximum number of cached unknown names.
 const MAX_UNKNOWN: usize = 1024;
 
 struct NameCacheEntry {
     name: Arc<ActiveName>,
-    /// The number of the use that was last.
+    /// Sequence number of the last use.
     used: AtomicU64,
 }
 
-/// Why nobody knows a name.
+/// Why a name is unknown.
 pub(super) enum MissingNamePart {
-    /// Nobody offers the service. It stays in use, so that gateways tell when somebody does.
+    /// No cluster offers the service. The subscription is kept, so that gateways report a new
+    /// offer.
     Offers(SubscribedService),
     /// The gateways have no virtual address for it.
     Vip,
@@ -35,19 +36,23 @@ struct UnknownName {
 }
 
 impl UnknownName {
-    /// Whether that is still so; `now` somebody asks.
+    /// Whether the name is still unknown for a query at `now`.
     fn is_still_unknown(&self, now: Instant) -> bool {
         let mut last_query = self.last_query.lock().unwrap_or_else(PoisonError::into_inner);
         match &self.missing {
             MissingNamePart::Offers(subscribed) => {
                 *last_query = now;
-                subscribed.view.borrow().as_deref().is_some_and(|view| offered_ports(view).is_empty())
+                subscribed
+                    .view
+                    .borrow()
+                    .as_deref()
+                    .is_some_and(|view| offered_ports(view).is_empty())
             }
             MissingNamePart::Vip => now < *last_query + NEGATIVE_TTL,
         }
     }
 
-    /// Whether gateways are to tell when somebody offers it.
+    /// Whether it is subscribed and waiting for an offer.
     fn is_awaited(&self) -> bool {
         matches!(self.missing, MissingNamePart::Offers(_))
     }
@@ -58,8 +63,7 @@ impl UnknownName {
     }
 }
 
-/// The names in use: at most a given number, of which the one that was used longest ago makes room. Names that nobody offers have what room is
-/// left.
+/// An LRU cache of names in use. Names without offers share the capacity that is left.
 pub(super) struct NameCache {
     capacity: usize,
     by_name: FxHashMap<VipName, NameCacheEntry>,
@@ -79,7 +83,7 @@ impl NameCache {
         }
     }
 
-    /// How many names may be in use.
+    /// Maximum number of names in use.
     pub(super) fn capacity(&self) -> usize {
         self.capacity
     }
@@ -99,7 +103,8 @@ impl NameCache {
         self.by_name.values().map(|entry| Arc::clone(&entry.name))
     }
 
-    /// Adds `name`, unless it was added meanwhile; the one that counts, and the one that made room for it.
+    /// Adds `name` unless it is already present. Returns the cached name and the evicted one, if
+    /// any.
     pub(super) fn add(&mut self, name: ActiveName) -> (Arc<ActiveName>, Option<VipName>) {
         if let Some(known) = self.by_name(&name.name) {
             return (known, None);
@@ -125,7 +130,7 @@ impl NameCache {
         Some(name)
     }
 
-    /// Whether another name may be in use, or awaited, which takes as much of the gateways.
+    /// Whether another name fits. Awaited names count, because they also hold a subscription.
     fn has_room(&self) -> bool {
         let awaited = self.unknown.values().filter(|unknown| unknown.is_awaited()).count();
         self.by_name.len() + awaited < self.capacity
@@ -138,7 +143,7 @@ impl NameCache {
         }
     }
 
-    /// Whether nobody knows `name`, which somebody asks for `now`.
+    /// Whether `name` is cached as unknown for a query at `now`.
     pub(super) fn is_unknown(&self, name: &VipName, now: Instant) -> bool {
         self.unknown.get(name).is_some_and(|unknown| unknown.is_still_unknown(now))
     }
@@ -153,7 +158,7 @@ impl NameCache {
         }
     }
 
-    /// Forgets the unknown names that nobody has asked for lately.
+    /// Removes unknown names that were not queried recently.
     pub(super) fn expire_unknown(&mut self, now: Instant) {
         self.unknown.retain(|_, unknown| !unknown.is_expired(now));
     }

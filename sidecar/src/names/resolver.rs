@@ -1,4 +1,4 @@
-//! The names as the DNS server asks for them, from before there is anybody to ask.
+//! Resolves mesh names for the DNS server, which starts before the sidecar has joined.
 
 use super::{KnownAddresses, NameTable, NameTableError};
 use causeway_dns::{MeshNameError, MeshNames, ResolvedVip};
@@ -10,17 +10,18 @@ use tokio::sync::{Semaphore, SetOnce};
 
 type ResolveFuture<T> = Pin<Box<dyn Future<Output = Result<T, MeshNameError>> + Send>>;
 
-/// Questions for names. They wait until the sidecar is a member of its cluster, as long as the DNS server lets them: an application
-/// that starts beside it must not be told that there is no such name, and what it asks for outside the mesh needs nobody.
+/// Answers the DNS server's lookups of mesh names. Lookups wait for the sidecar to join, up to the
+/// DNS server's timeout, so that an application that starts at the same time gets no false negative
+/// answer.
 #[derive(Clone)]
 pub(crate) struct MeshNameResolver {
     names: Arc<SetOnce<Arc<NameTable>>>,
     addresses: KnownAddresses,
-    /// One permit for each name that may be looked up ahead of a connection.
+    /// Limits concurrent prefetches.
     prefetch_permits: Arc<Semaphore>,
 }
 
-/// How many names may be looked up ahead of a connection at once.
+/// Maximum number of concurrent prefetches.
 const MAX_PREFETCHES: usize = 64;
 
 impl Default for MeshNameResolver {
@@ -34,13 +35,13 @@ impl Default for MeshNameResolver {
 }
 
 impl MeshNameResolver {
-    /// From now on `names` answers them.
+    /// Starts answering from `names`.
     pub(crate) fn set_table(&self, names: &Arc<NameTable>) {
-        // there is one table for the life of a process
+        // a process has only one table
         let _ = self.names.set(Arc::clone(names));
     }
 
-    /// What services of the Kubernetes cluster have for addresses.
+    /// The Kubernetes addresses of services.
     pub(crate) fn addresses(&self) -> KnownAddresses {
         self.addresses.clone()
     }
@@ -58,7 +59,7 @@ impl MeshNames for MeshNameResolver {
         let names = self.names.get()?;
         let known = names.table().by_name(name)?;
         let ports = known.ports()?;
-        // why is said to who waits for it
+        // the slow path reports the reason
         if known.unavailable_reason().is_some() {
             return None;
         }
@@ -72,7 +73,7 @@ impl MeshNames for MeshNameResolver {
         if let Some(known) = known {
             return names.warm(&known);
         }
-        // when many are looked up, the first connection does it
+        // if too many are pending, the first connection does the lookup
         let Ok(permit) = Arc::clone(&self.prefetch_permits).try_acquire_owned() else { return };
         let (names, name) = (Arc::clone(names), name.clone());
         tokio::spawn(async move {
@@ -96,7 +97,7 @@ impl MeshNames for MeshNameResolver {
         Box::pin(async move {
             let names = names.wait().await;
             let found = names.find(name).await.map_err(name_error)?;
-            // a service in use that nobody offers any more is gone
+            // a service in use that has lost all offers no longer exists
             let ports = found.ports().ok_or(MeshNameError::Unknown)?;
             if let Some(why) = found.unavailable_reason() {
                 return Err(MeshNameError::Unavailable(why.to_string()));

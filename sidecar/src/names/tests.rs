@@ -10,7 +10,8 @@ use tokio::sync::watch;
 
 type Told = watch::Sender<Option<Arc<ServiceView>>>;
 
-/// Says of each service what the test tells it, counts what it is asked, and gives out addresses one after the other.
+/// Says of each service what the test tells it, counts what it is asked, and gives out addresses
+/// one after the other.
 #[derive(Default)]
 struct Fake {
     views: Mutex<BTreeMap<String, Told>>,
@@ -22,7 +23,12 @@ struct Fake {
 
 impl Fake {
     fn told(&self, service: &str) -> Told {
-        self.views.lock().unwrap().entry(service.to_owned()).or_insert_with(|| watch::channel(None).0).clone()
+        self.views
+            .lock()
+            .unwrap()
+            .entry(service.to_owned())
+            .or_insert_with(|| watch::channel(None).0)
+            .clone()
     }
 
     /// A gateway says what ports `service` has in each cluster.
@@ -56,7 +62,8 @@ impl ServiceDirectory for Fake {
 
     fn name_of(&self, vip: Vip) -> DirectoryFuture<Result<VipName, VipQueryError>> {
         let known = self.vips.lock().unwrap().get(vip.get() as usize - 1).cloned();
-        let unknown = || VipQueryError::Unknown { reason: "vip-unknown".into(), message: String::new() };
+        let unknown =
+            || VipQueryError::Unknown { reason: "vip-unknown".into(), message: String::new() };
         Box::pin(async move { known.ok_or_else(unknown) })
     }
 
@@ -83,7 +90,12 @@ fn view(service: &str, offers: &[&str]) -> ServiceView {
             locality: Locality { region: "east".into(), zone: "1".into() },
         },
         handle: None,
-        ports: ports.split(' ').map(|port| port.parse().unwrap()).collect::<Vec<_>>().try_into().unwrap(),
+        ports: ports
+            .split(' ')
+            .map(|port| port.parse().unwrap())
+            .collect::<Vec<_>>()
+            .try_into()
+            .unwrap(),
         identities: Vec::new(),
         healthy: 1,
         total: 1,
@@ -116,7 +128,10 @@ async fn a_name_is_looked_up_once_and_known_from_then_on() {
     fake.tell("pay.shop", &["80/http 443"]);
     assert_eq!(questions.cached(&name("pay.shop")), None);
     let resolved = questions.resolve(name("pay.shop")).await.unwrap();
-    assert_eq!((resolved.vip, numbers(&resolved.ports)), (vip(0), vec!["80/http".into(), "443/tcp".into()]));
+    assert_eq!(
+        (resolved.vip, numbers(&resolved.ports)),
+        (vip(0), vec!["80/http".into(), "443/tcp".into()])
+    );
     assert_eq!(questions.cached(&name("pay.shop")), Some(resolved.clone()));
     assert_eq!(questions.resolve(name("pay.shop")).await, Ok(resolved));
     assert_eq!((questions.name_of(vip(0)), fake.asked()), (Some(name("pay.shop")), 1));
@@ -158,12 +173,15 @@ async fn what_nobody_can_say_now_is_a_failure_in_time_and_not_remembered() {
     let error = names.find(name("late.shop")).await.unwrap_err().to_string();
     assert_eq!(
         (error.as_str(), began.elapsed()),
-        ("no gateway has said anything of late.shop yet", LOOKUP_TIMEOUT)
+        ("no gateway has sent information about late.shop yet", LOOKUP_TIMEOUT)
     );
     fake.silent.store(true, Relaxed);
     fake.tell("late.shop", &["80"]);
     let error = MeshNameResolver::of(&names).resolve(name("late.shop")).await.unwrap_err();
-    assert!(matches!(&error, MeshNameError::Unavailable(why) if why.contains("no gateway")), "{error:?}");
+    assert!(
+        matches!(&error, MeshNameError::Unavailable(why) if why.contains("no gateway")),
+        "{error:?}"
+    );
     fake.silent.store(false, Relaxed);
     assert!(names.find(name("late.shop")).await.is_ok());
 }
@@ -210,7 +228,10 @@ async fn an_address_is_known_whether_or_not_its_name_is_in_use() {
     assert_eq!(questions.resolve_name_of(vip(0)).await, Ok(name("pay.shop")));
     assert_eq!(fake.asked(), 0, "a reverse question does not bring it into use");
     assert_eq!(names.by_vip(vip(0)).await.unwrap().name, name("pay.shop"));
-    assert_eq!((fake.asked(), names.by_vip(vip(1)).await.unwrap_err()), (1, NameTableError::Unknown));
+    assert_eq!(
+        (fake.asked(), names.by_vip(vip(1)).await.unwrap_err()),
+        (1, NameTableError::Unknown)
+    );
 }
 
 #[tokio::test(start_paused = true)]
@@ -241,7 +262,8 @@ async fn the_name_that_was_used_longest_ago_makes_room() {
 #[test]
 fn names_that_nobody_knows_are_remembered_within_bounds() {
     let (mut table, now) = (NameCache::new(8), Instant::now());
-    (0..2_000).for_each(|n| table.add_unknown(name(&format!("s{n}.shop")), MissingNamePart::Vip, now));
+    (0..2_000)
+        .for_each(|n| table.add_unknown(name(&format!("s{n}.shop")), MissingNamePart::Vip, now));
     let known = |table: &NameCache, at| {
         (0..2_000).filter(|n| table.is_unknown(&name(&format!("s{n}.shop")), at)).count()
     };
@@ -327,7 +349,10 @@ async fn names_that_were_remembered_are_in_use_before_anybody_asks() {
     let told = followed.0.lock().unwrap();
     let last = |of: &str| told.iter().rev().find(|(told, _)| *told == name(of)).unwrap().1.clone();
     assert_eq!((told[0].0.clone(), told[1].1.clone()), (name("b.shop"), None));
-    assert_eq!((last("b.shop"), last("c.shop")), (Some(vec!["80/tcp".into()]), Some(vec!["53/udp".into()])));
+    assert_eq!(
+        (last("b.shop"), last("c.shop")),
+        (Some(vec!["80/tcp".into()]), Some(vec!["53/udp".into()]))
+    );
 }
 
 #[tokio::test(start_paused = true)]

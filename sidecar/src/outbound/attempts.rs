@@ -1,4 +1,4 @@
-//! Reaching a service: one attempt after the other, while the application cannot have noticed.
+//! The attempt loop: tries endpoints in turn while retrying is safe.
 
 use super::connect::DialPlan;
 use super::endpoint_selection::{NextAttempt, PeerAccess};
@@ -18,47 +18,48 @@ use std::sync::Arc;
 use std::time::Duration;
 use tokio::time::{Instant, sleep, timeout, timeout_at};
 
-/// How long a connection waits for a service that is not known, or has no endpoint.
+/// How long a connection waits for a service that is unknown or has no endpoint.
 const DISCOVERY_TIMEOUT: Duration = Duration::from_secs(2);
 
-/// How long to wait before endpoints are tried again that had no application; twice as long each time.
+/// Delay before retrying endpoints whose application was down. Doubles each round.
 const INITIAL_BACKOFF: Duration = Duration::from_millis(50);
 
-/// What came of attempts that brought no stream.
+/// The result of a round of failed attempts.
 struct FailedAttempts {
-    /// Why.
+    /// The failure to report.
     failure: OutboundError,
-    /// All of those that were tried were there, but not their applications.
+    /// Every sidecar tried was reachable, but its application was down or draining.
     all_absent: bool,
 }
 
-/// How long an attempt may go on.
+/// The time limits of an attempt.
 #[derive(Clone, Copy)]
 struct AttemptLimits {
-    /// How long all attempts may take together.
+    /// The timeout for all attempts together.
     limit: Duration,
-    /// When that is over.
+    /// When that timeout expires.
     deadline: Instant,
     /// Whether another attempt may follow.
     may_abandon: bool,
-    /// Nobody else could be tried instead.
+    /// There is no alternative endpoint.
     is_only_choice: bool,
-    /// How long it may take while there are others to try.
+    /// The timeout of one attempt while alternatives remain.
     attempt: Duration,
 }
 
 impl AttemptLimits {
-    /// Whether there are others to try.
+    /// Whether another endpoint can be tried.
     fn has_alternatives(&self) -> bool {
         self.may_abandon && !self.is_only_choice
     }
 
-    /// Until when something may take that begins at `now`.
+    /// The deadline for a step that starts at `now`.
     fn until(&self, now: Instant) -> Instant {
         if self.has_alternatives() { self.deadline.min(now + self.attempt) } else { self.deadline }
     }
 
-    /// What the endpoint did wrong by which an attempt failed that began at `began`. `alive` is whether its connection is.
+    /// The endpoint's fault in an attempt that started at `began`. `alive` is whether its
+    /// connection is responsive.
     fn fault(&self, failure: &OutboundError, began: Instant, alive: bool) -> Option<EndpointFault> {
         let late = match failure {
             OutboundError::Timeout { .. } => alive,
@@ -67,14 +68,14 @@ impl AttemptLimits {
             }
             _ => false,
         };
-        // what earlier attempts have left may be too short for any
+        // earlier attempts may have left too little time
         let fair = began.elapsed() >= self.attempt.min(self.limit) / 2;
         if late { fair.then_some(EndpointFault::Unresponsive) } else { endpoint_fault(failure) }
     }
 }
 
 impl OutboundProxy {
-    /// What `opening` opens, on an endpoint that took it. Tries others while the application cannot have noticed.
+    /// Opens a stream with `opening`, trying other endpoints while that is safe.
     pub(crate) async fn open_with_retries<O: StreamOpener>(
         &self,
         opening: &mut O,
@@ -86,15 +87,16 @@ impl OutboundProxy {
         self.wait_for_endpoints(route, deadline).await?;
         let mut pause = INITIAL_BACKOFF;
         loop {
-            let failure = match Box::pin(self.try_each(opening, route, access, (limit, deadline))).await {
-                Err(FailedAttempts { failure, all_absent: true }) => failure,
-                ended => return ended.map_err(|failed| failed.failure),
-            };
-            // applications that are replaced one after another may all be gone for a moment
+            let failure =
+                match Box::pin(self.try_each(opening, route, access, (limit, deadline))).await {
+                    Err(FailedAttempts { failure, all_absent: true }) => failure,
+                    ended => return ended.map_err(|failed| failed.failure),
+                };
+            // during a rolling restart, all applications may be down briefly
             let now = Instant::now();
             let balancer = self.balancers.for_port(&route.service, route.port);
-            let until =
-                deadline.min(balancer.healthy_wait_deadline(now.into_std(), DISCOVERY_TIMEOUT).into());
+            let until = deadline
+                .min(balancer.healthy_wait_deadline(now.into_std(), DISCOVERY_TIMEOUT).into());
             if O::UDP || now + pause >= until {
                 return Err(failure);
             }
@@ -106,7 +108,7 @@ impl OutboundProxy {
         }
     }
 
-    /// As many attempts as are allowed, at different endpoints.
+    /// Makes one round of attempts on different endpoints.
     async fn try_each<O: StreamOpener>(
         &self,
         opening: &mut O,
@@ -120,12 +122,15 @@ impl OutboundProxy {
         let mut last: Option<OutboundError> = None;
         let mut all_absent = true;
         for attempt in 1..=attempts {
-            let mut next = self.select_endpoint(route, &balancer, (&tried, opening.session()), !O::UDP);
+            let mut next =
+                self.select_endpoint(route, &balancer, (&tried, opening.session()), !O::UDP);
             if next.is_none() && attempt == 1 && !tried.is_empty() {
                 tried.clear();
                 next = self.select_endpoint(route, &balancer, (&tried, opening.session()), !O::UDP);
             }
-            let Some(NextAttempt { peer_access, protocol, pick, is_only_choice }) = next else { break };
+            let Some(NextAttempt { peer_access, protocol, pick, is_only_choice }) = next else {
+                break;
+            };
             if attempt > 1 {
                 self.admission.metrics.retries.inc();
                 self.admission
@@ -140,8 +145,9 @@ impl OutboundProxy {
             let may_abandon = attempt < attempts;
             let attempt = self.balancers.config.attempt_timeout.get();
             let limits = AttemptLimits { limit, deadline, may_abandon, is_only_choice, attempt };
-            // what it takes to open a connection is not to be held as long as that is open
-            let attempt = Box::pin(self.attempt(opening, peer_access, limits, &mut tried, route, access));
+            // boxed, so that the state for opening is freed afterwards
+            let attempt =
+                Box::pin(self.attempt(opening, peer_access, limits, &mut tried, route, access));
             match attempt.await {
                 Ok(opened) => return Ok(opened),
                 Err(OpenAttemptError { failure, retryable: true }) => {
@@ -157,7 +163,7 @@ impl OutboundProxy {
         Err(FailedAttempts { failure: self.explain(last, route), all_absent })
     }
 
-    /// One attempt, by `way`. What need not be tried again is added to `tried`.
+    /// Makes one attempt. Adds targets that should not be retried to `tried`.
     async fn attempt<O: StreamOpener>(
         &self,
         opening: &mut O,
@@ -168,16 +174,18 @@ impl OutboundProxy {
         access: &mut AccessLogEntry,
     ) -> Result<O::Opened, OpenAttemptError> {
         let target = peer_access.target();
-        // where a gateway picks, it may pick another endpoint the next time; where a connection is in doubt, it may be
-        // replaced, or answer, until the deadline
-        let again = matches!(&peer_access, PeerAccess::Dial(dial, _) if matches!(dial.target, PeerTarget::Service(..)))
-            || self.pool.is_suspect(target);
+        // a gateway may pick another endpoint next time, and a suspect connection may recover or be
+        // replaced before the deadline
+        let again = matches!(
+            &peer_access,
+            PeerAccess::Dial(dial, _) if matches!(dial.target, PeerTarget::Service(..))
+        ) || self.pool.is_suspect(target);
         if !again {
             tried.push(target);
         }
         let peer = self.connect(peer_access, limits, route).await.map_err(|failure| {
             if limits.is_only_choice && matches!(failure, OutboundError::Timeout { .. }) {
-                // the connection is still being made, and there is no other to wait for
+                // the dial is still in progress and there is no alternative
                 tried.retain(|tried| *tried != target);
             }
             if let (OutboundError::WrongIdentity { .. }, Some(pick)) = (&failure, access.pick()) {
@@ -187,25 +195,31 @@ impl OutboundProxy {
         })?;
         access.dst = Some((peer.cluster, peer.instance));
         access.dst_identity = Some(peer.identity.clone());
-        // it stands now, so another attempt by the service would lead to the same peer
+        // now that it is connected, the service target would lead to the same peer
         let endpoint = PeerTarget::Endpoint(peer.cluster, peer.instance);
         tried.extend([target, endpoint]);
         let (began, received) = (Instant::now(), peer.received());
         let may_abandon = limits.may_abandon && opening.is_retryable();
         let opened = pin!(self.open(opening, &peer, (limits, began), route, access));
-        let result = self.unless_unresponsive(opened, (&peer, received), access, may_abandon, route).await;
+        let result =
+            self.unless_unresponsive(opened, (&peer, received), access, may_abandon, route).await;
         let result = result.map_err(|attempt| self.with_names(attempt, &peer, route));
-        if matches!(&result, Err(OpenAttemptError { failure: OutboundError::Unresponsive { .. }, .. })) {
+        if matches!(
+            &result,
+            Err(OpenAttemptError { failure: OutboundError::Unresponsive { .. }, .. })
+        ) {
             // the next attempt replaces the connection
             tried.retain(|tried| *tried != target && *tried != endpoint);
         }
         if let Some(pick) = access.pick() {
             match &result {
-                // a request is said with its head
-                Ok(_) => pick
-                    .record_accepted(began.into_std(), access.http.is_some() || access.meter.bytes().0 > 0),
+                // a request has always sent its head
+                Ok(_) => pick.record_accepted(
+                    began.into_std(),
+                    access.http.is_some() || access.meter.bytes().0 > 0,
+                ),
                 Err(OpenAttemptError { failure, .. }) => {
-                    // where nothing more may be received for all that is unread, no answer can be
+                    // if unread data fills the receive window, no reply can arrive
                     let alive = peer.received() != received && !peer.readers.lacks_windows();
                     limits
                         .fault(failure, began, alive)
@@ -217,7 +231,7 @@ impl OutboundProxy {
         result
     }
 
-    /// The same with the names of who refused what to whom.
+    /// Adds the service, cluster and client names to a refusal.
     fn with_names(
         &self,
         attempt: OpenAttemptError,
@@ -228,15 +242,16 @@ impl OutboundProxy {
         let view = route.view.borrow();
         let mut offers = view.iter().flat_map(|view| &view.offers);
         let cluster = offers.find(|offer| offer.cluster.id == peer.cluster);
-        let cluster =
-            cluster.map_or_else(|| peer.cluster.to_string(), |offer| offer.cluster.name.to_string());
+        let cluster = cluster
+            .map_or_else(|| peer.cluster.to_string(), |offer| offer.cluster.name.to_string());
         let (caller, instance) = (self.svid.current().id().clone(), peer.instance);
-        let endpoint = format!("{route} of cluster {cluster} (endpoint {instance}), called by {caller},");
+        let endpoint =
+            format!("{route} of cluster {cluster} (endpoint {instance}), called by {caller},");
         OpenAttemptError { failure: OutboundError::Refused { endpoint, code }, ..attempt }
     }
 
-    /// Opens a stream of `peer`, and on it what `opening` opens. While there are others to try, an application that does not accept gets
-    /// an attempt's time only; its sidecar says then that nothing was delivered.
+    /// Opens a stream on `peer` with `opening`. While alternatives remain, the server's sidecar
+    /// gets only the attempt timeout to connect, and then reports that nothing was delivered.
     async fn open<O: StreamOpener>(
         &self,
         opening: &mut O,
@@ -247,19 +262,25 @@ impl OutboundProxy {
     ) -> Result<O::Opened, OpenAttemptError> {
         let until = limits.until(began);
         let begun =
-            open_stream::open_halves(peer, until, limits.has_alternatives(), limits.may_abandon).await?;
+            open_stream::open_halves(peer, until, limits.has_alternatives(), limits.may_abandon)
+                .await?;
         let left = millis_until(until);
-        let header =
-            open_stream::header(&route.service, route.port.port, O::stream_protocol(access.protocol), left);
+        let header = open_stream::header(
+            &route.service,
+            route.port.port,
+            O::stream_protocol(access.protocol),
+            left,
+        );
         let opened = opening.open(begun, &header, &access.meter, limits.may_abandon);
         timeout_at(limits.deadline, opened).await.unwrap_or_else(|_| {
-            let failure = OutboundError::Timeout { what: "the service did not answer", limit: limits.limit };
+            let failure =
+                OutboundError::Timeout { what: "the service did not respond", limit: limits.limit };
             Err(OpenAttemptError { failure, retryable: false })
         })
     }
 
-    /// Waits until an endpoint of the service is known that takes connections, for
-    /// [`DISCOVERY_TIMEOUT`] at most. If there are only others then, they are tried.
+    /// Waits up to [`DISCOVERY_TIMEOUT`] for a healthy endpoint. Also succeeds if there are only
+    /// unhealthy ones then.
     pub(crate) async fn wait_for_endpoints(
         &self,
         route: &mut OutboundRoute,
@@ -271,23 +292,27 @@ impl OutboundProxy {
         };
         let ill = |view: &Option<Arc<ServiceView>>| {
             view.as_ref().is_some_and(|view| {
-                !CandidateSelector::has_healthy(view, port) && CandidateSelector::has_unhealthy(view, port)
+                !CandidateSelector::has_healthy(view, port)
+                    && CandidateSelector::has_unhealthy(view, port)
             })
         };
         let now = Instant::now();
         let mut until = deadline.min(now + DISCOVERY_TIMEOUT);
         if ill(&route.view.borrow()) {
             let balancer = self.balancers.for_port(&route.service, port);
-            // leaves time to try them
+            // leave time to try the unhealthy endpoints
             let half = now + deadline.saturating_duration_since(now) / 2;
-            until = half.min(balancer.healthy_wait_deadline(now.into_std(), DISCOVERY_TIMEOUT).into());
+            until =
+                half.min(balancer.healthy_wait_deadline(now.into_std(), DISCOVERY_TIMEOUT).into());
         }
-        let found =
-            timeout_at(until, route.view.wait_for(has_healthy)).await.is_ok_and(|found| found.is_ok());
+        let found = timeout_at(until, route.view.wait_for(has_healthy))
+            .await
+            .is_ok_and(|found| found.is_ok());
         if found || ill(&route.view.borrow()) { Ok(()) } else { Err(self.explain(None, route)) }
     }
 
-    /// The connection that `way` leads to. While there are others to try, it waits for an attempt's time only.
+    /// Returns the peer connection, dialing if needed. Waits only for the attempt timeout while
+    /// alternatives remain.
     async fn connect(
         &self,
         peer_access: PeerAccess,
@@ -312,29 +337,38 @@ impl OutboundProxy {
         let (target, cluster) = (dial.target, dial.target.cluster());
         let (began, snapshot) = (Instant::now(), self.pool.receive_snapshot(cluster, Some(target)));
         let attempt = self.balancers.config.attempt_timeout.get();
-        let max_wait =
-            if limits.is_only_choice { attempt } else { attempt.min(self.balancers.suspect_after(cluster)) };
+        let max_wait = if limits.is_only_choice {
+            attempt
+        } else {
+            attempt.min(self.balancers.suspect_after(cluster))
+        };
         let left = limits.deadline.saturating_duration_since(began);
         let limit = if limits.may_abandon { left.min(max_wait) } else { left };
         if let Ok(got) = timeout(limit, self.pool.get(dial, class)).await {
             return got;
         }
-        // the attempt goes on for those who wait longer; meanwhile another endpoint is better
+        // the dial continues in the background while this caller tries another endpoint
         if limit >= max_wait
             && self.balancers.record_attempt_timeout(target, began.into_std(), &snapshot)
                 == SuspicionOutcome::NewlySuspected
         {
             self.probe(cluster, route);
         }
-        Err(OutboundError::Timeout { what: "no endpoint could be connected to", limit })
+        Err(OutboundError::Timeout { what: "could not connect to any endpoint", limit })
     }
 
-    /// The peer must be one of those that may serve the service *now*: the connection may have been made for another service, or
-    /// before the set changed.
-    fn check_identity(&self, peer: &PeerConnection, route: &OutboundRoute) -> Result<(), OutboundError> {
+    /// Checks that the peer may serve the service *now*. The connection may have been dialed for
+    /// another service, or before the allowed identities changed.
+    fn check_identity(
+        &self,
+        peer: &PeerConnection,
+        route: &OutboundRoute,
+    ) -> Result<(), OutboundError> {
         let view = route.view.borrow();
         let mut offers = view.iter().flat_map(|view| &view.offers);
-        if offers.any(|offer| offer.cluster.id == peer.cluster && offer.identities.contains(&peer.identity)) {
+        if offers.any(|offer| {
+            offer.cluster.id == peer.cluster && offer.identities.contains(&peer.identity)
+        }) {
             return Ok(());
         }
         Err(OutboundError::WrongIdentity {
@@ -344,7 +378,7 @@ impl OutboundProxy {
         })
     }
 
-    /// Why nobody can answer a request, if that is known: no cluster offers the service, or this port of it.
+    /// The error, if it is known that no cluster offers the service or port.
     pub(crate) fn unroutable(&self, route: &OutboundRoute) -> Option<OutboundError> {
         let has_view = route.view.borrow().is_some();
         let failure = has_view.then(|| self.explain(None, route))?;
@@ -352,7 +386,7 @@ impl OutboundProxy {
             .then_some(failure)
     }
 
-    /// Why there is no stream, when `last` was the last thing that failed.
+    /// Chooses the error to report, given the `last` failure.
     fn explain(&self, last: Option<OutboundError>, route: &OutboundRoute) -> OutboundError {
         let service = route.service.clone();
         let view = route.view.borrow();
@@ -370,26 +404,35 @@ impl OutboundProxy {
                 OutboundError::NoGateway { service }
             }
             Some(failure) => failure,
-            None if view.is_none() && !*self.gateway_alive.borrow() => OutboundError::NoGateway { service },
+            None if view.is_none() && !*self.gateway_alive.borrow() => {
+                OutboundError::NoGateway { service }
+            }
             None if offers().next().is_none() => OutboundError::ServiceUnknown { service },
             None if offers().all(|offer| offer.ports.protocol(route.port).is_none()) => {
                 OutboundError::PortUnknown { service, port: route.port.port }
             }
-            None => OutboundError::NoEndpoint { service, total: offers().map(|offer| offer.total).sum() },
+            None => OutboundError::NoEndpoint {
+                service,
+                total: offers().map(|offer| offer.total).sum(),
+            },
         }
     }
 }
 
-/// Whether an endpoint is there, but not its application: another one may be about to take its place.
+/// Whether the sidecar is reachable but its application is down or draining. A replacement may be
+/// starting.
 fn is_application_absent(failure: &OutboundError) -> bool {
     let OutboundError::Refused { code, .. } = failure else { return false };
     matches!(CloseCode::from_code(*code), Some(CloseCode::UpstreamRefused | CloseCode::Draining))
 }
 
-/// Which of two failures in a row is told: what an endpoint answered says more than that another one could not be reached.
+/// Picks which of two failures to report. A refusal is more informative than an unreachable
+/// endpoint.
 fn most_informative(before: Option<OutboundError>, now: OutboundError) -> OutboundError {
     match before {
-        Some(refused @ OutboundError::Refused { .. }) if !matches!(now, OutboundError::Refused { .. }) => {
+        Some(refused @ OutboundError::Refused { .. })
+            if !matches!(now, OutboundError::Refused { .. }) =>
+        {
             refused
         }
         _ => now,
@@ -398,6 +441,6 @@ fn most_informative(before: Option<OutboundError>, now: OutboundError) -> Outbou
 
 fn millis_until(deadline: Instant) -> u32 {
     let left = deadline.saturating_duration_since(Instant::now()).as_millis();
-    // 0 would mean without end
+    // 0 would mean no deadline
     u32::try_from(left).unwrap_or(u32::MAX).max(1)
 }

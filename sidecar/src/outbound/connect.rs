@@ -1,4 +1,4 @@
-//! Making a connection to a peer: handshake, hello, and the checks that make it the right one.
+//! Dials a peer: handshake, hello and identity checks.
 
 use crate::candidates::{OfferCandidate, PeerTarget};
 use crate::hello;
@@ -11,8 +11,8 @@ use causeway_identity::{MAX_CLOCK_SKEW, ServerRule, client_config};
 use causeway_model::{ServiceName, SpiffeId, TrustDomain};
 use causeway_runtime::Tasks;
 use causeway_transport::{
-    Connection, ConnectionKind, OverlayDestination, OverlayEndpoint, close, close_reason, close_reason_text,
-    peer_identity,
+    Connection, ConnectionKind, OverlayDestination, OverlayEndpoint, close, close_reason,
+    close_reason_text, peer_identity,
 };
 use causeway_wire::data::DataHello;
 use causeway_wire::{CloseCode, alpn};
@@ -20,10 +20,10 @@ use std::fmt;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-/// How long a handshake may take with the endpoint that a gateway picks: longer than one over any distance.
+/// Handshake timeout when a gateway picks the endpoint; longer than any WAN handshake.
 const FIRST_CONTACT_TIMEOUT: Duration = Duration::from_secs(1);
 
-/// Whom to connect to, and whom to believe there.
+/// The target to dial and the identities to accept there.
 #[derive(Clone, Debug)]
 pub(crate) struct DialPlan {
     pub(crate) target: PeerTarget,
@@ -34,7 +34,7 @@ pub(crate) struct DialPlan {
 }
 
 impl DialPlan {
-    /// What it takes to reach `candidate` for `service`.
+    /// The plan for dialing `candidate` for `service`.
     pub(crate) fn new(candidate: &OfferCandidate<'_>, service: &ServiceName) -> Self {
         Self {
             target: candidate.target,
@@ -49,7 +49,9 @@ impl DialPlan {
 impl fmt::Display for DialPlan {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self.target {
-            PeerTarget::Endpoint(cluster, instance) => write!(f, "endpoint {instance} of cluster {cluster}"),
+            PeerTarget::Endpoint(cluster, instance) => {
+                write!(f, "endpoint {instance} of cluster {cluster}")
+            }
             PeerTarget::Service(cluster, _) => {
                 write!(f, "any endpoint of {} in cluster {cluster}", self.service)
             }
@@ -57,25 +59,25 @@ impl fmt::Display for DialPlan {
     }
 }
 
-/// Makes connections.
+/// Dials peers.
 pub(crate) struct PeerConnector {
     pub(crate) endpoint: OverlayEndpoint,
     pub(crate) membership: Arc<MeshMembership>,
     pub(crate) metrics: SidecarMetrics,
     pub(crate) tasks: Tasks,
-    /// How long a handshake may take.
+    /// The handshake timeout.
     pub(crate) timeout: Duration,
-    /// How often something is sent on a connection at least.
+    /// The QUIC keepalive interval.
     pub(crate) keep_alive: Duration,
-    /// For readers that stand still.
+    /// Extra receive windows for stalled readers.
     pub(crate) spare_windows: SpareWindows,
 }
 
 impl PeerConnector {
-    /// A connection to `dial`, with what its peer said of itself. The handshake may take no longer than `most`.
+    /// Connects and returns the peer and its hello. `max_time` further limits the handshake.
     ///
     /// # Errors
-    /// Why there is none; the connection, if there was one, is closed.
+    /// The handshake, hello or identity check failed. Any connection is closed.
     pub(crate) async fn connect(
         &self,
         dial: &DialPlan,
@@ -98,14 +100,15 @@ impl PeerConnector {
         let began = Instant::now();
         let limit = match dial.target {
             PeerTarget::Endpoint(..) => self.timeout.min(max_time),
-            // the next attempt may be given another endpoint, so it pays to give one up that does not answer
+            // give up early, because the gateway may pick another endpoint next time
             PeerTarget::Service(..) => self.timeout.min(FIRST_CONTACT_TIMEOUT).min(max_time),
         };
-        // half of the slack, so that this side makes a new connection before the other refuses streams
+        // half the slack, so that this side reconnects before the peer refuses streams
         let own = self.membership.svid.current().not_after() + MAX_CLOCK_SKEW / 2;
-        let connection = tokio::time::timeout(limit, self.handshake(dial))
-            .await
-            .map_err(|_| connection_error(dial, "timed-out", format!("no handshake within {limit:?}")))??;
+        let connection =
+            tokio::time::timeout(limit, self.handshake(dial)).await.map_err(|_| {
+                connection_error(dial, "timed-out", format!("no handshake within {limit:?}"))
+            })??;
         let refused = |LocalClose { code, text }| {
             close(&connection, code, &text);
             connection_error(dial, code.reason(), text)
@@ -120,8 +123,15 @@ impl PeerConnector {
         self.metrics.connect_seconds.observe(began.elapsed().as_secs_f64());
         let until = valid_until(&connection).min(own);
         let (cluster, instance) = (hello.cluster, hello.instance);
-        let peer =
-            PeerConnection::new(connection, cluster, instance, identity, watched, until, &self.spare_windows);
+        let peer = PeerConnection::new(
+            connection,
+            cluster,
+            instance,
+            identity,
+            watched,
+            until,
+            &self.spare_windows,
+        );
         Ok((peer.with_version(&hello.version), hello))
     }
 
@@ -135,10 +145,12 @@ impl PeerConnector {
         connecting
             .map_err(|error| connection_error(dial, error.reason(), error.to_string()))?
             .await
-            .map_err(|error| connection_error(dial, close_reason(&error), close_reason_text(&error)))
+            .map_err(|error| {
+                connection_error(dial, close_reason(&error), close_reason_text(&error))
+            })
     }
 
-    /// Who the peer is, if it is the one that was meant.
+    /// Verifies that the peer is the intended one, and returns its identity.
     fn verify_peer(
         &self,
         dial: &DialPlan,
@@ -153,13 +165,14 @@ impl PeerConnector {
             || hello.cluster != dial.target.cluster()
             || !hello::is_plausible(hello, domain, &self.membership)
         {
-            let text = format!("{identity} says that it is of cluster {}", hello.cluster);
+            let text = format!("{identity} claims to be in cluster {}", hello.cluster);
             return Err(refused(CloseCode::WrongIdentity, text));
         }
         match dial.target {
-            PeerTarget::Endpoint(_, instance) if instance != hello.instance => {
-                Err(refused(CloseCode::InstanceGone, format!("instance {} answered instead", hello.instance)))
-            }
+            PeerTarget::Endpoint(_, instance) if instance != hello.instance => Err(refused(
+                CloseCode::InstanceGone,
+                format!("instance {} responded instead", hello.instance),
+            )),
             _ => Ok(identity),
         }
     }

@@ -1,4 +1,4 @@
-//! What is tried next: the choice of an endpoint, and what is connected to meanwhile so that a connection stands when it is chosen.
+//! Selects the endpoint for the next attempt, and preconnects to likely later picks.
 
 use super::connect::DialPlan;
 use super::pool::PooledCandidate;
@@ -11,23 +11,23 @@ use causeway_model::{ClusterId, Protocol};
 use causeway_policy::route::rendezvous;
 use std::sync::Arc;
 
-/// To how many clusters at once a connection is made to learn how far they are.
+/// Maximum number of clusters dialed at once to measure their round-trip time.
 const MAX_CONCURRENT_MEASUREMENTS: usize = 3;
 
-/// How an endpoint is come by.
+/// How to reach the selected endpoint.
 pub(super) enum PeerAccess {
-    /// By a connection that stands.
+    /// Use an open connection.
     Connected(PeerTarget, Arc<PeerConnection>),
-    /// By one that is to be made.
+    /// Dial a new connection.
     Dial(DialPlan, TrafficClass),
 }
 
-/// What is tried next.
+/// The endpoint selected for the next attempt.
 pub(super) struct NextAttempt {
     pub(super) peer_access: PeerAccess,
     pub(super) protocol: Protocol,
     pub(super) pick: EndpointPick,
-    /// Nobody else could be tried instead.
+    /// There is no alternative endpoint.
     pub(super) is_only_choice: bool,
 }
 
@@ -43,14 +43,18 @@ impl PeerAccess {
     }
 }
 
-/// The endpoint of `session` out of the nearest that take connections.
+/// The endpoint for `session` among the healthy ones of the nearest tier.
 fn session_endpoint(
     session: u64,
     offered: &[BalancerCandidate],
     balancer: &PortBalancer,
 ) -> Option<BalancerCandidate> {
     let eligible = |one: &&BalancerCandidate| {
-        one.healthy && one.reachable && !one.tried && !one.tier.last_resort && balancer.may_connect(one.key)
+        one.healthy
+            && one.reachable
+            && !one.tried
+            && !one.tier.last_resort
+            && balancer.may_connect(one.key)
     };
     let nearest = offered.iter().filter(eligible).map(|one| one.tier).min()?;
     let near = offered.iter().filter(eligible).filter(|one| one.tier == nearest);
@@ -58,10 +62,12 @@ fn session_endpoint(
 }
 
 impl OutboundProxy {
-    /// Begins a connection to an endpoint of the nearest that `route` leads to, unless one stands or is being made.
+    /// Dials one of the nearest endpoints of `route`, unless it is connected or being dialed.
     pub(crate) fn preconnect(&self, route: &OutboundRoute) {
         let Some(view) = route.view.borrow().clone() else { return };
-        let found = self.selector.candidates(&view, route.port, |cluster| self.balancers.path_class(cluster));
+        let found = self
+            .selector
+            .candidates(&view, route.port, |cluster| self.balancers.path_class(cluster));
         let balancer = self.balancers.for_port(&route.service, route.port);
         let mut eligible = found.iter().filter(|candidate| {
             candidate.healthy
@@ -75,9 +81,8 @@ impl OutboundProxy {
         }
     }
 
-    /// What to try next: an untried endpoint, that of its `session` if it has one, while others that are as near are connected to for
-    /// later. `timed` is whether the bytes of
-    /// the connection are counted when they come and go.
+    /// Selects an untried endpoint, honoring `session` affinity, and preconnects to equally near
+    /// ones. `timed` is whether bytes are counted as they are transferred.
     pub(super) fn select_endpoint(
         &self,
         route: &OutboundRoute,
@@ -87,7 +92,9 @@ impl OutboundProxy {
     ) -> Option<NextAttempt> {
         let view = route.view.borrow().clone()?;
         self.balancers.measure(|| self.pool.peers());
-        let found = self.selector.candidates(&view, route.port, |cluster| self.balancers.path_class(cluster));
+        let found = self
+            .selector
+            .candidates(&view, route.port, |cluster| self.balancers.path_class(cluster));
         let class = balancer.class();
         let found = self.pool.with_connections(found, class);
         let offer = |(candidate, peer): &PooledCandidate<'_>| causeway_balance::EndpointCandidate {
@@ -101,11 +108,17 @@ impl OutboundProxy {
         };
         let offered: Vec<_> = found.iter().map(offer).collect();
         let bound = session.and_then(|session| session_endpoint(session, &offered, balancer));
-        let pick =
-            EndpointPick::new(balancer, bound.as_ref().map_or(&offered[..], std::slice::from_ref), timed)?;
+        let pick = EndpointPick::new(
+            balancer,
+            bound.as_ref().map_or(&offered[..], std::slice::from_ref),
+            timed,
+        )?;
         let choice = pick.choice();
         let other = |candidate: &&causeway_balance::EndpointCandidate<PeerTarget>| {
-            candidate.healthy && candidate.reachable && !candidate.tried && candidate.key != choice.key
+            candidate.healthy
+                && candidate.reachable
+                && !candidate.tried
+                && candidate.key != choice.key
         };
         let is_only_choice = !offered.iter().any(|candidate| other(&candidate));
         let (chosen, peer) = found.iter().find(|(candidate, _)| candidate.target == choice.key)?;
@@ -123,7 +136,8 @@ impl OutboundProxy {
         Some(NextAttempt { peer_access, protocol, pick, is_only_choice })
     }
 
-    /// Connects to what is as near as `chosen`, or nearer, and to one endpoint of a cluster that nobody knows how far it is now.
+    /// Preconnects to endpoints at least as near as `chosen`, and to one endpoint of each cluster
+    /// that needs a new measurement.
     fn warm(
         &self,
         found: &[PooledCandidate<'_>],
@@ -134,7 +148,8 @@ impl OutboundProxy {
         let mut measured: Vec<ClusterId> = Vec::new();
         for (candidate, _) in found.iter().filter(|(_, peer)| peer.is_none()) {
             let (target, tier) = (candidate.target, candidate.tier);
-            if !candidate.healthy || tier.last_resort || self.balancers.is_suspect(target.cluster()) {
+            if !candidate.healthy || tier.last_resort || self.balancers.is_suspect(target.cluster())
+            {
                 continue;
             }
             if tier > chosen {

@@ -1,4 +1,5 @@
-//! Connections whose application has said nothing: it waits for its server, or has connected ahead of its first request.
+//! Protocol detection after the timeout. The application is either waiting for the server or has
+//! connected ahead of its first request.
 
 use super::{OpenConnection, RemainingWork};
 use crate::access_log::AccessLogEntry;
@@ -16,11 +17,11 @@ use tokio::net::TcpStream;
 use tokio::sync::SetOnce;
 use tokio::time::timeout;
 
-/// What an application speaks, once that is known.
+/// The connection's protocol, once detected.
 pub(super) type ProtocolCell = SetOnce<DetectedProtocol>;
 
-/// What `reach` comes to, unless the application on `tcp` makes requests meanwhile: then it is given up. Of an application that has `spoken`,
-/// that is known.
+/// Awaits `reach` while detection continues. Abandons it and returns `None` if the application
+/// starts sending HTTP.
 pub(super) async fn unless_http<T>(
     tcp: &TcpStream,
     detected: &ProtocolCell,
@@ -34,10 +35,10 @@ pub(super) async fn unless_http<T>(
         biased;
         protocol = sniff(tcp) => {
             let Ok(protocol) = protocol else { return Some(Err(OutboundError::ClientGone)) };
-            // nobody else says it
+            // this is the only writer
             let _ = detected.set(protocol);
             if protocol == DetectedProtocol::Http {
-                // a stream that is open for it is closed, not reset
+                // poll once more, so that an open stream is closed rather than reset
                 tokio::select! { biased; _ = &mut reach => {}, () = async {} => {} }
                 return None;
             }
@@ -47,8 +48,8 @@ pub(super) async fn unless_http<T>(
     Some(reach.await)
 }
 
-/// Waits for the first word on a connection on which nobody has said anything, for `idle` at most (zero is for ever), and remembers whose it
-/// was. What is left of the connection, if it is not to be carried.
+/// Waits up to `idle` (zero disables it) for either side to send, and adjusts the port's detection
+/// timeout. Returns `None` if the connection should be relayed.
 pub(super) async fn wait_for_first_bytes(
     tcp: &TcpStream,
     open: &mut OpenConnection,
@@ -62,7 +63,7 @@ pub(super) async fn wait_for_first_bytes(
         FirstSender::Tcp(protocol) => {
             remember(open.undetected.take(), DETECTION_TIMEOUT);
             if protocol == DetectedProtocol::Http {
-                // its server sees a connection that came to nothing
+                // the server sees an empty connection
                 open.stream.stop_and_finish(CloseCode::Done);
                 return Some(RemainingWork::Requests);
             }
@@ -71,8 +72,10 @@ pub(super) async fn wait_for_first_bytes(
             if let Ok(Some(_)) = &received {
                 remember(open.undetected.take(), Duration::ZERO);
             }
-            open.prelude =
-                Some(Box::new(RelayPrelude { received: Some(received), ..RelayPrelude::default() }));
+            open.prelude = Some(Box::new(RelayPrelude {
+                received: Some(received),
+                ..RelayPrelude::default()
+            }));
         }
         FirstSender::Neither(end) => {
             access.record_relay_end(end, open.lease.peer());
@@ -84,8 +87,8 @@ pub(super) async fn wait_for_first_bytes(
     None
 }
 
-/// Resets a connection that is not carried, for `failure`. If the application, which had said nothing if the connection is of a
-/// `silent` line, makes requests, it is to be told in its answers.
+/// Resets a connection because of `failure`. If its protocol is `undetected`, first waits briefly
+/// for HTTP, so that the error can be sent as a response.
 pub(super) async fn refuse(
     tcp: &TcpStream,
     undetected: Option<&PortBalancer>,
@@ -108,16 +111,17 @@ pub(super) async fn refuse(
 }
 
 fn is_denied(failure: &OutboundError) -> bool {
-    matches!(failure, OutboundError::Refused { code, .. } if *code == u64::from(CloseCode::Denied.code()))
+    matches!(
+        failure, OutboundError::Refused { code, .. } if *code == u64::from(CloseCode::Denied.code())
+    )
 }
 
-/// How long an application that has said nothing has for a request, which might have an answer where `failure` ends a connection. Others
-/// were given `grace` for their first word.
+/// How long a failed connection waits for a first HTTP request.
 fn request_wait(failure: &OutboundError, detection_timeout: Duration) -> Duration {
     match failure {
-        // there may be leave for requests, and room, where there is none for connections
+        // policies and limits may allow requests where they refuse connections
         _ if is_denied(failure) => LONG_DETECTION_TIMEOUT,
-        // it waits for a server that speaks first
+        // the client is waiting for a server-first protocol
         _ if detection_timeout.is_zero() => Duration::ZERO,
         OutboundError::BackendLimit(_) => LONG_DETECTION_TIMEOUT,
         _ => LATE_REQUEST_TIMEOUT,
@@ -131,9 +135,14 @@ mod tests {
 
     #[test]
     fn who_may_make_requests_is_waited_for_and_who_waits_for_a_server_is_not() {
-        let refused =
-            |code: CloseCode| OutboundError::Refused { endpoint: String::new(), code: code.code().into() };
-        let full = OutboundError::from(BackendLimitError::MaxConnections { backend: String::new(), max: 1 });
+        let refused = |code: CloseCode| OutboundError::Refused {
+            endpoint: String::new(),
+            code: code.code().into(),
+        };
+        let full = OutboundError::from(BackendLimitError::MaxConnections {
+            backend: String::new(),
+            max: 1,
+        });
         let undetected = OutboundError::Unresponsive { endpoint: String::new() };
         for (failure, expected) in [
             (refused(CloseCode::Denied), [LONG_DETECTION_TIMEOUT, LONG_DETECTION_TIMEOUT]),

@@ -1,9 +1,8 @@
-//! Opening a stream for a TCP connection: the header, then what the application says, and the
-//! peer's answer.
+//! Opens a stream for a TCP connection: sends the header and early data, and awaits the peer's
+//! reply.
 //!
-//! The application's first bytes follow the header at once. Up to [`MAX_REPLAY_BYTES`] of them are
-//! kept until the answer is there, so that they can be said again to another endpoint if this one
-//! refuses; more are not taken before.
+//! The application's first bytes follow the header immediately. At most [`MAX_REPLAY_BYTES`] are
+//! read before the reply, and kept for replay to another endpoint if this one refuses.
 
 use super::late_detection::ProtocolCell;
 use crate::access_log::ByteMeter;
@@ -25,17 +24,18 @@ use tokio::io::Interest;
 use tokio::net::TcpStream;
 use tokio::time::Instant;
 
-/// How many of the application's bytes are sent before the answer.
+/// Maximum application bytes sent before the peer replies.
 const MAX_REPLAY_BYTES: usize = 64 << 10;
 
-/// What the application said so far.
+/// The data read from the application so far.
 #[derive(Debug, Default)]
 pub(crate) struct ReplayBuffer {
     chunks: Vec<Bytes>,
     bytes: usize,
-    /// It has said all.
+    /// The application has finished sending.
     pub(crate) eof: bool,
-    /// It was reset, perhaps after it said something: that is delivered, and the relay tells the peer of the reset.
+    /// The application reset the connection. Earlier data is still delivered, then the relay
+    /// propagates the reset.
     reset: bool,
 }
 
@@ -51,53 +51,54 @@ impl ReplayBuffer {
     }
 }
 
-/// A stream that the peer accepted. The lease counts it in the peer's load.
+/// A stream that the peer accepted. The lease counts toward the peer's load.
 pub(crate) struct OpenedStream {
     pub(crate) stream: RelayStream,
     pub(crate) lease: StreamLease,
-    /// What was heard of the application and not written yet, for want of room.
+    /// Application data not yet written because of flow control.
     pub(crate) rest: Vec<Bytes>,
 }
 
-/// An attempt that failed.
+/// A failed attempt.
 #[derive(Debug)]
 pub(crate) struct OpenAttemptError {
     pub(crate) failure: OutboundError,
-    /// Whether the application cannot have seen anything of it, so that another endpoint may be tried.
+    /// Whether it is safe to try another endpoint.
     pub(crate) retryable: bool,
 }
 
-/// Both halves of a stream that nothing was said on.
+/// Both halves of a new stream.
 pub(crate) type StreamHalves = (SendStream, RecvStream);
 
-/// Something that is opened on an endpoint: a stream for a TCP connection, for a request, or for a flow of UDP.
+/// Opens a stream on an endpoint for a TCP connection, an HTTP request or a UDP flow.
 pub(crate) trait StreamOpener: Send {
-    /// What it is then.
+    /// The opened stream.
     type Opened: Send;
-    /// Whether it is a flow.
+    /// Whether it is a UDP flow.
     const UDP: bool;
 
-    /// What is spoken on the stream, where the port is `declared` for that.
+    /// The protocol for the stream header, given the port's `declared` protocol.
     fn stream_protocol(declared: Protocol) -> Protocol {
         declared
     }
 
-    /// Whom it does not go to as long as there are others.
+    /// Endpoints to avoid while others are available.
     fn avoided(&self) -> &[PeerTarget] {
         &[]
     }
 
-    /// What it has in common with others that go to the same endpoint.
+    /// The session affinity hash.
     fn session(&self) -> Option<u64> {
         None
     }
 
-    /// Whether it may go to another endpoint although one may have heard all that the application said so far.
+    /// Whether a retry is safe even if the endpoint received everything sent so far.
     fn is_retryable(&self) -> bool {
         true
     }
 
-    /// Opens it on a stream that was begun, for `header`. If `may_leave`, it gives up a connection that comes in doubt.
+    /// Sends `header` on a new stream and awaits the reply. If `may_abandon`, fails when the
+    /// connection becomes suspect.
     fn open(
         &mut self,
         begun: (StreamHalves, StreamLease),
@@ -111,7 +112,7 @@ pub(crate) trait StreamOpener: Send {
 pub(crate) struct TcpOpener<'a> {
     pub(crate) tcp: &'a TcpStream,
     pub(crate) sent: &'a mut ReplayBuffer,
-    /// As long as it is not known, nothing is taken of what the application says.
+    /// No application data is read until the protocol is detected.
     pub(crate) detected: &'a ProtocolCell,
 }
 
@@ -134,23 +135,29 @@ impl StreamOpener for TcpOpener<'_> {
     }
 }
 
-/// A stream to `peer` that nothing was said on. Where there is no room for another, it waits until `until`; if there are `others` to
-/// try, not behind those that found none either. If `may_leave`, it gives up a connection that comes in doubt.
+/// Opens a new stream to `peer`. At the stream limit it waits until `until`, or fails fast if there
+/// are `others` to try and the previous open failed too. If `may_abandon`, fails when the
+/// connection becomes suspect.
 pub(super) async fn open_halves(
     peer: &Arc<PeerConnection>,
     until: Instant,
     others: bool,
     may_abandon: bool,
 ) -> Result<(StreamHalves, StreamLease), OpenAttemptError> {
-    // it is part of the peer's load while it waits
+    // a waiting stream counts toward the peer's load
     let lease = peer.lease();
     let opened = tokio::select! {
         biased;
         opened = peer.connection.open_bi() => opened,
-        // nobody is there who could make room
+        // an unresponsive peer will not raise the stream limit
         () = peer.wait_suspect(true), if may_abandon => return Err(unresponsive(peer)),
         () = peer.wait_stream_limit(until, others) => {
-            return Err(OpenAttemptError { failure: OutboundError::StreamLimit { endpoint: peer.to_string() }, retryable: true });
+            return Err(
+                OpenAttemptError {
+                    failure: OutboundError::StreamLimit { endpoint: peer.to_string() },
+                    retryable: true
+                }
+            );
         }
     };
     peer.clear_stream_limit();
@@ -161,8 +168,8 @@ pub(super) async fn open_halves(
     Ok((halves, lease))
 }
 
-/// Sends `header` and what the application says, until the peer has answered. If `may_leave`, it gives up a connection that comes in
-/// doubt, unless the application said something already: that must not be said twice.
+/// Sends `header` and application data until the peer replies. If `may_abandon`, fails when the
+/// connection becomes suspect, unless data was already sent: it must not be delivered twice.
 async fn open(
     (mut stream, lease): (RelayStream, StreamLease),
     header: &StreamHeader,
@@ -175,21 +182,22 @@ async fn open(
         failure: connection_lost(peer, error.reason(), error.to_string()),
         retryable: true,
     })?;
-    let mut rest: Vec<Bytes> = std::iter::once(frame).chain(opening.sent.chunks.iter().cloned()).collect();
+    let mut rest: Vec<Bytes> =
+        std::iter::once(frame).chain(opening.sent.chunks.iter().cloned()).collect();
     peer.expect_ack();
     let leave = may_abandon.then_some(&**peer);
     let reply = send_until_reply(&mut stream, &mut rest, opening, meter, leave).await;
     if opening.detected.get() == Some(&DetectedProtocol::Http) {
-        // its server sees a connection that came to nothing
+        // the server sees an empty connection
         stream.stop_and_finish(CloseCode::Done);
     }
     check_reply(peer, reply?, opening.sent.bytes == 0)?;
     Ok(OpenedStream { stream, lease, rest })
 }
 
-/// Says `rest` and what the application adds to it, until the peer answers; what is left of `rest` then is still to be said.
-/// Every wait is cancel safe: the answer may come at any moment, and no byte may be lost by it. It gives `leave` up when that
-/// is in doubt.
+/// Sends `rest` and further application data until the peer replies; unsent data stays in `rest`.
+/// Every await is cancel safe, so the reply cannot cause data loss. Fails if `leave` becomes
+/// suspect.
 async fn send_until_reply(
     stream: &mut RelayStream,
     rest: &mut Vec<Bytes>,
@@ -200,19 +208,20 @@ async fn send_until_reply(
     let (send, recv) = stream.halves();
     let reply = pin!(read_frame::<DataMessage>(recv, MAX_STREAM_HEADER));
     let mut reply = pin!(poll_when_woken(reply));
-    // a peer that stopped reading still answers, which says why
+    // a peer that stopped reading still sends a reply with the reason
     let mut peer_reading = true;
     let mut ended = false;
     loop {
         let more = MAX_REPLAY_BYTES - sent.bytes;
         let protocol = detected.get();
         if protocol == Some(&DetectedProtocol::Http) {
-            // nothing of it is taken
+            // leave the bytes for the HTTP server
             return Err(client_gone());
         }
         tokio::select! {
             reply = &mut reply => return Ok(reply),
-            written = send.write_chunks(rest), if peer_reading && !rest.is_empty() => match written {
+            written = send.write_chunks(rest),
+            if peer_reading && !rest.is_empty() => match written {
                 Ok(written) => drop(rest.drain(..written.chunks)),
                 Err(_) => peer_reading = false,
             },
@@ -235,23 +244,23 @@ async fn send_until_reply(
                 }
             }
             attempt = wait_suspect(leave), if sent.bytes == 0 => return Err(attempt),
-            // nobody reads the connection while the peer does not listen, so only this tells its reset
+            // while the peer is not reading, nothing else would notice a TCP reset
             _ = tcp.ready(Interest::ERROR), if !sent.reset => {
                 if sent.eof && sent.bytes == 0 {
                     return Err(client_gone());
                 }
-                // what it said before is still to be read
+                // data sent before the reset must still be read
                 sent.reset = true;
             }
         }
         if sent.eof && rest.is_empty() {
-            // it fails only if that was done already, or the peer stopped reading
+            // fails only if already finished, or if the peer stopped reading
             let _ = send.finish();
         }
     }
 }
 
-/// Waits until `peer` is in doubt, if there is one.
+/// Waits until `peer` becomes suspect; forever if it is `None`.
 pub(crate) async fn wait_suspect(peer: Option<&PeerConnection>) -> OpenAttemptError {
     let Some(peer) = peer else { return pending().await };
     peer.wait_suspect(true).await;
@@ -259,14 +268,18 @@ pub(crate) async fn wait_suspect(peer: Option<&PeerConnection>) -> OpenAttemptEr
 }
 
 fn unresponsive(peer: &PeerConnection) -> OpenAttemptError {
-    OpenAttemptError { failure: OutboundError::Unresponsive { endpoint: peer.to_string() }, retryable: true }
+    OpenAttemptError {
+        failure: OutboundError::Unresponsive { endpoint: peer.to_string() },
+        retryable: true,
+    }
 }
 
 pub(crate) fn client_gone() -> OpenAttemptError {
     OpenAttemptError { failure: OutboundError::ClientGone, retryable: false }
 }
 
-/// What a peer's answer means for the attempt; `silent` is whether the application said nothing that must not be said twice.
+/// Converts the peer's reply to the attempt's result. `retryable` is whether the data sent so far
+/// is safe to resend.
 pub(crate) fn check_reply(
     peer: &PeerConnection,
     reply: Result<DataMessage, FrameError>,
@@ -280,11 +293,11 @@ pub(crate) fn check_reply(
             Err(OpenAttemptError { failure, retryable: is_retryable_refusal(code) })
         }
         Ok(other) => {
-            let text = format!("it said message {} instead of an answer", other.kind());
+            let text = format!("unexpected message {} instead of a stream reply", other.kind());
             let failure = connection_lost(peer, CloseCode::ProtocolViolation.reason(), text);
             Err(OpenAttemptError { failure, retryable: retryable })
         }
-        // the application may have got what was said, so it must not be said again
+        // the application may have received the data
         Err(error) => Err(OpenAttemptError {
             failure: connection_lost(peer, error.reason(), error.to_string()),
             retryable: retryable,
@@ -292,13 +305,17 @@ pub(crate) fn check_reply(
     }
 }
 
-/// Whether another endpoint may take what one refused with `code`: the refusals that are not about the caller. Nothing was delivered
-/// then, whatever the application has said.
+/// Whether a refusal with `code` can be retried elsewhere, because it is not about the client.
+/// Nothing was delivered, regardless of what was sent.
 pub(crate) fn is_retryable_refusal(code: u64) -> bool {
     !matches!(CloseCode::from_code(code), Some(CloseCode::Denied | CloseCode::NotAWorkload))
 }
 
-pub(crate) fn connection_lost(peer: &PeerConnection, reason: &'static str, text: String) -> OutboundError {
+pub(crate) fn connection_lost(
+    peer: &PeerConnection,
+    reason: &'static str,
+    text: String,
+) -> OutboundError {
     let (reason, text) = match peer.local_close() {
         Some(ending) => (ending.code.reason(), ending.text.clone()),
         None => (reason, text),
@@ -307,6 +324,11 @@ pub(crate) fn connection_lost(peer: &PeerConnection, reason: &'static str, text:
 }
 
 /// The header of a stream for a port of `service`.
-pub(crate) fn header(service: &ServiceName, port: u16, protocol: Protocol, deadline_ms: u32) -> StreamHeader {
+pub(crate) fn header(
+    service: &ServiceName,
+    port: u16,
+    protocol: Protocol,
+    deadline_ms: u32,
+) -> StreamHeader {
     StreamHeader { service: service.clone(), port, protocol, trace: None, deadline_ms }
 }

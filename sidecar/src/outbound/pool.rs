@@ -1,7 +1,7 @@
-//! One connection to each peer that this sidecar calls, and another for bulk traffic if there is any.
+//! The pool of outbound peer connections: one per peer, plus one for bulk traffic if needed.
 //!
-//! Owns that there is one (callers that want the same peer wait for the same attempt), that a dead one is forgotten, and that one
-//! in doubt is replaced. Which peer to use, and which is left alone because it failed, is chosen elsewhere.
+//! Concurrent callers share a dial. Closed connections are removed and suspect ones replaced.
+//! Endpoint selection and ejection happen elsewhere.
 
 mod probe;
 
@@ -25,37 +25,39 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
 use tokio::sync::watch;
 
-/// A connection without streams is closed after so long.
+/// A connection without streams is closed after this long.
 const IDLE_TIMEOUT: Duration = Duration::from_secs(300);
-/// How long one attempt to replace a connection in doubt may take, and how often one is begun at most.
+/// Timeout of, and minimum interval between, attempts to replace a suspect connection.
 const REPLACE_INTERVAL: Duration = Duration::from_secs(1);
 
-/// A connection is to a peer, for one class of traffic.
+/// The target and traffic class of a connection.
 type PeerPoolKey = (PeerTarget, TrafficClass);
 
-/// A candidate, and the connection to it that stands.
+/// A candidate and its usable connection, if any.
 pub(super) type PooledCandidate<'a> = (OfferCandidate<'a>, Option<Arc<PeerConnection>>);
 
 type ConnectOutcome = Option<Result<Arc<PeerConnection>, OutboundError>>;
 
 #[derive(Clone)]
 enum PeerSlot {
-    /// An attempt, and the connection in doubt that it is to replace.
+    /// A dial in progress, and the suspect connection it replaces.
     Connecting(watch::Receiver<ConnectOutcome>, Option<Arc<PeerConnection>>),
     Up(Arc<PeerConnection>),
 }
 
 impl PeerSlot {
-    /// Whether a connection stands that is not in doubt, or is being made.
+    /// Whether it has a usable connection or a dial in progress.
     fn is_alive(&self) -> bool {
         match self {
             Self::Up(peer) => peer.is_usable(),
-            // an attempt whose task was dropped without an outcome is none
-            Self::Connecting(waiting, _) => waiting.has_changed().is_ok() || waiting.borrow().is_some(),
+            // a dial whose task was dropped without an outcome does not count
+            Self::Connecting(waiting, _) => {
+                waiting.has_changed().is_ok() || waiting.borrow().is_some()
+            }
         }
     }
 
-    /// The connection that stands, or did before it came in doubt.
+    /// The current connection, even if suspect.
     fn peer(&self) -> Option<&Arc<PeerConnection>> {
         match self {
             Self::Up(peer) => Some(peer),
@@ -63,7 +65,7 @@ impl PeerSlot {
         }
     }
 
-    /// The connection that streams may be opened on.
+    /// The connection, if new streams may use it.
     fn usable(&self) -> Option<&Arc<PeerConnection>> {
         self.peer().filter(|peer| peer.is_usable())
     }
@@ -74,7 +76,7 @@ struct PeerPoolState {
     slots: FxHashMap<PeerPoolKey, PeerSlot>,
 }
 
-/// The connections that this sidecar has begun. Clones share them.
+/// The connections that this sidecar dialed. Clones share state.
 #[derive(Clone)]
 pub(crate) struct PeerPool {
     connector: Arc<PeerConnector>,
@@ -87,26 +89,30 @@ impl PeerPool {
         Self { connector: Arc::new(connector), balancers, state: Arc::default() }
     }
 
-    /// The peer behind `target`, if a connection for small traffic to it stands that is not in doubt.
+    /// The usable small-traffic connection to `target`, if any.
     #[cfg(test)]
     pub(crate) fn up(&self, target: PeerTarget) -> Option<Arc<PeerConnection>> {
         self.lock().usable((target, TrafficClass::Small)).cloned()
     }
 
-    /// Each of `candidates` with its peer, if a connection for `class` to it stands that is not in doubt. One for small traffic does
-    /// for bulk until there is another.
+    /// Pairs each candidate with its usable connection for `class`. Bulk traffic falls back to the
+    /// small-traffic connection.
     pub(super) fn with_connections<'a>(
         &self,
         candidates: Vec<OfferCandidate<'a>>,
         class: TrafficClass,
     ) -> Vec<PooledCandidate<'a>> {
         let state = self.lock();
-        let usable =
-            |target| state.usable((target, class)).or_else(|| state.usable((target, TrafficClass::Small)));
-        candidates.into_iter().map(|candidate| (candidate, usable(candidate.target).cloned())).collect()
+        let usable = |target| {
+            state.usable((target, class)).or_else(|| state.usable((target, TrafficClass::Small)))
+        };
+        candidates
+            .into_iter()
+            .map(|candidate| (candidate, usable(candidate.target).cloned()))
+            .collect()
     }
 
-    /// Whether a connection to `target` stands, and is in doubt.
+    /// Whether an open connection to `target` is suspect.
     pub(crate) fn is_suspect(&self, target: PeerTarget) -> bool {
         let state = self.lock();
         let mut peers = [TrafficClass::Small, TrafficClass::Bulk]
@@ -115,7 +121,7 @@ impl PeerPool {
         peers.any(|peer| peer.is_open() && !peer.is_usable())
     }
 
-    /// How many streams are open to `target`.
+    /// The number of open streams to `target`.
     #[cfg(test)]
     pub(crate) fn load(&self, target: PeerTarget) -> u32 {
         let state = self.lock();
@@ -123,12 +129,12 @@ impl PeerPool {
         count(TrafficClass::Small) + count(TrafficClass::Bulk)
     }
 
-    /// Whether a connection for `class` to `target` stands or is being made.
+    /// Whether a connection for `class` to `target` is usable or being dialed.
     pub(crate) fn has(&self, target: PeerTarget, class: TrafficClass) -> bool {
         self.lock().slots.get(&(target, class)).is_some_and(PeerSlot::is_alive)
     }
 
-    /// Whether two connections stand to `target`: one for each class.
+    /// Whether `target` has a connection for each class.
     #[cfg(test)]
     pub(crate) fn is_split(&self, target: PeerTarget) -> bool {
         let state = self.lock();
@@ -138,25 +144,35 @@ impl PeerPool {
             .is_some_and(|(small, bulk)| !Arc::ptr_eq(small, bulk))
     }
 
-    /// The peers that are connected.
+    /// The connected peers.
     pub(crate) fn peers(&self) -> Vec<Arc<PeerConnection>> {
         let state = self.lock();
-        state.slots.values().filter_map(PeerSlot::peer).filter(|peer| peer.is_open()).cloned().collect()
+        state
+            .slots
+            .values()
+            .filter_map(PeerSlot::peer)
+            .filter(|peer| peer.is_open())
+            .cloned()
+            .collect()
     }
 
-    /// Listens to the peers of `cluster` from now on, without those of `except`.
-    pub(crate) fn receive_snapshot(&self, cluster: ClusterId, except: Option<PeerTarget>) -> ReceiveSnapshot {
+    /// Takes a snapshot of the receive counters of the peers in `cluster`, other than `except`.
+    pub(crate) fn receive_snapshot(
+        &self,
+        cluster: ClusterId,
+        except: Option<PeerTarget>,
+    ) -> ReceiveSnapshot {
         let peers = self.peers().into_iter().filter(|peer| peer.cluster == cluster);
         ReceiveSnapshot::new(
             peers.filter(|peer| except != Some(PeerTarget::Endpoint(peer.cluster, peer.instance))),
         )
     }
 
-    /// The peer of `dial`: connected now, or by an attempt that is shared and goes on when this call is dropped, or by the
-    /// connection that this attempt would replace, if there is no doubt about it any more.
+    /// Returns a usable connection for `dial`, dialing if needed. The dial is shared and continues
+    /// if this call is dropped. Returns a suspect connection if it recovers first.
     ///
     /// # Errors
-    /// Why the attempt failed.
+    /// The dial failed.
     pub(crate) async fn get(
         &self,
         dial: DialPlan,
@@ -177,7 +193,7 @@ impl PeerPool {
         }))
     }
 
-    /// Begins to connect, unless that is done or under way, without waiting for it.
+    /// Starts dialing in the background, unless already connected or dialing.
     pub(crate) fn warm(&self, dial: DialPlan, class: TrafficClass) {
         drop(self.begin(dial, class));
     }
@@ -200,11 +216,13 @@ impl PeerPool {
         state.slots.insert(key, slot.clone());
         drop(state);
         let pool = self.clone();
-        self.connector.tasks.spawn("peer", async move { pool.run((dial, class), old, sender).await });
+        self.connector
+            .tasks
+            .spawn("peer", async move { pool.run((dial, class), old, sender).await });
         slot
     }
 
-    /// A connection to `dial`, now and again while the one in doubt does not answer and somebody waits for either.
+    /// Redials while `old` stays suspect and a caller is waiting.
     async fn replace(
         &self,
         dial: &DialPlan,
@@ -217,8 +235,9 @@ impl PeerPool {
                 Ok(connected) => return Ok(connected),
                 Err(failure) => failure,
             };
-            let timed_out = matches!(failure, OutboundError::Connection { reason: "timed-out", .. });
-            // the pool itself has one receiver
+            let timed_out =
+                matches!(failure, OutboundError::Connection { reason: "timed-out", .. });
+            // the pool itself holds one receiver
             let wanted = sender.receiver_count() > 1;
             tokio::time::sleep_until(again).await;
             if !timed_out || !wanted || !old.is_open() || old.is_usable() {
@@ -227,7 +246,7 @@ impl PeerPool {
         }
     }
 
-    /// Connects, and then lives as long as the connection.
+    /// Dials, then supervises the connection until it closes.
     async fn run(
         &self,
         (dial, class): (DialPlan, TrafficClass),
@@ -247,7 +266,12 @@ impl PeerPool {
                 self.connector.metrics.connect_failed(failure.reason());
                 tracing::debug!(reason = failure.reason(), %failure, "could not connect to a peer");
                 if !old.as_ref().is_some_and(|old| old.is_usable()) {
-                    self.balancers.record_connect_failure(target, &failure, began, &receive_snapshot);
+                    self.balancers.record_connect_failure(
+                        target,
+                        &failure,
+                        began,
+                        &receive_snapshot,
+                    );
                 }
                 self.lock().failed(key, old);
                 sender.send_replace(Some(Err(failure)));
@@ -261,17 +285,27 @@ impl PeerPool {
         self.supervise_or_close(&peer, &direct, adopted).await;
     }
 
-    /// Lives as long as a new connection, if it is used.
-    async fn supervise_or_close(&self, peer: &Arc<PeerConnection>, direct: &[SocketAddr], used: bool) {
+    /// Supervises a new connection if it is `used`, and closes it otherwise.
+    async fn supervise_or_close(
+        &self,
+        peer: &Arc<PeerConnection>,
+        direct: &[SocketAddr],
+        used: bool,
+    ) {
         if used {
             self.supervise(peer, direct).await;
         } else {
-            close(&peer.connection, CloseCode::Superseded, "another connection to this instance stands");
+            close(
+                &peer.connection,
+                CloseCode::Superseded,
+                "superseded by another connection to this instance",
+            );
         }
     }
 
-    /// Puts a new connection where it is looked for. A peer that a gateway picked may be one that is connected already: then
-    /// that connection is used, and the new one is not. `old` is the one in doubt that it replaces.
+    /// Adds a new connection, replacing the suspect `old`. A gateway may have picked a peer that is
+    /// already connected; then the existing connection wins. Returns the connection to use and
+    /// whether it is the new one.
     fn adopt(
         &self,
         key: PeerPoolKey,
@@ -286,7 +320,7 @@ impl PeerPool {
         if key != own {
             match state.slots.get(&own) {
                 Some(PeerSlot::Up(other)) if other.is_usable() => used = Arc::clone(other),
-                // whoever waits for that attempt is told by it
+                // that dial notifies its own waiters
                 Some(PeerSlot::Connecting(..)) => {}
                 _ => replaced = state.slots.insert(own, PeerSlot::Up(Arc::clone(peer))),
             }
@@ -312,8 +346,13 @@ impl PeerPool {
             never = peer.monitor_liveness(self.connector.keep_alive) => match never {},
         };
         open.dec();
-        tracing::debug!(endpoint = %peer, reason = peer.reason(&end), cause = close_reason_text(&end), "disconnected");
-        self.lock().slots.retain(|_, slot| !matches!(slot, PeerSlot::Up(other) if Arc::ptr_eq(other, peer)));
+        tracing::debug!(
+            endpoint = %peer, reason = peer.reason(&end), cause = close_reason_text(&end),
+            "disconnected"
+        );
+        self.lock()
+            .slots
+            .retain(|_, slot| !matches!(slot, PeerSlot::Up(other) if Arc::ptr_eq(other, peer)));
     }
 
     fn lock(&self) -> MutexGuard<'_, PeerPoolState> {
@@ -321,7 +360,7 @@ impl PeerPool {
     }
 }
 
-/// Resolves when there is no doubt about `old` any more.
+/// Resolves when `old` is no longer suspect.
 async fn recovered(old: Option<Arc<PeerConnection>>) -> Arc<PeerConnection> {
     let Some(peer) = old else { return pending().await };
     peer.wait_suspect(false).await;
@@ -329,12 +368,12 @@ async fn recovered(old: Option<Arc<PeerConnection>>) -> Arc<PeerConnection> {
 }
 
 impl PeerPoolState {
-    /// The peer of `key` that streams may be opened on.
+    /// The usable connection for `key`.
     fn usable(&self, key: PeerPoolKey) -> Option<&Arc<PeerConnection>> {
         self.slots.get(&key).and_then(PeerSlot::usable)
     }
 
-    /// An attempt to connect to `key` failed; the connection that it was to replace stays, if it stands.
+    /// Records a failed dial. Keeps the connection it was meant to replace, if still open.
     fn failed(&mut self, key: PeerPoolKey, old: Option<Arc<PeerConnection>>) {
         match old.filter(|old| old.is_open()) {
             Some(old) => drop(self.slots.insert(key, PeerSlot::Up(old))),
@@ -342,8 +381,8 @@ impl PeerPoolState {
         }
     }
 
-    /// Lets `new` take the place of `old`, which ends with its last stream, unless it is another instance's and still looked for. Both
-    /// are of one class: the connections of the other one are no duplicates.
+    /// Replaces `old` with `new`, of the same class. `old` closes after its last stream, unless it
+    /// belongs to another instance and is still in the pool.
     fn supersede(&mut self, old: &Arc<PeerConnection>, new: &Arc<PeerConnection>) {
         if (old.cluster, old.instance) == (new.cluster, new.instance) {
             for slot in self.slots.values_mut() {

@@ -1,4 +1,4 @@
-//! Clusters that nothing is heard of: noticing it while a connection waits, and going elsewhere.
+//! Detects an unresponsive cluster while a stream is being opened, and fails over to another.
 
 use super::open_stream::OpenAttemptError;
 use super::pool::ProbeTargets;
@@ -15,8 +15,8 @@ use std::sync::Arc;
 use tokio::time::sleep;
 
 impl OutboundProxy {
-    /// What `opening` comes to. If nothing is heard of the peer or others of its cluster meanwhile, the cluster is suspected; and if it
-    /// `may_leave` for another cluster and the application said nothing that must not be said twice, the opening is given up.
+    /// Awaits `opening`, and marks the peer's cluster suspect if nothing arrives from it. Then
+    /// abandons the attempt if `may_abandon`, no data was sent and another cluster is available.
     pub(super) async fn unless_unresponsive<T>(
         &self,
         mut opening: Pin<&mut impl Future<Output = Result<T, OpenAttemptError>>>,
@@ -29,15 +29,22 @@ impl OutboundProxy {
             opened = &mut opening => return opened,
             () = self.wait_cluster_suspect(peer, received, route) => {}
         }
-        if may_abandon && access.meter.bytes().0 == 0 && self.has_other_cluster(peer.cluster, route) {
+        if may_abandon && access.meter.bytes().0 == 0 && self.has_other_cluster(peer.cluster, route)
+        {
             let failure = OutboundError::Unresponsive { endpoint: peer.to_string() };
             return Err(OpenAttemptError { failure, retryable: true });
         }
         opening.await
     }
 
-    /// Resolves when the cluster of `peer` is suspected and nothing was heard of the peer since so much had been `received`.
-    async fn wait_cluster_suspect(&self, peer: &Arc<PeerConnection>, received: u64, route: &OutboundRoute) {
+    /// Resolves when the peer's cluster is suspect and the peer's receive count is still
+    /// `received`.
+    async fn wait_cluster_suspect(
+        &self,
+        peer: &Arc<PeerConnection>,
+        received: u64,
+        route: &OutboundRoute,
+    ) {
         if self.balancers.is_own(peer.cluster) {
             return pending().await;
         }
@@ -54,8 +61,14 @@ impl OutboundProxy {
         }
     }
 
-    /// Suspects the cluster of `peer` if nothing is heard of it for too long although something is sent. Resolves then, or never.
-    async fn detect_unresponsive(&self, peer: &Arc<PeerConnection>, received: u64, route: &OutboundRoute) {
+    /// Marks the peer's cluster suspect if sent packets go unanswered for too long. Resolves only
+    /// if the cluster is then suspect.
+    async fn detect_unresponsive(
+        &self,
+        peer: &Arc<PeerConnection>,
+        received: u64,
+        route: &OutboundRoute,
+    ) {
         let half = self.balancers.suspect_after(peer.cluster) / 2;
         let sent = peer.sent();
         sleep(half).await;
@@ -67,7 +80,9 @@ impl OutboundProxy {
         if peer.received() != received || peer.sent() == sent {
             return pending().await;
         }
-        if self.balancers.record_unresponsive(peer.cluster, &snapshot) == SuspicionOutcome::NewlySuspected {
+        if self.balancers.record_unresponsive(peer.cluster, &snapshot)
+            == SuspicionOutcome::NewlySuspected
+        {
             self.probe(peer.cluster, route);
         }
         if !self.balancers.is_suspect(peer.cluster) {
@@ -75,7 +90,7 @@ impl OutboundProxy {
         }
     }
 
-    /// Keeps trying to reach a cluster that is suspected.
+    /// Starts probing a suspect cluster.
     pub(super) fn probe(&self, cluster: ClusterId, route: &OutboundRoute) {
         let targets = ProbeTargets {
             selector: self.selector.clone(),
@@ -86,7 +101,7 @@ impl OutboundProxy {
         self.pool.probe(cluster, targets);
     }
 
-    /// Whether another cluster than `cluster`, which is not this sidecar's own, takes connections and is not suspected.
+    /// Whether `cluster` is remote and another, non-suspect cluster has healthy endpoints.
     pub(super) fn has_other_cluster(&self, cluster: ClusterId, route: &OutboundRoute) -> bool {
         if self.balancers.is_own(cluster) {
             return false;

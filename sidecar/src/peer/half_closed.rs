@@ -1,14 +1,15 @@
-//! Requests whose clients have closed their half of the connection, and still read.
+//! Half-close signals received for inbound requests.
 
 use std::collections::BTreeSet;
 use std::pin::pin;
 use std::sync::{Mutex, PoisonError};
 use tokio::sync::Notify;
 
-/// How many are remembered. Most are of requests that wait for it; one may be over before its word comes.
+/// Maximum number of stored signals. A signal that arrives after its request ended is never
+/// consumed.
 const MAX_STREAMS: usize = 1024;
 
-/// Those of one peer, by the QUIC streams that carry them.
+/// One peer's half-closed requests, by QUIC stream id.
 #[derive(Debug, Default)]
 pub(crate) struct HalfClosedStreams {
     streams: Mutex<BTreeSet<u64>>,
@@ -16,7 +17,7 @@ pub(crate) struct HalfClosedStreams {
 }
 
 impl HalfClosedStreams {
-    /// The client of the request on `stream` has closed its half.
+    /// Records that the client on `stream` has half-closed.
     pub(crate) fn insert(&self, stream: u64) {
         let mut streams = self.streams.lock().unwrap_or_else(PoisonError::into_inner);
         if streams.len() >= MAX_STREAMS {
@@ -27,11 +28,11 @@ impl HalfClosedStreams {
         self.notify.notify_waiters();
     }
 
-    /// Resolves when the client of the request on `stream` has closed its half.
+    /// Resolves when the client on `stream` has half-closed.
     pub(crate) async fn wait_for(&self, stream: u64) {
         loop {
             let mut notify = pin!(self.notify.notified());
-            // from here on nothing is missed
+            // register before checking, so that no notification is missed
             notify.as_mut().enable();
             if self.streams.lock().unwrap_or_else(PoisonError::into_inner).remove(&stream) {
                 return;

@@ -1,26 +1,28 @@
-//! Whether a connection is in doubt: something was sent on it that should have been answered, and nothing at all came.
+//! Decides whether a connection is suspect: a reply is overdue and nothing at all has arrived. No
+//! I/O.
 //!
-//! Pure: the counter of what was received, the time and the round-trip time are arguments. QUIC itself waits for the idle
-//! timeout, because a connection without a path may get one again. One whose peer forgot it never does: the peer's close, and
-//! the reset that would replace it, find no way to this side.
+//! QUIC itself waits for the idle timeout, because a lost path may return. A connection that the
+//! peer has dropped never recovers, and neither its close nor a stateless reset can be routed back
+//! here.
 
 use std::time::{Duration, Instant};
 
-/// The least time without any answer that makes a connection doubtful: longer than it takes to move to another gateway.
+/// Minimum time without a reply before a connection is suspect; longer than a gateway failover.
 const MIN_SUSPECT_AFTER: Duration = Duration::from_secs(1);
-/// How many round-trip times it takes at least: a loss is repaired within three.
+/// Minimum number of round trips. Loss recovery takes up to three.
 const ROUND_TRIPS: u32 = 4;
-/// Whoever looks later than so after the last look was held up, and what came meanwhile may not have been read yet.
+/// A longer gap between checks means this process stalled, and received packets may still be
+/// unread.
 const STALL_THRESHOLD: Duration = Duration::from_secs(1);
 
-/// What was heard of a connection, and when.
+/// When a connection last received anything.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct ConnectionLiveness {
-    /// Datagrams that had been received at the last look.
+    /// The receive counter at the last check.
     received: u64,
-    /// Not earlier than when the last of them was.
+    /// Upper bound on the arrival time of the last datagram.
     last_received: Instant,
-    /// Since when the peer owes an acknowledgement, if something was sent after the last of them.
+    /// When the first still unacknowledged header was sent.
     awaiting_ack_since: Option<Instant>,
     last_checked: Instant,
 }
@@ -30,7 +32,7 @@ impl ConnectionLiveness {
         Self { received, last_received: now, awaiting_ack_since: None, last_checked: now }
     }
 
-    /// Takes note of how many datagrams have been received until `now`.
+    /// Records the receive counter at `now`.
     pub(super) fn update(&mut self, received: u64, now: Instant) {
         if received != self.received {
             (self.received, self.last_received, self.awaiting_ack_since) = (received, now, None);
@@ -41,18 +43,17 @@ impl ConnectionLiveness {
         self.last_checked = now;
     }
 
-    /// Whether something was sent that is not known to be answered.
+    /// Whether an acknowledgment is outstanding.
     pub(super) fn is_awaiting_ack(&self) -> bool {
         self.awaiting_ack_since.is_some()
     }
 
-    /// Something is sent that the peer acknowledges at once. [`update`](Self::look) first.
+    /// Records a send that the peer acknowledges immediately. Call [`update`](Self::update) first.
     pub(super) fn expect_ack(&mut self, now: Instant) {
         self.awaiting_ack_since.get_or_insert(now);
     }
 
-    /// Whether more should have been heard by `now`, when a round trip takes `rtt` and something is sent after each `keep_alive`
-    /// without anything received.
+    /// Whether a reply to data or to a keepalive is overdue at `now`.
     pub(super) fn is_suspect(&self, now: Instant, rtt: Duration, keep_alive: Duration) -> bool {
         let limit = MIN_SUSPECT_AFTER.max(rtt.saturating_mul(ROUND_TRIPS));
         let quiet_for = now.saturating_duration_since(self.last_received);

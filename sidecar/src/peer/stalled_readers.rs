@@ -1,8 +1,8 @@
-//! Readers that stand still, and room beside them for all others.
+//! Keeps stalled stream readers from blocking other streams.
 //!
-//! What is received of a connection's streams and not read yet shares one window. Streams that nobody reads would fill it in the end,
-//! and nothing more could be said on the connection. So they have half of it, and each beyond that brings a window of its own, as
-//! long as there are any left in the process.
+//! Unread data of all streams shares the connection's receive window, so stalled readers could fill
+//! it. They may use half of it. Each further stalled reader widens the window, drawing on a
+//! process-wide budget.
 
 use causeway_transport::{Connection, TransportSettings};
 use std::convert::Infallible;
@@ -12,12 +12,12 @@ use std::time::Duration;
 use tokio::sync::Semaphore;
 use tokio::time::sleep;
 
-/// A reader that has taken nothing for so long stands still.
+/// A reader that consumes nothing for this long is stalled.
 const STALL_THRESHOLD: Duration = Duration::from_millis(200);
-/// How often one that found no window left looks for one again.
+/// How often a stalled reader retries when no spare window is left.
 const WINDOW_RETRY_INTERVAL: Duration = Duration::from_secs(1);
 
-/// The windows that are left for streams whose readers stand still. Clones share them.
+/// The process-wide budget of extra stream windows. Clones share state.
 #[derive(Clone, Debug)]
 pub(crate) struct SpareWindows {
     transport: TransportSettings,
@@ -25,13 +25,13 @@ pub(crate) struct SpareWindows {
 }
 
 impl SpareWindows {
-    /// What `transport` allows all connections together.
+    /// Sizes the budget from `transport`.
     pub(crate) fn new(transport: &TransportSettings) -> Self {
         let windows = transport.stalled_receive_window / transport.stream_receive_window.max(1);
         Self { transport: transport.clone(), left: Arc::new(Semaphore::new(windows as usize)) }
     }
 
-    /// How many readers may stand still on one connection before they need more.
+    /// How many readers may stall on one connection before it needs extra windows.
     fn free_stalls(&self) -> u32 {
         self.transport.connection_receive_window / self.transport.stream_receive_window.max(1) / 2
     }
@@ -39,13 +39,13 @@ impl SpareWindows {
 
 #[derive(Debug, Default)]
 struct StallCounts {
-    /// How many readers stand still.
+    /// The number of stalled readers.
     count: u32,
-    /// How many windows were taken for them.
+    /// The extra windows taken for them.
     windows: u32,
 }
 
-/// The readers of one connection's streams.
+/// Tracks the stalled readers of one connection.
 #[derive(Debug)]
 pub(crate) struct StalledReaders {
     connection: Connection,
@@ -53,7 +53,7 @@ pub(crate) struct StalledReaders {
     stalls: Mutex<StallCounts>,
 }
 
-/// One that stands still.
+/// Counts a reader as stalled until dropped.
 struct StallGuard<'a>(&'a StalledReaders);
 
 impl StalledReaders {
@@ -66,7 +66,8 @@ impl StalledReaders {
         &self.connection
     }
 
-    /// To be polled while a reader takes nothing, and dropped when it does again. Sees to it that others are not stalled by it.
+    /// Poll this while a reader is blocked, and drop it when the reader resumes. Widens the
+    /// connection window as needed.
     pub(crate) async fn track_stall(&self) -> Infallible {
         sleep(STALL_THRESHOLD).await;
         self.change(|count| count.saturating_add(1));
@@ -78,17 +79,18 @@ impl StalledReaders {
         pending().await
     }
 
-    /// Whether readers stand still that no window was left for, so that others may be stalled by them.
+    /// Whether some stalled readers got no extra window and may block other streams.
     pub(crate) fn lacks_windows(&self) -> bool {
         let stalls = self.lock();
         stalls.windows < stalls.count.saturating_sub(self.spare.free_stalls())
     }
 
-    /// Changes how many stand still, and takes or gives back what that needs.
+    /// Updates the stall count, and acquires or releases windows to match.
     fn change(&self, change: impl FnOnce(u32) -> u32) {
         let mut stalls = self.lock();
         stalls.count = change(stalls.count);
-        let (before, wanted) = (stalls.windows, stalls.count.saturating_sub(self.spare.free_stalls()));
+        let (before, wanted) =
+            (stalls.windows, stalls.count.saturating_sub(self.spare.free_stalls()));
         while stalls.windows < wanted
             && let Ok(window) = self.spare.left.try_acquire()
         {

@@ -1,22 +1,21 @@
-//! Who speaks first on a connection on which nobody has said anything.
+//! Waits for the first data on a connection, from either side.
 
 use super::{ChunksResult, RelayEnd, RelayStream, read_ready};
 use crate::access_log::ByteMeter;
 use std::io;
 use std::time::Duration;
 
-/// Whose word was the first.
+/// Which side sent first.
 pub(crate) enum FirstSender<T> {
-    /// The TCP side's. Nothing was taken of it.
+    /// The TCP side. No bytes were consumed.
     Tcp(T),
-    /// The stream's, or its end.
+    /// The stream, with its data or its end.
     Stream(ChunksResult),
-    /// Nobody's: the connection ended so.
+    /// The connection ended before either side sent.
     Neither(RelayEnd),
 }
 
-/// Waits for the first word on `stream`, or until `said` resolves, which is when the TCP side has said one; for `idle` at most (zero is for
-/// ever).
+/// Waits up to `idle` (zero disables it) for data on `stream`, or for `tcp_data` to resolve.
 pub(crate) async fn wait_first_sender<T>(
     tcp_data: impl Future<Output = io::Result<T>>,
     stream: &mut RelayStream,
@@ -24,10 +23,12 @@ pub(crate) async fn wait_first_sender<T>(
     idle: Duration,
 ) -> FirstSender<T> {
     tokio::select! {
-        // what the stream said is the TCP side's, whatever that says at the same time
+        // stream data must reach the TCP side even if both send at once
         biased;
         received = read_ready(stream.halves().1) => FirstSender::Stream(received),
-        tcp_data = tcp_data => tcp_data.map_or(FirstSender::Neither(RelayEnd::TcpReset), FirstSender::Tcp),
+        tcp_data = tcp_data => tcp_data.map_or(
+            FirstSender::Neither(RelayEnd::TcpReset), FirstSender::Tcp
+        ),
         () = meter.idle(idle) => FirstSender::Neither(RelayEnd::Idle),
     }
 }

@@ -1,4 +1,4 @@
-//! From the peer to the TCP side.
+//! Copies from the peer's stream to the TCP connection.
 
 use super::quic::{AfterChunks, ChunkReader, ChunksResult};
 use super::tcp::{self, WriteHint};
@@ -8,12 +8,13 @@ use crate::peer::StalledReaders;
 use bytes::Bytes;
 use tokio::net::TcpStream;
 
-/// What was read from the stream and not written to the TCP side yet. It outlives the futures that carry it, so dropping them loses nothing.
+/// Holds stream data not yet written to TCP. It outlives the copy futures, so dropping them loses
+/// nothing.
 #[derive(Debug)]
 pub(super) struct FromPeerCopier {
     received: Option<Box<ChunksResult>>,
     chunks: Vec<Bytes>,
-    /// How many bytes `chunks` had when they were read.
+    /// The size of `chunks` when they were read.
     count: usize,
     next: AfterChunks,
     since_yield: usize,
@@ -30,7 +31,7 @@ impl FromPeerCopier {
         }
     }
 
-    /// Carries what the peer says until it has said all. [`write`](Self::write) is to follow: the last chunks may be left, which are
+    /// Copies until the peer finishes. Call [`write`](Self::write) afterwards: the last chunks are
     /// written differently before a FIN and before a reset. Cancel safe.
     pub(super) async fn copy(
         &mut self,
@@ -48,13 +49,14 @@ impl FromPeerCopier {
             let lost = tokio::select! {
                 biased;
                 written = self.write(tcp, WriteHint::SendNow, ends) => { written?; None }
-                // while the application does not read, nobody reads the stream either
+                // while the write is blocked, nothing else would notice a stream reset
                 end = reader.ended() => Some(end),
             };
             match lost {
                 None => {}
                 Some(RelayEnd::Connection(_)) => {
-                    // the peer may have said all before, and been told that all is here
+                    // the peer may have finished, with all data acknowledged, before the connection
+                    // closed
                     while let Some(chunks) = reader.read().await? {
                         self.add(chunks);
                     }
@@ -65,7 +67,7 @@ impl FromPeerCopier {
         }
     }
 
-    /// The next chunks, and what follows them as far as that is known.
+    /// Reads the next chunks and, if known, what follows them.
     async fn read(&mut self, reader: &mut ChunkReader<'_>) -> Result<(), RelayEnd> {
         match std::mem::replace(&mut self.next, AfterChunks::Unknown) {
             AfterChunks::Unknown => {}
@@ -95,7 +97,7 @@ impl FromPeerCopier {
         self.chunks.extend(chunks);
     }
 
-    /// Writes what was read. Cancel safe.
+    /// Writes the buffered chunks. Cancel safe.
     pub(super) async fn write(
         &mut self,
         tcp: &TcpStream,

@@ -1,4 +1,4 @@
-//! Two TCP connections, carried both ways until both have said all. What one said before it was reset reaches the other before the reset does.
+//! Relays between two TCP connections. Data sent before a reset is delivered before the reset.
 
 use super::reset::DELIVERY_TIMEOUT;
 use super::tcp::{self, WriteHint};
@@ -9,32 +9,33 @@ use tokio::io::Interest;
 use tokio::net::TcpStream;
 use tokio::time::timeout;
 
-/// An end of the relay.
+/// One side of the relay.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum RelaySide {
     One,
     Other,
 }
 
-/// What was read from one end and not written to the other yet. It outlives the futures that carry it, so dropping them loses nothing.
+/// Holds data read from one side and not yet written to the other. It outlives the copy futures, so
+/// dropping them loses nothing.
 #[derive(Debug, Default)]
 struct TcpCopier {
     chunk: Bytes,
     since_yield: usize,
     /// Nothing more will be read.
     eof: bool,
-    /// All is written, and the other end told.
+    /// All data and the FIN have been written.
     done: bool,
 }
 
-/// Which end of a way failed.
+/// Which operation of a copy failed.
 enum CopyError {
     Read,
     Write,
 }
 
 impl TcpCopier {
-    /// Carries all that `from` says to `to`, and tells `count` of the bytes. Cancel safe.
+    /// Copies `from` to `to` until EOF, reporting bytes to `count`. Cancel safe.
     async fn copy(
         &mut self,
         from: &TcpStream,
@@ -57,11 +58,11 @@ impl TcpCopier {
     }
 }
 
-/// Carries what `one` and `other` say, until both have said all, or one was reset: then the other is as well. `count` is told of the bytes that
-/// each has said.
+/// Relays until both sides finish or one is reset, which resets the other. Reports each side's
+/// bytes to `count`.
 ///
 /// # Errors
-/// Which one was reset.
+/// The side that was reset.
 pub(crate) async fn relay_plain(
     one: &TcpStream,
     other: &TcpStream,
@@ -72,15 +73,17 @@ pub(crate) async fn relay_plain(
         (|bytes| count(RelaySide::One, bytes), |bytes| count(RelaySide::Other, bytes));
     let reset = loop {
         let (copier, to, ended) = tokio::select! {
-            ended = up.copy(one, other, from_one), if !up.done => (&mut up, other, ended.map_err(|failed| match failed {
+            ended = up.copy(one, other, from_one),
+            if !up.done => (&mut up, other, ended.map_err(|failed| match failed {
                 CopyError::Read => RelaySide::One,
                 CopyError::Write => RelaySide::Other,
             })),
-            ended = down.copy(other, one, from_other), if !down.done => (&mut down, one, ended.map_err(|failed| match failed {
+            ended = down.copy(other, one, from_other),
+            if !down.done => (&mut down, one, ended.map_err(|failed| match failed {
                 CopyError::Read => RelaySide::Other,
                 CopyError::Write => RelaySide::One,
             })),
-            // one that has said all, or that waits until the other has room, is not read
+            // a finished or back-pressured side is not being read
             _ = one.ready(Interest::ERROR) => break RelaySide::One,
             _ = other.ready(Interest::ERROR) => break RelaySide::Other,
         };
@@ -102,7 +105,7 @@ pub(crate) async fn relay_plain(
             tcp::wait_flushed(to).await;
         }
     };
-    // an end that reads nothing has to hear of it some time
+    // a side that is not reading must still get the reset eventually
     let _ = timeout(DELIVERY_TIMEOUT, flush).await;
     reset_tcp(one);
     reset_tcp(other);

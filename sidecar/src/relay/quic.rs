@@ -1,4 +1,5 @@
-//! The QUIC side of a relay: a stream that resets itself when it is dropped, and reads that hold no memory while they wait.
+//! The QUIC side of a relay: a stream that resets on drop, and reads that hold no buffer while
+//! waiting.
 
 use super::RelayEnd;
 use super::tcp::MAX_IO_SLICES;
@@ -15,13 +16,13 @@ use std::future::{pending, poll_fn};
 use std::pin::pin;
 use std::task::{Context, Poll};
 
-/// How often a stream is read that nobody wants, to see whether it ends.
+/// Maximum reads when discarding data to see whether a stream has ended.
 const MAX_DISCARD_READS: usize = 256;
-/// Frames of another release that are skipped before the peer is given up.
+/// Maximum number of unknown frames skipped before giving up.
 const MAX_SKIPPED_FRAMES: usize = 8;
 
-/// Both halves of a stream. Unless it [ended well](Stream::done), dropping it resets both: quinn would finish the sending half, and
-/// the peer would take what it got so far for all.
+/// Both halves of a stream. Dropping it before [`done`](Self::done) resets both; quinn would finish
+/// the stream, making truncated data look complete.
 #[derive(Debug)]
 pub(crate) struct RelayStream {
     send: SendStream,
@@ -38,55 +39,60 @@ impl RelayStream {
         (&mut self.send, &mut self.recv)
     }
 
-    /// What there is to read now, if there is anything. It is not read again.
+    /// Reads what is available without waiting.
     pub(super) fn try_read(&mut self) -> Option<ChunksResult> {
-        // dropping a read that waits loses nothing
+        // dropping a pending read loses nothing
         read_ready(&mut self.recv).now_or_never()
     }
 
-    /// Whether the peer has given it up because it came to nothing.
+    /// Whether the peer abandoned the stream without using it.
     pub(crate) async fn is_abandoned(&mut self) -> bool {
         let done = VarInt::from_u32(CloseCode::Done.code());
-        matches!(check_writable(&mut self.send).await, Err(WriteError::Stopped(code)) if code == done)
+        matches!(
+            check_writable(&mut self.send).await, Err(WriteError::Stopped(code)) if code == done
+        )
     }
 
-    /// Gives both halves up.
+    /// Resets both halves.
     pub(crate) fn abort(&mut self, code: CloseCode) {
         let code = VarInt::from_u32(code.code());
-        // a half that is already closed has nothing to give up
+        // errors mean that a half is already closed
         let _ = self.send.reset(code);
         let _ = self.recv.stop(code);
         self.ended = true;
     }
 
-    /// Stops reading and sends what was written, after which nothing follows.
+    /// Stops reading and finishes the sending half.
     pub(crate) fn stop_and_finish(&mut self, code: CloseCode) {
         let _ = self.recv.stop(VarInt::from_u32(code.code()));
         let _ = self.send.finish();
         self.ended = true;
     }
 
-    /// Asks the peer to send nothing more, for `code`. `false` if it has said all, and would not hear of that.
+    /// Asks the peer to stop sending, with `code`. Returns `false` if it has already finished and
+    /// would not see the code.
     pub(super) fn stop_reading(&mut self, code: CloseCode) -> bool {
-        // what was received and not read may have been its last; a window has fewer chunks than these reads take
-        let _ = (0..MAX_DISCARD_READS).take_while(|_| matches!(self.try_read(), Some(Ok(Some(_))))).count();
+        // the unread data may include the end; a window holds fewer chunks than these reads consume
+        let _ = (0..MAX_DISCARD_READS)
+            .take_while(|_| matches!(self.try_read(), Some(Ok(Some(_)))))
+            .count();
         self.recv.stop(VarInt::from_u32(code.code())).is_ok()
     }
 
-    /// Nothing follows what was written.
+    /// Finishes the sending half.
     pub(super) fn finish(&mut self) {
-        // it fails only if it is closed
+        // fails only if already closed
         let _ = self.send.finish();
         self.ended = true;
     }
 
-    /// Waits until the peer has all that was written on a finished stream, or does not want it.
+    /// Waits until the peer has acknowledged or stopped the finished stream.
     pub(super) async fn wait_acknowledged(&mut self) {
-        // an error means that the connection is gone, and nothing is left to wait for
+        // an error means the connection is gone
         let _ = self.send.stopped().await;
     }
 
-    /// Waits until the peer has all that was written; the stream has ended well. Without this the end of a connection could
+    /// Completes the stream and waits for the acknowledgment. Otherwise a connection close could
     /// overtake the last bytes.
     pub(crate) async fn done(mut self) {
         self.ended = true;
@@ -106,14 +112,14 @@ thread_local! {
     static SCRATCH: RefCell<Vec<Bytes>> = RefCell::new(vec![Bytes::new(); MAX_IO_SLICES]);
 }
 
-/// The chunks that have arrived, at least one; `None` at the end.
+/// One or more chunks; `None` at the end of the stream.
 pub(super) type ChunksResult = Result<Option<Vec<Bytes>>, ReadError>;
 
-/// The next of a stream. Cancel safe.
+/// Reads the next chunks. Cancel safe.
 pub(super) async fn read_ready(recv: &mut RecvStream) -> ChunksResult {
     poll_fn(|cx| {
         SCRATCH.with_borrow_mut(|scratch| {
-            // the future holds nothing but the two borrows: dropping it while it waits loses nothing
+            // the future holds only two borrows, so dropping it while pending loses nothing
             let read = pin!(recv.read_chunks(scratch)).poll(cx);
             read.map_ok(|count| {
                 count.map(|count| scratch.iter_mut().take(count).map(std::mem::take).collect())
@@ -123,18 +129,18 @@ pub(super) async fn read_ready(recv: &mut RecvStream) -> ChunksResult {
     .await
 }
 
-/// What follows what was read.
+/// What follows the chunks that were read.
 #[derive(Debug)]
 pub(super) enum AfterChunks {
-    /// That is not known yet.
+    /// Not known yet.
     Unknown,
-    /// Nothing: the peer said all.
+    /// The end of the stream.
     End,
-    /// The peer reset the stream, or the connection is gone. quinn would not tell it twice.
+    /// A stream reset or connection loss. Stored because quinn reports it only once.
     Failed(ReadError),
 }
 
-/// Reads a stream, and does not ask again what it knows.
+/// Reads a stream, skipping polls that cannot make progress.
 #[derive(Debug)]
 pub(super) struct ChunkReader<'a> {
     recv: &'a mut RecvStream,
@@ -151,12 +157,12 @@ impl<'a> ChunkReader<'a> {
         wake_filter.poll(cx, |cx| pin!(read_ready(recv)).poll(cx))
     }
 
-    /// The next chunks. Cancel safe.
+    /// Reads the next chunks. Cancel safe.
     pub(super) async fn read(&mut self) -> ChunksResult {
         poll_fn(|cx| self.poll(cx)).await
     }
 
-    /// What follows `chunks`, as far as it is known without waiting; more of them are added.
+    /// Reads once more without waiting. Appends any data to `chunks` and returns what follows.
     pub(super) async fn read_ahead(&mut self, chunks: &mut Vec<Bytes>) -> AfterChunks {
         poll_fn(|cx| {
             Poll::Ready(match self.poll(cx) {
@@ -172,9 +178,10 @@ impl<'a> ChunkReader<'a> {
         .await
     }
 
-    /// Resolves when the peer has reset the stream, or the connection is gone; never if all was read. Cancel safe.
+    /// Resolves on a stream reset or connection loss; never if the stream was fully read. Cancel
+    /// safe.
     pub(super) async fn ended(&mut self) -> RelayEnd {
-        // quinn wakes the last one only that asked of a stream
+        // quinn keeps only the most recent waker per stream
         self.wake_filter.force_next_poll();
         match self.recv.received_reset().await {
             Ok(Some(code)) => RelayEnd::Stream(code.into_inner()),
@@ -184,29 +191,35 @@ impl<'a> ChunkReader<'a> {
     }
 }
 
-/// Whether the peer still reads, without waiting.
+/// Checks without waiting that the peer has not stopped the stream.
 pub(super) async fn check_writable(send: &mut SendStream) -> Result<(), WriteError> {
     poll_fn(|cx| match pin!(send.write_chunks(&mut [])).poll(cx) {
         Poll::Ready(Err(error)) => Poll::Ready(Err(error)),
-        // for want of room, or with nothing written
+        // blocked by flow control, or an empty write
         _ => Poll::Ready(Ok(())),
     })
     .await
 }
 
-/// Whether the peer asked for nothing more because its TCP side was reset, on a stream of which all was read.
+/// Whether the peer stopped the stream because its TCP side was reset. Call after reading to the
+/// end.
 pub(super) async fn is_reset(send: &mut SendStream) -> bool {
     let code = match check_writable(send).await {
         Err(WriteError::Stopped(code)) => Some(code),
-        // quinn forgets what it notes for this when the peer has all
-        Err(WriteError::ClosedStream) => send.stopped().now_or_never().and_then(Result::ok).flatten(),
+        // quinn frees the state for this call once all data is acknowledged
+        Err(WriteError::ClosedStream) => {
+            send.stopped().now_or_never().and_then(Result::ok).flatten()
+        }
         _ => None,
     };
     code == Some(VarInt::from_u32(CloseCode::TcpReset.code()))
 }
 
-/// The next message, which with its header may have at most `most` bytes; nothing behind it is read. Not cancel safe.
-pub(crate) async fn read_frame<M: Message>(recv: &mut RecvStream, most: usize) -> Result<M, FrameError> {
+/// Reads exactly one message of at most `most` bytes, including its header. Not cancel safe.
+pub(crate) async fn read_frame<M: Message>(
+    recv: &mut RecvStream,
+    most: usize,
+) -> Result<M, FrameError> {
     for _ in 0..MAX_SKIPPED_FRAMES {
         let mut head = [0; 4];
         read_exact(recv, &mut head).await?;

@@ -1,4 +1,4 @@
-//! What is left to do when one side was reset: all that was said before is delivered first.
+//! Reset propagation. Data sent before a reset is delivered first.
 
 use super::from_peer::FromPeerCopier;
 use super::quic::{ChunkReader, RelayStream};
@@ -13,17 +13,19 @@ use std::time::Duration;
 use tokio::net::TcpStream;
 use tokio::time::timeout;
 
-/// How long a peer may take nothing of what was said before a reset.
+/// How long the peer may stall while data from before a reset is flushed.
 const PEER_FLUSH_TIMEOUT: Duration = Duration::from_secs(if cfg!(test) { 2 } else { 5 });
-/// How long an application may take nothing of what was said before the peer was reset.
+/// How long the application may stall while data from before a reset is flushed.
 pub(super) const DELIVERY_TIMEOUT: Duration = Duration::from_secs(if cfg!(test) { 2 } else { 10 });
-/// How long the last bytes are given to arrive, beside a round trip, where only a reset of the stream tells the end: that drops what was not read.
+/// Time beyond one round trip for the last bytes to arrive before a stream reset, which discards
+/// unread data.
 const ARRIVAL_DELAY: Duration = Duration::from_millis(250);
 
-/// Tells the peer what the TCP side said before it was reset, and then of the reset.
+/// Flushes the TCP side's data to the peer, then signals the TCP reset.
 ///
-/// A reset of the stream would drop what the peer has not read. So the peer is asked to send no more, for this reason, and the stream is
-/// finished: it resets its own TCP side when it has delivered all. Older releases do the same up to a second after the end.
+/// A stream reset would discard unread data. Instead, the stream is stopped with the reset code and
+/// finished, and the peer resets its TCP side after delivering everything. Older releases do so up
+/// to a second later.
 pub(super) async fn flush_and_reset_stream(
     tcp: &TcpStream,
     stream: &mut RelayStream,
@@ -32,16 +34,18 @@ pub(super) async fn flush_and_reset_stream(
 ) {
     let stopped = stream.stop_reading(CloseCode::TcpReset);
     let flushed = tokio::select! {
-        end = up.copy(tcp, stream.halves().0, meter, PeerSendState::Open) => matches!(end, Ok(()) | Err(RelayEnd::TcpReset)),
+        end = up.copy(
+            tcp, stream.halves().0, meter, PeerSendState::Open
+        ) => matches!(end, Ok(()) | Err(RelayEnd::TcpReset)),
         () = wait_unchanged(PEER_FLUSH_TIMEOUT, || meter.bytes()) => false,
     };
     if flushed && stopped {
         stream.finish();
-        // the connection may end when nobody uses it
+        // keep the connection in use until the data is acknowledged
         let _ = timeout(PEER_FLUSH_TIMEOUT, stream.wait_acknowledged()).await;
     } else {
         if flushed {
-            // what is left to send is not told; others may have something to say for ever
+            // quinn does not expose unsent bytes per stream, and other streams may never go quiet
             let connection = readers.connection();
             let sent = || connection.stats().frame_tx.stream;
             let _ = timeout(
@@ -54,7 +58,8 @@ pub(super) async fn flush_and_reset_stream(
     }
 }
 
-/// Gives the application what the peer said before its end, and then resets the connection: the system drops what it has not sent by then.
+/// Flushes the peer's data to the application, then resets the TCP connection, which discards
+/// anything unsent.
 pub(super) async fn flush_and_reset_tcp(
     tcp: &TcpStream,
     stream: &mut RelayStream,
@@ -62,10 +67,10 @@ pub(super) async fn flush_and_reset_tcp(
     ends: (&ByteMeter, &StalledReaders),
 ) {
     let (send, recv) = stream.halves();
-    // nobody is there who would hear more; it fails only if that is known
+    // the peer no longer reads; this fails only if the stream is already closed
     let _ = send.reset(VarInt::from_u32(CloseCode::TcpReset.code()));
     let delivered = async {
-        // how it ends is known
+        // the outcome is already known
         let _ = down.copy(&mut ChunkReader::new(recv), tcp, ends).await;
         if down.write(tcp, WriteHint::SendNow, ends).await.is_ok() {
             tcp::wait_flushed(tcp).await;
@@ -73,7 +78,7 @@ pub(super) async fn flush_and_reset_tcp(
     };
     tokio::select! {
         () = delivered => {}
-        // an application that reads nothing has to hear of the end some time
+        // an application that is not reading must still get the reset eventually
         () = wait_unchanged(DELIVERY_TIMEOUT, || ends.0.bytes()) => {}
     }
     stream.abort(CloseCode::TcpReset);

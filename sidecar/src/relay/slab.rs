@@ -1,7 +1,7 @@
-//! The buffer that all TCP reads of a thread share.
+//! The thread-local buffer for TCP reads.
 //!
-//! A large read hands out its part of the slab without a copy, so that quinn gets big chunks; a small one is copied, so
-//! that a few bytes which wait for an acknowledgement do not keep the whole slab.
+//! A large read splits off its part of the slab without copying, so quinn gets big chunks. A small
+//! read is copied, so that a few unacknowledged bytes do not pin the whole slab.
 
 use bytes::buf::BufMut;
 use bytes::{Bytes, BytesMut};
@@ -11,7 +11,7 @@ use tokio::io::Interest;
 use tokio::net::TcpStream;
 
 const SLAB_SIZE: usize = 256 << 10;
-/// A read always has at least this much room.
+/// Minimum free capacity before a read.
 const MIN_READ_CAPACITY: usize = 64 << 10;
 /// Reads up to this size are copied.
 const MAX_COPIED_BYTES: usize = 4 << 10;
@@ -20,9 +20,8 @@ thread_local! {
     static BUFFER: RefCell<BytesMut> = RefCell::new(BytesMut::new());
 }
 
-/// Reads once. A read that does not fill its room has taken all there is, so readiness is cleared at once: the next wait does not
-/// begin with a system call that finds nothing. What arrives meanwhile makes a new event, which the clearing leaves alone; the
-/// end of the connection is never cleared.
+/// Reads once. A short read has drained the socket, so readiness is cleared immediately, which
+/// saves an empty system call later. Events for new data and EOF are not cleared.
 fn read(tcp: &TcpStream, slab: &mut BytesMut, most: usize) -> io::Result<usize> {
     let mut slab = slab.limit(most);
     let capacity = slab.chunk_mut().len();
@@ -34,12 +33,12 @@ fn read(tcp: &TcpStream, slab: &mut BytesMut, most: usize) -> io::Result<usize> 
             _ => Ok(()),
         }
     });
-    // that it would block is how readiness is cleared
+    // `WouldBlock` only serves to clear readiness
     drop(cleared);
     result
 }
 
-/// What `tcp` has to read now, at most `most` bytes; empty at its end.
+/// Reads up to `most` bytes without waiting; empty at EOF.
 pub(super) fn try_read(tcp: &TcpStream, most: usize) -> io::Result<Bytes> {
     BUFFER.with_borrow_mut(|slab| {
         if slab.capacity() < MIN_READ_CAPACITY && !slab.try_reclaim(SLAB_SIZE) {
@@ -79,7 +78,9 @@ mod tests {
             let got = loop {
                 match try_read(&near, usize::MAX) {
                     // an accepted connection is taken for readable until the first event
-                    Err(error) if error.kind() == ErrorKind::WouldBlock => near.readable().await.unwrap(),
+                    Err(error) if error.kind() == ErrorKind::WouldBlock => {
+                        near.readable().await.unwrap()
+                    }
                     got => break got.unwrap(),
                 }
             };

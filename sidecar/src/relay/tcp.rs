@@ -12,18 +12,18 @@ use tokio::io::Interest;
 use tokio::net::TcpStream;
 use tokio::time::sleep;
 
-/// How many chunks go into one `writev`.
+/// Maximum chunks per `writev`.
 pub(super) const MAX_IO_SLICES: usize = 64;
 
-/// How often it is seen at least whether all that was written has been sent.
+/// Maximum interval between checks for an empty send queue.
 const MAX_FLUSH_POLL_INTERVAL: Duration = Duration::from_millis(50);
 
-/// The next bytes, empty at the end. Cancel safe, and holds no memory while it waits.
+/// Reads the next bytes; empty at EOF. Cancel safe, and holds no buffer while waiting.
 pub(super) async fn read(tcp: &TcpStream) -> io::Result<Bytes> {
     read_up_to(tcp, usize::MAX).await
 }
 
-/// [`read`] of at most `most` bytes.
+/// Like [`read`], limited to `most` bytes.
 pub(crate) async fn read_up_to(tcp: &TcpStream, most: usize) -> io::Result<Bytes> {
     let read = loop {
         tcp.readable().await?;
@@ -33,25 +33,29 @@ pub(crate) async fn read_up_to(tcp: &TcpStream, most: usize) -> io::Result<Bytes
         }
     };
     if (1..=SMALL_MESSAGE_BYTES).contains(&read.len()) {
-        // an application that writes a message in parts has its system hold the next one back until this is acknowledged, which would take
-        // another 40 ms
+        // if the application writes a message in parts, Nagle's algorithm holds the next part until
+        // this ACK, which would be delayed by 40 ms
         let _ = tcp.set_quickack(true);
     }
     Ok(read)
 }
 
-/// What comes after what is written.
+/// What follows a write.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum WriteHint {
-    /// Nobody knows: it is sent at once.
+    /// Unknown, so send immediately.
     SendNow,
-    /// [`finish`] follows without delay, and shall share the last segment.
+    /// [`finish`] follows immediately and should share the last segment.
     FinFollows,
 }
 
-/// Writes all of `chunks`, which are empty afterwards. The first attempt does not ask whether there is room: mostly there is, and of a
-/// new connection nobody has said so yet.
-pub(super) async fn write_all(tcp: &TcpStream, chunks: &mut [Bytes], hint: WriteHint) -> io::Result<()> {
+/// Writes all `chunks`, leaving them empty. The first write skips the readiness check: the socket
+/// is usually writable, and a new one has no readiness event yet.
+pub(super) async fn write_all(
+    tcp: &TcpStream,
+    chunks: &mut [Bytes],
+    hint: WriteHint,
+) -> io::Result<()> {
     let (mut rest, mut waited) = (chunks, false);
     loop {
         let done = rest.iter().take_while(|chunk| chunk.is_empty()).count();
@@ -87,7 +91,7 @@ fn write(tcp: &TcpStream, chunks: &[Bytes], hint: WriteHint) -> io::Result<usize
     SockRef::from(tcp).send_vectored_with_flags(&slices[..count], flags)
 }
 
-/// Takes the first `count` bytes off `chunks`.
+/// Removes the first `count` bytes from `chunks`.
 fn advance(chunks: &mut [Bytes], mut count: usize) {
     for chunk in chunks {
         let part = count.min(chunk.len());
@@ -107,9 +111,9 @@ fn should_retry(error: &io::Error) -> bool {
     matches!(error.kind(), ErrorKind::WouldBlock | ErrorKind::Interrupted)
 }
 
-/// Resolves when the system has sent all that was written, or the connection is gone.
+/// Resolves when the kernel has sent all written data, or the connection is gone.
 pub(super) async fn wait_flushed(tcp: &TcpStream) {
-    // then the socket has room only when nothing is left
+    // with this setting the socket is writable only when nothing is unsent
     if SockRef::from(tcp).set_tcp_notsent_lowat(1).is_err() {
         return;
     }
@@ -120,22 +124,23 @@ pub(super) async fn wait_flushed(tcp: &TcpStream) {
     }
 }
 
-/// Whether `tcp` can be written to or has failed. The runtime would not tell: it asks the system only after a write that found no room.
+/// Polls directly whether `tcp` is writable or failed. The runtime refreshes readiness only after a
+/// write would block.
 fn is_writable(tcp: &TcpStream) -> bool {
     let mut fds = [PollFd::new(tcp, PollFlags::OUT)];
-    // an error leaves nothing to wait for
+    // after an error there is nothing to wait for
     poll(&mut fds, Some(&Timespec::default())).map_or(true, |ready| ready > 0)
 }
 
-/// Says that nothing follows.
+/// Sends a FIN.
 pub(super) fn finish(tcp: &TcpStream) {
-    // an error means that the connection is gone, which the other half is told
+    // an error means the connection is gone, which the reading half notices
     let _ = SockRef::from(tcp).shutdown(Shutdown::Write);
 }
 
-/// Makes the connection end in a reset when it is dropped.
+/// Makes the connection send a reset when dropped.
 pub(crate) fn reset(tcp: &TcpStream) {
-    // an error means that there is nothing left to reset
+    // an error means the connection is already gone
     let _ = tcp.set_zero_linger();
 }
 
@@ -172,10 +177,16 @@ mod tests {
     proptest! {
         #[test]
         fn advancing_takes_bytes_off_the_front(
-            chunks in prop::collection::vec(prop::collection::vec(any::<u8>(), 0..20), 0..10), cut in 0.0f64..=1.0
+            chunks in prop::collection::vec(prop::collection::vec(any::<u8>(), 0..20), 0..10),
+            cut in 0.0f64..=1.0
         ) {
             let all = chunks.concat();
-            #[expect(clippy::cast_possible_truncation, clippy::cast_sign_loss, reason = "a share of a short length")]
+            #[
+                expect(
+                    clippy::cast_possible_truncation, clippy::cast_sign_loss,
+                    reason = "a share of a short length"
+                )
+            ]
             let count = (all.len() as f64 * cut) as usize;
             let mut parts: Vec<Bytes> = chunks.into_iter().map(Bytes::from).collect();
             advance(&mut parts, count);

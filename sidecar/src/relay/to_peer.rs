@@ -1,4 +1,4 @@
-//! From the TCP side to the peer.
+//! Copies from the TCP connection to the peer's stream.
 
 use super::{ACCEPT_DELAY, RelayEnd, RelayPrelude, quic, tcp};
 use crate::access_log::ByteMeter;
@@ -9,21 +9,22 @@ use std::time::Duration;
 use tokio::net::TcpStream;
 use tokio::time::sleep;
 
-/// A stream that carried so many bytes leaves room to those that did not: they are short, or wait for an answer.
+/// After this many bytes, a stream gets lower priority than short or interactive ones.
 const BULK_THRESHOLD: u64 = 1 << 20;
-/// The priority of such a stream; others have 0.
+/// The priority of such a stream; the default is 0.
 const BULK_PRIORITY: i32 = -1;
-/// How often an idle stream is looked at whose peer has said all.
+/// How often an idle stream is checked for a stop once the peer has finished.
 const STOP_CHECK_INTERVAL: Duration = Duration::from_secs(1);
 
-/// Whether the peer may still say something.
+/// Whether the peer may still send.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum PeerSendState {
     Open,
     Finished,
 }
 
-/// What was read from the TCP side and not written to the stream yet. It outlives the futures that carry it, so dropping them loses nothing.
+/// Holds TCP data not yet written to the stream. It outlives the copy futures, so dropping them
+/// loses nothing.
 #[derive(Debug)]
 pub(super) struct ToPeerCopier {
     prelude: Option<Box<RelayPrelude>>,
@@ -39,10 +40,10 @@ impl ToPeerCopier {
         Self { prelude, chunk: Bytes::new(), total_bytes: 0, since_yield: 0, eof: false }
     }
 
-    /// Carries all that the TCP side says until its end. Cancel safe.
+    /// Copies until the TCP side finishes. Cancel safe.
     ///
     /// # Errors
-    /// [`RelayEnd::TcpReset`] if the TCP side was reset: what it said before is written then.
+    /// [`RelayEnd::TcpReset`] if the TCP side was reset; its earlier data has been written by then.
     pub(super) async fn copy(
         &mut self,
         tcp: &TcpStream,
@@ -70,11 +71,15 @@ impl ToPeerCopier {
         }
     }
 
-    /// Writes what was said before the relay began.
-    async fn write_prelude(&mut self, tcp: &TcpStream, send: &mut SendStream) -> Result<(), RelayEnd> {
+    /// Writes the data read before the relay started.
+    async fn write_prelude(
+        &mut self,
+        tcp: &TcpStream,
+        send: &mut SendStream,
+    ) -> Result<(), RelayEnd> {
         let Some(prelude) = &mut self.prelude else { return Ok(()) };
         if prelude.may_delay {
-            // an error is read again later
+            // the next read sees any error
             tokio::select! { biased; _ = tcp.readable() => {}, () = sleep(ACCEPT_DELAY) => {} }
             prelude.may_delay = false;
         }
@@ -92,16 +97,17 @@ impl ToPeerCopier {
         let before = self.total_bytes;
         self.total_bytes += bytes as u64;
         if before <= BULK_THRESHOLD && self.total_bytes > BULK_THRESHOLD {
-            // it fails only if the stream is closed
+            // fails only if the stream is closed
             let _ = send.set_priority(BULK_PRIORITY);
         }
     }
 }
 
-/// Resolves when the peer no longer reads, or is gone. That matters only once the peer has said all: until then, its reset is
-/// noticed where it is heard.
+/// Resolves when the peer stops the stream or is gone. Needed only after the peer has finished;
+/// before that, the reader notices a reset.
 ///
-/// It looks now and then: quinn's `stopped` would keep an entry for each stream that is reset here as long as the connection lives.
+/// This polls, because quinn's `stopped` keeps an entry for every locally reset stream until the
+/// connection closes.
 async fn stopped(send: &mut SendStream) -> RelayEnd {
     loop {
         sleep(STOP_CHECK_INTERVAL).await;

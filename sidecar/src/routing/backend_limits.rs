@@ -1,4 +1,4 @@
-//! What guards a backend: its circuit breaker, and how many requests and connections may be under way to it.
+//! Per-backend limits: the circuit breaker, and limits on concurrent requests and connections.
 
 use causeway_model::route;
 use causeway_policy::route::{
@@ -16,48 +16,45 @@ type LimitCount = route::BoundedU32<1, 1_000_000>;
 /// Why a request is not sent to its backend.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub(crate) enum BackendLimitError {
-    /// Too many requests failed.
+    /// The circuit breaker is open.
     #[error(
-        "requests to {backend} failed, so that it is left alone for {left:?} more, as circuitBreaker of the route says"
+        "requests to {backend} failed: the route's circuitBreaker stays open for another {left:?}"
     )]
     CircuitOpen {
-        /// Who is left alone.
+        /// The backend.
         backend: String,
-        /// For how long.
+        /// Time until it is tried again.
         left: Duration,
     },
-    /// There are as many as the route allows.
+    /// The request limit is reached.
     #[error(
-        "{max} requests to {backend} are under way, as many as circuitBreaker.maxRequests of the route allows, and no more may wait (maxPendingRequests)"
+        "{max} requests to {backend} are in flight (the route's circuitBreaker.maxRequests), and \
+         no more can be queued (maxPendingRequests)"
     )]
     MaxRequests {
-        /// Who is asked.
+        /// The backend.
         backend: String,
-        /// How many may be.
+        /// The limit.
         max: u32,
     },
-    /// There are as many connections as the route allows.
-    #[error(
-        "{max} connections to {backend} are open, as many as circuitBreaker.maxConnections of the route allows"
-    )]
+    /// The connection limit is reached.
+    #[error("{max} connections to {backend} are open (the route's circuitBreaker.maxConnections)")]
     MaxConnections {
-        /// Who is asked.
+        /// The backend.
         backend: String,
-        /// How many may be.
+        /// The limit.
         max: u32,
     },
-    /// There are as many as it answers without a queue.
-    #[error(
-        "{backend} has as many requests under way as it answers without a queue (adaptiveConcurrency of the route)"
-    )]
+    /// The adaptive concurrency limit is reached.
+    #[error("{backend} has reached its concurrency limit (the route's adaptiveConcurrency)")]
     ConcurrencyLimit {
-        /// Who is asked.
+        /// The backend.
         backend: String,
     },
 }
 
 impl BackendLimitError {
-    /// The stable word for logs, metrics and answers.
+    /// The stable reason for logs, metrics and responses.
     pub(crate) fn reason(&self) -> &'static str {
         match self {
             Self::CircuitOpen { .. } => "circuit-open",
@@ -68,12 +65,12 @@ impl BackendLimitError {
     }
 }
 
-/// What guards one backend of a rule.
+/// Enforces the limits of one backend of a rule.
 pub(super) struct BackendLimiter {
     backend: String,
     spec: Option<route::CircuitBreaker>,
     state: Mutex<BackendLimiterState>,
-    /// A request is over.
+    /// Notified when a request ends.
     released: Notify,
 }
 
@@ -81,13 +78,13 @@ struct BackendLimiterState {
     breaker: Option<Breaker>,
     limit: Option<AdaptiveLimit>,
     in_flight: u32,
-    /// Requests that wait until another one is over.
+    /// Requests queued for a permit.
     waiting: u32,
     connections: u32,
 }
 
 impl BackendLimiter {
-    /// What `rule` says of `backend`, if it says anything.
+    /// Returns `None` if `rule` sets no limits.
     pub(super) fn new(rule: &CompiledRule, backend: &RouteBackend, now: Instant) -> Option<Self> {
         let spec = rule.spec();
         let breaker = spec.circuit_breaker.as_ref().map(|settings| Breaker::new(settings, now));
@@ -95,40 +92,47 @@ impl BackendLimiter {
         if breaker.is_none() && limit.is_none() {
             return None;
         }
-        let state = BackendLimiterState { breaker, limit, in_flight: 0, waiting: 0, connections: 0 };
+        let state =
+            BackendLimiterState { breaker, limit, in_flight: 0, waiting: 0, connections: 0 };
         let backend = format!("{}:{}", backend.service, backend.port);
         let spec = spec.circuit_breaker.clone();
         Some(Self { backend, spec, state: Mutex::new(state), released: Notify::new() })
     }
 
-    /// Whether it does what `spec` says.
+    /// Whether its settings match `spec`.
     pub(super) fn matches(&self, spec: &route::RouteRule) -> bool {
-        self.spec == spec.circuit_breaker && self.state().limit.is_some() == spec.adaptive_concurrency
+        self.spec == spec.circuit_breaker
+            && self.state().limit.is_some() == spec.adaptive_concurrency
     }
 
     fn state(&self) -> MutexGuard<'_, BackendLimiterState> {
         self.state.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// What the route says of this much of its backend, if it says anything.
-    fn configured_limit(&self, of: fn(&route::CircuitBreaker) -> Option<LimitCount>) -> Option<u32> {
+    /// The limit selected by `of`, if configured.
+    fn configured_limit(
+        &self,
+        of: fn(&route::CircuitBreaker) -> Option<LimitCount>,
+    ) -> Option<u32> {
         self.spec.as_ref().and_then(of).map(LimitCount::get)
     }
 
-    /// Lets a request pass, if it may. It waits for room if few enough others do.
+    /// Acquires a request permit. At the limit, waits in the queue unless that is full.
     pub(super) async fn acquire(self: &Arc<Self>) -> Result<BackendPermit, BackendLimitError> {
         let others_wait = self.state().waiting > 0;
         let max_requests_error =
             match if others_wait { Err(self.max_requests_error()) } else { self.try_acquire() } {
-                Err(max_requests_error @ BackendLimitError::MaxRequests { .. }) => max_requests_error,
+                Err(max_requests_error @ BackendLimitError::MaxRequests { .. }) => {
+                    max_requests_error
+                }
                 other => return other,
             };
         let (_waiting, mut is_first) = self.enqueue().ok_or(max_requests_error)?;
         loop {
             let mut released = pin!(self.released.notified());
-            // from now on, not only once it is waited for
+            // register before checking, so that no notification is missed
             released.as_mut().enable();
-            // whoever waits behind others is woken in his turn
+            // a request queued behind others waits to be woken first
             if !std::mem::replace(&mut is_first, true) {
                 released.await;
                 continue;
@@ -137,7 +141,7 @@ impl BackendLimiter {
                 Err(BackendLimitError::MaxRequests { .. }) => released.await,
                 Ok(permit) => return Ok(permit),
                 Err(closed) => {
-                    // the room is still there, for others
+                    // pass the unused slot on to the next waiter
                     self.released.notify_one();
                     return Err(closed);
                 }
@@ -145,7 +149,7 @@ impl BackendLimiter {
         }
     }
 
-    /// A place among the requests that wait, if there is one, and whether it is the first.
+    /// Joins the queue unless it is full. Also returns whether the request is first.
     fn enqueue(self: &Arc<Self>) -> Option<(QueuedRequest, bool)> {
         let configured_limit = self.configured_limit(|spec| spec.max_pending_requests)?;
         let mut state = self.state();
@@ -162,13 +166,14 @@ impl BackendLimiter {
         }
     }
 
-    /// Lets a connection pass whose requests are not looked at, if it may.
+    /// Acquires a permit for an opaque connection.
     pub(super) fn try_acquire_connection(
         self: &Arc<Self>,
     ) -> Result<BackendConnectionPermit, BackendLimitError> {
         let mut state = self.state();
-        if let Some(max) =
-            self.configured_limit(|spec| spec.max_connections).filter(|max| state.connections >= *max)
+        if let Some(max) = self
+            .configured_limit(|spec| spec.max_connections)
+            .filter(|max| state.connections >= *max)
         {
             return Err(BackendLimitError::MaxConnections { backend: self.backend.clone(), max });
         }
@@ -176,7 +181,7 @@ impl BackendLimiter {
         Ok(BackendConnectionPermit(Arc::clone(self)))
     }
 
-    /// Lets a request pass, if it may now.
+    /// Acquires a request permit without waiting.
     pub(super) fn try_acquire(self: &Arc<Self>) -> Result<BackendPermit, BackendLimitError> {
         let (now, backend) = (Instant::now(), || self.backend.clone());
         let mut state = self.state();
@@ -188,7 +193,8 @@ impl BackendLimiter {
         if state.limit.as_mut().is_some_and(|limit| !limit.admit()) {
             return Err(BackendLimitError::ConcurrencyLimit { backend: backend() });
         }
-        let try_acquire = match state.breaker.as_mut().map(|breaker| breaker.admit(now)).transpose() {
+        let try_acquire = match state.breaker.as_mut().map(|breaker| breaker.admit(now)).transpose()
+        {
             Ok(try_acquire) => try_acquire,
             Err(left) => {
                 state.limit.iter_mut().for_each(AdaptiveLimit::record_cancel);
@@ -196,22 +202,28 @@ impl BackendLimiter {
             }
         };
         state.in_flight += 1;
-        Ok(BackendPermit { limiter: Arc::clone(self), pass: try_acquire, began: now, recorded: false })
+        Ok(BackendPermit {
+            limiter: Arc::clone(self),
+            pass: try_acquire,
+            began: now,
+            recorded: false,
+        })
     }
 }
 
-/// How a request ended, as its backend is judged.
+/// The outcome of a request, for the backend's breaker and concurrency limit.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum BackendOutcome {
-    /// It was answered well.
+    /// It got a successful response.
     Succeeded,
-    /// It was answered with an error.
+    /// It got an error.
     Failed,
-    /// It was not answered in time, or refused for want of room.
+    /// It timed out or was refused because of overload.
     Lost,
 }
 
-/// A request that is under way. Unless it is [judged](Self::judge), its end says nothing of the backend.
+/// The permit of a request in flight. It affects the backend's status only if an outcome is
+/// [recorded](Self::record).
 pub(crate) struct BackendPermit {
     limiter: Arc<BackendLimiter>,
     pass: Option<BreakerPermit>,
@@ -220,7 +232,7 @@ pub(crate) struct BackendPermit {
 }
 
 impl BackendPermit {
-    /// Says how it ended; it is under way until this is dropped.
+    /// Records the outcome. The request stays in flight until the permit is dropped.
     pub(crate) fn record(&mut self, end: BackendOutcome) {
         let now = Instant::now();
         let mut state = self.limiter.state();
@@ -231,22 +243,21 @@ impl BackendPermit {
                 limit.record_response(now - self.began, now)
             }
         }
-        let change =
-            state.breaker.as_mut().zip(self.pass).and_then(|(breaker, pass)| {
-                breaker.record_result(pass, end == BackendOutcome::Succeeded, now)
-            });
+        let change = state.breaker.as_mut().zip(self.pass).and_then(|(breaker, pass)| {
+            breaker.record_result(pass, end == BackendOutcome::Succeeded, now)
+        });
         self.recorded = true;
         drop(state);
         match change {
             Some(BreakerTransition::Opened) => tracing::warn!(
                 target: LOG_TARGET,
                 backend = self.limiter.backend,
-                "too many requests failed, a circuit breaker opened"
+                "circuit breaker opened: too many requests failed"
             ),
             Some(BreakerTransition::Closed) => tracing::info!(
                 target: LOG_TARGET,
                 backend = self.limiter.backend,
-                "requests succeed again, a circuit breaker closed"
+                "circuit breaker closed: requests succeed again"
             ),
             None => {}
         }
@@ -269,7 +280,7 @@ impl Drop for BackendPermit {
     }
 }
 
-/// A request that waits until another one is over.
+/// Counts a request as queued until dropped.
 struct QueuedRequest(Arc<BackendLimiter>);
 
 impl Drop for QueuedRequest {
@@ -279,7 +290,7 @@ impl Drop for QueuedRequest {
     }
 }
 
-/// A connection that is open.
+/// Counts a connection as open until dropped.
 pub(crate) struct BackendConnectionPermit(Arc<BackendLimiter>);
 
 impl Drop for BackendConnectionPermit {

@@ -1,7 +1,7 @@
-//! How many requests each client may make to this workload, where a route of its service says so (`rateLimit.per: client`).
+//! Inbound per-client rate limits (`rateLimit.per: client`).
 //!
-//! Callers' sidecars cannot count that: a client has several, and they are its own. The routes here are those of this cluster, whatever the
-//! clusters of callers say.
+//! The server's sidecar enforces these, because a client has many sidecars and controls them. The
+//! local cluster's routes apply, regardless of the client's cluster.
 
 use super::rule_state::SpecBoundState;
 use super::table::compile;
@@ -15,34 +15,34 @@ use std::sync::{Arc, Mutex, PoisonError};
 use std::time::{Duration, Instant};
 use tokio::sync::watch;
 
-/// The limits of all services that this workload serves.
+/// The per-client limits of all served services.
 pub(crate) struct ClientRateLimits {
     known: watch::Receiver<Arc<Known>>,
     services: Mutex<BTreeMap<ServiceName, BTreeMap<u16, Arc<PortRateLimits>>>>,
 }
 
-/// The limits on one port of a service.
+/// The per-client limits of one service port.
 pub(crate) struct PortRateLimits {
     known: Arc<Vec<CachedRoute>>,
     routes: RouteTable,
     rules: BTreeMap<RuleId, SpecBoundState<RateLimit, ClientLimiter>>,
 }
 
-/// A client has made too many requests.
+/// A client exceeded its rate limit.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct RateLimitExceeded {
-    /// The rule that says so.
+    /// The rule that sets the limit.
     pub(crate) rule: RuleId,
-    /// When the next one passes.
+    /// Time until the next request is allowed.
     pub(crate) left: Duration,
 }
 
-/// Why a request does not pass.
+/// Why the limit check rejected a request.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum ClientLimitError {
-    /// Its client has made too many.
+    /// The client exceeded its limit.
     RateLimited(RateLimitExceeded),
-    /// Its path.
+    /// The path is ambiguous.
     Path(RequestPathError),
 }
 
@@ -58,7 +58,8 @@ impl ClientRateLimits {
         Self { known, services: Mutex::default() }
     }
 
-    /// The limits for `port` of `service`, which it has to be offered on: they are remembered. None if no rule counts clients.
+    /// The limits for `port` of `service`; `None` if no rule limits clients. Results are cached, so
+    /// the port must be a served one.
     pub(crate) fn for_port(&self, service: &ServiceName, port: u16) -> Option<Arc<PortRateLimits>> {
         let known = Arc::clone(self.known.borrow().get(service)?);
         let mut services = self.services.lock().unwrap_or_else(PoisonError::into_inner);
@@ -66,7 +67,11 @@ impl ClientRateLimits {
         let limits = match before.filter(|limits| Arc::ptr_eq(&limits.known, &known)) {
             Some(limits) => Arc::clone(limits),
             None => {
-                let limits = Arc::new(PortRateLimits::new((service, port), known, before.map(AsRef::as_ref)));
+                let limits = Arc::new(PortRateLimits::new(
+                    (service, port),
+                    known,
+                    before.map(AsRef::as_ref),
+                ));
                 services.entry(service.clone()).or_default().insert(port, Arc::clone(&limits));
                 limits
             }
@@ -76,30 +81,40 @@ impl ClientRateLimits {
 }
 
 impl PortRateLimits {
-    /// What was counted `before` goes on, as far as the rule is still the same.
-    fn new(service_port: (&ServiceName, u16), known: Arc<Vec<CachedRoute>>, before: Option<&Self>) -> Self {
-        let counts = known.iter().flat_map(|known| &known.route.rules).any(RouteRule::has_per_client_limit);
-        // most routes are for callers alone
+    /// Keeps the counts from `before` for unchanged limits.
+    fn new(
+        service_port: (&ServiceName, u16),
+        known: Arc<Vec<CachedRoute>>,
+        before: Option<&Self>,
+    ) -> Self {
+        let counts =
+            known.iter().flat_map(|known| &known.route.rules).any(RouteRule::has_per_client_limit);
+        // most routes apply only on the client side
         let routes = match counts {
-            true => {
-                compile(service_port, &routes_for_all_clients(&known), before.map(|before| &before.routes))
-            }
+            true => compile(
+                service_port,
+                &routes_for_all_clients(&known),
+                before.map(|before| &before.routes),
+            ),
             false => RouteTable::passthrough(service_port.0, service_port.1),
         };
         let counting = routes.rules().filter(|rule| rule.spec().has_per_client_limit());
         let rules = counting.filter_map(|rule| {
             let old = before.and_then(|before| before.rules.get(rule.id()));
-            let kept = SpecBoundState::new(rule.spec().rate_limit?, old, |limit| ClientLimiter::new(*limit));
+            let kept = SpecBoundState::new(rule.spec().rate_limit?, old, |limit| {
+                ClientLimiter::new(*limit)
+            });
             Some((rule.id().clone(), kept))
         });
         let rules = rules.collect();
         Self { known, routes, rules }
     }
 
-    /// Lets a request of `client` pass. One that no rule is for passes: its caller may have other routes.
+    /// Admits a request from `client`. Requests that match no rule pass, since the client may have
+    /// other routes.
     ///
     /// # Errors
-    /// The client has made too many, or the path can be read in several ways, and the rules for the request ask for one.
+    /// The limit is exceeded, or the path is ambiguous and the rules match on paths.
     pub(crate) fn admit(
         &self,
         parts: &mut request::Parts,
@@ -108,14 +123,13 @@ impl PortRateLimits {
         let Some(chosen) = self.routes.find(parts)? else { return Ok(()) };
         let rule = chosen.rule.id();
         let Some(limiter) = self.rules.get(rule) else { return Ok(()) };
-        limiter
-            .get()
-            .try_acquire(client, Instant::now())
-            .map_err(|left| ClientLimitError::RateLimited(RateLimitExceeded { rule: rule.clone(), left }))
+        limiter.get().try_acquire(client, Instant::now()).map_err(|left| {
+            ClientLimitError::RateLimited(RateLimitExceeded { rule: rule.clone(), left })
+        })
     }
 }
 
-/// The routes without those that name this workload as a caller.
+/// The routes that apply to all clients, excluding those for this workload's own requests.
 fn routes_for_all_clients(known: &[CachedRoute]) -> Vec<CachedRoute> {
     let routes = known.iter().filter_map(|known| {
         let route = known.route.for_parents(ParentRef::is_for_all)?;
@@ -141,13 +155,16 @@ mod tests {
 
     #[test]
     fn a_change_of_other_rules_forgets_nothing() {
-        let limited = json!({ "name": "few", "rateLimit": { "requestsPerSecond": 1, "per": "client" } });
+        let limited =
+            json!({ "name": "few", "rateLimit": { "requestsPerSecond": 1, "per": "client" } });
         let (tell, heard) = watch::channel(known(&json!([limited])));
         let (limits, service) = (ClientRateLimits::new(heard), "pay.shop".parse().unwrap());
         let (mut parts, ()) = http::Request::new(()).into_parts();
         let client = "spiffe://iad.mesh/ns/shop/sa/web".parse().unwrap();
         let mut passes = |limits: &ClientRateLimits| {
-            limits.for_port(&service, 80).is_none_or(|limits| limits.admit(&mut parts, &client).is_ok())
+            limits
+                .for_port(&service, 80)
+                .is_none_or(|limits| limits.admit(&mut parts, &client).is_ok())
         };
         assert!(passes(&limits) && !passes(&limits));
         let other = json!({ "matches": [{ "path": { "value": "/other" } }] });

@@ -1,21 +1,23 @@
-//! What is remembered of a rule between requests. A change of the rule forgets only what it is about.
+//! Per-rule state kept between requests. A rule change resets only the affected parts.
 
 use super::backend_limits::BackendLimiter;
 use causeway_model::route;
-use causeway_policy::route::{CompiledRule, RateLimiter, RetryBudget, RouteBackend, golden_ratio_sequence};
+use causeway_policy::route::{
+    CompiledRule, RateLimiter, RetryBudget, RouteBackend, golden_ratio_sequence,
+};
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
 
-/// A machine with what it was made for.
+/// State together with the settings it was created for.
 pub(super) struct SpecBoundState<S, T> {
     spec: S,
     state: Arc<Mutex<T>>,
 }
 
 impl<S: PartialEq, T> SpecBoundState<S, T> {
-    /// The machine for `spec`: the `old` one, if it was made for the same.
+    /// Reuses the `old` state if `spec` is unchanged, and calls `make` otherwise.
     pub(super) fn new(spec: S, old: Option<&Self>, make: impl FnOnce(&S) -> T) -> Self {
         let state = match old.filter(|old| old.spec == spec) {
             Some(old) => Arc::clone(&old.state),
@@ -29,19 +31,19 @@ impl<S: PartialEq, T> SpecBoundState<S, T> {
     }
 }
 
-/// What is remembered of a rule.
+/// The state of one rule.
 pub(super) struct RuleState {
-    /// Its requests, from a random number on.
+    /// Request counter with a random start.
     count: AtomicU64,
     limiter: Option<SpecBoundState<route::RateLimit, RateLimiter>>,
     budget: Option<SpecBoundState<route::RetryBudgetSpec, RetryBudget>>,
-    /// How much may be asked of two endpoints at once.
+    /// The hedging budget.
     hedges: Option<SpecBoundState<route::RetryBudgetSpec, RetryBudget>>,
     backend_limiters: BTreeMap<RouteBackend, Arc<BackendLimiter>>,
 }
 
 impl RuleState {
-    /// Of `rule`, which was `old`.
+    /// Creates the state for `rule`, reusing the unchanged parts of `old`.
     pub(super) fn new(rule: &CompiledRule, old: Option<&Self>, now: Instant) -> Self {
         let spec = rule.spec();
         let limiter = spec.rate_limit.filter(|_| !spec.has_per_client_limit()).map(|limit| {
@@ -49,16 +51,22 @@ impl RuleState {
                 RateLimiter::new(*limit)
             })
         });
-        let kept = |budget, old| SpecBoundState::new(budget, old, |budget| RetryBudget::new(*budget, now));
+        let kept =
+            |budget, old| SpecBoundState::new(budget, old, |budget| RetryBudget::new(*budget, now));
         let budget = spec.retry.as_ref();
-        let budget = budget.map(|retry| kept(retry.budget, old.and_then(|old| old.budget.as_ref())));
-        let hedges = spec.hedge.map(|hedge| kept(hedge.budget, old.and_then(|old| old.hedges.as_ref())));
+        let budget =
+            budget.map(|retry| kept(retry.budget, old.and_then(|old| old.budget.as_ref())));
+        let hedges =
+            spec.hedge.map(|hedge| kept(hedge.budget, old.and_then(|old| old.hedges.as_ref())));
         let backend_limiter = |backend: &RouteBackend| {
             let known = old
                 .and_then(|old| old.backend_limiters.get(backend))
                 .filter(|backend_limiter| backend_limiter.matches(spec))
                 .cloned();
-            Some((backend.clone(), known.or_else(|| BackendLimiter::new(rule, backend, now).map(Arc::new))?))
+            Some((
+                backend.clone(),
+                known.or_else(|| BackendLimiter::new(rule, backend, now).map(Arc::new))?,
+            ))
         };
         let count = old.map_or_else(rand::random, |old| old.count.load(Relaxed));
         Self {
@@ -70,34 +78,34 @@ impl RuleState {
         }
     }
 
-    /// A number from 0 to 1 for the next request, by which they are split evenly.
+    /// The next number of an evenly distributed sequence from 0 to 1, for traffic splitting.
     pub(super) fn draw(&self) -> f64 {
         golden_ratio_sequence(self.count.fetch_add(1, Relaxed))
     }
 
-    /// Lets a request pass, or says how long until one may.
+    /// Applies the rate limit. The error is the time until a request is allowed.
     pub(super) fn admit(&self, now: Instant) -> Result<(), Duration> {
         self.limiter.as_ref().map_or(Ok(()), |limiter| limiter.get().try_acquire(now))
     }
 
-    /// A request is sent for the first time.
+    /// Records a request's first attempt in the retry and hedging budgets.
     pub(super) fn record_request(&self, now: Instant) {
         for budget in self.budget.iter().chain(&self.hedges) {
             budget.get().record_request(now);
         }
     }
 
-    /// Whether another endpoint may be asked, too. If it may, it counts.
+    /// Takes one hedge from the budget, if available.
     pub(super) fn may_hedge(&self, now: Instant) -> bool {
         self.hedges.as_ref().is_some_and(|budget| budget.get().try_acquire(now))
     }
 
-    /// How much may be tried again.
+    /// The retry budget.
     pub(super) fn budget(&self) -> Option<MutexGuard<'_, RetryBudget>> {
         self.budget.as_ref().map(SpecBoundState::get)
     }
 
-    /// What guards `backend`, if anything does.
+    /// The limiter of `backend`, if any.
     pub(super) fn backend_limiter(&self, backend: &RouteBackend) -> Option<Arc<BackendLimiter>> {
         self.backend_limiters.get(backend).cloned()
     }

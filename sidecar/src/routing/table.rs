@@ -1,7 +1,9 @@
-//! The routes for one port of a service, with what is remembered of each rule.
+//! The compiled routes and rule state of one service port.
 
 use super::SubscribeFn;
-use super::backend_limits::{BackendConnectionPermit, BackendLimitError, BackendLimiter, BackendPermit};
+use super::backend_limits::{
+    BackendConnectionPermit, BackendLimitError, BackendLimiter, BackendPermit,
+};
 use super::rule_state::RuleState;
 use crate::membership::ServiceWatch;
 use crate::names::SubscribedService;
@@ -10,8 +12,8 @@ use causeway_control::CachedRoute;
 use causeway_model::route::RetryPolicy;
 use causeway_model::{PortKey, RequestPathError, ServiceName, VipName};
 use causeway_policy::route::{
-    AttemptFailure, Deadline, FailedAttempt, MatchedRoute, RouteBackend, RouteSource, RouteTable, RuleId,
-    is_safe_to_repeat, retry_delay,
+    AttemptFailure, Deadline, FailedAttempt, MatchedRoute, RouteBackend, RouteSource, RouteTable,
+    RuleId, is_safe_to_repeat, retry_delay,
 };
 use http::{Method, request};
 use std::collections::BTreeMap;
@@ -23,25 +25,25 @@ pub(crate) struct PortRouteTable {
     known: Arc<Vec<CachedRoute>>,
     routes: RouteTable,
     rules: BTreeMap<RuleId, Arc<RuleState>>,
-    /// Where they lead beside the service itself.
+    /// Subscriptions to backends other than the service itself.
     other_backends: BTreeMap<RouteBackend, Arc<SubscribedService>>,
 }
 
-/// A request with its rule.
+/// A request's matched rule and backend state.
 pub(crate) struct RoutedRequest {
     pub(crate) chosen: MatchedRoute,
-    /// When it is over.
+    /// The request deadline.
     pub(crate) deadline: Deadline,
-    /// What it has in common with others that go to the same endpoint.
+    /// The session affinity hash.
     pub(crate) session: Option<u64>,
-    /// Where copies of it go.
+    /// The destinations of its mirrors.
     pub(crate) mirrors: Vec<OutboundRoute>,
     state: Arc<RuleState>,
     limiter: Option<Arc<BackendLimiter>>,
 }
 
 impl PortRouteTable {
-    /// Compiles `known` for a port of a service. What was there `before` is gone on with, as far as it is still the same.
+    /// Compiles `known` for a service port, reusing unchanged state from `before`.
     pub(super) fn new(
         (service, port): (&ServiceName, u16),
         known: Arc<Vec<CachedRoute>>,
@@ -56,11 +58,15 @@ impl PortRouteTable {
                 Arc::new(RuleState::new(rule, old.map(AsRef::as_ref), Instant::now()))
             });
             let all = rule.destinations();
-            for backend in all.filter(|backend| backend.service != *service || backend.cluster.is_some()) {
+            for backend in
+                all.filter(|backend| backend.service != *service || backend.cluster.is_some())
+            {
                 other_backends.entry(backend.clone()).or_insert_with(|| {
                     let old = before.and_then(|before| before.other_backends.get(backend)).cloned();
-                    let name =
-                        || VipName { service: backend.service.clone(), cluster: backend.cluster.clone() };
+                    let name = || VipName {
+                        service: backend.service.clone(),
+                        cluster: backend.cluster.clone(),
+                    };
                     old.unwrap_or_else(|| Arc::new(subscribe(&name())))
                 });
             }
@@ -68,20 +74,23 @@ impl PortRouteTable {
         Self { known, routes, rules, other_backends }
     }
 
-    /// Whether it was made of `known`.
+    /// Whether it was compiled from `known`.
     pub(super) fn is_compiled_from(&self, known: &Arc<Vec<CachedRoute>>) -> bool {
         Arc::ptr_eq(&self.known, known)
     }
 
-    /// The rule of a request; none if no route is for it.
+    /// Finds the rule that matches a request.
     ///
     /// # Errors
-    /// The path can be read in several ways, and the rules for the request ask for one.
-    pub(crate) fn find(&self, parts: &mut request::Parts) -> Result<Option<MatchedRoute>, RequestPathError> {
+    /// The path is ambiguous and the rules match on paths.
+    pub(crate) fn find(
+        &self,
+        parts: &mut request::Parts,
+    ) -> Result<Option<MatchedRoute>, RequestPathError> {
         self.routes.find(parts)
     }
 
-    /// Chooses where a request goes that has the rule `chosen`, and leads `route` there.
+    /// Picks a backend of the rule `chosen` and points `route` at it.
     pub(crate) fn route_request(
         &self,
         mut chosen: MatchedRoute,
@@ -101,17 +110,20 @@ impl PortRouteTable {
         Some(RoutedRequest { chosen, deadline, session: None, mirrors, state, limiter })
     }
 
-    /// Leads a connection whose requests are not looked at where its rule sends it. What is returned is to be kept until it ends.
+    /// Points `route` at the backend for an opaque connection. Hold the returned permit until the
+    /// connection ends.
     ///
     /// # Errors
-    /// There are as many as the rule allows.
+    /// The rule's connection limit is reached.
     pub(crate) fn route_connection(
         &self,
         route: &mut OutboundRoute,
     ) -> Result<Option<BackendConnectionPermit>, BackendLimitError> {
         let rule = self.routes.tcp_rule();
         let state = self.rules.get(rule.id());
-        let Some(backend) = rule.pick(state.map_or(0.0, |state| state.draw())) else { return Ok(None) };
+        let Some(backend) = rule.pick(state.map_or(0.0, |state| state.draw())) else {
+            return Ok(None);
+        };
         self.retarget(backend, route);
         state
             .and_then(|state| state.backend_limiter(backend))
@@ -119,7 +131,7 @@ impl PortRouteTable {
             .transpose()
     }
 
-    /// Lets a request of `chosen` pass, if its rule has room for it; else how long until it has.
+    /// Applies the rate limit of `chosen`. The error is the time until a request is allowed.
     pub(crate) fn admit(&self, chosen: &MatchedRoute) -> Result<(), Duration> {
         self.rules.get(chosen.rule.id()).map_or(Ok(()), |state| state.admit(Instant::now()))
     }
@@ -133,7 +145,7 @@ impl PortRouteTable {
     }
 }
 
-/// The routes. Where one cannot be compiled, those from before stay, or there are none.
+/// Compiles the routes. On any error, keeps the previous routes, or uses none.
 pub(super) fn compile(
     (service, port): (&ServiceName, u16),
     known: &[CachedRoute],
@@ -147,24 +159,24 @@ pub(super) fn compile(
     let sources: Vec<RouteSource<'_>> = sources.collect();
     RouteTable::compile(service, port, &sources).unwrap_or_else(|invalid| {
         for error in invalid {
-            tracing::warn!(%service, port, %error, "a route cannot be used; what was known before stays");
+            tracing::warn!(%service, port, %error, "invalid route; keeping the previous routes");
         }
         before.cloned().unwrap_or_else(|| RouteTable::passthrough(service, port))
     })
 }
 
 impl RoutedRequest {
-    /// How many tries may follow is the rule's to say; what it says of them.
+    /// The rule's retry policy.
     pub(crate) fn retry(&self) -> Option<&RetryPolicy> {
         self.chosen.rule.spec().retry.as_ref()
     }
 
-    /// A request is sent for the first time.
+    /// Records the request's first attempt.
     pub(crate) fn record_request(&self) {
         self.state.record_request(Instant::now());
     }
 
-    /// Lets a try pass, unless the backend is to be left alone. It may have to wait for others.
+    /// Acquires a backend permit for an attempt, waiting in the queue if needed.
     pub(crate) async fn acquire(&self) -> Result<Option<BackendPermit>, BackendLimitError> {
         match &self.limiter {
             Some(limiter) => limiter.acquire().await.map(Some),
@@ -172,26 +184,26 @@ impl RoutedRequest {
         }
     }
 
-    /// The same for one that does not wait.
+    /// Like [`acquire`](Self::acquire), without waiting.
     pub(crate) fn try_acquire(&self) -> Result<Option<BackendPermit>, BackendLimitError> {
         self.limiter.as_ref().map(BackendLimiter::try_acquire).transpose()
     }
 
-    /// How long an endpoint has for its answer before another one is asked, too; none if a request with this method is not to be carried
-    /// out twice.
+    /// The delay before a hedge; `None` if hedging is off or `method` is not safe to repeat.
     pub(crate) fn hedge_delay(&self, method: &Method) -> Option<Duration> {
         let idempotent = self.retry().is_some_and(|retry| retry.idempotent);
-        let hedge_delay = self.chosen.rule.spec().hedge.filter(|_| is_safe_to_repeat(idempotent, method))?;
+        let hedge_delay =
+            self.chosen.rule.spec().hedge.filter(|_| is_safe_to_repeat(idempotent, method))?;
         Some(hedge_delay.after.get())
     }
 
-    /// Whether another endpoint may be asked now. If it may, it counts.
+    /// Takes one hedge from the budget, if available.
     pub(crate) fn may_hedge(&self) -> bool {
         self.state.may_hedge(Instant::now())
     }
 
-    /// How long to wait before a further try, after `before` others and one that ended in one of `failures`; none if there is none. `kept`
-    /// is whether the request can be said again.
+    /// The delay before a retry, or `None` for no retry. `failures` are the causes of the last
+    /// attempt, which followed `before` others.
     pub(crate) fn retry_delay(
         &self,
         method: &Method,

@@ -1,4 +1,4 @@
-//! Capture and names, put together: sockets first, which may come from the process before, then what serves them.
+//! Starts traffic capture and DNS: first the sockets, which may be inherited, then their servers.
 
 use super::control::ControlDiscovery;
 use super::data_thread::DataThread;
@@ -6,7 +6,8 @@ use super::sockets::StartupSockets;
 use super::until;
 use crate::config::{CaptureSpec, SidecarConfig};
 use crate::intercept::{
-    ApplicationPorts, Interceptor, KubernetesIps, MeshHandle, OutboundAdmission, VipListeners, VipSockets,
+    ApplicationPorts, Interceptor, KubernetesIps, MeshHandle, OutboundAdmission, VipListeners,
+    VipSockets,
 };
 use crate::names::{MeshNameResolver, NameTable, WARM_QUEUE_LEN};
 use crate::outbound::{OutboundProxy, OutboundRoute};
@@ -24,10 +25,10 @@ use tokio::sync::mpsc;
 
 const LOG_TARGET: &str = "causeway_sidecar::start::capture";
 
-/// Subscriptions that are left to `listen`.
+/// Subscriptions reserved for `listen` entries.
 const SPARE_SUBSCRIPTIONS: usize = 256;
 
-/// The sockets of capture and names.
+/// The sockets for capture and DNS.
 pub(super) struct CaptureSockets {
     tcp: Vec<TcpListener>,
     udp: Vec<UdpSocket>,
@@ -35,7 +36,8 @@ pub(super) struct CaptureSockets {
     vips: VipSockets,
 }
 
-/// Capture and names while the sidecar joins: what is not the mesh's is served, and the rest waits for [`serve`](Self::serve).
+/// Capture and DNS while the sidecar joins. Traffic outside the mesh is served; the rest waits for
+/// [`serve`](Self::serve).
 pub(super) struct CaptureServices {
     interceptor: Arc<Interceptor>,
     udp: Vec<UdpSocket>,
@@ -43,15 +45,18 @@ pub(super) struct CaptureServices {
     vips: VipSockets,
 }
 
-/// The data thread, where they are served, and whose turn it is.
+/// The data thread, the task set and the socket ownership.
 type DataPathContext<'a> = (&'a DataThread, &'a Tasks, &'a SocketOwnership);
 
 impl CaptureSockets {
-    /// Those that `config` wants: of the process before, or bound anew.
+    /// Inherits or binds the sockets that `config` needs.
     ///
     /// # Errors
-    /// An address cannot be had, or a privilege is missing.
-    pub(super) fn open(config: &SidecarConfig, sockets: &mut StartupSockets) -> anyhow::Result<Self> {
+    /// An address cannot be bound, or a privilege is missing.
+    pub(super) fn open(
+        config: &SidecarConfig,
+        sockets: &mut StartupSockets,
+    ) -> anyhow::Result<Self> {
         let spec = &config.capture;
         let (mut tcp, mut transparent, mut refused) = (Vec::new(), Vec::new(), None);
         for addr in spec.outbound_addresses() {
@@ -70,12 +75,16 @@ impl CaptureSockets {
             }
         }
         if let Some(error) = refused {
-            tracing::warn!(target: LOG_TARGET, %error, "UDP to services of the mesh is not captured, only TCP and DNS; set capture-udp = false to turn this warning off");
+            tracing::warn!(
+                target: LOG_TARGET, %error,
+                "UDP to mesh services is not captured, only TCP and DNS; set capture-udp = false \
+                 to silence this warning"
+            );
         }
         let mut dns = causeway_dns::DnsSockets { udp: Vec::new(), tcp: Vec::new() };
         for addr in spec.dns_addresses() {
             let listener = sockets.tcp("DNS", "--dns-listen", format!("dns {addr}"), addr)?;
-            // a port that the system chose is to be the same for both
+            // if the system chose the port, UDP must use the same one
             let bound = listener.local_addr().context("cannot read a listener's address")?;
             let socket = sockets.udp(format!("dns {addr}/udp"), bound, || udp::bind(bound));
             dns.udp.push(socket.map_err(|source| bind_error("DNS", "--dns-listen", addr, source))?);
@@ -83,8 +92,10 @@ impl CaptureSockets {
         }
         let vips = match spec.capture {
             CaptureMode::Vip => {
-                let served =
-                    config.serve.iter().map(|serve| (serve.upstream, serve.port.protocol == Protocol::Udp));
+                let served = config
+                    .serve
+                    .iter()
+                    .map(|serve| (serve.upstream, serve.port.protocol == Protocol::Udp));
                 let application = ApplicationPorts::new(served.collect());
                 VipSockets::new(sockets.inherit(), sockets.offers(), application)
             }
@@ -93,15 +104,15 @@ impl CaptureSockets {
         Ok(Self { tcp, udp: transparent, dns, vips })
     }
 
-    /// Where questions for names are answered.
+    /// The DNS server's addresses.
     pub(super) fn dns_addrs(&self) -> Vec<SocketAddr> {
         self.dns.udp.iter().filter_map(|socket| socket.local_addr().ok()).collect()
     }
 
-    /// Answers questions and takes connections from now on, on the data thread.
+    /// Starts serving DNS and accepting connections on the data thread.
     ///
     /// # Errors
-    /// The settings of DNS cannot work.
+    /// The DNS settings are invalid.
     pub(super) fn begin(
         self,
         spec: &CaptureSpec,
@@ -118,10 +129,12 @@ impl CaptureSockets {
                 KubernetesIps::new(lookup, resolver.addresses())
             }
         };
-        let interceptor = Arc::new(Interceptor::new(admission.clone(), spec.outside, kubernetes_ips));
+        let interceptor =
+            Arc::new(Interceptor::new(admission.clone(), spec.outside, kubernetes_ips));
         let (data, tasks, ownership) = runtime;
         for listener in tcp {
-            let (interceptor, ownership, end) = (Arc::clone(&interceptor), ownership.clone(), tasks.token());
+            let (interceptor, ownership, end) =
+                (Arc::clone(&interceptor), ownership.clone(), tasks.token());
             tasks.spawn_on(data.handle(), "captured connections", async move {
                 match ownership.acquired(&end).await {
                     true => interceptor.listen(listener).await,
@@ -141,8 +154,8 @@ fn bind_failed(error: CaptureSocketError) -> io::Error {
     io::Error::new(kind, error)
 }
 
-/// The socket for captured datagrams; none if this process lacks the privilege, which connections and DNS do not need. Then `refused` says
-/// so, once for the sockets of both families.
+/// Returns `None` if the process lacks the privilege for UDP capture, which TCP and DNS do not
+/// need. Stores the first such error in `refused`.
 fn if_permitted(
     socket: io::Result<UdpSocket>,
     refused: &mut Option<io::Error>,
@@ -154,12 +167,12 @@ fn if_permitted(
         }
         socket => socket
             .map(Some)
-            .context("cannot take captured datagrams; capture-udp = false captures connections only"),
+            .context("cannot capture UDP; set capture-udp = false to capture TCP only"),
     }
 }
 
 impl CaptureServices {
-    /// Serves what is the mesh's, too.
+    /// Starts serving mesh traffic as well.
     pub(super) fn serve(
         self,
         spec: &CaptureSpec,
@@ -175,11 +188,15 @@ impl CaptureServices {
         tasks.spawn_on(data.handle(), "warm names", warm_up(Arc::clone(&outbound), warmed));
         if spec.capture == CaptureMode::Vip {
             let runtime = (tasks.clone(), data.handle().clone(), ownership.clone());
-            let listeners = VipListeners::new(Arc::clone(&outbound), runtime, spec.families(), self.vips);
+            let listeners =
+                VipListeners::new(Arc::clone(&outbound), runtime, spec.families(), self.vips);
             let listeners = Arc::new(listeners);
             names.set_observer(Arc::clone(&listeners) as _);
             names.restore(remembered);
-            tasks.spawn("inherited names", until(tasks.token(), listeners.inherit(Arc::clone(&names))));
+            tasks.spawn(
+                "inherited names",
+                until(tasks.token(), listeners.inherit(Arc::clone(&names))),
+            );
         }
         tasks.spawn("names", Arc::clone(&names).run_refresh(tasks.token()));
         self.resolver.set_table(&names);
@@ -202,8 +219,11 @@ impl CaptureServices {
     }
 }
 
-/// Makes connections ready for names as they are asked for.
-async fn warm_up(outbound: Arc<OutboundProxy>, mut names: mpsc::Receiver<Arc<crate::names::ActiveName>>) {
+/// Preconnects to services as their names are resolved.
+async fn warm_up(
+    outbound: Arc<OutboundProxy>,
+    mut names: mpsc::Receiver<Arc<crate::names::ActiveName>>,
+) {
     while let Some(name) = names.recv().await {
         let port = name.ports().and_then(|ports| ports.iter().next());
         if let Some(port) = port {
@@ -220,12 +240,16 @@ mod tests {
     fn without_the_privilege_only_datagrams_are_not_captured() {
         let addr: SocketAddr = "127.0.0.1:15001".parse().unwrap();
         let source = || io::Error::from_raw_os_error(libc::EPERM);
-        let denied = |addr| bind_failed(CaptureSocketError::NotTransparent { addr, source: source() });
+        let denied =
+            |addr| bind_failed(CaptureSocketError::NotTransparent { addr, source: source() });
         let mut refused = None;
         for addr in [addr, "[::1]:15001".parse().unwrap()] {
             assert!(if_permitted(Err(denied(addr)), &mut refused).unwrap().is_none());
         }
         assert!(refused.take().is_some_and(|first| first.to_string().contains("127.0.0.1:15001")));
-        assert!(if_permitted(Err(bind_failed(CaptureSocketError::InUse { addr })), &mut refused).is_err());
+        assert!(
+            if_permitted(Err(bind_failed(CaptureSocketError::InUse { addr })), &mut refused)
+                .is_err()
+        );
     }
 }

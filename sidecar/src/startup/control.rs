@@ -1,10 +1,11 @@
-//! What the data path needs of the control plane, in the form in which it needs it.
+//! Adapts the control plane client for the data path.
 
 use crate::config::services;
 use crate::membership::{InstanceDiscovery, ServiceWatch};
 use crate::served_services::ServedPorts;
 use causeway_control::{
-    ControlClient, ControlStatus, ExportedDomains, RegistrationError, ServedPolicies, ServiceSubscription,
+    ControlClient, ControlStatus, ExportedDomains, RegistrationError, ServedPolicies,
+    ServiceSubscription,
 };
 use causeway_model::{ClusterId, PortSet, ServiceName, WorkloadId};
 use causeway_policy::{AccessRules, InboundPolicy};
@@ -15,10 +16,10 @@ use std::sync::{Arc, Mutex, PoisonError};
 use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
 
-/// [`InstanceDiscovery`] by a control connection.
+/// Implements [`InstanceDiscovery`] with the control plane client.
 pub(super) struct ControlDiscovery {
     control: ControlClient,
-    /// Keeps the services in use.
+    /// Keeps the subscriptions alive.
     subscriptions: Mutex<BTreeMap<ServiceName, ServiceSubscription>>,
 }
 
@@ -32,7 +33,7 @@ impl ControlDiscovery {
         &self.control
     }
 
-    /// Uses `service` from now on.
+    /// Subscribes to `service` for the life of the sidecar.
     pub(super) fn subscribe(&self, service: &ServiceName) -> ServiceWatch {
         let mut subscriptions = self.subscriptions.lock().unwrap_or_else(PoisonError::into_inner);
         let subscription =
@@ -42,16 +43,21 @@ impl ControlDiscovery {
 }
 
 impl InstanceDiscovery for ControlDiscovery {
-    fn gone(&self, cluster: ClusterId, instance: WorkloadId) -> Pin<Box<dyn Future<Output = ()> + Send>> {
+    fn gone(
+        &self,
+        cluster: ClusterId,
+        instance: WorkloadId,
+    ) -> Pin<Box<dyn Future<Output = ()> + Send>> {
         let watch = self.control.watch_instance(cluster, instance);
         Box::pin(async move { watch.gone().await })
     }
 }
 
-/// Drops `guard` once a gateway holds the registration; ends only if gateways refuse it, for then waiting does not help.
+/// Drops `guard` once a gateway has accepted the registration. Fails if gateways refuse it, since
+/// waiting would not help.
 ///
 /// # Errors
-/// Why the workload may not serve what it is to serve.
+/// The workload is not allowed to serve its services.
 pub(super) async fn registration(
     mut state: watch::Receiver<ControlStatus>,
     guard: ReadyGuard,
@@ -76,7 +82,7 @@ pub(super) async fn registration(
     }
 }
 
-/// The rules of each service that is served, as far as its access policies are known.
+/// The access rules of each served service whose policies are known.
 fn rules(
     served: &BTreeMap<ServiceName, PortSet>,
     access: &ServedPolicies,
@@ -90,7 +96,7 @@ fn rules(
     known.collect()
 }
 
-/// The policy on inbound streams, as exports and access policies change.
+/// The inbound policy, recompiled when exports, access policies or served ports change.
 pub(super) fn policy(
     control: &ControlClient,
     mut served: ServedPorts,
@@ -102,7 +108,8 @@ pub(super) fn policy(
                         access: &mut watch::Receiver<Arc<ServedPolicies>>,
                         served: &mut ServedPorts| {
         let served = services(&served.borrow_and_update());
-        // in the order in which gateways tell them the other way round: what is closed and then exported is never seen open
+        // read in the reverse of the order gateways send them, so a service that is restricted and
+        // then exported never appears unrestricted
         let exports = BTreeMap::clone(&exported.borrow_and_update());
         let rules = rules(&served, &access.borrow_and_update());
         Arc::new(InboundPolicy::new(own.clone(), served, exports, rules))

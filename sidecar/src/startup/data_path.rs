@@ -1,4 +1,4 @@
-//! The parts that carry traffic, put together on the data thread.
+//! Assembles the inbound and outbound proxies on the data thread.
 
 use super::ConfiguredListeners;
 use super::capture::CaptureServices;
@@ -33,31 +33,31 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 use tokio::sync::{Semaphore, watch};
 
-/// What traffic is built of.
+/// The inputs for building the data path.
 pub(super) struct DataPathBuilder<'a> {
     pub(super) config: &'a SidecarConfig,
     pub(super) overlay: &'a Overlay,
     pub(super) endpoint: &'a OverlayEndpoint,
     pub(super) control: &'a ControlClient,
     pub(super) direct: Vec<SocketAddr>,
-    /// What the connections of applications share.
+    /// Limits and metrics shared by outbound connections.
     pub(super) admission: &'a OutboundAdmission,
-    /// Of what others call.
+    /// The drain for inbound traffic.
     pub(super) drain: &'a Drain,
-    /// Where nobody listened when it joined.
+    /// Ports that refused connections at startup.
     pub(super) refusing: &'a RefusingPorts,
-    /// How its services are.
+    /// The health of the served services.
     pub(super) service_health: ServedHealth,
-    /// What it serves.
+    /// The served ports.
     pub(super) served: watch::Sender<Arc<Vec<ServeSpec>>>,
     pub(super) tasks: &'a Tasks,
     pub(super) readiness: &'a Readiness,
-    /// Whose turn it is to accept.
+    /// Whether this process may accept on the sockets.
     pub(super) ownership: &'a SocketOwnership,
 }
 
 impl DataPathBuilder<'_> {
-    /// Starts both directions on the data thread. What is returned knows when inbound streams come.
+    /// Starts both directions on the data thread. Returns the detector for inbound quiescence.
     pub(super) fn start(
         self,
         data: &DataThread,
@@ -73,8 +73,9 @@ impl DataPathBuilder<'_> {
         let spare = SpareWindows::new(&self.config.transport);
         let inbound = self.inbound(&membership, delivery.clone(), &spare);
         let ahead = Arc::clone(&inbound);
-        self.tasks
-            .spawn("end users", async move { ahead.end_users.prefetch_keys(ahead.policy.clone()).await });
+        self.tasks.spawn("end users", async move {
+            ahead.end_users.prefetch_keys(ahead.policy.clone()).await
+        });
         self.tasks.spawn_on(data.handle(), "inbound", inbound.accept(self.endpoint.clone()));
         let outbound = self.outbound(&membership, spare, self.routing(&discovery));
         let routes = Arc::clone(&outbound.routing).follow(self.tasks.token());
@@ -84,7 +85,8 @@ impl DataPathBuilder<'_> {
             let name = format!("listen {spec}");
             let (outbound, ownership, end) =
                 (Arc::clone(&outbound), self.ownership.clone(), self.tasks.token());
-            let route = OutboundRoute { service: spec.service, port: PortKey::tcp(spec.port), view };
+            let route =
+                OutboundRoute { service: spec.service, port: PortKey::tcp(spec.port), view };
             self.tasks.spawn_on(data.handle(), name, async move {
                 match ownership.acquired(&end).await {
                     true => outbound.listen(listener, route).await,
@@ -97,12 +99,14 @@ impl DataPathBuilder<'_> {
             let name = format!("listen {spec}");
             let (outbound, ownership, end) =
                 (Arc::clone(&outbound), self.ownership.clone(), self.tasks.token());
-            let route = OutboundRoute { service: spec.service, port: PortKey::udp(spec.port), view };
+            let route =
+                OutboundRoute { service: spec.service, port: PortKey::udp(spec.port), view };
             self.tasks.spawn_on(data.handle(), name, async move {
                 if !ownership.acquired(&end).await {
                     return Ok(());
                 }
-                let flows = UdpListener::new(&outbound, FlowSource::port(socket)?, FlowRoutes::One(route));
+                let flows =
+                    UdpListener::new(&outbound, FlowSource::port(socket)?, FlowRoutes::One(route));
                 flows.run(ownership.released()).await;
                 io::Result::Ok(())
             });
@@ -169,9 +173,14 @@ impl DataPathBuilder<'_> {
         let mut transport = self.config.transport.clone();
         transport.max_streams = transport.max_streams.min(limits.max_streams_per_peer);
         let permits = || Arc::new(Semaphore::new(limits.max_connections as usize));
-        let trust = ServerTrust { ca_file: self.config.issuer_ca_file.clone(), setting: "issuer-ca-file" };
-        let publishers =
-            JwksClient::new(trust, JwksRefreshConfig::default(), &self.admission.metrics.keys, self.tasks);
+        let trust =
+            ServerTrust { ca_file: self.config.issuer_ca_file.clone(), setting: "issuer-ca-file" };
+        let publishers = JwksClient::new(
+            trust,
+            JwksRefreshConfig::default(),
+            &self.admission.metrics.keys,
+            self.tasks,
+        );
         Arc::new(InboundProxy {
             membership: Arc::clone(membership),
             policy: policy(self.control, self.served.subscribe(), self.tasks),

@@ -1,4 +1,4 @@
-//! The thread that carries traffic: a single-threaded runtime, which did twice the requests of two threads.
+//! The data thread. A single-threaded runtime measured twice the request rate of two threads.
 
 use causeway_runtime::DataRuntime;
 use std::io;
@@ -6,7 +6,7 @@ use tokio::runtime::Handle;
 use tokio::task::JoinError;
 use tokio_util::sync::{CancellationToken, DropGuard};
 
-/// The data thread. Dropping it ends it, with whatever runs there.
+/// The data thread. Dropping this stops it and all its tasks.
 #[derive(Debug)]
 pub(super) struct DataThread {
     handle: Handle,
@@ -25,17 +25,18 @@ impl DataThread {
             let _ = sender.send(Handle::current());
             stopped.cancelled().await;
         })?;
-        let handle =
-            receiver.recv().map_err(|_| io::Error::other("the data thread ended before it began"))?;
+        let handle = receiver
+            .recv()
+            .map_err(|_| io::Error::other("the data thread exited during startup"))?;
         Ok(Self { handle, stop: stop.drop_guard(), thread })
     }
 
-    /// Where tasks of the data path are spawned.
+    /// The handle for spawning data path tasks.
     pub(super) fn handle(&self) -> &Handle {
         &self.handle
     }
 
-    /// Runs `make` on the thread: sockets belong to the runtime that they are made on.
+    /// Runs `make` on the thread. Sockets belong to the runtime that creates them.
     pub(super) async fn run<T: Send + 'static>(
         &self,
         make: impl FnOnce() -> T + Send + 'static,
@@ -43,11 +44,11 @@ impl DataThread {
         self.handle.spawn(async move { make() }).await
     }
 
-    /// Ends the thread and waits for it.
+    /// Stops the thread and waits for it.
     pub(super) async fn stop(self) {
         drop(self.stop);
         let thread = self.thread;
-        // a panic of the thread was reported when it happened
+        // a panic was already reported when it happened
         let _ = tokio::task::spawn_blocking(move || thread.join()).await;
     }
 }

@@ -1,4 +1,5 @@
-//! What names mean, from the control plane: subscriptions, of one cluster's offers alone where the name pins it, and virtual addresses.
+//! Implements the service directory with the control plane client: subscriptions and virtual
+//! addresses.
 
 use super::control::ControlDiscovery;
 use crate::membership::ServiceWatch;
@@ -44,7 +45,8 @@ impl ServiceDirectory for ControlDiscovery {
     }
 }
 
-/// What `all` says of one cluster, for as long as anybody looks. Call it on a runtime.
+/// Restricts `all` to the offers of `cluster` while the result has receivers. Must be called inside
+/// a runtime.
 fn pinned(mut all: ServiceWatch, cluster: ClusterName) -> ServiceWatch {
     let only = move |view: &ServiceView| {
         let mut view = view.clone();
@@ -94,7 +96,8 @@ mod tests {
 
     fn clusters(view: &ServiceWatch) -> Option<Vec<String>> {
         let view = view.borrow();
-        view.as_deref().map(|view| view.offers.iter().map(|offer| offer.cluster.name.to_string()).collect())
+        view.as_deref()
+            .map(|view| view.offers.iter().map(|offer| offer.cluster.name.to_string()).collect())
     }
 
     #[tokio::test]

@@ -1,5 +1,5 @@
-//! The DNS server, which answers before the sidecar is a member of its cluster: names outside the mesh at once, the mesh's as soon as
-//! there is somebody to ask.
+//! Starts the DNS server before the sidecar has joined. Outside names resolve immediately; mesh
+//! names once a gateway is reachable.
 
 use super::data_thread::DataThread;
 use crate::config::CaptureSpec;
@@ -11,10 +11,11 @@ use std::io;
 use std::sync::Arc;
 use tokio_util::sync::CancellationToken;
 
-/// Starts it on the data thread, and returns what finds Services of the Kubernetes cluster by their addresses.
+/// Starts the server on the data thread. Returns the reverse lookup for Kubernetes Service
+/// addresses.
 ///
 /// # Errors
-/// Its settings cannot work.
+/// The DNS settings are invalid.
 pub(super) fn start(
     sockets: DnsSockets,
     spec: &CaptureSpec,
@@ -36,7 +37,8 @@ pub(super) fn start(
     Ok(cluster_ips)
 }
 
-/// Answers while it is this process' turn: with `--capture vip`, what one that is about to end brings into use nobody would listen on.
+/// Serves DNS while this process owns the sockets. With `--capture vip`, names resolved by an
+/// exiting process would have no listeners.
 async fn serve_while_owner(
     server: DnsServer,
     ownership: &SocketOwnership,

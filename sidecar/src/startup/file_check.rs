@@ -1,5 +1,5 @@
-//! The files that a configuration names, looked at without a start. What a platform mounts is not among them: a manifest can be checked
-//! elsewhere.
+//! Checks the files named in a configuration without starting. Skips files that a platform mounts,
+//! so that a manifest can be checked on another host.
 
 use super::join_token;
 use crate::config::SidecarConfig;
@@ -10,10 +10,10 @@ use std::fs::File;
 use std::io;
 use std::path::{Path, PathBuf};
 
-/// Whether the files that `config` names can be used as a start would.
+/// Checks that the files named in `config` are usable.
 ///
 /// # Errors
-/// All that cannot.
+/// One entry for each unusable file.
 pub fn check_files(config: &SidecarConfig) -> Result<(), ConfigErrors> {
     let resolv_conf = (config.capture.capture != CaptureMode::Listen
         && config.capture.dns_upstream.is_empty())
@@ -41,15 +41,18 @@ fn mistake((key, path, problem): (&str, Option<PathBuf>, Option<String>)) -> Opt
     problem.map(|problem| ConfigError { key: key.to_owned(), value, problem, line: None })
 }
 
-/// That there is nothing to join with but a file that is not there.
+/// The error for a missing token file, unless the state directory has an identity.
 fn missing_token_problem(config: &SidecarConfig) -> Option<String> {
     match &config.state_dir {
         Some(dir) if has_identity(dir) => None,
         Some(dir) => Some(format!(
-            "there is no such file, and no identity in {} yet: write a token of `causeway token create` there",
+            "the file does not exist, and {} has no identity yet: save a token from `causeway \
+             token create` in the file",
             dir.display()
         )),
-        None => Some("there is no such file: write a token of `causeway token create` there".to_owned()),
+        None => Some(
+            "the file does not exist: save a token from `causeway token create` in it".to_owned(),
+        ),
     }
 }
 
@@ -77,7 +80,8 @@ mod tests {
         let config = |text: String| {
             SidecarConfig::from_toml(Path::new("x"), &text, SidecarOptions::default()).unwrap()
         };
-        let text = format!("state-dir = {state:?}\ntoken-file = {gone:?}\nissuer-ca-file = {gone:?}");
+        let text =
+            format!("state-dir = {state:?}\ntoken-file = {gone:?}\nissuer-ca-file = {gone:?}");
         let errors = check_files(&config(text.clone())).unwrap_err();
         let keys: Vec<&str> = errors.errors.iter().map(|mistake| mistake.key.as_str()).collect();
         assert_eq!(keys, ["token-file", "issuer-ca-file"], "{errors}");
@@ -89,6 +93,8 @@ mod tests {
         let errors = check_files(&config(text.clone())).unwrap_err();
         assert!(errors.errors.len() == 1 && !errors.to_string().contains("no token"), "{errors}");
         std::fs::remove_file(&gone).unwrap();
-        assert!(check_files(&config(format!("state-dir = {state:?}\ntoken-file = {gone:?}"))).is_ok());
+        assert!(
+            check_files(&config(format!("state-dir = {state:?}\ntoken-file = {gone:?}"))).is_ok()
+        );
     }
 }

@@ -1,4 +1,4 @@
-//! Succession: this process takes over from the one before, and gives way to the next.
+//! Hot restart: takes over from the previous process and hands over to the next.
 
 use super::sockets::StartupSockets;
 use crate::intercept::InheritedVipSockets;
@@ -9,7 +9,7 @@ use std::path::PathBuf;
 
 const LOG_TARGET: &str = "causeway_sidecar::start::succession";
 
-/// What it takes to have the turn, and to give it up.
+/// The state needed to acquire and release socket ownership.
 pub(super) struct SidecarHotRestart {
     predecessor: Option<Predecessor>,
     inherited: Option<InheritedVipSockets>,
@@ -19,36 +19,46 @@ pub(super) struct SidecarHotRestart {
 }
 
 impl SidecarHotRestart {
-    /// Of the sockets that were taken or bound for the state directory `dir`.
-    pub(super) fn new(sockets: StartupSockets, dir: Option<PathBuf>, ownership: SocketOwnership) -> Self {
+    /// `sockets` were inherited or bound for the state directory `dir`.
+    pub(super) fn new(
+        sockets: StartupSockets,
+        dir: Option<PathBuf>,
+        ownership: SocketOwnership,
+    ) -> Self {
         let (predecessor, inherited, offers) = sockets.into_parts();
         Self { predecessor, inherited, offers, dir, ownership }
     }
 
-    /// Takes the turn once this process is ready, and offers it until the drain begins.
+    /// Takes ownership once this process is ready, then offers a handover until the drain begins.
     pub(super) async fn run(mut self, readiness: Readiness, control: ControlClient, drain: Drain) {
         tokio::select! {
             () = readiness.wait() => {}
-            // the process before goes on as if nothing had been
+            // the previous process continues unaffected
             () = drain.started() => return self.close(),
         }
         let late = match self.predecessor.take() {
             Some(process) => process.confirm().await,
             None => Vec::new(),
         };
-        // before the first question for such a name
+        // must happen before the first DNS query for such a name
         if let Some(inherited) = self.inherited.take() {
             inherited.complete(late);
         }
         self.ownership.acquire();
         let (Some(offers), Some(dir)) = (&self.offers, &self.dir) else { return };
         if let Err(error) = offers.lock().write_pid() {
-            tracing::warn!(target: LOG_TARGET, %error, reason = error.reason(), "the lock of the state directory names another process");
+            tracing::warn!(
+                target: LOG_TARGET, %error, reason = error.reason(),
+                "the lock of the state directory names another process"
+            );
         }
         let listener = match HandoverListener::bind(dir) {
             Ok(listener) => listener,
             Err(error) => {
-                tracing::warn!(target: LOG_TARGET, %error, reason = error.reason(), "the next process will not be able to take over from this one");
+                tracing::warn!(
+                    target: LOG_TARGET, %error, reason = error.reason(),
+                    "the next process will not be able to take over from this one"
+                );
                 return self.close();
             }
         };
@@ -58,14 +68,18 @@ impl SidecarHotRestart {
                 listener.remove();
             }
             successor = listener.hand_over(offers) => {
-                tracing::info!(target: LOG_TARGET, pid = successor.pid, "another process has taken over; this one drains and ends");
+                tracing::info!(
+                    target: LOG_TARGET, pid = successor.pid,
+                    "another process has taken over; draining and exiting"
+                );
                 control.release_state_dir();
                 self.ownership.release();
             }
         }
     }
 
-    /// What waits in a socket from which nobody accepts must be refused.
+    /// Closes the handover duplicates, so that connections are refused instead of queuing
+    /// unaccepted.
     fn close(&self) {
         self.offers.iter().for_each(HandoverSet::clear);
     }

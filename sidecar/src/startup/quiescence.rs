@@ -1,7 +1,8 @@
-//! The last moment of a sidecar that stops: nobody opens streams on it any more.
+//! The last step of a drain: waiting until peers stop opening streams.
 //!
-//! A caller that has not heard of the drain is refused, and tries another endpoint. One whose stream has no answer when the connection
-//! ends must not try again, for its application may have been heard. So a connection ends only once no stream has come for a while.
+//! A client that has missed the drain is refused and retries elsewhere. But a stream that has no
+//! reply when the connection closes cannot be retried, because its data may have been delivered. So
+//! connections close only after a quiet period.
 
 use crate::access_log::TrafficDirection;
 use crate::metrics::SidecarMetrics;
@@ -12,31 +13,35 @@ use tokio::time::{sleep, timeout};
 
 const LOG_TARGET: &str = "causeway_sidecar::start::quiet";
 
-/// How long no stream may have come.
+/// Required time without new streams.
 const QUIET_PERIOD: Duration = Duration::from_millis(100);
-/// Into how many looks that is parted. A thread that has had no time for long looks once before it sees what has come meanwhile.
+/// Checks per quiet period. A stalled thread may run one check before it sees the streams that
+/// arrived meanwhile.
 const CHECKS_PER_PERIOD: u32 = 2;
-/// How long that is waited for at most: callers that are far have had time to hear of the drain by then.
+/// Maximum wait. Even distant clients have learned of the drain by then.
 const MAX_WAIT: Duration = Duration::from_secs(2);
 
-/// Knows when streams come.
+/// Detects when inbound streams stop arriving.
 #[derive(Clone, Debug)]
 pub(super) struct InboundQuiescence {
     streams: Counter,
 }
 
 impl InboundQuiescence {
-    /// Of the inbound streams that `metrics` count.
+    /// Watches the inbound stream counter in `metrics`.
     pub(super) fn new(metrics: &SidecarMetrics) -> Self {
         Self { streams: metrics.direction(TrafficDirection::Inbound).connections.clone() }
     }
 
-    /// Waits until no stream has come for a while, for two seconds at most. `data` is where they come: while it has no time for them,
-    /// it has none for this either.
+    /// Waits up to two seconds for a quiet period. Runs on `data`, where streams arrive, so that a
+    /// stalled thread is not mistaken for a quiet one.
     pub(super) async fn wait(&self, data: &Handle) {
         let waiting = data.spawn(self.clone().poll_until_quiet());
         if timeout(MAX_WAIT, waiting).await.is_err() {
-            tracing::debug!(target: LOG_TARGET, "callers still open streams, which may break");
+            tracing::debug!(
+                target: LOG_TARGET,
+                "clients are still opening streams, which may fail"
+            );
         }
     }
 

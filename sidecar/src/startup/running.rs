@@ -1,4 +1,4 @@
-//! A sidecar that runs, and how it ends: what others call, then the application's own calls, then the goodbye.
+//! A running sidecar and its shutdown: drain inbound, drain outbound, then deregister.
 
 use super::data_thread::DataThread;
 use super::quiescence::InboundQuiescence;
@@ -17,15 +17,15 @@ use tokio_util::sync::{CancellationToken, DropGuard};
 
 const LOG_TARGET: &str = "causeway_sidecar::start::running";
 
-/// How long connections may take to say goodbye at the end.
+/// How long peer connections may take to close gracefully.
 const CLOSE_TIMEOUT: Duration = Duration::from_secs(1);
-/// How long a sidecar that stops still takes streams: until then callers everywhere have heard that it drains, and the instance
-/// that takes its place is known.
+/// How long a draining sidecar still accepts streams, until all clients know of the drain and of
+/// the replacement instance.
 const DRAIN_NOTICE_PERIOD: Duration = Duration::from_secs(1);
-/// How long tasks may take to end.
+/// How long tasks may take to stop.
 const TASK_SHUTDOWN_TIMEOUT: Duration = Duration::from_secs(3);
 
-/// A sidecar that runs. Dropping it cuts everything short; [`RunningSidecar::shutdown`] does not.
+/// A running sidecar. Dropping it aborts everything; [`RunningSidecar::shutdown`] is graceful.
 #[derive(Debug)]
 pub struct RunningSidecar {
     pub(super) overlay: SocketAddr,
@@ -39,19 +39,19 @@ pub struct RunningSidecar {
     pub(super) readiness: Readiness,
     pub(super) control: ControlClient,
     pub(super) endpoint: OverlayEndpoint,
-    /// Of what others call.
+    /// Drains inbound traffic.
     pub(super) incoming: DrainTrigger,
-    /// Of the application's own calls.
+    /// Drains outbound traffic.
     pub(super) outgoing: DrainTrigger,
-    /// What others call.
+    /// The served ports.
     pub(super) served: ServedPorts,
     pub(super) ownership: SocketOwnership,
-    /// Cuts the applications' connections that are left.
+    /// Closes the application connections that remain after the drain.
     pub(super) force_close: CancellationToken,
     pub(super) quiescence: InboundQuiescence,
     pub(super) tasks: Tasks,
     pub(super) data: DataThread,
-    /// Ends every task.
+    /// Cancels all tasks on drop.
     pub(super) _end: DropGuard,
 }
 
@@ -61,12 +61,12 @@ impl RunningSidecar {
         self.overlay
     }
 
-    /// The listeners in the order of the configuration, each with the address that it is bound to.
+    /// The `listen` entries in configuration order, with their bound addresses.
     pub fn listen_addrs(&self) -> &[(ListenSpec, SocketAddr)] {
         &self.listen
     }
 
-    /// Where questions for names are answered.
+    /// The DNS server's addresses.
     pub fn dns_addrs(&self) -> &[SocketAddr] {
         &self.dns
     }
@@ -76,7 +76,7 @@ impl RunningSidecar {
         self.telemetry
     }
 
-    /// The instance id of this start.
+    /// The instance id of this process.
     pub fn workload(&self) -> WorkloadId {
         self.workload
     }
@@ -86,45 +86,49 @@ impl RunningSidecar {
         &self.cluster
     }
 
-    /// The identity, as of the start.
+    /// The workload's identity at startup.
     pub fn identity(&self) -> &SpiffeId {
         &self.identity
     }
 
-    /// Its metrics, as the telemetry server shows them.
+    /// The metrics that the telemetry server exposes.
     pub fn metrics(&self) -> &Metrics {
         &self.metrics
     }
 
-    /// What it waits for.
+    /// The readiness conditions.
     pub fn readiness(&self) -> &Readiness {
         &self.readiness
     }
 
-    /// Resolves once it is registered and takes traffic.
+    /// Resolves once the sidecar is registered and accepts traffic.
     pub async fn wait_ready(&self) {
         self.readiness.wait().await;
     }
 
-    /// Resolves when a part has failed for good; [`RunningSidecar::failure`] says which.
+    /// Resolves when a component fails permanently; see [`RunningSidecar::failure`].
     pub async fn failed(&self) {
         self.tasks.cancelled().await;
     }
 
-    /// The part that failed for good, if one did.
+    /// The component that failed permanently, if any.
     pub fn failure(&self) -> Option<TaskFailure> {
         self.tasks.failure()
     }
 
-    /// Resolves when another process has taken the listeners over: it is time to [shut down](Self::shutdown).
+    /// Resolves when another process has taken over the listeners. Call
+    /// [`shutdown`](Self::shutdown) then.
     pub async fn taken_over(&self) {
         self.ownership.released().await;
     }
 
-    /// Takes no more streams once its callers have heard of it, and gives those that are open `grace` to finish. Until they have, the application
-    /// may call others, unless another process takes its connections already. Then it says goodbye and ends. Takes at most `grace` and about seven seconds.
+    /// Drains and stops the sidecar, within `grace` plus about seven seconds.
+    ///
+    /// Stops accepting streams once clients know of the drain, and gives open ones `grace` to
+    /// finish. Meanwhile outbound traffic continues, unless another process has taken over. Then
+    /// deregisters.
     pub async fn shutdown(self, grace: Duration) {
-        self.readiness.fail("draining", "the sidecar is about to stop");
+        self.readiness.fail("draining", "the sidecar is shutting down");
         self.control.drain();
         self.incoming.begin();
         if self.ownership.is_released() {
@@ -143,7 +147,7 @@ impl RunningSidecar {
                 target: LOG_TARGET,
                 left = incoming.remaining + outgoing.remaining,
                 ?grace,
-                "connections are still open after the drain and are cut"
+                "closing connections that are still open after the drain"
             );
         }
         if serves && !grace.is_zero() {
@@ -153,9 +157,9 @@ impl RunningSidecar {
         self.control.deregister().await;
         self.endpoint.close(CloseCode::GoingAway, "the sidecar has stopped");
         if timeout(CLOSE_TIMEOUT, self.endpoint.wait_idle()).await.is_err() {
-            tracing::debug!(target: LOG_TARGET, "not every peer heard the goodbye");
+            tracing::debug!(target: LOG_TARGET, "not all peers acknowledged the close");
         }
-        // who is alive after that is logged by name
+        // tasks that are still running are logged by name
         let _ = self.tasks.shutdown(TASK_SHUTDOWN_TIMEOUT).await;
         self.data.stop().await;
     }

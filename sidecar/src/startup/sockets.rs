@@ -1,4 +1,5 @@
-//! The listening sockets of a start: from the process before where there is one, bound anew otherwise, and offered to the next.
+//! Listening sockets at startup: inherited from the previous process or newly bound, and offered to
+//! the next process.
 
 use crate::config::SidecarConfig;
 use crate::intercept::{InheritedVipSockets, VIP_SOCKET_PREFIX};
@@ -12,21 +13,22 @@ use std::sync::Arc;
 
 const LOG_TARGET: &str = "causeway_sidecar::start::sockets";
 
-/// Where sockets come from, and to whom they go.
+/// Provides listening sockets and registers them for handover.
 #[derive(Debug, Default)]
 pub(super) struct StartupSockets {
     predecessor: Option<Predecessor>,
     offers: Option<HandoverSet>,
     lock: Option<Arc<DirLock>>,
-    /// Sockets of virtual addresses, if they are of use.
+    /// Inherited virtual address sockets, if needed.
     inherited: Option<InheritedVipSockets>,
 }
 
 impl StartupSockets {
-    /// Locks the state directory, if there is one, with the process that runs there, if it hands over.
+    /// Locks the state directory, if any. In a hot restart, shares the lock with the running
+    /// process.
     ///
     /// # Errors
-    /// Another process has the directory and keeps it.
+    /// Another process holds the directory and does not hand over.
     pub(super) async fn open(config: &SidecarConfig) -> anyhow::Result<Self> {
         let Some(dir) = &config.state_dir else { return Ok(Self::default()) };
         create_private_dir(dir)?;
@@ -39,7 +41,7 @@ impl StartupSockets {
         Ok(Self { predecessor, offers, lock: Some(lock), inherited: None })
     }
 
-    /// Whether this process takes the work of another one over.
+    /// Whether this process is taking over from another.
     pub(super) fn is_successor(&self) -> bool {
         self.predecessor.is_some()
     }
@@ -49,10 +51,11 @@ impl StartupSockets {
         self.lock.clone()
     }
 
-    /// A listener on `addr`, used for `name`; `flag` is how to choose another address.
+    /// Inherits the TCP listener `name` or binds `addr`. `what` and `flag` are used in the error
+    /// message.
     ///
     /// # Errors
-    /// The address cannot be had.
+    /// The address cannot be bound.
     pub(super) fn tcp(
         &mut self,
         what: &'static str,
@@ -63,17 +66,18 @@ impl StartupSockets {
         let taken = self.predecessor.as_mut().and_then(|process| process.tcp(&name, addr));
         let listener = taken.map_or_else(|| bind_tcp(what, flag, addr), Ok)?;
         if let Some(offers) = &self.offers {
-            let shared =
-                listener.try_clone().with_context(|| format!("cannot share the listener on {addr}"))?;
+            let shared = listener
+                .try_clone()
+                .with_context(|| format!("cannot share the listener on {addr}"))?;
             offers.add(name, HandoverSocket::Tcp(shared))?;
         }
         Ok(listener)
     }
 
-    /// A UDP socket on `addr`, used for `name`, by `bind` unless the process before has it.
+    /// Inherits the UDP socket `name` on `addr`, or calls `bind`.
     ///
     /// # Errors
-    /// What `bind` says.
+    /// The error from `bind`.
     pub(super) fn udp(
         &mut self,
         name: String,
@@ -88,7 +92,8 @@ impl StartupSockets {
         Ok(socket)
     }
 
-    /// The sockets of virtual addresses that the process before uses, and will have used when it leaves.
+    /// The previous process's virtual address sockets, including those it opens before the handover
+    /// completes.
     pub(super) fn inherit(&mut self) -> InheritedVipSockets {
         let inherited = InheritedVipSockets::new(self.take_vip_sockets());
         self.inherited = Some(inherited.clone());
@@ -106,12 +111,12 @@ impl StartupSockets {
         there.iter().filter_map(|(name, addr)| Some((*addr, take(name, *addr)?))).collect()
     }
 
-    /// Where sockets that are bound later are offered to the next process, if they are.
+    /// Where to register sockets bound later; `None` if handover is disabled.
     pub(super) fn offers(&self) -> Option<HandoverSet> {
         self.offers.clone()
     }
 
-    /// The process before, what comes of it, and what goes to the next.
+    /// Returns the previous process, the inherited sockets and the offers to the next process.
     pub(super) fn into_parts(
         self,
     ) -> (Option<Predecessor>, Option<InheritedVipSockets>, Option<HandoverSet>) {
@@ -125,14 +130,17 @@ async fn predecessor(dir: &Path) -> Option<Predecessor> {
             tracing::info!(
                 target: LOG_TARGET,
                 pid = process.pid(),
-                "taking over from the process that runs with this state directory"
+                "taking over from the process that uses this state directory"
             );
             Some(process)
         }
         Ok(None) => None,
         Err(error) => {
-            // if it runs, it has the lock, which says so
-            tracing::warn!(target: LOG_TARGET, %error, reason = error.reason(), "cannot take over from the process that runs with this state directory");
+            // if it is running it holds the lock, and locking reports that
+            tracing::warn!(
+                target: LOG_TARGET, %error, reason = error.reason(),
+                "cannot take over from the process that uses this state directory"
+            );
             None
         }
     }

@@ -33,9 +33,11 @@ fn believing(pair: &Pair, jwt: &Value, mode: &str, rules: &Value) {
     let policy: Arc<AccessPolicy> = Arc::new(serde_json::from_value(policy).unwrap());
     let name = "callers.shop".parse().unwrap();
     let rules = AccessRules::for_service(&service, [(&name, &policy)], Arc::default());
-    let served = BTreeMap::from([(service.clone(), vec!["80/http".parse().unwrap()].try_into().unwrap())]);
+    let served =
+        BTreeMap::from([(service.clone(), vec!["80/http".parse().unwrap()].try_into().unwrap())]);
     let own = pair.cluster.facts.trust_domain.clone();
-    let policy = InboundPolicy::new(own, served, BTreeMap::new(), BTreeMap::from([(service, rules)]));
+    let policy =
+        InboundPolicy::new(own, served, BTreeMap::new(), BTreeMap::from([(service, rules)]));
     pair.server.exports.send_replace(Arc::new(policy));
 }
 
@@ -87,7 +89,8 @@ async fn a_rule_allows_some_requests_and_the_others_are_told_why_not() {
 #[tokio::test]
 async fn who_is_denied_is_told_by_which_policy_and_rule() {
     let pair = http_pair(web("a").await.0).await;
-    let denies = json!([{ "action": "allow" }, { "action": "deny", "to": [{ "paths": ["/admin"] }] }]);
+    let denies =
+        json!([{ "action": "allow" }, { "action": "deny", "to": [{ "paths": ["/admin"] }] }]);
     for (rules, told) in [
         (denies, "denied by access policy callers.shop rule 1 (deny)"),
         (json!([]), "no rule of access policy callers.shop allows it"),
@@ -97,7 +100,10 @@ async fn who_is_denied_is_told_by_which_policy_and_rule() {
         assert_eq!(response.status(), StatusCode::FORBIDDEN);
         let text = response.into_body().collect().await.unwrap().to_bytes();
         let text = String::from_utf8_lossy(&text);
-        assert!(text.starts_with("denied: pay.shop:80 of cluster iad") && text.contains(told), "{text}");
+        assert!(
+            text.starts_with("denied: pay.shop:80 of cluster iad") && text.contains(told),
+            "{text}"
+        );
         assert!(text.contains("called by spiffe://iad.mesh/ns/shop/sa/web"), "{text}");
         assert_eq!(text.matches("denied:").count(), 1, "{text}");
         let mut call = post("/admin", super::requests::text("x"));
@@ -105,14 +111,18 @@ async fn who_is_denied_is_told_by_which_policy_and_rule() {
         let response = send(&pair, call).await;
         assert!(field(&response, "grpc-message").contains(told), "{response:?}");
     }
-    assert!(pair.client.text().contains("reason=\"denied\""), "the caller's sidecar counts it, too");
+    assert!(
+        pair.client.text().contains("reason=\"denied\""),
+        "the caller's sidecar counts it, too"
+    );
 }
 
 #[tokio::test]
 async fn nobody_is_let_in_by_what_only_the_mesh_says() {
     let pair = http_pair(web("a").await.0).await;
     let root = "URI=spiffe://iad.mesh/ns/shop/sa/root";
-    let headers = |name: &str| json!([{ "action": "allow", "when": { "headers": { name: [root] } } }]);
+    let headers =
+        |name: &str| json!([{ "action": "allow", "when": { "headers": { name: [root] } } }]);
     for (name, expected) in [
         ("x-forwarded-client-cert", StatusCode::FORBIDDEN),
         ("causeway-caller", StatusCode::FORBIDDEN),
@@ -144,7 +154,10 @@ async fn a_dry_run_counts_each_request_that_it_would_refuse_once() {
     let refusals = pair.server.dry_runs();
     let [refusal] = refusals.as_slice() else { panic!("{refusals:?}") };
     assert_eq!((refusal.count, refusal.last.as_str(), &refusal.rule), (3, "GET /a", &None));
-    assert_eq!((refusal.service.clone(), refusal.caller.path()), (super::mesh::service(), "/ns/shop/sa/web"));
+    assert_eq!(
+        (refusal.service.clone(), refusal.caller.path()),
+        (super::mesh::service(), "/ns/shop/sa/web")
+    );
     assert!(pair.server.dry_runs().is_empty(), "it is told once");
 }
 
@@ -154,7 +167,11 @@ async fn a_dry_run_names_the_rule_that_denies_and_nobody_whom_it_would_let() {
     let said = b"\x16\x03\x01hello";
     rule(&pair, "dry-run", &json!([{ "action": "allow" }]));
     assert_eq!(ask(pair.listen, said).await.unwrap(), said);
-    rule(&pair, "dry-run", &json!([{ "action": "allow" }, { "action": "deny", "to": [{ "ports": [80] }] }]));
+    rule(
+        &pair,
+        "dry-run",
+        &json!([{ "action": "allow" }, { "action": "deny", "to": [{ "ports": [80] }] }]),
+    );
     assert_eq!(ask(pair.listen, said).await.unwrap(), said);
     let refusals = pair.server.dry_runs();
     let [refusal] = refusals.as_slice() else { panic!("{refusals:?}") };
@@ -177,7 +194,8 @@ async fn a_rule_asks_for_claims_of_the_end_user() {
         { "action": "allow", "to": [{ "paths": ["/public"] }] },
     ]);
     believing(&pair, &json!([ann.named()]), "enforce", &rules);
-    let [admin, guest] = ["admin", "guest"].map(|group| ann.token(soon, &json!({ "groups": [group] })));
+    let [admin, guest] =
+        ["admin", "guest"].map(|group| ann.token(soon, &json!({ "groups": [group] })));
     let forged = eve.token(soon, &json!({ "groups": ["admin"] }));
     let mut hidden = get("/public");
     hidden.headers_mut().insert(AUTHORIZATION, format!("Bearer\t{forged}").parse().unwrap());
@@ -231,7 +249,10 @@ async fn a_grpc_call_with_a_bad_token_is_told_that_it_is_unauthenticated() {
     call.headers_mut().insert(AUTHORIZATION, "Bearer x".parse().unwrap());
     let response = send(&pair, call).await;
     let said = ["grpc-status", REASON.as_str(), HOP.as_str()].map(|name| field(&response, name));
-    assert_eq!((response.status(), said), (StatusCode::OK, ["16", "invalid-token", "server-sidecar"]));
+    assert_eq!(
+        (response.status(), said),
+        (StatusCode::OK, ["16", "invalid-token", "server-sidecar"])
+    );
 }
 
 #[tokio::test]
@@ -241,8 +262,12 @@ async fn while_the_keys_of_an_issuer_are_not_known_its_tokens_get_503() {
     believing(&pair, &json!([issuer]), "enforce", &json!([{ "action": "allow" }]));
     let token = Signer::new().token(unix_now() + 600, &json!({}));
     let response = send(&pair, authorized("/", &token)).await;
-    let said = [REASON.as_str(), HOP.as_str(), "www-authenticate"].map(|name| field(&response, name));
-    assert_eq!((response.status().as_u16(), said), (503, ["issuer-unavailable", "server-sidecar", ""]));
+    let said =
+        [REASON.as_str(), HOP.as_str(), "www-authenticate"].map(|name| field(&response, name));
+    assert_eq!(
+        (response.status().as_u16(), said),
+        (503, ["issuer-unavailable", "server-sidecar", ""])
+    );
     assert_eq!(send(&pair, get("/")).await.status(), 200);
     let mut call = authorized("/shop.Pay/Charge", &token);
     call.headers_mut().insert("content-type", "application/grpc".parse().unwrap());
@@ -253,7 +278,9 @@ async fn while_the_keys_of_an_issuer_are_not_known_its_tokens_get_503() {
 #[tokio::test]
 async fn a_token_is_the_applications_business_where_no_policy_believes_any() {
     let pair = http_pair(web("a").await.0).await;
-    let claims = json!([{ "action": "allow" }, { "action": "deny", "when": { "claims": { "sub": ["*"] } } }]);
+    let claims = json!([
+        { "action": "allow" }, { "action": "deny", "when": { "claims": { "sub": ["*"] } } }
+    ]);
     for (jwt, mode) in [(json!([]), "enforce"), (json!([Signer::new().named()]), "dry-run")] {
         believing(&pair, &jwt, mode, &claims);
         assert_eq!(send(&pair, authorized("/", "x")).await.status(), StatusCode::OK, "{mode}");
@@ -273,12 +300,14 @@ impl Talk {
 
     async fn authorized(pair: &Pair, path: &str, authorization: &str) -> Self {
         let (say, heard) = mpsc::channel(1);
-        let stream =
-            futures_util::stream::unfold(heard, |mut heard| async { Some((heard.recv().await?, heard)) });
+        let stream = futures_util::stream::unfold(heard, |mut heard| async {
+            Some((heard.recv().await?, heard))
+        });
         let body = BoxBody::new(StreamBody::new(Box::pin(stream)));
         let request = Request::builder().method(Method::POST).uri(format!("http://pay.shop{path}"));
         let request = request.header(AUTHORIZATION, authorization).body(body).unwrap();
-        let answer = timeout(SOON, two(pair.listen).await.send_request(request)).await.unwrap().unwrap();
+        let answer =
+            timeout(SOON, two(pair.listen).await.send_request(request)).await.unwrap().unwrap();
         let mut talk = Self { say, answer };
         assert!(talk.goes_on().await, "{path}");
         talk
@@ -310,11 +339,13 @@ async fn a_request_that_goes_on_is_judged_again_when_a_policy_changes() {
 async fn a_request_goes_on_when_its_token_expires_and_ends_when_nobody_believes_it_any_more() {
     let pair = http_pair(web("a").await.0).await;
     let (ann, eve) = (Signer::new(), Signer::new());
-    let allowed = |groups: &Value| json!([{ "action": "allow", "when": { "claims": { "groups": groups } } }]);
+    let allowed =
+        |groups: &Value| json!([{ "action": "allow", "when": { "claims": { "groups": groups } } }]);
     believing(&pair, &json!([ann.named()]), "enforce", &allowed(&json!(["a", "b"])));
     // clocks may differ: it is valid for that much longer
     let over = unix_now() + 5;
-    let token = |group: &str| ann.token(over - causeway_jwt::LEEWAY_SECS, &json!({ "groups": group }));
+    let token =
+        |group: &str| ann.token(over - causeway_jwt::LEEWAY_SECS, &json!({ "groups": group }));
     let (a, b) = (format!("Bearer {}", token("a")), format!("Bearer {}", token("b")));
     let mut cut = Talk::authorized(&pair, "/", &a).await;
     let mut kept = Talk::authorized(&pair, "/", &b).await;
@@ -333,7 +364,8 @@ async fn bytes_that_are_no_request_pass_only_if_no_rule_is_about_requests() {
     let said = b"\x16\x03\x01hello";
     rule(&pair, "enforce", &json!([{ "action": "allow", "to": [{ "ports": [80] }] }]));
     assert_eq!(ask(pair.listen, said).await.unwrap(), said);
-    let denies = json!([{ "action": "allow" }, { "action": "deny", "to": [{ "paths": ["/admin"] }] }]);
+    let denies =
+        json!([{ "action": "allow" }, { "action": "deny", "to": [{ "paths": ["/admin"] }] }]);
     for rules in [json!([{ "action": "allow", "to": [{ "paths": ["/a"] }] }]), denies] {
         rule(&pair, "enforce", &rules);
         assert!(!ask(pair.listen, said).await.is_ok_and(|answer| !answer.is_empty()), "{rules}");

@@ -15,7 +15,8 @@ use tokio::time::{sleep, timeout};
 
 const TAGS: [&[u8]; 4] = [b"0", b"1", b"2", b"3"];
 
-/// A client, and servers with the instances 10, 11 and so on, each of which answers with its number.
+/// A client, and servers with the instances 10, 11 and so on, each of which answers with its
+/// number.
 struct Many {
     client: Node,
     servers: Vec<Node>,
@@ -24,15 +25,19 @@ struct Many {
     clusters: Vec<Cluster>,
 }
 
-/// Servers in the clusters with the places that `places` says; cluster 0 is the client's, and cluster 1 in the same region.
+/// Servers in the clusters with the places that `places` says; cluster 0 is the client's, and
+/// cluster 1 in the same region.
 async fn many(places: &[usize], upstreams: &[SocketAddr]) -> Many {
     many_limited(places, upstreams, "").await
 }
 
 /// The same where the first server has `limits`, as lines of that table.
 async fn many_limited(places: &[usize], upstreams: &[SocketAddr], limits: &str) -> Many {
-    let clusters: Vec<Cluster> =
-        ["iad", "phx", "lhr"].into_iter().zip(1..).map(|(name, id)| Cluster::new(name, id)).collect();
+    let clusters: Vec<Cluster> = ["iad", "phx", "lhr"]
+        .into_iter()
+        .zip(1..)
+        .map(|(name, id)| Cluster::new(name, id))
+        .collect();
     let all: Vec<&Cluster> = clusters.iter().collect();
     let forwarder = Forwarder::start(&all);
     let node = |cluster, instance, account, upstream| Setup {
@@ -97,7 +102,8 @@ async fn equal_endpoints_get_equal_parts() {
     for _ in 0..400 {
         *counts.entry(whose(many.listen).await.unwrap()).or_default() += 1;
     }
-    // how even it is in the long run the simulation shows; here other tests take the processor now and then
+    // how even it is in the long run the simulation shows; here other tests take the processor now
+    // and then
     let (least, most) = (counts.values().min().unwrap(), counts.values().max().unwrap());
     assert!(counts.len() == 4 && *most <= 3 * least, "{counts:?}");
 }
@@ -119,7 +125,8 @@ async fn an_endpoint_whose_application_refuses_is_left_alone_and_tried_again() {
     assert!(count > 20, "{count}");
     many.client.shows("causeway_sidecar_balance_ejected{service=\"pay.shop\",port=\"80\"} 1").await;
     // the first, and after half a second and one more second
-    let ejections = many.client.value("causeway_sidecar_balance_ejections_total{reason=\"refused\"}");
+    let ejections =
+        many.client.value("causeway_sidecar_balance_ejections_total{reason=\"refused\"}");
     assert!((1..=4).contains(&ejections), "{ejections} ejections");
     let retries = many.client.value("causeway_sidecar_retries_total");
     assert!(retries <= ejections, "{retries} retries, {ejections} ejections");
@@ -141,7 +148,8 @@ fn hung() -> (Socket, std::net::TcpStream) {
     let socket = Socket::new(Domain::IPV4, Type::STREAM, None).unwrap();
     socket.bind(&SocketAddr::from(([127, 0, 0, 1], 0)).into()).unwrap();
     socket.listen(0).unwrap();
-    let first = std::net::TcpStream::connect(socket.local_addr().unwrap().as_socket().unwrap()).unwrap();
+    let first =
+        std::net::TcpStream::connect(socket.local_addr().unwrap().as_socket().unwrap()).unwrap();
     (socket, first)
 }
 
@@ -155,7 +163,12 @@ async fn an_application_that_hangs_loses_nobody_and_is_left_alone() {
     while began.elapsed() < Duration::from_secs(4) {
         let asked = Instant::now();
         // what was said is said again to the other one, for nobody has heard it
-        assert_eq!(ask(many.listen, b"said").await.unwrap(), b"0said", "after {:?}", began.elapsed());
+        assert_eq!(
+            ask(many.listen, b"said").await.unwrap(),
+            b"0said",
+            "after {:?}",
+            began.elapsed()
+        );
         took.push(asked.elapsed());
     }
     // the first, and one after half a second and one more second
@@ -200,7 +213,8 @@ async fn when_all_endpoints_are_unhealthy_they_are_tried_and_only_the_first_conn
     let many = many(&[0, 0], &echoes().await[..2]).await;
     let cluster = &many.clusters[0];
     let ill = |instance| EndpointView { health: Health::Unhealthy, ..cluster.endpoint(instance) };
-    let offer = Offer { endpoints: vec![ill(10), ill(11)], healthy: 0, total: 2, ..cluster.offer("pay") };
+    let offer =
+        Offer { endpoints: vec![ill(10), ill(11)], healthy: 0, total: 2, ..cluster.offer("pay") };
     many.client.learns(vec![offer.clone()]);
     assert!(whose(many.listen).await.is_some());
     let began = Instant::now();
@@ -209,7 +223,11 @@ async fn when_all_endpoints_are_unhealthy_they_are_tried_and_only_the_first_conn
     }
     assert!(began.elapsed() < Duration::from_secs(10), "each waited: {:?}", began.elapsed());
     // a healthy one gets all
-    many.client.learns(vec![Offer { endpoints: vec![ill(10), cluster.endpoint(11)], healthy: 1, ..offer }]);
+    many.client.learns(vec![Offer {
+        endpoints: vec![ill(10), cluster.endpoint(11)],
+        healthy: 1,
+        ..offer
+    }]);
     for _ in 0..10 {
         assert_eq!(whose(many.listen).await, Some(b'1'));
     }
@@ -229,10 +247,17 @@ async fn a_cluster_that_is_cut_off_is_left_for_another_and_ejects_nobody() {
     }
     let answers = timeout(SOON, asked.join_all()).await.unwrap();
     for (began, tag, ended) in answers {
-        assert!(matches!(tag, Some(b'2' | b'3')) || began < Duration::from_secs(1), "{began:?}: {tag:?}");
-        assert!(tag.is_some(), "it said nothing, so another cluster was tried: {began:?} {ended:?}");
+        assert!(
+            matches!(tag, Some(b'2' | b'3')) || began < Duration::from_secs(1),
+            "{began:?}: {tag:?}"
+        );
+        assert!(
+            tag.is_some(),
+            "it said nothing, so another cluster was tried: {began:?} {ended:?}"
+        );
         let took = ended - began;
-        // of the first the other side may have heard before the cut: then it is asked for an attempt's time, and so is its neighbour
+        // of the first the other side may have heard before the cut: then it is asked for an
+        // attempt's time, and so is its neighbour
         let most = if began < Duration::from_millis(20) { 2500 } else { 1500 };
         assert!(took < Duration::from_millis(most), "{began:?} took {took:?}");
         assert!(
@@ -256,7 +281,8 @@ async fn a_connection_that_lasts_is_known_to_be_bulk_before_its_end() {
     let many = many(&[0], &[echo(b"").await]).await;
     let target = PeerTarget::Endpoint(many.clusters[0].facts.id, WorkloadId(10));
     let (mut read, mut write) = TcpStream::connect(many.listen).await.unwrap().into_split();
-    let reads = tokio::spawn(async move { tokio::io::copy(&mut read, &mut tokio::io::sink()).await });
+    let reads =
+        tokio::spawn(async move { tokio::io::copy(&mut read, &mut tokio::io::sink()).await });
     for _ in 0..32 {
         write.write_all(&vec![7; 1 << 20]).await.unwrap();
     }

@@ -1,6 +1,8 @@
 //! Live connections when whom a sidecar believes changes.
 
-use super::mesh::{Cluster, Forwarder, Node, Pair, SOON, Setup, WINDOW, application, ask, echo, pair};
+use super::mesh::{
+    Cluster, Forwarder, Node, Pair, SOON, Setup, WINDOW, application, ask, echo, pair,
+};
 use crate::access_log::TrafficDirection::{Inbound, Outbound};
 use crate::candidates::PeerTarget;
 use causeway_identity::{ClusterCa, TrustBundle};
@@ -55,7 +57,10 @@ async fn a_caller_that_is_revoked_is_cut_at_once() {
     pair.server.ended(Inbound, CloseCode::Revoked.reason(), 1).await;
     pair.client.ended(Outbound, CloseCode::Revoked.reason(), 1).await;
     let told = close_reason_text(&timeout(SOON, peer.connection.closed()).await.unwrap());
-    assert!(told.contains("revoked") && told.contains(&pair.cluster.id("web").to_string()), "{told}");
+    assert!(
+        told.contains("revoked") && told.contains(&pair.cluster.id("web").to_string()),
+        "{told}"
+    );
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -94,7 +99,8 @@ async fn a_root_that_is_dropped_ends_no_connection() {
     let (listener, addr) = application().await;
     let pair = pair(addr).await;
     let (mut client, mut server) = connected(&listener, pair.listen).await;
-    let next = ClusterCa::create(&pair.cluster.facts.trust_domain, SystemTime::now()).unwrap().bundle();
+    let next =
+        ClusterCa::create(&pair.cluster.facts.trust_domain, SystemTime::now()).unwrap().bundle();
     for node in [&pair.client, &pair.server] {
         node.bundles().set(next.clone()).unwrap();
     }

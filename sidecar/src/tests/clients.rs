@@ -39,7 +39,8 @@ async fn all_replicas_of_a_client_have_one_rate_and_other_clients_their_own() {
         &pair.server,
         &json!([{ "matches": [{ "path": { "value": "/few" } }], "rateLimit": few }, {}]),
     );
-    let (mut first, mut second, mut third) = (one(pair.listen).await, one(replica).await, one(other).await);
+    let (mut first, mut second, mut third) =
+        (one(pair.listen).await, one(replica).await, one(other).await);
     let began = Instant::now();
     let mut passed = 0;
     for _ in 0..10 {
@@ -67,7 +68,8 @@ async fn all_replicas_of_a_client_have_one_rate_and_other_clients_their_own() {
         }
     };
     let response = tokio::time::timeout(SOON, refusal).await.unwrap();
-    let said = [REASON.as_str(), HOP.as_str(), "retry-after"].map(|name| field(&response, name).to_owned());
+    let said = [REASON.as_str(), HOP.as_str(), "retry-after"]
+        .map(|name| field(&response, name).to_owned());
     assert_eq!(said, ["rate-limited", "server-sidecar", "1"]);
     all(response).await;
     // applications read this one in different ways, so that it is for the rules that take all paths
@@ -102,9 +104,15 @@ async fn whoever_is_refused_for_its_rate_is_not_sent_to_another_endpoint() {
     // it has room for everybody
     let _other = another(&pair, web("b").await.0).await;
     let plenty = json!({ "percent": 100, "minPerSecond": 1000 });
-    let retry = json!({ "attempts": 5, "on": ["5xx"], "codes": [429], "grpcCodes": ["resource-exhausted"], "budget": plenty });
+    let retry = json!({
+        "attempts": 5, "on": ["5xx"], "codes": [429], "grpcCodes": ["resource-exhausted"],
+        "budget": plenty
+    });
     rules(&pair, &json!([{ "retry": retry }]));
-    learns_rules(&pair.server, &json!([{ "rateLimit": { "requestsPerSecond": 1, "per": "client" } }]));
+    learns_rules(
+        &pair.server,
+        &json!([{ "rateLimit": { "requestsPerSecond": 1, "per": "client" } }]),
+    );
     let mut sender = one(pair.listen).await;
     let refused = async {
         let mut refused = 0;
@@ -113,7 +121,9 @@ async fn whoever_is_refused_for_its_rate_is_not_sent_to_another_endpoint() {
             refused += u32::from((status, reason.as_str()) == (429, "rate-limited"));
         }
     };
-    tokio::time::timeout(SOON, refused).await.expect("refusals, in place of answers of the other one");
+    tokio::time::timeout(SOON, refused)
+        .await
+        .expect("refusals, in place of answers of the other one");
     let counted = "destination=\"pay.shop\",reason=\"rate-limited\"} 3\n";
     until("they are counted", || pair.server.text().contains(counted)).await;
 }

@@ -1,4 +1,5 @@
-//! How long a caller waits goes with its request: to the application, which is not left at work for nobody, and to whom that asks.
+//! How long a caller waits goes with its request: to the application, which is not left at work for
+//! nobody, and to whom that asks.
 
 use super::mesh::{SOON, application, until};
 use super::requests::{Body, all, get, http_pair, one, text};
@@ -148,8 +149,12 @@ async fn the_application_is_rid_of_a_request_in_time_though_nothing_is_heard_of_
     until("it is counted", || pair.server.text().contains(counted)).await;
 }
 
-/// An application that needs `WORK` for `/first`, then asks for `/second` at `next` with the fields that it got, and for that never answers.
-async fn chain(next: Arc<Mutex<Option<SocketAddr>>>, seen: Arc<Mutex<Vec<HeaderMap>>>) -> SocketAddr {
+/// An application that needs `WORK` for `/first`, then asks for `/second` at `next` with the fields
+/// that it got, and for that never answers.
+async fn chain(
+    next: Arc<Mutex<Option<SocketAddr>>>,
+    seen: Arc<Mutex<Vec<HeaderMap>>>,
+) -> SocketAddr {
     let (listener, addr) = application().await;
     tokio::spawn(async move {
         while let Ok((tcp, _)) = listener.accept().await {
@@ -188,7 +193,8 @@ async fn the_next_hop_has_no_longer_than_the_first_caller_waits() {
     let pair = http_pair(chain(Arc::clone(&next), Arc::clone(&seen)).await).await;
     *next.lock().unwrap() = Some(pair.listen);
     // the second hop has no time of its own
-    let first = json!({ "matches": [{ "path": { "value": "/first" } }], "timeouts": { "request": "4s" } });
+    let first =
+        json!({ "matches": [{ "path": { "value": "/first" } }], "timeouts": { "request": "4s" } });
     rules(&pair, &json!([first, {}]));
     let mut sender = one(pair.listen).await;
     let began = Instant::now();

@@ -31,7 +31,8 @@ async fn a_connection_that_the_peer_forgot_is_replaced() {
     pair.forwarder.cut(true);
     // its goodbye is lost, and with it all that it knows of the connection
     pair.server.gone.say(&pair.cluster, 1);
-    until("the server's end of the connection", || pair.server.endpoint.open_connections() == 0).await;
+    until("the server's end of the connection", || pair.server.endpoint.open_connections() == 0)
+        .await;
     pair.server.gone.back(&pair.cluster, 1);
     let began = Instant::now();
     let mut waits = TcpStream::connect(pair.listen).await.unwrap();

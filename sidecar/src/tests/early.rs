@@ -1,4 +1,5 @@
-//! Answers that come before the last one, as 103 (Early Hints) does: applications of HTTP/1.1 get them, in their place.
+//! Answers that come before the last one, as 103 (Early Hints) does: applications of HTTP/1.1 get
+//! them, in their place.
 
 use super::mesh::{SOON, application};
 use super::requests::http_pair;
@@ -21,8 +22,9 @@ async fn talk(addr: SocketAddr) -> Talk {
 /// The next head; empty at the end.
 async fn head(tcp: &mut Talk) -> String {
     let mut head = String::new();
-    while !head.ends_with("\r\n\r\n") && timeout(SOON, tcp.read_line(&mut head)).await.unwrap().unwrap() > 0 {
-    }
+    while !head.ends_with("\r\n\r\n")
+        && timeout(SOON, tcp.read_line(&mut head)).await.unwrap().unwrap() > 0
+    {}
     head
 }
 
@@ -34,7 +36,8 @@ async fn body(tcp: &mut Talk, head: &str) -> Vec<u8> {
     body
 }
 
-/// An application that says `early` at once, and its answer of `length` bytes when `goes` has a permit for it.
+/// An application that says `early` at once, and its answer of `length` bytes when `goes` has a
+/// permit for it.
 async fn hinting(early: String, length: usize, goes: &Arc<Semaphore>) -> SocketAddr {
     let ((listener, addr), goes) = (application().await, Arc::clone(goes));
     tokio::spawn(async move {
@@ -48,8 +51,9 @@ async fn hinting(early: String, length: usize, goes: &Arc<Semaphore>) -> SocketA
                     tcp.write_all(early.as_bytes()).await.unwrap();
                     body(&mut tcp, &asked).await;
                     goes.acquire().await.unwrap().forget();
-                    let answer =
-                        format!("HTTP/1.1 200 OK\r\nx-path: {path}\r\ncontent-length: {length}\r\n\r\n");
+                    let answer = format!(
+                        "HTTP/1.1 200 OK\r\nx-path: {path}\r\ncontent-length: {length}\r\n\r\n"
+                    );
                     tcp.write_all(answer.as_bytes()).await.unwrap();
                     tcp.write_all(&vec![b'x'; length]).await.unwrap();
                 }
@@ -75,7 +79,10 @@ async fn early_hints_arrive_before_there_is_an_answer() {
         assert_eq!([head(&mut tcp).await, head(&mut tcp).await], [HINT; 2], "{turn}");
         goes.add_permits(1);
         let answer = head(&mut tcp).await;
-        assert!(answer.starts_with("HTTP/1.1 200") && answer.contains(&format!("/{turn}\r\n")), "{answer}");
+        assert!(
+            answer.starts_with("HTTP/1.1 200") && answer.contains(&format!("/{turn}\r\n")),
+            "{answer}"
+        );
         assert_eq!(body(&mut tcp, &answer).await, b"xxxxx");
     }
 }
@@ -86,12 +93,16 @@ async fn early_hints_are_never_inside_another_answer() {
     let length = 8 << 20;
     let pair = http_pair(hinting(HINT.repeat(2), length, &permits(4)).await).await;
     let mut tcp = talk(pair.listen).await;
-    let asked: String = (0..4).map(|turn| format!("GET /{turn} HTTP/1.1\r\nhost: a\r\n\r\n")).collect();
+    let asked: String =
+        (0..4).map(|turn| format!("GET /{turn} HTTP/1.1\r\nhost: a\r\n\r\n")).collect();
     tcp.write_all(asked.as_bytes()).await.unwrap();
     for turn in 0..4 {
         assert_eq!([head(&mut tcp).await, head(&mut tcp).await], [HINT; 2], "{turn}");
         let answer = head(&mut tcp).await;
-        assert!(answer.starts_with("HTTP/1.1 200") && answer.contains(&format!("/{turn}\r\n")), "{answer}");
+        assert!(
+            answer.starts_with("HTTP/1.1 200") && answer.contains(&format!("/{turn}\r\n")),
+            "{answer}"
+        );
         assert!(body(&mut tcp, &answer).await.iter().all(|byte| *byte == b'x'), "{turn}");
     }
 }
@@ -111,9 +122,11 @@ async fn who_waits_to_send_a_body_is_told_to_once() {
     let early = format!("HTTP/1.1 100 Continue\r\n\r\n{HINT}HTTP/1.1 102 Processing\r\n\r\n");
     let pair = http_pair(hinting(early, 5, &permits(1)).await).await;
     let mut tcp = talk(pair.listen).await;
-    tcp.write_all(b"POST / HTTP/1.1\r\nhost: a\r\nexpect: 100-continue\r\ncontent-length: 3\r\n\r\n")
-        .await
-        .unwrap();
+    tcp.write_all(
+        b"POST / HTTP/1.1\r\nhost: a\r\nexpect: 100-continue\r\ncontent-length: 3\r\n\r\n",
+    )
+    .await
+    .unwrap();
     assert_eq!(head(&mut tcp).await, "HTTP/1.1 100 Continue\r\n\r\n");
     tcp.write_all(b"abc").await.unwrap();
     assert_eq!(head(&mut tcp).await, HINT);

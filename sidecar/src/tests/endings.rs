@@ -316,7 +316,8 @@ async fn what_may_wait_goes_with_the_first_word_or_soon_without_one() {
         let (peer, mut stream) = opened(&pair).await;
         let tcp = TcpStream::connect(addr).await.unwrap();
         let (mut server, _) = listener.accept().await.unwrap();
-        let access = AccessLogEntry::for_connection(Outbound, &metrics, pair.client.drain().guard());
+        let access =
+            AccessLogEntry::for_connection(Outbound, &metrics, pair.client.drain().guard());
         let sent = || peer.connection.stats().frame_tx.stream;
         let before = sent();
         // the peer takes it for the beginning of a header, and waits for more
@@ -325,7 +326,8 @@ async fn what_may_wait_goes_with_the_first_word_or_soon_without_one() {
             may_delay: true,
             ..RelayPrelude::default()
         };
-        let relayed = relay(&tcp, &mut stream, Some(Box::new(begun)), (&access.meter, &peer.readers), SOON);
+        let relayed =
+            relay(&tcp, &mut stream, Some(Box::new(begun)), (&access.meter, &peer.readers), SOON);
         let word = async {
             // the connection has its turn before
             tokio::task::yield_now().await;
@@ -336,7 +338,9 @@ async fn what_may_wait_goes_with_the_first_word_or_soon_without_one() {
             }
             until("a frame", || sent() > before).await;
         };
-        tokio::select! { end = relayed => panic!("{end:?}"), () = word => frames.push(sent() - before) }
+        tokio::select! {
+            end = relayed => panic!("{end:?}"), () = word => frames.push(sent() - before)
+        }
     }
     assert!(frames[..20].contains(&1), "{frames:?}");
     assert_eq!(frames[20], 1);

@@ -1,4 +1,5 @@
-//! HTTP/1.1 between applications that are read and written byte by byte: each gets what the other one said.
+//! HTTP/1.1 between applications that are read and written byte by byte: each gets what the other
+//! one said.
 
 use super::mesh::{Pair, SOON, application, ask};
 use super::requests::http_pair;
@@ -13,7 +14,8 @@ type Script = Arc<Mutex<(String, String)>>;
 
 /// A pair whose application follows a script, and the requests that it read.
 async fn scripted() -> (Pair, Script, Arc<Mutex<String>>) {
-    let ((listener, addr), script, heard) = (application().await, Script::default(), Arc::default());
+    let ((listener, addr), script, heard) =
+        (application().await, Script::default(), Arc::default());
     tokio::spawn(follow(listener, Arc::clone(&script), Arc::clone(&heard)));
     (http_pair(addr).await, script, heard)
 }
@@ -39,11 +41,13 @@ async fn what_one_application_says_reaches_the_other() {
     let (pair, script, heard) = scripted().await;
     let many = |count: usize| (0..count).map(|n| format!("x-{n}: 1\r\n")).collect::<String>();
     let get = |fields: &str| format!("GET / HTTP/1.1\r\nhost: a\r\n{fields}\r\n");
-    let post = |fields: &str, body: &str| format!("POST / HTTP/1.1\r\nhost: a\r\n{fields}\r\n{body}");
+    let post =
+        |fields: &str, body: &str| format!("POST / HTTP/1.1\r\nhost: a\r\n{fields}\r\n{body}");
     let ok = |fields: &str, body: &str| format!("HTTP/1.1 200 OK\r\n{fields}\r\n{body}");
     let chunked = "transfer-encoding: chunked\r\n";
     let rows = [
-        // what is said, what the application hears of it, what it answers, and what is heard of that
+        // what is said, what the application hears of it, what it answers, and what is heard of
+        // that
         (get(""), "GET / HTTP/1.1\r\n", OK.to_owned(), "\r\n\r\nfine"),
         (
             "GET /q?a>0 HTTP/1.1\r\nhost: a\r\n\r\n".to_owned(),
@@ -73,7 +77,10 @@ async fn what_one_application_says_reaches_the_other() {
         (
             get(""),
             "GET",
-            ok("x-kind : odd\r\nsomething else\r\nx-long: one\r\n two\r\ncontent-length: 0\r\n", ""),
+            ok(
+                "x-kind : odd\r\nsomething else\r\nx-long: one\r\n two\r\ncontent-length: 0\r\n",
+                "",
+            ),
             "x-kind: odd\r\nx-long: one two\r\n",
         ),
         (get(""), "GET", OK.replace("OK", "It Is"), "HTTP/1.1 200 It Is\r\n"),
@@ -101,8 +108,8 @@ async fn an_answer_that_is_none_is_named() {
     let fields = "x: 1\r\n".repeat(300);
     for (answer, reason) in [
         ("HTTP/1.1 200 OK\r\ncontent-length: x\r\n\r\n".to_owned(), "is not valid HTTP"),
-        (format!("HTTP/1.1 200 OK\r\n{fields}\r\n"), "more than 256 fields"),
-        (String::new(), "hung up before it answered"),
+        (format!("HTTP/1.1 200 OK\r\n{fields}\r\n"), "exceeds 256 headers"),
+        (String::new(), "closed the connection before responding"),
     ] {
         *script.lock().unwrap() = ("\r\n\r\n".to_owned(), answer);
         let got = ask(pair.listen, b"GET / HTTP/1.1\r\nhost: a\r\n\r\n").await.unwrap();
@@ -114,8 +121,9 @@ async fn an_answer_that_is_none_is_named() {
 /// The lines until an empty one.
 async fn head(tcp: &mut (impl AsyncBufRead + Unpin)) -> String {
     let mut head = String::new();
-    while !head.ends_with("\r\n\r\n") && timeout(SOON, tcp.read_line(&mut head)).await.unwrap().unwrap() > 0 {
-    }
+    while !head.ends_with("\r\n\r\n")
+        && timeout(SOON, tcp.read_line(&mut head)).await.unwrap().unwrap() > 0
+    {}
     head
 }
 
@@ -125,7 +133,8 @@ async fn an_application_says_whether_it_wants_a_body() {
     let pair = http_pair(addr).await;
     for wanted in [true, false] {
         let mut client = BufReader::new(TcpStream::connect(pair.listen).await.unwrap());
-        let asked = "POST / HTTP/1.1\r\nhost: a\r\nexpect: 100-continue\r\ncontent-length: 4\r\n\r\n";
+        let asked =
+            "POST / HTTP/1.1\r\nhost: a\r\nexpect: 100-continue\r\ncontent-length: 4\r\n\r\n";
         client.write_all(asked.as_bytes()).await.unwrap();
         let mut server = BufReader::new(timeout(SOON, listener.accept()).await.unwrap().unwrap().0);
         assert!(head(&mut server).await.contains("expect: 100-continue\r\n"));
@@ -144,11 +153,13 @@ async fn an_application_says_whether_it_wants_a_body() {
 #[tokio::test]
 async fn a_connection_may_change_after_a_body() {
     let (pair, script, _) = scripted().await;
-    let changes = "HTTP/1.1 101 Switching Protocols\r\nconnection: upgrade\r\nupgrade: echo\r\n\r\nhello";
+    let changes =
+        "HTTP/1.1 101 Switching Protocols\r\nconnection: upgrade\r\nupgrade: echo\r\n\r\nhello";
     *script.lock().unwrap() = ("ping".to_owned(), changes.to_owned());
-    // the application answers when it has the body and what follows it: it is asked for both at once
-    let said =
-        "POST / HTTP/1.1\r\nhost: a\r\nconnection: upgrade\r\nupgrade: echo\r\ncontent-length: 4\r\n\r\nping";
+    // the application answers when it has the body and what follows it: it is asked for both at
+    // once
+    let said = "POST / HTTP/1.1\r\nhost: a\r\nconnection: upgrade\r\nupgrade: echo\r\n\
+        content-length: 4\r\n\r\nping";
     let got = String::from_utf8(ask(pair.listen, said.as_bytes()).await.unwrap()).unwrap();
     assert!(got.starts_with("HTTP/1.1 101") && got.ends_with("hello"), "{got}");
 }
@@ -158,7 +169,8 @@ async fn a_connection_may_change_after_a_body() {
 async fn a_request_that_came_after_the_end_is_sent_again() {
     let (listener, addr) = application().await;
     let pair = http_pair(addr).await;
-    let post = |body: &str| format!("POST /{body} HTTP/1.1\r\nhost: a\r\ncontent-length: 1\r\n\r\n{body}");
+    let post =
+        |body: &str| format!("POST /{body} HTTP/1.1\r\nhost: a\r\ncontent-length: 1\r\n\r\n{body}");
     let served = tokio::spawn(async move {
         let mut bodies = Vec::new();
         while bodies.len() < 200 {
@@ -191,8 +203,8 @@ async fn an_answer_arrives_although_the_application_reads_no_more_and_closes() {
         while let Ok((tcp, _)) = listener.accept().await {
             let mut tcp = BufReader::new(tcp);
             head(&mut tcp).await;
-            let answer =
-                "HTTP/1.1 413 Content Too Large\r\nconnection: close\r\ncontent-length: 4\r\n\r\nlong";
+            let answer = "HTTP/1.1 413 Content Too Large\r\nconnection: close\r\ncontent-length: \
+                4\r\n\r\nlong";
             tcp.write_all(answer.as_bytes()).await.unwrap();
         }
     });
@@ -255,7 +267,8 @@ async fn an_application_may_write_head_and_body_on_their_own() {
 async fn a_request_arrives_although_its_client_has_reset_the_connection() {
     let (listener, addr) = application().await;
     let pair = http_pair(addr).await;
-    let post = |path: &str| format!("POST /{path} HTTP/1.1\r\nhost: a\r\ncontent-length: 1\r\n\r\nx");
+    let post =
+        |path: &str| format!("POST /{path} HTTP/1.1\r\nhost: a\r\ncontent-length: 1\r\n\r\nx");
     for _ in 0..20 {
         let mut client = TcpStream::connect(pair.listen).await.unwrap();
         client.write_all(post("first").as_bytes()).await.unwrap();

@@ -1,4 +1,5 @@
-//! HTTP/2 with applications that allow few streams, refuse requests, reset them or say something before they answer.
+//! HTTP/2 with applications that allow few streams, refuse requests, reset them or say something
+//! before they answer.
 
 use super::mesh::{SOON, application};
 use super::requests::http_pair;
@@ -18,8 +19,8 @@ use tokio::time::timeout;
 
 type Asked = (Request<RecvStream>, SendResponse<Bytes>);
 
-/// An application that allows `streams` at once on a connection, and does with the requests of each what `answer` does. How many connections
-/// there were.
+/// An application that allows `streams` at once on a connection, and does with the requests of each
+/// what `answer` does. How many connections there were.
 async fn serving<F: Future<Output = ()> + Send + 'static>(
     streams: u32,
     answer: impl Fn(usize, Asked) -> F + Clone + Send + 'static,
@@ -30,7 +31,8 @@ async fn serving<F: Future<Output = ()> + Send + 'static>(
         while let Ok((tcp, _)) = listener.accept().await {
             let (connection, answer) = (counted.fetch_add(1, Relaxed), answer.clone());
             tokio::spawn(async move {
-                let mut served = Builder::new().max_concurrent_streams(streams).handshake(tcp).await.unwrap();
+                let mut served =
+                    Builder::new().max_concurrent_streams(streams).handshake(tcp).await.unwrap();
                 while let Some(Ok(asked)) = served.accept().await {
                     tokio::spawn(answer(connection, asked));
                 }
@@ -131,12 +133,17 @@ async fn a_reset_keeps_its_code() {
     .await;
     let pair = http_pair(addr).await;
     let sender = client(pair.listen).await;
-    for code in [Reason::INTERNAL_ERROR, Reason::REFUSED_STREAM, Reason::CANCEL, Reason::ENHANCE_YOUR_CALM] {
+    for code in
+        [Reason::INTERNAL_ERROR, Reason::REFUSED_STREAM, Reason::CANCEL, Reason::ENHANCE_YOUR_CALM]
+    {
         let query = u32::from(code);
         let error = fetch(&sender, &format!("/?{query}")).await.unwrap_err();
         assert_eq!(error.reason(), Some(code));
         let mut response = fetch(&sender, &format!("/late?{query}")).await.unwrap();
-        assert_eq!(timeout(SOON, response.body_mut().data()).await.unwrap().unwrap().unwrap(), "some");
+        assert_eq!(
+            timeout(SOON, response.body_mut().data()).await.unwrap().unwrap().unwrap(),
+            "some"
+        );
         heard.notify_one();
         let error = text(response).await.unwrap_err();
         assert_eq!(error.reason(), Some(code));
@@ -258,9 +265,13 @@ async fn a_response_may_be_whole_before_its_request() {
         let (response, mut stream) = sender.send_request(request, false).unwrap();
         stream.send_data("some".into(), false).unwrap();
         let mut response = timeout(SOON, response).await.unwrap().unwrap();
-        assert_eq!(timeout(SOON, response.body_mut().data()).await.unwrap().unwrap().unwrap(), "no");
+        assert_eq!(
+            timeout(SOON, response.body_mut().data()).await.unwrap().unwrap().unwrap(),
+            "no"
+        );
         assert!(timeout(SOON, response.body_mut().data()).await.unwrap().is_none());
-        let trailers = timeout(SOON, response.body_mut().trailers()).await.unwrap().unwrap().unwrap();
+        let trailers =
+            timeout(SOON, response.body_mut().trailers()).await.unwrap().unwrap().unwrap();
         assert_eq!(trailers["grpc-status"], "3");
     }
 }
@@ -269,7 +280,8 @@ async fn a_response_may_be_whole_before_its_request() {
 async fn interim_responses_come_before_the_last_one() {
     let (addr, _) = serving(100, |_, (_, mut asked)| async move {
         for status in [103, 102] {
-            let interim = Response::builder().status(status).header("link", "</a.css>").body(()).unwrap();
+            let interim =
+                Response::builder().status(status).header("link", "</a.css>").body(()).unwrap();
             asked.send_informational(interim).unwrap();
         }
         answer(&mut asked, "fine", true);
@@ -279,7 +291,9 @@ async fn interim_responses_come_before_the_last_one() {
     let mut sender = client(pair.listen).await;
     let (mut response, _) = sender.send_request(get("/"), true).unwrap();
     let mut seen = Vec::new();
-    while let Some(interim) = timeout(SOON, poll_fn(|cx| response.poll_informational(cx))).await.unwrap() {
+    while let Some(interim) =
+        timeout(SOON, poll_fn(|cx| response.poll_informational(cx))).await.unwrap()
+    {
         let interim = interim.unwrap();
         assert_eq!(interim.headers()["link"], "</a.css>");
         seen.push(interim.status().as_u16());
@@ -303,5 +317,8 @@ async fn an_application_of_another_version_is_asked_in_that() {
     }
     let response = sender.send_request(request, true).unwrap().0;
     let answer = text(timeout(SOON, response).await.unwrap().unwrap()).await.unwrap();
-    assert!(answer.starts_with("GET / HTTP/1.1") && answer.contains("cookie: a=1; b=2\r\n"), "{answer}");
+    assert!(
+        answer.starts_with("GET / HTTP/1.1") && answer.contains("cookie: a=1; b=2\r\n"),
+        "{answer}"
+    );
 }

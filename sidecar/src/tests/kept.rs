@@ -83,7 +83,10 @@ async fn what_cannot_be_read_leaves_a_record() {
     let mut tcp = TcpStream::connect(pair.listen).await.unwrap();
     tcp.write_all(&[b"GET / HTTP/1.1\r\nhost: a\r\n\r\n", &bad[..]].concat()).await.unwrap();
     let answer = rest(&mut tcp).await;
-    assert!(answer.contains("HTTP/1.1 200 OK") && answer.contains("HTTP/1.1 400 Bad Request"), "{answer}");
+    assert!(
+        answer.contains("HTTP/1.1 200 OK") && answer.contains("HTTP/1.1 400 Bad Request"),
+        "{answer}"
+    );
     pair.client.ended(TrafficDirection::Outbound, "bad-request", 1).await;
 
     declare(&pair, "80/http", &[2]);

@@ -26,7 +26,8 @@ use crate::udp::{self, FlowLimits, FlowRoutes, FlowSource, UdpListener};
 use causeway_identity::{BundleStore, ClientAuth, ServerRule, Svid, client_config, server_config};
 use causeway_jwks::{JwksClient, JwksRefreshConfig, ServerTrust};
 use causeway_model::{
-    ClusterId, DryRunRefusal, Epoch, NodeId, PortKey, PortSet, ServiceName, TrustDomain, VipName, WorkloadId,
+    ClusterId, DryRunRefusal, Epoch, NodeId, PortKey, PortSet, ServiceName, TrustDomain, VipName,
+    WorkloadId,
 };
 use causeway_policy::{AccessRules, InboundPolicy};
 use causeway_runtime::{Drain, DrainTrigger, Metrics, Tasks, bind_tcp};
@@ -98,7 +99,11 @@ impl Gone {
 }
 
 impl InstanceDiscovery for Gone {
-    fn gone(&self, cluster: ClusterId, instance: WorkloadId) -> Pin<Box<dyn Future<Output = ()> + Send>> {
+    fn gone(
+        &self,
+        cluster: ClusterId,
+        instance: WorkloadId,
+    ) -> Pin<Box<dyn Future<Output = ()> + Send>> {
         Box::pin(self.token(cluster, instance).cancelled_owned())
     }
 }
@@ -145,10 +150,14 @@ pub(super) struct Setup<'a> {
 pub(super) const WINDOW: u32 = 2 << 20;
 
 impl Setup<'_> {
-    /// The application takes connections and datagrams on ports of the same number; `limits` are lines of that table.
+    /// The application takes connections and datagrams on ports of the same number; `limits` are
+    /// lines of that table.
     fn config(&self, limits: &str) -> SidecarConfig {
         let serve = |addr| {
-            format!("serve = [\"pay.shop:80={addr}\", \"pay.shop:53/udp={addr}\", \"new.shop:80={addr}\"]\n")
+            format!(
+                "serve = [\"pay.shop:80={addr}\", \"pay.shop:53/udp={addr}\", \
+                 \"new.shop:80={addr}\"]\n"
+            )
         };
         let serve = self.upstream.map(serve).unwrap_or_default();
         let text = format!("state-dir = \"/nowhere\"\n{serve}[limits]\n{limits}");
@@ -156,7 +165,8 @@ impl Setup<'_> {
     }
 
     async fn overlay(&self, tasks: &Tasks) -> Overlay {
-        let overlay = Overlay::bind("127.0.0.1:0".parse().unwrap(), &TransportSettings::default()).unwrap();
+        let overlay =
+            Overlay::bind("127.0.0.1:0".parse().unwrap(), &TransportSettings::default()).unwrap();
         overlay.attach(OverlayAttachment {
             cluster: self.cluster.facts.id,
             workload: WorkloadId(self.instance),
@@ -164,7 +174,10 @@ impl Setup<'_> {
             probe_key: workload_key(&PROBE_SECRET, WorkloadId(self.instance)),
             probe_epoch_bits: 1,
         });
-        overlay.set_gateways(vec![OverlayGateway { node: NodeId(1), addrs: vec![self.forwarder.addr] }]);
+        overlay.set_gateways(vec![OverlayGateway {
+            node: NodeId(1),
+            addrs: vec![self.forwarder.addr],
+        }]);
         tasks.spawn("prober", overlay.run_prober(tasks.token()));
         overlay
     }
@@ -180,11 +193,15 @@ impl Setup<'_> {
         text.registry(|registry| metrics.register(registry));
         let overlay = self.overlay(&tasks).await;
         let (svid, bundles) = (self.cluster.svid(self.account), BundleStore::new());
-        bundles.replace_all(self.believes.iter().map(|cluster| cluster.bundle(&[])).collect()).unwrap();
-        let tls = server_config(&svid, &bundles, &[alpn::DATA], ClientAuth::Required, None).unwrap();
+        bundles
+            .replace_all(self.believes.iter().map(|cluster| cluster.bundle(&[])).collect())
+            .unwrap();
+        let tls =
+            server_config(&svid, &bundles, &[alpn::DATA], ClientAuth::Required, None).unwrap();
         let max_streams = config.transport.max_streams.min(config.limits.max_streams_per_peer);
         let stream_receive_window = self.window;
-        let transport = TransportSettings { stream_receive_window, max_streams, ..config.transport.clone() };
+        let transport =
+            TransportSettings { stream_receive_window, max_streams, ..config.transport.clone() };
         let endpoint = OverlayEndpoint::new(&overlay, Some(tls), &transport).unwrap();
         let (gone, instance) = (Arc::new(Gone::default()), WorkloadId(self.instance));
         let membership = Arc::new(MeshMembership {
@@ -201,13 +218,18 @@ impl Setup<'_> {
         tasks.spawn_critical("trust", membership.trust.clone().run(tasks.token()));
         let (trigger, drain) = Drain::new();
         let own = self.cluster.facts.trust_domain.clone();
-        let open = config.services().into_keys().map(|service| (service, AccessRules::default())).collect();
+        let open = config
+            .services()
+            .into_keys()
+            .map(|service| (service, AccessRules::default()))
+            .collect();
         let policy = InboundPolicy::new(own.clone(), config.services(), BTreeMap::new(), open);
         let (exports, policy) = watch::channel(Arc::new(policy));
         let permits = || Arc::new(Semaphore::new(10_000));
         let spare_windows = SpareWindows::new(&transport);
         let trust = ServerTrust { ca_file: None, setting: "issuer-ca-file" };
-        let publishers = JwksClient::new(trust, JwksRefreshConfig::default(), &metrics.keys, &tasks);
+        let publishers =
+            JwksClient::new(trust, JwksRefreshConfig::default(), &metrics.keys, &tasks);
         let routes = watch::Sender::default();
         let inbound = Arc::new(InboundProxy {
             membership: Arc::clone(&membership),
@@ -239,7 +261,8 @@ impl Setup<'_> {
         };
         let counts = metrics.balance().clone();
         let (balance, cluster) = (config.balance.clone(), self.cluster.facts.id);
-        let balancers = Arc::new(LoadBalancers::new(balance, cluster, counts, overlay.any_alive(), 0.5));
+        let balancers =
+            Arc::new(LoadBalancers::new(balance, cluster, counts, overlay.any_alive(), 0.5));
         let pool = PeerPool::new(connector, Arc::clone(&balancers));
         let others = Others::default();
         let (told, known) = (Arc::clone(&others), routes.subscribe());
@@ -305,7 +328,8 @@ impl Node {
 
     /// As if connections of a direction had taken all descriptors, while what is returned lives.
     pub(super) fn fill_descriptors(&self, outbound: bool) -> OwnedSemaphorePermit {
-        let of = if outbound { &self.outbound.admission.descriptors } else { &self.inbound.descriptors };
+        let of =
+            if outbound { &self.outbound.admission.descriptors } else { &self.inbound.descriptors };
         of.take_all()
     }
 
@@ -314,7 +338,8 @@ impl Node {
         self.outbound.admission.descriptors.left()
     }
 
-    /// A connection of the application that was captured on its way to `original`, outside the mesh.
+    /// A connection of the application that was captured on its way to `original`, outside the
+    /// mesh.
     pub(super) async fn captured(&self, original: SocketAddr) -> TcpStream {
         let (listener, addr) = application().await;
         let (client, accepted) = tokio::join!(TcpStream::connect(addr), listener.accept());
@@ -351,7 +376,8 @@ impl Node {
         let bundles = &self.inbound.membership.bundles;
         let tls = client_config(rule, bundles, Some(&self.outbound.svid), alpn::DATA).unwrap();
         let to = OverlayDestination::Workload(cluster.endpoint(server).cid);
-        let connecting = self.endpoint.connect(to, tls, "sidecar.mesh", ConnectionKind::Data).unwrap();
+        let connecting =
+            self.endpoint.connect(to, tls, "sidecar.mesh", ConnectionKind::Data).unwrap();
         tokio::time::timeout(SOON, connecting).await.unwrap().unwrap()
     }
 
@@ -359,15 +385,23 @@ impl Node {
     pub(super) fn listen(&self) -> SocketAddr {
         let listener = bind_tcp("test", "--listen", "127.0.0.1:0".parse().unwrap()).unwrap();
         let addr = listener.local_addr().unwrap();
-        let route = OutboundRoute { service: service(), port: PortKey::tcp(80), view: self.view.subscribe() };
+        let route = OutboundRoute {
+            service: service(),
+            port: PortKey::tcp(80),
+            view: self.view.subscribe(),
+        };
         self.tasks.spawn("listen", Arc::clone(&self.outbound).listen(listener, route));
         addr
     }
 
-    /// Whether it is known at once what `tcp`, which leads to the test's service, speaks, or that nobody waits to hear it.
+    /// Whether it is known at once what `tcp`, which leads to the test's service, speaks, or that
+    /// nobody waits to hear it.
     pub(super) async fn knows_speech(&self, tcp: &TcpStream) -> bool {
-        let mut route =
-            OutboundRoute { service: service(), port: PortKey::tcp(80), view: self.view.subscribe() };
+        let mut route = OutboundRoute {
+            service: service(),
+            port: PortKey::tcp(80),
+            view: self.view.subscribe(),
+        };
         tokio::select! {
             biased;
             begins = protocol_detection::detect(&self.outbound, tcp, &mut route) => begins.is_ok(),
@@ -379,10 +413,16 @@ impl Node {
     pub(super) fn listen_udp(&self, port: u16) -> SocketAddr {
         let socket = udp::bind("127.0.0.1:0".parse().unwrap()).unwrap();
         let addr = socket.local_addr().unwrap();
-        let route =
-            OutboundRoute { service: service(), port: PortKey::udp(port), view: self.view.subscribe() };
-        let flows =
-            UdpListener::new(&self.outbound, FlowSource::port(socket).unwrap(), FlowRoutes::One(route));
+        let route = OutboundRoute {
+            service: service(),
+            port: PortKey::udp(port),
+            view: self.view.subscribe(),
+        };
+        let flows = UdpListener::new(
+            &self.outbound,
+            FlowSource::port(socket).unwrap(),
+            FlowRoutes::One(route),
+        );
         self.tasks.spawn("listen udp", flows.run(std::future::pending()));
         addr
     }
@@ -390,7 +430,9 @@ impl Node {
     /// The metric whose name and labels begin with `line`, 0 if there is none.
     pub(super) fn metric(&self, line: &str) -> u64 {
         let text = self.text.encode();
-        let found = text.lines().find_map(|found| found.split_once(line)?.1.rsplit(' ').next()?.parse().ok());
+        let found = text
+            .lines()
+            .find_map(|found| found.split_once(line)?.1.rsplit(' ').next()?.parse().ok());
         found.unwrap_or(0)
     }
 
@@ -413,13 +455,20 @@ impl Node {
         let served = BTreeMap::from([(service(), ports())]);
         let exported = BTreeMap::from([(service(), domains)]);
         let open = BTreeMap::from([(service(), AccessRules::default())]);
-        self.exports.send_replace(Arc::new(InboundPolicy::new(self.own.clone(), served, exported, open)));
+        self.exports.send_replace(Arc::new(InboundPolicy::new(
+            self.own.clone(),
+            served,
+            exported,
+            open,
+        )));
     }
 
     /// Waits until `count` connections of `direction` ended for `reason`.
     pub(super) async fn ended(&self, direction: TrafficDirection, reason: &str, count: usize) {
-        let line =
-            format!("outcomes_total{{direction=\"{}\",reason=\"{reason}\"}} {count}\n", direction.as_str());
+        let line = format!(
+            "outcomes_total{{direction=\"{}\",reason=\"{reason}\"}} {count}\n",
+            direction.as_str()
+        );
         let mut last = String::new();
         let wait = async {
             loop {
@@ -456,7 +505,11 @@ impl Node {
     pub(super) async fn task_sizes(&self, target: PeerTarget) -> (usize, usize) {
         let (_listener, addr) = application().await;
         let tcp = TcpStream::connect(addr).await.unwrap();
-        let route = OutboundRoute { service: service(), port: PortKey::tcp(80), view: self.view.subscribe() };
+        let route = OutboundRoute {
+            service: service(),
+            port: PortKey::tcp(80),
+            view: self.view.subscribe(),
+        };
         let taken = self.outbound.admission.admit(tcp, addr, None, None).unwrap();
         let outbound = Arc::clone(&self.outbound).run(taken, route);
         let peer = self.pool.up(target).unwrap();
@@ -548,7 +601,12 @@ pub(super) async fn pair_with(upstream: SocketAddr, direct: bool, window: u32) -
 }
 
 /// Both with `limits`, as lines of that table.
-pub(super) async fn pair_limited(upstream: SocketAddr, direct: bool, window: u32, limits: &str) -> Pair {
+pub(super) async fn pair_limited(
+    upstream: SocketAddr,
+    direct: bool,
+    window: u32,
+    limits: &str,
+) -> Pair {
     let cluster = Cluster::new("iad", 1);
     let forwarder = Forwarder::start(&[&cluster]);
     let node = |instance, account, upstream| Setup {

@@ -27,7 +27,8 @@ pub(super) fn text(text: impl Into<Bytes>) -> Body {
     Full::new(text.into()).map_err(|never: Infallible| match never {}).boxed()
 }
 
-/// An application that echoes the body, its trailers included, and says in a field what it was asked.
+/// An application that echoes the body, its trailers included, and says in a field what it was
+/// asked.
 async fn respond(tag: &str, request: Request<Incoming>) -> Response<Body> {
     let asked = format!("{tag} {:?} {} {}", request.version(), request.method(), request.uri());
     let mut fields = request.headers().clone();
@@ -48,7 +49,9 @@ async fn respond(tag: &str, request: Request<Incoming>) -> Response<Body> {
         "/missing" => Response::builder().status(404).body(text("no such thing")).unwrap(),
         _ => Response::new(request.into_body().boxed()),
     };
-    fields.extend(response.headers().clone().into_iter().filter_map(|(name, value)| Some((name?, value))));
+    fields.extend(
+        response.headers().clone().into_iter().filter_map(|(name, value)| Some((name?, value))),
+    );
     for (name, value) in &fields {
         response.headers_mut().insert(name, value.clone());
     }
@@ -68,7 +71,9 @@ pub(super) async fn web(tag: &'static str) -> (SocketAddr, Arc<AtomicUsize>) {
         while let Ok((tcp, _)) = listener.accept().await {
             counted.fetch_add(1, Relaxed);
             tokio::spawn(async move {
-                let answer = service_fn(|request| async { Ok::<_, Infallible>(respond(tag, request).await) });
+                let answer = service_fn(|request| async {
+                    Ok::<_, Infallible>(respond(tag, request).await)
+                });
                 let builder = auto::Builder::new(TokioExecutor::new());
                 let _ = builder.serve_connection_with_upgrades(TokioIo::new(tcp), answer).await;
             });
@@ -99,7 +104,8 @@ pub(super) async fn one(addr: SocketAddr) -> http1::SendRequest<Body> {
 
 pub(super) async fn two(addr: SocketAddr) -> http2::SendRequest<Body> {
     let tcp = TcpStream::connect(addr).await.unwrap();
-    let (sender, connection) = http2::handshake(TokioExecutor::new(), TokioIo::new(tcp)).await.unwrap();
+    let (sender, connection) =
+        http2::handshake(TokioExecutor::new(), TokioIo::new(tcp)).await.unwrap();
     tokio::spawn(connection);
     sender
 }
@@ -129,8 +135,10 @@ async fn requests_of_one_connection_are_answered_one_by_one() {
     for turn in 0..50 {
         sender.ready().await.unwrap();
         let said = Bytes::from(vec![b'x'; turn * 2_000]);
-        let response =
-            timeout(SOON, sender.send_request(post("/a?b=c", text(said.clone())))).await.unwrap().unwrap();
+        let response = timeout(SOON, sender.send_request(post("/a?b=c", text(said.clone()))))
+            .await
+            .unwrap()
+            .unwrap();
         assert_eq!((response.status(), response.version()), (StatusCode::OK, Version::HTTP_11));
         assert_eq!(field(&response, "x-asked"), "a HTTP/1.1 POST /a?b=c");
         assert_eq!(field(&response, "host"), "pay.shop.mesh");
@@ -144,7 +152,8 @@ async fn requests_of_one_connection_are_answered_one_by_one() {
     let connections = connections.load(Relaxed);
     assert!(connections <= 5, "the application's connection is kept: {connections}");
     for (node, direction) in [(&pair.client, "outbound"), (&pair.server, "inbound")] {
-        node.shows(&format!("causeway_sidecar_requests_total{{direction=\"{direction}\"}} 51")).await;
+        node.shows(&format!("causeway_sidecar_requests_total{{direction=\"{direction}\"}} 51"))
+            .await;
     }
 }
 
@@ -170,11 +179,15 @@ async fn calls_of_grpc_stream_both_ways_and_end_in_trailers() {
     let pair = http_pair(web("a").await.0).await;
     let mut sender = two(pair.listen).await;
     let (say, heard) = mpsc::channel::<Result<Frame<Bytes>, hyper::Error>>(1);
-    let stream =
-        futures_util::stream::unfold(heard, |mut heard| async { Some((heard.recv().await?, heard)) });
-    let request = Request::post("http://pay.shop.mesh/Chat/Talk").header("content-type", "application/grpc");
+    let stream = futures_util::stream::unfold(heard, |mut heard| async {
+        Some((heard.recv().await?, heard))
+    });
     let request =
-        request.header("te", "trailers").body(BoxBody::new(StreamBody::new(Box::pin(stream)))).unwrap();
+        Request::post("http://pay.shop.mesh/Chat/Talk").header("content-type", "application/grpc");
+    let request = request
+        .header("te", "trailers")
+        .body(BoxBody::new(StreamBody::new(Box::pin(stream))))
+        .unwrap();
     let mut response = timeout(SOON, sender.send_request(request)).await.unwrap().unwrap();
     assert_eq!(field(&response, "x-asked"), "a HTTP/2.0 POST http://pay.shop.mesh/Chat/Talk");
     for word in ["one", "two", "three"] {
@@ -211,9 +224,10 @@ async fn nobody_can_pretend_to_be_the_mesh_or_somebody_else() {
     let pair = http_pair(web("a").await.0).await;
     let mut sender = one(pair.listen).await;
     let mut request = get("/");
-    for (name, value) in
-        [("x-forwarded-client-cert", "URI=spiffe://iad.mesh/ns/shop/sa/root"), ("causeway-id", "root")]
-    {
+    for (name, value) in [
+        ("x-forwarded-client-cert", "URI=spiffe://iad.mesh/ns/shop/sa/root"),
+        ("causeway-id", "root"),
+    ] {
         request.headers_mut().insert(name, value.parse().unwrap());
     }
     let response = sender.send_request(request).await.unwrap();
@@ -255,8 +269,11 @@ async fn the_mesh_says_why_it_did_not_ask_the_application() {
     let pair = http_pair(closed).await;
     let mut sender = one(pair.listen).await;
     let response = timeout(SOON, sender.send_request(get("/"))).await.unwrap().unwrap();
-    let said =
-        (response.status().as_u16(), field(&response, REASON.as_str()), field(&response, HOP.as_str()));
+    let said = (
+        response.status().as_u16(),
+        field(&response, REASON.as_str()),
+        field(&response, HOP.as_str()),
+    );
     assert_eq!(said, (503, "upstream-refused", "server-sidecar"));
     sender.ready().await.unwrap();
     let mut call = get("/Chat/Talk");
@@ -344,8 +361,11 @@ async fn an_application_that_hangs_up_is_named() {
     let pair = http_pair(crashing().await.0).await;
     let mut sender = one(pair.listen).await;
     let response = timeout(SOON, sender.send_request(post("/", text("x")))).await.unwrap().unwrap();
-    let said =
-        (response.status().as_u16(), field(&response, REASON.as_str()), field(&response, HOP.as_str()));
+    let said = (
+        response.status().as_u16(),
+        field(&response, REASON.as_str()),
+        field(&response, HOP.as_str()),
+    );
     assert_eq!(said, (502, "upstream-closed", "server-sidecar"));
 }
 
@@ -393,12 +413,16 @@ async fn what_may_be_repeated_is_asked_of_another_endpoint_when_the_first_is_gon
     let response = timeout(SOON, repeated).await.unwrap().unwrap();
     assert_eq!((response.status(), &field(&response, "x-asked")[..1]), (StatusCode::OK, "b"));
     let response = timeout(SOON, told).await.unwrap().unwrap();
-    let said =
-        (response.status().as_u16(), field(&response, REASON.as_str()), field(&response, HOP.as_str()));
+    let said = (
+        response.status().as_u16(),
+        field(&response, REASON.as_str()),
+        field(&response, HOP.as_str()),
+    );
     assert_eq!(said, (503, "going-away", "client-sidecar"));
 }
 
-/// The application takes a request on a connection that it keeps, and ends: nobody listens where the request is sent again.
+/// The application takes a request on a connection that it keeps, and ends: nobody listens where
+/// the request is sent again.
 #[tokio::test]
 async fn a_request_goes_to_another_endpoint_when_the_application_of_the_first_ends() {
     let (listener, addr) = application().await;
@@ -429,7 +453,8 @@ async fn a_request_goes_to_another_endpoint_when_the_application_of_the_first_en
 async fn a_body_of_unknown_length_arrives_with_whatever_method() {
     let pair = http_pair(web("a").await.0).await;
     let mut tcp = TcpStream::connect(pair.listen).await.unwrap();
-    let asked = "GET /search HTTP/1.1\r\nhost: a\r\ntransfer-encoding: chunked\r\nconnection: close\r\n\r\n5\r\nquery\r\n0\r\n\r\n";
+    let asked = "GET /search HTTP/1.1\r\nhost: a\r\ntransfer-encoding: chunked\r\nconnection: \
+        close\r\n\r\n5\r\nquery\r\n0\r\n\r\n";
     tcp.write_all(asked.as_bytes()).await.unwrap();
     let mut answer = String::new();
     timeout(SOON, tcp.read_to_string(&mut answer)).await.unwrap().unwrap();

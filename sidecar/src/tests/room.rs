@@ -12,7 +12,8 @@ use tokio::time::{sleep, timeout};
 /// How much one stream may have unread, in bytes.
 const WINDOW: u32 = 64 << 10;
 /// A connection has room for 16 of them.
-const ROOM: &str = "[transport]\nstream-receive-window = 65536\nconnection-receive-window = 1048576";
+const ROOM: &str =
+    "[transport]\nstream-receive-window = 65536\nconnection-receive-window = 1048576";
 const STALLED: usize = 40;
 /// What is done on a new connection takes no longer beside them.
 const QUICK: Duration = Duration::from_secs(2);
@@ -31,7 +32,8 @@ async fn flood(mut to: impl AsyncWrite + Unpin, moved: Arc<AtomicU64>) {
     }
 }
 
-/// An application that does what the first byte says: it talks for ever, reads nothing, or says back what it is told.
+/// An application that does what the first byte says: it talks for ever, reads nothing, or says
+/// back what it is told.
 async fn application(moved: &Arc<AtomicU64>) -> SocketAddr {
     let socket = short();
     socket.bind("127.0.0.1:0".parse().unwrap()).unwrap();
@@ -123,12 +125,14 @@ async fn an_application_that_stood_still_gets_what_came_meanwhile_and_after() {
     let (mut said, mut heard, mut buffer) = (5, 0, vec![0; 1 << 20]);
     for _ in 0..5 {
         // in small pieces, so that the relay has looked for more in vain when it finds no room
-        while let Ok(written) = timeout(Duration::from_millis(200), client.write(&[7; 4096])).await {
+        while let Ok(written) = timeout(Duration::from_millis(200), client.write(&[7; 4096])).await
+        {
             said += written.unwrap();
             tokio::task::yield_now().await;
         }
         while heard < said {
-            heard += timeout(SOON, server.read(&mut buffer)).await.expect("the relay hangs").unwrap();
+            heard +=
+                timeout(SOON, server.read(&mut buffer)).await.expect("the relay hangs").unwrap();
         }
     }
 }

@@ -1,7 +1,9 @@
 //! Routes: what becomes of each request is what its rule says.
 
 use super::mesh::{Node, Pair, SOON};
-use super::requests::{Body, all, another, crashing, field, get, http, http_pair, one, post, text, web};
+use super::requests::{
+    Body, all, another, crashing, field, get, http, http_pair, one, post, text, web,
+};
 use causeway_control::CachedRoute;
 use causeway_http::{HOP, REASON};
 use causeway_model::{Revision, Route};
@@ -51,13 +53,19 @@ async fn canary(pair: &Pair, upstream: SocketAddr) -> Node {
     node
 }
 
-pub(super) async fn ask(sender: &mut SendRequest<Body>, request: Request<Body>) -> Response<Incoming> {
+pub(super) async fn ask(
+    sender: &mut SendRequest<Body>,
+    request: Request<Body>,
+) -> Response<Incoming> {
     sender.ready().await.unwrap();
     timeout(SOON, sender.send_request(request)).await.unwrap().unwrap()
 }
 
 /// The status and the reason, if the mesh answered.
-pub(super) async fn outcome(sender: &mut SendRequest<Body>, request: Request<Body>) -> (u16, String) {
+pub(super) async fn outcome(
+    sender: &mut SendRequest<Body>,
+    request: Request<Body>,
+) -> (u16, String) {
     let response = ask(sender, request).await;
     let said = (response.status().as_u16(), field(&response, REASON.as_str()).to_owned());
     assert_eq!(field(&response, HOP.as_str()).is_empty(), said.1.is_empty());
@@ -75,11 +83,15 @@ async fn requests_go_where_their_rule_says_by_weight() {
     let pair = http_pair(web("a").await.0).await;
     let _new = canary(&pair, web("b").await.0).await;
     let split = |old: u32, new: u32| {
-        let backends = json!([{ "name": "pay.shop", "weight": old }, { "name": "new.shop", "weight": new }]);
+        let backends =
+            json!([{ "name": "pay.shop", "weight": old }, { "name": "new.shop", "weight": new }]);
         let header = json!([{ "name": "x-new", "value": "yes" }]);
         rules(
             &pair,
-            &json!([{ "backendRefs": backends }, { "matches": [{ "headers": header }], "backendRefs": [{ "name": "new.shop" }] }]),
+            &json!([
+                { "backendRefs": backends },
+                { "matches": [{ "headers": header }], "backendRefs": [{ "name": "new.shop" }] }
+            ]),
         );
     };
     let mut sender = one(pair.listen).await;
@@ -95,9 +107,11 @@ async fn requests_go_where_their_rule_says_by_weight() {
         assert!(counts[1].abs_diff(expected) <= 2, "{counts:?} for {old} to {new}");
     }
     split(1, 0);
-    for (request, tag) in
-        [(get("/"), "a"), (with(get("/"), "x-new", "yes"), "b"), (with(get("/"), "x-new", "no"), "a")]
-    {
+    for (request, tag) in [
+        (get("/"), "a"),
+        (with(get("/"), "x-new", "yes"), "b"),
+        (with(get("/"), "x-new", "no"), "a"),
+    ] {
         let response = ask(&mut sender, request).await;
         assert!(field(&response, "x-asked").starts_with(tag));
         all(response).await;
@@ -112,26 +126,44 @@ async fn requests_and_answers_are_changed_on_their_way() {
         &json!([{
             "matches": [{ "path": { "value": "/old" } }],
             "filters": [
-                { "requestHeaderModifier": { "set": [{ "name": "x-set", "value": "1" }], "remove": ["x-gone"] } },
-                { "responseHeaderModifier": { "add": [{ "name": "x-added", "value": "2" }], "remove": ["x-hidden"] } },
-                { "urlRewrite": { "hostname": "inner.example", "path": { "replacePrefixMatch": "/new" } } },
+                {
+                    "requestHeaderModifier": {
+                        "set": [{ "name": "x-set", "value": "1" }], "remove": ["x-gone"]
+                    }
+                },
+                {
+                    "responseHeaderModifier": {
+                        "add": [{ "name": "x-added", "value": "2" }], "remove": ["x-hidden"]
+                    }
+                },
+                {
+                    "urlRewrite": {
+                        "hostname": "inner.example", "path": { "replacePrefixMatch": "/new" }
+                    }
+                },
             ],
         }, {
             "matches": [{ "path": { "value": "/moved" } }],
-            "filters": [{ "requestRedirect": { "scheme": "https", "hostname": "a.org", "statusCode": 301 } }],
+            "filters": [{
+                "requestRedirect": { "scheme": "https", "hostname": "a.org", "statusCode": 301 }
+            }],
         }]),
     );
     let mut sender = one(pair.listen).await;
     let request = with(with(get("/x/..//old/%61?q=1"), "x-gone", "x"), "x-hidden", "x");
     let response = ask(&mut sender, request).await;
     assert_eq!(field(&response, "x-asked"), "a HTTP/1.1 GET /new/a?q=1");
-    let fields =
-        ["x-set", "x-gone", "x-added", "x-hidden", "host"].map(|name| field(&response, name).to_owned());
+    let fields = ["x-set", "x-gone", "x-added", "x-hidden", "host"]
+        .map(|name| field(&response, name).to_owned());
     assert_eq!(fields, ["1", "", "2", "", "inner.example"]);
     all(response).await;
 
     let response = ask(&mut sender, get("/moved/a?b")).await;
-    let said = (response.status().as_u16(), field(&response, "location"), field(&response, REASON.as_str()));
+    let said = (
+        response.status().as_u16(),
+        field(&response, "location"),
+        field(&response, REASON.as_str()),
+    );
     assert_eq!(said, (301, "https://a.org/moved/a?b", "redirected"));
     all(response).await;
     assert_eq!(outcome(&mut sender, get("/else")).await, (404, "no-route".into()));
@@ -153,11 +185,13 @@ async fn a_path_that_no_rule_looks_at_arrives_as_it_was_written() {
     }
 }
 
-/// An application that answers what `answer` says to the n-th request, after that time. Counts them.
+/// An application that answers what `answer` says to the n-th request, after that time. Counts
+/// them.
 pub(super) async fn scripted(
     answer: impl Fn(usize, &Request<Incoming>) -> (Duration, u16) + Clone + Send + Sync + 'static,
 ) -> (SocketAddr, Arc<AtomicUsize>) {
-    let ((listener, addr), count) = (super::mesh::application().await, Arc::new(AtomicUsize::new(0)));
+    let ((listener, addr), count) =
+        (super::mesh::application().await, Arc::new(AtomicUsize::new(0)));
     let counted = Arc::clone(&count);
     tokio::spawn(async move {
         while let Ok((tcp, _)) = listener.accept().await {
@@ -188,7 +222,8 @@ pub(super) async fn scripted(
 #[tokio::test]
 async fn failures_are_tried_again_as_the_rule_allows() {
     // every second one fails
-    let (addr, asked) = scripted(|count, _| (Duration::ZERO, if count % 2 == 0 { 503 } else { 200 })).await;
+    let (addr, asked) =
+        scripted(|count, _| (Duration::ZERO, if count % 2 == 0 { 503 } else { 200 })).await;
     let pair = http_pair(addr).await;
     let retry = |policy: Value| rules(&pair, &json!([{ "retry": policy }]));
     let plenty = json!({ "percent": 100, "minPerSecond": 1000 });
@@ -232,7 +267,8 @@ async fn time_is_bounded_for_each_try_and_for_all() {
     let (addr, asked) = scripted(slow).await;
     let pair = http_pair(addr).await;
     let retry = json!({ "on": ["5xx"], "budget": { "minPerSecond": 1000 } });
-    let timeouts = |timeouts: Value| rules(&pair, &json!([{ "timeouts": timeouts, "retry": retry }]));
+    let timeouts =
+        |timeouts: Value| rules(&pair, &json!([{ "timeouts": timeouts, "retry": retry }]));
     let mut sender = one(pair.listen).await;
     timeouts(json!({ "backendRequest": "100ms" }));
     assert_eq!(outcome(&mut sender, get("/")).await, (200, String::new()));
@@ -274,8 +310,9 @@ async fn an_answer_that_stops_half_way_is_cut_off_where_its_end_has_a_time() {
 async fn the_deadline_of_a_call_goes_on_to_the_next_hop() {
     let pair = http_pair(web("a").await.0).await;
     let mut sender = one(pair.listen).await;
-    let call =
-        |timeout| with(with(get("/Chat/Talk"), "content-type", "application/grpc"), "grpc-timeout", timeout);
+    let call = |timeout| {
+        with(with(get("/Chat/Talk"), "content-type", "application/grpc"), "grpc-timeout", timeout)
+    };
     for (rule, caller, at_most) in [("5s", "30S", 5_000), ("30s", "4S", 4_000)] {
         rules(&pair, &json!([{ "timeouts": { "request": rule } }]));
         let response = ask(&mut sender, call(caller)).await;
@@ -334,9 +371,13 @@ async fn a_rate_is_kept_and_says_when_to_come_back() {
 
 #[tokio::test]
 async fn a_backend_that_fails_is_left_alone_and_probed() {
-    let (addr, asked) = scripted(|count, _| (Duration::ZERO, if count < 3 { 500 } else { 200 })).await;
+    let (addr, asked) =
+        scripted(|count, _| (Duration::ZERO, if count < 3 { 500 } else { 200 })).await;
     let pair = http_pair(addr).await;
-    rules(&pair, &json!([{ "circuitBreaker": { "consecutiveErrors": 3, "openFor": "300ms", "probes": 1 } }]));
+    rules(
+        &pair,
+        &json!([{ "circuitBreaker": { "consecutiveErrors": 3, "openFor": "300ms", "probes": 1 } }]),
+    );
     let mut sender = one(pair.listen).await;
     for _ in 0..3 {
         assert_eq!(outcome(&mut sender, get("/")).await, (500, String::new()));
@@ -403,10 +444,12 @@ async fn only_so_many_connections_are_open_whose_requests_are_not_looked_at() {
 #[tokio::test]
 async fn another_endpoint_is_asked_when_the_first_takes_long() {
     let long = Duration::from_millis(700);
-    let slow = move |count, _: &Request<Incoming>| (if count == 0 { long } else { Duration::ZERO }, 200);
+    let slow =
+        move |count, _: &Request<Incoming>| (if count == 0 { long } else { Duration::ZERO }, 200);
     let (addr, asked) = scripted(slow).await;
     let pair = http_pair(addr).await;
-    let hedge = |budget: Value| rules(&pair, &json!([{ "hedge": { "after": "50ms", "budget": budget } }]));
+    let hedge =
+        |budget: Value| rules(&pair, &json!([{ "hedge": { "after": "50ms", "budget": budget } }]));
     let mut sender = one(pair.listen).await;
     let mut takes = async |request| {
         asked.store(0, Relaxed);
@@ -431,7 +474,8 @@ async fn requests_of_a_session_go_to_one_endpoint() {
     for session in 0..40 {
         let mut tags = std::collections::BTreeSet::new();
         for _ in 0..5 {
-            let response = ask(&mut sender, with(get("/"), "cookie", &format!("x=1; sid=s{session}"))).await;
+            let response =
+                ask(&mut sender, with(get("/"), "cookie", &format!("x=1; sid=s{session}"))).await;
             tags.insert(field(&response, "x-asked").starts_with('b'));
             all(response).await;
         }
@@ -444,9 +488,14 @@ async fn requests_of_a_session_go_to_one_endpoint() {
 #[tokio::test]
 async fn copies_of_requests_go_elsewhere_and_nobody_waits_for_them() {
     let pair = http_pair(web("a").await.0).await;
-    let (addr, copied) = scripted(|_, request| (SOON, u16::from(request.method() == "POST") + 200)).await;
+    let (addr, copied) =
+        scripted(|_, request| (SOON, u16::from(request.method() == "POST") + 200)).await;
     let _new = canary(&pair, addr).await;
-    let mirror = |percent: u32| json!([{ "requestMirror": { "backendRef": { "name": "new.shop" }, "percent": percent } }]);
+    let mirror = |percent: u32| {
+        json!([
+            { "requestMirror": { "backendRef": { "name": "new.shop" }, "percent": percent } }
+        ])
+    };
     let mut sender = one(pair.listen).await;
     rules(&pair, &json!([{ "filters": mirror(100) }]));
     for _ in 0..5 {
@@ -469,8 +518,10 @@ async fn no_more_requests_are_under_way_than_are_answered_without_a_queue() {
         outcome(&mut sender, get("/")).await
     });
     let outcomes = futures_util::future::join_all(asked).await;
-    let refused =
-        outcomes.iter().filter(|(status, reason)| *status == 503 && reason == "concurrency-limit").count();
+    let refused = outcomes
+        .iter()
+        .filter(|(status, reason)| *status == 503 && reason == "concurrency-limit")
+        .count();
     assert!((10..30).contains(&refused), "{outcomes:?}");
 }
 

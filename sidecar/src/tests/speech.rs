@@ -1,4 +1,5 @@
-//! What is spoken on a port that does not say so: requests are found, and nothing else notices that they were looked for.
+//! What is spoken on a port that does not say so: requests are found, and nothing else notices that
+//! they were looked for.
 
 use super::access::Talk;
 use super::mesh::{Pair, SOON, WINDOW, application, ask, echo, pair, pair_limited, until};
@@ -47,7 +48,8 @@ fn govern(pair: &Pair, port: &str, policy: Value) {
     let rules = AccessRules::for_service(&service, [(&name, &policy)], Arc::default());
     let served = BTreeMap::from([(service.clone(), ports(port))]);
     let own = pair.cluster.facts.trust_domain.clone();
-    let policy = InboundPolicy::new(own, served, BTreeMap::new(), BTreeMap::from([(service, rules)]));
+    let policy =
+        InboundPolicy::new(own, served, BTreeMap::new(), BTreeMap::from([(service, rules)]));
     pair.server.exports.send_replace(Arc::new(policy));
 }
 
@@ -246,7 +248,8 @@ async fn rules_for_requests_hold_whatever_a_connection_looks_like() {
     let (addr, connections) = web("a").await;
     let pair = pair(addr).await;
     let allows = json!([{ "action": "allow", "to": [{ "paths": ["/public"] }] }]);
-    let denies = json!([{ "action": "allow" }, { "action": "deny", "to": [{ "paths": ["/admin"] }] }]);
+    let denies =
+        json!([{ "action": "allow" }, { "action": "deny", "to": [{ "paths": ["/admin"] }] }]);
     for rules in [allows, denies] {
         rule(&pair, "80", &json!([]), &rules);
         let before = connections.load(Relaxed);
@@ -259,7 +262,10 @@ async fn rules_for_requests_hold_whatever_a_connection_looks_like() {
             "GET http://a/admin HTTP/1.1\r\nhost: a\r\n\r\n",
         ] {
             let answer = ask(pair.listen, hidden.as_bytes()).await;
-            assert!(!answer.as_ref().is_ok_and(|answer| !answer.is_empty()), "{hidden:?} got {answer:?}");
+            assert!(
+                !answer.as_ref().is_ok_and(|answer| !answer.is_empty()),
+                "{hidden:?} got {answer:?}"
+            );
         }
         let odd = ask(pair.listen, b"GET /admin?a=<b> HTTP/1.1\r\nhost: a\r\n\r\n").await.unwrap();
         assert!(odd.starts_with(b"HTTP/1.1 403 "), "{}", odd.escape_ascii());
@@ -270,7 +276,12 @@ async fn rules_for_requests_hold_whatever_a_connection_looks_like() {
 #[tokio::test]
 async fn who_says_nothing_where_only_requests_may_pass_is_given_time_for_one() {
     let pair = pair(web("a").await.0).await;
-    rule(&pair, "80", &json!([]), &json!([{ "action": "allow", "to": [{ "paths": ["/public"] }] }]));
+    rule(
+        &pair,
+        "80",
+        &json!([]),
+        &json!([{ "action": "allow", "to": [{ "paths": ["/public"] }] }]),
+    );
     let denied = "causeway_sidecar_outcomes_total{direction=\"inbound\",reason=\"denied\"}";
     for _ in 0..3 {
         let tcp = TcpStream::connect(pair.listen).await.unwrap();
@@ -282,7 +293,11 @@ async fn who_says_nothing_where_only_requests_may_pass_is_given_time_for_one() {
     assert_eq!(pair.server.value(denied), 1, "it is asked for once");
     let mut waits = TcpStream::connect(pair.listen).await.unwrap();
     let end = timeout(SOON, waits.read_u8()).await.unwrap().unwrap_err();
-    assert_eq!(end.kind(), std::io::ErrorKind::ConnectionReset, "whoever waits for the server is told");
+    assert_eq!(
+        end.kind(),
+        std::io::ErrorKind::ConnectionReset,
+        "whoever waits for the server is told"
+    );
 }
 
 #[tokio::test]
@@ -291,14 +306,16 @@ async fn what_a_caller_calls_a_request_does_not_get_into_a_port_that_is_opaque()
     let pair = pair(addr).await;
     // the caller's sidecar takes it for a port with requests
     declare(&pair, "80/http", &[2]);
-    let policy =
-        json!({ "service": "pay.shop", "rules": [{ "action": "allow", "to": [{ "methods": ["POST"] }] }] });
+    let policy = json!({
+        "service": "pay.shop", "rules": [{ "action": "allow", "to": [{ "methods": ["POST"] }] }]
+    });
     govern(&pair, "80/http", policy.clone());
     let mut open = Talk::begin(&pair, "/").await;
     govern(&pair, "80/opaque", policy);
     open.ends().await;
     let before = connections.load(Relaxed);
-    let response = one(pair.listen).await.send_request(post("/", text("set a 0 0 1"))).await.unwrap();
+    let response =
+        one(pair.listen).await.send_request(post("/", text("set a 0 0 1"))).await.unwrap();
     let said = (response.status(), field(&response, "causeway-reason"));
     assert_eq!(said, (StatusCode::BAD_GATEWAY, "protocol-violation"));
     assert_eq!(connections.load(Relaxed), before, "the application heard none of it");
@@ -310,6 +327,10 @@ async fn bytes_that_nobody_reads_pass_where_tokens_count_only_if_the_port_is_opa
     let (issuers, said) = (json!([super::tokens::Signer::new().named()]), b"\x16\x03\x01");
     for (port, passes) in [("80", false), ("80/http", false), ("80/opaque", true)] {
         rule(&pair, port, &issuers, &json!([{ "action": "allow" }]));
-        assert_eq!(ask(pair.listen, said).await.is_ok_and(|answer| answer == said), passes, "{port}");
+        assert_eq!(
+            ask(pair.listen, said).await.is_ok_and(|answer| answer == said),
+            passes,
+            "{port}"
+        );
     }
 }

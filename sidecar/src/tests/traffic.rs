@@ -119,8 +119,12 @@ async fn a_thousand_streams_share_one_connection() {
     let open = timeout(SOON, echoes.join_all()).await.unwrap();
     let target = PeerTarget::Endpoint(pair.cluster.facts.id, WorkloadId(2));
     assert_eq!(pair.client.pool.load(target), 1000);
-    assert_eq!((pair.client.endpoint.open_connections(), pair.server.endpoint.open_connections()), (1, 1));
-    // what waits is the relay, on both sides: a stream that is idle holds little more than its state
+    assert_eq!(
+        (pair.client.endpoint.open_connections(), pair.server.endpoint.open_connections()),
+        (1, 1)
+    );
+    // what waits is the relay, on both sides: a stream that is idle holds little more than its
+    // state
     let sizes = pair.client.task_sizes(target).await;
     assert!(sizes.0 < 4096 && sizes.1 < 4096, "{sizes:?}");
     drop(open);

@@ -1,6 +1,8 @@
 //! Who may serve, who may call, and what an application sees when they may not.
 
-use super::mesh::{Cluster, Forwarder, Node, SOON, Setup, WINDOW, application, ask, echo, pair, until};
+use super::mesh::{
+    Cluster, Forwarder, Node, SOON, Setup, WINDOW, application, ask, echo, pair, until,
+};
 use crate::access_log::TrafficDirection::{Inbound, Outbound};
 use crate::candidates::PeerTarget;
 use causeway_identity::MAX_CLOCK_SKEW;
@@ -132,9 +134,10 @@ async fn what_cannot_be_reached_is_reset_with_its_reason() {
     assert!(began.elapsed() < Duration::from_secs(8));
     // the time of the handshake is over at about the same moment as that of the whole
     let reasons = ["connect-timeout", "timed-out"];
-    let one =
-        reasons.map(|reason| format!("outcomes_total{{direction=\"outbound\",reason=\"{reason}\"}} 1\n"));
-    until("it ended for want of time", || one.iter().any(|line| pair.client.text().contains(line))).await;
+    let one = reasons
+        .map(|reason| format!("outcomes_total{{direction=\"outbound\",reason=\"{reason}\"}} 1\n"));
+    until("it ended for want of time", || one.iter().any(|line| pair.client.text().contains(line)))
+        .await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

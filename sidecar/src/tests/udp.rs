@@ -35,7 +35,8 @@ fn nobody() -> SocketAddr {
     std::net::UdpSocket::bind("127.0.0.1:0").unwrap().local_addr().unwrap()
 }
 
-/// A client's sidecar and those of servers, each with its application, and where the first takes datagrams.
+/// A client's sidecar and those of servers, each with its application, and where the first takes
+/// datagrams.
 struct World {
     client: Node,
     servers: Vec<Node>,
@@ -118,11 +119,15 @@ async fn payloads_of_every_size_cross_both_ways() {
         let metric = |name: &str| node.metric(&format!("udp_{name}{{direction=\"{direction}\"}}"));
         assert_eq!((metric("flows_total"), metric("flows_open")), (1, 1));
         // what was delivered is counted a moment later
-        let counted =
-            || (metric("to_mesh_datagrams_total"), metric("from_mesh_datagrams_total")) == (100, 100);
+        let counted = || {
+            (metric("to_mesh_datagrams_total"), metric("from_mesh_datagrams_total")) == (100, 100)
+        };
         until("100 datagrams each way", counted).await;
         let bytes = 20 * (1 + 1400 + 9000 + 65_507);
-        assert_eq!((metric("to_mesh_bytes_total"), metric("from_mesh_bytes_total")), (bytes, bytes));
+        assert_eq!(
+            (metric("to_mesh_bytes_total"), metric("from_mesh_bytes_total")),
+            (bytes, bytes)
+        );
     }
     assert_eq!(world.client.metric("sidecar_connections_open{direction=\"outbound\"}"), 1);
 }
@@ -153,7 +158,8 @@ async fn all_that_is_said_at_once_arrives() {
     let (app, _) = udp_echo(b"").await;
     let world = world(&[Some(app)], "").await;
     let socket = caller(world.listen).await;
-    // nothing is connected yet: all of it waits for the handshake. More would not fit in the buffers of the applications
+    // nothing is connected yet: all of it waits for the handshake. More would not fit in the
+    // buffers of the applications
     for number in 0..50u8 {
         socket.send(&[&[number][..], &[7; 1399]].concat()).await.unwrap();
     }
@@ -288,7 +294,8 @@ async fn a_flood_of_flows_is_bounded() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn what_waits_for_a_connection_is_bounded_and_keeps_its_order() {
     let (app, _) = udp_echo(b"").await;
-    // nobody gives up while the machine is slow to fill the queue, and not after an attempt's second: there is one endpoint only
+    // nobody gives up while the machine is slow to fill the queue, and not after an attempt's
+    // second: there is one endpoint only
     let world = world(&[Some(app)], "connect-timeout = \"20s\"").await;
     world.forwarder.cut(true);
     let (socket, began) = (caller(world.listen).await, tokio::time::Instant::now());

@@ -1,4 +1,4 @@
-//! A flow of the application's: what its listener knows of it, and the task that opens it and sees to its stream.
+//! An outbound UDP flow: its shared state, and the task that opens and runs its stream.
 
 use super::flow_stream::{FlowContext, FlowEnd, relay_capsules};
 use super::listener::FlowRoutes;
@@ -22,16 +22,16 @@ use std::time::{Duration, Instant};
 use tokio::sync::OwnedSemaphorePermit;
 use tokio::time::sleep;
 
-/// How long a flow that could not be opened, or was refused, refuses what the application sends.
+/// How long a failed or refused flow drops the application's datagrams.
 const REFUSAL_PERIOD: Duration = Duration::from_secs(1);
-/// How long one does whose application was not there: another endpoint may have one.
+/// The same if the server application was down; another endpoint may work.
 const SHORT_REFUSAL_PERIOD: Duration = Duration::from_millis(100);
 
 const OPEN: u8 = 0;
 const REFUSING: u8 = 1;
 const ENDED: u8 = 2;
 
-/// A flow of the application's.
+/// An outbound UDP flow.
 #[derive(Debug)]
 pub(super) struct OutboundFlow {
     pub(super) sink: Arc<FlowSink>,
@@ -41,7 +41,7 @@ pub(super) struct OutboundFlow {
 }
 
 impl OutboundFlow {
-    /// One whose answers go to `socket`.
+    /// Creates a flow whose replies go to `socket`.
     pub(super) fn new(socket: FlowSocket, counts: FlowCounters, budget: &OutboxBudget) -> Self {
         Self {
             sink: Arc::new(FlowSink::new(socket, counts)),
@@ -51,7 +51,7 @@ impl OutboundFlow {
         }
     }
 
-    /// Takes what the application sent, which is behind the first [`FLOW_PREFIX`] bytes of `framed`. Never waits.
+    /// Sends the payload that follows the first [`FLOW_PREFIX`] bytes of `framed`. Never blocks.
     pub(super) fn send(&self, framed: &mut [u8], now: Instant) {
         let counts = &self.sink.counts;
         if self.state.load(Relaxed) != OPEN {
@@ -64,18 +64,18 @@ impl OutboundFlow {
         }
     }
 
-    /// The peer accepted it: from now on payloads go by `link`.
+    /// Marks the flow as accepted. Payloads use `link` from now on.
     pub(super) fn accept(&self, link: FlowUplink) {
-        // it is accepted once
+        // a flow is accepted only once
         self.outbox.accept(|| drop(self.link.set(link)));
     }
 
-    /// Whether what the application sends is another flow.
+    /// Whether further datagrams start a new flow.
     pub(super) fn is_ended(&self) -> bool {
         self.state.load(Relaxed) == ENDED
     }
 
-    /// Refuses what comes for a while, and has ended then.
+    /// Ends the flow, after dropping datagrams for `refusal_period`.
     async fn end(&self, refusal_period: Option<Duration>) {
         if let Some(time) = refusal_period {
             self.state.store(REFUSING, Relaxed);
@@ -86,7 +86,7 @@ impl OutboundFlow {
     }
 }
 
-/// Marks a flow as ended however its task ends.
+/// Marks a flow as ended when its task exits for any reason.
 struct FlowEndGuard(Arc<OutboundFlow>);
 
 impl Drop for FlowEndGuard {
@@ -95,7 +95,7 @@ impl Drop for FlowEndGuard {
     }
 }
 
-/// One flow with all that it holds.
+/// Runs one flow until it ends.
 pub(super) async fn run(
     outbound: Arc<OutboundProxy>,
     flow: Arc<OutboundFlow>,
@@ -106,7 +106,9 @@ pub(super) async fn run(
     let guard = FlowEndGuard(Arc::clone(&flow));
     let refusal_period = tokio::select! {
         () = outbound.admission.force_close.cancelled() => None,
-        refusal_period = relay_flow(&outbound, &flow, (&routes, key), &mut access) => refusal_period,
+        refusal_period = relay_flow(
+            &outbound, &flow, (&routes, key), &mut access
+        ) => refusal_period,
     };
     flow.sink.counts.report_to(&access.meter);
     access.datagrams = Some(flow.sink.counts.datagrams());
@@ -118,7 +120,7 @@ pub(super) async fn run(
     drop((guard, permit));
 }
 
-/// Carries a flow to its end; for how long it is to refuse then what the application sends.
+/// Opens and relays a flow. Returns how long to drop the application's datagrams afterwards.
 async fn relay_flow(
     outbound: &OutboundProxy,
     flow: &OutboundFlow,
@@ -165,7 +167,7 @@ async fn relay_flow(
     }
 }
 
-/// Tells the record of a flow how it ended.
+/// Records how a flow ended in its access log entry.
 pub(super) fn record_flow_end(end: FlowEnd, access: &mut AccessLogEntry, peer: &PeerConnection) {
     match end {
         FlowEnd::Done => access.set_reason("done"),
@@ -173,7 +175,7 @@ pub(super) fn record_flow_end(end: FlowEnd, access: &mut AccessLogEntry, peer: &
         FlowEnd::ProtocolViolation => {
             access.record_failure(
                 CloseCode::ProtocolViolation.reason(),
-                &"a capsule is longer than any payload",
+                &"a capsule exceeds the maximum payload size",
             );
         }
         FlowEnd::Relay(end) => access.record_relay_end(end, peer),

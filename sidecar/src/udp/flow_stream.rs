@@ -1,4 +1,4 @@
-//! The stream of a flow once it is opened: capsules both ways, and the end.
+//! Relays capsules on an open flow's stream until the flow ends.
 
 use super::outbox::FlowOutbox;
 use super::sink::FlowSink;
@@ -13,11 +13,11 @@ use std::pin::pin;
 use std::time::{Duration, Instant};
 use tokio::time::sleep;
 
-/// How much of the stream is read at a time.
+/// Maximum bytes per stream read.
 const READ_CHUNK_BYTES: usize = 64 << 10;
-/// How long a flow may be quiet while the sidecar drains: long enough for an answer over any distance.
+/// The idle timeout during a drain; long enough for a reply over any WAN.
 const DRAIN_IDLE_TIMEOUT: Duration = Duration::from_secs(1);
-/// How often a flow's record is told how many bytes it carried.
+/// How often byte counts are reported to the access log entry.
 const REPORT_INTERVAL: Duration = Duration::from_secs(5);
 
 /// How a flow ended.
@@ -25,11 +25,11 @@ const REPORT_INTERVAL: Duration = Duration::from_secs(5);
 pub(super) enum FlowEnd {
     /// The peer ended it.
     Done,
-    /// Nothing was carried for as long as a flow may be quiet.
+    /// The idle timeout expired.
     Idle,
     /// The peer reset it, or the connection is gone.
     Relay(RelayEnd),
-    /// The peer broke the protocol.
+    /// The peer violated the protocol.
     ProtocolViolation,
 }
 
@@ -42,19 +42,19 @@ impl FlowEnd {
     }
 }
 
-/// What is written to a flow's stream. Cancelling a write loses nothing.
+/// Writes capsules to a flow's stream. Cancelling a write loses nothing.
 #[derive(Debug, Default)]
 pub(super) struct CapsuleWriter {
     rest: Vec<Bytes>,
 }
 
 impl CapsuleWriter {
-    /// Begins with `first`.
+    /// Creates a writer that sends `first` before any capsule.
     pub(super) fn new(first: Bytes) -> Self {
         Self { rest: vec![first] }
     }
 
-    /// Writes what waits, and what comes to wait, until the stream takes no more. Cancel safe.
+    /// Writes queued payloads until the stream fails. Cancel safe.
     pub(super) async fn run(&mut self, send: &mut SendStream, outbox: &FlowOutbox) -> RelayEnd {
         loop {
             let capsules = outbox.capsules();
@@ -73,18 +73,18 @@ impl CapsuleWriter {
     }
 }
 
-/// What a flow is besides its stream.
+/// The state of a flow apart from its stream.
 pub(super) struct FlowContext<'a> {
     pub(super) outbox: &'a FlowOutbox,
     pub(super) sink: &'a FlowSink,
-    /// Its record's count of bytes.
+    /// The byte meter of its access log entry.
     pub(super) meter: &'a ByteMeter,
-    /// How long it may be quiet.
+    /// The idle timeout.
     pub(super) idle: Duration,
     pub(super) drain: &'a Drain,
 }
 
-/// Carries capsules both ways until the flow ends, and ends the stream if that is this side's part.
+/// Relays capsules in both directions until the flow ends, then closes the stream.
 pub(super) async fn relay_capsules(
     stream: &mut RelayStream,
     mut writer: CapsuleWriter,
@@ -125,12 +125,16 @@ async fn read(recv: &mut RecvStream, sink: &FlowSink) -> FlowEnd {
 }
 
 impl FlowContext<'_> {
-    /// Resolves when nothing was carried for as long as a flow may be quiet, or for a moment while the sidecar drains: then
-    /// nobody would know otherwise that a flow is over. Tells the record of what is carried meanwhile.
+    /// Resolves on the idle timeout, which is shortened during a drain because UDP has no close.
+    /// Reports byte counts meanwhile.
     async fn wait_idle(&self) {
         let mut draining = pin!(self.drain.started());
         loop {
-            let limit = if self.drain.is_draining() { self.idle.min(DRAIN_IDLE_TIMEOUT) } else { self.idle };
+            let limit = if self.drain.is_draining() {
+                self.idle.min(DRAIN_IDLE_TIMEOUT)
+            } else {
+                self.idle
+            };
             let left = limit.saturating_sub(self.sink.activity.idle_for());
             if left.is_zero() {
                 return;

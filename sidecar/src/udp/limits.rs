@@ -1,4 +1,4 @@
-//! What the flows of one direction may take.
+//! Limits on the UDP flows of one direction.
 
 use super::outbox::OutboxBudget;
 use crate::config::SidecarLimits;
@@ -6,14 +6,14 @@ use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::Semaphore;
 
-/// What the flows of one direction share.
+/// The limits shared by the flows of one direction.
 #[derive(Clone, Debug)]
 pub(crate) struct FlowLimits {
     /// One permit for each flow that may be open.
     pub(crate) permits: Arc<Semaphore>,
-    /// For what waits to be sent.
+    /// Memory budget for queued payloads.
     pub(crate) budget: OutboxBudget,
-    /// How long a flow may carry nothing.
+    /// The idle timeout.
     pub(crate) idle: Duration,
 }
 

@@ -1,4 +1,4 @@
-//! The listeners of UDP: each has one socket, and a table of the flows of the applications that send to it.
+//! Outbound UDP listeners. Each has one socket and a table of flows.
 
 use super::flow::{OutboundFlow, run};
 use super::metrics::{DropReason, FlowCounters};
@@ -15,29 +15,29 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 use tokio::time::{MissedTickBehavior, interval, sleep};
 
-/// How often flows that have ended are looked for.
+/// How often ended flows are removed.
 const SWEEP_INTERVAL: Duration = Duration::from_secs(1);
-/// How often at most it is said that flows are refused.
+/// Minimum time between warnings about refused flows.
 const WARN_INTERVAL: Duration = Duration::from_secs(10);
 
-/// Finds out where what is for a virtual address goes.
+/// Resolves virtual addresses to routes.
 pub(crate) trait VipRouteLookup: Send + Sync + 'static {
-    /// The route of what was sent to `to`.
+    /// The route for datagrams sent to `to`.
     ///
     /// # Errors
-    /// Nothing of the mesh has the address, or nobody could say.
+    /// The address is unassigned, or the lookup failed.
     fn route(
         &self,
         to: SocketAddr,
     ) -> Pin<Box<dyn Future<Output = Result<OutboundRoute, OutboundError>> + Send>>;
 }
 
-/// Where the flows of a listener go.
+/// How a listener's flows are routed.
 #[derive(Clone)]
 pub(crate) enum FlowRoutes {
     /// All to one port of a service.
     One(OutboundRoute),
-    /// Each where its virtual address says.
+    /// By each flow's virtual address.
     ByAddress(Arc<dyn VipRouteLookup>),
 }
 
@@ -45,27 +45,31 @@ impl FlowRoutes {
     pub(super) async fn find(&self, key: FlowKey) -> Result<OutboundRoute, OutboundError> {
         match self {
             Self::One(route) => Ok(route.clone()),
-            // what has no destination of its own is sent to no virtual address, either
+            // without a destination this fails, since the source is not a virtual address
             Self::ByAddress(lookup) => lookup.route(key.to.unwrap_or(key.from)).await,
         }
     }
 }
 
-/// One listener and the flows of the applications that send to it.
+/// A UDP listener and its flows.
 pub(crate) struct UdpListener {
     outbound: Arc<OutboundProxy>,
     source: FlowSource,
     routes: FlowRoutes,
     table: FxHashMap<FlowKey, Arc<OutboundFlow>>,
-    /// Payloads of flows that are not in the table, of one turn.
+    /// Payloads in the current batch that have no flow yet.
     fresh: Vec<(FlowKey, Vec<u8>)>,
-    /// How many flows were refused since that was said.
+    /// Flows refused since the last warning.
     refused: u64,
     last_warning: Option<Instant>,
 }
 
 impl UdpListener {
-    pub(crate) fn new(outbound: &Arc<OutboundProxy>, source: FlowSource, routes: FlowRoutes) -> Self {
+    pub(crate) fn new(
+        outbound: &Arc<OutboundProxy>,
+        source: FlowSource,
+        routes: FlowRoutes,
+    ) -> Self {
         Self {
             outbound: Arc::clone(outbound),
             source,
@@ -77,13 +81,14 @@ impl UdpListener {
         }
     }
 
-    /// Takes what applications send, until the drain has begun and the last flow has ended, or it is `over`: another process reads
-    /// the same socket. The flows that are open then go on until they are quiet.
+    /// Receives datagrams until the last flow has ended in a drain, or until the socket is
+    /// `released` to another process. Open flows then continue until idle.
     pub(crate) async fn run(mut self, released: impl Future<Output = ()>) {
         let mut released = pin!(released);
         let (drain, force_close) =
             (self.outbound.admission.drain.clone(), self.outbound.admission.force_close.clone());
-        let (mut draining, mut force_close) = (pin!(drain.started()), pin!(force_close.cancelled()));
+        let (mut draining, mut force_close) =
+            (pin!(drain.started()), pin!(force_close.cancelled()));
         let mut sweep = interval(SWEEP_INTERVAL);
         sweep.set_missed_tick_behavior(MissedTickBehavior::Delay);
         while !(drain.is_draining() && self.table.is_empty()) {
@@ -94,7 +99,7 @@ impl UdpListener {
                         Ok(true) => tokio::task::yield_now().await,
                         Ok(false) => {}
                         Err(error) => {
-                            tracing::warn!(%error, "cannot receive datagrams of applications");
+                            tracing::warn!(%error, "cannot receive datagrams from the application");
                             sleep(ACCEPT_BACKOFF).await;
                         }
                     }
@@ -110,17 +115,18 @@ impl UdpListener {
         }
     }
 
-    /// Takes what is there. One look at the clock does for all.
+    /// Handles one batch of datagrams, reading the clock once. Returns whether more may be pending.
     fn receive_batch(&mut self) -> std::io::Result<bool> {
         let now = Instant::now();
         let (table, fresh) = (&self.table, &mut self.fresh);
-        let more =
-            self.source.read_batch(|key, framed| match table.get(&key).filter(|flow| !flow.is_ended()) {
+        let more = self.source.read_batch(|key, framed| {
+            match table.get(&key).filter(|flow| !flow.is_ended()) {
                 Some(flow) => flow.send(framed, now),
                 None => fresh.push((key, framed.to_vec())),
-            });
+            }
+        });
         for (key, mut framed) in std::mem::take(&mut self.fresh) {
-            // an earlier one of the same turn may have begun it
+            // an earlier datagram in this batch may have started the flow
             let known = self.table.get(&key).filter(|flow| !flow.is_ended());
             if let Some(flow) = known.cloned().or_else(|| self.begin(key)) {
                 flow.send(&mut framed, now);
@@ -139,7 +145,9 @@ impl UdpListener {
         let Ok(permit) = Arc::clone(&outbound.flows.permits).try_acquire_owned() else {
             all.dropped(DropReason::MaxFlows);
             let limit = outbound.admission.limits.max_flows;
-            self.warn_refused(&format!("{limit} flows are open, which is the limit: raise limits.max-flows"));
+            self.warn_refused(&format!(
+                "the limit of {limit} open flows is reached: raise limits.max-flows"
+            ));
             return None;
         };
         let replies = match self.source.replies(key, &outbound.admission.descriptors) {
@@ -147,14 +155,18 @@ impl UdpListener {
             Err(error) => {
                 all.dropped(DropReason::SocketRefused);
                 self.warn_refused(&format!(
-                    "nothing can answer from {}: {error}",
+                    "cannot open a reply socket on {}: {error}",
                     key.to.unwrap_or(key.from)
                 ));
                 return None;
             }
         };
         let counts = FlowCounters::new(all);
-        let flow = OutboundFlow::new(FlowSocket::Shared(replies, key.from), counts, &outbound.flows.budget);
+        let flow = OutboundFlow::new(
+            FlowSocket::Shared(replies, key.from),
+            counts,
+            &outbound.flows.budget,
+        );
         let flow = Arc::new(flow);
         self.table.insert(key, Arc::clone(&flow));
         let mut access = AccessLogEntry::for_connection(
@@ -169,11 +181,11 @@ impl UdpListener {
         Some(flow)
     }
 
-    /// Says why flows are refused, now and then.
+    /// Logs a rate-limited warning about refused flows.
     fn warn_refused(&mut self, why: &str) {
         self.refused += 1;
         if self.last_warning.is_none_or(|last_warning| last_warning.elapsed() >= WARN_INTERVAL) {
-            tracing::warn!(refused = self.refused, why, "the datagrams of some flows are dropped");
+            tracing::warn!(refused = self.refused, why, "dropping datagrams of new UDP flows");
             (self.refused, self.last_warning) = (0, Some(Instant::now()));
         }
     }

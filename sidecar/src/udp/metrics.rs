@@ -1,4 +1,4 @@
-//! What is counted of flows.
+//! UDP flow metrics.
 
 use crate::access_log::{ByteMeter, TrafficDirection};
 use prometheus_client::metrics::counter::Counter;
@@ -21,7 +21,7 @@ macro_rules! reasons {
         impl DropReason {
             const ALL: &[Self] = &[$(Self::$name),*];
 
-            /// The stable word for metrics.
+            /// The stable label value for metrics.
             pub(crate) fn as_str(self) -> &'static str {
                 match self { $(Self::$name => $word),* }
             }
@@ -30,25 +30,26 @@ macro_rules! reasons {
 }
 
 reasons! {
-    /// No flow of the connection has that number: it has ended.
+    /// The flow id is unknown because the flow has ended.
     FlowUnknown = "flow-unknown",
-    /// Too much of the flow, or of all flows, waits for its stream.
+    /// The flow's queue, or the budget of all queues, is full.
     QueueFull = "queue-full",
-    /// The oldest that wait for the connection to send made room.
+    /// The QUIC send buffer was full and dropped its oldest datagrams.
     SendBuffer = "send-buffer",
-    /// The application's socket is full.
+    /// The socket buffer toward the application is full.
     SocketFull = "socket-full",
-    /// The application's socket does not take it: it is too long for IPv4, or nobody listens.
+    /// The send to the application failed: the payload is too long for IPv4, or nothing is
+    /// listening.
     SocketRefused = "socket-refused",
-    /// There is no place for another flow.
+    /// The flow limit is reached.
     MaxFlows = "max-flows",
-    /// The flow could not be opened a moment ago.
+    /// The flow recently failed to open.
     FlowRefused = "flow-refused",
-    /// The sidecar is about to stop and begins no flow.
+    /// The sidecar is draining and starts no new flows.
     Draining = "draining",
 }
 
-/// What is counted of all flows of one direction; handles, resolved once.
+/// Cached UDP metric handles for one direction.
 #[derive(Clone, Debug)]
 pub(crate) struct UdpDirectionMetrics {
     flows: Counter,
@@ -67,7 +68,7 @@ impl UdpDirectionMetrics {
     }
 }
 
-/// What is counted of flows. Clones share it.
+/// UDP flow metrics. Clones share their values.
 #[derive(Clone, Debug)]
 pub(crate) struct UdpMetrics {
     flows: FamilyByDirection<Counter>,
@@ -82,7 +83,8 @@ pub(crate) struct UdpMetrics {
 
 impl Default for UdpMetrics {
     fn default() -> Self {
-        let (flows, open) = (FamilyByDirection::<Counter>::default(), FamilyByDirection::<Gauge>::default());
+        let (flows, open) =
+            (FamilyByDirection::<Counter>::default(), FamilyByDirection::<Gauge>::default());
         let (datagrams, bytes) = (
             [(); 2].map(|()| FamilyByDirection::<Counter>::default()),
             [(); 2].map(|()| FamilyByDirection::default()),
@@ -95,7 +97,10 @@ impl Default for UdpMetrics {
                 families.each_ref().map(|family| family.get_or_create_owned(&label))
             };
             let drop = |reason: &DropReason| {
-                drops.get_or_create_owned(&[("direction", direction.as_str()), ("reason", reason.as_str())])
+                drops.get_or_create_owned(&[
+                    ("direction", direction.as_str()),
+                    ("reason", reason.as_str()),
+                ])
             };
             Arc::new(UdpDirectionMetrics {
                 flows: flows.get_or_create_owned(&label),
@@ -120,27 +125,28 @@ impl Default for UdpMetrics {
 }
 
 impl UdpMetrics {
-    /// Adds them to `registry`, under `udp_`.
+    /// Registers the metrics under `udp_`.
     pub(crate) fn register(&self, registry: &mut Registry) {
         let r = registry.sub_registry_with_prefix("udp");
-        r.register("flows", "Flows of UDP that were begun", self.flows.clone());
-        r.register("flows_open", "Flows of UDP that are open", self.open.clone());
+        r.register("flows", "UDP flows started", self.flows.clone());
+        r.register("flows_open", "Open UDP flows", self.open.clone());
         let [up, down] = &self.datagrams;
-        r.register("to_mesh_datagrams", "Payloads of applications that went into the mesh", up.clone());
-        r.register("from_mesh_datagrams", "Payloads that came out of the mesh", down.clone());
+        r.register("to_mesh_datagrams", "UDP payloads sent to the mesh", up.clone());
+        r.register("from_mesh_datagrams", "UDP payloads received from the mesh", down.clone());
         let [up, down] = &self.bytes;
-        r.register("to_mesh_bytes", "Bytes of the payloads that went into the mesh", up.clone());
-        r.register("from_mesh_bytes", "Bytes of the payloads that came out of the mesh", down.clone());
+        r.register("to_mesh_bytes", "UDP payload bytes sent to the mesh", up.clone());
+        r.register("from_mesh_bytes", "UDP payload bytes received from the mesh", down.clone());
         let streamed = self.streamed.clone();
         r.register(
             "streamed_datagrams",
-            "Those into the mesh that took a stream: too long, or early",
+            "UDP payloads sent on a stream because they were too large or the flow was not yet \
+             accepted",
             streamed,
         );
-        r.register("dropped_datagrams", "Payloads that were dropped, by reason", self.drops.clone());
+        r.register("dropped_datagrams", "Dropped UDP payloads, by reason", self.drops.clone());
     }
 
-    /// What is counted of `direction`.
+    /// The metrics of `direction`.
     pub(crate) fn direction(&self, direction: TrafficDirection) -> &Arc<UdpDirectionMetrics> {
         match direction {
             TrafficDirection::Outbound => &self.outbound,
@@ -149,13 +155,13 @@ impl UdpMetrics {
     }
 }
 
-/// What is counted of one flow, until it is dropped an open one.
+/// The counters of one flow. The flow counts as open until this is dropped.
 #[derive(Debug)]
 pub(crate) struct FlowCounters {
     datagrams: [AtomicU64; 2],
     bytes: [AtomicU64; 2],
     dropped: AtomicU64,
-    /// How many of the bytes its record has been told of.
+    /// Bytes already reported to the access log entry.
     reported: [AtomicU64; 2],
     totals: Arc<UdpDirectionMetrics>,
 }
@@ -174,12 +180,12 @@ impl FlowCounters {
         }
     }
 
-    /// A payload of the application went into the mesh.
+    /// Counts a payload sent to the mesh.
     pub(crate) fn add_to_mesh(&self, bytes: usize) {
         self.count(0, bytes);
     }
 
-    /// A payload came out of the mesh and went to the application.
+    /// Counts a payload delivered to the application.
     pub(crate) fn add_from_mesh(&self, bytes: usize) {
         self.count(1, bytes);
     }
@@ -191,7 +197,7 @@ impl FlowCounters {
         self.totals.bytes[way].inc_by(bytes as u64);
     }
 
-    /// One of those took the stream.
+    /// Counts a payload sent on the stream.
     pub(crate) fn streamed(&self) {
         self.totals.streamed.inc();
     }
@@ -201,18 +207,19 @@ impl FlowCounters {
         self.totals.dropped(reason);
     }
 
-    /// Whether anything came out of the mesh.
+    /// Whether any payload was received from the mesh.
     pub(crate) fn has_reply(&self) -> bool {
         self.datagrams[1].load(Relaxed) > 0
     }
 
-    /// Payloads into the mesh, out of it, and dropped.
+    /// Payload counts: to the mesh, from the mesh, dropped.
     pub(crate) fn datagrams(&self) -> [u64; 3] {
         let [up, down] = &self.datagrams;
         [up, down, &self.dropped].map(|count| count.load(Relaxed))
     }
 
-    /// Tells `meter` of the bytes since the last time. Not for each payload: a flow's record counts for many.
+    /// Adds the bytes since the last call to `meter`. Batched, because the meter updates several
+    /// metrics.
     pub(crate) fn report_to(&self, meter: &ByteMeter) {
         let new = |way: usize| {
             let now = self.bytes[way].load(Relaxed);
@@ -250,7 +257,9 @@ mod tests {
         let text = all.encode();
         for reason in DropReason::ALL {
             let word = reason.as_str();
-            let line = format!("udp_dropped_datagrams_total{{direction=\"outbound\",reason=\"{word}\"}} 1");
+            let line = format!(
+                "udp_dropped_datagrams_total{{direction=\"outbound\",reason=\"{word}\"}} 1"
+            );
             assert!(text.contains(&line), "{text}");
         }
         assert!(text.contains("udp_to_mesh_bytes_total{direction=\"outbound\"} 7"), "{text}");

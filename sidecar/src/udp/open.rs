@@ -1,4 +1,4 @@
-//! Opening a flow on a peer: the header and the flow's number, what the application said so far, and the peer's answer.
+//! Opens a flow on a peer: sends the header, the flow id and early payloads, and awaits the reply.
 
 use super::flow::OutboundFlow;
 use super::flow_stream::CapsuleWriter;
@@ -22,7 +22,7 @@ pub(super) struct FlowOpener<'a> {
     pub(super) flow: &'a OutboundFlow,
 }
 
-/// A flow that the peer accepted. The lease counts it in the peer's load.
+/// A flow that the peer accepted. The lease counts toward the peer's load.
 pub(super) struct OpenedFlow {
     pub(super) stream: RelayStream,
     pub(super) writer: CapsuleWriter,
@@ -34,8 +34,8 @@ impl StreamOpener for FlowOpener<'_> {
     type Opened = OpenedFlow;
     const UDP: bool = true;
 
-    /// What the application said goes on the stream until the answer is there: it cannot overtake the header then, and adds no round
-    /// trip to the first payload.
+    /// Payloads use the stream until the reply arrives. They cannot overtake the header that way,
+    /// and need no extra round trip.
     async fn open(
         &mut self,
         (halves, lease): (StreamHalves, StreamLease),
@@ -49,16 +49,17 @@ impl StreamOpener for FlowOpener<'_> {
             failure: OutboundError::Connection { endpoint: peer.to_string(), reason, text },
             retryable: true,
         };
-        let full = || failed(CloseCode::Overloaded.reason(), "every number of a flow is taken".to_owned());
+        let full = || failed(CloseCode::Overloaded.reason(), "all flow ids are in use".to_owned());
         let slot = peer.flows.allocate(&flow.sink).ok_or_else(full)?;
-        let first = start(header, slot.id).map_err(|error| failed(error.reason(), error.to_string()))?;
+        let first =
+            start(header, slot.id).map_err(|error| failed(error.reason(), error.to_string()))?;
         flow.outbox.rewind();
         let mut writer = CapsuleWriter::new(first.freeze());
         peer.expect_ack();
         let reply = {
             let (send, recv) = stream.halves();
             let written = async {
-                // a peer that stopped reading still answers, which says why
+                // a peer that stopped reading still sends a reply with the reason
                 writer.run(send, &flow.outbox).await;
                 pending::<Infallible>().await
             };
@@ -69,7 +70,7 @@ impl StreamOpener for FlowOpener<'_> {
                 attempt = wait_suspect(may_abandon.then_some(peer)) => return Err(attempt),
             }
         };
-        // an endpoint that failed may have had the payloads, which may come twice
+        // always retryable: UDP tolerates duplicate payloads
         check_reply(peer, reply, true)?;
         flow.accept(FlowUplink::new(&peer.connection, slot.id));
         Ok(OpenedFlow { stream, writer, lease, slot })

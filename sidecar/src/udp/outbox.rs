@@ -1,7 +1,8 @@
-//! Payloads of a flow that wait for its stream: all until the peer has accepted the flow, and later those that fit no datagram.
+//! The queue of payloads for a flow's stream: all of them until the flow is accepted, then only
+//! oversized ones.
 //!
-//! Until the flow is accepted they are kept when they were sent, so that they can be said again to another endpoint. An endpoint that
-//! failed may have had them: UDP may deliver twice, and its applications know.
+//! Until acceptance, sent payloads are kept for replay to another endpoint. That can duplicate
+//! them, which UDP applications tolerate.
 
 use bytes::{Bytes, BytesMut};
 use causeway_wire::datagram::put_capsule;
@@ -10,18 +11,19 @@ use std::sync::atomic::{AtomicUsize, Ordering::Relaxed};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use tokio::sync::Notify;
 
-/// How many payloads of a flow may wait: 200 ms of 5,000 a second, which is a connection with an answer over any distance.
+/// Maximum queued payloads per flow: 200 ms at 5,000 per second, enough to open a flow over any
+/// WAN.
 const MAX_PAYLOADS: usize = 1024;
-/// How many bytes of them.
+/// Maximum queued bytes per flow.
 const MAX_BYTES: usize = 1 << 20;
-/// How many bytes of all flows of one direction may wait.
+/// Maximum queued bytes of all flows in one direction.
 const MAX_TOTAL_BYTES: usize = 64 << 20;
-/// What a payload takes beyond its bytes, about.
+/// Approximate memory overhead per payload.
 const OVERHEAD: usize = 64;
-/// After so many bytes no more capsules are joined.
+/// A batch of capsules is closed at this size.
 const MAX_BATCH_BYTES: usize = 64 << 10;
 
-/// What the payloads that wait, of all flows of one direction, may take. Clones share it.
+/// The memory budget of all queues in one direction. Clones share state.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct OutboxBudget(Arc<AtomicUsize>);
 
@@ -44,15 +46,15 @@ impl OutboxBudget {
 #[derive(Debug)]
 struct OutboxQueue {
     payloads: VecDeque<Bytes>,
-    /// What all of them take.
+    /// Total size, including overhead.
     bytes: usize,
-    /// How many of them were handed out, and are kept.
+    /// The number of payloads sent and kept for replay.
     sent: usize,
-    /// Whether what is handed out is kept.
+    /// Whether sent payloads are kept.
     retains: bool,
 }
 
-/// The payloads of one flow that wait for its stream.
+/// The payloads queued for one flow's stream.
 #[derive(Debug)]
 pub(super) struct FlowOutbox {
     queue: Mutex<OutboxQueue>,
@@ -61,13 +63,14 @@ pub(super) struct FlowOutbox {
 }
 
 impl FlowOutbox {
-    /// An empty one. If it `keeps`, what it hands out can be had [again](Self::again), until it is [accepted](Self::accept).
+    /// Creates an empty queue. If it `retains`, sent payloads can be [replayed](Self::rewind) until
+    /// the flow is [accepted](Self::accept).
     pub(super) fn new(budget: &OutboxBudget, retains: bool) -> Self {
         let queue = OutboxQueue { payloads: VecDeque::new(), bytes: 0, sent: 0, retains };
         Self { queue: Mutex::new(queue), wake: Notify::new(), budget: budget.clone() }
     }
 
-    /// Adds a payload; `false` if there is no room for it.
+    /// Queues a payload. Returns `false` if the queue or the budget is full.
     pub(super) fn push(&self, payload: &[u8]) -> bool {
         let size = payload.len() + OVERHEAD;
         let mut queue = self.lock();
@@ -82,30 +85,30 @@ impl FlowOutbox {
         true
     }
 
-    /// What waits, as capsules, as far as it makes one good write; empty if nothing waits.
+    /// Encodes the next batch of payloads as capsules; empty if none is queued.
     pub(super) fn capsules(&self) -> Bytes {
         let mut out = BytesMut::new();
         let mut queue = self.lock();
         while out.len() < MAX_BATCH_BYTES
             && let Some(payload) = queue.next(&self.budget)
         {
-            // what was pushed came from a socket, so no capsule is too long
+            // payloads come from a socket, so they always fit a capsule
             let _ = put_capsule(&mut out, &payload);
         }
         out.freeze()
     }
 
-    /// Waits until something may wait that was not handed out. One waiter at a time.
+    /// Waits until new payloads may be queued. Supports only one waiter.
     pub(super) async fn wait(&self) {
         self.wake.notified().await;
     }
 
-    /// Hands out again what it kept.
+    /// Replays the retained payloads.
     pub(super) fn rewind(&self) {
         self.lock().sent = 0;
     }
 
-    /// Keeps nothing any more of what is handed out, and forgets what it kept. Runs `then` before anybody else gets at it.
+    /// Stops retaining payloads and drops those already sent. Runs `then` under the lock.
     pub(super) fn accept(&self, then: impl FnOnce()) {
         let mut queue = self.lock();
         queue.retains = false;
@@ -116,11 +119,12 @@ impl FlowOutbox {
         then();
     }
 
-    /// Forgets everything.
+    /// Drops all payloads.
     pub(super) fn clear(&self) {
         let mut queue = self.lock();
         self.budget.release(queue.bytes);
-        *queue = OutboxQueue { payloads: VecDeque::new(), bytes: 0, sent: 0, retains: queue.retains };
+        *queue =
+            OutboxQueue { payloads: VecDeque::new(), bytes: 0, sent: 0, retains: queue.retains };
     }
 
     fn lock(&self) -> MutexGuard<'_, OutboxQueue> {

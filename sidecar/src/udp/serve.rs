@@ -1,4 +1,5 @@
-//! A peer's flow: its number, the socket to the application, and the end, which comes also when the peer may not have it any more.
+//! An inbound UDP flow: its id, the socket to the application, and the relay, which ends if
+//! authorization is revoked.
 
 use super::flow::record_flow_end;
 use super::flow_stream::{CapsuleWriter, FlowContext, relay_capsules};
@@ -9,7 +10,9 @@ use super::socket::with_scratch;
 use super::table::FlowSlot;
 use super::uplink::FlowUplink;
 use crate::access_log::{AccessLogEntry, TrafficDirection};
-use crate::inbound::{HEADER_TIMEOUT, InboundProxy, StreamRefusal, authorize, send_reply, wait_revoked};
+use crate::inbound::{
+    HEADER_TIMEOUT, InboundProxy, StreamRefusal, authorize, send_reply, wait_revoked,
+};
 use crate::peer::PeerConnection;
 use crate::relay::{RelayStream, read_frame};
 use causeway_model::PortKey;
@@ -29,10 +32,10 @@ use tokio::net::UdpSocket;
 use tokio::sync::OwnedSemaphorePermit;
 use tokio::time::timeout;
 
-/// So many datagrams are taken before others may run.
+/// Yield after this many datagrams.
 const DATAGRAMS_PER_YIELD: usize = 64;
 
-/// A flow that the peer may have, and all that it holds.
+/// An authorized flow and its resources.
 struct AdmittedFlow {
     socket: Arc<UdpSocket>,
     sink: Arc<FlowSink>,
@@ -40,19 +43,19 @@ struct AdmittedFlow {
     permits: [OwnedSemaphorePermit; 2],
 }
 
-/// Reads the datagrams of a connection that may have no flows yet, and forgets them.
+/// Discards datagrams on a connection that cannot have flows yet.
 pub(crate) async fn discard(connection: &Connection) -> Infallible {
     let read = async {
         loop {
             connection.read_datagram().await?;
         }
     };
-    // whoever uses the connection is told of its end
+    // the connection's owner handles the close
     let _: Result<Infallible, ConnectionError> = read.await;
     pending().await
 }
 
-/// Serves the flow whose stream began with `header`, to its end.
+/// Serves the flow whose stream began with `header`, until it ends.
 pub(crate) async fn serve(
     inbound: &InboundProxy,
     peer: &PeerConnection,
@@ -65,11 +68,15 @@ pub(crate) async fn serve(
             let AdmittedFlow { socket, sink, slot, permits } = admitted;
             access.mark_connected();
             if send_reply(&mut stream, StreamAnswer::Accepted).await {
-                relay_flow(inbound, peer, (&mut stream, header), (&socket, &sink, &slot), access).await;
+                relay_flow(inbound, peer, (&mut stream, header), (&socket, &sink, &slot), access)
+                    .await;
             } else {
                 match peer.local_close() {
                     Some(ending) => access.record_failure(ending.code.reason(), &ending.text),
-                    None => access.record_failure("stream-closed", &"the peer did not wait for the answer"),
+                    None => access.record_failure(
+                        "stream-closed",
+                        &"the peer closed the stream before the reply",
+                    ),
                 }
             }
             drop(slot);
@@ -85,7 +92,7 @@ pub(crate) async fn serve(
     }
 }
 
-/// What is asked for: datagrams, which nobody reads on the way.
+/// The operation to authorize. Datagrams are opaque.
 fn operation(header: &StreamHeader) -> Operation<'static> {
     Operation::Opaque { port: PortKey::udp(header.port) }
 }
@@ -100,27 +107,31 @@ async fn admit(
     let broken = |detail: String| StreamRefusal::new(CloseCode::ProtocolViolation, &detail);
     let id = match timeout(HEADER_TIMEOUT, read_frame(stream.halves().1, MAX_STREAM_HEADER)).await {
         Ok(Ok(DataMessage::Flow(FlowStart { id }))) => id,
-        Ok(Ok(_)) => return Err(broken("the header of a flow is not followed by its number".to_owned())),
+        Ok(Ok(_)) => return Err(broken("the flow header is not followed by a flow id".to_owned())),
         Ok(Err(error)) => return Err(broken(error.to_string())),
-        Err(_) => return Err(broken(format!("no number of the flow within {HEADER_TIMEOUT:?}"))),
+        Err(_) => return Err(broken(format!("no flow id within {HEADER_TIMEOUT:?}"))),
     };
     let overloaded = |detail: String| StreamRefusal::new(CloseCode::Overloaded, &detail);
     let flow = Arc::clone(&inbound.flows.permits).try_acquire_owned().map_err(|_| {
-        overloaded(format!("{} flows are open: raise limits.max-flows", inbound.limits.max_flows))
+        overloaded(format!(
+            "the limit of {} open flows is reached: raise limits.max-flows",
+            inbound.limits.max_flows
+        ))
     })?;
-    let descriptor = inbound.descriptors.try_acquire().map_err(|error| overloaded(error.to_string()))?;
+    let descriptor =
+        inbound.descriptors.try_acquire().map_err(|error| overloaded(error.to_string()))?;
     let socket = inbound.delivery.connect_udp(&header.service, header.port);
     let socket = socket.map_err(|error| StreamRefusal::new(error.code, &error))?;
     let unreachable = |error: io::Error| StreamRefusal::new(CloseCode::Internal, &error);
     let socket = Arc::new(UdpSocket::from_std(socket).map_err(unreachable)?);
     let counts = FlowCounters::new(inbound.metrics.udp().direction(TrafficDirection::Inbound));
     let sink = Arc::new(FlowSink::new(FlowSocket::Connected(Arc::clone(&socket)), counts));
-    let taken = || broken(format!("another flow of the connection has number {id}"));
+    let taken = || broken(format!("flow id {id} is already in use on this connection"));
     let slot = peer.flows.claim(id, &sink).ok_or_else(taken)?;
     Ok(AdmittedFlow { socket, sink, slot, permits: [flow, descriptor] })
 }
 
-/// Carries a flow that was accepted.
+/// Relays an accepted flow.
 async fn relay_flow(
     inbound: &InboundProxy,
     peer: &PeerConnection,
@@ -130,16 +141,28 @@ async fn relay_flow(
 ) {
     let (limits, outbox) = (&inbound.flows, FlowOutbox::new(&inbound.flows.budget, false));
     let uplink = FlowUplink::new(&peer.connection, slot.id);
-    let context =
-        FlowContext { outbox: &outbox, sink, meter: &access.meter, idle: limits.idle, drain: &inbound.drain };
-    // whatever it sends is an answer, as far as one can tell
+    let context = FlowContext {
+        outbox: &outbox,
+        sink,
+        meter: &access.meter,
+        idle: limits.idle,
+        drain: &inbound.drain,
+    };
+    // anything the application sends counts as a reply
     let answered = || sink.counts.datagrams()[0] > 0;
     let operation = operation(header);
     let (code, detail) = tokio::select! {
-        end = relay_capsules(stream, CapsuleWriter::default(), &context) => return record_flow_end(end, access, peer),
-        refused = wait_revoked(inbound, peer, &header.service, &operation) => (refused.code, refused.detail),
+        end = relay_capsules(
+            stream, CapsuleWriter::default(), &context
+        ) => return record_flow_end(end, access, peer),
+        refused = wait_revoked(
+            inbound, peer, &header.service, &operation
+        ) => (refused.code, refused.detail),
         () = sink.gone(answered) => {
-            (CloseCode::UpstreamRefused, "nobody listens on the port of the application".to_owned())
+            (
+                CloseCode::UpstreamRefused,
+                "nothing is listening on the application's port".to_owned()
+            )
         }
         never = forward_replies(socket, sink, &uplink, &outbox) => match never {},
     };
@@ -147,7 +170,7 @@ async fn relay_flow(
     stream.abort(code);
 }
 
-/// Sends what the application says to the peer.
+/// Forwards the application's datagrams to the peer.
 async fn forward_replies(
     socket: &UdpSocket,
     sink: &FlowSink,
@@ -168,7 +191,7 @@ async fn forward_replies(
     }
 }
 
-/// Whether nobody listened where an earlier payload went. Takes note that this was asked, so that it is waited for anew.
+/// Whether an earlier payload was refused. Clears the socket's error readiness.
 fn is_refused(socket: &UdpSocket) -> bool {
     let mut refused = false;
     let cleared: io::Result<()> = socket.try_io(Interest::ERROR, || {
@@ -176,13 +199,18 @@ fn is_refused(socket: &UdpSocket) -> bool {
         refused = matches!(error, Ok(Some(error)) if error.kind() == ErrorKind::ConnectionRefused);
         Err(ErrorKind::WouldBlock.into())
     });
-    // that it would block is how readiness is cleared
+    // `WouldBlock` only serves to clear readiness
     drop(cleared);
     refused
 }
 
-/// Takes what is there; whether there may be more.
-fn forward_batch(socket: &UdpSocket, sink: &FlowSink, uplink: &FlowUplink, outbox: &FlowOutbox) -> bool {
+/// Forwards one batch of datagrams. Returns whether more may be pending.
+fn forward_batch(
+    socket: &UdpSocket,
+    sink: &FlowSink,
+    uplink: &FlowUplink,
+    outbox: &FlowOutbox,
+) -> bool {
     with_scratch(|scratch| {
         for taken in 0..DATAGRAMS_PER_YIELD {
             match socket.try_recv(scratch.get_mut(FLOW_PREFIX..).unwrap_or_default()) {
@@ -193,7 +221,7 @@ fn forward_batch(socket: &UdpSocket, sink: &FlowSink, uplink: &FlowUplink, outbo
                     let framed = scratch.get_mut(..FLOW_PREFIX + length).unwrap_or_default();
                     uplink.send(framed, outbox, &sink.counts);
                 }
-                // what became of an earlier payload
+                // this error belongs to an earlier payload
                 Err(error) if error.kind() == ErrorKind::ConnectionRefused => sink.record_refusal(),
                 Err(_) => return false,
             }

@@ -1,4 +1,4 @@
-//! Where the payloads of a flow go that come out of the mesh, and when anything was carried last.
+//! Delivers a flow's payloads to the application, and tracks the flow's activity.
 
 use super::metrics::{DropReason, FlowCounters};
 use super::socket;
@@ -10,15 +10,14 @@ use std::sync::atomic::{AtomicU32, AtomicU64, Ordering::Relaxed};
 use std::time::{Duration, Instant};
 use tokio::sync::Notify;
 
-/// So often an application that has answered before may refuse one after the other, without an answer in between: it may be starting
-/// again.
+/// Consecutive refusals that end a flow whose application has replied before. It may be restarting.
 const MAX_REFUSALS: u32 = 3;
 
-/// When something was carried last.
+/// The time of a flow's last traffic.
 #[derive(Debug)]
 pub(super) struct FlowActivity {
     began: Instant,
-    /// Milliseconds since then.
+    /// Milliseconds from `began` to the last traffic.
     last: AtomicU64,
 }
 
@@ -32,18 +31,18 @@ impl FlowActivity {
         self.last.store(u64::try_from(since).unwrap_or(u64::MAX), Relaxed);
     }
 
-    /// How long nothing was carried.
+    /// Time since the last traffic.
     pub(super) fn idle_for(&self) -> Duration {
         self.began.elapsed().saturating_sub(Duration::from_millis(self.last.load(Relaxed)))
     }
 }
 
-/// The application's side of a flow.
+/// The socket toward the application.
 #[derive(Debug)]
 pub(super) enum FlowSocket {
-    /// One of the flow's own, connected to the application that is served.
+    /// A dedicated socket connected to the server application.
     Connected(Arc<tokio::net::UdpSocket>),
-    /// One that several flows share, and the application that called.
+    /// A shared socket, and the client application's address.
     Shared(Arc<FlowReplySocket>, SocketAddr),
 }
 
@@ -56,15 +55,15 @@ impl FlowSocket {
     }
 }
 
-/// Gives payloads to the application. Never waits.
+/// Delivers payloads to the application. Never blocks.
 #[derive(Debug)]
 pub(super) struct FlowSink {
     socket: FlowSocket,
     pub(super) activity: FlowActivity,
     pub(super) counts: FlowCounters,
-    /// Refusals since the last answer.
+    /// Refusals since the last reply.
     refusals: AtomicU32,
-    /// Wakes who waits for one too many.
+    /// Notified on each refusal.
     refused: Notify,
 }
 
@@ -74,11 +73,11 @@ impl FlowSink {
         Self { socket, activity, counts, refusals: AtomicU32::new(0), refused: Notify::new() }
     }
 
-    /// A payload came out of the mesh, at about `now`.
+    /// Delivers a payload received at about `now`.
     pub(super) fn deliver(&self, payload: &[u8], now: Instant) {
         self.activity.touch(now);
         let mut sent = self.socket.send(payload);
-        // that is what became of an earlier payload, and this one was not sent
+        // the error belongs to an earlier payload, and this one was not sent
         if let Err(error) = &sent
             && error.kind() == ErrorKind::ConnectionRefused
         {
@@ -94,19 +93,20 @@ impl FlowSink {
         }
     }
 
-    /// The application answered, at about `now`.
+    /// Records a reply from the application at about `now`.
     pub(super) fn record_reply(&self, now: Instant) {
         self.activity.touch(now);
         self.refusals.store(0, Relaxed);
     }
 
-    /// Nobody listened where an earlier payload went.
+    /// Records that an earlier payload was refused.
     pub(super) fn record_refusal(&self) {
         self.refusals.fetch_add(1, Relaxed);
         self.refused.notify_one();
     }
 
-    /// Resolves when there is no application: it refused what was sent to it, and never answered, or not for a while.
+    /// Resolves when the application is down: after one refusal if it never replied, otherwise
+    /// after several in a row.
     pub(super) async fn gone(&self, ever_answered: impl Fn() -> bool) {
         loop {
             let least = if ever_answered() { MAX_REFUSALS } else { 1 };
@@ -128,6 +128,8 @@ mod tests {
         let activity = FlowActivity::new(now);
         assert!(activity.idle_for() >= Duration::from_secs(10));
         activity.touch(now + Duration::from_secs(9));
-        assert!((Duration::from_millis(900)..Duration::from_secs(9)).contains(&activity.idle_for()));
+        assert!(
+            (Duration::from_millis(900)..Duration::from_secs(9)).contains(&activity.idle_for())
+        );
     }
 }

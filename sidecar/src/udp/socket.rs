@@ -1,4 +1,4 @@
-//! Sockets to applications: their buffers, and reading from them without a buffer for each.
+//! UDP sockets toward applications: kernel buffer sizes and the shared read buffer.
 
 use causeway_wire::datagram::{FLOW_PREFIX, MAX_PAYLOAD};
 use socket2::{Domain, SockRef, Socket, Type};
@@ -8,15 +8,16 @@ use std::net::{IpAddr, SocketAddr, UdpSocket};
 use std::os::fd::AsFd;
 use std::sync::Once;
 
-/// What is asked for: more than 100 ms of 5,000 payloads of 1,400 bytes a second, with what the kernel adds to each.
+/// The requested buffer size: over 100 ms of 5,000 payloads of 1,400 bytes per second, including
+/// kernel overhead.
 const REQUESTED_BUFFER_BYTES: usize = 2 << 20;
-/// What should be granted at least.
+/// A smaller granted size causes a warning.
 const MIN_BUFFER_BYTES: usize = 1 << 20;
 
-/// A non-blocking socket on `addr` that an application sends to.
+/// Binds a non-blocking socket on `addr` for applications to send to.
 ///
 /// # Errors
-/// What the system says.
+/// The system error.
 pub(crate) fn bind(addr: SocketAddr) -> io::Result<UdpSocket> {
     let socket = open(addr)?;
     if addr.is_ipv6() {
@@ -26,10 +27,10 @@ pub(crate) fn bind(addr: SocketAddr) -> io::Result<UdpSocket> {
     Ok(socket.into())
 }
 
-/// A non-blocking socket that sends to the application at `addr` from `from`, and takes only what comes from there.
+/// Opens a non-blocking socket from `from`, connected to the application at `addr`.
 ///
 /// # Errors
-/// What the system says.
+/// The system error.
 pub(crate) fn connect(addr: SocketAddr, from: Option<IpAddr>) -> io::Result<UdpSocket> {
     let socket = open(addr)?;
     if let Some(ip) = from {
@@ -46,22 +47,24 @@ fn open(addr: SocketAddr) -> io::Result<Socket> {
     Ok(socket)
 }
 
-/// Asks for buffers that hold what comes while this thread does something else.
+/// Requests buffers large enough for bursts that arrive while this thread is busy.
 fn enlarge_buffers(socket: &Socket) {
     static WARNED: Once = Once::new();
-    // the system grants what it allows without an error; what it refuses is seen below
+    // the system silently caps the size, which is checked below
     let _ = (
         socket.set_recv_buffer_size(REQUESTED_BUFFER_BYTES),
         socket.set_send_buffer_size(REQUESTED_BUFFER_BYTES),
     );
     // Linux reports twice what was granted, half of it for its own bookkeeping (socket(7))
-    let granted =
-        socket.recv_buffer_size().map_or(0, |size| if cfg!(target_os = "linux") { size / 2 } else { size });
+    let granted = socket
+        .recv_buffer_size()
+        .map_or(0, |size| if cfg!(target_os = "linux") { size / 2 } else { size });
     if granted < MIN_BUFFER_BYTES {
         WARNED.call_once(|| {
             tracing::warn!(
                 granted,
-                "the system grants UDP sockets less than {MIN_BUFFER_BYTES} bytes, so that bursts are lost: raise net.core.rmem_max and net.core.wmem_max"
+                "UDP socket buffers are limited to less than {MIN_BUFFER_BYTES} bytes, so bursts \
+                 may be dropped: raise net.core.rmem_max and net.core.wmem_max"
             );
         });
     }
@@ -71,15 +74,15 @@ thread_local! {
     static SCRATCH: RefCell<Vec<u8>> = RefCell::new(vec![0; FLOW_PREFIX + MAX_PAYLOAD + 1]);
 }
 
-/// Runs `use_it` with this thread's buffer: room for the number of a flow, and for any payload behind it.
+/// Runs `use_it` with the thread-local buffer, which fits a flow id and any payload.
 pub(super) fn with_scratch<T>(use_it: impl FnOnce(&mut [u8]) -> T) -> T {
     SCRATCH.with_borrow_mut(|scratch| use_it(scratch))
 }
 
-/// Sends a payload, whether or not the runtime knows that there is room: it knows only after it has waited.
+/// Sends a payload without checking the runtime's readiness, which is set only after a wait.
 ///
 /// # Errors
-/// What the system says; [`ErrorKind::WouldBlock`] if there is no room.
+/// The system error; [`ErrorKind::WouldBlock`] if the buffer is full.
 pub(super) fn send(socket: &impl AsFd, payload: &[u8], to: Option<SocketAddr>) -> io::Result<()> {
     let socket = SockRef::from(socket);
     loop {

@@ -1,4 +1,5 @@
-//! What applications send datagrams to: sockets for one service port each, and the socket that rules bring all others to.
+//! The sockets that applications send datagrams to: one per service port, or one for all captured
+//! traffic.
 
 use super::socket;
 use crate::descriptors::DescriptorBudget;
@@ -10,35 +11,35 @@ use std::net::{SocketAddr, UdpSocket};
 use std::sync::{Arc, Weak};
 use tokio::sync::OwnedSemaphorePermit;
 
-/// So many datagrams are taken before others may run.
+/// Yield after this many datagrams.
 const DATAGRAMS_PER_YIELD: usize = 64;
 
-/// Whom a flow is between: where the application sends from, and to, if that is not the same for all of a socket.
+/// Identifies a flow by its source and, for captured traffic, its original destination.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub(super) struct FlowKey {
     pub(super) from: SocketAddr,
     pub(super) to: Option<SocketAddr>,
 }
 
-/// Answers to applications.
+/// The socket that sends replies to applications.
 #[derive(Debug)]
 pub(crate) enum FlowReplySocket {
-    /// From the socket that they send to.
+    /// Replies from the listening socket.
     Port(UdpSocket),
-    /// From a virtual address.
+    /// Replies from a virtual address.
     Virtual {
         /// The socket.
         socket: ReplySocket,
-        /// Its descriptor, one of those that connections may have.
+        /// Its permit from the descriptor budget.
         _descriptor: OwnedSemaphorePermit,
     },
 }
 
 impl FlowReplySocket {
-    /// Sends a payload. Never waits.
+    /// Sends a payload. Never blocks.
     ///
     /// # Errors
-    /// What the system says; [`ErrorKind::WouldBlock`] if there is no room.
+    /// The system error; [`ErrorKind::WouldBlock`] if the buffer is full.
     pub(super) fn send(&self, payload: &[u8], to: SocketAddr) -> io::Result<()> {
         match self {
             Self::Port(socket) => socket::send(socket, payload, Some(to)),
@@ -52,43 +53,44 @@ impl FlowReplySocket {
     }
 }
 
-/// Where an application's datagrams come from.
+/// A source of application datagrams.
 pub(crate) enum FlowSource {
-    /// A socket of one service port.
+    /// A socket for one service port.
     Port {
-        /// What is read.
+        /// The receiving socket.
         socket: tokio::net::UdpSocket,
-        /// The same, for answers.
+        /// A duplicate of it, for replies.
         replies: Arc<FlowReplySocket>,
     },
-    /// The socket that gets what was for virtual addresses.
+    /// The socket that captures traffic to virtual addresses.
     Transparent {
-        /// What is read.
+        /// The receiving socket.
         socket: TransparentUdp,
-        /// What was read.
+        /// The last batch received.
         batch: Box<RedirectedBatch>,
-        /// What answers, by the address that it answers from.
+        /// Reply sockets, by virtual address.
         replies: FxHashMap<SocketAddr, Weak<FlowReplySocket>>,
     },
 }
 
 impl FlowSource {
-    /// A bound socket for one service port. Must be called in the runtime that is to read it.
+    /// Wraps a bound socket for one service port. Must be called in the runtime that reads it.
     ///
     /// # Errors
-    /// What the system says.
+    /// The system error.
     pub(crate) fn port(socket: UdpSocket) -> io::Result<Self> {
         socket.set_nonblocking(true)?;
         let replies = Arc::new(FlowReplySocket::Port(socket.try_clone()?));
         Ok(Self::Port { socket: tokio::net::UdpSocket::from_std(socket)?, replies })
     }
 
-    /// What rules bring from virtual addresses.
+    /// Wraps the socket for captured traffic.
     pub(crate) fn transparent(socket: TransparentUdp) -> Self {
         Self::Transparent { socket, batch: Box::default(), replies: FxHashMap::default() }
     }
 
-    /// Waits until there may be something to [take](Self::take). Cancel safe, as long as it is taken at once.
+    /// Waits until there may be datagrams to [read](Self::read_batch). Cancel safe, provided they
+    /// are read immediately.
     pub(super) async fn ready(&mut self) -> io::Result<()> {
         match self {
             Self::Port { socket, .. } => socket.readable().await,
@@ -96,18 +98,22 @@ impl FlowSource {
         }
     }
 
-    /// Gives `take` what is there, up to a turn's worth: between whom, and a buffer with the payload behind [`FLOW_PREFIX`] bytes.
-    /// Whether there may be more.
+    /// Calls `on_datagram` for each datagram of one batch, with the payload after [`FLOW_PREFIX`]
+    /// bytes. Returns whether more may be pending.
     ///
     /// # Errors
-    /// What the system says.
-    pub(super) fn read_batch(&mut self, mut take: impl FnMut(FlowKey, &mut [u8])) -> io::Result<bool> {
+    /// The system error.
+    pub(super) fn read_batch(
+        &mut self,
+        mut take: impl FnMut(FlowKey, &mut [u8]),
+    ) -> io::Result<bool> {
         match self {
             Self::Port { socket, .. } => socket::with_scratch(|scratch| {
                 for _ in 0..DATAGRAMS_PER_YIELD {
                     match socket.try_recv_from(scratch.get_mut(FLOW_PREFIX..).unwrap_or_default()) {
                         Ok((length, from)) => {
-                            let framed = scratch.get_mut(..FLOW_PREFIX + length).unwrap_or_default();
+                            let framed =
+                                scratch.get_mut(..FLOW_PREFIX + length).unwrap_or_default();
                             take(FlowKey { from, to: None }, framed);
                         }
                         Err(error) if error.kind() == ErrorKind::WouldBlock => return Ok(false),
@@ -128,10 +134,10 @@ impl FlowSource {
         }
     }
 
-    /// What answers to `ends` are sent from. A socket that this takes is one of `descriptors`.
+    /// The reply socket for `key`. A new socket counts against `descriptors`.
     ///
     /// # Errors
-    /// What the system says: there is no route to the virtual address; or no descriptor is left.
+    /// There is no route to the virtual address, or no descriptor is left.
     pub(super) fn replies(
         &mut self,
         key: FlowKey,
@@ -144,7 +150,8 @@ impl FlowSource {
                     return Ok(socket);
                 }
                 let descriptor = descriptors.try_acquire().map_err(io::Error::other)?;
-                let socket = ReplySocket::new(to).map_err(|error| io::Error::other(error.to_string()))?;
+                let socket =
+                    ReplySocket::new(to).map_err(|error| io::Error::other(error.to_string()))?;
                 let socket = Arc::new(FlowReplySocket::Virtual { socket, _descriptor: descriptor });
                 replies.insert(to, Arc::downgrade(&socket));
                 Ok(socket)
@@ -153,7 +160,7 @@ impl FlowSource {
         }
     }
 
-    /// Forgets what no flow uses any more.
+    /// Removes reply sockets that no flow uses.
     pub(super) fn sweep(&mut self) {
         if let Self::Transparent { replies, .. } = self {
             replies.retain(|_, socket| socket.strong_count() > 0);
@@ -177,7 +184,10 @@ mod tests {
         let ends = |to: &str| FlowKey { from: "127.0.0.1:9".parse().unwrap(), to: to.parse().ok() };
         let (one, other) = (ends("127.0.0.71:0"), ends("127.0.0.72:0"));
         let socket = source.replies(one, &descriptors).unwrap();
-        assert!(Arc::ptr_eq(&socket, &source.replies(one, &descriptors).unwrap()), "flows share it");
+        assert!(
+            Arc::ptr_eq(&socket, &source.replies(one, &descriptors).unwrap()),
+            "flows share it"
+        );
         let error = source.replies(other, &descriptors).unwrap_err().to_string();
         assert!(error.contains("LimitNOFILE"), "{error}");
         drop(socket);

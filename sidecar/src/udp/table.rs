@@ -1,4 +1,4 @@
-//! The open flows of one connection to a peer, by their numbers, and what reads the connection's datagrams.
+//! The open flows of one peer connection by id, and the task that reads its datagrams.
 
 use super::metrics::{DropReason, UdpDirectionMetrics};
 use super::sink::FlowSink;
@@ -12,7 +12,7 @@ use std::task::{Context, Poll, Waker};
 use std::time::Instant;
 use tokio::task::AbortHandle;
 
-/// So many datagrams are taken before others may run.
+/// Yield after this many datagrams.
 const DATAGRAMS_PER_YIELD: usize = 64;
 
 #[derive(Debug, Default)]
@@ -21,26 +21,26 @@ struct OpenFlows {
     next: u16,
 }
 
-/// The open flows of one connection. Clones share them.
+/// The open flows of one connection. Clones share state.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct FlowTable {
     open: Arc<Mutex<OpenFlows>>,
 }
 
-/// A flow's place in the table, until it is dropped.
+/// A flow's table entry, removed on drop.
 #[derive(Debug)]
 pub(super) struct FlowSlot {
     table: FlowTable,
     pub(super) id: FlowId,
 }
 
-/// Reads a connection's datagrams, until it is dropped or the connection ends.
+/// Reads a connection's datagrams until dropped or until the connection closes.
 #[derive(Debug)]
 pub(crate) struct DatagramReader(AbortHandle);
 
 impl FlowTable {
-    /// A place with a number of its own, as the client of the connection chooses it; `None` if all are taken. Numbers are used in
-    /// turn, so that what is late for a flow that has ended comes to no other.
+    /// Allocates a flow id on the client side; `None` if all are in use. Ids rotate, so that late
+    /// datagrams of an ended flow do not reach a new one.
     pub(super) fn allocate(&self, sink: &Arc<FlowSink>) -> Option<FlowSlot> {
         let mut open = self.lock();
         if open.flows.len() > usize::from(u16::MAX) {
@@ -55,7 +55,7 @@ impl FlowTable {
         Some(FlowSlot { table: self.clone(), id: FlowId(id) })
     }
 
-    /// A place with the number that the client chose; `None` if another flow has it.
+    /// Claims the id that the client chose; `None` if it is in use.
     pub(super) fn claim(&self, id: FlowId, sink: &Arc<FlowSink>) -> Option<FlowSlot> {
         let mut open = self.lock();
         if open.flows.contains_key(&id.0) {
@@ -65,17 +65,26 @@ impl FlowTable {
         Some(FlowSlot { table: self.clone(), id })
     }
 
-    /// Gives the datagrams of `connection` to their flows. Without it a peer could fill the connection's buffer.
-    pub(crate) fn read(&self, connection: &Connection, all: &Arc<UdpDirectionMetrics>) -> DatagramReader {
+    /// Dispatches the datagrams of `connection` to their flows. Without this, a peer could fill the
+    /// receive buffer.
+    pub(crate) fn read(
+        &self,
+        connection: &Connection,
+        all: &Arc<UdpDirectionMetrics>,
+    ) -> DatagramReader {
         let (table, connection, all) = (self.clone(), connection.clone(), Arc::clone(all));
         let task = tokio::spawn(async move {
-            // the end of the connection is others' to tell
+            // the connection's owner handles the close
             let _ = table.run(&connection, &all).await;
         });
         DatagramReader(task.abort_handle())
     }
 
-    async fn run(&self, connection: &Connection, all: &UdpDirectionMetrics) -> Result<(), ConnectionError> {
+    async fn run(
+        &self,
+        connection: &Connection,
+        all: &UdpDirectionMetrics,
+    ) -> Result<(), ConnectionError> {
         loop {
             let first = connection.read_datagram().await?;
             if self.deliver_batch(first, connection, all) {
@@ -84,8 +93,14 @@ impl FlowTable {
         }
     }
 
-    /// Delivers `first` and what else has arrived; whether there may be more. One look at the clock and one lock do for all.
-    fn deliver_batch(&self, first: Bytes, connection: &Connection, all: &UdpDirectionMetrics) -> bool {
+    /// Delivers `first` and any other pending datagrams with one clock read and one lock. Returns
+    /// whether more may be pending.
+    fn deliver_batch(
+        &self,
+        first: Bytes,
+        connection: &Connection,
+        all: &UdpDirectionMetrics,
+    ) -> bool {
         let (open, now) = (self.lock(), Instant::now());
         open.deliver(first, now, all);
         for _ in 1..DATAGRAMS_PER_YIELD {
@@ -105,10 +120,11 @@ impl FlowTable {
 
 impl OpenFlows {
     fn deliver(&self, datagram: Bytes, now: Instant, all: &UdpDirectionMetrics) {
-        let flow = FlowId::split(datagram).and_then(|(id, payload)| Some((self.flows.get(&id.0)?, payload)));
+        let flow = FlowId::split(datagram)
+            .and_then(|(id, payload)| Some((self.flows.get(&id.0)?, payload)));
         match flow {
             Some((sink, payload)) => sink.deliver(&payload, now),
-            // it is late: datagrams follow the acceptance of their flow
+            // the flow has ended, since datagrams are sent only after acceptance
             None => all.dropped(DropReason::FlowUnknown),
         }
     }
@@ -139,7 +155,10 @@ mod tests {
         let socket = bind("127.0.0.1:0".parse().unwrap()).unwrap();
         let to = socket.local_addr().unwrap();
         let counts = FlowCounters::new(metrics.direction(TrafficDirection::Outbound));
-        Arc::new(FlowSink::new(FlowSocket::Shared(Arc::new(FlowReplySocket::Port(socket)), to), counts))
+        Arc::new(FlowSink::new(
+            FlowSocket::Shared(Arc::new(FlowReplySocket::Port(socket)), to),
+            counts,
+        ))
     }
 
     #[test]

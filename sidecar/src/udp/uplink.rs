@@ -1,4 +1,4 @@
-//! The way of a flow's payloads to its peer once the flow is accepted.
+//! Sends an accepted flow's payloads to its peer.
 
 use super::metrics::{DropReason, FlowCounters};
 use super::outbox::FlowOutbox;
@@ -6,7 +6,7 @@ use bytes::Bytes;
 use causeway_transport::{Connection, SendDatagramError};
 use causeway_wire::datagram::{FLOW_PREFIX, FlowId};
 
-/// The connection that an accepted flow uses, and its number there.
+/// The connection and id of an accepted flow.
 #[derive(Debug)]
 pub(super) struct FlowUplink {
     connection: Connection,
@@ -18,13 +18,14 @@ impl FlowUplink {
         Self { connection: connection.clone(), id }
     }
 
-    /// Sends the payload behind the first [`FLOW_PREFIX`] bytes of `framed`, which are written over: as a datagram if it fits, else on
-    /// the stream. What fits may change with each packet, so quinn is asked each time. Never waits.
+    /// Sends the payload after the first [`FLOW_PREFIX`] bytes of `framed`, which are overwritten.
+    /// Uses a datagram if it fits, otherwise the stream; the size limit can change at any time.
+    /// Never blocks.
     pub(super) fn send(&self, framed: &mut [u8], outbox: &FlowOutbox, counts: &FlowCounters) {
         let Some((prefix, payload)) = framed.split_first_chunk_mut::<FLOW_PREFIX>() else { return };
         *prefix = self.id.prefix();
         let length = payload.len();
-        // the oldest that wait make room, of which quinn says nothing
+        // quinn silently drops the oldest datagrams when its buffer is full
         let buffer_full = self.connection.datagram_send_buffer_space() < framed.len();
         match self.connection.send_datagram(Bytes::copy_from_slice(framed)) {
             Ok(()) => {
@@ -33,14 +34,14 @@ impl FlowUplink {
                     counts.dropped(DropReason::SendBuffer);
                 }
             }
-            // the end of the stream tells of it
+            // the flow's stream reports the loss
             Err(SendDatagramError::ConnectionLost(_)) => {}
             Err(_) => queue(framed.get(FLOW_PREFIX..).unwrap_or_default(), outbox, counts),
         }
     }
 }
 
-/// Lets `payload` wait for the flow's stream, if there is room.
+/// Queues `payload` for the flow's stream, or drops it if the queue is full.
 pub(super) fn queue(payload: &[u8], outbox: &FlowOutbox, counts: &FlowCounters) {
     if outbox.push(payload) {
         counts.add_to_mesh(payload.len());

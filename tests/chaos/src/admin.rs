@@ -1,5 +1,5 @@
-//! A client of one gateway's admin API that says what is known of a request's outcome. Every request has a connection of its own,
-//! so that none fails for what happened to an earlier one.
+//! A client of one gateway's admin API that says what is known of a request's outcome. Every
+//! request has a connection of its own, so that none fails for what happened to an earlier one.
 
 use rustls_pki_types::CertificateDer;
 use rustls_pki_types::pem::PemObject;
@@ -76,7 +76,10 @@ pub struct Admin {
 
 impl fmt::Debug for Admin {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("Admin").field("name", &self.name).field("url", &self.url).finish_non_exhaustive()
+        f.debug_struct("Admin")
+            .field("name", &self.name)
+            .field("url", &self.url)
+            .finish_non_exhaustive()
     }
 }
 
@@ -102,7 +105,13 @@ impl Admin {
             .timeout_global(Some(OVERALL))
             .build();
         let bearer = format!("Bearer {}", context.credential);
-        Self { name: name.to_owned(), url: context.admin, bearer, agent: config.new_agent(), within: OVERALL }
+        Self {
+            name: name.to_owned(),
+            url: context.admin,
+            bearer,
+            agent: config.new_agent(),
+            within: OVERALL,
+        }
     }
 
     /// The same for a client that waits no longer than this for any answer.
@@ -139,8 +148,10 @@ impl Admin {
 
     fn prepared<B>(&self, request: RequestBuilder<B>) -> RequestBuilder<B> {
         let connect = CONNECT.min(self.within.mul_f64(0.6));
-        let request =
-            request.header("authorization", &self.bearer).config().timeout_global(Some(self.within));
+        let request = request
+            .header("authorization", &self.bearer)
+            .config()
+            .timeout_global(Some(self.within));
         request.timeout_connect(Some(connect)).build()
     }
 
@@ -151,8 +162,11 @@ impl Admin {
     pub fn lines(&self, path: &str) -> Result<impl Iterator<Item = String> + use<>, String> {
         let request = self.agent.get(self.at(path)).header("authorization", &self.bearer).config();
         let request = request.timeout_global(None).timeout_recv_response(Some(OVERALL));
-        let response =
-            request.timeout_per_read(Some(SILENCE)).build().call().map_err(|error| error.to_string())?;
+        let response = request
+            .timeout_per_read(Some(SILENCE))
+            .build()
+            .call()
+            .map_err(|error| error.to_string())?;
         if !response.status().is_success() {
             return Err(format!("HTTP {}", response.status()));
         }

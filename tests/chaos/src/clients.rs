@@ -21,7 +21,8 @@ const DECLARED: usize = 32;
 const WINDOW: usize = 4;
 /// How many calls each key gets: the checker is fast on short histories, even with some open calls.
 const CALLS: usize = 40;
-/// How long a client waits for an answer: longer than an election takes, and less than a stopped gateway would keep it.
+/// How long a client waits for an answer: longer than an election takes, and less than a stopped
+/// gateway would keep it.
 const PATIENCE: Duration = Duration::from_millis(1_500);
 /// The clusters that a key is exported to.
 const CLUSTERS: u32 = 5;
@@ -108,7 +109,8 @@ impl Shared {
 
     fn add(&self, client: &str, service: &str, admin: &Admin, cluster: u32) -> Called {
         let id = self.recorder.invoke(service, &by(client, admin), Export::Add(cluster));
-        let answer = admin.put(&format!("/v1/exports/{service}"), &json!({"to": [format!("c{cluster}")]}));
+        let answer =
+            admin.put(&format!("/v1/exports/{service}"), &json!({"to": [format!("c{cluster}")]}));
         let after = match answer {
             Answer::Done(_) => After::Known(Export::Add(cluster)),
             Answer::Refused { .. } => After::Nothing,
@@ -118,8 +120,9 @@ impl Shared {
     }
 
     fn withdraw(&self, client: &str, service: &str, admin: &Admin, from: Option<u32>) -> Called {
-        let operation =
-            |outcome| from.map_or(Export::Clear(outcome), |cluster| Export::Remove(cluster, outcome));
+        let operation = |outcome| {
+            from.map_or(Export::Clear(outcome), |cluster| Export::Remove(cluster, outcome))
+        };
         let id = self.recorder.invoke(service, &by(client, admin), operation(Withdrawn::Unknown));
         let query = from.map(|cluster| format!("?from=c{cluster}")).unwrap_or_default();
         let after = match admin.delete(&format!("/v1/exports/{service}{query}")) {
@@ -161,7 +164,8 @@ fn by(client: &str, admin: &Admin) -> String {
 
 /// The clusters that `service` is exported to.
 fn exported(exports: &Value, service: &str) -> To {
-    let export = exports.as_array().into_iter().flatten().find(|export| export["service"] == service);
+    let export =
+        exports.as_array().into_iter().flatten().find(|export| export["service"] == service);
     let to = export.and_then(|export| export["to"].as_array()).into_iter().flatten();
     to.filter_map(|name| name.as_str()?.strip_prefix('c')?.parse().ok()).collect()
 }

@@ -13,8 +13,8 @@ const PAGE: usize = 4096;
 pub enum Damage {
     /// The end is missing.
     Truncated,
-    /// One bit of each page that holds something is another: whichever pages are in use are among them. The first page stays,
-    /// for without its magic number the file is no database at all.
+    /// One bit of each page that holds something is another: whichever pages are in use are among
+    /// them. The first page stays, for without its magic number the file is no database at all.
     Flipped,
 }
 
@@ -29,7 +29,8 @@ impl Damage {
                 for page in bytes.chunks_mut(PAGE).skip(1) {
                     let filled: Vec<usize> = (0..page.len()).filter(|&at| page[at] != 0).collect();
                     if !filled.is_empty() {
-                        page[filled[random.random_range(0..filled.len())]] ^= 1 << random.random_range(0..8);
+                        page[filled[random.random_range(0..filled.len())]] ^=
+                            1 << random.random_range(0..8);
                     }
                 }
             }

@@ -1,4 +1,5 @@
-//! A small disk of its own for one gateway: a file system in memory that can be filled. It needs the right to mount.
+//! A small disk of its own for one gateway: a file system in memory that can be filled. It needs
+//! the right to mount.
 
 use std::fs::{self, File};
 use std::io::{self, Write};
@@ -19,7 +20,10 @@ impl SmallDisk {
     pub fn mount(at: &Path, bytes: u64) -> io::Result<Self> {
         fs::create_dir_all(at)?;
         let options = format!("size={bytes},mode=0700");
-        let ran = Command::new("mount").args(["-t", "tmpfs", "-o", &options, "tmpfs"]).arg(at).output()?;
+        let ran = Command::new("mount")
+            .args(["-t", "tmpfs", "-o", &options, "tmpfs"])
+            .arg(at)
+            .output()?;
         if !ran.status.success() {
             return Err(io::Error::other(String::from_utf8_lossy(&ran.stderr).trim().to_owned()));
         }

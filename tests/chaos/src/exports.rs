@@ -1,5 +1,6 @@
-//! What one service's export is, as an operator sees it: a set of clusters. The sequential specification of
-//! `PUT /v1/exports/SERVICE`, `DELETE /v1/exports/SERVICE[?from=CLUSTER]` and `GET /v1/exports`.
+//! What one service's export is, as an operator sees it: a set of clusters. The sequential
+//! specification of `PUT /v1/exports/SERVICE`, `DELETE /v1/exports/SERVICE[?from=CLUSTER]` and `GET
+//! /v1/exports`.
 
 use std::collections::BTreeSet;
 use todc_utils::specifications::Specification;
@@ -21,7 +22,8 @@ pub enum Withdrawn {
 /// An operation with its outcome.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Export {
-    /// Exports to one more cluster; without a condition, so that an unknown outcome needs no word of its own.
+    /// Exports to one more cluster; without a condition, so that an unknown outcome needs no word
+    /// of its own.
     Add(u32),
     /// Withdraws the export to one cluster.
     Remove(u32, Withdrawn),
@@ -110,7 +112,8 @@ mod tests {
     /// Calls one after the other.
     fn sequence(operations: &[Export]) -> Vec<Step> {
         let each = operations.iter();
-        each.flat_map(|operation| [Begin("a", operation.clone()), End("a", operation.clone())]).collect()
+        each.flat_map(|operation| [Begin("a", operation.clone()), End("a", operation.clone())])
+            .collect()
     }
 
     #[test]
@@ -169,8 +172,9 @@ mod tests {
     #[test]
     fn an_open_write_may_take_effect_late_or_never_but_not_twice() {
         let open = || vec![Begin("w", Add(1))];
-        let then =
-            |operations: &[Export]| linearizable(open().into_iter().chain(sequence(operations)).collect());
+        let then = |operations: &[Export]| {
+            linearizable(open().into_iter().chain(sequence(operations)).collect())
+        };
         assert!(then(&[saw(&[]), saw(&[])]), "never");
         assert!(then(&[saw(&[]), saw(&[1])]), "late");
         assert!(then(&[saw(&[]), saw(&[1]), Remove(1, Done), saw(&[])]));
@@ -188,8 +192,9 @@ mod tests {
         let recorder = Recorder::default();
         let mut state = To::new();
         for round in 0..15 {
-            let concurrent: Vec<_> =
-                (0..4).map(|client| (client, recorder.invoke("a.b", "c", Add(round * 4 + client)))).collect();
+            let concurrent: Vec<_> = (0..4)
+                .map(|client| (client, recorder.invoke("a.b", "c", Add(round * 4 + client))))
+                .collect();
             for (client, id) in concurrent {
                 let cluster = round * 4 + client;
                 // one of each twenty is never answered, and never happens

@@ -100,7 +100,8 @@ pub struct Planned {
     pub pause: Duration,
 }
 
-/// An endless sequence of faults that follows from a seed: each kind once in random order, then again in another.
+/// An endless sequence of faults that follows from a seed: each kind once in random order, then
+/// again in another.
 #[derive(Debug)]
 pub struct Plan {
     random: StdRng,

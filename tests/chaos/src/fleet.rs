@@ -29,7 +29,8 @@ impl FleetBuilder {
         self
     }
 
-    /// Its gateways are reached through relays, which can be cut: one for linked clusters and one for the cluster's own.
+    /// Its gateways are reached through relays, which can be cut: one for linked clusters and one
+    /// for the cluster's own.
     #[must_use]
     pub fn relayed(mut self) -> Self {
         self.relayed = true;
@@ -43,7 +44,8 @@ impl FleetBuilder {
         self
     }
 
-    /// Starts the gateways one after the other, waits until each is ready, and until as many vote as there should be.
+    /// Starts the gateways one after the other, waits until each is ready, and until as many vote
+    /// as there should be.
     #[track_caller]
     pub fn start(self) -> Fleet {
         let mut fleet = Fleet {
@@ -100,16 +102,21 @@ impl Fleet {
         self.members.iter().map(|member| member.admin().clone()).collect()
     }
 
-    /// Adds a gateway, on a disk of its own with `disk` bytes if given, and waits until it is ready.
+    /// Adds a gateway, on a disk of its own with `disk` bytes if given, and waits until it is
+    /// ready.
     #[track_caller]
     pub fn add(&mut self, disk: Option<u64>) -> &mut Member {
         let number = self.started + 1;
         let (name, ip) = (format!("{}-{number}", self.name), loopback());
         let data_dir = self.mesh.path(&format!("{name}-data"));
-        let disk = disk
-            .map(|bytes| SmallDisk::mount(&data_dir, bytes).expect("whoever asks for a disk may mount one"));
+        let disk = disk.map(|bytes| {
+            SmallDisk::mount(&data_dir, bytes).expect("whoever asks for a disk may mount one")
+        });
         let mut args = self.mesh.gateway_args(&self.name, ip);
-        let place = args.iter().position(|arg| arg == "--data-dir").expect("a gateway has a data directory");
+        let place = args
+            .iter()
+            .position(|arg| arg == "--data-dir")
+            .expect("a gateway has a data directory");
         args[place + 1] = data_dir.display().to_string();
         let relays = self.relayed.then(|| Relays::start(ip, number as u64));
         if let Some(relays) = &relays {
@@ -118,10 +125,16 @@ impl Fleet {
         let mut context = self.name.clone();
         if self.started > 0 {
             context.clone_from(&name);
-            args.extend(["--join".to_owned(), self.join_token(), "--context".to_owned(), name.clone()]);
+            args.extend([
+                "--join".to_owned(),
+                self.join_token(),
+                "--context".to_owned(),
+                name.clone(),
+            ]);
         }
         self.started = number;
-        let mut member = Member::start(&self.mesh, Start { name, ip, context, data_dir, disk, relays, args });
+        let mut member =
+            Member::start(&self.mesh, Start { name, ip, context, data_dir, disk, relays, args });
         member.wait_ready();
         self.members.push(member);
         self.members.last_mut().expect("it was just added")
@@ -129,8 +142,9 @@ impl Fleet {
 
     #[track_caller]
     fn join_token(&mut self) -> String {
-        let made =
-            self.ask("a token for a gateway", |admin| admin.post("/v1/tokens", &json!({"role": "gateway"})));
+        let made = self.ask("a token for a gateway", |admin| {
+            admin.post("/v1/tokens", &json!({"role": "gateway"}))
+        });
         made["token"].as_str().expect("a token").to_owned()
     }
 
@@ -162,10 +176,13 @@ impl Fleet {
             let (name, mut seen) = (member.name().to_owned(), Value::Null);
             let what = format!("{name} sees {goal} voters");
             wait_until(SOON * 2, &what, || {
-                let Answer::Done(gateways) = member.admin().get("/v1/gateways") else { return false };
+                let Answer::Done(gateways) = member.admin().get("/v1/gateways") else {
+                    return false;
+                };
                 let voters = gateways.as_array().into_iter().flatten();
-                let voters = voters
-                    .filter(|gateway| gateway["registry"] == "leader" || gateway["registry"] == "voter");
+                let voters = voters.filter(|gateway| {
+                    gateway["registry"] == "leader" || gateway["registry"] == "voter"
+                });
                 let enough = voters.count() >= goal;
                 seen = gateways;
                 enough
@@ -175,12 +192,15 @@ impl Fleet {
 
     /// The index of the gateway that leads the registry, if a running one says so.
     pub fn leader(&mut self) -> Option<usize> {
-        let nodes: Vec<String> = self.members.iter().map(|member| member.node().to_owned()).collect();
+        let nodes: Vec<String> =
+            self.members.iter().map(|member| member.node().to_owned()).collect();
         let leaders = self.members.iter_mut().filter_map(|member| {
-            let status = if member.runs() { member.admin().get("/v1/status") } else { return None };
+            let status =
+                if member.runs() { member.admin().get("/v1/status") } else { return None };
             let Answer::Done(status) = status else { return None };
             let registry = &status["registry"];
-            (registry["role"] == "leader").then(|| (registry["term"].as_u64(), registry["leader"].clone()))
+            (registry["role"] == "leader")
+                .then(|| (registry["term"].as_u64(), registry["leader"].clone()))
         });
         // one that was away may not know yet that it leads no more
         let (_, leader) = leaders.max_by_key(|(term, _)| *term)?;
@@ -198,11 +218,16 @@ impl Fleet {
     #[track_caller]
     pub fn nodes(&mut self) -> BTreeSet<String> {
         let gateways = self.ask("the gateways", |admin| admin.get("/v1/gateways"));
-        let nodes = gateways.as_array().into_iter().flatten().filter_map(|gateway| gateway["node"].as_str());
+        let nodes = gateways
+            .as_array()
+            .into_iter()
+            .flatten()
+            .filter_map(|gateway| gateway["node"].as_str());
         nodes.map(str::to_owned).collect()
     }
 
-    /// Has the cluster forget the gateway of that index, which has ended for good, and drops it here.
+    /// Has the cluster forget the gateway of that index, which has ended for good, and drops it
+    /// here.
     #[track_caller]
     pub fn remove(&mut self, index: usize) {
         let mut gone = self.members.remove(index);

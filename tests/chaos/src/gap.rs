@@ -39,8 +39,10 @@ impl Gaps {
     pub fn success(&self) {
         let mut state = self.state.lock().unwrap();
         let now = Instant::now();
-        let gap =
-            Gap { length: now.duration_since(state.last), began: state.last.duration_since(self.start) };
+        let gap = Gap {
+            length: now.duration_since(state.last),
+            began: state.last.duration_since(self.start),
+        };
         state.longest = state.longest.max(gap);
         state.recent = state.recent.max(gap);
         state.last = now;

@@ -1,9 +1,10 @@
 //! Recorded histories of concurrent clients, and whether they are linearizable.
 //!
-//! A call is recorded before it is made and its outcome after it is known, in one order for all clients: that is the order in time
-//! that a linearization must respect. A call without a known outcome stays open to the end of the history: it may have taken
-//! effect at any time after its invocation, or never. Histories are kept for each key, since a history is linearizable when
-//! that of each key is.
+//! A call is recorded before it is made and its outcome after it is known, in one order for all
+//! clients: that is the order in time that a linearization must respect. A call without a known
+//! outcome stays open to the end of the history: it may have taken effect at any time after its
+//! invocation, or never. Histories are kept for each key, since a history is linearizable when that
+//! of each key is.
 
 use std::collections::BTreeMap;
 use std::fmt::Debug;
@@ -24,7 +25,8 @@ pub struct Call<O> {
     pub invoked: Duration,
     /// Its place in the order of all events.
     start: usize,
-    /// When it was answered, and that event's place. Nothing while, or since, the outcome is unknown.
+    /// When it was answered, and that event's place. Nothing while, or since, the outcome is
+    /// unknown.
     returned: Option<(Duration, usize)>,
 }
 
@@ -72,13 +74,17 @@ impl<O: Clone> Recorder<O> {
     pub fn complete(&self, key: &str, id: CallId, operation: O) {
         let mut state = self.locked();
         let at = state.next();
-        let call =
-            state.calls.get_mut(key).and_then(|calls| calls[id.0].as_mut()).expect("a call that was invoked");
+        let call = state
+            .calls
+            .get_mut(key)
+            .and_then(|calls| calls[id.0].as_mut())
+            .expect("a call that was invoked");
         call.operation = operation;
         call.returned = Some((self.began.elapsed(), at));
     }
 
-    /// It is known to have changed nothing, and told nothing: a change that was refused, a read without an answer.
+    /// It is known to have changed nothing, and told nothing: a change that was refused, a read
+    /// without an answer.
     pub fn forget(&self, key: &str, id: CallId) {
         let mut state = self.locked();
         state.calls.get_mut(key).expect("a key that was invoked")[id.0] = None;
@@ -127,7 +133,8 @@ impl<O: Clone + Debug> Calls<O> {
         self.0.iter_mut().map(|call| &mut call.operation)
     }
 
-    /// Whether there is an order of the calls, each between its invocation and its answer, in which `S` gives these answers.
+    /// Whether there is an order of the calls, each between its invocation and its answer, in which
+    /// `S` gives these answers.
     pub fn is_linearizable<S: Specification<Operation = O>>(&self) -> bool {
         // the checker takes no empty history
         self.is_empty() || WGLChecker::<S>::is_linearizable(History::from_actions(self.actions()))
@@ -143,7 +150,8 @@ impl<O: Clone + Debug> Calls<O> {
         lines.collect()
     }
 
-    /// The events in their order, each call a process of its own; open calls are answered at the end.
+    /// The events in their order, each call a process of its own; open calls are answered at the
+    /// end.
     fn actions(&self) -> Vec<(usize, Action<O>)> {
         let mut events = Vec::with_capacity(self.0.len() * 2);
         for (process, call) in self.0.iter().enumerate() {

@@ -46,7 +46,8 @@ pub struct Injector {
 }
 
 impl Injector {
-    /// Starts clusters `iad` and `phx` with three gateways each, links them, and puts them under load.
+    /// Starts clusters `iad` and `phx` with three gateways each, links them, and puts them under
+    /// load.
     #[track_caller]
     pub fn start(mesh: &Mesh, seed: u64) -> Self {
         let disk = SmallDisk::refused().is_none();
@@ -65,8 +66,10 @@ impl Injector {
             let churned: Vec<String> =
                 (0..CHURNED).map(|number| format!("{}:80", churned(fleet, number))).collect();
             fleet.ask("services that are exported now and then", |admin| {
-                admin
-                    .post("/v1/tokens", &json!({"role": "workload", "services": churned, "account": "churn"}))
+                admin.post(
+                    "/v1/tokens",
+                    &json!({"role": "workload", "services": churned, "account": "churn"}),
+                )
             });
         }
         let requests = Requests::start(client.addr(&port), 2);
@@ -74,9 +77,9 @@ impl Injector {
         wait_until(SOON, what, || requests.done() > 0);
         requests.gaps().take_recent();
         let writes = fleets.each_mut().map(|fleet| Writes::start(fleet, 2));
-        let watchers = fleets
-            .each_ref()
-            .map(|fleet| (0..fleet.members.len()).map(|first| Watcher::start(fleet, first)).collect());
+        let watchers = fleets.each_ref().map(|fleet| {
+            (0..fleet.members.len()).map(|first| Watcher::start(fleet, first)).collect()
+        });
         Self {
             fleets,
             server,
@@ -93,8 +96,10 @@ impl Injector {
 
     /// The kinds of faults that can be injected here; and the one that cannot, with the reason.
     pub fn kinds(&self) -> (Vec<Kind>, Option<(Kind, &'static str)>) {
-        let left = (!self.disk).then_some((Kind::FullDisk, "this process may not mount a small disk"));
-        let kinds = Kind::ALL.into_iter().filter(|kind| left.is_none_or(|(without, _)| *kind != without));
+        let left =
+            (!self.disk).then_some((Kind::FullDisk, "this process may not mount a small disk"));
+        let kinds =
+            Kind::ALL.into_iter().filter(|kind| left.is_none_or(|(without, _)| *kind != without));
         (kinds.collect(), left)
     }
 
@@ -142,7 +147,8 @@ impl Injector {
         wait_until(SOON * 2, &what, || self.requests.done() > answered + 2);
     }
 
-    /// Exports a service to the other cluster, or withdraws it, through any gateway; whatever comes of it.
+    /// Exports a service to the other cluster, or withdraws it, through any gateway; whatever comes
+    /// of it.
     fn toggle(&mut self, random: &mut StdRng) {
         let cluster = random.random_range(0..2);
         let fleet = &mut self.fleets[cluster];
@@ -162,17 +168,19 @@ fn churned(fleet: &Fleet, number: usize) -> String {
 fn link(fleets: &mut [Fleet; 2]) {
     let [a, b] = fleets;
     let names = [a.name().to_owned(), b.name().to_owned()];
-    let invited =
-        a.ask("an invite", |admin| admin.post("/v1/links/invite", &json!({"for_cluster": names[1]})));
+    let invited = a.ask("an invite", |admin| {
+        admin.post("/v1/links/invite", &json!({"for_cluster": names[1]}))
+    });
     b.ask("a link", |admin| admin.post("/v1/links/accept", &json!({"token": invited["token"]})));
     for (fleet, peer) in [(a, &names[1]), (b, &names[0])] {
         for admin in fleet.admins() {
             let what = format!("the link of {} to {peer} is up", admin.name());
-            wait_until(
-                SOON,
-                &what,
-                || matches!(admin.get(&format!("/v1/links/{peer}")), Answer::Done(link) if link["state"] == "up"),
-            );
+            wait_until(SOON, &what, || {
+                matches!(
+                    admin.get(&format!("/v1/links/{peer}")),
+                    Answer::Done(link) if link["state"] == "up"
+                )
+            });
         }
     }
 }

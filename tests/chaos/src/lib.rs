@@ -1,10 +1,12 @@
-//! What the registry promises, held against real processes that are killed, stopped, cut off and damaged.
+//! What the registry promises, held against real processes that are killed, stopped, cut off and
+//! damaged.
 //!
-//! This crate owns the tools: clusters whose gateways can be broken ([`Fleet`], [`Injector`]), loads that keep a ledger of what
-//! they were promised ([`Writes`], [`Requests`], [`Watcher`]), the recorder of concurrent histories with the specification
-//! that they are checked against ([`history`], [`exports`]), and the comparison of what the gateways answer ([`View`]). What is
-//! expected is in `tests/`. The checker of linearizability is the crate `todc-utils`, an implementation of the algorithm of Wing,
-//! Gong and Lowe with memoization.
+//! This crate owns the tools: clusters whose gateways can be broken ([`Fleet`], [`Injector`]),
+//! loads that keep a ledger of what they were promised ([`Writes`], [`Requests`], [`Watcher`]), the
+//! recorder of concurrent histories with the specification that they are checked against
+//! ([`history`], [`exports`]), and the comparison of what the gateways answer ([`View`]). What is
+//! expected is in `tests/`. The checker of linearizability is the crate `todc-utils`, an
+//! implementation of the algorithm of Wing, Gong and Lowe with memoization.
 
 #![allow(
     clippy::unwrap_used,

@@ -69,7 +69,8 @@ impl Member {
 
     /// Whether a signal has stopped it.
     fn is_stopped(&self) -> bool {
-        let stat = std::fs::read_to_string(format!("/proc/{}/stat", self.process.pid())).unwrap_or_default();
+        let stat = std::fs::read_to_string(format!("/proc/{}/stat", self.process.pid()))
+            .unwrap_or_default();
         // PID (NAME) STATE ...
         stat.rsplit_once(')').is_some_and(|(_, rest)| rest.trim_start().starts_with('T'))
     }
@@ -94,7 +95,8 @@ impl Member {
         self.relays.iter().for_each(|relays| lose(&relays.near, lossy));
     }
 
-    /// Starts it again with the same arguments, after it has ended or been killed; waits for nothing.
+    /// Starts it again with the same arguments, after it has ended or been killed; waits for
+    /// nothing.
     pub fn restart(&mut self) {
         let name = self.name().to_owned();
         self.process.kill();
@@ -120,7 +122,8 @@ impl Member {
         self.admin = Some(admin);
     }
 
-    /// Waits until it ends by itself because something is wrong, and returns what it said since its last start.
+    /// Waits until it ends by itself because something is wrong, and returns what it said since its
+    /// last start.
     #[track_caller]
     pub fn wait_refusal(&mut self, within: Duration, said_before: usize) -> String {
         let exit = self.process.wait_exit(within);

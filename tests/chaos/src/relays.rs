@@ -32,7 +32,8 @@ impl Relays {
     pub(crate) fn start(ip: Ipv4Addr, seed: u64) -> Self {
         let relay = || {
             let (listen, target) = ((loopback(), 7443).into(), (ip, 7443).into());
-            Relay::start(listen, target, Impairment::CLEAR, Impairment::CLEAR, seed).expect("a relay starts")
+            Relay::start(listen, target, Impairment::CLEAR, Impairment::CLEAR, seed)
+                .expect("a relay starts")
         };
         Self { far: relay(), near: relay() }
     }
@@ -40,8 +41,8 @@ impl Relays {
     /// The arguments with which a gateway tells others to come through them.
     pub(crate) fn args(&self) -> impl Iterator<Item = String> {
         let addresses = [("link", &self.far), ("cluster", &self.near)];
-        let args =
-            addresses.map(|(of, relay)| ["--advertise".to_owned(), format!("{of}={}", relay.local_addr())]);
+        let args = addresses
+            .map(|(of, relay)| ["--advertise".to_owned(), format!("{of}={}", relay.local_addr())]);
         args.into_iter().flatten()
     }
 }

@@ -39,7 +39,8 @@ impl SideBuilder<'_> {
         let services: Vec<&String> = self.serve.iter().map(|(service, _)| service).collect();
         let account = (services.is_empty()).then_some(&self.name);
         let wanted = json!({"role": "workload", "services": services, "account": account});
-        let made = self.fleet.ask("a token for a workload", |admin| admin.post("/v1/tokens", &wanted));
+        let made =
+            self.fleet.ask("a token for a workload", |admin| admin.post("/v1/tokens", &wanted));
         let name = format!("{}-{}", self.fleet.name(), self.name);
         let mut args = vec!["sidecar".to_owned()];
         let mut flag = |flag: &str, value: String| args.extend([flag.to_owned(), value]);
@@ -80,7 +81,11 @@ impl Side {
     /// The address that leads to a service port.
     #[track_caller]
     pub fn addr(&self, service: &str) -> SocketAddr {
-        let place = self.listen.iter().position(|name| name == service).expect("it listens for that service");
+        let place = self
+            .listen
+            .iter()
+            .position(|name| name == service)
+            .expect("it listens for that service");
         (self.ip, FIRST_LISTEN + u16::try_from(place).expect("few listeners")).into()
     }
 

@@ -14,7 +14,8 @@ use std::time::Duration;
 pub struct OfKind {
     /// How often it was injected.
     pub count: u64,
-    /// The longest time without an acknowledged write in the cluster it was injected in, from it to the next one.
+    /// The longest time without an acknowledged write in the cluster it was injected in, from it to
+    /// the next one.
     pub writes: Duration,
     /// The longest time without an answered request.
     pub requests: Duration,
@@ -57,15 +58,21 @@ impl fmt::Display for Summary {
         for (kind, of) in &self.kinds {
             let (writes, requests) = (seconds(of.writes), seconds(of.requests));
             let named: Vec<&str> = of.named.iter().map(String::as_str).collect();
-            let silent = if of.silent > 0 { format!("; silent {} times", of.silent) } else { String::new() };
+            let silent =
+                if of.silent > 0 { format!("; silent {} times", of.silent) } else { String::new() };
             let named = if named.is_empty() { "-".to_owned() } else { named.join(", ") };
-            writeln!(f, "  {kind:<20} {:>5}  {writes:>14}  {requests:>16}  {named}{silent}", of.count)?;
+            writeln!(
+                f,
+                "  {kind:<20} {:>5}  {writes:>14}  {requests:>16}  {named}{silent}",
+                of.count
+            )?;
         }
         if let Some(told) = &self.requests {
             let (done, excused, failed) = (told.done, told.excused, told.failures.len());
             writeln!(
                 f,
-                "requests: {done} answered, {excused} failed where there was no path, {failed} failed"
+                "requests: {done} answered, {excused} failed where there was no path, {failed} \
+                 failed"
             )?;
             writeln!(f, "  longest unavailability {}", gap(told.longest))?;
         }
@@ -81,9 +88,15 @@ impl fmt::Display for Summary {
         let Watched { streams, resumed, events, repeats } = self.watched;
         writeln!(
             f,
-            "watches: {streams} streams, {resumed} of them resumed, {events} events, {repeats} that told nothing new"
+            "watches: {streams} streams, {resumed} of them resumed, {events} events, {repeats} \
+             that told nothing new"
         )?;
-        write!(f, "lost {}, ghosts {}", verdict.lost.len(), verdict.ghosts.len() + self.ghosts.len())
+        write!(
+            f,
+            "lost {}, ghosts {}",
+            verdict.lost.len(),
+            verdict.ghosts.len() + self.ghosts.len()
+        )
     }
 }
 

@@ -59,17 +59,25 @@ impl View {
         let offers = |service: &Value| {
             service.as_array().is_some_and(|all| all.iter().any(|offer| offer["cluster"] == of))
         };
-        self.services.iter().filter(|(_, service)| offers(service)).map(|(name, _)| name.clone()).collect()
+        self.services
+            .iter()
+            .filter(|(_, service)| offers(service))
+            .map(|(name, _)| name.clone())
+            .collect()
     }
 
     /// How many healthy endpoints cluster `of` has for a service.
     pub fn healthy(&self, service: &str, of: &str) -> u64 {
         let offers = self.services.get(service).and_then(Value::as_array).into_iter().flatten();
-        offers.filter(|offer| offer["cluster"] == of).filter_map(|offer| offer["healthy"].as_u64()).sum()
+        offers
+            .filter(|offer| offer["cluster"] == of)
+            .filter_map(|offer| offer["healthy"].as_u64())
+            .sum()
     }
 }
 
-/// Waits until all gateways answer the same, and returns that; panics with the difference when they do not within `limit`.
+/// Waits until all gateways answer the same, and returns that; panics with the difference when they
+/// do not within `limit`.
 #[track_caller]
 pub fn wait_equal(admins: &[Admin], limit: Duration) -> View {
     let mut apart = String::new();
@@ -99,7 +107,10 @@ pub fn wait_equal(admins: &[Admin], limit: Duration) -> View {
 }
 
 fn views(admins: &[Admin]) -> Result<Vec<View>, String> {
-    admins.iter().map(|admin| View::of(admin).map_err(|error| format!("{}: {error}", admin.name()))).collect()
+    admins
+        .iter()
+        .map(|admin| View::of(admin).map_err(|error| format!("{}: {error}", admin.name())))
+        .collect()
 }
 
 fn first<T: PartialEq + std::fmt::Debug>(
@@ -124,22 +135,28 @@ fn services(admin: &Admin) -> Result<BTreeMap<String, Value>, String> {
     }
 }
 
-/// A service by name, without what a gateway knows of links it holds itself and of endpoints that only its sidecars use.
+/// A service by name, without what a gateway knows of links it holds itself and of endpoints that
+/// only its sidecars use.
 pub(crate) fn service(service: &Value) -> (String, Value) {
-    let mut offers: Vec<Value> = service["offers"].as_array().into_iter().flatten().map(offer).collect();
+    let mut offers: Vec<Value> =
+        service["offers"].as_array().into_iter().flatten().map(offer).collect();
     offers.sort_by_key(|offer| text(&offer["cluster"]));
     (text(&service["name"]), Value::Array(offers))
 }
 
 fn offer(offer: &Value) -> Value {
     let mut shown = json!({});
-    for field in ["cluster", "zones", "ports", "healthy", "total", "origin", "exported_to", "identities"] {
+    for field in
+        ["cluster", "zones", "ports", "healthy", "total", "origin", "exported_to", "identities"]
+    {
         shown[field] = offer[field].clone();
     }
     if offer["origin"] == "local" {
         let endpoints = offer["endpoints"].as_array().into_iter().flatten();
         let mut endpoints: Vec<String> = endpoints
-            .map(|endpoint| format!("{} {}", text(&endpoint["workload"]), text(&endpoint["health"])))
+            .map(|endpoint| {
+                format!("{} {}", text(&endpoint["workload"]), text(&endpoint["health"]))
+            })
             .collect();
         endpoints.sort();
         shown["endpoints"] = json!(endpoints);
@@ -148,7 +165,8 @@ fn offer(offer: &Value) -> Value {
 }
 
 fn workload(workload: &Value) -> (String, Value) {
-    let mut gateways: Vec<String> = workload["gateways"].as_array().into_iter().flatten().map(text).collect();
+    let mut gateways: Vec<String> =
+        workload["gateways"].as_array().into_iter().flatten().map(text).collect();
     gateways.sort();
     let mut shown = json!({ "gateways": gateways });
     for field in ["identity", "services", "health"] {
@@ -183,21 +201,28 @@ mod tests {
     fn view(healthy: u32, stale: Option<u32>) -> View {
         let local = json!({
             "cluster": "iad", "origin": "local", "healthy": healthy, "stale_for": stale,
-            "endpoints": [{"workload": "2", "health": "healthy"}, {"workload": "1", "health": "healthy"}],
+            "endpoints": [
+                {"workload": "2", "health": "healthy"}, {"workload": "1", "health": "healthy"}
+            ],
         });
-        let imported =
-            json!({"cluster": "phx", "origin": "imported", "healthy": 1, "endpoints": [{"workload": stale}]});
+        let imported = json!({
+            "cluster": "phx", "origin": "imported", "healthy": 1, "endpoints": [{"workload": stale}]
+        });
         let services = [service(&json!({"name": "a.x", "offers": [imported, local]}))].into();
         let exports = [export(&json!({"service": "a.x", "to": ["*"]}))].into();
         let workloads =
-            [workload(&json!({"id": "1", "identity": "spiffe://x", "gateways": ["2", "1"]}))].into();
+            [workload(&json!({"id": "1", "identity": "spiffe://x", "gateways": ["2", "1"]}))]
+                .into();
         View { services, workloads, exports, tokens: ["t".to_owned()].into() }
     }
 
     #[test]
     fn views_differ_by_what_is_known_and_not_by_how_long_a_link_is_silent() {
         assert_eq!(view(2, None).difference(&view(2, Some(4))), None);
-        assert_eq!((view(2, None).healthy("a.x", "iad"), view(2, None).healthy("a.x", "fra")), (2, 0));
+        assert_eq!(
+            (view(2, None).healthy("a.x", "iad"), view(2, None).healthy("a.x", "fra")),
+            (2, 0)
+        );
         let differs = |change: fn(&mut View)| {
             let mut other = view(2, None);
             change(&mut other);

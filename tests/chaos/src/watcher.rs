@@ -1,5 +1,6 @@
-//! A watcher of a cluster's services, as `causeway services --watch` is one, which does not stay at one gateway: when its stream
-//! ends, and now and then of its own accord, it goes on at the next gateway from where it was.
+//! A watcher of a cluster's services, as `causeway services --watch` is one, which does not stay at
+//! one gateway: when its stream ends, and now and then of its own accord, it goes on at the next
+//! gateway from where it was.
 
 use crate::admin::Admin;
 use crate::fleet::Fleet;
@@ -60,7 +61,8 @@ impl Watcher {
     /// Watches all services, first at the gateway with that index.
     pub fn start(fleet: &Fleet, first: usize) -> Self {
         let shared = Arc::new(Shared { admins: Mutex::new(fleet.admins()), ..Shared::default() });
-        let watcher = Self { name: format!("watcher {first} of {}", fleet.name()), shared: shared.clone() };
+        let watcher =
+            Self { name: format!("watcher {first} of {}", fleet.name()), shared: shared.clone() };
         std::thread::spawn(move || shared.run(first));
         watcher
     }
@@ -88,7 +90,8 @@ impl Watcher {
         if !seen.synced {
             return Some(format!("{} has no stream", self.name));
         }
-        let seen = View { services: seen.services.values().map(service).collect(), ..View::default() };
+        let seen =
+            View { services: seen.services.values().map(service).collect(), ..View::default() };
         let view = View { services: view.services.clone(), ..View::default() };
         seen.difference(&view).map(|what| format!("{}: {what}", self.name))
     }
@@ -121,7 +124,8 @@ impl Shared {
             }
             let admin = {
                 let admins = self.admins.lock().unwrap();
-                // twice at each gateway: where it was it can resume, elsewhere nobody knows its cursor
+                // twice at each gateway: where it was it can resume, elsewhere nobody knows its
+                // cursor
                 admins[at / 2 % admins.len()].clone()
             };
             let cursor = self.seen.lock().unwrap().cursor.clone();
@@ -191,7 +195,8 @@ mod tests {
     use serde_json::json;
 
     fn set(name: &str, healthy: u32) -> Value {
-        let offer = json!({"cluster": "iad", "healthy": healthy, "origin": "local", "endpoints": []});
+        let offer =
+            json!({"cluster": "iad", "healthy": healthy, "origin": "local", "endpoints": []});
         json!({"type": "set", "service": {"name": name, "offers": [offer]}})
     }
 
@@ -211,12 +216,16 @@ mod tests {
 
     #[test]
     fn a_stream_without_a_cursor_begins_with_everything_and_one_with_it_goes_on() {
-        let (synced, cursor) = (json!({"type": "synced"}), json!({"type": "cursor", "cursor": "1.2"}));
+        let (synced, cursor) =
+            (json!({"type": "synced"}), json!({"type": "cursor", "cursor": "1.2"}));
         let first = [set("a.x", 1), set("b.x", 1), synced.clone()];
         let told = |streams: &[&[Value]]| after(streams).0;
         assert_eq!(told(&[&first, &[set("b.x", 2), synced.clone()]]), ["b.x 2"]);
         let first = [&first[..], &[cursor]].concat();
-        assert_eq!(told(&[&first, &[json!({"type": "resumed"}), set("b.x", 2)]]), ["a.x 1", "b.x 2"]);
+        assert_eq!(
+            told(&[&first, &[json!({"type": "resumed"}), set("b.x", 2)]]),
+            ["a.x 1", "b.x 2"]
+        );
         assert_eq!(told(&[&first, &[json!({"type": "snapshot"}), set("b.x", 2)]]), ["b.x 2"]);
         assert_eq!(told(&[&first, &[json!({"type": "removed", "name": "a.x"})]]), ["b.x 1"]);
     }

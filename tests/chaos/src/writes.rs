@@ -1,7 +1,9 @@
-//! Writers that keep a ledger of what they were promised: what was acknowledged is there, what was withdrawn is not.
+//! Writers that keep a ledger of what they were promised: what was acknowledged is there, what was
+//! withdrawn is not.
 //!
-//! Each writer owns one service and exports it to clusters that do not exist, a new one with each write, and withdraws the oldest,
-//! so that nothing grows. What it was told is the truth of that service, for nobody else writes it.
+//! Each writer owns one service and exports it to clusters that do not exist, a new one with each
+//! write, and withdraws the oldest, so that nothing grows. What it was told is the truth of that
+//! service, for nobody else writes it.
 
 use crate::admin::{Admin, Answer};
 use crate::fleet::Fleet;
@@ -96,8 +98,9 @@ impl Ledger {
     /// Compares the promises with what is there.
     pub fn judge(&self, there: &BTreeSet<String>) -> Verdict {
         let values = |fate: Fate, is_there: bool| {
-            let fits =
-                move |(value, of): &(&String, &Fate)| **of == fate && there.contains(*value) == is_there;
+            let fits = move |(value, of): &(&String, &Fate)| {
+                **of == fate && there.contains(*value) == is_there
+            };
             self.fates.iter().filter(fits).map(|(value, _)| value.clone())
         };
         Verdict {
@@ -147,7 +150,8 @@ struct Shared {
 }
 
 impl Writes {
-    /// Starts `writers` writers, each of which begins at another gateway and goes to the next when one does not acknowledge.
+    /// Starts `writers` writers, each of which begins at another gateway and goes to the next when
+    /// one does not acknowledge.
     pub fn start(fleet: &mut Fleet, writers: usize) -> Self {
         let admins = impatient(fleet);
         Self::begin(fleet, writers, admins, false)
@@ -160,9 +164,13 @@ impl Writes {
     }
 
     fn begin(fleet: &mut Fleet, writers: usize, admins: Vec<Admin>, stay: bool) -> Self {
-        let services: Vec<String> = (0..writers).map(|writer| format!("{}:80", service(writer))).collect();
+        let services: Vec<String> =
+            (0..writers).map(|writer| format!("{}:80", service(writer))).collect();
         fleet.ask("services to write to", |admin| {
-            admin.post("/v1/tokens", &json!({"role": "workload", "services": services, "account": "writer"}))
+            admin.post(
+                "/v1/tokens",
+                &json!({"role": "workload", "services": services, "account": "writer"}),
+            )
         });
         let shared = Arc::new(Shared {
             stop: AtomicBool::new(false),
@@ -304,7 +312,8 @@ mod tests {
                 ledger.withdrawn(value, withdrawn);
             }
         }
-        let there = ["stays", "ghost", "refused-ghost", "kept", "maybe-late"].map(str::to_owned).into();
+        let there =
+            ["stays", "ghost", "refused-ghost", "kept", "maybe-late"].map(str::to_owned).into();
         let verdict = ledger.judge(&there);
         assert_eq!(verdict.lost, ["lost", "lost-early"]);
         assert_eq!(verdict.ghosts, ["ghost", "refused-ghost"]);

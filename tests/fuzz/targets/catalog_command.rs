@@ -1,4 +1,5 @@
-//! Commands of members, which may be broken or stolen: nothing panics, replicas stay equal, and what is stored reads back.
+//! Commands of members, which may be broken or stolen: nothing panics, replicas stay equal, and
+//! what is stored reads back.
 #![no_main]
 
 use causeway_catalog::{Catalog, Command};

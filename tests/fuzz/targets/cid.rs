@@ -14,7 +14,10 @@ fuzz_target!(|input: &[u8]| {
     let (head, tail) = (u64::from_be_bytes(bytes[4..12].try_into().unwrap()), cid.random());
     let cluster = cid.cluster().unwrap_or(ClusterId::from_hash(1));
     let epoch = Epoch(u64::from(cid.epoch_bits()));
-    assert_eq!(Cid::service(cluster, ServiceHandle(head), tail).handle(), Some(ServiceHandle(head)));
+    assert_eq!(
+        Cid::service(cluster, ServiceHandle(head), tail).handle(),
+        Some(ServiceHandle(head))
+    );
     assert_eq!(Cid::gateway(cluster, NodeId(head), tail).node(), Some(NodeId(head)));
     assert_eq!(Cid::endpoint(cluster, epoch, head, tail).tag(), Some(head));
 

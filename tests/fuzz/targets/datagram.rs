@@ -1,8 +1,11 @@
-//! Payloads come out of a flow's stream however it arrives, and what came out is written and read the same.
+//! Payloads come out of a flow's stream however it arrives, and what came out is written and read
+//! the same.
 #![no_main]
 
 use bytes::{Bytes, BytesMut};
-use causeway_wire::datagram::{CapsuleDecoder, CapsuleError, FLOW_PREFIX, FlowId, MAX_PAYLOAD, put_capsule};
+use causeway_wire::datagram::{
+    CapsuleDecoder, CapsuleError, FLOW_PREFIX, FlowId, MAX_PAYLOAD, put_capsule,
+};
 use libfuzzer_sys::fuzz_target;
 
 fuzz_target!(|stream: &[u8]| {
@@ -23,7 +26,9 @@ fuzz_target!(|stream: &[u8]| {
 });
 
 /// The payloads in a stream, and how it ended: in an error, between two capsules, or inside one.
-fn payloads<'a>(pieces: impl Iterator<Item = &'a [u8]>) -> (Vec<Bytes>, Result<bool, CapsuleError>) {
+fn payloads<'a>(
+    pieces: impl Iterator<Item = &'a [u8]>,
+) -> (Vec<Bytes>, Result<bool, CapsuleError>) {
     let mut decoder = CapsuleDecoder::new();
     let mut payloads = Vec::new();
     for piece in pieces {

@@ -1,4 +1,5 @@
-//! An envelope is read or it is not, whatever the datagram; what was read is written the same, and holds a packet and nothing else.
+//! An envelope is read or it is not, whatever the datagram; what was read is written the same, and
+//! holds a packet and nothing else.
 #![no_main]
 
 use causeway_wire::Envelope;

@@ -1,4 +1,5 @@
-//! A stream of bytes is cut into the same frames however it arrives, and every protocol reads every frame without harm.
+//! A stream of bytes is cut into the same frames however it arrives, and every protocol reads every
+//! frame without harm.
 #![no_main]
 
 use causeway_wire::codec::MAX_FRAME;

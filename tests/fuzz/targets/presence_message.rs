@@ -1,4 +1,5 @@
-//! What two siblings say of liveness, true or not: nothing panics, and what this gateway says in turn keeps to the bounds.
+//! What two siblings say of liveness, true or not: nothing panics, and what this gateway says in
+//! turn keeps to the bounds.
 #![no_main]
 
 use causeway_fuzz::{parts, survives};

@@ -1,4 +1,5 @@
-//! A datagram is a probe, an answer or neither; what was read is written as something that reads as the same.
+//! A datagram is a probe, an answer or neither; what was read is written as something that reads as
+//! the same.
 #![no_main]
 
 use causeway_wire::packet::Datagram;

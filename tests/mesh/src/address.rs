@@ -1,18 +1,20 @@
-//! An address of 127.0.0.0/8 for each process, so that tests can run at the same time and all use the usual ports.
+//! An address of 127.0.0.0/8 for each process, so that tests can run at the same time and all use
+//! the usual ports.
 
 use std::net::Ipv4Addr;
 use std::path::Path;
 use std::sync::atomic::{AtomicU32, Ordering};
 
-/// The ports that processes of the mesh listen on: overlay, admin, telemetry of gateway and sidecar.
+/// The ports that processes of the mesh listen on: overlay, admin, telemetry of gateway and
+/// sidecar.
 const PORTS: [u16; 4] = [7443, 7444, 7445, 7446];
 /// How many addresses one test process may take.
 const MOST: u32 = 16 * 250;
 
 static NEXT: AtomicU32 = AtomicU32::new(0);
 
-/// A loopback address on which nobody listens on the mesh's ports. It follows from the process id and a counter; one that is
-/// taken, as by another user's run, is passed over.
+/// A loopback address on which nobody listens on the mesh's ports. It follows from the process id
+/// and a counter; one that is taken, as by another user's run, is passed over.
 pub fn loopback() -> Ipv4Addr {
     loop {
         let count = NEXT.fetch_add(1, Ordering::Relaxed);
@@ -24,8 +26,8 @@ pub fn loopback() -> Ipv4Addr {
     }
 }
 
-/// 127.32.0.1 to 127.223.255.250: below are the usual addresses of services, above is the overlay's virtual address. A process
-/// has a block of 250 addresses, and 15 more spread over the range.
+/// 127.32.0.1 to 127.223.255.250: below are the usual addresses of services, above is the overlay's
+/// virtual address. A process has a block of 250 addresses, and 15 more spread over the range.
 fn candidate(pid: u32, count: u32) -> Ipv4Addr {
     const RANGE: u32 = 192 * 256;
     let block = (pid + count / 250 * (RANGE / 16)) % RANGE;
@@ -33,12 +35,14 @@ fn candidate(pid: u32, count: u32) -> Ipv4Addr {
     Ipv4Addr::new(127, octet(32 + block / 256), octet(block % 256), octet(1 + count % 250))
 }
 
-/// A port below those that the system gives out, on which nobody listens at 127.0.0.1; no two calls in a row give the same.
+/// A port below those that the system gives out, on which nobody listens at 127.0.0.1; no two calls
+/// in a row give the same.
 pub(crate) fn free_port() -> u16 {
     const RANGE: u32 = 12_000;
     static NEXT: AtomicU32 = AtomicU32::new(0);
     loop {
-        let count = std::process::id().wrapping_mul(37).wrapping_add(NEXT.fetch_add(1, Ordering::Relaxed));
+        let count =
+            std::process::id().wrapping_mul(37).wrapping_add(NEXT.fetch_add(1, Ordering::Relaxed));
         let port = u16::try_from(20_000 + count % RANGE).expect("a port");
         if is_unused(Ipv4Addr::LOCALHOST, &[port]) {
             return port;
@@ -46,20 +50,22 @@ pub(crate) fn free_port() -> u16 {
     }
 }
 
-/// Whether no socket has one of the ports at the address. The system's tables say so: a socket bound to see whether it
-/// is possible would be kept for a moment by each process that another test starts meanwhile.
+/// Whether no socket has one of the ports at the address. The system's tables say so: a socket
+/// bound to see whether it is possible would be kept for a moment by each process that another test
+/// starts meanwhile.
 fn is_unused(address: Ipv4Addr, ports: &[u16]) -> bool {
     ["tcp", "tcp6", "udp", "udp6"].into_iter().all(|table| {
         // a system without IPv6, or without such tables, has nothing to say
-        let table =
-            std::fs::read_to_string(Path::new("/proc/thread-self/net").join(table)).unwrap_or_default();
+        let table = std::fs::read_to_string(Path::new("/proc/thread-self/net").join(table))
+            .unwrap_or_default();
         table.lines().skip(1).all(|line| !takes(line, address, ports))
     })
 }
 
 /// Whether a line of a table of sockets is about one of the ports, at the address or at all.
 fn takes(line: &str, address: Ipv4Addr, ports: &[u16]) -> bool {
-    let Some((ip, port)) = line.split_whitespace().nth(1).and_then(|local| local.split_once(':')) else {
+    let Some((ip, port)) = line.split_whitespace().nth(1).and_then(|local| local.split_once(':'))
+    else {
         return false;
     };
     let is_here = ip.bytes().all(|digit| digit == b'0')
@@ -78,7 +84,9 @@ mod tests {
         for pid in [1, 4095, 49_151, 49_152, 70_000, 4_194_304] {
             let all: BTreeSet<Ipv4Addr> = (0..MOST).map(|count| candidate(pid, count)).collect();
             assert_eq!(all.len(), MOST as usize, "{pid}");
-            assert!(all.iter().all(|ip| ip.octets()[0] == 127 && (32..224).contains(&ip.octets()[1])));
+            assert!(
+                all.iter().all(|ip| ip.octets()[0] == 127 && (32..224).contains(&ip.octets()[1]))
+            );
             assert!(!all.contains(&candidate(pid + 1, 0)));
         }
         assert_ne!(loopback(), loopback());

@@ -19,8 +19,8 @@ const SOURCES: [&str; 9] = [
     "Cargo.lock",
 ];
 
-/// The `causeway` binary: `$CAUSEWAY_BIN`, else the one beside this test's own executable, which is built first if it is missing
-/// or older than a source.
+/// The `causeway` binary: `$CAUSEWAY_BIN`, else the one beside this test's own executable, which is
+/// built first if it is missing or older than a source.
 pub fn binary() -> &'static Path {
     static BINARY: OnceLock<PathBuf> = OnceLock::new();
     BINARY.get_or_init(|| match std::env::var_os("CAUSEWAY_BIN").filter(|path| !path.is_empty()) {
@@ -43,10 +43,12 @@ fn named(path: PathBuf) -> PathBuf {
 fn built() -> PathBuf {
     let own = std::env::current_exe().expect("the path of this executable");
     // TARGET/PROFILE/deps/mesh-HASH
-    let profile = own.parent().and_then(Path::parent).expect("a test executable lies in PROFILE/deps");
+    let profile =
+        own.parent().and_then(Path::parent).expect("a test executable lies in PROFILE/deps");
     let binary = profile.join(format!("causeway{}", std::env::consts::EXE_SUFFIX));
     // several test executables may come here at once: one builds, the others find it built
-    let lock = File::create(profile.join(".causeway-test-build")).expect("the profile folder can be written");
+    let lock = File::create(profile.join(".causeway-test-build"))
+        .expect("the profile folder can be written");
     lock.lock().expect("a file lock");
     if !is_fresh(&binary) {
         build(profile);
@@ -56,7 +58,10 @@ fn built() -> PathBuf {
 }
 
 fn workspace() -> &'static Path {
-    Path::new(env!("CARGO_MANIFEST_DIR")).ancestors().nth(2).expect("tests/mesh is two levels below the root")
+    Path::new(env!("CARGO_MANIFEST_DIR"))
+        .ancestors()
+        .nth(2)
+        .expect("tests/mesh is two levels below the root")
 }
 
 fn build(profile: &Path) {
@@ -92,11 +97,17 @@ fn is_fresh(binary: &Path) -> bool {
 fn newest(path: &Path) -> SystemTime {
     let file = fs::symlink_metadata(path).expect("a source can be read");
     if !file.is_dir() {
-        let is_source = path.extension().is_some_and(|kind| kind == "rs" || kind == "toml" || kind == "lock");
-        return if is_source { file.modified().expect("a time of change") } else { SystemTime::UNIX_EPOCH };
+        let is_source =
+            path.extension().is_some_and(|kind| kind == "rs" || kind == "toml" || kind == "lock");
+        return if is_source {
+            file.modified().expect("a time of change")
+        } else {
+            SystemTime::UNIX_EPOCH
+        };
     }
-    let entries =
-        fs::read_dir(path).expect("a source folder can be read").map(|entry| entry.expect("an entry").path());
+    let entries = fs::read_dir(path)
+        .expect("a source folder can be read")
+        .map(|entry| entry.expect("an entry").path());
     let sources = entries.filter(|path| path.file_stem().is_none_or(|name| name != "tests"));
     sources.map(|path| newest(&path)).max().unwrap_or(SystemTime::UNIX_EPOCH)
 }

@@ -17,7 +17,13 @@ pub struct ClusterBuilder {
 
 impl ClusterBuilder {
     pub(crate) fn new(mesh: &Mesh, name: &str) -> Self {
-        Self { mesh: mesh.clone(), name: name.to_owned(), gateways: 1, at: Vec::new(), flags: Vec::new() }
+        Self {
+            mesh: mesh.clone(),
+            name: name.to_owned(),
+            gateways: 1,
+            at: Vec::new(),
+            flags: Vec::new(),
+        }
     }
 
     /// How many gateways it has; the first one votes.
@@ -70,7 +76,8 @@ impl Cluster {
         &self.name
     }
 
-    /// Adds a gateway at an address, with flags of its own: the cluster's first one, or one that joins with a token.
+    /// Adds a gateway at an address, with flags of its own: the cluster's first one, or one that
+    /// joins with a token.
     #[track_caller]
     pub fn add_at(&mut self, ip: Ipv4Addr, flags: &[&str]) -> &mut Gateway {
         let name = self.next_name();
@@ -88,18 +95,21 @@ impl Cluster {
         self.start(ip, &name, context, args)
     }
 
-    /// Adds a gateway of role forwarder. It serves no admin API: its context is that of the cluster's first gateway.
+    /// Adds a gateway of role forwarder. It serves no admin API: its context is that of the
+    /// cluster's first gateway.
     #[track_caller]
     pub fn add_forwarder(&mut self) -> &mut Gateway {
         let (ip, name) = (loopback(), self.next_name());
         let mut args = self.args(ip, &name, &["--role", "forwarder"]);
-        let place = args.iter().position(|arg| arg == "--admin").expect("a gateway has an admin API");
+        let place =
+            args.iter().position(|arg| arg == "--admin").expect("a gateway has an admin API");
         args.drain(place..place + 2);
         args.extend(["--join".to_owned(), self.join_token("forwarder")]);
         self.start(ip, &name, self.name.clone(), args)
     }
 
-    /// Restores the cluster from a backup at an address: its only gateway from now on is a new one. Those before must be stopped.
+    /// Restores the cluster from a backup at an address: its only gateway from now on is a new one.
+    /// Those before must be stopped.
     #[track_caller]
     pub fn restore_at(&mut self, ip: Ipv4Addr, backup: &Path, seal_key: &Path) -> &mut Gateway {
         let name = format!("{}-restored", self.name);
@@ -111,13 +121,15 @@ impl Cluster {
         self.start(ip, &name, self.name.clone(), args)
     }
 
-    /// The place of its leader among [`gateways`](Self::gateways), as the gateway of `context` sees it.
+    /// The place of its leader among [`gateways`](Self::gateways), as the gateway of `context` sees
+    /// it.
     #[track_caller]
     pub fn leader(&self, context: &str) -> usize {
         let what = format!("{} has a leader", self.name);
         let look = || {
             let all = self.mesh.gateways(context);
-            let leader = all.iter().find(|row| row["registry"] == "leader")?["node"].as_str()?.to_owned();
+            let leader =
+                all.iter().find(|row| row["registry"] == "leader")?["node"].as_str()?.to_owned();
             self.gateways.iter().position(|gateway| gateway.node() == leader)
         };
         wait_for(SOON, &what, look).0
@@ -148,14 +160,23 @@ impl Cluster {
                 _ => args.extend(flag.iter().map(ToString::to_string)),
             }
         }
-        let place = args.iter().position(|arg| arg == "--data-dir").expect("a gateway has a data directory");
+        let place = args
+            .iter()
+            .position(|arg| arg == "--data-dir")
+            .expect("a gateway has a data directory");
         args[place + 1] = self.data_dir(name).display().to_string();
         args.extend(self.mesh.advertise(name, ip));
         args
     }
 
     #[track_caller]
-    fn start(&mut self, ip: Ipv4Addr, name: &str, context: String, args: Vec<String>) -> &mut Gateway {
+    fn start(
+        &mut self,
+        ip: Ipv4Addr,
+        name: &str,
+        context: String,
+        args: Vec<String>,
+    ) -> &mut Gateway {
         let (data_dir, process) = (self.data_dir(name), self.mesh.process(name, &args));
         let mut gateway = Gateway { mesh: self.mesh.clone(), ip, context, data_dir, args, process };
         gateway.wait_ready();

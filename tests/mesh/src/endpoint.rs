@@ -1,4 +1,5 @@
-//! Several endpoints of one service: applications whose mood a test changes while they run, behind a sidecar each.
+//! Several endpoints of one service: applications whose mood a test changes while they run, behind
+//! a sidecar each.
 
 use crate::{Cluster, Mesh, Sidecar, SidecarBuilder, loopback, reset};
 use std::io::{self, BufRead, BufReader, Read, Write};
@@ -8,7 +9,8 @@ use std::sync::{Arc, Mutex, PoisonError};
 use std::thread::JoinHandle;
 use std::time::Duration;
 
-/// Where an application listens: at an address of its own, so that nobody else takes the port while it does not.
+/// Where an application listens: at an address of its own, so that nobody else takes the port while
+/// it does not.
 const PORT: u16 = 9000;
 /// The longest line of a request.
 const LINE: u64 = 8192;
@@ -22,7 +24,8 @@ pub enum Mood {
     Says(u16),
     /// It does not listen.
     Refuses,
-    /// It accepts nobody, and the system's queue of those who wait for that is full. To be set while nobody connects.
+    /// It accepts nobody, and the system's queue of those who wait for that is full. To be set
+    /// while nobody connects.
     Hangs,
     /// It hears a request and resets the connection.
     Resets,
@@ -64,7 +67,8 @@ impl Application {
             taken: AtomicU64::new(0),
             stop: AtomicBool::new(false),
         });
-        let mut application = Self { addr: (loopback(), PORT).into(), shared, listening: None, hung: None };
+        let mut application =
+            Self { addr: (loopback(), PORT).into(), shared, listening: None, hung: None };
         application.listen();
         application
     }
@@ -131,8 +135,8 @@ impl Drop for Application {
     }
 }
 
-/// Ends listening. A listener that is only dropped may be kept for a moment by a process that another test starts, and the
-/// address with it.
+/// Ends listening. A listener that is only dropped may be kept for a moment by a process that
+/// another test starts, and the address with it.
 fn stop(listener: &TcpListener) {
     rustix::net::shutdown(listener, rustix::net::Shutdown::Both).expect("it listens");
 }
@@ -187,9 +191,10 @@ pub struct Endpoint {
 }
 
 impl Endpoint {
-    /// Starts `count` endpoints of a service port such as `pool.test:80` in `cluster`, which answer with the cluster's name and a
-    /// number from 0 on, and waits until all are ready. Connections to them are carried as they are, whatever is said on them. `with` adds to
-    /// the sidecars' flags.
+    /// Starts `count` endpoints of a service port such as `pool.test:80` in `cluster`, which answer
+    /// with the cluster's name and a number from 0 on, and waits until all are ready. Connections
+    /// to them are carried as they are, whatever is said on them. `with` adds to the sidecars'
+    /// flags.
     #[track_caller]
     pub fn start(
         mesh: &Mesh,

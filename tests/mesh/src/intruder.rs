@@ -1,4 +1,5 @@
-//! Speaks the mesh's protocols from outside of its processes, with or without an identity that was taken from one's disk.
+//! Speaks the mesh's protocols from outside of its processes, with or without an identity that was
+//! taken from one's disk.
 
 use causeway_identity::{BundleStore, ServerRule, Svid, SvidSource, TrustBundle, client_config};
 use causeway_model::{ClusterFacts, NodeId};
@@ -32,10 +33,11 @@ impl Stolen {
         let cluster: ClusterFacts =
             serde_json::from_value(node["cluster"].clone()).expect("node.json has a cluster");
         let roots = node["roots"].as_array().expect("node.json has roots").iter();
-        let roots =
-            roots.map(|root| HEXLOWER.decode(root.as_str().expect("text").as_bytes()).expect("hexadecimal"));
-        let bundle =
-            TrustBundle::new(cluster.trust_domain.clone(), roots.collect()).expect("roots make a bundle");
+        let roots = roots.map(|root| {
+            HEXLOWER.decode(root.as_str().expect("text").as_bytes()).expect("hexadecimal")
+        });
+        let bundle = TrustBundle::new(cluster.trust_domain.clone(), roots.collect())
+            .expect("roots make a bundle");
         Self { cluster, bundle, svid: read_svid(data_dir) }
     }
 
@@ -75,11 +77,13 @@ impl Intruder {
     /// A client on a port of its own.
     pub fn new() -> Self {
         let settings = TransportSettings::default();
-        let endpoint = BootstrapEndpoint::bind([127, 0, 0, 1].into(), &settings).expect("a free port");
+        let endpoint =
+            BootstrapEndpoint::bind([127, 0, 0, 1].into(), &settings).expect("a free port");
         Self { endpoint }
     }
 
-    /// A connection that speaks `alpn` to a gateway of `target` at `addr`, with `identity` or as nobody.
+    /// A connection that speaks `alpn` to a gateway of `target` at `addr`, with `identity` or as
+    /// nobody.
     ///
     /// # Errors
     /// How the connection ended, if there was none.
@@ -94,8 +98,10 @@ impl Intruder {
         bundles.set(target.bundle.clone()).expect("a bundle is taken");
         let rule = ServerRule::GatewayOf(target.cluster.trust_domain.clone());
         let tls = client_config(rule, &bundles, identity, alpn).expect("a client configuration");
-        let connecting =
-            self.endpoint.connect(addr, target.cluster.id, NodeId::ANY, tls, "gateway").expect("it begins");
+        let connecting = self
+            .endpoint
+            .connect(addr, target.cluster.id, NodeId::ANY, tls, "gateway")
+            .expect("it begins");
         timeout(PATIENCE, connecting).await.expect("a handshake ends in time")
     }
 

@@ -8,12 +8,15 @@ use rustix::process::{Signal, set_parent_process_death_signal};
 use std::os::unix::process::CommandExt;
 use std::process::Command;
 
-/// Has the kernel kill the child when the thread that spawns it ends, and gives it a process group of its own.
+/// Has the kernel kill the child when the thread that spawns it ends, and gives it a process group
+/// of its own.
 pub(crate) fn leash(command: &mut Command) {
     command.process_group(0);
-    // SAFETY: the closure runs in the child between fork and exec, where only async-signal-safe calls are allowed. It
-    // makes one system call (prctl) and touches no memory of its own: no allocation, no lock, no environment.
+    // SAFETY: the closure runs in the child between fork and exec, where only async-signal-safe
+    // calls are allowed. It makes one system call (prctl) and touches no memory of its own: no
+    // allocation, no lock, no environment.
     unsafe {
-        command.pre_exec(|| set_parent_process_death_signal(Some(Signal::KILL)).map_err(Into::into));
+        command
+            .pre_exec(|| set_parent_process_death_signal(Some(Signal::KILL)).map_err(Into::into));
     }
 }

@@ -1,8 +1,10 @@
 //! Real causeway processes on loopback: the mesh from outside.
 //!
-//! This crate owns the harness: it finds the binary, gives each process an address of its own, starts and kills processes, asks
-//! them as an operator would, and speaks the mesh's protocols with keys taken from a process' disk. What is expected of them is in
-//! `tests/`. It needs no root, but for [`Hosts`], and no network, every wait has a deadline, and nothing is tried again to hide a failure.
+//! This crate owns the harness: it finds the binary, gives each process an address of its own,
+//! starts and kills processes, asks them as an operator would, and speaks the mesh's protocols with
+//! keys taken from a process' disk. What is expected of them is in `tests/`. It needs no root, but
+//! for [`Hosts`], and no network, every wait has a deadline, and nothing is tried again to hide a
+//! failure.
 //!
 //! `CAUSEWAY_BIN` names another binary to test, for example a release build.
 
@@ -49,5 +51,6 @@ pub use wait::{wait_for, wait_until};
 
 use std::time::Duration;
 
-/// How long anything may take that should take far less: only a hang takes longer, even where other programs have the cores.
+/// How long anything may take that should take far less: only a hang takes longer, even where other
+/// programs have the cores.
 pub const SOON: Duration = Duration::from_secs(20);

@@ -36,7 +36,8 @@ impl Ran {
         self.stdout.trim_end().to_owned()
     }
 
-    /// Its standard error; panics if it did not fail, panicked itself, or if the error does not have each of `parts`.
+    /// Its standard error; panics if it did not fail, panicked itself, or if the error does not
+    /// have each of `parts`.
     #[track_caller]
     pub fn refused(self, parts: &[&str]) -> String {
         assert!(
@@ -48,7 +49,12 @@ impl Ran {
         );
         assert!(!self.stderr.contains("panicked"), "{}:\n{}", self.line, self.stderr);
         for part in parts {
-            assert!(self.stderr.contains(part), "{}: {part:?} is not in\n{}", self.line, self.stderr);
+            assert!(
+                self.stderr.contains(part),
+                "{}: {part:?} is not in\n{}",
+                self.line,
+                self.stderr
+            );
         }
         // `cargo test -- --show-output` shows what operators are told
         println!("$ {}\n{}", self.line, self.stderr);
@@ -110,9 +116,13 @@ impl Mesh {
         let line = format!("causeway {}", args.join(" "));
         let number = self.commands.fetch_add(1, Ordering::Relaxed);
         let paths = ["out", "err"].map(|kind| self.path(&format!("command-{number}.{kind}")));
-        let [stdout, stderr] = paths.each_ref().map(|path| File::create(path).expect("a file for output"));
-        let mut child =
-            command(self.dir(), &args).stdout(stdout).stderr(stderr).spawn().expect("the binary starts");
+        let [stdout, stderr] =
+            paths.each_ref().map(|path| File::create(path).expect("a file for output"));
+        let mut child = command(self.dir(), &args)
+            .stdout(stdout)
+            .stderr(stderr)
+            .spawn()
+            .expect("the binary starts");
         let began = std::time::Instant::now();
         let status = loop {
             if let Some(status) = child.try_wait().expect("a child can be waited for") {
@@ -121,7 +131,8 @@ impl Mesh {
             if began.elapsed() > COMMAND {
                 child.kill().expect("a child can be killed");
                 child.wait().expect("a killed child ends");
-                let [stdout, stderr] = paths.map(|path| fs::read_to_string(path).unwrap_or_default());
+                let [stdout, stderr] =
+                    paths.map(|path| fs::read_to_string(path).unwrap_or_default());
                 panic!("{line} did not end within {COMMAND:?}:\n{stdout}{stderr}");
             }
             std::thread::sleep(Duration::from_millis(5));
@@ -154,11 +165,13 @@ impl Mesh {
         }
     }
 
-    /// Waits until one gateway leads and `voters - 1` more vote, as the gateway of `context` sees it, and returns the list.
+    /// Waits until one gateway leads and `voters - 1` more vote, as the gateway of `context` sees
+    /// it, and returns the list.
     #[track_caller]
     pub fn wait_voters(&self, context: &str, voters: usize) -> Vec<Value> {
         let what = format!("{context} sees a leader and {} more voters", voters - 1);
-        let count = |all: &[Value], part: &str| all.iter().filter(|row| row["registry"] == part).count();
+        let count =
+            |all: &[Value], part: &str| all.iter().filter(|row| row["registry"] == part).count();
         let look = || {
             let all = self.gateways(context);
             (count(&all, "leader") == 1 && count(&all, "voter") == voters - 1).then_some(all)
@@ -180,7 +193,8 @@ impl Mesh {
         (iad, phx)
     }
 
-    /// Links two clusters by a token that `a` makes and `b` accepts, and waits until both say that the link is up.
+    /// Links two clusters by a token that `a` makes and `b` accepts, and waits until both say that
+    /// the link is up.
     #[track_caller]
     pub fn link(&self, a: &Cluster, b: &Cluster) {
         let token = self.ok(&["link", "invite", "--for", b.name(), "--context", a.name()]);
@@ -193,7 +207,8 @@ impl Mesh {
         }
     }
 
-    /// Waits until cluster `at` sees `healthy` endpoints of `service` in cluster `of`, and returns that offer.
+    /// Waits until cluster `at` sees `healthy` endpoints of `service` in cluster `of`, and returns
+    /// that offer.
     #[track_caller]
     pub fn wait_offer(&self, at: &str, service: &str, of: &str, healthy: u64) -> Value {
         let what = format!("{at} sees {healthy} healthy endpoints of {service} in {of}");
@@ -210,7 +225,8 @@ impl Mesh {
         SidecarBuilder::new(self, cluster.name(), name)
     }
 
-    /// The arguments of a gateway that would be the first of cluster `name`, with the data directory `NAME-data`.
+    /// The arguments of a gateway that would be the first of cluster `name`, with the data
+    /// directory `NAME-data`.
     pub fn gateway_args(&self, name: &str, ip: Ipv4Addr) -> Vec<String> {
         let data = self.path(&format!("{name}-data"));
         let args = [

@@ -1,4 +1,5 @@
-//! Host names that a test gives out and moves, by an `/etc/hosts` that only the processes of its mesh see. It needs root and `unshare`.
+//! Host names that a test gives out and moves, by an `/etc/hosts` that only the processes of its
+//! mesh see. It needs root and `unshare`.
 
 use std::collections::BTreeMap;
 use std::net::Ipv4Addr;
@@ -24,8 +25,11 @@ impl Names {
     pub(crate) fn new(dir: &Path) -> Result<Self, String> {
         let names = Self { file: dir.join("hosts"), of: Mutex::default() };
         names.write(&BTreeMap::new());
-        let tried =
-            Command::new("unshare").args(["-m", "sh", "-ec", ENTER]).arg(&names.file).arg("true").output();
+        let tried = Command::new("unshare")
+            .args(["-m", "sh", "-ec", ENTER])
+            .arg(&names.file)
+            .arg("true")
+            .output();
         let output = tried.map_err(|error| format!("cannot run unshare: {error}"))?;
         if output.status.success() {
             return Ok(names);
@@ -47,7 +51,8 @@ impl Names {
     /// In place, for the file is mounted; as one write, for it is read meanwhile.
     fn write(&self, of: &BTreeMap<String, Ipv4Addr>) {
         let lines = of.iter().map(|(name, ip)| format!("{ip} {name}\n"));
-        let text: String = std::iter::once("127.0.0.1 localhost\n".to_owned()).chain(lines).collect();
+        let text: String =
+            std::iter::once("127.0.0.1 localhost\n".to_owned()).chain(lines).collect();
         std::fs::write(&self.file, text).expect("the file of names can be written");
     }
 }

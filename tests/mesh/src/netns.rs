@@ -1,4 +1,5 @@
-//! Network namespaces: hosts that reach each other only where a cable joins them. They need root and the `ip` command.
+//! Network namespaces: hosts that reach each other only where a cable joins them. They need root
+//! and the `ip` command.
 
 use rustix::fs::{Mode, OFlags, open};
 use rustix::thread::{LinkNameSpaceType, move_into_link_name_space};
@@ -9,8 +10,8 @@ use std::sync::atomic::{AtomicU32, Ordering};
 /// Tests of one process may run at the same time.
 static NEXT: AtomicU32 = AtomicU32::new(0);
 
-/// Namespaces of one test, removed when this is dropped. The thread that made it is in one of them at a time, and with it the
-/// processes that it starts and the sockets that it opens.
+/// Namespaces of one test, removed when this is dropped. The thread that made it is in one of them
+/// at a time, and with it the processes that it starts and the sockets that it opens.
 #[derive(Debug)]
 pub struct Hosts {
     home: OwnedFd,
@@ -55,7 +56,9 @@ impl Hosts {
     pub fn ip(&self, host: &str, args: &str) -> Result<(), String> {
         let words: Vec<String> = args
             .split_whitespace()
-            .map(|word| word.strip_prefix('@').map_or_else(|| word.to_owned(), |name| self.name(name)))
+            .map(|word| {
+                word.strip_prefix('@').map_or_else(|| word.to_owned(), |name| self.name(name))
+            })
             .collect();
         ip(&format!("-n {} {}", self.name(host), words.join(" ")))
     }
@@ -85,7 +88,8 @@ fn go(namespace: &OwnedFd) {
 }
 
 fn file(path: &str) -> Result<OwnedFd, String> {
-    open(path, OFlags::RDONLY | OFlags::CLOEXEC, Mode::empty()).map_err(|error| format!("{path}: {error}"))
+    open(path, OFlags::RDONLY | OFlags::CLOEXEC, Mode::empty())
+        .map_err(|error| format!("{path}: {error}"))
 }
 
 fn ip(args: &str) -> Result<(), String> {

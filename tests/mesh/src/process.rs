@@ -13,7 +13,8 @@ use std::time::Duration;
 /// How much of a log is shown when a test fails, in lines.
 const TAIL: usize = 40;
 
-/// A running `causeway` process. It is killed when this is dropped, and its log's tail is printed if the test failed.
+/// A running `causeway` process. It is killed when this is dropped, and its log's tail is printed
+/// if the test failed.
 #[derive(Debug)]
 pub struct Process {
     name: String,
@@ -45,7 +46,8 @@ impl Process {
         Self::spawn(home, name, command(home, args))
     }
 
-    /// Starts `causeway ARGS` under a limit on descriptors, as the shell's `ulimit` takes it: `-Sn 256`, for example.
+    /// Starts `causeway ARGS` under a limit on descriptors, as the shell's `ulimit` takes it: `-Sn
+    /// 256`, for example.
     pub fn start_limited(home: &Path, name: &str, limit: &str, args: &[String]) -> Self {
         let mut shell = Command::new("sh");
         shell.args(["-ec", &format!("ulimit {limit}; exec \"$0\" \"$@\"")]).arg(binary());
@@ -59,13 +61,15 @@ impl Process {
         Self::spawn(home, name, own_environment(shell, home, args))
     }
 
-    /// Starts the shell's command `line`, in which `causeway` is the binary under test; its output goes where that of
-    /// [`start`](Self::start) does.
+    /// Starts the shell's command `line`, in which `causeway` is the binary under test; its output
+    /// goes where that of [`start`](Self::start) does.
     pub fn shell(home: &Path, name: &str, line: &str) -> Self {
-        let folders = [binary().parent().expect("the binary lies in a folder").as_os_str().to_owned()];
+        let folders =
+            [binary().parent().expect("the binary lies in a folder").as_os_str().to_owned()];
         let usual = std::env::var_os("PATH").unwrap_or_default();
-        let path =
-            std::env::join_paths(folders.into_iter().map(Into::into).chain(std::env::split_paths(&usual)));
+        let path = std::env::join_paths(
+            folders.into_iter().map(Into::into).chain(std::env::split_paths(&usual)),
+        );
         let mut command = Command::new("sh");
         command
             .args(["-ec", line])
@@ -176,17 +180,24 @@ impl Process {
 
     /// Its resident memory, in bytes.
     pub fn resident(&self) -> u64 {
-        let status = fs::read_to_string(format!("/proc/{}/status", self.pid())).expect("a running process");
-        let line =
-            status.lines().find_map(|line| line.strip_prefix("VmRSS:")).expect("a running process has VmRSS");
+        let status =
+            fs::read_to_string(format!("/proc/{}/status", self.pid())).expect("a running process");
+        let line = status
+            .lines()
+            .find_map(|line| line.strip_prefix("VmRSS:"))
+            .expect("a running process has VmRSS");
         let kib: u64 = line.trim().trim_end_matches(" kB").trim().parse().expect("a number of kB");
         kib << 10
     }
 
     /// The last connections that did not end well, as it logged them.
     fn failures(&self) -> String {
-        let records: Vec<String> =
-            self.access().iter().filter(|it| it["reason"] != "done").map(Value::to_string).collect();
+        let records: Vec<String> = self
+            .access()
+            .iter()
+            .filter(|it| it["reason"] != "done")
+            .map(Value::to_string)
+            .collect();
         records[records.len().saturating_sub(TAIL)..].join("\n")
     }
 

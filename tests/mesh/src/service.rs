@@ -7,7 +7,8 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::Duration;
 
-/// A listening application, on 127.0.0.1 unless said otherwise. It takes no more connections once it is dropped.
+/// A listening application, on 127.0.0.1 unless said otherwise. It takes no more connections once
+/// it is dropped.
 #[derive(Debug)]
 pub struct Service {
     addr: SocketAddr,
@@ -16,7 +17,8 @@ pub struct Service {
 }
 
 impl Service {
-    /// An application that does `handle` with each connection; an error of it is the end of that connection only.
+    /// An application that does `handle` with each connection; an error of it is the end of that
+    /// connection only.
     pub fn tcp(handle: impl Fn(TcpStream) -> io::Result<()> + Send + Sync + 'static) -> Self {
         Self::tcp_at((Ipv4Addr::LOCALHOST, 0).into(), handle)
     }
@@ -46,7 +48,8 @@ impl Service {
         service
     }
 
-    /// An HTTP server that answers `GET /` with `name`, `GET /bytes/N` with N bytes, and keeps connections.
+    /// An HTTP server that answers `GET /` with `name`, `GET /bytes/N` with N bytes, and keeps
+    /// connections.
     pub fn http(name: &str) -> Self {
         Self::http_at((Ipv4Addr::LOCALHOST, 0).into(), name)
     }
@@ -108,7 +111,8 @@ fn serve_http(stream: TcpStream, name: &str) -> io::Result<()> {
 
 fn answer(writer: &mut TcpStream, path: &str, name: &str) -> io::Result<()> {
     let path = path.split('?').next().unwrap_or_default();
-    let Some(size) = path.strip_prefix("/bytes/").and_then(|size| size.parse::<usize>().ok()) else {
+    let Some(size) = path.strip_prefix("/bytes/").and_then(|size| size.parse::<usize>().ok())
+    else {
         return writer.write_all(
             format!("HTTP/1.1 200 OK\r\nContent-Length: {}\r\n\r\n{name}", name.len()).as_bytes(),
         );

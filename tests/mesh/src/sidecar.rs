@@ -56,7 +56,8 @@ impl SidecarBuilder {
     /// Joins by the word of a cloud, such as `oci`, as the metadata service at `metadata` tells it.
     #[must_use]
     pub fn instance(mut self, cloud: &str, metadata: SocketAddr) -> Self {
-        self.platform = Some(vec![format!("--join-with={cloud}"), format!("--metadata-service={metadata}")]);
+        self.platform =
+            Some(vec![format!("--join-with={cloud}"), format!("--metadata-service={metadata}")]);
         self
     }
 
@@ -81,7 +82,8 @@ impl SidecarBuilder {
         self
     }
 
-    /// Answers DNS at `at`, asks `upstream` for other names, and takes captured connections; no rule or route leads any there.
+    /// Answers DNS at `at`, asks `upstream` for other names, and takes captured connections; no
+    /// rule or route leads any there.
     #[must_use]
     pub fn names(self, at: SocketAddr, upstream: SocketAddr) -> Self {
         let file = self.mesh.path(&format!("{}-{}-names.toml", self.cluster, self.name));
@@ -93,7 +95,8 @@ impl SidecarBuilder {
             .flag("--dns-upstream", &upstream.to_string())
     }
 
-    /// Its limit on descriptors, as the shell's `ulimit` takes it, such as `-Sn 256`; this start's only.
+    /// Its limit on descriptors, as the shell's `ulimit` takes it, such as `-Sn 256`; this start's
+    /// only.
     #[must_use]
     pub fn descriptors(mut self, limit: &str) -> Self {
         self.limit = Some(limit.to_owned());
@@ -120,7 +123,8 @@ impl SidecarBuilder {
             let token = self.token.clone().unwrap_or_else(|| self.make_token());
             return vec!["--token".to_owned(), token];
         };
-        flags.extend(["--pin".to_owned(), self.mesh.ok(&["ca", "pin", "--context", &self.cluster])]);
+        flags
+            .extend(["--pin".to_owned(), self.mesh.ok(&["ca", "pin", "--context", &self.cluster])]);
         flags
     }
 
@@ -217,11 +221,11 @@ impl Sidecar {
         self.mesh.process(self.process.name(), &self.args)
     }
 
-    /// Replaces it by another process that takes its listeners over, waits until that has done so, and returns the old one, which
-    /// drains.
+    /// Replaces it by another process that takes its listeners over, waits until that has done so,
+    /// and returns the old one, which drains.
     #[track_caller]
     pub fn succeed(&mut self) -> Process {
-        let said = "took over; the process before drains";
+        let said = "took over; the previous process drains";
         // both say what they say in one log
         let before = self.process.log().matches(said).count();
         let next = self.start_next();

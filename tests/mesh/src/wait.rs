@@ -8,15 +8,21 @@ const PAUSE: Duration = Duration::from_millis(10);
 /// The longest pause after an expensive look.
 const MAX_PAUSE: Duration = Duration::from_millis(100);
 
-/// Waits until `holds`, and says how long it took; panics with `what` when it does not within `limit`.
+/// Waits until `holds`, and says how long it took; panics with `what` when it does not within
+/// `limit`.
 #[track_caller]
 pub fn wait_until(limit: Duration, what: &str, mut holds: impl FnMut() -> bool) -> Duration {
     wait_for(limit, what, || holds().then_some(())).1
 }
 
-/// Waits until `look` finds something, and says how long it took; panics with `what` when it does not within `limit`.
+/// Waits until `look` finds something, and says how long it took; panics with `what` when it does
+/// not within `limit`.
 #[track_caller]
-pub fn wait_for<T>(limit: Duration, what: &str, mut look: impl FnMut() -> Option<T>) -> (T, Duration) {
+pub fn wait_for<T>(
+    limit: Duration,
+    what: &str,
+    mut look: impl FnMut() -> Option<T>,
+) -> (T, Duration) {
     let began = Instant::now();
     loop {
         // the clock is read first: a look that takes long gets one more chance

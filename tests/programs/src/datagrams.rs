@@ -68,13 +68,15 @@ pub(crate) fn send(to: SocketAddr, numbers: [&str; 3]) -> io::Result<()> {
     println!(
         "{}",
         serde_json::json!({
-            "sent": total, "back": seen.len(), "per_second": f64::from(total) / took.as_secs_f64(), "lost": gaps(&seen, total)
+            "sent": total, "back": seen.len(), "per_second": f64::from(total) / took.as_secs_f64(),
+            "lost": gaps(&seen, total)
         })
     );
     Ok(())
 }
 
-/// Which of `total` are not among `seen`: the first gaps, each with its first number and its length.
+/// Which of `total` are not among `seen`: the first gaps, each with its first number and its
+/// length.
 fn gaps(seen: &BTreeSet<u32>, total: u32) -> Vec<[u32; 2]> {
     let mut gaps = Vec::new();
     let mut next = 0;
@@ -96,8 +98,11 @@ fn hear(socket: &UdpSocket, bytes: u32, over: &AtomicBool) -> io::Result<BTreeSe
             Ok(length) if length == bytes as usize => {
                 seen.insert(u32::from_be_bytes([buffer[0], buffer[1], buffer[2], buffer[3]]));
             }
-            Ok(length) => return Err(io::Error::other(format!("{length} bytes came back of {bytes}"))),
-            Err(error) if matches!(error.kind(), io::ErrorKind::WouldBlock | io::ErrorKind::TimedOut) => {}
+            Ok(length) => {
+                return Err(io::Error::other(format!("{length} bytes came back of {bytes}")));
+            }
+            Err(error)
+                if matches!(error.kind(), io::ErrorKind::WouldBlock | io::ErrorKind::TimedOut) => {}
             Err(error) => return Err(error),
         }
     }

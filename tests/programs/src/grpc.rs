@@ -57,7 +57,9 @@ impl Decoder for Text {
 
     fn decode(&mut self, from: &mut DecodeBuf<'_>) -> Result<Option<String>, Status> {
         let bytes = bytes::Buf::copy_to_bytes(from, bytes::Buf::remaining(from));
-        String::from_utf8(bytes.into()).map(Some).map_err(|error| Status::internal(error.to_string()))
+        String::from_utf8(bytes.into())
+            .map(Some)
+            .map_err(|error| Status::internal(error.to_string()))
     }
 }
 
@@ -78,8 +80,10 @@ impl Words for Speaker {
     }
 
     async fn count(&self, request: Request<String>) -> Result<Response<Answers>, Status> {
-        let to: usize =
-            request.into_inner().parse().map_err(|error| Status::out_of_range(format!("{error}")))?;
+        let to: usize = request
+            .into_inner()
+            .parse()
+            .map_err(|error| Status::out_of_range(format!("{error}")))?;
         Ok(Response::new(Box::pin(iter((1..=to).map(|number| Ok(number.to_string()))))))
     }
 
@@ -117,7 +121,9 @@ type Client = WordsClient<tonic::transport::Channel>;
 async fn one(words: &mut Client) -> Result<(), Status> {
     same(&*words.say("yes".to_owned()).await?.into_inner(), "said yes")?;
     match words.say(String::new()).await {
-        Err(status) if status.code() == Code::InvalidArgument => same(status.message(), "nothing was said"),
+        Err(status) if status.code() == Code::InvalidArgument => {
+            same(status.message(), "nothing was said")
+        }
         other => Err(Status::internal(format!("a refused call: {other:?}"))),
     }
 }
@@ -142,7 +148,11 @@ async fn streams(words: &mut Client) -> Result<(), Status> {
 
 /// An error that shows both if they differ.
 fn same<T: PartialEq + Debug + ?Sized>(is: &T, should: &T) -> Result<(), Status> {
-    if is == should { Ok(()) } else { Err(Status::internal(format!("{is:?} instead of {should:?}"))) }
+    if is == should {
+        Ok(())
+    } else {
+        Err(Status::internal(format!("{is:?} instead of {should:?}")))
+    }
 }
 
 fn run<E: Into<Box<dyn std::error::Error + Send + Sync>>>(

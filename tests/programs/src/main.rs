@@ -1,7 +1,9 @@
-//! Applications that know nothing of a mesh: a WebSocket client and server, a gRPC client and server, a server of events, and a stream of
-//! datagrams with its echo. They find each other by the name that they are given, as the system resolves it.
+//! Applications that know nothing of a mesh: a WebSocket client and server, a gRPC client and
+//! server, a server of events, and a stream of datagrams with its echo. They find each other by the
+//! name that they are given, as the system resolves it.
 //!
-//! Exit code 0 says that everything came back; what was measured is one line of JSON on standard output.
+//! Exit code 0 says that everything came back; what was measured is one line of JSON on standard
+//! output.
 
 mod datagrams;
 mod events;
@@ -12,8 +14,9 @@ use std::io;
 use std::net::{SocketAddr, ToSocketAddrs};
 use std::process::ExitCode;
 
-const USAGE: &str = "causeway-test-application websocket-server IP:PORT | websocket NAME:PORT 4|6 | \
-                     events-server IP:PORT | grpc-server IP:PORT | grpc NAME:PORT | datagrams-echo IP:PORT | datagrams NAME:PORT 4|6 BYTES PACKETS-PER-SECOND SECONDS";
+const USAGE: &str = "causeway-test-application websocket-server IP:PORT | websocket NAME:PORT 4|6 \
+    | events-server IP:PORT | grpc-server IP:PORT | grpc NAME:PORT | datagrams-echo IP:PORT | \
+    datagrams NAME:PORT 4|6 BYTES PACKETS-PER-SECOND SECONDS";
 
 fn main() -> ExitCode {
     let args: Vec<String> = std::env::args().skip(1).collect();

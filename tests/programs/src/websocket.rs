@@ -1,4 +1,5 @@
-//! A WebSocket client that says things of several sizes, and a server that says them again (RFC 6455).
+//! A WebSocket client that says things of several sizes, and a server that says them again (RFC
+//! 6455).
 
 use std::io;
 use std::net::{SocketAddr, TcpListener, TcpStream};
@@ -7,7 +8,8 @@ use tungstenite::{Message, accept, client};
 
 /// How long anything may take.
 const LIMIT: Duration = Duration::from_secs(15);
-/// The sizes of what is said, in bytes: within a frame's short length, its middle one, and its long one.
+/// The sizes of what is said, in bytes: within a frame's short length, its middle one, and its long
+/// one.
 const SIZES: [usize; 4] = [5, 1_000, 70_000, 400_000];
 /// How many small messages go to and fro one after the other.
 const ROUNDS: u32 = 100;
@@ -29,7 +31,9 @@ fn say_again(tcp: TcpStream) -> io::Result<()> {
     let mut socket = accept(tcp).map_err(io::Error::other)?;
     loop {
         match socket.read() {
-            Ok(said) if said.is_text() || said.is_binary() => socket.send(said).map_err(io::Error::other)?,
+            Ok(said) if said.is_text() || said.is_binary() => {
+                socket.send(said).map_err(io::Error::other)?
+            }
             Ok(_) => {}
             Err(tungstenite::Error::ConnectionClosed) => return Ok(()),
             Err(error) => return Err(io::Error::other(error)),

@@ -17,17 +17,26 @@ const MESSAGE_SIZE: usize = 65_536;
 /// Room for one control message with an integer in it, aligned as `cmsghdr` is: 16 + 8 bytes.
 type Control = [u64; 3];
 
-/// Asks the kernel to hand over runs of equal datagrams as one message. A kernel without it is slower, not wrong.
+/// Asks the kernel to hand over runs of equal datagrams as one message. A kernel without it is
+/// slower, not wrong.
 pub(crate) fn enable_gro(socket: &UdpSocket) {
     let on: libc::c_int = 1;
     let size = socklen(mem::size_of_val(&on));
-    // SAFETY: the descriptor is open while `socket` is borrowed, and the option reads `size` bytes of `on`.
+    // SAFETY: the descriptor is open while `socket` is borrowed, and the option reads `size` bytes
+    // of `on`.
     let _refused = unsafe {
-        libc::setsockopt(socket.as_raw_fd(), libc::SOL_UDP, libc::UDP_GRO, (&raw const on).cast(), size)
+        libc::setsockopt(
+            socket.as_raw_fd(),
+            libc::SOL_UDP,
+            libc::UDP_GRO,
+            (&raw const on).cast(),
+            size,
+        )
     };
 }
 
-/// A received message: one datagram, or a run of them of `segment` bytes each, of which the last may be shorter.
+/// A received message: one datagram, or a run of them of `segment` bytes each, of which the last
+/// may be shorter.
 #[derive(Debug)]
 pub(crate) struct Message<'a> {
     /// Who sent it.
@@ -75,18 +84,23 @@ impl Receiver {
         }
     }
 
-    /// Receives what is there, without waiting, in place of what was received before; false if that was nothing.
+    /// Receives what is there, without waiting, in place of what was received before; false if that
+    /// was nothing.
     ///
     /// # Errors
-    /// What the socket reports, which may be the answer to an earlier send. `WouldBlock` is not an error here.
+    /// What the socket reports, which may be the answer to an earlier send. `WouldBlock` is not an
+    /// error here.
     pub(crate) fn receive(&mut self, socket: &UdpSocket) -> io::Result<bool> {
         self.received.clear();
         // SAFETY: both are integers and pointers, for which all zeros is a value.
         let (mut headers, mut vectors): ([libc::mmsghdr; MESSAGES], [libc::iovec; MESSAGES]) =
             unsafe { (mem::zeroed(), mem::zeroed()) };
         let mut controls: [Control; MESSAGES] = [[0; 3]; MESSAGES];
-        let parts = self.data.chunks_exact_mut(MESSAGE_SIZE).zip(&mut self.names).zip(&mut controls);
-        for ((header, vector), ((data, name), control)) in headers.iter_mut().zip(&mut vectors).zip(parts) {
+        let parts =
+            self.data.chunks_exact_mut(MESSAGE_SIZE).zip(&mut self.names).zip(&mut controls);
+        for ((header, vector), ((data, name), control)) in
+            headers.iter_mut().zip(&mut vectors).zip(parts)
+        {
             *vector = libc::iovec { iov_base: data.as_mut_ptr().cast(), iov_len: data.len() };
             header.msg_hdr.msg_name = ptr::from_mut(name).cast();
             header.msg_hdr.msg_namelen = name.size_of();
@@ -95,8 +109,9 @@ impl Receiver {
             header.msg_hdr.msg_control = control.as_mut_ptr().cast();
             header.msg_hdr.msg_controllen = mem::size_of::<Control>();
         }
-        // SAFETY: every pointer set above is into `self`, `vectors` or `controls`, which outlive the call and are not
-        // touched during it, and comes with the length of what it points to; `headers` holds `MESSAGES` headers.
+        // SAFETY: every pointer set above is into `self`, `vectors` or `controls`, which outlive
+        // the call and are not touched during it, and comes with the length of what it points to;
+        // `headers` holds `MESSAGES` headers.
         let count = unsafe {
             libc::recvmmsg(
                 socket.as_raw_fd(),
@@ -110,7 +125,8 @@ impl Receiver {
             let error = io::Error::last_os_error();
             return if error.kind() == io::ErrorKind::WouldBlock { Ok(false) } else { Err(error) };
         };
-        for ((header, control), name) in headers.iter().zip(&controls).zip(&self.names).take(count) {
+        for ((header, control), name) in headers.iter().zip(&controls).zip(&self.names).take(count)
+        {
             let length = header.msg_len as usize;
             let segment = gro_segment(control, header.msg_hdr.msg_controllen).unwrap_or(length);
             let source = source_of(name, header.msg_hdr.msg_namelen);
@@ -121,19 +137,22 @@ impl Receiver {
 
     /// What the last `receive` received. A message without an IP address as its source is left out.
     pub(crate) fn messages(&self) -> impl Iterator<Item = Message<'_>> {
-        self.received.iter().zip(self.data.chunks_exact(MESSAGE_SIZE)).filter_map(|(received, data)| {
-            Some(Message {
-                source: received.source?,
-                data: data.get(..received.length)?,
-                segment: received.segment,
-            })
-        })
+        self.received.iter().zip(self.data.chunks_exact(MESSAGE_SIZE)).filter_map(
+            |(received, data)| {
+                Some(Message {
+                    source: received.source?,
+                    data: data.get(..received.length)?,
+                    segment: received.segment,
+                })
+            },
+        )
     }
 }
 
 /// The address that the kernel wrote into `name`.
 fn source_of(name: &SockAddrStorage, length: libc::socklen_t) -> Option<SocketAddr> {
-    // SAFETY: plain bytes, of which any value may be copied; the kernel wrote family, content and length to match.
+    // SAFETY: plain bytes, of which any value may be copied; the kernel wrote family, content and
+    // length to match.
     let address = unsafe { SockAddr::new(ptr::read(name), length) };
     address.as_socket()
 }
@@ -151,8 +170,9 @@ fn gro_segment(control: &Control, length: usize) -> Option<usize> {
     usize::try_from(field(16)?).ok().filter(|segment| *segment > 0)
 }
 
-/// Sends `parts` as a datagram each, in one call: all of `segment` bytes, the last not longer. A connected socket takes
-/// no address. The caller keeps the whole at or under 64 parts and 65,000 bytes, which is what GSO carries.
+/// Sends `parts` as a datagram each, in one call: all of `segment` bytes, the last not longer. A
+/// connected socket takes no address. The caller keeps the whole at or under 64 parts and 65,000
+/// bytes, which is what GSO carries.
 ///
 /// # Errors
 /// What the system says; then nothing was sent.
@@ -178,15 +198,17 @@ pub(crate) fn send(
         header.msg_control = control.as_mut_ptr().cast();
         header.msg_controllen = mem::size_of::<Control>();
     }
-    // SAFETY: `sendmsg` reads only, and what the header points to (`to`, `parts`, `control`) outlives the call with the
-    // lengths given.
+    // SAFETY: `sendmsg` reads only, and what the header points to (`to`, `parts`, `control`)
+    // outlives the call with the lengths given.
     let sent = unsafe { libc::sendmsg(socket.as_raw_fd(), &raw const header, libc::MSG_DONTWAIT) };
     if sent < 0 { Err(io::Error::last_os_error()) } else { Ok(()) }
 }
 
-/// Writes the control message `UDP_SEGMENT`: a `cmsghdr` (its length in 8 bytes, level and type in 4 each) and a `u16`.
+/// Writes the control message `UDP_SEGMENT`: a `cmsghdr` (its length in 8 bytes, level and type in
+/// 4 each) and a `u16`.
 fn fill_gso(control: &mut Control, segment: usize) -> io::Result<()> {
-    let segment = u16::try_from(segment).map_err(|_| io::Error::from(io::ErrorKind::InvalidInput))?;
+    let segment =
+        u16::try_from(segment).map_err(|_| io::Error::from(io::ErrorKind::InvalidInput))?;
     let mut bytes = [0u8; mem::size_of::<Control>()];
     bytes[..8].copy_from_slice(&18u64.to_ne_bytes());
     bytes[8..12].copy_from_slice(&libc::SOL_UDP.to_ne_bytes());
@@ -209,7 +231,8 @@ mod tests {
     #[test]
     fn a_run_goes_out_in_one_call_and_arrives_as_its_datagrams() {
         for gro in [false, true] {
-            let (a, b) = (UdpSocket::bind("127.0.0.1:0").unwrap(), UdpSocket::bind("127.0.0.1:0").unwrap());
+            let (a, b) =
+                (UdpSocket::bind("127.0.0.1:0").unwrap(), UdpSocket::bind("127.0.0.1:0").unwrap());
             if gro {
                 enable_gro(&b);
             }
@@ -234,7 +257,10 @@ mod tests {
         send(&a, None, &[IoSlice::new(&[])], 0).unwrap();
         let mut receiver = Receiver::new();
         assert!(receiver.receive(&b).unwrap());
-        assert_eq!(receiver.messages().flat_map(|m| m.datagrams()).collect::<Vec<_>>(), [&[] as &[u8]]);
+        assert_eq!(
+            receiver.messages().flat_map(|m| m.datagrams()).collect::<Vec<_>>(),
+            [&[] as &[u8]]
+        );
         assert_eq!(receiver.messages().map(|m| m.count()).sum::<u64>(), 1);
     }
 }

@@ -41,7 +41,8 @@ impl Flows {
         self.flows.get(&number)
     }
 
-    /// The flow of `source`, made and given to `register` if it is new; `None` if there is no room or no socket for it.
+    /// The flow of `source`, made and given to `register` if it is new; `None` if there is no room
+    /// or no socket for it.
     pub(crate) fn of_source(
         &mut self,
         source: SocketAddr,
@@ -90,7 +91,8 @@ fn connected(target: SocketAddr) -> io::Result<UdpSocket> {
 /// If it cannot be made or bound. Buffers smaller than wished for are no error.
 pub(crate) fn prepared(address: SocketAddr) -> io::Result<UdpSocket> {
     let socket = UdpSocket::bind(address)?;
-    // the forced variant exceeds net.core.rmem_max and needs CAP_NET_ADMIN; what either gives is good enough to run
+    // the forced variant exceeds net.core.rmem_max and needs CAP_NET_ADMIN; what either gives is
+    // good enough to run
     if rustix::net::sockopt::set_socket_recv_buffer_size_force(&socket, BUFFER).is_err() {
         let _smaller = socket2::SockRef::from(&socket).set_recv_buffer_size(BUFFER);
     }

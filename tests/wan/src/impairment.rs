@@ -12,7 +12,8 @@ pub enum Direction {
     Back,
 }
 
-/// What one direction does to the datagrams that pass it, in this order: cut, random loss, bottleneck, delay.
+/// What one direction does to the datagrams that pass it, in this order: cut, random loss,
+/// bottleneck, delay.
 #[derive(Debug, Clone, Copy, PartialEq)]
 pub struct Impairment {
     /// One-way delay, added after the bottleneck.
@@ -21,9 +22,11 @@ pub struct Impairment {
     pub jitter: Duration,
     /// The share of datagrams lost at random: 0 none, 1 all.
     pub loss: f64,
-    /// The rate of the bottleneck in bits per second, counting 28 bytes of headers a datagram; `None` has no bottleneck.
+    /// The rate of the bottleneck in bits per second, counting 28 bytes of headers a datagram;
+    /// `None` has no bottleneck.
     pub rate: Option<NonZeroU64>,
-    /// Bytes that wait before the bottleneck at most; what does not fit is dropped. Without a rate it says nothing.
+    /// Bytes that wait before the bottleneck at most; what does not fit is dropped. Without a rate
+    /// it says nothing.
     pub queue: u64,
     /// Nothing gets through, and what is on its way is lost when it would arrive.
     pub cut: bool,

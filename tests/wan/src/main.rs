@@ -1,4 +1,5 @@
-//! The relay as a command: `causeway-wan --listen 127.0.0.1:9443 --target 127.0.0.1:7443 --delay 40ms --loss 1%`.
+//! The relay as a command: `causeway-wan --listen 127.0.0.1:9443 --target 127.0.0.1:7443 --delay
+//! 40ms --loss 1%`.
 
 use anyhow::Context;
 use causeway_wan::{Direction, Impairment, Relay, parse_bytes, parse_loss, parse_rate};
@@ -8,7 +9,8 @@ use std::num::NonZeroU64;
 use std::time::Duration;
 use tokio::signal::unix::{SignalKind, signal};
 
-/// Relays UDP between two addresses as a WAN would. Both directions are alike unless a --back option says otherwise.
+/// Relays UDP between two addresses as a WAN would. Both directions are alike unless a --back
+/// option says otherwise.
 #[derive(Parser)]
 #[command(version)]
 struct Args {

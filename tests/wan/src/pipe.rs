@@ -28,7 +28,8 @@ pub struct Counters {
     pub queue_dropped: u64,
     /// Dropped because the direction was cut.
     pub cut: u64,
-    /// Dropped because the system would not send them, or their sender's flow was gone or one too many.
+    /// Dropped because the system would not send them, or their sender's flow was gone or one too
+    /// many.
     pub failed: u64,
 }
 
@@ -99,7 +100,8 @@ impl Pipe {
         self.impairment
     }
 
-    /// Replaces the settings. What was accepted keeps the time at which it is due; only a cut concerns it too.
+    /// Replaces the settings. What was accepted keeps the time at which it is due; only a cut
+    /// concerns it too.
     pub(crate) fn set(&mut self, impairment: Impairment) {
         self.impairment = impairment;
     }
@@ -111,7 +113,8 @@ impl Pipe {
     /// Takes a datagram that arrived at `now`.
     pub(crate) fn offer(&mut self, now: Instant, packet: Packet) {
         self.counters.received += 1;
-        // drawn for every datagram, so that the fate of the n-th depends on n and not on what was set before it
+        // drawn for every datagram, so that the fate of the n-th depends on n and not on what was
+        // set before it
         let (loss, jitter) = (self.random.random::<f64>(), self.random.random::<f64>());
         let size = packet.data.len() as u64;
         if self.impairment.cut {
@@ -144,7 +147,8 @@ impl Pipe {
         Some(departure)
     }
 
-    /// The next datagram that is due at `now`. It counts as forwarded unless `send_failed` takes that back.
+    /// The next datagram that is due at `now`. It counts as forwarded unless `send_failed` takes
+    /// that back.
     pub(crate) fn poll(&mut self, now: Instant) -> Option<Packet> {
         while self.heap.peek().is_some_and(|due| due.at <= now) {
             let packet = self.heap.pop()?.packet;

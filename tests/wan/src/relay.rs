@@ -25,8 +25,8 @@ pub(crate) struct Shared {
 }
 
 impl Shared {
-    /// The pipe of a direction, held. The thread holds it while it receives or sends a batch, so what was sent to the
-    /// relay after `Relay::set` returned meets the new settings.
+    /// The pipe of a direction, held. The thread holds it while it receives or sends a batch, so
+    /// what was sent to the relay after `Relay::set` returned meets the new settings.
     pub(crate) fn pipe(&self, direction: Direction) -> MutexGuard<'_, Pipe> {
         let pipe = match direction {
             Direction::Forward => &self.forward,
@@ -40,7 +40,8 @@ impl Shared {
     }
 }
 
-/// A running relay. Dropping it stops its thread, closes its sockets and forgets what is on its way.
+/// A running relay. Dropping it stops its thread, closes its sockets and forgets what is on its
+/// way.
 #[derive(Debug)]
 pub struct Relay {
     address: SocketAddr,
@@ -49,8 +50,9 @@ pub struct Relay {
 }
 
 impl Relay {
-    /// Starts to relay what arrives at `listen` (port 0 chooses one) to `target`, and its answers back, on a thread of
-    /// its own. The two directions draw from `seed`, each a sequence of its own.
+    /// Starts to relay what arrives at `listen` (port 0 chooses one) to `target`, and its answers
+    /// back, on a thread of its own. The two directions draw from `seed`, each a sequence of its
+    /// own.
     ///
     /// # Errors
     /// If the address cannot be bound, or descriptors are exhausted.
@@ -66,8 +68,8 @@ impl Relay {
         let address = socket.local_addr().map_err(bind)?;
         let wake = eventfd(0, EventfdFlags::CLOEXEC | EventfdFlags::NONBLOCK)
             .map_err(|errno| RelayError::Setup { what: "eventfd", source: errno.into() })?;
-        let epoll =
-            prepare_epoll(&socket, &wake).map_err(|source| RelayError::Setup { what: "epoll", source })?;
+        let epoll = prepare_epoll(&socket, &wake)
+            .map_err(|source| RelayError::Setup { what: "epoll", source })?;
         let shared = Arc::new(Shared {
             forward: Mutex::new(Pipe::new(forward, seed)),
             back: Mutex::new(Pipe::new(back, !seed)),
@@ -88,8 +90,9 @@ impl Relay {
         self.address
     }
 
-    /// Changes what a direction does. What is sent to the relay after this returns meets the new settings; what is on
-    /// its way keeps the time at which it is due, and is lost if the new setting is a cut.
+    /// Changes what a direction does. What is sent to the relay after this returns meets the new
+    /// settings; what is on its way keeps the time at which it is due, and is lost if the new
+    /// setting is a cut.
     pub fn set(&self, direction: Direction, impairment: Impairment) {
         self.shared.pipe(direction).set(impairment);
     }

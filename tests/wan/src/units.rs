@@ -20,7 +20,8 @@ impl UnitError {
     }
 }
 
-/// Splits `1.5gbit` into `1.5` and `gbit`, lower-cased; `None` unless the number is finite and not negative.
+/// Splits `1.5gbit` into `1.5` and `gbit`, lower-cased; `None` unless the number is finite and not
+/// negative.
 fn split(text: &str) -> Option<(f64, String)> {
     let text = text.trim();
     let end = text.find(|c: char| !c.is_ascii_digit() && c != '.').unwrap_or(text.len());
@@ -31,7 +32,11 @@ fn split(text: &str) -> Option<(f64, String)> {
 
 fn scaled(number: f64, factor: f64) -> Option<u64> {
     let value = (number * factor).round();
-    #[expect(clippy::cast_possible_truncation, clippy::cast_sign_loss, reason = "the range is checked first")]
+    #[expect(
+        clippy::cast_possible_truncation,
+        clippy::cast_sign_loss,
+        reason = "the range is checked first"
+    )]
     (0.0..9.0e18).contains(&value).then_some(value as u64)
 }
 
@@ -66,7 +71,11 @@ pub fn parse_loss(text: &str) -> Result<f64, UnitError> {
         _ => None,
     });
     loss.filter(|loss| (0.0..=1.0).contains(loss)).ok_or_else(|| {
-        UnitError::new("loss", text, "write a percentage from 0% to 100%, or a fraction from 0 to 1")
+        UnitError::new(
+            "loss",
+            text,
+            "write a percentage from 0% to 100%, or a fraction from 0 to 1",
+        )
     })
 }
 

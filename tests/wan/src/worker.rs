@@ -20,7 +20,8 @@ pub(crate) const LISTEN: u64 = 1;
 /// The number of the first flow; epoll says the number of a flow of its socket.
 pub(crate) const FIRST_FLOW: u64 = 2;
 
-/// The shortest wait: datagrams due within it go out together, a fifth of the accuracy that is promised.
+/// The shortest wait: datagrams due within it go out together, a fifth of the accuracy that is
+/// promised.
 const TICK: Duration = Duration::from_micros(200);
 /// Datagrams sent in one go at most, before receiving has its turn again.
 const BUDGET: usize = 2048;
@@ -38,7 +39,12 @@ pub(crate) struct Worker {
 }
 
 impl Worker {
-    pub(crate) fn new(listen: UdpSocket, epoll: OwnedFd, flows: Flows, shared: Arc<Shared>) -> Self {
+    pub(crate) fn new(
+        listen: UdpSocket,
+        epoll: OwnedFd,
+        flows: Flows,
+        shared: Arc<Shared>,
+    ) -> Self {
         Self { listen, epoll, flows, receiver: Receiver::new(), shared }
     }
 
@@ -62,7 +68,8 @@ impl Worker {
         }
     }
 
-    /// Waits until something arrives or is due. `poll` on the epoll descriptor, because its time-out is in nanoseconds.
+    /// Waits until something arrives or is due. `poll` on the epoll descriptor, because its
+    /// time-out is in nanoseconds.
     fn wait(&self) {
         let due = [Direction::Forward, Direction::Back]
             .into_iter()
@@ -79,17 +86,23 @@ impl Worker {
 
     fn receive_forward(&mut self) {
         let mut pipe = self.shared.pipe(Direction::Forward);
-        // an error here is news of an earlier answer that nobody took, and reading it has cleared it
+        // an error here is news of an earlier answer that nobody took, and reading it has cleared
+        // it
         let Ok(true) = self.receiver.receive(&self.listen) else { return };
         let now = Instant::now();
         for message in self.receiver.messages() {
             let flow = self.flows.of_source(message.source, now, |socket, number| {
-                Ok(epoll::add(&self.epoll, socket, epoll::EventData::new_u64(number), epoll::EventFlags::IN)?)
+                Ok(epoll::add(
+                    &self.epoll,
+                    socket,
+                    epoll::EventData::new_u64(number),
+                    epoll::EventFlags::IN,
+                )?)
             });
             match flow {
-                Some(flow) => {
-                    message.datagrams().for_each(|d| pipe.offer(now, Packet { flow, data: d.into() }))
-                }
+                Some(flow) => message
+                    .datagrams()
+                    .for_each(|d| pipe.offer(now, Packet { flow, data: d.into() })),
                 None => pipe.no_flow(message.count()),
             }
         }
@@ -102,7 +115,9 @@ impl Worker {
         let Ok(true) = self.receiver.receive(&flow.socket) else { return };
         let now = Instant::now();
         for message in self.receiver.messages() {
-            message.datagrams().for_each(|d| pipe.offer(now, Packet { flow: number, data: d.into() }));
+            message
+                .datagrams()
+                .for_each(|d| pipe.offer(now, Packet { flow: number, data: d.into() }));
         }
     }
 
@@ -148,7 +163,9 @@ struct Run {
 impl Run {
     /// Whether `packet` may follow.
     fn takes(&self, packet: &Packet) -> bool {
-        let (Some(first), Some(last)) = (self.packets.first(), self.packets.last()) else { return true };
+        let (Some(first), Some(last)) = (self.packets.first(), self.packets.last()) else {
+            return true;
+        };
         let size = packet.data.len();
         first.flow == packet.flow
             && last.data.len() == first.data.len()
@@ -164,13 +181,16 @@ impl Run {
 
     /// Sends the run, and says how many of its datagrams the system would not take.
     fn send(&self, socket: &UdpSocket, to: Option<SocketAddr>) -> u64 {
-        let parts: Vec<IoSlice<'_>> = self.packets.iter().map(|packet| IoSlice::new(&packet.data)).collect();
+        let parts: Vec<IoSlice<'_>> =
+            self.packets.iter().map(|packet| IoSlice::new(&packet.data)).collect();
         let segment = parts.first().map_or(0, |part| part.len());
         if batch::send(socket, to, &parts, segment).is_ok() {
             return 0;
         }
-        // one by one: the error may have been news of an earlier datagram, or a device that does no GSO of this size
-        parts.chunks(1).filter(|part| batch::send(socket, to, part, segment).is_err()).count() as u64
+        // one by one: the error may have been news of an earlier datagram, or a device that does no
+        // GSO of this size
+        parts.chunks(1).filter(|part| batch::send(socket, to, part, segment).is_err()).count()
+            as u64
     }
 }
 

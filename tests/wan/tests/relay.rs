@@ -27,7 +27,11 @@ impl Path {
         Self::on("127.0.0.1:0", forward, back)
     }
 
-    fn on(any: &str, forward: Impairment, back: Impairment) -> Result<Self, Box<dyn std::error::Error>> {
+    fn on(
+        any: &str,
+        forward: Impairment,
+        back: Impairment,
+    ) -> Result<Self, Box<dyn std::error::Error>> {
         let server = socket(any)?;
         let relay = Relay::start(any.parse()?, server.local_addr()?, forward, back, 1)?;
         let client = socket(any)?;
@@ -140,7 +144,11 @@ fn one_direction_is_cut_and_mended_while_the_other_works() {
     path.relay.set(Direction::Forward, Impairment::CLEAR);
     assert_eq!(path.relay.impairment(Direction::Forward), Impairment::CLEAR);
     path.client.send(b"after").unwrap();
-    assert_eq!(take(&path.server).unwrap().0, b"after", "what was sent during the cut never arrives");
+    assert_eq!(
+        take(&path.server).unwrap().0,
+        b"after",
+        "what was sent during the cut never arrives"
+    );
 }
 
 #[test]
@@ -204,14 +212,16 @@ fn a_target_that_is_not_there_stops_nothing() {
 fn a_taken_address_is_refused_with_its_name() {
     let taken = socket("127.0.0.1:0").unwrap();
     let address = taken.local_addr().unwrap();
-    let error = Relay::start(address, address, Impairment::CLEAR, Impairment::CLEAR, 1).unwrap_err();
+    let error =
+        Relay::start(address, address, Impairment::CLEAR, Impairment::CLEAR, 1).unwrap_err();
     assert_eq!(error.reason(), "bind-failed");
     assert!(error.to_string().contains(&address.to_string()), "{error}");
 }
 
 #[test]
 fn dropping_the_relay_frees_its_port() {
-    let path = Path::new(Impairment::CLEAR.with_delay(3600 * 1000 * MS), Impairment::CLEAR).unwrap();
+    let path =
+        Path::new(Impairment::CLEAR.with_delay(3600 * 1000 * MS), Impairment::CLEAR).unwrap();
     path.client.send(b"never").unwrap();
     path.until(Direction::Forward, |c| c.received == 1);
     let address = path.relay.local_addr();

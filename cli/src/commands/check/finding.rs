@@ -1,12 +1,12 @@
-//! One check in the making.
+//! Builder for check results.
 
 use crate::failure::CliError;
 use causeway_gateway::admin::api::CheckResult;
 
-/// How many of several things are named.
+/// Number of names listed before the rest are only counted.
 const MAX_LISTED_NAMES: usize = 3;
 
-/// A check that has a name and no result yet.
+/// A named check without a result yet.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct CheckBuilder {
     name: &'static str,
@@ -17,7 +17,7 @@ impl CheckBuilder {
         Self { name }
     }
 
-    /// All is well.
+    /// The check passed.
     pub(super) fn ok(self, seen: impl Into<String>) -> CheckResult {
         CheckResult {
             name: self.name.to_owned(),
@@ -28,7 +28,7 @@ impl CheckBuilder {
         }
     }
 
-    /// All is well, unless `cause` is the case.
+    /// The check passed, with a caveat.
     pub(super) fn note(
         self,
         seen: impl Into<String>,
@@ -38,7 +38,7 @@ impl CheckBuilder {
         CheckResult { state: "ok".to_owned(), ..self.warning(seen, cause, fix) }
     }
 
-    /// It works, but not well.
+    /// The subject works, but is degraded.
     pub(super) fn warning(
         self,
         seen: impl Into<String>,
@@ -49,7 +49,7 @@ impl CheckBuilder {
         CheckResult { state: "warning".to_owned(), cause, fix, ..self.ok(seen) }
     }
 
-    /// It does not work.
+    /// The check failed.
     pub(super) fn failed(
         self,
         seen: impl Into<String>,
@@ -59,7 +59,7 @@ impl CheckBuilder {
         CheckResult { state: "failed".to_owned(), ..self.warning(seen, cause, fix) }
     }
 
-    /// It does not work, as `error` says.
+    /// The check failed with `error`, which supplies the cause and fix.
     pub(super) fn failed_with(self, error: &anyhow::Error) -> CheckResult {
         let causes: Vec<String> = error.chain().skip(1).map(ToString::to_string).collect();
         let failure = error.chain().find_map(|link| link.downcast_ref::<CliError>());
@@ -71,9 +71,10 @@ impl CheckBuilder {
     }
 }
 
-/// The first few of `names`, and how many there are more.
+/// Joins the first few `names` and counts the rest.
 pub(super) fn abbreviate_list<S: AsRef<str>>(names: &[S]) -> String {
-    let first = names.iter().take(MAX_LISTED_NAMES).map(AsRef::as_ref).collect::<Vec<&str>>().join(", ");
+    let first =
+        names.iter().take(MAX_LISTED_NAMES).map(AsRef::as_ref).collect::<Vec<&str>>().join(", ");
     match names.len().saturating_sub(MAX_LISTED_NAMES) {
         0 => first,
         more => format!("{first} and {more} more"),
@@ -92,8 +93,10 @@ mod tests {
 
     #[test]
     fn an_error_becomes_seen_cause_and_fix() {
-        let failure =
-            CliError::new("refused", "cannot reach it").cause("nothing listens").fix("start it").fix("wait");
+        let failure = CliError::new("refused", "cannot reach it")
+            .cause("nothing listens")
+            .fix("start it")
+            .fix("wait");
         let check = CheckBuilder::new("admin API").failed_with(&failure.into());
         assert_eq!((check.state.as_str(), check.seen.as_str()), ("failed", "cannot reach it"));
         assert_eq!(
@@ -101,6 +104,9 @@ mod tests {
             (Some("nothing listens"), Some("start it; wait"))
         );
         let check = CheckBuilder::new("x").failed_with(&anyhow::anyhow!("inner").context("outer"));
-        assert_eq!((check.seen.as_str(), check.cause.as_deref(), check.fix), ("outer", Some("inner"), None));
+        assert_eq!(
+            (check.seen.as_str(), check.cause.as_deref(), check.fix),
+            ("outer", Some("inner"), None)
+        );
     }
 }

@@ -1,4 +1,4 @@
-//! What Kubernetes says of an installation, and of the pods that have sidecars or should have one.
+//! Kubernetes checks for the installation and for pods that have or should have a sidecar.
 
 mod container;
 mod dry_run;
@@ -14,22 +14,22 @@ use causeway_gateway::admin::api::CheckResult;
 use serde_json::Value;
 use time::OffsetDateTime;
 
-/// The label by which pods and namespaces ask for a sidecar, or for none.
+/// Label that enables or disables injection for a pod or namespace.
 const INJECT_LABEL: &str = "causeway.mesh/inject";
-/// The label of pods that have one.
+/// Label on pods that have a sidecar.
 const SIDECAR_LABEL: &str = "causeway.mesh/sidecar";
-/// How many results a finding has at most.
+/// Maximum number of results per check.
 const MAX_RESULTS: usize = 5;
 
-/// Looks at the installation, and at all pods that the user may see.
+/// Checks the installation and all pods visible to the user.
 pub(super) fn check(context: &str, namespace: &str) -> Vec<CheckResult> {
     let kubectl = Kubectl { context, namespace };
     let own = CheckBuilder::new("pods of Causeway");
     let mut checks = match kubectl.list(&["pods", INSTALLATION_SELECTOR]).objects() {
         Ok(pods) => vec![installation::check(own, &pods, kubectl)],
         Err(error) => {
-            let what = format!("the pods in namespace {namespace} cannot be listed");
-            // nor can anything else
+            let what = format!("cannot list the pods in namespace {namespace}");
+            // The other lists would fail as well.
             return vec![own.failed_with(&kubectl.explain(&error, what).into())];
         }
     };
@@ -37,7 +37,12 @@ pub(super) fn check(context: &str, namespace: &str) -> Vec<CheckResult> {
     if let Some(pods) = &objects.pods {
         checks.extend(sidecars::check(kubectl, pods, OffsetDateTime::now_utc()));
         if let Some(namespaces) = &objects.namespaces {
-            checks.extend(missing_sidecars::check(kubectl, pods, namespaces, objects.webhooks.as_deref()));
+            checks.extend(missing_sidecars::check(
+                kubectl,
+                pods,
+                namespaces,
+                objects.webhooks.as_deref(),
+            ));
         }
         if let Some(services) = &objects.services {
             checks.extend(ports::check(services, pods));
@@ -47,28 +52,31 @@ pub(super) fn check(context: &str, namespace: &str) -> Vec<CheckResult> {
     checks
 }
 
-/// Objects of the whole Kubernetes cluster; `None` where they could not be listed.
+/// Objects from all namespaces. `None` where listing failed.
 struct ListedObjects {
-    /// Pods that have not ended.
+    /// Pods that have not terminated.
     pods: Option<Vec<Value>>,
     services: Option<Vec<Value>>,
-    /// Those whose new pods get a sidecar.
+    /// Namespaces with injection enabled.
     namespaces: Option<Vec<Value>>,
-    /// The configurations of webhooks that add sidecars.
+    /// Configurations of the injection webhooks.
     webhooks: Option<Vec<Value>>,
 }
 
-/// What could not be listed, and why.
+/// A kind that could not be listed, and the error.
 type ListingFailure = (&'static str, KubectlError);
 
 impl ListedObjects {
     fn list(kubectl: Kubectl<'_>) -> (Self, Vec<ListingFailure>) {
         const ALL: &str = "--all-namespaces";
         let enabled = format!("--selector={INJECT_LABEL}=enabled");
-        let pods =
-            kubectl.list(&["pods", ALL, "--field-selector=status.phase!=Succeeded,status.phase!=Failed"]);
+        let pods = kubectl.list(&[
+            "pods",
+            ALL,
+            "--field-selector=status.phase!=Succeeded,status.phase!=Failed",
+        ]);
         let services = kubectl.list(&["services", ALL]);
-        // managed fields say since when a namespace has its label
+        // Managed fields record when a namespace was labeled.
         let namespaces = kubectl.list(&["namespaces", &enabled, "--show-managed-fields"]);
         let webhooks = kubectl.list(&["mutatingwebhookconfigurations", INSTALLATION_SELECTOR]);
         let mut failures = Vec::new();
@@ -79,19 +87,20 @@ impl ListedObjects {
             pods: taken("pods", pods.objects()),
             services: taken("services", services.objects()),
             namespaces: taken("namespaces", namespaces.objects()),
-            // it only adds to what is said
+            // Optional: webhooks only add detail.
             webhooks: webhooks.objects().ok(),
         };
         (objects, failures)
     }
 }
 
-/// What was not looked at, and which permission that takes.
+/// Reports which checks were skipped and the permission they need.
 fn skipped_checks(kubectl: Kubectl<'_>, failures: &[ListingFailure]) -> Option<CheckResult> {
     let finding = CheckBuilder::new("all namespaces");
-    let (kind, error) = failures.iter().find(|(_, error)| !error.is_forbidden()).or(failures.first())?;
+    let (kind, error) =
+        failures.iter().find(|(_, error)| !error.is_forbidden()).or(failures.first())?;
     if !error.is_forbidden() {
-        let what = format!("the {kind} of all namespaces cannot be listed");
+        let what = format!("cannot list {kind} in all namespaces");
         return Some(finding.failed_with(&kubectl.explain(error, what).into()));
     }
     let kinds: Vec<&str> = failures.iter().map(|(kind, _)| *kind).collect();
@@ -104,9 +113,9 @@ fn skipped_checks(kubectl: Kubectl<'_>, failures: &[ListingFailure]) -> Option<C
     let findings: Vec<&str> =
         findings.iter().filter(|(_, is_skipped)| *is_skipped).map(|(name, _)| *name).collect();
     Some(finding.warning(
-        format!("not looked at: {}", findings.join(", ")),
-        format!("you may not list the {} of all namespaces", kinds.join(", ")),
-        "to see them, too, have the ClusterRole view bound to you by a ClusterRoleBinding",
+        format!("skipped: {}", findings.join(", ")),
+        format!("you do not have permission to list {} in all namespaces", kinds.join(", ")),
+        "to run these checks, ask for a ClusterRoleBinding to the ClusterRole view",
     ))
 }
 
@@ -119,22 +128,24 @@ mod tests {
         let kubectl = Kubectl { context: "phx", namespace: "causeway-system" };
         let forbidden = |kind: &'static str| {
             let said = format!(
-                "Error from server (Forbidden): {kind} is forbidden: User \"ana\" cannot list resource \
-                 \"{kind}\" in API group \"\" at the cluster scope"
+                "Error from server (Forbidden): {kind} is forbidden: User \"ana\" cannot list \
+                 resource \"{kind}\" in API group \"\" at the cluster scope"
             );
             (kind, KubectlError::Failed(said))
         };
-        let all =
-            skipped_checks(kubectl, &[forbidden("pods"), forbidden("services"), forbidden("namespaces")]);
+        let all = skipped_checks(
+            kubectl,
+            &[forbidden("pods"), forbidden("services"), forbidden("namespaces")],
+        );
         let all = all.unwrap();
         assert_eq!(all.state, "warning", "the Roles of the chart allow no more");
-        assert_eq!(all.seen, "not looked at: sidecars, pods without a sidecar, ports of Services");
+        assert_eq!(all.seen, "skipped: sidecars, pods without a sidecar, ports of Services");
         assert_eq!(
             all.cause.as_deref(),
-            Some("you may not list the pods, services, namespaces of all namespaces")
+            Some("you do not have permission to list pods, services, namespaces in all namespaces")
         );
         let some = skipped_checks(kubectl, &[forbidden("namespaces")]).unwrap();
-        assert_eq!(some.seen, "not looked at: pods without a sidecar");
+        assert_eq!(some.seen, "skipped: pods without a sidecar");
         assert!(skipped_checks(kubectl, &[]).is_none());
         let away = KubectlError::Failed("Unable to connect to the server: i/o timeout".to_owned());
         let failed = skipped_checks(kubectl, &[forbidden("services"), ("pods", away)]).unwrap();

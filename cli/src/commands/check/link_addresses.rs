@@ -1,5 +1,5 @@
-//! Whether gateways on Kubernetes are reached over UDP where other clusters look for them, as far as this
-//! machine shows it.
+//! Checks from this machine that gateways on Kubernetes are reachable over UDP at the addresses
+//! they advertise to other clusters.
 
 use super::finding::{CheckBuilder, abbreviate_list};
 use super::udp::{HandshakeResult, handshake_target, probe_all};
@@ -9,20 +9,23 @@ use causeway_gateway::admin::api::{CheckResult, GatewayDetail, StatusResponse};
 use causeway_model::NodeId;
 use std::net::{SocketAddr, ToSocketAddrs};
 
-/// An address that a gateway advertises to other clusters.
+/// The probe result for one advertised link address.
 struct LinkAddressProbe {
-    /// The gateway, as people call it.
+    /// The gateway's name or node id.
     gateway: String,
     /// `HOST:PORT`.
     addr: String,
-    /// Why nobody answered there; `None` if the gateway did.
+    /// Why the handshake failed, or `None` on success.
     failure: Option<String>,
 }
 
-/// What handshakes with all gateways at these addresses show.
+/// Attempts a handshake with every gateway at its link addresses.
 pub(super) fn check(api: &AdminClient, status: &StatusResponse) -> CheckResult {
     let finding = CheckBuilder::new("gateways from outside");
-    match api.get::<Vec<GatewayDetail>>("/v1/gateways").and_then(|gateways| probe(api, status, &gateways)) {
+    match api
+        .get::<Vec<GatewayDetail>>("/v1/gateways")
+        .and_then(|gateways| probe(api, status, &gateways))
+    {
         Ok(probed) => evaluate(finding, &probed),
         Err(error) => finding.failed_with(&error),
     }
@@ -37,7 +40,7 @@ fn probe(
     let (mut targets, mut advertised) = (Vec::new(), Vec::new());
     for gateway in gateways {
         let node = gateway.node.parse::<NodeId>();
-        let node = node.with_context(|| format!("{:?} is no gateway's id", gateway.node))?;
+        let node = node.with_context(|| format!("invalid gateway node id {:?}", gateway.node))?;
         for addr in &gateway.link_addrs {
             let resolved: Vec<SocketAddr> = match addr.to_socket_addrs() {
                 Ok(resolved) => resolved.collect(),
@@ -51,16 +54,17 @@ fn probe(
         }
     }
     let mut probes = probe_all(&targets)?.into_iter();
-    let of =
-        |(gateway, addr, count, error): (&GatewayDetail, &String, usize, Option<String>)| LinkAddressProbe {
+    let of = |(gateway, addr, count, error): (&GatewayDetail, &String, usize, Option<String>)| {
+        LinkAddressProbe {
             gateway: gateway.name.clone().unwrap_or_else(|| gateway.node.clone()),
             addr: addr.clone(),
             failure: error.or_else(|| failure_cause(probes.by_ref().take(count))),
-        };
+        }
+    };
     Ok(advertised.into_iter().map(of).collect())
 }
 
-/// Why none of the addresses of one name answered; `None` if one did.
+/// Why all resolved addresses of one name failed, or `None` if any succeeded.
 fn failure_cause(probes: impl Iterator<Item = HandshakeResult>) -> Option<String> {
     let probes: Vec<HandshakeResult> = probes.collect();
     if probes.iter().any(Result::is_ok) {
@@ -68,30 +72,35 @@ fn failure_cause(probes: impl Iterator<Item = HandshakeResult>) -> Option<String
     }
     let mut causes: Vec<String> = probes.into_iter().filter_map(Result::err).collect();
     causes.dedup();
-    Some(if causes.is_empty() { "it has no address".to_owned() } else { causes.join("; ") })
+    Some(if causes.is_empty() {
+        "the name resolves to no address".to_owned()
+    } else {
+        causes.join("; ")
+    })
 }
 
 fn evaluate(finding: CheckBuilder, probed: &[LinkAddressProbe]) -> CheckResult {
     if probed.is_empty() {
         return finding.warning(
-            "no gateway says where other clusters reach it",
-            "gateway.exposure.type of the chart is None, or its Services have no address yet",
-            "nothing, if links are made by other clusters only; else look at the addresses of these Services",
+            "no gateway advertises an address to other clusters",
+            "the chart's gateway.exposure.type is None, or its Services have no address yet",
+            "none needed if only other clusters initiate links; otherwise check the addresses of \
+             these Services",
         );
     }
     let failed: Vec<(&LinkAddressProbe, &String)> =
         probed.iter().filter_map(|one| Some((one, one.failure.as_ref()?))).collect();
     let Some((_, cause)) = failed.first() else {
         let addrs: Vec<&str> = probed.iter().map(|one| one.addr.as_str()).collect();
-        return finding.ok(format!("a QUIC handshake was answered at {}", abbreviate_list(&addrs)));
+        return finding.ok(format!("QUIC handshake succeeded at {}", abbreviate_list(&addrs)));
     };
     let places: Vec<String> =
         failed.iter().map(|(one, _)| format!("{} ({})", one.addr, one.gateway)).collect();
     finding.warning(
-        format!("from this machine no answer came from {}", abbreviate_list(&places)),
-        format!("{cause}; this machine may be outside of the networks that reach the gateways"),
-        "if other clusters do not reach them either, open these UDP ports to them in the firewalls and \
-         security groups of the nodes",
+        format!("no response to this machine from {}", abbreviate_list(&places)),
+        format!("{cause}; this machine may be outside the networks that can reach the gateways"),
+        "if other clusters cannot reach them either, open these UDP ports to those clusters in the \
+         nodes' firewalls and security groups",
     )
 }
 
@@ -112,7 +121,10 @@ mod tests {
         let judged = |probed: &[LinkAddressProbe]| evaluate(CheckBuilder::new("x"), probed);
         let one = judged(&[advertised(0, None), advertised(1, Some("no answer in 3 s"))]);
         assert_eq!(one.state, "warning");
-        assert_eq!(one.seen, "from this machine no answer came from 10.0.0.1:30001 (causeway-gateway-1)");
+        assert_eq!(
+            one.seen,
+            "no response to this machine from 10.0.0.1:30001 (causeway-gateway-1)"
+        );
         assert!(one.cause.unwrap().starts_with("no answer in 3 s; this machine may be outside"));
         let all = judged(&[0, 1, 2, 3].map(|ordinal| advertised(ordinal, None)));
         assert_eq!(all.state, "ok");
@@ -128,6 +140,6 @@ mod tests {
     fn a_name_is_reached_if_one_of_its_addresses_is() {
         let failed = || Err("no answer in 3 s".to_owned());
         assert_eq!(failure_cause([failed(), failed()].into_iter()).unwrap(), "no answer in 3 s");
-        assert_eq!(failure_cause(std::iter::empty()).unwrap(), "it has no address");
+        assert_eq!(failure_cause(std::iter::empty()).unwrap(), "the name resolves to no address");
     }
 }

@@ -1,37 +1,42 @@
-//! What this machine alone shows: the context file and the socket buffers.
+//! Checks of this machine: context file permissions and socket buffer limits.
 
 use super::finding::CheckBuilder;
 use crate::context::AdminContext;
 use causeway_gateway::admin::api::CheckResult;
 use std::os::unix::fs::PermissionsExt;
 
-/// What a busy gateway or sidecar needs, in bytes: with less, packets are lost in bursts before the process sees them.
+/// Socket buffer size in bytes that a busy gateway or sidecar needs to avoid drops during bursts.
 const MIN_SOCKET_BUFFER: u64 = 4 << 20;
 
-/// Whether only its owner can read the credential.
+/// Checks that only the owner can read the credential.
 pub(super) fn check_context(access: &AdminContext) -> CheckResult {
     let (finding, shown) = (CheckBuilder::new("context"), access.path.display());
     match std::fs::metadata(&access.path) {
         Ok(meta) => match meta.permissions().mode() & 0o777 {
-            mode if mode & 0o077 == 0 => finding.ok(format!("{} ({shown}, mode {mode:04o})", access.origin)),
+            mode if mode & 0o077 == 0 => {
+                finding.ok(format!("{} ({shown}, mode {mode:04o})", access.origin))
+            }
             mode => finding.warning(
                 format!("{shown} has mode {mode:04o}"),
-                "others on this machine can read the operator's credential",
+                "other users of this machine can read the operator credential",
                 format!("chmod 600 {shown}"),
             ),
         },
         Err(error) => finding.failed(
-            format!("{shown} cannot be looked at"),
+            format!("cannot access {shown}"),
             error.to_string(),
-            "check owner and mode of the file and of the folders above",
+            "check the owner and mode of the file and its parent directories",
         ),
     }
 }
 
-/// Whether UDP sockets may have buffers of [`MIN_SOCKET_BUFFER`].
+/// Checks that the kernel allows socket buffers of [`MIN_SOCKET_BUFFER`].
 pub(super) fn check_buffers() -> Vec<CheckResult> {
     let look = |name, key| check_buffer(CheckBuilder::new(name), key, &read_sysctl(key));
-    vec![look("receive buffer here", "net.core.rmem_max"), look("send buffer here", "net.core.wmem_max")]
+    vec![
+        look("receive buffer here", "net.core.rmem_max"),
+        look("send buffer here", "net.core.wmem_max"),
+    ]
 }
 
 fn read_sysctl(key: &str) -> Result<String, String> {
@@ -41,20 +46,28 @@ fn read_sysctl(key: &str) -> Result<String, String> {
 
 fn check_buffer(finding: CheckBuilder, key: &str, value: &Result<String, String>) -> CheckResult {
     let raise = format!(
-        "sysctl -w {key}=16777216, and for good in /etc/sysctl.d; then restart gateways and sidecars"
+        "run sysctl -w {key}=16777216 and persist it in /etc/sysctl.d; then restart gateways and \
+         sidecars"
     );
     let bytes = match value {
         Ok(text) => text.trim().parse::<u64>().map_err(|error| format!("{text:?}: {error}")),
         Err(error) => Err(error.clone()),
     };
     match bytes {
-        Ok(bytes) if bytes >= MIN_SOCKET_BUFFER => finding.ok(format!("{key} = {} KiB", bytes / 1024)),
+        Ok(bytes) if bytes >= MIN_SOCKET_BUFFER => {
+            finding.ok(format!("{key} = {} KiB", bytes / 1024))
+        }
         Ok(bytes) => finding.warning(
             format!("{key} = {} KiB on this machine", bytes / 1024),
-            "a gateway or sidecar that runs here gets smaller socket buffers than it asks for, and loses packets in bursts",
+            "a gateway or sidecar on this machine gets smaller socket buffers than it requests, \
+             and drops packets during bursts",
             raise,
         ),
-        Err(cause) => finding.warning(format!("{key} cannot be read"), cause, "in a container, check it on the host"),
+        Err(cause) => finding.warning(
+            format!("cannot read {key}"),
+            cause,
+            "in a container, check it on the host",
+        ),
     }
 }
 
@@ -87,13 +100,16 @@ mod tests {
         let (_dir, open) = access(0o640);
         let check = check_context(&open);
         assert_eq!(check.state, "warning");
-        assert!(check.seen.ends_with("has mode 0640") && check.fix.unwrap().starts_with("chmod 600 "));
+        assert!(
+            check.seen.ends_with("has mode 0640") && check.fix.unwrap().starts_with("chmod 600 ")
+        );
     }
 
     #[test]
     fn small_buffers_are_a_warning() {
-        let state =
-            |text: &str| check_buffer(CheckBuilder::new("x"), "net.core.rmem_max", &Ok(text.into())).state;
+        let state = |text: &str| {
+            check_buffer(CheckBuilder::new("x"), "net.core.rmem_max", &Ok(text.into())).state
+        };
         assert_eq!((state("16777216\n").as_str(), state("212992\n").as_str()), ("ok", "warning"));
         assert_eq!(state("many").as_str(), "warning");
         assert_eq!(

@@ -1,4 +1,5 @@
-//! Whether the gateway's one UDP port is reached from here: a QUIC handshake as a sidecar that joins makes it.
+//! Checks that the gateway's UDP port is reachable, using the same QUIC handshake as a joining
+//! sidecar.
 
 use super::finding::CheckBuilder;
 use crate::api::roots;
@@ -9,7 +10,8 @@ use causeway_gateway::admin::api::{CheckResult, StatusResponse};
 use causeway_identity::{BundleStore, ServerRule, TrustBundle, client_config, not_after};
 use causeway_model::{ClusterId, NodeId, TrustDomain};
 use causeway_transport::{
-    BootstrapEndpoint, Connection, ConnectionError, TransportSettings, close_reason_text, peer_chain,
+    BootstrapEndpoint, Connection, ConnectionError, TransportSettings, close_reason_text,
+    peer_chain,
 };
 use causeway_wire::{CloseCode, alpn};
 use futures_util::future::join_all;
@@ -19,50 +21,51 @@ use std::sync::Arc;
 use std::time::{Duration, Instant, SystemTime};
 use tokio::time::{sleep, timeout};
 
-/// How long a handshake may take.
 const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(3);
-/// How long path MTU discovery is waited for.
+/// Time allowed for path MTU discovery.
 const MTU_DISCOVERY_TIMEOUT: Duration = Duration::from_secs(1);
-/// The gateway's certificate is renewed long before this is left.
+/// A gateway renews its certificate long before only this much lifetime remains.
 const MIN_CERTIFICATE_LIFETIME: Duration = Duration::from_secs(3600);
 
-/// A gateway as it is dialled.
+/// Parameters for a handshake with one gateway.
 #[derive(Clone)]
 pub(super) struct HandshakeTarget {
     tls: Arc<rustls::ClientConfig>,
     cluster: ClusterId,
     node: NodeId,
-    /// The largest datagram that paths are tried with, in bytes.
+    /// Upper bound for path MTU discovery, in bytes.
     max_datagram_size: u16,
 }
 
-/// What a handshake showed.
+/// Measurements from a successful handshake.
 pub(super) struct HandshakeReport {
     elapsed: Duration,
-    /// The largest datagram that the path was seen to carry, in bytes.
+    /// The largest datagram confirmed on the path, in bytes.
     datagram_size: u16,
     certificate_expiry: Option<SystemTime>,
 }
 
-/// What handshakes with the gateway's addresses show.
+/// Attempts a handshake at each of the gateway's addresses.
 pub(super) fn check(access: &AdminContext, status: &StatusResponse) -> Vec<CheckResult> {
     let reach = CheckBuilder::new("gateway over UDP");
     let addrs = match addresses(status, &access.file.admin) {
         Ok(addrs) => addrs,
         Err(error) => return vec![reach.failed_with(&error)],
     };
-    let targets =
-        |gateway: HandshakeTarget| addrs.iter().map(|addr| (gateway.clone(), *addr)).collect::<Vec<_>>();
+    let targets = |gateway: HandshakeTarget| {
+        addrs.iter().map(|addr| (gateway.clone(), *addr)).collect::<Vec<_>>()
+    };
     let probes = handshake_target(access, status).and_then(|gateway| probe_all(&targets(gateway)));
     match probes {
-        Ok(probes) => addrs.into_iter().zip(probes).flat_map(|(addr, probe)| evaluate(addr, probe)).collect(),
+        Ok(probes) => {
+            addrs.into_iter().zip(probes).flat_map(|(addr, probe)| evaluate(addr, probe)).collect()
+        }
         Err(error) => vec![reach.failed_with(&error)],
     }
 }
 
-/// The addresses to try: those that the gateway listens on. One that stands for every address of its host is
-/// replaced by where the gateway says that others reach it, or by the host of the admin API at `admin` if it
-/// does not say.
+/// Returns the gateway's listen addresses. A wildcard is replaced by the advertised address, or by
+/// the host of `admin` if none is advertised.
 fn addresses(status: &StatusResponse, admin: &str) -> Result<BTreeSet<SocketAddr>> {
     let (listen, host) = (&status.listen, advertised(status, admin));
     let resolve = || -> Result<Vec<SocketAddr>> {
@@ -70,15 +73,16 @@ fn addresses(status: &StatusResponse, admin: &str) -> Result<BTreeSet<SocketAddr
     };
     let mut addrs = BTreeSet::new();
     for text in listen {
-        let addr: SocketAddr = text
-            .parse()
-            .map_err(|_| anyhow!("the gateway says that it listens on {text:?}, which is no IP:PORT"))?;
+        let addr: SocketAddr = text.parse().map_err(|_| {
+            anyhow!("the gateway reports an invalid listen address {text:?}: expected IP:PORT")
+        })?;
         if addr.ip().is_unspecified() {
-            // :: takes both families, 0.0.0.0 one
+            // `::` accepts both families, `0.0.0.0` only IPv4.
             let fits = |found: &SocketAddr| addr.is_ipv6() || found.is_ipv4();
-            // the admin API has another port
-            let port =
-                |found: SocketAddr| if status.advertised.is_empty() { addr.port() } else { found.port() };
+            // The admin API's port is not the UDP port.
+            let port = |found: SocketAddr| {
+                if status.advertised.is_empty() { addr.port() } else { found.port() }
+            };
             let found = resolve()?.into_iter().filter(fits);
             addrs.extend(found.map(|found| SocketAddr::new(found.ip(), port(found))));
         } else {
@@ -86,14 +90,17 @@ fn addresses(status: &StatusResponse, admin: &str) -> Result<BTreeSet<SocketAddr
         }
     }
     if addrs.is_empty() {
-        Err(anyhow!("no address to try: the gateway listens on {listen:?}, {host} is of another family"))
+        Err(anyhow!(
+            "no address to try: the gateway listens on {listen:?}, but {host} has a different \
+             address family"
+        ))
     } else {
         Ok(addrs)
     }
 }
 
-/// Where others reach the gateway: at the host of the admin API, which answered, if it advertises that, else
-/// at its first address.
+/// The advertised address on the admin API's host, which is known to be reachable, or else the
+/// first advertised address.
 fn advertised<'a>(status: &'a StatusResponse, admin: &'a str) -> &'a str {
     let admin = admin.trim_start_matches("https://");
     let host = |addr: &str| addr.rsplit_once(':').map(|(host, _)| host.to_owned());
@@ -101,8 +108,11 @@ fn advertised<'a>(status: &'a StatusResponse, admin: &'a str) -> &'a str {
     same.or(status.advertised.first()).map_or(admin, String::as_str)
 }
 
-/// How the gateway that answered with `status` is dialled.
-pub(super) fn handshake_target(access: &AdminContext, status: &StatusResponse) -> Result<HandshakeTarget> {
+/// Builds the handshake parameters for the gateway that returned `status`.
+pub(super) fn handshake_target(
+    access: &AdminContext,
+    status: &StatusResponse,
+) -> Result<HandshakeTarget> {
     let trust_domain: TrustDomain = status.trust_domain.parse()?;
     let roots = roots(&access.file.ca, &access.origin)?.iter().map(|root| root.to_vec()).collect();
     let bundles = BundleStore::new();
@@ -116,44 +126,50 @@ pub(super) fn handshake_target(access: &AdminContext, status: &StatusResponse) -
 }
 
 impl HandshakeTarget {
-    /// Another gateway of the same cluster.
+    /// The same parameters for another gateway of the cluster.
     pub(super) fn with_node(&self, node: NodeId) -> Self {
         Self { node, ..self.clone() }
     }
 }
 
-/// What came of a handshake; the error is what went wrong.
+/// The result of a handshake, with the failure as text.
 pub(super) type HandshakeResult = Result<HandshakeReport, String>;
 
-/// A handshake with each gateway at its address, all at once.
+/// Runs all handshakes concurrently.
 pub(super) fn probe_all(targets: &[(HandshakeTarget, SocketAddr)]) -> Result<Vec<HandshakeResult>> {
     let runtime = causeway_runtime::DataRuntime::build().context("cannot start a runtime")?;
     let probes = targets.iter().map(|(gateway, addr)| probe(gateway, *addr));
     Ok(runtime.block_on(join_all(probes)))
 }
 
-/// A handshake with `addr`.
+/// Runs a handshake with `addr`.
 async fn probe(gateway: &HandshakeTarget, addr: SocketAddr) -> HandshakeResult {
     let any: IpAddr =
         if addr.is_ipv4() { Ipv4Addr::UNSPECIFIED.into() } else { Ipv6Addr::UNSPECIFIED.into() };
-    let endpoint =
-        BootstrapEndpoint::bind(any, &TransportSettings::default()).map_err(|error| error.to_string())?;
+    let endpoint = BootstrapEndpoint::bind(any, &TransportSettings::default())
+        .map_err(|error| error.to_string())?;
     let start = Instant::now();
     let connecting = endpoint
         .connect(addr, gateway.cluster, gateway.node, gateway.tls.clone(), "gateway")
         .map_err(|error| error.to_string())?;
     let result = match timeout(HANDSHAKE_TIMEOUT, connecting).await {
         Err(_) | Ok(Err(ConnectionError::TimedOut)) => {
-            Err(format!("no answer in {} s", HANDSHAKE_TIMEOUT.as_secs()))
+            Err(format!("no response within {} s", HANDSHAKE_TIMEOUT.as_secs()))
         }
         Ok(Err(error)) => Err(close_reason_text(&error)),
-        Ok(Ok(connection)) => Ok(measure(&connection, start.elapsed(), gateway.max_datagram_size).await),
+        Ok(Ok(connection)) => {
+            Ok(measure(&connection, start.elapsed(), gateway.max_datagram_size).await)
+        }
     };
     endpoint.close(CloseCode::Done, "check");
     result
 }
 
-async fn measure(connection: &Connection, elapsed: Duration, max_datagram_size: u16) -> HandshakeReport {
+async fn measure(
+    connection: &Connection,
+    elapsed: Duration,
+    max_datagram_size: u16,
+) -> HandshakeReport {
     let deadline = Instant::now() + MTU_DISCOVERY_TIMEOUT;
     let datagram = || connection.stats().path.current_mtu;
     while datagram() < max_datagram_size && Instant::now() < deadline {
@@ -167,18 +183,27 @@ async fn measure(connection: &Connection, elapsed: Duration, max_datagram_size: 
     }
 }
 
-/// The checks that follow from one address.
+/// Turns the result for one address into checks.
 fn evaluate(addr: SocketAddr, probe: HandshakeResult) -> Vec<CheckResult> {
     let reach = CheckBuilder::new("gateway over UDP");
     match probe {
         Err(cause) => vec![reach.failed(
             format!("no QUIC connection to {addr}"),
             cause,
-            format!("open UDP port {} to this machine, both ways, in host and network firewalls; is this its address?", addr.port()),
+            format!(
+                "open UDP port {} to this machine in both directions, in host and network \
+                 firewalls; check that the address is correct",
+                addr.port()
+            ),
         )],
         Ok(report) => {
-            let seen = format!("{addr} answered a QUIC handshake in {} ms", report.elapsed.as_millis());
-            vec![reach.ok(seen), check_mtu(addr, report.datagram_size), check_certificate(report.certificate_expiry)]
+            let seen =
+                format!("{addr} completed a QUIC handshake in {} ms", report.elapsed.as_millis());
+            vec![
+                reach.ok(seen),
+                check_mtu(addr, report.datagram_size),
+                check_certificate(report.certificate_expiry),
+            ]
         }
     }
 }
@@ -192,19 +217,26 @@ fn check_mtu(addr: SocketAddr, datagram_size: u16) -> CheckResult {
     }
     finding.warning(
         seen,
-        format!("something on the path drops datagrams of {usual} bytes: a tunnel or VPN, or a firewall that drops ICMP"),
-        format!("set datagram-size to {datagram_size} in [transport], or let ICMP \"too big\" through; only speed is lost"),
+        format!(
+            "something on the path drops datagrams of {usual} bytes: a tunnel or VPN, or a \
+             firewall that drops ICMP"
+        ),
+        format!(
+            "set datagram-size to {datagram_size} in [transport], or allow ICMP \"too big\" \
+             messages; this only affects throughput"
+        ),
     )
 }
 
 fn check_certificate(expiry: Option<SystemTime>) -> CheckResult {
     let finding = CheckBuilder::new("certificate over UDP");
-    let fix = "see the gateway's log; `causeway status` says whether the registry takes changes";
+    let fix =
+        "check the gateway's log; `causeway status` shows whether the registry accepts changes";
     let Some(expiry) = expiry else {
-        return finding.warning("its end cannot be read", "the certificate is malformed", fix);
+        return finding.warning("cannot read its expiry time", "the certificate is malformed", fix);
     };
     let left = expiry.duration_since(SystemTime::now()).unwrap_or_default();
-    let seen = format!("ends in {}", output::duration(left.as_secs()));
+    let seen = format!("expires in {}", output::duration(left.as_secs()));
     if left > MIN_CERTIFICATE_LIFETIME {
         finding.ok(seen)
     } else {
@@ -222,7 +254,8 @@ mod tests {
             "voters": [], "learners": [],
         });
         let status = serde_json::json!({
-            "cluster": "iad", "cluster_id": 9, "trust_domain": "iad.mesh", "node": "01", "role": "gateway",
+            "cluster": "iad", "cluster_id": 9, "trust_domain": "iad.mesh", "node": "01",
+            "role": "gateway",
             "release": "0.1.0", "region": "r", "zone": "z", "ready": true,
             "listen": listen, "advertised": advertised, "registry": registry,
             "attached": 0, "workloads": 0, "services": 0, "imports": 0, "links": [],
@@ -254,20 +287,25 @@ mod tests {
             found(&["0.0.0.0:7443"], "https://[::1]:7444")
                 .unwrap_err()
                 .to_string()
-                .contains("another family")
+                .contains("different address family")
         );
-        assert!(found(&["here"], admin).unwrap_err().to_string().contains("no IP:PORT"));
+        assert!(found(&["here"], admin).unwrap_err().to_string().contains("expected IP:PORT"));
         assert!(found(&[], admin).is_err());
     }
 
     #[test]
     fn results_are_judged() {
         let addr = "10.0.0.1:7443".parse().unwrap();
-        let states =
-            |probe| evaluate(addr, probe).iter().map(|check| check.state.clone()).collect::<Vec<_>>();
+        let states = |probe| {
+            evaluate(addr, probe).iter().map(|check| check.state.clone()).collect::<Vec<_>>()
+        };
         let reached = |datagram_size, left| {
             let certificate_expiry = Some(SystemTime::now() + Duration::from_secs(left));
-            Ok(HandshakeReport { elapsed: Duration::from_millis(3), datagram_size, certificate_expiry })
+            Ok(HandshakeReport {
+                elapsed: Duration::from_millis(3),
+                datagram_size,
+                certificate_expiry,
+            })
         };
         assert_eq!(states(reached(1452, 86_400)), ["ok", "ok", "ok"]);
         assert_eq!(states(reached(1280, 60)), ["ok", "warning", "warning"]);

@@ -1,4 +1,4 @@
-//! The files that documents are in.
+//! Reads documents from files, directories and standard input.
 
 use super::yaml_tree::read;
 use super::{SourceDocument, limit};
@@ -8,35 +8,36 @@ use std::fs;
 use std::io::Read;
 use std::path::{Path, PathBuf};
 
-/// The most bytes of documents that are read in all. A gateway takes fewer at once, and is sent less: no comments, and no `status`.
+/// Maximum total input size. Higher than the gateway's request limit, because comments and `status`
+/// are not sent.
 const MAX_BYTES: u64 = 64 << 20;
-/// How deep folders are searched.
+/// Maximum directory depth to search.
 const MAX_DEPTH: usize = 16;
-/// What files with documents are called.
+/// File extensions searched for in directories.
 const EXTENSIONS: [&str; 3] = ["yaml", "yml", "json"];
 
-/// The flag that names files.
+/// The `--file` flag.
 #[derive(Clone, Debug, Default, clap::Args)]
 pub(crate) struct FileArgs {
-    /// A file of documents (YAML, several in a file set apart by ---, or JSON), a folder with such files, or - for standard
-    /// input; may be given many times
+    /// A YAML file (documents separated by ---), a JSON file, a directory of such files, or - for
+    /// standard input; repeatable
     #[arg(short = 'f', long = "file", value_name = "FILE")]
     paths: Vec<PathBuf>,
 }
 
 impl FileArgs {
-    /// Whether none is named.
+    /// Whether no file was given.
     pub(crate) fn is_empty(&self) -> bool {
         self.paths.is_empty()
     }
 
-    /// The documents in them, in the order of the flags and, in folders, of the names. Every file that cannot be read as YAML
-    /// is told at once.
+    /// Reads all documents in flag order, and in name order within directories. Reports all files
+    /// with invalid YAML together.
     pub(crate) fn read(&self) -> Result<Vec<SourceDocument>> {
         parse_documents(&self.texts()?)
     }
 
-    /// The same for a gateway, which does not take any number of them.
+    /// Like [`Self::read`], but enforces the gateway's limit on the number of documents.
     pub(crate) fn read_to_send(&self) -> Result<Vec<SourceDocument>> {
         let texts = self.texts()?;
         limit::check(texts.iter().map(|(_, text)| limit::min_document_count(text)).sum())?;
@@ -45,7 +46,7 @@ impl FileArgs {
         Ok(found)
     }
 
-    /// The names of the files, and what is in them.
+    /// Returns the name and content of each file.
     fn texts(&self) -> Result<Vec<(String, String)>> {
         let mut texts = Vec::new();
         let mut remaining = MAX_BYTES;
@@ -74,11 +75,11 @@ fn parse_documents(texts: &[(String, String)]) -> Result<Vec<SourceDocument>> {
     let (mut found, mut errors) = (Vec::new(), Vec::new());
     for (file, text) in texts {
         match read(text) {
-            Ok(nodes) => {
-                found.extend(nodes.into_iter().map(|node| SourceDocument { file: file.clone(), node }))
-            }
+            Ok(nodes) => found
+                .extend(nodes.into_iter().map(|node| SourceDocument { file: file.clone(), node })),
             Err(error) => {
-                let place = error.line.map_or_else(|| file.clone(), |line| format!("{file}:{line}"));
+                let place =
+                    error.line.map_or_else(|| file.clone(), |line| format!("{file}:{line}"));
                 errors.push(format!("{place}: {}", error.cause));
             }
         }
@@ -86,32 +87,34 @@ fn parse_documents(texts: &[(String, String)]) -> Result<Vec<SourceDocument>> {
     if !errors.is_empty() {
         let failure = CliError::new(
             "not-yaml",
-            format!("{} of {} files cannot be read as YAML", errors.len(), texts.len()),
+            format!("{} of {} files are not valid YAML", errors.len(), texts.len()),
         );
         return Err(errors.into_iter().fold(failure, CliError::cause).into());
     }
     if found.is_empty() {
         let names: Vec<&str> = texts.iter().map(|(name, _)| name.as_str()).collect();
-        let failure = CliError::new("no-documents", format!("there is no document in {}", names.join(", ")));
-        return Err(failure.fix("see what one looks like: `causeway explain export`").into());
+        let failure =
+            CliError::new("no-documents", format!("no documents found in {}", names.join(", ")));
+        return Err(failure.fix("see `causeway explain export` for an example").into());
     }
     Ok(found)
 }
 
-/// The whole of `input`, as long as there is `room`.
+/// Reads all of `input` and deducts its size from `remaining`.
 fn text(input: impl Read, remaining: &mut u64) -> Result<String> {
     let mut text = String::new();
     input.take(*remaining + 1).read_to_string(&mut text)?;
     let len = text.len() as u64;
     if len > *remaining {
-        let failure = CliError::new("too-large", format!("the files have more than {MAX_BYTES} bytes"));
-        return Err(failure.fix("apply them in parts").into());
+        let failure = CliError::new("too-large", format!("the files exceed {MAX_BYTES} bytes"));
+        return Err(failure.fix("apply them in smaller batches").into());
     }
     *remaining -= len;
     Ok(text)
 }
 
-/// `path` if it is a file, else the files of documents in it and its folders, sorted by name. Hidden ones are left out.
+/// Returns `path` if it is a file, or else the document files below it, sorted by name. Skips
+/// hidden entries.
 fn list_files(path: &Path) -> Result<Vec<PathBuf>> {
     let kind = fs::metadata(path).with_context(|| format!("cannot read {}", path.display()))?;
     if !kind.is_dir() {
@@ -121,14 +124,14 @@ fn list_files(path: &Path) -> Result<Vec<PathBuf>> {
     search(path, 0, &mut files)?;
     if files.is_empty() {
         let failure =
-            CliError::new("no-documents", format!("there is no file of documents in {}", path.display()));
-        return Err(failure.cause("files whose names end in .yaml, .yml or .json are looked for").into());
+            CliError::new("no-documents", format!("no document files found in {}", path.display()));
+        return Err(failure.cause("only files ending in .yaml, .yml or .json are read").into());
     }
     Ok(files)
 }
 
 fn search(dir: &Path, depth: usize, files: &mut Vec<PathBuf>) -> Result<()> {
-    let read_error = || format!("cannot read the folder {}", dir.display());
+    let read_error = || format!("cannot read directory {}", dir.display());
     let mut entries = fs::read_dir(dir)
         .with_context(read_error)?
         .collect::<std::io::Result<Vec<_>>>()
@@ -139,10 +142,14 @@ fn search(dir: &Path, depth: usize, files: &mut Vec<PathBuf>) -> Result<()> {
         if entry.file_name().to_string_lossy().starts_with('.') {
             continue;
         }
-        // a link to a folder could lead in a circle, so links lead to files only
+        // Symlinks to directories could form a cycle, so only symlinks to files are followed.
         if entry.file_type().with_context(read_error)?.is_dir() {
             if depth >= MAX_DEPTH {
-                return Err(CliError::new("too-deep", format!("{} is too deep below", path.display())).into());
+                return Err(CliError::new(
+                    "too-deep",
+                    format!("{} is nested too deeply", path.display()),
+                )
+                .into());
             }
             search(&path, depth + 1, files)?;
         } else if path.extension().is_some_and(|it| EXTENSIONS.iter().any(|known| it == *known))
@@ -206,13 +213,14 @@ mod tests {
     #[test]
     fn nothing_and_too_much_are_refused() {
         let dir = tempfile::tempdir().unwrap();
-        let reason =
-            |files: &FileArgs| files.read().unwrap_err().downcast::<CliError>().map(|failure| failure.reason);
+        let reason = |files: &FileArgs| {
+            files.read().unwrap_err().downcast::<CliError>().map(|failure| failure.reason)
+        };
         assert_eq!(reason(&files(&[dir.path()])).unwrap(), "no-documents");
         write(dir.path(), "a.yaml", "# nothing\n");
         assert_eq!(reason(&files(&[dir.path()])).unwrap(), "no-documents");
         write(dir.path(), "b.yaml", &"#".repeat(65 << 20));
-        assert!(format!("{:#}", files(&[dir.path()]).read().unwrap_err()).contains("more than"));
+        assert!(format!("{:#}", files(&[dir.path()]).read().unwrap_err()).contains("exceed"));
         assert!(files(&[&dir.path().join("none")]).read().is_err());
     }
 }

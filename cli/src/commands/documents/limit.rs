@@ -1,21 +1,23 @@
-//! How many documents a gateway takes at once. They are counted before they are read, which takes far longer.
+//! Enforces the gateway's limit on documents per request. They are counted before parsing, which is
+//! much slower.
 
 use crate::failure::CliError;
 use anyhow::Result;
 use causeway_gateway::admin::api::MAX_DOCUMENTS;
 
-/// Refuses `count` documents if no gateway takes so many.
+/// Fails if `count` exceeds the gateway's limit.
 pub(super) fn check(count: usize) -> Result<()> {
     if count <= MAX_DOCUMENTS {
         return Ok(());
     }
-    let message = format!("{count} documents: at most {MAX_DOCUMENTS} are applied together");
+    let message = format!("{count} documents exceed the limit of {MAX_DOCUMENTS} per request");
     Err(CliError::new("too-large", message)
-        .fix("apply them in parts: name some of the files at a time")
+        .fix("apply them in smaller batches, a few files at a time")
         .into())
 }
 
-/// How many documents `text` has at least. At the beginning of a line, `---` and `...` are never content (YAML 1.2.2, section 9.1.2).
+/// A lower bound on the number of documents in `text`. At the start of a line, `---` and `...` are
+/// never content (YAML 1.2.2, section 9.1.2).
 pub(super) fn min_document_count(text: &str) -> usize {
     let (mut count, mut open) = (0, false);
     for line in text.lines() {
@@ -27,7 +29,8 @@ pub(super) fn min_document_count(text: &str) -> usize {
             }
             None => line,
         };
-        let has_content = !content.trim_start().is_empty() && !content.trim_start().starts_with(['#', '%']);
+        let has_content =
+            !content.trim_start().is_empty() && !content.trim_start().starts_with(['#', '%']);
         if has_content && !open {
             (count, open) = (count + 1, true);
         }
@@ -59,6 +62,9 @@ mod tests {
     fn too_many_are_refused_with_what_to_do() {
         assert!(check(MAX_DOCUMENTS).is_ok());
         let failure = check(MAX_DOCUMENTS + 1).unwrap_err().downcast::<CliError>().unwrap();
-        assert!(failure.message.starts_with("50001 documents") && failure.fixes.len() == 1, "{failure:?}");
+        assert!(
+            failure.message.starts_with("50001 documents") && failure.fixes.len() == 1,
+            "{failure:?}"
+        );
     }
 }

@@ -1,4 +1,4 @@
-//! Documents on their way to the gateway, and what it says of them.
+//! Sends documents to the gateway and reports its errors and warnings.
 
 use super::{SourceDocument, resource_label};
 use crate::api::{AdminClient, AdminRequest};
@@ -6,20 +6,22 @@ use crate::failure::CliError;
 use crate::output;
 use anyhow::Result;
 use causeway_gateway::admin::api::{
-    AppliedDocument, ApplyAction, ApplyProblem, ApplyProgress, ApplyRequest, ApplyResponse, DocumentError,
-    check_documents,
+    AppliedDocument, ApplyAction, ApplyProblem, ApplyProgress, ApplyRequest, ApplyResponse,
+    DocumentError, check_documents,
 };
 use serde_json::Value;
 use std::time::Duration;
 
-/// How long an answer may take: each change is written to the disks of a majority, and a new link takes some round trips.
+/// Long, because each change is committed to a quorum's disks and a new link takes several round
+/// trips.
 const APPLY_TIMEOUT: Duration = Duration::from_secs(300);
-/// How many mistakes are written, or documents that were left: who has more corrects these first.
+/// Maximum number of errors or unapplied documents to print.
 const MAX_CAUSES: usize = 50;
-/// How many warnings are written.
+/// Maximum number of warnings to print.
 const MAX_WARNINGS: usize = 50;
 
-/// Asks the gateway to apply `documents`, or to say what that would do. Those that were done before one failed go to `done`.
+/// Applies `documents`, or plans them in a dry run. On failure, calls `done` for each document that
+/// was already applied.
 pub(crate) fn apply(
     api: &AdminClient,
     documents: &[SourceDocument],
@@ -30,11 +32,14 @@ pub(crate) fn apply(
     let request = AdminRequest::post("/v1/apply", &body)?.timeout(APPLY_TIMEOUT);
     match api.send_with_error_body::<ApplyResponse, ApplyProblem>(&request)? {
         Ok(applied) => {
-            warnings(documents, &applied.documents).iter().for_each(|warning| output::warn(warning));
+            warnings(documents, &applied.documents)
+                .iter()
+                .for_each(|warning| output::warn(warning));
             Ok(applied.documents)
         }
         Err(problem) => {
-            for document in problem.documents.iter().filter(|document| document.state == ApplyProgress::Done)
+            for document in
+                problem.documents.iter().filter(|document| document.state == ApplyProgress::Done)
             {
                 done(document)?;
             }
@@ -43,7 +48,7 @@ pub(crate) fn apply(
     }
 }
 
-/// A document without its `status`, which no gateway looks at and which is most of what `causeway get` prints.
+/// Strips `status`, which the gateway ignores and which makes up most of `causeway get` output.
 fn without_status(document: &SourceDocument) -> Value {
     let mut value = document.value();
     if let Some(fields) = value.as_object_mut() {
@@ -52,23 +57,26 @@ fn without_status(document: &SourceDocument) -> Value {
     value
 }
 
-/// What the gateway warns of, each with the line it is on.
+/// Formats the gateway's warnings with their source locations.
 fn warnings(documents: &[SourceDocument], applied: &[AppliedDocument]) -> Vec<String> {
     let messages = documents.iter().zip(applied).flat_map(|(found, document)| {
         let subject = resource_label(&document.kind, &document.name);
         let place = move |path: &str| format!("{}: {subject}: {path}", found.location(path));
-        document.warnings.iter().map(move |warning| format!("{}: {}", place(&warning.path), warning.message))
+        document
+            .warnings
+            .iter()
+            .map(move |warning| format!("{}: {}", place(&warning.path), warning.message))
     });
     let mut all: Vec<String> = messages.take(MAX_WARNINGS + 1).collect();
     if all.len() > MAX_WARNINGS {
         let count: usize = applied.iter().map(|document| document.warnings.len()).sum();
         all.truncate(MAX_WARNINGS);
-        all.push(format!("and {} more; -o json has them all", count - MAX_WARNINGS));
+        all.push(format!("and {} more; use -o json to see all", count - MAX_WARNINGS));
     }
     all
 }
 
-/// Refuses `documents` that no gateway would take, with every mistake.
+/// Validates `documents` locally and reports all errors.
 pub(crate) fn check(documents: &[SourceDocument]) -> Result<()> {
     let values: Vec<_> = documents.iter().map(SourceDocument::value).collect();
     let mistakes = check_documents(&values);
@@ -76,13 +84,17 @@ pub(crate) fn check(documents: &[SourceDocument]) -> Result<()> {
         return Ok(());
     }
     let s = if mistakes.len() == 1 { "" } else { "s" };
-    let message = format!("{} mistake{s} in the documents", mistakes.len());
-    let problem =
-        ApplyProblem { reason: "invalid-documents".to_owned(), message, mistakes, documents: Vec::new() };
+    let message = format!("{} error{s} in the documents", mistakes.len());
+    let problem = ApplyProblem {
+        reason: "invalid-documents".to_owned(),
+        message,
+        mistakes,
+        documents: Vec::new(),
+    };
     Err(apply_error(documents, problem).into())
 }
 
-/// What a refusal is told as: every mistake with the line it is on, or which documents were left.
+/// Builds an error that lists each problem with its location, and each unapplied document.
 fn apply_error(documents: &[SourceDocument], problem: ApplyProblem) -> CliError {
     let mistakes = problem.mistakes.iter().map(|mistake| describe(documents, mistake));
     let unapplied = problem.documents.iter().filter(|document| {
@@ -92,8 +104,8 @@ fn apply_error(documents: &[SourceDocument], problem: ApplyProblem) -> CliError 
     let unapplied = unapplied.map(|document| {
         let how = match (document.state, document.done.join(", ")) {
             (ApplyProgress::Failed, done) if done.is_empty() => "failed".to_owned(),
-            (ApplyProgress::Failed, done) => format!("failed, after {done} of it was done"),
-            _ => "was not tried".to_owned(),
+            (ApplyProgress::Failed, done) => format!("failed after applying {done}"),
+            _ => "was not attempted".to_owned(),
         };
         format!("{} {how}", resource_label(&document.kind, &document.name))
     });
@@ -148,7 +160,8 @@ mod tests {
             mistakes: vec![mistake],
             documents: vec![],
         };
-        let many = ApplyProblem { mistakes: vec![problem.mistakes[0].clone(); 62], ..problem.clone() };
+        let many =
+            ApplyProblem { mistakes: vec![problem.mistakes[0].clone(); 62], ..problem.clone() };
         let failure = apply_error(&documents, problem);
         assert_eq!(
             failure.causes,
@@ -183,7 +196,10 @@ mod tests {
             after: None,
         };
         let messages = warnings(&documents, std::slice::from_ref(&applied));
-        assert_eq!(messages, ["mesh.yaml:4: export/orders.shop: spec.to[0]: there is no cluster \"phz\""]);
+        assert_eq!(
+            messages,
+            ["mesh.yaml:4: export/orders.shop: spec.to[0]: there is no cluster \"phz\""]
+        );
         applied.warnings = vec![warning; MAX_WARNINGS + 12];
         let messages = warnings(&documents, &[applied]);
         assert!(
@@ -213,13 +229,20 @@ mod tests {
                 document("a", ApplyProgress::Done),
                 document("b", ApplyProgress::Failed),
                 document("c", ApplyProgress::NotTried),
-                AppliedDocument { done: vec!["spec.token".into()], ..document("d", ApplyProgress::Failed) },
+                AppliedDocument {
+                    done: vec!["spec.token".into()],
+                    ..document("d", ApplyProgress::Failed)
+                },
             ],
         };
         let causes = apply_error(&[], problem).causes;
         assert_eq!(
             causes,
-            ["link/b failed", "link/c was not tried", "link/d failed, after spec.token of it was done"]
+            [
+                "link/b failed",
+                "link/c was not attempted",
+                "link/d failed after applying spec.token"
+            ]
         );
     }
 }

@@ -1,11 +1,14 @@
-//! Characters that look like a space and are none: they come with what is copied from a web page, and YAML takes them for letters.
+//! Detects Unicode spaces, which are often pasted from web pages and which YAML treats as ordinary
+//! characters.
 
-/// The line, counted from 1, and the mistake where such a character stands in place of a space: before a key, or between a key and its value.
+/// Finds the first such character before a key or between a key and its value. Returns the 1-based
+/// line number and an error message.
 pub(super) fn find_unusual_space(text: &str) -> Option<(u64, String)> {
     (1..).zip(text.lines()).find_map(|(number, line)| {
         let found = find_misplaced(line)?;
         let cause = format!(
-            "here is a {} (U+{:04X}) where a plain space belongs, as web pages and documents have it: write a space in its place",
+            "found a {} (U+{:04X}), probably pasted from a web page or document: replace it with a \
+             plain space",
             space_name(found)?,
             u32::from(found)
         );
@@ -13,16 +16,19 @@ pub(super) fn find_unusual_space(text: &str) -> Option<(u64, String)> {
     })
 }
 
-/// Whether `text` has blocks of text (`key: |`), in which such a character may begin a line.
+/// Whether `text` has block scalars (`key: |`), whose lines may validly start with such a
+/// character.
 pub(super) fn has_block_scalars(text: &str) -> bool {
     let begins = |line: &str| {
-        let value = line.trim_end().trim_end_matches(|c: char| matches!(c, '-' | '+') || c.is_ascii_digit());
+        let value = line
+            .trim_end()
+            .trim_end_matches(|c: char| matches!(c, '-' | '+') || c.is_ascii_digit());
         value.ends_with(['|', '>'])
     };
     text.lines().any(begins)
 }
 
-/// The first such character of a line that YAML would take for a letter of a key, or of the value with its key.
+/// The first such character in `line` that YAML would treat as part of a key.
 fn find_misplaced(line: &str) -> Option<char> {
     let indent = |c: char| c == ' ' || c == '-' || space_name(c).is_some();
     let key = line.trim_start_matches(indent);
@@ -38,8 +44,8 @@ fn find_misplaced(line: &str) -> Option<char> {
 fn space_name(c: char) -> Option<&'static str> {
     match c {
         '\u{a0}' | '\u{2007}' | '\u{202f}' => Some("non-breaking space"),
-        '\u{200b}' | '\u{2060}' | '\u{feff}' => Some("character without width"),
-        '\u{2000}'..='\u{200a}' | '\u{205f}' | '\u{3000}' => Some("space of another width"),
+        '\u{200b}' | '\u{2060}' | '\u{feff}' => Some("zero-width character"),
+        '\u{2000}'..='\u{200a}' | '\u{205f}' | '\u{3000}' => Some("Unicode space"),
         _ => None,
     }
 }
@@ -61,6 +67,6 @@ mod tests {
         }
         assert!(has_block_scalars("note: |-\n  \u{a0}a") && !has_block_scalars("note: a | b"));
         let (_, cause) = find_unusual_space("kind:\u{a0}Export").unwrap();
-        assert!(cause.starts_with("here is a non-breaking space (U+00A0)"), "{cause}");
+        assert!(cause.starts_with("found a non-breaking space (U+00A0)"), "{cause}");
     }
 }

@@ -1,4 +1,4 @@
-//! A YAML document as a tree that knows its lines.
+//! A YAML document tree with line numbers.
 
 use super::whitespace::{find_unusual_space, has_block_scalars};
 use serde::de::{Error, MapAccess, SeqAccess, Visitor};
@@ -7,7 +7,7 @@ use serde_json::{Map, Number, Value};
 use serde_saphyr::Spanned;
 use std::fmt;
 
-/// A value and the line it stands on.
+/// A value and its line number.
 #[derive(Clone, Debug, PartialEq)]
 pub(super) struct YamlNode {
     line: u64,
@@ -18,11 +18,11 @@ pub(super) struct YamlNode {
 enum YamlContent {
     Scalar(Value),
     List(Vec<YamlNode>),
-    /// Each key with its line.
+    /// Entries as key, line of the key, and value.
     Map(Vec<(String, u64, YamlNode)>),
 }
 
-/// The limits of a file. They keep what a few bytes can be blown up to by aliases small.
+/// Parser limits. They also bound alias expansion.
 fn options() -> serde_saphyr::Options {
     serde_saphyr::options! {
         budget: serde_saphyr::budget! {
@@ -33,23 +33,23 @@ fn options() -> serde_saphyr::Options {
             max_nodes: 8_000_000,
             max_events: 24_000_000,
         },
-        // `no` is a name like any other
+        // Treat `no` as a string, since it is a valid name.
         strict_booleans: true,
-        // a snippet could show a secret
+        // A snippet could reveal a secret.
         with_snippet: false,
     }
 }
 
-/// Why a text is no YAML: the line, if it is known, and what is wrong there.
+/// A YAML parse error, with its line if known.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct YamlSyntaxError {
     pub(super) line: Option<u64>,
     pub(super) cause: String,
 }
 
-/// The documents in `text`; one that is a list stands for its items.
+/// Parses the documents in `text`. Each item of a top-level list counts as a document.
 pub(super) fn read(text: &str) -> Result<Vec<YamlNode>, YamlSyntaxError> {
-    // a file may begin with a byte order mark (YAML 1.2.2, section 5.2)
+    // A file may start with a byte order mark (YAML 1.2.2, section 5.2).
     let text = text.strip_prefix('\u{feff}').unwrap_or(text);
     let read: Result<Vec<YamlNode>, _> = serde_saphyr::from_multiple_with_options(text, options());
     if (read.is_err() || !has_block_scalars(text))
@@ -72,7 +72,7 @@ pub(super) fn read(text: &str) -> Result<Vec<YamlNode>, YamlSyntaxError> {
 }
 
 impl YamlNode {
-    /// The value without its lines.
+    /// Converts to JSON, dropping line numbers.
     pub(super) fn value(&self) -> Value {
         match &self.content {
             YamlContent::Scalar(value) => value.clone(),
@@ -84,7 +84,7 @@ impl YamlNode {
         }
     }
 
-    /// The line of what stands at `path` (`spec.to[1]`), or of what is nearest to it on the way there.
+    /// The line of the node at `path` (`spec.to[1]`), or of its closest existing ancestor.
     pub(super) fn line_of(&self, path: &str) -> u64 {
         let (mut node, mut line, mut rest) = (self, self.line, path);
         while !rest.is_empty() {
@@ -94,7 +94,7 @@ impl YamlNode {
         line
     }
 
-    /// The first step of `path`: the value there, the line where it begins, and the rest of the path.
+    /// Follows the first segment of `path`. Returns the child, its line and the remaining path.
     fn step<'a, 'p>(&'a self, path: &'p str) -> Option<(&'a Self, u64, &'p str)> {
         match &self.content {
             YamlContent::Scalar(_) => None,
@@ -105,7 +105,7 @@ impl YamlNode {
             }
             YamlContent::Map(fields) => {
                 let path = path.strip_prefix('.').unwrap_or(path);
-                // a key may itself have dots
+                // A key may itself contain dots.
                 let ends = |key: &str| {
                     let rest = path.strip_prefix(key)?;
                     (rest.is_empty() || rest.starts_with(['.', '['])).then_some(rest)
@@ -151,7 +151,8 @@ impl<'de> Visitor<'de> for YamlContentVisitor {
     }
 
     fn visit_f64<E: Error>(self, value: f64) -> Result<YamlContent, E> {
-        let number = Number::from_f64(value).ok_or_else(|| E::custom("write a number that is finite"))?;
+        let number =
+            Number::from_f64(value).ok_or_else(|| E::custom("expected a finite number"))?;
         Ok(YamlContent::Scalar(number.into()))
     }
 
@@ -181,7 +182,9 @@ impl<'de> Visitor<'de> for YamlContentVisitor {
 
     fn visit_map<A: MapAccess<'de>>(self, mut map: A) -> Result<YamlContent, A::Error> {
         let mut fields = Vec::new();
-        while let Some(Spanned { value: key, referenced, .. }) = map.next_key::<Spanned<String>>()? {
+        while let Some(Spanned { value: key, referenced, .. }) =
+            map.next_key::<Spanned<String>>()?
+        {
             fields.push((key, referenced.line(), map.next_value()?));
         }
         Ok(YamlContent::Map(fields))
@@ -236,7 +239,8 @@ spec:
 
     #[test]
     fn lists_json_and_empty_documents_are_taken() {
-        let values = |text: &str| read(text).unwrap().iter().map(YamlNode::value).collect::<Vec<_>>();
+        let values =
+            |text: &str| read(text).unwrap().iter().map(YamlNode::value).collect::<Vec<_>>();
         assert_eq!(
             values("[{\"kind\": \"A\"}, {\"kind\": \"B\"}]"),
             [json!({ "kind": "A" }), json!({ "kind": "B" })]
@@ -260,7 +264,10 @@ spec:
         assert!(read(&laughs).is_err());
         assert!(read(&"[".repeat(100)).is_err());
         let copied = read("a: 1\nb:\u{a0}2\n").unwrap_err();
-        assert!(copied.line == Some(2) && copied.cause.contains("non-breaking space"), "{copied:?}");
+        assert!(
+            copied.line == Some(2) && copied.cause.contains("non-breaking space"),
+            "{copied:?}"
+        );
         assert!(read("a: |\n  \u{a0}b\n").is_ok());
         let secret = read("token: cwl1_secret\ntoken: [\n").unwrap_err();
         assert!(!secret.cause.contains("cwl1_secret"), "{secret:?}");
@@ -268,7 +275,9 @@ spec:
 
     proptest! {
         #[test]
-        fn whatever_a_file_holds_is_read_or_refused(text in "[-a-c:\\[\\]{}&*#'\"|> \n\t0-9.,!?%@`]{0,200}") {
+        fn whatever_a_file_holds_is_read_or_refused(
+            text in "[-a-c:\\[\\]{}&*#'\"|> \n\t0-9.,!?%@`]{0,200}"
+        ) {
             if let Ok(nodes) = read(&text) {
                 for node in nodes {
                     node.value();

@@ -1,4 +1,4 @@
-//! `causeway gateways recover`: the way out when the majority of the voters is lost for good.
+//! `causeway gateways recover`: recovers a cluster that has permanently lost quorum.
 
 use crate::failure::CliError;
 use crate::output;
@@ -7,31 +7,31 @@ use causeway_gateway::admin::pluralize;
 use causeway_gateway::restore::recover;
 use std::path::PathBuf;
 
-/// Makes a stopped gateway the first one of its cluster anew, when the majority of the registry's voters is lost for good
+/// Rebuild the cluster from one stopped gateway after a majority of the registry's voters is
+/// permanently lost
 #[derive(Debug, clap::Args)]
-#[command(after_help = "\
-For a registry that has \"no quorum\" and will not have one again: too many of the gateways that vote are gone with their disks. Where they \
-can be started, start them instead: nothing is lost then.
-
-  1. Stop all gateways of the cluster. One that goes on running has another registry: what is changed there is lost.
-  2. Run this on the host of the gateway with the highest revision (`causeway check --data-dir DIR` shows it), as the user that the gateway runs as. \
-What only the lost gateways had is lost.
-  3. Start that gateway as before. Services, exports, links, tokens and certificates are the same; it has a new node id.
-  4. Start each other gateway with an empty --data-dir and a new token (`causeway token create --role gateway`): the old ones are removed from \
-the cluster.
-
-The files that are replaced stay in the data directory, in a folder `replaced-NODE`.
-
-Examples:
-  causeway gateways recover --data-dir /var/lib/causeway --yes")]
+#[command(
+    after_help = "Use this when the registry has \"no quorum\" and cannot regain it, because too \
+        many voters were lost along with their disks. If they can be restarted, do that instead: \
+        it loses nothing.\n\n  1. Stop all gateways of the cluster. One that keeps running has a \
+        separate registry, and changes made there are lost.\n  2. Run this on the host of the \
+        gateway with the highest revision (see `causeway check --data-dir DIR`), as the gateway's \
+        user. Changes that only the lost gateways had are lost.\n  3. Start that gateway as \
+        before. It has a new node id; services, exports, links, tokens and certificates are \
+        unchanged.\n  4. Start each other gateway with an empty --data-dir and a new token \
+        (`causeway token create --role gateway`). Their old nodes are removed from the cluster.\n\n\
+        The replaced files are kept in the data directory, under `replaced-NODE`.\n\nExamples:\n  \
+        causeway gateways recover --data-dir /var/lib/causeway --yes"
+)]
 pub(super) struct RecoverArgs {
     /// The data directory of the stopped gateway
     #[arg(long, value_name = "DIR")]
     data_dir: PathBuf,
-    /// The file with the cluster's seal key, if the gateway is given one [default: seal.key in the data directory]
+    /// The cluster's seal key file, if the gateway is configured with one [default: seal.key in the
+    /// data directory]
     #[arg(long, value_name = "FILE")]
     seal_key_file: Option<PathBuf>,
-    /// The other gateways of the cluster are stopped, and may be removed from it
+    /// Confirm that the other gateways are stopped and may be removed from the cluster
     #[arg(long, required = true)]
     yes: bool,
 }
@@ -42,16 +42,16 @@ impl RecoverArgs {
             .map_err(|error| CliError::new(error.reason(), error.to_string()))?;
         let (restored, dir) = (done.restored, self.data_dir.display());
         output::print(&format!(
-            "cluster {} is recovered in {dir} with everything up to revision {}; the gateway there is {} \
-             now, and replaces {}",
+            "cluster {} is recovered in {dir} up to revision {}; the gateway is now {} and \
+             replaces {}",
             restored.cluster,
             restored.revision,
             restored.node,
             pluralize(restored.removed.len(), "older gateway"),
         ))?;
         output::note(&format!(
-            "# start it with the same command as before; the others join again, each with an empty --data-dir and a new token\n\
-             # the files that were replaced are in {}",
+            "# start it with the same command as before; join each other gateway with an empty \
+             --data-dir and a new token\n# the replaced files are in {}",
             done.kept.display()
         ));
         Ok(())

@@ -1,16 +1,16 @@
-//! What the webhook of an installation gives to sidecars, by the arguments of its controller.
+//! Reads an installation's injection settings from its controller's arguments.
 
 use crate::failure::CliError;
 use crate::kube::{Kubectl, KubectlGatewayPod, text};
 use anyhow::Result;
 use causeway_inject::{CaptureInstaller, InjectionSettings, PinSource};
 
-/// The container of a gateway's pod that is the webhook.
+/// The container in a gateway pod that runs the webhook.
 const CONTROLLER_CONTAINER: &str = "controller";
-/// The port on which the agent of a node listens.
+/// The port of the node agent.
 const AGENT_PORT: u16 = 7449;
 
-/// The settings of the installation that `kubectl` leads to.
+/// Fetches the settings of the installation in the namespace of `kubectl`.
 pub(super) fn settings(kubectl: Kubectl<'_>) -> Result<InjectionSettings> {
     let gateway = KubectlGatewayPod::find(kubectl)?;
     let arguments: Vec<&str> = gateway.arguments(CONTROLLER_CONTAINER).collect();
@@ -18,7 +18,7 @@ pub(super) fn settings(kubectl: Kubectl<'_>) -> Result<InjectionSettings> {
     Ok(InjectionSettings { pin, ..parse_arguments(&arguments) })
 }
 
-/// What these arguments say.
+/// Parses the controller's arguments.
 fn parse_arguments(arguments: &[&str]) -> InjectionSettings {
     let one = |flag: &str| values(arguments, flag).next().map(str::to_owned);
     let defaults = InjectionSettings::default();
@@ -27,7 +27,11 @@ fn parse_arguments(arguments: &[&str]) -> InjectionSettings {
         image: one("--sidecar-image").unwrap_or(defaults.image),
         pull_policy: one("--sidecar-pull-policy"),
         pull_secrets: values(arguments, "--sidecar-pull-secret").map(str::to_owned).collect(),
-        capture: if has_agents { CaptureInstaller::Agent(AGENT_PORT) } else { CaptureInstaller::Privileged },
+        capture: if has_agents {
+            CaptureInstaller::Agent(AGENT_PORT)
+        } else {
+            CaptureInstaller::Privileged
+        },
         domain: one("--cluster-domain").unwrap_or(defaults.domain),
         cpu: one("--sidecar-cpu").unwrap_or(defaults.cpu),
         memory: one("--sidecar-memory").unwrap_or(defaults.memory),
@@ -38,23 +42,21 @@ fn parse_arguments(arguments: &[&str]) -> InjectionSettings {
     }
 }
 
-/// The values that `--flag=VALUE` gives.
+/// The values of all `--flag=VALUE` arguments.
 fn values<'a>(arguments: &'a [&'a str], flag: &'a str) -> impl Iterator<Item = &'a str> {
     arguments.iter().filter_map(move |argument| argument.strip_prefix(flag)?.strip_prefix('='))
 }
 
-/// The pin in this ConfigMap.
+/// Reads the pin from ConfigMap `name`.
 fn pin(kubectl: Kubectl<'_>, name: &str) -> Result<String> {
     let map = kubectl.start(&["get", "configmap", name, "--output=json"]).object();
     let map = map.map_err(|error| {
-        kubectl.explain(
-            &error,
-            format!("the ConfigMap {name}, which says where the mesh cluster is, cannot be read"),
-        )
+        kubectl
+            .explain(&error, format!("cannot read ConfigMap {name}, which holds the cluster's pin"))
     })?;
     match text(&map, "/data/pin") {
         "" => Err(CliError::new("pin-missing", format!("the ConfigMap {name} has no pin"))
-            .fix("wait until the gateways have started, if Causeway was just installed")
+            .fix("if Causeway was just installed, wait for the gateways to start")
             .into()),
         pin => Ok(pin.to_owned()),
     }

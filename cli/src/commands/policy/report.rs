@@ -1,4 +1,4 @@
-//! `causeway policy report`: whom access policies in dry-run mode would have refused.
+//! `causeway policy report`: lists clients that dry-run policies would have refused.
 
 use crate::api::AdminClient;
 use crate::context::ClusterArgs;
@@ -6,17 +6,14 @@ use crate::output::{self, OutputArgs, TextTable, instant, list};
 use anyhow::Result;
 use causeway_gateway::admin::api::{AccessReport, DryRunRefusalInfo};
 
-const AFTER_HELP: &str = "\
-The sidecars of a service tell their gateways every 5 s whom its policies with `mode: dry-run` would have refused, and this asks every \
-gateway of the cluster. When a policy of the service changes, its counts begin anew: what is left is what the policies of today would \
-refuse. A gateway that stops forgets what it counted.
-
-RULE is the one that denies, counted from 0; a dash means that no rule allows it. ASKED FOR is what the last one asked for.
-
-Examples:
-  causeway policy report
-  causeway authz report                    the same
-  causeway policy report -o json | jq -r '.refusals[].caller'";
+const AFTER_HELP: &str = "Every 5 s, sidecars report to their gateways which clients the policies \
+    with `mode: dry-run` would have refused. This command collects the counts from all gateways of \
+    the cluster. A service's counts are reset when one of its policies changes, so they always \
+    reflect the current policies. A gateway loses its counts when it stops.\n\nRULE is the index \
+    of the denying rule, starting at 0; a dash means that no rule allows the client. ASKED FOR is \
+    the most recent request.\n\nExamples:\n  causeway policy report\n  causeway authz \
+    report                    the same\n  causeway policy report -o json | jq -r \
+    '.refusals[].caller'";
 
 #[derive(Debug, clap::Args)]
 #[command(after_help = AFTER_HELP)]
@@ -29,7 +26,8 @@ pub(crate) struct PolicyReportArgs {
 
 impl PolicyReportArgs {
     pub(super) fn run(&self) -> Result<()> {
-        let report: AccessReport = AdminClient::for_target(&self.target)?.get("/v1/access/report")?;
+        let report: AccessReport =
+            AdminClient::for_target(&self.target)?.get("/v1/access/report")?;
         self.output.show(&report, table)?;
         notes(&report).iter().for_each(|line| output::note(line));
         Ok(())
@@ -42,7 +40,9 @@ fn table(report: &AccessReport) -> String {
     }
     let mut table =
         TextTable::new(["SERVICE", "POLICY", "RULE", "CALLER", "COUNT", "LAST SEEN", "ASKED FOR"]);
-    for DryRunRefusalInfo { service, policies, rule, caller, count, last_at, last } in &report.refusals {
+    for DryRunRefusalInfo { service, policies, rule, caller, count, last_at, last } in
+        &report.refusals
+    {
         table.row([
             service.clone(),
             list(policies),
@@ -56,24 +56,27 @@ fn table(report: &AccessReport) -> String {
     table.to_string()
 }
 
-/// What an empty report says, and since when.
+/// The message for a report without refusals, including the period it covers.
 fn empty_report_message(report: &AccessReport) -> String {
     let Some(since) = report.policies.iter().map(|policy| policy.since).max() else {
         return "no access policy is in dry-run mode".to_owned();
     };
-    let qualifier = if report.silent.is_empty() { "" } else { " that the gateways which answered know of" };
+    let qualifier =
+        if report.silent.is_empty() { "" } else { " reported to the responding gateways" };
     format!("no dry-run policy would have refused anything{qualifier} since {}", instant(since))
 }
 
-/// What is missing.
+/// Notes about data missing from the report.
 fn notes(report: &AccessReport) -> Vec<String> {
     let unresponsive = report.silent.iter().map(|node| {
+        format!("# gateway {node} did not respond, so its counts are missing; see `causeway check`")
+    });
+    let others = (report.others > 0).then(|| {
         format!(
-            "# gateway {node} did not answer: what sidecars told it is missing; `causeway check` says more"
+            "# {} more refusals are not itemized because there were too many distinct clients",
+            report.others
         )
     });
-    let others = (report.others > 0)
-        .then(|| format!("# {} more were counted, of callers too many to tell apart", report.others));
     unresponsive.chain(others).collect()
 }
 
@@ -83,7 +86,8 @@ mod tests {
     use causeway_gateway::admin::api::DryRunPolicyInfo;
 
     fn report(policies: &[u64], refusals: Vec<DryRunRefusalInfo>) -> AccessReport {
-        let policy = |&since: &u64| DryRunPolicyInfo { policy: "a.b".into(), service: "*.b".into(), since };
+        let policy =
+            |&since: &u64| DryRunPolicyInfo { policy: "a.b".into(), service: "*.b".into(), since };
         AccessReport {
             policies: policies.iter().map(policy).collect(),
             refusals,
@@ -122,10 +126,13 @@ pay.shop  a.b,c.d       -     spiffe://iad.mesh/ns/shop/sa/job  1      2027-01-1
         assert_eq!(table(&report(&[], Vec::new())), "no access policy is in dry-run mode");
         let mut nothing = report(&[5, 1_800_000_000, 7], Vec::new());
         let since = "since 2027-01-15T08:00:00Z";
-        assert_eq!(table(&nothing), format!("no dry-run policy would have refused anything {since}"));
+        assert_eq!(
+            table(&nothing),
+            format!("no dry-run policy would have refused anything {since}")
+        );
         assert!(notes(&nothing).is_empty());
         nothing.silent = vec!["0000000000000002".into()];
-        let qualifier = "that the gateways which answered know of";
+        let qualifier = "reported to the responding gateways";
         assert_eq!(
             table(&nothing),
             format!("no dry-run policy would have refused anything {qualifier} {since}")
@@ -133,7 +140,7 @@ pay.shop  a.b,c.d       -     spiffe://iad.mesh/ns/shop/sa/job  1      2027-01-1
         nothing.others = 3;
         assert!(table(&nothing).starts_with("SERVICE"), "there was something");
         let notes = notes(&nothing);
-        assert!(notes[0].starts_with("# gateway 0000000000000002 did not answer"), "{notes:?}");
+        assert!(notes[0].starts_with("# gateway 0000000000000002 did not respond"), "{notes:?}");
         assert!(notes[1].starts_with("# 3 more"), "{notes:?}");
     }
 }

@@ -1,4 +1,4 @@
-//! Pages of services: the first ones, or all of them as they come.
+//! Fetches and prints services page by page.
 
 use super::rows::ServiceRows;
 use super::{SortOrderArg, table_width, value_name};
@@ -10,12 +10,12 @@ use causeway_gateway::admin::api::{ServiceInfo, ServiceOrder, ServicePage};
 use causeway_model::ServiceName;
 use std::collections::BTreeMap;
 
-/// The largest page that the admin API gives.
+/// The admin API's maximum page size.
 const MAX_PAGE_SIZE: u16 = 1000;
-/// The most services that are put in order here.
+/// Maximum number of services sorted on the client.
 const MAX_SORTED: usize = 100_000;
 
-/// Which services are listed, and how.
+/// A service query and its output format.
 pub(super) struct ServiceLister<'a> {
     pub(super) api: &'a AdminClient,
     pub(super) request: AdminRequest,
@@ -25,12 +25,13 @@ pub(super) struct ServiceLister<'a> {
 }
 
 impl ServiceLister<'_> {
-    /// Shows the first `limit` services.
+    /// Prints the first `limit` services.
     pub(super) fn first(&self, limit: u16) -> Result<()> {
         let sort = value_name(&self.order).filter(|_| self.order != SortOrderArg::Name);
         let request = self.request.clone().query("sort", sort.as_deref());
-        let mut page = page(self.api, &request, limit, self.after.map(ToString::to_string).as_deref())?;
-        // a page that looked at many services without finding enough has a next one
+        let mut page =
+            page(self.api, &request, limit, self.after.map(ToString::to_string).as_deref())?;
+        // The gateway returns a short page when it reaches its scan limit, so keep fetching.
         while let Some((room, next)) = remaining(&page, limit) {
             let more = self::page(self.api, &request, room, Some(&next))?;
             page.took_us += more.took_us;
@@ -44,7 +45,7 @@ impl ServiceLister<'_> {
         Ok(())
     }
 
-    /// Shows every service, each page as it comes: no more than one is held.
+    /// Prints all services, holding only one page in memory.
     pub(super) fn all(&self) -> Result<()> {
         let mut printer = ServicePrinter::new(self.format);
         let mut after = self.after.map(ToString::to_string);
@@ -52,14 +53,16 @@ impl ServiceLister<'_> {
             let page = page(self.api, &self.request, MAX_PAGE_SIZE, after.as_deref())?;
             printer.show(&page.services)?;
             match page.next {
-                // a page that does not lead on would be asked for again and again
-                Some(next) if after.as_ref().is_none_or(|after| advances(after, &next)) => after = Some(next),
+                // Stop if the cursor does not advance, to avoid an endless loop.
+                Some(next) if after.as_ref().is_none_or(|after| advances(after, &next)) => {
+                    after = Some(next)
+                }
                 _ => return printer.finish(),
             }
         }
     }
 
-    /// Shows every service in another order than by name, which needs all of them here.
+    /// Prints all services in an order other than by name, which requires fetching them all first.
     pub(super) fn all_sorted(&self) -> Result<()> {
         let sort = ServiceOrder::from(self.order);
         let mut sorted: BTreeMap<_, ServiceInfo> = BTreeMap::new();
@@ -71,7 +74,9 @@ impl ServiceLister<'_> {
                 return Err(too_many_error(&value_name(&self.order).unwrap_or_default()).into());
             }
             match page.next {
-                Some(next) if after.as_ref().is_none_or(|after| advances(after, &next)) => after = Some(next),
+                Some(next) if after.as_ref().is_none_or(|after| advances(after, &next)) => {
+                    after = Some(next)
+                }
                 _ => break,
             }
         }
@@ -98,22 +103,25 @@ impl ServiceLister<'_> {
         }
     }
 
-    /// What the page itself does not say, for people.
+    /// Prints notes on omitted services and timing to standard error.
     fn print_notes(&self, page: &ServicePage) {
         let shown = page.services.len();
         match (page.next.as_deref(), page.matched) {
             (Some(next), _) => output::note(&format!(
-                "# there are more than {shown}; --all shows every one, --after {} the next ones",
+                "# there are more than {shown}; use --all for all of them, or --after {} for the \
+                 next page",
                 output::printable(next)
             )),
             (None, Some(all)) if all > shown as u64 => {
-                output::note(&format!("# there are {all}; --limit N shows more, --all every one"));
+                output::note(&format!(
+                    "# there are {all}; use --limit N for more, or --all for all of them"
+                ));
             }
             _ => {}
         }
         if page.idle > 0 {
             output::note(&format!(
-                "# {} without an endpoint for a day are left out; --idle shows them",
+                "# {} hidden after a day without endpoints; --idle shows them",
                 page.idle
             ));
         }
@@ -126,33 +134,47 @@ impl ServiceLister<'_> {
 fn timing_note(page: &ServicePage) -> String {
     let (whole, rest) = (page.took_us / 1000, page.took_us % 1000 / 100);
     let node = output::printable(&page.node);
-    format!("# gateway {node} at revision {}: {whole}.{rest} ms, {} looked at", page.revision, page.looked_at)
+    format!(
+        "# gateway {node} at revision {}: {whole}.{rest} ms, {} scanned",
+        page.revision, page.looked_at
+    )
 }
 
 fn too_many_error(order: &str) -> CliError {
-    CliError::new("too_many_services", format!("cannot put all services in the order of --sort {order}"))
-        .cause(format!("there are more than {MAX_SORTED}, and all of them would have to be held in memory"))
-        .fix("ask for fewer: --namespace, --name, --cluster, --region")
-        .fix("leave out --sort: by name there is no limit")
+    CliError::new("too_many_services", format!("too many services for --sort {order}"))
+        .cause(format!(
+            "there are more than {MAX_SORTED}, and sorting requires holding all of them in memory"
+        ))
+        .fix("narrow the query with --namespace, --name, --cluster or --region")
+        .fix("omit --sort: ordering by name has no limit")
 }
 
-fn page(api: &AdminClient, request: &AdminRequest, limit: u16, after: Option<&str>) -> Result<ServicePage> {
+fn page(
+    api: &AdminClient,
+    request: &AdminRequest,
+    limit: u16,
+    after: Option<&str>,
+) -> Result<ServicePage> {
     api.send(&request.clone().query("limit", Some(&limit.to_string())).query("after", after))
 }
 
-/// How many services still fit after a page, and where the next one begins; nothing when it is full, or the last.
+/// Returns the remaining capacity and the next cursor, or `None` if the page is full or the last
+/// one.
 fn remaining(page: &ServicePage, limit: u16) -> Option<(u16, String)> {
     let shown = u16::try_from(page.services.len()).unwrap_or(u16::MAX);
     let remaining = limit.checked_sub(shown).filter(|remaining| *remaining > 0)?;
     Some((remaining, page.next.clone()?))
 }
 
-/// Whether the page after `next` comes after the page after `after`.
+/// Whether the cursor `next` comes after the cursor `after`.
 fn advances(after: &str, next: &str) -> bool {
-    matches!((after.parse::<ServiceName>(), next.parse::<ServiceName>()), (Ok(after), Ok(next)) if after < next)
+    matches!(
+        (after.parse::<ServiceName>(), next.parse::<ServiceName>()),
+        (Ok(after), Ok(next)) if after < next
+    )
 }
 
-/// Writes services as they come.
+/// Prints services incrementally.
 struct ServicePrinter {
     format: ListFormat,
     rows: Option<ServiceRows>,
@@ -182,7 +204,7 @@ impl ServicePrinter {
         Ok(())
     }
 
-    /// Shows `service` together with others.
+    /// Buffers `service` and prints the buffer when it is full.
     fn push(&mut self, service: ServiceInfo) -> Result<()> {
         self.buffered.push(service);
         if self.buffered.len() < usize::from(MAX_PAGE_SIZE) {
@@ -192,7 +214,7 @@ impl ServicePrinter {
         self.show(&buffered)
     }
 
-    /// Shows what is left; a table without rows has its header.
+    /// Prints the remaining services. An empty table still gets its header.
     fn finish(mut self) -> Result<()> {
         let buffered = std::mem::take(&mut self.buffered);
         self.show(&buffered)?;
@@ -225,7 +247,10 @@ mod tests {
     #[test]
     fn a_page_with_room_and_a_next_one_is_filled_up() {
         assert_eq!(remaining(&page(3, Some("x.y")), 5), Some((2, "x.y".into())));
-        assert_eq!((remaining(&page(5, Some("x.y")), 5), remaining(&page(3, None), 5)), (None, None));
+        assert_eq!(
+            (remaining(&page(5, Some("x.y")), 5), remaining(&page(3, None), 5)),
+            (None, None)
+        );
     }
 
     #[test]
@@ -238,6 +263,6 @@ mod tests {
 
     #[test]
     fn the_gateways_time_is_told() {
-        assert_eq!(timing_note(&page(0, None)), "# gateway 01 at revision 7: 1.2 ms, 101 looked at");
+        assert_eq!(timing_note(&page(0, None)), "# gateway 01 at revision 7: 1.2 ms, 101 scanned");
     }
 }

@@ -1,27 +1,27 @@
-//! Services as rows of a table that may be printed in portions.
+//! Renders services as a table that can be printed in batches.
 
 use crate::output::{TextTable, list, seconds};
 use causeway_gateway::admin::api::{OfferInfo, ServiceInfo};
 
-/// How much of an offer is shown.
+/// Which set of columns to show.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum TableWidth {
     Plain,
     Wide,
 }
 
-const COLUMNS: [&str; 8] = ["SERVICE", "CLUSTER", "REGION", "ZONES", "PORTS", "HEALTHY", "ORIGIN", "STALE"];
+const COLUMNS: [&str; 8] =
+    ["SERVICE", "CLUSTER", "REGION", "ZONES", "PORTS", "HEALTHY", "ORIGIN", "STALE"];
 const WIDE_COLUMNS: [&str; 2] = ["EXPORTED TO", "IDENTITIES"];
 
-/// How wide the columns of a watch are at least: EVENT, and those of [`COLUMNS`].
+/// Minimum column widths for a watch: EVENT, then [`COLUMNS`].
 const MIN_WATCH_WIDTHS: [u16; 9] = [7, 24, 8, 14, 10, 10, 7, 8, 6];
 
-/// A table of services: its header comes with the first portion, and the columns of later ones are as wide as those before
-/// them, unless they need more.
+/// A service table. The first batch includes the header, and columns never shrink in later batches.
 #[derive(Debug)]
 pub(super) struct ServiceRows {
     width: TableWidth,
-    /// What stands before each row, if anything does: the name of that column.
+    /// Heading of an optional first column.
     prefix: Option<&'static str>,
     widths: Vec<u16>,
     started: bool,
@@ -32,13 +32,13 @@ impl ServiceRows {
         Self { width, prefix: None, widths: Vec::new(), started: false }
     }
 
-    /// With a first column of that name, for rows that come one by one: the columns have room for most of what may come, and where they need
-    /// more, the header is repeated.
+    /// Creates a table with an extra first column, for rows that arrive one at a time. Columns
+    /// start out wide, and the header is repeated if they must grow.
     pub(super) fn with_prefix_column(width: TableWidth, prefix: &'static str) -> Self {
         Self { prefix: Some(prefix), widths: MIN_WATCH_WIDTHS.to_vec(), ..Self::new(width) }
     }
 
-    /// The next portion: a row for each offer, all with `lead` before them. Empty when there is nothing to show.
+    /// Renders one row per offer, each starting with `prefix`. Empty if there is nothing to show.
     pub(super) fn render_batch(&mut self, prefix: &str, services: &[ServiceInfo]) -> String {
         let rows: Vec<Vec<String>> = services
             .iter()
@@ -72,12 +72,13 @@ impl ServiceRows {
     }
 }
 
-/// The rows of one service, without what stands before them.
+/// The rows of one service, without the prefix column.
 pub(super) fn cells(service: &ServiceInfo, width: TableWidth) -> Vec<Vec<String>> {
     if service.offers.is_empty() {
         let mut row = vec![
             String::new();
-            COLUMNS.len() + if width == TableWidth::Wide { WIDE_COLUMNS.len() } else { 0 }
+            COLUMNS.len()
+                + if width == TableWidth::Wide { WIDE_COLUMNS.len() } else { 0 }
         ];
         row[0].clone_from(&service.name);
         row[5] = "0/0".to_owned();
@@ -125,7 +126,10 @@ idle.shop      -        -         -          -        0/0      -         -";
     #[test]
     fn the_header_comes_once_and_portions_line_up() {
         let mut rows = ServiceRows::new(TableWidth::Plain);
-        assert!(rows.render_batch("", &[service("payments.shop")]).starts_with("SERVICE        CLUSTER"));
+        assert!(
+            rows.render_batch("", &[service("payments.shop")])
+                .starts_with("SERVICE        CLUSTER")
+        );
         assert!(rows.render_batch("", &[service("a.b")]).starts_with("a.b            iad"));
         assert_eq!(rows.render_batch("", &[]), "");
         assert_eq!(

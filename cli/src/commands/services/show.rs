@@ -1,4 +1,4 @@
-//! `causeway services show`: everything that a gateway knows of one service.
+//! `causeway services show`: prints one service in detail.
 
 use crate::api::AdminClient;
 use crate::context::ClusterArgs;
@@ -7,14 +7,12 @@ use anyhow::Result;
 use causeway_gateway::admin::api::{OfferDetail, ServiceDetail};
 use causeway_model::ServiceName;
 
-const AFTER_HELP: &str = "\
-Its virtual addresses (vip) are there once a sidecar asked for them. Each cluster's offer comes with its ports, identities and endpoints, the link that it came over, and the gateways of that \
-cluster as the answering one reaches them. Offers that do not count here are named with the reason. Of a linked cluster only the \
-endpoints in use here are known.
-
-Examples:
-  causeway services show payments.shop
-  causeway services show payments.shop -o json | jq '.offers[].endpoints'";
+const AFTER_HELP: &str = "Virtual addresses (vip) appear once a sidecar has requested them. Each \
+    cluster's offer is shown with its ports, identities and endpoints, the link it was imported \
+    over, and the reachability of that cluster's gateways from the responding gateway. Excluded \
+    offers are listed with the reason. For a linked cluster, only the endpoints in use here are \
+    shown.\n\nExamples:\n  causeway services show payments.shop\n  causeway services show \
+    payments.shop -o json | jq '.offers[].endpoints'";
 
 #[derive(Debug, clap::Args)]
 #[command(after_help = AFTER_HELP)]
@@ -53,7 +51,8 @@ fn summary(detail: &ServiceDetail) -> String {
     let (healthy, total) = detail.offers.iter().fold((0_u64, 0_u64), |(healthy, total), detail| {
         (healthy + u64::from(detail.offer.healthy), total + u64::from(detail.offer.total))
     });
-    let clusters: Vec<String> = detail.offers.iter().map(|detail| detail.offer.cluster.clone()).collect();
+    let clusters: Vec<String> =
+        detail.offers.iter().map(|detail| detail.offer.cluster.clone()).collect();
     let mut table = TextTable::without_header();
     table.field("service", detail.name.clone());
     table.field("clusters", list(&clusters));
@@ -118,8 +117,9 @@ fn endpoints(detail: &OfferDetail) -> Option<String> {
             endpoint.weight.to_string(),
         ]);
     }
-    let more = usize::try_from(detail.offer.total).unwrap_or(usize::MAX).saturating_sub(known.len());
-    // of another cluster only the endpoints that are in use here are known
+    let more =
+        usize::try_from(detail.offer.total).unwrap_or(usize::MAX).saturating_sub(known.len());
+    // For another cluster, only the endpoints in use here are available.
     let more = if more > 0 && detail.offer.origin == "local" {
         format!("\n  and {more} more")
     } else {
@@ -132,7 +132,9 @@ fn endpoints(detail: &OfferDetail) -> Option<String> {
 mod tests {
     use super::super::tests::offer as an_offer;
     use super::*;
-    use causeway_gateway::admin::api::{EndpointInfo, ExcludedOffer, PathGateway, ServiceLink, ServiceVip};
+    use causeway_gateway::admin::api::{
+        EndpointInfo, ExcludedOffer, PathGateway, ServiceLink, ServiceVip,
+    };
 
     #[test]
     fn everything_is_shown_once() {
@@ -162,10 +164,18 @@ mod tests {
             took_us: 400,
             vips: vec![vip("payments.shop", 0x0001_0203), vip("payments.shop@phx", 7)],
             offers: vec![
-                OfferDetail { offer: local, link: None, gateways: vec![gateway("01", None, true, None)] },
+                OfferDetail {
+                    offer: local,
+                    link: None,
+                    gateways: vec![gateway("01", None, true, None)],
+                },
                 OfferDetail {
                     offer: an_offer("phx", "imported"),
-                    link: Some(ServiceLink { state: "stale".into(), stale_for: Some(65), established_at: 0 }),
+                    link: Some(ServiceLink {
+                        state: "stale".into(),
+                        stale_for: Some(65),
+                        established_at: 0,
+                    }),
                     gateways: vec![gateway("03", Some("192.0.2.1:7443"), false, Some(80_000))],
                 },
             ],

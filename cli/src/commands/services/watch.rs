@@ -1,4 +1,5 @@
-//! `causeway services --watch`: everything there is, then what changes, over connections that may end and gateways that may go.
+//! `causeway services --watch`: prints a snapshot and then changes, reconnecting and failing over
+//! as needed.
 
 mod printer;
 mod tracker;
@@ -12,12 +13,13 @@ use printer::WatchPrinter;
 use std::time::{Duration, Instant};
 use tracker::WatchTracker;
 
-/// The pauses before another try: each is twice the one before.
+/// Initial and maximum reconnect delay. The delay doubles after each attempt.
 const BACKOFF_RANGE: (Duration, Duration) = (Duration::from_millis(100), Duration::from_secs(2));
-/// Reasons for which another try, or another gateway, would be told the same.
+/// Error reasons that a retry or another gateway cannot fix.
 const PERMANENT_REASONS: [&str; 3] = ["unauthorized", "invalid-request", "no-such-path"];
 
-/// Shows events until standard output is closed, or no gateway has told anything for `patience`.
+/// Prints events until standard output closes, or until reconnecting fails and no event has arrived
+/// for `timeout`.
 pub(super) fn run(
     api: &AdminClient,
     request: &AdminRequest,
@@ -26,7 +28,7 @@ pub(super) fn run(
 ) -> Result<()> {
     let mut tracker = WatchTracker::new(printer::fingerprint_for(format));
     let mut printer = WatchPrinter::new(format);
-    // one that cannot be reached at all is an error at once
+    // The first connection is not retried.
     let mut watch = api.watch(request)?;
     let mut backoff = WatchBackoff::new(timeout);
     loop {
@@ -35,7 +37,7 @@ pub(super) fn run(
     }
 }
 
-/// Shows what comes over a connection; returns why it ended.
+/// Prints the events from one connection and returns why it ended.
 fn show(
     watch: &mut WatchStream,
     tracker: &mut WatchTracker,
@@ -46,7 +48,10 @@ fn show(
         let event = match watch.next::<ServiceEvent>() {
             Ok(Some(event)) => event,
             Ok(None) => {
-                return Ok(watch_ended("the gateway closed the connection; it may be stopping").into());
+                return Ok(watch_ended(
+                    "the gateway closed the connection; it may be shutting down",
+                )
+                .into());
             }
             Err(error) => return Ok(error),
         };
@@ -61,7 +66,7 @@ fn show(
     }
 }
 
-/// Connects again, to any gateway of the context, so that the next one goes on where `known` is.
+/// Reconnects to any gateway of the context and resumes from the tracker's cursor.
 fn reconnect(
     api: &AdminClient,
     request: &AdminRequest,
@@ -70,14 +75,14 @@ fn reconnect(
     cause: Error,
 ) -> Result<WatchStream> {
     let mut last = cause;
-    output::note(&format!("# the watch was cut off ({}); connecting again", reason(&last)));
+    output::note(&format!("# the watch was interrupted ({}); reconnecting", reason(&last)));
     loop {
         let Some(delay) = backoff.delay() else { return Err(last) };
         std::thread::sleep(delay);
         api.use_next_gateway();
         match api.watch(&resume_request(request, tracker)) {
             Ok(watch) => {
-                output::note(&format!("# the watch goes on at {}", api.address()));
+                output::note(&format!("# the watch resumed at {}", api.address()));
                 return Ok(watch);
             }
             Err(error) if is_permanent(&error) => return Err(error),
@@ -103,7 +108,7 @@ fn is_permanent(error: &Error) -> bool {
     error.is::<OutputClosed>() || reason.is_some_and(|reason| PERMANENT_REASONS.contains(&reason))
 }
 
-/// When something was last heard, and how often it was tried to connect since.
+/// Reconnect backoff, reset by each received event.
 struct WatchBackoff {
     timeout: Duration,
     reset: Instant,
@@ -119,7 +124,7 @@ impl WatchBackoff {
         *self = Self::new(self.timeout);
     }
 
-    /// How long to wait before the next try; nothing when it has lasted too long.
+    /// The delay before the next attempt, or `None` once the timeout has elapsed.
     fn delay(&mut self) -> Option<Duration> {
         let delay = self.delay;
         self.delay = (delay * 2).min(BACKOFF_RANGE.1);

@@ -1,13 +1,13 @@
-//! What the request loops count.
+//! Counters shared by the request loops.
 
 use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
 use std::sync::{Mutex, PoisonError};
 use std::time::Duration;
 
-/// How many errors are kept to be shown.
+/// Number of distinct errors kept for the report.
 const MAX_ERROR_SAMPLES: usize = 3;
 
-/// Requests that were answered and that failed.
+/// Counts of successful and failed requests.
 #[derive(Debug, Default)]
 pub(crate) struct DemoRequestStats {
     done: AtomicU64,
@@ -18,13 +18,14 @@ pub(crate) struct DemoRequestStats {
 }
 
 impl DemoRequestStats {
-    /// A request was answered.
+    /// Records a successful request.
     pub(super) fn done(&self, took: Duration) {
         self.done.fetch_add(1, Ordering::Relaxed);
-        self.slowest_us.fetch_max(u64::try_from(took.as_micros()).unwrap_or(u64::MAX), Ordering::Relaxed);
+        self.slowest_us
+            .fetch_max(u64::try_from(took.as_micros()).unwrap_or(u64::MAX), Ordering::Relaxed);
     }
 
-    /// A request failed.
+    /// Records a failed request.
     pub(super) fn failed(&self, error: String) {
         self.failed.fetch_add(1, Ordering::Relaxed);
         let mut errors = self.errors.lock().unwrap_or_else(PoisonError::into_inner);
@@ -33,32 +34,32 @@ impl DemoRequestStats {
         }
     }
 
-    /// A loop had its first answer.
+    /// Records that a loop received its first response.
     pub(super) fn record_loop_started(&self) {
         self.loops.fetch_add(1, Ordering::Relaxed);
     }
 
-    /// How many loops had an answer.
+    /// Number of loops that have received a response.
     pub(super) fn loops(&self) -> usize {
         self.loops.load(Ordering::Relaxed)
     }
 
-    /// Requests in all.
+    /// Total number of requests.
     pub(crate) fn requests(&self) -> u64 {
         self.done.load(Ordering::Relaxed) + self.failures()
     }
 
-    /// Requests that failed.
+    /// Number of failed requests.
     pub(crate) fn failures(&self) -> u64 {
         self.failed.load(Ordering::Relaxed)
     }
 
-    /// The longest that an answer took, with the time that the service waits.
+    /// The highest latency, including the server-side delay.
     pub(crate) fn slowest(&self) -> Duration {
         Duration::from_micros(self.slowest_us.load(Ordering::Relaxed))
     }
 
-    /// The first errors that differ.
+    /// The first few distinct errors.
     pub(crate) fn errors(&self) -> String {
         self.errors.lock().unwrap_or_else(PoisonError::into_inner).join("; ")
     }
@@ -76,7 +77,10 @@ mod tests {
         for error in ["a", "b", "a", "c", "d"] {
             tally.failed(error.into());
         }
-        assert_eq!((tally.requests(), tally.failures(), tally.slowest()), (7, 5, Duration::from_millis(7)));
+        assert_eq!(
+            (tally.requests(), tally.failures(), tally.slowest()),
+            (7, 5, Duration::from_millis(7))
+        );
         assert_eq!(tally.errors(), "a; b; c");
     }
 }

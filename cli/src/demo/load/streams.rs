@@ -1,4 +1,4 @@
-//! The streams of the load: what they receive is checked, and when they receive it is noted.
+//! Long-lived streams of the load. They verify received data and record when it arrived.
 
 use super::super::http_client::{DemoConnection, DemoResponseHead};
 use super::super::payload;
@@ -11,58 +11,65 @@ use tokio::task::yield_now;
 use tokio::time::timeout;
 use tokio_util::sync::CancellationToken;
 
-/// What a download reads at once, in bytes.
+/// Read buffer size for the download.
 const DOWNLOAD_BUFFER_BYTES: usize = 256 * 1024;
-/// How many ticks are asked for: more than a load lasts.
+/// Number of ticks requested: enough to outlast any load.
 const TICK_COUNT: u64 = 10_000_000;
-/// A stream that gives nothing for so long is broken.
+/// A stream that delivers nothing for this long counts as broken.
 const READ_TIMEOUT: Duration = Duration::from_secs(10);
 
-/// Downloads and checks every byte.
+/// Runs the download and verifies every byte.
 pub(super) async fn download(from: SocketAddr, started_at: Instant) -> Result<ReadTimeline> {
     let mut connection = DemoConnection::open_with_buffer(from, DOWNLOAD_BUFFER_BYTES).await?;
     expect_ok(
-        timeout(READ_TIMEOUT, connection.start_get(&format!("/bytes/{DOWNLOAD_BYTES}?rate={DOWNLOAD_RATE}")))
-            .await??,
+        timeout(
+            READ_TIMEOUT,
+            connection.start_get(&format!("/bytes/{DOWNLOAD_BYTES}?rate={DOWNLOAD_RATE}")),
+        )
+        .await??,
     )?;
     let (mut reads, mut received) = (ReadTimeline::default(), 0);
     while received < DOWNLOAD_BYTES {
         let chunk = timeout(READ_TIMEOUT, connection.chunk(DOWNLOAD_BYTES - received)).await;
-        let chunk = chunk.with_context(|| format!("silent for {READ_TIMEOUT:?} after {received} bytes"))?;
-        let chunk = chunk.with_context(|| format!("broke off after {received} bytes"))?;
+        let chunk = chunk
+            .with_context(|| format!("no data for {READ_TIMEOUT:?} after {received} bytes"))?;
+        let chunk = chunk.with_context(|| format!("failed after {received} bytes"))?;
         if chunk.is_empty() {
             bail!("ended after {received} of {DOWNLOAD_BYTES} bytes");
         }
         if let Some(wrong) = payload::first_mismatch(received, chunk) {
-            bail!("byte {wrong} is wrong");
+            bail!("byte {wrong} is corrupt");
         }
         let len = chunk.len();
         connection.consume(len);
         received += len as u64;
         reads.record(started_at.elapsed());
-        // to check takes its time, which those that look for gaps are not to wait for
+        // Verification is CPU-bound. Yield so that it does not delay the tick streams.
         yield_now().await;
     }
     Ok(reads)
 }
 
-/// Receives ticks until told to stop, and checks that none is missing.
+/// Receives ticks until canceled and checks that none is missing.
 pub(super) async fn ticks(
     from: SocketAddr,
     started_at: Instant,
     stop: CancellationToken,
 ) -> Result<ReadTimeline> {
     let mut connection = DemoConnection::open(from).await?;
-    expect_ok(timeout(READ_TIMEOUT, connection.start_get(&format!("/ticks/{TICK_COUNT}"))).await??)?;
+    expect_ok(
+        timeout(READ_TIMEOUT, connection.start_get(&format!("/ticks/{TICK_COUNT}"))).await??,
+    )?;
     let (mut reads, mut checker) = (ReadTimeline::default(), TickChecker::default());
     loop {
         let chunk = tokio::select! {
             () = stop.cancelled() => return Ok(reads),
             chunk = timeout(READ_TIMEOUT, connection.chunk(u64::MAX)) => chunk,
         };
-        let chunk =
-            chunk.with_context(|| format!("silent for {READ_TIMEOUT:?} after {} ticks", checker.count))?;
-        let chunk = chunk.with_context(|| format!("broke off after {} ticks", checker.count))?;
+        let chunk = chunk.with_context(|| {
+            format!("no data for {READ_TIMEOUT:?} after {} ticks", checker.count)
+        })?;
+        let chunk = chunk.with_context(|| format!("failed after {} ticks", checker.count))?;
         if chunk.is_empty() {
             bail!("ended after {} ticks", checker.count);
         }
@@ -77,7 +84,7 @@ fn expect_ok(head: DemoResponseHead) -> Result<()> {
     if head.status == 200 { Ok(()) } else { bail!("HTTP {}", head.status) }
 }
 
-/// Puts ticks together, however they are cut.
+/// Reassembles ticks from arbitrary chunks and checks their sequence.
 #[derive(Debug, Default)]
 struct TickChecker {
     count: u64,
@@ -91,7 +98,7 @@ impl TickChecker {
             let Ok(tick) = <[u8; 8]>::try_from(self.partial.as_slice()) else { continue };
             let tick = u64::from_be_bytes(tick);
             if tick != self.count {
-                bail!("tick {tick} came where {} was due", self.count);
+                bail!("received tick {tick}, expected {}", self.count);
             }
             self.count += 1;
             self.partial.clear();
@@ -116,6 +123,6 @@ mod tests {
         }
         let mut ticks = TickChecker::default();
         let error = ticks.feed(&[bytes[..16].to_vec(), bytes[24..].to_vec()].concat()).unwrap_err();
-        assert_eq!(error.to_string(), "tick 3 came where 2 was due");
+        assert_eq!(error.to_string(), "received tick 3, expected 2");
     }
 }

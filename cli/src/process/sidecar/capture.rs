@@ -1,6 +1,6 @@
-//! `causeway sidecar init` and `cleanup`: the privileged step before a sidecar, and its undoing.
+//! `causeway sidecar init` and `cleanup`: privileged setup and removal of traffic capture.
 //!
-//! What the flags mean and what is installed for them is `causeway-capture`'s.
+//! `causeway-capture` interprets the flags and installs the rules.
 
 use super::node_agent;
 use crate::failure::CliError;
@@ -8,8 +8,8 @@ use crate::output::{self, TextTable};
 use anyhow::Result;
 use causeway_capture::config::CaptureMethod;
 use causeway_capture::{
-    CaptureChanges, CaptureConfig, CaptureError, CaptureFinding, CaptureMode, CaptureOptions, CapturePlan,
-    InboundMode, LocalHost,
+    CaptureChanges, CaptureConfig, CaptureError, CaptureFinding, CaptureMode, CaptureOptions,
+    CapturePlan, InboundMode, LocalHost,
 };
 use causeway_runtime::ConfigErrors;
 use clap::error::ErrorKind;
@@ -19,56 +19,53 @@ use std::os::unix::process::CommandExt;
 use std::path::PathBuf;
 use std::process::{Command, ExitCode};
 
-const INIT_HELP: &str = "\
-redirect   nftables rules lead TCP, DNS and UDP to virtual addresses to the
-           sidecar's ports on loopback; the application notices nothing. All
-           but what the sidecar's own user or group sends is captured, so give
-           it one that nobody else has.
-vip        virtual addresses (240.0.0.0/8, fd9c:43a6:77c1::/48) become addresses
-           of this host, on which the sidecar listens; the application needs a
-           resolver that answers them.
-listen     nothing is needed.
+const INIT_HELP: &str = "redirect   nftables rules redirect TCP, DNS and UDP to virtual addresses \
+    to\n           the sidecar's loopback ports, transparently to the application.\n           \
+    Traffic from the sidecar's own user or group is exempt, so run it\n           under a \
+    dedicated one.\nvip        virtual addresses (240.0.0.0/8, fd9c:43a6:77c1::/48) become \
+    local\n           addresses on which the sidecar listens; the application needs a\n           \
+    resolver that returns them.\nlisten     no setup is needed.\n\nThis command changes the \
+    current network namespace and needs CAP_NET_ADMIN there. It is safe to run again, also with \
+    different flags: anything no longer needed is removed. Virtual addresses are always captured \
+    regardless of exclusions, since they are not routable elsewhere. Established connections are \
+    not affected.\n\nExamples:\n  causeway sidecar init --capture redirect --gid \
+    causeway-sidecar\n  causeway sidecar init --capture redirect --uid 1337 --exclude-cidr \
+    10.0.0.0/8\n  causeway sidecar init --capture redirect --uid 1337 --print\n  causeway sidecar \
+    init --capture redirect --inbound refuse --served-port 8080\n  causeway sidecar init --capture \
+    vip --unprivileged-ports\n  causeway sidecar init --capture vip --resolv-conf /etc/resolv.conf \
+    \\\n      --dns 127.0.0.1 --unprivileged-ports\n  causeway sidecar init --capture vip --check";
 
-It changes the network namespace that it runs in, needs CAP_NET_ADMIN there, and can be repeated, also with other flags: what \
-these do not need is removed. Virtual addresses are captured whatever is excluded, since they lead nowhere else. Connections that \
-stand are left alone.
-
-Examples:
-  causeway sidecar init --capture redirect --gid causeway-sidecar
-  causeway sidecar init --capture redirect --uid 1337 --exclude-cidr 10.0.0.0/8
-  causeway sidecar init --capture redirect --uid 1337 --print
-  causeway sidecar init --capture redirect --inbound refuse --served-port 8080
-  causeway sidecar init --capture vip --unprivileged-ports
-  causeway sidecar init --capture vip --resolv-conf /etc/resolv.conf \\
-      --dns 127.0.0.1 --unprivileged-ports
-  causeway sidecar init --capture vip --check";
-
-/// Install what leads the application's traffic to the sidecar; run it as root, before both
+/// Set up traffic capture; run as root before starting the sidecar and the application
 #[derive(Debug, clap::Args)]
 #[command(after_help = INIT_HELP)]
 pub(super) struct SidecarInitArgs {
     /// How traffic is captured: redirect, vip or listen
     #[arg(long, value_name = "MODE")]
     capture: CaptureMode,
-    /// Tell what is installed, what is missing and what is left over of other flags, and exit with 1 if there is any of the latter two
+    /// List what is installed, missing or left over from other flags; exit with 1 if anything is
+    /// missing or left over
     #[arg(long, conflicts_with = "print")]
     check: bool,
-    /// Print the rules and commands, and run none
+    /// Print the rules and commands without running them
     #[arg(long)]
     print: bool,
-    /// Have the agent of a Kubernetes node do it for this pod, which needs no privilege then
-    #[arg(long, value_name = "IP:PORT", value_parser = node_agent::parse_address, conflicts_with_all = ["check", "print"])]
+    /// Delegate the setup to the Kubernetes node agent, so that this pod needs no privileges
+    #[arg(
+        long, value_name = "IP:PORT", value_parser = node_agent::parse_address,
+        conflicts_with_all = ["check", "print"]
+    )]
     agent: Option<SocketAddr>,
-    /// With --agent: become the sidecar afterwards, with these flags
+    /// With --agent: run the sidecar afterwards, with these flags
     #[arg(last = true, value_name = "FLAG", requires = "agent")]
     then: Vec<OsString>,
-    /// Let processes without privilege bind ports below 1024, as a sidecar needs that answers on such a port of a service
+    /// Allow unprivileged processes to bind ports below 1024, for a sidecar that listens on such a
+    /// service port
     #[arg(long)]
     unprivileged_ports: bool,
     /// Whether IPv4 is captured [default: on]
     #[arg(long, value_enum, value_name = "ON|OFF")]
     ipv4: Option<IpFamilySwitch>,
-    /// Whether IPv6 is captured [default: on if loopback has it]
+    /// Whether IPv6 is captured [default: on if loopback has IPv6]
     #[arg(long, value_enum, value_name = "ON|OFF")]
     ipv6: Option<IpFamilySwitch>,
     #[command(flatten)]
@@ -77,93 +74,94 @@ pub(super) struct SidecarInitArgs {
     vip: VipFlags,
 }
 
-/// What belongs to `redirect` only. Values are text here, so that all mistakes are told at once.
+/// Flags for `redirect` only. Values stay strings here, so that all errors can be reported
+/// together.
 #[derive(Debug, clap::Args)]
 #[command(next_help_heading = "With --capture redirect")]
 struct RedirectFlags {
-    /// A user that the sidecar runs as, by name or number; may be given many times
+    /// A user that the sidecar runs as, by name or number; repeatable
     #[arg(long, value_name = "USER", value_delimiter = ',')]
     uid: Vec<String>,
-    /// A group that the sidecar runs as, by name or number; instead of --uid, or besides [default: causeway-sidecar, without --uid]
+    /// A group that the sidecar runs as, by name or number; instead of or in addition to --uid
+    /// [default: causeway-sidecar, without --uid]
     #[arg(long, value_name = "GROUP", value_delimiter = ',')]
     gid: Vec<String>,
-    /// Where captured TCP and UDP goes, on 127.0.0.1 and ::1 [default: 15001]
+    /// Port for captured TCP and UDP traffic, on 127.0.0.1 and ::1 [default: 15001]
     #[arg(long, value_name = "PORT")]
     outbound_port: Option<String>,
-    /// Where captured DNS questions go, on 127.0.0.1 and ::1 [default: 15053]
+    /// Port for captured DNS queries, on 127.0.0.1 and ::1 [default: 15053]
     #[arg(long, value_name = "PORT")]
     dns_port: Option<String>,
     /// Capture TCP to these ports only [default: all]
     #[arg(long, value_name = "PORT|FIRST-LAST", value_delimiter = ',')]
     include_port: Vec<String>,
-    /// Capture nothing to these ports; 53 leaves DNS alone
+    /// Do not capture traffic to these ports; 53 disables DNS capture
     #[arg(long, value_name = "PORT|FIRST-LAST", value_delimiter = ',')]
     exclude_port: Vec<String>,
     /// Capture TCP to these networks only [default: all]
     #[arg(long, value_name = "CIDR", value_delimiter = ',')]
     include_cidr: Vec<String>,
-    /// Capture no TCP to these networks; DNS is captured wherever the resolver is, but for --exclude-port 53 and --exclude-uid
+    /// Do not capture TCP to these networks; DNS is still captured, unless excluded by
+    /// --exclude-port 53 or --exclude-uid
     #[arg(long, value_name = "CIDR", value_delimiter = ',')]
     exclude_cidr: Vec<String>,
-    /// Capture nothing of this user, by name or number; may be given many times. A resolver of this host must be one, unless it is
-    /// known: systemd-resolved, dnsmasq, unbound, BIND, PowerDNS and Knot are, by their usual users
+    /// Do not capture traffic from this user, by name or number; repeatable. A local DNS resolver
+    /// must be excluded. The usual users of systemd-resolved, dnsmasq, unbound, BIND, PowerDNS and
+    /// Knot are excluded automatically
     #[arg(long, value_name = "USER", value_delimiter = ',')]
     exclude_uid: Vec<String>,
-    /// Plain traffic from other hosts to served ports: passed, or refused [default: pass]
+    /// How to handle plaintext traffic from other hosts to served ports [default: pass]
     #[arg(long, value_enum, value_name = "POLICY")]
     inbound: Option<InboundArg>,
-    /// An address or network whose plain traffic passes in spite of --inbound refuse; `gateway` is this host's default gateway, from which
-    /// most nodes of Kubernetes send their health checks. May be given many times
+    /// An address or network exempt from --inbound refuse; `gateway` is this host's default
+    /// gateway, the source of health checks on most Kubernetes nodes. Repeatable
     #[arg(long, value_name = "CIDR|gateway", value_delimiter = ',')]
     inbound_from: Vec<String>,
-    /// A port on which the application serves, for --inbound refuse; may be given many times
+    /// A port that the application serves, for --inbound refuse; repeatable
     #[arg(long, value_name = "PORT[/udp]", value_delimiter = ',')]
     served_port: Vec<String>,
 }
 
-/// What belongs to `vip` only.
+/// Flags for `vip` only.
 #[derive(Debug, clap::Args)]
 #[command(next_help_heading = "With --capture vip")]
 struct VipFlags {
-    /// A resolv.conf to point at the sidecar; the original is kept beside it as FILE.causeway
+    /// A resolv.conf to point at the sidecar; the original is saved as FILE.causeway
     #[arg(long, value_name = "FILE")]
     resolv_conf: Option<PathBuf>,
-    /// Where the sidecar answers DNS, on port 53
+    /// The address on which the sidecar serves DNS, on port 53
     #[arg(long, value_name = "IP")]
     dns: Option<String>,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, clap::ValueEnum)]
 enum IpFamilySwitch {
-    /// It is
+    /// Capture it
     On,
-    /// It is not
+    /// Do not capture it
     Off,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, clap::ValueEnum)]
 enum InboundArg {
-    /// It reaches the application
+    /// Let it reach the application
     Pass,
-    /// Connections are reset
+    /// Reset connections
     Refuse,
 }
 
-const NOTHING_TO_INSTALL: &str = "nothing to install: with --capture listen the sidecar needs no privilege";
+const NOTHING_TO_INSTALL: &str =
+    "nothing to install: with --capture listen the sidecar needs no privileges";
 
-const CLEANUP_HELP: &str = "\
-It removes the rules, the routes and what `init` has changed besides, whatever its flags were; what others have changed since \
-stays. It can be repeated.
+const CLEANUP_HELP: &str = "Removes the rules, routes and other changes made by `init`, regardless \
+    of its flags. Changes made by others since then are kept. It is safe to run again.\n\n\
+    Examples:\n  causeway sidecar cleanup\n  causeway sidecar cleanup --print";
 
-Examples:
-  causeway sidecar cleanup
-  causeway sidecar cleanup --print";
-
-/// Remove what `causeway sidecar init` has installed
+/// Remove everything that `causeway sidecar init` installed
 #[derive(Debug, clap::Args)]
 #[command(after_help = CLEANUP_HELP)]
 pub(super) struct SidecarCleanupArgs {
-    /// Print the rules and commands, and run none
+    /// Print the rules and commands without running them
     #[arg(long)]
     print: bool,
 }
@@ -175,12 +173,19 @@ impl SidecarInitArgs {
             return exec_sidecar(&self.then);
         }
         let (mode, check, print) = (self.capture, self.check, self.print);
-        let config = self.options().build(mode, &LocalHost).map_err(|errors| usage_error(&errors))?;
+        let config =
+            self.options().build(mode, &LocalHost).map_err(|errors| usage_error(&errors))?;
         if print {
             let plan = CapturePlan::new(&config);
-            output::print(&if plan.is_empty() { NOTHING_TO_INSTALL.to_owned() } else { plan.to_string() })?;
+            output::print(&if plan.is_empty() {
+                NOTHING_TO_INSTALL.to_owned()
+            } else {
+                plan.to_string()
+            })?;
         } else if check {
-            return report(&causeway_capture::inspect(&config).map_err(|error| capture_error(&error))?);
+            return report(
+                &causeway_capture::inspect(&config).map_err(|error| capture_error(&error))?,
+            );
         } else {
             install(&config)?;
         }
@@ -221,20 +226,23 @@ impl SidecarCleanupArgs {
             return Ok(ExitCode::SUCCESS);
         }
         let removed = causeway_capture::remove().map_err(|error| capture_error(&error))?;
-        let message =
-            if removed.is_empty() { "nothing was installed".to_owned() } else { lines("removed", &removed) };
+        let message = if removed.is_empty() {
+            "nothing was installed".to_owned()
+        } else {
+            lines("removed", &removed)
+        };
         output::print(&message)?;
         Ok(ExitCode::SUCCESS)
     }
 }
 
-/// Runs the sidecar in place of this process, unless there are no flags for it.
+/// Replaces this process with the sidecar. Does nothing if `flags` is empty.
 fn exec_sidecar(flags: &[OsString]) -> Result<ExitCode> {
     if flags.is_empty() {
         return Ok(ExitCode::SUCCESS);
     }
     let error = Command::new(std::env::current_exe()?).arg("sidecar").args(flags).exec();
-    Err(CliError::new("exec-failed", "the sidecar cannot be started").cause(error.to_string()).into())
+    Err(CliError::new("exec-failed", "cannot start the sidecar").cause(error.to_string()).into())
 }
 
 fn install(config: &CaptureConfig) -> Result<()> {
@@ -244,11 +252,11 @@ fn install(config: &CaptureConfig) -> Result<()> {
     output::print(if message.is_empty() { NOTHING_TO_INSTALL } else { &message })?;
     if let CaptureMethod::Redirect(redirect) = &config.method {
         output::note(&format!(
-            "# until the sidecar listens on ports {} and {} of loopback, what is captured is refused",
+            "# captured traffic is refused until the sidecar listens on loopback ports {} and {}",
             redirect.outbound_port, redirect.dns_port
         ));
         if redirect.uids.contains(&0) {
-            output::note("# the sidecar runs as root, so nothing that root sends is captured");
+            output::note("# the sidecar runs as root, so traffic from root is not captured");
         }
     }
     Ok(())
@@ -269,7 +277,7 @@ fn report(findings: &[CaptureFinding]) -> Result<ExitCode> {
         return Ok(ExitCode::SUCCESS);
     }
     output::note(&format!(
-        "# {wrong} of {} not as they should be; the same command without --check puts that right",
+        "# {wrong} of {} missing or left over; run the same command without --check to fix this",
         findings.len()
     ));
     Ok(ExitCode::FAILURE)
@@ -287,7 +295,7 @@ fn lines(done: &str, what: &[String]) -> String {
     what.iter().map(|what| format!("{done} {what}\n")).collect()
 }
 
-/// The command line was wrong: every mistake, one a line.
+/// Builds a usage error with one line per problem.
 fn usage_error(errors: &ConfigErrors) -> anyhow::Error {
     let mistakes: Vec<_> = errors.errors.iter().map(ToString::to_string).collect();
     clap::Command::new("causeway sidecar init")
@@ -318,10 +326,11 @@ mod tests {
 
     #[test]
     fn every_flag_arrives() {
-        let line = "--capture redirect --uid 1,2 --uid 3 --gid 4 --exclude-uid 5 --outbound-port 6 --dns-port 7 \
-                    --include-port 8-9 --exclude-port 10 --include-cidr 11.0.0.0/8,12.0.0.0/8 --exclude-cidr 13.0.0.0/8 \
-                    --inbound refuse --inbound-from gateway,15.0.0.1 --served-port 14/udp --ipv4 on --ipv6 off --unprivileged-ports \
-                    --resolv-conf /r --dns 127.0.0.1";
+        let line = "--capture redirect --uid 1,2 --uid 3 --gid 4 --exclude-uid 5 --outbound-port 6 \
+            --dns-port 7 --include-port 8-9 --exclude-port 10 --include-cidr 11.0.0.0/8,12.0.0.0/8 \
+            --exclude-cidr 13.0.0.0/8 --inbound refuse --inbound-from gateway,15.0.0.1 \
+            --served-port 14/udp --ipv4 on --ipv6 off --unprivileged-ports --resolv-conf /r --dns \
+            127.0.0.1";
         let words = |words: &[&str]| words.iter().map(ToString::to_string).collect::<Vec<_>>();
         let expected = CaptureOptions {
             uid: words(&["1", "2", "3"]),

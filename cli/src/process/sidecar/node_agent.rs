@@ -1,4 +1,4 @@
-//! The agent of a Kubernetes node, which installs the capture rules of pods that may not do so themselves.
+//! Client for the Kubernetes node agent, which installs capture rules for unprivileged pods.
 
 use crate::failure::CliError;
 use crate::output;
@@ -9,25 +9,25 @@ use std::net::{IpAddr, Ipv4Addr, SocketAddr, UdpSocket};
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-/// How long it may take, and how soon one that does not answer is asked again.
+/// Timeout for one request to the agent.
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(10);
 const RETRY_INTERVAL: Duration = Duration::from_millis(500);
-/// The file in the sidecar's state directory with what was installed.
+/// File in the state directory that records the installed flags.
 const INSTALLED_RULES_FILE: &str = "capture-rules";
 
-/// Where the agent is: Kubernetes writes the address of a node into arguments without the brackets
-/// of IPv6.
+/// Parses the agent's address. Kubernetes substitutes IPv6 node addresses without brackets.
 pub(super) fn parse_address(text: &str) -> Result<SocketAddr, &'static str> {
     let parts = || {
         let (ip, port) = text.rsplit_once(':')?;
         let ip: IpAddr = ip.trim_start_matches('[').trim_end_matches(']').parse().ok()?;
         Some(SocketAddr::new(ip, port.parse().ok()?))
     };
-    parts().ok_or("write IP:PORT")
+    parts().ok_or("expected IP:PORT")
 }
 
-/// Has the agent at `addr` install what this command was told to, unless a sidecar with these `flags` has done so before: one that is started
-/// again needs no agent, which may be away.
+/// Requests the rules for this command's flags from the agent at `addr`. Skipped if they are
+/// already installed, so that a restarted sidecar does not depend on the agent. `flags` are the
+/// sidecar's flags.
 pub(super) fn install(addr: SocketAddr, flags: &[OsString]) -> Result<()> {
     let init_flags: Vec<String> = std::env::args()
         .skip_while(|word| word != "init")
@@ -35,13 +35,14 @@ pub(super) fn install(addr: SocketAddr, flags: &[OsString]) -> Result<()> {
         .take_while(|word| word != "--")
         .filter(|flag| !flag.starts_with("--agent"))
         .collect();
-    let (record, text) = (state_dir(flags).map(|dir| dir.join(INSTALLED_RULES_FILE)), init_flags.join("\n"));
+    let (record, text) =
+        (state_dir(flags).map(|dir| dir.join(INSTALLED_RULES_FILE)), init_flags.join("\n"));
     if let Some(record) = &record {
         if is_installed(record, &text) {
-            output::note("# the capture rules are those of the sidecar before");
+            output::note("# reusing the capture rules of the previous sidecar");
             return Ok(());
         }
-        // it counts once everything is there; mostly there is none
+        // The record is only valid after a complete install. Usually there is none to remove.
         let _ = std::fs::remove_file(record);
     }
     request_install(addr, &init_flags)?;
@@ -51,7 +52,8 @@ pub(super) fn install(addr: SocketAddr, flags: &[OsString]) -> Result<()> {
     Ok(())
 }
 
-/// Whether `record` says that the rules of `asked` were installed in this network: it may be a new one since, which has no route.
+/// Whether `record` matches the flags and the rules are still in place. A recreated network
+/// namespace has no route.
 fn is_installed(record: &Path, init_flags: &str) -> bool {
     std::fs::read_to_string(record).is_ok_and(|recorded| recorded == init_flags) && has_route()
 }
@@ -61,7 +63,7 @@ fn has_route() -> bool {
     UdpSocket::bind((virtual_address, 0)).is_ok()
 }
 
-/// What `--state-dir` says.
+/// The value of `--state-dir`.
 fn state_dir(flags: &[OsString]) -> Option<PathBuf> {
     let mut flags = flags.iter().filter_map(|flag| flag.to_str());
     flags.find_map(|flag| flag.strip_prefix("--state-dir=")).map(PathBuf::from)
@@ -81,12 +83,14 @@ fn request_install(addr: SocketAddr, flags: &[String]) -> Result<()> {
                 if response.status().is_success() {
                     return output::print(body.trim_end());
                 }
-                let what = "the agent of this node cannot install the capture rules";
+                let what = "the node agent cannot install the capture rules";
                 return Err(CliError::new("agent-failed", what).cause(body).into());
             }
             Err(error) => {
                 if !std::mem::replace(&mut logged, true) {
-                    output::note(&format!("# waiting for the agent of this node at {addr}: {error}"));
+                    output::note(&format!(
+                        "# waiting for the agent of this node at {addr}: {error}"
+                    ));
                 }
                 std::thread::sleep(RETRY_INTERVAL);
             }

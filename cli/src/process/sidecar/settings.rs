@@ -1,11 +1,11 @@
-//! Flags for the settings that few need: each is named as its key in the file, and read as that is.
+//! Flags for advanced settings. Each has the name and syntax of its configuration key.
 
 use clap::{Arg, ArgMatches, Command};
 
-/// A key of the file, what its value is, and what it does.
+/// A setting's key, value name and help text.
 type SettingFlag = (&'static str, &'static str, &'static str);
 
-/// The settings by the heading under which they are shown.
+/// The settings, grouped by help heading.
 const SETTINGS: [(&str, &[SettingFlag]); 5] = [
     (
         "Capture",
@@ -13,28 +13,31 @@ const SETTINGS: [(&str, &[SettingFlag]); 5] = [
             (
                 "capture-udp",
                 "BOOL",
-                "Whether UDP to virtual addresses is captured, too, which needs CAP_NET_RAW [default: true if it is there]",
+                "Also capture UDP to virtual addresses; needs CAP_NET_RAW [default: true if \
+                 available]",
             ),
-            ("ipv4", "BOOL", "Whether names have IPv4 addresses [default: true]"),
-            ("ipv6", "BOOL", "Whether names have IPv6 addresses, where the host has any [default: true]"),
+            ("ipv4", "BOOL", "Resolve names to IPv4 addresses [default: true]"),
+            (
+                "ipv6",
+                "BOOL",
+                "Resolve names to IPv6 addresses, if the host has IPv6 [default: true]",
+            ),
             (
                 "dns-resolv-conf",
                 "FILE",
-                "Whose name servers are asked without --dns-upstream [default: /etc/resolv.conf]",
+                "File that lists the name servers to use without --dns-upstream [default: \
+                 /etc/resolv.conf]",
             ),
-            ("dns-zone", "ZONE", "The zone of the mesh's names [default: mesh]"),
-            ("dns-clusterset", "BOOL", "Whether clusterset.local is answered, too [default: true]"),
+            ("dns-zone", "ZONE", "DNS zone for mesh names [default: mesh]"),
+            ("dns-clusterset", "BOOL", "Also resolve names in clusterset.local [default: true]"),
             (
                 "dns-kubernetes",
                 "DOMAIN",
-                "The domain of the Kubernetes cluster, such as cluster.local: names of its Services are the mesh's where it has them",
+                "The Kubernetes cluster domain, such as cluster.local; Service names resolve to \
+                 mesh services where those exist",
             ),
-            ("dns-ttl", "DURATION", "How long an answer may be kept [default: 30s]"),
-            (
-                "dns-negative-ttl",
-                "DURATION",
-                "How long the answer may be kept that there is no such name [default: 1s]",
-            ),
+            ("dns-ttl", "DURATION", "TTL of DNS answers [default: 30s]"),
+            ("dns-negative-ttl", "DURATION", "TTL of negative DNS answers [default: 1s]"),
         ],
     ),
     (
@@ -43,98 +46,114 @@ const SETTINGS: [(&str, &[SettingFlag]); 5] = [
             (
                 "handover",
                 "BOOL",
-                "Whether listeners go over to the next process; false is --no-handover [default: true]",
+                "Hand listeners over to the next process; false equals --no-handover [default: \
+                 true]",
             ),
             (
                 "passive-health",
                 "BOOL",
-                "Whether a service where nobody listens counts as unhealthy without a check [default: true]",
+                "Mark a service without a health check unhealthy when nothing listens on its port \
+                 [default: true]",
             ),
-            (
-                "issuer-ca-file",
-                "FILE",
-                "More CAs (PEM) for where the keys of end users' issuers are published",
-            ),
+            ("issuer-ca-file", "FILE", "Additional CAs (PEM) for fetching the keys of JWT issuers"),
         ],
     ),
     (
-        "Choice of endpoints",
+        "Load balancing",
         &[
-            ("balance.attempts", "N", "How many endpoints are tried for a connection"),
-            ("balance.attempt-timeout", "DURATION", "How long one has before another is tried"),
-            ("balance.suspect-after", "DURATION", "After what time without an answer one is suspected"),
-            ("balance.consecutive-failures", "N", "After how many failures in a row one is ejected"),
-            ("balance.ejection-time", "DURATION", "For how long at first"),
-            ("balance.max-ejection-time", "DURATION", "For how long at most"),
-            ("balance.max-ejected", "PERCENT", "How many may be ejected at a time"),
+            ("balance.attempts", "N", "Maximum endpoints to try per connection"),
+            (
+                "balance.attempt-timeout",
+                "DURATION",
+                "Time to wait for an endpoint before trying another",
+            ),
+            (
+                "balance.suspect-after",
+                "DURATION",
+                "Time without a response before an endpoint is suspect",
+            ),
+            (
+                "balance.consecutive-failures",
+                "N",
+                "Consecutive failures before an endpoint is ejected",
+            ),
+            ("balance.ejection-time", "DURATION", "Initial ejection time"),
+            ("balance.max-ejection-time", "DURATION", "Maximum ejection time"),
+            ("balance.max-ejected", "PERCENT", "Maximum share of endpoints ejected at once"),
             (
                 "balance.healthy-share",
                 "PERCENT",
-                "How many healthy endpoints a locality needs to keep its traffic",
+                "Share of healthy endpoints that a locality needs to keep its traffic",
             ),
             (
                 "balance.spill-in-flight",
                 "N",
-                "How many requests for each endpoint spill over to the next locality",
+                "In-flight requests per endpoint at which traffic spills to the next locality",
             ),
-            ("balance.slow-start", "DURATION", "How long a new endpoint gets less than its share"),
-            ("balance.return-time", "DURATION", "How long traffic takes to return to a locality"),
+            ("balance.slow-start", "DURATION", "Ramp-up time for a new endpoint"),
+            (
+                "balance.return-time",
+                "DURATION",
+                "Time over which traffic returns to a recovered locality",
+            ),
         ],
     ),
     (
         "Limits",
         &[
-            ("limits.max-connections", "N", "TCP connections at once, in each direction"),
-            ("limits.max-peers-per-identity", "N", "Connected peers with one identity"),
-            ("limits.max-streams-per-peer", "N", "Streams that one peer may have open"),
-            ("limits.connect-timeout", "DURATION", "How long a connection waits for its service"),
+            ("limits.max-connections", "N", "Maximum concurrent TCP connections in each direction"),
+            ("limits.max-peers-per-identity", "N", "Maximum connected peers per identity"),
+            ("limits.max-streams-per-peer", "N", "Maximum open streams per peer"),
+            ("limits.connect-timeout", "DURATION", "Timeout for connecting to a service"),
             (
                 "limits.upstream-connect-timeout",
                 "DURATION",
-                "How long the application may take to accept one",
+                "Timeout for connecting to the local application",
             ),
-            ("limits.idle-timeout", "DURATION", "How long a connection may carry nothing; 0s is for ever"),
-            ("limits.max-flows", "N", "Flows of UDP at once, in each direction"),
-            ("limits.udp-idle-timeout", "DURATION", "How long a flow may carry nothing"),
+            ("limits.idle-timeout", "DURATION", "Idle timeout for connections; 0s disables it"),
+            ("limits.max-flows", "N", "Maximum concurrent UDP flows in each direction"),
+            ("limits.udp-idle-timeout", "DURATION", "Idle timeout for UDP flows"),
             (
                 "limits.reserved-descriptors",
                 "N",
-                "How many descriptors connections leave for everything else",
+                "File descriptors reserved for uses other than connections",
             ),
             (
                 "limits.endpoints-per-service",
                 "N",
-                "How many endpoints of a locality are used for one service",
+                "Maximum endpoints used per service in each locality",
             ),
         ],
     ),
     (
         "QUIC",
         &[
-            ("transport.datagram-size", "BYTES", "The largest UDP payload"),
-            ("transport.stream-receive-window", "BYTES", "What one stream may have unread"),
-            ("transport.connection-receive-window", "BYTES", "What all streams of a connection may"),
+            ("transport.datagram-size", "BYTES", "Maximum UDP payload"),
+            ("transport.stream-receive-window", "BYTES", "Receive window per stream"),
+            ("transport.connection-receive-window", "BYTES", "Receive window per connection"),
             (
                 "transport.stalled-receive-window",
                 "BYTES",
-                "More for readers that stand still, of all connections",
+                "Extra receive window for stalled readers, across all connections",
             ),
-            ("transport.send-window", "BYTES", "What one connection may have unacknowledged"),
-            ("transport.idle-timeout", "DURATION", "After what silence a connection is lost"),
-            ("transport.keep-alive", "DURATION", "How often something is sent at least"),
-            ("transport.initial-rtt", "DURATION", "The round trip that is assumed at first"),
-            ("transport.max-streams", "N", "Streams that a peer may open at first"),
-            ("transport.datagram-receive-buffer", "BYTES", "Datagrams that wait to be read"),
-            ("transport.datagram-send-buffer", "BYTES", "Datagrams that wait to be sent"),
+            ("transport.send-window", "BYTES", "Maximum unacknowledged data per connection"),
+            ("transport.idle-timeout", "DURATION", "Idle timeout for QUIC connections"),
+            ("transport.keep-alive", "DURATION", "Keep-alive interval"),
+            ("transport.initial-rtt", "DURATION", "Initial round-trip time estimate"),
+            ("transport.max-streams", "N", "Initial stream limit per peer"),
+            ("transport.datagram-receive-buffer", "BYTES", "Receive buffer size for datagrams"),
+            ("transport.datagram-send-buffer", "BYTES", "Send buffer size for datagrams"),
         ],
     ),
 ];
 
 fn all() -> impl Iterator<Item = (&'static str, &'static SettingFlag)> {
-    SETTINGS.iter().flat_map(|(heading, settings)| settings.iter().map(|setting| (*heading, setting)))
+    SETTINGS
+        .iter()
+        .flat_map(|(heading, settings)| settings.iter().map(|setting| (*heading, setting)))
 }
 
-/// The settings that were given, with their values.
+/// The settings given on the command line, as keys and values.
 #[derive(Clone, Debug, Default)]
 pub(super) struct SettingArgs(Vec<(String, String)>);
 

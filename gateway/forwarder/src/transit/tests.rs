@@ -1,6 +1,8 @@
 use super::super::path_selection::ForwardTarget;
 use super::super::source::SourceLimits;
-use super::super::tables::{ForwarderInputs, ForwarderParams, LinkRoute, ServiceTargets, TransitRoutes};
+use super::super::tables::{
+    ForwarderInputs, ForwarderParams, LinkRoute, ServiceTargets, TransitRoutes,
+};
 use super::*;
 use causeway_model::{Epoch, ServiceHandle, WorkloadId};
 use causeway_wire::CidKeys;
@@ -48,8 +50,9 @@ fn addr(last: u8) -> SocketAddr {
 
 /// A linked cluster with two gateways, 10 and 11 times its id.
 fn link(id: u32) -> (ClusterId, LinkRoute) {
-    let gateway =
-        |times: u8| (NodeId(u64::from(id) * u64::from(times)), addr(times * u8::try_from(id).unwrap()));
+    let gateway = |times: u8| {
+        (NodeId(u64::from(id) * u64::from(times)), addr(times * u8::try_from(id).unwrap()))
+    };
     let gateways = vec![gateway(10), gateway(11)];
     let nodes = gateways.iter().map(|(node, _)| *node).collect();
     (cluster(id), LinkRoute { key: [7; 32], gateways, nodes })
@@ -60,7 +63,10 @@ fn transit(next: &[(u32, u32, &[u64])], origins: &[(u32, &[u32])]) -> TransitRou
     let nodes = |nodes: &[u64]| nodes.iter().map(|&node| NodeId(node)).collect();
     let set = |ids: &[u32]| ids.iter().map(|&id| cluster(id)).collect::<FxHashSet<_>>();
     TransitRoutes {
-        next: next.iter().map(|&(to, next, all)| (cluster(to), (cluster(next), nodes(all)))).collect(),
+        next: next
+            .iter()
+            .map(|&(to, next, all)| (cluster(to), (cluster(next), nodes(all))))
+            .collect(),
         origins: origins.iter().map(|&(from, ids)| (cluster(from), set(ids))).collect(),
     }
 }
@@ -71,8 +77,12 @@ fn build(
     transit: TransitRoutes,
     change: impl FnOnce(&mut ForwarderInputs),
 ) -> ForwardingTables {
-    let fixed =
-        ForwarderParams { cluster: cluster(own), node: HERE, ports: 2, limits: SourceLimits::default() };
+    let fixed = ForwarderParams {
+        cluster: cluster(own),
+        node: HERE,
+        ports: 2,
+        limits: SourceLimits::default(),
+    };
     let mut inputs = ForwarderInputs::new(&fixed);
     inputs.ready = true;
     inputs.probe_keys = vec![(Epoch(1), [9; 32])];
@@ -104,7 +114,8 @@ fn tables() -> ForwardingTables {
         inputs.admit(addr(10), SourceClass::Workload(ATTACHED), 0, 0);
         inputs.remote_workloads.insert(ELSEWHERE, SIBLING);
         inputs.endpoints.insert(0x7a6, ATTACHED);
-        let both: FxHashSet<ClusterId> = [cluster(NEIGHBOUR), cluster(BEHIND)].into_iter().collect();
+        let both: FxHashSet<ClusterId> =
+            [cluster(NEIGHBOUR), cluster(BEHIND)].into_iter().collect();
         let one: FxHashSet<ClusterId> = [cluster(NEIGHBOUR)].into_iter().collect();
         for (handle, exported_to) in [(FOR_ALL, both), (FOR_NEIGHBOUR, one)] {
             inputs.set_service(handle, ServiceTargets { endpoints: vec![ATTACHED], exported_to });
@@ -171,7 +182,13 @@ fn every_admission_rule_of_envelopes() {
             short(workload(OWN, ELSEWHERE)),
             "send 127.0.0.2:7443",
         ),
-        ("no such workload", neighbour, (BEHIND, 3), short(workload(OWN, WorkloadId(1))), "unknown-workload"),
+        (
+            "no such workload",
+            neighbour,
+            (BEHIND, 3),
+            short(workload(OWN, WorkloadId(1))),
+            "unknown-workload",
+        ),
         (
             "a first flight",
             neighbour,
@@ -217,7 +234,13 @@ fn every_admission_rule_of_envelopes() {
         ("a kind that is not known", neighbour, (BEHIND, 3), short(Cid([0xf0; 20])), "malformed"),
         // control connections, and tokens of clusters that are not linked yet
         ("this gateway", neighbour, (BEHIND, 3), short(gateway(OWN, HERE)), "own"),
-        ("any gateway", neighbour, (STRANGER, 3), initial(gateway(OWN, NodeId::ANY), strange), "own"),
+        (
+            "any gateway",
+            neighbour,
+            (STRANGER, 3),
+            initial(gateway(OWN, NodeId::ANY), strange),
+            "own",
+        ),
         (
             "not in its own name",
             neighbour,
@@ -225,8 +248,20 @@ fn every_admission_rule_of_envelopes() {
             initial(gateway(OWN, NodeId::ANY), gateway(BEHIND, HERE)),
             "foreign-source-id",
         ),
-        ("another gateway", neighbour, (STRANGER, 2), short(gateway(OWN, SIBLING)), "hand on 127.0.0.2:7443"),
-        ("no such gateway", neighbour, (STRANGER, 3), short(gateway(OWN, NodeId(9))), "unknown-gateway"),
+        (
+            "another gateway",
+            neighbour,
+            (STRANGER, 2),
+            short(gateway(OWN, SIBLING)),
+            "hand on 127.0.0.2:7443",
+        ),
+        (
+            "no such gateway",
+            neighbour,
+            (STRANGER, 3),
+            short(gateway(OWN, NodeId(9))),
+            "unknown-gateway",
+        ),
         ("a stranger to a workload", neighbour, (STRANGER, 3), here, "unknown-source"),
         (
             "a stranger to a service",
@@ -262,18 +297,43 @@ fn every_admission_rule_of_envelopes() {
             "relay 127.0.0.66:7443 0",
         ),
         ("through as many as it may", neighbour, (BEHIND, 0), far, "loop"),
-        ("to where it came from", neighbour, (BEHIND, 3), short(workload(NEIGHBOUR, ATTACHED)), "loop"),
-        ("back by the same way", neighbour, (STRANGER, 3), short(workload(BEHIND, ATTACHED)), "loop"),
+        (
+            "to where it came from",
+            neighbour,
+            (BEHIND, 3),
+            short(workload(NEIGHBOUR, ATTACHED)),
+            "loop",
+        ),
+        (
+            "back by the same way",
+            neighbour,
+            (STRANGER, 3),
+            short(workload(BEHIND, ATTACHED)),
+            "loop",
+        ),
         ("to its origin", neighbour, (BEHIND, 3), short(workload(BEHIND, ATTACHED)), "loop"),
-        ("to a link without transit", neighbour, (BEHIND, 3), short(workload(PLAIN, ATTACHED)), "no-path"),
-        ("to nobody that is known", neighbour, (BEHIND, 3), short(workload(99, ATTACHED)), "no-path"),
+        (
+            "to a link without transit",
+            neighbour,
+            (BEHIND, 3),
+            short(workload(PLAIN, ATTACHED)),
+            "no-path",
+        ),
+        (
+            "to nobody that is known",
+            neighbour,
+            (BEHIND, 3),
+            short(workload(99, ATTACHED)),
+            "no-path",
+        ),
     ];
     for (what, class, envelope, header, expected) in cases {
         assert_eq!(outcome(&tables, class, envelope, &header), expected, "{what}");
     }
 }
 
-/// How many of 100 first flights pass that come from gateway 20 of the neighbour at once, if it may start 10 handshakes and strangers 4.
+/// How many of 100 first flights pass that come from gateway 20 of the neighbour at once, if it may
+/// start 10 handshakes and strangers 4.
 fn flights(tables: &ForwardingTables, origin: impl Fn(usize) -> u32, dcid: &Cid) -> usize {
     let limits = SourceLimits {
         gateway_handshakes: 10 * 4,
@@ -342,7 +402,10 @@ fn what_starts_here_goes_directly_while_that_works() {
     assert_eq!(to(PLAIN), ("no-path", None));
     kill(NEIGHBOUR);
     assert_eq!(to(BEHIND), ("no-path", None));
-    assert!(next_hop(&tables, cluster(FAR), &workload(FAR, ATTACHED)).is_some(), "a link token may go there");
+    assert!(
+        next_hop(&tables, cluster(FAR), &workload(FAR, ATTACHED)).is_some(),
+        "a link token may go there"
+    );
 }
 
 #[test]
@@ -354,7 +417,8 @@ fn where_there_is_no_way_a_sibling_that_has_one_is_asked_and_asks_nobody() {
     };
     let ways = transit(&[(BEHIND, NEIGHBOUR, &[20])], &[(NEIGHBOUR, &[NEIGHBOUR, BEHIND])]);
     let tables = build(OWN, &[NEIGHBOUR, BEHIND, PLAIN, OTHER], ways, beside);
-    let to = |class, id: u32| match route(&tables, Some(class), &short(workload(id, WorkloadId(8)))) {
+    let to = |class, id: u32| match route(&tables, Some(class), &short(workload(id, WorkloadId(8))))
+    {
         PacketAction::Send(path) => format!("send {}", path.target.addr),
         PacketAction::Wrap(path) => format!("wrap {}", path.target.addr),
         PacketAction::Drop(reason) => reason.reason().to_owned(),
@@ -364,7 +428,9 @@ fn where_there_is_no_way_a_sibling_that_has_one_is_asked_and_asks_nobody() {
         let targets = tables.targets.iter().filter(|target| of(target));
         targets.flat_map(|target| &target.ports).for_each(|port| port.alive.store(false, Relaxed));
     };
-    kill(&|target| [BEHIND, PLAIN, OTHER].map(cluster).iter().any(|&id| target.cluster() == Some(id)));
+    kill(&|target| {
+        [BEHIND, PLAIN, OTHER].map(cluster).iter().any(|&id| target.cluster() == Some(id))
+    });
     let (sidecar, sibling) = (SourceClass::Workload(ATTACHED), SourceClass::Sibling(SIBLING));
     let link = SourceClass::Link(cluster(NEIGHBOUR), NodeId(20));
     assert_eq!(to(sidecar, BEHIND), "wrap 127.0.0.20:7443", "its own way comes first");
@@ -397,11 +463,15 @@ fn without_transit_and_without_its_link_nothing_passes() {
             inputs.ready = false;
         },
     );
-    assert_eq!(outcome(&unready, neighbour, (BEHIND, 3), &short(workload(FAR, ATTACHED))), "not-ready");
+    assert_eq!(
+        outcome(&unready, neighbour, (BEHIND, 3), &short(workload(FAR, ATTACHED))),
+        "not-ready"
+    );
     assert_eq!(outcome(&unready, neighbour, (BEHIND, 3), &here), "own");
 }
 
-/// Clusters 1 to 5, all linked with each other, of which each sends what is for cluster 9 to another one, however wrong that is.
+/// Clusters 1 to 5, all linked with each other, of which each sends what is for cluster 9 to
+/// another one, however wrong that is.
 fn circle(next: &[u32]) -> Vec<ForwardingTables> {
     let all: Vec<u32> = (1..=5).chain([8]).collect();
     let at = |(own, &next): (u32, &u32)| {
@@ -443,8 +513,12 @@ fn three_forwarders_with_stale_routes_cannot_send_a_packet_round() {
 
 proptest! {
     #[test]
-    fn whatever_the_routes_a_packet_is_relayed_so_many_times_at_most(next in prop::collection::vec(1u32..=5, 5)) {
-        let next: Vec<u32> = (1u32..).zip(next).map(|(own, to)| if to == own { own % 5 + 1 } else { to }).collect();
+    fn whatever_the_routes_a_packet_is_relayed_so_many_times_at_most(
+        next in prop::collection::vec(1u32..=5, 5)
+    ) {
+        let next: Vec<u32> = (1u32..).zip(next).map(
+            |(own, to)| if to == own { own % 5 + 1 } else { to }
+        ).collect();
         prop_assert!(relayed(&circle(&next)) <= usize::from(MAX_HOPS));
     }
 }

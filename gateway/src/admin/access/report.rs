@@ -1,5 +1,5 @@
-//! `/v1/access/report`: what access policies in dry-run mode would have refused, put together from what every gateway of the cluster was
-//! told by its sidecars.
+//! `/v1/access/report`: what dry-run access policies would have refused, aggregated from the
+//! sidecar reports of every gateway in the cluster.
 
 use crate::admin::api::{AccessReport, DryRunPolicyInfo, DryRunRefusalInfo};
 use crate::cluster_peers::ClusterPeers;
@@ -14,9 +14,9 @@ use causeway_wire::peer::{AskDryRuns, DryRunCounts, PeerMessage};
 use futures_util::future::join_all;
 use std::time::{Duration, Instant};
 
-/// How long another gateway has for its answer.
+/// How long to wait for another gateway's reply.
 const PEER_TIMEOUT: Duration = Duration::from_secs(2);
-/// The most callers that are told apart in one answer, those of all gateways together.
+/// Maximum number of distinct refusal entries in a report, across all gateways.
 const MAX_REFUSALS: usize = 10_000;
 
 pub(in crate::admin) async fn report(
@@ -32,8 +32,9 @@ pub(in crate::admin) async fn report(
     let (now, catalog) = (Instant::now(), state.catalog());
     let soft = state.soft();
     counts.push(soft.dry_runs.counts(now));
-    // it is known of every gateway only since the last one began to count
-    let counting = counts.iter().map(|counts| Duration::from_millis(counts.for_ms)).min().unwrap_or_default();
+    // Counts are complete only since the last gateway started counting.
+    let counting =
+        counts.iter().map(|counts| Duration::from_millis(counts.for_ms)).min().unwrap_or_default();
     let policies = soft.dry_runs.policies(now).map(|(name, service, unchanged)| DryRunPolicyInfo {
         policy: name.to_string(),
         service: service.to_string(),
@@ -46,11 +47,15 @@ pub(in crate::admin) async fn report(
     Json(AccessReport { policies, refusals, others: all.others(), silent: unresponsive })
 }
 
-/// What each other gateway was told; nothing where it does not answer.
-async fn query_siblings(state: &GatewayState, peers: &ClusterPeers) -> Vec<(NodeId, Option<DryRunCounts>)> {
+/// Fetches the counts of every other gateway; `None` for one that does not reply.
+async fn query_siblings(
+    state: &GatewayState,
+    peers: &ClusterPeers,
+) -> Vec<(NodeId, Option<DryRunCounts>)> {
     let mut others: Vec<GatewayFacts> = state.gateways();
-    // no sidecar attaches to a forwarder
-    others.retain(|gateway| gateway.role == GatewayRole::Gateway && gateway.node != state.node.id());
+    // Sidecars never attach to forwarders.
+    others
+        .retain(|gateway| gateway.role == GatewayRole::Gateway && gateway.node != state.node.id());
     join_all(others.into_iter().map(|gateway| async move {
         let reply = peers.request(gateway.node, AskDryRuns {}.into(), PEER_TIMEOUT).await;
         let counts = match reply {
@@ -74,7 +79,7 @@ fn merge_counts(now: Instant, counts: Vec<DryRunCounts>) -> DryRunCounter {
 fn refusal_to_api(catalog: &Catalog, refusal: causeway_model::DryRunRefusal) -> DryRunRefusalInfo {
     let (policies, rule) = match refusal.rule {
         Some((policy, index)) => (vec![policy.to_string()], Some(index)),
-        // then none is enforced: it would be one that allows
+        // No rule allowed the caller. No policy is enforced, or one of its rules would have.
         None => {
             let all = catalog.access_policies_of(&refusal.service);
             let dry_run = all.filter(|(_, policy)| policy.mode() == AccessMode::DryRun);
@@ -113,7 +118,8 @@ mod tests {
         let fixture = Fixture::start().await;
         let empty = AccessReport { policies: vec![], refusals: vec![], others: 0, silent: vec![] };
         assert_eq!(query_siblings(&fixture).await, empty);
-        let policy = serde_json::from_str(r#"{ "service": "pay.shop", "mode": "dry-run" }"#).unwrap();
+        let policy =
+            serde_json::from_str(r#"{ "service": "pay.shop", "mode": "dry-run" }"#).unwrap();
         propose(&fixture, SetAccessPolicy { name: "a.shop".parse().unwrap(), policy }).await;
         let refusal = causeway_model::DryRunRefusal {
             service: "pay.shop".parse().unwrap(),
@@ -151,7 +157,10 @@ mod tests {
         let counts = |refusals, others| DryRunCounts { for_ms: 1, refusals, others };
         let all = merge_counts(
             Instant::now(),
-            vec![counts(vec![refusal("job", 2), refusal("web", 1)], 1), counts(vec![refusal("job", 3)], 4)],
+            vec![
+                counts(vec![refusal("job", 2), refusal("web", 1)], 1),
+                counts(vec![refusal("job", 3)], 4),
+            ],
         );
         let found: Vec<u64> = all.refusals(Instant::now()).map(|refusal| refusal.count).collect();
         assert_eq!((found, all.others()), (vec![5, 1], 5));

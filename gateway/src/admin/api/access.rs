@@ -1,35 +1,35 @@
-//! Who may do what: asked before anybody tries, and rehearsed on those who do.
+//! Types for testing access policies and for dry-run reports.
 
 use super::ApiWarning;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 
-/// May this caller do that?
+/// Request to evaluate access for a caller.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct AccessTestRequest {
-    /// Who asks: a SPIFFE ID, or `NAMESPACE/ACCOUNT` of this cluster.
+    /// The caller: a SPIFFE ID, or `NAMESPACE/ACCOUNT` in this cluster.
     pub from: String,
-    /// `SERVICE.NAMESPACE:PORT`, with `/udp` for a port of datagrams.
+    /// `SERVICE.NAMESPACE:PORT`, with `/udp` for a UDP port.
     pub to: String,
-    /// The request, if it is about one: else about a connection whose bytes nobody reads.
+    /// The HTTP request to evaluate. Without one, an opaque connection is evaluated.
     #[serde(default)]
     pub request: Option<HttpTestRequest>,
 }
 
-/// An HTTP request that is asked about.
+/// The HTTP request of an access test.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default, deny_unknown_fields)]
 pub struct HttpTestRequest {
-    /// Its method.
+    /// Request method.
     pub method: String,
-    /// Its path.
+    /// Request path.
     pub path: String,
-    /// The host that it names.
+    /// Value of the `Host` header.
     pub host: Option<String>,
-    /// Further fields of its header, each with its values.
+    /// Other headers and their values.
     pub headers: BTreeMap<String, Vec<String>>,
-    /// Claims of the end user's token, each with its values.
+    /// Claims of the end user's token and their values.
     pub claims: BTreeMap<String, Vec<String>>,
 }
 
@@ -45,35 +45,36 @@ impl Default for HttpTestRequest {
     }
 }
 
-/// Whether the caller may, and why.
+/// Result of an access test.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct AccessTestResponse {
-    /// The revision of the registry that it is of.
+    /// Registry revision used for the evaluation.
     pub revision: u64,
-    /// Who asked.
+    /// The caller's SPIFFE ID.
     pub from: String,
-    /// What was asked for.
+    /// The destination service and port.
     pub to: String,
-    /// What holds.
+    /// The decision of the enforced policies.
     #[serde(flatten)]
     pub ruling: AccessTestDecision,
-    /// What would hold if the policies in dry-run mode were enforced, too; nothing when there is none.
+    /// The decision if dry-run policies were enforced too; `None` if there are none.
     pub dry_run: Option<AccessTestDecision>,
-    /// Names in the question that are probably mistaken.
+    /// Warnings about names in the request.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub warnings: Vec<ApiWarning>,
 }
 
-/// An outcome and what decided it.
+/// An access decision and its cause.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct AccessTestDecision {
-    /// Whether the caller may.
+    /// Whether access is allowed.
     pub allowed: bool,
-    /// A stable word: `allowed`, `denied`, or why it did not come to the policies.
+    /// Stable code: `allowed`, `denied`, or the reason for a refusal before policies were
+    /// evaluated.
     pub reason: String,
-    /// For the operator.
+    /// Explanation for the operator.
     pub message: String,
-    /// The rule that decided, if one did.
+    /// The deciding rule, if any.
     pub rule: Option<AccessRuleRef>,
 }
 
@@ -82,51 +83,53 @@ pub struct AccessTestDecision {
 pub struct AccessRuleRef {
     /// The policy.
     pub policy: String,
-    /// Its place among the rules, counted from 0.
+    /// Zero-based index of the rule.
     pub index: usize,
     /// `allow` or `deny`.
     pub action: String,
 }
 
-/// What access policies in dry-run mode would have refused.
+/// What dry-run access policies would have refused.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct AccessReport {
-    /// The policies in dry-run mode, by name.
+    /// Dry-run policies, ordered by name.
     pub policies: Vec<DryRunPolicyInfo>,
-    /// Whom they would have refused, by service, rule and caller.
+    /// Would-be refusals, grouped by service, rule and caller.
     pub refusals: Vec<DryRunRefusalInfo>,
-    /// How many more refusals there were, of which nothing else is known.
+    /// Number of additional refusals for which no details were kept.
     pub others: u64,
-    /// Gateways that did not answer: what sidecars told them is missing.
+    /// Gateways that did not reply. Their sidecars' counts are missing.
     pub silent: Vec<String>,
 }
 
 /// An access policy in dry-run mode.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct DryRunPolicyInfo {
-    /// Its name.
+    /// Policy name.
     pub policy: String,
-    /// The service that it is for, or `*.NAMESPACE`.
+    /// The service it applies to, or `*.NAMESPACE`.
     pub service: String,
-    /// Since when every refusal by it is in the report, in seconds since 1970: it changed then, or a gateway began to count.
+    /// Start of the period with complete counts, in Unix seconds: when the policy last changed or a
+    /// gateway started counting.
     pub since: u64,
 }
 
-/// A caller that access policies in dry-run mode would have refused.
+/// A caller that dry-run access policies would have refused.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct DryRunRefusalInfo {
     /// The service that was called.
     pub service: String,
-    /// The policy whose rule denies; where no rule allows, all of the service's.
+    /// The policy with the denying rule, or all dry-run policies of the service if no rule allowed
+    /// the caller.
     pub policies: Vec<String>,
-    /// The place of that rule, counted from 0; nothing where no rule allows.
+    /// Zero-based index of the denying rule; `None` if no rule allowed the caller.
     pub rule: Option<u16>,
-    /// Who called.
+    /// The caller's identity.
     pub caller: String,
-    /// How many connections, flows and requests it were.
+    /// Number of connections, flows and requests.
     pub count: u64,
-    /// When the last was, in seconds since 1970.
+    /// Time of the last refusal, in Unix seconds.
     pub last_at: u64,
-    /// What that one asked for, for example `GET /refunds` or `port 5432`.
+    /// The last refused operation, such as `GET /refunds` or `port 5432`.
     pub last: String,
 }

@@ -1,36 +1,40 @@
-//! What a controller of a platform has workloads serve.
+//! Types with which a platform controller assigns services to workloads.
 
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 use std::net::IpAddr;
 
-/// What instances are to serve. `PUT` replaces all that there was, `PATCH` changes these instances only, and is refused as
-/// `assignments-unknown` by a gateway that has not been told all of it in the last 30 seconds. An empty `PATCH` within that time keeps it.
+/// Assignments of services to instances. `PUT` replaces all assignments. `PATCH` updates only the
+/// listed instances, and fails with `assignments-unknown` if the gateway has no full set from the
+/// last 30 seconds. An empty `PATCH` within that time keeps the set alive.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct AssignmentsRequest {
-    /// The platform's revision that this is of. Sidecars follow the gateway that knows the newest.
+    /// Platform revision of this data. Sidecars follow the gateway with the newest revision.
     pub revision: u64,
-    /// By what sidecars say with `--instance`, such as the UID of a pod; nothing for one that serves nothing any more.
+    /// Services by the sidecar's `--instance` value, such as a pod UID. An empty list removes the
+    /// instance's services.
     pub instances: BTreeMap<String, Vec<ServiceAssignment>>,
-    /// Where they are to take connections for services. An instance that is in either map has what both say of it, and nothing else.
+    /// Listeners by instance. An instance that appears in either map gets exactly what the two maps
+    /// list for it.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub listeners: BTreeMap<String, Vec<ListenerAssignment>>,
 }
 
-/// A port on which an instance is to take connections for a service: a proxy for callers that have no sidecar.
+/// A port on which an instance accepts connections for a service, as a proxy for clients without a
+/// sidecar.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct ListenerAssignment {
-    /// Where it listens.
+    /// The port to listen on.
     pub listen: u16,
     /// `SERVICE.NAMESPACE`.
     pub service: String,
-    /// The port of the service.
+    /// The service port.
     pub port: u16,
 }
 
-/// A service that an instance is to serve.
+/// A service assigned to an instance.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct ServiceAssignment {
@@ -38,19 +42,19 @@ pub struct ServiceAssignment {
     pub service: String,
     /// Its ports.
     pub ports: Vec<PortAssignment>,
-    /// `healthy`; `unhealthy` while the platform does not let it take requests; `draining` once it is about to stop.
+    /// `healthy`, `unhealthy` (the platform considers it not ready) or `draining` (about to stop).
     pub health: String,
 }
 
-/// A port of a service, and where its application listens.
+/// Maps a service port to the application's port.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct PortAssignment {
-    /// The port that clients name, such as `80/http`.
+    /// The port that clients use, such as `80/http`.
     pub port: String,
     /// The application's port.
     pub target: u16,
-    /// Its address, for an instance that is a proxy for others; its own loopback unless given.
+    /// The application's address, if the instance is a proxy for others. Defaults to loopback.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub host: Option<IpAddr>,
 }

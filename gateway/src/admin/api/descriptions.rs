@@ -1,19 +1,20 @@
-//! What the platforms of linked clusters tell each other of exported services.
+//! Descriptions of exported services that the platforms of linked clusters exchange.
 
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
 use std::collections::BTreeMap;
 
-/// What the platform of this cluster says of its services; replaces what it said before. Gateways pass it on to the clusters that a service is
-/// exported to, and do not look into it.
+/// Replaces the local platform's service descriptions. Gateways treat them as opaque and forward
+/// them to the clusters that each service is exported to.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct DescriptionsRequest {
-    /// The platform's revision that this is of.
+    /// Platform revision of this data.
     pub revision: u64,
     /// By `SERVICE.NAMESPACE`; each at most 8 KiB as JSON.
     pub services: BTreeMap<String, Value>,
 }
 
-/// What the platforms of linked clusters say of the services that they export to this one: by cluster, and then by `SERVICE.NAMESPACE`.
+/// Descriptions of the services exported to this cluster, by cluster and then by
+/// `SERVICE.NAMESPACE`.
 pub type PeerDescriptions = BTreeMap<String, BTreeMap<String, Value>>;

@@ -1,70 +1,72 @@
-//! Who may use the admin API, and what was done with it.
+//! Types for admin credentials and the audit log.
 
 use serde::{Deserialize, Serialize};
 
-/// Makes a credential for a person or a program.
+/// Request to create a credential for a person or a program.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct CreateCredentialRequest {
-    /// Whom it is for, as the audit will say: a DNS label.
+    /// Name of the holder, as shown in the audit log. Must be a DNS label.
     pub name: String,
-    /// `viewer` reads, `operator` changes what services do, `admin` changes whom the cluster trusts, too.
+    /// `viewer` can read, `operator` can also configure services, `admin` can also change what the
+    /// cluster trusts.
     pub role: String,
-    /// For how long it is good, in seconds; 90 days unless given, at most 366.
+    /// Lifetime, in seconds. Defaults to 90 days; at most 366 days.
     #[serde(default)]
     pub ttl_seconds: Option<u64>,
 }
 
-/// A credential that was made.
+/// A newly created credential.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct CreatedCredential {
-    /// Its id.
+    /// Credential ID.
     pub id: String,
-    /// The credential: shown once and stored nowhere.
+    /// The credential itself. It is returned once and never stored.
     pub credential: String,
-    /// When it ends, in seconds since 1970.
+    /// Expiry, in Unix seconds.
     pub expires_at: u64,
 }
 
 /// A credential in the registry.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct CredentialInfo {
-    /// Whom it is for. `gateways` is the one that gateways write into the contexts of their hosts.
+    /// Name of the holder. `gateways` is the shared credential that gateways write into their
+    /// hosts' contexts.
     pub name: String,
-    /// Its id; nothing for that of gateways until it is replaced for the first time.
+    /// Credential ID; `None` for the shared credential until it is first replaced.
     pub id: Option<String>,
     /// As in [`CreateCredentialRequest`].
     pub role: String,
-    /// When it ends, in seconds since 1970; nothing if it does not.
+    /// Expiry, in Unix seconds; `None` if it never expires.
     pub expires_at: Option<u64>,
     /// `valid`, `expired` or `revoked`.
     pub state: String,
-    /// Who made it.
+    /// Who created it.
     pub created_by: Option<String>,
 }
 
-/// Which part of the audit is asked for.
+/// Query parameters of `/v1/audit`.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct AuditQuery {
-    /// At most so many entries; 50 unless given, at most 1,000.
+    /// Maximum number of entries. Defaults to 50; at most 1,000.
     #[serde(default)]
     pub limit: Option<usize>,
 }
 
-/// A change that was made, or refused.
+/// An applied or refused change.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct AuditEntryInfo {
-    /// The registry's revision that it made.
+    /// Registry revision of the entry.
     pub revision: u64,
-    /// When, in seconds since 1970, by the clock of the gateway that was asked.
+    /// Time on the gateway that received the request, in Unix seconds.
     pub at: u64,
-    /// Who asked: an operator with the address that the request came from, a workload, or a gateway.
+    /// Who requested it: an operator with the source address, a workload or a gateway.
     pub by: String,
-    /// What was done: `export`.
+    /// Name of the command, such as `export`.
     pub command: String,
-    /// What it was about.
+    /// What the command applied to.
     pub subject: String,
-    /// Why it was refused, if it was.
+    /// The reason, if it was refused.
     pub refused: Option<String>,
 }

@@ -1,33 +1,34 @@
-//! Resources: what operators want of a cluster, as documents that are kept in files.
+//! Types for resources: the desired state of a cluster as declarative documents.
 
 use super::ApiWarning;
 use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value};
 
-/// The form that documents have.
+/// The `apiVersion` of documents.
 pub const API_VERSION: &str = "causeway/v1";
-/// The most documents that are applied together: while they are looked at, each takes far more memory than in the request.
+/// Maximum number of documents per apply. Planning needs far more memory per document than the
+/// request does.
 pub const MAX_DOCUMENTS: usize = 50_000;
 
-/// One resource: what is wanted (`spec`), and what has become of it (`status`).
+/// A resource with its desired (`spec`) and observed (`status`) state.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase", deny_unknown_fields)]
 pub struct ResourceDocument {
     /// [`API_VERSION`].
     pub api_version: String,
-    /// `Service`, `AccessPolicy`, `Export`, `Link`.
+    /// The resource kind, such as `Service`, `AccessPolicy`, `Export` or `Link`.
     pub kind: String,
-    /// What it is called.
+    /// Identifies the resource.
     pub metadata: ResourceMetadata,
-    /// What is wanted. Fields that are left out have their defaults.
+    /// Desired state. Omitted fields take their defaults.
     #[serde(default)]
     pub spec: Map<String, Value>,
-    /// What is known of it beside that. It is only shown: applying a document pays no attention to it.
+    /// Observed state. Read-only: ignored when the document is applied.
     #[serde(default, skip_serializing_if = "Map::is_empty")]
     pub status: Map<String, Value>,
 }
 
-/// What a resource is called.
+/// Metadata of a resource.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct ResourceMetadata {
@@ -35,154 +36,154 @@ pub struct ResourceMetadata {
     pub name: String,
 }
 
-/// Documents to be applied: all of them, or none if one of them is wrong.
+/// Request to apply documents. If any is invalid, none is applied.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct ApplyRequest {
-    /// The documents, each as a [`ResourceDocument`]. A `spec` may hold secrets that no answer
-    /// repeats.
+    /// The documents, each a [`ResourceDocument`]. Secrets in a `spec` are never echoed in
+    /// responses.
     pub documents: Vec<Value>,
-    /// Only say what would be done.
+    /// Report what would change without changing anything.
     #[serde(default)]
     pub dry_run: bool,
 }
 
-/// What became of the documents, in their order.
+/// Results of an apply, in document order.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ApplyResponse {
-    /// One for each document.
+    /// One result per document.
     pub documents: Vec<AppliedDocument>,
 }
 
-/// What became of one document.
+/// Result for one document.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct AppliedDocument {
     /// Its kind.
     pub kind: String,
     /// Its name.
     pub name: String,
-    /// What it takes.
+    /// The action it requires.
     pub action: ApplyAction,
-    /// How far that is.
+    /// How far the action got.
     pub state: ApplyProgress,
-    /// What it changes.
+    /// The fields that change.
     pub changes: Vec<FieldChange>,
-    /// The fields whose part of it was done, where it failed half-way.
+    /// Fields that were already applied, if the document failed partway.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub done: Vec<String>,
-    /// Names in the document that are probably mistaken.
+    /// Warnings about names in the document.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub warnings: Vec<ApiWarning>,
-    /// The `spec` as it is; only of a dry run, nothing when there is none.
+    /// The current `spec`, if the resource exists. Dry runs only.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub before: Option<Value>,
-    /// The `spec` as it will be, without secrets; only of a dry run.
+    /// The resulting `spec`, without secrets. Dry runs only.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub after: Option<Value>,
 }
 
-/// What a document takes.
+/// The action that a document requires.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 pub enum ApplyAction {
-    /// There is no such resource yet.
+    /// The resource is new.
     Created,
-    /// There is, and it is changed.
+    /// The resource exists and changes.
     Configured,
-    /// Nothing.
+    /// The resource already matches the document.
     Unchanged,
 }
 
-/// How far a document is.
+/// How far applying a document got.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 pub enum ApplyProgress {
-    /// It was a dry run.
+    /// Dry run: nothing was applied.
     Planned,
-    /// It is as the document says.
+    /// The resource matches the document.
     Done,
-    /// It was refused; [`AppliedDocument::done`] says what of it was done before.
+    /// Refused. [`AppliedDocument::done`] lists the parts that were already applied.
     Failed,
-    /// One before it was refused.
+    /// Skipped because an earlier document was refused.
     NotTried,
 }
 
 /// A field that changes.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct FieldChange {
-    /// Where it is in the document: `spec.to`.
+    /// Location in the document, such as `spec.to`.
     pub path: String,
-    /// What it is; null when it is not there.
+    /// Old value; null if absent.
     pub from: Value,
-    /// What it will be; null when it will not be there.
+    /// New value; null if absent.
     pub to: Value,
 }
 
-/// Why documents were not applied. It is a [`super::ApiProblem`] with more to tell.
+/// Error body of a failed apply: a [`super::ApiProblem`] with per-document details.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ApplyProblem {
-    /// A stable word: `invalid-documents`, or why the registry refused.
+    /// Stable code: `invalid-documents`, or the registry's refusal reason.
     pub reason: String,
-    /// For the operator.
+    /// Message for the operator.
     pub message: String,
-    /// Every mistake of every document; nothing was changed if there are any.
+    /// Validation errors of all documents. If there are any, nothing was changed.
     #[serde(default)]
     pub mistakes: Vec<DocumentError>,
-    /// What was done and what not, when the registry refused on the way.
+    /// Progress of each document, if the registry refused a change partway.
     #[serde(default)]
     pub documents: Vec<AppliedDocument>,
 }
 
-/// What is wrong with a document.
+/// A validation error in a document.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct DocumentError {
-    /// Which document of the request, counted from 0.
+    /// Zero-based index of the document in the request.
     pub document: usize,
-    /// Its kind, if it says so.
+    /// The document's kind, if given.
     pub kind: Option<String>,
-    /// Its name, if it says so.
+    /// The document's name, if given.
     pub name: Option<String>,
-    /// Where in the document: `spec.to[1]`; empty for the document itself.
+    /// Location in the document, such as `spec.to[1]`; empty for the whole document.
     pub path: String,
-    /// What stands there, as JSON of at most 128 characters; never a secret.
+    /// The offending value as JSON, truncated to 128 characters. Never a secret.
     pub value: Option<String>,
-    /// A stable word.
+    /// Stable, machine-readable error code.
     pub reason: String,
-    /// What is wrong with it, and what to write instead.
+    /// What is wrong and how to fix it.
     pub rule: String,
 }
 
-/// Which resources of a kind are asked for.
+/// Pagination parameters for listing resources.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default, deny_unknown_fields)]
 pub struct ResourceQuery {
-    /// At most so many; 1,000 unless given, at most 10,000.
+    /// Page size. Defaults to 1,000; at most 10,000.
     pub limit: Option<usize>,
-    /// Those after this name.
+    /// Start after this name.
     pub after: Option<String>,
 }
 
 /// Resources of one kind, ordered by name.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ResourcePage {
-    /// The revision of the registry that it shows.
+    /// Registry revision of this page.
     pub revision: u64,
     /// The resources.
     pub items: Vec<ResourceDocument>,
-    /// Give this as `after` for the next page; nothing when this is the last.
+    /// Value of `after` for the next page; `None` on the last page.
     pub next: Option<String>,
 }
 
-/// A kind of resource, for whoever writes documents.
+/// Reference information about a resource kind.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct KindInfo {
-    /// Its name in documents: `Export`.
+    /// Name in documents, such as `Export`.
     pub name: String,
-    /// Its name in lists: `exports`.
+    /// Plural name, such as `exports`.
     pub plural: String,
-    /// What it is, in a sentence.
+    /// One-sentence description.
     pub about: String,
-    /// A document of it, in YAML.
+    /// Example document, in YAML.
     pub example: String,
     /// The schema of its documents (JSON Schema, draft 2020-12).
     pub schema: Value,

@@ -1,15 +1,16 @@
-//! Services: what is asked for, pages, one in detail, and what a watch tells.
+//! Types for service queries, pages, details and watch events.
 
 use super::ApiWarning;
 use serde::{Deserialize, Serialize};
 use std::cmp::Reverse;
 use std::net::{Ipv4Addr, Ipv6Addr};
 
-/// Which services are asked for. What is said of an offer must hold for one and the same offer of the service.
+/// Query parameters of `/v1/services`. All offer filters must match the same offer.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 #[serde(default, deny_unknown_fields)]
 pub struct ServiceQuery {
-    /// `SERVICE.NAMESPACE` or `SERVICE` in any namespace; `*` stands for any part of either: `pay*.shop`.
+    /// `SERVICE.NAMESPACE`, or `SERVICE` in any namespace. `*` is a wildcard in either part:
+    /// `pay*.shop`.
     pub name: Option<String>,
     /// Only those in this namespace.
     pub namespace: Option<String>,
@@ -17,41 +18,42 @@ pub struct ServiceQuery {
     pub region: Option<String>,
     /// Only those with an offer that has endpoints in this zone.
     pub zone: Option<String>,
-    /// Only those with an offer of this cluster.
+    /// Only those with an offer from this cluster.
     pub cluster: Option<String>,
-    /// Only those with an offer in this health.
+    /// Only those with an offer of this health.
     pub health: Option<OfferHealth>,
-    /// Only those with a stale offer: the link it came over is silent.
+    /// Only those with an offer imported over a stale link.
     pub stale: bool,
-    /// Only those with an offer from there.
+    /// Only those with an offer of this origin.
     pub origin: Option<OfferOrigin>,
-    /// Also those that have had no endpoint for a day, which a list leaves out unless it is asked for one name or for services without
-    /// endpoints.
+    /// Include services that have had no endpoint for a day. By default they are listed only when
+    /// the query names one service or selects services without endpoints.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub idle: bool,
-    /// Only those with this port: `80`, or `80/http` to name the protocol too.
+    /// Only those with this port: `80`, or `80/http` to match the protocol too.
     pub port: Option<String>,
-    /// The order; another one than by name looks at every service, and has no further pages.
+    /// Sort order. Any order other than by name scans all services and returns a single page.
     pub sort: ServiceOrder,
-    /// At most so many; 100 unless given, at most 1000.
+    /// Page size. Defaults to 100; at most 1000.
     pub limit: Option<usize>,
-    /// Those after this name, which need not exist.
+    /// Start after this name, which need not exist.
     pub after: Option<String>,
-    /// Stream what changes after the first answer.
+    /// Stream changes after the initial snapshot.
     pub watch: bool,
-    /// Go on with a watch after this cursor of it, which may be of another gateway of the cluster.
+    /// Resume a watch from this cursor, which may come from another gateway of the cluster.
     pub resume: Option<String>,
-    /// With `resume`: tell everything, but nothing older than the cursor. For who lost what it knew after that.
+    /// With `resume`: send a full snapshot that is at least as new as the cursor. For clients that
+    /// lost their cache.
     pub anew: bool,
 }
 
-/// How an offer does.
+/// Health of an offer.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
 pub enum OfferHealth {
-    /// At least one endpoint takes new requests.
+    /// At least one endpoint accepts new requests.
     Healthy,
-    /// There are endpoints, but none takes new requests.
+    /// There are endpoints, but none accepts new requests.
     Unhealthy,
     /// There is no endpoint.
     None,
@@ -63,11 +65,11 @@ pub enum OfferHealth {
 pub enum OfferOrigin {
     /// This cluster.
     Local,
-    /// A linked one.
+    /// A linked cluster.
     Imported,
 }
 
-/// An order of services. Equal ones are in the order of their names.
+/// Sort order of services. Ties are ordered by name.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
 pub enum ServiceOrder {
@@ -76,13 +78,13 @@ pub enum ServiceOrder {
     Name,
     /// By the cluster of the nearest offer.
     Cluster,
-    /// Those with the fewest healthy endpoints first.
+    /// Fewest healthy endpoints first.
     Healthy,
-    /// Those whose stalest offer has been so for the longest time first.
+    /// Longest-stale offer first.
     Stale,
 }
 
-/// The place of a service in an order.
+/// Sort key of a service.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct ServiceSortKey {
     rank: (u64, Reverse<u64>, String),
@@ -91,18 +93,20 @@ pub struct ServiceSortKey {
 }
 
 impl ServiceOrder {
-    /// The place of `service` in this order.
+    /// Returns the sort key of `service` in this order.
     pub fn key(self, service: &ServiceInfo) -> ServiceSortKey {
         let none = (0, Reverse(0), String::new());
         let rank = match self {
             Self::Name => none,
-            Self::Cluster => {
-                (0, Reverse(0), service.offers.first().map(|o| o.cluster.clone()).unwrap_or_default())
-            }
+            Self::Cluster => (
+                0,
+                Reverse(0),
+                service.offers.first().map(|o| o.cluster.clone()).unwrap_or_default(),
+            ),
             Self::Healthy => {
                 (service.offers.iter().map(|offer| u64::from(offer.healthy)).sum(), none.1, none.2)
             }
-            // one that is stale for less than a second still comes before those that are not
+            // An offer that is stale for under a second still sorts before fresh ones.
             Self::Stale => {
                 let stalest = service.offers.iter().filter_map(|offer| offer.stale_for).max();
                 (0, Reverse(stalest.map_or(0, |age| age.saturating_add(1))), none.2)
@@ -116,87 +120,88 @@ impl ServiceOrder {
 /// A page of services.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub struct ServicePage {
-    /// The gateway that answers.
+    /// The responding gateway.
     pub node: String,
-    /// The revision of the registry that it shows.
+    /// Registry revision of this page.
     pub revision: u64,
-    /// How long the gateway took, in microseconds.
+    /// Processing time, in microseconds.
     pub took_us: u64,
-    /// How many services it looked at.
+    /// Number of services scanned.
     pub looked_at: u64,
-    /// How many are meant in all; known only when the order made it look at each of them.
+    /// Total number of matches; only known if the sort order required a full scan.
     pub matched: Option<u64>,
-    /// The services, in the order that was asked for.
+    /// The services, in the requested order.
     pub services: Vec<ServiceInfo>,
-    /// Give this as `after` for the next page; nothing when this is the last. A page that looked at a great many services
-    /// without finding enough has fewer than were asked for, and a next one.
+    /// Value of `after` for the next page; `None` on the last page. A page that hits the scan limit
+    /// can be short and still have a next page.
     pub next: Option<String>,
-    /// How many services the page leaves out because they have had no endpoint for a day.
+    /// Number of services omitted because they have had no endpoint for a day.
     #[serde(default, skip_serializing_if = "is_zero")]
     pub idle: u64,
-    /// Names in the request that are probably mistaken; only of a page without services.
+    /// Warnings about names in the request; only set on an empty page.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub warnings: Vec<ApiWarning>,
 }
 
-#[expect(clippy::trivially_copy_pass_by_ref, reason = "serde calls it")]
+#[expect(clippy::trivially_copy_pass_by_ref, reason = "serde requires this signature")]
 fn is_zero(number: &u64) -> bool {
     *number == 0
 }
 
-/// What a watch reports: one JSON object a line.
+/// A watch event, sent as one JSON object per line.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 #[serde(tag = "type", rename_all = "lowercase")]
 pub enum ServiceEvent {
-    /// What follows up to `synced` is everything there is: what was told before and is not in it is no more.
+    /// Starts a full snapshot that ends at `synced`. Services that are not in it have been removed.
     Snapshot {
-        /// The gateway that tells it.
+        /// The sending gateway.
         node: String,
-        /// The revision of its registry.
+        /// Its registry revision.
         revision: u64,
     },
-    /// What follows is what changed since the cursor that was given.
+    /// The following events are the changes since the given cursor.
     Resumed {
-        /// The gateway that tells it.
+        /// The sending gateway.
         node: String,
-        /// The revision of its registry.
+        /// Its registry revision.
         revision: u64,
     },
-    /// The service is as it is here.
+    /// A service was added or changed.
     Set {
         /// The service.
         service: ServiceInfo,
     },
-    /// The service is no more.
+    /// A service was removed.
     Removed {
         /// Its name.
         name: String,
     },
-    /// Everything that exists has been told; what follows are changes.
+    /// The initial state is complete; later events are changes.
     Synced {
-        /// The revision.
+        /// Registry revision.
         revision: u64,
     },
-    /// Everything up to here has been told: a watch that gives this as `resume` goes on from here.
+    /// A checkpoint. Pass the cursor as `resume` to continue from here.
     Cursor {
-        /// The revision.
+        /// Registry revision.
         revision: u64,
         /// The cursor.
         cursor: String,
     },
 }
 
-/// A service wherever it runs.
+/// A service across all clusters.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub struct ServiceInfo {
     /// `SERVICE.NAMESPACE`
     pub name: String,
-    /// Who offers it, nearest first.
+    /// Its offers, nearest first.
     pub offers: Vec<OfferInfo>,
 }
 
 impl ServiceInfo {
-    /// The service without what changes by time alone: for how long offers have been stale. That they are is kept.
+    /// Returns a copy with stale durations set to zero, so that it does not change over time alone.
+    /// Stale offers stay marked as stale.
     #[must_use]
     pub fn without_ages(&self) -> Self {
         let mut state = self.clone();
@@ -218,26 +223,26 @@ pub struct OfferInfo {
     pub zones: Vec<String>,
     /// `80/tcp` and so on.
     pub ports: Vec<String>,
-    /// Endpoints that take new requests.
+    /// Number of endpoints that accept new requests.
     pub healthy: u32,
-    /// Endpoints in all.
+    /// Total number of endpoints.
     pub total: u32,
     /// `local` or `imported`.
     pub origin: String,
-    /// To whom it is exported, if it is local: `*` stands for every linked cluster.
+    /// Export targets of a local offer; `*` means every linked cluster.
     pub exported_to: Vec<String>,
     /// The SPIFFE IDs that may serve it.
     pub identities: Vec<String>,
-    /// For how long the link it came over has been silent, in seconds.
+    /// How long the link it was imported over has been stale, in seconds.
     pub stale_for: Option<u64>,
-    /// Endpoints that are known here; for an imported service those in use.
+    /// Endpoints known to this gateway; for an imported service, only those in use.
     pub endpoints: Vec<EndpointInfo>,
 }
 
 /// An endpoint.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub struct EndpointInfo {
-    /// The instance.
+    /// Workload ID of the instance.
     pub workload: String,
     /// Its region.
     pub region: String,
@@ -249,26 +254,26 @@ pub struct EndpointInfo {
     pub weight: u16,
 }
 
-/// Everything that a gateway knows of a service.
+/// Full details of a service, as seen by one gateway.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub struct ServiceDetail {
     /// `SERVICE.NAMESPACE`
     pub name: String,
-    /// The gateway that answers.
+    /// The responding gateway.
     pub node: String,
-    /// The revision of the registry that it shows.
+    /// Registry revision of this response.
     pub revision: u64,
-    /// How long the gateway took, in microseconds.
+    /// Processing time, in microseconds.
     pub took_us: u64,
-    /// The virtual addresses of the service and of its names that are pinned to a cluster, of those that were asked for so far.
+    /// Virtual addresses allocated so far for the service and its cluster-pinned names.
     pub vips: Vec<ServiceVip>,
-    /// Who offers it, nearest first.
+    /// Its offers, nearest first.
     pub offers: Vec<OfferDetail>,
-    /// Offers that do not count here.
+    /// Offers that this cluster excludes.
     pub left_out: Vec<ExcludedOffer>,
 }
 
-/// The virtual address of a name: where applications connect to.
+/// The virtual address that applications use for a name.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ServiceVip {
     /// `SERVICE.NAMESPACE`, or `SERVICE.NAMESPACE@CLUSTER` when it is pinned to a cluster.
@@ -279,50 +284,50 @@ pub struct ServiceVip {
     pub v6: Ipv6Addr,
 }
 
-/// An offer, and how its cluster is reached.
+/// An offer and the paths to its cluster.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub struct OfferDetail {
-    /// The offer. Of a local one up to 1,000 endpoints are shown.
+    /// The offer. A local offer lists up to 1,000 endpoints.
     #[serde(flatten)]
     pub offer: OfferInfo,
-    /// The link that it came over; nothing for the own cluster's.
+    /// The link it was imported over; `None` for a local offer.
     pub link: Option<ServiceLink>,
-    /// The cluster's gateways, as the one that answers reaches them.
+    /// The cluster's gateways, as seen from the responding gateway.
     pub gateways: Vec<PathGateway>,
 }
 
-/// The link that an offer came over.
+/// The link that an offer was imported over.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub struct ServiceLink {
-    /// `up`, `stale` (silent) or `down` (no gateway of it answers).
+    /// `up`, `stale` (unresponsive) or `down` (no peer gateway responds).
     pub state: String,
-    /// For how long it has been silent, in seconds.
+    /// How long the link has been stale, in seconds.
     pub stale_for: Option<u64>,
-    /// When it was made, in seconds since 1970.
+    /// When the link was established, in Unix seconds.
     pub established_at: u64,
 }
 
-/// A gateway on the way to a cluster's endpoints.
+/// A gateway on the path to a cluster's endpoints.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub struct PathGateway {
-    /// Its node id.
+    /// Node ID.
     pub node: String,
-    /// Where it is reached; nothing for the gateway that answers.
+    /// Its address; `None` for the responding gateway.
     pub addr: Option<String>,
-    /// Whether it answers probes.
+    /// Whether it responds to probes.
     pub answers: bool,
-    /// The round-trip time to it, in microseconds.
+    /// Round-trip time, in microseconds.
     pub rtt_us: Option<u32>,
 }
 
-/// An offer that does not count.
+/// An offer that is excluded from its service.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ExcludedOffer {
-    /// The cluster that makes it.
+    /// The offering cluster.
     pub cluster: String,
-    /// A stable word.
+    /// Stable, machine-readable code.
     pub reason: String,
-    /// Why, for the operator.
+    /// Explanation for the operator.
     pub why: String,
 }
 
@@ -358,7 +363,11 @@ mod tests {
             services.sort_by_key(|service| by.key(service));
             services.each_ref().map(|service| service.name.clone())
         };
-        assert_eq!(order(ServiceOrder::Name), ["a.a", "b.a", "a.b"], "namespaces first, as pages are");
+        assert_eq!(
+            order(ServiceOrder::Name),
+            ["a.a", "b.a", "a.b"],
+            "namespaces first, as pages are"
+        );
         assert_eq!(order(ServiceOrder::Cluster), ["a.a", "a.b", "b.a"]);
         assert_eq!(order(ServiceOrder::Healthy), ["a.b", "a.a", "b.a"]);
         assert_eq!(order(ServiceOrder::Stale), ["a.a", "a.b", "b.a"]);

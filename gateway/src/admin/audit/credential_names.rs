@@ -1,15 +1,15 @@
-//! Whose credentials the audit is about: its entries are kept as they were written, with the ids of credentials only.
+//! Resolves credential IDs in audit entries to names. Stored entries are never rewritten.
 
 use crate::admin::credentials::SHARED_NAME;
 use causeway_catalog::{Catalog, TokenKind};
 use std::collections::BTreeMap;
 
-/// The entries about a credential that was made: the id, and whose it is.
+/// Command of the entries that record a new credential's ID and holder.
 const CREATE_COMMAND: &str = "create-credential";
-/// How earlier releases called whoever showed the shared credential.
+/// Name of the shared credential in entries written by earlier releases.
 const LEGACY_SHARED_NAME: &str = "operator";
 
-/// The names of credentials by their ids, also of those that are gone if the audit still has their beginning.
+/// Credential names by ID, including deleted credentials whose creation is still in the audit log.
 pub(super) struct CredentialNames(BTreeMap<String, String>);
 
 impl CredentialNames {
@@ -26,7 +26,7 @@ impl CredentialNames {
         Self(names)
     }
 
-    /// What `command` was about.
+    /// Formats the subject of `command` for display.
     pub(super) fn subject(&self, command: &str, subject: &str) -> String {
         if command == CREATE_COMMAND
             && let Some((id, name, role)) = parse_subject(subject)
@@ -34,24 +34,27 @@ impl CredentialNames {
             return format!("{id} for {name} with the role {role}");
         }
         match self.0.get(subject) {
-            Some(name) if command == "revoke-token" => format!("{subject}, the credential of {name}"),
+            Some(name) if command == "revoke-token" => {
+                format!("{subject}, the credential of {name}")
+            }
             _ => subject.to_owned(),
         }
     }
 
-    /// Who asked, by the name that the list of credentials has.
+    /// Formats the actor, using the name shown in the credential list.
     pub(super) fn actor(&self, by: &str) -> String {
         let (name, address) =
             by.split_once(" at ").map_or((by, None), |(name, address)| (name, Some(address)));
-        // a person may have that name, too
+        // A named credential may have the same name.
         if name != LEGACY_SHARED_NAME || self.0.values().any(|known| known == name) {
             return by.to_owned();
         }
-        address.map_or_else(|| SHARED_NAME.to_owned(), |address| format!("{SHARED_NAME} at {address}"))
+        address
+            .map_or_else(|| SHARED_NAME.to_owned(), |address| format!("{SHARED_NAME} at {address}"))
     }
 }
 
-/// The id, name and role in the subject of a credential's beginning: `ID for operator NAME with role ROLE`.
+/// Parses the ID, name and role from `ID for operator NAME with role ROLE`.
 fn parse_subject(subject: &str) -> Option<(&str, &str, &str)> {
     let (id, owner) = subject.split_once(" for operator ")?;
     let (name, role) = owner.split_once(" with role ")?;
@@ -64,15 +67,22 @@ mod tests {
     use causeway_catalog::{CommandBody, CreateToken, OperatorRole, RevokeToken};
 
     fn names(of: &[(&str, &str)]) -> CredentialNames {
-        CredentialNames(of.iter().map(|(id, name)| ((*id).to_owned(), (*name).to_owned())).collect())
+        CredentialNames(
+            of.iter().map(|(id, name)| ((*id).to_owned(), (*name).to_owned())).collect(),
+        )
     }
 
     #[test]
     fn a_credential_is_told_by_its_name() {
         let id = causeway_catalog::TokenId([7; 8]);
         let kind = TokenKind::Operator { name: "ana".parse().unwrap(), role: OperatorRole::Viewer };
-        let create =
-            CommandBody::from(CreateToken { id, verifier: [0; 32].into(), kind, uses: 1, expires_at: 1 });
+        let create = CommandBody::from(CreateToken {
+            id,
+            verifier: [0; 32].into(),
+            kind,
+            uses: 1,
+            expires_at: 1,
+        });
         let revoke = CommandBody::from(RevokeToken { id });
         let names = names(&[(&id.to_string(), "ana")]);
         let told = |command: &CommandBody| names.subject(command.name(), &command.subject());

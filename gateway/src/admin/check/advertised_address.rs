@@ -1,31 +1,34 @@
-//! Another cluster behind the addresses that this gateway advertises: most often one of the same name, made by a second replica that was
-//! started without `--join`.
+//! Detects another cluster at this gateway's advertised address. It usually has the same name,
+//! because a second replica was started without `--join`.
 
 use super::failed;
 use crate::admin::api::CheckResult;
 use crate::node::AddressOccupant;
 use causeway_model::ClusterFacts;
 
-/// `occupant` answers where this gateway of `own` is to be reached.
+/// Reports that `occupant` responds at the advertised address of this gateway, which belongs to
+/// `own`.
 pub(super) fn check(own: &ClusterFacts, occupant: &AddressOccupant) -> CheckResult {
     const NAME: &str = "advertised address";
-    let seen = format!("gateway {} of another cluster answers at {}", occupant.id, occupant.addr);
+    let seen = format!("gateway {} of another cluster responds at {}", occupant.id, occupant.addr);
     if !occupant.belongs_to(&own.name, None) {
-        let cause = "this gateway advertises an address that leads to another cluster, or to both in turn";
+        let cause = "this gateway advertises an address that leads to another cluster, or \
+            alternates between the two";
         return failed(
             NAME,
             seen,
             cause,
-            "give this gateway another --advertise, or take one of the two out of the load balancer",
+            "change this gateway's --advertise, or remove one of the two from the load balancer",
         );
     }
     let cause = format!(
-        "there are two clusters with the name {}, each with its own services, tokens and certificates: a second gateway was probably \
-         started for the first time without --join",
+        "there are two clusters named {}, each with its own services, tokens and certificates: a \
+         second gateway was probably first started without --join",
         own.name
     );
-    let fix = "stop the gateway of the cluster that is to go, and start it with an empty --data-dir and a token of the other one: \
-               `causeway token create --role gateway` there, --join or --join-file here";
+    let fix = "stop the gateway of the unwanted cluster and restart it with an empty --data-dir \
+        and a token from the other cluster: create one with `causeway token create --role gateway` \
+        and pass it with --join or --join-file";
     failed(NAME, seen, cause, fix)
 }
 
@@ -47,9 +50,12 @@ mod tests {
             id: SpiffeId::gateway(&domain.parse().unwrap(), NodeId(7)),
         };
         let same = check(&own, &at("iad-ba9876543210.mesh"));
-        assert!(same.cause.unwrap().contains("two clusters with the name iad"));
+        assert!(same.cause.unwrap().contains("two clusters named iad"));
         assert!(same.fix.unwrap().contains("--join"));
         let other = check(&own, &at("phx-ba9876543210.mesh"));
-        assert!(other.seen.contains("gw.example.org:7443") && other.fix.unwrap().contains("--advertise"));
+        assert!(
+            other.seen.contains("gw.example.org:7443")
+                && other.fix.unwrap().contains("--advertise")
+        );
     }
 }

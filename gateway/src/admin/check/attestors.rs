@@ -1,32 +1,41 @@
-//! Attestors whose keys this gateway does not have, or cannot renew.
+//! Checks for attestors whose keys this gateway lacks or cannot refresh.
 
 use super::{failed, ok, pluralize, warning};
 use crate::admin::api::CheckResult;
 use crate::sessions::FailingAttestor;
 
-/// A check for each attestor in `failing`, or one that says that all `count` are fine; none where there is no attestor.
+/// Returns one result per failing attestor, a single `ok` if all `count` are fine, or nothing if
+/// there are no attestors.
 pub(super) fn check(count: usize, failing: &[FailingAttestor]) -> Vec<CheckResult> {
     if count > 0 && failing.is_empty() {
         return vec![ok(
             "attestors",
-            format!("the keys of {} are known, or being fetched", pluralize(count, "attestor")),
+            format!("the keys of {} are available or being fetched", pluralize(count, "attestor")),
         )];
     }
     failing.iter().map(check_failing).collect()
 }
 
-fn check_failing(FailingAttestor { name, cause, has_cached_keys }: &FailingAttestor) -> CheckResult {
+fn check_failing(
+    FailingAttestor { name, cause, has_cached_keys }: &FailingAttestor,
+) -> CheckResult {
     let title = format!("attestor {name}");
     let fix = format!(
-        "let this host reach the address, or correct jwksUri, certificateAuthority or jwks in the document (`causeway get attestor {name} \
-         -o yaml`, `causeway explain attestor`); the gateway tries again by itself"
+        "make the address reachable from this host, or correct jwksUri, certificateAuthority or \
+         jwks in the document (`causeway get attestor {name} -o yaml`, `causeway explain \
+         attestor`); the gateway retries automatically"
     );
     if *has_cached_keys {
-        let seen =
-            "its keys cannot be renewed: workloads join by those that were fetched before, for a day at most";
+        let seen = "its keys cannot be refreshed: workloads can join with the cached keys for at \
+            most a day";
         return warning(title, seen, cause, fix);
     }
-    failed(title, "its keys are missing: no workload can join by it through this gateway", cause, fix)
+    failed(
+        title,
+        "its keys are missing: no workload can use it to join through this gateway",
+        cause,
+        fix,
+    )
 }
 
 #[cfg(test)]
@@ -45,7 +54,9 @@ mod tests {
             let [found] = &check(1, &failing(has_cached_keys))[..] else { panic!("one for each") };
             assert_eq!((found.name.as_str(), found.state.as_str()), ("attestor prod", state));
             assert_eq!(found.cause.as_deref(), Some("cannot connect: connection refused"));
-            assert!(found.fix.as_ref().is_some_and(|fix| fix.contains("causeway get attestor prod")));
+            assert!(
+                found.fix.as_ref().is_some_and(|fix| fix.contains("causeway get attestor prod"))
+            );
         }
     }
 }

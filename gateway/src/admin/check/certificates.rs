@@ -1,4 +1,4 @@
-//! Certificates, and the key that opens the certificate authority's.
+//! Checks the gateway's certificate and the seal key.
 
 use super::{failed, format_rough_duration, ok, warning};
 use crate::admin::api::CheckResult;
@@ -6,13 +6,13 @@ use causeway_model::GatewayRole;
 use std::fmt::Display;
 use std::time::{Duration, SystemTime};
 
-/// How long after the time for it a renewal may take.
+/// How long a renewal may be overdue before it is reported.
 const RENEWAL_GRACE: Duration = Duration::from_secs(10 * 60);
 
 const SVID_CHECK: &str = "gateway certificate";
 const SEAL_KEY_CHECK: &str = "seal key";
 
-/// When this gateway's SVID was issued, is to be renewed, and ends.
+/// Issue, renewal and expiry times of this gateway's SVID.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct SvidValidity {
     pub(super) issued: SystemTime,
@@ -20,20 +20,21 @@ pub(super) struct SvidValidity {
     pub(super) not_after: SystemTime,
 }
 
-/// This gateway's SVID.
+/// Checks this gateway's SVID.
 pub(super) fn gateway_svid(validity: SvidValidity, now: SystemTime) -> CheckResult {
-    let fix = "see `journalctl -u causeway-gateway` for why it is not renewed: a gateway signs its own when it has the seal key, a \
-               forwarder asks another gateway; check the clock, too";
+    let fix = "see `journalctl -u causeway-gateway` for why renewal fails: a gateway needs the \
+        seal key to sign its own certificate, and a forwarder needs a signing gateway; also check \
+        the clock";
     let Ok(left) = validity.not_after.duration_since(now) else {
         let seen = format!("expired {} ago", age(validity.not_after, now));
         return failed(SVID_CHECK, seen, "it was not renewed in time", fix);
     };
-    let seen = format!("ends in {}", format_rough_duration(left));
+    let seen = format!("expires in {}", format_rough_duration(left));
     let lifetime = validity.not_after.duration_since(validity.issued).unwrap_or_default();
     let late = now.duration_since(validity.renew_at).unwrap_or_default();
     if late > RENEWAL_GRACE && left < lifetime / 6 {
         let cause = format!(
-            "its renewal has failed for {}: without it this gateway is refused soon",
+            "renewal has been failing for {}: this gateway will soon be refused",
             format_rough_duration(late)
         );
         return failed(SVID_CHECK, seen, cause, fix);
@@ -42,25 +43,35 @@ pub(super) fn gateway_svid(validity: SvidValidity, now: SystemTime) -> CheckResu
         return warning(
             SVID_CHECK,
             seen,
-            format!("its renewal has been due for {}", format_rough_duration(late)),
+            format!("renewal has been overdue for {}", format_rough_duration(late)),
             fix,
         );
     }
     ok(SVID_CHECK, seen)
 }
 
-/// Whether this gateway can sign. `refused` is why it cannot.
-pub(super) fn seal_key(role: GatewayRole, present: bool, refused: Option<&impl Display>) -> CheckResult {
+/// Checks whether this gateway can sign. `refused` is the reason if it cannot.
+pub(super) fn seal_key(
+    role: GatewayRole,
+    present: bool,
+    refused: Option<&impl Display>,
+) -> CheckResult {
     match (role, refused) {
-        (GatewayRole::Forwarder, _) => ok(SEAL_KEY_CHECK, "not needed: a forwarder signs nothing"),
+        (GatewayRole::Forwarder, _) => {
+            ok(SEAL_KEY_CHECK, "not needed: forwarders do not sign certificates")
+        }
         (GatewayRole::Gateway, None) => {
-            ok(SEAL_KEY_CHECK, "present, and it opens the certificate authority's key")
+            ok(SEAL_KEY_CHECK, "present, and decrypts the certificate authority's key")
         }
         (GatewayRole::Gateway, Some(cause)) => {
-            let seen =
-                if present { "present, but the certificate authority's key stays shut" } else { "missing" };
-            let fix = "copy seal.key from the data directory of another gateway of the cluster, and give it with --seal-key-file; \
-                       until then sidecars join and renew at the other gateways only";
+            let seen = if present {
+                "present, but does not decrypt the certificate authority's key"
+            } else {
+                "missing"
+            };
+            let fix = "copy seal.key from the data directory of another gateway in the cluster and \
+                pass it with --seal-key-file; until then, sidecars can join and renew only at the \
+                other gateways";
             failed(SEAL_KEY_CHECK, seen, cause.to_string(), fix)
         }
     }
@@ -79,7 +90,8 @@ mod tests {
     #[test]
     fn an_own_certificate_is_watched_from_its_renewal_on() {
         let (minute, issued) = (Duration::from_secs(60), SystemTime::now());
-        let validity = SvidValidity { issued, renew_at: issued + 16 * HOUR, not_after: issued + 24 * HOUR };
+        let validity =
+            SvidValidity { issued, renew_at: issued + 16 * HOUR, not_after: issued + 24 * HOUR };
         let check = |after: Duration| gateway_svid(validity, issued + after);
         assert_eq!(check(4 * HOUR).state, "ok");
         assert_eq!(check(16 * HOUR + minute).state, "ok", "a renewal takes a moment");

@@ -1,4 +1,4 @@
-//! Whether this gateway can write what it must keep.
+//! Checks that this gateway can persist its state.
 
 use super::{failed, format_rough_duration, ok, warning};
 use crate::admin::api::CheckResult;
@@ -8,10 +8,10 @@ use std::path::Path;
 use std::time::{Duration, Instant};
 
 const NAME: &str = "disk";
-/// A flush that takes longer slows every change of the registry down.
+/// A slower flush delays every registry change.
 const SLOW_FLUSH: Duration = Duration::from_millis(500);
 
-/// What the tries to write into `dir` showed.
+/// Reports the result of the test writes to `dir`.
 pub(super) fn writable(dir: &Path, probe: &DiskStatus, now: Instant) -> CheckResult {
     let dir = dir.display();
     if let Some((cause, since)) = &probe.failure {
@@ -19,32 +19,32 @@ pub(super) fn writable(dir: &Path, probe: &DiskStatus, now: Instant) -> CheckRes
             "{dir} has not been writable for {}",
             format_rough_duration(now.saturating_duration_since(*since))
         );
-        let fix = "see to the disk (space, mount, health); the gateway is not ready until it can be written again, and a gateway whose \
-                   registry cannot write ends: start it again then";
+        let fix = "check the disk (space, mount, health); the gateway is not ready until it is \
+            writable, and exits if its registry cannot write: in that case restart it";
         return failed(NAME, seen, cause.as_str(), fix);
     }
-    let seen = format!("{dir} can be written, a flush took {} ms", probe.latency.as_millis());
+    let seen = format!("{dir} is writable, a flush took {} ms", probe.latency.as_millis());
     if probe.latency < SLOW_FLUSH {
         return ok(NAME, seen);
     }
-    let cause = "the disk is slow: every change of the registry waits for it, and elections may be lost";
+    let cause = "the disk is slow: it delays every registry change and may cause lost elections";
     warning(
         NAME,
         seen,
         cause,
-        "see what else uses the disk (`iostat -x 1`), and its health; give --data-dir on a faster one",
+        "check the disk's load (`iostat -x 1`) and health, or move --data-dir to a faster disk",
     )
 }
 
-/// The room that is left.
+/// Checks the free disk space.
 pub(super) fn available(dir: &Path) -> CheckResult {
     match DiskSpace::of(dir) {
         Ok(available) => disk_space(dir, available),
         Err(error) => failed(
             "disk space",
-            format!("{} cannot be looked at", dir.display()),
+            format!("cannot inspect {}", dir.display()),
             error.to_string(),
-            "see whether the file system is still mounted",
+            "check that the file system is still mounted",
         ),
     }
 }
@@ -60,7 +60,7 @@ mod tests {
         let fine = writable(dir, &took(3), now);
         assert_eq!(
             (fine.state.as_str(), fine.seen.as_str()),
-            ("ok", "/data can be written, a flush took 3 ms")
+            ("ok", "/data is writable, a flush took 3 ms")
         );
         assert_eq!(writable(dir, &took(900), now).state, "warning");
         let cause = "cannot write into /data: No space left on device";

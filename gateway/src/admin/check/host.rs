@@ -1,4 +1,4 @@
-//! What the host gives: clock, socket buffers, path MTU.
+//! Checks the host: clock, socket buffers and path MTU.
 
 use super::{format_rough_duration, ok, pluralize, warning};
 use crate::admin::api::CheckResult;
@@ -6,13 +6,14 @@ use causeway_model::{ClusterName, NodeId};
 use causeway_transport::forward::SOCKET_BUFFER;
 use std::time::Duration;
 
-/// A clock that differs by more than this, in seconds, is wrong: certificates allow 5 minutes.
+/// Clock skew above this is reported. Certificates tolerate 5 minutes.
 const MAX_CLOCK_SKEW_SECS: u64 = 60;
 
-/// By how many seconds the clock of another gateway is ahead of this one's.
+/// How many seconds another gateway's clock is ahead of the local one.
 pub(super) struct ClockOffset {
     pub(super) node: NodeId,
-    /// Its cluster, if it is not this one. Then it was ahead when it said hello; those of this cluster say it all the time.
+    /// The gateway's cluster, if it is a linked one. Its offset dates from the hello, whereas
+    /// siblings report their time continuously.
     pub(super) cluster: Option<ClusterName>,
     pub(super) ahead: i64,
 }
@@ -23,21 +24,21 @@ impl ClockOffset {
         let by = format_rough_duration(Duration::from_secs(self.ahead.unsigned_abs()));
         match &self.cluster {
             Some(cluster) => {
-                format!("that of gateway {} of {cluster} was {by} {direction} when it connected", self.node)
+                format!("gateway {} of {cluster} was {by} {direction} when it connected", self.node)
             }
-            None => format!("that of gateway {} of this cluster is {by} {direction}", self.node),
+            None => format!("gateway {} of this cluster is {by} {direction}", self.node),
         }
     }
 }
 
-/// The clock, compared with those of other gateways, of this cluster and of linked ones.
+/// Compares the local clock with those of siblings and of gateways in linked clusters.
 pub(super) fn clock(now: u64, others: &[ClockOffset]) -> CheckResult {
     const NAME: &str = "clock";
     let skewed = others.iter().filter(|other| other.ahead.unsigned_abs() > MAX_CLOCK_SKEW_SECS);
     let skewed: Vec<String> = skewed.map(ClockOffset::describe).collect();
     if skewed.is_empty() {
         let compared = match others.len() {
-            0 => "not compared: no other gateway has said its own".to_owned(),
+            0 => "not compared: no other gateway has reported its time".to_owned(),
             count => {
                 format!(
                     "within {MAX_CLOCK_SKEW_SECS} s of the clocks of {}",
@@ -48,24 +49,26 @@ pub(super) fn clock(now: u64, others: &[ClockOffset]) -> CheckResult {
         return ok(NAME, format!("unix time {now} here; {compared}"));
     }
     let cause = if skewed.len() > 1 && skewed.len() == others.len() {
-        "all differ: the clock of this gateway is the wrong one, as it seems"
+        "all other clocks differ: this gateway's clock is probably wrong"
     } else {
-        "one of the two clocks is wrong; beyond 5 minutes certificates are refused"
+        "one of the two clocks is wrong; certificates are refused if the skew exceeds 5 minutes"
     };
-    let fix = "set both by NTP: `timedatectl` on each host shows whether that is on; then reconnect with `causeway link pause` and \
-               `causeway link resume`, or wait";
+    let fix = "synchronize both with NTP (`timedatectl` on each host shows whether it is enabled); \
+        then wait, or reconnect with `causeway link pause` and `causeway link resume`";
     warning(NAME, format!("unix time {now} here; {}", skewed.join("; ")), cause, fix)
 }
 
-/// The path MTU, which nobody knows but the sidecars.
+/// Notes that only sidecars measure the path MTU.
 pub(super) fn path_mtu() -> CheckResult {
     ok(
         "path MTU",
-        "not measured here: every connection from sidecar to sidecar finds its own, from 1200 bytes up",
+        "not measured here: each connection between sidecars discovers its own, starting at 1200 \
+         bytes",
     )
 }
 
-/// The socket buffers that were granted, in bytes as the kernel counts them: twice what is usable.
+/// Checks the granted socket buffers. Sizes are in bytes as the kernel reports them: twice the
+/// usable size.
 pub(super) fn buffers(receive: usize, send: usize) -> [CheckResult; 2] {
     [
         buffer("socket receive buffer", "net.core.rmem_max", receive / 2),
@@ -79,14 +82,16 @@ fn buffer(name: &str, sysctl: &str, granted: usize) -> CheckResult {
         return ok(name, seen);
     }
     let cause = format!(
-        "{sysctl} of this host is smaller than what was asked for: bursts overrun the socket and are lost"
+        "{sysctl} on this host is below the requested size: bursts overflow the socket buffer and \
+         packets are lost"
     );
     warning(
         name,
         seen,
         cause,
         format!(
-            "run `sysctl -w {sysctl}={SOCKET_BUFFER}`, keep it in /etc/sysctl.d, and restart the gateway"
+            "run `sysctl -w {sysctl}={SOCKET_BUFFER}`, persist it in /etc/sysctl.d, and restart \
+             the gateway"
         ),
     )
 }
@@ -111,23 +116,26 @@ mod tests {
 
     #[test]
     fn a_clock_that_differs_is_told_with_whose_it_is() {
-        let peer =
-            |name: &str, ahead| ClockOffset { node: NodeId(7), cluster: Some(name.parse().unwrap()), ahead };
+        let peer = |name: &str, ahead| ClockOffset {
+            node: NodeId(7),
+            cluster: Some(name.parse().unwrap()),
+            ahead,
+        };
         let sibling = |ahead| ClockOffset { node: NodeId(2), cluster: None, ahead };
         assert_eq!(clock(1_700_000_000, &[peer("phx", 60), peer("fra", -60)]).state, "ok");
         let one = clock(1_700_000_000, &[peer("phx", -90), peer("fra", 1)]);
         assert_eq!(one.state, "warning");
         assert!(
-            one.seen.ends_with("that of gateway 0000000000000007 of phx was 90 s behind when it connected"),
+            one.seen.ends_with("gateway 0000000000000007 of phx was 90 s behind when it connected"),
             "{}",
             one.seen
         );
         let all = clock(1_700_000_000, &[peer("phx", 400), peer("fra", 390)]);
-        assert!(all.cause.unwrap().starts_with("all differ: the clock of this gateway"));
+        assert!(all.cause.unwrap().starts_with("all other clocks differ: this gateway's clock"));
         let own = clock(1_700_000_000, &[sibling(3_600), peer("fra", 1)]);
         assert_eq!(own.state, "warning");
         assert!(
-            own.seen.ends_with("that of gateway 0000000000000002 of this cluster is 60 minutes ahead"),
+            own.seen.ends_with("gateway 0000000000000002 of this cluster is 60 minutes ahead"),
             "{}",
             own.seen
         );

@@ -1,4 +1,4 @@
-//! The links to other clusters, and the paths that they and gateways are reached by.
+//! Checks links to other clusters and the paths to their gateways.
 
 use super::{failed, format_rough_duration, ok, pluralize, warning};
 use crate::admin::api::CheckResult;
@@ -8,41 +8,44 @@ use causeway_forwarder::PathStatus;
 use causeway_model::{ClusterId, ClusterName};
 use std::time::Duration;
 
-pub(super) const PARTIAL_PORTS_CAUSE: &str = "some of this gateway's source ports get no answer: a firewall or load balancer in between \
-                                     lets only some through, or packets are lost";
-pub(super) const PARTIAL_PORTS_FIX: &str = "let UDP through from every source port of this host";
+pub(super) const PARTIAL_PORTS_CAUSE: &str = "some of this gateway's source ports get no response: \
+    a firewall or load balancer on the path blocks them, or packets are lost";
+pub(super) const PARTIAL_PORTS_FIX: &str = "allow UDP from every source port of this host";
 
-/// A link as it is seen from here.
+/// The state of a link as observed by this gateway.
 pub(super) struct LinkObservation<'a> {
     pub(super) cluster: &'a ClusterName,
     /// `up`, `stale`, `down`, `one-way` or `paused`.
     pub(super) state: &'a str,
-    /// For how long the peer has been silent.
+    /// How long the peer has been unresponsive.
     pub(super) stale_for: Option<Duration>,
-    /// What becomes of its services meanwhile.
+    /// How its services are treated while the link is stale.
     pub(super) policy: StalePolicy,
-    /// How many there are.
+    /// Number of imported services.
     pub(super) services: usize,
-    /// Whether it is paused: here, and by the peer.
+    /// Whether the link is paused locally, and whether by the peer.
     pub(super) paused: (bool, bool),
     pub(super) paths: &'a [&'a PathStatus],
-    /// To how many of its gateways a control connection stands.
+    /// Number of peer gateways with an open control connection.
     pub(super) sessions: usize,
-    /// Pairs of gateways: one of this cluster, one of the peer, and whether they reach each other.
+    /// Local gateway, peer gateway and the status of the path between them.
     pub(super) pairs: &'a [(GatewayId, GatewayId, PairConnectivity)],
-    /// The clusters that its traffic passes through; empty while it is reached directly, or not at all.
+    /// Transit clusters on the path. Empty if the peer is reached directly or is unreachable.
     pub(super) via: &'a [String],
 }
 
 impl LinkObservation<'_> {
     fn describe(&self) -> String {
-        let paths: Vec<String> =
-            self.paths.iter().map(|path| format!("{} {}", path.node, describe_path(path))).collect();
+        let paths: Vec<String> = self
+            .paths
+            .iter()
+            .map(|path| format!("{} {}", path.node, describe_path(path)))
+            .collect();
         let stale_for = self
             .stale_for
             .map(|stale_for| {
                 format!(
-                    ", silent for {}: {}",
+                    ", unresponsive for {}: {}",
                     format_rough_duration(stale_for),
                     self.describe_staleness(stale_for)
                 )
@@ -50,26 +53,29 @@ impl LinkObservation<'_> {
             .unwrap_or_default();
         let via = match self.via {
             [] => String::new(),
-            through => format!(" via {}, none of its gateways answers directly", through.join(", ")),
+            through => {
+                format!(" via {}, none of its gateways responds directly", through.join(", "))
+            }
         };
         let sessions = pluralize(self.sessions, "control connection");
         format!("{}{via}{stale_for}, {sessions}; {}", self.state, paths.join("; "))
     }
 
-    /// What its silence means for its services.
+    /// Describes the effect of the stale link on the peer's services.
     fn describe_staleness(&self, stale_for: Duration) -> String {
         let services = pluralize(self.services, "service");
         let (are, have) = if self.services == 1 { ("is", "has") } else { ("are", "have") };
         match self.policy {
             StalePolicy::ServeLast => {
-                format!("its {services} {are} used when nobody else offers them")
+                format!("its {services} {are} used only if no other cluster offers them")
             }
             StalePolicy::Fence => format!("its {services} {have} not been used since (fence)"),
             StalePolicy::EjectAfter { seconds } => {
                 let eject = Duration::from_secs(seconds.into());
                 match eject.checked_sub(stale_for) {
                     Some(left) => format!(
-                        "its {services} {are} used when nobody else offers them, and not at all in {}",
+                        "its {services} {are} used only if no other cluster offers them, and will \
+                         be ejected in {}",
                         format_rough_duration(left)
                     ),
                     None => format!(
@@ -82,7 +88,7 @@ impl LinkObservation<'_> {
         }
     }
 
-    /// The directions in which nothing arrives though the other way it does.
+    /// Returns the failed direction of each pair that works one way only.
     fn lost_directions(&self) -> Vec<(GatewayId, GatewayId)> {
         let lost = self.pairs.iter().filter_map(|(_, _, verdict)| match *verdict {
             PairConnectivity::OneWay { from, to } => Some((from, to)),
@@ -91,14 +97,14 @@ impl LinkObservation<'_> {
         lost.collect()
     }
 
-    /// A gateway with its cluster's name, as far as that is not this one.
+    /// Formats a gateway with its cluster's name, or `here` if it is local.
     fn gateway_label(&self, gateway: GatewayId, own: ClusterId) -> String {
         let place = if gateway.cluster == own { "here" } else { self.cluster.as_str() };
         format!("gateway {} ({place})", gateway.node)
     }
 }
 
-/// The link with a peer; `own` is this cluster.
+/// Checks the link with a peer. `own` is the local cluster.
 pub(super) fn link(observed: &LinkObservation<'_>, own: ClusterId) -> CheckResult {
     let (cluster, name) = (observed.cluster, format!("link {}", observed.cluster));
     let description = observed.describe();
@@ -119,21 +125,25 @@ pub(super) fn link(observed: &LinkObservation<'_>, own: ClusterId) -> CheckResul
     }
     if observed.sessions == 0 || observed.state != "up" {
         let cause = format!(
-            "packets pass, but no control connection to {cluster} speaks: its gateways hang, refuse ours, or were cut off a moment ago"
+            "packets get through, but no control connection to {cluster} is active: its gateways \
+             are hung, refuse ours, or were just disconnected"
         );
         let fix = format!(
-            "see the logs of both sides for why it is closed; clocks and certificates of {cluster} are checked there"
+            "check the logs on both sides for the close reason; run the clock and certificate \
+             checks in {cluster}"
         );
         return warning(name, description, cause, fix);
     }
-    if let Some(dead) = observed.paths.iter().find(|path| path.ports_alive == 0 && path.ports_draining == 0) {
+    if let Some(dead) =
+        observed.paths.iter().find(|path| path.ports_alive == 0 && path.ports_draining == 0)
+    {
         let cause = format!(
-            "gateway {} at {} does not answer: it is stopped, or UDP to it is blocked; the others carry its \
-             traffic",
+            "gateway {} at {} does not respond: it is stopped, or UDP to it is blocked; the other \
+             gateways handle its traffic",
             dead.node, dead.addr
         );
-        let fix = "if nobody stopped it on purpose, start it, or let UDP to it through; a gateway that was \
-         removed vanishes by itself";
+        let fix = "unless it was stopped on purpose, start it or allow UDP to it; a removed \
+            gateway disappears from this list automatically";
         return warning(name, description, cause, fix);
     }
     if observed.paths.iter().any(|path| path.ports_alive + path.ports_draining < path.ports) {
@@ -150,27 +160,35 @@ fn paused(name: String, description: String, observed: &LinkObservation<'_>) -> 
             format!("`causeway link resume {cluster}` here, and `causeway link resume` there"),
         ),
         (true, false) => {
-            ("here".to_owned(), format!("`causeway link resume {cluster}` when it is to work again"))
+            ("here".to_owned(), format!("run `causeway link resume {cluster}` to resume it"))
         }
-        _ => {
-            (format!("by {cluster}"), format!("ask who runs {cluster}: `causeway link resume` there ends it"))
-        }
+        _ => (
+            format!("by {cluster}"),
+            format!("ask the operator of {cluster} to run `causeway link resume`"),
+        ),
     };
-    warning(name, description, format!("the link was paused {who}: no services are shared over it"), fix)
+    warning(
+        name,
+        description,
+        format!("the link was paused {who}: no services are shared over it"),
+        fix,
+    )
 }
 
-/// Loss in one direction between other gateways than this one, of which it knows by hearsay.
+/// Reports one-way loss that other gateways observed.
 fn one_way_elsewhere(name: String, description: String, cluster: &ClusterName) -> CheckResult {
     let cause = format!(
-        "one-way loss: other gateways of this cluster and those of {cluster} hear each other in one direction only, and none in both"
+        "one-way loss: other gateways of this cluster reach those of {cluster} in one direction \
+         only, and no pair works in both"
     );
     let fix = format!(
-        "`causeway check` at the other gateways names the direction, `causeway link list` the pairs; let UDP with {cluster} through both ways"
+        "`causeway check` on the other gateways shows the direction and `causeway link list` the \
+         pairs; allow UDP to and from {cluster}"
     );
     failed(name, description, cause, fix)
 }
 
-/// Loss in one direction, if a pair of this gateway has it.
+/// Reports one-way loss on this gateway's own paths, if any.
 fn one_way(
     name: &str,
     description: &str,
@@ -181,41 +199,47 @@ fn one_way(
     let &(from, to) = lost.first()?;
     let (from, to) = (observed.gateway_label(from, own), observed.gateway_label(to, own));
     let more = if lost.len() > 1 {
-        format!(", and so in {}", pluralize(lost.len() - 1, "more direction"))
+        format!(", and likewise in {}", pluralize(lost.len() - 1, "more direction"))
     } else {
         String::new()
     };
     let cause = format!(
-        "one-way loss: what {from} sends does not arrive at {to}, the other way it does{more}: a firewall, a route or a cable that lets \
-         only one direction through"
+        "one-way loss: packets from {from} do not reach {to}, but the reverse direction \
+         works{more}: a firewall, route or cable passes only one direction"
     );
     let fix = format!(
-        "let UDP from {from} to {to} through: compare the firewall rules and the routes of that direction; `tcpdump udp` at both ends \
-         shows where it ends"
+        "allow UDP from {from} to {to}: check the firewall rules and routes for that direction; \
+         `tcpdump udp` at both ends shows where packets are lost"
     );
-    // what works in both directions carries the traffic
+    // Traffic uses the pairs that work in both directions.
     let some_work = observed.pairs.iter().any(|(_, _, verdict)| *verdict == PairConnectivity::Up);
     let make = if some_work { warning } else { failed };
     Some(make(name.to_owned(), description.to_owned(), cause, fix))
 }
 
-fn unreachable_link(name: String, description: String, observed: &LinkObservation<'_>) -> CheckResult {
+fn unreachable_link(
+    name: String,
+    description: String,
+    observed: &LinkObservation<'_>,
+) -> CheckResult {
     let cluster = observed.cluster;
     let fix = format!(
-        "let UDP through between the gateways in both directions, and see `causeway link list` in {cluster}"
+        "allow UDP between the gateways in both directions, and check `causeway link list` in \
+         {cluster}"
     );
     let cause = if observed.sessions > 0 {
         format!(
-            "no probe to {cluster} is answered, though {} to it: it was cut off a moment ago, or one \
-             direction is lost",
+            "probes to {cluster} get no response despite {} to it: it was just disconnected, or \
+             one direction is lost",
             match observed.sessions {
-                1 => "1 control connection stands".to_owned(),
-                more => format!("{more} control connections stand"),
+                1 => "1 open control connection".to_owned(),
+                more => format!("{more} open control connections"),
             }
         )
     } else {
         format!(
-            "no gateway of {cluster} answers: they are stopped, a firewall is in between, or {cluster} removed the link"
+            "no gateway of {cluster} responds: they are stopped, a firewall blocks them, or \
+             {cluster} removed the link"
         )
     };
     failed(name, description, cause, fix)
@@ -223,10 +247,13 @@ fn unreachable_link(name: String, description: String, observed: &LinkObservatio
 
 pub(super) fn describe_path(path: &PathStatus) -> String {
     if path.ports_alive == 0 && path.ports_draining > 0 {
-        return format!("at {} answers that it is out of use", path.addr);
+        return format!("at {} reports that it is draining", path.addr);
     }
-    let rtt = path.srtt_us.map(|us| format!(", {}.{} ms", us / 1000, us % 1000 / 100)).unwrap_or_default();
-    format!("at {} answers {} of {} ports{rtt}", path.addr, path.ports_alive, path.ports)
+    let rtt = path
+        .srtt_us
+        .map(|us| format!(", {}.{} ms", us / 1000, us % 1000 / 100))
+        .unwrap_or_default();
+    format!("at {} responds on {} of {} ports{rtt}", path.addr, path.ports_alive, path.ports)
 }
 
 #[cfg(test)]
@@ -313,20 +340,23 @@ pub(super) mod tests {
         let starts = |seen: String, words: &str| assert!(seen.starts_with(words), "{seen}");
         starts(
             seen(300, StalePolicy::ServeLast),
-            "stale, silent for 5 minutes: its 3 services are used when nobody else offers them, 0 control connections; ",
+            "stale, unresponsive for 5 minutes: its 3 services are used only if no other cluster \
+             offers them, 0 control connections; ",
         );
         let eject = StalePolicy::EjectAfter { seconds: 30 };
         starts(
             seen(12, eject),
-            "stale, silent for 12 s: its 3 services are used when nobody else offers them, and not at all in 18 s, 0",
+            "stale, unresponsive for 12 s: its 3 services are used only if no other cluster offers \
+             them, and will be ejected in 18 s, 0",
         );
         starts(
             seen(45, eject),
-            "stale, silent for 45 s: its 3 services have not been used for 15 s (eject after 30 s), 0 control",
+            "stale, unresponsive for 45 s: its 3 services have not been used for 15 s (eject after \
+             30 s), 0 control",
         );
         starts(
             seen(4, StalePolicy::Fence),
-            "stale, silent for 4 s: its 3 services have not been used since (fence), 0",
+            "stale, unresponsive for 4 s: its 3 services have not been used since (fence), 0",
         );
     }
 
@@ -338,19 +368,23 @@ pub(super) mod tests {
             judge([2, 2], |observed| observed.paths = paths)
         };
         let check = judge(PathStatus { ports_draining: 2, ..path(2, 0) });
-        assert!(check.state == "ok" && check.seen.contains("answers that it is out of use"), "{check:?}");
+        assert!(
+            check.state == "ok" && check.seen.contains("reports that it is draining"),
+            "{check:?}"
+        );
         assert_eq!(judge(PathStatus { ports_draining: 1, ..path(2, 0) }).state, "warning");
-        assert!(judge(path(2, 0)).cause.unwrap().contains("does not answer"));
+        assert!(judge(path(2, 0)).cause.unwrap().contains("does not respond"));
     }
 
     #[test]
     fn a_paused_link_says_who_paused_it() {
         for (paused, cause, fix) in [
             ((true, false), "paused here", "`causeway link resume phx`"),
-            ((false, true), "paused by phx", "ask who runs phx"),
+            ((false, true), "paused by phx", "ask the operator of phx"),
             ((true, true), "paused here and by phx", "`causeway link resume phx` here, and"),
         ] {
-            let check = judge([2, 2], |observed| (observed.state, observed.paused) = ("paused", paused));
+            let check =
+                judge([2, 2], |observed| (observed.state, observed.paused) = ("paused", paused));
             assert_eq!(check.state, "warning");
             assert!(check.cause.as_ref().unwrap().contains(cause), "{check:?}");
             assert!(check.fix.as_ref().unwrap().starts_with(fix), "{check:?}");
@@ -363,11 +397,12 @@ pub(super) mod tests {
         let check = judge([0, 0], |observed| observed.via = via);
         assert_eq!(check.state, "ok");
         assert!(
-            check.seen.starts_with("up via lhr, none of its gateways answers directly, 2 control"),
+            check.seen.starts_with("up via lhr, none of its gateways responds directly, 2 control"),
             "{check:?}"
         );
-        let check =
-            judge([0, 0], |observed| (observed.via, observed.state, observed.sessions) = (via, "down", 0));
+        let check = judge([0, 0], |observed| {
+            (observed.via, observed.state, observed.sessions) = (via, "down", 0)
+        });
         assert_eq!(check.state, "failed");
     }
 
@@ -380,16 +415,14 @@ pub(super) mod tests {
         assert_eq!(check.state, "failed");
         assert!(
             check.cause.as_ref().unwrap().starts_with(
-                "one-way loss: what gateway 0000000000000001 (phx) sends does not arrive at gateway 0000000000000007 (here), the other \
-                 way it does: "
+                "one-way loss: packets from gateway 0000000000000001 (phx) do not reach gateway \
+                 0000000000000007 (here), but the reverse direction works: "
             ),
             "{check:?}"
         );
-        assert!(
-            check.fix.unwrap().starts_with(
-                "let UDP from gateway 0000000000000001 (phx) to gateway 0000000000000007 (here)"
-            )
-        );
+        assert!(check.fix.unwrap().starts_with(
+            "allow UDP from gateway 0000000000000001 (phx) to gateway 0000000000000007 (here)"
+        ));
         let some = [
             (ours, theirs, PairConnectivity::OneWay { from: ours, to: theirs }),
             (ours, gateway(2, 2), PairConnectivity::Up),
@@ -397,13 +430,18 @@ pub(super) mod tests {
         let check = judge_pairs([2, 0], &some, |_| {});
         assert!(
             check.state == "warning"
-                && check.cause.unwrap().contains("what gateway 0000000000000007 (here) sends")
+                && check
+                    .cause
+                    .unwrap()
+                    .contains("packets from gateway 0000000000000007 (here) do not reach")
         );
         let hearsay = judge([0, 0], |observed| observed.state = "one-way");
         assert!(
-            hearsay.state == "failed" && hearsay.cause.unwrap().starts_with("one-way loss: other gateways")
+            hearsay.state == "failed"
+                && hearsay.cause.unwrap().starts_with("one-way loss: other gateways")
         );
-        let none = [(ours, theirs, PairConnectivity::Up), (ours, gateway(2, 2), PairConnectivity::Silent)];
+        let none =
+            [(ours, theirs, PairConnectivity::Up), (ours, gateway(2, 2), PairConnectivity::Silent)];
         assert_eq!(judge_pairs([2, 2], &none, |_| {}).state, "ok");
     }
 }

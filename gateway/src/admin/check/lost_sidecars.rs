@@ -1,4 +1,4 @@
-//! Sidecars that were lost: killed, or cut off, without a goodbye.
+//! Checks for sidecars that were killed or disconnected without deregistering.
 
 use super::{format_rough_duration, join_limited, ok, warning};
 use crate::admin::api::CheckResult;
@@ -7,28 +7,34 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 const NAME: &str = "lost sidecars";
-/// The most that are named.
+/// Maximum number of sidecars or services listed.
 const MAX_LISTED: usize = 8;
 
-/// A sidecar that was attached to this gateway and went without a goodbye.
+/// A sidecar that was attached to this gateway and disappeared without deregistering.
 pub(super) struct LostSidecarInfo {
     pub(super) workload: WorkloadId,
     pub(super) identity: SpiffeId,
     pub(super) ago: Duration,
-    /// What its identity may serve, and how many healthy endpoints each has left.
+    /// The services its identity may serve, with their remaining healthy endpoints.
     pub(super) services: Vec<(ServiceName, usize)>,
 }
 
-/// `lost` are those of the last ten minutes, the oldest first.
+/// `lost` covers the last ten minutes, oldest first.
 pub(super) fn check(lost: &[LostSidecarInfo]) -> CheckResult {
     if lost.is_empty() {
         return ok(NAME, "none in the last 10 minutes");
     }
     let newest = lost.iter().rev();
     let named = newest.map(|lost| {
-        format!("workload {} of {} {} ago", lost.workload, lost.identity, format_rough_duration(lost.ago))
+        format!(
+            "workload {} of {} {} ago",
+            lost.workload,
+            lost.identity,
+            format_rough_duration(lost.ago)
+        )
     });
-    let seen = format!("{} in the last 10 minutes: {}", lost.len(), join_limited(named, MAX_LISTED, ", "));
+    let seen =
+        format!("{} in the last 10 minutes: {}", lost.len(), join_limited(named, MAX_LISTED, ", "));
     let without_endpoints: BTreeSet<String> = lost
         .iter()
         .flat_map(|lost| &lost.services)
@@ -40,10 +46,12 @@ pub(super) fn check(lost: &[LostSidecarInfo]) -> CheckResult {
     }
     let without_endpoints = join_limited(without_endpoints, MAX_LISTED, ", ");
     let cause = format!(
-        "{without_endpoints} has no healthy endpoint left in this cluster: the sidecar was killed, its host died, or the network to it is cut"
+        "{without_endpoints} has no healthy endpoint left in this cluster: the sidecar was killed, \
+         its host failed, or the network to it is down"
     );
-    let fix = "start it again: `systemctl status 'causeway-sidecar@*'` and `journalctl` on its host say what ended it (out of memory, for \
-               instance); in Kubernetes `kubectl describe pod`";
+    let fix = "restart it; `systemctl status 'causeway-sidecar@*'` and `journalctl` on its host \
+        show why it stopped (out of memory, for example); on Kubernetes, use `kubectl describe \
+        pod`";
     warning(NAME, seen, cause, fix)
 }
 
@@ -65,13 +73,21 @@ mod tests {
         assert_eq!(check(&[]).state, "ok");
         let others = check(&[lost(1, 2)]);
         assert_eq!(others.state, "ok");
-        assert!(others.seen.starts_with(
-            "1 in the last 10 minutes: workload 0000000000000001 of spiffe://iad.mesh/ns/shop/sa/payments 30 s ago; every"
-        ), "{}", others.seen);
+        assert!(
+            others.seen.starts_with(
+                "1 in the last 10 minutes: workload 0000000000000001 of \
+                 spiffe://iad.mesh/ns/shop/sa/payments 30 s ago; every"
+            ),
+            "{}",
+            others.seen
+        );
         let without_endpoints = check(&[lost(1, 2), lost(2, 0)]);
         assert!(
             without_endpoints.state == "warning"
-                && without_endpoints.cause.unwrap().starts_with("payments.shop has no healthy endpoint left")
+                && without_endpoints
+                    .cause
+                    .unwrap()
+                    .starts_with("payments.shop has no healthy endpoint left")
         );
         let many: Vec<LostSidecarInfo> = (0..20).map(|workload| lost(workload, 1)).collect();
         assert!(

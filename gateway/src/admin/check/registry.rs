@@ -1,4 +1,4 @@
-//! Whether changes of intent are taken, and how much may still fail.
+//! Checks whether the registry accepts changes and how many failures it can tolerate.
 
 use super::{failed, format_rough_duration, ok, pluralize, warning};
 use crate::admin::api::CheckResult;
@@ -11,16 +11,16 @@ use std::time::Duration;
 const NAME: &str = "registry";
 const REPLICA: &str = "registry replica";
 const VOTERS: &str = "registry voters";
-/// A replica that lacks a revision for longer than this does not follow.
+/// A replica that stays behind for longer than this is reported.
 const MAX_REPLICA_LAG: Duration = Duration::from_secs(5);
 
-/// The voters as this gateway hears them.
+/// Health of the voters as seen by this gateway.
 pub(super) struct VoterHealth<'a> {
-    /// For how long each of the other gateways has been silent; who speaks is not among them.
+    /// How long each unresponsive gateway has been unresponsive.
     pub(super) unresponsive: &'a BTreeMap<NodeId, Duration>,
-    /// How many gateways of the cluster can vote: forwarders never do, those that are being drained not any longer.
+    /// Number of gateways eligible to vote, which excludes forwarders and draining gateways.
     pub(super) eligible: usize,
-    /// The command that starts the cluster again from the gateway that was asked.
+    /// The command that recovers the cluster from this gateway.
     pub(super) recover: &'a str,
 }
 
@@ -29,12 +29,12 @@ impl VoterHealth<'_> {
         voters.iter().partition(|voter| !self.unresponsive.contains_key(voter))
     }
 
-    /// Who answers and who does not, in words.
+    /// Lists the responding and the unresponsive voters.
     fn describe(&self, voters: &[NodeId]) -> String {
         let (responding, unresponsive) = self.partition(voters);
         let unresponsive = unresponsive.iter().map(|node| {
             format!(
-                "{node}, silent for {}",
+                "{node}, unresponsive for {}",
                 format_rough_duration(self.unresponsive.get(node).copied().unwrap_or_default())
             )
         });
@@ -42,13 +42,13 @@ impl VoterHealth<'_> {
         let missing = if missing.is_empty() {
             String::new()
         } else {
-            format!("; not answering: {}", missing.join("; "))
+            format!("; not responding: {}", missing.join("; "))
         };
-        format!("answering: {}{missing}", format_nodes(&responding))
+        format!("responding: {}{missing}", format_nodes(&responding))
     }
 }
 
-/// Whether so many of `voters` answer that changes can be taken.
+/// Whether a majority of `voters` responds.
 pub(super) fn has_quorum(voters: &[NodeId], silent: &BTreeMap<NodeId, Duration>) -> bool {
     let missing = voters.iter().filter(|voter| silent.contains_key(voter)).count();
     missing == 0 || (voters.len() - missing) * 2 > voters.len()
@@ -61,7 +61,8 @@ fn format_nodes(nodes: &[NodeId]) -> String {
     nodes.iter().map(ToString::to_string).collect::<Vec<_>>().join(", ")
 }
 
-/// Whether changes are taken. `current` is what came of asking for the newest state, which needs a majority.
+/// Checks whether the registry accepts changes. `current` is the result of a linearizable read,
+/// which needs a quorum.
 pub(super) fn check(
     status: &RegistryStatus,
     current: &Result<(), ProposeError>,
@@ -71,8 +72,8 @@ pub(super) fn check(
     let (voters, learners) = (pluralize(voters, "voter"), pluralize(learners, "learner"));
     let members = format!("{voters}, {learners}, revision {}", status.applied);
     if let Some(failure) = &status.failure {
-        let fix = "see to the disk of this gateway, then restart it; the other gateways go on without it; \
-                   `causeway check --data-dir DIR` on its host looks at its files";
+        let fix = "fix this gateway's disk, then restart it; the other gateways continue without \
+            it; `causeway check --data-dir DIR` on its host inspects its files";
         return failed(NAME, members, failure.as_str(), fix);
     }
     if let Err(error) = current {
@@ -83,27 +84,35 @@ pub(super) fn check(
     let lost: Vec<NodeId> =
         status.lag.iter().filter(|lag| lag.behind.is_none()).map(|lag| lag.node).collect();
     if !lost.is_empty() {
-        let cause = format!("gateway {} has not answered the leader yet", format_nodes(&lost));
-        return warning(NAME, seen, cause, "start it, or see why this gateway does not reach it");
+        let cause = format!("gateway {} has not responded to the leader yet", format_nodes(&lost));
+        return warning(
+            NAME,
+            seen,
+            cause,
+            "start it, or find out why this gateway cannot reach it",
+        );
     }
     if let Some(cause) = describe_lagging(status) {
-        let fix = "see the checks of that gateway, of its disk first: `causeway check` with a context of it; one that was away for long \
-                   catches up by itself";
+        let fix = "run `causeway check` with a context for that gateway and look at its disk \
+            first; a gateway that was down for long catches up automatically";
         return warning(NAME, seen, cause, fix);
     }
     ok(NAME, seen)
 }
 
-/// Who follows the leader and does not keep up, as only the leader knows.
+/// Describes the followers that lag behind. Only the leader has this information.
 fn describe_lagging(status: &RegistryStatus) -> Option<String> {
-    let far =
-        status.lag.iter().filter_map(|lag| Some((lag.node, lag.behind.filter(|by| *by > MAX_VOTER_LAG)?)));
+    let far = status
+        .lag
+        .iter()
+        .filter_map(|lag| Some((lag.node, lag.behind.filter(|by| *by > MAX_VOTER_LAG)?)));
     let far: Vec<String> =
         far.map(|(node, by)| format!("gateway {node} is {by} changes behind the leader")).collect();
-    (!far.is_empty()).then(|| format!("{}: it answers from old state, and is given no vote", far.join("; ")))
+    (!far.is_empty())
+        .then(|| format!("{}: it serves stale state and is not promoted to voter", far.join("; ")))
 }
 
-/// Changes are not taken: `error` says why.
+/// Explains why the registry accepts no changes.
 fn unavailable(
     status: &RegistryStatus,
     members: &str,
@@ -113,44 +122,49 @@ fn unavailable(
     let majority = status.voters.len() / 2 + 1;
     let (responding, _) = health.partition(&status.voters);
     let seen = format!("{members}; voters {}", health.describe(&status.voters));
-    let started = "start the gateways that vote, or repair the paths between them (UDP, the overlay port); running traffic and \
-                   discovery go on meanwhile";
+    let started = "start the voting gateways, or repair the network between them (UDP, the overlay \
+        port); existing traffic and service discovery keep working";
     if responding.len() < majority {
         let cause = format!(
-            "no quorum: {} of {} voters answer and {majority} are needed; {error}",
+            "no quorum: {} of {} voters respond and {majority} are needed; {error}",
             responding.len(),
             status.voters.len()
         );
         let fix = format!(
-            "{started}; if a majority is lost for good, stop all gateways and run `{}` on the host of this \
-             one, or `causeway restore` a backup",
+            "{started}; if a majority is permanently lost, stop all gateways and run `{}` on this \
+             gateway's host, or `causeway restore` a backup",
             health.recover
         );
         return failed(NAME, seen, cause, fix);
     }
     if status.leader.is_none() {
         let cause = format!(
-            "no leader, though enough voters answer: an election is under way, or the voters do not reach each other; {error}"
+            "no leader, although enough voters respond: an election is in progress, or the voters \
+             cannot reach each other; {error}"
         );
-        let fix = "ask again in a few seconds; if it lasts, look at the checks of the gateways here and at the other voters, and at \
-                   their disks";
+        let fix = "retry in a few seconds; if it persists, review the gateway and disk checks here \
+            and on the other voters";
         return failed(NAME, seen, cause, fix);
     }
     failed(NAME, seen, error.to_string(), started)
 }
 
-/// Whether this gateway's replica follows the leader.
+/// Checks whether this gateway's replica keeps up with the leader.
 pub(super) fn replica(status: &RegistryStatus, lag: Option<ReplicaLag>) -> CheckResult {
     let seen = format!("revision {}", status.applied);
-    let Some(lag) = lag.filter(|lag| lag.duration >= MAX_REPLICA_LAG) else { return ok(REPLICA, seen) };
-    let seen = format!("{seen}, {} behind for {}", lag.revisions, format_rough_duration(lag.duration));
-    let cause = "this gateway answers from old state: it does not reach the leader, the leader does not reach it, or its disk is slow";
-    let fix = "see the checks of the other gateways and of the disk; let UDP between the gateways through in both directions; if it \
-               lasts, restart this gateway";
+    let Some(lag) = lag.filter(|lag| lag.duration >= MAX_REPLICA_LAG) else {
+        return ok(REPLICA, seen);
+    };
+    let seen =
+        format!("{seen}, {} behind for {}", lag.revisions, format_rough_duration(lag.duration));
+    let cause = "this gateway serves stale state: it and the leader cannot reach each other, or \
+        its disk is slow";
+    let fix = "see the gateway and disk checks; allow UDP between the gateways in both directions; \
+        if it persists, restart this gateway";
     warning(REPLICA, seen, cause, fix)
 }
 
-/// How many voters may still fail.
+/// Checks how many more voters can fail.
 pub(super) fn voters(status: &RegistryStatus, health: &VoterHealth<'_>) -> CheckResult {
     let (all, (responding, silent)) = (status.voters.len(), health.partition(&status.voters));
     let seen = health.describe(&status.voters);
@@ -158,36 +172,46 @@ pub(super) fn voters(status: &RegistryStatus, health: &VoterHealth<'_>) -> Check
     if !silent.is_empty() {
         let are = if silent.len() == 1 { "is" } else { "are" };
         let missing = format!("{} of {all} voters {are} missing", silent.len());
-        let fix = "start it; if it is lost for good, `causeway gateways remove NODE`, and another gateway votes in its place";
-        // a removal is a change, too
+        let fix = "start it; if it is permanently lost, run `causeway gateways remove NODE` so \
+            that another gateway becomes a voter";
+        // Removing a gateway needs a quorum too.
         let lost = || {
             let recover = health.recover;
             format!(
-                "start them; if they are lost for good, stop all gateways and run `{recover}` on the host \
-                 of this one"
+                "start them; if they are permanently lost, stop all gateways and run `{recover}` \
+                 on this gateway's host"
             )
         };
         return match responding.len().checked_sub(majority) {
             None => failed(VOTERS, seen, format!("{missing}: changes are refused"), lost()),
-            Some(0) => warning(VOTERS, seen, format!("{missing}: one more failure stops changes"), fix),
-            Some(spare) => {
-                warning(VOTERS, seen, format!("{missing}: {spare} more may fail before changes stop"), fix)
+            Some(0) => {
+                warning(VOTERS, seen, format!("{missing}: one more failure stops changes"), fix)
             }
+            Some(spare) => warning(
+                VOTERS,
+                seen,
+                format!("{missing}: {spare} more may fail before changes stop"),
+                fix,
+            ),
         };
     }
     if all >= 3 {
         return ok(VOTERS, seen);
     }
     let cause = match all {
-        0 => "this gateway is in no group yet: it waits to be let in",
-        1 => "with a single voter its loss stops changes, and with its disk the registry is lost",
-        _ => "with two voters both must run: the loss of either one stops changes",
+        0 => "this gateway is not a member of the Raft group yet: it is waiting to be added",
+        1 => {
+            "there is a single voter: if it fails, changes stop, and if its disk is lost, so is \
+             the registry"
+        }
+        _ => "with two voters both must run: losing either one stops changes",
     };
     let fix = if health.eligible >= 3 {
-        "enough gateways are there: they vote once they have caught up".to_owned()
+        "there are enough gateways: they become voters once they have caught up".to_owned()
     } else {
-        "let another signing gateway join: `causeway token create --role gateway` here, and `causeway gateway --join-file FILE` there; \
-         three survive the loss of one; take a `causeway backup` meanwhile"
+        "add a signing gateway: run `causeway token create --role gateway` here and `causeway \
+         gateway --join-file FILE` on the new host; three gateways tolerate one failure; until \
+         then, take a `causeway backup`"
             .to_owned()
     };
     warning(VOTERS, seen, cause, fix)
@@ -224,7 +248,10 @@ mod tests {
         let disk = RegistryStatus { failure: Some("the disk is full".into()), ..follower() };
         assert_eq!(check(&disk, &fine, &hear(&none)).cause.as_deref(), Some("the disk is full"));
         let describe_lagging = LearnerLag { node: NodeId(3), behind: None };
-        assert_eq!(state(&RegistryStatus { lag: vec![describe_lagging], ..follower() }, &fine), "warning");
+        assert_eq!(
+            state(&RegistryStatus { lag: vec![describe_lagging], ..follower() }, &fine),
+            "warning"
+        );
         let near = LearnerLag { node: NodeId(3), behind: Some(2) };
         assert_eq!(state(&RegistryStatus { lag: vec![near], ..follower() }, &fine), "ok");
         let far = LearnerLag { node: NodeId(3), behind: Some(MAX_VOTER_LAG + 1) };
@@ -232,7 +259,7 @@ mod tests {
         assert_eq!(far.state, "warning");
         assert!(
             far.cause.as_ref().unwrap().starts_with(
-                "gateway 0000000000000003 is 257 changes behind the leader: it answers from old state"
+                "gateway 0000000000000003 is 257 changes behind the leader: it serves stale state"
             ),
             "{far:?}"
         );
@@ -242,14 +269,18 @@ mod tests {
     fn who_answers_and_who_does_not_is_named() {
         let gone = silent(&[2, 3]);
         let lost = Err(ProposeError::NoLeader { answering: 1, voters: 3 });
-        let check = super::check(&RegistryStatus { leader: None, ..follower() }, &lost, &hear(&gone));
+        let check =
+            super::check(&RegistryStatus { leader: None, ..follower() }, &lost, &hear(&gone));
         assert_eq!(check.state, "failed");
         let fix = check.fix.unwrap();
         assert!(fix.contains(&format!("`{RECOVER}`")) && !fix.contains("gateways remove"), "{fix}");
-        assert!(check.cause.unwrap().starts_with("no quorum: 1 of 3 voters answer and 2 are needed; "));
+        assert!(
+            check.cause.unwrap().starts_with("no quorum: 1 of 3 voters respond and 2 are needed; ")
+        );
         assert!(
             check.seen.ends_with(
-                "; voters answering: 0000000000000001; not answering: 0000000000000002, silent for 12 s; 0000000000000003, silent for 12 s"
+                "; voters responding: 0000000000000001; not responding: 0000000000000002, \
+                 unresponsive for 12 s; 0000000000000003, unresponsive for 12 s"
             ),
             "{}",
             check.seen
@@ -259,8 +290,9 @@ mod tests {
     #[test]
     fn no_leader_among_enough_voters_is_another_trouble() {
         let (one, lost) = (silent(&[3]), Err(ProposeError::NoLeader { answering: 2, voters: 3 }));
-        let check = super::check(&RegistryStatus { leader: None, ..follower() }, &lost, &hear(&one));
-        assert!(check.state == "failed" && check.cause.unwrap().starts_with("no leader, though"));
+        let check =
+            super::check(&RegistryStatus { leader: None, ..follower() }, &lost, &hear(&one));
+        assert!(check.state == "failed" && check.cause.unwrap().starts_with("no leader, although"));
         let slow = Err(ProposeError::Timeout { cause: "the leader did not answer".into() });
         let check = super::check(&follower(), &slow, &hear(&one));
         assert!(check.state == "failed" && check.cause.unwrap().contains("did not answer"));
@@ -268,7 +300,8 @@ mod tests {
 
     #[test]
     fn a_replica_that_does_not_follow_says_by_how_much_and_for_how_long() {
-        let lag = |seconds| Some(ReplicaLag { revisions: 7, duration: Duration::from_secs(seconds) });
+        let lag =
+            |seconds| Some(ReplicaLag { revisions: 7, duration: Duration::from_secs(seconds) });
         assert_eq!(replica(&follower(), None).state, "ok");
         assert_eq!(replica(&follower(), lag(4)).state, "ok");
         let check = replica(&follower(), lag(30));
@@ -283,7 +316,8 @@ mod tests {
         let judge = |count: u64, gone: &[u64], eligible| {
             let status = RegistryStatus { voters: (1..=count).map(NodeId).collect(), ..follower() };
             let gone = silent(gone);
-            let check = voters(&status, &VoterHealth { unresponsive: &gone, eligible, recover: RECOVER });
+            let check =
+                voters(&status, &VoterHealth { unresponsive: &gone, eligible, recover: RECOVER });
             (check.state, check.cause.unwrap_or_default(), check.fix.unwrap_or_default())
         };
         assert_eq!(judge(3, &[], 3).0, "ok");

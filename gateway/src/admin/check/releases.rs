@@ -1,22 +1,24 @@
-//! Releases: which run, as far as they said.
+//! Checks for mixed releases among sidecars and linked clusters.
 
 use super::{join_limited, ok, pluralize, warning};
 use crate::admin::api::CheckResult;
 use std::collections::BTreeMap;
 
 const NAME: &str = "releases";
-/// The most releases that are named.
+/// Maximum number of releases listed.
 const MAX_LISTED: usize = 8;
 
-/// `own` is this gateway's, `workloads` counts sidecars by release, `peers` are linked clusters with theirs.
+/// `own` is this gateway's release, `workloads` counts sidecars by release, and `peers` lists
+/// linked clusters with their releases.
 pub(super) fn check(
     own: &str,
     workloads: &BTreeMap<String, usize>,
     peers: &[(String, String)],
 ) -> CheckResult {
     let others = workloads.iter().filter(|(release, _)| *release != own);
-    let mut different: Vec<String> =
-        others.map(|(release, &count)| format!("{release} at {}", pluralize(count, "sidecar"))).collect();
+    let mut different: Vec<String> = others
+        .map(|(release, &count)| format!("{release} on {}", pluralize(count, "sidecar")))
+        .collect();
     let others = peers.iter().filter(|(_, release)| release != own);
     different.extend(others.map(|(cluster, release)| format!("cluster {cluster} runs {release}")));
     if different.is_empty() {
@@ -24,15 +26,15 @@ pub(super) fn check(
         return ok(
             NAME,
             format!(
-                "{own}, as {} and {}",
+                "{own}, same as {} and {}",
                 pluralize(sidecars, "sidecar"),
                 pluralize(peers.len(), "linked cluster")
             ),
         );
     }
     let seen = format!("{own} here; {}", join_limited(different, MAX_LISTED, ", "));
-    let cause = "an upgrade is under way, or was not finished; neighbouring releases work together";
-    warning(NAME, seen, cause, "finish it: gateways first, then sidecars")
+    let cause = "an upgrade is in progress or was not finished; adjacent releases are compatible";
+    warning(NAME, seen, cause, "finish the upgrade: gateways first, then sidecars")
 }
 
 #[cfg(test)]
@@ -46,10 +48,10 @@ mod tests {
         let same = check("0.1.0", &workloads, &peer("0.1.0"));
         assert_eq!(
             (same.state.as_str(), same.seen.as_str()),
-            ("ok", "0.1.0, as 7 sidecars and 1 linked cluster")
+            ("ok", "0.1.0, same as 7 sidecars and 1 linked cluster")
         );
         let old = check("0.2.0", &workloads, &peer("0.1.1"));
-        assert_eq!(old.seen, "0.2.0 here; 0.1.0 at 7 sidecars, cluster phx runs 0.1.1");
+        assert_eq!(old.seen, "0.2.0 here; 0.1.0 on 7 sidecars, cluster phx runs 0.1.1");
         let many: BTreeMap<String, usize> = (0..20).map(|n| (format!("1.0.{n}"), 1)).collect();
         assert!(check("0.2.0", &many, &[]).seen.ends_with("and 12 more"));
     }

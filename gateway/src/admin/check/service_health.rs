@@ -1,15 +1,15 @@
-//! Services that have endpoints, none of which takes requests: here and in linked clusters.
+//! Checks for local and imported services that have endpoints but no healthy one.
 
 use super::{ok, warning};
 use crate::admin::api::CheckResult;
 use causeway_model::{Health, ServiceName, SpiffeId, WorkloadId};
 
-/// The most services that are named.
+/// Maximum number of services listed.
 const MAX_LISTED: usize = 8;
-/// The most endpoints of each that are named.
+/// Maximum number of endpoints listed per service.
 pub(super) const MAX_ENDPOINTS: usize = 3;
 
-/// Services that are down: the first of them, and how many there are.
+/// The first few services that are down, and their total count.
 pub(super) struct DownServices<T> {
     first: Vec<T>,
     count: usize,
@@ -22,7 +22,7 @@ impl<T> Default for DownServices<T> {
 }
 
 impl<T> DownServices<T> {
-    /// Counts one; `describe` says which it is.
+    /// Counts a service. `describe` is only called if it will be listed.
     pub(super) fn add(&mut self, describe: impl FnOnce() -> T) {
         self.count += 1;
         if self.first.len() < MAX_LISTED {
@@ -30,24 +30,28 @@ impl<T> DownServices<T> {
         }
     }
 
-    /// What `tell` says of each, and how many more there are.
+    /// Formats each listed service, followed by the number of omitted ones.
     fn describe(&self, describe_one: impl Fn(&T) -> String) -> String {
         let named: Vec<String> = self.first.iter().map(describe_one).collect();
         let more = self.count - self.first.len();
-        format!("{}{}", named.join("; "), if more > 0 { format!("; and {more} more") } else { String::new() })
+        format!(
+            "{}{}",
+            named.join("; "),
+            if more > 0 { format!("; and {more} more") } else { String::new() }
+        )
     }
 }
 
-/// A service of this cluster that is down.
+/// A local service that is down.
 pub(super) struct DownService {
     pub(super) name: ServiceName,
-    /// How many endpoints it has.
+    /// Total number of endpoints.
     pub(super) total: usize,
-    /// The first of them.
+    /// The first few endpoints.
     pub(super) endpoints: Vec<DownEndpoint>,
 }
 
-/// An endpoint that takes no requests.
+/// An endpoint that accepts no requests.
 pub(super) struct DownEndpoint {
     pub(super) workload: WorkloadId,
     pub(super) identity: SpiffeId,
@@ -58,7 +62,7 @@ impl DownEndpoint {
     fn cause(&self) -> String {
         let Self { workload, identity, health } = self;
         let cause = match health {
-            Health::Draining => "it is being stopped",
+            Health::Draining => "it is shutting down",
             Health::Unhealthy | Health::Healthy => {
                 "its application does not accept connections, or fails its health check"
             }
@@ -67,37 +71,41 @@ impl DownEndpoint {
     }
 }
 
-/// The services of this cluster.
+/// Checks the local services.
 pub(super) fn local(down: &DownServices<DownService>) -> CheckResult {
     const NAME: &str = "services";
     if down.count == 0 {
         return ok(NAME, "every service that has endpoints has a healthy one");
     }
-    let seen = down.describe(|service| format!("{}: 0 of {} endpoints healthy", service.name, service.total));
+    let seen = down
+        .describe(|service| format!("{}: 0 of {} endpoints healthy", service.name, service.total));
     let cause = down.describe(|service| {
         let why: Vec<String> = service.endpoints.iter().map(DownEndpoint::cause).collect();
         format!("{}: {}", service.name, why.join(", "))
     });
-    let fix = "see whether the application runs and listens where its sidecar's --serve says, and what its log says; the sidecar's log names \
-               the address and the error";
+    let fix = "check that the application is running and listens on the address in its sidecar's \
+        --serve, and read its log; the sidecar's log shows the address and the error";
     warning(NAME, seen, cause, fix)
 }
 
-/// The services that linked clusters offer: each with its cluster and the number of its endpoints.
+/// Checks the imported services. Each entry has the service, its cluster and its endpoint count.
 pub(super) fn imported(down: &DownServices<(ServiceName, String, u32)>) -> CheckResult {
     const NAME: &str = "imported services";
     if down.count == 0 {
         return ok(NAME, "every imported service that has endpoints has a healthy one");
     }
-    let seen = down
-        .describe(|(name, cluster, total)| format!("{name} of {cluster}: 0 of {total} endpoints healthy"));
-    let mut clusters: Vec<&str> = down.first.iter().map(|(_, cluster, _)| cluster.as_str()).collect();
+    let seen = down.describe(|(name, cluster, total)| {
+        format!("{name} of {cluster}: 0 of {total} endpoints healthy")
+    });
+    let mut clusters: Vec<&str> =
+        down.first.iter().map(|(_, cluster, _)| cluster.as_str()).collect();
     clusters.dedup();
     let clusters = clusters.join(", ");
     let cause = format!(
-        "their applications in {clusters} do not accept connections, fail their health checks, or are being stopped"
+        "their applications in {clusters} do not accept connections, fail their health checks, or \
+         are shutting down"
     );
-    let fix = format!("`causeway check` in {clusters} names the workloads");
+    let fix = format!("run `causeway check` in {clusters} to list the workloads");
     warning(NAME, seen, cause, fix)
 }
 
@@ -119,10 +127,19 @@ mod tests {
         down.add(|| service(2, Health::Draining));
         let check = local(&down);
         assert_eq!(check.state, "warning");
-        assert_eq!(check.seen, "s1.shop: 0 of 1 endpoints healthy; s2.shop: 0 of 1 endpoints healthy");
+        assert_eq!(
+            check.seen,
+            "s1.shop: 0 of 1 endpoints healthy; s2.shop: 0 of 1 endpoints healthy"
+        );
         let cause = check.cause.unwrap();
-        assert!(cause.starts_with("s1.shop: workload 0000000000000001 of spiffe://iad.mesh/ns/shop/sa/orders: its application does not accept"), "{cause}");
-        assert!(cause.ends_with("it is being stopped"), "{cause}");
+        assert!(
+            cause.starts_with(
+                "s1.shop: workload 0000000000000001 of \
+                spiffe://iad.mesh/ns/shop/sa/orders: its application does not accept"
+            ),
+            "{cause}"
+        );
+        assert!(cause.ends_with("it is shutting down"), "{cause}");
         (3..=20).for_each(|n| down.add(|| service(n, Health::Unhealthy)));
         assert!(local(&down).seen.ends_with("s8.shop: 0 of 1 endpoints healthy; and 12 more"));
     }

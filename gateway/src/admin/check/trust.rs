@@ -1,4 +1,4 @@
-//! Whom the cluster trusts: a rotation that does not go on, roots that end, revocations that pile up.
+//! Checks for stalled rotations, expiring roots and too many revocations.
 
 use super::{failed, format_rough_duration, ok, warning};
 use crate::admin::api::CheckResult;
@@ -7,76 +7,92 @@ use causeway_catalog::GATEWAY_REVOCATIONS;
 use causeway_model::Revocation;
 use std::time::{Duration, SystemTime};
 
-/// A root that ends within this time is to be replaced.
+/// A root that expires within this time should be replaced.
 const ROOT_EXPIRY_WARNING: Duration = Duration::from_secs(30 * 24 * 3600);
-/// A step of a rotation that takes longer waits for somebody who does not come, in seconds.
+/// A rotation step that takes longer than this is considered stalled.
 const MAX_STEP_SECS: u64 = 600;
 
-/// The rotation of roots: what its step waits for, which began at `since`; both unix times.
+/// Checks the root rotation, whose current step started at `since`. Times are in Unix seconds.
 pub(super) fn rotation(awaited: &[RotationBlocker], since: Option<u64>, now: u64) -> CheckResult {
     const NAME: &str = "root rotation";
-    let Some(since) = since else { return ok(NAME, "none under way") };
+    let Some(since) = since else { return ok(NAME, "none in progress") };
     let took = now.saturating_sub(since);
-    let seen = format!("under way, this step for {}", format_rough_duration(Duration::from_secs(took)));
+    let seen = format!(
+        "in progress, current step running for {}",
+        format_rough_duration(Duration::from_secs(took))
+    );
     let blockers: Vec<String> = awaited.iter().filter_map(describe_blocker).collect();
     if blockers.is_empty() || took <= MAX_STEP_SECS {
         return ok(NAME, seen);
     }
-    let fix = "`causeway gateways` and `causeway link list` show who is away; `causeway ca` shows the rotation, and its help how a step \
-               is forced: whoever is away then is shut out until it joins again";
-    warning(NAME, seen, format!("it waits for {}", blockers.join("; and for ")), fix)
+    let fix = "`causeway gateways` and `causeway link list` show which members are offline; \
+        `causeway ca` shows the rotation, and its help explains how to force a step, which locks \
+        out offline members until they join again";
+    warning(NAME, seen, format!("waiting for {}", blockers.join("; and for ")), fix)
 }
 
-/// Whom a step waits for; a time that simply has to pass is no trouble.
+/// Describes what blocks a step. Waiting for time to pass is not a problem.
 fn describe_blocker(awaited: &RotationBlocker) -> Option<String> {
     match awaited {
         RotationBlocker::Members => Some(
-            "a gateway of this cluster, or sidecars of one, that does not have the announced root".to_owned(),
+            "a gateway of this cluster, or its sidecars, to receive the announced root".to_owned(),
         ),
         RotationBlocker::Cluster(name) => {
-            Some(format!("cluster {name}, where not everybody has the announced root"))
+            Some(format!("cluster {name}, where some members do not have the announced root"))
         }
         RotationBlocker::Renewals => Some(
-            "somebody who is connected with a certificate of the older root, and does not renew it"
+            "a connected gateway or sidecar to renew its certificate from the older root"
                 .to_owned(),
         ),
         RotationBlocker::Time(_) => None,
     }
 }
 
-/// A root certificate: of this cluster, or of the linked one that is named.
+/// Checks a root certificate of this cluster, or of the linked cluster `of`.
 pub(super) fn root(of: Option<&str>, expires: SystemTime, now: SystemTime) -> CheckResult {
-    let name =
-        of.map_or_else(|| "root certificate".to_owned(), |cluster| format!("root certificate of {cluster}"));
+    let name = of.map_or_else(
+        || "root certificate".to_owned(),
+        |cluster| format!("root certificate of {cluster}"),
+    );
     let fix = of.map_or_else(
-        || "`causeway ca rotate` replaces it without an interruption".to_owned(),
-        |cluster| format!("ask who runs {cluster}: `causeway ca rotate` there replaces it, and the link brings the new one"),
+        || "`causeway ca rotate` replaces it without downtime".to_owned(),
+        |cluster| format!(
+            "ask the operator of {cluster} to run `causeway ca rotate`; the new root arrives over \
+             the link"
+        ),
     );
     let Ok(left) = expires.duration_since(now) else {
         let ago = now.duration_since(expires).unwrap_or_default();
-        let cause = "nothing that it signed is believed any more, or this gateway's clock is wrong";
+        let cause =
+            "certificates signed by it are no longer trusted, or this gateway's clock is wrong";
         return failed(name, format!("expired {} ago", format_rough_duration(ago)), cause, fix);
     };
-    let seen = format!("ends in {}", format_rough_duration(left));
+    let seen = format!("expires in {}", format_rough_duration(left));
     if left < ROOT_EXPIRY_WARNING {
-        warning(name, seen, "the root nears its end", fix)
+        warning(name, seen, "the root expires soon", fix)
     } else {
         ok(name, seen)
     }
 }
 
-/// How many certificates are refused by name.
+/// Checks the number of revocations against the limit.
 pub(super) fn revocations(count: usize) -> CheckResult {
     const NAME: &str = "revocations";
     let most = Revocation::MAX_PER_DOMAIN - GATEWAY_REVOCATIONS;
     let seen = format!("{count} of at most {most}");
-    let fix = "each is forgotten a little more than a day after it was made; `causeway reinstate` takes back those that are not needed; if \
-               very many must be refused, `causeway ca rotate` refuses all older certificates";
+    let fix = "each revocation expires after a little more than a day; `causeway reinstate` \
+        removes unneeded ones; to refuse very many certificates, use `causeway ca rotate`, which \
+        invalidates all older ones";
     if count >= most {
-        return failed(NAME, seen, "no further certificate can be revoked", fix);
+        return failed(
+            NAME,
+            seen,
+            "the limit is reached: no more certificates can be revoked",
+            fix,
+        );
     }
     if count * 5 >= most * 4 {
-        return warning(NAME, seen, "soon no further certificate can be revoked", fix);
+        return warning(NAME, seen, "the revocation limit is almost reached", fix);
     }
     ok(NAME, seen)
 }
@@ -93,7 +109,7 @@ mod tests {
         let check = rotation(&waits, Some(4_000), 5_000);
         assert_eq!(
             (check.state.as_str(), check.seen.as_str()),
-            ("warning", "under way, this step for 16 minutes")
+            ("warning", "in progress, current step running for 16 minutes")
         );
         let cause = check.cause.unwrap();
         assert!(
@@ -102,8 +118,11 @@ mod tests {
         );
         let kept = rotation(&[RotationBlocker::Time(90_000)], Some(4_000), 50_000);
         assert_eq!(kept.state, "ok", "a time that has to pass is no trouble");
-        let renewals =
-            rotation(&[RotationBlocker::Renewals, RotationBlocker::Time(90_000)], Some(4_000), 50_000);
+        let renewals = rotation(
+            &[RotationBlocker::Renewals, RotationBlocker::Time(90_000)],
+            Some(4_000),
+            50_000,
+        );
         assert!(renewals.state == "warning" && renewals.cause.unwrap().contains("older root"));
     }
 
@@ -116,7 +135,8 @@ mod tests {
         assert_eq!(root(None, now - day, now).state, "failed");
         let theirs = root(Some("phx"), now + 2 * day, now);
         assert!(
-            theirs.name == "root certificate of phx" && theirs.fix.unwrap().starts_with("ask who runs phx")
+            theirs.name == "root certificate of phx"
+                && theirs.fix.unwrap().starts_with("ask the operator of phx")
         );
     }
 

@@ -1,21 +1,22 @@
-//! Names in documents and revocations that nothing has.
+//! Checks documents and revocations for unknown names.
 
 use super::{join_limited, ok, warning};
 use crate::admin::api::CheckResult;
 
 const NAME: &str = "names";
-/// The most that are named.
+/// Maximum number of names listed.
 const MAX_LISTED: usize = 8;
 
-/// `unknown` has where each stands, and what is the matter with it.
+/// `unknown` holds the location and the warning for each name.
 pub(super) fn check(unknown: &[(String, String)]) -> CheckResult {
     if unknown.is_empty() {
-        return ok(NAME, "everything that documents name exists");
+        return ok(NAME, "all names referenced by documents exist");
     }
     let places = join_limited(unknown.iter().map(|(place, _)| place), MAX_LISTED, "; ");
-    let seen = format!("{} doubtful: {places}", unknown.len());
+    let seen = format!("{} possibly wrong: {places}", unknown.len());
     let causes = join_limited(unknown.iter().map(|(_, cause)| cause), MAX_LISTED, "; ");
-    let fix = "correct the name and apply the document again, or make what is missing; `causeway get KIND NAME -o yaml` shows a document";
+    let fix = "correct the name and apply the document again, or create what is missing; `causeway \
+        get KIND NAME -o yaml` shows a document";
     warning(NAME, seen, causes, fix)
 }
 
@@ -26,9 +27,14 @@ mod tests {
     #[test]
     fn unknown_names_are_told_with_their_place() {
         assert_eq!(check(&[]).state, "ok");
-        let unknown: Vec<_> = (0..20).map(|n| (format!("route r{n}.shop"), format!("cause {n}"))).collect();
+        let unknown: Vec<_> =
+            (0..20).map(|n| (format!("route r{n}.shop"), format!("cause {n}"))).collect();
         let found = check(&unknown);
-        assert!(found.seen.starts_with("20 doubtful: route r0.shop; route r1.shop;"), "{}", found.seen);
+        assert!(
+            found.seen.starts_with("20 possibly wrong: route r0.shop; route r1.shop;"),
+            "{}",
+            found.seen
+        );
         assert!(found.seen.ends_with("; and 12 more"), "{}", found.seen);
         assert!(found.state == "warning" && found.cause.unwrap().starts_with("cause 0; cause 1"));
     }

@@ -1,22 +1,26 @@
-//! The closest match of a name that does not exist.
+//! Finds the closest match for an unknown name.
 
 use strsim::{normalized_damerau_levenshtein, osa_distance};
 
-/// How alike two names have to be for one to be suggested in place of the other: 0 nothing, 1 equal.
+/// Minimum similarity for a suggestion, from 0 (unrelated) to 1 (equal).
 const MIN_SIMILARITY: f64 = 0.6;
-/// With how many names one is compared at most.
+/// Maximum number of names compared per lookup.
 const MAX_COMPARED: usize = 20_000;
 
-/// The name among `known` that `name` most probably stands for.
-pub(super) fn closest<S: AsRef<str>>(name: &str, known: impl IntoIterator<Item = S>) -> Option<String> {
+/// Returns the name in `known` that is most similar to `name`.
+pub(super) fn closest<S: AsRef<str>>(
+    name: &str,
+    known: impl IntoIterator<Item = S>,
+) -> Option<String> {
     let similarity = |known: S| (normalized_damerau_levenshtein(name, known.as_ref()), known);
     let all = known.into_iter().take(MAX_COMPARED).map(similarity);
-    let best =
-        all.max_by(|(a, _), (b, _)| a.total_cmp(b)).filter(|(similarity, _)| *similarity >= MIN_SIMILARITY);
+    let best = all
+        .max_by(|(a, _), (b, _)| a.total_cmp(b))
+        .filter(|(similarity, _)| *similarity >= MIN_SIMILARITY);
     best.map(|(_, known)| known.as_ref().to_owned())
 }
 
-/// Whether `name` is `known` with a typing mistake: one letter, two in long names.
+/// Whether `name` is a typo of `known`: one edit away, or two for long names.
 pub(super) fn is_typo(name: &str, known: &str) -> bool {
     osa_distance(name, known) <= if name.len() < 8 { 1 } else { 2 }
 }

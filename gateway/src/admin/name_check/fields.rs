@@ -1,19 +1,19 @@
-//! Which fields of documents take a name, and of what.
+//! Table of the document fields that hold names.
 //!
-//! The warnings are made from this table, and a test compares it with the schemas: every field that
-//! holds text has a row here, or a title that [`NON_NAME_TITLES`] lists.
+//! Warnings are generated from this table. A test compares it with the schemas: every string field
+//! needs a row here, or a title listed in [`NON_NAME_TITLES`].
 
 use super::NameKind;
 
-/// A field that takes a name.
+/// A document field that holds a name.
 #[derive(Clone, Copy, Debug)]
 pub(in crate::admin) struct NameField {
     /// The kind of document.
     pub(super) kind: &'static str,
-    /// Where it is: `spec.rules[].backendRefs[].name`.
+    /// Path of the field, such as `spec.rules[].backendRefs[].name`.
     pub(super) path: &'static str,
     pub(super) name_kind: NameKind,
-    /// What an unknown name has for a consequence.
+    /// The consequence of an unknown name.
     pub(super) effect: &'static str,
 }
 
@@ -28,8 +28,8 @@ const fn field(
 
 const POLICY: &str = "AccessPolicy";
 const ROUTE: &str = "Route";
-const RULE_MATCHES_NOTHING: &str = "this part of the rule matches nobody";
-const ROUTE_UNUSED: &str = "nobody follows this part of the route";
+const RULE_MATCHES_NOTHING: &str = "this part of the rule matches no caller";
+const ROUTE_UNUSED: &str = "this part of the route applies to no caller";
 
 pub(in crate::admin) static FIELDS: &[NameField] = &[
     field("Service", "metadata.name", NameKind::New, ""),
@@ -41,59 +41,64 @@ pub(in crate::admin) static FIELDS: &[NameField] = &[
     field(POLICY, "spec.rules[].from[].namespace", NameKind::CallerNamespace, RULE_MATCHES_NOTHING),
     field(POLICY, "spec.rules[].from[].serviceAccount", NameKind::Account, RULE_MATCHES_NOTHING),
     field(ROUTE, "metadata.name", NameKind::New, ""),
-    field(ROUTE, "spec.parentRefs[].name", NameKind::Service, "the route changes nothing"),
+    field(ROUTE, "spec.parentRefs[].name", NameKind::Service, "the route has no effect"),
     field(ROUTE, "spec.parentRefs[].from[].namespace", NameKind::CallerNamespace, ROUTE_UNUSED),
     field(ROUTE, "spec.parentRefs[].from[].serviceAccount", NameKind::Account, ROUTE_UNUSED),
-    field(ROUTE, "spec.rules[].backendRefs[].name", NameKind::Service, "requests that are sent there fail"),
+    field(
+        ROUTE,
+        "spec.rules[].backendRefs[].name",
+        NameKind::Service,
+        "requests sent to this backend fail",
+    ),
     field(
         ROUTE,
         "spec.rules[].backendRefs[].cluster",
         NameKind::Cluster,
-        "requests that are sent there fail",
+        "requests sent to this backend fail",
     ),
     field(
         ROUTE,
         "spec.rules[].filters[].requestMirror.backendRef.name",
         NameKind::Service,
-        "no copy is sent",
+        "no requests are mirrored",
     ),
     field(
         ROUTE,
         "spec.rules[].filters[].requestMirror.backendRef.cluster",
         NameKind::Cluster,
-        "no copy is sent",
+        "no requests are mirrored",
     ),
     field(
         ROUTE,
         "spec.rules[].backendRefs[].filters[].requestMirror.backendRef.name",
         NameKind::Service,
-        "no copy is sent",
+        "no requests are mirrored",
     ),
     field(
         ROUTE,
         "spec.rules[].backendRefs[].filters[].requestMirror.backendRef.cluster",
         NameKind::Cluster,
-        "no copy is sent",
+        "no requests are mirrored",
     ),
     field("Export", "metadata.name", NameKind::LocalService, "nothing is offered until it exists"),
     field(
         "Export",
         "spec.to[]",
         NameKind::Cluster,
-        "nobody else is offered the service until that cluster is linked",
+        "the service is not offered to that cluster until it is linked",
     ),
     field("Link", "metadata.name", NameKind::New, ""),
-    field("Link", "spec.mergeNamespaces[]", NameKind::Namespace, "nothing is merged there"),
+    field("Link", "spec.mergeNamespaces[]", NameKind::Namespace, "no services are merged in it"),
     field("Attestor", "metadata.name", NameKind::New, ""),
-    // names of the platform, which are not known here
+    // Platform names, which are not known here.
     field("Attestor", "spec.allow[].namespace", NameKind::New, ""),
     field("Attestor", "spec.allow[].serviceAccount", NameKind::New, ""),
     field("Attestor", "spec.allow[].identity", NameKind::New, ""),
-    // a service comes into being when the first workload joins that may serve it
+    // A service is created when the first workload that may serve it joins.
     field("Attestor", "spec.allow[].services[]", NameKind::New, ""),
 ];
 
-/// Titles that schemas give to text which names nothing of the mesh.
+/// Schema titles of string fields that do not refer to mesh objects.
 #[cfg(test)]
 pub(super) const NON_NAME_TITLES: &[&str] = &[
     "HTTP method",

@@ -1,4 +1,4 @@
-//! The names that exist, as one gateway knows them.
+//! Lookup of the names known to this gateway.
 
 use super::NameKind;
 use crate::state::GatewayState;
@@ -8,14 +8,14 @@ use std::cell::OnceCell;
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
-/// How many names are given for a comparison at most.
+/// Maximum number of candidate names per comparison.
 const MAX_CANDIDATES: usize = 20_000;
 
-/// What exists, and what comes into being with the documents that are looked at.
+/// Existing names, plus those created by the documents being applied.
 pub(super) struct KnownNames<'a> {
     hub: &'a GatewayState,
     catalog: Arc<Catalog>,
-    /// Kind and name of such documents.
+    /// Kind and name of the documents being applied.
     pending: BTreeSet<(String, String)>,
     namespaces: OnceCell<BTreeSet<String>>,
     identities: OnceCell<BTreeSet<SpiffeId>>,
@@ -27,8 +27,7 @@ impl<'a> KnownNames<'a> {
         Self { hub: state, catalog: state.catalog(), pending, namespaces, identities }
     }
 
-    /// Whether something has the name, in which a `*` may stand for any letters where [`NameKind`]
-    /// says so.
+    /// Whether `name` exists. It may contain a `*` wildcard where [`NameKind`] allows one.
     pub(super) fn contains(&self, name_kind: NameKind, name: &str) -> bool {
         match name_kind {
             NameKind::New => true,
@@ -50,15 +49,16 @@ impl<'a> KnownNames<'a> {
         }
     }
 
-    /// Whether every name is known of what `takes` says. Linked clusters tell which services they offer once their link is up, and nobody
-    /// tells who the workloads are that only call others.
+    /// Whether all names of this kind are known. Imports are only known while their link is up, and
+    /// client-only workloads are not reported at all.
     pub(super) fn is_complete(&self, name_kind: NameKind) -> bool {
         match name_kind {
             NameKind::Service | NameKind::Namespace => {
                 self.catalog.links().all(|link| self.has_current_imports(link))
             }
             NameKind::CallerNamespace | NameKind::Account => {
-                self.catalog.links().len() == 0 && self.catalog.attestors_after(None).next().is_none()
+                self.catalog.links().len() == 0
+                    && self.catalog.attestors_after(None).next().is_none()
             }
             _ => true,
         }
@@ -71,7 +71,7 @@ impl<'a> KnownNames<'a> {
         is_current == Some(true) && !link.paused && !link.peer_paused
     }
 
-    /// The names that `name` may stand for.
+    /// Returns the existing names to compare `name` with.
     pub(super) fn candidates(&self, name_kind: NameKind, name: &str) -> Vec<String> {
         match name_kind {
             NameKind::New => Vec::new(),
@@ -83,7 +83,10 @@ impl<'a> KnownNames<'a> {
             NameKind::Namespace => self.namespaces().iter().cloned().collect(),
             NameKind::Cluster => {
                 let linked = self.catalog.links().map(|link| link.peer.name.to_string());
-                linked.chain([self.hub.node.cluster().name.to_string()]).chain(self.pending("Link")).collect()
+                linked
+                    .chain([self.hub.node.cluster().name.to_string()])
+                    .chain(self.pending("Link"))
+                    .collect()
             }
             NameKind::TrustDomain => {
                 let linked = self.catalog.links().map(|link| link.peer.trust_domain.to_string());
@@ -102,7 +105,9 @@ impl<'a> KnownNames<'a> {
                 to_candidates(self.catalog.access_policies_after(None).map(|(name, _)| name))
             }
             NameKind::Route => to_candidates(self.catalog.routes_after(None).map(|(name, _)| name)),
-            NameKind::Attestor => to_candidates(self.catalog.attestors_after(None).map(|(name, _)| name)),
+            NameKind::Attestor => {
+                to_candidates(self.catalog.attestors_after(None).map(|(name, _)| name))
+            }
             NameKind::Credential => {
                 to_candidates(self.catalog.tokens().filter_map(|token| match &token.kind {
                     TokenKind::Operator { name, .. } if !token.revoked => Some(name),
@@ -115,7 +120,7 @@ impl<'a> KnownNames<'a> {
         }
     }
 
-    /// Where something runs.
+    /// Localities of gateways, linked clusters and workloads.
     fn localities(&self) -> impl Iterator<Item = Locality> {
         let own = self.catalog.gateways().map(|gateway| gateway.locality.clone());
         let linked = self.catalog.links().flat_map(|link| {
@@ -133,13 +138,14 @@ impl<'a> KnownNames<'a> {
     pub(super) fn exporting_clusters(&self, name: &str) -> Vec<String> {
         let Ok(name) = name.parse::<ServiceName>() else { return Vec::new() };
         let offers = |link: &&LinkRecord| {
-            let offered = self.hub.with_peer(link.peer.id, |peer| peer.imports.by_name(&name).is_some());
+            let offered =
+                self.hub.with_peer(link.peer.id, |peer| peer.imports.by_name(&name).is_some());
             offered == Some(true)
         };
         self.catalog.links().filter(offers).map(|link| link.peer.name.to_string()).collect()
     }
 
-    /// Whether this cluster has a service of this name. One without ports that nobody may serve was only mentioned so far.
+    /// Whether this cluster has the service. One without ports or identities is only a placeholder.
     pub(super) fn is_local(&self, name: &str) -> bool {
         let service = name.parse().ok().and_then(|name: ServiceName| self.catalog.service(&name));
         service.is_some_and(|service| !service.is_placeholder())
@@ -147,14 +153,20 @@ impl<'a> KnownNames<'a> {
     }
 
     fn pending<'b>(&'b self, kind: &'b str) -> impl Iterator<Item = String> + 'b {
-        // not a look at all documents for each of them
+        // A range lookup avoids scanning all documents for each document.
         let from = (kind.to_owned(), String::new());
-        self.pending.range(from..).take_while(move |(known, _)| known == kind).map(|(_, name)| name.clone())
+        self.pending
+            .range(from..)
+            .take_while(move |(known, _)| known == kind)
+            .map(|(_, name)| name.clone())
     }
 
     fn local_services(&self) -> impl Iterator<Item = String> {
-        let services =
-            self.catalog.services().filter(|service| !service.is_placeholder()).take(MAX_CANDIDATES);
+        let services = self
+            .catalog
+            .services()
+            .filter(|service| !service.is_placeholder())
+            .take(MAX_CANDIDATES);
         services.map(|service| service.name.to_string()).chain(self.pending("Service"))
     }
 
@@ -167,41 +179,46 @@ impl<'a> KnownNames<'a> {
     /// The namespaces of services.
     fn namespaces(&self) -> &BTreeSet<String> {
         self.namespaces.get_or_init(|| {
-            let namespace = |name: String| name.rsplit_once('.').map(|(_, namespace)| namespace.to_owned());
+            let namespace =
+                |name: String| name.rsplit_once('.').map(|(_, namespace)| namespace.to_owned());
             self.local_services().chain(self.imported_services()).filter_map(namespace).collect()
         })
     }
 
-    /// Who may serve, has a token, or is running in this cluster.
+    /// Identities that may serve a service, have a token, or are running in this cluster.
     fn identities(&self) -> &BTreeSet<SpiffeId> {
         self.identities.get_or_init(|| {
-            let servers = self.catalog.services().flat_map(|service| service.identities.iter().cloned());
+            let servers =
+                self.catalog.services().flat_map(|service| service.identities.iter().cloned());
             let tokens = self.catalog.tokens().filter_map(|token| match &token.kind {
                 TokenKind::Workload { identity, .. } => Some(identity.clone()),
                 TokenKind::Gateway { .. } | TokenKind::Operator { .. } => None,
             });
             let mut candidates: BTreeSet<SpiffeId> = servers.chain(tokens).collect();
-            candidates
-                .extend(self.hub.soft().presence.workloads().map(|workload| workload.row.identity.clone()));
+            candidates.extend(
+                self.hub.soft().presence.workloads().map(|workload| workload.row.identity.clone()),
+            );
             candidates
         })
     }
 
-    /// Their namespaces and service accounts.
+    /// Namespace and service account of each known identity.
     fn callers(&self) -> impl Iterator<Item = (String, String)> {
         self.identities().iter().filter_map(|id| match id.role() {
-            SpiffeRole::Workload { namespace, account } => Some((namespace.to_string(), account.to_string())),
+            SpiffeRole::Workload { namespace, account } => {
+                Some((namespace.to_string(), account.to_string()))
+            }
             _ => None,
         })
     }
 }
 
-/// The names as text, as many as one is compared with.
+/// Converts up to [`MAX_CANDIDATES`] names to strings.
 fn to_candidates<T: ToString>(names: impl Iterator<Item = T>) -> Vec<String> {
     names.take(MAX_CANDIDATES).map(|name| name.to_string()).collect()
 }
 
-/// `NAMESPACE/ACCOUNT` of a workload's identity.
+/// Formats a workload identity as `NAMESPACE/ACCOUNT`.
 fn short_identity(id: &SpiffeId) -> String {
     match id.role() {
         SpiffeRole::Workload { namespace, account } => format!("{namespace}/{account}"),
@@ -209,7 +226,7 @@ fn short_identity(id: &SpiffeId) -> String {
     }
 }
 
-/// Whether `pattern`, in which one `*` may stand for any letters, means `name`.
+/// Whether `name` matches `pattern`, which may contain one `*` wildcard.
 pub(super) fn wildcard_matches(pattern: &str, name: &str) -> bool {
     match pattern.split_once('*') {
         None => pattern == name,

@@ -1,4 +1,5 @@
-//! Every field that takes a name warns of one that nothing has: the schemas say which fields there are.
+//! Every field that takes a name warns of one that nothing has: the schemas say which fields there
+//! are.
 
 use super::fields::NON_NAME_TITLES;
 use super::*;
@@ -12,9 +13,11 @@ use std::collections::BTreeMap;
 fn texts(schema: &Value, path: &str, found: &mut BTreeMap<String, BTreeSet<String>>) {
     let title = schema["title"].as_str().unwrap_or_default();
     let is = |kind: &str| {
-        schema["type"] == kind || schema["type"].as_array().is_some_and(|all| all.contains(&json!(kind)))
+        schema["type"] == kind
+            || schema["type"].as_array().is_some_and(|all| all.contains(&json!(kind)))
     };
-    for alternative in ["anyOf", "oneOf"].iter().filter_map(|key| schema[*key].as_array()).flatten() {
+    for alternative in ["anyOf", "oneOf"].iter().filter_map(|key| schema[*key].as_array()).flatten()
+    {
         texts(alternative, path, found);
     }
     // one of a few words is no name
@@ -38,11 +41,12 @@ fn every_field_with_text_says_whether_it_takes_a_name() {
         let listed: BTreeSet<&str> =
             FIELDS.iter().filter(|field| field.kind == kind.name).map(|field| field.path).collect();
         for (path, titles) in &found {
-            let is_value =
-                !titles.is_empty() && titles.iter().all(|title| NON_NAME_TITLES.contains(&title.as_str()));
+            let is_value = !titles.is_empty()
+                && titles.iter().all(|title| NON_NAME_TITLES.contains(&title.as_str()));
             assert!(
                 listed.contains(path.as_str()) != is_value,
-                "{} {path} ({titles:?}) needs either a row in FIELDS, which says what it names, or a title that VALUES has",
+                "{} {path} ({titles:?}) needs either a row in FIELDS, which says what it names, or \
+                 a title that VALUES has",
                 kind.name
             );
         }

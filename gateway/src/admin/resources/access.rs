@@ -1,11 +1,13 @@
-//! `AccessPolicy`: who may do what on a service.
+//! The `AccessPolicy` kind: which callers may do what on a service.
 
 mod schema;
 
 use super::kind::ResourceKind;
 use super::plan::{PlanContext, PlanStep};
 use super::validation::FieldErrors;
-use causeway_catalog::{Catalog, CommandBody, Precondition, Refusal, RemoveAccessPolicy, SetAccessPolicy};
+use causeway_catalog::{
+    Catalog, CommandBody, Precondition, Refusal, RemoveAccessPolicy, SetAccessPolicy,
+};
 use causeway_jwt::Jwks;
 use causeway_model::{AccessConditions, AccessPolicy, AccessTarget, IssuerKeys, PolicyName};
 use serde::ser::Error;
@@ -15,7 +17,7 @@ use std::sync::Arc;
 
 pub(super) struct AccessPolicyKind;
 
-/// What can be said of an access policy. It is written without what says nothing.
+/// Spec of an access policy. Empty fields are omitted when it is serialized.
 #[derive(Clone, PartialEq, Eq, Deserialize)]
 #[serde(transparent)]
 pub(super) struct AccessPolicySpec(Arc<AccessPolicy>);
@@ -32,13 +34,15 @@ impl Serialize for AccessPolicySpec {
     }
 }
 
-/// Takes out of mappings what is null or an empty mapping.
+/// Recursively removes null and empty-object fields.
 fn prune(value: &mut Value) {
     match value {
         Value::Array(items) => items.iter_mut().for_each(prune),
         Value::Object(fields) => {
             fields.values_mut().for_each(prune);
-            fields.retain(|_, value| !value.is_null() && value.as_object().is_none_or(|map| !map.is_empty()));
+            fields.retain(|_, value| {
+                !value.is_null() && value.as_object().is_none_or(|map| !map.is_empty())
+            });
         }
         _ => {}
     }
@@ -47,7 +51,8 @@ fn prune(value: &mut Value) {
 impl ResourceKind for AccessPolicyKind {
     const NAME: &'static str = "AccessPolicy";
     const PLURAL: &'static str = "accesspolicies";
-    const DESCRIPTION: &'static str = "Who may do what on a service, or on all of a namespace; once one is enforced there, nobody else may.";
+    const DESCRIPTION: &'static str = "Controls access to a service or to all services in a \
+        namespace; once a policy is enforced, anything not allowed is denied.";
     const EXAMPLE: &'static str = "\
 apiVersion: causeway/v1
 kind: AccessPolicy
@@ -70,21 +75,27 @@ spec:
 
     fn validate(AccessPolicySpec(policy): &AccessPolicySpec, errors: &mut FieldErrors) {
         for (index, issuer) in policy.issuers().iter().enumerate() {
-            // what an issuer publishes is looked at by the sidecars that ask for it: it may be others that reach it
+            // Published keys are validated by the sidecars that fetch them, since the gateway may
+            // not reach the issuer.
             if let IssuerKeys::Written(set) = &issuer.keys
                 && let Err(error) = Jwks::parse(set.as_str())
             {
-                errors.add(&format!("spec.jwt[{index}].jwks"), None, "invalid-value", error.to_string());
+                errors.add(
+                    &format!("spec.jwt[{index}].jwks"),
+                    None,
+                    "invalid-value",
+                    error.to_string(),
+                );
             }
         }
         if !policy.issuers().is_empty() {
             return;
         }
         for (index, rule) in policy.rules().iter().enumerate() {
-            // a rule that denies by them would deny nobody
+            // A deny rule based on claims would never match.
             if rule.when.as_ref().is_some_and(AccessConditions::has_claims) {
-                let rule = "the policy believes nobody's tokens, so no request has claims: give spec.jwt, with the issuer and its keys (jwksUri), \
-                            or leave claims out";
+                let rule = "the policy trusts no token issuer, so no request has claims: set \
+                    spec.jwt with the issuer and its keys (jwksUri), or remove claims";
                 errors.add(&format!("spec.rules[{index}].when.claims"), None, "no-issuer", rule);
             }
         }
@@ -101,9 +112,10 @@ spec:
     fn status(catalog: &Catalog, name: &PolicyName) -> Map<String, Value> {
         let policy = catalog.access_policy(name);
         match policy.map(|policy| policy.service()) {
-            Some(AccessTarget::Service(service)) => {
-                Map::from_iter([("serviceKnown".to_owned(), json!(catalog.service(service).is_some()))])
-            }
+            Some(AccessTarget::Service(service)) => Map::from_iter([(
+                "serviceKnown".to_owned(),
+                json!(catalog.service(service).is_some()),
+            )]),
             Some(AccessTarget::Namespace(_)) | None => Map::new(),
         }
     }
@@ -123,7 +135,11 @@ spec:
             Some(_) => "spec.rules",
             None => "spec.service",
         };
-        vec![PlanStep::change(path, was, SetAccessPolicy { name: name.clone(), policy: to.0.clone() })]
+        vec![PlanStep::change(
+            path,
+            was,
+            SetAccessPolicy { name: name.clone(), policy: to.0.clone() },
+        )]
     }
 
     fn delete_command(name: PolicyName) -> CommandBody {
@@ -152,9 +168,13 @@ mod tests {
             "rules": [{
                 "action": "deny",
                 "from": [{
-                    "spiffeId": "spiffe://iad.mesh/*", "trustDomain": "*", "cluster": "iad", "namespace": "shop", "serviceAccount": "web"
+                    "spiffeId": "spiffe://iad.mesh/*", "trustDomain": "*", "cluster": "iad",
+                    "namespace": "shop", "serviceAccount": "web"
                 }],
-                "to": [{ "ports": [80], "hosts": ["a.org"], "methods": ["GET"], "paths": ["/*"], "grpc": ["a.B/C"] }],
+                "to": [{
+                    "ports": [80], "hosts": ["a.org"], "methods": ["GET"], "paths": ["/*"],
+                    "grpc": ["a.B/C"]
+                }],
                 "when": { "claims": { "sub": ["x"] }, "headers": { "x-a": ["*"] } },
             }],
         })
@@ -162,8 +182,12 @@ mod tests {
 
     #[test]
     fn what_says_nothing_is_left_out() {
-        let short = json!({ "service": "pay.shop", "mode": "enforce", "rules": [{ "action": "allow", "to": [{ "ports": [80] }] }] });
-        for spec in [short, full(), json!({ "service": "*.shop", "mode": "enforce", "rules": [] })] {
+        let short = json!({
+            "service": "pay.shop", "mode": "enforce",
+            "rules": [{ "action": "allow", "to": [{ "ports": [80] }] }]
+        });
+        for spec in [short, full(), json!({ "service": "*.shop", "mode": "enforce", "rules": [] })]
+        {
             let read: AccessPolicySpec = serde_json::from_value(spec.clone()).unwrap();
             assert_eq!(serde_json::to_value(&read).unwrap(), spec);
         }

@@ -1,4 +1,4 @@
-//! `Attestor`: a platform whose word on who a workload is counts.
+//! The `Attestor` kind: a platform that is trusted to attest workload identities.
 
 mod schema;
 
@@ -15,7 +15,7 @@ use std::sync::Arc;
 
 pub(super) struct AttestorKind;
 
-/// What can be said of an attestor.
+/// Spec of an attestor.
 #[derive(Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(transparent)]
 pub(super) struct AttestorSpec(Arc<Attestor>);
@@ -23,8 +23,8 @@ pub(super) struct AttestorSpec(Arc<Attestor>);
 impl ResourceKind for AttestorKind {
     const NAME: &'static str = "Attestor";
     const PLURAL: &'static str = "attestors";
-    const DESCRIPTION: &'static str = "A platform by whose word workloads join without a token (causeway sidecar --join-with), and what they \
-                                 may serve.";
+    const DESCRIPTION: &'static str = "A platform that attests workloads so that they can join \
+        without a token (causeway sidecar --join-with), and the services they may serve.";
     const EXAMPLE: &'static str = "\
 apiVersion: causeway/v1
 kind: Attestor
@@ -79,7 +79,11 @@ spec:
                 Platform::Azure(_) => "spec.azure",
             },
         };
-        vec![PlanStep::change(path, was, SetAttestor { name: name.clone(), attestor: to.0.clone() })]
+        vec![PlanStep::change(
+            path,
+            was,
+            SetAttestor { name: name.clone(), attestor: to.0.clone() },
+        )]
     }
 
     fn delete_command(name: Label) -> CommandBody {
@@ -91,7 +95,7 @@ spec:
     }
 }
 
-/// Looks at the keys by which the word of `platform` is verified.
+/// Validates the keys or certificates that verify evidence from `platform`.
 fn check_keys(platform: &Platform, errors: &mut FieldErrors) {
     let name = platform.name();
     let (field, pem) = match platform {
@@ -101,8 +105,13 @@ fn check_keys(platform: &Platform, errors: &mut FieldErrors) {
             match &issuer.keys {
                 PlatformKeys::Inline(keys) => {
                     if let Err(error) = Jwks::parse(&keys.as_value().to_string()) {
-                        // a private key may stand there
-                        errors.add(&format!("spec.{name}.jwks"), None, error.reason(), error.to_string());
+                        // Do not echo the value: it may contain a private key.
+                        errors.add(
+                            &format!("spec.{name}.jwks"),
+                            None,
+                            error.reason(),
+                            error.to_string(),
+                        );
                     }
                     return;
                 }
@@ -114,7 +123,7 @@ fn check_keys(platform: &Platform, errors: &mut FieldErrors) {
         }
     };
     if let Err(cause) = parse_certificates(pem.as_str().as_bytes()) {
-        let cause = format!("the certificates cannot be read: {cause}");
+        let cause = format!("cannot parse the certificates: {cause}");
         errors.add(&format!("spec.{name}.{field}"), None, "invalid-value", cause);
     }
 }
@@ -134,8 +143,10 @@ mod tests {
             issuer
         };
         let written = json!({ "jwks": { "keys": [] } });
-        let published = json!({ "jwksUri": "https://k8s.example/keys", "certificateAuthority": pem });
-        let pods = json!([{ "namespace": "shop", "serviceAccount": "web", "services": ["web.shop"] }]);
+        let published =
+            json!({ "jwksUri": "https://k8s.example/keys", "certificateAuthority": pem });
+        let pods =
+            json!([{ "namespace": "shop", "serviceAccount": "web", "services": ["web.shop"] }]);
         let entry = |terms: &[&str]| {
             let mut entry = json!({ "identity": "shop/web", "services": ["web.shop"] });
             for term in terms {
@@ -169,7 +180,9 @@ mod tests {
             assert_eq!(serde_json::to_value(&read).unwrap(), spec);
             for (name, value) in spec.as_object().unwrap() {
                 match value {
-                    Value::Array(entries) => all["allow"].as_array_mut().unwrap().extend(entries.clone()),
+                    Value::Array(entries) => {
+                        all["allow"].as_array_mut().unwrap().extend(entries.clone())
+                    }
                     _ => all[name] = value.clone(),
                 }
             }

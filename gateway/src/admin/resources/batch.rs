@@ -1,4 +1,4 @@
-//! Proposes changes to the registry, many in one entry of its log.
+//! Proposes changes to the registry in batches, one log entry per batch.
 
 use crate::admin::error::ApiError;
 use crate::state::GatewayState;
@@ -6,15 +6,16 @@ use causeway_catalog::{ChangeAll, ChangeIf, CommandOutcome, MAX_CHANGES};
 use causeway_model::Revision;
 use causeway_store::ProposeError;
 
-/// How far a number of steps came.
+/// Outcome of a batch of steps.
 pub(super) struct BatchOutcome {
-    /// So many of the first ones are done.
+    /// Number of leading steps that succeeded.
     pub(super) completed: usize,
-    /// Why the next one is not. Nothing if there is no next one, or if it was not tried.
+    /// Why the next step failed; `None` if there is none or it was not attempted.
     pub(super) error: Option<ApiError>,
 }
 
-/// Proposes as many of the first `changes` as one command holds, and writes the revision that it made to `last`.
+/// Proposes as many leading `changes` as fit in one command, and stores the resulting revision in
+/// `last`.
 pub(super) async fn propose(
     state: &GatewayState,
     by: &str,
@@ -35,7 +36,7 @@ pub(super) async fn propose(
                 return batch_outcome(made.outcome);
             }
             Err(ProposeError::TooLarge { .. }) => changes.truncate(changes.len() / 2),
-            // a gateway of an earlier release takes them one by one
+            // Gateways of earlier releases only support single changes.
             Err(ProposeError::MemberTooOld { .. }) => changes.truncate(1),
             Err(error) => return BatchOutcome { completed: 0, error: Some(error.into()) },
         }
@@ -49,7 +50,7 @@ fn batch_outcome(outcome: CommandOutcome) -> BatchOutcome {
             error: refused.map(ApiError::from),
         },
         other => {
-            let message = format!("the registry answers {other:?} to a number of changes");
+            let message = format!("unexpected registry response to a batch of changes: {other:?}");
             BatchOutcome { completed: 0, error: Some(ApiError::from_reason("internal", message)) }
         }
     }

@@ -1,6 +1,6 @@
-//! Reads a document, and goes on after a mistake so that every one is told.
+//! Decodes a document and collects all of its errors.
 //!
-//! serde stops at the first mistake. What it stumbled over is taken away, and it reads the rest again.
+//! serde stops at the first error, so the offending value is removed and the rest is decoded again.
 
 use super::format_hints;
 use super::validation::{FieldErrors, MAX_ERRORS_PER_DOCUMENT, did_you_mean};
@@ -12,14 +12,15 @@ use serde_json::{Map, Value};
 use serde_path_to_error::Segment;
 use std::collections::BTreeMap;
 
-/// A document before anything of its kind is known.
+/// A document whose spec has not been decoded yet.
 pub(super) struct DocumentEnvelope {
     pub(super) kind: String,
     pub(super) name: String,
     pub(super) spec: Value,
 }
 
-/// The fields of every document; that they are there is checked afterwards, all at once.
+/// The fields common to all documents. They are optional here so that all missing ones can be
+/// reported together.
 #[derive(Deserialize)]
 #[serde(rename_all = "camelCase", deny_unknown_fields)]
 struct EnvelopeFields {
@@ -42,38 +43,48 @@ struct MetadataFields {
     _name: Option<String>,
 }
 
-/// What every document has. A document with mistakes is read as far as it goes.
+/// Decodes the common fields of a document, as far as errors allow.
 pub(super) fn envelope(document: &Value, errors: &mut FieldErrors) -> Option<DocumentEnvelope> {
     let text = |value: Option<&Value>| value.and_then(Value::as_str).map(str::to_owned);
     let (kind, name) = (text(document.get("kind")), text(document.pointer("/metadata/name")));
     errors.set_resource(kind.as_deref(), name.as_deref());
     if !document.is_object() {
-        let rule = "a document is a mapping with apiVersion, kind, metadata and spec";
+        let rule = "a document must be a mapping with apiVersion, kind, metadata and spec";
         errors.add("", Some(document), "invalid-value", rule);
         return None;
     }
     decode_with_recovery::<EnvelopeFields>(document, "", errors);
     match document.get("apiVersion") {
         Some(Value::String(version)) if version == API_VERSION => {}
-        // what is no text was told above
+        // A non-string value was reported above.
         Some(version) if !version.is_string() && !version.is_null() => {}
-        version => {
-            errors.add("apiVersion", version, "api-version", format!("write `apiVersion: {API_VERSION}`"))
-        }
+        version => errors.add(
+            "apiVersion",
+            version,
+            "api-version",
+            format!("use `apiVersion: {API_VERSION}`"),
+        ),
     }
     if is_missing(document, "kind") {
-        errors.add("kind", None, "missing-field", "say what it is, for example `kind: Export`");
+        errors.add(
+            "kind",
+            None,
+            "missing-field",
+            "the kind is required, for example `kind: Export`",
+        );
     }
     let metadata = document.get("metadata").filter(|metadata| metadata.is_object());
     if let Some(metadata) = metadata {
         decode_with_recovery::<MetadataFields>(metadata, "metadata", errors);
     }
-    if is_missing(document, "metadata") || metadata.is_some_and(|metadata| is_missing(metadata, "name")) {
+    if is_missing(document, "metadata")
+        || metadata.is_some_and(|metadata| is_missing(metadata, "name"))
+    {
         errors.add(
             "metadata.name",
             None,
             "missing-field",
-            "say what it is called: `metadata: { name: ... }`",
+            "the name is required: `metadata: { name: ... }`",
         );
     }
     let spec = document.get("spec").filter(|spec| spec.is_object()).cloned();
@@ -88,13 +99,17 @@ fn is_missing(value: &Value, field: &str) -> bool {
     value.get(field).is_none_or(Value::is_null)
 }
 
-/// `value`, which stands at `root`, as a `T`; nothing when it has mistakes.
-pub(super) fn decode<T: DeserializeOwned>(value: &Value, root: &str, errors: &mut FieldErrors) -> Option<T> {
+/// Decodes `value`, located at `root`. Returns `None` if it has errors.
+pub(super) fn decode<T: DeserializeOwned>(
+    value: &Value,
+    root: &str,
+    errors: &mut FieldErrors,
+) -> Option<T> {
     let (decoded, error_count) = decode_with_recovery(value, root, errors);
     decoded.filter(|_| error_count == 0)
 }
 
-/// What is left of `value` as a `T` without what is wrong, and how many mistakes that were.
+/// Decodes what remains of `value` after removing invalid parts, and returns the number of errors.
 fn decode_with_recovery<T: DeserializeOwned>(
     value: &Value,
     root: &str,
@@ -108,11 +123,13 @@ fn decode_with_recovery<T: DeserializeOwned>(
             Ok(decoded) => return (Some(decoded), error_count),
             Err(error) => error,
         };
-        let steps: Vec<JsonPathStep> = error.path().iter().filter_map(JsonPathStep::from_segment).collect();
+        let steps: Vec<JsonPathStep> =
+            error.path().iter().filter_map(JsonPathStep::from_segment).collect();
         let (found, cut) = removed.remove(&mut remaining, &steps);
         let message = error.inner().to_string();
         let path = error_path(&format_path(root, &found), &message);
-        // a list without its wrong items may be wrong itself, and a field that was taken away is missing
+        // Skip follow-on errors: removing an item can invalidate its list, and a removed field is
+        // then missing.
         if !reported.iter().any(|earlier| is_at_or_below(earlier, &path)) {
             report_error(errors, &path, cut.as_ref(), &message);
             reported.push(path);
@@ -124,7 +141,7 @@ fn decode_with_recovery<T: DeserializeOwned>(
     (None, MAX_ERRORS_PER_DOCUMENT)
 }
 
-/// Where the mistake is of which serde says `said` at `path`: a field that is missing is no step of the path.
+/// Returns the location of a serde error. For a missing field, serde's path lacks the field name.
 fn error_path(path: &str, message: &str) -> String {
     let field = message.strip_prefix("missing field `").and_then(|rest| rest.split('`').next());
     match field {
@@ -145,18 +162,19 @@ fn report_error(errors: &mut FieldErrors, path: &str, value: Option<&Value>, mes
         Some((field, known)) if message.starts_with("unknown field ") => {
             let have = if known.is_empty() { "none".to_owned() } else { known.join(", ") };
             let rule = format!(
-                "there is no field {field:?} here{}; the fields are: {have}",
+                "unknown field {field:?}{}; the fields are: {have}",
                 did_you_mean(field, known)
             );
-            // what stands there may be a secret that belongs under another name
+            // Do not echo the value: it may be a secret under a misspelled name.
             errors.add(path, None, "unknown-field", rule);
         }
         Some((word, known)) if message.starts_with("unknown variant ") => {
-            let rule = format!("{word:?} is not one of {}{}", known.join(", "), did_you_mean(word, known));
+            let rule =
+                format!("{word:?} is not one of {}{}", known.join(", "), did_you_mean(word, known));
             errors.add(path, value, "invalid-value", rule);
         }
         _ if message.starts_with("missing field ") => {
-            errors.add(path, None, "missing-field", "it has to be given")
+            errors.add(path, None, "missing-field", "this field is required")
         }
         _ => {
             let plain = simplify_type_names(message);
@@ -169,11 +187,11 @@ fn report_error(errors: &mut FieldErrors, path: &str, value: Option<&Value>, mes
     }
 }
 
-/// A step on the way to a value.
+/// One step in the path to a value.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 enum JsonPathStep {
     Key(String),
-    /// The key that says which of several forms a mapping has.
+    /// The key that selects an enum variant.
     Variant(String),
     Index(usize),
 }
@@ -189,7 +207,7 @@ impl JsonPathStep {
     }
 }
 
-/// `root` and the steps from there as text.
+/// Formats `steps` as a path under `root`.
 fn format_path(root: &str, steps: &[JsonPathStep]) -> String {
     let mut path = root.to_owned();
     for step in steps {
@@ -206,13 +224,13 @@ fn format_path(root: &str, steps: &[JsonPathStep]) -> String {
     path
 }
 
-/// What was taken out of lists, so that what is left there is told with the place it had.
+/// Tracks removed list items, so that errors are reported with their original indexes.
 #[derive(Default)]
 struct RemovedItems(BTreeMap<Vec<JsonPathStep>, Vec<usize>>);
 
 impl RemovedItems {
-    /// Takes the value at `steps` out of `left`, or the nearest to it on the way there: with the place that it had at first.
-    /// Nothing is taken when there is nothing but `left` itself.
+    /// Removes the value at `steps`, or its nearest existing ancestor, and returns it with its
+    /// original path. The root is never removed.
     fn remove(
         &mut self,
         remaining: &mut Value,
@@ -223,12 +241,14 @@ impl RemovedItems {
             (at, reach) = (next, reach + 1);
         }
         let (original_path, value) = (self.original_steps(&steps[..reach]), at.clone());
-        // a mapping that says which form it has is nothing without that
+        // An enum object is meaningless without its variant key, so remove all of it.
         let end = steps[..reach].iter().rposition(|step| !matches!(step, JsonPathStep::Variant(_)));
         let Some((last, way)) = end.and_then(|end| steps[..=end].split_last()) else {
             return (original_path, None);
         };
-        let Some(parent) = way.iter().try_fold(remaining, child_mut) else { return (original_path, None) };
+        let Some(parent) = way.iter().try_fold(remaining, child_mut) else {
+            return (original_path, None);
+        };
         match (parent, last) {
             (Value::Object(map), JsonPathStep::Key(key)) => {
                 map.remove(key);
@@ -244,7 +264,7 @@ impl RemovedItems {
         (original_path, Some(value))
     }
 
-    /// The steps as they were before anything was taken.
+    /// Maps `steps` to the indexes before any removal.
     fn original_steps(&self, steps: &[JsonPathStep]) -> Vec<JsonPathStep> {
         let mut original_steps = Vec::new();
         for step in steps {
@@ -258,7 +278,7 @@ impl RemovedItems {
         original_steps
     }
 
-    /// The place that the item had, which is the `index`th now, in the list at `place`.
+    /// Returns the original index of the item that is at `index` in the list at `list_path`.
     fn original_index(&self, list_path: &[JsonPathStep], index: usize) -> usize {
         let mut removed = self.0.get(list_path).cloned().unwrap_or_default();
         removed.sort_unstable();
@@ -327,12 +347,21 @@ mod tests {
 
     #[test]
     fn every_mistake_is_told_with_its_place() {
-        let value = json!({ "size": "big", "food": [1, "x", 2, "y", "z", 3], "colour": 1, "side": { "much-of": "a" } });
+        let value = json!({
+            "size": "big", "food": [1, "x", 2, "y", "z", 3], "colour": 1, "side": { "much-of": "a" }
+        });
         let mut found = paths(&value);
         found.sort();
         assert_eq!(
             found,
-            ["spec.colour", "spec.food[1]", "spec.food[3]", "spec.food[4]", "spec.side.much-of", "spec.size"]
+            [
+                "spec.colour",
+                "spec.food[1]",
+                "spec.food[3]",
+                "spec.food[4]",
+                "spec.side.much-of",
+                "spec.size"
+            ]
         );
         assert!(paths(&json!({ "side": "empty", "food": [] })).is_empty());
         assert_eq!(paths(&json!("text")), ["spec"]);
@@ -344,8 +373,9 @@ mod tests {
 
     #[test]
     fn a_slip_in_a_name_is_answered_with_the_name() {
-        let (_, told) =
-            reported(|errors| decode::<Plate>(&json!({ "sizes": 3, "side": "emtpy" }), "spec", errors));
+        let (_, told) = reported(|errors| {
+            decode::<Plate>(&json!({ "sizes": 3, "side": "emtpy" }), "spec", errors)
+        });
         let rules: Vec<&str> = told.iter().map(|(_, rule)| rule.as_str()).collect();
         assert!(rules.iter().any(|rule| rule.contains("did you mean \"size\"?")), "{rules:?}");
         assert!(rules.iter().any(|rule| rule.contains("did you mean \"empty\"?")), "{rules:?}");
@@ -353,7 +383,8 @@ mod tests {
 
     #[test]
     fn what_every_document_has_is_asked_for_at_once() {
-        let (read, told) = reported(|errors| envelope(&json!({ "metadata": {}, "specs": {} }), errors));
+        let (read, told) =
+            reported(|errors| envelope(&json!({ "metadata": {}, "specs": {} }), errors));
         assert!(read.is_none());
         let mut paths: Vec<String> = told.into_iter().map(|(path, _)| path).collect();
         paths.sort();
@@ -363,7 +394,8 @@ mod tests {
     #[test]
     fn a_status_is_not_looked_at() {
         let document = json!({
-            "apiVersion": "causeway/v1", "kind": "Export", "metadata": { "name": "a.b" }, "status": { "x": 1 }
+            "apiVersion": "causeway/v1", "kind": "Export", "metadata": { "name": "a.b" },
+            "status": { "x": 1 }
         });
         let (read, told) = reported(|errors| envelope(&document, errors));
         assert!(told.is_empty(), "{told:?}");
@@ -391,7 +423,9 @@ mod tests {
         fn whatever_comes_is_read_or_told(value in any_json()) {
             let (decoded, reported) = reported(|errors| decode::<Plate>(&value, "spec", errors));
             prop_assert_eq!(decoded.is_some(), reported.is_empty());
-            prop_assert_eq!(decoded.is_some(), serde_json::from_value::<Plate>(value.clone()).is_ok());
+            prop_assert_eq!(
+                decoded.is_some(), serde_json::from_value::<Plate>(value.clone()).is_ok()
+            );
             let _ = self::reported(|errors| envelope(&value, errors).is_some());
         }
     }

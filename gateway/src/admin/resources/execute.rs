@@ -1,4 +1,4 @@
-//! Does what documents take, and stops where the registry refuses.
+//! Executes plans and stops at the first refusal.
 
 use super::ApplyError;
 use super::batch::{self, BatchOutcome};
@@ -13,15 +13,17 @@ use causeway_catalog::ChangeIf;
 
 const LOG_TARGET: &str = "causeway_gateway::admin::resources::run";
 
-/// Carries out `plans`, and waits a little until this replica shows it.
+/// Executes `plans` and briefly waits for the local replica to apply the changes.
 pub(super) async fn execute(
     state: &GatewayState,
     by: &AuditActor,
     plans: Vec<DocumentPlan>,
 ) -> Result<ApplyResponse, ApplyError> {
     let order = order(&plans);
-    let steps: Vec<(usize, &PlanStep)> =
-        order.iter().flat_map(|&plan| plans[plan].steps.iter().map(move |step| (plan, step))).collect();
+    let steps: Vec<(usize, &PlanStep)> = order
+        .iter()
+        .flat_map(|&plan| plans[plan].steps.iter().map(move |step| (plan, step)))
+        .collect();
     let (mut done, mut last) = (0, None);
     while let Some((_, step)) = steps.get(done) {
         let outcome = match &step.action {
@@ -45,14 +47,17 @@ pub(super) async fn execute(
     if let Some(revision) = last
         && let Err(lagging) = state.registry.wait_applied(revision, REPLICA_WAIT_TIMEOUT).await
     {
-        // the changes stand; only what is read here shows them later
-        tracing::debug!(target: LOG_TARGET, %lagging, "documents were applied that this replica does not show yet");
+        // The changes are committed; local reads just see them later.
+        tracing::debug!(
+            target: LOG_TARGET, %lagging,
+            "documents committed but not yet applied by this replica"
+        );
     }
     let states = vec![ApplyProgress::Done; plans.len()];
     Ok(ApplyResponse { documents: document_results(&plans, &states) })
 }
 
-/// The changes that `steps` begins with.
+/// Returns the registry changes at the start of `steps`.
 fn leading_changes<'a>(steps: &'a [(usize, &'a PlanStep)]) -> impl Iterator<Item = &'a ChangeIf> {
     steps.iter().map_while(|(_, step)| match &step.action {
         StepAction::Change(change) => Some(&**change),
@@ -62,11 +67,14 @@ fn leading_changes<'a>(steps: &'a [(usize, &'a PlanStep)]) -> impl Iterator<Item
 
 fn log_applied(plan: &DocumentPlan, by: &AuditActor) {
     if plan.action != ApplyAction::Unchanged {
-        tracing::info!(target: LOG_TARGET, kind = plan.kind, name = plan.name, by = by.0, "resource applied");
+        tracing::info!(
+            target: LOG_TARGET, kind = plan.kind, name = plan.name, by = by.0,
+            "resource applied"
+        );
     }
 }
 
-/// What is told when the step after the first `done` ones failed.
+/// Builds the error for a step that failed after `done` successful steps.
 fn partial_failure(
     plans: &[DocumentPlan],
     order: &[usize],
@@ -90,17 +98,22 @@ fn partial_failure(
     let DocumentPlan { kind, name, .. } = &plans[at];
     let part = match parts.join(", ") {
         none if none.is_empty() => String::new(),
-        parts => format!("{parts} of it was done before; "),
+        parts => format!("already applied from it: {parts}; "),
     };
     let message = format!(
-        "{kind} {name}: {}; {part}{done} of {} documents are applied, the others are not: apply them again once the cause is gone",
+        "{kind} {name}: {}; {part}{done} of {} documents were applied: fix the cause and apply \
+         them again",
         error.problem.message,
         plans.len()
     );
     let mut documents = document_results(plans, &states);
     documents[at].done = parts;
-    let problem =
-        ApplyProblem { reason: error.problem.reason.clone(), message, mistakes: Vec::new(), documents };
+    let problem = ApplyProblem {
+        reason: error.problem.reason.clone(),
+        message,
+        mistakes: Vec::new(),
+        documents,
+    };
     ApplyError { status: error.status, problem: Box::new(problem) }
 }
 

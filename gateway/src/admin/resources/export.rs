@@ -1,4 +1,4 @@
-//! `Export`: to whom a service is offered.
+//! The `Export` kind: the clusters that a service is offered to.
 
 use super::kind::ResourceKind;
 use super::plan::{PlanContext, PlanStep};
@@ -20,18 +20,19 @@ use std::str::FromStr;
 
 pub(super) struct ExportKind;
 
-/// What stands for every linked cluster.
+/// Wildcard for every linked cluster.
 const ALL_CLUSTERS: &str = "*";
 
-/// What can be said of an export.
+/// Spec of an export.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(default, deny_unknown_fields)]
 pub(super) struct ExportSpec {
-    /// The clusters that it is offered to, linked or not yet; ["*"] is every linked cluster, now and later.
+    /// The clusters to offer the service to, which need not be linked yet; ["*"] means all current
+    /// and future linked clusters.
     to: ExportTargets,
 }
 
-/// To whom, as documents write it.
+/// Export targets in document form.
 #[derive(Clone, Debug, PartialEq, Eq)]
 struct ExportTargets(ExportTo);
 
@@ -41,7 +42,7 @@ impl Default for ExportTargets {
     }
 }
 
-/// A cluster, or every one.
+/// One cluster, or all of them.
 #[derive(Clone, Debug, PartialEq, Eq)]
 enum ExportTarget {
     All,
@@ -55,7 +56,9 @@ impl FromStr for ExportTarget {
         if text == ALL_CLUSTERS {
             return Ok(Self::All);
         }
-        text.parse().map(Self::Cluster).map_err(|error| format!("{error}; \"*\" is every linked cluster"))
+        text.parse()
+            .map(Self::Cluster)
+            .map_err(|error| format!("{error}; \"*\" means every linked cluster"))
     }
 }
 
@@ -88,11 +91,12 @@ impl<'de> Deserialize<'de> for ExportTargets {
         match (has_wildcard, clusters.is_empty()) {
             (true, true) => Ok(Self(ExportTo::All)),
             (false, false) => Ok(Self(ExportTo::Clusters(clusters))),
-            (true, false) => {
-                Err(D::Error::custom("\"*\" is every linked cluster: name it alone, or only the clusters"))
-            }
+            (true, false) => Err(D::Error::custom(
+                "\"*\" means every linked cluster: use it alone, or list only cluster names",
+            )),
             (false, true) => Err(D::Error::custom(
-                "it names nobody: name clusters, leave it out for every linked one, or delete the export",
+                "the list is empty: name clusters, omit it to export to every linked cluster, or \
+                 delete the export",
             )),
         }
     }
@@ -118,7 +122,7 @@ impl ResourceKind for ExportKind {
     const NAME: &'static str = "Export";
     const PLURAL: &'static str = "exports";
     const DESCRIPTION: &'static str =
-        "A service of this cluster that is offered to linked clusters. Its name is the service's.";
+        "Offers a service of this cluster to linked clusters. It has the same name as the service.";
     const EXAMPLE: &'static str = "\
 apiVersion: causeway/v1
 kind: Export
@@ -172,7 +176,8 @@ spec:
         };
         let known = from.map(|from| &from.to.0);
         let (Some(ExportTo::Clusters(from)), ExportTo::Clusters(to)) = (known, &to.to.0) else {
-            // documents come in any order: what is exported before it exists is a service without ports until then
+            // Documents can come in any order, so exporting an unknown service creates a
+            // placeholder without ports.
             let service = || DefineService { service: name.clone(), ports: PortSet::default() };
             let placeholder = context.catalog.service(name).is_none()
                 && !context.batch_contains("Service", &name.to_string());
@@ -180,17 +185,22 @@ spec:
                 .then(|| PlanStep::change("metadata.name", Precondition::Service(None), service()));
             return placeholder.into_iter().chain([export(was(known), to.to.0.clone())]).collect();
         };
-        // an export adds to the clusters that were named before; the handle stays as long as one of them is left
+        // An export command adds to the existing clusters. The handle is kept as long as one
+        // cluster remains.
         let new: BTreeSet<ClusterName> = to.difference(from).cloned().collect();
         let old: BTreeSet<ClusterName> = from.difference(to).cloned().collect();
         let unexport = |before, from| {
-            PlanStep::change("spec.to", before, Unexport { service: name.clone(), from: Some(from) })
+            PlanStep::change(
+                "spec.to",
+                before,
+                Unexport { service: name.clone(), from: Some(from) },
+            )
         };
         match (new.is_empty(), old.is_empty()) {
             (true, true) => Vec::new(),
             (false, true) => vec![export(was(known), ExportTo::Clusters(new))],
             (true, false) => vec![unexport(was(known), old)],
-            // where some stay, those that go first make room for those that come
+            // If some clusters stay, remove the old ones first to make room for the new ones.
             (false, false) if old.len() < from.len() => {
                 let left = ExportTo::Clusters(from.difference(&old).cloned().collect());
                 vec![unexport(was(known), old), export(was(Some(&left)), ExportTo::Clusters(new))]

@@ -1,15 +1,15 @@
-//! What the text at a place of a document looks like, for whoever wrote something else there.
+//! Hints about the expected format of string fields, for type errors.
 
 use super::KINDS;
 use serde_json::Value;
 use std::collections::BTreeMap;
 use std::sync::LazyLock;
 
-/// The schema of each kind: making one takes longer than reading a document.
+/// Cached schema of each kind. Building one takes longer than decoding a document.
 static SCHEMAS: LazyLock<BTreeMap<&'static str, Value>> =
     LazyLock::new(|| KINDS.iter().map(|kind| (kind.name(), kind.info().schema)).collect());
 
-/// An example for each title that schemas give to text.
+/// Example values, by schema title.
 const EXAMPLES: [(&str, &str); 13] = [
     ("SPIFFE ID", "spiffe://iad.mesh/ns/shop/sa/web"),
     ("cluster", "phx"),
@@ -26,16 +26,16 @@ const EXAMPLES: [(&str, &str); 13] = [
     ("service", "orders.shop"),
 ];
 
-/// What to write at `path` of a document of `kind` if that is text.
+/// Returns a hint for the field at `path` in a document of `kind`, if its schema has a title.
 pub(super) fn string_hint(kind: &str, path: &str) -> Option<String> {
     let schema = path.split(['.', '[']).try_fold(SCHEMAS.get(kind)?, step)?;
     let title = schema.get("title")?.as_str()?;
     let example = EXAMPLES.iter().find(|(known, _)| *known == title);
     let example = example.map(|(_, example)| format!(", for example {example}"));
-    Some(format!("write text here, the {title}{}", example.unwrap_or_default()))
+    Some(format!("expected the {title} as text{}", example.unwrap_or_default()))
 }
 
-/// The schema of a field, or of the items of a list when the step ends the brackets of an index.
+/// Returns the schema of a field, or of the list items if `step` is an index.
 fn step<'a>(schema: &'a Value, step: &str) -> Option<&'a Value> {
     if step.ends_with(']') { schema.get("items") } else { schema.get("properties")?.get(step) }
 }
@@ -46,11 +46,13 @@ mod tests {
 
     #[test]
     fn the_right_form_is_found_by_its_place() {
-        let port = "write text here, the port, for example 80, 80/http or 53/udp";
+        let port = "expected the port as text, for example 80, 80/http or 53/udp";
         assert_eq!(string_hint("Service", "spec.ports[3]").as_deref(), Some(port));
         let duration = string_hint("Route", "spec.rules[0].timeouts.request").unwrap();
-        assert!(duration.contains("the duration, for example 500ms"), "{duration}");
-        for (kind, path) in [("Service", "spec.colour"), ("Service", "spec"), ("Colour", "spec.ports[0]")] {
+        assert!(duration.contains("the duration as text, for example 500ms"), "{duration}");
+        for (kind, path) in
+            [("Service", "spec.colour"), ("Service", "spec"), ("Colour", "spec.ports[0]")]
+        {
             assert_eq!(string_hint(kind, path), None, "{kind} {path}");
         }
     }

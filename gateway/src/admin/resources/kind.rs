@@ -1,4 +1,4 @@
-//! What a kind of resource is, and how the table calls one without knowing which it is.
+//! The trait that each resource kind implements, and its type-erased form.
 
 use super::decode::{DocumentEnvelope, decode};
 use super::plan::{DocumentPlan, PlanContext, PlanStep, diff_fields};
@@ -16,37 +16,40 @@ use std::fmt::Display;
 use std::marker::PhantomData;
 use std::str::FromStr;
 
-/// A kind of resource: how its documents are read, compared with the catalog and made true.
+/// A resource kind: how its documents are decoded, compared with the catalog and applied.
 pub(super) trait ResourceKind: 'static {
-    /// Its name in documents: `Export`.
+    /// Name in documents, such as `Export`.
     const NAME: &'static str;
-    /// Its name in lists: `exports`.
+    /// Plural name, such as `exports`.
     const PLURAL: &'static str;
-    /// What it is, in a sentence.
+    /// One-sentence description.
     const DESCRIPTION: &'static str;
-    /// A document of it, in YAML.
+    /// Example document, in YAML.
     const EXAMPLE: &'static str;
-    /// Paths of fields that no answer may repeat. [`ResourceKind::Spec`] does not serialize them.
+    /// Paths of fields that must never appear in a response. [`ResourceKind::Spec`] does not
+    /// serialize them.
     const SECRET_PATHS: &'static [&'static str] = &[];
 
-    /// What a resource is called. It is ordered as the catalog orders the resources.
+    /// Type of resource names, ordered as in the catalog.
     type Name: FromStr<Err: Display> + Display;
-    /// What can be wanted. Unknown fields are refused; a field that is left out has its default, and serializes.
+    /// Desired state. Unknown fields are refused; omitted fields take their defaults, which are
+    /// serialized.
     type Spec: DeserializeOwned + Serialize + JsonSchema;
 
-    /// Tells what is wrong with `spec` although each of its fields has the right form.
+    /// Reports semantic errors in a well-formed `spec`.
     fn validate(_spec: &Self::Spec, _errors: &mut FieldErrors) {}
 
     /// The first `limit` names after `after`.
     fn names(catalog: &Catalog, after: Option<&Self::Name>, limit: usize) -> Vec<Self::Name>;
 
-    /// What the catalog says of `name`, in the words of a document; nothing when there is no such resource.
+    /// Returns the current spec of `name`, or `None` if the resource does not exist.
     fn read(catalog: &Catalog, name: &Self::Name) -> Option<Self::Spec>;
 
-    /// What is known of `name` beside what is wanted.
+    /// Returns the observed state of `name`.
     fn status(catalog: &Catalog, name: &Self::Name) -> Map<String, Value>;
 
-    /// What it takes to get from `from` to `to`, which differ. Mistakes that the registry would not find are told.
+    /// Returns the steps from `from` to `to`, which differ. Reports errors that the registry would
+    /// not detect.
     fn steps(
         context: &PlanContext,
         name: &Self::Name,
@@ -55,14 +58,14 @@ pub(super) trait ResourceKind: 'static {
         errors: &mut FieldErrors,
     ) -> Vec<PlanStep>;
 
-    /// What ends it.
+    /// Returns the command that deletes the resource.
     fn delete_command(name: Self::Name) -> CommandBody;
 
-    /// Why there is nothing to show of `name`.
+    /// Returns the refusal for a resource that does not exist.
     fn not_found(name: Self::Name) -> Refusal;
 }
 
-/// A [`ResourceKind`] in the table.
+/// Type-erased [`ResourceKind`], for the table of kinds.
 pub(super) trait DynResourceKind {
     fn name(&self) -> &'static str;
     fn plural(&self) -> &'static str;
@@ -75,9 +78,9 @@ pub(super) trait DynResourceKind {
     ) -> Result<Vec<ResourceDocument>, ApiError>;
     fn read(&self, catalog: &Catalog, name: &str) -> Result<ResourceDocument, ApiError>;
     fn delete_command(&self, name: &str) -> Result<CommandBody, ApiError>;
-    /// Whether the document has the form of this kind.
+    /// Whether the document is valid for this kind.
     fn check(&self, envelope: &DocumentEnvelope, errors: &mut FieldErrors) -> bool;
-    /// What the document takes; nothing when it has mistakes.
+    /// Plans the document. Returns `None` if it has errors.
     fn plan(
         &self,
         context: &PlanContext,
@@ -86,7 +89,7 @@ pub(super) trait DynResourceKind {
     ) -> Option<DocumentPlan>;
 }
 
-/// The table's view of `K`.
+/// Implements [`DynResourceKind`] for `K`.
 pub(super) struct KindAdapter<K>(PhantomData<fn() -> K>);
 
 impl<K: ResourceKind> KindAdapter<K> {
@@ -165,7 +168,7 @@ impl<K: ResourceKind> DynResourceKind for KindAdapter<K> {
     }
 }
 
-/// What the document calls it and says of it.
+/// Decodes and validates the document's name and spec.
 fn read<K: ResourceKind>(
     envelope: &DocumentEnvelope,
     errors: &mut FieldErrors,
@@ -193,7 +196,10 @@ fn document<K: ResourceKind>(
     let spec = match serde_json::to_value(spec) {
         Ok(Value::Object(spec)) => spec,
         Ok(other) => {
-            return Some(Err(ApiError::from_reason("internal", format!("a spec is no mapping but {other}"))));
+            return Some(Err(ApiError::from_reason(
+                "internal",
+                format!("the spec is not a mapping: {other}"),
+            )));
         }
         Err(error) => return Some(Err(ApiError::from_reason("internal", error))),
     };
@@ -207,5 +213,6 @@ fn document<K: ResourceKind>(
 }
 
 fn value(spec: &impl Serialize, errors: &mut FieldErrors) -> Result<Value, ()> {
-    serde_json::to_value(spec).map_err(|error| errors.add("spec", None, "internal", error.to_string()))
+    serde_json::to_value(spec)
+        .map_err(|error| errors.add("spec", None, "internal", error.to_string()))
 }

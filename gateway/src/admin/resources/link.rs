@@ -1,4 +1,5 @@
-//! `Link`: how the services of a linked cluster are used, and the token that makes a link that does not stand yet.
+//! The `Link` kind: the policy for a linked cluster's services, and the token that establishes a
+//! new link.
 
 use super::kind::ResourceKind;
 use super::plan::{PlanContext, PlanStep, StepAction};
@@ -6,8 +7,8 @@ use super::string_values::{AsString, WholeSeconds};
 use super::validation::FieldErrors;
 use crate::links::LinkError;
 use causeway_catalog::{
-    Catalog, CatalogLimit, CommandBody, LinkPrecondition, MergeRule, PauseLink, Precondition, Refusal,
-    RemoveLink, SetLinkPolicy, StalePolicy,
+    Catalog, CatalogLimit, CommandBody, LinkPrecondition, MergeRule, PauseLink, Precondition,
+    Refusal, RemoveLink, SetLinkPolicy, StalePolicy,
 };
 use causeway_model::{ClusterName, Label};
 use causeway_wire::join_token::LinkToken;
@@ -21,33 +22,35 @@ use std::fmt;
 
 pub(super) struct LinkKind;
 
-/// Where the token stands.
+/// Path of the token in a document.
 const TOKEN_PATH: &str = "spec.token";
-/// What stands for all namespaces.
+/// Wildcard for all namespaces.
 const ALL_NAMESPACES: &str = "*";
 
-/// What can be said of a link.
+/// Spec of a link.
 #[derive(Clone, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(default, deny_unknown_fields, rename_all = "camelCase")]
 pub(super) struct LinkSpec {
-    /// Namespaces in which the peer's services join local ones of the same name; "*" is all of them, [] is none.
+    /// Namespaces in which the peer's services merge with local ones of the same name; "*" means
+    /// all, [] means none.
     merge_namespaces: MergeSpec,
-    /// What becomes of the peer's services while the link is silent: they are used when nobody else offers them (serve-last),
-    /// so for a while and then not at all (ejectAfter), or not at all (fence).
+    /// How the peer's services are treated while the link is stale: used only if no other cluster
+    /// offers them (serve-last), the same until a timeout and then not used (ejectAfter), or not
+    /// used at all (fence).
     stale: StaleSpec,
-    /// Whether services are not shared over it for now.
+    /// Whether the link is paused. A paused link shares no services.
     paused: bool,
-    /// Whether traffic between this peer and others may pass through this cluster, and traffic of this cluster through the peer. It must
-    /// be on at both ends of the link.
+    /// Whether the peer may reach other clusters through this one, and this cluster through the
+    /// peer. Must be enabled at both ends of the link.
     transit: bool,
-    /// The token that `causeway link invite` printed in the other cluster. It makes the link where none stands, and is not
-    /// looked at afterwards. No answer shows it.
+    /// The token printed by `causeway link invite` in the other cluster. It establishes the link
+    /// and is ignored once the link exists. It never appears in responses.
     #[serde(skip_serializing)]
     #[schemars(title = "token")]
     token: Option<String>,
 }
 
-/// Where services merge, as documents write it.
+/// The merge rule in document form.
 #[derive(Clone, Debug, PartialEq, Eq)]
 struct MergeSpec(MergeRule);
 
@@ -82,7 +85,7 @@ impl<'de> Deserialize<'de> for MergeSpec {
                 match text {
                     ALL_NAMESPACES => Ok(MergeSpec(MergeRule::All)),
                     other => Err(E::custom(format!(
-                        "write [{other}] for a list of namespaces, or \"*\" for all of them"
+                        "use [{other}] for a list of namespaces, or \"*\" for all of them"
                     ))),
                 }
             }
@@ -94,7 +97,9 @@ impl<'de> Deserialize<'de> for MergeSpec {
                 }
                 let most = CatalogLimit::MergeNamespaces.limit();
                 if namespaces.len() > most {
-                    return Err(A::Error::custom(format!("it names more than {most} namespaces")));
+                    return Err(A::Error::custom(format!(
+                        "the list has more than {most} namespaces"
+                    )));
                 }
                 Ok(MergeSpec(if namespaces.is_empty() {
                     MergeRule::None
@@ -116,20 +121,25 @@ impl JsonSchema for MergeSpec {
     fn json_schema(generator: &mut SchemaGenerator) -> Schema {
         let namespace = AsString::<Label>::json_schema(generator);
         let most = CatalogLimit::MergeNamespaces.limit();
-        json_schema!({ "anyOf": [{ "const": ALL_NAMESPACES }, { "type": "array", "items": namespace, "maxItems": most }] })
+        json_schema!({
+            "anyOf": [
+                { "const": ALL_NAMESPACES },
+                { "type": "array", "items": namespace, "maxItems": most }
+            ]
+        })
     }
 }
 
-/// What becomes of a silent peer's services, as documents write it.
+/// How the peer's services are treated while the link is stale.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "kebab-case")]
 enum StaleSpec {
-    /// They are used when nobody else offers them.
+    /// Use them only if no other cluster offers the service.
     #[default]
     ServeLast,
-    /// They are not used.
+    /// Do not use them.
     Fence,
-    /// They are used when nobody else offers them, for so long, and then not at all.
+    /// Use them only if no other cluster offers the service, and stop using them after this time.
     #[serde(rename = "ejectAfter")]
     EjectAfter(AsString<WholeSeconds>),
 }
@@ -139,7 +149,9 @@ impl From<StalePolicy> for StaleSpec {
         match policy {
             StalePolicy::ServeLast => Self::ServeLast,
             StalePolicy::Fence => Self::Fence,
-            StalePolicy::EjectAfter { seconds } => Self::EjectAfter(AsString(WholeSeconds(seconds))),
+            StalePolicy::EjectAfter { seconds } => {
+                Self::EjectAfter(AsString(WholeSeconds(seconds)))
+            }
         }
     }
 }
@@ -155,12 +167,12 @@ impl From<StaleSpec> for StalePolicy {
 }
 
 impl LinkSpec {
-    /// What a link is like that was just made.
+    /// The spec of a newly established link.
     fn initial(&self) -> Self {
         Self { merge_namespaces: self.merge_namespaces.clone(), ..Self::default() }
     }
 
-    /// It as the registry has it.
+    /// Converts the spec to the registry's form.
     fn intent(&self) -> LinkPrecondition {
         LinkPrecondition {
             merge_namespaces: self.merge_namespaces.0.clone(),
@@ -170,7 +182,7 @@ impl LinkSpec {
         }
     }
 
-    /// What it takes to get from `from` to this.
+    /// Returns the steps from `from` to this spec.
     fn policy_steps(&self, cluster: &ClusterName, from: &Self) -> Vec<PlanStep> {
         let (mut steps, mut was) = (Vec::new(), from.intent());
         let path = [
@@ -199,7 +211,7 @@ impl LinkSpec {
         steps
     }
 
-    /// The token, if it can make the link to `cluster`.
+    /// Returns the token if it can establish the link to `cluster`.
     fn usable_token(
         &self,
         context: &PlanContext,
@@ -208,14 +220,15 @@ impl LinkSpec {
     ) -> Option<LinkToken> {
         let Some(token) = &self.token else {
             let rule = format!(
-                "there is no link to {cluster}, and no token to make one: give what `causeway link invite --for {}` prints \
-                 in {cluster}",
+                "there is no link to {cluster} and no token to create one: run `causeway link \
+                 invite --for {}` in {cluster} and set the token it prints",
                 context.own
             );
             errors.add(TOKEN_PATH, None, "link-unknown", rule);
             return None;
         };
-        let mut refuse = |reason, rule: String| errors.add(TOKEN_PATH, Some(&Value::Null), reason, rule);
+        let mut refuse =
+            |reason, rule: String| errors.add(TOKEN_PATH, Some(&Value::Null), reason, rule);
         let token: LinkToken = match token.parse::<LinkToken>() {
             Ok(token) => token,
             Err(error) => {
@@ -233,7 +246,7 @@ impl LinkSpec {
     }
 }
 
-/// Why the token cannot make the link to `cluster`, as far as it is known before anybody is called.
+/// Returns why the token cannot establish the link to `cluster`, using local checks only.
 fn token_mismatch(
     token: &LinkToken,
     context: &PlanContext,
@@ -242,7 +255,8 @@ fn token_mismatch(
     let (core, own) = (&token.core, &context.own);
     if core.cluster != *cluster {
         let rule = format!(
-            "the token is of cluster {}: name the link so, or give a token of {cluster}",
+            "the token is from cluster {}: use that as the link's name, or use a token from \
+             {cluster}",
             core.cluster
         );
         return Some(("link-name-clash", rule));
@@ -254,7 +268,12 @@ fn token_mismatch(
         LinkError::Expired { id, cluster, expires_at: core.expires_at, now: context.now }
     } else {
         let invited = token.for_cluster.clone().filter(|invited| invited != own)?;
-        LinkError::WrongCluster { id: core.id_text(), cluster: cluster.clone(), invited, own: own.clone() }
+        LinkError::WrongCluster {
+            id: core.id_text(),
+            cluster: cluster.clone(),
+            invited,
+            own: own.clone(),
+        }
     };
     Some((error.reason(), error.to_string()))
 }
@@ -262,8 +281,8 @@ fn token_mismatch(
 impl ResourceKind for LinkKind {
     const NAME: &'static str = "Link";
     const PLURAL: &'static str = "links";
-    const DESCRIPTION: &'static str =
-        "The agreement with another cluster to carry traffic and share services. Its name is the cluster's.";
+    const DESCRIPTION: &'static str = "A link for exchanging traffic and sharing services with \
+        another cluster. It has the same name as that cluster.";
     const EXAMPLE: &'static str = "\
 apiVersion: causeway/v1
 kind: Link
@@ -322,7 +341,8 @@ spec:
             return to.policy_steps(name, from);
         }
         let Some(token) = to.usable_token(context, name, errors) else { return Vec::new() };
-        let accept = StepAction::Accept { token: Box::new(token), merge: to.merge_namespaces.0.clone() };
+        let accept =
+            StepAction::Accept { token: Box::new(token), merge: to.merge_namespaces.0.clone() };
         let mut steps = vec![PlanStep { path: TOKEN_PATH, action: accept }];
         steps.extend(to.policy_steps(name, &to.initial()));
         steps

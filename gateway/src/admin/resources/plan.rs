@@ -1,6 +1,7 @@
-//! What documents take, found out before anything is changed.
+//! Plans the steps for a set of documents before anything is changed.
 //!
-//! Every step is tried on a copy of the catalog: the registry's own rules decide, and all they refuse is told at once.
+//! Every step is simulated on a copy of the catalog, so the registry's own rules apply and all
+//! refusals are reported at once.
 
 use super::decode::{DocumentEnvelope, envelope};
 use super::kind::DynResourceKind;
@@ -14,63 +15,67 @@ use serde_json::{Map, Value};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-/// What documents are compared with.
+/// The state that documents are planned against.
 pub(super) struct PlanContext {
-    /// The intent that stands.
+    /// The current desired state.
     pub(super) catalog: Arc<Catalog>,
-    /// This cluster.
+    /// Name of this cluster.
     pub(super) own: ClusterName,
-    /// Now, in seconds since 1970.
+    /// Current time, in Unix seconds.
     pub(super) now: u64,
-    /// Who asks.
+    /// The actor, for the audit log.
     pub(super) by: String,
     /// Kind and name of the documents that are applied together.
     pub(super) batch: BTreeSet<(String, String)>,
 }
 
 impl PlanContext {
-    /// Whether there is a document of that kind and name among those that are applied together.
+    /// Whether the batch contains a document with this kind and name.
     pub(super) fn batch_contains(&self, kind: &str, name: &str) -> bool {
         self.batch.contains(&(kind.to_owned(), name.to_owned()))
     }
 }
 
-/// Kind and name of each of `documents` that has both.
+/// Returns the kind and name of each document that has both.
 pub(super) fn document_keys(documents: &[Value]) -> BTreeSet<(String, String)> {
     let text = |document: &Value, place: &str| document.pointer(place)?.as_str().map(str::to_owned);
     let subject = |document| Some((text(document, "/kind")?, text(document, "/metadata/name")?));
     documents.iter().filter_map(subject).collect()
 }
 
-/// What has to be done for a document, and where in the document that is said.
+/// An action for a document, and the field that requires it.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct PlanStep {
     pub(super) path: &'static str,
     pub(super) action: StepAction,
 }
 
-/// What has to be done.
+/// The action of a step.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) enum StepAction {
-    /// A change of the registry, which holds only if nobody else changed the resource meanwhile.
+    /// A registry change that applies only if the resource was not modified concurrently.
     Change(Box<ChangeIf>),
-    /// A link is made with a token of the other cluster.
+    /// Establishes a link with the other cluster's token.
     Accept {
         /// The token.
         token: Box<LinkToken>,
-        /// Where the peer's services join local ones.
+        /// Namespaces in which the peer's services merge with local ones.
         merge: MergeRule,
     },
 }
 
 impl PlanStep {
-    /// A change that `path` asks for, of a resource that then is `was`.
-    pub(super) fn change(path: &'static str, was: Precondition, change: impl Into<ResourceChange>) -> Self {
+    /// A change required by `path`, conditional on the resource being in state `was`.
+    pub(super) fn change(
+        path: &'static str,
+        was: Precondition,
+        change: impl Into<ResourceChange>,
+    ) -> Self {
         Self { path, action: StepAction::Change(Box::new(ChangeIf { was, change: change.into() })) }
     }
 }
 
-/// A document and what it takes.
+/// The plan for one document.
 #[derive(Clone, Debug)]
 pub(super) struct DocumentPlan {
     pub(super) kind: &'static str,
@@ -84,7 +89,7 @@ pub(super) struct DocumentPlan {
 }
 
 impl DocumentPlan {
-    /// How it is told when it is `state`.
+    /// Returns the API result with progress `state`.
     pub(super) fn to_result(&self, state: ApplyProgress) -> AppliedDocument {
         AppliedDocument {
             kind: self.kind.to_owned(),
@@ -99,26 +104,26 @@ impl DocumentPlan {
         }
     }
 
-    /// How it is told when nothing is to be done.
+    /// Returns the API result of a dry run.
     pub(super) fn to_dry_run_result(&self) -> AppliedDocument {
         let (before, after) = (self.before.clone(), Some(self.after.clone()));
         AppliedDocument { before, after, ..self.to_result(ApplyProgress::Planned) }
     }
 
-    /// Its place among the kinds.
+    /// Position of its kind in the apply order.
     fn rank(&self) -> usize {
         find_kind(self.kind).map_or(usize::MAX, |(rank, _)| rank)
     }
 }
 
-/// The places of the plans in the order in which they are carried out: by kind, and then as they were given.
+/// Returns plan indexes in execution order: by kind, then in request order.
 pub(super) fn order(plans: &[DocumentPlan]) -> Vec<usize> {
     let mut order: Vec<usize> = (0..plans.len()).collect();
     order.sort_by_key(|&index| plans[index].rank());
     order
 }
 
-/// What `documents` take, in their order, or every mistake in them.
+/// Returns the plans in document order, or all validation errors.
 pub(super) fn plan(
     context: &PlanContext,
     documents: &[Value],
@@ -129,11 +134,14 @@ pub(super) fn plan(
         let mut errors = FieldErrors::new(index);
         let planned = plan_document(context, document, &mut errors);
         if let Some(planned) = &planned
-            && let Some(first) = known.insert((planned.kind.to_owned(), planned.name.clone()), index)
+            && let Some(first) =
+                known.insert((planned.kind.to_owned(), planned.name.clone()), index)
         {
             let name = Value::from(planned.name.as_str());
-            let rule =
-                format!("document {} is about it, too: say what is wanted of it in one place", first + 1);
+            let rule = format!(
+                "document {} defines the same resource: define each resource only once",
+                first + 1
+            );
             errors.add("metadata.name", Some(&name), "duplicate", rule);
         }
         results.push((planned, errors));
@@ -147,7 +155,7 @@ pub(super) fn plan(
     if found.count == 0 { Ok(plans) } else { Err(found) }
 }
 
-/// What is wrong with the form of `documents`, whatever they are compared with.
+/// Validates `documents` without a catalog.
 pub(super) fn check(documents: &[Value]) -> ValidationReport {
     let mut found = ValidationReport::default();
     for (index, document) in documents.iter().enumerate() {
@@ -160,18 +168,24 @@ pub(super) fn check(documents: &[Value]) -> ValidationReport {
     found
 }
 
-fn plan_document(context: &PlanContext, document: &Value, errors: &mut FieldErrors) -> Option<DocumentPlan> {
+fn plan_document(
+    context: &PlanContext,
+    document: &Value,
+    errors: &mut FieldErrors,
+) -> Option<DocumentPlan> {
     let (kind, envelope) = read_envelope(document, errors)?;
     kind.plan(context, &envelope, errors)
 }
 
-/// What every document has, and its kind.
+/// Decodes a document's envelope and looks up its kind.
 fn read_envelope(
     document: &Value,
     errors: &mut FieldErrors,
 ) -> Option<(&'static dyn DynResourceKind, DocumentEnvelope)> {
     let envelope = envelope(document, errors)?;
-    let Some((_, kind)) = find_kind(&envelope.kind).filter(|(_, kind)| kind.name() == envelope.kind) else {
+    let Some((_, kind)) =
+        find_kind(&envelope.kind).filter(|(_, kind)| kind.name() == envelope.kind)
+    else {
         let value = Value::from(envelope.kind.as_str());
         errors.add("kind", Some(&value), "kind-unknown", unknown_kind_message(&envelope.kind));
         return None;
@@ -179,11 +193,12 @@ fn read_envelope(
     Some((kind, envelope))
 }
 
-/// Carries out the steps of what has no mistake so far on a copy of the catalog.
+/// Runs the steps of the error-free documents on a copy of the catalog.
 fn simulate(context: &PlanContext, results: &mut [(Option<DocumentPlan>, FieldErrors)]) {
     let has_steps = |planned: &DocumentPlan| !planned.steps.is_empty();
-    let mut order: Vec<usize> =
-        (0..results.len()).filter(|&index| results[index].0.as_ref().is_some_and(has_steps)).collect();
+    let mut order: Vec<usize> = (0..results.len())
+        .filter(|&index| results[index].0.as_ref().is_some_and(has_steps))
+        .collect();
     if order.is_empty() {
         return;
     }
@@ -195,7 +210,7 @@ fn simulate(context: &PlanContext, results: &mut [(Option<DocumentPlan>, FieldEr
             continue;
         }
         for step in &planned.steps {
-            // what a new link is comes from the other cluster, and what follows builds on it
+            // A new link needs data from the other cluster, and later steps depend on it.
             let StepAction::Change(change) = &step.action else { break };
             let body = ChangeIf::clone(change).into();
             let command = Command { at: context.now, by: context.by.clone(), body };
@@ -210,7 +225,8 @@ fn simulate(context: &PlanContext, results: &mut [(Option<DocumentPlan>, FieldEr
     }
 }
 
-/// The fields in which `to` differs from `from`; mappings are compared field by field, all else as a whole.
+/// Returns the fields in which `to` differs from `from`. Objects are compared field by field, other
+/// values as a whole.
 pub(super) fn diff_fields(path: &str, from: Option<&Value>, to: &Value) -> Vec<FieldChange> {
     let mut found = Vec::new();
     compare(path, from, Some(to), &mut found);

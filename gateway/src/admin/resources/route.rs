@@ -1,4 +1,4 @@
-//! `Route`: what becomes of the requests for a service.
+//! The `Route` kind: how requests to a service are routed.
 
 mod schema;
 
@@ -14,7 +14,7 @@ use std::sync::Arc;
 
 pub(super) struct RouteKind;
 
-/// What can be said of a route.
+/// Spec of a route.
 #[derive(Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(transparent)]
 pub(super) struct RouteSpec(Arc<Route>);
@@ -23,7 +23,7 @@ impl ResourceKind for RouteKind {
     const NAME: &'static str = "Route";
     const PLURAL: &'static str = "routes";
     const DESCRIPTION: &'static str =
-        "What becomes of the requests for a service, in the shape of the Gateway API's HTTPRoute.";
+        "Routing rules for requests to a service, modeled on the Gateway API's HTTPRoute.";
     const EXAMPLE: &'static str = "\
 apiVersion: causeway/v1
 kind: Route
@@ -89,7 +89,10 @@ mod tests {
     /// Every field that there is, in the forms that hold others.
     fn full() -> Value {
         let field = json!({ "type": "Exact", "name": "a", "value": "b" });
-        let headers = json!({ "set": [{ "name": "a", "value": "b" }], "add": [{ "name": "a", "value": "b" }], "remove": ["c"] });
+        let headers = json!({
+            "set": [{ "name": "a", "value": "b" }], "add": [{ "name": "a", "value": "b" }],
+            "remove": ["c"]
+        });
         let backend = json!({ "name": "pay.shop", "port": 80, "cluster": "phx", "weight": 1 });
         let mut with_filters = backend.clone();
         with_filters["filters"] = json!([
@@ -97,34 +100,54 @@ mod tests {
             { "type": "RequestMirror", "requestMirror": { "backendRef": backend, "percent": 5 } },
         ]);
         json!({
-            "parentRefs": [{ "name": "pay.shop", "port": 80, "from": [{ "namespace": "web", "serviceAccount": "a" }] }],
+            "parentRefs": [{
+                "name": "pay.shop", "port": 80,
+                "from": [{ "namespace": "web", "serviceAccount": "a" }]
+            }],
             "hostnames": ["a.org"],
             "rules": [{
                 "name": "a",
-                "matches": [{ "path": { "type": "Exact", "value": "/" }, "method": "GET", "headers": [field], "queryParams": [field] }],
+                "matches": [{
+                    "path": { "type": "Exact", "value": "/" }, "method": "GET", "headers": [field],
+                    "queryParams": [field]
+                }],
                 "filters": [
                     { "type": "RequestHeaderModifier", "requestHeaderModifier": headers },
                     { "type": "ResponseHeaderModifier", "responseHeaderModifier": headers },
-                    { "type": "URLRewrite", "urlRewrite": { "hostname": "a", "path": { "type": "ReplaceFullPath", "replaceFullPath": "/" } } },
-                    { "type": "RequestMirror", "requestMirror": { "backendRef": backend, "percent": 5 } },
+                    {
+                        "type": "URLRewrite",
+                        "urlRewrite": {
+                            "hostname": "a",
+                            "path": { "type": "ReplaceFullPath", "replaceFullPath": "/" }
+                        }
+                    },
+                    {
+                        "type": "RequestMirror",
+                        "requestMirror": { "backendRef": backend, "percent": 5 }
+                    },
                     { "type": "FaultInjection", "faultInjection": {
-                        "delay": { "percent": 1, "duration": "1s" }, "abort": { "percent": 1, "statusCode": 500 }, "headers": [field]
+                        "delay": { "percent": 1, "duration": "1s" },
+                        "abort": { "percent": 1, "statusCode": 500 }, "headers": [field]
                     } },
                     { "type": "CORS", "cors": {
-                        "allowOrigins": ["*"], "allowMethods": ["*"], "allowHeaders": ["*"], "exposeHeaders": ["*"], "allowCredentials": true,
+                        "allowOrigins": ["*"], "allowMethods": ["*"], "allowHeaders": ["*"],
+                        "exposeHeaders": ["*"], "allowCredentials": true,
                         "maxAge": 60
                     } },
                 ],
                 "backendRefs": [with_filters],
                 "timeouts": { "request": "2s", "backendRequest": "1s", "backendResponse": "1s" },
                 "retry": {
-                    "attempts": 1, "on": ["5xx"], "codes": [429], "grpcCodes": ["unavailable"], "idempotent": true, "backoff": "1s",
+                    "attempts": 1, "on": ["5xx"], "codes": [429], "grpcCodes": ["unavailable"],
+                    "idempotent": true, "backoff": "1s",
                     "maxBackoff": "1s", "budget": { "percent": 1, "minPerSecond": 1 }
                 },
                 "hedge": { "after": "1s", "budget": { "percent": 1, "minPerSecond": 1 } },
                 "rateLimit": { "requestsPerSecond": 1, "burst": 1, "per": "sidecar" },
                 "circuitBreaker": {
-                    "maxRequests": 1, "maxPendingRequests": 1, "maxConnections": 1, "consecutiveErrors": 1, "successRate": { "percent": 1, "window": "1s", "minRequests": 1 },
+                    "maxRequests": 1, "maxPendingRequests": 1, "maxConnections": 1,
+                    "consecutiveErrors": 1,
+                    "successRate": { "percent": 1, "window": "1s", "minRequests": 1 },
                     "openFor": "1s", "probes": 1
                 },
                 "sessionAffinity": "source",
@@ -133,18 +156,22 @@ mod tests {
         })
     }
 
-    /// Fails where `value` has fields that `schema` has not; `all` is whether it must have every one.
+    /// Fails where `value` has fields that `schema` has not; `all` is whether it must have every
+    /// one.
     fn compare(schema: &Value, value: &Value, path: &str, all: bool) {
         match value {
             Value::Object(fields) => {
-                let known = schema["properties"].as_object().unwrap_or_else(|| panic!("{path}: {schema}"));
+                let known =
+                    schema["properties"].as_object().unwrap_or_else(|| panic!("{path}: {schema}"));
                 assert!(!all || known.len() == fields.len(), "{path}: {:?}", known.keys());
                 for (name, value) in fields {
                     let one_of_several = name == "filters" || name == "path" || name == "abort";
                     compare(&known[name], value, &format!("{path}.{name}"), !one_of_several);
                 }
             }
-            Value::Array(items) => items.iter().for_each(|item| compare(&schema["items"], item, path, all)),
+            Value::Array(items) => {
+                items.iter().for_each(|item| compare(&schema["items"], item, path, all))
+            }
             _ => assert!(schema.is_object(), "{path}"),
         }
     }

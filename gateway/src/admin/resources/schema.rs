@@ -1,4 +1,4 @@
-//! The schemas of documents (JSON Schema, draft 2020-12).
+//! JSON Schema (draft 2020-12) for documents.
 
 use super::string_values::NAME_PATTERN;
 use crate::admin::api::API_VERSION;
@@ -6,9 +6,10 @@ use schemars::JsonSchema;
 use schemars::generate::SchemaSettings;
 use serde_json::{Value, json};
 
-/// The schema of documents of `kind` whose spec is an `S`.
+/// Returns the schema for documents of `kind` with spec type `S`.
 pub(super) fn document<S: JsonSchema>(kind: &str, about: &str) -> Value {
-    let settings = SchemaSettings::draft2020_12().with(|settings| settings.inline_subschemas = true);
+    let settings =
+        SchemaSettings::draft2020_12().with(|settings| settings.inline_subschemas = true);
     let mut spec = settings.into_generator().into_root_schema_for::<S>();
     for part in ["$schema", "title", "description"] {
         spec.remove(part);
@@ -30,7 +31,11 @@ pub(super) fn document<S: JsonSchema>(kind: &str, about: &str) -> Value {
                 "properties": { "name": { "type": "string", "pattern": NAME_PATTERN } },
             },
             "spec": spec,
-            "status": { "type": "object", "description": "What is known of it; only shown, never read.", "readOnly": true },
+            "status": {
+                "type": "object",
+                "description": "Observed state. Read-only: ignored when the document is applied.",
+                "readOnly": true
+            },
         },
     })
 }

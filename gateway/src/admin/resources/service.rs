@@ -1,4 +1,5 @@
-//! `Service`: what a service of this cluster looks like. Who may serve it is said by tokens and attestors.
+//! The `Service` kind: the definition of a local service. Tokens and attestors determine who may
+//! serve it.
 
 use super::kind::ResourceKind;
 use super::plan::{PlanContext, PlanStep};
@@ -17,17 +18,18 @@ use std::borrow::Cow;
 
 pub(super) struct ServiceKind;
 
-/// What can be said of a service.
+/// Spec of a service.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(default, deny_unknown_fields)]
 pub(super) struct ServiceSpec {
-    /// Its ports, each as PORT or PORT/PROTOCOL. The protocol is tcp unless it is said to be udp, http, grpc or opaque: requests of HTTP
-    /// are found on a port of tcp, and none are looked for on one that is opaque. A port that is added can be called once nearly all endpoints
-    /// serve it (all but two); one that is removed cannot be called from then on. Left out, the first workload that serves it declares them.
+    /// The ports, each as PORT or PORT/PROTOCOL. The protocol is tcp (default), udp, http, grpc or
+    /// opaque. HTTP is detected automatically on tcp ports, but not on opaque ones. An added port
+    /// becomes callable once all but two endpoints serve it; a removed port stops being callable
+    /// immediately. If omitted, the first workload that serves the service declares the ports.
     ports: PortsSpec,
 }
 
-/// Ports as documents write them.
+/// Ports in document form.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 struct PortsSpec(PortSet);
 
@@ -61,7 +63,8 @@ impl JsonSchema for PortsSpec {
 impl ResourceKind for ServiceKind {
     const NAME: &'static str = "Service";
     const PLURAL: &'static str = "services";
-    const DESCRIPTION: &'static str = "A service of this cluster and its ports. A token says who may serve it (causeway token create --service).";
+    const DESCRIPTION: &'static str = "A service of this cluster and its ports. Tokens determine \
+        who may serve it (causeway token create --service).";
     const EXAMPLE: &'static str = "\
 apiVersion: causeway/v1
 kind: Service
@@ -85,7 +88,8 @@ spec:
     fn status(catalog: &Catalog, name: &ServiceName) -> Map<String, Value> {
         let Some(service) = catalog.service(name) else { return Map::new() };
         let identities: Vec<String> = service.identities.iter().map(ToString::to_string).collect();
-        let exported = catalog.export_of(name).map(|export| target_clusters(&export.to)).unwrap_or_default();
+        let exported =
+            catalog.export_of(name).map(|export| target_clusters(&export.to)).unwrap_or_default();
         Map::from_iter([
             ("identities".to_owned(), json!(identities)),
             ("exportedTo".to_owned(), json!(exported)),
@@ -101,13 +105,14 @@ spec:
     ) -> Vec<PlanStep> {
         let (had, ports) = (from.map(|from| from.ports.0.clone()), to.ports.0.clone());
         if ports.is_empty() && had.as_ref().is_some_and(|had| !had.is_empty()) {
-            let rule = "a service that has ports keeps at least one: write those that it is to have, or delete the service";
+            let rule = "a service that has ports must keep at least one: list its ports, or delete \
+                the service";
             errors.add("spec.ports", Some(&json!([])), "ports-differ", rule);
             return Vec::new();
         }
         let first = had.as_ref().is_some_and(PortSet::is_empty);
         let (was, service) = (Precondition::Service(had), name.clone());
-        // gateways of earlier releases know how ports are declared, but not how they are changed
+        // Gateways of earlier releases support declaring ports, but not changing them.
         vec![if first {
             PlanStep::change("spec.ports", was, DeclarePorts { service, ports })
         } else {

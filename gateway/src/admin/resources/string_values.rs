@@ -1,4 +1,4 @@
-//! Values that documents write as text, and their form in schemas.
+//! Values that documents encode as strings, and their schemas.
 
 use causeway_model::{ClusterName, Label, ServicePort};
 use causeway_runtime::ConfigDuration;
@@ -10,16 +10,16 @@ use std::fmt::{self, Display};
 use std::marker::PhantomData;
 use std::str::FromStr;
 
-/// What names of resources look like: DNS labels with dots between them.
+/// Pattern of resource names: DNS labels separated by dots.
 pub(super) const NAME_PATTERN: &str =
     "^[a-z0-9]([-a-z0-9]{0,61}[a-z0-9])?(\\.[a-z0-9]([-a-z0-9]{0,61}[a-z0-9])?)*$";
 const LABEL_PATTERN: &str = "^[a-z0-9]([-a-z0-9]{0,61}[a-z0-9])?$";
 
-/// A value with a form of its own.
+/// A type with a string format.
 pub(super) trait StringFormat {
-    /// What it is called in schemas.
+    /// Its title in schemas.
     const NAME: &'static str;
-    /// What it looks like (a regular expression of ECMA-262).
+    /// Its format, as an ECMA-262 regular expression.
     const PATTERN: &'static str;
 }
 
@@ -43,7 +43,7 @@ impl StringFormat for WholeSeconds {
     const PATTERN: &'static str = "^([0-9]+ ?[a-z]+ ?)+$";
 }
 
-/// A `T` that is written as text.
+/// Serializes a `T` as a string.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) struct AsString<T>(pub(super) T);
 
@@ -72,7 +72,7 @@ impl<T: FromStr<Err: Display>> Visitor<'_> for AsStringVisitor<T> {
         text.parse().map(AsString).map_err(E::custom)
     }
 
-    /// YAML takes `80` for a number.
+    /// YAML parses `80` as a number.
     fn visit_u64<E: Error>(self, number: u64) -> Result<AsString<T>, E> {
         self.visit_str(&number.to_string())
     }
@@ -98,10 +98,11 @@ impl FromStr for WholeSeconds {
     fn from_str(text: &str) -> Result<Self, String> {
         let duration: ConfigDuration = text.parse().map_err(|error| format!("{error}"))?;
         let whole = duration.subsec_nanos() == 0;
-        let seconds = u32::try_from(duration.as_secs()).ok().filter(|seconds| whole && *seconds > 0);
-        seconds
-            .map(Self)
-            .ok_or_else(|| format!("{text} is out of bounds: give whole seconds from 1s to {}s", u32::MAX))
+        let seconds =
+            u32::try_from(duration.as_secs()).ok().filter(|seconds| whole && *seconds > 0);
+        seconds.map(Self).ok_or_else(|| {
+            format!("{text} is out of range: expected whole seconds from 1s to {}s", u32::MAX)
+        })
     }
 }
 
@@ -117,13 +118,16 @@ mod tests {
 
     #[test]
     fn a_duration_is_whole_seconds_with_a_unit() {
-        for (text, shown) in [("30s", "30s"), ("90s", "1m 30s"), ("1m 30s", "1m 30s"), ("2days", "2days")] {
+        for (text, shown) in
+            [("30s", "30s"), ("90s", "1m 30s"), ("1m 30s", "1m 30s"), ("2days", "2days")]
+        {
             assert_eq!(text.parse::<WholeSeconds>().unwrap().to_string(), shown);
         }
         for bad in ["0s", "30", "1500ms", "", "200years", "-1s"] {
             assert!(bad.parse::<WholeSeconds>().is_err(), "{bad}");
         }
-        let numbers: Vec<AsString<ServicePort>> = serde_json::from_str("[80, \"443/http\"]").unwrap();
+        let numbers: Vec<AsString<ServicePort>> =
+            serde_json::from_str("[80, \"443/http\"]").unwrap();
         assert_eq!(serde_json::to_string(&numbers).unwrap(), "[\"80/tcp\",\"443/http\"]");
         let largest = WholeSeconds(u32::MAX);
         assert_eq!(largest.to_string().parse::<WholeSeconds>().unwrap(), largest);

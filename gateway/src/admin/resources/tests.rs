@@ -49,8 +49,9 @@ async fn post(
     documents: &[Value],
     dry_run: bool,
 ) -> Result<ApplyResponse, (u16, ApplyProblem)> {
-    let body =
-        Bytes::from(serde_json::to_vec(&json!({ "documents": documents, "dry_run": dry_run })).unwrap());
+    let body = Bytes::from(
+        serde_json::to_vec(&json!({ "documents": documents, "dry_run": dry_run })).unwrap(),
+    );
     let answer = apply(
         State(fixture.state.clone()),
         AuditActor("test".into()),
@@ -58,7 +59,9 @@ async fn post(
         Ok(body),
     )
     .await;
-    answer.map(|Json(applied)| applied).map_err(|refused| (refused.status.as_u16(), *refused.problem))
+    answer
+        .map(|Json(applied)| applied)
+        .map_err(|refused| (refused.status.as_u16(), *refused.problem))
 }
 
 async fn applied(fixture: &Fixture, documents: &[Value]) -> Vec<AppliedDocument> {
@@ -72,7 +75,9 @@ async fn mistaken(fixture: &Fixture, documents: &[Value]) -> Vec<(usize, String,
     assert_eq!(fixture.state.catalog().revision(), before, "something was changed");
     let mistakes = problem.mistakes.into_iter();
     mistakes
-        .map(|mistake| (mistake.document, mistake.path, format!("{}: {}", mistake.reason, mistake.rule)))
+        .map(|mistake| {
+            (mistake.document, mistake.path, format!("{}: {}", mistake.reason, mistake.rule))
+        })
         .collect()
 }
 
@@ -113,7 +118,12 @@ pub(in crate::admin) async fn link(fixture: &Fixture, cluster: &str) {
         merge_namespaces: MergeRule::All,
     };
     let proposed = fixture.state.propose("test", command).await.unwrap();
-    fixture.state.registry.wait_applied(proposed.revision, crate::state::fixture::SOON).await.unwrap();
+    fixture
+        .state
+        .registry
+        .wait_applied(proposed.revision, crate::state::fixture::SOON)
+        .await
+        .unwrap();
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -126,17 +136,29 @@ async fn applying_twice_writes_nothing() {
         doc(
             "Link",
             "phx",
-            json!({ "mergeNamespaces": ["shop"], "stale": { "ejectAfter": "30s" }, "paused": true }),
+            json!({
+                "mergeNamespaces": ["shop"], "stale": { "ejectAfter": "30s" }, "paused": true
+            }),
         ),
         doc("Export", "orders.shop", json!({ "to": ["phx", "lhr"] })),
         doc("Service", "orders.shop", json!({ "ports": ["80", "443/http"] })),
     ];
     let first = applied(&fixture, &documents).await;
-    assert_eq!(actions(&first), [ApplyAction::Configured, ApplyAction::Created, ApplyAction::Configured]);
-    assert!(first.iter().all(|document| document.state == ApplyProgress::Done && document.before.is_none()));
+    assert_eq!(
+        actions(&first),
+        [ApplyAction::Configured, ApplyAction::Created, ApplyAction::Configured]
+    );
+    assert!(
+        first
+            .iter()
+            .all(|document| document.state == ApplyProgress::Done && document.before.is_none())
+    );
     let paths: Vec<&str> = first[0].changes.iter().map(|change| change.path.as_str()).collect();
     assert_eq!(paths, ["spec.mergeNamespaces", "spec.paused", "spec.stale"]);
-    assert_eq!((&first[1].changes[0].from, &first[1].changes[0].to), (&Value::Null, &json!(["lhr", "phx"])));
+    assert_eq!(
+        (&first[1].changes[0].from, &first[1].changes[0].to),
+        (&Value::Null, &json!(["lhr", "phx"]))
+    );
 
     let catalog = fixture.state.catalog();
     let phx = catalog.link(&"phx".parse().unwrap()).unwrap();
@@ -149,7 +171,9 @@ async fn applying_twice_writes_nothing() {
     let second = applied(&fixture, &documents).await;
     assert_eq!(actions(&second), [ApplyAction::Unchanged; 3]);
     assert!(
-        second.iter().all(|document| document.changes.is_empty() && document.state == ApplyProgress::Done)
+        second
+            .iter()
+            .all(|document| document.changes.is_empty() && document.state == ApplyProgress::Done)
     );
     assert_eq!(
         (fixture.state.catalog().revision(), fixture.state.catalog().audit().len()),
@@ -163,8 +187,11 @@ async fn documents_configure_a_new_cluster_in_any_order() {
     let service = doc("Service", "orders.shop", json!({ "ports": ["80/http"] }));
     let export = doc("Export", "orders.shop", json!({}));
     let policy = doc("AccessPolicy", "callers.shop", json!({ "service": "orders.shop" }));
-    let route =
-        doc("Route", "canary.shop", json!({ "parentRefs": [{ "name": "orders.shop" }], "rules": [{}] }));
+    let route = doc(
+        "Route",
+        "canary.shop",
+        json!({ "parentRefs": [{ "name": "orders.shop" }], "rules": [{}] }),
+    );
     let orders: [&[&[&Value]]; 3] = [
         &[&[&service], &[&policy], &[&route], &[&export]],
         &[&[&export], &[&route], &[&policy], &[&service]],
@@ -191,7 +218,8 @@ async fn the_ports_of_a_service_change() {
     let fixture = Fixture::start().await;
     declare(&fixture, "orders.shop:80").await;
     for ports in [json!(["80/tcp", "9090/grpc"]), json!(["80/http"]), json!(["81/tcp"])] {
-        let done = applied(&fixture, &[doc("Service", "orders.shop", json!({ "ports": ports }))]).await;
+        let done =
+            applied(&fixture, &[doc("Service", "orders.shop", json!({ "ports": ports }))]).await;
         assert_eq!((done[0].action, &done[0].changes[0].to), (ApplyAction::Configured, &ports));
     }
     fixture.stop().await;
@@ -218,10 +246,14 @@ async fn an_unknown_name_is_warned_of_when_it_is_applied_and_by_each_check() {
     };
     let check = names().await;
     assert_eq!(check.state, "warning");
-    assert_eq!(check.seen, "1 doubtful: accesspolicy callers.shop, spec.service");
+    assert_eq!(check.seen, "1 possibly wrong: accesspolicy callers.shop, spec.service");
     // what comes with the same request exists
-    let mirrored = json!({ "parentRefs": [{ "name": "orders.shop" }], "rules": [{ "backendRefs": [{ "name": "orders.shop" }] }] });
-    let done = applied(&fixture, &[policy("orders.shop"), doc("Route", "canary.shop", mirrored)]).await;
+    let mirrored = json!({
+        "parentRefs": [{ "name": "orders.shop" }],
+        "rules": [{ "backendRefs": [{ "name": "orders.shop" }] }]
+    });
+    let done =
+        applied(&fixture, &[policy("orders.shop"), doc("Route", "canary.shop", mirrored)]).await;
     assert!(done.iter().all(|document| document.warnings.is_empty()), "{done:?}");
     assert_eq!(names().await.state, "ok");
     // a gateway that was removed is revoked, and no mistake
@@ -230,7 +262,12 @@ async fn an_unknown_name_is_warned_of_when_it_is_applied_and_by_each_check() {
     let subjects = [causeway_model::RevokedSubject::Identity(gone)].into();
     let revoke = causeway_catalog::Revoke { subjects, ends_at: u64::MAX };
     let made = fixture.state.propose("test", revoke).await.unwrap();
-    fixture.state.registry.wait_applied(made.revision, std::time::Duration::from_secs(5)).await.unwrap();
+    fixture
+        .state
+        .registry
+        .wait_applied(made.revision, std::time::Duration::from_secs(5))
+        .await
+        .unwrap();
     assert_eq!(names().await.state, "ok");
     fixture.stop().await;
 }
@@ -249,7 +286,8 @@ async fn what_is_left_out_has_its_default() {
     let catalog = fixture.state.catalog();
     let phx = catalog.link(&"phx".parse().unwrap()).unwrap();
     assert_eq!((phx.paused, phx.transit, phx.stale), (false, false, StalePolicy::ServeLast));
-    let unchanged = applied(&fixture, &[doc("Service", "orders.shop", json!({ "ports": ["80/tcp"] }))]).await;
+    let unchanged =
+        applied(&fixture, &[doc("Service", "orders.shop", json!({ "ports": ["80/tcp"] }))]).await;
     assert_eq!(actions(&unchanged), [ApplyAction::Unchanged]);
     fixture.stop().await;
 }
@@ -294,7 +332,10 @@ async fn a_dry_run_tells_and_changes_nothing() {
     let before = fixture.state.catalog().revision();
     let documents = [doc("Export", "orders.shop", json!({ "to": ["phx"] }))];
     let planned = post(&fixture, &documents, true).await.unwrap().documents;
-    assert_eq!((planned[0].action, planned[0].state), (ApplyAction::Created, ApplyProgress::Planned));
+    assert_eq!(
+        (planned[0].action, planned[0].state),
+        (ApplyAction::Created, ApplyProgress::Planned)
+    );
     assert_eq!((&planned[0].before, &planned[0].after), (&None, &Some(json!({ "to": ["phx"] }))));
     assert_eq!(fixture.state.catalog().revision(), before);
     fixture.stop().await;
@@ -308,7 +349,11 @@ async fn every_mistake_of_every_document_is_told_and_nothing_is_changed() {
     let documents = [
         doc("Export", "orders.shop", json!({ "to": ["phx", "PHX", "ok", "no_"], "too": 1 })),
         doc("Exprot", "orders.shop", json!({})),
-        doc("Link", "Phx", json!({ "stale": "serve-lst", "paused": "yes", "mergeNamespaces": ["Shop"] })),
+        doc(
+            "Link",
+            "Phx",
+            json!({ "stale": "serve-lst", "paused": "yes", "mergeNamespaces": ["Shop"] }),
+        ),
         doc("Service", "orders.shop", json!({ "ports": [] })),
         doc("Service", "nobody.shop", json!({ "ports": ["80/htp"] })),
         doc("Export", "nobody.shop", json!({ "to": [] })),
@@ -332,7 +377,7 @@ async fn every_mistake_of_every_document_is_told_and_nothing_is_changed() {
         (2, "spec.mergeNamespaces[0]", "DNS label"),
         (3, "spec.ports", "ports-differ"),
         (4, "spec.ports[0]", "protocol"),
-        (5, "spec.to", "names nobody"),
+        (5, "spec.to", "the list is empty"),
         (6, "spec.to", "export-to-self"),
         (7, "metadata.name", "duplicate"),
         (8, "apiVersion", "causeway/v1"),
@@ -342,7 +387,10 @@ async fn every_mistake_of_every_document_is_told_and_nothing_is_changed() {
     ];
     for (document, path, part) in expected {
         let hit = found.iter().find(|(at, where_, _)| (*at, where_.as_str()) == (document, path));
-        assert!(hit.is_some_and(|(_, _, rule)| rule.contains(part)), "{document} {path} {part}: {found:#?}");
+        assert!(
+            hit.is_some_and(|(_, _, rule)| rule.contains(part)),
+            "{document} {path} {part}: {found:#?}"
+        );
     }
     assert_eq!(found.len(), expected.len(), "{found:#?}");
     assert!(!fixture.state.catalog().link(&"phx".parse().unwrap()).unwrap().paused);
@@ -396,8 +444,12 @@ async fn no_answer_shows_a_token() {
     // the link stands: its token is not looked at any more
     let done = applied(&fixture, &[document]).await;
     assert_eq!(done[0].action, ApplyAction::Configured);
-    let Json(shown) = show(State(fixture.state.clone()), Path(("link".into(), "phx".into()))).await.unwrap();
-    assert!(shown.spec.get(SECRET).is_none() && shown.status.contains_key("trustDomain"), "{shown:?}");
+    let Json(shown) =
+        show(State(fixture.state.clone()), Path(("link".into(), "phx".into()))).await.unwrap();
+    assert!(
+        shown.spec.get(SECRET).is_none() && shown.status.contains_key("trustDomain"),
+        "{shown:?}"
+    );
     fixture.stop().await;
 }
 
@@ -414,7 +466,8 @@ async fn a_refusal_on_the_way_says_what_was_done() {
     // nobody is where the token says
     let (status, problem) = post(&fixture, &documents, false).await.unwrap_err();
     assert_eq!((status, problem.reason.as_str()), (502, "link-unreachable"), "{problem:?}");
-    let states: Vec<ApplyProgress> = problem.documents.iter().map(|document| document.state).collect();
+    let states: Vec<ApplyProgress> =
+        problem.documents.iter().map(|document| document.state).collect();
     assert_eq!(states, [ApplyProgress::Failed, ApplyProgress::NotTried, ApplyProgress::Done]);
     assert!(problem.message.contains("1 of 3"), "{}", problem.message);
     assert!(fixture.state.catalog().export_of(&"orders.shop".parse().unwrap()).is_some());
@@ -436,9 +489,11 @@ async fn what_is_shown_is_taken_back_unchanged() {
     let mut shown = Vec::new();
     for kind in kinds() {
         let state = State(fixture.state.clone());
-        let Json(page) =
-            list(state, PathParam(kind.plural), QueryParams(ResourceQuery::default())).await.unwrap();
-        shown.extend(page.items.into_iter().map(|document| serde_json::to_value(document).unwrap()));
+        let Json(page) = list(state, PathParam(kind.plural), QueryParams(ResourceQuery::default()))
+            .await
+            .unwrap();
+        shown
+            .extend(page.items.into_iter().map(|document| serde_json::to_value(document).unwrap()));
     }
     assert_eq!(shown.len(), 5, "{shown:#?}");
     assert_eq!(actions(&applied(&fixture, &shown).await), [ApplyAction::Unchanged; 5]);
@@ -457,7 +512,9 @@ async fn resources_are_paged_and_deleted() {
         loop {
             let query = ResourceQuery { limit: Some(2), after: after.take() };
             let Json(page) =
-                list(State(fixture.state.clone()), PathParam(kind.into()), QueryParams(query)).await.unwrap();
+                list(State(fixture.state.clone()), PathParam(kind.into()), QueryParams(query))
+                    .await
+                    .unwrap();
             names.extend(page.items.into_iter().map(|document| document.metadata.name));
             match page.next {
                 Some(next) => after = Some(next),
@@ -494,12 +551,16 @@ async fn documents_may_be_larger_than_other_requests() {
     declare(&fixture, "orders.shop").await;
     let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
     let addr = listener.local_addr().unwrap();
-    let routes = crate::admin::router(fixture.state.clone(), fixture.peers.clone(), "sesame".into());
+    let routes =
+        crate::admin::router(fixture.state.clone(), fixture.peers.clone(), "sesame".into());
     let service = routes.into_make_service_with_connect_info::<std::net::SocketAddr>();
     tokio::spawn(async move { axum::serve(listener, service).await });
     let ask = async |request: &str, body: &str| {
         let (status, body) = crate::admin::tests::ask(addr, request, "Bearer sesame", body).await;
-        (status, serde_json::from_str::<Value>(&body).unwrap_or_else(|error| panic!("{error}: {body}")))
+        (
+            status,
+            serde_json::from_str::<Value>(&body).unwrap_or_else(|error| panic!("{error}: {body}")),
+        )
     };
     let mut document = doc("Export", "orders.shop", json!({}));
     document["status"] = json!({ "padding": "x".repeat(crate::admin::MAX_BODY_BYTES) });
@@ -530,7 +591,8 @@ fn a_kind_is_found_by_any_of_its_names() {
     assert!(unknown_kind_message("Exprot").contains("did you mean \"Export\"?"));
 }
 
-/// The schema and the decoder are of one type; this holds that the schema says what operators need to know.
+/// The schema and the decoder are of one type; this holds that the schema says what operators need
+/// to know.
 #[test]
 fn schemas_say_what_there_is() {
     for kind in kinds() {
@@ -612,10 +674,11 @@ async fn what_somebody_else_changed_meanwhile_is_not_taken_back() {
         let mine = planned(&fixture, std::slice::from_ref(mine));
         applied(&fixture, std::slice::from_ref(theirs)).await;
         let before = fixture.state.catalog();
-        let refused = execute::execute(&fixture.state, &AuditActor("test".into()), mine).await.err().unwrap();
+        let refused =
+            execute::execute(&fixture.state, &AuditActor("test".into()), mine).await.err().unwrap();
         let (status, problem) = (refused.status.as_u16(), refused.problem);
         assert_eq!((status, problem.reason.as_str()), (409, "resource-changed"), "{problem:?}");
-        for part in [resource, "by somebody else meanwhile", "run this again", "0 of 1"] {
+        for part in [resource, "was changed concurrently", "run this again", "0 of 1"] {
             assert!(problem.message.contains(part), "{part}: {}", problem.message);
         }
         let now = fixture.state.catalog();
@@ -636,15 +699,18 @@ async fn what_was_done_of_a_document_that_failed_half_way_is_told() {
     let mut plans = planned(&fixture, std::slice::from_ref(&document));
     assert_eq!(plans[0].steps.len(), 2);
     // between the two somebody sets the policy
-    let plan::StepAction::Change(second) = &mut plans[0].steps[1].action else { panic!("no change") };
+    let plan::StepAction::Change(second) = &mut plans[0].steps[1].action else {
+        panic!("no change")
+    };
     second.was = causeway_catalog::Precondition::Link(None);
-    let refused = execute::execute(&fixture.state, &AuditActor("test".into()), plans).await.err().unwrap();
+    let refused =
+        execute::execute(&fixture.state, &AuditActor("test".into()), plans).await.err().unwrap();
     let problem = refused.problem;
     assert_eq!(
         (problem.documents[0].state, &problem.documents[0].done[..]),
         (ApplyProgress::Failed, &["spec.stale".to_owned()][..])
     );
-    for part in ["Link phx: ", "spec.stale of it was done before", "0 of 1"] {
+    for part in ["Link phx: ", "already applied from it: spec.stale", "0 of 1"] {
         assert!(problem.message.contains(part), "{part}: {}", problem.message);
     }
     let (phx, catalog) = ("phx".parse().unwrap(), fixture.state.catalog());

@@ -1,32 +1,32 @@
-//! What is wrong with documents, gathered so that all of it is told at once.
+//! Collects validation errors so that all of them are reported at once.
 
 use crate::admin::api::DocumentError;
 use serde_json::Value;
 
-/// The most mistakes that are told of one document. Finding each costs a look at all of it.
+/// Maximum number of errors reported per document. Finding each one decodes the document again.
 pub(super) const MAX_ERRORS_PER_DOCUMENT: usize = 64;
-/// The most that are told in all.
+/// Maximum number of errors reported per request.
 const MAX_REPORTED: usize = 500;
-/// The longest value that is told, in characters.
+/// Longer values are truncated in errors.
 const MAX_VALUE_CHARS: usize = 128;
-/// How alike two words have to be for one to be a slip of the other: 0 nothing, 1 equal.
+/// Minimum similarity for a suggestion, from 0 (unrelated) to 1 (equal).
 const MIN_SIMILARITY: f64 = 0.75;
-/// A part of a word has at least so many letters to stand for the whole.
+/// Minimum length of a word for a suggestion by substring.
 const MIN_SUBSTRING_LEN: usize = 4;
-/// What stands for a secret.
+/// Placeholder for secrets.
 const MASKED: &str = "****";
 
-/// What is wrong with all documents.
+/// Validation errors of all documents.
 #[derive(Debug, Default)]
 pub(super) struct ValidationReport {
-    /// The first of them.
+    /// The first [`MAX_REPORTED`] errors.
     pub(super) errors: Vec<DocumentError>,
-    /// How many there are.
+    /// Total number of errors.
     pub(super) count: usize,
 }
 
 impl ValidationReport {
-    /// Adds what is wrong with one document.
+    /// Adds the errors of one document.
     pub(super) fn add(&mut self, errors: FieldErrors) {
         let FieldErrors { document, kind, name, list, .. } = errors;
         self.count += list.len();
@@ -43,13 +43,13 @@ impl ValidationReport {
     }
 }
 
-/// What is wrong with one document.
+/// Validation errors of one document.
 #[derive(Debug)]
 pub(super) struct FieldErrors {
     document: usize,
     kind: Option<String>,
     name: Option<String>,
-    /// Paths whose values are not told.
+    /// Paths whose values are masked.
     secrets: &'static [&'static str],
     list: Vec<FieldError>,
 }
@@ -67,18 +67,18 @@ impl FieldErrors {
         Self { document, kind: None, name: None, secrets: &[], list: Vec::new() }
     }
 
-    /// Says which resource it is about, as far as the document tells.
+    /// Records the document's kind and name, if present.
     pub(super) fn set_resource(&mut self, kind: Option<&str>, name: Option<&str>) {
         let cut = |text: &str| text.chars().take(MAX_VALUE_CHARS).collect();
         (self.kind, self.name) = (kind.map(cut), name.map(cut));
     }
 
-    /// The kind that the document says that it has.
+    /// The kind that the document declares.
     pub(super) fn kind(&self) -> Option<&str> {
         self.kind.as_deref()
     }
 
-    /// Says what must not be told.
+    /// Sets the paths whose values must be masked.
     pub(super) fn set_secret_paths(&mut self, secrets: &'static [&'static str]) {
         self.secrets = secrets;
     }
@@ -87,12 +87,12 @@ impl FieldErrors {
         self.list.is_empty()
     }
 
-    /// How many there are.
+    /// Number of errors.
     pub(super) fn count(&self) -> usize {
         self.list.len()
     }
 
-    /// `value` at `path` breaks `rule`.
+    /// Records that `value` at `path` violates `rule`.
     pub(super) fn add(
         &mut self,
         path: &str,
@@ -101,10 +101,11 @@ impl FieldErrors {
         rule: impl Into<String>,
     ) {
         let secret = self.secrets.contains(&path);
-        let value = value.map(|value| if secret { MASKED.to_owned() } else { truncated_json(value) });
+        let value =
+            value.map(|value| if secret { MASKED.to_owned() } else { truncated_json(value) });
         let rule = if secret && reason == "invalid-value" {
-            // what a parser says of a value repeats it
-            "this is not the text that belongs here".to_owned()
+            // Parser errors may quote the value.
+            "invalid value (not shown because it may be a secret)".to_owned()
         } else {
             rule.into()
         };
@@ -112,7 +113,7 @@ impl FieldErrors {
     }
 }
 
-/// The beginning of `value` as JSON.
+/// Formats `value` as JSON, truncated to [`MAX_VALUE_CHARS`].
 fn truncated_json(value: &Value) -> String {
     let text = value.to_string();
     let mut cut: String = text.chars().take(MAX_VALUE_CHARS).collect();
@@ -122,14 +123,15 @@ fn truncated_json(value: &Value) -> String {
     cut
 }
 
-/// ` (did you mean "X"?)` if one of `known` looks like `word`, or is the only one that has it in it.
+/// Formats ` (did you mean "X"?)` if an entry of `known` is similar to `word` or is the only one
+/// that contains it.
 pub(super) fn did_you_mean(word: &str, known: &[&str]) -> String {
     let lower = word.to_ascii_lowercase();
     let alike = |known: &&&str| strsim::jaro_winkler(&lower, &known.to_ascii_lowercase());
     let nearest = known.iter().max_by(|a, b| alike(a).total_cmp(&alike(b)));
-    let mut longer = known
-        .iter()
-        .filter(|known| lower.len() >= MIN_SUBSTRING_LEN && known.to_ascii_lowercase().contains(&lower));
+    let mut longer = known.iter().filter(|known| {
+        lower.len() >= MIN_SUBSTRING_LEN && known.to_ascii_lowercase().contains(&lower)
+    });
     let only = longer.next().filter(|_| longer.next().is_none());
     match nearest.filter(|known| alike(known) >= MIN_SIMILARITY).or(only) {
         Some(known) => format!(" (did you mean {known:?}?)"),

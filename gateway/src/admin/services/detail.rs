@@ -1,4 +1,4 @@
-//! Everything that this gateway knows of one service.
+//! Builds the detailed view of one service.
 
 use super::view::{OfferContext, endpoint, service_to_api};
 use crate::admin::api::{
@@ -13,15 +13,16 @@ use causeway_model::{ClusterId, GatewayFacts, Health, HostPort, NodeId, ServiceN
 use causeway_presence::WorkloadRow;
 use std::time::Instant;
 
-/// The most endpoints of this cluster that are shown.
+/// Maximum number of local endpoints listed.
 const MAX_ENDPOINTS: usize = 1000;
 
-/// Everything about the service of that name; nothing when nobody offers it.
+/// Returns the details of a service, or `None` if no cluster offers it.
 pub(super) async fn detail(state: &GatewayState, name: &ServiceName) -> Option<ServiceDetail> {
     let started = Instant::now();
     let own = state.node.cluster().id;
     let read = |catalog: &Catalog, soft: &SoftState, merged: MergedOffers| {
-        let shown = service_to_api(&merged.view, &OfferContext::new(own, catalog, soft, &merged.view));
+        let shown =
+            service_to_api(&merged.view, &OfferContext::new(own, catalog, soft, &merged.view));
         let left_out: Vec<ExcludedOffer> =
             merged.conflicts.iter().map(|conflict| left_out(catalog, conflict)).collect();
         let endpoints: Vec<EndpointInfo> =
@@ -35,7 +36,11 @@ pub(super) async fn detail(state: &GatewayState, name: &ServiceName) -> Option<S
         return None;
     }
     endpoints.sort_by(|a, b| {
-        (a.health != "healthy", &a.zone, &a.workload).cmp(&(b.health != "healthy", &b.zone, &b.workload))
+        (a.health != "healthy", &a.zone, &a.workload).cmp(&(
+            b.health != "healthy",
+            &b.zone,
+            &b.workload,
+        ))
     });
     endpoints.truncate(MAX_ENDPOINTS);
     let (catalog, paths) = (state.catalog(), state.forwarder.paths());
@@ -43,14 +48,16 @@ pub(super) async fn detail(state: &GatewayState, name: &ServiceName) -> Option<S
     let offers = service.offers.into_iter().map(|mut offer| {
         let link = catalog.links().find(|link| link.peer.name.as_str() == offer.cluster);
         if let Some(link) = link.filter(|_| offer.origin != "local") {
-            let across =
-                |facts: &GatewayFacts| gateway(facts, &facts.link_addrs, Some(link.peer.id), None, &paths);
+            let across = |facts: &GatewayFacts| {
+                gateway(facts, &facts.link_addrs, Some(link.peer.id), None, &paths)
+            };
             let gateways = link.gateways.values().map(across).collect();
             return OfferDetail { offer, link: Some(link_to_api(state, link)), gateways };
         }
         offer.endpoints = std::mem::take(&mut endpoints);
         let here = Some(state.node.id());
-        let sibling = |facts: &GatewayFacts| gateway(facts, &facts.cluster_addrs, None, here, &paths);
+        let sibling =
+            |facts: &GatewayFacts| gateway(facts, &facts.cluster_addrs, None, here, &paths);
         OfferDetail { offer, link: None, gateways: state.gateways().iter().map(sibling).collect() }
     });
     Some(ServiceDetail {
@@ -64,10 +71,11 @@ pub(super) async fn detail(state: &GatewayState, name: &ServiceName) -> Option<S
     })
 }
 
-/// The virtual addresses of the service: wherever it runs first, then in each cluster.
+/// Returns the service's virtual addresses: the unpinned one first, then one per cluster.
 fn vips(state: &GatewayState, catalog: &Catalog, service: &ServiceName) -> Vec<ServiceVip> {
     let clusters = catalog.links().map(|link| &link.peer.name).chain([&state.node.cluster().name]);
-    let pinned = clusters.map(|cluster| VipName { service: service.clone(), cluster: Some(cluster.clone()) });
+    let pinned = clusters
+        .map(|cluster| VipName { service: service.clone(), cluster: Some(cluster.clone()) });
     let mut names: Vec<VipName> = pinned.collect();
     names.push(service.clone().into());
     names.sort_unstable();
@@ -81,13 +89,14 @@ fn vips(state: &GatewayState, catalog: &Catalog, service: &ServiceName) -> Vec<S
 fn left_out(catalog: &Catalog, conflict: &OfferConflict) -> ExcludedOffer {
     let link = catalog.link_by_id(conflict.cluster);
     ExcludedOffer {
-        cluster: link.map_or_else(|| conflict.cluster.to_string(), |link| link.peer.name.to_string()),
+        cluster: link
+            .map_or_else(|| conflict.cluster.to_string(), |link| link.peer.name.to_string()),
         reason: conflict.reason.reason().to_owned(),
         why: conflict.reason.to_string(),
     }
 }
 
-/// An endpoint of this cluster.
+/// Converts an endpoint of this cluster.
 fn local_endpoint(row: &WorkloadRow, name: &ServiceName) -> Option<EndpointInfo> {
     let health: Health = row.service(name)?.health;
     Some(endpoint(row.workload, &row.locality, health, row.weight.clamp(1, 1000)))
@@ -102,7 +111,8 @@ fn link_to_api(gateway_state: &GatewayState, link: &LinkRecord) -> ServiceLink {
     }
 }
 
-/// A gateway of `cluster`, or of the own one; `here` answers, and does not probe itself.
+/// Describes a gateway of `cluster`, or of the local cluster if `None`. `here` is the responding
+/// gateway, which does not probe itself.
 fn gateway(
     facts: &GatewayFacts,
     addrs: &[HostPort],
@@ -111,7 +121,12 @@ fn gateway(
     paths: &[PathStatus],
 ) -> PathGateway {
     if here == Some(facts.node) {
-        return PathGateway { node: facts.node.to_string(), addr: None, answers: true, rtt_us: None };
+        return PathGateway {
+            node: facts.node.to_string(),
+            addr: None,
+            answers: true,
+            rtt_us: None,
+        };
     }
     let path = paths.iter().find(|path| path.cluster == cluster && path.node == facts.node);
     let named = || addrs.first().map(ToString::to_string);
@@ -147,11 +162,15 @@ mod tests {
             ports: 2,
             srtt_us: Some(80_000),
         };
-        let shown =
-            |paths: &[PathStatus]| gateway(&facts, &facts.link_addrs, cluster, Some(NodeId(1)), paths);
+        let shown = |paths: &[PathStatus]| {
+            gateway(&facts, &facts.link_addrs, cluster, Some(NodeId(1)), paths)
+        };
         assert!(shown(&[path(1)]).answers && !shown(&[path(0)]).answers);
         let unknown = shown(&[]);
-        assert_eq!((unknown.addr.as_deref(), unknown.answers), (Some("gw.example.org:7443"), false));
+        assert_eq!(
+            (unknown.addr.as_deref(), unknown.answers),
+            (Some("gw.example.org:7443"), false)
+        );
         let own = gateway(&facts, &[], None, Some(NodeId(3)), &[path(1)]);
         assert_eq!((own.addr, own.answers, own.rtt_us), (None, true, None));
     }

@@ -1,4 +1,4 @@
-//! Which services are asked for.
+//! Filters for service queries.
 
 use super::pattern::ServiceNamePattern;
 use crate::admin::api::{OfferHealth, OfferInfo, OfferOrigin, ServiceInfo, ServiceQuery};
@@ -6,10 +6,10 @@ use crate::admin::error::ApiError;
 use crate::admin::extract::{parse_field, parse_optional_field};
 use causeway_model::{ClusterName, Label, ServiceName, ServicePort};
 
-/// Which services are asked for: those of a name, one of whose offers is as it says.
+/// Selects services whose name matches and that have at least one matching offer.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(super) struct ServiceFilter {
-    /// Nothing when no name can be meant.
+    /// `None` if no name can match.
     pub(super) names: Option<ServiceNamePattern>,
     region: Option<String>,
     zone: Option<String>,
@@ -23,7 +23,7 @@ pub(super) struct ServiceFilter {
 #[derive(Clone, Debug, PartialEq, Eq)]
 enum PortFilter {
     Number(u16),
-    /// As an offer has it as text.
+    /// Port and protocol, formatted as in an offer.
     Exact(String),
 }
 
@@ -31,7 +31,8 @@ impl ServiceFilter {
     pub(super) fn from_query(query: &ServiceQuery) -> Result<Self, ApiError> {
         let pattern: ServiceNamePattern =
             parse_optional_field("name", query.name.as_deref())?.unwrap_or_default();
-        let namespace: Option<Label> = parse_optional_field("namespace", query.namespace.as_deref())?;
+        let namespace: Option<Label> =
+            parse_optional_field("namespace", query.namespace.as_deref())?;
         Ok(Self {
             names: match namespace {
                 Some(namespace) => pattern.within(&namespace),
@@ -47,12 +48,12 @@ impl ServiceFilter {
         })
     }
 
-    /// Whether a service of that name may be among them.
+    /// Whether `name` matches the name pattern.
     pub(super) fn names(&self, name: &ServiceName) -> bool {
         self.names.as_ref().is_some_and(|pattern| pattern.matches(name))
     }
 
-    /// Whether `service`, whose name is fine, is among them.
+    /// Whether `service` matches the offer filters. The name is not checked.
     pub(super) fn matches(&self, service: &ServiceInfo) -> bool {
         self.has_no_offer_filter() || service.offers.iter().any(|offer| self.matches_offer(offer))
     }
@@ -62,21 +63,28 @@ impl ServiceFilter {
     }
 
     fn matches_offer(&self, offer: &OfferInfo) -> bool {
-        let is = |wanted: &Option<String>, found: &str| wanted.as_ref().is_none_or(|wanted| wanted == found);
+        let is = |wanted: &Option<String>, found: &str| {
+            wanted.as_ref().is_none_or(|wanted| wanted == found)
+        };
         is(&self.region, &offer.region)
             && self.zone.as_ref().is_none_or(|zone| offer.zones.contains(zone))
             && self.cluster.as_ref().is_none_or(|cluster| cluster.as_str() == offer.cluster)
             && self.health.is_none_or(|health| health == health_of(offer))
             && (!self.stale || offer.stale_for.is_some())
             && self.origin.is_none_or(|origin| origin_label(origin) == offer.origin)
-            && self.port.as_ref().is_none_or(|port| offer.ports.iter().any(|found| port.matches(found)))
+            && self
+                .port
+                .as_ref()
+                .is_none_or(|port| offer.ports.iter().any(|found| port.matches(found)))
     }
 }
 
 impl PortFilter {
     fn matches(&self, found: &str) -> bool {
         match self {
-            Self::Number(port) => found.split('/').next().and_then(|text| text.parse().ok()) == Some(*port),
+            Self::Number(port) => {
+                found.split('/').next().and_then(|text| text.parse().ok()) == Some(*port)
+            }
             Self::Exact(port) => port == found,
         }
     }
@@ -99,7 +107,7 @@ fn health_of(offer: &OfferInfo) -> OfferHealth {
     }
 }
 
-/// As [`OfferInfo::origin`] says it.
+/// Returns the value used in [`OfferInfo::origin`].
 pub(super) fn origin_label(origin: OfferOrigin) -> &'static str {
     match origin {
         OfferOrigin::Local => "local",
@@ -118,11 +126,17 @@ mod tests {
 
     #[test]
     fn names_ports_and_clusters_are_checked() {
-        let field = |query: ServiceQuery| ServiceFilter::from_query(&query).unwrap_err().problem.message;
+        let field =
+            |query: ServiceQuery| ServiceFilter::from_query(&query).unwrap_err().problem.message;
         let query = ServiceQuery::default;
         assert!(field(ServiceQuery { name: Some("A.b".into()), ..query() }).starts_with("name: "));
-        assert!(field(ServiceQuery { namespace: Some("a.b".into()), ..query() }).starts_with("namespace: "));
-        assert!(field(ServiceQuery { cluster: Some("A".into()), ..query() }).starts_with("cluster: "));
+        assert!(
+            field(ServiceQuery { namespace: Some("a.b".into()), ..query() })
+                .starts_with("namespace: ")
+        );
+        assert!(
+            field(ServiceQuery { cluster: Some("A".into()), ..query() }).starts_with("cluster: ")
+        );
         assert!(field(ServiceQuery { port: Some("0".into()), ..query() }).starts_with("port: "));
     }
 
@@ -153,9 +167,11 @@ mod tests {
         let with = |healthy, total| OfferInfo { healthy, total, ..offer("phx", "r") };
         let of = |offer: OfferInfo| service("a.b", vec![offer]);
         let health = |health| ServiceQuery { health: Some(health), ..ServiceQuery::default() };
-        for (found, healthy, total) in
-            [(OfferHealth::Healthy, 1, 2), (OfferHealth::Unhealthy, 0, 2), (OfferHealth::None, 0, 0)]
-        {
+        for (found, healthy, total) in [
+            (OfferHealth::Healthy, 1, 2),
+            (OfferHealth::Unhealthy, 0, 2),
+            (OfferHealth::None, 0, 0),
+        ] {
             for asked in [OfferHealth::Healthy, OfferHealth::Unhealthy, OfferHealth::None] {
                 assert_eq!(takes(&health(asked), &of(with(healthy, total))), asked == found);
             }

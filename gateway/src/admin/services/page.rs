@@ -1,9 +1,11 @@
-//! A page of services: the next ones by name, or the first ones in another order.
+//! Builds a page of services: the next ones by name, or the first ones in another order.
 
 use super::filter::ServiceFilter;
 use super::scan::ServiceScan;
 use super::view::services;
-use crate::admin::api::{OfferHealth, ServiceInfo, ServiceOrder, ServicePage, ServiceQuery, ServiceSortKey};
+use crate::admin::api::{
+    OfferHealth, ServiceInfo, ServiceOrder, ServicePage, ServiceQuery, ServiceSortKey,
+};
 use crate::admin::error::ApiError;
 use crate::admin::extract::parse_optional_field;
 use crate::state::GatewayState;
@@ -12,22 +14,23 @@ use causeway_model::ServiceName;
 use std::collections::BTreeMap;
 use std::time::Instant;
 
-/// How many services a page has unless the request says otherwise.
+/// Default number of services per page.
 const DEFAULT_LIMIT: usize = 100;
-/// The most services on a page.
+/// Maximum number of services per page.
 const MAX_LIMIT: usize = 1000;
-/// After so many names a page ends, even if few of their services were asked for: the next one goes on.
+/// A page ends after scanning this many names, even if few matched. The next page continues from
+/// there.
 const MAX_SCANNED: usize = 10_000;
-/// The most services that are put in another order than by name.
+/// Maximum number of services for any order other than by name.
 const MAX_SORTED: usize = if cfg!(test) { 20_000 } else { 100_000 };
 
-/// What a page is to be.
+/// Validated pagination parameters.
 #[derive(Debug)]
 pub(super) struct PageRequest {
     limit: usize,
     after: Option<ServiceName>,
     sort: ServiceOrder,
-    /// Whether it has services that have had no endpoint for a day.
+    /// Whether to include services that have had no endpoint for a day.
     idle: bool,
 }
 
@@ -37,14 +40,14 @@ impl PageRequest {
         if !(1..=MAX_LIMIT).contains(&limit) {
             return Err(ApiError::invalid(
                 "limit",
-                format!("{limit} is out of bounds: give 1 to {MAX_LIMIT}"),
+                format!("{limit} is out of range: expected 1 to {MAX_LIMIT}"),
             ));
         }
         let after = parse_optional_field("after", query.after.as_deref())?;
         if after.is_some() && query.sort != ServiceOrder::Name {
             return Err(ApiError::invalid(
                 "after",
-                "pages follow each other by name: leave it out, or leave out sort",
+                "pagination requires sorting by name: omit after, or omit sort",
             ));
         }
         let one = query.name.as_ref().is_some_and(|name| name.parse::<ServiceName>().is_ok());
@@ -53,7 +56,7 @@ impl PageRequest {
     }
 }
 
-/// What is on a page.
+/// The services collected for a page.
 #[derive(Debug, Default)]
 struct PageContents {
     services: Vec<ServiceInfo>,
@@ -61,13 +64,13 @@ struct PageContents {
     matched: Option<u64>,
 }
 
-/// Takes services of a walk.
+/// Collects the matching services of a scan.
 struct PageCollector<'a> {
     hub: &'a GatewayState,
     filter: &'a ServiceFilter,
-    /// Whether those that have had no endpoint for a day are taken, too.
+    /// Whether to include services that have had no endpoint for a day.
     idle: bool,
-    /// How many of them were left out.
+    /// Number of idle services skipped.
     idle_skipped: u64,
 }
 
@@ -76,7 +79,7 @@ fn has_no_endpoint(service: &ServiceInfo) -> bool {
     service.offers.iter().all(|offer| offer.total == 0)
 }
 
-/// The page of the services that `filter` takes.
+/// Returns one page of the services that match `filter`.
 pub(super) async fn page(
     state: &GatewayState,
     filter: ServiceFilter,
@@ -85,18 +88,20 @@ pub(super) async fn page(
     let started = Instant::now();
     let revision = state.registry.revision().0;
     let mut scanned = 0;
-    let mut collector = PageCollector { hub: state, filter: &filter, idle: page.idle, idle_skipped: 0 };
-    let found = match filter.names.as_ref().map(|pattern| ServiceScan::new(pattern, page.after.as_ref())) {
-        None => PageContents::default(),
-        Some(mut scan) => {
-            let found = match page.sort {
-                ServiceOrder::Name => collector.by_name(&mut scan, page.limit).await,
-                sort => collector.sorted(&mut scan, page.limit, sort).await?,
-            };
-            scanned = scan.scanned();
-            found
-        }
-    };
+    let mut collector =
+        PageCollector { hub: state, filter: &filter, idle: page.idle, idle_skipped: 0 };
+    let found =
+        match filter.names.as_ref().map(|pattern| ServiceScan::new(pattern, page.after.as_ref())) {
+            None => PageContents::default(),
+            Some(mut scan) => {
+                let found = match page.sort {
+                    ServiceOrder::Name => collector.by_name(&mut scan, page.limit).await,
+                    sort => collector.sorted(&mut scan, page.limit, sort).await?,
+                };
+                scanned = scan.scanned();
+                found
+            }
+        };
     Ok(ServicePage {
         node: state.node.id().to_string(),
         revision,
@@ -114,7 +119,7 @@ impl PageCollector<'_> {
     async fn by_name(&mut self, scan: &mut ServiceScan, limit: usize) -> PageContents {
         let mut found = PageContents::default();
         while !scan.is_done() {
-            // one more than fits tells whether there are more
+            // One extra service shows whether there is a next page.
             let room = limit + 1 - found.services.len();
             found.services.extend(self.next_batch(scan, room).await);
             if found.services.len() > limit {
@@ -130,7 +135,7 @@ impl PageCollector<'_> {
         found
     }
 
-    /// Those that come first in another order. No more of them than asked for are held at a time.
+    /// Returns the first `limit` services in `sort` order, keeping only that many in memory.
     async fn sorted(
         &mut self,
         scan: &mut ServiceScan,
@@ -158,7 +163,7 @@ impl PageCollector<'_> {
         })
     }
 
-    /// The next services of a walk that are meant, at most `most`; other work has had its turn.
+    /// Yields to other tasks, then returns up to `limit` matching services from the scan.
     async fn next_batch(&mut self, scan: &mut ServiceScan, limit: usize) -> Vec<ServiceInfo> {
         if scan.scanned() > 0 {
             tokio::task::yield_now().await;
@@ -176,14 +181,15 @@ impl PageCollector<'_> {
 
     fn is_idle(&self, service: &ServiceInfo) -> bool {
         let name = || service.name.parse().ok();
-        has_no_endpoint(service) && name().is_some_and(|name| self.hub.is_unchanged_for_a_day(&name))
+        has_no_endpoint(service)
+            && name().is_some_and(|name| self.hub.is_unchanged_for_a_day(&name))
     }
 }
 
 fn too_many_to_sort() -> ApiError {
     let message = format!(
-        "sort: there are more than {MAX_SORTED} services to put in order, which would take too long: ask for fewer, by namespace, \
-         name, cluster or region, or leave out sort: by name there is no limit"
+        "sort: more than {MAX_SORTED} services match, which is too many to sort: filter by \
+         namespace, name, cluster or region, or omit sort, since ordering by name has no limit"
     );
     ApiError::new(StatusCode::BAD_REQUEST, "too-many-services", message)
 }
@@ -210,10 +216,13 @@ mod tests {
     fn limits_and_cursors_are_checked() {
         let query = ServiceQuery::default;
         for limit in [0, 1001] {
-            let error = PageRequest::from_query(&ServiceQuery { limit: Some(limit), ..query() }).unwrap_err();
+            let error = PageRequest::from_query(&ServiceQuery { limit: Some(limit), ..query() })
+                .unwrap_err();
             assert!(error.problem.message.starts_with("limit: "), "{}", error.problem.message);
         }
-        assert!(PageRequest::from_query(&ServiceQuery { after: Some("a".into()), ..query() }).is_err());
+        assert!(
+            PageRequest::from_query(&ServiceQuery { after: Some("a".into()), ..query() }).is_err()
+        );
         let both = ServiceQuery { after: Some("a.b".into()), sort: ServiceOrder::Stale, ..query() };
         assert!(PageRequest::from_query(&both).unwrap_err().problem.message.starts_with("after: "));
     }

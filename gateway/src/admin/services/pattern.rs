@@ -1,13 +1,13 @@
-//! A pattern of service names, and which stretch of all names it can lie in.
+//! Service name patterns and the range of names they can match.
 
 use causeway_model::{Label, ServiceName};
 use std::ops::Bound;
 use std::str::FromStr;
 
-/// The smallest label there is.
+/// The label that sorts first.
 const MIN_LABEL: &str = "0";
 
-/// Which names are meant: a pattern for either part, in which `*` stands for any characters.
+/// Patterns for the service and the namespace, in which `*` matches any characters.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct ServiceNamePattern {
     service: String,
@@ -20,10 +20,11 @@ impl Default for ServiceNamePattern {
     }
 }
 
-/// Why a text is no pattern.
+/// An invalid service name pattern.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error(
-    "{0:?} is no pattern of names: write SERVICE.NAMESPACE or SERVICE, in small letters, digits and hyphens, with * for any part"
+    "{0:?} is not a valid name pattern: use SERVICE.NAMESPACE or SERVICE, with lowercase letters, \
+     digits, hyphens and * as a wildcard"
 )]
 pub(super) struct ServicePatternError(String);
 
@@ -32,7 +33,8 @@ impl FromStr for ServiceNamePattern {
 
     fn from_str(text: &str) -> Result<Self, ServicePatternError> {
         let (service, namespace) = text.split_once('.').unwrap_or((text, "*"));
-        let plain = |byte: u8| byte.is_ascii_lowercase() || byte.is_ascii_digit() || b"-*".contains(&byte);
+        let plain =
+            |byte: u8| byte.is_ascii_lowercase() || byte.is_ascii_digit() || b"-*".contains(&byte);
         let fine = |part: &str| (1..=64).contains(&part.len()) && part.bytes().all(plain);
         if fine(service) && fine(namespace) {
             Ok(Self { service: service.to_owned(), namespace: namespace.to_owned() })
@@ -43,20 +45,22 @@ impl FromStr for ServiceNamePattern {
 }
 
 impl ServiceNamePattern {
-    /// The names of this pattern that are in `namespace`; nothing when there can be none.
+    /// Restricts the pattern to `namespace`. Returns `None` if nothing can match.
     pub(super) fn within(self, namespace: &Label) -> Option<Self> {
         let fits = matches(&self.namespace, namespace.as_str());
         fits.then(|| Self { namespace: namespace.as_str().to_owned(), ..self })
     }
 
     pub(super) fn matches(&self, name: &ServiceName) -> bool {
-        matches(&self.namespace, name.namespace().as_str()) && matches(&self.service, name.service().as_str())
+        matches(&self.namespace, name.namespace().as_str())
+            && matches(&self.service, name.service().as_str())
     }
 
-    /// Where the names of this pattern begin, or earlier.
+    /// Returns a lower bound for the matching names.
     pub(super) fn lower_bound(&self) -> Bound<ServiceName> {
         let (service, namespace) = (literal_prefix(&self.service), literal_prefix(&self.namespace));
-        // a prefix that ends in a hyphen is no label, but what is before the hyphen is one, and comes before
+        // A prefix that ends in a hyphen is not a valid label. Without the hyphen it is, and it
+        // sorts earlier.
         let label = |text: &str| text.trim_end_matches('-').parse::<Label>().ok();
         let Some(namespace_label) = label(namespace) else { return Bound::Unbounded };
         let service = if namespace == self.namespace { label(service) } else { None };
@@ -66,23 +70,29 @@ impl ServiceNamePattern {
         }
     }
 
-    /// Whether no name from `name` on is of this pattern.
+    /// Whether `name` and all later names are past the matching range.
     pub(super) fn is_past(&self, name: &ServiceName) -> bool {
         let beyond = |part: &str, pattern: &str| {
             let prefix = literal_prefix(pattern);
-            if prefix == pattern { part > pattern } else { part > prefix && !part.starts_with(prefix) }
+            if prefix == pattern {
+                part > pattern
+            } else {
+                part > prefix && !part.starts_with(prefix)
+            }
         };
         let (service, namespace) = (name.service().as_str(), name.namespace().as_str());
-        beyond(namespace, &self.namespace) || (namespace == self.namespace && beyond(service, &self.service))
+        beyond(namespace, &self.namespace)
+            || (namespace == self.namespace && beyond(service, &self.service))
     }
 }
 
-/// What stands before the first star.
+/// Returns the part before the first `*`.
 fn literal_prefix(pattern: &str) -> &str {
     pattern.split('*').next().unwrap_or_default()
 }
 
-/// Whether `text` is of `pattern`. Looks back to the last star only, so it takes no longer than the product of both lengths.
+/// Whether `text` matches `pattern`. Backtracks only to the last `*`, so the cost is at most the
+/// product of the two lengths.
 fn matches(pattern: &str, text: &str) -> bool {
     let (pattern, text) = (pattern.as_bytes(), text.as_bytes());
     let (mut p, mut t) = (0, 0);
@@ -131,7 +141,10 @@ mod tests {
             ("a*b*c.x", "aabbc.x", "aabb.x"),
             ("p*.s*", "p.s", "o.s"),
         ] {
-            assert!(pattern(text).matches(&name(fits)) && !pattern(text).matches(&name(not)), "{text}");
+            assert!(
+                pattern(text).matches(&name(fits)) && !pattern(text).matches(&name(not)),
+                "{text}"
+            );
         }
         for wrong in ["", ".", "a.", "A.b", "a.b.c", "ä", "a b", &"a".repeat(65)] {
             assert!(wrong.parse::<ServiceNamePattern>().is_err(), "{wrong}");
@@ -150,7 +163,9 @@ mod tests {
         #[test]
         fn every_name_of_a_pattern_is_in_its_stretch(
             text in "([ab*-]{1,4}\\.)?[ab0*-]{1,4}",
-            names in proptest::collection::vec("[ab0]([ab0-]{0,2}[ab0])?\\.[ab0]([ab0-]{0,2}[ab0])?", 1..20),
+            names in proptest::collection::vec(
+                "[ab0]([ab0-]{0,2}[ab0])?\\.[ab0]([ab0-]{0,2}[ab0])?", 1..20
+            ),
         ) {
             let pattern = pattern(&text);
             for name in names.iter().map(|text| name(text)) {
@@ -166,7 +181,10 @@ mod tests {
         }
 
         #[test]
-        fn past_is_past(text in "[ab*]{1,3}\\.[ab*]{1,3}", a in "[ab0]{1,3}\\.[ab0]{1,3}", b in "[ab0]{1,3}\\.[ab0]{1,3}") {
+        fn past_is_past(
+            text in "[ab*]{1,3}\\.[ab*]{1,3}", a in "[ab0]{1,3}\\.[ab0]{1,3}",
+            b in "[ab0]{1,3}\\.[ab0]{1,3}"
+        ) {
             let (pattern, mut names) = (pattern(&text), [name(&a), name(&b)]);
             names.sort();
             prop_assert!(!pattern.is_past(&names[0]) || !pattern.matches(&names[1]));

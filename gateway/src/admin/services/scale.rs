@@ -1,4 +1,5 @@
-//! Pages and lists of many services: 20,000 of linked clusters beside those of its own. `tests/bench/scale` measures them with 100,000.
+//! Tests pagination with 20,000 imported services plus local ones. `tests/bench/scale` measures it
+//! with 100,000.
 
 use super::filter::ServiceFilter;
 use super::page::{PageRequest, page};
@@ -6,8 +7,8 @@ use crate::admin::api::{ServiceOrder, ServicePage, ServiceQuery};
 use crate::state::fixture::Fixture;
 use crate::state::{GatewayState, names_from};
 use causeway_catalog::{
-    Catalog, Command, CreateToken, EstablishLink, MergeRule, RemoveService, ServiceDeclaration, TokenId,
-    TokenKind,
+    Catalog, Command, CreateToken, EstablishLink, MergeRule, RemoveService, ServiceDeclaration,
+    TokenId, TokenKind,
 };
 use causeway_identity::ClusterCa;
 use causeway_model::{
@@ -22,12 +23,13 @@ use std::time::{Duration, Instant, SystemTime};
 
 const CLUSTERS: u32 = 10;
 const IMPORTS: usize = 2_000;
-/// As many as one token declares.
+/// The most services that one token can declare.
 const LOCAL: usize = 32;
-/// What a page of 100 may take in a build for tests: 10 ms is the promise, a tenth of that is usual in a release build.
+/// Time limit for a page of 100 in a test build. The target is 10 ms; release builds usually take 1
+/// ms.
 const PAGE: Duration = Duration::from_millis(100);
 
-/// The time that half of them take at most: a busy machine holds some up.
+/// The median ignores outliers caused by a busy machine.
 fn median(mut times: Vec<Duration>) -> Duration {
     times.sort();
     times[times.len() / 2]
@@ -46,7 +48,7 @@ fn facts(number: u32) -> ClusterFacts {
     }
 }
 
-/// Links with a cluster.
+/// Establishes a link with `peer`.
 async fn link(state: &GatewayState, peer: &ClusterFacts) {
     let ca = ClusterCa::create(&peer.trust_domain, SystemTime::now()).unwrap();
     let gateway = GatewayFacts {
@@ -72,7 +74,7 @@ async fn link(state: &GatewayState, peer: &ClusterFacts) {
     }
 }
 
-/// Takes what that cluster's gateway tells: its services are in a namespace of its own, but for one that every cluster has.
+/// Simulates the exports of `peer`: services in its own namespace, plus one that every cluster has.
 fn import(state: &GatewayState, peer: &ClusterFacts) {
     let summary = |index: usize| ExportSummary {
         name: if index == 0 { name("all", 0) } else { name(peer.name.as_str(), index) },
@@ -91,8 +93,10 @@ fn import(state: &GatewayState, peer: &ClusterFacts) {
             known.imports.handle_open(now, node).unwrap();
             let mut change = causeway_federation::ImportChange::default();
             for (index, upserts) in frames.iter().enumerate() {
-                let part =
-                    SnapshotPart { index: u32::try_from(index).unwrap(), last: index + 1 == frames.len() };
+                let part = SnapshotPart {
+                    index: u32::try_from(index).unwrap(),
+                    last: index + 1 == frames.len(),
+                };
                 let frame = Exports {
                     epoch: Epoch(1),
                     from: Revision(0),
@@ -109,8 +113,10 @@ fn import(state: &GatewayState, peer: &ClusterFacts) {
 }
 
 fn token(state: &GatewayState, names: Vec<ServiceName>) -> CreateToken {
-    let declared = names.into_iter().map(|name| ServiceDeclaration { name, ports: PortSet::default() });
-    let identity = format!("spiffe://{}/ns/a/sa/b", state.node.cluster().trust_domain).parse().unwrap();
+    let declared =
+        names.into_iter().map(|name| ServiceDeclaration { name, ports: PortSet::default() });
+    let identity =
+        format!("spiffe://{}/ns/a/sa/b", state.node.cluster().trust_domain).parse().unwrap();
     CreateToken {
         id: TokenId(rand::random()),
         verifier: [1; 32].into(),
@@ -124,7 +130,8 @@ async fn declare(state: &GatewayState, names: Vec<ServiceName>) {
     state.propose("test", token(state, names)).await.unwrap();
 }
 
-/// A gateway with all of them; its own are in namespaces before, between and behind those of others.
+/// Starts a gateway with all services. Local namespaces sort before, between and after the imported
+/// ones.
 async fn filled() -> (Fixture, Vec<ServiceName>) {
     let gateway = Fixture::start().await;
     let mut all = BTreeSet::from([name("all", 0)]);
@@ -135,7 +142,8 @@ async fn filled() -> (Fixture, Vec<ServiceName>) {
         all.extend((1..IMPORTS).map(|index| name(peer.name.as_str(), index)));
     }
     for namespace in ["a", "c5", "z"] {
-        let own: Vec<ServiceName> = (0..LOCAL).map(|index| name(namespace, index * 3 + 20_000)).collect();
+        let own: Vec<ServiceName> =
+            (0..LOCAL).map(|index| name(namespace, index * 3 + 20_000)).collect();
         all.extend(own.iter().cloned());
         declare(&gateway.state, own).await;
     }
@@ -143,9 +151,13 @@ async fn filled() -> (Fixture, Vec<ServiceName>) {
 }
 
 async fn ask(state: &GatewayState, query: ServiceQuery) -> ServicePage {
-    page(state, ServiceFilter::from_query(&query).unwrap(), PageRequest::from_query(&query).unwrap())
-        .await
-        .unwrap()
+    page(
+        state,
+        ServiceFilter::from_query(&query).unwrap(),
+        PageRequest::from_query(&query).unwrap(),
+    )
+    .await
+    .unwrap()
 }
 
 fn names(page: &ServicePage) -> Vec<ServiceName> {
@@ -178,7 +190,11 @@ async fn a_page_anywhere_looks_at_no_more_than_it_has(gateway: &Fixture, all: &[
     let by_name = |name: &str| ServiceQuery { name: Some(name.into()), ..ServiceQuery::default() };
     let one = ask(&gateway.state, by_name("s000000.all")).await;
     assert_eq!((one.services.len(), one.looked_at), (1, 1));
-    assert_eq!(one.services[0].offers.len(), CLUSTERS as usize, "the services of all clusters are one");
+    assert_eq!(
+        one.services[0].offers.len(),
+        CLUSTERS as usize,
+        "the services of all clusters are one"
+    );
     let few = ask(&gateway.state, by_name("s00001*.c7")).await;
     assert_eq!((few.services.len(), few.next), (10, None));
     assert!(few.looked_at <= 12, "{}", few.looked_at);
@@ -186,13 +202,15 @@ async fn a_page_anywhere_looks_at_no_more_than_it_has(gateway: &Fixture, all: &[
     assert_eq!(ask(&gateway.state, none).await.looked_at, 0);
 }
 
-/// Each of its own services beside as many of other clusters, one after the other.
+/// Interleaves equal numbers of local and imported services.
 fn names_begin_anywhere_among_own_services_and_imports(gateway: &Fixture, all: &[ServiceName]) {
     let mut all = all.to_vec();
     let mut catalog = Catalog::clone(&gateway.state.catalog());
     let start = catalog.revision().0;
     for (number, names) in all.clone().chunks(LOCAL).enumerate() {
-        let own = |name: &ServiceName| format!("{}0.{}", name.service(), name.namespace()).parse().unwrap();
+        let own = |name: &ServiceName| {
+            format!("{}0.{}", name.service(), name.namespace()).parse().unwrap()
+        };
         let own: Vec<ServiceName> = names.iter().map(own).collect();
         all.extend(own.iter().cloned());
         let command = Command { at: 1, by: "test".into(), body: token(&gateway.state, own).into() };
@@ -239,8 +257,11 @@ async fn a_filter_that_takes_few_gives_pages_that_end(gateway: &Fixture, all: &[
             break;
         }
     }
-    let local: Vec<ServiceName> =
-        all.iter().filter(|name| gateway.state.catalog().service(name).is_some()).cloned().collect();
+    let local: Vec<ServiceName> = all
+        .iter()
+        .filter(|name| gateway.state.catalog().service(name).is_some())
+        .cloned()
+        .collect();
     assert_eq!((found.len(), &found), (3 * LOCAL, &local));
     assert!(pages >= 2 && looked_at == all.len() as u64, "{pages} {looked_at}");
 
@@ -252,7 +273,9 @@ async fn a_filter_that_takes_few_gives_pages_that_end(gateway: &Fixture, all: &[
     };
     let worst = ask(&gateway.state, worst).await;
     assert_eq!((worst.matched, worst.next), (Some(IMPORTS as u64), None));
-    assert!(worst.services.iter().all(|service| service.offers.iter().all(|offer| offer.healthy == 0)));
+    assert!(
+        worst.services.iter().all(|service| service.offers.iter().all(|offer| offer.healthy == 0))
+    );
     let everything = ServiceQuery { sort: ServiceOrder::Stale, ..ServiceQuery::default() };
     let refused = page(
         &gateway.state,
@@ -269,14 +292,17 @@ async fn pages_miss_and_repeat_nothing_while_services_come_and_go() {
     let (gateway, all) = filled().await;
     let (mut seen, mut after, mut round) = (Vec::new(), None, 0);
     loop {
-        let page =
-            ask(&gateway.state, ServiceQuery { limit: Some(1000), after, ..ServiceQuery::default() }).await;
+        let page = ask(
+            &gateway.state,
+            ServiceQuery { limit: Some(1000), after, ..ServiceQuery::default() },
+        )
+        .await;
         seen.extend(names(&page));
         after = page.next;
         if after.is_none() {
             break;
         }
-        // one comes before and one behind where the list is, and one of those goes again
+        // Add one service before and one after the cursor, and remove some of the latter again.
         declare(&gateway.state, vec![name("a0", round), name("zz", round)]).await;
         if round % 2 == 1 {
             gateway.state.propose("test", RemoveService { name: name("zz", round) }).await.unwrap();

@@ -1,4 +1,4 @@
-//! A walk over all services in the order of their names, a few at a time.
+//! Scans all services in name order, in small batches.
 
 use super::BATCH_SIZE;
 use super::pattern::ServiceNamePattern;
@@ -6,8 +6,8 @@ use crate::state::GatewayState;
 use causeway_model::ServiceName;
 use std::ops::Bound;
 
-/// Where a walk is: it holds nothing but a name, so services may come and go meanwhile. One that is there all the while is met
-/// exactly once.
+/// Position of a scan. It stores only a name, so services can be added and removed meanwhile. A
+/// service that exists throughout is visited exactly once.
 #[derive(Clone, Debug)]
 pub(super) struct ServiceScan {
     from: Bound<ServiceName>,
@@ -16,7 +16,7 @@ pub(super) struct ServiceScan {
 }
 
 impl ServiceScan {
-    /// A walk over the names of `pattern`, those after `after`.
+    /// Starts a scan of the names that match `pattern` and follow `after`.
     pub(super) fn new(pattern: &ServiceNamePattern, after: Option<&ServiceName>) -> Self {
         let begin = pattern.lower_bound();
         let from = match (begin, after) {
@@ -27,7 +27,8 @@ impl ServiceScan {
         Self { from, done: false, scanned: 0 }
     }
 
-    /// The next names of `pattern`, at most `most` and a turn's worth; empty does not mean that there are no more.
+    /// Returns the next matching names, at most `limit` and at most one batch. An empty result does
+    /// not mean that the scan is done.
     pub(super) fn next_batch(
         &mut self,
         state: &GatewayState,
@@ -49,17 +50,17 @@ impl ServiceScan {
         names
     }
 
-    /// Whether there are no more.
+    /// Whether the scan is complete.
     pub(super) fn is_done(&self) -> bool {
         self.done
     }
 
-    /// How many names it met, those of other patterns too.
+    /// Number of names scanned, including those that did not match.
     pub(super) fn scanned(&self) -> usize {
         self.scanned
     }
 
-    /// The last name that it met.
+    /// The last name scanned.
     pub(super) fn last(&self) -> Option<&ServiceName> {
         match &self.from {
             Bound::Excluded(last) => Some(last),

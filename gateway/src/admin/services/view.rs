@@ -1,4 +1,4 @@
-//! One service as the admin API shows it.
+//! Converts services to their admin API form.
 
 use crate::admin::api::{EndpointInfo, OfferInfo, ServiceInfo};
 use crate::admin::exports::target_clusters;
@@ -9,12 +9,13 @@ use causeway_model::{ClusterId, Health, Locality, ServiceName, WorkloadId};
 use causeway_wire::view::{EndpointView, Offer as Offered, ServiceView};
 use std::collections::{BTreeMap, BTreeSet};
 
-/// The service of that name; nothing when nobody offers it.
+/// Returns the service, or `None` if no cluster offers it.
 pub(super) fn service(state: &GatewayState, name: &ServiceName) -> Option<ServiceInfo> {
     services(state, std::slice::from_ref(name)).pop()
 }
 
-/// The services of these names; those that nobody offers are left out. The soft state is held meanwhile, so they must be few.
+/// Returns the named services, omitting those without offers. Holds the soft state lock, so keep
+/// `names` short.
 pub(super) fn services(state: &GatewayState, names: &[ServiceName]) -> Vec<ServiceInfo> {
     let own = state.node.cluster().id;
     let read = |catalog: &Catalog, soft: &SoftState, merged: MergedOffers| {
@@ -25,7 +26,7 @@ pub(super) fn services(state: &GatewayState, names: &[ServiceName]) -> Vec<Servi
     state.services(names, state.operator_requester(), read).into_iter().flatten().collect()
 }
 
-/// What an offer does not say itself.
+/// Data needed to convert an offer that the offer itself lacks.
 #[derive(Debug)]
 pub(super) struct OfferContext {
     own: ClusterId,
@@ -34,10 +35,19 @@ pub(super) struct OfferContext {
 }
 
 impl OfferContext {
-    pub(super) fn new(own: ClusterId, catalog: &Catalog, soft: &SoftState, view: &ServiceView) -> Self {
+    pub(super) fn new(
+        own: ClusterId,
+        catalog: &Catalog,
+        soft: &SoftState,
+        view: &ServiceView,
+    ) -> Self {
         let zones_of = |cluster: ClusterId| -> BTreeSet<String> {
             if cluster == own {
-                return soft.presence.endpoints(&view.name).map(|row| row.locality.zone.clone()).collect();
+                return soft
+                    .presence
+                    .endpoints(&view.name)
+                    .map(|row| row.locality.zone.clone())
+                    .collect();
             }
             let import = soft.peers.get(&cluster).and_then(|peer| peer.imports.by_name(&view.name));
             let localities = import.into_iter().flat_map(|import| import.localities());
@@ -49,7 +59,11 @@ impl OfferContext {
                 .export_of(&view.name)
                 .map(|export| target_clusters(&export.to))
                 .unwrap_or_default(),
-            zones: view.offers.iter().map(|offer| (offer.cluster.id, zones_of(offer.cluster.id))).collect(),
+            zones: view
+                .offers
+                .iter()
+                .map(|offer| (offer.cluster.id, zones_of(offer.cluster.id)))
+                .collect(),
         }
     }
 }
@@ -83,7 +97,7 @@ fn endpoint_view_to_api(view: &EndpointView) -> EndpointInfo {
     endpoint(view.instance, &view.locality, view.health, view.weight)
 }
 
-/// An endpoint as the API shows it.
+/// Builds the API form of an endpoint.
 pub(super) fn endpoint(
     instance: WorkloadId,
     locality: &Locality,
@@ -172,7 +186,10 @@ pub(super) mod tests {
         let shown = service_to_api(&view, &context);
         let [local, imported] = shown.offers.as_slice() else { unreachable!() };
         assert_eq!((local.origin.as_str(), imported.origin.as_str()), ("local", "imported"));
-        assert_eq!((local.exported_to.as_slice(), imported.exported_to.len()), (&["*".to_owned()][..], 0));
+        assert_eq!(
+            (local.exported_to.as_slice(), imported.exported_to.len()),
+            (&["*".to_owned()][..], 0)
+        );
         assert_eq!(
             (&local.zones, &imported.zones),
             (&vec!["AD-1".into(), "AD-2".into()], &vec!["AD-3".into()])

@@ -1,11 +1,12 @@
-//! A watch: everything there is, then what changes, one JSON object a line, until the gateway drains.
+//! Service watches: a snapshot followed by changes, one JSON object per line, until the gateway
+//! drains.
 //!
-//! A watcher holds 16 bytes of every service that it told, so that the same is not told twice, and the names of those that it has
-//! to look at again, each once. The stream is pulled by the client's connection: one that does not read holds up nobody,
-//! and what it misses meanwhile comes to one look at each service that changed, or at all of them when there were too many.
+//! A watcher stores 16 bytes per sent service to suppress duplicates, plus the set of names to
+//! recheck. The client's connection pulls the stream, so a slow client blocks nobody. Its missed
+//! changes collapse into one recheck per service, or a full scan if there are too many.
 //!
-//! Between the lines are cursors. A watch that resumes from one is told what changed since, or, when nobody remembers, everything
-//! anew, marked as such.
+//! The stream contains cursors. A watch resumed from a cursor gets the changes since then, or a new
+//! snapshot if that history is gone.
 
 mod sent;
 #[cfg(test)]
@@ -31,30 +32,35 @@ use std::time::Duration;
 use tokio::sync::broadcast::{self, error::RecvError, error::TryRecvError};
 use tokio::time::{Instant, sleep_until};
 
-/// How often a quiet watch sends a line, so that nobody in between takes the connection for dead.
+/// How often an idle watch sends a line, so that intermediaries keep the connection open.
 const HEARTBEAT_INTERVAL: Duration = Duration::from_secs(10);
-/// Lines are sent together up to about so many bytes.
+/// Approximate maximum size of a chunk of lines.
 const CHUNK_BYTES: usize = 64 * 1024;
-/// The most services that wait to be looked at; of more, all are looked at.
+/// Maximum number of services awaiting a recheck. Above this, a new snapshot is sent.
 const MAX_DIRTY: usize = 16_384;
 
-/// The answer to a watch, which goes on after `resume` if it can.
-pub(super) fn stream(state: GatewayState, filter: ServiceFilter, resume: Option<WatchCursor>) -> Response {
-    let lines = stream::unfold(ServiceWatcher::new(state, filter, resume), |mut watcher| async move {
-        let lines = watcher.next().await?;
-        Some((Ok::<Bytes, Infallible>(lines), watcher))
-    });
+/// Returns the streaming response for a watch, continuing from `resume` if possible.
+pub(super) fn stream(
+    state: GatewayState,
+    filter: ServiceFilter,
+    resume: Option<WatchCursor>,
+) -> Response {
+    let lines =
+        stream::unfold(ServiceWatcher::new(state, filter, resume), |mut watcher| async move {
+            let lines = watcher.next().await?;
+            Some((Ok::<Bytes, Infallible>(lines), watcher))
+        });
     let headers = [(CONTENT_TYPE, "application/x-ndjson"), (CACHE_CONTROL, "no-store")];
     (headers, Body::from_stream(lines)).into_response()
 }
 
 fn write_event(lines: &mut Vec<u8>, event: &ServiceEvent) {
-    // texts and numbers in structs: there is nothing in them that JSON cannot write
+    // Serializing structs of strings and numbers cannot fail.
     lines.extend(serde_json::to_vec(event).unwrap_or_default());
     lines.push(b'\n');
 }
 
-/// Stands for what services owe to the links that they come over. What else a link has changes often, and shows in no service.
+/// Hashes the link properties that affect services. Other properties change often and are ignored.
 fn links_fingerprint(state: &GatewayState) -> u64 {
     let mut hasher = DefaultHasher::new();
     for link in state.catalog().links() {
@@ -67,31 +73,31 @@ fn links_fingerprint(state: &GatewayState) -> u64 {
 struct ServiceWatcher {
     hub: GatewayState,
     filter: ServiceFilter,
-    /// Wakes the watcher; what changed is asked of the hub.
+    /// Only wakes the watcher; the changes are read from the gateway state.
     changes: broadcast::Receiver<StateChange>,
     draining: Pin<Box<dyn Future<Output = ()> + Send + Sync>>,
     sent_services: SentServices,
-    /// Services to look at.
+    /// Services to recheck.
     dirty: BTreeSet<ServiceName>,
-    /// A look at all services, while there is one.
+    /// The full scan in progress, if any.
     scan: Option<ServiceScan>,
-    /// Whether another look is needed after that one.
+    /// Whether another scan must follow the current one.
     needs_rescan: bool,
-    /// Stands for what links are like.
+    /// Last result of [`links_fingerprint`].
     links: u64,
-    /// What is to be said first.
+    /// The event to send first.
     opening: Option<ServiceEvent>,
     synced: bool,
-    /// Up to where changes were followed, and up to where the client knows that it was told.
+    /// Position up to which changes were collected. `cursor` is the last position sent to the
+    /// client.
     position: WatchCursor,
     cursor: Option<WatchCursor>,
-    /// When something was last sent.
     last_sent_at: Instant,
 }
 
 impl ServiceWatcher {
     fn new(state: GatewayState, filter: ServiceFilter, resume: Option<WatchCursor>) -> Self {
-        // first the changes, then what they change: nothing falls in between
+        // Subscribe before reading the state, so that no change is missed.
         let changes = state.subscribe();
         let draining = Box::pin(state.drain.started());
         let mut watcher = Self {
@@ -117,7 +123,7 @@ impl ServiceWatcher {
         watcher
     }
 
-    /// Tells everything.
+    /// Starts a full snapshot.
     fn start_snapshot(&mut self) {
         self.sent_services = SentServices::for_snapshot();
         self.dirty.clear();
@@ -128,17 +134,18 @@ impl ServiceWatcher {
         self.opening = Some(ServiceEvent::Snapshot { node, revision });
     }
 
-    /// Tells what changed since the position.
+    /// Starts with the changes since the current position.
     fn resume(&mut self) {
         match self.hub.changes_since(&mut self.position) {
             ChangedServices::Only(names) => {
                 self.mark_dirty(names);
                 if self.opening.is_none() {
-                    let (node, revision) = (self.hub.node.id().to_string(), self.hub.registry.revision().0);
+                    let (node, revision) =
+                        (self.hub.node.id().to_string(), self.hub.registry.revision().0);
                     self.opening = Some(ServiceEvent::Resumed { node, revision });
                 }
             }
-            // to tell all that may have changed is to tell everything
+            // If any service may have changed, send a full snapshot.
             ChangedServices::Any(_) | ChangedServices::Unknown => self.start_snapshot(),
         }
     }
@@ -147,14 +154,15 @@ impl ServiceWatcher {
         self.scan = self.filter.names.as_ref().map(|pattern| ServiceScan::new(pattern, None));
     }
 
-    /// Takes in what changed meanwhile.
+    /// Collects the changes since the last call.
     fn collect_changes(&mut self) {
         match self.hub.changes_since(&mut self.position) {
             ChangedServices::Only(names) => self.mark_dirty(names),
             ChangedServices::Any(names) => {
                 let links = links_fingerprint(&self.hub);
                 if std::mem::replace(&mut self.links, links) != links {
-                    // a look that is under way comes to its end first: links may change faster than it
+                    // Let a running scan finish first: links may change faster than a scan
+                    // completes.
                     self.needs_rescan = self.scan.is_some();
                     if !self.needs_rescan {
                         self.start_scan();
@@ -177,7 +185,7 @@ impl ServiceWatcher {
         self.dirty.is_empty() && self.scan.is_none()
     }
 
-    /// The next lines; nothing when the watch is over.
+    /// Returns the next lines, or `None` when the watch has ended.
     async fn next(&mut self) -> Option<Bytes> {
         loop {
             if self.hub.drain.is_draining() {
@@ -203,12 +211,14 @@ impl ServiceWatcher {
             tokio::select! {
                 () = &mut self.draining => return None,
                 received = self.changes.recv() => self.drain_notifications(&received)?,
-                () = sleep_until(self.last_sent_at + HEARTBEAT_INTERVAL) => return Some(self.heartbeat()),
+                () = sleep_until(
+                    self.last_sent_at + HEARTBEAT_INTERVAL
+                ) => return Some(self.heartbeat()),
             }
         }
     }
 
-    /// Says that everything up to here has been told.
+    /// Writes `synced` the first time, and a cursor if the position has advanced.
     fn write_checkpoint(&mut self, lines: &mut Vec<u8>) {
         if !self.synced {
             self.synced = true;
@@ -217,11 +227,15 @@ impl ServiceWatcher {
         if self.cursor != Some(self.position) {
             self.cursor = Some(self.position);
             let cursor = self.position.to_string();
-            write_event(lines, &ServiceEvent::Cursor { revision: self.position.revision.0, cursor });
+            write_event(
+                lines,
+                &ServiceEvent::Cursor { revision: self.position.revision.0, cursor },
+            );
         }
     }
 
-    /// The line of a quiet watch: a cursor, if what changed meanwhile was not asked for, else an empty one.
+    /// Returns the line for an idle watch: a cursor if only unwatched services changed, otherwise
+    /// an empty line.
     fn heartbeat(&mut self) -> Bytes {
         let mut lines = Vec::new();
         self.write_checkpoint(&mut lines);
@@ -232,7 +246,7 @@ impl ServiceWatcher {
         lines.into()
     }
 
-    /// Looks at some of the services that may have changed, and tells those that did.
+    /// Rechecks a batch of services and writes events for those that changed.
     fn write_batch(&mut self, lines: &mut Vec<u8>) {
         while lines.len() < CHUNK_BYTES && !self.is_done() {
             let names: Vec<ServiceName> =
@@ -240,16 +254,20 @@ impl ServiceWatcher {
             let names = if names.is_empty() { self.advance_scan() } else { names };
             self.write_changes(&names, lines);
             if lines.is_empty() {
-                // nothing to send yet: others get their turn
+                // Nothing to send yet: yield to other tasks.
                 return;
             }
         }
     }
 
     fn advance_scan(&mut self) -> Vec<ServiceName> {
-        let (Some(scan), Some(pattern)) = (&mut self.scan, &self.filter.names) else { return Vec::new() };
+        let (Some(scan), Some(pattern)) = (&mut self.scan, &self.filter.names) else {
+            return Vec::new();
+        };
         let names = scan.next_batch(&self.hub, pattern, BATCH_SIZE);
-        if self.scan.take_if(|scan| scan.is_done()).is_some() && std::mem::take(&mut self.needs_rescan) {
+        if self.scan.take_if(|scan| scan.is_done()).is_some()
+            && std::mem::take(&mut self.needs_rescan)
+        {
             self.start_scan();
         }
         names
@@ -260,15 +278,16 @@ impl ServiceWatcher {
         let mut found = found.into_iter().peekable();
         for name in names {
             let text = name.to_string();
-            let now =
-                found.next_if(|service| service.name == text).filter(|service| self.filter.matches(service));
+            let now = found
+                .next_if(|service| service.name == text)
+                .filter(|service| self.filter.matches(service));
             if let Some(event) = self.sent_services.update(&text, now) {
                 write_event(lines, &event);
             }
         }
     }
 
-    /// Takes in that something changed; nothing when there will be no more.
+    /// Discards pending notifications. Returns `None` if the channel is closed.
     fn drain_notifications(&mut self, first: &Result<StateChange, RecvError>) -> Option<()> {
         if *first == Err(RecvError::Closed) {
             return None;

@@ -31,7 +31,8 @@ fn a_forwarder_changes_nothing_whatever_the_registry_says() {
         MembershipStatus::Unknown,
         MembershipStatus::Removed,
     ];
-    for (standing, method) in standings.into_iter().flat_map(|s| METHODS.map(|method| (s, method))) {
+    for (standing, method) in standings.into_iter().flat_map(|s| METHODS.map(|method| (s, method)))
+    {
         let allowed = may_call(Forwarder, standing, method);
         assert_eq!(allowed, method == RegistryMethod::ReadIndex, "{standing:?} {method:?}");
     }
@@ -65,7 +66,10 @@ fn a_forwarder_tells_of_no_workloads() {
     let (incarnation, version, digest) = (Incarnation(1), 0, TableDigest::default());
     let deltas = PresenceMessage::Deltas { incarnation, from: 0, to: 1, changes: Vec::new() };
     for rows in [deltas, SNAPSHOT] {
-        assert!(may_send_presence(Gateway, Some(Gateway), &rows) && may_send_presence(Gateway, None, &rows));
+        assert!(
+            may_send_presence(Gateway, Some(Gateway), &rows)
+                && may_send_presence(Gateway, None, &rows)
+        );
         assert!(!may_send_presence(Gateway, Some(Forwarder), &rows));
         for known in [None, Some(Gateway), Some(Forwarder)] {
             assert!(!may_send_presence(Forwarder, known, &rows), "{known:?}");
@@ -82,7 +86,8 @@ fn a_forwarder_tells_of_no_workloads() {
 }
 
 fn facts(node: NodeId, role: GatewayRole) -> GatewayFacts {
-    let locality = Locality { region: "us-ashburn-1".parse().unwrap(), zone: "AD-1".parse().unwrap() };
+    let locality =
+        Locality { region: "us-ashburn-1".parse().unwrap(), zone: "AD-1".parse().unwrap() };
     let addr = vec!["127.0.0.1:1".parse().unwrap()];
     GatewayFacts { node, role, locality, cluster_addrs: addr.clone(), link_addrs: addr }
 }
@@ -93,9 +98,15 @@ async fn sibling(fixture: &Fixture, role: GatewayRole, node: NodeId) -> Client {
     fixture.connect(alpn::RAFT, &fixture.state.ca().unwrap(), &id).await
 }
 
-/// Why a vote was refused; its argument is no vote, so that one that may be asked for is refused too.
+/// Why a vote was refused; its argument is no vote, so that one that may be asked for is refused
+/// too.
 async fn vote(client: &Client) -> String {
-    match exchange(&client.connection, Call { method: RegistryMethod::Vote, body: vec![0xff] }.into()).await {
+    match exchange(
+        &client.connection,
+        Call { method: RegistryMethod::Vote, body: vec![0xff] }.into(),
+    )
+    .await
+    {
         Err(RaftCallError::Refused { reason, .. }) => reason,
         other => panic!("{other:?}"),
     }
@@ -105,7 +116,9 @@ async fn vote(client: &Client) -> String {
 async fn renewed(client: &Client) -> String {
     let key = KeyPair::generate().unwrap();
     match exchange(&client.connection, RenewGateway { csr: key.csr().unwrap() }.into()).await {
-        Ok(PeerMessage::Renewed(renewed)) => Svid::new(renewed.chain, key).unwrap().id().path().to_owned(),
+        Ok(PeerMessage::Renewed(renewed)) => {
+            Svid::new(renewed.chain, key).unwrap().id().path().to_owned()
+        }
         Err(RaftCallError::Refused { reason, .. }) => reason,
         other => panic!("{other:?}"),
     }
@@ -163,7 +176,8 @@ async fn a_forwarder_is_renewed_as_a_forwarder_and_as_nothing_else() {
     fixture.stop().await;
 }
 
-/// Tells of a living workload with that number; returns after the gateway has heard it, which `heard` frames of other kinds show.
+/// Tells of a living workload with that number; returns after the gateway has heard it, which
+/// `heard` frames of other kinds show.
 async fn tell_row(fixture: &Fixture, client: &Client, workload: u64, heard: u64) {
     let incarnation = Incarnation(1);
     let row = WorkloadRow {
@@ -188,7 +202,8 @@ async fn tell_row(fixture: &Fixture, client: &Client, workload: u64, heard: u64)
     let mut writer = FrameWriter::new(client.connection.open_uni().await.unwrap());
     for message in told {
         if matches!(message, PresenceMessage::Heartbeat { .. }) {
-            let frame = [&4_u32.to_be_bytes()[..], &900_u16.to_be_bytes(), &1_u16.to_be_bytes()].concat();
+            let frame =
+                [&4_u32.to_be_bytes()[..], &900_u16.to_be_bytes(), &1_u16.to_be_bytes()].concat();
             writer.get_mut().write_all(&frame).await.unwrap();
         }
         let body = causeway_wire::codec::to_vec(&message).unwrap();
@@ -205,13 +220,22 @@ async fn a_forwarder_makes_up_no_workloads() {
         fixture.state.propose("test", AddGateway { facts: facts(node, role) }).await.unwrap();
         let client = sibling(&fixture, role, node).await;
         tell_row(&fixture, &client, node.0, heard).await;
-        assert_eq!(fixture.state.is_alive(WorkloadId(node.0)), role == GatewayRole::Gateway, "{role}");
+        assert_eq!(
+            fixture.state.is_alive(WorkloadId(node.0)),
+            role == GatewayRole::Gateway,
+            "{role}"
+        );
     }
     fixture.stop().await;
 }
 
-/// Asks with `key` for what token 7 gives a gateway; the reason if it is refused. `proof` makes the proof of the secret.
-async fn join(fixture: &Fixture, csr: Vec<u8>, proof: impl FnOnce(&[u8; 32], &[u8]) -> [u8; 32]) -> String {
+/// Asks with `key` for what token 7 gives a gateway; the reason if it is refused. `proof` makes the
+/// proof of the secret.
+async fn join(
+    fixture: &Fixture,
+    csr: Vec<u8>,
+    proof: impl FnOnce(&[u8; 32], &[u8]) -> [u8; 32],
+) -> String {
     let client = fixture.dial(alpn::RAFT, None).await;
     let bound = exporter(&client.connection, EXPORTER_LABEL, b"").unwrap();
     let facts = facts(NodeId(9), GatewayRole::Gateway);
@@ -245,7 +269,8 @@ async fn a_token_is_proven_before_anything_is_parsed_and_a_spent_one_writes_noth
     let proven = |bound: &[u8; 32], csr: &[u8]| join_proof(&[7; 32], bound, csr);
     let [first, other] = [(); 2].map(|()| KeyPair::generate().unwrap().csr().unwrap());
     assert_eq!(join(&fixture, first.clone(), proven).await, "joined");
-    let written = || (fixture.state.catalog().gateways().len(), fixture.state.catalog().audit().len());
+    let written =
+        || (fixture.state.catalog().gateways().len(), fixture.state.catalog().audit().len());
     let once = written();
     for _ in 0..3 {
         assert_eq!(join(&fixture, first.clone(), proven).await, "joined");

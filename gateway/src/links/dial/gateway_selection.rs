@@ -1,17 +1,17 @@
-//! Whom to call. Pure.
+//! Selects which gateways of a linked cluster to dial. No I/O.
 
 use causeway_model::NodeId;
 use causeway_wire::cid::rendezvous;
 use std::time::Instant;
 
-/// Whether a gateway can be called.
+/// Whether a gateway can be dialed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum DialStatus {
-    /// It can.
+    /// It can be dialed now.
     Idle,
-    /// It is being called, or the call stands.
+    /// A dial is in progress, or its connection is open.
     Busy,
-    /// Not before then.
+    /// Backing off until this time.
     BackingOff(Instant),
 }
 
@@ -19,15 +19,15 @@ pub(super) enum DialStatus {
 #[derive(Clone, Debug)]
 pub(super) struct DialCandidate {
     pub(super) node: NodeId,
-    /// Whether a connection with it stands, whoever called.
+    /// Whether a connection is open, whichever side dialed.
     pub(super) connected: bool,
     pub(super) status: DialStatus,
 }
 
-/// The gateways that gateway `own` calls now, so that it comes to `wanted` connections; `connected` of them stand.
+/// The gateways that `own` should dial to get from `connected` to `wanted` connections.
 ///
-/// Every gateway has an order of preference of its own, so that the calls of a cluster spread over the other one's gateways.
-/// A call under way counts as a connection; a gateway that rests is passed over for the next one in the order.
+/// Each gateway has its own preference order, which spreads connections across the peer's gateways.
+/// A dial in progress counts as a connection, and gateways in backoff are skipped.
 pub(super) fn select_gateways(
     own: NodeId,
     wanted: usize,
@@ -35,7 +35,8 @@ pub(super) fn select_gateways(
     candidates: &[DialCandidate],
     now: Instant,
 ) -> Vec<NodeId> {
-    let dialing = candidates.iter().filter(|c| c.status == DialStatus::Busy && !c.connected).count();
+    let dialing =
+        candidates.iter().filter(|c| c.status == DialStatus::Busy && !c.connected).count();
     let lacking = wanted.min(candidates.len()).saturating_sub(connected + dialing);
     let may_dial = |c: &&DialCandidate| match c.status {
         DialStatus::Idle => !c.connected,
@@ -104,15 +105,18 @@ mod tests {
         calls.iter().any(|a| calls.iter().any(|b| a.0 != b.0 && a.1 != b.1))
     }
 
-    /// Each gateway of a side of `own` calls two of the other one, whoever they are: with three a side two pairs that have no gateway in
-    /// common stand, and again when one gateway of either side is gone and the others have called anew.
+    /// Each gateway of a side of `own` calls two of the other one, whoever they are: with three a
+    /// side two pairs that have no gateway in common stand, and again when one gateway of either
+    /// side is gone and the others have called anew.
     #[test]
     fn two_pairs_without_a_common_gateway_stand_and_come_back() {
         let now = Instant::now();
         let calls = |own: &[u64], peers: &[u64]| -> Vec<(u64, u64)> {
             let candidates: Vec<DialCandidate> = peers.iter().copied().map(free).collect();
             let of = |own: &u64| {
-                select_gateways(NodeId(*own), 2, 0, &candidates, now).into_iter().map(move |peer| peer.0)
+                select_gateways(NodeId(*own), 2, 0, &candidates, now)
+                    .into_iter()
+                    .map(move |peer| peer.0)
             };
             own.iter().flat_map(|own| of(own).map(move |peer| (*own, peer))).collect()
         };
@@ -150,12 +154,23 @@ mod tests {
                 _ => DialCandidate { connected: true, ..free(node) },
             }).collect();
             let connected = candidates.iter().filter(|c| c.connected).count();
-            let busy = candidates.iter().filter(|c| c.status == DialStatus::Busy && !c.connected).count();
-            let able = candidates.iter().filter(|c| c.status == DialStatus::Idle && !c.connected).count();
+            let busy = candidates.iter().filter(
+                |c| c.status == DialStatus::Busy && !c.connected
+            ).count();
+            let able = candidates.iter().filter(
+                |c| c.status == DialStatus::Idle && !c.connected
+            ).count();
             let chosen = select_gateways(NodeId(own), wanted, connected, &candidates, now);
-            prop_assert_eq!(chosen.len(), wanted.min(candidates.len()).saturating_sub(connected + busy).min(able));
+            prop_assert_eq!(
+                chosen.len(),
+                wanted.min(candidates.len()).saturating_sub(connected + busy).min(able)
+            );
             for node in chosen {
-                prop_assert!(candidates.iter().any(|c| c.node == node && c.status == DialStatus::Idle && !c.connected));
+                prop_assert!(
+                    candidates.iter().any(
+                        |c| c.node == node && c.status == DialStatus::Idle && !c.connected
+                    )
+                );
             }
         }
     }

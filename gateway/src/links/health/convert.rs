@@ -1,4 +1,4 @@
-//! Heartbeats and reports as they travel, and as the federation crate takes them.
+//! Converts heartbeats and reports between wire and federation types.
 
 use causeway_federation::path_health::{self, GatewayId, ReceiveStatus};
 use causeway_wire::link::{Heartbeat, PairEnd, PairReport};
@@ -23,8 +23,14 @@ pub(super) fn heartbeat_from_wire(last_received_seq: &Heartbeat) -> path_health:
 }
 
 pub(super) fn heartbeat_to_wire(heartbeat: &path_health::PairHeartbeat) -> Heartbeat {
-    let path_health::PairHeartbeat { seq, unix_ms, last_received_seq, received, received_ago_ms, status } =
-        *heartbeat;
+    let path_health::PairHeartbeat {
+        seq,
+        unix_ms,
+        last_received_seq,
+        received,
+        received_ago_ms,
+        status,
+    } = *heartbeat;
     Heartbeat {
         seq,
         unix_ms,

@@ -31,8 +31,8 @@ enum Said {
     Reports(PairReports),
 }
 
-/// Gateways 1 and 2 of iad and of phx, with a connection between each two of different clusters, and directions that lose
-/// everything.
+/// Gateways 1 and 2 of iad and of phx, with a connection between each two of different clusters,
+/// and directions that lose everything.
 struct World {
     start: Instant,
     now: Instant,
@@ -84,7 +84,9 @@ impl World {
         }
         for own in self.gateways.keys().copied().collect::<Vec<_>>() {
             let unix_ms = self.unix_ms();
-            let Some(reports) = self.gateways.get_mut(&own).unwrap().poll(now, unix_ms) else { continue };
+            let Some(reports) = self.gateways.get_mut(&own).unwrap().poll(now, unix_ms) else {
+                continue;
+            };
             let sibling = id(own.cluster.get(), 3 - own.node.0);
             self.send(own, sibling, Said::Reports(reports));
         }
@@ -92,7 +94,10 @@ impl World {
         for ((from, to), pulse) in &mut self.pulses {
             if pulse.heartbeats.has_changed().unwrap() {
                 said.extend(
-                    pulse.heartbeats.borrow_and_update().map(|beat| (*from, *to, Said::Heartbeat(beat))),
+                    pulse
+                        .heartbeats
+                        .borrow_and_update()
+                        .map(|beat| (*from, *to, Said::Heartbeat(beat))),
                 );
             }
             if pulse.reports.has_changed().unwrap() {
@@ -128,7 +133,10 @@ fn both_ends_measure_a_pair_and_name_the_direction_that_is_lost() {
     let (a, b) = (id(1, 1), id(2, 2));
     for (own, peer) in [(a, b), (b, a)] {
         let pair = world.gateways[&own].pair(world.now, peer.node).unwrap();
-        assert!(pair.rtt.unwrap() >= LATENCY * 2 && pair.rtt.unwrap() < LATENCY * 2 + STEP * 3, "{pair:?}");
+        assert!(
+            pair.rtt.unwrap() >= LATENCY * 2 && pair.rtt.unwrap() < LATENCY * 2 + STEP * 3,
+            "{pair:?}"
+        );
         assert_eq!(
             (pair.loss_in, pair.loss_out, pair.verdict),
             (Some(0), Some(0), Some(PairConnectivity::Up))
@@ -151,7 +159,8 @@ fn both_ends_measure_a_pair_and_name_the_direction_that_is_lost() {
 fn a_link_is_one_way_when_no_two_gateways_hear_each_other() {
     let mut world = World::new();
     world.run(Duration::from_secs(5));
-    // each way is open between one pair only, so that all is known everywhere by way of the siblings
+    // each way is open between one pair only, so that all is known everywhere by way of the
+    // siblings
     let (a, b) = ([id(1, 1), id(1, 2)], [id(2, 1), id(2, 2)]);
     world.cut.extend([(a[0], b[0]), (b[1], a[1]), (a[0], b[1]), (b[0], a[1])]);
     world.run(Duration::from_secs(4));
@@ -169,7 +178,8 @@ fn a_peer_that_says_another_thing_each_millisecond_causes_ten_messages_a_second(
     for ms in 0..10_000_u64 {
         let now = start + Duration::from_millis(ms);
         let hearing = u8::try_from(ms % 4).unwrap();
-        let heartbeat = Heartbeat { seq: ms, unix_ms: ms, heard: ms, received: ms, heard_ago_ms: 0, hearing };
+        let heartbeat =
+            Heartbeat { seq: ms, unix_ms: ms, heard: ms, received: ms, heard_ago_ms: 0, hearing };
         health.handle_heartbeat(now, NodeId(1), &heartbeat);
         let said = |node| causeway_wire::link::PairReport {
             from: end(1, 2),
@@ -181,7 +191,9 @@ fn a_peer_that_says_another_thing_each_millisecond_causes_ten_messages_a_second(
         };
         let many = PairReports { reports: (1..=1000).map(said).collect() };
         health.handle_peer_reports(now, &many, |_| true);
-        told += usize::from(health.poll(now, ms).is_some_and(|told| told.reports.len() <= MAX_PAIR_REPORTS));
+        told += usize::from(
+            health.poll(now, ms).is_some_and(|told| told.reports.len() <= MAX_PAIR_REPORTS),
+        );
         heartbeats += usize::from(beats.has_changed().unwrap());
         assert!(reports.borrow_and_update().reports.len() <= MAX_PAIR_REPORTS);
         beats.mark_unchanged();
@@ -226,7 +238,9 @@ fn gateways_that_are_no_more_or_are_not_wanted_are_forgotten() {
     for node in 1..=4 {
         let _ = health.handle_open(start, NodeId(node));
     }
-    let nodes = |health: &LinkMonitor| health.pairs(start).iter().map(|(node, _)| node.0).collect::<Vec<_>>();
+    let nodes = |health: &LinkMonitor| {
+        health.pairs(start).iter().map(|(node, _)| node.0).collect::<Vec<_>>()
+    };
     health.sweep(start, has);
     assert_eq!(nodes(&health), [1, 2, 3, 4], "a connection stands with it");
     health.handle_closed(start, NodeId(4));
@@ -300,7 +314,9 @@ async fn only_gateways_that_are_known_to_hold_links_are_believed() {
     };
     let now = Instant::now();
     let known = |state: &GatewayState| {
-        state.with_peer(ClusterId::new(2).unwrap(), |peer| peer.health.core.pair_statuses(now).len()).unwrap()
+        state
+            .with_peer(ClusterId::new(2).unwrap(), |peer| peer.health.core.pair_statuses(now).len())
+            .unwrap()
     };
     handle_sibling_reports(state, NodeId(8), GatewayRole::Forwarder, &said(other, 7));
     handle_sibling_reports(state, NodeId(8), GatewayRole::Gateway, &said(other, 7));
@@ -314,7 +330,12 @@ async fn only_gateways_that_are_known_to_hold_links_are_believed() {
     for (from, to) in [(NodeId(8), 7), (NodeId(10), 7), (other, 6)] {
         handle_sibling_reports(state, NodeId(9), GatewayRole::Gateway, &said(from, to));
     }
-    handle_sibling_reports(state, NodeId(9), GatewayRole::Gateway, &PairReports { reports: Vec::new() });
+    handle_sibling_reports(
+        state,
+        NodeId(9),
+        GatewayRole::Gateway,
+        &PairReports { reports: Vec::new() },
+    );
     assert_eq!(known(state), 0, "of gateways that neither cluster has");
     handle_sibling_reports(state, NodeId(9), GatewayRole::Gateway, &said(other, 7));
     assert_eq!(known(state), 1);

@@ -1,12 +1,12 @@
-//! What can be said of a token before anybody is called.
+//! Local checks of a link token, before any connection is made.
 
 use crate::links::LinkError;
 use causeway_catalog::{Catalog, Refusal};
 use causeway_model::ClusterFacts;
 use causeway_wire::join_token::LinkToken;
 
-/// Whether cluster `own`, with the links in `catalog`, may accept `token` at `now` (seconds since 1970). A token of a cluster
-/// that is linked already is taken: the link is made anew.
+/// Checks that cluster `own` may accept `token` at `now` (seconds since the Unix epoch). A token
+/// from an already linked cluster is accepted and replaces the link.
 pub(super) fn precheck(
     token: &LinkToken,
     own: &ClusterFacts,
@@ -42,8 +42,11 @@ pub(super) fn precheck(
 
 fn check_conflict(token: &LinkToken, other: &ClusterFacts) -> Result<(), Refusal> {
     let core = &token.core;
-    let same =
-        (core.cluster == other.name, core.cluster_id == other.id, core.trust_domain == other.trust_domain);
+    let same = (
+        core.cluster == other.name,
+        core.cluster_id == other.id,
+        core.trust_domain == other.trust_domain,
+    );
     let peer = core.cluster.clone();
     match same {
         (true, true, true) | (false, false, false) => Ok(()),
@@ -52,7 +55,9 @@ fn check_conflict(token: &LinkToken, other: &ClusterFacts) -> Result<(), Refusal
             trust_domain: core.trust_domain.clone(),
             holder: other.name.clone(),
         }),
-        (_, true, _) => Err(Refusal::LinkIdClash { peer, id: core.cluster_id, holder: other.name.clone() }),
+        (_, true, _) => {
+            Err(Refusal::LinkIdClash { peer, id: core.cluster_id, holder: other.name.clone() })
+        }
         (true, _, _) => Err(Refusal::LinkNameClash { peer }),
     }
 }
@@ -115,20 +120,27 @@ mod tests {
     fn a_token_of_a_new_or_of_the_same_cluster_passes() {
         assert_eq!(verdict(&token(&facts("lhr", 3)), 999), Ok(()));
         assert_eq!(verdict(&token(&facts("phx", 2)), 999), Ok(()));
-        let named = LinkToken { for_cluster: Some("iad".parse().unwrap()), ..token(&facts("lhr", 3)) };
+        let named =
+            LinkToken { for_cluster: Some("iad".parse().unwrap()), ..token(&facts("lhr", 3)) };
         assert_eq!(verdict(&named, 0), Ok(()));
     }
 
     #[test]
     fn what_cannot_work_is_refused_before_anybody_is_called() {
         assert_eq!(verdict(&token(&facts("lhr", 3)), 1000), Err("invite-expired"));
-        let other = LinkToken { for_cluster: Some("fra".parse().unwrap()), ..token(&facts("lhr", 3)) };
+        let other =
+            LinkToken { for_cluster: Some("fra".parse().unwrap()), ..token(&facts("lhr", 3)) };
         assert_eq!(verdict(&other, 0), Err("invite-for-another"));
         assert_eq!(verdict(&token(&facts("iad", 1)), 5000), Err("link-own-token"));
         assert_eq!(verdict(&token(&facts("lhr", 1)), 0), Err("link-id-clash"), "our own id");
-        assert_eq!(verdict(&token(&facts("lhr", 2)), 0), Err("link-id-clash"), "a linked cluster's id");
+        assert_eq!(
+            verdict(&token(&facts("lhr", 2)), 0),
+            Err("link-id-clash"),
+            "a linked cluster's id"
+        );
         assert_eq!(verdict(&token(&facts("phx", 3)), 0), Err("link-trust-domain-clash"));
-        let rebuilt = ClusterFacts { trust_domain: "phx-2.mesh".parse().unwrap(), ..facts("phx", 3) };
+        let rebuilt =
+            ClusterFacts { trust_domain: "phx-2.mesh".parse().unwrap(), ..facts("phx", 3) };
         assert_eq!(verdict(&token(&rebuilt), 0), Err("link-name-clash"));
         let twin = ClusterFacts { trust_domain: "iad.mesh".parse().unwrap(), ..facts("lhr", 3) };
         assert_eq!(verdict(&token(&twin), 0), Err("link-trust-domain-clash"));

@@ -1,4 +1,4 @@
-//! How a connection between linked clusters ends.
+//! Close reasons of link connections.
 
 use causeway_transport::FrameError;
 use causeway_wire::CloseCode;
@@ -11,35 +11,35 @@ pub(super) enum LinkCloseReason {
     RemovedByPeer,
     /// This cluster removed the link.
     RemovedLocally,
-    /// The link was made anew, with another key: the next connection is of the new one.
+    /// The link was recreated with a new key. The next connection uses the new link.
     LinkReplaced,
-    /// It passes through other clusters, and a direct connection with the peer stands.
+    /// The connection uses transit, and a direct one is now open.
     DirectAvailable,
-    /// This gateway stops.
+    /// This gateway is shutting down.
     Stopping,
-    /// The peer said that nothing follows.
+    /// The peer finished the stream.
     Finished,
-    /// The peer's hello did not come.
+    /// The peer's hello did not arrive.
     HelloTimeout,
-    /// The peer is not the gateway that it should be.
+    /// The peer is not the expected gateway.
     WrongPeer(String),
-    /// The peer broke the protocol.
+    /// The peer violated the protocol.
     Violation(String),
-    /// Nothing came for too long.
+    /// Nothing was received for too long.
     IdleTimeout,
-    /// The peer took nothing for too long.
+    /// The peer read nothing for too long.
     WriteTimeout,
     /// The stream or the connection failed.
     Lost(FrameError),
-    /// This gateway's bookkeeping lost the connection; another one mends it.
+    /// This gateway's state lost track of the connection. Reconnecting fixes it.
     Inconsistent,
 }
 
 impl LinkCloseReason {
-    /// The end that a failure to read means.
+    /// Maps a read error to a close reason.
     pub(super) fn from_frame(error: FrameError) -> Self {
         match error {
-            // the message that says so may have been lost; the close code comes from the authenticated peer, too
+            // The `Unlink` message may have been lost. The close code is equally authenticated.
             FrameError::Connection(_) if error.reason() == CloseCode::LinkRemoved.reason() => {
                 Self::RemovedByPeer
             }
@@ -48,7 +48,7 @@ impl LinkCloseReason {
         }
     }
 
-    /// The end that a failure to write means: what cannot be encoded is not the peer's fault.
+    /// Maps a write error to a close reason. Encoding errors are not the peer's fault.
     pub(super) fn from_write(error: FrameError) -> Self {
         match error {
             FrameError::Codec(_) => Self::Lost(error),
@@ -56,7 +56,7 @@ impl LinkCloseReason {
         }
     }
 
-    /// What the connection is closed with.
+    /// The close code and message.
     pub(super) fn close_frame(&self) -> (CloseCode, String) {
         let code = match self {
             Self::RemovedByPeer | Self::Finished => CloseCode::Done,
@@ -73,7 +73,7 @@ impl LinkCloseReason {
         (code, self.to_string())
     }
 
-    /// The stable word for logs.
+    /// Stable reason code for logs.
     pub(super) fn reason(&self) -> &'static str {
         match self {
             Self::RemovedByPeer => CloseCode::LinkRemoved.reason(),
@@ -90,7 +90,7 @@ impl LinkCloseReason {
         matches!(self, Self::Lost(error) if error.to_string().contains("unknown-trust-domain: "))
     }
 
-    /// Whether somebody should look into it.
+    /// Whether an operator should investigate.
     pub(super) fn is_fault(&self) -> bool {
         match self {
             Self::RemovedByPeer
@@ -110,15 +110,17 @@ impl fmt::Display for LinkCloseReason {
         match self {
             Self::RemovedByPeer => f.write_str("the peer removed the link"),
             Self::RemovedLocally => f.write_str("this cluster removed the link"),
-            Self::LinkReplaced => f.write_str("the link was made anew"),
-            Self::DirectAvailable => f.write_str("it passes through other clusters, and a direct one stands"),
-            Self::Stopping => f.write_str("this gateway stops"),
+            Self::LinkReplaced => f.write_str("the link was recreated"),
+            Self::DirectAvailable => {
+                f.write_str("a direct connection replaced this one through other clusters")
+            }
+            Self::Stopping => f.write_str("this gateway is shutting down"),
             Self::Finished => f.write_str("the peer ended the stream"),
             Self::HelloTimeout => f.write_str("the peer's hello did not arrive in time"),
-            Self::WrongPeer(what) => write!(f, "the peer is somebody else: {what}"),
-            Self::Violation(what) => write!(f, "the peer broke the protocol: {what}"),
-            Self::IdleTimeout => f.write_str("nothing came from the peer for too long"),
-            Self::WriteTimeout => f.write_str("the peer took no message for too long"),
+            Self::WrongPeer(what) => write!(f, "unexpected peer: {what}"),
+            Self::Violation(what) => write!(f, "protocol violation by the peer: {what}"),
+            Self::IdleTimeout => f.write_str("timed out waiting for a message from the peer"),
+            Self::WriteTimeout => f.write_str("timed out writing to the peer"),
             Self::Lost(error) => error.fmt(f),
             Self::Inconsistent => f.write_str("this gateway lost track of the connection"),
         }
@@ -141,7 +143,10 @@ mod tests {
         assert_eq!(LinkCloseReason::RemovedLocally.close_frame().0, CloseCode::LinkRemoved);
         assert_eq!(LinkCloseReason::IdleTimeout.reason(), "silent");
         assert_eq!(
-            (LinkCloseReason::DirectAvailable.reason(), LinkCloseReason::DirectAvailable.close_frame().0),
+            (
+                LinkCloseReason::DirectAvailable.reason(),
+                LinkCloseReason::DirectAvailable.close_frame().0
+            ),
             ("direct-again", CloseCode::GoingAway)
         );
         assert!(

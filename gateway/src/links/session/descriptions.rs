@@ -1,4 +1,4 @@
-//! What the peer is told of what this cluster's platform says of its exports.
+//! Sends the platform's descriptions of exported services to the peer.
 
 use super::LinkedGateway;
 use super::throttle::UpdateThrottle;
@@ -8,14 +8,14 @@ use causeway_wire::link::{Description, Descriptions, LinkMessage, MAX_DESCRIPTIO
 use std::collections::VecDeque;
 use std::time::{Duration, Instant};
 
-/// The least time between two looks at what is to be told.
+/// Minimum time between two checks for changes.
 const MIN_INTERVAL: Duration = Duration::from_millis(100);
 
 pub(super) struct DescriptionUpdates<'h> {
     state: &'h GatewayState,
     peer: &'h LinkedGateway,
     throttle: UpdateThrottle,
-    /// What the peer knows; nothing before the first message.
+    /// What the peer has. `None` before the first message.
     sent: Option<DescriptionMap>,
     messages: VecDeque<Descriptions>,
 }
@@ -31,7 +31,7 @@ impl<'h> DescriptionUpdates<'h> {
         }
     }
 
-    /// Something may be to be told.
+    /// Schedules a check for changes.
     pub(super) fn schedule(&mut self, now: Instant) {
         self.throttle.schedule(now);
     }
@@ -47,13 +47,16 @@ impl<'h> DescriptionUpdates<'h> {
         self.messages.pop_front().map(LinkMessage::from)
     }
 
-    /// Finds out what differs from what the peer knows.
+    /// Queues the differences from what the peer has.
     fn queue_changes(&mut self) {
         let catalog = self.state.catalog();
         let cluster = &self.peer.cluster;
         let is_paused = catalog.link_by_id(cluster.id).is_none_or(|link| link.paused);
         let is_exported = |service| {
-            !is_paused && catalog.export_of(service).is_some_and(|export| export.to.includes(&cluster.name))
+            !is_paused
+                && catalog
+                    .export_of(service)
+                    .is_some_and(|export| export.to.includes(&cluster.name))
         };
         let soft = self.state.soft();
         let Some((revision, own)) = soft.descriptions.own() else { return };
@@ -66,12 +69,20 @@ impl<'h> DescriptionUpdates<'h> {
         let is_first = self.sent.is_none();
         let sent = self.sent.take().unwrap_or_default();
         let new = current.iter().filter(|(name, text)| sent.get(*name) != Some(*text));
-        let new = new.map(|(service, text)| Description { service: service.clone(), text: text.to_string() });
+        let new = new.map(|(service, text)| Description {
+            service: service.clone(),
+            text: text.to_string(),
+        });
         let gone = sent.keys().filter(|name| !current.contains_key(*name));
-        let gone = gone.map(|service| Description { service: service.clone(), text: String::new() });
+        let gone =
+            gone.map(|service| Description { service: service.clone(), text: String::new() });
         let all: Vec<Description> = new.chain(gone).collect();
         for services in all.chunks(MAX_DESCRIPTIONS) {
-            self.messages.push_back(Descriptions { revision, anew: false, services: services.to_vec() });
+            self.messages.push_back(Descriptions {
+                revision,
+                anew: false,
+                services: services.to_vec(),
+            });
         }
         if is_first && self.messages.is_empty() {
             self.messages.push_back(Descriptions { revision, ..Descriptions::default() });

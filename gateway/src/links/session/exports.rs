@@ -1,7 +1,8 @@
-//! What of this cluster's exports one connection is yet to tell.
+//! Tracks the export updates that one connection has yet to send.
 //!
-//! The registry and presence name the services that changed, and only those are looked at: a change costs the same however many services
-//! there are. All of them are looked at when the connection is made, and when changes were missed.
+//! Only the services that the registry or presence report as changed are re-read, so a change costs
+//! the same however many services exist. A full scan runs when the connection opens and after
+//! missed changes.
 
 use super::LinkedGateway;
 use super::outgoing::STARTUP_POLL_INTERVAL;
@@ -14,37 +15,38 @@ use causeway_wire::link::LinkMessage;
 use std::collections::{BTreeSet, VecDeque};
 use std::time::{Duration, Instant};
 
-/// Changes of exports within this time are told together.
+/// Export changes within this time are batched.
 const BATCH_DELAY: Duration = Duration::from_millis(20);
-/// Looking at all exports takes at most one part in so many of the time.
+/// Full scans may take at most this fraction (1/N) of the time.
 const FULL_SCAN_TIME_DIVISOR: u32 = 20;
-/// With more changed services than this, all are looked at.
+/// More changed services than this trigger a full scan.
 const MAX_CHANGED: usize = 4096;
 
-/// What is to be told of exports.
+/// Pending export updates for one connection.
 pub(super) struct ExportUpdates<'h> {
     state: &'h GatewayState,
     peer: &'h LinkedGateway,
     cursor: ExportCursor,
-    /// The peer asked for all exports or said what it has, and nobody looked whether something is to be told now.
+    /// The peer requested a snapshot or reported its position, and the exporter has not been polled
+    /// since.
     peer_requested: bool,
-    /// Frames that are cut already.
+    /// Frames that are ready to send.
     frames: VecDeque<LinkMessage>,
     /// The services that may have changed.
     changed: BTreeSet<ServiceName>,
     partial_scan: UpdateThrottle,
     full_scan: UpdateThrottle,
-    /// Up to where the registry's events were followed.
+    /// The last registry event processed.
     last_revision: Revision,
     paused: bool,
     left_out: BTreeSet<ServiceName>,
     digest_due: Instant,
-    /// Nothing is told before: sidecars may come back after this process was started.
+    /// Nothing is sent before this time, while sidecars reconnect after a restart.
     held_until: Option<Instant>,
 }
 
 impl<'h> ExportUpdates<'h> {
-    /// What is to be told to a peer whose copy of our exports ends at `have`: everything, to begin with.
+    /// Starts with a full scan, for a peer that has our exports up to `have`.
     pub(super) fn new(
         state: &'h GatewayState,
         peer: &'h LinkedGateway,
@@ -70,12 +72,12 @@ impl<'h> ExportUpdates<'h> {
         updates
     }
 
-    /// Any export may have changed.
+    /// Schedules a scan of all exports.
     pub(super) fn schedule_full_scan(&mut self, now: Instant) {
         self.full_scan.schedule(now);
     }
 
-    /// The offer or the endpoints of `name` may have changed.
+    /// Marks the offer or endpoints of `name` as possibly changed.
     pub(super) fn service_changed(&mut self, now: Instant, name: &ServiceName) {
         if self.changed.len() >= MAX_CHANGED {
             return self.schedule_full_scan(now);
@@ -84,13 +86,15 @@ impl<'h> ExportUpdates<'h> {
         self.partial_scan.schedule(now);
     }
 
-    /// The registry has a new revision.
+    /// Handles a new catalog revision.
     pub(super) fn catalog_changed(&mut self, now: Instant) {
-        let paused = self.state.catalog().link_by_id(self.peer.cluster.id).is_some_and(|link| link.paused);
+        let paused =
+            self.state.catalog().link_by_id(self.peer.cluster.id).is_some_and(|link| link.paused);
         if std::mem::replace(&mut self.paused, paused) != paused {
             self.schedule_full_scan(now);
         }
-        let EventReplay::Deltas(events) = self.state.registry.events_since(self.last_revision) else {
+        let EventReplay::Deltas(events) = self.state.registry.events_since(self.last_revision)
+        else {
             self.last_revision = self.state.catalog().revision();
             return self.schedule_full_scan(now);
         };
@@ -105,25 +109,25 @@ impl<'h> ExportUpdates<'h> {
         }
     }
 
-    /// The peer asks for all exports.
+    /// Handles the peer's request for all exports.
     pub(super) fn handle_snapshot_request(&mut self) {
         self.cursor.handle_send_snapshot();
         self.peer_requested = true;
     }
 
-    /// What it told a digest of is what the peer has.
+    /// Records that the peer has our exports up to `at`.
     pub(super) fn handle_have(&mut self, at: (Epoch, Revision)) {
-        // to look what leads on from there is little work; to look what the exports are has a pace of its own
+        // Computing the delta from there is cheap. Scanning the exports is throttled separately.
         self.peer_requested |= self.cursor.handle_have(at);
     }
 
-    /// Whether all exports, or some, will be looked at.
+    /// Whether a full or partial scan is scheduled.
     #[cfg(test)]
     pub(super) fn looks(&self) -> (bool, bool) {
         (self.full_scan.due().is_some(), self.partial_scan.due().is_some())
     }
 
-    /// When there is something to say although nothing happens.
+    /// The next timer deadline.
     pub(super) fn poll_timeout(&self) -> Option<Instant> {
         let due = [
             self.partial_scan.due(),
@@ -134,7 +138,7 @@ impl<'h> ExportUpdates<'h> {
         due.into_iter().flatten().min().max(self.held_until)
     }
 
-    /// Exports that changed; once all are told, from time to time what they add up to.
+    /// The next export update or, once all are sent, a periodic digest.
     pub(super) fn next(&mut self, now: Instant) -> Option<LinkMessage> {
         if let Some(frame) = self.frames.pop_front() {
             return Some(frame);
@@ -153,7 +157,7 @@ impl<'h> ExportUpdates<'h> {
         if self.state.is_awaiting_sidecars(cluster)
             && self.state.with_peer(cluster, |linked| !linked.exporter.is_served()).unwrap_or(false)
         {
-            // all that is due now is due again then
+            // Keep everything that is due now pending until then.
             self.digest_due = now;
             self.peer_requested = peer_requested;
             self.held_until = Some(now + STARTUP_POLL_INTERVAL);
@@ -162,11 +166,11 @@ impl<'h> ExportUpdates<'h> {
         self.held_until = None;
         let cursor = &mut self.cursor;
         let polled = self.state.with_peer_mut(cluster, |linked| {
-            // in one go: a digest is of what was told before it
+            // Under one lock, so that the digest covers exactly the preceding frames.
             ((linked.exporter.poll(now, cursor), linked.exporter.digest()), ImportChange::default())
         });
         let Some((frames, digest_due)) = polled else {
-            // the link was removed a moment ago: word of it is on its way
+            // The link was just removed. The notification will follow.
             self.digest_due = now + DIGEST_INTERVAL;
             return None;
         };
@@ -181,14 +185,15 @@ impl<'h> ExportUpdates<'h> {
         None
     }
 
-    /// Looks at what may have changed, if it is time to; whether it was.
+    /// Runs a scan if one is due, and returns whether it did.
     fn refresh(&mut self, now: Instant) -> bool {
         let cluster = &self.peer.cluster;
         if self.full_scan.take(now) {
             let started = Instant::now();
             self.changed.clear();
             let left_out = self.state.refresh_exports(cluster);
-            self.full_scan.set_interval(BATCH_DELAY.max(started.elapsed() * FULL_SCAN_TIME_DIVISOR));
+            self.full_scan
+                .set_interval(BATCH_DELAY.max(started.elapsed() * FULL_SCAN_TIME_DIVISOR));
             let before = std::mem::take(&mut self.left_out);
             self.record_left_out(&before, left_out);
             return true;
@@ -208,7 +213,10 @@ impl<'h> ExportUpdates<'h> {
         for SkippedExport { name, fault, .. } in left_out {
             if !before.contains(&name) {
                 let reason = fault.reason();
-                tracing::warn!(cluster = %self.peer.cluster.name, service = %name, reason, "not exported: {fault}");
+                tracing::warn!(
+                    cluster = %self.peer.cluster.name, service = %name, reason,
+                    "not exported: {fault}"
+                );
             }
             self.left_out.insert(name);
         }

@@ -1,4 +1,4 @@
-//! The hub's account of an open connection.
+//! Registers an open link connection in the gateway state.
 
 use super::LinkedGateway;
 use crate::links::health::HealthFeed;
@@ -9,19 +9,20 @@ use std::time::Instant;
 
 const LOG_TARGET: &str = "causeway_gateway::links::session::open";
 
-/// Counts a connection for as long as it lives.
+/// Counts a connection until dropped.
 pub(super) struct LinkSessionGuard<'h> {
     state: &'h GatewayState,
     cluster: ClusterId,
     node: NodeId,
-    /// Whether the peer's exports are taken over this connection.
+    /// Whether the peer's exports are imported over this connection.
     imports: bool,
-    /// Whether it counts as one over which the two gateways hear each other.
+    /// Whether the hello exchange completed, so that link health counts the connection.
     hello_done: bool,
 }
 
 impl<'h> LinkSessionGuard<'h> {
-    /// A connection with `peer` is open: returns where our copy of its exports ends. `None` if its cluster is not linked.
+    /// Registers a connection with `peer` and returns the position of our copy of its exports.
+    /// `None` if its cluster is not linked.
     pub(super) fn new(
         state: &'h GatewayState,
         peer: &LinkedGateway,
@@ -34,20 +35,24 @@ impl<'h> LinkSessionGuard<'h> {
         let (imports, have) = match opened {
             Ok(have) => (true, have),
             Err(error) => {
-                tracing::info!(target: LOG_TARGET, cluster = %peer.cluster.name, %node, reason = error.reason(), "{error}");
+                tracing::info!(
+                    target: LOG_TARGET, cluster = %peer.cluster.name, %node,
+                    reason = error.reason(),
+                    "{error}"
+                );
                 (false, None)
             }
         };
         Some((Self { state, cluster, node, imports, hello_done: false }, have))
     }
 
-    /// Whether the peer's exports are taken over this connection.
+    /// Whether the peer's exports are imported over this connection.
     pub(super) fn holds_imports(&self) -> bool {
         self.imports
     }
 
-    /// The peer said hello, its clock being `ahead` of this one's by so many seconds. Returns what it is to be told of who hears whom;
-    /// `None` if its cluster is not linked any more.
+    /// Records the peer's hello, with its clock `skew` seconds ahead. Returns the connection's
+    /// health feed, or `None` if the link is gone.
     pub(super) fn hello_done(&mut self, release: String, skew: i64) -> Option<HealthFeed> {
         let now = Instant::now();
         let feed = self.state.with_peer_mut(self.cluster, |linked| {
@@ -73,7 +78,8 @@ impl Drop for LinkSessionGuard<'_> {
             if self.hello_done {
                 linked.health.handle_closed(Instant::now(), self.node);
             }
-            let closed = self.imports.then(|| linked.imports.handle_closed(Instant::now(), self.node));
+            let closed =
+                self.imports.then(|| linked.imports.handle_closed(Instant::now(), self.node));
             ((), closed.unwrap_or_default())
         });
     }

@@ -1,7 +1,7 @@
-//! Heartbeats and reports of one connection.
+//! Heartbeats and pair reports of one connection.
 //!
-//! Heartbeats go as datagrams where both ends take them: what the path loses of those is seen to be lost, and they wait for nothing.
-//! Elsewhere they go over the stream as any message.
+//! Heartbeats are sent as datagrams if both ends support them, so that loss is measurable and
+//! nothing blocks them. Otherwise they are sent on the stream.
 
 use super::rate_limits::LinkRateLimits;
 use crate::links::health::HealthFeed;
@@ -11,11 +11,11 @@ use causeway_wire::{FrameDecoder, Message};
 use std::time::Instant;
 use tokio::sync::watch;
 
-/// Sends what this gateway knows of who hears whom, and takes heartbeats that come as datagrams.
+/// Sends the heartbeats and pair reports of one connection.
 pub(super) struct HeartbeatSender<'c> {
     connection: &'c Connection,
     feed: HealthFeed,
-    /// The heartbeat that goes over the stream.
+    /// A heartbeat waiting to be sent on the stream.
     pending: Option<Heartbeat>,
 }
 
@@ -32,7 +32,8 @@ impl<'c> HeartbeatSender<'c> {
         }
     }
 
-    /// Sends what goes without the stream. What waits for the stream since the last time is out of date.
+    /// Sends a new heartbeat as a datagram if possible. It supersedes one still waiting for the
+    /// stream.
     pub(super) fn flush(&mut self) {
         if !self.feed.heartbeats.has_changed().unwrap_or(false) {
             return;
@@ -41,7 +42,7 @@ impl<'c> HeartbeatSender<'c> {
         self.pending = if self.try_send_datagram(heartbeat) { None } else { Some(heartbeat) };
     }
 
-    /// Whether `heartbeat` needs no stream.
+    /// Returns `false` if `heartbeat` must be sent on the stream instead.
     fn try_send_datagram(&self, heartbeat: Heartbeat) -> bool {
         let Ok(frame) = LinkMessage::from(heartbeat).to_frame() else { return true };
         match self.connection.send_datagram(frame) {
@@ -54,7 +55,7 @@ impl<'c> HeartbeatSender<'c> {
         }
     }
 
-    /// What is to be said on the stream.
+    /// The next message for the stream.
     pub(super) fn next(&mut self) -> Option<LinkMessage> {
         if let Some(heartbeat) = self.pending.take() {
             return Some(heartbeat.into());
@@ -67,7 +68,7 @@ impl<'c> HeartbeatSender<'c> {
     }
 }
 
-/// Waits until there is something new, and leaves it so.
+/// Waits for a new value without marking it as seen.
 async fn changed<T>(receiver: &mut watch::Receiver<T>) {
     match receiver.changed().await {
         Ok(()) => receiver.mark_changed(),
@@ -75,11 +76,16 @@ async fn changed<T>(receiver: &mut watch::Receiver<T>) {
     }
 }
 
-/// The next heartbeat that comes as a datagram; never if the connection has none. Anything else in a datagram is passed over, and
-/// charged all the same.
-pub(super) async fn recv_heartbeat(connection: &Connection, limits: &mut LinkRateLimits) -> Heartbeat {
+/// Receives the next heartbeat datagram, or waits forever if the connection has none. Other
+/// datagrams are ignored but still charged.
+pub(super) async fn recv_heartbeat(
+    connection: &Connection,
+    limits: &mut LinkRateLimits,
+) -> Heartbeat {
     loop {
-        let Ok(datagram) = connection.read_datagram().await else { return std::future::pending().await };
+        let Ok(datagram) = connection.read_datagram().await else {
+            return std::future::pending().await;
+        };
         if let Some(heartbeat) = decode(&datagram) {
             return heartbeat;
         }
@@ -107,7 +113,14 @@ mod tests {
     use proptest::prelude::*;
 
     fn heartbeat(seq: u64) -> Heartbeat {
-        Heartbeat { seq, unix_ms: seq, heard: seq, received: seq, heard_ago_ms: u32::MAX, hearing: 255 }
+        Heartbeat {
+            seq,
+            unix_ms: seq,
+            heard: seq,
+            received: seq,
+            heard_ago_ms: u32::MAX,
+            hearing: 255,
+        }
     }
 
     #[test]

@@ -1,4 +1,4 @@
-//! What the peer says, and what comes of it.
+//! Handles messages received from a linked gateway.
 
 use super::close_reason::LinkCloseReason;
 use super::outgoing::OutgoingQueue;
@@ -10,46 +10,46 @@ use crate::state::{GatewayState, LinkedCluster};
 use causeway_federation::{DigestAction, ImportChange};
 use causeway_model::{NodeId, Revision, ServiceHandle, WorkloadId};
 use causeway_wire::link::{
-    Descriptions, Endpoints, Exports, ExportsDigest, Facts, FactsTaken, HaveExports, Heartbeat, LinkMessage,
-    MAX_PAIR_REPORTS, MAX_PATHS, PairReports, PeerInstancesGone, UseServices, WatchPeerInstances,
+    Descriptions, Endpoints, Exports, ExportsDigest, Facts, FactsTaken, HaveExports, Heartbeat,
+    LinkMessage, MAX_PAIR_REPORTS, MAX_PATHS, PairReports, PeerInstancesGone, UseServices,
+    WatchPeerInstances,
 };
 use std::time::{Duration, Instant};
 use tokio::task::JoinHandle;
 
 const LOG_TARGET: &str = "causeway_gateway::links::session::hear";
 
-/// The most services in use that a peer may name.
+/// Maximum number of services that a peer may report as in use.
 const MAX_USED: usize = 4096;
-/// The most instances that a peer may watch, or say are gone, at a time.
+/// Maximum number of watched or gone instances per message.
 const MAX_INSTANCES: usize = 65_536;
-/// How long a gateway that does not lead the registry waits for one that does to record a peer's facts; as much again at
-/// random.
+/// How long a follower waits for the leader to record a peer's facts, plus up to as much jitter.
 const FOLLOWER_FACTS_DELAY: Duration = Duration::from_millis(500);
-/// How often it is looked whether everybody here has taken what the peer said.
+/// How often to check whether this whole cluster has applied the peer's facts.
 const APPLIED_POLL_INTERVAL: Duration = Duration::from_millis(250);
-/// How often it is said again.
+/// How often the confirmation is repeated.
 const APPLIED_RESEND_INTERVAL: Duration = Duration::from_secs(5);
-/// From how many linked clusters a snapshot of their exports is fetched at a time: a gateway that starts has hundreds to fetch, and
-/// what comes all at once finds no room.
+/// Maximum number of export snapshots fetched concurrently. A starting gateway may need hundreds,
+/// which would overflow its buffers.
 const MAX_CONCURRENT_SNAPSHOTS: usize = 16;
-/// When to try again to record a peer's facts.
+/// Delay before retrying to record a peer's facts.
 const FACTS_RETRY_INTERVAL: Duration = Duration::from_secs(5);
 
-/// Takes what one connection hears.
+/// Handles the incoming messages of one connection.
 pub(super) struct IncomingHandler<'h> {
     state: &'h GatewayState,
     peer: &'h LinkedGateway,
-    /// Whether the peer's exports are taken over this connection.
+    /// Whether the peer's exports are imported over this connection.
     imports: bool,
-    /// What it says of paths; nothing is taken on a connection that passes through other clusters.
+    /// Receives the peer's transit paths. `None` on a connection through transit.
     direct: Option<DirectSession>,
     /// The peer's facts, while the registry may lack them.
     facts: Option<Facts>,
-    /// The revision of the newest facts that came.
+    /// Revision of the newest facts received.
     newest: Option<Revision>,
     facts_due: Option<Instant>,
     update: Option<JoinHandle<()>>,
-    /// What the peer said of itself last, until everybody here has taken it.
+    /// The peer's latest facts, and when to next check and confirm that this cluster applied them.
     unapplied: Option<(Facts, Instant)>,
 }
 
@@ -73,7 +73,7 @@ impl<'h> IncomingHandler<'h> {
         }
     }
 
-    /// Takes `message`; an error ends the connection.
+    /// Handles `message`. An error ends the connection.
     pub(super) fn handle_message(
         &mut self,
         now: Instant,
@@ -83,7 +83,9 @@ impl<'h> IncomingHandler<'h> {
         self.with_peer(|linked| ((), linked.imports.handle_activity(now)));
         match message {
             LinkMessage::Facts(facts) => self.facts(now, facts)?,
-            LinkMessage::Exports(handle_exports) => self.handle_exports(now, handle_exports, outgoing)?,
+            LinkMessage::Exports(handle_exports) => {
+                self.handle_exports(now, handle_exports, outgoing)?
+            }
             LinkMessage::Digest(handle_digest) => self.handle_digest(now, &handle_digest, outgoing),
             LinkMessage::SendSnapshot(_) => outgoing.exports.handle_snapshot_request(),
             LinkMessage::HaveExports(HaveExports { epoch, revision }) => {
@@ -93,7 +95,9 @@ impl<'h> IncomingHandler<'h> {
                 check_limit("services in use", handles.len(), MAX_USED)?;
                 outgoing.set_used_services(handles);
             }
-            LinkMessage::Endpoints(handle_endpoints) => self.handle_endpoints(now, handle_endpoints),
+            LinkMessage::Endpoints(handle_endpoints) => {
+                self.handle_endpoints(now, handle_endpoints)
+            }
             LinkMessage::WatchInstances(WatchPeerInstances { instances }) => {
                 check_limit("watched instances", instances.len(), MAX_INSTANCES)?;
                 outgoing.set_watched_instances(now, instances);
@@ -105,13 +109,19 @@ impl<'h> IncomingHandler<'h> {
             LinkMessage::FactsTaken(FactsTaken { revision }) => {
                 registry_updates::record_confirmation(self.state, self.peer, revision);
             }
-            LinkMessage::Heartbeat(handle_heartbeat) => self.handle_heartbeat(now, &handle_heartbeat),
+            LinkMessage::Heartbeat(handle_heartbeat) => {
+                self.handle_heartbeat(now, &handle_heartbeat)
+            }
             LinkMessage::PairReports(handle_reports) => {
-                check_limit("reports on pairs of gateways", handle_reports.reports.len(), MAX_PAIR_REPORTS)?;
+                check_limit(
+                    "gateway pair reports",
+                    handle_reports.reports.len(),
+                    MAX_PAIR_REPORTS,
+                )?;
                 self.handle_reports(now, &handle_reports);
             }
             LinkMessage::Routes(routes) => {
-                check_limit("paths through its cluster", routes.paths.len(), MAX_PATHS)?;
+                check_limit("transit paths", routes.paths.len(), MAX_PATHS)?;
                 if let Some(direct) = &self.direct {
                     direct.handle_routes(&routes);
                 }
@@ -119,23 +129,23 @@ impl<'h> IncomingHandler<'h> {
             LinkMessage::Descriptions(received) => self.handle_descriptions(received),
             LinkMessage::Unlink(_) => return Err(LinkCloseReason::RemovedByPeer),
             LinkMessage::Hello(_) => {
-                return Err(LinkCloseReason::Violation("it said hello twice".to_owned()));
+                return Err(LinkCloseReason::Violation("it sent a second hello".to_owned()));
             }
             LinkMessage::Pair(_) | LinkMessage::Paired(_) | LinkMessage::Refused(_) => {
-                let what = "it speaks of a token on a connection of a link that stands";
+                let what = "it sent a pairing message on an established link";
                 return Err(LinkCloseReason::Violation(what.to_owned()));
             }
         }
         Ok(())
     }
 
-    /// Time has passed.
+    /// Runs the timers that are due.
     pub(super) fn handle_timeout(&mut self, now: Instant, outgoing: &mut OutgoingQueue<'_>) {
         if let Some((facts, due)) = self.unapplied.as_mut().filter(|(_, due)| *due <= now) {
             *due = now + APPLIED_POLL_INTERVAL;
             if registry_updates::is_applied(self.state, self.peer, facts, now) {
                 outgoing.confirm_facts(facts.revision);
-                // said again from time to time: who hears it may be without a leader to record it
+                // Repeated periodically, because the peer may have no leader to record it.
                 *due = now + APPLIED_RESEND_INTERVAL;
             }
         }
@@ -144,25 +154,28 @@ impl<'h> IncomingHandler<'h> {
         }
     }
 
-    /// When time alone changes something here.
+    /// The next timer deadline.
     pub(super) fn poll_timeout(&self) -> Option<Instant> {
         self.facts_due.into_iter().chain(self.unapplied.as_ref().map(|(_, due)| *due)).min()
     }
 
-    fn with_peer<T>(&self, change: impl FnOnce(&mut LinkedCluster) -> (T, ImportChange)) -> Option<T> {
+    fn with_peer<T>(
+        &self,
+        change: impl FnOnce(&mut LinkedCluster) -> (T, ImportChange),
+    ) -> Option<T> {
         self.state.with_peer_mut(self.peer.cluster.id, change)
     }
 
     fn facts(&mut self, now: Instant, facts: Facts) -> Result<(), LinkCloseReason> {
         check_bundle(&self.peer.cluster.trust_domain, &facts.bundle)
             .and_then(|()| check_gateways(&facts.gateways))
-            .map_err(|what| LinkCloseReason::Violation(format!("its facts are not accepted: {what}")))?;
+            .map_err(|what| LinkCloseReason::Violation(format!("invalid facts: {what}")))?;
         if self.newest.is_some_and(|newest| newest >= facts.revision) {
             return Ok(());
         }
         self.newest = Some(facts.revision);
         self.unapplied = Some((facts.clone(), now));
-        // what waits is out of date, whether this is news to the registry or what it has already
+        // Pending facts are superseded, whether or not these differ from the registry.
         (self.facts, self.facts_due) = (None, None);
         if registry_updates::is_new(&self.state.catalog(), self.peer, &facts) {
             let is_leader = self.state.registry.status().leader == Some(self.state.node.id());
@@ -188,10 +201,14 @@ impl<'h> IncomingHandler<'h> {
         if self.update.as_ref().is_some_and(|update| !update.is_finished()) {
             return;
         }
-        // all connections of the link share one allowance; what comes while it is used up takes the place of what waits
-        match self.with_peer(|linked| (linked.try_acquire_facts_write(now), ImportChange::default())) {
+        // All connections of the link share one rate limit. While it is exhausted, newer facts
+        // replace pending ones.
+        match self
+            .with_peer(|linked| (linked.try_acquire_facts_write(now), ImportChange::default()))
+        {
             Some(Ok(())) => {
-                self.update = Some(registry_updates::record_facts(self.state, self.peer, facts.clone()))
+                self.update =
+                    Some(registry_updates::record_facts(self.state, self.peer, facts.clone()))
             }
             Some(Err(due)) => self.facts_due = Some(due),
             None => self.facts_due = None,
@@ -208,11 +225,12 @@ impl<'h> IncomingHandler<'h> {
             return Ok(());
         }
         let node = self.peer.node;
-        let result =
-            self.with_peer(|linked| match linked.imports.handle_exports(now, node, handle_exports) {
+        let result = self.with_peer(|linked| {
+            match linked.imports.handle_exports(now, node, handle_exports) {
                 Ok(change) => (Ok(()), change),
                 Err(error) => (Err(error), ImportChange::default()),
-            });
+            }
+        });
         let Some(Err(error)) = result else { return Ok(()) };
         if error.is_violation() {
             return Err(LinkCloseReason::Violation(error.to_string()));
@@ -220,14 +238,22 @@ impl<'h> IncomingHandler<'h> {
         if matches!(error, causeway_federation::ImportError::NotOpen(_)) {
             return Err(LinkCloseReason::Inconsistent);
         }
-        tracing::debug!(target: LOG_TARGET, cluster = %self.peer.cluster.name, %node, reason = error.reason(), "{error}");
+        tracing::debug!(
+            target: LOG_TARGET, cluster = %self.peer.cluster.name, %node, reason = error.reason(),
+            "{error}"
+        );
         if error.needs_snapshot() {
             outgoing.request_snapshot();
         }
         Ok(())
     }
 
-    fn handle_digest(&self, now: Instant, handle_digest: &ExportsDigest, outgoing: &mut OutgoingQueue<'_>) {
+    fn handle_digest(
+        &self,
+        now: Instant,
+        handle_digest: &ExportsDigest,
+        outgoing: &mut OutgoingQueue<'_>,
+    ) {
         if !self.imports {
             return;
         }
@@ -258,7 +284,11 @@ impl<'h> IncomingHandler<'h> {
         });
         if let Some(result) = result.filter(|result| result.dropped > 0) {
             let (cluster, node) = (&self.peer.cluster.name, self.peer.node);
-            tracing::debug!(target: LOG_TARGET, %cluster, %node, %handle, dropped = result.dropped, unasked = result.unsolicited, "endpoints not taken");
+            tracing::debug!(
+                target: LOG_TARGET, %cluster, %node, %handle, dropped = result.dropped,
+                unasked = result.unsolicited,
+                "endpoints dropped"
+            );
         }
     }
 
@@ -275,7 +305,10 @@ impl<'h> IncomingHandler<'h> {
         let Some(link) = catalog.link_by_id(self.peer.cluster.id) else { return };
         let is_member = |gateway| is_link_gateway(&catalog, own, link, gateway);
         self.with_peer(|linked| {
-            (linked.health.handle_peer_reports(now, handle_reports, is_member), ImportChange::default())
+            (
+                linked.health.handle_peer_reports(now, handle_reports, is_member),
+                ImportChange::default(),
+            )
         });
         self.state.pair_reports.wake();
     }
@@ -283,14 +316,21 @@ impl<'h> IncomingHandler<'h> {
     fn handle_descriptions(&self, received: Descriptions) {
         let (cluster, node) = (self.peer.cluster.id, self.peer.node);
         let mut soft = self.state.soft();
-        let connected: Vec<NodeId> =
-            soft.peers.get(&cluster).map(|peer| peer.sessions.keys().copied().collect()).unwrap_or_default();
-        let dropped =
-            soft.descriptions.handle_update((cluster, node), received, |other| connected.contains(&other));
+        let connected: Vec<NodeId> = soft
+            .peers
+            .get(&cluster)
+            .map(|peer| peer.sessions.keys().copied().collect())
+            .unwrap_or_default();
+        let dropped = soft
+            .descriptions
+            .handle_update((cluster, node), received, |other| connected.contains(&other));
         drop(soft);
         if dropped > 0 {
             let cluster = &self.peer.cluster.name;
-            tracing::debug!(target: LOG_TARGET, %cluster, %node, dropped, "what its platform says of services is not kept: there is too much of it");
+            tracing::debug!(
+                target: LOG_TARGET, %cluster, %node, dropped,
+                "service descriptions dropped: size limit exceeded"
+            );
         }
     }
 
@@ -304,7 +344,7 @@ impl<'h> IncomingHandler<'h> {
 fn check_limit(what: &str, count: usize, limit: usize) -> Result<(), LinkCloseReason> {
     if count > limit {
         return Err(LinkCloseReason::Violation(format!(
-            "it names {count} {what}, at most {limit} are taken"
+            "it sent {count} {what}, at most {limit} are allowed"
         )));
     }
     Ok(())

@@ -1,4 +1,4 @@
-//! What this side says next.
+//! Decides what to send next to a linked gateway.
 
 use super::LinkedGateway;
 use super::descriptions::DescriptionUpdates;
@@ -11,37 +11,37 @@ use causeway_catalog::Catalog;
 use causeway_model::{Epoch, GatewayFacts, Revision, ServiceHandle, ServiceName, WorkloadId};
 use causeway_wire::codec::to_vec;
 use causeway_wire::link::{
-    Endpoints, Facts, FactsTaken, HaveExports, LinkMessage, PeerInstancesGone, SendSnapshot, UseServices,
-    WatchPeerInstances,
+    Endpoints, Facts, FactsTaken, HaveExports, LinkMessage, PeerInstancesGone, SendSnapshot,
+    UseServices, WatchPeerInstances,
 };
 use causeway_wire::view::BundleView;
 use std::collections::{BTreeMap, BTreeSet};
 use std::hash::{DefaultHasher, Hash, Hasher};
 use std::time::{Duration, Instant};
 
-/// Changes of endpoints within this time are told together.
+/// Endpoint changes within this time are batched.
 const ENDPOINTS_DELAY: Duration = Duration::from_millis(5);
-/// How often it is looked whether a service has an endpoint again after this process was started.
+/// How often to check whether a service has endpoints again after a restart.
 pub(super) const STARTUP_POLL_INTERVAL: Duration = Duration::from_millis(50);
-/// The least time between two lists of services in use.
+/// Minimum time between two lists of services in use.
 const USES_INTERVAL: Duration = Duration::from_millis(50);
-/// The least time between two lists of watched instances, which are long.
+/// Minimum time between two lists of watched instances, which are long.
 const WATCHES_INTERVAL: Duration = Duration::from_millis(250);
-/// The least time between two messages of facts.
+/// Minimum time between two facts messages.
 const FACTS_INTERVAL: Duration = Duration::from_millis(100);
 
 /// A service that the peer uses.
 #[derive(Default)]
 struct UsedService {
-    /// What the registry said when the endpoints were last looked up: the export's revision, and the key of the ids.
+    /// The export revision and CID key epoch when the endpoints were last read.
     version: EndpointsVersion,
-    /// A hash of the endpoints that were told.
+    /// Hash of the endpoints last sent.
     sent_hash: Option<u64>,
 }
 
 type EndpointsVersion = (Option<Revision>, Option<Epoch>);
 
-/// What one connection is yet to say: what has changed, and what was said last.
+/// Pending output of one connection, tracked as what changed and what was last sent.
 pub(super) struct OutgoingQueue<'h> {
     state: &'h GatewayState,
     peer: &'h LinkedGateway,
@@ -59,18 +59,19 @@ pub(super) struct OutgoingQueue<'h> {
     endpoints: UpdateThrottle,
     to_send: BTreeSet<ServiceHandle>,
     watched: WatchedInstances,
-    /// The peer is to be asked for all exports.
+    /// A snapshot request is pending.
     snapshot_needed: bool,
-    /// The peer is to be told that its exports are here up to this position.
+    /// Pending acknowledgment of the peer's exports up to this position.
     have: Option<(Epoch, Revision)>,
-    /// That was said: it needs to know once, and again when something came from elsewhere.
+    /// Whether an acknowledgment was sent. It is only repeated after exports arrive from another
+    /// source.
     have_sent: bool,
-    /// The peer's facts that everybody here has taken, until it is told.
+    /// Pending confirmation that this whole cluster applied the peer's facts of this revision.
     applied_facts: Option<Revision>,
 }
 
 impl<'h> OutgoingQueue<'h> {
-    /// What is to be said to a peer whose copy of our exports ends at `have`: everything, to begin with.
+    /// Starts with everything pending, for a peer that has our exports up to `have`.
     pub(super) fn new(
         state: &'h GatewayState,
         peer: &'h LinkedGateway,
@@ -102,7 +103,7 @@ impl<'h> OutgoingQueue<'h> {
         queue
     }
 
-    /// Anything may have changed: what differs from what was said last is said.
+    /// Schedules a comparison of everything with what was last sent.
     pub(super) fn resync(&mut self, now: Instant) {
         self.exports.schedule_full_scan(now);
         self.descriptions.schedule(now);
@@ -115,7 +116,7 @@ impl<'h> OutgoingQueue<'h> {
         self.watched.check(now, |instance| soft.presence.is_alive(instance));
     }
 
-    /// Something changed.
+    /// Schedules the updates that `change` may require.
     pub(super) fn handle_change(&mut self, now: Instant, change: &StateChange) {
         match change {
             StateChange::Catalog => {
@@ -131,14 +132,18 @@ impl<'h> OutgoingQueue<'h> {
                 self.watches.schedule(now);
             }
             StateChange::Descriptions => self.descriptions.schedule(now),
-            StateChange::Demand(_) | StateChange::PeerWorkloadGone(..) | StateChange::Assignments(_) => {}
+            StateChange::Demand(_)
+            | StateChange::PeerWorkloadGone(..)
+            | StateChange::Assignments(_) => {}
         }
     }
 
     fn service_changed(&mut self, now: Instant, name: &ServiceName) {
         self.exports.service_changed(now, name);
         let catalog = self.state.catalog();
-        let Some(export) = catalog.export_of(name).filter(|e| e.to.includes(&self.peer.cluster.name)) else {
+        let Some(export) =
+            catalog.export_of(name).filter(|e| e.to.includes(&self.peer.cluster.name))
+        else {
             return;
         };
         if self.used.contains_key(&export.handle) {
@@ -147,17 +152,18 @@ impl<'h> OutgoingQueue<'h> {
         }
     }
 
-    /// The endpoints of services in use may have changed by what the registry says now.
+    /// Marks the used services whose endpoints the catalog change may affect.
     fn catalog_changed(&mut self, now: Instant) {
         let catalog = self.state.catalog();
-        let changed = self.used.iter().filter(|(handle, used)| used.version != version(&catalog, **handle));
+        let changed =
+            self.used.iter().filter(|(handle, used)| used.version != version(&catalog, **handle));
         self.changed.extend(changed.map(|(handle, _)| handle));
         if !self.changed.is_empty() {
             self.endpoints.schedule(now);
         }
     }
 
-    /// The peer uses these services and no others.
+    /// Replaces the set of services that the peer uses.
     pub(super) fn set_used_services(&mut self, handles: Vec<ServiceHandle>) {
         let handles: BTreeSet<ServiceHandle> = handles.into_iter().collect();
         self.used.retain(|handle, _| handles.contains(handle));
@@ -169,35 +175,39 @@ impl<'h> OutgoingQueue<'h> {
         }
     }
 
-    /// The peer watches these instances of this cluster and no others.
+    /// Replaces the set of local instances that the peer watches.
     pub(super) fn set_watched_instances(&mut self, now: Instant, instances: Vec<WorkloadId>) {
         let soft = self.state.soft();
         self.watched.set(now, instances, |instance| soft.presence.is_alive(instance));
     }
 
-    /// Everybody here trusts whom the peer said at `revision`.
+    /// Queues a confirmation that this cluster applied the peer's trust bundle of `revision`.
     pub(super) fn confirm_facts(&mut self, revision: Revision) {
         self.applied_facts = Some(revision);
     }
 
-    /// Our copy of the peer's exports is not what it has: all of them are asked for.
+    /// Queues a request for all exports, because our copy differs from the peer's.
     pub(super) fn request_snapshot(&mut self) {
         self.snapshot_needed = true;
     }
 
-    /// Our copy of the peer's exports is what it has at `at`, wherever it came from.
+    /// Queues an acknowledgment that our copy of the peer's exports matches `at`. Sent once unless
+    /// `force` is set.
     pub(super) fn confirm_exports(&mut self, at: (Epoch, Revision), force: bool) {
         if !std::mem::replace(&mut self.have_sent, true) || force {
             self.have = Some(at);
         }
     }
 
-    /// When there is something to say although nothing happens.
+    /// The next timer deadline.
     pub(super) fn poll_timeout(&self) -> Option<Instant> {
         let throttles = [&self.facts, &self.uses, &self.watches, &self.endpoints];
         let due = throttles.into_iter().filter_map(UpdateThrottle::due);
-        let others =
-            [self.watched.poll_timeout(), self.exports.poll_timeout(), self.descriptions.poll_timeout()];
+        let others = [
+            self.watched.poll_timeout(),
+            self.exports.poll_timeout(),
+            self.descriptions.poll_timeout(),
+        ];
         due.chain(others.into_iter().flatten()).min()
     }
 
@@ -232,11 +242,11 @@ impl<'h> OutgoingQueue<'h> {
             return None;
         }
         let catalog = self.state.catalog();
-        // a replica that is empty yet knows of no gateway but those it joined through
+        // An empty replica only knows the seed gateways.
         catalog.cluster()?;
         let paused = catalog.link_by_id(self.peer.cluster.id).is_some_and(|link| link.paused);
         let gateways = advertised_gateways(catalog.gateways().cloned().collect());
-        // a list of roots that changed back has to be confirmed, too
+        // Roots that changed back to an earlier list must be confirmed too.
         let roots = catalog.cluster().map(|cluster| cluster.ca.roots_changed);
         let current = (self.state.own_bundle(&catalog), gateways, paused, roots);
         if current.1.is_empty() {
@@ -290,7 +300,7 @@ impl<'h> OutgoingQueue<'h> {
                 self.endpoints.schedule(now + STARTUP_POLL_INTERVAL);
                 continue;
             }
-            // what cannot be encoded is not sent either
+            // Endpoints that cannot be encoded cannot be sent.
             let Ok(bytes) = to_vec(&endpoints) else { continue };
             let hash = hash(&bytes);
             if used.sent_hash.replace(hash) != Some(hash) {
@@ -307,7 +317,7 @@ fn version(catalog: &Catalog, handle: ServiceHandle) -> EndpointsVersion {
     (export, key.map(|(epoch, _)| epoch))
 }
 
-/// Tells accidents apart, within this process.
+/// A non-cryptographic hash for change detection within this process.
 fn hash(value: &impl Hash) -> u64 {
     let mut hasher = DefaultHasher::new();
     value.hash(&mut hasher);

@@ -1,46 +1,47 @@
-//! How much a gateway of a linked cluster may ask for on one connection. Pure.
+//! Rate limits for one link connection. No I/O.
 //!
-//! The figures are above what a gateway of any release sends: `tell.rs` has its paces. The largest message costs less than a second, so
-//! that a peer which has to wait is still heard before it counts as silent.
+//! The limits are above what any release sends (see the throttles in `outgoing.rs`). The largest
+//! message costs less than a second, so a delayed peer is read again before it counts as
+//! unresponsive.
 
 use crate::token_bucket::DebtBucket;
 use causeway_wire::link::LinkMessage;
 use std::time::{Duration, Instant};
 
-/// Facts: 20 a second, where a gateway sends at most 10. Each has certificates to be checked.
+/// Facts: 20 per second. A gateway sends at most 10. Each has certificates to verify.
 const FACTS_INTERVAL: Duration = Duration::from_millis(50);
-/// Facts in a row.
 const FACTS_BURST: u32 = 64;
-/// What the peer wants: 500 units a second. A gateway sends at most 20 lists of services and 4 of instances, which are long.
+/// Used services and watched instances: 500 units per second. A gateway sends at most 20 service
+/// lists and 4 long instance lists.
 const DEMAND_INTERVAL: Duration = Duration::from_millis(2);
-/// Room for the longest lists, several times.
+/// Enough for several lists of maximum length.
 const DEMAND_BURST: u32 = 1_000;
-/// Entries of such a list that cost as much as one list.
+/// List entries per unit.
 const DEMAND_PER_UNIT: usize = 1_024;
-/// Paths through the peer's cluster: 2 messages a second, where a gateway sends at most one. Each makes everything that is told of paths
-/// to be thought over.
+/// Transit paths: 2 messages per second. A gateway sends at most one. Each triggers a new plan.
 const ROUTES_INTERVAL: Duration = Duration::from_millis(500);
-/// What comes at once after it was held up on its way.
+/// Allows for messages that were delayed and arrive together.
 const ROUTES_BURST: u32 = 8;
-/// Heartbeats, reports on pairs of gateways, and paths: 125 units a second. A gateway sends at most 10 of each of the first two, of
-/// up to 9 units, and one of the last.
+/// Heartbeats, pair reports and paths: 125 units per second. A gateway sends at most 10 heartbeats,
+/// 10 reports of up to 9 units, and one path message.
 const HEALTH_INTERVAL: Duration = Duration::from_millis(8);
-/// What comes at once after it was held up on its way.
+/// Allows for messages that were delayed and arrive together.
 const HEALTH_BURST: u32 = 500;
-/// Reports that cost as much as one message.
+/// Pair reports per unit.
 const REPORTS_PER_UNIT: usize = 32;
-/// Clusters, on all paths together, that cost as much as one message.
+/// Hops per unit, summed over all paths.
 const HOPS_PER_UNIT: usize = 128;
-/// News: 5,000 units a second.
+/// Exports, endpoints and other updates: 5,000 units per second.
 const UPDATES_INTERVAL: Duration = Duration::from_micros(200);
-/// Room for the exports of a whole cluster (10,000), and for the endpoints of every service that may be in use (4,096), twice.
+/// Enough for all exports of a cluster (10,000) and the endpoints of all services in use (4,096),
+/// twice.
 const UPDATES_BURST: u32 = 20_000;
-/// Exports that cost as much as one message.
+/// Exports per unit.
 const EXPORTS_PER_UNIT: usize = 8;
-/// Instances that are gone that cost as much as one message.
+/// Gone instances per unit.
 const GONE_PER_UNIT: usize = 16;
 
-/// What is left to one connection.
+/// The token buckets of one connection.
 pub(super) struct LinkRateLimits {
     facts: DebtBucket,
     demand: DebtBucket,
@@ -60,11 +61,13 @@ impl LinkRateLimits {
         }
     }
 
-    /// Charges for `message`. Returns whether the next one has to wait.
+    /// Charges for `message`. Returns whether the next message must wait.
     pub(super) fn charge(&mut self, now: Instant, message: &LinkMessage) -> bool {
         let (bucket, cost) = match message {
             LinkMessage::Facts(_) => (&mut self.facts, 1),
-            LinkMessage::UseServices(uses) => (&mut self.demand, units(uses.handles.len(), DEMAND_PER_UNIT)),
+            LinkMessage::UseServices(uses) => {
+                (&mut self.demand, units(uses.handles.len(), DEMAND_PER_UNIT))
+            }
             LinkMessage::WatchInstances(watch) => {
                 (&mut self.demand, units(watch.instances.len(), DEMAND_PER_UNIT))
             }
@@ -78,9 +81,10 @@ impl LinkRateLimits {
             LinkMessage::PairReports(received) => {
                 (&mut self.health, units(received.reports.len(), REPORTS_PER_UNIT))
             }
-            LinkMessage::Exports(exports) => {
-                (&mut self.updates, units(exports.upserts.len() + exports.removed.len(), EXPORTS_PER_UNIT))
-            }
+            LinkMessage::Exports(exports) => (
+                &mut self.updates,
+                units(exports.upserts.len() + exports.removed.len(), EXPORTS_PER_UNIT),
+            ),
             LinkMessage::InstancesGone(gone) => {
                 (&mut self.updates, units(gone.instances.len(), GONE_PER_UNIT))
             }
@@ -100,12 +104,12 @@ impl LinkRateLimits {
         self.resume_at(now).is_some()
     }
 
-    /// Charges for a datagram that says nothing.
+    /// Charges for a datagram that is not a heartbeat.
     pub(super) fn charge_invalid_datagram(&mut self, now: Instant) {
         self.health.charge(now, 1);
     }
 
-    /// When the next message may be read; `None` if it may be now.
+    /// When the next message may be read, or `None` if immediately.
     pub(super) fn resume_at(&self, now: Instant) -> Option<Instant> {
         let buckets = [&self.facts, &self.demand, &self.health, &self.routes, &self.updates];
         buckets.into_iter().filter_map(|bucket| bucket.debt_until(now)).max()
@@ -155,7 +159,8 @@ mod tests {
     fn reports(count: usize) -> LinkMessage {
         let end = |id| PairEnd { cluster: ClusterId::new(id).unwrap(), node: NodeId(1) };
         let (from, to) = (end(1), end(2));
-        let report = PairReport { from, to, unix_ms: 1, heard_ago_ms: 1, said_ago_ms: 1, hearing: 0 };
+        let report =
+            PairReport { from, to, unix_ms: 1, heard_ago_ms: 1, said_ago_ms: 1, hearing: 0 };
         PairReports { reports: vec![report; count] }.into()
     }
 
@@ -164,7 +169,8 @@ mod tests {
         Routes { transit: true, paths: vec![path; MAX_PATHS] }.into()
     }
 
-    /// A large cluster that is told of anew, and changes as fast as its gateways' paces let them say, for a minute.
+    /// A large cluster that is told of anew, and changes as fast as its gateways' paces let them
+    /// say, for a minute.
     #[test]
     fn a_busy_peer_never_waits() {
         let (start, mut limits) = (Instant::now(), LinkRateLimits::new());
@@ -204,8 +210,9 @@ mod tests {
             limits.charge(start, &Routes { transit: true, paths: vec![path; 64] }.into());
             limits.health.clone()
         };
-        let left =
-            |mut bucket: DebtBucket| (0..10_000).take_while(|_| bucket.try_take(start).is_ok()).count();
+        let left = |mut bucket: DebtBucket| {
+            (0..10_000).take_while(|_| bucket.try_take(start).is_ok()).count()
+        };
         assert!(left(cost(MAX_PATH)) < left(cost(1)), "long paths cost no more than short ones");
     }
 

@@ -1,4 +1,4 @@
-//! What a connection brings about in the registry.
+//! Registry changes that a link session proposes.
 
 use super::LinkedGateway;
 use crate::state::GatewayState;
@@ -12,27 +12,36 @@ use tokio::task::JoinHandle;
 
 const LOG_TARGET: &str = "causeway_gateway::links::session::update";
 
-/// Whether `facts` are newer than what the registry has of the peer, and differ from it.
+/// Whether `facts` are newer than the registry's record of the peer and differ from it.
 pub(super) fn is_new(catalog: &Catalog, peer: &LinkedGateway, facts: &Facts) -> bool {
     let Some(link) = catalog.link_by_id(peer.cluster.id) else { return false };
-    let known = facts.gateways.iter().all(|gateway| link.gateways.get(&gateway.node) == Some(gateway));
-    let same = known && link.gateways.len() == facts.gateways.len() && link.roots == facts.bundle.roots;
+    let known =
+        facts.gateways.iter().all(|gateway| link.gateways.get(&gateway.node) == Some(gateway));
+    let same =
+        known && link.gateways.len() == facts.gateways.len() && link.roots == facts.bundle.roots;
     let same = same && link.revoked == facts.bundle.revoked && link.peer_paused == facts.paused;
     facts.revision > link.peer_revision && !same
 }
 
-/// Whether everybody in this cluster trusts whom the peer's `facts` say.
-pub(super) fn is_applied(state: &GatewayState, peer: &LinkedGateway, facts: &Facts, now: Instant) -> bool {
+/// Whether this whole cluster has applied the trust bundle in `facts`.
+pub(super) fn is_applied(
+    state: &GatewayState,
+    peer: &LinkedGateway,
+    facts: &Facts,
+    now: Instant,
+) -> bool {
     let catalog = state.catalog();
     let Some(link) = catalog.link_by_id(peer.cluster.id) else { return false };
     let same = link.roots == facts.bundle.roots && link.revoked == facts.bundle.revoked;
     same && state.is_trust_applied(now, link.trust_changed)
 }
 
-/// Records that everybody in the peer's cluster trusts whom this cluster said to trust at `revision`, if anything waits for that.
+/// Records that the peer applied this cluster's roots of `revision`, if a rotation is waiting for
+/// that.
 pub(super) fn record_confirmation(state: &GatewayState, peer: &LinkedGateway, revision: Revision) {
     let catalog = state.catalog();
-    let (Some(cluster), Some(link)) = (catalog.cluster(), catalog.link_by_id(peer.cluster.id)) else {
+    let (Some(cluster), Some(link)) = (catalog.cluster(), catalog.link_by_id(peer.cluster.id))
+    else {
         return;
     };
     let awaited = cluster.ca.staged.is_some() && link.confirmed < cluster.ca.roots_changed;
@@ -44,14 +53,24 @@ pub(super) fn record_confirmation(state: &GatewayState, peer: &LinkedGateway, re
     let tasks = state.tasks.clone();
     tasks.spawn("link roots", async move {
         match state.propose(&by, ConfirmRoots { cluster: name.clone(), revision }).await {
-            Ok(_) => tracing::info!(target: LOG_TARGET, cluster = %name, %revision, "the linked cluster has taken this cluster's roots"),
-            Err(error) => tracing::debug!(target: LOG_TARGET, cluster = %name, reason = error.reason(), "not recorded: {error}"),
+            Ok(_) => tracing::info!(
+                target: LOG_TARGET, cluster = %name, %revision,
+                "the linked cluster confirmed this cluster's roots"
+            ),
+            Err(error) => tracing::debug!(
+                target: LOG_TARGET, cluster = %name, reason = error.reason(),
+                "root confirmation not recorded: {error}"
+            ),
         }
     });
 }
 
-/// Records what the peer says of itself.
-pub(super) fn record_facts(state: &GatewayState, peer: &LinkedGateway, facts: Facts) -> JoinHandle<()> {
+/// Records the peer's facts.
+pub(super) fn record_facts(
+    state: &GatewayState,
+    peer: &LinkedGateway,
+    facts: Facts,
+) -> JoinHandle<()> {
     let (state, peer) = (state.clone(), peer.clone());
     let tasks = state.tasks.clone();
     tasks.spawn("link facts", async move {
@@ -66,14 +85,22 @@ pub(super) fn record_facts(state: &GatewayState, peer: &LinkedGateway, facts: Fa
             paused: facts.paused,
         };
         match state.propose(&by, command).await {
-            Ok(proposed) => tracing::info!(target: LOG_TARGET, %cluster, revision = %proposed.revision, "the linked cluster's gateways or roots changed"),
-            // another gateway may have been faster, or the registry has no leader: it is tried again while it is news
-            Err(error) => tracing::debug!(target: LOG_TARGET, %cluster, reason = error.reason(), "facts of a linked cluster not recorded: {error}"),
+            Ok(proposed) => tracing::info!(
+                target: LOG_TARGET, %cluster, revision = %proposed.revision,
+                "the linked cluster's gateways or roots changed"
+            ),
+            // Another gateway may have been faster, or there is no leader. Retried while the facts
+            // are still new.
+            Err(error) => tracing::debug!(
+                target: LOG_TARGET, %cluster, reason = error.reason(),
+                "facts of a linked cluster not recorded: {error}"
+            ),
         }
     })
 }
 
-/// Removes the link, which the peer removed on its side. Tried until it is gone: the peer cannot ask again.
+/// Removes a link that the peer removed. Retries until it is gone, because the peer cannot repeat
+/// the request.
 pub(super) fn remove_link(state: &GatewayState, peer: &LinkedGateway) {
     let (state, peer) = (state.clone(), peer.clone());
     let tasks = state.tasks.clone();
@@ -85,12 +112,18 @@ pub(super) fn remove_link(state: &GatewayState, peer: &LinkedGateway) {
         while link_exists(&state, &peer) {
             match state.propose(&by, RemoveLink { cluster: cluster.clone() }).await {
                 Ok(_) => {
-                    tracing::warn!(target: LOG_TARGET, %cluster, "the linked cluster removed the link; it is removed here, too");
+                    tracing::warn!(
+                        target: LOG_TARGET, %cluster,
+                        "the linked cluster removed the link; removed it here too"
+                    );
                     return;
                 }
                 Err(ProposeError::Refused(_)) => return,
                 Err(error) => {
-                    tracing::debug!(target: LOG_TARGET, %cluster, reason = error.reason(), "link not removed yet: {error}")
+                    tracing::debug!(
+                        target: LOG_TARGET, %cluster, reason = error.reason(),
+                        "link not removed yet: {error}"
+                    )
                 }
             }
             tokio::select! {
@@ -101,7 +134,7 @@ pub(super) fn remove_link(state: &GatewayState, peer: &LinkedGateway) {
     });
 }
 
-/// Whether the link that the connection was of still stands.
+/// Whether the connection's link still exists and was not replaced.
 fn link_exists(state: &GatewayState, peer: &LinkedGateway) -> bool {
     let catalog = state.catalog();
     catalog.link_by_id(peer.cluster.id).is_some_and(|link| link.established == peer.established)

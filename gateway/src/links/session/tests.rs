@@ -2,7 +2,12 @@ use super::*;
 use crate::links::introduction::tests::facts;
 
 fn peer() -> LinkedGateway {
-    LinkedGateway { cluster: facts("phx", 2), established: Revision(5), node: NodeId(7), dialled: true }
+    LinkedGateway {
+        cluster: facts("phx", 2),
+        established: Revision(5),
+        node: NodeId(7),
+        dialled: true,
+    }
 }
 
 fn hello() -> LinkHello {

@@ -1,9 +1,9 @@
-//! When to do something that is asked for again and again. Pure.
+//! Debounces and throttles repeated work. No I/O.
 
 use std::time::{Duration, Instant};
 
-/// Work that is asked for often and done seldom: `delay` after it was first asked for, so that what comes together is done
-/// together, and no more often than `every`.
+/// Runs work `delay` after it is first scheduled, to batch requests, and at most once per
+/// `interval`.
 #[derive(Clone, Debug)]
 pub(super) struct UpdateThrottle {
     delay: Duration,
@@ -17,18 +17,18 @@ impl UpdateThrottle {
         Self { delay, interval, due: None, last_run: None }
     }
 
-    /// The work is asked for.
+    /// Schedules the work, unless it is already scheduled.
     pub(super) fn schedule(&mut self, now: Instant) {
         let earliest = self.last_run.map_or(now, |last_run| last_run + self.interval);
         self.due.get_or_insert(earliest.max(now + self.delay));
     }
 
-    /// The work is asked for without delay.
+    /// Schedules the work immediately.
     pub(super) fn schedule_now(&mut self, now: Instant) {
         self.due = Some(now);
     }
 
-    /// Whether to do the work now; it then counts as done.
+    /// Returns whether the work is due, and if so marks it as done.
     pub(super) fn take(&mut self, now: Instant) -> bool {
         let due = self.due.is_some_and(|due| due <= now);
         if due {
@@ -38,12 +38,12 @@ impl UpdateThrottle {
         due
     }
 
-    /// From now on no more often than `every`.
+    /// Sets the minimum interval.
     pub(super) fn set_interval(&mut self, interval: Duration) {
         self.interval = interval;
     }
 
-    /// When the work is due, if it was asked for.
+    /// When the work is due, if it is scheduled.
     pub(super) fn due(&self) -> Option<Instant> {
         self.due
     }

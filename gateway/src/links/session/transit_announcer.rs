@@ -1,4 +1,4 @@
-//! What the peer is told of paths through this cluster.
+//! Announces transit paths through this cluster to the peer.
 
 use super::throttle::UpdateThrottle;
 use causeway_federation::transit::TransitPlan;
@@ -8,10 +8,11 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 use tokio::sync::watch;
 
-/// The least time between two messages: paths that come and go are not passed on each time.
+/// Minimum time between two announcements, to damp flapping paths.
 const MIN_INTERVAL: Duration = Duration::from_secs(1);
 
-/// Tells a neighbour which clusters it reaches through this one. It is told nothing before transit is on, and once that it is off.
+/// Announces which clusters a neighbor can reach through this one. Sends nothing until transit is
+/// on, and one empty list when it is turned off.
 pub(super) struct TransitAnnouncer {
     peer: ClusterId,
     plan: watch::Receiver<Arc<TransitPlan>>,
@@ -20,27 +21,32 @@ pub(super) struct TransitAnnouncer {
 }
 
 impl TransitAnnouncer {
-    pub(super) fn new(peer: ClusterId, plan: watch::Receiver<Arc<TransitPlan>>, now: Instant) -> Self {
+    pub(super) fn new(
+        peer: ClusterId,
+        plan: watch::Receiver<Arc<TransitPlan>>,
+        now: Instant,
+    ) -> Self {
         let mut throttle = UpdateThrottle::new(Duration::ZERO, MIN_INTERVAL);
         throttle.schedule(now);
         Self { peer, plan, throttle, sent: Routes::default() }
     }
 
-    /// Waits until the plan is another one, and asks for a message.
+    /// Waits for a new plan and schedules an announcement.
     pub(super) async fn changed(&mut self) {
         match self.plan.changed().await {
             Ok(()) => self.throttle.schedule(Instant::now()),
-            // whoever makes plans is gone, and so is everything else in a moment
+            // The process is shutting down.
             Err(_) => std::future::pending().await,
         }
     }
 
-    /// What is to be said, if anything.
+    /// The next announcement, if one is due.
     pub(super) fn next(&mut self, now: Instant) -> Option<Routes> {
         if !self.throttle.take(now) {
             return None;
         }
-        let routes = self.plan.borrow_and_update().advertised.get(&self.peer).cloned().unwrap_or_default();
+        let routes =
+            self.plan.borrow_and_update().advertised.get(&self.peer).cloned().unwrap_or_default();
         if routes == self.sent {
             return None;
         }
@@ -48,7 +54,7 @@ impl TransitAnnouncer {
         Some(routes)
     }
 
-    /// When there is something to say although nothing happens.
+    /// The next timer deadline.
     pub(super) fn poll_timeout(&self) -> Option<Instant> {
         self.throttle.due()
     }

@@ -1,15 +1,15 @@
-//! When to think paths over. Pure.
+//! Decides when to recompute transit paths. No I/O.
 
 use causeway_federation::transit::RoutesChange;
 use std::time::{Duration, Instant};
 
-/// The least time after the last plan before ways that are gone are left out of one: that stops packets, and is not put off.
+/// Minimum time between plans when paths were withdrawn. Short, because packets are being lost.
 const WITHDRAW_INTERVAL: Duration = Duration::from_millis(20);
-/// The least time before ways that are new come into one: nobody has used them yet, and whoever announces them may announce as many as
-/// they like.
+/// Minimum time between plans when paths were added. Nothing depends on them yet, and a neighbor
+/// may announce any number.
 const ANNOUNCE_INTERVAL: Duration = Duration::from_millis(500);
 
-/// Says when a plan is due.
+/// Tracks when the next plan is due.
 #[derive(Debug, Default)]
 pub(super) struct ReplanTimer {
     last_run: Option<Instant>,
@@ -17,7 +17,7 @@ pub(super) struct ReplanTimer {
 }
 
 impl ReplanTimer {
-    /// Something changed.
+    /// Schedules a plan for `change`.
     pub(super) fn schedule(&mut self, now: Instant, change: RoutesChange) {
         let interval = match change {
             RoutesChange::Unchanged => return,
@@ -28,7 +28,7 @@ impl ReplanTimer {
         self.due = Some(self.due.map_or(due, |known| known.min(due)));
     }
 
-    /// Whether to plan now; it then counts as done.
+    /// Returns whether a plan is due, and if so marks it as done.
     pub(super) fn take(&mut self, now: Instant) -> bool {
         let due = self.due.is_some_and(|due| due <= now);
         if due {
@@ -37,7 +37,7 @@ impl ReplanTimer {
         due
     }
 
-    /// When a plan is due, if any is.
+    /// When the next plan is due, if one is scheduled.
     pub(super) fn due(&self) -> Option<Instant> {
         self.due
     }

@@ -81,7 +81,8 @@ async fn what_siblings_reach_is_known_while_they_say_so() {
     handle_sibling_reach(state, NodeId(9), told(&[2]));
     handle_sibling_reach(state, NodeId(8), told(&[2, 4]));
     let now = Instant::now();
-    let beside = |now| state.transit.reach_via_siblings(now).into_iter().collect::<BTreeMap<_, _>>();
+    let beside =
+        |now| state.transit.reach_via_siblings(now).into_iter().collect::<BTreeMap<_, _>>();
     let both = vec![NodeId(8), NodeId(9)];
     assert_eq!(beside(now), BTreeMap::from([(cluster(2), both), (cluster(4), vec![NodeId(8)])]));
     assert!(beside(now + SIBLING_REPORT_TTL).is_empty());
@@ -127,7 +128,8 @@ async fn only_links_with_transit_count_and_those_that_are_paused_do_too() {
             TransitPath { clusters: vec![cluster(9)] },
         ],
     };
-    let direct = DirectSession::new(state, peer.id, NodeId(7), "192.0.2.1:7443".parse().unwrap()).unwrap();
+    let direct =
+        DirectSession::new(state, peer.id, NodeId(7), "192.0.2.1:7443".parse().unwrap()).unwrap();
     assert!(DirectSession::new(state, peer.id, NodeId(7), transit_addr(peer.id)).is_none());
     direct.handle_routes(&routes);
     assert_eq!(state.transit.counts(), (0, 1), "transit is off, and one path made no sense");

@@ -1,6 +1,7 @@
-//! Whom to ask, and how often: every gateway of the token in turn, and all of them again while one may still say yes.
+//! Retry policy for joining: tries each of the token's gateways in turn, and repeats while a
+//! failure may be transient.
 //!
-//! Owns what a failure means for the next attempt. What is asked, and how, is the caller's.
+//! The caller supplies the request itself.
 
 use causeway_model::HostPort;
 use causeway_runtime::Backoff;
@@ -12,36 +13,36 @@ use tokio::time::Instant;
 
 const LOG_TARGET: &str = "causeway_gateway::node::join::search";
 
-/// How long rounds over the gateways go on while one of them may say yes later. It outlasts the election of a leader.
+/// How long transient failures are retried. Longer than a leader election.
 const RETRY_TIMEOUT: Duration = Duration::from_secs(30);
-/// The shortest and the longest wait between rounds.
+/// Minimum and maximum delay between rounds.
 const BACKOFF: (Duration, Duration) = (Duration::from_millis(200), Duration::from_secs(3));
 
-/// An attempt that failed.
+/// Why a join attempt failed.
 #[derive(Debug, PartialEq, Eq)]
 pub(super) enum JoinAttemptError {
-    /// No gateway will say anything else.
+    /// A permanent refusal that every gateway would repeat.
     Refused(String),
-    /// This gateway may say yes later: it was reached, and is busy, starting or stopping, or cannot tell whether the cluster
-    /// has agreed. Asking again with the same key is the same request.
+    /// The gateway was reached but is busy, starting, stopping or unsure of the outcome. Retrying
+    /// with the same key is idempotent.
     Transient(String),
-    /// This gateway was not reached.
+    /// The gateway was not reached.
     Unreachable(String),
 }
 
 impl JoinAttemptError {
-    /// What a gateway's refusal means.
+    /// Classifies a gateway's refusal.
     pub(super) fn from_refusal(refusal: &Refusal) -> Self {
         let cause = format!("{} ({})", refusal.message, refusal.reason);
         if is_transient(&refusal.reason) { Self::Transient(cause) } else { Self::Refused(cause) }
     }
 }
 
-/// Whether the same request may succeed later, or at another gateway, without anybody's doing.
+/// Whether the same request may succeed later or at another gateway without operator action.
 fn is_transient(reason: &str) -> bool {
     matches!(
         reason,
-        // what the registry says that has no leader, is starting or stopping, or lost the leader's answer
+        // The registry has no leader, is starting or stopping, or lost the leader's reply.
         "no-quorum"
             | "not-initialised"
             | "not-ready"
@@ -50,18 +51,18 @@ fn is_transient(reason: &str) -> bool {
             | "unreachable"
             | "stopped"
             | "closed"
-            // what a gateway says that is busy, starting or stopping
+            // The gateway is busy, starting or stopping.
             | "overloaded"
             | "draining"
             | "going-away"
             | "unavailable"
             | "internal"
-            // it has no key, or not got the registry yet
+            // The gateway has no seal key or no registry yet.
             | "cannot-sign"
     )
 }
 
-/// The first yes of `gateways`.
+/// Runs `attempt` against `gateways` until one succeeds.
 pub(super) async fn retry_gateways<T>(
     gateways: &[HostPort],
     mut attempt: impl AsyncFnMut(SocketAddr) -> Result<T, JoinAttemptError>,
@@ -73,25 +74,30 @@ pub(super) async fn retry_gateways<T>(
             Ok(joined) => return Ok(joined),
             Err(JoinAttemptError::Refused(cause)) => return Err(cause),
             Err(JoinAttemptError::Transient(causes)) if started.elapsed() < RETRY_TIMEOUT => {
-                tracing::warn!(target: LOG_TARGET, causes, "no gateway lets this one join yet; it keeps trying");
+                tracing::warn!(
+                    target: LOG_TARGET, causes,
+                    "no gateway has accepted the join yet; retrying"
+                );
                 tokio::time::sleep(backoff.next_delay(rand::random())).await;
             }
             Err(JoinAttemptError::Transient(causes)) => {
                 return Err(format!(
-                    "no gateway lets this one join at the moment ({causes}); start it again with the same token and data directory: \
-                     its key is kept there, so that a use of the token that has been counted already is not counted again"
+                    "no gateway accepts the join at the moment ({causes}); restart with the same \
+                     token and data directory: the key stored there prevents a second use of the \
+                     token from being counted"
                 ));
             }
             Err(JoinAttemptError::Unreachable(causes)) => {
                 return Err(format!(
-                    "no gateway of the token answers ({causes}); check that its UDP port is open from here and that it runs"
+                    "none of the token's gateways responds ({causes}); check that they are running \
+                     and that their UDP port is open from here"
                 ));
             }
         }
     }
 }
 
-/// Asks each gateway once, until one says yes or no. The failure has all causes.
+/// Tries each gateway once, until one accepts or refuses. Otherwise the error lists all causes.
 async fn try_each<T>(
     gateways: &[HostPort],
     ask: &mut impl AsyncFnMut(SocketAddr) -> Result<T, JoinAttemptError>,
@@ -108,17 +114,25 @@ async fn try_each<T>(
         for addr in addrs {
             match ask(addr).await {
                 Ok(joined) => return Ok(joined),
-                Err(JoinAttemptError::Refused(cause)) => return Err(JoinAttemptError::Refused(cause)),
+                Err(JoinAttemptError::Refused(cause)) => {
+                    return Err(JoinAttemptError::Refused(cause));
+                }
                 Err(JoinAttemptError::Transient(cause)) => {
                     reached = true;
                     causes.push(format!("{addr}: {cause}"));
                 }
-                Err(JoinAttemptError::Unreachable(cause)) => causes.push(format!("{addr}: {cause}")),
+                Err(JoinAttemptError::Unreachable(cause)) => {
+                    causes.push(format!("{addr}: {cause}"))
+                }
             }
         }
     }
     let causes = causes.join("; ");
-    Err(if reached { JoinAttemptError::Transient(causes) } else { JoinAttemptError::Unreachable(causes) })
+    Err(if reached {
+        JoinAttemptError::Transient(causes)
+    } else {
+        JoinAttemptError::Unreachable(causes)
+    })
 }
 
 #[cfg(test)]
@@ -158,9 +172,13 @@ mod tests {
     #[tokio::test(start_paused = true)]
     async fn patience_ends_and_says_that_the_same_key_may_ask_again() {
         let started = Instant::now();
-        let error =
-            retry_gateways::<()>(&gateways(&[1]), async |_| Err(refused("timeout"))).await.unwrap_err();
-        assert!(error.contains("127.0.0.1:1: no (timeout)") && error.contains("same token"), "{error}");
+        let error = retry_gateways::<()>(&gateways(&[1]), async |_| Err(refused("timeout")))
+            .await
+            .unwrap_err();
+        assert!(
+            error.contains("127.0.0.1:1: no (timeout)") && error.contains("same token"),
+            "{error}"
+        );
         let took = started.elapsed();
         assert!(took >= RETRY_TIMEOUT && took <= RETRY_TIMEOUT + BACKOFF.1, "{took:?}");
     }

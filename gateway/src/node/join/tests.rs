@@ -61,7 +61,11 @@ fn joined(key: &KeyPair) -> GatewayJoined {
         },
         node,
         chain: ca.sign_svid(&key.csr().unwrap(), &id, SystemTime::now(), HOUR).unwrap(),
-        bundle: BundleView { trust_domain, roots: vec![ca.root_der().to_vec()], revoked: Vec::new() },
+        bundle: BundleView {
+            trust_domain,
+            roots: vec![ca.root_der().to_vec()],
+            revoked: Vec::new(),
+        },
         gateways: Vec::new(),
         seal_key: None,
     }
@@ -77,7 +81,7 @@ async fn the_key_is_kept_before_it_asks_and_used_by_every_start_until_one_has_jo
         let files = GatewayDataDir::open(&data).unwrap();
         let token = token(GatewayRole::Forwarder);
         let error = join(&config, &token, facts, &files).await.err().unwrap().to_string();
-        assert!(error.contains("no gateway of the token answers"), "{error}");
+        assert!(error.contains("none of the token's gateways responds"), "{error}");
         assert_eq!(std::fs::metadata(&kept).unwrap().permissions().mode() & 0o777, 0o600);
         keys.push(files.join_key().unwrap().public_key());
     }

@@ -1,11 +1,12 @@
-//! What this gateway remembers of attestors: the keys that it has read, and the evidence that it has seen.
+//! Caches attestor keys, and the evidence that has already admitted a workload.
 
 use causeway_catalog::Catalog;
 use causeway_identity::{CertificateDer, all_expired};
 use causeway_jwks::{JwksClient, JwksGeneration, JwksSubscription};
 use causeway_jwt::{Jwks, JwksError, JwtVerifier};
 use causeway_model::{
-    Attestor, JwksUri, KeySource, Label, PemCertificates, Platform, PlatformIssuer, PlatformKeys, PublicKeys,
+    Attestor, JwksUri, KeySource, Label, PemCertificates, Platform, PlatformIssuer, PlatformKeys,
+    PublicKeys,
 };
 use futures_util::future::join_all;
 use sha2::{Digest, Sha256};
@@ -13,14 +14,14 @@ use std::collections::{BTreeMap, VecDeque};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::SystemTime;
 
-/// How much evidence is remembered.
+/// Maximum number of evidence hashes kept.
 const MAX_SEEN: usize = 4_096;
 
-/// An issuer whose word counts, with its keys as they are now.
+/// A trusted issuer with its current keys.
 #[derive(Clone, Debug)]
 pub(super) struct AttestorIssuer {
     pub(super) issuer: JwtVerifier,
-    /// Where its keys are to be fetched from, if they could not be yet.
+    /// Where its keys are published, if they have not been fetched yet.
     pub(super) unfetched_uri: Option<JwksUri>,
 }
 
@@ -32,18 +33,18 @@ impl AttestorIssuer {
     }
 }
 
-/// The issuer that an attestor's document describes, or why its keys are of no use.
+/// An attestor's issuer, or why its keys are unusable.
 pub(super) type LoadedIssuer = Result<AttestorIssuer, JwksError>;
 
-/// By what the word of an attestor's platform is verified.
+/// How an attestor's evidence is verified.
 pub(super) enum EvidenceVerifier {
-    /// Its tokens, by the keys of their issuer.
+    /// Tokens, verified with their issuer's keys.
     Tokens(LoadedIssuer),
-    /// What it signed, by these certificates.
+    /// Signed data, verified with these certificates.
     Certificates(Arc<[CertificateDer<'static>]>),
 }
 
-/// An attestor, and how its platform's word is verified now.
+/// An attestor and its current verifier.
 pub(super) struct ActiveAttestor {
     pub(super) name: Label,
     pub(super) attestor: Arc<Attestor>,
@@ -54,43 +55,53 @@ pub(super) struct ActiveAttestor {
 enum AttestorKeys {
     Inline(Result<Arc<Jwks>, JwksError>),
     Published(Arc<JwksSubscription>),
-    /// Those of certificates, which are read where the attestor is applied: none here cannot be.
+    /// Certificates. They are validated when the attestor is applied, so they always parse here.
     Certificates(Arc<[CertificateDer<'static>]>),
 }
 
-/// A document, and its keys.
+/// An attestor document and its keys.
 struct CachedAttestor {
     attestor: Arc<Attestor>,
     keys: AttestorKeys,
 }
 
-/// An attestor whose keys are not as they should be.
+/// An attestor whose keys are missing, invalid or cannot be refreshed.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct FailingAttestor {
     pub(crate) name: Label,
     pub(crate) cause: String,
-    /// Whether workloads can still join by the keys that it had before.
+    /// Whether workloads can still join with previously fetched keys.
     pub(crate) has_cached_keys: bool,
 }
 
 impl CachedAttestor {
-    /// Why its keys are not as they should be, and whether there are some nevertheless.
+    /// What is wrong with the keys, and whether cached keys are still usable.
     fn failure(&self) -> Option<(String, bool)> {
         let published = match &self.keys {
-            AttestorKeys::Inline(keys) => return keys.as_ref().err().map(|error| (error.to_string(), false)),
+            AttestorKeys::Inline(keys) => {
+                return keys.as_ref().err().map(|error| (error.to_string(), false));
+            }
             AttestorKeys::Published(published) => published,
-            // Amazon's certificates are used for their keys alone
-            AttestorKeys::Certificates(roots) if matches!(self.attestor.platform, Platform::Oci(_)) => {
+            // AWS certificates are only used for their public keys, so expiry does not matter
+            // there.
+            AttestorKeys::Certificates(roots)
+                if matches!(self.attestor.platform, Platform::Oci(_)) =>
+            {
                 let ended = all_expired(roots, SystemTime::now())?;
-                return Some((format!("the last root in certificateAuthority expired on {ended}"), false));
+                return Some((
+                    format!("the last root in certificateAuthority expired on {ended}"),
+                    false,
+                ));
             }
             AttestorKeys::Certificates(_) => return None,
         };
         let (state, uri) = (published.current(), published.uri());
         match &state.last_error {
-            Some(cause) => Some((format!("cannot fetch the keys from {uri}: {cause}"), state.loaded)),
+            Some(cause) => {
+                Some((format!("cannot fetch the keys from {uri}: {cause}"), state.loaded))
+            }
             None if state.loaded && state.keys.is_empty() => {
-                Some((format!("{uri} has no key that can be used"), false))
+                Some((format!("{uri} has no usable key"), false))
             }
             None => None,
         }
@@ -112,7 +123,7 @@ impl CachedAttestor {
                     ..AttestorIssuer::new(issuer, state.keys)
                 }))
             }
-            // who has keys of an issuer has an issuer
+            // Unreachable: issuer keys imply an issuer.
             (AttestorKeys::Inline(_) | AttestorKeys::Published(_), None) => {
                 EvidenceVerifier::Certificates(Arc::default())
             }
@@ -120,26 +131,27 @@ impl CachedAttestor {
     }
 }
 
-/// The keys in a document.
+/// Parses the keys embedded in an attestor document.
 pub(super) fn parse_inline_keys(keys: &PublicKeys) -> Result<Arc<Jwks>, JwksError> {
     Jwks::parse(&keys.as_value().to_string()).map(Arc::new)
 }
 
-/// What is remembered.
+/// Attestor keys and recently seen evidence.
 pub(crate) struct AttestorCache {
     publishers: JwksClient,
     attestors: Mutex<BTreeMap<Label, CachedAttestor>>,
-    /// SHA-256 of evidence by which somebody joined, the oldest first.
+    /// SHA-256 of evidence that admitted a workload, oldest first.
     seen: Mutex<VecDeque<[u8; 32]>>,
 }
 
 impl AttestorCache {
-    /// Has keys fetched by `publishers`.
+    /// Creates a cache that fetches keys through `publishers`.
     pub(crate) fn new(publishers: JwksClient) -> Self {
         Self { publishers, attestors: Mutex::default(), seen: Mutex::default() }
     }
 
-    /// Takes note of the attestors in `catalog`: each document is read once, and published keys are fetched before a workload comes.
+    /// Syncs with the attestors in `catalog`. Each document is parsed once, and published keys are
+    /// fetched before any workload needs them.
     pub(crate) fn sync(&self, catalog: &Catalog) {
         drop(self.lock_synced(catalog));
     }
@@ -147,8 +159,9 @@ impl AttestorCache {
     /// The attestors in `catalog` for a platform.
     pub(super) fn for_platform(&self, catalog: &Catalog, platform: &str) -> Vec<ActiveAttestor> {
         let lock_synced = self.lock_synced(catalog);
-        let of_platform =
-            lock_synced.iter().filter(|(_, lock_synced)| lock_synced.attestor.platform.name() == platform);
+        let of_platform = lock_synced
+            .iter()
+            .filter(|(_, lock_synced)| lock_synced.attestor.platform.name() == platform);
         let active = of_platform.map(|(name, lock_synced)| ActiveAttestor {
             name: name.clone(),
             attestor: Arc::clone(&lock_synced.attestor),
@@ -157,7 +170,7 @@ impl AttestorCache {
         active.collect()
     }
 
-    /// The attestors in `catalog` that lack keys, or cannot follow the rotation of theirs.
+    /// The attestors in `catalog` that lack keys or cannot refresh them.
     pub(crate) fn failing(&self, catalog: &Catalog) -> Vec<FailingAttestor> {
         let lock_synced = self.lock_synced(catalog);
         let failing = lock_synced.iter().filter_map(|(name, lock_synced)| {
@@ -167,7 +180,8 @@ impl AttestorCache {
         failing.collect()
     }
 
-    /// Has the keys fetched again that `issuer` publishes, as soon as it may be asked; whether there may be others now.
+    /// Refetches the keys of `issuer` as soon as the rate limit allows. Returns whether they may
+    /// have changed.
     pub(super) async fn refresh_keys(&self, issuer: &str) -> bool {
         let renewals: Vec<_> = lock(&self.attestors)
             .values()
@@ -195,24 +209,33 @@ impl AttestorCache {
         if same {
             return lock_synced;
         }
-        // several attestors may be for one issuer, which is asked once
-        let sources =
-            std::mem::take(&mut *lock_synced).into_values().filter_map(|lock_synced| match lock_synced {
+        // Attestors with the same key source share one fetcher.
+        let sources = std::mem::take(&mut *lock_synced).into_values().filter_map(|lock_synced| {
+            match lock_synced {
                 CachedAttestor { attestor, keys: AttestorKeys::Published(published) } => {
                     Some((source(&attestor)?.clone(), published))
                 }
-                CachedAttestor { keys: AttestorKeys::Inline(_) | AttestorKeys::Certificates(_), .. } => None,
-            });
+                CachedAttestor {
+                    keys: AttestorKeys::Inline(_) | AttestorKeys::Certificates(_),
+                    ..
+                } => None,
+            }
+        });
         let mut sources: BTreeMap<KeySource, Arc<JwksSubscription>> = sources.collect();
         for (name, attestor) in catalog.attestors_after(None) {
             let keys = match keys_of(&attestor.platform) {
-                AttestorKeySource::Certificates(pem) => AttestorKeys::Certificates(parse_certificates(pem)),
+                AttestorKeySource::Certificates(pem) => {
+                    AttestorKeys::Certificates(parse_certificates(pem))
+                }
                 AttestorKeySource::Issuer(PlatformKeys::Inline(keys)) => {
                     AttestorKeys::Inline(parse_inline_keys(keys))
                 }
                 AttestorKeySource::Issuer(PlatformKeys::Published(source)) => {
-                    let sync = || self.publishers.subscribe(source.clone(), &JwksGeneration::default());
-                    AttestorKeys::Published(Arc::clone(sources.entry(source.clone()).or_insert_with(sync)))
+                    let sync =
+                        || self.publishers.subscribe(source.clone(), &JwksGeneration::default());
+                    AttestorKeys::Published(Arc::clone(
+                        sources.entry(source.clone()).or_insert_with(sync),
+                    ))
                 }
             };
             lock_synced.insert(name.clone(), CachedAttestor { attestor: attestor.clone(), keys });
@@ -220,12 +243,12 @@ impl AttestorCache {
         lock_synced
     }
 
-    /// Whether somebody joined by `evidence`.
+    /// Whether `evidence` has already admitted a workload.
     pub(super) fn has_seen(&self, evidence: &str) -> bool {
         lock(&self.seen).contains(&evidence_hash(evidence))
     }
 
-    /// Somebody joined by `evidence`.
+    /// Records that `evidence` admitted a workload.
     pub(super) fn mark_seen(&self, evidence: &str) {
         let (mut seen, hash) = (lock(&self.seen), evidence_hash(evidence));
         if seen.contains(&hash) {
@@ -246,7 +269,7 @@ fn evidence_hash(evidence: &str) -> [u8; 32] {
     Sha256::digest(evidence).into()
 }
 
-/// Where the keys of `attestor` are published, if they are.
+/// Where the attestor's keys are published, unless they are inline.
 fn source(attestor: &Attestor) -> Option<&KeySource> {
     match &attestor.platform.issuer()?.keys {
         PlatformKeys::Published(source) => Some(source),
@@ -254,7 +277,7 @@ fn source(attestor: &Attestor) -> Option<&KeySource> {
     }
 }
 
-/// Where the document of an attestor has the keys.
+/// Where an attestor's keys come from.
 enum AttestorKeySource<'a> {
     Issuer(&'a PlatformKeys),
     Certificates(&'a PemCertificates),
@@ -265,7 +288,9 @@ fn keys_of(platform: &Platform) -> AttestorKeySource<'_> {
         Platform::Kubernetes(issuer) | Platform::Gcp(issuer) | Platform::Azure(issuer) => {
             AttestorKeySource::Issuer(&issuer.keys)
         }
-        Platform::Oci(identities) => AttestorKeySource::Certificates(&identities.certificate_authority),
+        Platform::Oci(identities) => {
+            AttestorKeySource::Certificates(&identities.certificate_authority)
+        }
         Platform::Aws(documents) => AttestorKeySource::Certificates(&documents.certificates),
     }
 }

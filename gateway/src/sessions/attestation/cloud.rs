@@ -1,5 +1,5 @@
-//! Instances of clouds, by the identity that their cloud signed. Each cloud is a file below, which
-//! says whose instance it is; who may join as what is said by the attestors' documents.
+//! Attestation of cloud instances by their provider-signed identity. Each submodule identifies the
+//! instances of one cloud. Attestor documents decide which identity an instance gets.
 
 mod aws;
 mod azure;
@@ -15,8 +15,8 @@ use crate::state::GatewayState;
 use causeway_catalog::AdmitWorkload;
 use causeway_jwt::{JwtError, VerifiedJwt};
 use causeway_model::{
-    Admission, ClusterName, InstanceAttributes, Label, Platform, ServiceName, SpiffeId, TrustDomain,
-    WorkloadId,
+    Admission, ClusterName, InstanceAttributes, Label, Platform, ServiceName, SpiffeId,
+    TrustDomain, WorkloadId,
 };
 use causeway_transport::{Connection, exporter};
 use causeway_wire::control::Attest;
@@ -26,13 +26,13 @@ use serde_json::Value;
 
 const LOG_TARGET: &str = "causeway_gateway::control::attest::instance";
 
-/// A request to join with the identity of an instance.
+/// A join request with a cloud instance identity.
 pub(in crate::sessions) struct CloudAttestation<'a>(pub(in crate::sessions) &'a Attest);
 
 /// An instance that may join.
 pub(in crate::sessions) struct AttestedInstance {
     admit: AdmitWorkload,
-    /// What the audit calls the instance.
+    /// The instance's name in the audit log.
     instance: String,
 }
 
@@ -40,7 +40,7 @@ impl AttestationMethod for CloudAttestation<'_> {
     type Attested = AttestedInstance;
 
     fn name(&self) -> String {
-        format!("the identity of an instance ({})", self.0.method)
+        format!("cloud instance identity ({})", self.0.method)
     }
 
     async fn attest(
@@ -72,14 +72,17 @@ impl AttestationMethod for CloudAttestation<'_> {
         {
             result = judge();
         }
-        let allowed = result.map_err(|refused| (refused.reason.to_owned(), refused.message)).and_then(
-            |(instance, candidates)| {
-                let admissions = candidates
-                    .into_iter()
-                    .map(|found| found.into_admission(&own.trust_domain, &instance, &self.0.services));
-                Ok(AttestedInstance { admit: first_allowed(&catalog, admissions)?, instance: instance.name })
-            },
-        );
+        let allowed = result
+            .map_err(|refused| (refused.reason.to_owned(), refused.message))
+            .and_then(|(instance, candidates)| {
+                let admissions = candidates.into_iter().map(|found| {
+                    found.into_admission(&own.trust_domain, &instance, &self.0.services)
+                });
+                Ok(AttestedInstance {
+                    admit: first_allowed(&catalog, admissions)?,
+                    instance: instance.name,
+                })
+            });
         match leaderless {
             Some(error) => allowed.map_err(|_| registry_rejection(&error)),
             None => allowed,
@@ -94,51 +97,60 @@ impl AttestationMethod for CloudAttestation<'_> {
     ) -> Result<SpiffeId, IssueRejection> {
         let AttestedInstance { admit, instance } = admitted;
         let (attestor, identity) = (&admit.attestor, &admit.identity);
-        tracing::info!(target: LOG_TARGET, instance, %attestor, %identity, "workload admitted by the identity of its cloud instance");
-        // a cloud makes new evidence whenever it is asked: once an hour is enough for the audit
-        let seen = format!("{instance} {} {} {}", admit.identity, admit.attestor, admit.issued_at / 3600);
+        tracing::info!(
+            target: LOG_TARGET, instance, %attestor, %identity,
+            "workload admitted by cloud instance identity"
+        );
+        // Clouds issue new evidence on every request. One audit entry per hour is enough.
+        let seen =
+            format!("{instance} {} {} {}", admit.identity, admit.attestor, admit.issued_at / 3600);
         record_admission(state, admit, &instance, &seen).await
     }
 }
 
-/// What somebody shows who says that it is an instance.
+/// Unverified evidence from a client that claims to be an instance.
 #[derive(Clone, Copy)]
 struct InstanceEvidence<'a> {
     method: &'a str,
     evidence: &'a str,
-    /// What the instance had to sign, if it has a key.
+    /// What the instance must sign, if it has a key.
     challenge: &'a [u8],
-    /// Seconds since 1970.
+    /// Seconds since the Unix epoch.
     now: u64,
 }
 
-/// An instance that its cloud vouches for.
+/// An instance whose identity was verified.
 #[derive(Debug, PartialEq, Eq)]
 struct CloudInstance {
-    /// What it is called in the audit.
+    /// Its name in the audit log.
     name: String,
     terms: InstanceAttributes,
-    /// Since when the cloud says so, in seconds since 1970.
+    /// When the cloud issued the evidence, in seconds since the Unix epoch.
     issued_at: u64,
 }
 
 impl CloudInstance {
-    /// An instance of the cloud `platform`, if all of `terms` are short enough for the audit.
+    /// Creates an instance of `platform`. Fails if a term is empty or too long for the audit log.
     fn new(
         platform: &str,
         id: &str,
         terms: InstanceAttributes,
         issued_at: u64,
     ) -> Result<Self, (&'static str, String)> {
-        if let Some((name, _)) = terms.iter().find(|(_, value)| value.is_empty() || value.len() > 200) {
-            return Err(("no-instance", format!("its {name} has no name of 1 to 200 bytes")));
+        if let Some((name, _)) =
+            terms.iter().find(|(_, value)| value.is_empty() || value.len() > 200)
+        {
+            return Err((
+                "no-instance",
+                format!("the instance's {name} must be 1 to 200 bytes long"),
+            ));
         }
         let name = format!("{platform} instance {id}").chars().take(200).collect();
         Ok(Self { name, terms, issued_at })
     }
 }
 
-/// As whom an instance may join, and who says so.
+/// An identity that an instance may join as, and the attestor that allows it.
 #[derive(Debug, PartialEq, Eq)]
 struct AdmissionCandidate {
     attestor: Label,
@@ -165,30 +177,30 @@ impl AdmissionCandidate {
 /// Why an instance may not join.
 #[derive(Debug, PartialEq, Eq)]
 struct CloudRejection {
-    /// How near it came: of several attestors, the nearest is told.
+    /// How far verification got. With several attestors, the furthest failure is reported.
     stage: AttestationStage,
     reason: &'static str,
     message: String,
-    /// The issuer that may have signed the token with a key that it has published since its keys
-    /// were fetched.
+    /// Issuer whose keys should be refetched, because the token may be signed with a new key.
     refresh_issuer: Option<String>,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 enum AttestationStage {
-    /// No attestor knows the cloud.
+    /// No attestor is configured for the cloud.
     NoAttestor,
-    /// The attestor is for others, or has no keys.
+    /// The attestor is for another issuer, or has no keys.
     OtherIssuer,
-    /// What is shown proves nothing.
+    /// The evidence is invalid.
     Evidence,
-    /// It is no instance that the attestor names.
+    /// The attestor does not allow this instance.
     Instance,
-    /// It is, and may not serve what it is to serve.
+    /// The instance is allowed, but a requested service is not.
     Service,
 }
 
-/// Whose instance it is, and as whom it may join by each of `attestors`, to serve `services`.
+/// Identifies the instance and lists the identities under which `attestors` allow it to serve
+/// `services`.
 fn verify(
     cluster: &ClusterName,
     attestors: &[ActiveAttestor],
@@ -200,15 +212,16 @@ fn verify(
         stage: AttestationStage::NoAttestor,
         reason: "no-attestor",
         message: format!(
-            "cluster {cluster} has no attestor with spec.{method}: apply a document of the kind \
-             Attestor (causeway explain attestor), or make a token with causeway token create"
+            "cluster {cluster} has no attestor with spec.{method}: apply an Attestor document \
+             (causeway explain attestor), or create a token with causeway token create"
         ),
         refresh_issuer: None,
     };
     let (mut found, mut candidates) = (None, Vec::new());
     for active in attestors {
-        let result = identify(active, presented)
-            .and_then(|instance| Ok((admission_candidates(active, &instance, services)?, instance)));
+        let result = identify(active, presented).and_then(|instance| {
+            Ok((admission_candidates(active, &instance, services)?, instance))
+        });
         match result {
             Ok((matched, instance)) => {
                 candidates.extend(matched);
@@ -221,7 +234,7 @@ fn verify(
     found.map(|instance| (instance, candidates)).ok_or(refused)
 }
 
-/// Whose instance it is by the word of one attestor's cloud.
+/// Verifies the evidence against one attestor and identifies the instance.
 fn identify(
     active: &ActiveAttestor,
     presented: InstanceEvidence<'_>,
@@ -238,7 +251,8 @@ fn identify(
     };
     match (&active.attestor.platform, &active.verifier) {
         (Platform::Oci(_), EvidenceVerifier::Certificates(roots)) => {
-            oci::identify(roots, presented.evidence, presented.challenge, presented.now).map_err(refused)
+            oci::identify(roots, presented.evidence, presented.challenge, presented.now)
+                .map_err(refused)
         }
         (Platform::Aws(documents), EvidenceVerifier::Certificates(certificates)) => {
             let max_age = documents.max_age.map(|span| span.get().as_secs());
@@ -250,11 +264,14 @@ fn identify(
         (Platform::Azure(_), EvidenceVerifier::Tokens(loaded)) => {
             azure::identify(&verify_token(&active.name, loaded, presented)?).map_err(refused)
         }
-        _ => Err(refused(("method-unknown", format!("{} has no instances", presented.method)))),
+        _ => Err(refused((
+            "method-unknown",
+            format!("{} does not support instance identities", presented.method),
+        ))),
     }
 }
 
-/// What the token says that was shown, if one of the attestor's keys signed it.
+/// Verifies the presented token with the attestor's keys.
 fn verify_token(
     attestor: &Label,
     loaded: &LoadedIssuer,
@@ -267,31 +284,40 @@ fn verify_token(
         refresh_issuer: None,
     };
     let AttestorIssuer { issuer, unfetched_uri } = loaded.as_ref().map_err(|error| {
-        refused(AttestationStage::OtherIssuer, error.reason(), format!("{error}; correct its document"))
+        refused(
+            AttestationStage::OtherIssuer,
+            error.reason(),
+            format!("{error}; fix the Attestor document"),
+        )
     })?;
     issuer.verify(presented.evidence, presented.now).map_err(|error| {
         let (stage, fix) = match &error {
             JwtError::WrongIssuer { .. } => {
-                (AttestationStage::OtherIssuer, "give this issuer in the attestor")
+                (AttestationStage::OtherIssuer, "set this issuer in the attestor")
             }
-            JwtError::UnknownKey { .. } | JwtError::BadSignature => {
-                (AttestationStage::OtherIssuer, "leave jwks out of the attestor, so that new keys are found")
-            }
+            JwtError::UnknownKey { .. } | JwtError::BadSignature => (
+                AttestationStage::OtherIssuer,
+                "remove jwks from the attestor so that new keys are fetched",
+            ),
             JwtError::WrongAudience { .. } => (
                 AttestationStage::Evidence,
-                "--join-with PLATFORM:AUDIENCE and the attestor's audience must be the same",
+                "--join-with PLATFORM:AUDIENCE must match the attestor's audience",
             ),
             JwtError::Expired { .. } | JwtError::NotYetValid { .. } => {
-                (AttestationStage::Evidence, "look at the clocks of the instance and of this gateway")
+                (AttestationStage::Evidence, "check the clocks of the instance and this gateway")
             }
-            _ => (AttestationStage::Evidence, "show what the metadata service of the instance gives"),
+            _ => (AttestationStage::Evidence, "use a token from the instance's metadata service"),
         };
-        let refresh_issuer = matches!(error, JwtError::UnknownKey { .. }).then(|| issuer.issuer.clone());
+        let refresh_issuer =
+            matches!(error, JwtError::UnknownKey { .. }).then(|| issuer.issuer.clone());
         let rejection = match (&error, unfetched_uri) {
             (JwtError::UnknownKey { .. }, Some(uri)) => refused(
                 stage,
                 "no-issuer-keys",
-                format!("this gateway has not fetched the keys from {uri} yet; `causeway check` says why"),
+                format!(
+                    "this gateway has not fetched the keys from {uri} yet; run `causeway check` to \
+                     see why"
+                ),
             ),
             _ => refused(stage, error.reason(), format!("{error}; {fix}")),
         };
@@ -299,30 +325,34 @@ fn verify_token(
     })
 }
 
-/// As whom `instance` may join by an attestor's document, to serve `services`.
+/// The identities under which an attestor allows `instance` to serve `services`.
 fn admission_candidates(
     active: &ActiveAttestor,
     instance: &CloudInstance,
     services: &[ServiceName],
 ) -> Result<Vec<AdmissionCandidate>, CloudRejection> {
     let (attestor, name) = (&active.name, &instance.name);
-    let refused = |stage, reason, message| CloudRejection { stage, reason, message, refresh_issuer: None };
+    let refused =
+        |stage, reason, message| CloudRejection { stage, reason, message, refresh_issuer: None };
     let matching: Vec<&Admission> = active.attestor.instance_admissions(&instance.terms).collect();
     let Some(first) = matching.first() else {
         let terms: Vec<String> =
             instance.terms.iter().map(|(name, value)| format!("{name}: {value}")).collect();
         let message = format!(
-            "attestor {attestor} does not let {name} join: no entry of its spec.allow is for {{ {} }}",
+            "attestor {attestor} does not allow {name} to join: no entry in its spec.allow matches \
+             {{ {} }}",
             terms.join(", ")
         );
         return Err(refused(AttestationStage::Instance, "not-admitted", message));
     };
-    let serves = |admission: &&&Admission| services.iter().all(|service| admission.may_serve(service));
+    let serves =
+        |admission: &&&Admission| services.iter().all(|service| admission.may_serve(service));
     let candidates: Vec<AdmissionCandidate> = matching
         .iter()
         .filter(serves)
         .filter_map(|admission| {
-            let (namespace, account) = (admission.namespace.clone(), admission.service_account.clone()?);
+            let (namespace, account) =
+                (admission.namespace.clone(), admission.service_account.clone()?);
             Some(AdmissionCandidate { attestor: attestor.clone(), namespace, account })
         })
         .collect();
@@ -330,15 +360,15 @@ fn admission_candidates(
         let denied = services.iter().find(|service| !first.may_serve(service));
         let what = denied.map_or_else(|| "all of its services".to_owned(), ToString::to_string);
         let message = format!(
-            "attestor {attestor} does not let {name} serve {what}: name the service in an entry of \
-             its spec.allow that is for this instance, or do not serve it"
+            "attestor {attestor} does not allow {name} to serve {what}: add the service to a \
+             spec.allow entry that matches this instance, or stop serving it"
         );
         return Err(refused(AttestationStage::Service, "service-not-admitted", message));
     }
     Ok(candidates)
 }
 
-/// The text at `path` of the claims of a token.
+/// The string claim at the JSON pointer `path`.
 fn string_claim<'a>(claims: &'a Value, path: &str) -> Option<&'a str> {
     claims.pointer(path).and_then(Value::as_str)
 }

@@ -1,4 +1,5 @@
-//! Service-account tokens of Kubernetes, verified by the keys that the attestors' documents have or name the place of.
+//! Attestation by Kubernetes service-account token, verified with the keys that an attestor
+//! contains or refers to.
 
 use super::cache::{ActiveAttestor, AttestorIssuer, EvidenceVerifier, LoadedIssuer};
 use super::{AttestationMethod, first_allowed, latest_catalog, record_admission};
@@ -12,22 +13,26 @@ use causeway_transport::Connection;
 use causeway_wire::control::Attest;
 use serde_json::Value;
 
-/// How old a token may be, in seconds: half an hour more than a day, after which the kubelet replaces one, however long it is valid. A
-/// revocation is remembered for longer, so no token from before it ever counts again.
+/// Maximum token age: a day, after which the kubelet replaces a token whatever its validity, plus
+/// 30 minutes. Revocations are kept longer, so an earlier token never becomes valid again.
 const MAX_TOKEN_AGE_SECS: u64 = SVID_TTL.as_secs() + 30 * 60;
 
-/// A request to join with such a token.
+/// A join request with a service-account token.
 pub(in crate::sessions) struct KubernetesAttestation<'a>(pub(in crate::sessions) &'a Attest);
 
 impl AttestationMethod for KubernetesAttestation<'_> {
     type Attested = AdmitWorkload;
 
     fn name(&self) -> String {
-        "a service-account token of Kubernetes".to_owned()
+        "Kubernetes service-account token".to_owned()
     }
 
-    async fn attest(&self, state: &GatewayState, _: &Connection) -> Result<AdmitWorkload, IssueRejection> {
-        // an attestor or its new key may be a moment old, and one that was removed a moment ago lets nobody in: the leader knows
+    async fn attest(
+        &self,
+        state: &GatewayState,
+        _: &Connection,
+    ) -> Result<AdmitWorkload, IssueRejection> {
+        // Reads from the leader: an attestor or key may have just been added or removed.
         let (catalog, leaderless) = latest_catalog(state).await?;
         let (own, now) = (state.node.cluster(), causeway_runtime::clock::unix_now());
         let issuers = || issuers(state.attestors.for_platform(&catalog, Attest::KUBERNETES));
@@ -39,13 +44,14 @@ impl AttestationMethod for KubernetesAttestation<'_> {
         {
             result = judge();
         }
-        let allowed = result.map_err(|refused| (refused.reason().to_owned(), refused.to_string())).and_then(
-            |accounts| {
-                let admission =
-                    |account: AttestedAccount| account.into_admission(&own.trust_domain, &self.0.services);
+        let allowed = result
+            .map_err(|refused| (refused.reason().to_owned(), refused.to_string()))
+            .and_then(|accounts| {
+                let admission = |account: AttestedAccount| {
+                    account.into_admission(&own.trust_domain, &self.0.services)
+                };
                 first_allowed(&catalog, accounts.into_iter().map(admission))
-            },
-        );
+            });
         match leaderless {
             Some(error) => allowed.map_err(|_| registry_rejection(&error)),
             None => allowed,
@@ -63,7 +69,7 @@ impl AttestationMethod for KubernetesAttestation<'_> {
     }
 }
 
-/// Who signs the tokens of each of `attestors`.
+/// The token issuer of each attestor.
 fn issuers(attestors: Vec<ActiveAttestor>) -> Vec<(Label, LoadedIssuer)> {
     let issuer = |active: ActiveAttestor| match active.verifier {
         EvidenceVerifier::Tokens(loaded) => Some((active.name, loaded)),
@@ -72,14 +78,14 @@ fn issuers(attestors: Vec<ActiveAttestor>) -> Vec<(Label, LoadedIssuer)> {
     attestors.into_iter().filter_map(issuer).collect()
 }
 
-/// What a token says.
+/// The service account of a verified token.
 #[derive(Debug, PartialEq, Eq)]
 struct AttestedAccount {
-    /// Who believes it.
+    /// The attestor that verified the token.
     attestor: Label,
     namespace: Label,
     name: Label,
-    /// Seconds since 1970.
+    /// Seconds since the Unix epoch.
     issued_at: u64,
 }
 
@@ -95,44 +101,47 @@ impl AttestedAccount {
     }
 }
 
-/// Why a token proves nothing.
+/// Why a token was rejected.
 #[derive(Debug, PartialEq, Eq, thiserror::Error)]
 enum ServiceAccountError {
     #[error(
-        "cluster {0} has no attestor with spec.kubernetes: apply a document of the kind Attestor (causeway explain attestor), or make a \
-         token with causeway token create"
+        "cluster {0} has no attestor with spec.kubernetes: apply an Attestor document (causeway \
+         explain attestor), or create a token with causeway token create"
     )]
     NoAttestor(ClusterName),
     #[error(
-        "the service-account token is of the issuer {found:?}, and cluster {cluster} has attestors for {known} only: apply one for this \
-         issuer (causeway explain attestor)"
+        "the service-account token is from issuer {found:?}, but cluster {cluster} has attestors \
+         for {known} only: apply one for this issuer (causeway explain attestor)"
     )]
     OtherIssuer { found: String, cluster: ClusterName, known: String },
     #[error("attestor {attestor}: {error}; {fix}")]
     Token { attestor: Label, error: JwtError, fix: &'static str },
-    #[error("attestor {attestor} lets nobody join: {error}; correct its document")]
+    #[error("attestor {attestor} cannot admit any workload: {error}; fix the Attestor document")]
     Keys { attestor: Label, error: JwksError },
     #[error(
-        "attestor {attestor}: this gateway has not fetched the keys of the issuer from {uri} yet; `causeway check` says why"
+        "attestor {attestor}: this gateway has not fetched the issuer's keys from {uri} yet; run \
+         `causeway check` to see why"
     )]
     KeysNotFetched { attestor: Label, uri: JwksUri },
     #[error(
-        "the token is about {0:?}, which is no service account of Kubernetes: mount a serviceAccountToken"
+        "the token's subject {0:?} is not a Kubernetes service account: mount a serviceAccountToken"
     )]
     NoAccount(String),
     #[error(
-        "the service account {0:?} has a name that no identity can have: use one of at most 63 lower-case letters, digits and hyphens"
+        "the service account name {0:?} is not valid in an identity: use at most 63 lower-case \
+         letters, digits and hyphens"
     )]
     Name(String),
     #[error(
-        "the service-account token was issued {0} seconds ago, and may be {MAX_TOKEN_AGE_SECS} seconds old: mount it as a projected volume, in which \
-         the kubelet replaces it"
+        "the service-account token was issued {0} seconds ago, but the limit is \
+         {MAX_TOKEN_AGE_SECS} seconds: mount it as a projected volume so that the kubelet \
+         refreshes it"
     )]
     TooOld(u64),
 }
 
 impl ServiceAccountError {
-    /// The issuer that may have signed the token with a key that it has published since its keys were fetched.
+    /// The issuer whose keys should be refetched, because the token may be signed with a new key.
     fn issuer_to_refresh<'a>(&self, catalog: &'a Catalog) -> Option<&'a str> {
         let (Self::Token { attestor, error: JwtError::UnknownKey { .. }, .. }
         | Self::KeysNotFetched { attestor, .. }) = self
@@ -156,31 +165,35 @@ impl ServiceAccountError {
     }
 }
 
-/// What to do about a token that an attestor for its issuer refuses.
+/// Advice for a token that its issuer's attestor rejected.
 fn fix(error: &JwtError) -> &'static str {
     match error {
         JwtError::WrongAudience { .. } => {
-            "the audience of the pod's serviceAccountToken volume and that of the attestor must be the same"
+            "the audience of the pod's serviceAccountToken volume must match the attestor's"
         }
         JwtError::UnknownKey { .. } | JwtError::BadSignature | JwtError::WrongAlgorithm { .. } => {
-            "if it is of the right Kubernetes cluster, write what `kubectl get --raw /openid/v1/jwks` says now into the attestor, or \
-             give jwksUri in place of jwks: then new keys are found"
+            "if the token is from the right Kubernetes cluster, update the attestor with the \
+             output of `kubectl get --raw /openid/v1/jwks`, or use jwksUri instead of jwks so that \
+             new keys are fetched"
         }
         JwtError::Expired { .. } => {
-            "the kubelet replaces the token of a serviceAccountToken volume in time: mount that, not a copy, and look at the clocks"
+            "mount the serviceAccountToken volume itself, which the kubelet refreshes, instead of \
+             a copy, and check the clocks"
         }
-        JwtError::NotYetValid { .. } => "or wait for that long",
-        _ => "mount a serviceAccountToken volume, whose tokens are for an audience and expire",
+        JwtError::NotYetValid { .. } => "or wait until it is valid",
+        _ => "mount a serviceAccountToken volume, whose tokens have an audience and an expiry",
     }
 }
 
-/// Whose `token` is, by the word of each of `issuers` that knows it: several attestors may be for one, and let others in.
+/// Verifies `token` against all `issuers`. Several attestors may share an issuer and admit
+/// different workloads.
 fn verify(
     (cluster, issuers): (&ClusterName, &[(Label, LoadedIssuer)]),
     token: &str,
     now: u64,
 ) -> Result<Vec<AttestedAccount>, ServiceAccountError> {
-    let (mut accounts, mut refused) = (Vec::new(), ServiceAccountError::NoAttestor(cluster.clone()));
+    let (mut accounts, mut refused) =
+        (Vec::new(), ServiceAccountError::NoAttestor(cluster.clone()));
     for (attestor, loaded) in issuers {
         let attestor = attestor.clone();
         let next = match loaded {
@@ -189,11 +202,13 @@ fn verify(
                     accounts.push(account(attestor, &verified, now)?);
                     continue;
                 }
-                Err(JwtError::WrongIssuer { found, expected }) => ServiceAccountError::OtherIssuer {
-                    found,
-                    cluster: cluster.clone(),
-                    known: format!("{expected:?}"),
-                },
+                Err(JwtError::WrongIssuer { found, expected }) => {
+                    ServiceAccountError::OtherIssuer {
+                        found,
+                        cluster: cluster.clone(),
+                        known: format!("{expected:?}"),
+                    }
+                }
                 Err(JwtError::UnknownKey { .. }) if let Some(uri) = unfetched_uri => {
                     ServiceAccountError::KeysNotFetched { attestor, uri: uri.clone() }
                 }
@@ -207,18 +222,20 @@ fn verify(
 }
 
 impl ServiceAccountError {
-    /// Which of two to tell. Several Kubernetes clusters may call themselves the same, and only one of them knows the key.
+    /// Picks the error to report. Several Kubernetes clusters may share an issuer name while only
+    /// one has the key.
     fn most_specific(self, next: Self) -> Self {
         match (self, next) {
-            (Self::OtherIssuer { found, cluster, known }, Self::OtherIssuer { known: more, .. }) => {
-                Self::OtherIssuer { found, cluster, known: format!("{known}, {more}") }
-            }
+            (
+                Self::OtherIssuer { found, cluster, known },
+                Self::OtherIssuer { known: more, .. },
+            ) => Self::OtherIssuer { found, cluster, known: format!("{known}, {more}") },
             (first, next) if next.rank() > first.rank() => next,
             (first, _) => first,
         }
     }
 
-    /// How near the token came.
+    /// How far verification got.
     fn rank(&self) -> u8 {
         match self {
             Self::NoAttestor(_) => 0,
@@ -231,8 +248,12 @@ impl ServiceAccountError {
     }
 }
 
-/// The service account that a token is about: `sub`, with which the claims of `kubernetes.io` must agree.
-fn account(attestor: Label, token: &VerifiedJwt, now: u64) -> Result<AttestedAccount, ServiceAccountError> {
+/// The service account in the token's `sub`, which must match its `kubernetes.io` claims.
+fn account(
+    attestor: Label,
+    token: &VerifiedJwt,
+    now: u64,
+) -> Result<AttestedAccount, ServiceAccountError> {
     let subject = token.subject.as_deref().unwrap_or_default();
     let none = || ServiceAccountError::NoAccount(subject.chars().take(128).collect());
     let claims = token.claims.get("kubernetes.io").ok_or_else(none)?;
@@ -241,8 +262,9 @@ fn account(attestor: Label, token: &VerifiedJwt, now: u64) -> Result<AttestedAcc
     if subject != format!("system:serviceaccount:{namespace}:{name}") {
         return Err(none());
     }
-    let label =
-        |text: &str| text.parse().map_err(|_| ServiceAccountError::Name(format!("{namespace}/{name}")));
+    let label = |text: &str| {
+        text.parse().map_err(|_| ServiceAccountError::Name(format!("{namespace}/{name}")))
+    };
     let issued_at = token.claims.get("iat").and_then(Value::as_u64).ok_or_else(none)?;
     let age = now.saturating_sub(issued_at);
     if age > MAX_TOKEN_AGE_SECS {

@@ -1,7 +1,9 @@
 //! What sidecars are told of access policies, and which may serve a service that has one.
 
 use super::*;
-use causeway_catalog::{RemoveAccessPolicy, ServiceDeclaration, SetAccessPolicy, TokenUser, UseToken};
+use causeway_catalog::{
+    RemoveAccessPolicy, ServiceDeclaration, SetAccessPolicy, TokenUser, UseToken,
+};
 use causeway_model::DryRunRefusal;
 use causeway_wire::control::{
     AccessKnown, DryRunReport, INNER_CLAIMS, ServedService, ServiceAccess, own_version,
@@ -27,8 +29,11 @@ pub(super) async fn grant(gateway: &Fixture) {
         expires_at: causeway_runtime::clock::unix_now() + 600,
     };
     propose(gateway, token).await;
-    propose(gateway, UseToken { id: 1_u64.to_be_bytes().into(), user: TokenUser::Workload(WorkloadId(1)) })
-        .await;
+    propose(
+        gateway,
+        UseToken { id: 1_u64.to_be_bytes().into(), user: TokenUser::Workload(WorkloadId(1)) },
+    )
+    .await;
 }
 
 /// Closes the service to everybody.
@@ -47,15 +52,21 @@ pub(super) fn serving(request: u32) -> Register {
 }
 
 /// A sidecar that says that it is of the release `version`.
-pub(super) async fn of_release(gateway: &Fixture, version: VersionInfo, workload: WorkloadId) -> Sidecar {
+pub(super) async fn of_release(
+    gateway: &Fixture,
+    version: VersionInfo,
+    workload: WorkloadId,
+) -> Sidecar {
     let client = gateway.connect(alpn::CTL, &gateway.state.ca().unwrap(), &id(gateway)).await;
     let (send, receive) = client.connection.open_bi().await.unwrap();
-    let mut sidecar = Sidecar { client, writer: FrameWriter::new(send), reader: FrameReader::new(receive) };
+    let mut sidecar =
+        Sidecar { client, writer: FrameWriter::new(send), reader: FrameReader::new(receive) };
     sidecar.say(Hello { version, workload: Some(workload) }).await;
     sidecar
 }
 
-/// How many policies the next word on the service has, and of which revision it is; nothing if the registration is answered first.
+/// How many policies the next word on the service has, and of which revision it is; nothing if the
+/// registration is answered first.
 async fn told(sidecar: &mut Sidecar, policies: &mut usize) -> Option<AccessKnown> {
     loop {
         let next = sidecar.hear(|message| {
@@ -101,7 +112,11 @@ async fn a_sidecar_that_would_let_everybody_in_serves_nothing_that_is_guarded() 
     assert!(gateway.state.is_alive(workload));
     close(&gateway).await;
     let closed = timeout(SOON, sidecar.client.connection.closed()).await.unwrap();
-    assert!(close_reason_text(&closed).contains("update it"), "{}", close_reason_text(&closed));
+    assert!(
+        close_reason_text(&closed).contains("upgrade the sidecar"),
+        "{}",
+        close_reason_text(&closed)
+    );
     assert!(!gateway.state.is_alive(workload), "it is called by nobody any more");
     let mut again = of_release(&gateway, old, workload).await;
     again.say(serving(2)).await;
@@ -129,14 +144,20 @@ async fn a_sidecar_that_finds_no_claims_in_others_serves_nothing_where_they_deny
         SetAccessPolicy { name: "callers.shop".parse().unwrap(), policy }
     };
     // it enforces the one, and by the other lets in too few at most
-    for (request, policy) in [(2, policy("deny", "roles")), (3, policy("allow", "realm_access[roles]"))] {
+    for (request, policy) in
+        [(2, policy("deny", "roles")), (3, policy("allow", "realm_access[roles]"))]
+    {
         propose(&gateway, policy).await;
         sidecar.say(serving(request)).await;
         assert_eq!(sidecar.registered().await, request);
     }
     propose(&gateway, policy("deny", "realm_access[roles]")).await;
     let closed = timeout(SOON, sidecar.client.connection.closed()).await.unwrap();
-    assert!(close_reason_text(&closed).contains("update it"), "{}", close_reason_text(&closed));
+    assert!(
+        close_reason_text(&closed).contains("upgrade the sidecar"),
+        "{}",
+        close_reason_text(&closed)
+    );
     assert!(!gateway.state.is_alive(workload), "it is called by nobody any more");
     let mut again = of_release(&gateway, version, workload).await;
     again.say(serving(4)).await;
@@ -176,8 +197,11 @@ async fn a_sidecar_tells_whom_a_dry_run_would_refuse_on_what_it_serves() {
     sidecar.say(serving(2)).await;
     assert_eq!(sidecar.registered().await, 2);
     let counts = gateway.state.soft().dry_runs.counts(Instant::now());
-    let counted: Vec<_> =
-        counts.refusals.iter().map(|refusal| (refusal.service.to_string(), refusal.count)).collect();
+    let counted: Vec<_> = counts
+        .refusals
+        .iter()
+        .map(|refusal| (refusal.service.to_string(), refusal.count))
+        .collect();
     assert_eq!((counted, counts.others), (vec![(SERVICE.to_owned(), 5)], 2));
     gateway.stop().await;
 }

@@ -54,7 +54,10 @@ async fn a_workload_joins_by_a_service_account_token_and_the_audit_says_who() {
     let once = written(&gateway);
     for _ in 0..3 {
         assert_eq!(attest(&gateway, &token, &["web.shop"]).await, Ok(()));
-        assert_eq!(attest(&gateway, &token, &["web.bank"]).await, Err("service-not-admitted".to_owned()));
+        assert_eq!(
+            attest(&gateway, &token, &["web.bank"]).await,
+            Err("service-not-admitted".to_owned())
+        );
         let other = kubernetes.sign(&claims("shop", "pay", "causeway", now));
         assert_eq!(attest(&gateway, &other, &[]).await, Err("not-admitted".to_owned()));
     }
@@ -69,7 +72,10 @@ async fn a_workload_joins_by_a_service_account_token_and_the_audit_says_who() {
     change(&gateway, SetAttestor { name: "bank".parse().unwrap(), attestor }).await;
     let bank = kubernetes.sign(&claims("bank", "web", "causeway", now));
     assert_eq!(attest(&gateway, &bank, &["web.bank"]).await, Ok(()));
-    assert_eq!(attest(&gateway, &token, &["web.bank"]).await, Err("service-not-admitted".to_owned()));
+    assert_eq!(
+        attest(&gateway, &token, &["web.bank"]).await,
+        Err("service-not-admitted".to_owned())
+    );
     assert!(written(&gateway) > once);
     gateway.stop().await;
 }
@@ -80,7 +86,11 @@ async fn the_first_workload_waits_for_the_keys_that_a_platform_publishes() {
     let (login, kubernetes) = (Login::start(&[]).await, Kubernetes::new("one"));
     login.say("200 OK", &kubernetes.jwks().to_string());
     let authority = std::fs::read_to_string(login.ca_file()).unwrap();
-    let spec = json!({ "kubernetes": { "issuer": ISSUER, "jwksUri": login.uri(), "certificateAuthority": authority } });
+    let spec = json!({
+        "kubernetes": {
+            "issuer": ISSUER, "jwksUri": login.uri(), "certificateAuthority": authority
+        }
+    });
     let attestor = serde_json::from_value::<causeway_model::Attestor>(spec).unwrap().into();
     change(&gateway, SetAttestor { name: "oke".parse().unwrap(), attestor }).await;
     let now = causeway_runtime::clock::unix_now();
@@ -103,7 +113,12 @@ async fn neither_a_removed_attestor_nor_a_token_from_before_a_revocation_lets_an
     change(&gateway, Revoke { subjects, ends_at: u64::MAX }).await;
     assert_eq!(attest(&gateway, &token, &[]).await, Err("evidence-revoked".to_owned()));
     // its clock may be ahead by a minute
-    let next = kubernetes.sign(&claims("shop", "web", "causeway", causeway_runtime::clock::unix_now() + 30));
+    let next = kubernetes.sign(&claims(
+        "shop",
+        "web",
+        "causeway",
+        causeway_runtime::clock::unix_now() + 30,
+    ));
     assert_eq!(attest(&gateway, &next, &[]).await, Ok(()));
     change(&gateway, RemoveAttestor { name: "oke".parse().unwrap() }).await;
     assert_eq!(attest(&gateway, &next, &[]).await, Err("no-attestor".to_owned()));
@@ -128,7 +143,10 @@ async fn what_is_too_much_or_not_known_is_refused_before_it_is_looked_at() {
     let services = vec!["a.b".parse().unwrap(); 65];
     for (refused, reason) in [
         (asked(&|message| message.method = "vault".into()).await, "method-unknown"),
-        (asked(&|message| message.evidence.0 = "x".repeat(Evidence::MAX_LEN + 1)).await, "evidence-too-long"),
+        (
+            asked(&|message| message.evidence.0 = "x".repeat(Evidence::MAX_LEN + 1)).await,
+            "evidence-too-long",
+        ),
         (asked(&|message| message.services.clone_from(&services)).await, "too-many-services"),
         (asked(&|message| message.csr = vec![0; 9000]).await, "csr-too-large"),
         (asked(&|_| {}).await, "no-attestor"),
@@ -148,11 +166,15 @@ async fn without_a_leader_a_workload_joins_by_what_the_gateway_knows() {
     gateway.state.registry.shutdown().await.unwrap();
     let next = kubernetes.sign(&claims("shop", "web", "causeway", now + 1));
     assert_eq!(attest(&gateway, &next, &["web.shop"]).await, Ok(()));
-    // what would have to be written down waits for a leader, and so does what the leader might know better
+    // what would have to be written down waits for a leader, and so does what the leader might know
+    // better
     for (account, service) in [("web", "new.shop"), ("pay", "web.shop")] {
         let token = kubernetes.sign(&claims("shop", account, "causeway", now));
         let refused = attest(&gateway, &token, &[service]).await.unwrap_err();
-        assert!(["no-quorum", "registry-failed", "timeout"].contains(&refused.as_str()), "{refused}");
+        assert!(
+            ["no-quorum", "registry-failed", "timeout"].contains(&refused.as_str()),
+            "{refused}"
+        );
     }
     gateway.stop().await;
 }

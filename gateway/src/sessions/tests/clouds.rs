@@ -3,8 +3,8 @@
 
 use causeway_identity::certificate_pem;
 use rcgen::{
-    BasicConstraints, CertificateParams, DnType, IsCa, Issuer, KeyPair, KeyUsagePurpose, PKCS_RSA_SHA256,
-    PublicKeyData, RsaKeySize, SigningKey,
+    BasicConstraints, CertificateParams, DnType, IsCa, Issuer, KeyPair, KeyUsagePurpose,
+    PKCS_RSA_SHA256, PublicKeyData, RsaKeySize, SigningKey,
 };
 use serde_json::{Value, json};
 use std::time::{Duration, SystemTime};
@@ -52,10 +52,15 @@ impl Oci {
     pub(crate) fn new() -> Self {
         let (root, root_key) = (authority("root"), KeyPair::generate().unwrap());
         let key = KeyPair::generate().unwrap();
-        let intermediate =
-            authority(INTERMEDIATE).signed_by(&key, &Issuer::from_params(&root, &root_key)).unwrap();
+        let intermediate = authority(INTERMEDIATE)
+            .signed_by(&key, &Issuer::from_params(&root, &root_key))
+            .unwrap();
         let root = root.self_signed(&root_key).unwrap();
-        Self { root: certificate_pem(root.der()), intermediate: certificate_pem(intermediate.der()), key }
+        Self {
+            root: certificate_pem(root.der()),
+            intermediate: certificate_pem(intermediate.der()),
+            key,
+        }
     }
 
     /// The root as an operator writes it.
@@ -147,8 +152,10 @@ pub(crate) fn document(account: &str, region: &str, instance: &str, started: Sys
     let format = format_description!("[year]-[month]-[day]T[hour]:[minute]:[second]Z");
     let started = OffsetDateTime::from(started).format(format).unwrap();
     let document = json!({
-        "accountId": account, "architecture": "x86_64", "availabilityZone": format!("{region}a"), "billingProducts": null,
-        "imageId": "ami-5fb8c835", "instanceId": instance, "instanceType": "t2.micro", "pendingTime": started,
+        "accountId": account, "architecture": "x86_64", "availabilityZone": format!("{region}a"),
+        "billingProducts": null,
+        "imageId": "ami-5fb8c835", "instanceId": instance, "instanceType": "t2.micro",
+        "pendingTime": started,
         "privateIp": "10.0.0.7", "region": region, "version": "2017-09-30",
     });
     serde_json::to_string_pretty(&document).unwrap()
@@ -157,10 +164,12 @@ pub(crate) fn document(account: &str, region: &str, instance: &str, started: Sys
 /// The claims of the token of an instance of Google Cloud.
 pub(crate) fn gcp(project: &str, zone: &str, instance: &str, now: u64) -> Value {
     json!({
-        "aud": "causeway", "azp": "112179062720391305885", "email": "web@acme.iam.gserviceaccount.com",
+        "aud": "causeway", "azp": "112179062720391305885",
+        "email": "web@acme.iam.gserviceaccount.com",
         "email_verified": true, "exp": now + 3600, "iat": now, "iss": "https://accounts.google.com",
         "google": { "compute_engine": {
-            "instance_creation_timestamp": now - 60, "instance_id": "4570452845155348778", "instance_name": instance,
+            "instance_creation_timestamp": now - 60, "instance_id": "4570452845155348778",
+            "instance_name": instance,
             "project_id": project, "project_number": 1_071_284_184_436_u64, "zone": zone,
         } },
         "sub": "112179062720391305885",
@@ -173,11 +182,14 @@ pub(crate) const TENANT: &str = "https://sts.windows.net/72f988bf-0000-0000-0000
 /// The claims of the token of a virtual machine of Azure, of its own managed identity.
 pub(crate) fn azure(subscription: &str, group: &str, machine: &str, now: u64) -> Value {
     let resource = format!(
-        "/subscriptions/{subscription}/resourcegroups/{group}/providers/Microsoft.Compute/virtualMachines/{machine}"
+        "/subscriptions/{subscription}/resourcegroups/{group}/providers/Microsoft.Compute/virtua\
+         lMachines/{machine}"
     );
     json!({
-        "aud": "api://causeway", "exp": now + 86_400, "iat": now, "nbf": now, "iss": TENANT, "idp": TENANT,
-        "appid": "f265d535-0000-0000-0000-111111111111", "oid": "92b6f6c3-0000-0000-0000-111111111111",
+        "aud": "api://causeway", "exp": now + 86_400, "iat": now, "nbf": now, "iss": TENANT,
+        "idp": TENANT,
+        "appid": "f265d535-0000-0000-0000-111111111111",
+        "oid": "92b6f6c3-0000-0000-0000-111111111111",
         "sub": "92b6f6c3-0000-0000-0000-111111111111", "ver": "1.0", "xms_mirid": resource,
     })
 }

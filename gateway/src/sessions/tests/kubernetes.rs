@@ -1,5 +1,5 @@
-//! A Kubernetes cluster, as far as its service-account tokens go: the keys that it publishes, and tokens as its kubelets mount them. Tests
-//! with real processes use it, too.
+//! A Kubernetes cluster, as far as its service-account tokens go: the keys that it publishes, and
+//! tokens as its kubelets mount them. Tests with real processes use it, too.
 
 use aws_lc_rs::rand::SystemRandom;
 use aws_lc_rs::signature::{ECDSA_P256_SHA256_FIXED_SIGNING, EcdsaKeyPair, KeyPair};
@@ -25,22 +25,27 @@ impl Kubernetes {
     pub(crate) fn jwks(&self) -> Value {
         let public = self.pair.public_key().as_ref();
         let (x, y) = public[1..].split_at(32);
-        let key =
-            json!({ "kty": "EC", "use": "sig", "kid": self.kid, "crv": "P-256", "x": text(x), "y": text(y) });
+        let key = json!({
+            "kty": "EC", "use": "sig", "kid": self.kid, "crv": "P-256", "x": text(x), "y": text(y)
+        });
         json!({ "keys": [key] })
     }
 
     /// A token with `claims`.
     pub(crate) fn sign(&self, claims: &Value) -> String {
         let header = json!({ "alg": "ES256", "kid": self.kid });
-        let signed =
-            format!("{}.{}", text(header.to_string().as_bytes()), text(claims.to_string().as_bytes()));
+        let signed = format!(
+            "{}.{}",
+            text(header.to_string().as_bytes()),
+            text(claims.to_string().as_bytes())
+        );
         let signature = self.pair.sign(&SystemRandom::new(), signed.as_bytes()).unwrap();
         format!("{signed}.{}", text(signature.as_ref()))
     }
 }
 
-/// The claims of a token for `audience` that a pod of `account` in `namespace` was given at `now`, in seconds since 1970.
+/// The claims of a token for `audience` that a pod of `account` in `namespace` was given at `now`,
+/// in seconds since 1970.
 pub(crate) fn claims(namespace: &str, account: &str, audience: &str, now: u64) -> Value {
     json!({
         "aud": [audience],

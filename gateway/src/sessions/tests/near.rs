@@ -103,7 +103,11 @@ async fn of_many_endpoints_each_sidecar_is_told_others_and_mostly_its_nearest() 
 async fn a_linked_cluster_is_told_more_than_one_sidecar_uses() {
     let gateway = Fixture::start().await;
     declare(&gateway, 1, "web.shop").await;
-    let export = Export { service: "web.shop".parse().unwrap(), handle: ServiceHandle(7), to: ExportTo::All };
+    let export = Export {
+        service: "web.shop".parse().unwrap(),
+        handle: ServiceHandle(7),
+        to: ExportTo::All,
+    };
     gateway.state.propose("test", export).await.unwrap();
     serve(&gateway);
     let told = gateway.state.endpoints_for(&"phx".parse().unwrap(), ServiceHandle(7));

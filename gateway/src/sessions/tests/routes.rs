@@ -43,7 +43,8 @@ async fn routes_are_told_before_their_service_and_again_when_they_change() {
     let service: ServiceName = SERVICE.parse().unwrap();
     sidecar.say(Subscribe { services: vec![service.clone()] }).await;
     assert_eq!(told(&mut sidecar).await, ["a.shop"]);
-    let view = |message| if let ToSidecar::Service(view) = message { Some(view.name) } else { None };
+    let view =
+        |message| if let ToSidecar::Service(view) = message { Some(view.name) } else { None };
     assert_eq!(sidecar.hear(view).await, service);
 
     // one of another service is nothing to it
@@ -67,7 +68,8 @@ async fn sidecars_of_earlier_releases_get_routes_that_they_can_read() {
     let gateway = Fixture::start().await;
     let text = r#"{ "parentRefs": [{ "name": "payments.shop" }], "rules": [{ "filters": [{ "cors": { "allowOrigins": ["*"] } }] }] }"#;
     let route = Route::from_json(text).unwrap();
-    propose(&gateway, SetRoute { name: "a.shop".parse().unwrap(), route: route.clone().into() }).await;
+    propose(&gateway, SetRoute { name: "a.shop".parse().unwrap(), route: route.clone().into() })
+        .await;
     let earlier = VersionInfo { protocol: ASSIGNMENTS - 1, ..own_version() };
     for (version, expected) in [(earlier, route.for_first_release()), (own_version(), route)] {
         let mut sidecar = of_release(&gateway, version, workload(&gateway)).await;

@@ -1,7 +1,7 @@
-//! The forwarder's tables as the catalog and presence say.
+//! Builds the forwarder's tables from the catalog and presence.
 //!
-//! Workloads and services follow the events of presence, one by one; the catalog brings the rest. Both are written while the soft
-//! state is held, so what is written last is what was read last.
+//! Presence events update workloads and services incrementally, and the catalog supplies the rest.
+//! Both write while holding the soft state lock, so the last write reflects the last read.
 
 use super::resolver::{GatewayNameCache, GatewayReachability, RESOLVE_INTERVAL};
 use crate::state::GatewayState;
@@ -20,17 +20,17 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
-/// Changes of the catalog within this time are made together.
+/// Catalog changes within this time are batched.
 const UPDATE_DEBOUNCE: Duration = Duration::from_millis(5);
-/// The most addresses that a gateway advertises and is probed at.
+/// Maximum number of advertised addresses probed per gateway.
 const MAX_ADDRESSES: usize = 8;
-/// How often it is looked whether a gateway with a name has fallen silent.
+/// How often to check whether a gateway with a DNS name became unresponsive.
 const POLL_INTERVAL: Duration = Duration::from_millis(250);
 
-/// The gateways that answer, those of linked clusters and of this one, and where.
+/// Responsive gateways of this and linked clusters, with their addresses.
 type ResponsiveGateways = FxHashMap<(Option<ClusterId>, NodeId), SocketAddr>;
 
-/// Follows the catalog.
+/// Keeps the tables in sync with the catalog.
 pub(super) async fn run(state: GatewayState) {
     let stop = state.tasks.token();
     let resolver = GatewayNameCache::default();
@@ -51,7 +51,7 @@ pub(super) async fn run(state: GatewayState) {
     }
 }
 
-/// Follows what presence tells. The caller holds the soft state.
+/// Applies presence events to the tables. The caller holds the soft state lock.
 pub(super) fn apply_presence_events(
     state: &GatewayState,
     presence: &PresenceTracker,
@@ -59,8 +59,9 @@ pub(super) fn apply_presence_events(
 ) {
     if !events.is_empty() {
         let catalog = state.catalog();
-        let scope_of =
-            |service: &ServiceName| catalog.export_of(service).map(|export| export_scope(&catalog, export));
+        let scope_of = |service: &ServiceName| {
+            catalog.export_of(service).map(|export| export_scope(&catalog, export))
+        };
         state.forwarder.update(|inputs| write(inputs, presence, scope_of, events));
     }
 }
@@ -73,7 +74,8 @@ fn export_scope(catalog: &Catalog, export: &ExportRecord) -> ExportScope {
     (export.handle, allowed.map(|link| link.peer.id).collect())
 }
 
-/// Writes what presence says now of everything that the events name, so neither their order nor their number matters.
+/// Writes the current presence of everything the events name, so order and duplicates do not
+/// matter.
 fn write(
     inputs: &mut ForwarderInputs,
     presence: &PresenceTracker,
@@ -100,13 +102,15 @@ fn write(
     }
 }
 
-/// The other gateway through which a workload is reached, if any: also where this one reaches it, whose way may fail.
+/// Another gateway that reaches the workload. Set even if this one reaches it, as a fallback.
 fn alternate_gateway(presence: &PresenceTracker, workload: WorkloadId) -> Option<NodeId> {
     presence.other_gateway_of(workload)
 }
 
 fn workloads(presence: &PresenceTracker) -> impl Iterator<Item = (WorkloadId, Option<NodeId>)> {
-    presence.workloads().map(|view| (view.row.workload, alternate_gateway(presence, view.row.workload)))
+    presence
+        .workloads()
+        .map(|view| (view.row.workload, alternate_gateway(presence, view.row.workload)))
 }
 
 fn services(catalog: &Catalog, presence: &PresenceTracker) -> ServiceTargetMap {
@@ -122,8 +126,9 @@ fn service_route(
     service: &ServiceName,
     exported_to: FxHashSet<ClusterId>,
 ) -> ServiceTargets {
-    let healthy =
-        |row: &&Arc<WorkloadRow>| row.service(service).is_some_and(|served| served.health == Health::Healthy);
+    let healthy = |row: &&Arc<WorkloadRow>| {
+        row.service(service).is_some_and(|served| served.health == Health::Healthy)
+    };
     let endpoints = presence.endpoints(service).filter(healthy).map(|row| row.workload).collect();
     ServiceTargets { endpoints, exported_to }
 }
@@ -135,7 +140,8 @@ fn gateway_routes(
 ) -> (LinkRouteMap, SiblingAddrs) {
     let (mut links, mut siblings) = (LinkRouteMap::default(), SiblingAddrs::default());
     let paths = gateway_state.forwarder.paths().into_iter().filter(|path| path.ports_alive > 0);
-    let responsive: ResponsiveGateways = paths.map(|path| ((path.cluster, path.node), path.addr)).collect();
+    let responsive: ResponsiveGateways =
+        paths.map(|path| ((path.cluster, path.node), path.addr)).collect();
     let state = |gateway| {
         if responsive.contains_key(&gateway) {
             GatewayReachability::Responsive
@@ -148,25 +154,34 @@ fn gateway_routes(
         let addrs = |gateway: &GatewayFacts| {
             let (node, key) = (gateway.node, (Some(cluster), gateway.node));
             let addrs = resolver.lookup_all(gateway_state, &gateway.link_addrs, state(key));
-            let others = gateway_state.last_remote_addr(key).into_iter().chain(responsive.get(&key).copied());
+            let others = gateway_state
+                .last_remote_addr(key)
+                .into_iter()
+                .chain(responsive.get(&key).copied());
             probe_addrs(addrs, others).into_iter().map(move |addr| (node, addr))
         };
         let gateways = link.gateways.values().flat_map(addrs).collect();
         let nodes = link.gateways.keys().copied().collect();
         links.insert(cluster, LinkRoute { key: link.key.0, gateways, nodes });
     }
-    for gateway in gateway_state.gateways().iter().filter(|gateway| gateway.node != gateway_state.node.id()) {
+    for gateway in
+        gateway_state.gateways().iter().filter(|gateway| gateway.node != gateway_state.node.id())
+    {
         let key = (None, gateway.node);
         let addrs = resolver.lookup_all(gateway_state, &gateway.cluster_addrs, state(key));
-        let others = gateway_state.last_remote_addr(key).into_iter().chain(responsive.get(&key).copied());
+        let others =
+            gateway_state.last_remote_addr(key).into_iter().chain(responsive.get(&key).copied());
         siblings.insert(gateway.node, probe_addrs(addrs, others));
     }
     (links, siblings)
 }
 
-/// The addresses at which a gateway is probed, each once: the first of those that it advertises, and all `others`. One that answers is among
-/// them, so that it is used until the gateway answers at a new one.
-fn probe_addrs(advertised: Vec<SocketAddr>, others: impl IntoIterator<Item = SocketAddr>) -> Vec<SocketAddr> {
+/// The distinct addresses to probe: the first few advertised ones and all `others`. These include
+/// the address that currently responds, so it stays in use until a new one does.
+fn probe_addrs(
+    advertised: Vec<SocketAddr>,
+    others: impl IntoIterator<Item = SocketAddr>,
+) -> Vec<SocketAddr> {
     let mut seen = FxHashSet::default();
     let mut addrs: Vec<SocketAddr> =
         advertised.into_iter().filter(|addr| seen.insert(*addr)).take(MAX_ADDRESSES).collect();
@@ -178,16 +193,16 @@ fn probe_addrs(advertised: Vec<SocketAddr>, others: impl IntoIterator<Item = Soc
     addrs
 }
 
-/// The exports that were written last.
+/// The exports last written to the tables.
 #[derive(Debug, Default)]
 struct PublishedExports {
-    /// The revision that they are of.
+    /// Their catalog revision.
     at: Option<Revision>,
     handles: FxHashMap<ServiceName, ServiceHandle>,
 }
 
 impl PublishedExports {
-    /// Writes what changed since the last time: of what the registry names, or of all if links changed, too.
+    /// Writes the exports that changed since the last call, or all of them if a link changed.
     fn write(
         &mut self,
         state: &GatewayState,
@@ -201,7 +216,8 @@ impl PublishedExports {
             None => EventReplay::Snapshot,
         };
         let Some(changed) = changed_services(events) else {
-            self.handles = catalog.exports().map(|export| (export.service.clone(), export.handle)).collect();
+            self.handles =
+                catalog.exports().map(|export| (export.service.clone(), export.handle)).collect();
             return inputs.replace_services(services(catalog, presence));
         };
         for name in changed {
@@ -213,14 +229,15 @@ impl PublishedExports {
             if let Some(old) = old.filter(|old| export.is_none_or(|export| export.handle != *old)) {
                 inputs.remove_service(old);
             }
-            if let Some((handle, exported_to)) = export.map(|export| export_scope(catalog, export)) {
+            if let Some((handle, exported_to)) = export.map(|export| export_scope(catalog, export))
+            {
                 inputs.set_service(handle, service_route(presence, &name, exported_to));
             }
         }
     }
 }
 
-/// The services that `events` name; nothing if any service may have changed.
+/// The services that `events` name, or `None` if any service may have changed.
 fn changed_services(events: EventReplay) -> Option<BTreeSet<ServiceName>> {
     let EventReplay::Deltas(events) = events else { return None };
     let mut services = BTreeSet::new();
@@ -238,7 +255,8 @@ fn changed_services(events: EventReplay) -> Option<BTreeSet<ServiceName>> {
     Some(services)
 }
 
-/// Writes what the catalog says. Workloads are looked at only when the keys are others: their tags are made with them.
+/// Writes the catalog to the tables. Workloads are only rewritten if the keys changed, because
+/// their tags derive from the keys.
 fn publish(
     state: &GatewayState,
     catalog: &Catalog,
@@ -246,8 +264,9 @@ fn publish(
     exports: &mut PublishedExports,
 ) {
     let keys = state.cid_keys(catalog);
-    let probe_keys =
-        catalog.cluster().map(|c| c.probe_keys.iter().map(|(&epoch, key)| (epoch, key.0)).collect());
+    let probe_keys = catalog
+        .cluster()
+        .map(|c| c.probe_keys.iter().map(|(&epoch, key)| (epoch, key.0)).collect());
     let soft = state.soft();
     state.forwarder.update(|inputs| {
         if inputs.set_keys(keys) {

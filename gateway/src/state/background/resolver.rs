@@ -1,7 +1,7 @@
-//! What names of other gateways resolve to.
+//! Resolves and caches the DNS names of other gateways.
 //!
-//! Nobody waits for an answer: a name that is not known, or not lately, is asked for in a task of its own, and the tables are made
-//! again when it has another answer. A name keeps its last answer when nobody knows it.
+//! Cache lookups never block. A missing or expired name is resolved in its own task, and the tables
+//! are rebuilt if the result changes. If resolution fails, the last result is kept.
 
 use crate::state::GatewayState;
 use causeway_model::HostPort;
@@ -12,23 +12,24 @@ use std::time::{Duration, Instant};
 
 const LOG_TARGET: &str = "causeway_gateway::hub::drive::names";
 
-/// How long a name server has to answer.
 const RESOLVE_TIMEOUT: Duration = Duration::from_secs(2);
-/// The most names that are kept.
+/// Maximum number of cached names.
 const MAX_NAMES: usize = 16_384;
-/// How often the name of a gateway that answers is resolved anew.
+/// Refresh interval for the name of a responsive gateway.
 pub(super) const RESOLVE_INTERVAL: Duration = Duration::from_secs(30);
-/// How often that of a gateway that has fallen silent is, at first and after a while: it may come back at another address.
-const UNRESPONSIVE_BACKOFF: (Duration, Duration) = (Duration::from_millis(250), Duration::from_secs(4));
+/// Initial and maximum refresh interval for an unresponsive gateway, which may return at another
+/// address.
+const UNRESPONSIVE_BACKOFF: (Duration, Duration) =
+    (Duration::from_millis(250), Duration::from_secs(4));
 
-/// Whether a gateway answers.
+/// Whether a gateway responds to probes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum GatewayReachability {
     Responsive,
     Unresponsive,
 }
 
-/// The names and their addresses; clones share them.
+/// Cached addresses by name. Clones share the cache.
 #[derive(Clone, Default)]
 pub(super) struct GatewayNameCache(Arc<Mutex<FxHashMap<String, CachedGatewayName>>>);
 
@@ -36,23 +37,23 @@ pub(super) struct GatewayNameCache(Arc<Mutex<FxHashMap<String, CachedGatewayName
 struct CachedGatewayName {
     addrs: Vec<SocketAddr>,
     last_query: Option<Instant>,
-    /// How often it was asked for since its gateway fell silent.
+    /// Number of queries since the gateway became unresponsive.
     unresponsive_queries: u32,
-    /// Nobody knew it the last time.
+    /// Whether the last query failed.
     failed: bool,
 }
 
 impl CachedGatewayName {
-    /// Whether it is time to ask, which then counts as done.
+    /// Returns whether a query is due, and if so marks it as sent.
     fn take_due(&mut self, now: Instant, reachability: GatewayReachability) -> bool {
         if reachability == GatewayReachability::Responsive {
             self.unresponsive_queries = 0;
         }
         let wait = match reachability {
             GatewayReachability::Responsive => RESOLVE_INTERVAL,
-            GatewayReachability::Unresponsive => {
-                (UNRESPONSIVE_BACKOFF.0 * (1 << self.unresponsive_queries.min(8))).min(UNRESPONSIVE_BACKOFF.1)
-            }
+            GatewayReachability::Unresponsive => (UNRESPONSIVE_BACKOFF.0
+                * (1 << self.unresponsive_queries.min(8)))
+            .min(UNRESPONSIVE_BACKOFF.1),
         };
         let due = self.last_query.is_none_or(|at| now.saturating_duration_since(at) >= wait);
         if due {
@@ -70,12 +71,12 @@ impl GatewayNameCache {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Whether no name was ever asked for.
+    /// Whether no name has been looked up yet.
     pub(super) fn is_empty(&self) -> bool {
         self.lock().is_empty()
     }
 
-    /// The addresses of a gateway that advertises `addrs`, in their order.
+    /// The cached socket addresses for `addrs`, in order.
     pub(super) fn lookup_all(
         &self,
         state: &GatewayState,
@@ -83,7 +84,8 @@ impl GatewayNameCache {
         reachability: GatewayReachability,
     ) -> Vec<SocketAddr> {
         let cached = |addr: &HostPort| {
-            addr.socket_addr().map_or_else(|| self.lookup(state, addr, reachability), |addr| vec![addr])
+            addr.socket_addr()
+                .map_or_else(|| self.lookup(state, addr, reachability), |addr| vec![addr])
         };
         addrs.iter().flat_map(cached).collect()
     }
@@ -100,7 +102,10 @@ impl GatewayNameCache {
         }
         let cached = names.entry(addr.to_string()).or_default();
         if cached.take_due(Instant::now(), reachability) {
-            state.tasks.spawn(format!("resolve {addr}"), self.clone().refresh(state.clone(), addr.clone()));
+            state.tasks.spawn(
+                format!("resolve {addr}"),
+                self.clone().refresh(state.clone(), addr.clone()),
+            );
         }
         cached.addrs.clone()
     }
@@ -125,7 +130,7 @@ impl GatewayNameCache {
     }
 }
 
-/// What `addr` resolves to, within [`RESOLVE_TIMEOUT`]; nothing when nobody knows.
+/// Resolves `addr` within [`RESOLVE_TIMEOUT`]. Logs a failure and returns no addresses.
 pub(super) async fn resolve_or_warn(addr: &HostPort) -> Vec<SocketAddr> {
     resolve(addr).await.unwrap_or_else(|cause| {
         warn_unresolved(addr, &cause);
@@ -133,7 +138,7 @@ pub(super) async fn resolve_or_warn(addr: &HostPort) -> Vec<SocketAddr> {
     })
 }
 
-/// The addresses in ascending order: resolvers rotate their answers, which is no change.
+/// Resolves `addr` and sorts the result, so that round-robin DNS does not look like a change.
 async fn resolve(addr: &HostPort) -> Result<Vec<SocketAddr>, String> {
     match tokio::time::timeout(RESOLVE_TIMEOUT, causeway_transport::resolve(addr)).await {
         Ok(Ok(addrs)) if addrs.is_empty() => Err("the name has no address".to_owned()),
@@ -143,12 +148,14 @@ async fn resolve(addr: &HostPort) -> Result<Vec<SocketAddr>, String> {
             Ok(addrs)
         }
         Ok(Err(error)) => Err(error.to_string()),
-        Err(_) => Err(format!("the name server does not answer within {} s", RESOLVE_TIMEOUT.as_secs())),
+        Err(_) => {
+            Err(format!("the name server did not respond within {} s", RESOLVE_TIMEOUT.as_secs()))
+        }
     }
 }
 
 fn warn_unresolved(addr: &HostPort, cause: &str) {
-    tracing::warn!(target: LOG_TARGET, address = %addr, cause, "the address of a gateway does not resolve");
+    tracing::warn!(target: LOG_TARGET, address = %addr, cause, "cannot resolve a gateway address");
 }
 
 #[cfg(test)]

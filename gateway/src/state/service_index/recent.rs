@@ -1,14 +1,14 @@
-//! When each service last changed: its endpoints, their health, or what a linked cluster offers of it.
+//! When each service's endpoints, health or remote offers last changed.
 
 use causeway_model::ServiceName;
 use std::collections::HashMap;
 use std::time::{Duration, Instant};
 
-/// For how long it is remembered.
+/// How long a change is remembered.
 pub(crate) const RETENTION: Duration = Duration::from_secs(24 * 3600);
-/// How often what is older is forgotten.
+/// How often expired entries are removed.
 const SWEEP_INTERVAL: Duration = Duration::from_secs(3600);
-/// Of how many services it is remembered at most: linked clusters may offer others all the time.
+/// Maximum number of services tracked. Linked clusters could keep offering new ones.
 const MAX_SERVICES: usize = 1 << 18;
 
 /// The services that changed within [`RETENTION`].
@@ -19,7 +19,7 @@ pub(super) struct RecentChanges {
 }
 
 impl RecentChanges {
-    /// Notes that `name` changed `now`.
+    /// Records that `name` changed at `now`.
     pub(super) fn record(&mut self, now: Instant, name: &ServiceName) {
         if now.duration_since(*self.swept.get_or_insert(now)) >= SWEEP_INTERVAL {
             self.swept = Some(now);
@@ -48,7 +48,8 @@ mod tests {
         let [first, second]: [ServiceName; 2] = ["a.b", "c.d"].map(|name| name.parse().unwrap());
         recent.record(start, &first);
         assert!(
-            recent.contains(start + RETENTION - SWEEP_INTERVAL, &first) && !recent.contains(start, &second)
+            recent.contains(start + RETENTION - SWEEP_INTERVAL, &first)
+                && !recent.contains(start, &second)
         );
         assert!(!recent.contains(start + RETENTION, &first));
         recent.record(start + RETENTION, &second);

@@ -1,6 +1,8 @@
 use super::*;
 use crate::state::fixture::{Fixture, SOON};
-use causeway_catalog::{CreateToken, EstablishLink, LinkKey, MergeRule, ServiceDeclaration, TokenKind};
+use causeway_catalog::{
+    CreateToken, EstablishLink, LinkKey, MergeRule, ServiceDeclaration, TokenKind,
+};
 use causeway_model::{ClusterFacts, ClusterId, PortSet, Revision};
 use tokio::time::timeout;
 
@@ -11,7 +13,8 @@ fn name(text: &str) -> VipName {
 /// Declares the service, by a token.
 async fn declare(gateway: &Fixture, id: u64, service: &str) {
     let identity = format!("spiffe://{}/ns/shop/sa/web", gateway.state.node.cluster().trust_domain);
-    let services = vec![ServiceDeclaration { name: service.parse().unwrap(), ports: PortSet::default() }];
+    let services =
+        vec![ServiceDeclaration { name: service.parse().unwrap(), ports: PortSet::default() }];
     let kind = TokenKind::Workload { identity: identity.parse().unwrap(), services };
     let expires_at = causeway_runtime::clock::unix_now() + 600;
     let id = id.to_be_bytes().into();
@@ -78,7 +81,8 @@ async fn many_names_are_a_few_commands() {
     let names: Vec<VipName> = (0..1_000).map(|n| name(&format!("s{n}.shop"))).collect();
     let before = gateway.state.registry.revision();
     let answers = allocated(&gateway, &names).await;
-    let numbers: std::collections::BTreeSet<Vip> = answers.into_iter().map(Result::unwrap).collect();
+    let numbers: std::collections::BTreeSet<Vip> =
+        answers.into_iter().map(Result::unwrap).collect();
     assert_eq!(numbers.len(), 1_000);
     let commands = gateway.state.registry.revision().0 - before.0;
     assert!(commands < 20, "{commands} commands");
@@ -124,7 +128,8 @@ fn what_waits_is_bounded_and_who_is_gone_is_forgotten() {
     let desk = VipQueue::default();
     let (answer, answers) = mpsc::channel(1);
     let (kept, _answers) = mpsc::channel(1);
-    let waiter = |answer: &mpsc::Sender<VipOutcome>| VipWaiter { request: 1, reply: answer.clone() };
+    let waiter =
+        |answer: &mpsc::Sender<VipOutcome>| VipWaiter { request: 1, reply: answer.clone() };
     desk.add(name("kept.shop"), waiter(&kept)).unwrap();
     for n in 1..MAX_WAITING {
         desk.add(name(&format!("s{}.shop", n % 3)), waiter(&answer)).unwrap();

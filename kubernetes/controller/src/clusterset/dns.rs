@@ -1,6 +1,7 @@
-//! Answers questions for `clusterset.local`, for pods without sidecars: the DNS server of the Kubernetes cluster forwards that zone here.
+//! DNS server for `clusterset.local`, for pods without sidecars. The cluster DNS forwards that zone
+//! here.
 //!
-//! The answers are those of the `ServiceImport` objects and of the EndpointSlices of headless ones.
+//! Records come from `ServiceImport` objects and from the EndpointSlices of headless imports.
 
 use super::{SERVICE_NAME, SOURCE_CLUSTER};
 use crate::pods::ObjectKey;
@@ -28,13 +29,13 @@ use std::time::Duration;
 const LOG_TARGET: &str = "causeway_controller::clusterset::zone";
 
 const ZONE: &str = "clusterset.local";
-/// How long an answer may be kept, in seconds: as long as that of CoreDNS for a Service.
+/// Record TTL in seconds, the same as CoreDNS uses for Services.
 const TTL: u32 = 5;
-/// How long a connection may be idle, and how many answers may wait on it.
+/// Idle timeout of a TCP connection, and how many responses may be queued on it.
 const TCP_IDLE_TIMEOUT: Duration = Duration::from_secs(10);
 const MAX_QUEUED_RESPONSES: usize = 32;
 
-/// What there is at each name, in lower case and without the last dot.
+/// Records by name, in lower case and without the trailing dot.
 type ClusterSetRecords = HashMap<String, BTreeSet<ClusterSetRecord>>;
 
 /// A record without its name.
@@ -58,7 +59,7 @@ impl ClusterSetRecord {
     }
 }
 
-/// What the names are made of.
+/// The objects from which records are built.
 #[derive(Debug, Default)]
 struct ImportObjects {
     imports: BTreeMap<ObjectKey, Value>,
@@ -74,29 +75,33 @@ impl ImportObjects {
             let at = names.entry(service.clone()).or_default();
             if spec["type"] != "Headless" {
                 let ips = spec["ips"].as_array().into_iter().flatten();
-                at.extend(ips.filter_map(|ip| ip.as_str()?.parse().ok()).map(ClusterSetRecord::Address));
                 at.extend(
-                    ports
-                        .iter()
-                        .map(|(port, _)| ClusterSetRecord::Port { port: *port, target: service.clone() }),
+                    ips.filter_map(|ip| ip.as_str()?.parse().ok()).map(ClusterSetRecord::Address),
                 );
+                at.extend(ports.iter().map(|(port, _)| ClusterSetRecord::Port {
+                    port: *port,
+                    target: service.clone(),
+                }));
                 for (port, prefix) in ports {
                     let at = names.entry(format!("{prefix}.{service}")).or_default();
                     at.insert(ClusterSetRecord::Port { port, target: service.clone() });
                 }
                 continue;
             }
-            let label =
-                |slice: &&EndpointSlice, name: &str| slice.labels().get(name).cloned().unwrap_or_default();
-            let own =
-                self.slices.values().filter(|slice| slice.namespace().as_deref() == Some(&*key.namespace));
+            let label = |slice: &&EndpointSlice, name: &str| {
+                slice.labels().get(name).cloned().unwrap_or_default()
+            };
+            let own = self
+                .slices
+                .values()
+                .filter(|slice| slice.namespace().as_deref() == Some(&*key.namespace));
             for slice in own.filter(|slice| label(slice, SERVICE_NAME) == *key.name) {
                 let cluster = label(&slice, SOURCE_CLUSTER);
                 for endpoint in &slice.endpoints {
                     let ips: Vec<IpAddr> =
                         endpoint.addresses.iter().filter_map(|ip| ip.parse().ok()).collect();
                     let Some(first) = ips.first() else { continue };
-                    // as CoreDNS calls a pod without a name of its own
+                    // CoreDNS names a pod without a hostname in the same way.
                     let host = endpoint.hostname.clone();
                     let host = host.unwrap_or_else(|| first.to_string().replace(['.', ':'], "-"));
                     let pod = format!("{host}.{cluster}.{service}");
@@ -106,11 +111,10 @@ impl ImportObjects {
                         .extend(ips.iter().copied().map(ClusterSetRecord::Address));
                     let at = names.entry(service.clone()).or_default();
                     at.extend(ips.iter().copied().map(ClusterSetRecord::Address));
-                    at.extend(
-                        ports
-                            .iter()
-                            .map(|(port, _)| ClusterSetRecord::Port { port: *port, target: pod.clone() }),
-                    );
+                    at.extend(ports.iter().map(|(port, _)| ClusterSetRecord::Port {
+                        port: *port,
+                        target: pod.clone(),
+                    }));
                 }
             }
         }
@@ -118,7 +122,7 @@ impl ImportObjects {
     }
 }
 
-/// The ports of an import, each with what its own SRV records are called by.
+/// The ports of an import, each with the prefix of its SRV name.
 fn ports(spec: &Value) -> Vec<(u16, String)> {
     let port = |port: &Value| {
         let text = |field: &str| port[field].as_str().unwrap_or_default().to_lowercase();
@@ -138,7 +142,7 @@ impl ClusterSetZone {
         *self.0.write().unwrap_or_else(PoisonError::into_inner) = names;
     }
 
-    /// The records of a name; nothing if nobody has it.
+    /// Looks up the records of a name, or returns an error code.
     fn find(&self, name: &Name, wanted: RecordType) -> Result<Vec<Record>, ResponseCode> {
         let text = name.to_lowercase().to_ascii();
         let text = text.trim_end_matches('.');
@@ -148,8 +152,10 @@ impl ClusterSetZone {
         let names = self.0.read().unwrap_or_else(PoisonError::into_inner);
         match names.get(text) {
             Some(data) => Ok(data.iter().filter_map(|data| data.to_record(name, wanted)).collect()),
-            // a name above others exists (RFC 8020)
-            None if text == ZONE || names.keys().any(|name| name.ends_with(&format!(".{text}"))) => {
+            // An empty non-terminal exists (RFC 8020).
+            None if text == ZONE
+                || names.keys().any(|name| name.ends_with(&format!(".{text}"))) =>
+            {
                 Ok(Vec::new())
             }
             None => Err(ResponseCode::NXDomain),
@@ -177,12 +183,17 @@ impl RequestHandler for ClusterSetZone {
             metadata.response_code = code;
             Vec::new()
         });
-        let response =
-            MessageResponseBuilder::from_message_request(request).build(metadata, &records, [], [], []);
+        let response = MessageResponseBuilder::from_message_request(request).build(
+            metadata,
+            &records,
+            [],
+            [],
+            [],
+        );
         match out.send_response(response).await {
             Ok(info) => info,
             Err(error) => {
-                tracing::debug!(target: LOG_TARGET, %error, "an answer for {ZONE} cannot be sent");
+                tracing::debug!(target: LOG_TARGET, %error, "cannot send a DNS answer for {ZONE}");
                 let counts = hickory_server::proto::op::HeaderCounts::default();
                 hickory_server::proto::op::Header { metadata, counts }.into()
             }
@@ -190,10 +201,10 @@ impl RequestHandler for ClusterSetZone {
     }
 }
 
-/// Answers at `listen` until `tasks` end. `kind` is that of `ServiceImport`.
+/// Serves at `listen` until `tasks` are canceled. `kind` is the `ServiceImport` resource.
 ///
 /// # Errors
-/// An address cannot be had.
+/// An address cannot be bound.
 pub(crate) async fn serve(
     client: Client,
     kind: ApiResource,
@@ -211,7 +222,8 @@ pub(crate) async fn serve(
         );
     }
     let imports = watcher(Api::<DynamicObject>::all_with(client.clone(), &kind), Config::default());
-    let slices = watcher(Api::<EndpointSlice>::all(client), Config::default().labels(SOURCE_CLUSTER));
+    let slices =
+        watcher(Api::<EndpointSlice>::all(client), Config::default().labels(SOURCE_CLUSTER));
     let (imports, slices) = (pin!(imports.default_backoff()), pin!(slices.default_backoff()));
     tokio::select! {
         () = watch_loop(imports, slices, &zone) => {}
@@ -231,10 +243,10 @@ async fn watch_loop(
     let mut known = ImportObjects::default();
     let mut is_changed = false;
     loop {
-        // what comes together is taken together
+        // Batch changes that arrive together.
         let pause = if is_changed { Duration::from_millis(20) } else { Duration::from_secs(3600) };
         tokio::select! {
-            // an error is most often that there is no such kind; the stream waits before it tries again
+            // An error usually means that the CRD is missing. The stream retries with backoff.
             event = imports.next() => if let Some(Ok(event)) = event {
                 let spec = |object: DynamicObject| object.data["spec"].clone();
                 is_changed |= apply_event(event, &mut known.imports, spec);
@@ -251,14 +263,14 @@ async fn watch_loop(
     }
 }
 
-/// Whether something is new.
+/// Applies a watch event. Returns whether the records need rebuilding.
 fn apply_event<K: ResourceExt, V>(
     event: Event<K>,
     known: &mut BTreeMap<ObjectKey, V>,
     value: impl Fn(K) -> V,
 ) -> bool {
     match event {
-        // a list is begun anew
+        // A relist starts.
         Event::Init => known.clear(),
         Event::InitApply(object) | Event::Apply(object) => {
             known.insert(ObjectKey::of(object.meta()), value(object));
@@ -276,15 +288,27 @@ mod tests {
 
     fn zone() -> ClusterSetZone {
         let key = |name: &str| ObjectKey { namespace: "shop".into(), name: name.into() };
-        let port = json!([{ "name": "http", "protocol": "TCP", "port": 80 }, { "name": "dns", "protocol": "UDP", "port": 80 }]);
+        let port = json!([
+            { "name": "http", "protocol": "TCP", "port": 80 },
+            { "name": "dns", "protocol": "UDP", "port": 80 }
+        ]);
         let slice = json!({
-            "metadata": { "namespace": "shop", "labels": { SERVICE_NAME: "db", SOURCE_CLUSTER: "phx" } }, "addressType": "IPv4",
-            "endpoints": [{ "addresses": ["10.0.0.7"], "hostname": "db-0" }, { "addresses": ["10.0.0.8"] }],
+            "metadata": {
+                "namespace": "shop", "labels": { SERVICE_NAME: "db", SOURCE_CLUSTER: "phx" }
+            },
+            "addressType": "IPv4",
+            "endpoints": [
+                { "addresses": ["10.0.0.7"], "hostname": "db-0" }, { "addresses": ["10.0.0.8"] }
+            ],
         });
         let imports = ImportObjects {
             imports: [
-                (key("orders"), json!({ "type": "ClusterSetIP", "ips": ["10.96.0.1"], "ports": port })),
-                (key("db"), json!({ "type": "Headless", "ports": [{ "name": "db", "protocol": "TCP", "port": 5432 }] })),
+                (key("orders"), json!({
+                    "type": "ClusterSetIP", "ips": ["10.96.0.1"], "ports": port
+                })),
+                (key("db"), json!({
+                    "type": "Headless", "ports": [{ "name": "db", "protocol": "TCP", "port": 5432 }]
+                })),
             ]
             .into(),
             slices: [(key("db-phx"), serde_json::from_value(slice).unwrap())].into(),
@@ -315,13 +339,17 @@ mod tests {
         assert_eq!(found("db-0.phx.db.shop.svc.clusterset.local.", RecordType::A), "10.0.0.7");
         assert_eq!(
             found("db.shop.svc.clusterset.local.", RecordType::SRV),
-            "0 100 5432 10-0-0-8.phx.db.shop.svc.clusterset.local. 0 100 5432 db-0.phx.db.shop.svc.clusterset.local."
+            "0 100 5432 10-0-0-8.phx.db.shop.svc.clusterset.local. 0 100 5432 \
+             db-0.phx.db.shop.svc.clusterset.local."
         );
     }
 
     #[test]
     fn other_names_are_told_apart() {
-        assert_eq!(ask("web.shop.svc.clusterset.local.", RecordType::A), Err(ResponseCode::NXDomain));
+        assert_eq!(
+            ask("web.shop.svc.clusterset.local.", RecordType::A),
+            Err(ResponseCode::NXDomain)
+        );
         assert_eq!(ask("shop.svc.clusterset.local.", RecordType::A), Ok(Vec::new()));
         assert_eq!(ask("example.com.", RecordType::A), Err(ResponseCode::Refused));
     }

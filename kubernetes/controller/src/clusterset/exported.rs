@@ -1,4 +1,4 @@
-//! What a cluster says of a Service that it exports: the other clusters get it as JSON.
+//! The description of an exported Service, which other clusters receive as JSON.
 
 use k8s_openapi::api::core::v1::{Service, ServicePort};
 use k8s_openapi::api::discovery::v1::EndpointSlice;
@@ -8,17 +8,17 @@ use serde_json::Value;
 use std::collections::BTreeMap;
 use std::net::IpAddr;
 
-/// All of a cluster, by `SERVICE.NAMESPACE`.
+/// A cluster's exported Services, by `SERVICE.NAMESPACE`.
 pub(crate) type ExportedServices = BTreeMap<String, ExportedService>;
 
-/// The most endpoints of a headless Service that are told: more would make too long a text.
+/// Maximum number of endpoints described for a headless Service, to bound the size.
 const MAX_ENDPOINTS: usize = 64;
 
-/// A Service, as far as others have to know it.
+/// The parts of a Service that other clusters need.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase", default)]
 pub(crate) struct ExportedService {
-    /// When it was exported, in seconds since 1970. Where clusters differ, the oldest export counts.
+    /// Export time in Unix seconds. The oldest export wins a conflict.
     pub(crate) since: i64,
     pub(crate) headless: bool,
     pub(crate) ports: Vec<ExportedPort>,
@@ -36,12 +36,12 @@ pub(crate) struct ExportedService {
     pub(crate) labels: BTreeMap<String, String>,
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
     pub(crate) annotations: BTreeMap<String, String>,
-    /// Those of a headless Service that take requests.
+    /// The ready endpoints, if the Service is headless.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub(crate) endpoints: Vec<ExportedEndpoint>,
 }
 
-/// A port, with the fields that a `ServiceImport` has for it.
+/// A port, with the fields of a `ServiceImport` port.
 #[derive(Clone, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase", default)]
 pub(crate) struct ExportedPort {
@@ -62,7 +62,7 @@ pub(crate) struct ExportedEndpoint {
 }
 
 impl ExportedService {
-    /// Of a Service; its export and its endpoints are to be added.
+    /// Describes a Service, without its export metadata and endpoints.
     pub(crate) fn of(service: &Service) -> Self {
         let spec = service.spec.clone().unwrap_or_default();
         let port = |port: &ServicePort| {
@@ -87,7 +87,7 @@ impl ExportedService {
         }
     }
 
-    /// With what its `ServiceExport` says, and with these endpoints.
+    /// Adds the metadata of its `ServiceExport` and these endpoints.
     pub(crate) fn with_export(
         &self,
         export: &ExportMetadata,
@@ -100,7 +100,7 @@ impl ExportedService {
     }
 }
 
-/// What a `ServiceExport` says.
+/// The creation time, labels and annotations from a `ServiceExport`.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct ExportMetadata {
     since: i64,
@@ -109,22 +109,28 @@ pub(crate) struct ExportMetadata {
 }
 
 impl ExportMetadata {
-    /// With the `data` of the object.
+    /// Reads it from an object's `metadata` and `data`.
     pub(crate) fn of(metadata: &ObjectMeta, data: &Value) -> Self {
         let texts = |field: &str| {
             let all = data.pointer(&format!("/spec/{field}")).and_then(Value::as_object);
-            let text = |(name, value): (&String, &Value)| Some((name.clone(), value.as_str()?.to_owned()));
+            let text =
+                |(name, value): (&String, &Value)| Some((name.clone(), value.as_str()?.to_owned()));
             all.into_iter().flatten().filter_map(text).collect()
         };
         Self {
-            since: metadata.creation_timestamp.as_ref().map(|time| time.0.as_second()).unwrap_or_default(),
+            since: metadata
+                .creation_timestamp
+                .as_ref()
+                .map(|time| time.0.as_second())
+                .unwrap_or_default(),
             labels: texts("exportedLabels"),
             annotations: texts("exportedAnnotations"),
         }
     }
 }
 
-/// The endpoints of a headless Service that take requests; none of others, whose clients need not know them.
+/// The ready endpoints of a headless Service. Empty for other Services, whose clients do not need
+/// them.
 pub(crate) fn endpoints(slice: &EndpointSlice) -> Vec<ExportedEndpoint> {
     const HEADLESS: &str = "service.kubernetes.io/headless";
     if !slice.metadata.labels.as_ref().is_some_and(|labels| labels.contains_key(HEADLESS)) {
@@ -149,22 +155,30 @@ mod tests {
     #[test]
     fn what_is_told_is_read_back() {
         let spec = json!({
-            "clusterIP": "None", "sessionAffinity": "ClientIP", "sessionAffinityConfig": { "clientIP": { "timeoutSeconds": 10 } },
-            "ports": [{ "name": "db", "port": 5432, "appProtocol": "postgres" }], "ipFamilies": ["IPv4"], "trafficDistribution": "PreferClose",
+            "clusterIP": "None", "sessionAffinity": "ClientIP",
+            "sessionAffinityConfig": { "clientIP": { "timeoutSeconds": 10 } },
+            "ports": [{ "name": "db", "port": 5432, "appProtocol": "postgres" }],
+            "ipFamilies": ["IPv4"], "trafficDistribution": "PreferClose",
         });
-        let service: Service = serde_json::from_value(json!({ "metadata": {}, "spec": spec })).unwrap();
+        let service: Service =
+            serde_json::from_value(json!({ "metadata": {}, "spec": spec })).unwrap();
         let metadata =
             serde_json::from_value(json!({ "creationTimestamp": "1970-01-02T00:00:00Z" })).unwrap();
-        let export = ExportMetadata::of(&metadata, &json!({ "spec": { "exportedLabels": { "team": "a" } } }));
+        let export = ExportMetadata::of(
+            &metadata,
+            &json!({ "spec": { "exportedLabels": { "team": "a" } } }),
+        );
         let slice: EndpointSlice = serde_json::from_value(json!({
-            "metadata": { "labels": { "service.kubernetes.io/headless": "" } }, "addressType": "IPv4",
+            "metadata": { "labels": { "service.kubernetes.io/headless": "" } },
+            "addressType": "IPv4",
             "endpoints": [
                 { "addresses": ["10.0.0.7"], "hostname": "db-0", "conditions": { "ready": true } },
                 { "addresses": ["10.0.0.8"], "conditions": { "ready": false } },
             ],
         }))
         .unwrap();
-        let told = ExportedService::of(&service).with_export(&export, endpoints(&slice).into_iter());
+        let told =
+            ExportedService::of(&service).with_export(&export, endpoints(&slice).into_iter());
         assert_eq!((told.since, told.headless, told.endpoints.len()), (86_400, true, 1));
         let text = serde_json::to_value(&told).unwrap();
         assert_eq!(
@@ -174,7 +188,8 @@ mod tests {
         assert_eq!(serde_json::from_value::<ExportedService>(text).unwrap(), told);
         // a later release may say more, and an earlier one less
         let other =
-            serde_json::from_value::<ExportedService>(json!({ "since": 7, "colour": "blue" })).unwrap();
+            serde_json::from_value::<ExportedService>(json!({ "since": 7, "colour": "blue" }))
+                .unwrap();
         assert_eq!(other.since, 7);
     }
 }

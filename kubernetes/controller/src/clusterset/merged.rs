@@ -1,6 +1,6 @@
-//! One service of what several clusters say of it. Pure.
+//! Merges several clusters' descriptions of a service. Does no I/O.
 //!
-//! Where they differ, the cluster that exported it first is right, and each `ServiceExport` says what the difference is.
+//! The oldest export wins a conflict, and each `ServiceExport` reports the conflict in its status.
 
 use super::{ExportedPort, ExportedService};
 use std::collections::{BTreeMap, BTreeSet};
@@ -8,17 +8,18 @@ use std::collections::{BTreeMap, BTreeSet};
 /// A service of the cluster set.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct ClusterSetService {
-    /// As the first cluster has it, with the ports of all.
+    /// The oldest export, with the ports of all clusters.
     pub(crate) service: ExportedService,
-    /// The clusters whose endpoints belong to it.
+    /// The clusters that contribute endpoints.
     pub(crate) clusters: BTreeMap<String, ExportedService>,
-    /// In what they differ, as reasons of the condition `Conflict`.
+    /// Reasons for the `Conflict` condition.
     pub(crate) conflicts: Vec<&'static str>,
 }
 
-/// Merges what `clusters` say; nothing if none says anything.
+/// Merges the descriptions of `clusters`; `None` if there are none.
 pub(crate) fn merge(clusters: BTreeMap<String, ExportedService>) -> Option<ClusterSetService> {
-    let (first, _) = clusters.iter().min_by_key(|(cluster, service)| (service.since, (*cluster).clone()))?;
+    let (first, _) =
+        clusters.iter().min_by_key(|(cluster, service)| (service.since, (*cluster).clone()))?;
     let first = clusters.get(first)?.clone();
     let mut service = first.clone();
     let mut by_age: Vec<(&String, &ExportedService)> = clusters.iter().collect();
@@ -40,7 +41,10 @@ pub(crate) fn merge(clusters: BTreeMap<String, ExportedService>) -> Option<Clust
     let conflicts = [
         ("TypeConflict", differ(&|other| other.headless != first.headless)),
         ("PortConflict", differ(&|other| ports(other) != ports(&first))),
-        ("SessionAffinityConflict", differ(&|other| other.session_affinity != first.session_affinity)),
+        (
+            "SessionAffinityConflict",
+            differ(&|other| other.session_affinity != first.session_affinity),
+        ),
         (
             "SessionAffinityConfigConflict",
             differ(&|other| other.session_affinity_config != first.session_affinity_config),
@@ -56,9 +60,14 @@ pub(crate) fn merge(clusters: BTreeMap<String, ExportedService>) -> Option<Clust
             differ(&|other| other.traffic_distribution != first.traffic_distribution),
         ),
     ];
-    let conflicts = conflicts.into_iter().filter(|(_, differs)| *differs).map(|(reason, _)| reason).collect();
+    let conflicts =
+        conflicts.into_iter().filter(|(_, differs)| *differs).map(|(reason, _)| reason).collect();
     let is_alike = |(_, other): &(String, ExportedService)| other.headless == first.headless;
-    Some(ClusterSetService { service, conflicts, clusters: clusters.into_iter().filter(is_alike).collect() })
+    Some(ClusterSetService {
+        service,
+        conflicts,
+        clusters: clusters.into_iter().filter(is_alike).collect(),
+    })
 }
 
 #[cfg(test)]
@@ -89,7 +98,10 @@ mod tests {
             (vec![port("http", 80), port("grpc", 90)], vec!["PortConflict"])
         );
         let other = merged(service(2, &[("http", 81)]), service(1, &[("http", 80)]));
-        assert_eq!((other.service.ports, other.conflicts), (vec![port("http", 80)], vec!["PortConflict"]));
+        assert_eq!(
+            (other.service.ports, other.conflicts),
+            (vec![port("http", 80)], vec!["PortConflict"])
+        );
     }
 
     #[test]

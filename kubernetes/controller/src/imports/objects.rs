@@ -1,7 +1,8 @@
-//! What an import looks like in Kubernetes.
+//! Builds the Kubernetes objects for an import.
 
 use crate::clusterset::{
-    ClusterSetService, ExportedPort, ExportedService, SERVICE_NAME as CLUSTERSET_NAME, SOURCE_CLUSTER,
+    ClusterSetService, ExportedPort, ExportedService, SERVICE_NAME as CLUSTERSET_NAME,
+    SOURCE_CLUSTER,
 };
 use crate::install_scope::FIELD_MANAGER;
 use crate::pods::SERVICE_NAME;
@@ -16,17 +17,17 @@ use std::collections::BTreeMap;
 use std::net::IpAddr;
 use std::ops::RangeInclusive;
 
-/// The label of everything that is made for an import.
+/// Label on every object created for an import.
 pub(super) const IMPORTED_LABEL: &str = "causeway.mesh/imported";
-/// The annotation of an EndpointSlice with the service that it leads to.
+/// EndpointSlice annotation with the name of the imported service.
 const SERVICE_ANNOTATION: &str = "causeway.mesh/service";
-/// The annotation of a `ServiceImport` with the name that its Service is to have.
+/// `ServiceImport` annotation that sets the name of the derived Service.
 pub(super) const NAME_ANNOTATION: &str = "causeway.mesh/service-name";
-/// What follows the name of the service otherwise.
+/// Default suffix of the derived Service's name.
 const SUFFIX: &str = "-clusterset";
-/// The ports that proxies have for imports.
+/// The range of proxy ports for imports.
 const PORTS: RangeInclusive<u16> = 20_000..=29_999;
-/// The longest name of a port, without the number that follows it.
+/// Maximum length of a port name, without the appended number.
 const MAX_PORT_NAME: usize = 50;
 
 /// A service of the cluster set.
@@ -39,21 +40,23 @@ pub(super) struct ClusterSetImport {
     merged: ClusterSetService,
 }
 
-/// Which port proxies have for each port of each service.
+/// The proxy port allocated to each service port.
 #[derive(Debug, Default)]
 pub(super) struct ProxyPorts(BTreeMap<(String, u16), u16>);
 
 impl ProxyPorts {
-    /// With those that are in use.
+    /// Starts with the ports already in use.
     pub(super) fn from_listeners(listeners: impl Iterator<Item = ListenerAssignment>) -> Self {
         Self(
             listeners
-                .map(|from_listeners| ((from_listeners.service, from_listeners.port), from_listeners.listen))
+                .map(|from_listeners| {
+                    ((from_listeners.service, from_listeners.port), from_listeners.listen)
+                })
                 .collect(),
         )
     }
 
-    /// That for a port of a service; nothing if all are taken.
+    /// Returns or allocates the proxy port for a service port; `None` if all are taken.
     fn allocate(&mut self, service: &str, port: u16) -> Option<u16> {
         let key = (service.to_owned(), port);
         if let Some(from_listeners) = self.0.get(&key) {
@@ -66,11 +69,11 @@ impl ProxyPorts {
     }
 }
 
-/// The ports that proxies are to have because of an EndpointSlice; nothing if that is not one of an import.
+/// The proxy listeners that an EndpointSlice requires; `None` if it does not belong to an import.
 pub(crate) fn listeners(slice: &EndpointSlice) -> Option<Vec<ListenerAssignment>> {
     let service = slice.annotations().get(SERVICE_ANNOTATION)?;
     let listener = |port: &EndpointPort| {
-        // http-80
+        // The name ends in the service port, as in `http-80`.
         let number = port.name.as_deref()?.rsplit('-').next()?.parse().ok()?;
         let listen = u16::try_from(port.port?).ok()?;
         Some(ListenerAssignment { listen, service: service.clone(), port: number })
@@ -78,7 +81,7 @@ pub(crate) fn listeners(slice: &EndpointSlice) -> Option<Vec<ListenerAssignment>
     Some(slice.ports.iter().flatten().filter_map(listener).collect())
 }
 
-/// What is known of a service that a cluster offers without describing it.
+/// Describes a service from its offer, for clusters that send no description.
 pub(super) fn from_offer(offer: &OfferInfo) -> ExportedService {
     let port = |port: &String| {
         let (number, protocol) = port.split_once('/').unwrap_or((port, "tcp"));
@@ -92,11 +95,11 @@ pub(super) fn from_offer(offer: &OfferInfo) -> ExportedService {
         })
     };
     let ports = offer.ports.iter().filter_map(port).collect();
-    // any description is older
+    // Any real description takes precedence.
     ExportedService { since: i64::MAX, ports, ..ExportedService::default() }
 }
 
-/// What the port of the derived Service is called: `listeners` reads the number.
+/// The port name in the derived Service. `listeners` parses the number from it.
 fn port_name(port: &ExportedPort) -> String {
     let name: String = port.name.chars().take(MAX_PORT_NAME).collect();
     match name.trim_end_matches('-') {
@@ -105,7 +108,7 @@ fn port_name(port: &ExportedPort) -> String {
     }
 }
 
-/// Datagrams need a sidecar.
+/// Proxies handle only TCP; UDP needs a sidecar.
 fn is_tcp(port: &&ExportedPort) -> bool {
     port.protocol == "TCP"
 }
@@ -121,17 +124,17 @@ impl ClusterSetImport {
         &self.merged.conflicts
     }
 
-    /// Whether pods without sidecars call it by an address of its own.
+    /// Whether it gets a derived Service for pods without sidecars.
     pub(super) fn has_service(&self) -> bool {
         !self.merged.service.headless && self.merged.service.ports.iter().any(|port| is_tcp(&port))
     }
 
-    /// What the Service for pods without sidecars is called.
+    /// The name of the derived Service.
     pub(super) fn service_name(&self, wanted: Option<&str>) -> String {
         wanted.map_or_else(|| format!("{}{SUFFIX}", self.name), str::to_owned)
     }
 
-    /// What tells whether its objects are as they should be.
+    /// A value that changes whenever the objects need updating.
     pub(super) fn fingerprint(&self) -> Value {
         let clusters: Vec<_> = self.merged.clusters.iter().collect();
         json!([self.merged.service, clusters])
@@ -159,7 +162,7 @@ impl ClusterSetImport {
         }
     }
 
-    /// A Service without pods.
+    /// The derived Service, which has no selector.
     pub(super) fn derived_service(&self, name: &str, owner: &OwnerReference) -> Service {
         let port = |port: &ExportedPort| ServicePort {
             name: Some(port_name(port)),
@@ -170,14 +173,14 @@ impl ClusterSetImport {
             ..ServicePort::default()
         };
         let ports = Some(self.merged.service.ports.iter().filter(is_tcp).map(port).collect());
-        // an address of each family that the Kubernetes cluster has
+        // Request an address of each family that the cluster supports.
         let ip_family_policy = Some("PreferDualStack".to_owned());
         let spec = Some(ServiceSpec { ports, ip_family_policy, ..ServiceSpec::default() });
         Service { metadata: self.metadata(name, owner), spec, ..Service::default() }
     }
 
-    /// One for each cluster and family: with its pods if the service is headless, and else with the
-    /// proxies that lead there.
+    /// One EndpointSlice per cluster and address family. The endpoints are the pods of a headless
+    /// service, or else the proxies.
     pub(super) fn endpoint_slices(
         &self,
         name: &str,
@@ -189,32 +192,45 @@ impl ClusterSetImport {
             let suffix = if family == SliceFamily::V6 { ".ipv6" } else { "" };
             let mut metadata = self.metadata(&format!("{name}-{cluster}{suffix}"), owner);
             let labels = metadata.labels.get_or_insert_default();
-            labels.insert("endpointslice.kubernetes.io/managed-by".to_owned(), FIELD_MANAGER.to_owned());
+            labels.insert(
+                "endpointslice.kubernetes.io/managed-by".to_owned(),
+                FIELD_MANAGER.to_owned(),
+            );
             labels.insert(CLUSTERSET_NAME.to_owned(), self.name.clone());
             labels.insert(SOURCE_CLUSTER.to_owned(), cluster.clone());
             if exported.headless {
                 return pods(metadata, exported, family);
             }
             labels.insert(SERVICE_NAME.to_owned(), name.to_owned());
-            metadata.annotations = Some([(SERVICE_ANNOTATION.to_owned(), self.service.clone())].into());
+            metadata.annotations =
+                Some([(SERVICE_ANNOTATION.to_owned(), self.service.clone())].into());
             let port = |port: &ExportedPort| {
                 let listen = ports.allocate(&self.service, port.port)?;
                 Some(endpoint_port(port_name(port), "TCP", listen))
             };
-            // where clusters differ, some ports of this one may not count
-            let own =
-                exported.ports.iter().filter(is_tcp).filter(|port| self.merged.service.ports.contains(port));
+            // Skip ports that lost a conflict between clusters.
+            let own = exported
+                .ports
+                .iter()
+                .filter(is_tcp)
+                .filter(|port| self.merged.service.ports.contains(port));
             EndpointSlice {
                 metadata,
                 address_type: family.name().to_owned(),
                 ports: Some(own.filter_map(port).collect()),
-                endpoints: family.select(proxies).map(|proxy| ready_endpoint(&[proxy], None)).collect(),
+                endpoints: family
+                    .select(proxies)
+                    .map(|proxy| ready_endpoint(&[proxy], None))
+                    .collect(),
             }
         };
         let mut slices = Vec::new();
         for (cluster, exported) in &self.merged.clusters {
-            let pods: Vec<IpAddr> =
-                exported.endpoints.iter().flat_map(|endpoint| endpoint.addresses.iter().copied()).collect();
+            let pods: Vec<IpAddr> = exported
+                .endpoints
+                .iter()
+                .flat_map(|endpoint| endpoint.addresses.iter().copied())
+                .collect();
             let families = SliceFamily::present_in(if exported.headless { &pods } else { proxies });
             slices.extend(families.into_iter().map(|family| slice((cluster, exported), family)));
         }
@@ -285,7 +301,7 @@ fn ready_endpoint(addresses: &[IpAddr], hostname: Option<String>) -> Endpoint {
     }
 }
 
-/// A family of addresses, as an EndpointSlice has one.
+/// The address family of an EndpointSlice.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum SliceFamily {
     V4,
@@ -293,10 +309,11 @@ enum SliceFamily {
 }
 
 impl SliceFamily {
-    /// Those that `ips` have; IPv4 if there is none, because the ports of an EndpointSlice count
-    /// without endpoints, too.
+    /// The families in `ips`. Defaults to IPv4, because a slice's ports matter even without
+    /// endpoints.
     fn present_in(ips: &[IpAddr]) -> Vec<Self> {
-        let found = [Self::V4, Self::V6].into_iter().filter(|family| family.select(ips).next().is_some());
+        let found =
+            [Self::V4, Self::V6].into_iter().filter(|family| family.select(ips).next().is_some());
         let found: Vec<Self> = found.collect();
         if found.is_empty() { vec![Self::V4] } else { found }
     }
@@ -313,7 +330,7 @@ impl SliceFamily {
     }
 }
 
-/// The pods of a headless Service, as its cluster told them.
+/// The EndpointSlice for the pods of a headless Service.
 fn pods(metadata: ObjectMeta, exported: &ExportedService, family: SliceFamily) -> EndpointSlice {
     let endpoint = |endpoint: &crate::clusterset::ExportedEndpoint| {
         let of_family: Vec<IpAddr> = family.select(&endpoint.addresses).collect();
@@ -335,7 +352,9 @@ mod tests {
 
     fn import() -> ClusterSetImport {
         let offer = json!({
-            "cluster": "phx", "region": "west", "zones": [], "origin": "imported", "ports": ["80/http", "5432", "53/udp"], "exported_to": [], "identities": [], "endpoints": [],
+            "cluster": "phx", "region": "west", "zones": [], "origin": "imported",
+            "ports": ["80/http", "5432", "53/udp"], "exported_to": [], "identities": [],
+            "endpoints": [],
             "healthy": 1, "total": 1, "stale_for": null,
         });
         let offer: OfferInfo = serde_json::from_value(offer).unwrap();
@@ -347,11 +366,16 @@ mod tests {
     fn an_endpoint_slice_says_where_proxies_listen() {
         let (import, mut ports) = (import(), ProxyPorts::default());
         let proxies = ["10.0.0.7".parse().unwrap()];
-        let slices =
-            import.endpoint_slices("orders-clusterset", &OwnerReference::default(), &proxies, &mut ports);
+        let slices = import.endpoint_slices(
+            "orders-clusterset",
+            &OwnerReference::default(),
+            &proxies,
+            &mut ports,
+        );
         assert_eq!(slices[0].name_any(), "orders-clusterset-phx");
         let told = listeners(&slices[0]).unwrap();
-        let listener = |listen, port| ListenerAssignment { listen, service: "orders.shop".to_owned(), port };
+        let listener =
+            |listen, port| ListenerAssignment { listen, service: "orders.shop".to_owned(), port };
         assert_eq!(told, [listener(20_000, 80), listener(20_001, 5432)]);
         // whoever leads next goes on with these ports
         let mut next = ProxyPorts::from_listeners(told.into_iter());
@@ -367,28 +391,44 @@ mod tests {
         let addresses = |slices: &[EndpointSlice]| -> Vec<String> {
             let text = |slice: &EndpointSlice| {
                 let ips = slice.endpoints.iter().flat_map(|endpoint| endpoint.addresses.clone());
-                format!("{} {} {}", slice.name_any(), slice.address_type, ips.collect::<Vec<_>>().join(","))
+                format!(
+                    "{} {} {}",
+                    slice.name_any(),
+                    slice.address_type,
+                    ips.collect::<Vec<_>>().join(",")
+                )
             };
             slices.iter().map(text).collect()
         };
-        let proxies =
-            |proxies: &[&str]| -> Vec<IpAddr> { proxies.iter().map(|ip| ip.parse().unwrap()).collect() };
+        let proxies = |proxies: &[&str]| -> Vec<IpAddr> {
+            proxies.iter().map(|ip| ip.parse().unwrap()).collect()
+        };
         let of = |import: &ClusterSetImport, given: &[&str]| {
             let owner = OwnerReference::default();
-            addresses(&import.endpoint_slices("x", &owner, &proxies(given), &mut ProxyPorts::default()))
+            addresses(&import.endpoint_slices(
+                "x",
+                &owner,
+                &proxies(given),
+                &mut ProxyPorts::default(),
+            ))
         };
         let both = ["x-phx IPv4 10.0.0.7", "x-phx.ipv6 IPv6 fd00::7,fd00::8"];
         assert_eq!(of(&import(), &["10.0.0.7", "fd00::7", "fd00::8"]), both);
         assert_eq!(of(&import(), &["fd00::7"]), ["x-phx.ipv6 IPv6 fd00::7"]);
         assert_eq!(of(&import(), &[]), ["x-phx IPv4 "]);
         // the slices of a headless Service say where each pod is in one family
-        let endpoint =
-            |ip: &str| crate::clusterset::ExportedEndpoint { hostname: None, addresses: proxies(&[ip]) };
+        let endpoint = |ip: &str| crate::clusterset::ExportedEndpoint {
+            hostname: None,
+            addresses: proxies(&[ip]),
+        };
         let endpoints = vec![endpoint("10.0.0.9"), endpoint("fd00::9")];
         let exported = ExportedService { headless: true, endpoints, ..ExportedService::default() };
         let merged = merge([("phx".to_owned(), exported)].into()).unwrap();
         let headless = ClusterSetImport::new("db.shop".to_owned(), merged).unwrap();
-        assert_eq!(of(&headless, &["10.0.0.7"]), ["x-phx IPv4 10.0.0.9", "x-phx.ipv6 IPv6 fd00::9"]);
+        assert_eq!(
+            of(&headless, &["10.0.0.7"]),
+            ["x-phx IPv4 10.0.0.9", "x-phx.ipv6 IPv6 fd00::9"]
+        );
     }
 
     #[test]
@@ -406,19 +446,29 @@ mod tests {
             hostname: Some("db-0".to_owned()),
             addresses: vec!["10.0.0.9".parse().unwrap()],
         };
-        let exported =
-            ExportedService { headless: true, endpoints: vec![endpoint], ..ExportedService::default() };
+        let exported = ExportedService {
+            headless: true,
+            endpoints: vec![endpoint],
+            ..ExportedService::default()
+        };
         let import = ClusterSetImport::new(
             "db.shop".to_owned(),
             merge([("phx".to_owned(), exported)].into()).unwrap(),
         )
         .unwrap();
         assert!(!import.has_service());
-        let slices =
-            import.endpoint_slices("db", &OwnerReference::default(), &[], &mut ProxyPorts::default());
+        let slices = import.endpoint_slices(
+            "db",
+            &OwnerReference::default(),
+            &[],
+            &mut ProxyPorts::default(),
+        );
         assert_eq!(slices[0].endpoints[0].hostname.as_deref(), Some("db-0"));
         assert_eq!(listeners(&slices[0]), None);
         let object = import.service_import((&[], &[]), &OwnerReference::default());
-        assert_eq!((&object["spec"]["type"], &object["spec"]["ips"]), (&json!("Headless"), &json!([])));
+        assert_eq!(
+            (&object["spec"]["type"], &object["spec"]["ips"]),
+            (&json!("Headless"), &json!([]))
+        );
     }
 }

@@ -1,27 +1,27 @@
-//! The Services of the Kubernetes cluster as the registry is to have them.
+//! The Kubernetes Services as they are declared in the registry.
 
 use super::{EndpointReadiness, ObjectKey, PodServices};
 use crate::clusterset::{ExportMetadata, ExportedServices};
 use std::collections::{BTreeMap, BTreeSet};
 
-/// A Service, and whether it can be called through the mesh.
+/// A Service, and whether it is reachable through the mesh.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct DeclaredService {
-    /// As the mesh writes them: `80/http`.
+    /// Ports in mesh notation: `80/http`.
     pub(crate) ports: Vec<String>,
-    /// The numbers of the ports that have names.
+    /// Port numbers by name.
     pub(crate) port_names: BTreeMap<String, u16>,
-    /// Why nobody can call it there; nothing if somebody can.
+    /// Why the Service is not reachable through the mesh, if it is not.
     pub(crate) unavailable_reason: Option<&'static str>,
-    /// Whether it can never be exported.
+    /// Whether it has the type ExternalName, which cannot be exported.
     pub(crate) is_external: bool,
 }
 
-/// All of them, also those that are not in the mesh.
+/// All Services, including those outside the mesh.
 pub(crate) type DeclaredServices = BTreeMap<ObjectKey, DeclaredService>;
 
 impl PodServices {
-    /// All Services, if something of this has changed since it was last asked.
+    /// Returns all Services if any changed since the last call.
     pub(crate) fn declared(&mut self) -> Option<DeclaredServices> {
         let mut is_new = false;
         for key in std::mem::take(&mut self.stale) {
@@ -38,8 +38,9 @@ impl PodServices {
     fn declare(&self, key: &ObjectKey) -> Option<DeclaredService> {
         let service = self.services.get(key)?;
         let ports = service.ports.iter().flat_map(|port| {
-            let targets: BTreeSet<u16> = self.slices_of(key).filter_map(|slice| slice.target(port)).collect();
-            // those of a headless Service are known by its pods only
+            let targets: BTreeSet<u16> =
+                self.slices_of(key).filter_map(|slice| slice.target(port)).collect();
+            // A headless Service uses the target ports from its EndpointSlices.
             let own = (!service.is_headless).then_some(port.number);
             let all = own.into_iter().chain(targets.into_iter().filter(|_| service.is_headless));
             all.map(|target| service.mesh_port(port, target)).collect::<Vec<_>>()
@@ -56,14 +57,14 @@ impl PodServices {
         })
     }
 
-    /// What linked clusters are to be told of exported Services, if it has changed since it was last asked.
+    /// Returns the descriptions of exported Services if they changed since the last call.
     pub(crate) fn exports(&mut self) -> Option<ExportedServices> {
         if !std::mem::take(&mut self.exports_changed) {
             return None;
         }
         let exported = |(key, export): (&ObjectKey, &BTreeMap<&'static str, ExportMetadata>)| {
             let service = self.services.get(key).filter(|service| !service.is_external)?;
-            // that of the standard says more
+            // Prefer the ServiceExport, which has more metadata.
             let export = export.values().next_back()?;
             let endpoints = self.slices_of(key).flat_map(|slice| slice.endpoints.iter().cloned());
             Some((key.service_name(), service.exported.with_export(export, endpoints)))
@@ -87,14 +88,20 @@ impl PodServices {
             return Some("its pods have no sidecars");
         }
         if self.served_by_proxy(key).is_none() {
-            return Some("it is headless and its pods have no sidecars: add them, or give it a clusterIP");
+            return Some(
+                "it is headless and its pods have no sidecars: add sidecars, or give it a \
+                 clusterIP",
+            );
         }
         if self.proxies.is_empty() {
-            return Some("its pods have no sidecars, and there is no proxy: set proxy.replicas of the chart");
+            return Some(
+                "its pods have no sidecars, and there is no proxy: set proxy.replicas in the chart",
+            );
         }
         let is_served = self.shares().values().flatten().any(|served| served == key);
         (!is_served).then_some(
-            "its pods have no sidecars, and no proxy has room for it: raise proxy.replicas of the chart",
+            "its pods have no sidecars, and all proxies are full: raise proxy.replicas in the \
+             chart",
         )
     }
 }

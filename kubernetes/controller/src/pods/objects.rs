@@ -1,4 +1,4 @@
-//! Services and EndpointSlices, as far as they say what pods serve.
+//! The parts of Services and EndpointSlices that determine assignments.
 
 use super::{ObjectKey, PodUid, SERVICE_NAME};
 use crate::clusterset::{ExportedEndpoint, ExportedService, endpoints};
@@ -11,13 +11,13 @@ use std::net::IpAddr;
 /// A Service.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct KubeService {
-    /// Its own address, unless it is headless.
+    /// The ClusterIP, unless the Service is headless.
     pub(super) ip: Option<IpAddr>,
     pub(super) is_headless: bool,
-    /// It stands for a name elsewhere.
+    /// Whether the type is ExternalName.
     pub(super) is_external: bool,
     pub(super) ports: Vec<KubeServicePort>,
-    /// What other clusters have to know if it is exported.
+    /// The description for other clusters, used if it is exported.
     pub(super) exported: ExportedService,
 }
 
@@ -26,14 +26,15 @@ pub(super) struct KubeService {
 pub(super) struct KubeServicePort {
     pub(super) name: String,
     pub(super) number: u16,
-    /// As the mesh writes it behind the number: `/http`.
+    /// The protocol suffix in mesh notation: `/http`.
     protocol: &'static str,
 }
 
 impl KubeService {
-    /// `None` if it cannot be in the mesh.
+    /// `None` if its name is not a valid mesh service name.
     pub(super) fn of(service: &Service) -> Option<Self> {
-        let (key, spec) = (ObjectKey::of(&service.metadata), service.spec.clone().unwrap_or_default());
+        let (key, spec) =
+            (ObjectKey::of(&service.metadata), service.spec.clone().unwrap_or_default());
         key.service_name().parse::<ServiceName>().ok()?;
         let is_external = spec.type_.as_deref() == Some("ExternalName");
         let port = |port: &ServicePort| {
@@ -55,23 +56,24 @@ impl KubeService {
         })
     }
 
-    /// As the mesh writes `port`, whose `target` the pods listen on. Names of a headless Service lead to its pods, so clients call that.
+    /// Formats `port` in mesh notation. Clients of a headless Service connect to the pods, so it
+    /// uses the `target` port.
     pub(super) fn mesh_port(&self, port: &KubeServicePort, target: u16) -> String {
         let number = if self.is_headless { target } else { port.number };
         format!("{number}{}", port.protocol)
     }
 }
 
-/// What an EndpointSlice says of the endpoints of a Service.
+/// The endpoints in an EndpointSlice.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct SliceInfo {
     pub(super) service: ObjectKey,
-    /// The names of ports, and where the endpoints listen.
+    /// Target ports by port name.
     ports: Vec<(String, u16)>,
     pub(super) pods: Vec<(PodUid, EndpointReadiness)>,
-    /// Endpoints that are no pods of this cluster: somebody wrote down their addresses.
+    /// Manually managed endpoints, which are not pods of this cluster.
     pub(super) others: Vec<EndpointReadiness>,
-    /// Those that clients of a headless Service have to know.
+    /// The ready endpoints, if the Service is headless.
     pub(super) endpoints: Vec<ExportedEndpoint>,
 }
 
@@ -102,7 +104,7 @@ impl SliceInfo {
         })
     }
 
-    /// Where the endpoints listen for `port`.
+    /// The target port for `port`.
     pub(super) fn target(&self, port: &KubeServicePort) -> Option<u16> {
         self.ports.iter().find(|(name, _)| *name == port.name).map(|(_, target)| *target)
     }
@@ -112,7 +114,7 @@ impl SliceInfo {
     }
 }
 
-/// Whether an endpoint takes requests.
+/// Whether an endpoint accepts requests.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum EndpointReadiness {
     Ready,
@@ -130,7 +132,7 @@ impl EndpointReadiness {
         }
     }
 
-    /// As assignments write it.
+    /// The health value used in assignments.
     pub(super) fn health(self) -> &'static str {
         match self {
             Self::Ready => "healthy",

@@ -1,4 +1,4 @@
-//! What proxies serve: exported Services that are not in the mesh, by their own addresses.
+//! Assigns exported Services without sidecars to proxies, which forward to their ClusterIPs.
 
 use super::{EndpointReadiness, ObjectKey, PodServices, PodUid};
 use causeway_gateway::admin::api::{PortAssignment, ServiceAssignment};
@@ -6,28 +6,30 @@ use causeway_wire::control::MAX_SERVED;
 use sha2::{Digest, Sha256};
 use std::collections::BTreeMap;
 
-/// How many proxies serve a Service where each can only take a part of them.
+/// Number of proxies per Service when one proxy cannot serve all Services.
 const PROXIES_PER_SERVICE: usize = 2;
 
 /// The Services that each proxy serves.
 pub(super) type ProxyShares = BTreeMap<PodUid, Vec<ObjectKey>>;
 
 impl PodServices {
-    /// Shares out the exported Services that have no sidecars.
+    /// Distributes the exported Services without sidecars among the proxies.
     pub(super) fn shares(&self) -> ProxyShares {
-        let is_served = |key: &&ObjectKey| !self.meshed.contains(*key) || self.handed_over.contains(*key);
+        let is_served =
+            |key: &&ObjectKey| !self.meshed.contains(*key) || self.handed_over.contains(*key);
         let served = |key: &&ObjectKey| self.served_by_proxy(key).is_some();
         let services: Vec<ObjectKey> =
             self.exported.keys().filter(is_served).filter(served).cloned().collect();
         distribute(&services, self.proxies.iter().cloned())
     }
 
-    /// What a proxy says of the Service `key`; nothing if it cannot serve it.
+    /// A proxy's assignment for the Service `key`; `None` if a proxy cannot serve it.
     pub(super) fn served_by_proxy(&self, key: &ObjectKey) -> Option<ServiceAssignment> {
         let service = self.services.get(key)?;
         let host = Some(service.ip?);
         let readiness = self.slices_of(key).flat_map(super::objects::SliceInfo::readiness).min()?;
-        let readiness = if self.meshed.contains(key) { EndpointReadiness::Terminating } else { readiness };
+        let readiness =
+            if self.meshed.contains(key) { EndpointReadiness::Terminating } else { readiness };
         let port = |port: &super::objects::KubeServicePort| PortAssignment {
             port: service.mesh_port(port, port.number),
             target: port.number,
@@ -41,8 +43,8 @@ impl PodServices {
     }
 }
 
-/// All `services` for each of `proxies` while it can take them, and else each for
-/// [`PROXIES_PER_SERVICE`] of them that have room.
+/// Assigns all `services` to every proxy if they fit, or else each to [`PROXIES_PER_SERVICE`]
+/// proxies with spare capacity.
 fn distribute(services: &[ObjectKey], proxies: impl Iterator<Item = PodUid>) -> ProxyShares {
     let mut shares: ProxyShares = proxies.map(|proxy| (proxy, Vec::new())).collect();
     if services.len() <= MAX_SERVED {
@@ -50,14 +52,19 @@ fn distribute(services: &[ObjectKey], proxies: impl Iterator<Item = PodUid>) -> 
         return shares;
     }
     for service in services {
-        // by a hash, so that a proxy that comes or goes changes little for the others
+        // Rendezvous hashing: adding or removing a proxy moves few Services.
         let rank = |proxy: &PodUid| {
             let text = format!("{proxy} {}", service.service_name());
-            Sha256::digest(text.as_bytes()).first_chunk::<8>().map(|bytes| u64::from_be_bytes(*bytes))
+            Sha256::digest(text.as_bytes())
+                .first_chunk::<8>()
+                .map(|bytes| u64::from_be_bytes(*bytes))
         };
-        let mut free: Vec<_> = shares.iter_mut().filter(|(_, share)| share.len() < MAX_SERVED).collect();
+        let mut free: Vec<_> =
+            shares.iter_mut().filter(|(_, share)| share.len() < MAX_SERVED).collect();
         free.sort_by_cached_key(|(proxy, _)| rank(proxy));
-        free.into_iter().take(PROXIES_PER_SERVICE).for_each(|(_, share)| share.push(service.clone()));
+        free.into_iter()
+            .take(PROXIES_PER_SERVICE)
+            .for_each(|(_, share)| share.push(service.clone()));
     }
     shares
 }
@@ -69,7 +76,9 @@ mod tests {
     #[test]
     fn proxies_share_what_one_cannot_serve() {
         let services = |count: usize| -> Vec<ObjectKey> {
-            (0..count).map(|n| ObjectKey { namespace: "shop".into(), name: format!("s{n}").into() }).collect()
+            (0..count)
+                .map(|n| ObjectKey { namespace: "shop".into(), name: format!("s{n}").into() })
+                .collect()
         };
         let shares = |count: usize, proxies: usize| {
             distribute(&services(count), (0..proxies).map(|n| format!("p{n}").into()))
@@ -81,7 +90,8 @@ mod tests {
         assert!(many.values().all(|share| share.len() <= MAX_SERVED));
         // one that goes leaves most of what the others serve as it was
         let fewer = shares(MAX_SERVED + 10, 3);
-        let kept = fewer.iter().flat_map(|(proxy, share)| share.iter().map(move |key| (proxy, key)));
+        let kept =
+            fewer.iter().flat_map(|(proxy, share)| share.iter().map(move |key| (proxy, key)));
         let kept = kept.filter(|(proxy, key)| many[*proxy].contains(key)).count();
         assert!(kept * 2 > served, "{kept} of {served}");
         assert!(shares(MAX_SERVED + 10, 0).is_empty());

@@ -3,13 +3,19 @@ use serde_json::{Value, json};
 
 fn service(name: &str, version: u32, ports: &Value) -> Service {
     let spec = json!({ "clusterIP": "10.0.0.1", "ports": ports });
-    let metadata = json!({ "name": name, "namespace": "shop", "resourceVersion": version.to_string() });
+    let metadata =
+        json!({ "name": name, "namespace": "shop", "resourceVersion": version.to_string() });
     serde_json::from_value(json!({ "metadata": metadata, "spec": spec })).unwrap()
 }
 
 /// An EndpointSlice of the Service `of` with pods, each with its conditions.
 fn slice(name: &str, of: &str, port: (&str, u16), pods: &[(&str, Value)]) -> EndpointSlice {
-    let endpoint = |(uid, conditions): &(&str, Value)| json!({ "addresses": ["10.1.0.1"], "conditions": conditions, "targetRef": { "kind": "Pod", "uid": uid } });
+    let endpoint = |(uid, conditions): &(&str, Value)| {
+        json!({
+            "addresses": ["10.1.0.1"], "conditions": conditions,
+            "targetRef": { "kind": "Pod", "uid": uid }
+        })
+    };
     serde_json::from_value(json!({
         "metadata": { "name": name, "namespace": "shop", "labels": { SERVICE_NAME: of } },
         "addressType": "IPv4",
@@ -30,8 +36,11 @@ fn lines(assignments: Option<AssignmentsRequest>) -> Vec<String> {
             let target = |port: &PortAssignment| {
                 port.host.map_or(port.target.to_string(), |host| format!("{host}:{}", port.target))
             };
-            let ports: Vec<_> =
-                service.ports.iter().map(|port| format!("{}={}", port.port, target(port))).collect();
+            let ports: Vec<_> = service
+                .ports
+                .iter()
+                .map(|port| format!("{}={}", port.port, target(port)))
+                .collect();
             format!("{} {} {}", service.service, ports.join(","), service.health)
         };
         let services: Vec<String> = services.iter().map(service).collect();
@@ -49,7 +58,10 @@ fn ready(is_ready: bool) -> Value {
 #[test]
 fn pods_serve_what_their_services_lead_to() {
     let mut pods = PodServices::default();
-    let ports = json!([{ "name": "http", "port": 80, "targetPort": "web" }, { "name": "dns", "port": 53, "protocol": "UDP" }]);
+    let ports = json!([
+        { "name": "http", "port": 80, "targetPort": "web" },
+        { "name": "dns", "port": 53, "protocol": "UDP" }
+    ]);
     pods.set_service(&service("web", 7, &ports));
     pods.set_slice(&slice("web-1", "web", WEB, &[("a", ready(true)), ("b", ready(false))]));
     assert_eq!(lines(pods.take_changes()), Vec::<String>::new(), "neither has a sidecar");
@@ -61,7 +73,12 @@ fn pods_serve_what_their_services_lead_to() {
     // the same in IPv6
     pods.set_slice(&slice("web-2", "web", WEB, &[("a", ready(true))]));
     assert_eq!(pods.take_changes(), None);
-    pods.set_slice(&slice("web-1", "web", WEB, &[("a", json!({ "terminating": true })), ("b", ready(true))]));
+    pods.set_slice(&slice(
+        "web-1",
+        "web",
+        WEB,
+        &[("a", json!({ "terminating": true })), ("b", ready(true))],
+    ));
     let (a, b) = ("a web.shop 80/http=8080 draining", "b web.shop 80/http=8080 healthy");
     assert_eq!(lines(pods.take_changes()), [a, b]);
     assert_eq!(lines(Some(pods.all_assignments())), [a, b]);
@@ -85,7 +102,11 @@ fn a_service_comes_into_the_mesh_when_all_ready_pods_have_sidecars() {
     pods.set_slice(&of(&["new-1", "new-2"]));
     assert_eq!(lines(pods.take_changes()), [served("new-1"), served("new-2")]);
     pods.set_slice(&of(&["new-1", "plain"]));
-    assert_eq!(lines(pods.take_changes()), ["new-2"], "it stays in the mesh while a pod has a sidecar");
+    assert_eq!(
+        lines(pods.take_changes()),
+        ["new-2"],
+        "it stays in the mesh while a pod has a sidecar"
+    );
     pods.set_slice(&of(&["plain"]));
     pods.set_slice(&of(&["plain", "new-2"]));
     assert_eq!(lines(pods.take_changes()), ["new-1"], "it had left the mesh");
@@ -154,7 +175,8 @@ fn a_proxy_serves_what_is_exported_and_has_no_sidecars() {
     pods.remove_exported(&web, "Export");
     assert_eq!(lines(pods.take_changes()), ["proxy web.shop 80/http=10.0.0.1:80 healthy"]);
     sidecar(&mut pods, "a");
-    let handed_over = ["a web.shop 80/http=8080 healthy", "proxy web.shop 80/http=10.0.0.1:80 draining"];
+    let handed_over =
+        ["a web.shop 80/http=8080 healthy", "proxy web.shop 80/http=10.0.0.1:80 draining"];
     assert_eq!(lines(pods.take_changes()), handed_over);
     assert!(pods.is_handing_over());
     pods.end_handover();
@@ -179,8 +201,15 @@ fn the_registry_has_the_ports_of_services_that_can_be_called() {
         };
         pods.declared().map(|services| services.into_iter().map(line).collect())
     };
-    pods.set_service(&service("web", 1, &json!([{ "name": "http", "port": 80, "targetPort": "web" }])));
-    assert_eq!(declared(&mut pods), Some(vec!["web 80/http no pod of this Service is ready yet".to_owned()]));
+    pods.set_service(&service(
+        "web",
+        1,
+        &json!([{ "name": "http", "port": 80, "targetPort": "web" }]),
+    ));
+    assert_eq!(
+        declared(&mut pods),
+        Some(vec!["web 80/http no pod of this Service is ready yet".to_owned()])
+    );
     pods.set_slice(&slice("web-1", "web", WEB, &[("a", ready(true))]));
     assert_eq!(declared(&mut pods), Some(vec!["web 80/http its pods have no sidecars".to_owned()]));
     sidecar(&mut pods, "a");
@@ -213,8 +242,9 @@ fn addresses_that_somebody_wrote_down_are_exported_by_proxies() {
         "Export",
         ExportMetadata::default(),
     );
-    let obstacle =
-        |pods: &mut PodServices| pods.declared().unwrap().into_values().next().unwrap().unavailable_reason;
+    let obstacle = |pods: &mut PodServices| {
+        pods.declared().unwrap().into_values().next().unwrap().unavailable_reason
+    };
     assert!(obstacle(&mut pods).unwrap().contains("there is no proxy"));
     let proxy = json!({ "uid": "proxy", "labels": { causeway_inject::SIDECAR: PROXY } });
     pods.set_sidecar(&serde_json::from_value(proxy).unwrap());

@@ -1,4 +1,4 @@
-//! Documents for the registry, many at a time: one that is wrong does not keep out the others.
+//! Applies documents to the registry in batches. An invalid document does not block the others.
 
 use super::conditions::ObjectOutcome;
 use super::translate::ObjectRejection;
@@ -9,10 +9,10 @@ use causeway_gateway::admin::api::{
 use http::Method;
 use serde_json::{Value, json};
 
-/// How many documents go into a request.
+/// Maximum number of documents per request.
 const BATCH_SIZE: usize = 500;
 
-/// What has become of each of `documents`.
+/// Applies `documents` and returns the outcome of each.
 pub(super) async fn apply(
     admin: &GatewayAdminApi,
     documents: &[Value],
@@ -32,8 +32,9 @@ async fn apply_batch(
     let mut remaining: Vec<usize> = (0..documents.len()).collect();
     while !remaining.is_empty() {
         let request: Vec<&Value> = remaining.iter().map(|index| &documents[*index]).collect();
-        let response =
-            admin.call::<ApplyResponse>(Method::POST, "/v1/apply", &json!({ "documents": request })).await;
+        let response = admin
+            .call::<ApplyResponse>(Method::POST, "/v1/apply", &json!({ "documents": request }))
+            .await;
         let problem = match response {
             Ok(applied) => {
                 for (index, document) in remaining.iter().zip(applied.documents) {
@@ -52,7 +53,7 @@ async fn apply_batch(
         let before = remaining.len();
         remaining = record_outcomes(&remaining, &problem, &mut outcomes);
         if remaining.len() == before {
-            // it is not about the documents
+            // The error is not caused by any document.
             let ApplyProblem { reason, message, .. } = problem;
             return Err(GatewayAdminError::Refused { reason, message, body: bytes::Bytes::new() });
         }
@@ -60,7 +61,7 @@ async fn apply_batch(
     Ok(outcomes)
 }
 
-/// Takes out of `left` what `problem` decides; the rest has to be tried again.
+/// Records the outcomes that `problem` reports. Returns the documents to retry.
 fn record_outcomes(
     remaining: &[usize],
     problem: &ApplyProblem,
@@ -83,7 +84,9 @@ fn record_outcomes(
             }
         };
         outcomes[*index] = match rejection {
-            Some(rejection) => ObjectOutcome { rejection: Some(rejection), ..ObjectOutcome::default() },
+            Some(rejection) => {
+                ObjectOutcome { rejection: Some(rejection), ..ObjectOutcome::default() }
+            }
             None => document.cloned().map(accepted).unwrap_or_default(),
         };
     }
@@ -94,7 +97,7 @@ fn accepted(document: AppliedDocument) -> ObjectOutcome {
     ObjectOutcome { warnings: document.warnings, ..ObjectOutcome::default() }
 }
 
-/// All that is wrong with a document, with the reason of the first mistake.
+/// Joins all mistakes of a document into one rejection, with the reason of the first.
 pub(crate) fn rejected(mistakes: &[&DocumentError]) -> ObjectRejection {
     let describe = |mistake: &&DocumentError| match mistake.path.as_str() {
         "" => mistake.rule.clone(),

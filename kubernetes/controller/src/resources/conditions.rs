@@ -1,4 +1,4 @@
-//! What the status of an object says, in the terms of its API.
+//! Builds an object's status conditions as its API defines them.
 
 use super::gateway_api::is_parent;
 use super::references::UnresolvedRefs;
@@ -7,19 +7,19 @@ use super::translate::ObjectRejection;
 use causeway_gateway::admin::api::ApiWarning;
 use serde_json::{Value, json};
 
-/// By which name routes of the Gateway API know this controller.
+/// The `controllerName` in the status of Gateway API routes.
 const CONTROLLER_NAME: &str = "causeway.mesh/controller";
 
-/// What has become of an object.
+/// The result of applying an object.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct ObjectOutcome {
-    /// Why the registry does not have it.
+    /// Why it was not applied.
     pub(crate) rejection: Option<ObjectRejection>,
-    /// Names in it that nothing has.
+    /// Names in it that refer to nothing.
     pub(crate) warnings: Vec<ApiWarning>,
-    /// What it still waits for.
+    /// What it is still waiting for.
     pub(crate) pending: Option<String>,
-    /// In what other clusters export the same service differently.
+    /// Conflicts with other clusters' exports of the same service.
     pub(crate) conflicts: Vec<&'static str>,
     /// The references that were left out of a route.
     pub(crate) unresolved: UnresolvedRefs,
@@ -32,7 +32,7 @@ impl ObjectOutcome {
     }
 }
 
-/// A condition of a status.
+/// A status condition.
 struct StatusCondition {
     name: &'static str,
     is_true: bool,
@@ -50,7 +50,7 @@ impl StatusCondition {
     }
 }
 
-/// A reason as conditions write it: `name-unknown` is `NameUnknown`.
+/// Converts a reason to condition style: `name-unknown` becomes `NameUnknown`.
 fn camel_case(reason: &str) -> String {
     let mut camel_case = String::new();
     for word in reason.split('-') {
@@ -61,8 +61,7 @@ fn camel_case(reason: &str) -> String {
     camel_case
 }
 
-/// The status of an object with `before`, once it says `outcome`; nothing if it does already. `spec` is
-/// the object's.
+/// The new status for `outcome`; `None` if the current status `before` is up to date.
 pub(crate) fn status(
     form: SourceForm,
     spec: &Value,
@@ -75,12 +74,13 @@ pub(crate) fn status(
         let merged = merged(&before["conditions"], &conditions(form, outcome), generation, now);
         return merged.map(|conditions| json!({ "conditions": conditions }));
     }
-    // each parent has a status of its own from everybody who is concerned
+    // Each controller writes its own status entry for each parent.
     let known = before["parents"].as_array().cloned().unwrap_or_default();
     let (own, mut parents): (Vec<Value>, Vec<Value>) =
         known.into_iter().partition(|parent| parent["controllerName"] == CONTROLLER_NAME);
     let mut is_new = false;
-    let refs = spec["parentRefs"].as_array().into_iter().flatten().filter(|parent| is_parent(parent));
+    let refs =
+        spec["parentRefs"].as_array().into_iter().flatten().filter(|parent| is_parent(parent));
     let mut count = 0;
     for parent in refs {
         let wanted = conditions_at_parent(outcome, count);
@@ -94,9 +94,9 @@ pub(crate) fn status(
             }
             None => conditions.clone(),
         };
-        parents.push(
-            json!({ "parentRef": parent, "controllerName": CONTROLLER_NAME, "conditions": conditions }),
-        );
+        parents.push(json!({
+            "parentRef": parent, "controllerName": CONTROLLER_NAME, "conditions": conditions
+        }));
     }
     (is_new || count != own.len()).then(|| json!({ "parents": parents }))
 }
@@ -110,35 +110,46 @@ fn conditions(form: SourceForm, outcome: &ObjectOutcome) -> Vec<StatusCondition>
         rejection.map(refusal)
     };
     let resolved = || match (&outcome.unresolved.backend, warning) {
-        (Some(problem), _) => StatusCondition::unmet("ResolvedRefs", &problem.reason, &problem.message),
-        (None, Some(warning)) => StatusCondition::unmet("ResolvedRefs", &warning.reason, &warning.message),
+        (Some(problem), _) => {
+            StatusCondition::unmet("ResolvedRefs", &problem.reason, &problem.message)
+        }
+        (None, Some(warning)) => {
+            StatusCondition::unmet("ResolvedRefs", &warning.reason, &warning.message)
+        }
         (None, None) => StatusCondition::met("ResolvedRefs", "ResolvedRefs"),
     };
     match form {
         SourceForm::Document => {
-            let accepted =
-                refused("Accepted", None).unwrap_or_else(|| StatusCondition::met("Accepted", "Accepted"));
+            let accepted = refused("Accepted", None)
+                .unwrap_or_else(|| StatusCondition::met("Accepted", "Accepted"));
             let programmed = match (rejection, &outcome.pending) {
-                (Some(_), _) => {
-                    StatusCondition::unmet("Programmed", "Invalid", "what was accepted last stays in effect")
-                }
+                (Some(_), _) => StatusCondition::unmet(
+                    "Programmed",
+                    "Invalid",
+                    "the last accepted version stays in effect",
+                ),
                 (None, Some(pending)) => StatusCondition::unmet("Programmed", "Pending", pending),
                 (None, None) => StatusCondition::met("Programmed", "Programmed"),
             };
             vec![accepted, programmed, resolved()]
         }
         SourceForm::ServiceExport => {
-            let valid = refused("Valid", None).unwrap_or_else(|| StatusCondition::met("Valid", "Valid"));
+            let valid =
+                refused("Valid", None).unwrap_or_else(|| StatusCondition::met("Valid", "Valid"));
             let ready = match (rejection, &outcome.pending, warning) {
                 (Some(_), ..) => StatusCondition::unmet("Ready", "Failed", ""),
                 (None, Some(pending), _) => StatusCondition::unmet("Ready", "Pending", pending),
-                (None, None, Some(warning)) => StatusCondition::unmet("Ready", "Pending", &warning.message),
+                (None, None, Some(warning)) => {
+                    StatusCondition::unmet("Ready", "Pending", &warning.message)
+                }
                 (None, None, None) => StatusCondition::met("Ready", "Exported"),
             };
             let conflict = match outcome.conflicts.as_slice() {
                 [] => StatusCondition::unmet("Conflict", "NoConflicts", ""),
                 all => StatusCondition {
-                    message: "clusters export this service differently: the first export counts".to_owned(),
+                    message: "clusters export this service differently: the oldest export takes \
+                        precedence"
+                        .to_owned(),
                     ..StatusCondition::met("Conflict", &all.join(","))
                 },
             };
@@ -148,29 +159,41 @@ fn conditions(form: SourceForm, outcome: &ObjectOutcome) -> Vec<StatusCondition>
     }
 }
 
-/// What is said of a route of the Gateway API at one of its parents, by its place among those that are Services.
+/// The conditions of a Gateway API route for one parent, given its index among the Service parents.
 fn conditions_at_parent(outcome: &ObjectOutcome, index: usize) -> Vec<StatusCondition> {
     // The registry numbers only the parents that it was given.
     let left_out = &outcome.unresolved.parents;
     let own = format!("spec.parentRefs[{}].", index - left_out.range(..index).count());
     let unknown = outcome.warnings.iter().find(|warning| warning.path.starts_with(&own));
     let unknown = left_out.get(&index).or(unknown.map(|warning| &warning.message));
-    let backend = outcome.warnings.iter().find(|warning| !warning.path.starts_with("spec.parentRefs["));
+    let backend =
+        outcome.warnings.iter().find(|warning| !warning.path.starts_with("spec.parentRefs["));
     let accepted = match (&outcome.rejection, unknown) {
-        (Some(rejection), _) => StatusCondition::unmet("Accepted", "UnsupportedValue", &rejection.message),
+        (Some(rejection), _) => {
+            StatusCondition::unmet("Accepted", "UnsupportedValue", &rejection.message)
+        }
         (None, Some(message)) => StatusCondition::unmet("Accepted", "NoMatchingParent", message),
         (None, None) => StatusCondition::met("Accepted", "Accepted"),
     };
     let resolved = match (&outcome.unresolved.backend, backend) {
-        (Some(problem), _) => StatusCondition::unmet("ResolvedRefs", &problem.reason, &problem.message),
-        (None, Some(warning)) => StatusCondition::unmet("ResolvedRefs", "BackendNotFound", &warning.message),
+        (Some(problem), _) => {
+            StatusCondition::unmet("ResolvedRefs", &problem.reason, &problem.message)
+        }
+        (None, Some(warning)) => {
+            StatusCondition::unmet("ResolvedRefs", "BackendNotFound", &warning.message)
+        }
         (None, None) => StatusCondition::met("ResolvedRefs", "ResolvedRefs"),
     };
     vec![accepted, resolved]
 }
 
-/// `known` conditions with those that are `wanted`; nothing if they are there already.
-fn merged(known: &Value, wanted: &[StatusCondition], generation: Option<i64>, now: &str) -> Option<Value> {
+/// Merges `wanted` into the `known` conditions; `None` if nothing changes.
+fn merged(
+    known: &Value,
+    wanted: &[StatusCondition],
+    generation: Option<i64>,
+    now: &str,
+) -> Option<Value> {
     let known = known.as_array().map_or(&[][..], Vec::as_slice);
     let mut merged: Vec<Value> = known
         .iter()
@@ -184,7 +207,8 @@ fn merged(known: &Value, wanted: &[StatusCondition], generation: Option<i64>, no
         let since = before.filter(|before| before["status"] == status);
         let since = since.and_then(|before| before["lastTransitionTime"].as_str()).unwrap_or(now);
         let condition = json!({
-            "type": name, "status": status, "reason": reason, "message": message, "lastTransitionTime": since,
+            "type": name, "status": status, "reason": reason, "message": message,
+            "lastTransitionTime": since,
             "observedGeneration": generation,
         });
         is_new |= before != Some(&condition);
@@ -198,14 +222,20 @@ mod tests {
     use super::*;
 
     fn find<'a>(status: &'a Value, name: &str) -> &'a Value {
-        status["conditions"].as_array().unwrap().iter().find(|condition| condition["type"] == name).unwrap()
+        status["conditions"]
+            .as_array()
+            .unwrap()
+            .iter()
+            .find(|condition| condition["type"] == name)
+            .unwrap()
     }
 
     #[test]
     fn a_status_is_written_once_and_keeps_when_something_became_so() {
         let spec = json!({});
         let good = ObjectOutcome::default();
-        let first = status(SourceForm::Document, &spec, &Value::Null, &good, Some(1), "monday").unwrap();
+        let first =
+            status(SourceForm::Document, &spec, &Value::Null, &good, Some(1), "monday").unwrap();
         assert_eq!(find(&first, "Accepted")["status"], "True");
         assert_eq!(status(SourceForm::Document, &spec, &first, &good, Some(1), "tuesday"), None);
         let rejection = Some(ObjectRejection::new("name-unknown", "no".to_owned()));
@@ -226,16 +256,32 @@ mod tests {
     #[test]
     fn the_status_of_a_route_is_beside_that_of_others() {
         let service = json!({ "group": "", "kind": "Service", "name": "orders" });
-        let gateway = json!({ "group": "gateway.networking.k8s.io", "kind": "Gateway", "name": "public" });
+        let gateway =
+            json!({ "group": "gateway.networking.k8s.io", "kind": "Gateway", "name": "public" });
         let spec = json!({ "parentRefs": [gateway, service] });
-        let other = json!({ "parentRef": gateway, "controllerName": "example.com/other", "conditions": [] });
+        let other = json!({
+            "parentRef": gateway, "controllerName": "example.com/other", "conditions": []
+        });
         let before = json!({ "parents": [other] });
-        let first =
-            status(SourceForm::GatewayRoute, &spec, &before, &ObjectOutcome::default(), Some(1), "monday")
-                .unwrap();
+        let first = status(
+            SourceForm::GatewayRoute,
+            &spec,
+            &before,
+            &ObjectOutcome::default(),
+            Some(1),
+            "monday",
+        )
+        .unwrap();
         assert_eq!((&first["parents"][0], &first["parents"][1]["parentRef"]), (&other, &service));
         assert_eq!(
-            status(SourceForm::GatewayRoute, &spec, &first, &ObjectOutcome::default(), Some(1), "tuesday"),
+            status(
+                SourceForm::GatewayRoute,
+                &spec,
+                &first,
+                &ObjectOutcome::default(),
+                Some(1),
+                "tuesday"
+            ),
             None
         );
         // each parent is told of what concerns it
@@ -248,12 +294,15 @@ mod tests {
             closest: None,
             message: path.to_owned(),
         };
-        let warnings = vec![warning("spec.parentRefs[1].name"), warning("spec.rules[0].backendRefs[0].name")];
+        let warnings =
+            vec![warning("spec.parentRefs[1].name"), warning("spec.rules[0].backendRefs[0].name")];
         let outcome = ObjectOutcome { warnings, ..ObjectOutcome::default() };
         let told =
-            status(SourceForm::GatewayRoute, &both, &Value::Null, &outcome, Some(1), "monday").unwrap();
+            status(SourceForm::GatewayRoute, &both, &Value::Null, &outcome, Some(1), "monday")
+                .unwrap();
         let reasons = |at: usize| {
-            ["Accepted", "ResolvedRefs"].map(|name| find(&told["parents"][at], name)["reason"].clone())
+            ["Accepted", "ResolvedRefs"]
+                .map(|name| find(&told["parents"][at], name)["reason"].clone())
         };
         assert_eq!(reasons(0), ["Accepted", "BackendNotFound"]);
         assert_eq!(reasons(1), ["NoMatchingParent", "BackendNotFound"]);
@@ -261,14 +310,22 @@ mod tests {
         let mut outcome = outcome;
         outcome.unresolved.parents.insert(0, "no such port".to_owned());
         let three = json!({ "parentRefs": [service, service, missing] });
-        let told = status(SourceForm::GatewayRoute, &three, &Value::Null, &outcome, None, "").unwrap();
-        let messages = [0, 1, 2].map(|at| find(&told["parents"][at], "Accepted")["message"].clone());
+        let told =
+            status(SourceForm::GatewayRoute, &three, &Value::Null, &outcome, None, "").unwrap();
+        let messages =
+            [0, 1, 2].map(|at| find(&told["parents"][at], "Accepted")["message"].clone());
         assert_eq!(messages, ["no such port", "", "spec.parentRefs[1].name"]);
         // a parent that is not one any more loses its status
         let spec = json!({ "parentRefs": [gateway] });
-        let last =
-            status(SourceForm::GatewayRoute, &spec, &first, &ObjectOutcome::default(), Some(2), "tuesday")
-                .unwrap();
+        let last = status(
+            SourceForm::GatewayRoute,
+            &spec,
+            &first,
+            &ObjectOutcome::default(),
+            Some(2),
+            "tuesday",
+        )
+        .unwrap();
         assert_eq!(last, before);
     }
 }

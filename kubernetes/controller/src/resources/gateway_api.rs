@@ -1,13 +1,13 @@
-//! `HTTPRoute` and `GRPCRoute` of the Gateway API as routes of the mesh.
+//! Translates Gateway API `HTTPRoute` and `GRPCRoute` objects to mesh routes.
 //!
-//! A route counts here as far as it names Services as its parents (GEP-1294): what it says of Gateways
-//! is for others. `hostnames` mean nothing then. One for a Service of another namespace is for the callers of its
-//! own. `references.rs` has already removed the references that are not usable.
+//! Only Service parents count (GEP-1294); Gateway parents and `hostnames` are ignored. A route for
+//! a Service in another namespace applies only to clients in the route's namespace. `references.rs`
+//! has already removed unusable references.
 
 use super::translate::{callers, items, label};
 use serde_json::{Map, Value, json};
 
-/// The group of `ServiceImport`, which stands for the service in all clusters.
+/// The API group of `ServiceImport`, which refers to the service in all clusters.
 pub(super) const MULTICLUSTER: &str = "multicluster.x-k8s.io";
 
 /// Whether a parent of a route is a Service or a ServiceImport.
@@ -21,14 +21,15 @@ pub(super) fn percent(part: f64, whole: f64) -> f64 {
     (part / whole * 1e6).round() / 1e4
 }
 
-/// The `spec` of a route as the registry has it; nothing if no Service is its parent.
+/// The registry `spec` of a route; `None` if it has no Service parent.
 pub(super) fn route(spec: &Map<String, Value>, namespace: &str) -> Option<Map<String, Value>> {
     let parents = spec.get("parentRefs").and_then(Value::as_array).into_iter().flatten();
     let parents: Vec<&Value> = parents.filter(|parent| is_parent(parent)).collect();
     if parents.is_empty() {
         return None;
     }
-    let parents: Vec<Value> = parents.into_iter().map(|parent| parent_ref(parent, namespace)).collect();
+    let parents: Vec<Value> =
+        parents.into_iter().map(|parent| parent_ref(parent, namespace)).collect();
     let mut rules = spec.get("rules").cloned().unwrap_or_else(|| json!([{}]));
     for rule in items(Some(&mut rules)) {
         translate_rule(rule, namespace);
@@ -50,7 +51,7 @@ fn translate_rule(rule: &mut Value, namespace: &str) {
         *backend = translated.into();
     }
     translate_filters(rule, namespace);
-    // it is over when the last byte of the answer is there (GEP-1742)
+    // This timeout lasts until the last byte of the response (GEP-1742).
     if let Some(timeouts) = rule.get_mut("timeouts").and_then(Value::as_object_mut)
         && let Some(time) = timeouts.remove("backendRequest")
     {
@@ -58,15 +59,18 @@ fn translate_rule(rule: &mut Value, namespace: &str) {
     }
 }
 
-/// Translates where the filters of a rule or backend send copies, and how many.
+/// Translates the mirror backends and fractions in the filters of a rule or backend.
 fn translate_filters(part: &mut Value, namespace: &str) {
     for filter in items(part.get_mut("filters")) {
-        let Some(mirror) = filter.get_mut("requestMirror").and_then(Value::as_object_mut) else { continue };
+        let Some(mirror) = filter.get_mut("requestMirror").and_then(Value::as_object_mut) else {
+            continue;
+        };
         if let Some(backend) = mirror.get_mut("backendRef") {
             *backend = translate_reference(backend, namespace).into();
         }
         if let Some(fraction) = mirror.remove("fraction") {
-            let part = |name, fallback| fraction.get(name).and_then(Value::as_f64).unwrap_or(fallback);
+            let part =
+                |name, fallback| fraction.get(name).and_then(Value::as_f64).unwrap_or(fallback);
             let percent = percent(part("numerator", 0.0), part("denominator", 100.0));
             mirror.insert("percent".to_owned(), percent.into());
         }
@@ -85,7 +89,7 @@ fn namespace_of<'a>(reference: &'a Value, own: &'a str) -> &'a str {
     reference.get("namespace").and_then(Value::as_str).unwrap_or(own)
 }
 
-/// What a reference names, as routes of the mesh do.
+/// Converts a reference to the form that mesh routes use.
 fn translate_reference(reference: &Value, namespace: &str) -> Map<String, Value> {
     let name = reference.get("name").and_then(Value::as_str).unwrap_or_default();
     let name = format!("{name}.{}", namespace_of(reference, namespace));
@@ -102,8 +106,10 @@ mod tests {
     use causeway_gateway::admin::api::check_documents;
 
     fn translated(kind: &str, given: &Value) -> Value {
-        let (source, object) = (SourceKind::of(kind).unwrap(), object(kind, Some("shop"), "a", given));
-        let document = document(&document_id(source, &object), &spec(source, &object).unwrap().unwrap());
+        let (source, object) =
+            (SourceKind::of(kind).unwrap(), object(kind, Some("shop"), "a", given));
+        let document =
+            document(&document_id(source, &object), &spec(source, &object).unwrap().unwrap());
         assert_eq!(check_documents(std::slice::from_ref(&document)), [], "{document}");
         document
     }
@@ -111,34 +117,63 @@ mod tests {
     /// As the API server gives it back, with the defaults of the Gateway API.
     #[test]
     fn an_http_route_is_a_route() {
-        let service = |name: &str, weight: u32| json!({ "group": "", "kind": "Service", "name": name, "port": 80, "weight": weight });
-        let mirror = json!({ "backendRef": { "group": "", "kind": "Service", "name": "copy", "port": 80 }, "fraction": { "numerator": 1, "denominator": 8 } });
+        let service = |name: &str, weight: u32| {
+            json!({
+                "group": "", "kind": "Service", "name": name, "port": 80, "weight": weight
+            })
+        };
+        let mirror = json!({
+            "backendRef": { "group": "", "kind": "Service", "name": "copy", "port": 80 },
+            "fraction": { "numerator": 1, "denominator": 8 }
+        });
         let rule = json!({
             "matches": [
-                { "path": { "type": "PathPrefix", "value": "/v2" }, "method": "GET", "headers": [{ "type": "Exact", "name": "x-beta", "value": "1" }] },
-                { "path": { "type": "PathPrefix", "value": "/" }, "queryParams": [{ "type": "Exact", "name": "beta", "value": "1" }] },
+                {
+                    "path": { "type": "PathPrefix", "value": "/v2" }, "method": "GET",
+                    "headers": [{ "type": "Exact", "name": "x-beta", "value": "1" }]
+                },
+                {
+                    "path": { "type": "PathPrefix", "value": "/" },
+                    "queryParams": [{ "type": "Exact", "name": "beta", "value": "1" }]
+                },
             ],
             "filters": [
                 { "type": "RequestMirror", "requestMirror": mirror },
-                { "type": "RequestHeaderModifier", "requestHeaderModifier": { "set": [{ "name": "a", "value": "b" }], "remove": ["c"] } },
-                { "type": "URLRewrite", "urlRewrite": { "path": { "type": "ReplacePrefixMatch", "replacePrefixMatch": "/" } } },
+                {
+                    "type": "RequestHeaderModifier",
+                    "requestHeaderModifier": {
+                        "set": [{ "name": "a", "value": "b" }], "remove": ["c"]
+                    }
+                },
+                {
+                    "type": "URLRewrite",
+                    "urlRewrite": {
+                        "path": { "type": "ReplacePrefixMatch", "replacePrefixMatch": "/" }
+                    }
+                },
             ],
             "backendRefs": [service("orders", 9), service("orders-v2", 1)],
             "timeouts": { "request": "1m30s", "backendRequest": "500ms" },
             "retry": { "codes": [503], "attempts": 2, "backoff": "100ms" },
         });
-        let gateway = json!({ "group": "gateway.networking.k8s.io", "kind": "Gateway", "name": "public" });
+        let gateway =
+            json!({ "group": "gateway.networking.k8s.io", "kind": "Gateway", "name": "public" });
         let parent = json!({ "group": "", "kind": "Service", "name": "orders", "port": 80 });
         let route = translated(
             "HTTPRoute",
-            &json!({ "parentRefs": [gateway, parent], "hostnames": ["shop.example.com"], "rules": [rule] }),
+            &json!({
+                "parentRefs": [gateway, parent], "hostnames": ["shop.example.com"], "rules": [rule]
+            }),
         );
         assert_eq!(route["metadata"]["name"], "a-http.shop");
         let spec = &route["spec"];
         assert_eq!(spec["parentRefs"], json!([{ "name": "orders.shop", "port": 80 }]));
         assert_eq!(spec["hostnames"], Value::Null);
         let rule = &spec["rules"][0];
-        assert_eq!(rule["backendRefs"][1], json!({ "name": "orders-v2.shop", "port": 80, "weight": 1 }));
+        assert_eq!(
+            rule["backendRefs"][1],
+            json!({ "name": "orders-v2.shop", "port": 80, "weight": 1 })
+        );
         assert_eq!(
             rule["filters"][0]["requestMirror"],
             json!({ "backendRef": { "name": "copy.shop", "port": 80 }, "percent": 12.5 })
@@ -148,8 +183,10 @@ mod tests {
 
     #[test]
     fn a_grpc_route_is_a_route() {
-        let matched = json!({ "method": { "type": "Exact", "service": "shop.Orders", "method": "Create" } });
-        let backend = json!({ "group": "", "kind": "Service", "name": "orders-v2", "port": 90, "weight": 1 });
+        let matched =
+            json!({ "method": { "type": "Exact", "service": "shop.Orders", "method": "Create" } });
+        let backend =
+            json!({ "group": "", "kind": "Service", "name": "orders-v2", "port": 90, "weight": 1 });
         let parent = json!({ "group": "", "kind": "Service", "name": "orders" });
         let rules = json!([{ "matches": [matched], "backendRefs": [backend] }]);
         let route = translated("GRPCRoute", &json!({ "parentRefs": [parent], "rules": rules }));
@@ -158,12 +195,21 @@ mod tests {
 
     #[test]
     fn a_route_for_a_service_elsewhere_is_for_the_callers_of_its_namespace() {
-        let parent = |namespace: &str| json!({ "group": "", "kind": "Service", "name": "orders", "namespace": namespace });
+        let parent = |namespace: &str| {
+            json!({
+                "group": "", "kind": "Service", "name": "orders", "namespace": namespace
+            })
+        };
         let header = json!({ "set": [{ "name": "a", "value": "b" }] });
         let filters = json!([{ "type": "RequestHeaderModifier", "requestHeaderModifier": header }]);
-        let backend = json!({ "group": "", "kind": "Service", "name": "orders", "namespace": "old", "port": 80, "filters": filters });
-        let cors =
-            json!({ "type": "CORS", "cors": { "allowOrigins": ["https://*.example.com"], "maxAge": 5 } });
+        let backend = json!({
+            "group": "", "kind": "Service", "name": "orders", "namespace": "old", "port": 80,
+            "filters": filters
+        });
+        let cors = json!({
+            "type": "CORS",
+            "cors": { "allowOrigins": ["https://*.example.com"], "maxAge": 5 }
+        });
         let rules = json!([{ "filters": [cors], "backendRefs": [backend] }]);
         let route = translated(
             "HTTPRoute",
@@ -172,7 +218,10 @@ mod tests {
         let spec = &route["spec"];
         assert_eq!(
             spec["parentRefs"],
-            json!([{ "name": "orders.old", "from": [{ "namespace": "shop" }] }, { "name": "orders.shop" }])
+            json!([
+                { "name": "orders.old", "from": [{ "namespace": "shop" }] },
+                { "name": "orders.shop" }
+            ])
         );
         assert_eq!(
             spec["rules"][0]["backendRefs"],

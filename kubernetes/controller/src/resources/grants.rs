@@ -11,7 +11,7 @@ use serde_json::Value;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-/// Whether a backend in another namespace than its route needs a grant.
+/// Whether a backend outside its route's namespace needs a grant.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, clap::ValueEnum)]
 pub enum GrantPolicy {
     /// No grant is needed, as the Gateway API specifies for meshes (GEP-1294).
@@ -75,7 +75,12 @@ impl ReferenceGrants {
     }
 
     /// Whether routes of this kind in `namespace` may use `to`; `None` until grants are listed.
-    pub(super) fn allow(&self, route: &SourceKind, namespace: &str, to: &GrantTarget<'_>) -> Option<bool> {
+    pub(super) fn allow(
+        &self,
+        route: &SourceKind,
+        namespace: &str,
+        to: &GrantTarget<'_>,
+    ) -> Option<bool> {
         if self.policy == GrantPolicy::Ignore || to.namespace == namespace {
             return Some(true);
         }

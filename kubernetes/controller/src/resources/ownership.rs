@@ -1,5 +1,5 @@
-//! Which documents of the registry stand there because of an object of Kubernetes: only these end with
-//! one. What operators apply by themselves is left alone.
+//! Records which registry documents come from Kubernetes objects. Only these are deleted with their
+//! object; documents that operators apply directly are left alone.
 
 use super::translate::DocumentId;
 use crate::install_scope::{FIELD_MANAGER, InstallScope};
@@ -9,11 +9,11 @@ use kube::Client;
 use kube::api::{Patch, PatchParams};
 use std::collections::BTreeMap;
 
-/// The ConfigMap, and its key: a line for each document, with the kind of objects that it comes from.
+/// The ConfigMap and its key. Each line has the source kind of a document, then its kind and name.
 const RECORD: &str = "documents";
 const KEY: &str = "documents";
 
-/// Documents, each with the plural of the kind that it comes from.
+/// The plural of the source kind of each document.
 pub(super) type DocumentOrigins = BTreeMap<DocumentId, String>;
 
 pub(super) struct OwnershipRecord {
@@ -31,13 +31,16 @@ impl OwnershipRecord {
         if let Some(cached) = &self.cached {
             return Ok(cached.clone());
         }
-        let record =
-            self.install.api::<ConfigMap>(&self.client).get_opt(&self.install.object_name(RECORD)).await?;
+        let record = self
+            .install
+            .api::<ConfigMap>(&self.client)
+            .get_opt(&self.install.object_name(RECORD))
+            .await?;
         let text = record.and_then(|record| record.data?.remove(KEY)).unwrap_or_default();
         Ok(self.cached.insert(parse(&text)).clone())
     }
 
-    /// Makes it so if it is not.
+    /// Writes the record if it has changed.
     pub(super) async fn write(&mut self, origins: DocumentOrigins) -> Result<()> {
         if self.cached.as_ref() == Some(&origins) {
             return Ok(());
@@ -47,7 +50,8 @@ impl OwnershipRecord {
         let data = Some([(KEY.to_owned(), serialize(&origins))].into());
         let record = ConfigMap { metadata, data, ..ConfigMap::default() };
         let api = self.install.api::<ConfigMap>(&self.client);
-        api.patch(&name, &PatchParams::apply(FIELD_MANAGER).force(), &Patch::Apply(&record)).await?;
+        api.patch(&name, &PatchParams::apply(FIELD_MANAGER).force(), &Patch::Apply(&record))
+            .await?;
         self.cached = Some(origins);
         Ok(())
     }
@@ -72,7 +76,8 @@ mod tests {
 
     #[test]
     fn what_is_written_is_read_back() {
-        let id = |kind: &str, name: &str| DocumentId { kind: kind.to_owned(), name: name.to_owned() };
+        let id =
+            |kind: &str, name: &str| DocumentId { kind: kind.to_owned(), name: name.to_owned() };
         let origins = DocumentOrigins::from([
             (id("Export", "orders.shop"), "serviceexports".to_owned()),
             (id("Route", "a-http.shop"), "httproutes".to_owned()),

@@ -1,7 +1,8 @@
 //! Resolves what a route refers to in the Kubernetes cluster: port names, backends and filters.
 //!
-//! Pure. A bad reference does not reject the route, because its previous version would then stay
-//! in effect. As the Gateway API specifies, only the requests that depend on the reference fail.
+//! Does no I/O. A bad reference does not reject the route, because its previous version would then
+//! stay in effect. As the Gateway API specifies, only the requests that depend on the reference
+//! fail.
 
 #[cfg(test)]
 mod tests;
@@ -82,7 +83,12 @@ impl RouteResolver<'_> {
         Ok(unresolved)
     }
 
-    fn named_port(&self, parent: &Value, port: &str, all: &DeclaredServices) -> Result<u16, String> {
+    fn named_port(
+        &self,
+        parent: &Value,
+        port: &str,
+        all: &DeclaredServices,
+    ) -> Result<u16, String> {
         let GrantTarget { namespace, name, .. } = self.target(parent);
         let key = ObjectKey { namespace: namespace.into(), name: name.into() };
         let service = format!("Service {namespace}/{name}");
@@ -105,7 +111,7 @@ impl RouteResolver<'_> {
         }
     }
 
-    /// Removes unusable backends, and fails the share of requests that they would have got.
+    /// Removes unusable backends and fails their share of the requests.
     fn resolve_rule(
         &self,
         resolve_rule: &mut Value,
@@ -115,12 +121,15 @@ impl RouteResolver<'_> {
         if let Some(Value::Array(backends)) = resolve_rule.get_mut("backendRefs") {
             let (count, total) = (backends.len(), weight(backends));
             for mut backend in std::mem::take(backends) {
-                if self.is_usable(&backend, problem)? && self.resolve_filters(&mut backend, problem)? {
+                if self.is_usable(&backend, problem)?
+                    && self.resolve_filters(&mut backend, problem)?
+                {
                     backends.push(backend);
                 }
             }
             // A Route with only weights of 0 is left to the registry, which rejects it.
-            if backends.len() < count || (count > 0 && self.source.form == SourceForm::GatewayRoute) {
+            if backends.len() < count || (count > 0 && self.source.form == SourceForm::GatewayRoute)
+            {
                 let usable = weight(backends);
                 if usable > 0.0 {
                     failing = percent(total - usable, total).max(failing);
@@ -137,7 +146,11 @@ impl RouteResolver<'_> {
     }
 
     /// Removes unusable filters of a rule or backend. False if requests must not pass without them.
-    fn resolve_filters(&self, owner: &mut Value, problem: &mut FirstProblem) -> Result<bool, NotListedError> {
+    fn resolve_filters(
+        &self,
+        owner: &mut Value,
+        problem: &mut FirstProblem,
+    ) -> Result<bool, NotListedError> {
         let Some(Value::Array(resolve_filters)) = owner.get_mut("filters") else { return Ok(true) };
         let mut may_pass = true;
         for filter in std::mem::take(resolve_filters) {
@@ -155,15 +168,21 @@ impl RouteResolver<'_> {
         Ok(may_pass)
     }
 
-    fn is_usable(&self, backend: &Value, problem: &mut FirstProblem) -> Result<bool, NotListedError> {
+    fn is_usable(
+        &self,
+        backend: &Value,
+        problem: &mut FirstProblem,
+    ) -> Result<bool, NotListedError> {
         let target = self.target(backend);
         let GrantTarget { group, kind, namespace, name } = target;
         if !matches!((group, kind), ("", "Service") | (MULTICLUSTER, "ServiceImport")) {
-            let message = format!("{kind} {name} cannot be a backend: use a Service or ServiceImport");
+            let message =
+                format!("{kind} {name} cannot be a backend: use a Service or ServiceImport");
             problem.get_or_insert(ObjectRejection::new("invalid-kind", message));
             return Ok(false);
         }
-        let allowed = self.grants.allow(self.source, self.namespace, &target).ok_or(NotListedError)?;
+        let allowed =
+            self.grants.allow(self.source, self.namespace, &target).ok_or(NotListedError)?;
         if !allowed {
             let message = format!(
                 "no ReferenceGrant allows {kind} {namespace}/{name} as a backend: create one in \
@@ -186,14 +205,16 @@ impl RouteResolver<'_> {
         GrantTarget { group, kind: text("kind").unwrap_or("Service"), namespace, name }
     }
 
-    /// Answers `percent` of the requests of a rule with an error.
+    /// Fails `percent` of the requests of a rule.
     fn fail(&self, resolve_rule: &mut Value, percent: f64) {
         let abort = match self.source.kind {
             "GRPCRoute" => json!({ "percent": percent, "grpcStatus": "unavailable" }),
             _ => json!({ "percent": percent, "statusCode": 500 }),
         };
         let Some(resolve_rule) = resolve_rule.as_object_mut() else { return };
-        if let Value::Array(resolve_filters) = resolve_rule.entry("filters").or_insert_with(|| json!([])) {
+        if let Value::Array(resolve_filters) =
+            resolve_rule.entry("filters").or_insert_with(|| json!([]))
+        {
             // A rule can have only one such filter.
             resolve_filters.retain(|filter| filter.get("faultInjection").is_none());
             resolve_filters.push(json!({ "faultInjection": { "abort": abort } }));

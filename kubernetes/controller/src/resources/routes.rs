@@ -1,11 +1,11 @@
-//! Applies routes again when the Services or grants that they refer to change.
+//! Reapplies routes when the Services or grants that they refer to change.
 
 use super::references::RouteResolver;
 use super::{ResourceReconciler, SOURCES};
 use tokio::time::Instant;
 
 impl ResourceReconciler {
-    /// Resolves the references of all routes, and makes those due whose result has changed.
+    /// Resolves the references of all routes and schedules those whose result changed.
     pub(super) fn resolve_routes(&mut self) {
         let (services, grants) = (self.services.as_deref(), &self.grants);
         for ((source, key), stored) in &mut self.objects {

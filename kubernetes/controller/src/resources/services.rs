@@ -1,4 +1,4 @@
-//! Services of the Kubernetes cluster, which the registry has with the same ports.
+//! Syncs Kubernetes Services and their ports to the registry.
 
 use super::sources::SourceForm;
 use super::translate::{DocumentId, ObjectRejection};
@@ -16,10 +16,13 @@ fn port_names(services: &DeclaredServices) -> impl Iterator<Item = impl PartialE
 }
 
 impl ResourceReconciler {
-    /// Takes the Services as they are now. One that has left the mesh stays as it was until it is deleted: its pods may come back.
+    /// Updates the Services. One that left the mesh stays registered until it is deleted, because
+    /// its pods may come back.
     pub(super) fn set_services(&mut self, services: DeclaredSnapshot) {
         let Some(services) = services else { return };
-        let Some(source) = SOURCES.iter().position(|source| source.form == SERVICE.form) else { return };
+        let Some(source) = SOURCES.iter().position(|source| source.form == SERVICE.form) else {
+            return;
+        };
         let before = self.objects.len();
         self.objects.retain(|(kind, key), _| *kind != source || services.contains_key(key));
         self.is_changed |= self.objects.len() != before || self.complete.insert(source);
@@ -28,7 +31,8 @@ impl ResourceReconciler {
             let known = self.objects.get(&id).map(|stored| &stored.object.data["spec"]);
             let is_wanted = known.is_some() || service.unavailable_reason.is_none();
             if is_wanted && !service.ports.is_empty() && known != Some(&spec) {
-                let object = DynamicObject::new(&key.name, &SERVICE.resource()).within(&key.namespace);
+                let object =
+                    DynamicObject::new(&key.name, &SERVICE.resource()).within(&key.namespace);
                 self.objects.insert(id, TrackedObject::new(object.data(json!({ "spec": spec }))));
                 self.is_changed = true;
             }
@@ -38,7 +42,7 @@ impl ResourceReconciler {
         self.services = Some(services);
     }
 
-    /// Whether a document is about a Service that exists, whether it is in the mesh or not.
+    /// Whether a document belongs to an existing Service, in the mesh or not.
     pub(super) fn is_known_service(&self, id: &DocumentId) -> bool {
         let key = id
             .name
@@ -48,29 +52,31 @@ impl ResourceReconciler {
         services.zip(key).is_some_and(|(services, key)| services.contains_key(&key))
     }
 
-    /// Why other clusters cannot call a Service that is exported.
+    /// Why other clusters cannot reach an exported Service.
     pub(super) fn unavailable_reason(&self, key: &ObjectKey) -> Option<String> {
         let services = self.services.as_ref()?;
         match services.get(key) {
             Some(service) => service.unavailable_reason.map(str::to_owned),
-            None => Some(format!("there is no Service {} in namespace {}", key.name, key.namespace)),
+            None => {
+                Some(format!("there is no Service {} in namespace {}", key.name, key.namespace))
+            }
         }
     }
 
-    /// Refuses the export of what stands for a name elsewhere.
+    /// Rejects the export of an ExternalName Service.
     pub(super) fn check_exportable(&self, id: &KubeObjectId) -> Result<(), ObjectRejection> {
         let service = self.services.as_ref().and_then(|services| services.get(&id.1));
         if SOURCES[id.0].form == SourceForm::ServiceExport
             && service.is_some_and(|service| service.is_external)
         {
             let message =
-                "a Service of type ExternalName has no pods that other clusters could call".to_owned();
+                "a Service of type ExternalName cannot be exported: it has no pods".to_owned();
             return Err(ObjectRejection::new("invalid-service-type", message));
         }
         Ok(())
     }
 
-    /// Takes which exports differ from those of other clusters, to say so in their status.
+    /// Updates the export conflicts and schedules status updates for the affected exports.
     pub(super) fn set_conflicts(&mut self, conflicts: ExportConflicts) {
         let before = std::mem::replace(&mut self.conflicts, conflicts);
         for (id, stored) in &mut self.objects {

@@ -1,8 +1,8 @@
-//! The kinds of Kubernetes objects that say what the registry is to have.
+//! The kinds of Kubernetes objects that are synced to the registry.
 
 use kube::core::{ApiResource, GroupVersionKind};
 
-/// A kind of objects, each of which becomes a document of the registry.
+/// A kind whose objects become registry documents.
 #[derive(Debug)]
 pub(crate) struct SourceKind {
     pub(crate) group: &'static str,
@@ -12,12 +12,12 @@ pub(crate) struct SourceKind {
     pub(crate) form: SourceForm,
 }
 
-/// What objects look like, and their status.
+/// The shape of an object's spec and status.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum SourceForm {
-    /// As a document of the same kind.
+    /// The same as the document of that kind.
     Document,
-    /// A `Service` of Kubernetes.
+    /// A Kubernetes `Service`.
     Service,
     /// A `ServiceExport` of the Multi-Cluster Services API.
     ServiceExport,
@@ -25,7 +25,7 @@ pub(crate) enum SourceForm {
     GatewayRoute,
 }
 
-/// The group of our own kinds.
+/// The API group of Causeway's own kinds.
 const GROUP: &str = "causeway.mesh";
 pub(super) const GATEWAY_API: &str = "gateway.networking.k8s.io";
 
@@ -40,11 +40,17 @@ pub(crate) const SERVICE_EXPORT: SourceKind = SourceKind {
     form: SourceForm::ServiceExport,
 };
 
-/// A Service that is in the mesh, or exported. It is not followed as the others are: `pods` knows it.
-pub(crate) const SERVICE: SourceKind =
-    SourceKind { group: "", version: "v1", kind: "Service", plural: "services", form: SourceForm::Service };
+/// A Service that is in the mesh or exported. These come from `pods`, not from a watch of their
+/// own.
+pub(crate) const SERVICE: SourceKind = SourceKind {
+    group: "",
+    version: "v1",
+    kind: "Service",
+    plural: "services",
+    form: SourceForm::Service,
+};
 
-/// All of them. Where two objects ask for the same document, the kind that comes first here counts.
+/// All kinds. If two objects claim the same document, the earlier kind wins.
 pub(crate) static SOURCES: [SourceKind; 9] = [
     SERVICE,
     causeway_kind("AccessPolicy", "accesspolicies"),
@@ -66,7 +72,7 @@ const fn gateway_route(kind: &'static str, plural: &'static str) -> SourceKind {
 }
 
 impl SourceKind {
-    /// That of `kind`, if objects of it are followed.
+    /// Looks up a synced kind by name.
     pub(crate) fn of(kind: &str) -> Option<&'static Self> {
         SOURCES.iter().find(|source| source.kind == kind)
     }
@@ -76,7 +82,7 @@ impl SourceKind {
         self.form == SourceForm::GatewayRoute || self.kind == "Route"
     }
 
-    /// How the API server calls it.
+    /// Its Kubernetes API resource.
     pub(crate) fn resource(&self) -> ApiResource {
         let kind = GroupVersionKind::gvk(self.group, self.version, self.kind);
         ApiResource::from_gvk_with_plural(&kind, self.plural)

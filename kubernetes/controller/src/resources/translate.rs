@@ -1,7 +1,7 @@
-//! Objects of Kubernetes as documents of the registry.
+//! Translates Kubernetes objects to registry documents.
 //!
-//! Pure. An object speaks for its own namespace only: who may change objects there decides about its
-//! services and about no others.
+//! Does no I/O. An object affects only its own namespace, so write access to one namespace gives no
+//! control over others.
 
 use super::gateway_api;
 use super::sources::{SourceForm, SourceKind};
@@ -20,10 +20,10 @@ pub(crate) struct DocumentId {
     pub(crate) name: String,
 }
 
-/// Why an object does not count.
+/// Why an object was rejected.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct ObjectRejection {
-    /// A stable word, as `causeway apply` has it.
+    /// The machine-readable reason, as in `causeway apply`.
     pub(crate) reason: String,
     /// What is wrong, and what to write instead.
     pub(crate) message: String,
@@ -35,7 +35,7 @@ impl ObjectRejection {
     }
 }
 
-/// The document that `object` is about, whatever it says.
+/// The document that `object` maps to, even if its spec is invalid.
 pub(crate) fn document_id(source: &SourceKind, object: &DynamicObject) -> DocumentId {
     let (name, namespace) = (object.name_any(), object.namespace());
     let kind = match source.form {
@@ -45,7 +45,7 @@ pub(crate) fn document_id(source: &SourceKind, object: &DynamicObject) -> Docume
     };
     let name = match (source.form, namespace) {
         (_, None) => name,
-        // a Route may have the same name
+        // Add the protocol, because a Route may have the same name.
         (SourceForm::GatewayRoute, Some(namespace)) => {
             let protocol = source.kind.trim_end_matches("Route").to_lowercase();
             format!("{}-{protocol}.{namespace}", label(&name))
@@ -55,7 +55,8 @@ pub(crate) fn document_id(source: &SourceKind, object: &DynamicObject) -> Docume
     DocumentId { kind: kind.to_owned(), name }
 }
 
-/// The name of a route or rule as one DNS label with room for more: it may have dots, and 253 letters.
+/// Shortens a route or rule name to one DNS label, leaving room for a suffix. Kubernetes names may
+/// have dots and 253 characters.
 pub(super) fn label(name: &str) -> Cow<'_, str> {
     const MAX_LENGTH: usize = 58;
     if name.len() <= MAX_LENGTH && !name.contains('.') {
@@ -67,7 +68,7 @@ pub(super) fn label(name: &str) -> Cow<'_, str> {
     format!("{}-{digest}", start.replace('.', "-")).into()
 }
 
-/// The `spec` of that document; nothing if the object is for somebody else.
+/// The document's `spec`; `None` if the object is meant for another controller.
 pub(crate) fn spec(
     source: &SourceKind,
     object: &DynamicObject,
@@ -78,13 +79,17 @@ pub(crate) fn spec(
         SourceForm::ServiceExport => Ok(Some(Map::from_iter([("to".to_owned(), json!(["*"]))]))),
         SourceForm::GatewayRoute => Ok(gateway_api::route(&given, &namespace)),
         SourceForm::Service => Ok(Some(given)),
-        SourceForm::Document => causeway_spec(source.kind, &object.name_any(), &namespace, given).map(Some),
+        SourceForm::Document => {
+            causeway_spec(source.kind, &object.name_any(), &namespace, given).map(Some)
+        }
     }
 }
 
-/// The document itself.
+/// Builds the complete document.
 pub(crate) fn document(id: &DocumentId, spec: &Map<String, Value>) -> Value {
-    json!({ "apiVersion": API_VERSION, "kind": id.kind, "metadata": { "name": id.name }, "spec": spec })
+    json!({
+        "apiVersion": API_VERSION, "kind": id.kind, "metadata": { "name": id.name }, "spec": spec
+    })
 }
 
 fn causeway_spec(
@@ -112,10 +117,11 @@ fn causeway_spec(
                 }
             }
         }
-        // the Secret is read where the link is made
+        // The Secret is read when the link is applied.
         "Link" => drop(spec.remove("invitation")),
         "Attestor" if name == attestor::POD_ATTESTOR || name == attestor::PROXY_ATTESTOR => {
-            let message = format!("Causeway has an attestor {name} of its own: choose another name");
+            let message =
+                format!("the attestor name {name} is reserved by Causeway: choose another name");
             return Err(ObjectRejection::new("name-reserved", message));
         }
         _ => {}
@@ -123,12 +129,12 @@ fn causeway_spec(
     Ok(spec)
 }
 
-/// Which services an object may name.
+/// Which services an object may refer to.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum AllowedNamespaces {
-    /// Those of its namespace.
+    /// Those in its own namespace.
     Own,
-    /// All.
+    /// Those in any namespace.
     Any,
 }
 
@@ -136,7 +142,7 @@ pub(super) fn items(list: Option<&mut Value>) -> impl Iterator<Item = &mut Value
     list.and_then(Value::as_array_mut).into_iter().flatten()
 }
 
-/// Completes where the filters of `part` of a route send copies.
+/// Qualifies the mirror backends in the filters of a rule or backend.
 fn qualify_mirrors(part: &mut Value, namespace: &str) -> Result<(), ObjectRejection> {
     for filter in items(part.get_mut("filters")) {
         if let Some(backend) = filter.pointer_mut("/requestMirror/backendRef") {
@@ -146,24 +152,26 @@ fn qualify_mirrors(part: &mut Value, namespace: &str) -> Result<(), ObjectReject
     Ok(())
 }
 
-/// A route for a service of another namespace is for the callers of its own one.
+/// Restricts a route for a service in another namespace to clients in the route's namespace.
 fn restrict_to_own_callers(parent: &mut Value, namespace: &str) -> Result<(), ObjectRejection> {
     let service = parent.get("name").and_then(Value::as_str).unwrap_or_default().to_owned();
     let is_own = service.split_once('.').is_none_or(|(_, its)| its == namespace);
     let Some(fields) = parent.as_object_mut().filter(|_| !is_own) else { return Ok(()) };
     let from = fields.entry("from").or_insert_with(|| callers(namespace));
-    let foreign = from.as_array().into_iter().flatten().filter_map(|from| from.get("namespace")?.as_str());
+    let foreign =
+        from.as_array().into_iter().flatten().filter_map(|from| from.get("namespace")?.as_str());
     if let Some(other) = foreign.into_iter().find(|other| *other != namespace) {
         let message = format!(
-            "{service} is in another namespace, so that a route in namespace {namespace} is for callers there, and not for those \
-             in {other}: create it in {other}, or beside the service"
+            "{service} is in another namespace, so a route in namespace {namespace} applies only \
+             to clients there, not to those in {other}: create it in {other}, or in the service's \
+             namespace"
         );
         return Err(ObjectRejection::new("other-namespace", message));
     }
     Ok(())
 }
 
-/// All callers of a namespace, as routes name them.
+/// The `from` value for all clients in a namespace.
 pub(super) fn callers(namespace: &str) -> Value {
     json!([{ "namespace": namespace }])
 }
@@ -176,8 +184,8 @@ fn qualify_reference(
     reference.get_mut("name").map_or(Ok(()), |name| qualify_name(name, namespace, which))
 }
 
-/// Adds the namespace to the name of a service where it is left out. What is no text is left to the
-/// registry, which says so.
+/// Adds the namespace to a service name that has none. Non-string values are left for the registry
+/// to reject.
 fn qualify_name(
     service: &mut Value,
     namespace: &str,
@@ -188,8 +196,8 @@ fn qualify_name(
         None => *service = format!("{name}.{namespace}").into(),
         Some((_, other)) if other != namespace && which == AllowedNamespaces::Own => {
             let message = format!(
-                "{name} is in namespace {other}, and an object in namespace {namespace} can only speak for services there: \
-                 create it in {other}"
+                "{name} is in namespace {other}, but an object in namespace {namespace} can only \
+                 configure services in its own namespace: create it in {other}"
             );
             return Err(ObjectRejection::new("other-namespace", message));
         }
@@ -203,7 +211,12 @@ pub(crate) mod tests {
     use super::*;
     use causeway_gateway::admin::api::check_documents;
 
-    pub(crate) fn object(kind: &str, namespace: Option<&str>, name: &str, spec: &Value) -> DynamicObject {
+    pub(crate) fn object(
+        kind: &str,
+        namespace: Option<&str>,
+        name: &str,
+        spec: &Value,
+    ) -> DynamicObject {
         let metadata = json!({ "name": name, "namespace": namespace, "generation": 1 });
         serde_json::from_value(
             json!({ "kind": kind, "apiVersion": "v1", "metadata": metadata, "spec": spec }),
@@ -218,7 +231,8 @@ pub(crate) mod tests {
         spec: &Value,
     ) -> Result<Value, ObjectRejection> {
         let (source, object) = (SourceKind::of(kind).unwrap(), object(kind, namespace, name, spec));
-        let document = document(&document_id(source, &object), &super::spec(source, &object)?.unwrap());
+        let document =
+            document(&document_id(source, &object), &super::spec(source, &object)?.unwrap());
         assert_eq!(check_documents(std::slice::from_ref(&document)), [], "{document}");
         Ok(document)
     }
@@ -227,26 +241,31 @@ pub(crate) mod tests {
     fn names_of_services_are_those_of_the_namespace() {
         for service in ["payments", "payments.shop"] {
             let policy =
-                translated("AccessPolicy", Some("shop"), "callers", &json!({ "service": service })).unwrap();
+                translated("AccessPolicy", Some("shop"), "callers", &json!({ "service": service }))
+                    .unwrap();
             assert_eq!(
                 (&policy["metadata"]["name"], &policy["spec"]["service"]),
                 (&json!("callers.shop"), &json!("payments.shop"))
             );
         }
-        let all = translated("AccessPolicy", Some("shop"), "all", &json!({ "service": "*" })).unwrap();
+        let all =
+            translated("AccessPolicy", Some("shop"), "all", &json!({ "service": "*" })).unwrap();
         assert_eq!(all["spec"]["service"], "*.shop");
         let refused =
-            translated("AccessPolicy", Some("shop"), "x", &json!({ "service": "ledger.bank" })).unwrap_err();
+            translated("AccessPolicy", Some("shop"), "x", &json!({ "service": "ledger.bank" }))
+                .unwrap_err();
         assert_eq!(refused.reason, "other-namespace");
         assert!(refused.message.ends_with("create it in bank"), "{}", refused.message);
     }
 
     #[test]
     fn a_route_may_lead_to_other_namespaces_but_not_be_for_their_services() {
-        let mirror =
-            json!({ "type": "RequestMirror", "requestMirror": { "backendRef": { "name": "copy" } } });
-        let rule =
-            json!({ "backendRefs": [{ "name": "orders" }, { "name": "orders.old" }], "filters": [mirror] });
+        let mirror = json!({
+            "type": "RequestMirror", "requestMirror": { "backendRef": { "name": "copy" } }
+        });
+        let rule = json!({
+            "backendRefs": [{ "name": "orders" }, { "name": "orders.old" }], "filters": [mirror]
+        });
         let route = translated(
             "Route",
             Some("shop"),
@@ -270,7 +289,10 @@ pub(crate) mod tests {
             json!([{ "name": "orders.old", "from": [{ "namespace": "shop" }] }])
         );
         foreign["parentRefs"][0]["from"] = json!([{ "namespace": "web" }]);
-        assert_eq!(translated("Route", Some("shop"), "x", &foreign).unwrap_err().reason, "other-namespace");
+        assert_eq!(
+            translated("Route", Some("shop"), "x", &foreign).unwrap_err().reason,
+            "other-namespace"
+        );
     }
 
     #[test]
@@ -280,7 +302,11 @@ pub(crate) mod tests {
         assert!(dotted.starts_with("a-b-") && dotted != label("a-b"), "{dotted}");
         assert!(label(&long).len() <= 58 && label(&long) != label(&long[2..]));
         let route = |kind: &str| {
-            document_id(SourceKind::of(kind).unwrap(), &object(kind, Some("shop"), "a", &Value::Null)).name
+            document_id(
+                SourceKind::of(kind).unwrap(),
+                &object(kind, Some("shop"), "a", &Value::Null),
+            )
+            .name
         };
         assert_eq!(
             [route("Route"), route("HTTPRoute"), route("GRPCRoute")],
@@ -297,7 +323,10 @@ pub(crate) mod tests {
             &json!({ "invitation": { "secretName": "iad" }, "paused": true }),
         )
         .unwrap();
-        assert_eq!((&link["metadata"]["name"], &link["spec"]), (&json!("iad"), &json!({ "paused": true })));
+        assert_eq!(
+            (&link["metadata"]["name"], &link["spec"]),
+            (&json!("iad"), &json!({ "paused": true }))
+        );
         let causeway_spec = translated("Attestor", None, "kubernetes", &json!({})).unwrap_err();
         assert_eq!(causeway_spec.reason, "name-reserved");
         let export = translated("ServiceExport", Some("shop"), "orders", &Value::Null).unwrap();

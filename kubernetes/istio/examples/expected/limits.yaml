@@ -1,6 +1,6 @@
-# VirtualService shop/orders-limits: spec.http[0].match[0].uri {"prefix":"/quick"}: note: with a rewrite it is for /quick and all below it, not for other paths that begin like that
-# DestinationRule shop/orders-limits: spec.trafficPolicy.connectionPool.http.maxRequestsPerConnection 1: note: sidecars keep connections to each other by themselves
-# DestinationRule shop/orders-limits: spec.trafficPolicy.outlierDetection {"baseEjectionTime":"3m","consecutive5xxErrors":1,"interval":"1s","maxEjectionPercent":100}: left out: endpoints that refuse connections or do not answer are left alone without a setting; against responses with 5xx set circuitBreaker.consecutiveErrors of the route, which counts those of the whole service
+# VirtualService shop/orders-limits: spec.http[0].match[0].uri {"prefix":"/quick"}: note: with a rewrite it matches only /quick and paths below it, not other paths with this prefix
+# DestinationRule shop/orders-limits: spec.trafficPolicy.connectionPool.http.maxRequestsPerConnection 1: note: sidecars manage the connections between them automatically
+# DestinationRule shop/orders-limits: spec.trafficPolicy.outlierDetection {"baseEjectionTime":"3m","consecutive5xxErrors":1,"interval":"1s","maxEjectionPercent":100}: left out: endpoints that refuse connections or do not respond are ejected automatically; for 5xx responses, set the route's circuitBreaker.consecutiveErrors, which counts errors across the whole service
 apiVersion: causeway/v1
 kind: Route
 metadata:

@@ -1,4 +1,4 @@
-# AuthorizationPolicy shop/orders-writers: spec.action "DENY": note: no policy here says who may call, so a rule allows everybody else: convert all policies of a namespace together
+# AuthorizationPolicy shop/orders-writers: spec.action "DENY": note: the files have no ALLOW policy for these services, so a rule was added that allows all other clients: convert all policies of a namespace together
 apiVersion: causeway/v1
 kind: AccessPolicy
 metadata:

@@ -1,4 +1,4 @@
-//! Who calls, as `principals` and `namespaces` have it.
+//! Converts `principals`, `namespaces` and `serviceAccounts` to callers.
 
 use crate::IstioSettings;
 use std::collections::BTreeMap;
@@ -6,13 +6,13 @@ use std::collections::BTreeMap;
 /// The fields of a caller in an access policy.
 pub(super) type CallerFields = BTreeMap<&'static str, String>;
 
-/// How many parts a principal has: `TRUST-DOMAIN/ns/NAMESPACE/sa/ACCOUNT`.
+/// Number of parts in a principal: `TRUST-DOMAIN/ns/NAMESPACE/sa/ACCOUNT`.
 const PARTS: usize = 5;
 
-/// The callers that `principal` stands for, which may begin or end with `*`.
+/// Converts `principal`, which may begin or end with `*`.
 ///
 /// # Errors
-/// No access policy names them.
+/// An access policy cannot express it.
 pub(super) fn principal(principal: &str, settings: &IstioSettings) -> Result<CallerFields, String> {
     let mut parts: [Option<String>; PARTS] = Default::default();
     let (text, open) = match (principal.strip_suffix('*'), principal.strip_prefix('*')) {
@@ -22,7 +22,8 @@ pub(super) fn principal(principal: &str, settings: &IstioSettings) -> Result<Cal
     };
     let given: Vec<&str> = text.split('/').collect();
     if text.contains('*') || given.len() > PARTS || (open.is_none() && given.len() != PARTS) {
-        return Err("write TRUST-DOMAIN/ns/NAMESPACE/sa/ACCOUNT, with * only at its start or end".to_owned());
+        return Err("write TRUST-DOMAIN/ns/NAMESPACE/sa/ACCOUNT, with * only at its start or end"
+            .to_owned());
     }
     let first = if open == Some(false) { PARTS - given.len() } else { 0 };
     for (index, part) in given.iter().enumerate() {
@@ -40,20 +41,28 @@ pub(super) fn principal(principal: &str, settings: &IstioSettings) -> Result<Cal
     }
     if !is(&domain, &settings.trust_domain) {
         return Err(format!(
-            "the trust domain of this cluster is {}: give --trust-domain if it is another one, and name callers of other clusters by \
-             `cluster` in an access policy",
+            "the trust domain of this cluster is {}: pass --trust-domain if that is wrong, and \
+             select clients of other clusters with `cluster` in an access policy",
             settings.trust_domain
         ));
     }
     let cluster = settings.cluster.clone().filter(|_| domain.is_some());
     let fields = [("cluster", cluster), ("namespace", namespace), ("serviceAccount", account)];
-    let caller: CallerFields = fields.into_iter().filter_map(|(name, value)| Some((name, value?))).collect();
-    // whoever has an identity
-    Ok(if caller.is_empty() { CallerFields::from([("trustDomain", "*".to_owned())]) } else { caller })
+    let caller: CallerFields =
+        fields.into_iter().filter_map(|(name, value)| Some((name, value?))).collect();
+    // Any authenticated client.
+    Ok(if caller.is_empty() {
+        CallerFields::from([("trustDomain", "*".to_owned())])
+    } else {
+        caller
+    })
 }
 
 /// The callers of `namespace`, which may begin or end with `*`.
-pub(super) fn namespace_caller(namespace: &str, settings: &IstioSettings) -> Result<CallerFields, String> {
+pub(super) fn namespace_caller(
+    namespace: &str,
+    settings: &IstioSettings,
+) -> Result<CallerFields, String> {
     name("namespace", namespace, settings)
 }
 
@@ -69,7 +78,11 @@ pub(super) fn account_caller(
     Ok(caller)
 }
 
-fn name(field: &'static str, pattern: &str, settings: &IstioSettings) -> Result<CallerFields, String> {
+fn name(
+    field: &'static str,
+    pattern: &str,
+    settings: &IstioSettings,
+) -> Result<CallerFields, String> {
     let inner = pattern.strip_suffix('*').or_else(|| pattern.strip_prefix('*')).unwrap_or(pattern);
     if inner.contains('*') {
         return Err("write * only at the start or the end".to_owned());
@@ -78,18 +91,24 @@ fn name(field: &'static str, pattern: &str, settings: &IstioSettings) -> Result<
     Ok([(field, pattern.to_owned())].into_iter().chain(cluster).collect())
 }
 
-/// The callers that are of `one` and of `other`; nothing if nobody is.
+/// The intersection of `one` and `other`; `None` if it is empty.
 ///
 /// # Errors
-/// They cannot be written as one pattern.
-pub(super) fn intersect(one: &CallerFields, other: &CallerFields) -> Result<Option<CallerFields>, String> {
+/// It cannot be written as one pattern.
+pub(super) fn intersect(
+    one: &CallerFields,
+    other: &CallerFields,
+) -> Result<Option<CallerFields>, String> {
     let mut all = one.clone();
     for (field, value) in other {
         match all.get(field).map(String::as_str) {
             Some(known) if known == value || value == "*" => {}
             None | Some("*") => drop(all.insert(*field, value.clone())),
             Some(known) if known.contains('*') || value.contains('*') => {
-                return Err("it asks for two patterns of one name: write the names that are meant".to_owned());
+                return Err(
+                    "two patterns for the same field cannot be combined: list the exact names"
+                        .to_owned(),
+                );
             }
             Some(_) => return Ok(None),
         }
@@ -103,7 +122,11 @@ mod tests {
 
     fn shown(caller: Result<CallerFields, String>) -> String {
         caller.map_or("-".to_owned(), |caller| {
-            caller.iter().map(|(name, value)| format!("{name}={value}")).collect::<Vec<_>>().join(" ")
+            caller
+                .iter()
+                .map(|(name, value)| format!("{name}={value}"))
+                .collect::<Vec<_>>()
+                .join(" ")
         })
     }
 
@@ -131,8 +154,12 @@ mod tests {
         for (text, expected) in rows {
             assert_eq!(shown(principal(text, &IstioSettings::default())), expected, "{text}");
         }
-        let settings = IstioSettings { cluster: Some("phx".to_owned()), ..IstioSettings::default() };
-        assert_eq!(shown(principal("cluster.local/ns/shop/*", &settings)), "cluster=phx namespace=shop");
+        let settings =
+            IstioSettings { cluster: Some("phx".to_owned()), ..IstioSettings::default() };
+        assert_eq!(
+            shown(principal("cluster.local/ns/shop/*", &settings)),
+            "cluster=phx namespace=shop"
+        );
         assert_eq!(
             shown(account_caller("web", "shop", &settings)),
             "cluster=phx namespace=shop serviceAccount=web"

@@ -1,10 +1,10 @@
-//! What end users' tokens and headers must have: names, each with the values of which one must be there.
+//! Conditions on token claims and headers: each name must have one of its listed values.
 
 use std::collections::BTreeMap;
 
 pub(super) type RequiredValues = BTreeMap<String, Vec<String>>;
 
-/// Adds that `name` has one of `values`. Returns whether that can still be.
+/// Requires `name` to have one of `values`. Returns whether the condition can still be met.
 pub(super) fn add(all: &mut RequiredValues, name: &str, values: &[&str]) -> bool {
     let values: Vec<String> = values.iter().map(ToString::to_string).collect();
     let known = all.remove(name).unwrap_or_else(|| vec!["*".to_owned()]);
@@ -21,19 +21,20 @@ pub(super) fn add(all: &mut RequiredValues, name: &str, values: &[&str]) -> bool
     possible
 }
 
-/// Refuses patterns: an access policy compares whole values, and `*` stands for any.
+/// Rejects patterns. Access policies support only exact values and `*`.
 pub(super) fn reject_patterns(values: &[&str]) -> Result<(), &'static str> {
-    if values.iter().all(|value| *value == "*" || !(value.starts_with('*') || value.ends_with('*'))) {
+    if values.iter().all(|value| *value == "*" || !(value.starts_with('*') || value.ends_with('*')))
+    {
         Ok(())
     } else {
-        Err("access policies compare whole values: write those that are meant, or * for any")
+        Err("access policies compare exact values: list them, or write * for any value")
     }
 }
 
-/// The claims of tokens with the request principal `ISSUER/SUBJECT`, if one of `issuers` issues them.
+/// Converts the request principal `ISSUER/SUBJECT` to claims. The issuer must be in `issuers`.
 ///
 /// # Errors
-/// No access policy asks for them.
+/// An access policy cannot express it.
 pub(super) fn principal(principal: &str, issuers: &[&str]) -> Result<RequiredValues, String> {
     let claims = |issuer: &str, subject: &str| {
         RequiredValues::from([
@@ -44,16 +45,20 @@ pub(super) fn principal(principal: &str, issuers: &[&str]) -> Result<RequiredVal
     if principal == "*" {
         return Ok(claims("*", "*"));
     }
-    let found =
-        issuers.iter().find_map(|issuer| Some((issuer, principal.strip_prefix(issuer)?.strip_prefix('/')?)));
+    let found = issuers
+        .iter()
+        .find_map(|issuer| Some((issuer, principal.strip_prefix(issuer)?.strip_prefix('/')?)));
     match found {
-        Some((issuer, subject)) if subject == "*" || !subject.contains('*') => Ok(claims(issuer, subject)),
-        _ => Err("write ISSUER/SUBJECT or ISSUER/*, with an issuer of a RequestAuthentication in the files"
+        Some((issuer, subject)) if subject == "*" || !subject.contains('*') => {
+            Ok(claims(issuer, subject))
+        }
+        _ => Err("write ISSUER/SUBJECT or ISSUER/*, with an issuer of a RequestAuthentication in \
+            the files"
             .to_owned()),
     }
 }
 
-/// The name that access policies have for the claim `[NAME]` or `[NAME][INNER]`.
+/// Converts the claim `[NAME]` or `[NAME][INNER]` to its name in an access policy.
 pub(super) fn claim_name(brackets: &str) -> Option<String> {
     let names = brackets.strip_prefix('[')?.strip_suffix(']')?;
     Some(match names.split_once("][") {
@@ -70,7 +75,9 @@ mod tests {
     fn values_of_one_name_hold_together() {
         let mut all = RequiredValues::new();
         assert!(
-            add(&mut all, "iss", &["*"]) && add(&mut all, "iss", &["a", "b"]) && add(&mut all, "iss", &["*"])
+            add(&mut all, "iss", &["*"])
+                && add(&mut all, "iss", &["a", "b"])
+                && add(&mut all, "iss", &["*"])
         );
         assert_eq!(all["iss"], ["a", "b"]);
         assert!(add(&mut all, "iss", &["b", "c"]));
@@ -82,7 +89,9 @@ mod tests {
     fn a_request_principal_is_an_issuer_and_a_subject() {
         let issuers = ["https://a.org/x", "b"];
         let parts = |text| {
-            principal(text, &issuers).ok().map(|claims| (claims["iss"][0].clone(), claims["sub"][0].clone()))
+            principal(text, &issuers)
+                .ok()
+                .map(|claims| (claims["iss"][0].clone(), claims["sub"][0].clone()))
         };
         let pair = |issuer: &str, subject: &str| Some((issuer.to_owned(), subject.to_owned()));
         assert_eq!(parts("https://a.org/x/ann"), pair("https://a.org/x", "ann"));

@@ -1,4 +1,4 @@
-//! RequestAuthentications: whose tokens of end users count.
+//! Reads the trusted issuers of end-user tokens from RequestAuthentications.
 
 use super::target::{IstioPolicyTarget, target};
 use crate::ConversionContext;
@@ -7,17 +7,17 @@ use crate::finding::{ConversionFinding, ObjectFindings};
 use crate::object::ManifestObject;
 use serde_json::{Map, Value, json};
 
-/// An issuer, and the services where its tokens count.
+/// An issuer and the services that trust it.
 pub(super) struct IstioIssuer<'a> {
     object: &'a ManifestObject<'a>,
     target: IstioPolicyTarget,
     pub(super) name: String,
-    /// An item of `jwt` of an access policy.
+    /// Its entry in the `jwt` list of an access policy.
     pub(super) value: Value,
 }
 
 impl IstioIssuer<'_> {
-    /// Whether its tokens count in all of `target`.
+    /// Whether all services in `target` trust it.
     pub(super) fn applies_to(&self, target: &IstioPolicyTarget) -> bool {
         match target {
             IstioPolicyTarget::Services(services) => {
@@ -31,14 +31,16 @@ impl IstioIssuer<'_> {
     }
 }
 
-/// The issuers that RequestAuthentications among `objects` have.
+/// Reads the issuers of the RequestAuthentications among `objects`.
 pub(super) fn issuers<'a>(
     objects: &'a [ManifestObject<'a>],
     context: &ConversionContext<'_>,
     findings: &mut Vec<ConversionFinding>,
 ) -> Vec<IstioIssuer<'a>> {
     let mut all = Vec::new();
-    for object in objects.iter().filter(|object| object.is("security.istio.io", "RequestAuthentication")) {
+    for object in
+        objects.iter().filter(|object| object.is("security.istio.io", "RequestAuthentication"))
+    {
         let mut found = ObjectFindings::of(object);
         let target = target(object, context, &mut found);
         let mut spec = UnreadFields::new(object.spec(), "spec", &mut found);
@@ -52,32 +54,39 @@ pub(super) fn issuers<'a>(
                 found.refuse(
                     &path,
                     rule,
-                    "give jwksUri, which .well-known/openid-configuration of the issuer has as jwks_uri",
+                    "set jwksUri to the jwks_uri from the issuer's \
+                     .well-known/openid-configuration",
                 );
             }
             for (name, path, value) in fields.rest() {
-                let advice = "tokens are read from Authorization: Bearer, and passed on to the application";
+                let advice =
+                    "tokens are read from Authorization: Bearer, and passed on to the application";
                 if name != "forwardOriginalToken" || *value != true {
                     found.leave_out(&path, value, advice);
                 }
             }
             let name = value.get("issuer").and_then(Value::as_str).unwrap_or_default().to_owned();
-            all.push(IstioIssuer { object, target: target.clone(), name, value: Value::Object(value) });
+            all.push(IstioIssuer {
+                object,
+                target: target.clone(),
+                name,
+                value: Value::Object(value),
+            });
         }
         findings.extend(found.list);
     }
     all
 }
 
-/// What is to be said of issuers that no policy asks for.
+/// Findings for issuers that no policy uses.
 pub(super) fn unused(
     issuers: &[IstioIssuer<'_>],
     is_used: impl Fn(&Value) -> bool,
 ) -> Vec<ConversionFinding> {
     let mut list = Vec::new();
     for issuer in issuers.iter().filter(|issuer| !is_used(&issuer.value)) {
-        let advice = "no AuthorizationPolicy here asks for its tokens: to refuse invalid ones, write an AccessPolicy with `jwt` and a rule that \
-                       allows everybody";
+        let advice = "no AuthorizationPolicy in the files uses its tokens: to reject invalid ones, \
+            write an AccessPolicy with `jwt` and an allow-all rule";
         let mut found = ObjectFindings::of(issuer.object);
         found.refuse("spec.jwtRules", &json!(issuer.name), advice);
         list.append(&mut found.list);

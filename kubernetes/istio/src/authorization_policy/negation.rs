@@ -1,16 +1,18 @@
-//! Policies that deny everything but something.
+//! Inverts policies of the form "deny everything except X".
 
 use serde_json::{Map, Value, json};
 
-/// The rule that allows what `rules` do not deny, if they are one rule with one negation and nothing else. Where nothing else is allowed, the
-/// two mean the same.
+/// The rule that allows what `rules` do not deny, if they consist of a single negation. The two are
+/// equivalent when nothing else is allowed.
 pub(super) fn invert_negation(rules: &[(String, Value)]) -> Option<Value> {
     let [(_, rule)] = rules else { return None };
     let (part, items) = single_field(rule)?;
     let [item] = items.as_array()?.as_slice() else { return None };
     if part == "when" {
         let fields = item.as_object().filter(|fields| fields.len() == 2)?;
-        return Some(json!({ "when": [{ "key": fields.get("key")?, "values": fields.get("notValues")? }] }));
+        return Some(
+            json!({ "when": [{ "key": fields.get("key")?, "values": fields.get("notValues")? }] }),
+        );
     }
     let (inner, fields) = single_field(item)?;
     let (name, values) = single_field(fields)?;
@@ -41,7 +43,10 @@ mod tests {
         let allowed = json!({ "from": [{ "source": { "namespaces": ["shop"] } }] });
         assert_eq!(of(std::slice::from_ref(&denied)), Some(allowed));
         let denied_methods = json!({ "to": [{ "operation": { "notMethods": ["GET"] } }] });
-        assert_eq!(of(&[denied_methods]), Some(json!({ "to": [{ "operation": { "methods": ["GET"] } }] })));
+        assert_eq!(
+            of(&[denied_methods]),
+            Some(json!({ "to": [{ "operation": { "methods": ["GET"] } }] }))
+        );
         let when = json!({ "when": [{ "key": "a", "notValues": ["b"] }] });
         assert_eq!(of(&[when]), Some(json!({ "when": [{ "key": "a", "values": ["b"] }] })));
         let more = [

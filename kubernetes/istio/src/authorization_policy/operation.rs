@@ -1,4 +1,4 @@
-//! What callers may do: `operation` of a rule.
+//! Converts the `operation` of a rule.
 
 use super::RuleContext;
 use crate::fields::UnreadFields;
@@ -7,13 +7,13 @@ use causeway_model::ServiceName;
 use causeway_model::route::AbsolutePath;
 use serde_json::{Map, Value, json};
 
-/// What stands for every path: only requests of HTTP have one.
+/// Matches every path, and therefore only HTTP requests.
 const EVERY_PATH: &str = "/*";
 
-/// Why an operation is refused that names nothing.
-const EMPTY_OPERATION: &str = "say what: methods, paths, hosts or ports";
+/// Advice for an empty operation.
+const EMPTY_OPERATION: &str = "specify methods, paths, hosts or ports";
 
-/// Some operations; what is `None` may be anything.
+/// A set of operations. An absent field matches anything.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub(super) struct IstioOperation {
     ports: Option<Vec<u16>>,
@@ -21,14 +21,14 @@ pub(super) struct IstioOperation {
 }
 
 impl IstioOperation {
-    /// As an access policy has it; nothing for all.
+    /// The access policy form; `None` if it matches everything.
     pub(super) fn to_json(&self) -> Option<Value> {
         let mut fields = self.texts.clone();
         fields.extend(self.ports.as_ref().map(|ports| ("ports".to_owned(), json!(ports))));
         (!fields.is_empty()).then_some(Value::Object(fields))
     }
 
-    /// Restricts it to `ports`. Returns whether any is left.
+    /// Restricts it to `ports`. Returns whether any port is left.
     pub(super) fn restrict(&mut self, ports: &[u16]) -> bool {
         let known = self.ports.take().unwrap_or_else(|| ports.to_vec());
         let left: Vec<u16> = known.into_iter().filter(|port| ports.contains(port)).collect();
@@ -38,7 +38,7 @@ impl IstioOperation {
     }
 }
 
-/// The operation at `path`; nothing if there is no such one.
+/// Converts the operation at `path`; `None` if it is invalid or can never match.
 pub(super) fn operation(
     value: &Value,
     path: &str,
@@ -47,7 +47,7 @@ pub(super) fn operation(
 ) -> Option<IstioOperation> {
     let mut item = UnreadFields::new(value, path, findings);
     let fields = item.fields("operation", findings);
-    item.refuse_rest("there is no such field", findings);
+    item.refuse_rest("unknown field", findings);
     let Some(mut fields) = fields else {
         findings.refuse(path, value, EMPTY_OPERATION);
         return None;
@@ -73,7 +73,9 @@ pub(super) fn operation(
         let mut all: Vec<String> = Vec::new();
         for value in &values {
             let converted = match name {
-                "hosts" if !scope.denies && !is_for_any_port(value, &values) => Err(HOST_PORT.to_owned()),
+                "hosts" if !scope.denies && !is_for_any_port(value, &values) => {
+                    Err(HOST_PORT.to_owned())
+                }
                 _ => convert(value, scope),
             };
             let ConvertedPatterns { patterns, lost } = converted.unwrap_or_else(|advice| {
@@ -83,11 +85,11 @@ pub(super) fn operation(
             all.extend(patterns);
             lost.into_iter().for_each(|lost| findings.leave_out(&path, &json!(value), lost));
         }
-        // a host with a port becomes one without
+        // `HOST` and `HOST:*` convert to the same pattern.
         all.dedup();
         operation.texts.insert(name.to_owned(), json!(all));
     }
-    // whatever the value is, there is one: it is a request
+    // `*` still requires a value, so it matches only HTTP requests.
     if any && operation.texts.is_empty() {
         operation.texts.insert("paths".to_owned(), json!([EVERY_PATH]));
     }
@@ -100,11 +102,11 @@ pub(super) fn operation(
 
 type PatternConverter = fn(&str, &RuleContext<'_>) -> Result<ConvertedPatterns, String>;
 
-/// What a value becomes.
+/// The patterns that a value converts to.
 #[derive(Default)]
 struct ConvertedPatterns {
     patterns: Vec<String>,
-    /// What these patterns do not allow although the value does.
+    /// Describes what the value allows but the patterns do not.
     lost: Option<String>,
 }
 
@@ -114,11 +116,11 @@ impl ConvertedPatterns {
     }
 }
 
-/// Why a host is not allowed.
-const HOST_PORT: &str = "access policies compare hosts without the port that requests name, and would allow more: write HOST and HOST:* if any \
-                         port is meant, or the access policy yourself";
+/// Advice for a host that would match more than it does in Istio.
+const HOST_PORT: &str = "access policies ignore the port of a host, so this would allow more: \
+    write HOST and HOST:* to match any port, or write the access policy by hand";
 
-/// Whether `hosts` have `host` with and without a port.
+/// Whether `hosts` contains `host` both with and without a port wildcard.
 fn is_for_any_port(host: &str, hosts: &[&str]) -> bool {
     let name = host.strip_suffix(":*").unwrap_or(host);
     !name.contains('*')
@@ -127,48 +129,56 @@ fn is_for_any_port(host: &str, hosts: &[&str]) -> bool {
 }
 
 fn host(host: &str, _: &RuleContext<'_>) -> Result<ConvertedPatterns, String> {
-    // a port behind the name is not compared here
+    // Access policies ignore the port.
     let name = host.strip_suffix(":*").unwrap_or(host);
     if name.trim_start_matches("*.").contains(['*', ':']) {
-        return Err("write the name of a host without a port, or *.DOMAIN".to_owned());
+        return Err("write a host name without a port, or *.DOMAIN".to_owned());
     }
     Ok(ConvertedPatterns::one(name))
 }
 
 fn method(method: &str, _: &RuleContext<'_>) -> Result<ConvertedPatterns, String> {
     if method.contains('*') {
-        return Err("write the methods that are meant".to_owned());
+        return Err("list the exact methods".to_owned());
     }
     Ok(ConvertedPatterns::one(method))
 }
 
-/// Istio compares letters, and access policies whole segments.
+/// Istio matches string prefixes; access policies match whole segments.
 fn path_patterns(path: &str, scope: &RuleContext<'_>) -> Result<ConvertedPatterns, String> {
     let start = path.strip_suffix('*').unwrap_or(path);
     if start.contains(['*', '{', '}']) {
-        return Err("access policies have whole paths, and /PATH/* for all below one: write those".to_owned());
+        return Err(
+            "access policies support only exact paths and /PATH/* for a subtree: use those"
+                .to_owned(),
+        );
     }
-    // another one would be read as the path that it leads to
+    // A path that is not normalized would be read as the path that it resolves to.
     start.parse::<AbsolutePath>().map_err(|error| error.to_string())?;
     if start.len() == path.len() || start.ends_with('/') {
         return Ok(ConvertedPatterns::one(path));
     }
     if scope.denies {
         return Err(format!(
-            "it denies all paths that begin with these letters, and an access policy cannot: write {start} and {start}/* if there are no others"
+            "an access policy cannot deny by string prefix: write {start} and {start}/* if no \
+             other paths have this prefix"
         ));
     }
     let lost = format!(
-        "only {start} and what is below it is allowed, not other paths that begin like that: add those that you need"
+        "only {start} and paths below it are allowed, not other paths with this prefix: add those \
+         that you need"
     );
-    Ok(ConvertedPatterns { patterns: vec![start.to_owned(), format!("{start}/*")], lost: Some(lost) })
+    Ok(ConvertedPatterns {
+        patterns: vec![start.to_owned(), format!("{start}/*")],
+        lost: Some(lost),
+    })
 }
 
-/// The ports of the services that lead to `ports` of their pods, which Istio names.
+/// Maps pod `ports`, which Istio uses, to service ports.
 pub(super) fn service_ports(ports: &[&str], scope: &RuleContext<'_>) -> Result<Vec<u16>, String> {
     let mut found = Vec::new();
     for port in ports {
-        let number: u16 = port.parse().map_err(|_| "write the number of a port".to_owned())?;
+        let number: u16 = port.parse().map_err(|_| "write a port number".to_owned())?;
         match scope.service {
             Some(service) => found.extend(
                 scope
@@ -188,23 +198,29 @@ pub(super) fn service_ports(ports: &[&str], scope: &RuleContext<'_>) -> Result<V
 
 fn unknown_port_message(service: &ServiceName) -> String {
     format!(
-        "it is a port of pods, and which port of {service} leads there is not known: add the Service and its Deployment to the files"
+        "this is a pod port, and the matching port of {service} is unknown: add the Service and \
+         its Deployment to the files"
     )
 }
 
-/// Whether `port` of pods has the same number in each Service of the namespace.
+/// Checks that every Service in the namespace exposes the pod `port` under the same number, or not
+/// at all.
 fn check_port_unmapped(port: u16, scope: &RuleContext<'_>) -> Result<(), String> {
     let inventory = &scope.context.inventory;
     let mut services = inventory.services_in(scope.namespace).peekable();
     if services.peek().is_none() {
-        return Err("it is a port of pods, and which ports of Services lead there is not known: add the Services to the files".to_owned());
+        return Err("this is a pod port, and the matching Service ports are unknown: add the \
+            Services to the files"
+            .to_owned());
     }
     for service in services {
-        let mapped = inventory.ports_to(service, port).ok_or_else(|| unknown_port_message(service))?;
+        let mapped =
+            inventory.ports_to(service, port).ok_or_else(|| unknown_port_message(service))?;
         let own = inventory.ports(service).unwrap_or_default().contains(&port);
         if mapped != if own { vec![port] } else { Vec::new() } {
             return Err(format!(
-                "it is a port of pods, which has another number in the Service {service}: write a policy for each Service"
+                "this is a pod port, and the Service {service} maps it to a different number: \
+                 write a policy for each Service"
             ));
         }
     }

@@ -1,4 +1,4 @@
-//! A rule of an AuthorizationPolicy as rules of an access policy.
+//! Converts an AuthorizationPolicy rule to access policy rules.
 
 use super::caller::{CallerFields, account_caller, intersect, namespace_caller, principal};
 use super::claims::{self, RequiredValues, claim_name, reject_patterns};
@@ -9,24 +9,24 @@ use crate::finding::ObjectFindings;
 use serde_json::{Map, Value, json};
 use std::collections::BTreeMap;
 
-/// Why a source is refused that names nobody.
-const EMPTY_SOURCE: &str = "say who: principals, namespaces or requestPrincipals";
+/// Advice for an empty source.
+const EMPTY_SOURCE: &str = "specify principals, namespaces or requestPrincipals";
 
-/// Some callers: those of any of `callers`, or everybody, with a token that has `claims`.
+/// Clients that match any of `callers` (all if `None`) and have a token with `claims`.
 #[derive(Clone, Debug, Default)]
 struct IstioSource {
     callers: Option<Vec<CallerFields>>,
     claims: RequiredValues,
 }
 
-/// A rule while its conditions are read.
+/// Accumulates the conditions of a rule.
 struct AccessRuleBuilder {
     sources: Vec<IstioSource>,
     operations: Vec<IstioOperation>,
     headers: RequiredValues,
 }
 
-/// The rules that the one at `path` becomes; none if it is for no request.
+/// Converts the rule at `path`. Returns no rules if it can never match.
 pub(super) fn rules(
     value: &Value,
     path: &str,
@@ -34,11 +34,17 @@ pub(super) fn rules(
     findings: &mut ObjectFindings<'_>,
 ) -> Vec<Value> {
     let mut fields = UnreadFields::new(value, path, findings);
-    let (from, to, when) =
-        (fields.items("from", findings), fields.items("to", findings), fields.items("when", findings));
-    fields.refuse_rest("there is no such field", findings);
-    let mut parts =
-        AccessRuleBuilder { sources: Vec::new(), operations: Vec::new(), headers: RequiredValues::new() };
+    let (from, to, when) = (
+        fields.items("from", findings),
+        fields.items("to", findings),
+        fields.items("when", findings),
+    );
+    fields.refuse_rest("unknown field", findings);
+    let mut parts = AccessRuleBuilder {
+        sources: Vec::new(),
+        operations: Vec::new(),
+        headers: RequiredValues::new(),
+    };
     if from.is_empty() {
         parts.sources.push(IstioSource::default());
     }
@@ -57,7 +63,7 @@ pub(super) fn rules(
     parts.finish(scope)
 }
 
-/// The callers that an item of `from` stands for, apart by the claims that they need.
+/// Converts an item of `from`, with one source for each set of required claims.
 fn source(
     value: &Value,
     path: &str,
@@ -66,7 +72,7 @@ fn source(
 ) -> Vec<IstioSource> {
     let mut item = UnreadFields::new(value, path, findings);
     let fields = item.fields("source", findings);
-    item.refuse_rest("there is no such field", findings);
+    item.refuse_rest("unknown field", findings);
     let Some(mut fields) = fields else {
         findings.refuse(path, value, EMPTY_SOURCE);
         return Vec::new();
@@ -85,7 +91,8 @@ fn source(
     for (name, path, value) in fields.rest() {
         let address = name.to_ascii_lowercase().contains("ipblocks");
         let advice = if address {
-            "access policies know callers by identity, not by address: name them by principals or namespaces"
+            "access policies match clients by identity, not by address: use principals or \
+             namespaces"
         } else {
             NO_NEGATION
         };
@@ -97,7 +104,7 @@ fn source(
     sources
 }
 
-/// Those of `sources` that have one of `values` as what Istio calls `name`.
+/// Restricts `sources` to those whose Istio field `name` has one of `values`.
 fn narrow(
     sources: &[IstioSource],
     name: &str,
@@ -132,8 +139,9 @@ fn narrow(
         let callers = match &source.callers {
             None => wanted.clone(),
             Some(known) => {
-                let pairs =
-                    known.iter().flat_map(|one| wanted.iter().map(move |other| intersect(one, other)));
+                let pairs = known
+                    .iter()
+                    .flat_map(|one| wanted.iter().map(move |other| intersect(one, other)));
                 pairs.filter_map(Result::transpose).collect::<Result<_, _>>()?
             }
         };
@@ -145,7 +153,7 @@ fn narrow(
 }
 
 impl AccessRuleBuilder {
-    /// Adds a condition of `when`.
+    /// Adds a `when` condition.
     fn restrict(
         &mut self,
         value: &Value,
@@ -158,7 +166,7 @@ impl AccessRuleBuilder {
         let (path, values) = (fields.path_of("values"), fields.texts("values", findings));
         fields.refuse_rest(NO_NEGATION, findings);
         let Some(values) = values else {
-            findings.refuse(&path, value, "say which values are meant");
+            findings.refuse(&path, value, "specify the values");
             return;
         };
         if let Err(advice) = self.add(key, &values, scope) {
@@ -183,7 +191,9 @@ impl AccessRuleBuilder {
             self.operations.retain_mut(|operation| operation.restrict(&ports));
             return Ok(());
         }
-        if let Some(header) = key.strip_prefix("request.headers[").and_then(|rest| rest.strip_suffix(']')) {
+        if let Some(header) =
+            key.strip_prefix("request.headers[").and_then(|rest| rest.strip_suffix(']'))
+        {
             reject_patterns(values)?;
             if !claims::add(&mut self.headers, &header.to_ascii_lowercase(), values) {
                 self.sources.clear();
@@ -195,8 +205,9 @@ impl AccessRuleBuilder {
             "request.auth.presenter" => Some("azp".to_owned()),
             _ => key.strip_prefix("request.auth.claims").and_then(claim_name),
         };
-        let claim = claim
-            .ok_or("access policies cannot ask for this: leave the condition out if the rest is enough")?;
+        let claim = claim.ok_or(
+            "access policies do not support this condition: remove it if the others are enough",
+        )?;
         reject_patterns(values)?;
         self.sources.retain_mut(|source| claims::add(&mut source.claims, &claim, values));
         Ok(())
@@ -207,7 +218,7 @@ impl AccessRuleBuilder {
             return Vec::new();
         }
         let to: Option<Vec<Value>> = self.operations.iter().map(IstioOperation::to_json).collect();
-        // one rule for all callers that need the same claims
+        // Emit one rule for all callers that need the same claims.
         let mut by_claims: BTreeMap<RequiredValues, Option<Vec<CallerFields>>> = BTreeMap::new();
         for IstioSource { callers, claims } in self.sources {
             let known = by_claims.entry(claims).or_insert_with(|| Some(Vec::new()));

@@ -1,4 +1,5 @@
-//! Which services a policy is for. Istio selects pods, and access policies name services.
+//! Determines which services a policy applies to. Istio selects pods, while access policies name
+//! services.
 
 use crate::ConversionContext;
 use crate::fields::UnreadFields;
@@ -8,20 +9,20 @@ use crate::object::ManifestObject;
 use causeway_model::ServiceName;
 use serde_json::{Value, json};
 
-/// The services that a policy is for.
+/// The services that a policy applies to.
 #[derive(Clone, Debug, PartialEq)]
 pub(super) enum IstioPolicyTarget {
-    /// Those of every namespace.
+    /// All services in all namespaces.
     Mesh,
-    /// Those of one namespace, now and later.
+    /// All current and future services in one namespace.
     Namespace(String),
     Services(Vec<ServiceName>),
-    /// Some of this namespace, or of all if it is the root namespace; which cannot be told.
+    /// Unknown services in this namespace, or in any namespace for a root namespace policy.
     Unclear(Option<String>),
 }
 
 impl IstioPolicyTarget {
-    /// Whether it may have services of `namespace`.
+    /// Whether it may include services in `namespace`.
     pub(super) fn may_cover_namespace(&self, namespace: &str) -> bool {
         match self {
             Self::Mesh | Self::Unclear(None) => true,
@@ -32,7 +33,7 @@ impl IstioPolicyTarget {
         }
     }
 
-    /// Whether it has `service`; not if that is unclear.
+    /// Whether it certainly includes `service`.
     pub(super) fn covers(&self, service: &ServiceName) -> bool {
         match self {
             Self::Mesh => true,
@@ -51,15 +52,15 @@ impl IstioPolicyTarget {
             (Self::Namespace(namespace), other) | (other, Self::Namespace(namespace)) => {
                 other.may_cover_namespace(namespace)
             }
-            (Self::Services(services), other) | (other, Self::Services(services)) => {
-                services.iter().any(|service| other.may_cover_namespace(service.namespace().as_str()))
-            }
+            (Self::Services(services), other) | (other, Self::Services(services)) => services
+                .iter()
+                .any(|service| other.may_cover_namespace(service.namespace().as_str())),
             (Self::Mesh | Self::Unclear(_), _) => true,
         }
     }
 }
 
-/// What `object` is for. Why that is unclear is told to `findings`.
+/// Determines the target of `object`. If it is unclear, adds the reason to `findings`.
 pub(super) fn target(
     object: &ManifestObject<'_>,
     context: &ConversionContext<'_>,
@@ -68,7 +69,8 @@ pub(super) fn target(
     let spec = object.spec();
     let root = object.namespace == context.settings.root_namespace;
     if let Some((path, targets)) = ["targetRefs", "targetRef"].iter().find_map(|name| {
-        let targets = spec.get(*name).filter(|targets| !targets.is_null() && **targets != json!([]))?;
+        let targets =
+            spec.get(*name).filter(|targets| !targets.is_null() && **targets != json!([]))?;
         Some((*name, targets))
     }) {
         let list = targets.as_array().map_or_else(|| vec![targets], |list| list.iter().collect());
@@ -82,7 +84,8 @@ pub(super) fn target(
         return match list.iter().map(service).collect::<Option<Vec<ServiceName>>>() {
             Some(services) => IstioPolicyTarget::Services(services),
             None => {
-                let advice = "access policies are for services: keep this one for your gateway";
+                let advice =
+                    "access policies apply only to services: keep this policy for your gateway";
                 findings.refuse(&format!("spec.{path}"), targets, advice);
                 IstioPolicyTarget::Unclear(Some(object.namespace.to_owned()))
             }
@@ -93,8 +96,10 @@ pub(super) fn target(
         fields.fields("matchLabels", findings);
         fields.refuse_rest("write the labels as matchLabels", findings);
     }
-    let labels =
-        spec.pointer("/selector/matchLabels").and_then(Value::as_object).filter(|labels| !labels.is_empty());
+    let labels = spec
+        .pointer("/selector/matchLabels")
+        .and_then(Value::as_object)
+        .filter(|labels| !labels.is_empty());
     let Some(labels) = labels else {
         return if root {
             IstioPolicyTarget::Mesh
@@ -112,13 +117,15 @@ pub(super) fn target(
     }
 }
 
-/// The Services of `namespace`, or of all, whose pods have `labels`.
+/// The Services in `namespace` (or in all namespaces) whose pods have `labels`.
 pub(super) fn selected_services(
     inventory: &ManifestInventory<'_>,
     labels: &LabelMap,
     namespace: Option<&str>,
 ) -> Result<Vec<ServiceName>, String> {
-    let is_in = |name: &ServiceName| namespace.is_none_or(|namespace| name.namespace().as_str() == namespace);
+    let is_in = |name: &ServiceName| {
+        namespace.is_none_or(|namespace| name.namespace().as_str() == namespace)
+    };
     let mut found = Vec::new();
     for (name, service) in inventory.services.iter().filter(|(name, _)| is_in(name)) {
         match inventory.coverage(name, service, labels) {
@@ -126,16 +133,20 @@ pub(super) fn selected_services(
             LabelCoverage::None => {}
             LabelCoverage::Unclear => {
                 return Err(format!(
-                    "access policies are for Services, and it is not known whether all pods of {name} have these labels: add their Deployments to \
-                     the files, or write the policy yourself if only some have them"
+                    "access policies apply to Services, and it is unknown whether all pods of \
+                     {name} have these labels: add their Deployments to the files, or write the \
+                     policy by hand if only some do"
                 ));
             }
         }
     }
     if found.is_empty() {
-        let of = namespace.map(|namespace| format!(" -n {namespace}")).unwrap_or_else(|| " -A".to_owned());
+        let of = namespace
+            .map(|namespace| format!(" -n {namespace}"))
+            .unwrap_or_else(|| " -A".to_owned());
         return Err(format!(
-            "access policies are for Services, and none in the files selects these pods: add them (kubectl{of} get services -o yaml)"
+            "access policies apply to Services, and none in the files selects these pods: add them \
+             (kubectl{of} get services -o yaml)"
         ));
     }
     Ok(found)

@@ -6,7 +6,8 @@ use serde_json::{Value, json};
 
 fn policy(name: &str, spec: &Value) -> Value {
     json!({
-        "apiVersion": "security.istio.io/v1", "kind": "AuthorizationPolicy", "metadata": { "name": name, "namespace": "shop" },
+        "apiVersion": "security.istio.io/v1", "kind": "AuthorizationPolicy",
+        "metadata": { "name": name, "namespace": "shop" },
         "spec": spec,
     })
 }
@@ -52,7 +53,10 @@ fn an_empty_policy_allows_nothing_and_an_empty_rule_everything() {
         [allow(json!([{ "action": "allow" }]))]
     );
     let denies_nobody = converted(&[policy("a", &json!({ "action": "DENY" }))]);
-    assert_eq!((denies_nobody.documents.len(), denies_nobody.findings[0].effect), (0, FindingEffect::Note));
+    assert_eq!(
+        (denies_nobody.documents.len(), denies_nobody.findings[0].effect),
+        (0, FindingEffect::Note)
+    );
 }
 
 #[test]
@@ -61,26 +65,57 @@ fn rules_say_who_what_and_when() {
     let operation = |operation: Value| json!([{ "to": [{ "operation": operation }] }]);
     let rows = [
         (
-            source(json!({ "principals": ["cluster.local/ns/shop/sa/web"], "namespaces": ["shop", "bank"] })),
-            json!([{ "action": "allow", "from": [{ "namespace": "shop", "serviceAccount": "web" }] }]),
+            source(json!({
+                "principals": ["cluster.local/ns/shop/sa/web"], "namespaces": ["shop", "bank"]
+            })),
+            json!([
+                { "action": "allow", "from": [{ "namespace": "shop", "serviceAccount": "web" }] }
+            ]),
         ),
         // nobody is both
         (
-            source(json!({ "principals": ["cluster.local/ns/shop/sa/web"], "namespaces": ["bank"] })),
+            source(
+                json!({ "principals": ["cluster.local/ns/shop/sa/web"], "namespaces": ["bank"] }),
+            ),
             json!([]),
         ),
         (
-            operation(json!({ "methods": ["GET"], "paths": ["/a", "/b/*"], "hosts": ["a.org", "a.org:*"] })),
-            json!([{ "action": "allow", "to": [{ "methods": ["GET"], "paths": ["/a", "/b/*"], "hosts": ["a.org"] }] }]),
+            operation(json!({
+                "methods": ["GET"], "paths": ["/a", "/b/*"], "hosts": ["a.org", "a.org:*"]
+            })),
+            json!([
+                {
+                    "action": "allow",
+                    "to": [{ "methods": ["GET"], "paths": ["/a", "/b/*"], "hosts": ["a.org"] }]
+                }
+            ]),
         ),
         // Istio names the port of the pod
-        (operation(json!({ "ports": ["8080"] })), json!([{ "action": "allow", "to": [{ "ports": [80] }] }])),
+        (
+            operation(json!({ "ports": ["8080"] })),
+            json!([{ "action": "allow", "to": [{ "ports": [80] }] }]),
+        ),
         (operation(json!({ "ports": ["80"] })), json!([])),
         // connections that bring no requests have no method
-        (operation(json!({ "methods": ["*"] })), json!([{ "action": "allow", "to": [{ "paths": ["/*"] }] }])),
         (
-            json!([{ "when": [{ "key": "request.headers[X-Team]", "values": ["a", "b"] }, { "key": "source.namespace", "values": ["dev"] }] }]),
-            json!([{ "action": "allow", "from": [{ "namespace": "dev" }], "when": { "headers": { "x-team": ["a", "b"] } } }]),
+            operation(json!({ "methods": ["*"] })),
+            json!([{ "action": "allow", "to": [{ "paths": ["/*"] }] }]),
+        ),
+        (
+            json!([
+                {
+                    "when": [
+                        { "key": "request.headers[X-Team]", "values": ["a", "b"] },
+                        { "key": "source.namespace", "values": ["dev"] }
+                    ]
+                }
+            ]),
+            json!([
+                {
+                    "action": "allow", "from": [{ "namespace": "dev" }],
+                    "when": { "headers": { "x-team": ["a", "b"] } }
+                }
+            ]),
         ),
     ];
     for (given, expected) in rows {
@@ -90,9 +125,16 @@ fn rules_say_who_what_and_when() {
 
 #[test]
 fn a_prefix_of_letters_is_allowed_less_and_never_denied_less() {
-    let spec = |action: &str| json!({ "action": action, "rules": [{ "to": [{ "operation": { "paths": ["/info*"] } }] }] });
+    let spec = |action: &str| {
+        json!({
+            "action": action, "rules": [{ "to": [{ "operation": { "paths": ["/info*"] } }] }]
+        })
+    };
     let allowed = converted(&[policy("a", &spec("ALLOW"))]);
-    assert_eq!(allowed.documents[0].spec["rules"][0]["to"], json!([{ "paths": ["/info", "/info/*"] }]));
+    assert_eq!(
+        allowed.documents[0].spec["rules"][0]["to"],
+        json!([{ "paths": ["/info", "/info/*"] }])
+    );
     assert_eq!(allowed.findings[0].effect, FindingEffect::LeftOut);
     let denied = converted(&[policy("a", &spec("DENY"))]);
     assert_eq!((denied.documents.len(), denied.findings[0].effect), (0, FindingEffect::Refused));
@@ -100,18 +142,28 @@ fn a_prefix_of_letters_is_allowed_less_and_never_denied_less() {
 
 #[test]
 fn who_is_not_denied_may_call_unless_another_policy_says_who_may() {
-    let deny = json!({ "action": "DENY", "rules": [{ "from": [{ "source": { "namespaces": ["dev"] } }] }] });
+    let deny = json!({
+        "action": "DENY", "rules": [{ "from": [{ "source": { "namespaces": ["dev"] } }] }]
+    });
     let allow = json!({ "rules": [{ "from": [{ "source": { "namespaces": ["web"] } }] }] });
-    let (denied, everybody) =
-        (json!({ "action": "deny", "from": [{ "namespace": "dev" }] }), json!({ "action": "allow" }));
+    let (denied, everybody) = (
+        json!({ "action": "deny", "from": [{ "namespace": "dev" }] }),
+        json!({ "action": "allow" }),
+    );
     let allowed = json!([{ "action": "allow", "from": [{ "namespace": "web" }] }]);
     let open = json!([denied, everybody]);
 
     assert_eq!(shown(&converted(&[policy("d", &deny)])), [json!(["d", "*.shop", open])]);
-    assert_eq!(shown(&converted(&[policy("d", &of("pay", deny.clone()))])), [json!(["d", "pay.shop", open])]);
+    assert_eq!(
+        shown(&converted(&[policy("d", &of("pay", deny.clone()))])),
+        [json!(["d", "pay.shop", open])]
+    );
     // for the same services
     let both = [policy("a", &allow), policy("d", &deny)];
-    assert_eq!(shown(&converted(&both)), [json!(["a", "*.shop", allowed]), json!(["d", "*.shop", [denied]])]);
+    assert_eq!(
+        shown(&converted(&both)),
+        [json!(["a", "*.shop", allowed]), json!(["d", "*.shop", [denied]])]
+    );
     // for some of them: the others stay open
     let some = [policy("a", &of("pay", allow.clone())), policy("d", &deny)];
     let expected = [
@@ -130,8 +182,9 @@ fn who_is_not_denied_may_call_unless_another_policy_says_who_may() {
 
 #[test]
 fn denying_all_but_some_is_allowing_those() {
-    let deny =
-        json!({ "action": "DENY", "rules": [{ "from": [{ "source": { "notNamespaces": ["web"] } }] }] });
+    let deny = json!({
+        "action": "DENY", "rules": [{ "from": [{ "source": { "notNamespaces": ["web"] } }] }]
+    });
     let allowed = json!(["d", "*.shop", [{ "action": "allow", "from": [{ "namespace": "web" }] }]]);
     assert_eq!(shown(&converted(&[policy("d", &deny)])), [allowed]);
     // the two together would allow what is allowed by either
@@ -142,16 +195,25 @@ fn denying_all_but_some_is_allowing_those() {
 
 #[test]
 fn tokens_count_whose_issuer_is_known() {
-    let rule = json!({ "from": [{ "source": { "requestPrincipals": ["https://a.org/ann"] } }, { "source": { "namespaces": ["web"] } }] });
+    let rule = json!({
+        "from": [
+            { "source": { "requestPrincipals": ["https://a.org/ann"] } },
+            { "source": { "namespaces": ["web"] } }
+        ]
+    });
     let policy = policy("a", &json!({ "rules": [rule] }));
     assert_eq!(converted(std::slice::from_ref(&policy)).documents, []);
     let issuer = json!({ "issuer": "https://a.org", "jwksUri": "https://a.org/keys" });
     let authentication = json!({
-        "apiVersion": "security.istio.io/v1", "kind": "RequestAuthentication", "metadata": { "name": "a", "namespace": "shop" },
+        "apiVersion": "security.istio.io/v1", "kind": "RequestAuthentication",
+        "metadata": { "name": "a", "namespace": "shop" },
         "spec": { "jwtRules": [issuer] },
     });
     let conversion = converted(&[policy, authentication]);
-    assert_eq!((&conversion.documents[0].spec["jwt"], conversion.findings.len()), (&json!([issuer]), 0));
+    assert_eq!(
+        (&conversion.documents[0].spec["jwt"], conversion.findings.len()),
+        (&json!([issuer]), 0)
+    );
     let expected = json!([
         { "action": "allow", "from": [{ "namespace": "web" }] },
         { "action": "allow", "when": { "claims": { "iss": ["https://a.org"], "sub": ["ann"] } } },
@@ -163,7 +225,10 @@ fn tokens_count_whose_issuer_is_known() {
 fn what_no_access_policy_can_say_is_refused_as_a_whole() {
     let good = json!({ "from": [{ "source": { "namespaces": ["web"] } }] });
     let rows = [
-        (json!({ "from": [{ "source": { "ipBlocks": ["10.0.0.0/8"] } }] }), "from[0].source.ipBlocks"),
+        (
+            json!({ "from": [{ "source": { "ipBlocks": ["10.0.0.0/8"] } }] }),
+            "from[0].source.ipBlocks",
+        ),
         (
             json!({ "from": [{ "source": { "namespaces": ["a"], "notPrincipals": ["b"] } }] }),
             "from[0].source.notPrincipals",
@@ -183,19 +248,25 @@ fn what_no_access_policy_can_say_is_refused_as_a_whole() {
         (json!({ "when": [{ "key": "source.namespace", "values": [] }] }), "when[0].values"),
         (json!({ "when": [{ "key": "source.ip", "values": ["10.0.0.1"] }] }), "when[0].values"),
         (json!({ "when": [{ "key": "request.headers[a]", "values": ["b*"] }] }), "when[0].values"),
-        (json!({ "when": [{ "key": "request.headers[a]", "notValues": ["b"] }] }), "when[0].notValues"),
+        (
+            json!({ "when": [{ "key": "request.headers[a]", "notValues": ["b"] }] }),
+            "when[0].notValues",
+        ),
     ];
     for (rule, path) in rows {
         let conversion = converted(&[policy("a", &json!({ "rules": [good, rule] }))]);
         assert_eq!(conversion.documents, [], "{rule}");
-        let refused = conversion.findings.iter().find(|finding| finding.effect == FindingEffect::Refused);
+        let refused =
+            conversion.findings.iter().find(|finding| finding.effect == FindingEffect::Refused);
         assert_eq!(
             refused.map(|finding| finding.path.clone()),
             Some(format!("spec.rules[1].{path}")),
             "{rule}"
         );
     }
-    for spec in [json!({ "action": "CUSTOM" }), json!({ "action": "AUDIT" }), of("unknown", json!({}))] {
+    for spec in
+        [json!({ "action": "CUSTOM" }), json!({ "action": "AUDIT" }), of("unknown", json!({}))]
+    {
         let conversion = converted(&[policy("a", &spec)]);
         assert_eq!(
             (conversion.documents.len(), conversion.findings[0].effect),
@@ -219,20 +290,30 @@ fn policies_of_the_root_namespace_are_for_all() {
 #[test]
 fn a_cluster_is_only_that_of_callers_who_are_allowed() {
     let rules = json!([{ "from": [{ "source": { "namespaces": ["web"] } }] }]);
-    let policies =
-        [policy("a", &json!({ "rules": rules })), policy("d", &json!({ "action": "DENY", "rules": rules }))];
+    let policies = [
+        policy("a", &json!({ "rules": rules })),
+        policy("d", &json!({ "action": "DENY", "rules": rules })),
+    ];
     let settings = IstioSettings { cluster: Some("phx".to_owned()), ..IstioSettings::default() };
     let documents = convert(&policies, &settings).documents;
-    let from: Vec<&Value> = documents.iter().map(|document| &document.spec["rules"][0]["from"]).collect();
-    assert_eq!(from, [&json!([{ "cluster": "phx", "namespace": "web" }]), &json!([{ "namespace": "web" }])]);
+    let from: Vec<&Value> =
+        documents.iter().map(|document| &document.spec["rules"][0]["from"]).collect();
+    assert_eq!(
+        from,
+        [&json!([{ "cluster": "phx", "namespace": "web" }]), &json!([{ "namespace": "web" }])]
+    );
 }
 
 #[test]
 fn a_policy_for_a_gateway_of_the_mesh_opens_nothing() {
-    let target = json!({ "kind": "Gateway", "group": "gateway.networking.k8s.io", "name": "waypoint" });
-    let allow =
-        json!({ "targetRefs": [target], "rules": [{ "to": [{ "operation": { "methods": ["GET"] } }] }] });
-    let deny = json!({ "action": "DENY", "rules": [{ "to": [{ "operation": { "paths": ["/admin"] } }] }] });
+    let target =
+        json!({ "kind": "Gateway", "group": "gateway.networking.k8s.io", "name": "waypoint" });
+    let allow = json!({
+        "targetRefs": [target], "rules": [{ "to": [{ "operation": { "methods": ["GET"] } }] }]
+    });
+    let deny = json!({
+        "action": "DENY", "rules": [{ "to": [{ "operation": { "paths": ["/admin"] } }] }]
+    });
     assert_eq!(converted(&[policy("a", &allow), policy("d", &deny)]).documents, []);
 }
 

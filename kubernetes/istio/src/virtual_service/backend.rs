@@ -1,4 +1,4 @@
-//! Where requests and connections go: `route` of a rule.
+//! Converts the `route` destinations of a rule to backends.
 
 use super::filters::backend_filters;
 use crate::ConversionContext;
@@ -8,18 +8,18 @@ use crate::finding::ObjectFindings;
 use causeway_model::ServiceName;
 use serde_json::{Map, Value, json};
 
-/// Where a rule leads.
+/// The backends of a rule.
 #[derive(Default)]
 pub(super) struct ConvertedBackends {
     /// The items of `backendRefs`.
     pub(super) refs: Vec<Value>,
-    /// What DestinationRules say of them.
+    /// The traffic policy from their DestinationRules.
     pub(super) policy: TrafficPolicy,
-    /// What is done to headers on the way to the only one.
+    /// The header operations of the destination, if there is only one.
     pub(super) headers: Option<(String, Value)>,
 }
 
-/// Reads the list `route`.
+/// Reads the `route` list.
 pub(super) fn backends(
     fields: &mut UnreadFields<'_>,
     (namespace, context): (&str, &ConversionContext<'_>),
@@ -51,20 +51,20 @@ pub(super) fn backends(
         if alone {
             backends.headers = changes.map(|value| (headers, value.clone()));
         }
-        item.refuse_rest("there is no such field", findings);
+        item.refuse_rest("unknown field", findings);
     }
     let policy = policies.first().cloned().unwrap_or_default();
     if policies.iter().all(|other| *other == policy) {
         backends.policy = policy;
     } else {
-        let advice = "the DestinationRules of these services differ, and a rule has one circuitBreaker and sessionAffinity for all: add them \
-                       to the rule yourself";
+        let advice = "the DestinationRules of these services differ, but a rule has only one \
+            circuitBreaker and sessionAffinity: add them to the rule by hand";
         findings.leave_out(&path, &json!(policies), advice);
     }
     backends
 }
 
-/// A destination as a backend, and what its DestinationRule says.
+/// Converts a destination to a backend and its traffic policy.
 pub(super) fn backend(
     value: &Value,
     path: &str,
@@ -75,12 +75,12 @@ pub(super) fn backend(
     let host = fields.text("host", findings).unwrap_or_default();
     let subset = fields.text("subset", findings);
     let port = fields.fields("port", findings).and_then(|mut port| port.number("number", findings));
-    fields.refuse_rest("there is no such field", findings);
+    fields.refuse_rest("unknown field", findings);
     let Some(service) = context.inventory.resolve_host(host, namespace) else {
         findings.refuse(
             &format!("{path}.host"),
             &Value::from(host),
-            "routes lead to services of the mesh only",
+            "routes can only forward to mesh services",
         );
         return None;
     };
@@ -95,14 +95,16 @@ pub(super) fn backend(
     Some((backend, context.destinations.policy(&service, subset)))
 }
 
-/// The Service that is what `subset` of `service` is.
+/// Finds the Service that corresponds to `subset` of `service`.
 fn subset_service(
     service: &ServiceName,
     subset: &str,
     context: &ConversionContext<'_>,
 ) -> Result<ServiceName, String> {
     let Some(labels) = context.destinations.labels(service, subset) else {
-        return Err(format!("no DestinationRule here has this subset of {service}: add it to the files"));
+        return Err(format!(
+            "no DestinationRule in the files defines this subset of {service}: add it"
+        ));
     };
     if labels.is_empty() {
         return Ok(service.clone());
@@ -110,7 +112,8 @@ fn subset_service(
     let known = context.inventory.services.get(service);
     let Some(selector) = known.and_then(|known| known.selector) else {
         return Err(format!(
-            "a subset is a Service of its own: add the Services to the files (kubectl -n {} get services -o yaml), that of the subset, too",
+            "each subset needs its own Service: add the Services to the files (kubectl -n {} get \
+             services -o yaml), including the one for this subset",
             service.namespace().as_str()
         ));
     };
@@ -118,7 +121,8 @@ fn subset_service(
         let mut all = selector.clone();
         all.extend(labels.clone());
         format!(
-            "a subset is a Service of its own, and there is none for this one: create {}-{subset} with the selector {}, and add it to the files",
+            "each subset needs its own Service, and this one has none: create {}-{subset} with the \
+             selector {}, and add it to the files",
             service.service().as_str(),
             Value::Object(all)
         )

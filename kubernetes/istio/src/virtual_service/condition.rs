@@ -1,4 +1,4 @@
-//! Which requests a rule is for: `match` of an HTTP route.
+//! Converts the `match` list of an HTTP route.
 
 use super::paths::PathSet;
 use super::pattern::{escape, pattern};
@@ -7,11 +7,11 @@ use crate::finding::ObjectFindings;
 use causeway_model::route::{AbsolutePath, HeaderMatch, HttpMethod, QueryMatch, ValueMatch};
 use serde_json::{Map, Value, json};
 
-/// Why a rule is refused that asks for what routes cannot ask for.
-const UNSUPPORTED_MATCH: &str =
-    "routes cannot ask for it, and without it the rule would be for other requests: write this route by hand";
+/// Advice for a match field that routes do not support.
+const UNSUPPORTED_MATCH: &str = "routes cannot match on this, and dropping it would match other \
+    requests: write this route by hand";
 
-/// What a request must have, all of it.
+/// Conditions that a request must all meet.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub(super) struct ConvertedMatch {
     pub(super) path: Option<PathSet>,
@@ -26,7 +26,7 @@ impl ConvertedMatch {
         *self == Self::default()
     }
 
-    /// As a route has it.
+    /// The form used in a route.
     pub(super) fn to_json(&self) -> Value {
         let mut fields = Map::new();
         if let Some(path) = &self.path {
@@ -45,7 +45,7 @@ impl ConvertedMatch {
     }
 }
 
-/// Requests that are left to the rules that follow.
+/// Requests that are excluded from a match and fall through to later rules.
 #[derive(Clone, Debug, PartialEq)]
 pub(super) enum MatchException {
     /// Those with this header.
@@ -54,16 +54,16 @@ pub(super) enum MatchException {
     Path(AbsolutePath),
 }
 
-/// One of the alternatives of a rule.
+/// One of a rule's alternative matches.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub(super) struct MatchCondition {
-    /// The port that it is for; all without one.
+    /// The port to match; `None` for all.
     pub(super) port: Option<u16>,
     pub(super) test: ConvertedMatch,
     pub(super) exceptions: Vec<MatchException>,
 }
 
-/// How a text is compared.
+/// An Istio `StringMatch`.
 #[derive(Clone, Copy, Debug, PartialEq)]
 enum IstioStringMatch<'a> {
     Any,
@@ -72,8 +72,8 @@ enum IstioStringMatch<'a> {
     Regex(&'a str),
 }
 
-/// What the alternative at `path` says. In a route it can take several, or none if it is for ingress gateways only. The prefixes of a rule
-/// that `rewrites` them are whole segments.
+/// Converts the match at `path`. It may need several conditions, or none if it applies only to
+/// ingress gateways. If the rule `rewrites` the path, prefixes match whole segments.
 pub(super) fn conditions(
     value: &Value,
     path: &str,
@@ -81,7 +81,9 @@ pub(super) fn conditions(
     findings: &mut ObjectFindings<'_>,
 ) -> Vec<MatchCondition> {
     let mut fields = UnreadFields::new(value, path, findings);
-    if let Some(gateways) = fields.texts("gateways", findings).filter(|names| !names.contains(&"mesh")) {
+    if let Some(gateways) =
+        fields.texts("gateways", findings).filter(|names| !names.contains(&"mesh"))
+    {
         findings.leave_out(
             &fields.path_of("gateways"),
             &json!(gateways),
@@ -98,7 +100,7 @@ pub(super) fn conditions(
     for (name, path, value) in fields.rest() {
         match name {
             "name" | "statPrefix" => {
-                findings.note(&path, value, "logs and metrics have the name of the rule")
+                findings.note(&path, value, "logs and metrics use the name of the rule")
             }
             _ => findings.refuse(&path, value, UNSUPPORTED_MATCH),
         }
@@ -120,7 +122,7 @@ pub(super) fn conditions(
     found
 }
 
-/// Paths, nothing for all, and the one of them that is not meant.
+/// The paths to match (`None` for all), and one path to exclude.
 type PathAlternative = (Option<PathSet>, Option<AbsolutePath>);
 
 fn paths(
@@ -136,7 +138,8 @@ fn paths(
         && !prefix.ends_with('/')
     {
         let text = format!(
-            "with a rewrite it is for {prefix} and all below it, not for other paths that begin like that"
+            "with a rewrite it matches only {prefix} and paths below it, not other paths with this \
+             prefix"
         );
         findings.note(&path, value, text);
     }
@@ -146,7 +149,7 @@ fn paths(
     })
 }
 
-/// The paths that are meant. A prefix of Istio need not end where a segment does.
+/// Converts a URI match. An Istio prefix need not end at a segment boundary.
 fn alternatives(
     text: IstioStringMatch<'_>,
     ignore_case: bool,
@@ -166,23 +169,31 @@ fn alternatives(
             one(PathSet::Exact(path.parse().map_err(|error| format!("{error}"))?))
         }
         IstioStringMatch::Prefix(_) if rewrites && ignore_case => {
-            Err("a prefix that is rewritten is compared with case: write a rule for each spelling".to_owned())
+            Err("a rewritten prefix is matched case-sensitively: write a rule for each spelling"
+                .to_owned())
         }
-        IstioStringMatch::Prefix(prefix) => match prefix.trim_end_matches('/').parse::<AbsolutePath>() {
-            Ok(above) if !ignore_case && prefix.ends_with('/') => {
-                Ok(vec![(Some(PathSet::Below(above.clone())), Some(above))])
+        IstioStringMatch::Prefix(prefix) => {
+            match prefix.trim_end_matches('/').parse::<AbsolutePath>() {
+                Ok(above) if !ignore_case && prefix.ends_with('/') => {
+                    Ok(vec![(Some(PathSet::Below(above.clone())), Some(above))])
+                }
+                Ok(above) if !ignore_case && rewrites => one(PathSet::Below(above)),
+                Ok(above) if !ignore_case => Ok(vec![
+                    (Some(PathSet::Below(above.clone())), None),
+                    (Some(PathSet::Longer(above)), None),
+                ]),
+                Err(error) if rewrites => Err(error.to_string()),
+                _ => one(PathSet::Pattern(pattern(&format!("{case}{}.*", escape(prefix)))?)),
             }
-            Ok(above) if !ignore_case && rewrites => one(PathSet::Below(above)),
-            Ok(above) if !ignore_case => {
-                Ok(vec![(Some(PathSet::Below(above.clone())), None), (Some(PathSet::Longer(above)), None)])
-            }
-            Err(error) if rewrites => Err(error.to_string()),
-            _ => one(PathSet::Pattern(pattern(&format!("{case}{}.*", escape(prefix)))?)),
-        },
+        }
     }
 }
 
-fn text<'a>(value: &'a Value, path: &str, findings: &mut ObjectFindings<'_>) -> IstioStringMatch<'a> {
+fn text<'a>(
+    value: &'a Value,
+    path: &str,
+    findings: &mut ObjectFindings<'_>,
+) -> IstioStringMatch<'a> {
     let mut fields = UnreadFields::new(value, path, findings);
     let exact = fields.text("exact", findings).map(IstioStringMatch::Exact);
     let prefix = fields.text("prefix", findings).map(IstioStringMatch::Prefix);
@@ -191,14 +202,16 @@ fn text<'a>(value: &'a Value, path: &str, findings: &mut ObjectFindings<'_>) -> 
     exact.or(prefix).or(regex).unwrap_or(IstioStringMatch::Any)
 }
 
-/// What holds for a value; an empty text asks whether there is one.
+/// Converts a string match on a value. An empty prefix or regex tests for presence.
 fn test(text: IstioStringMatch<'_>) -> Result<ValueMatch, String> {
     Ok(match text {
         IstioStringMatch::Any | IstioStringMatch::Prefix("") | IstioStringMatch::Regex("") => {
             ValueMatch::Present
         }
         IstioStringMatch::Exact(value) => ValueMatch::Exact(value.to_owned()),
-        IstioStringMatch::Prefix(prefix) => ValueMatch::Pattern(pattern(&format!("{}.*", escape(prefix)))?),
+        IstioStringMatch::Prefix(prefix) => {
+            ValueMatch::Pattern(pattern(&format!("{}.*", escape(prefix)))?)
+        }
         IstioStringMatch::Regex(regex) => ValueMatch::Pattern(pattern(regex)?),
     })
 }
@@ -209,9 +222,11 @@ fn headers(
     findings: &mut ObjectFindings<'_>,
 ) -> Vec<HeaderMatch> {
     let mut found = Vec::new();
-    for (name, path, value) in fields.fields(field, findings).into_iter().flat_map(UnreadFields::rest) {
+    for (name, path, value) in
+        fields.fields(field, findings).into_iter().flat_map(UnreadFields::rest)
+    {
         if matches!(name, "uri" | "scheme" | "method" | "authority") {
-            findings.note(&path, value, "Istio ignores a header of this name, too");
+            findings.note(&path, value, "Istio also ignores a header with this name");
             continue;
         }
         let text = match text(value, &path, findings) {
@@ -229,7 +244,8 @@ fn headers(
 
 fn query(fields: &mut UnreadFields<'_>, findings: &mut ObjectFindings<'_>) -> Vec<QueryMatch> {
     let mut found = Vec::new();
-    for (name, path, value) in fields.fields("queryParams", findings).into_iter().flat_map(UnreadFields::rest)
+    for (name, path, value) in
+        fields.fields("queryParams", findings).into_iter().flat_map(UnreadFields::rest)
     {
         match (name.parse(), test(text(value, &path, findings))) {
             (Ok(name), Ok(test)) => found.push(QueryMatch { name, test }),
@@ -240,14 +256,17 @@ fn query(fields: &mut UnreadFields<'_>, findings: &mut ObjectFindings<'_>) -> Ve
     found
 }
 
-/// The methods that are meant; one that is `None` stands for all. A regular expression may be a list of them.
-fn methods(fields: &mut UnreadFields<'_>, findings: &mut ObjectFindings<'_>) -> Vec<Option<HttpMethod>> {
+/// Converts a method match; `None` means any method. A regex may be a list of methods.
+fn methods(
+    fields: &mut UnreadFields<'_>,
+    findings: &mut ObjectFindings<'_>,
+) -> Vec<Option<HttpMethod>> {
     let path = fields.path_of("method");
     let Some(value) = fields.take("method") else { return vec![None] };
     let methods: Result<Vec<HttpMethod>, _> = match text(value, &path, findings) {
-        IstioStringMatch::Any | IstioStringMatch::Prefix("") | IstioStringMatch::Regex("" | ".*") => {
-            return vec![None];
-        }
+        IstioStringMatch::Any
+        | IstioStringMatch::Prefix("")
+        | IstioStringMatch::Regex("" | ".*") => return vec![None],
         IstioStringMatch::Exact(method) => method.parse().map(|method| vec![method]),
         IstioStringMatch::Regex(list) => {
             let list = list.trim_start_matches(['^', '(']).trim_end_matches(['$', ')']);
@@ -260,13 +279,13 @@ fn methods(fields: &mut UnreadFields<'_>, findings: &mut ObjectFindings<'_>) -> 
             methods.into_iter().map(Some).collect()
         }
         _ => {
-            findings.refuse(&path, value, "write the methods that are meant, for example regex: GET|HEAD");
+            findings.refuse(&path, value, "list the exact methods, for example regex: GET|HEAD");
             Vec::new()
         }
     }
 }
 
-/// Whether it is a name and no pattern: names may have characters that patterns use.
+/// Whether it is a literal name. Valid method names may contain regex metacharacters.
 fn is_plain(method: &HttpMethod) -> bool {
     method.as_str().bytes().all(|b| b.is_ascii_uppercase() || b == b'-')
 }

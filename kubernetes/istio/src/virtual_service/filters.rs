@@ -1,4 +1,4 @@
-//! What a rule does to requests and responses: the filters of a route.
+//! Converts a rule's request and response actions to route filters.
 
 use super::backend::backend;
 use super::condition::{MatchCondition, MatchException};
@@ -10,20 +10,20 @@ use crate::finding::ObjectFindings;
 use causeway_model::route::Filters;
 use serde_json::{Map, Value, json};
 
-/// The filters of a rule, each checked where it is made.
+/// Collects the filters of a rule, validating each as it is added.
 #[derive(Default)]
 pub(super) struct FilterBuilder {
     pub(super) list: Vec<Value>,
-    /// Whether no server sees the requests.
+    /// Whether a filter responds, so that no backend is needed.
     pub(super) responds_directly: bool,
-    /// What replaces the prefix that matches, if anything does.
+    /// The replacement for the matched prefix, if any.
     pub(super) prefix: Option<Value>,
-    /// In place of the host that the client named.
+    /// The replacement for the request's host.
     host: Option<Value>,
 }
 
 impl FilterBuilder {
-    /// Adds a filter for what stands at `path`.
+    /// Adds the filter converted from `value` at `path`.
     fn add(&mut self, path: &str, value: &Value, filter: Value, findings: &mut ObjectFindings<'_>) {
         match validation_error::<Filters>(&json!([filter])) {
             Some(mistake) => findings.refuse(path, value, mistake),
@@ -31,10 +31,12 @@ impl FilterBuilder {
         }
     }
 
-    /// `headers` of a rule or of its only destination.
+    /// Converts the `headers` of a rule or of its only destination.
     pub(super) fn headers(&mut self, value: &Value, path: &str, findings: &mut ObjectFindings<'_>) {
         let mut fields = UnreadFields::new(value, path, findings);
-        for (side, filter) in [("request", "requestHeaderModifier"), ("response", "responseHeaderModifier")] {
+        for (side, filter) in
+            [("request", "requestHeaderModifier"), ("response", "responseHeaderModifier")]
+        {
             let path = fields.path_of(side);
             let Some(value) = fields.take(side) else { continue };
             let mut given = UnreadFields::new(value, &path, findings);
@@ -43,24 +45,28 @@ impl FilterBuilder {
             let mut modifier = vec![("remove", removed)];
             for action in ["set", "add"] {
                 let pairs = given.fields(action, findings).into_iter().flat_map(UnreadFields::rest);
-                modifier.push((action, pairs.filter_map(|pair| self.header(side, pair, findings)).collect()));
+                modifier.push((
+                    action,
+                    pairs.filter_map(|pair| self.header(side, pair, findings)).collect(),
+                ));
             }
-            given.refuse_rest("there is no such field", findings);
+            given.refuse_rest("unknown field", findings);
             let (removed, others) =
                 (&modifier[0].1, modifier.iter().skip(1).flat_map(|(_, headers)| headers));
             if others.clone().any(|header| removed.contains(&header["name"])) {
                 findings.refuse(
                     &path,
                     value,
-                    "Istio removes headers first, and routes do so last: do not remove what you set or add",
+                    "Istio removes headers first, but routes remove them last: do not remove a \
+                     header that you set or add",
                 );
             }
             self.modify(filter, (&path, value), modifier, findings);
         }
-        fields.refuse_rest("there is no such field", findings);
+        fields.refuse_rest("unknown field", findings);
     }
 
-    /// Adds to the filter of that name, of which there is one at most.
+    /// Merges into the header modifier `filter`, which a rule may have only once.
     fn modify(
         &mut self,
         filter: &'static str,
@@ -80,7 +86,7 @@ impl FilterBuilder {
         }
     }
 
-    /// A header to set or add. That of the host has a filter of its own.
+    /// Converts a header to set or add. The host goes into a rewrite filter instead.
     fn header(
         &mut self,
         side: &str,
@@ -89,7 +95,11 @@ impl FilterBuilder {
     ) -> Option<Value> {
         let text = value.as_str().unwrap_or_default();
         if text.contains('%') {
-            findings.refuse(&path, value, "routes set fixed values: let the application set this header");
+            findings.refuse(
+                &path,
+                value,
+                "routes can only set fixed values: let the application set this header",
+            );
             return None;
         }
         if side == "request" && (name.eq_ignore_ascii_case("host") || name == ":authority") {
@@ -99,7 +109,7 @@ impl FilterBuilder {
         Some(json!({ "name": name, "value": value }))
     }
 
-    /// `rewrite`. What becomes of the path depends on what it was compared with.
+    /// Converts `rewrite`. The path replacement depends on how the path was matched.
     pub(super) fn rewrite(
         &mut self,
         fields: &mut UnreadFields<'_>,
@@ -115,10 +125,13 @@ impl FilterBuilder {
             if let Some(uri) = given.text("uri", findings) {
                 match new_path(uri, conditions) {
                     Ok(new) => {
-                        self.prefix = new.as_ref().and_then(|new| new.get("replacePrefixMatch").cloned());
+                        self.prefix =
+                            new.as_ref().and_then(|new| new.get("replacePrefixMatch").cloned());
                         rewrite.extend(new.map(|new| ("path".to_owned(), new)));
                     }
-                    Err(advice) => findings.refuse(&given.path_of("uri"), &Value::from(uri), advice),
+                    Err(advice) => {
+                        findings.refuse(&given.path_of("uri"), &Value::from(uri), advice)
+                    }
                 }
             }
             given.refuse_rest(
@@ -128,25 +141,37 @@ impl FilterBuilder {
         }
         rewrite.extend(self.host.take().map(|host| ("hostname".to_owned(), host)));
         if !rewrite.is_empty() {
-            self.add(&path, value.unwrap_or(&Value::Null), json!({ "urlRewrite": rewrite }), findings);
+            self.add(
+                &path,
+                value.unwrap_or(&Value::Null),
+                json!({ "urlRewrite": rewrite }),
+                findings,
+            );
         }
     }
 
-    pub(super) fn redirect(&mut self, fields: &mut UnreadFields<'_>, findings: &mut ObjectFindings<'_>) {
+    pub(super) fn redirect(
+        &mut self,
+        fields: &mut UnreadFields<'_>,
+        findings: &mut ObjectFindings<'_>,
+    ) {
         let path = fields.path_of("redirect");
         let Some(value) = fields.take("redirect") else { return };
         let mut given = UnreadFields::new(value, &path, findings);
         let mut redirect = Map::from_iter([("statusCode".to_owned(), json!(301))]);
-        redirect.extend(given.take("redirectCode").map(|code| ("statusCode".to_owned(), code.clone())));
+        redirect
+            .extend(given.take("redirectCode").map(|code| ("statusCode".to_owned(), code.clone())));
         redirect.extend(given.take("scheme").map(|scheme| ("scheme".to_owned(), scheme.clone())));
-        let replaced =
-            |uri: &Value| ("path".to_owned(), json!({ "type": "ReplaceFullPath", "replaceFullPath": uri }));
+        let replaced = |uri: &Value| {
+            ("path".to_owned(), json!({ "type": "ReplaceFullPath", "replaceFullPath": uri }))
+        };
         redirect.extend(given.take("uri").map(replaced));
         if let Some(authority) = given.text("authority", findings) {
-            let (host, port) =
-                authority.split_once(':').map_or((authority, None), |(host, port)| (host, port.parse().ok()));
+            let (host, port) = authority
+                .split_once(':')
+                .map_or((authority, None), |(host, port)| (host, port.parse().ok()));
             redirect.insert("hostname".to_owned(), host.into());
-            // without a port the client would be sent to the one that it named
+            // Without a port, the redirect would keep the port of the request.
             let plain = (!redirect.contains_key("scheme")).then_some(80);
             redirect.extend(port.or(plain).map(|port: u16| ("port".to_owned(), port.into())));
         }
@@ -156,12 +181,16 @@ impl FilterBuilder {
                 redirect.insert("scheme".to_owned(), "http".into());
             }
             Some("FROM_REQUEST_PORT") if redirect.contains_key("scheme") => {
-                findings.refuse(&given.path_of("derivePort"), &json!("FROM_REQUEST_PORT"), "write the port");
+                findings.refuse(
+                    &given.path_of("derivePort"),
+                    &json!("FROM_REQUEST_PORT"),
+                    "specify the port",
+                );
             }
             Some("FROM_REQUEST_PORT") => drop(redirect.remove("port")),
             _ => {}
         }
-        given.refuse_rest("there is no such field", findings);
+        given.refuse_rest("unknown field", findings);
         self.responds_directly = true;
         self.add(&path, value, json!({ "requestRedirect": redirect }), findings);
     }
@@ -181,17 +210,21 @@ impl FilterBuilder {
             findings.refuse(
                 &given.path_of("status"),
                 &json!(status),
-                "routes answer with 400 to 599 only: let a service answer",
+                "routes can only respond with 400 to 599: let a service send this response",
             );
         }
         given.leave_out_rest(
-            "the response says why the mesh made it: let a service answer if this body matters",
+            "the mesh generates its own response body: let a service respond if this body matters",
             findings,
         );
         self.responds_directly = true;
     }
 
-    pub(super) fn cors(&mut self, fields: &mut UnreadFields<'_>, findings: &mut ObjectFindings<'_>) {
+    pub(super) fn cors(
+        &mut self,
+        fields: &mut UnreadFields<'_>,
+        findings: &mut ObjectFindings<'_>,
+    ) {
         let path = fields.path_of("corsPolicy");
         let Some(value) = fields.take("corsPolicy") else { return };
         let (mut given, mut cors) = (UnreadFields::new(value, &path, findings), Map::new());
@@ -199,7 +232,8 @@ impl FilterBuilder {
         for (path, origin) in given.items("allowOrigins", findings) {
             let mut origin = UnreadFields::new(origin, &path, findings);
             origins.extend(origin.text("exact", findings));
-            let advice = "routes compare whole origins, or the end of their host: https://*.shop.example";
+            let advice =
+                "routes match exact origins or a host suffix, such as https://*.shop.example";
             origin.leave_out_rest(advice, findings);
         }
         cors.insert("allowOrigins".to_owned(), json!(origins));
@@ -211,11 +245,15 @@ impl FilterBuilder {
         }
         let age = span(&mut given, "maxAge", findings);
         cors.extend(age.map(|age| ("maxAge".to_owned(), age.get().as_secs().max(1).into())));
-        given.leave_out_rest("a browser's question is answered wherever its script comes from", findings);
+        given.leave_out_rest("preflight requests are answered for any origin", findings);
         self.add(&path, value, json!({ "cors": cors }), findings);
     }
 
-    pub(super) fn fault(&mut self, fields: &mut UnreadFields<'_>, findings: &mut ObjectFindings<'_>) {
+    pub(super) fn fault(
+        &mut self,
+        fields: &mut UnreadFields<'_>,
+        findings: &mut ObjectFindings<'_>,
+    ) {
         let path = fields.path_of("fault");
         let Some(value) = fields.take("fault") else { return };
         let (mut given, mut fault) = (UnreadFields::new(value, &path, findings), Map::new());
@@ -224,30 +262,36 @@ impl FilterBuilder {
             let mut built = Map::new();
             let percent = percentage(&mut one, findings);
             built.extend(
-                span(&mut one, "fixedDelay", findings).map(|span| ("duration".to_owned(), json!(span))),
+                span(&mut one, "fixedDelay", findings)
+                    .map(|span| ("duration".to_owned(), json!(span))),
             );
-            built.extend(one.take("httpStatus").map(|status| ("statusCode".to_owned(), status.clone())));
-            let code =
-                one.text("grpcStatus", findings).map(|code| code.to_ascii_lowercase().replace('_', "-"));
+            built.extend(
+                one.take("httpStatus").map(|status| ("statusCode".to_owned(), status.clone())),
+            );
+            let code = one
+                .text("grpcStatus", findings)
+                .map(|code| code.to_ascii_lowercase().replace('_', "-"));
             built.extend(code.map(|code| ("grpcStatus".to_owned(), code.into())));
-            one.refuse_rest("routes have fixed delays, and HTTP or gRPC statuses", findings);
+            one.refuse_rest("routes support only fixed delays and HTTP or gRPC statuses", findings);
             match percent {
                 Some(percent) => {
                     built.insert("percent".to_owned(), percent);
                     fault.insert(part.to_owned(), Value::Object(built));
                 }
-                None => {
-                    findings.note(&given.path_of(part), value, "without a percentage it is for no request")
-                }
+                None => findings.note(
+                    &given.path_of(part),
+                    value,
+                    "without a percentage it affects no requests",
+                ),
             }
         }
-        given.refuse_rest("there is no such field", findings);
+        given.refuse_rest("unknown field", findings);
         if !fault.is_empty() {
             self.add(&path, value, json!({ "faultInjection": fault }), findings);
         }
     }
 
-    /// `mirror` and `mirrors`.
+    /// Converts `mirror` and `mirrors`.
     pub(super) fn mirrors(
         &mut self,
         fields: &mut UnreadFields<'_>,
@@ -257,29 +301,39 @@ impl FilterBuilder {
         let mut mirrors = Vec::new();
         let path = fields.path_of("mirror");
         if let Some(value) = fields.take("mirror") {
-            let share = fields.fields("mirrorPercentage", findings).and_then(|mut share| share.take("value"));
-            let share =
-                share.or_else(|| fields.take("mirrorPercent")).or_else(|| fields.take("mirror_percent"));
+            let share = fields
+                .fields("mirrorPercentage", findings)
+                .and_then(|mut share| share.take("value"));
+            let share = share
+                .or_else(|| fields.take("mirrorPercent"))
+                .or_else(|| fields.take("mirror_percent"));
             mirrors.push((path, value, share.cloned()));
         }
         for (path, item) in fields.items("mirrors", findings) {
             let mut item = UnreadFields::new(item, &path, findings);
             let share = percentage(&mut item, findings);
-            mirrors.extend(item.take("destination").map(|value| (item.path_of("destination"), value, share)));
-            item.refuse_rest("there is no such field", findings);
+            mirrors.extend(
+                item.take("destination").map(|value| (item.path_of("destination"), value, share)),
+            );
+            item.refuse_rest("unknown field", findings);
         }
         for (path, value, share) in mirrors {
             if let Some((mirror, _)) = backend(value, &path, origin, findings) {
                 let percent = share.unwrap_or_else(|| json!(100));
-                let filter = json!({ "requestMirror": { "backendRef": mirror, "percent": percent } });
+                let filter =
+                    json!({ "requestMirror": { "backendRef": mirror, "percent": percent } });
                 self.add(&path, value, filter, findings);
             }
         }
     }
 }
 
-/// The filters that do what `headers` of one of several destinations says.
-pub(super) fn backend_filters(value: &Value, path: &str, findings: &mut ObjectFindings<'_>) -> Vec<Value> {
+/// Converts the `headers` of one of several destinations.
+pub(super) fn backend_filters(
+    value: &Value,
+    path: &str,
+    findings: &mut ObjectFindings<'_>,
+) -> Vec<Value> {
     let mut built = FilterBuilder::default();
     built.headers(value, path, findings);
     if let Some(host) = built.host.take() {
@@ -288,12 +342,12 @@ pub(super) fn backend_filters(value: &Value, path: &str, findings: &mut ObjectFi
     built.list
 }
 
-/// The filter that answers every request with `status`.
+/// A filter that responds to every request with `status`.
 pub(super) fn abort_filter(status: u64) -> Value {
     json!({ "faultInjection": { "abort": { "statusCode": status } } })
 }
 
-/// `percentage`, or `percent` of earlier releases.
+/// Reads `percentage`, or the deprecated `percent`.
 fn percentage(fields: &mut UnreadFields<'_>, findings: &mut ObjectFindings<'_>) -> Option<Value> {
     let share = fields
         .fields("percentage", findings)
@@ -301,10 +355,11 @@ fn percentage(fields: &mut UnreadFields<'_>, findings: &mut ObjectFindings<'_>) 
     share.or_else(|| fields.take("percent").cloned())
 }
 
-/// What becomes of the paths that `conditions` are for when Istio rewrites them with `uri`; nothing if they stay as they are.
+/// The path modifier equivalent to rewriting `conditions` with `uri`; `None` if paths stay
+/// unchanged.
 ///
 /// # Errors
-/// No route does the same.
+/// A route cannot express it.
 fn new_path(uri: &str, conditions: &[MatchCondition]) -> Result<Option<Value>, &'static str> {
     let is_prefix =
         |condition: &MatchCondition| matches!(condition.test.path, None | Some(PathSet::Below(_)));
@@ -312,16 +367,17 @@ fn new_path(uri: &str, conditions: &[MatchCondition]) -> Result<Option<Value>, &
         return Ok(Some(json!({ "type": "ReplaceFullPath", "replaceFullPath": uri })));
     }
     if !conditions.iter().all(is_prefix) {
-        return Err("it replaces whole paths and prefixes at once: write a rule for each");
+        return Err("it rewrites both whole paths and prefixes: write a rule for each");
     }
-    // letters are replaced there, and segments here
+    // Istio replaces characters; routes replace segments.
     let slash = |condition: &MatchCondition| {
         condition.test.path.is_none()
             || condition.exceptions.iter().any(|one| matches!(one, MatchException::Path(_)))
     };
     if !uri.ends_with('/') && conditions.iter().any(slash) {
         return Err(
-            "it replaces a prefix that ends with a slash, so that two segments would become one: end it with a slash, too",
+            "the matched prefix ends with a slash and the replacement does not, which would join \
+             two segments: add a trailing slash",
         );
     }
     let same = uri == "/" && conditions.iter().all(|condition| condition.test.path.is_none());

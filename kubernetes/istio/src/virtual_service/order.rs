@@ -1,8 +1,9 @@
-//! The order of rules. Of the rules that match a request the first counts in Istio, and the one with the best match in Causeway.
+//! Preserves rule precedence. Istio uses the first matching rule; Causeway uses the most specific
+//! match.
 //!
-//! [`arrange`] keeps what a list of rules means. Where a later match would count more than an earlier one, the earlier rule gets a further
-//! match, which is for the requests that both are for and counts as much. Requests that a rule is not for although they match get further
-//! matches in the rules that follow.
+//! Where a later match would outrank an earlier one, [`arrange`] gives the earlier rule an extra
+//! match of equal rank that covers the overlap. Requests excluded from a rule get extra matches in
+//! the later rules.
 
 use super::condition::{ConvertedMatch, MatchCondition, MatchException};
 use super::paths::PathSet;
@@ -12,7 +13,7 @@ use causeway_model::route::{FieldMatch, ValueMatch};
 /// Matches that lead to the same rule.
 #[derive(Clone, Debug, PartialEq)]
 pub(super) struct MatchGroup {
-    /// The place of the rule; without one, no rule is for these requests.
+    /// The index of the rule; `None` if no rule handles these requests.
     pub(super) rule: Option<usize>,
     pub(super) matches: Vec<ConvertedMatch>,
 }
@@ -23,18 +24,21 @@ struct OrderedMatch {
     test: ConvertedMatch,
 }
 
-/// The rules of a route that mean what `conditions` mean in this order, each with the place of its rule; nothing if that takes more matches
-/// than a route can have.
+/// Builds route rules equivalent to evaluating `conditions` in order. Each condition comes with its
+/// rule's index. Returns `None` if that needs more matches than a route allows.
 pub(super) fn arrange(conditions: &[(usize, MatchCondition)]) -> Option<Vec<MatchGroup>> {
     let mut settled: Vec<OrderedMatch> = Vec::new();
     for OrderedMatch { rule, test } in without_exceptions(conditions)?.into_iter().rev() {
         let mut own = vec![test.clone()];
         for later in settled.iter().filter(|later| later.rule != rule) {
-            if let Some(extra) = outranking_match(&test, &later.test).filter(|extra| !own.contains(extra)) {
+            if let Some(extra) =
+                outranking_match(&test, &later.test).filter(|extra| !own.contains(extra))
+            {
                 own.push(extra);
             }
         }
-        let mut steps: Vec<OrderedMatch> = own.into_iter().map(|test| OrderedMatch { rule, test }).collect();
+        let mut steps: Vec<OrderedMatch> =
+            own.into_iter().map(|test| OrderedMatch { rule, test }).collect();
         steps.append(&mut settled);
         settled = steps;
         if settled.len() > Route::MAX_MATCHES {
@@ -43,7 +47,8 @@ pub(super) fn arrange(conditions: &[(usize, MatchCondition)]) -> Option<Vec<Matc
     }
     let mut groups: Vec<MatchGroup> = Vec::new();
     for OrderedMatch { rule, test } in settled {
-        // rules that are for no request of its own may stand between
+        // Join an earlier group of the same rule if all groups in between are disjoint from this
+        // match.
         let is_free = |group: &&MatchGroup| {
             group.rule != rule && group.matches.iter().all(|one| is_disjoint(one, &test))
         };
@@ -57,7 +62,7 @@ pub(super) fn arrange(conditions: &[(usize, MatchCondition)]) -> Option<Vec<Matc
     Some(groups)
 }
 
-/// The same conditions without exceptions.
+/// Rewrites the conditions into equivalent ones without exceptions.
 fn without_exceptions(conditions: &[(usize, MatchCondition)]) -> Option<Vec<OrderedMatch>> {
     let mut later: Vec<OrderedMatch> = Vec::new();
     for (rule, condition) in conditions.iter().rev() {
@@ -67,7 +72,7 @@ fn without_exceptions(conditions: &[(usize, MatchCondition)]) -> Option<Vec<Orde
         };
         let touched = later.iter().filter(|step| !is_disjoint(&condition.test, &step.test));
         let inside: Option<Vec<OrderedMatch>> = touched.map(inside).collect();
-        // where it cannot be written what both are for, all that follows is said for the exception
+        // If an intersection cannot be expressed, repeat all later matches for the exception.
         let follows = inside.as_ref().unwrap_or(&later);
         for exception in &condition.exceptions {
             let only = |step: &OrderedMatch| {
@@ -85,7 +90,7 @@ fn without_exceptions(conditions: &[(usize, MatchCondition)]) -> Option<Vec<Orde
             return None;
         }
     }
-    // what comes again changes nothing
+    // Remove duplicates.
     let mut steps: Vec<OrderedMatch> = Vec::new();
     for step in later {
         if !steps.contains(&step) {
@@ -95,7 +100,7 @@ fn without_exceptions(conditions: &[(usize, MatchCondition)]) -> Option<Vec<Orde
     Some(steps)
 }
 
-/// The requests of `test` that `exception` is about; nothing if there can be none.
+/// Restricts `test` to the requests in `exception`; `None` if there can be none.
 fn restrict(test: &ConvertedMatch, exception: &MatchException) -> Option<ConvertedMatch> {
     let mut test = test.clone();
     match exception {
@@ -115,19 +120,19 @@ fn restrict(test: &ConvertedMatch, exception: &MatchException) -> Option<Convert
     Some(test)
 }
 
-/// How much a match counts in a route, as `causeway-policy` compares it.
+/// The precedence of a match, as `causeway-policy` computes it.
 fn rank(test: &ConvertedMatch) -> ((u8, usize), bool, usize, usize) {
     let path = test.path.as_ref().map_or((0, 0), PathSet::rank);
     (path, test.method.is_some(), test.headers.len(), test.query.len())
 }
 
-/// If `later` counts more than `earlier`: a match that counts as much as `later`, for requests of `earlier`, among them all that are of
-/// both.
+/// If `later` outranks `earlier`, returns a subset of `earlier` that covers their overlap and ranks
+/// at least as high as `later`.
 fn outranking_match(earlier: &ConvertedMatch, later: &ConvertedMatch) -> Option<ConvertedMatch> {
     if rank(earlier) >= rank(later) || is_disjoint(earlier, later) {
         return None;
     }
-    // one regular expression does for many later matches
+    // One regular expression can outrank many later matches.
     let path = earlier.path.as_ref().map_or_else(PathSet::all, |paths| Some(paths.as_pattern()));
     let raised = ConvertedMatch { path, ..earlier.clone() };
     if rank(&raised) >= rank(later) {
@@ -140,7 +145,7 @@ fn outranking_match(earlier: &ConvertedMatch, later: &ConvertedMatch) -> Option<
     Some(merge_conditions(path, earlier, later))
 }
 
-/// What two matches that are not apart are both for; nothing if that cannot be written.
+/// The intersection of two overlapping matches; `None` if it cannot be expressed.
 fn intersect(one: &ConvertedMatch, other: &ConvertedMatch) -> Option<ConvertedMatch> {
     let path = match (&one.path, &other.path) {
         (None, path) | (path, None) => path.clone(),
@@ -149,8 +154,12 @@ fn intersect(one: &ConvertedMatch, other: &ConvertedMatch) -> Option<ConvertedMa
     Some(merge_conditions(path, one, other))
 }
 
-/// The conditions of both beside those on the path.
-fn merge_conditions(path: Option<PathSet>, one: &ConvertedMatch, other: &ConvertedMatch) -> ConvertedMatch {
+/// Combines `path` with the other conditions of both matches.
+fn merge_conditions(
+    path: Option<PathSet>,
+    one: &ConvertedMatch,
+    other: &ConvertedMatch,
+) -> ConvertedMatch {
     let method = one.method.clone().or_else(|| other.method.clone());
     let (mut headers, mut query) = (one.headers.clone(), one.query.clone());
     add(&mut headers, &other.headers);
@@ -158,7 +167,7 @@ fn merge_conditions(path: Option<PathSet>, one: &ConvertedMatch, other: &Convert
     ConvertedMatch { path, method, headers, query }
 }
 
-/// Adds what is not there.
+/// Adds the conditions that are not present yet.
 fn add<N: Clone + PartialEq>(fields: &mut Vec<FieldMatch<N>>, more: &[FieldMatch<N>]) {
     for field in more {
         if !fields.contains(field) {
@@ -167,7 +176,7 @@ fn add<N: Clone + PartialEq>(fields: &mut Vec<FieldMatch<N>>, more: &[FieldMatch
     }
 }
 
-/// Whether it is plain to see that no request is for both.
+/// Whether the two matches are provably disjoint.
 fn is_disjoint(a: &ConvertedMatch, b: &ConvertedMatch) -> bool {
     let paths = a.path.as_ref().zip(b.path.as_ref());
     paths.is_some_and(|(a, b)| a.overlap(b).is_none())
@@ -176,9 +185,10 @@ fn is_disjoint(a: &ConvertedMatch, b: &ConvertedMatch) -> bool {
         || a.query.iter().any(|one| b.query.iter().any(|other| excludes(one, other)))
 }
 
-/// Whether a field cannot be both.
+/// Whether the two conditions contradict each other.
 fn excludes<N: PartialEq>(a: &FieldMatch<N>, b: &FieldMatch<N>) -> bool {
-    a.name == b.name && matches!((&a.test, &b.test), (ValueMatch::Exact(a), ValueMatch::Exact(b)) if a != b)
+    a.name == b.name
+        && matches!((&a.test, &b.test), (ValueMatch::Exact(a), ValueMatch::Exact(b)) if a != b)
 }
 
 #[cfg(test)]
@@ -192,7 +202,8 @@ mod tests {
     use proptest::prelude::*;
     use serde_json::{Value, json};
 
-    /// What `arrange` makes of `conditions`, as a route. Each rule redirects to a host that tells its place.
+    /// What `arrange` makes of `conditions`, as a route. Each rule redirects to a host that tells
+    /// its place.
     fn compiled(conditions: &[(usize, MatchCondition)]) -> Option<RouteTable> {
         let groups = arrange(conditions)?;
         let rule = |group: &MatchGroup| {
@@ -236,7 +247,10 @@ mod tests {
         };
         let found = conditions.iter().find(|(_, MatchCondition { test, exceptions, .. })| {
             test.path.as_ref().is_none_or(|paths| paths.contains(parts.uri.path()))
-                && test.method.as_ref().is_none_or(|method| method.as_str() == parts.method.as_str())
+                && test
+                    .method
+                    .as_ref()
+                    .is_none_or(|method| method.as_str() == parts.method.as_str())
                 && test.headers.iter().all(header)
                 && test.query.iter().all(query)
                 && !exceptions.iter().any(excepted)
@@ -246,8 +260,8 @@ mod tests {
 
     fn any_path() -> impl Strategy<Value = Option<PathSet>> {
         let path = || "(/[ab]){1,2}".prop_map(|path| path.parse::<AbsolutePath>().unwrap());
-        let pattern =
-            "(/[ab]){1,2}\\.\\*|\\.\\*/[ab]".prop_map(|pattern| PathSet::Pattern(pattern.parse().unwrap()));
+        let pattern = "(/[ab]){1,2}\\.\\*|\\.\\*/[ab]"
+            .prop_map(|pattern| PathSet::Pattern(pattern.parse().unwrap()));
         prop_oneof![
             Just(None),
             path().prop_map(PathSet::Exact).prop_map(Some),
@@ -260,7 +274,8 @@ mod tests {
     /// Headers by name, as Istio has them.
     fn any_headers(most: usize) -> impl Strategy<Value = Vec<HeaderMatch>> {
         let test = prop_oneof![Just(ValueMatch::Present), "[12]".prop_map(ValueMatch::Exact)];
-        let header = |(name, test): (String, ValueMatch)| HeaderMatch { name: name.parse().unwrap(), test };
+        let header =
+            |(name, test): (String, ValueMatch)| HeaderMatch { name: name.parse().unwrap(), test };
         prop::collection::btree_map("[xy]", test, 0..=most)
             .prop_map(move |all| all.into_iter().map(header).collect())
     }
@@ -280,7 +295,8 @@ mod tests {
             |(path, method, headers, query, without, except)| {
                 let method = method.map(|method| method.parse().unwrap());
                 let except = except.map(|path| MatchException::Path(path.parse().unwrap()));
-                let exceptions = without.into_iter().map(MatchException::Header).chain(except).collect();
+                let exceptions =
+                    without.into_iter().map(MatchException::Header).chain(except).collect();
                 MatchCondition {
                     port: None,
                     test: ConvertedMatch { path, method, headers, query },
@@ -294,8 +310,10 @@ mod tests {
         let headers = prop::collection::btree_map("[xy]", "[12]", 0..3);
         ("GET|POST", "(/[ab]{1,2}){1,3}", "(\\?[pq]=1(&[pq]=1)?)?", headers).prop_map(
             |(method, path, query, headers)| {
-                let mut request =
-                    http::Request::builder().method(method.as_str()).uri(path + &query).header("host", "a");
+                let mut request = http::Request::builder()
+                    .method(method.as_str())
+                    .uri(path + &query)
+                    .header("host", "a");
                 for (name, value) in headers {
                     request = request.header(name, value);
                 }
@@ -312,11 +330,16 @@ mod tests {
             rules in prop::collection::vec(prop::collection::vec(any_condition(), 1..3), 1..5),
             requests in prop::collection::vec(any_request(), 1..10),
         ) {
-            let conditions = rules.into_iter().enumerate().flat_map(|(rule, all)| all.into_iter().map(move |one| (rule, one)));
+            let conditions = rules.into_iter().enumerate().flat_map(
+                |(rule, all)| all.into_iter().map(move |one| (rule, one))
+            );
             let conditions: Vec<(usize, MatchCondition)> = conditions.collect();
             if let Some(routes) = compiled(&conditions) {
                 for parts in requests {
-                    prop_assert_eq!(chosen(&routes, &parts), first(&conditions, &parts), "{:?} {:?}", parts, arrange(&conditions));
+                    prop_assert_eq!(
+                        chosen(&routes, &parts), first(&conditions, &parts), "{:?} {:?}", parts,
+                        arrange(&conditions)
+                    );
                 }
             }
         }
@@ -331,7 +354,8 @@ mod tests {
         };
         let groups = arrange(&[(0, particular.clone()), (1, MatchCondition::default())]).unwrap();
         let expected = [(0, particular.test), (1, ConvertedMatch::default())];
-        let expected = expected.map(|(rule, test)| MatchGroup { rule: Some(rule), matches: vec![test] });
+        let expected =
+            expected.map(|(rule, test)| MatchGroup { rule: Some(rule), matches: vec![test] });
         assert_eq!(groups, expected);
     }
 }

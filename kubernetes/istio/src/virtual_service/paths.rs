@@ -1,24 +1,24 @@
-//! Sets of paths, as matches of a route write them.
+//! Sets of paths that a route match can express.
 
 use super::pattern::{escape, literal_prefix, matches};
 use causeway_model::route::{AbsolutePath, Pattern};
 use serde_json::{Value, json};
 
-/// Some paths.
+/// A set of paths.
 #[derive(Clone, Debug, PartialEq)]
 pub(super) enum PathSet {
-    /// This one.
+    /// Exactly this path.
     Exact(AbsolutePath),
-    /// This one, which has no slash at its end, and all below it.
+    /// This path, which has no trailing slash, and everything below it.
     Below(AbsolutePath),
-    /// Those that begin with these letters and go on in the same segment: `/apis` and `/apis/a` for `/api`.
+    /// Paths that continue this prefix within the same segment: `/apis` and `/apis/a` for `/api`.
     Longer(AbsolutePath),
-    /// Those that match.
+    /// Paths that match this regular expression.
     Pattern(Pattern),
 }
 
 impl PathSet {
-    /// As a route has it.
+    /// The form used in a route.
     pub(super) fn to_json(&self) -> Value {
         let (kind, value) = match self {
             Self::Exact(path) => ("Exact", path.to_string()),
@@ -29,7 +29,7 @@ impl PathSet {
         json!({ "type": kind, "value": value })
     }
 
-    /// How much it counts beside others in a route, as `causeway-policy` compares them.
+    /// Its precedence in a route, as `causeway-policy` computes it.
     pub(super) fn rank(&self) -> (u8, usize) {
         match self {
             Self::Below(path) => (1, path.as_str().len()),
@@ -38,13 +38,13 @@ impl PathSet {
         }
     }
 
-    /// Whether `path` is one of them.
+    /// Whether `path` is in the set.
     pub(super) fn contains(&self, path: &str) -> bool {
         match self {
             Self::Exact(exact) => exact.as_str() == path,
-            Self::Below(above) => {
-                path.strip_prefix(above.as_str()).is_some_and(|rest| rest.is_empty() || rest.starts_with('/'))
-            }
+            Self::Below(above) => path
+                .strip_prefix(above.as_str())
+                .is_some_and(|rest| rest.is_empty() || rest.starts_with('/')),
             Self::Longer(prefix) => path
                 .strip_prefix(prefix.as_str())
                 .is_some_and(|rest| !rest.is_empty() && !rest.starts_with('/')),
@@ -52,7 +52,8 @@ impl PathSet {
         }
     }
 
-    /// Some of these, among them all that are in `other`, too, in a form that counts at least as much as `other`. Nothing if there is none.
+    /// A subset that covers the overlap with `other` and ranks at least as high as `other`; `None`
+    /// if they are disjoint.
     pub(super) fn overlap(&self, other: &Self) -> Option<Self> {
         use PathSet::{Below, Exact, Longer};
         match (self, other) {
@@ -63,7 +64,9 @@ impl PathSet {
                     return Some(other.clone());
                 }
                 let whole = is_within(self, other, a.as_str()).then(|| self.clone());
-                whole.map(|paths| if other.rank() > paths.rank() { paths.as_pattern() } else { paths })
+                whole.map(
+                    |paths| if other.rank() > paths.rank() { paths.as_pattern() } else { paths },
+                )
             }
             _ if !(self.known_prefix().starts_with(&other.known_prefix())
                 || other.known_prefix().starts_with(&self.known_prefix())) =>
@@ -74,40 +77,43 @@ impl PathSet {
         }
     }
 
-    /// Those that are in `other`, too; nothing if there are none, or if they cannot be written.
+    /// The exact intersection; `None` if it is empty or cannot be expressed.
     pub(super) fn intersection(&self, other: &Self) -> Option<Self> {
         let is_pattern = |paths: &Self| matches!(paths, Self::Pattern(_));
         let is_exact = |paths: &Self| matches!(paths, Self::Exact(_));
-        let unknown = (is_pattern(self) || is_pattern(other)) && !is_exact(self) && !is_exact(other);
+        let unknown =
+            (is_pattern(self) || is_pattern(other)) && !is_exact(self) && !is_exact(other);
         if unknown && self != other { None } else { self.overlap(other) }
     }
 
-    /// All of them, as a regular expression.
+    /// All paths, as a regular expression.
     pub(super) fn all() -> Option<Self> {
         "/.*".parse().ok().map(Self::Pattern)
     }
 
-    /// The same as a regular expression, which counts more than a prefix.
+    /// The same set as a regular expression, which outranks a prefix.
     pub(super) fn as_pattern(&self) -> Self {
         let Self::Below(path) = self else { return self.clone() };
-        // what is too long for one is left as it is
+        // Keep the prefix if the pattern would be too long.
         let pattern = format!("{}(/.*)?", escape(path.as_str())).parse();
         pattern.map_or_else(|_| self.clone(), Self::Pattern)
     }
 
-    /// What all of them begin with in lower case, as far as it is known.
+    /// The known common prefix of all paths in the set, in lower case.
     fn known_prefix(&self) -> String {
         match self {
-            Self::Exact(path) | Self::Below(path) | Self::Longer(path) => path.as_str().to_ascii_lowercase(),
+            Self::Exact(path) | Self::Below(path) | Self::Longer(path) => {
+                path.as_str().to_ascii_lowercase()
+            }
             Self::Pattern(pattern) => literal_prefix(pattern).to_ascii_lowercase(),
         }
     }
 }
 
-/// Whether all of `inner`, which is written with `text`, are in `outer`. Neither is a regular expression.
+/// Whether `inner`, whose path is `text`, is a subset of `outer`. Neither is a regular expression.
 fn is_within(inner: &PathSet, outer: &PathSet, text: &str) -> bool {
     match inner {
-        // what goes on in the last segment is below what is above that
+        // Continuations of the last segment all lie below its parent.
         PathSet::Longer(_) if matches!(outer, PathSet::Below(_)) => {
             text.rsplit_once('/').is_some_and(|(above, _)| outer.contains(above))
         }
@@ -122,9 +128,12 @@ mod tests {
     #[test]
     fn what_two_sets_share_is_known() {
         let path = |text: &str| text.parse().unwrap();
-        let (below, longer) = (|text| PathSet::Below(path(text)), |text| PathSet::Longer(path(text)));
-        let (exact, pattern) =
-            (|text| PathSet::Exact(path(text)), |text: &str| PathSet::Pattern(text.parse().unwrap()));
+        let (below, longer) =
+            (|text| PathSet::Below(path(text)), |text| PathSet::Longer(path(text)));
+        let (exact, pattern) = (
+            |text| PathSet::Exact(path(text)),
+            |text: &str| PathSet::Pattern(text.parse().unwrap()),
+        );
         let rows = [
             (below("/a"), below("/a/b"), Some(below("/a/b"))),
             (below("/a/b"), below("/a"), Some(below("/a/b"))),

@@ -1,9 +1,9 @@
-//! Regular expressions of routes: made of texts, and compared with paths.
+//! Builds and evaluates the regular expressions of routes.
 
 use causeway_model::route::Pattern;
 use regex::bytes::RegexBuilder;
 
-/// `text` as a part of a regular expression that matches it and nothing else.
+/// Escapes `text` so that a regular expression matches it literally.
 pub(super) fn escape(text: &str) -> String {
     let mut escaped = String::with_capacity(text.len());
     for c in text.chars() {
@@ -15,13 +15,13 @@ pub(super) fn escape(text: &str) -> String {
     escaped
 }
 
-/// `text` as a regular expression of a route.
+/// Parses `text` as a route pattern.
 ///
 /// # Errors
-/// It is none.
+/// It is not a valid pattern.
 pub(super) fn pattern(text: &str) -> Result<Pattern, String> {
     let pattern: Pattern = text.parse().map_err(|error| format!("{error}"))?;
-    // as routes are compiled, in which letters are bytes
+    // Compile it the way routes do, on bytes.
     RegexBuilder::new(text).unicode(false).build().map_err(|error| error.to_string())?;
     Ok(pattern)
 }
@@ -32,7 +32,7 @@ pub(super) fn matches(pattern: &Pattern, text: &str) -> bool {
     whole.is_ok_and(|whole| whole.is_match(text.as_bytes()))
 }
 
-/// Letters that everything begins with that `pattern` matches, whatever their case is, as far as that is easily seen.
+/// A best-effort literal prefix of everything that `pattern` matches, ignoring case.
 pub(super) fn literal_prefix(pattern: &Pattern) -> String {
     let mut found = String::new();
     let mut rest = pattern.as_str().strip_prefix("(?i)").unwrap_or(pattern.as_str()).chars();
@@ -45,7 +45,7 @@ pub(super) fn literal_prefix(pattern: &Pattern) -> String {
                 Some(escaped) if escaped.is_ascii_punctuation() => found.push(escaped),
                 _ => break,
             },
-            // the letter before it may be missing
+            // The preceding character is optional.
             '*' | '?' | '{' => {
                 found.pop();
                 break;

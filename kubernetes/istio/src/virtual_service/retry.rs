@@ -1,4 +1,4 @@
-//! `timeout` and `retries` of a rule.
+//! Converts the `timeout` and `retries` of a rule.
 
 use crate::duration::{IstioDuration, parse_duration};
 use crate::fields::UnreadFields;
@@ -6,9 +6,9 @@ use crate::finding::ObjectFindings;
 use causeway_model::route::RouteDuration;
 use serde_json::{Map, Value, json};
 
-/// The most further tries of a route.
+/// The maximum number of retries in a route.
 const MAX_ATTEMPTS: u64 = 10;
-/// What Istio tries again when a VirtualService does not say.
+/// Istio's default for `retryOn`.
 const DEFAULT_RETRY_ON: &str = "connect-failure,refused-stream,unavailable,cancelled";
 
 /// Adds `timeouts` and `retry` to `rule`.
@@ -22,7 +22,7 @@ pub(super) fn limits(
     timeouts.extend(request.map(|span| ("request".to_owned(), json!(span))));
     if let Some(mut retries) = fields.fields("retries", findings) {
         let per_attempt = span(&mut retries, "perTryTimeout", findings);
-        // a try cannot take longer than all of them
+        // An attempt cannot outlast the whole request.
         let per_attempt =
             per_attempt.filter(|per_attempt| request.is_none_or(|request| *per_attempt < request));
         timeouts.extend(per_attempt.map(|span| ("backendRequest".to_owned(), json!(span))));
@@ -33,7 +33,7 @@ pub(super) fn limits(
     }
 }
 
-/// A time; nothing for one of zero, which is no limit.
+/// Reads a duration; `None` for zero, which means no limit.
 pub(super) fn span(
     fields: &mut UnreadFields<'_>,
     name: &str,
@@ -57,12 +57,14 @@ pub(super) fn span(
 fn retry(mut fields: UnreadFields<'_>, findings: &mut ObjectFindings<'_>) -> Option<Value> {
     let attempts = fields.number("attempts", findings).unwrap_or_default();
     let path = fields.path_of("attempts");
-    let causes =
-        fields.text("retryOn", findings).filter(|causes| !causes.is_empty()).unwrap_or(DEFAULT_RETRY_ON);
+    let causes = fields
+        .text("retryOn", findings)
+        .filter(|causes| !causes.is_empty())
+        .unwrap_or(DEFAULT_RETRY_ON);
     let mut causes = IstioRetryOn::read(causes, &fields.path_of("retryOn"), findings);
     if let Some(backoff) = span(&mut fields, "backoff", findings) {
         causes.retry.insert("backoff".to_owned(), json!(backoff));
-        // which doubles with each try, up to ten times the first in Istio
+        // Istio doubles the backoff with each attempt, up to ten times the base.
         let most = backoff.get().saturating_mul(10).as_millis();
         causes.retry.extend(
             format!("{most}ms")
@@ -72,13 +74,13 @@ fn retry(mut fields: UnreadFields<'_>, findings: &mut ObjectFindings<'_>) -> Opt
         );
     }
     for (_, path, value) in fields.rest() {
-        findings.note(&path, value, "further tries go to another endpoint, the nearest first");
+        findings.note(&path, value, "retries go to another endpoint, nearest first");
     }
     if attempts == 0 {
         findings.note(
             &path,
             &json!(0),
-            "a request that no application has got is still sent to another endpoint",
+            "a request that never reached an application is still retried on another endpoint",
         );
         return None;
     }
@@ -86,14 +88,14 @@ fn retry(mut fields: UnreadFields<'_>, findings: &mut ObjectFindings<'_>) -> Opt
         findings.leave_out(
             &path,
             &json!(attempts),
-            format!("a route tries again {MAX_ATTEMPTS} times at most"),
+            format!("a route retries at most {MAX_ATTEMPTS} times"),
         );
     }
     causes.retry.insert("attempts".to_owned(), attempts.min(MAX_ATTEMPTS).into());
     causes.finish()
 }
 
-/// What is tried again.
+/// The retry conditions.
 #[derive(Default)]
 struct IstioRetryOn {
     on: Vec<&'static str>,
@@ -113,14 +115,19 @@ impl IstioRetryOn {
                 "connect-failure" => causes.on.push("connect-failure"),
                 "refused-stream" => causes.on.push("refused"),
                 "retriable-4xx" => causes.codes.push(409),
-                // the codes are in the same list
+                // The codes themselves are in the same list.
                 "retriable-status-codes" => {}
-                "cancelled" | "deadline-exceeded" | "internal" | "resource-exhausted" | "unavailable" => {
+                "cancelled" | "deadline-exceeded" | "internal" | "resource-exhausted"
+                | "unavailable" => {
                     causes.grpc.push(cause.to_owned());
                 }
                 other => match other.parse() {
                     Ok(code @ 400..=599) => causes.codes.push(code),
-                    _ => findings.leave_out(path, &Value::from(other), "routes do not try this again"),
+                    _ => findings.leave_out(
+                        path,
+                        &Value::from(other),
+                        "routes do not retry on this condition",
+                    ),
                 },
             }
         }
@@ -131,8 +138,9 @@ impl IstioRetryOn {
         if self.on.is_empty() && self.codes.is_empty() && self.grpc.is_empty() {
             return None;
         }
-        // Istio repeats requests whatever their method is
-        let may_be_processed = self.on.iter().any(|cause| !matches!(*cause, "connect-failure" | "refused"));
+        // Istio retries requests regardless of their method.
+        let may_be_processed =
+            self.on.iter().any(|cause| !matches!(*cause, "connect-failure" | "refused"));
         if may_be_processed || !self.codes.is_empty() {
             self.retry.insert("idempotent".to_owned(), true.into());
         }

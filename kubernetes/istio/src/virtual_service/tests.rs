@@ -6,7 +6,8 @@ use serde_json::{Value, json};
 
 fn object(spec: &Value) -> Value {
     json!({
-        "apiVersion": "networking.istio.io/v1", "kind": "VirtualService", "metadata": { "name": "orders", "namespace": "shop" },
+        "apiVersion": "networking.istio.io/v1", "kind": "VirtualService",
+        "metadata": { "name": "orders", "namespace": "shop" },
         "spec": spec,
     })
 }
@@ -45,7 +46,10 @@ fn conditions_keep_their_meaning() {
             json!({ "uri": { "prefix": "/a" } }),
             json!([path("PathPrefix", "/a"), path("RegularExpression", "/a[^/].*")]),
         ),
-        (json!({ "uri": { "regex": "/a/[0-9]+" } }), json!([path("RegularExpression", "/a/[0-9]+")])),
+        (
+            json!({ "uri": { "regex": "/a/[0-9]+" } }),
+            json!([path("RegularExpression", "/a/[0-9]+")]),
+        ),
         (
             json!({ "uri": { "exact": "/a.b" }, "ignoreUriCase": true }),
             json!([path("RegularExpression", "(?i)/a\\.b")]),
@@ -66,7 +70,10 @@ fn conditions_keep_their_meaning() {
             json!({ "queryParams": { "v": { "exact": "" } } }),
             json!([{ "queryParams": [{ "type": "Exact", "name": "v", "value": "" }] }]),
         ),
-        (json!({ "method": { "regex": "GET|HEAD" } }), json!([{ "method": "GET" }, { "method": "HEAD" }])),
+        (
+            json!({ "method": { "regex": "GET|HEAD" } }),
+            json!([{ "method": "GET" }, { "method": "HEAD" }]),
+        ),
     ];
     for (given, expected) in rows {
         let rules = rules(&json!([led(json!({ "match": [given] }))]));
@@ -84,16 +91,24 @@ fn requests_without_a_header_are_those_that_no_earlier_rule_takes() {
         rules.iter().map(|rule| json!([rule["name"], rule["matches"], rule["filters"]])).collect()
     };
     let new = json!([{ "headers": [{ "type": "Present", "name": "x-new" }] }]);
-    let expected = [json!(["new", new, null]), json!(["old", null, null]), json!([null, null, null])];
+    let expected =
+        [json!(["new", new, null]), json!(["old", null, null]), json!([null, null, null])];
     assert_eq!(named(rules(&json!([guarded, led(json!({ "name": "new" }))]))), expected);
     // and where no rule follows, nobody takes the others
     let nobody = json!([{ "faultInjection": { "abort": { "statusCode": 404 } } }]);
-    assert_eq!(named(rules(&json!([guarded]))), [json!([null, new, nobody]), json!(["old", null, null])]);
+    assert_eq!(
+        named(rules(&json!([guarded]))),
+        [json!([null, new, nobody]), json!(["old", null, null])]
+    );
 }
 
 #[test]
 fn actions_are_filters() {
-    let replaced = |kind: &str, field: &str, path: &str| json!({ "urlRewrite": { "path": { "type": kind, field: path } } });
+    let replaced = |kind: &str, field: &str, path: &str| {
+        json!({
+            "urlRewrite": { "path": { "type": kind, field: path } }
+        })
+    };
     let prefix = |path: &str| json!([replaced("ReplacePrefixMatch", "replacePrefixMatch", path)]);
     let uri = |kind: &str, path: &str| json!([{ "uri": { kind: path } }]);
     let rows = [
@@ -108,18 +123,25 @@ fn actions_are_filters() {
             json!([{ "urlRewrite": { "hostname": "b.shop" } }]),
         ),
         (
-            led(
-                json!({ "headers": { "request": { "set": { "x-a": "1", "Host": "b.shop" }, "remove": ["x-b"] } } }),
-            ),
+            led(json!({
+                "headers": {
+                    "request": { "set": { "x-a": "1", "Host": "b.shop" }, "remove": ["x-b"] }
+                }
+            })),
             json!([
-                { "requestHeaderModifier": { "remove": ["x-b"], "set": [{ "name": "x-a", "value": "1" }] } },
+                {
+                    "requestHeaderModifier": {
+                        "remove": ["x-b"], "set": [{ "name": "x-a", "value": "1" }]
+                    }
+                },
                 { "urlRewrite": { "hostname": "b.shop" } },
             ]),
         ),
         (
             json!({ "redirect": { "uri": "/b", "authority": "b.shop" } }),
             json!([{ "requestRedirect": {
-                "statusCode": 301, "hostname": "b.shop", "port": 80, "path": { "type": "ReplaceFullPath", "replaceFullPath": "/b" },
+                "statusCode": 301, "hostname": "b.shop", "port": 80,
+                "path": { "type": "ReplaceFullPath", "replaceFullPath": "/b" },
             } }]),
         ),
         (
@@ -127,14 +149,18 @@ fn actions_are_filters() {
             json!([{ "faultInjection": { "abort": { "statusCode": 503 } } }]),
         ),
         (
-            led(json!({ "fault": { "delay": { "fixedDelay": "2s", "percentage": { "value": 0.5 } } } })),
+            led(json!({
+                "fault": { "delay": { "fixedDelay": "2s", "percentage": { "value": 0.5 } } }
+            })),
             json!([{ "faultInjection": { "delay": { "duration": "2s", "percent": 0.5 } } }]),
         ),
         (
-            led(
-                json!({ "fault": { "abort": { "grpcStatus": "NOT_FOUND", "percentage": { "value": 10 } } } }),
-            ),
-            json!([{ "faultInjection": { "abort": { "grpcStatus": "not-found", "percent": 10 } } }]),
+            led(json!({
+                "fault": { "abort": { "grpcStatus": "NOT_FOUND", "percentage": { "value": 10 } } }
+            })),
+            json!([
+                { "faultInjection": { "abort": { "grpcStatus": "not-found", "percent": 10 } } }
+            ]),
         ),
         (
             led(json!({ "mirror": { "host": "copy" }, "mirrorPercentage": { "value": 5 } })),
@@ -154,12 +180,23 @@ fn limits_of_time_and_tries() {
         (
             json!({ "timeout": "10s", "retries": { "attempts": 3, "perTryTimeout": "2s" } }),
             json!({ "request": "10s", "backendRequest": "2s" }),
-            json!({ "attempts": 3, "on": ["connect-failure", "refused"], "grpcCodes": ["unavailable", "cancelled"] }),
+            json!({
+                "attempts": 3, "on": ["connect-failure", "refused"],
+                "grpcCodes": ["unavailable", "cancelled"]
+            }),
         ),
         (
-            json!({ "timeout": "1s", "retries": { "attempts": 1, "perTryTimeout": "2s", "retryOn": "gateway-error,reset,429" } }),
+            json!({
+                "timeout": "1s",
+                "retries": {
+                    "attempts": 1, "perTryTimeout": "2s", "retryOn": "gateway-error,reset,429"
+                }
+            }),
             json!({ "request": "1s" }),
-            json!({ "attempts": 1, "on": ["gateway-error", "reset-before-response"], "codes": [429], "idempotent": true }),
+            json!({
+                "attempts": 1, "on": ["gateway-error", "reset-before-response"], "codes": [429],
+                "idempotent": true
+            }),
         ),
         (json!({ "retries": { "attempts": 0 } }), json!(null), json!(null)),
     ];
@@ -173,11 +210,17 @@ fn limits_of_time_and_tries() {
 fn a_subset_is_a_service_with_its_labels() {
     let http = json!([{ "route": [
         { "destination": { "host": "orders", "subset": "v1" }, "weight": 90 },
-        { "destination": { "host": "orders.shop.svc.cluster.local", "subset": "v2" }, "weight": 10 },
+        {
+            "destination": { "host": "orders.shop.svc.cluster.local", "subset": "v2" }, "weight": 10
+        },
     ] }]);
-    let subsets = json!([{ "name": "v1", "labels": { "version": "v1" } }, { "name": "v2", "labels": { "version": "v2" } }]);
+    let subsets = json!([
+        { "name": "v1", "labels": { "version": "v1" } },
+        { "name": "v2", "labels": { "version": "v2" } }
+    ]);
     let rule = json!({
-        "apiVersion": "networking.istio.io/v1", "kind": "DestinationRule", "metadata": { "name": "orders", "namespace": "shop" },
+        "apiVersion": "networking.istio.io/v1", "kind": "DestinationRule",
+        "metadata": { "name": "orders", "namespace": "shop" },
         "spec": { "host": "orders", "subsets": subsets },
     });
     let mut manifests = vec![object(&json!({ "hosts": ["orders"], "http": http })), rule];
@@ -191,20 +234,24 @@ fn a_subset_is_a_service_with_its_labels() {
     manifests.push(service("orders", &json!({ "app": "orders" }), &[80]));
     manifests.push(service("orders-v1", &json!({ "app": "orders", "version": "v1" }), &[80]));
     assert!(
-        missing(&manifests).contains(r#"create orders-v2 with the selector {"app":"orders","version":"v2"}"#)
+        missing(&manifests)
+            .contains(r#"create orders-v2 with the selector {"app":"orders","version":"v2"}"#)
     );
     manifests.push(service("orders-two", &json!({ "app": "orders", "version": "v2" }), &[80]));
     let conversion = convert(&manifests, &IstioSettings::default());
     assert_eq!(conversion.findings, []);
-    let expected =
-        json!([{ "name": "orders-v1.shop", "weight": 90 }, { "name": "orders-two.shop", "weight": 10 }]);
+    let expected = json!([
+        { "name": "orders-v1.shop", "weight": 90 }, { "name": "orders-two.shop", "weight": 10 }
+    ]);
     assert_eq!(conversion.documents[0].spec["rules"][0]["backendRefs"], expected);
 }
 
 #[test]
 fn rules_for_one_port_are_a_route_for_it() {
-    let http =
-        json!([led(json!({ "match": [{ "port": 81 }], "timeout": "1s" })), led(json!({ "timeout": "2s" }))]);
+    let http = json!([
+        led(json!({ "match": [{ "port": 81 }], "timeout": "1s" })),
+        led(json!({ "timeout": "2s" }))
+    ]);
     let spec = json!({ "hosts": ["orders"], "http": http });
     let alone = convert(&[object(&spec)], &IstioSettings::default());
     assert_eq!((alone.documents.len(), alone.findings[0].effect), (0, FindingEffect::Refused));
@@ -224,14 +271,24 @@ fn rules_for_one_port_are_a_route_for_it() {
     let parent = |port: u16| json!({ "name": "orders.shop", "port": port });
     assert_eq!(
         shown,
-        [json!(["orders-81", [parent(81)], "1s"]), json!(["orders-80", [parent(80), parent(82)], "2s"])]
+        [
+            json!(["orders-81", [parent(81)], "1s"]),
+            json!(["orders-80", [parent(80), parent(82)], "2s"])
+        ]
     );
 
-    let tcp = json!([{ "match": [{ "port": 27017 }], "route": [{ "destination": { "host": "backup", "port": { "number": 5555 } } }] }]);
+    let tcp = json!([
+        {
+            "match": [{ "port": 27017 }],
+            "route": [{ "destination": { "host": "backup", "port": { "number": 5555 } } }]
+        }
+    ]);
     let documents =
-        convert(&[object(&json!({ "hosts": ["mongo"], "tcp": tcp }))], &IstioSettings::default()).documents;
+        convert(&[object(&json!({ "hosts": ["mongo"], "tcp": tcp }))], &IstioSettings::default())
+            .documents;
     let expected = json!({
-        "parentRefs": [{ "name": "mongo.shop", "port": 27017 }], "rules": [{ "backendRefs": [{ "name": "backup.shop", "port": 5555 }] }],
+        "parentRefs": [{ "name": "mongo.shop", "port": 27017 }],
+        "rules": [{ "backendRefs": [{ "name": "backup.shop", "port": 5555 }] }],
     });
     assert_eq!(documents[0].spec, expected);
 }
@@ -249,13 +306,20 @@ fn what_would_send_requests_elsewhere_is_refused() {
         (led(json!({ "rewrite": { "uriRegexRewrite": {} } })), "rewrite.uriRegexRewrite"),
         (json!({ "delegate": { "name": "a" } }), "delegate"),
         (json!({ "directResponse": { "status": 200 } }), "directResponse.status"),
-        (json!({ "route": [{ "destination": { "host": "www.example.org" } }] }), "route[0].destination.host"),
-        (led(json!({ "headers": { "request": { "set": { "x": "%REQ(y)%" } } } })), "headers.request.set.x"),
+        (
+            json!({ "route": [{ "destination": { "host": "www.example.org" } }] }),
+            "route[0].destination.host",
+        ),
+        (
+            led(json!({ "headers": { "request": { "set": { "x": "%REQ(y)%" } } } })),
+            "headers.request.set.x",
+        ),
     ];
     for (rule, path) in rows {
         let conversion = converted(&json!([rule]));
         assert_eq!(conversion.documents, [], "{rule}");
-        let refused = conversion.findings.iter().find(|finding| finding.effect == FindingEffect::Refused);
+        let refused =
+            conversion.findings.iter().find(|finding| finding.effect == FindingEffect::Refused);
         assert_eq!(
             refused.map(|finding| finding.path.clone()),
             Some(format!("spec.http[0].{path}")),
@@ -268,7 +332,8 @@ fn what_would_send_requests_elsewhere_is_refused() {
 
 #[test]
 fn what_changes_nothing_else_is_left_out() {
-    let cors = json!({ "allowOrigins": [{ "regex": ".*" }, { "exact": "https://a.b" }], "maxAge": "24h" });
+    let cors =
+        json!({ "allowOrigins": [{ "regex": ".*" }, { "exact": "https://a.b" }], "maxAge": "24h" });
     let conversion = converted(&json!([led(json!({ "corsPolicy": cors }))]));
     let filter = json!([{ "cors": { "allowOrigins": ["https://a.b"], "maxAge": 86_400 } }]);
     assert_eq!(conversion.documents[0].spec["rules"][0]["filters"], filter);
@@ -281,14 +346,21 @@ fn what_changes_nothing_else_is_left_out() {
 
 #[test]
 fn one_of_several_destinations_has_headers_of_its_own() {
-    let to = |host: &str, headers: Value| json!({ "destination": { "host": host }, "weight": 50, "headers": headers });
+    let to = |host: &str, headers: Value| {
+        json!({
+            "destination": { "host": host }, "weight": 50, "headers": headers
+        })
+    };
     let changes = json!({ "request": { "set": { "x-new": "1", "Host": "a.b" } } });
-    let conversion = converted(&json!([{ "route": [to("orders", json!({})), to("orders", changes)] }]));
+    let conversion =
+        converted(&json!([{ "route": [to("orders", json!({})), to("orders", changes)] }]));
     let backends = &conversion.documents[0].spec["rules"][0]["backendRefs"];
     assert_eq!((&backends[0]["filters"], conversion.findings.len()), (&Value::Null, 0));
     let set = json!([{ "name": "x-new", "value": "1" }]);
     assert_eq!(
         backends[1]["filters"],
-        json!([{ "requestHeaderModifier": { "set": set } }, { "urlRewrite": { "hostname": "a.b" } }])
+        json!([
+            { "requestHeaderModifier": { "set": set } }, { "urlRewrite": { "hostname": "a.b" } }
+        ])
     );
 }

@@ -1,5 +1,5 @@
-//! Fetches the keys that an issuer publishes: a request over HTTPS, and one before where the issuer has to say where they are. Both are bounded
-//! in time and size. Redirects are not followed.
+//! Fetches an issuer's JWKS over HTTPS, after OIDC discovery if needed. Requests have time and size
+//! limits. Redirects are not followed.
 
 use bytes::Bytes;
 use causeway_identity::{IdentityError, external_client_config};
@@ -24,111 +24,113 @@ use tokio_rustls::client::TlsStream;
 use tokio_rustls::rustls::pki_types::pem::PemObject;
 use tokio_rustls::rustls::pki_types::{CertificateDer, ServerName};
 
-/// How long it may take, from the name of the server to the last byte.
+/// Timeout for a whole fetch, from DNS resolution to the last byte.
 pub(super) const FETCH_TIMEOUT: Duration = Duration::from_secs(5);
-/// The longest head of an answer, in bytes.
+/// Maximum size of a response head, in bytes.
 const MAX_HEAD_LEN: usize = 64 * 1024;
-/// The longest file of certificates, in bytes.
+/// Maximum size of the CA file, in bytes.
 const MAX_CA_FILE_LEN: u64 = 4 << 20;
 
-/// By which certificates servers are known whose sources name none.
+/// The CAs to trust for key sources that do not specify their own.
 #[derive(Clone, Debug)]
 pub struct ServerTrust {
-    /// More than those that the machine trusts (PEM).
+    /// A PEM file with CAs to trust in addition to the system roots.
     pub ca_file: Option<PathBuf>,
-    /// The setting for CAs of one's own, for messages.
+    /// The name of the setting for custom CAs, used in error messages.
     pub setting: &'static str,
 }
 
-/// Asks issuers. None waits for another, which may be slow.
+/// Fetches key sets. Fetches are independent, so a slow issuer does not delay others.
 #[derive(Debug)]
 pub(super) struct JwksFetcher {
     trust: ServerTrust,
 }
 
-/// Why there are no keys.
+/// Why a key set could not be fetched.
 #[derive(Debug, thiserror::Error)]
 pub enum JwksFetchError {
-    /// It took too long.
-    #[error("nobody answered within {FETCH_TIMEOUT:?}")]
+    /// The fetch timed out.
+    #[error("no response within {FETCH_TIMEOUT:?}")]
     TimedOut,
-    /// The CAs that were given are of no use.
+    /// The configured CA certificates are unusable.
     #[error("cannot read the certificates in {place}: {cause}")]
     Authority {
         /// The setting or file.
         place: String,
-        /// What is wrong with them.
+        /// The problem.
         cause: String,
     },
-    /// There is no CA at all.
+    /// No CA certificates are available.
     #[error(
-        "this machine trusts no certificate: install its package ca-certificates, or give {setting} ({cause})"
+        "this machine has no trusted CA certificates: install the ca-certificates package, or set \
+         {setting} ({cause})"
     )]
     NoRoots {
-        /// The setting for others.
+        /// The setting for custom CAs.
         setting: &'static str,
-        /// What the system says.
+        /// The system's error.
         cause: String,
     },
-    /// There is no TLS with these CAs.
+    /// TLS cannot be configured with these CAs.
     #[error(transparent)]
     Tls(#[from] IdentityError),
-    /// Nobody takes a connection.
+    /// The TCP connection failed.
     #[error("cannot connect: {0}")]
     Unreachable(io::Error),
-    /// The server is not known, or speaks something else.
+    /// The TLS handshake failed.
     #[error(
-        "no TLS with the server: {cause}; if a CA of your own signed its certificate, give that as {setting}"
+        "TLS handshake failed: {cause}; if the server's certificate is from a private CA, set \
+         {setting}"
     )]
     Handshake {
-        /// The setting for that.
+        /// The setting for custom CAs.
         setting: &'static str,
-        /// What went wrong.
+        /// The underlying error.
         cause: io::Error,
     },
-    /// The connection ended too early, or what came is no HTTP.
-    #[error("the answer broke off: {0}")]
+    /// The response was truncated or was not HTTP.
+    #[error("incomplete or invalid response: {0}")]
     BadResponse(Box<dyn std::error::Error + Send + Sync>),
-    /// It is no success.
-    #[error("the answer of {uri} has the status {status}, not 200{}", hint(*status))]
+    /// The response status was not 200.
+    #[error("{uri} returned status {status}, expected 200{}", hint(*status))]
     Status {
-        /// What was asked.
+        /// The requested URI.
         uri: JwksUri,
         /// The status.
         status: StatusCode,
     },
-    /// It is not read to its end.
-    #[error("the answer has more than {} bytes", Jwks::MAX_PUBLISHED_LEN)]
+    /// The response body is too large.
+    #[error("the response is larger than {} bytes", Jwks::MAX_PUBLISHED_LEN)]
     TooLong,
-    /// What the issuer says of itself is of no use.
-    #[error("{uri} does not say where the keys are: {cause}")]
+    /// The discovery document is unusable.
+    #[error("invalid discovery document at {uri}: {cause}")]
     Discovery {
-        /// What was asked.
+        /// The requested URI.
         uri: JwksUri,
-        /// What is wrong with its answer.
+        /// The problem.
         cause: String,
     },
-    /// It is no key set.
+    /// The response is not a valid key set.
     #[error(transparent)]
     Keys(#[from] JwksError),
 }
 
-/// What to do about a status.
+/// Advice to append to a status error.
 fn hint(status: StatusCode) -> &'static str {
     match status {
         StatusCode::UNAUTHORIZED | StatusCode::FORBIDDEN => {
-            "; Kubernetes tells its keys to everybody once the cluster role system:service-account-issuer-discovery is bound to the group \
-             system:unauthenticated"
+            "; for Kubernetes, bind the cluster role system:service-account-issuer-discovery to \
+             the group system:unauthenticated to make the keys public"
         }
         status if status.is_redirection() => {
-            "; redirects are not followed: name the place where the keys are"
+            "; redirects are not followed: configure the final URL of the keys"
         }
         _ => "",
     }
 }
 
 impl JwksFetchError {
-    /// A stable word for it.
+    /// A stable reason code for logs and metrics.
     pub fn reason(&self) -> &'static str {
         match self {
             Self::TimedOut => "timed-out",
@@ -144,7 +146,7 @@ impl JwksFetchError {
     }
 }
 
-/// What an issuer says of itself (OpenID Connect Discovery 1.0, section 3), as far as it matters here.
+/// The relevant fields of the provider metadata (OpenID Connect Discovery 1.0, section 3).
 #[derive(Deserialize)]
 struct DiscoveryDocument {
     issuer: String,
@@ -156,20 +158,22 @@ impl JwksFetcher {
         Self { trust }
     }
 
-    /// The key set at `source` as it is written there, and its keys.
+    /// Fetches the key set at `source`. Returns the raw body and the parsed keys.
     pub(super) async fn fetch(&self, source: &KeySource) -> Result<(Bytes, Jwks), JwksFetchError> {
-        let text =
-            timeout(FETCH_TIMEOUT, self.download(source)).await.map_err(|_| JwksFetchError::TimedOut)??;
+        let text = timeout(FETCH_TIMEOUT, self.download(source))
+            .await
+            .map_err(|_| JwksFetchError::TimedOut)??;
         let keys = Jwks::parse_published(&text)?;
         Ok((text, keys))
     }
 
     async fn download(&self, source: &KeySource) -> Result<Bytes, JwksFetchError> {
         let (trust, authority) = (self.trust.clone(), source.authority.clone());
-        // read each time: they change, and would take memory meanwhile
+        // Reload the roots for each fetch: they can change, and caching them would waste memory.
         let download = spawn_blocking(move || match authority {
-            Some(own) => parse_certificates(own.as_str().as_bytes())
-                .map_err(|cause| JwksFetchError::Authority { place: trust.setting.to_owned(), cause }),
+            Some(own) => parse_certificates(own.as_str().as_bytes()).map_err(|cause| {
+                JwksFetchError::Authority { place: trust.setting.to_owned(), cause }
+            }),
             None => roots(&trust),
         });
         let unread = |error: JoinError| JwksFetchError::NoRoots {
@@ -181,7 +185,8 @@ impl JwksFetcher {
             KeyLocation::Keys(uri) => self.request(&tls, uri).await,
             KeyLocation::Discovery { uri, issuer } => {
                 let place = discovered_jwks_uri(&self.request(&tls, uri).await?, issuer);
-                let place = place.map_err(|cause| JwksFetchError::Discovery { uri: uri.clone(), cause })?;
+                let place =
+                    place.map_err(|cause| JwksFetchError::Discovery { uri: uri.clone(), cause })?;
                 self.request(&tls, &place).await
             }
         }
@@ -191,24 +196,26 @@ impl JwksFetcher {
         let server = uri.server();
         let name = ServerName::try_from(server.host().to_owned());
         let name = name.map_err(|error| JwksFetchError::Unreachable(io::Error::other(error)))?;
-        let tcp =
-            TcpStream::connect((server.host(), server.port())).await.map_err(JwksFetchError::Unreachable)?;
+        let tcp = TcpStream::connect((server.host(), server.port()))
+            .await
+            .map_err(JwksFetchError::Unreachable)?;
         let failed = |cause| JwksFetchError::Handshake { setting: self.trust.setting, cause };
         let tls = tls.connect(name, tcp).await.map_err(failed)?;
         get(TokioIo::new(tls), uri).await
     }
 }
 
-/// Where the keys of `issuer` are by what it says of itself, or why that is of no use.
+/// Extracts the JWKS URI from the discovery document of `issuer`.
 fn discovered_jwks_uri(document: &[u8], issuer: &str) -> Result<JwksUri, String> {
-    let metadata: DiscoveryDocument = serde_json::from_slice(document).map_err(|error| error.to_string())?;
+    let metadata: DiscoveryDocument =
+        serde_json::from_slice(document).map_err(|error| error.to_string())?;
     if metadata.issuer != issuer {
-        return Err(format!("it is of the issuer {:?}, not of {issuer:?}", metadata.issuer));
+        return Err(format!("it names the issuer {:?}, expected {issuer:?}", metadata.issuer));
     }
     metadata.jwks_uri.parse().map_err(|error: ParseError| error.to_string())
 }
 
-/// What the server on `io` answers.
+/// Sends a GET request on `io` and returns the response body.
 async fn get(io: TokioIo<TlsStream<TcpStream>>, uri: &JwksUri) -> Result<Bytes, JwksFetchError> {
     let broken = |error: hyper::Error| JwksFetchError::BadResponse(error.into());
     let (mut sender, connection) =
@@ -226,14 +233,16 @@ async fn get(io: TokioIo<TlsStream<TcpStream>>, uri: &JwksUri) -> Result<Bytes, 
             return Err(JwksFetchError::Status { uri: uri.clone(), status: response.status() });
         }
         let body = Limited::new(response.into_body(), Jwks::MAX_PUBLISHED_LEN).collect().await;
-        let long = |error: Box<dyn std::error::Error + Send + Sync>| match error.is::<LengthLimitError>() {
+        let long = |error: Box<dyn std::error::Error + Send + Sync>| match error
+            .is::<LengthLimitError>()
+        {
             true => JwksFetchError::TooLong,
             false => JwksFetchError::BadResponse(error),
         };
         body.map(|body| body.to_bytes()).map_err(long)
     };
     let drive_connection = async {
-        // what went wrong is told to who waits for the answer
+        // Connection errors surface through the response future.
         let _ = connection.await;
         pending().await
     };
@@ -243,19 +252,19 @@ async fn get(io: TokioIo<TlsStream<TcpStream>>, uri: &JwksUri) -> Result<Bytes, 
     }
 }
 
-/// The certificates in `pem`.
+/// Parses the certificates in `pem`.
 ///
 /// # Errors
-/// Why they cannot be read; there has to be one.
+/// The input is malformed or contains no certificate.
 pub fn parse_certificates(pem: &[u8]) -> Result<Vec<CertificateDer<'static>>, String> {
     let read: Result<Vec<_>, _> = CertificateDer::pem_slice_iter(pem).collect();
     match read.map_err(|error| error.to_string())? {
-        none if none.is_empty() => Err("it has none (PEM)".to_owned()),
+        none if none.is_empty() => Err("no PEM certificate found".to_owned()),
         all => Ok(all),
     }
 }
 
-/// The certificates that servers may lead to.
+/// The system roots plus the configured CA file.
 fn roots(trust: &ServerTrust) -> Result<Vec<CertificateDer<'static>>, JwksFetchError> {
     let found = rustls_native_certs::load_native_certs();
     let mut roots = found.certs;
@@ -266,7 +275,8 @@ fn roots(trust: &ServerTrust) -> Result<Vec<CertificateDer<'static>>, JwksFetchE
         roots.extend(own.map_err(|cause| JwksFetchError::Authority { place: place(), cause })?);
     }
     if roots.is_empty() {
-        let cause = found.errors.first().map_or_else(|| "none was found".to_owned(), ToString::to_string);
+        let cause =
+            found.errors.first().map_or_else(|| "none found".to_owned(), ToString::to_string);
         return Err(JwksFetchError::NoRoots { setting: trust.setting, cause });
     }
     Ok(roots)

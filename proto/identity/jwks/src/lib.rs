@@ -1,8 +1,9 @@
-//! The keys that issuers of tokens publish, kept up to date for as long as somebody believes them.
+//! Fetches the key sets that JWT issuers publish, and refreshes them while they are in use.
 //!
-//! Issuers change their keys when they like. So they are asked every few minutes, and in between when a token is signed by a key that is not
-//! known. While an issuer cannot be reached, its last keys stay in use, but not for ever: whoever can keep us from it may have stolen one. Each
-//! place is asked by a task of its own, beside the traffic.
+//! Issuers can rotate keys at any time, so keys are refreshed every few minutes, and on demand when
+//! a token has an unknown key. While an issuer is unreachable its last keys stay in use, but only
+//! for a limited time: an attacker who blocks the issuer may have stolen a key. Each source has its
+//! own task, off the data path.
 
 mod fetch;
 mod metrics;
@@ -28,16 +29,17 @@ use tokio::time::{sleep, timeout};
 
 const LOG_TARGET: &str = "causeway_issuers";
 
-/// How often issuers are asked.
+/// Timing of key set refreshes.
 #[derive(Clone, Copy, Debug)]
 pub struct JwksRefreshConfig {
-    /// How long one is left alone, whatever tokens come.
+    /// Minimum time after a successful fetch, even if tokens with unknown keys arrive.
     pub min_interval: Duration,
-    /// When it is asked again though nobody needs it: between once and twice this, so that sidecars do not come all at once.
+    /// Periodic refresh interval. It is jittered to between 1 and 2 times this, so that sidecars do
+    /// not refresh together.
     pub interval: Duration,
-    /// The first pause after a failure. Each further one is twice as long, up to `rest`.
+    /// Backoff after the first failure. Doubles with each failure, up to `min_interval`.
     pub initial_backoff: Duration,
-    /// How long its last keys stay in use while it cannot be asked.
+    /// How long the last keys stay in use while fetches fail.
     pub max_staleness: Duration,
 }
 
@@ -53,42 +55,52 @@ impl Default for JwksRefreshConfig {
     }
 }
 
-/// How often the keys of issuers have changed.
+/// Counts key set changes, for cache invalidation.
 #[derive(Clone, Debug, Default)]
 pub struct JwksGeneration(Arc<AtomicU64>);
 
 impl JwksGeneration {
-    /// Counts a change that can be seen already.
+    /// Call only once the change is visible.
     fn increment(&self) {
         self.0.fetch_add(1, Ordering::AcqRel);
     }
 
-    /// How many there were.
+    /// The number of changes so far.
     pub fn get(&self) -> u64 {
         self.0.load(Ordering::Acquire)
     }
 }
 
-/// Has the keys of issuers fetched.
+/// Starts the refresh tasks for key sources.
 #[derive(Debug)]
 pub struct JwksClient {
     fetcher: Arc<JwksFetcher>,
     refresh: JwksRefreshConfig,
     metrics: JwksMetrics,
     tasks: Tasks,
-    /// Where that is done: not where traffic is.
+    /// Runs the refresh tasks, separately from the data path.
     runtime: Handle,
 }
 
 impl JwksClient {
-    /// On the current runtime. Servers are known as `trust` says, unless a source has a CA of its own.
-    pub fn new(trust: ServerTrust, refresh: JwksRefreshConfig, metrics: &JwksMetrics, tasks: &Tasks) -> Self {
+    /// Creates a client on the current runtime. `trust` applies to sources without their own CA.
+    pub fn new(
+        trust: ServerTrust,
+        refresh: JwksRefreshConfig,
+        metrics: &JwksMetrics,
+        tasks: &Tasks,
+    ) -> Self {
         let (fetcher, runtime) = (Arc::new(JwksFetcher::new(trust)), Handle::current());
         Self { fetcher, refresh, metrics: metrics.clone(), tasks: tasks.clone(), runtime }
     }
 
-    /// The keys at `source`, from now on. What is remembered of tokens is out of date at each of `changes`.
-    pub fn subscribe(&self, source: KeySource, generation: &JwksGeneration) -> Arc<JwksSubscription> {
+    /// Starts fetching the keys at `source`. Each change increments `generation`, which invalidates
+    /// cached token results.
+    pub fn subscribe(
+        &self,
+        source: KeySource,
+        generation: &JwksGeneration,
+    ) -> Arc<JwksSubscription> {
         let (state_tx, state) = watch::channel(JwksState::default());
         let (requested_fetch, refresh_requests) = watch::channel(0);
         let uri = source.location.uri().clone();
@@ -113,47 +125,49 @@ impl JwksClient {
     }
 }
 
-/// The keys at one place. They are fetched until nobody has this any more.
+/// The keys of one source. Refreshing stops when this is dropped.
 #[derive(Debug)]
 pub struct JwksSubscription {
     uri: JwksUri,
     state: watch::Receiver<JwksState>,
-    /// The answer that somebody needs, counted as [`JwksState::fetch_count`] is.
+    /// The value of `JwksState::fetch_count` that callers are waiting for.
     requested_fetch: watch::Sender<u64>,
 }
 
-/// What an issuer has told.
+/// The latest fetch result for an issuer.
 #[derive(Clone, Debug, Default)]
 pub struct JwksState {
-    /// None before its first answer, and when the last one is too old.
+    /// The current keys. Empty before the first successful fetch and after they expire.
     pub keys: Arc<Jwks>,
-    /// There was an answer, which is not too old.
+    /// Whether a fetch has succeeded and its keys have not expired.
     pub loaded: bool,
-    /// How often it was asked.
+    /// The number of completed fetch attempts.
     fetch_count: u64,
-    /// It is not asked just now, whoever wants it.
+    /// Whether on-demand refreshes are currently held back.
     pub in_cooldown: bool,
-    /// Why the last attempt brought no keys; nothing when it did.
+    /// The error of the last attempt, if it failed.
     pub last_error: Option<Arc<str>>,
 }
 
 impl JwksSubscription {
-    /// Where they are.
+    /// The URI of the source.
     pub fn uri(&self) -> &JwksUri {
         &self.uri
     }
 
-    /// They as they are now.
+    /// The current state.
     pub fn current(&self) -> JwksState {
         self.state.borrow().clone()
     }
 
-    /// Has them fetched again as soon as that may be: what was `seen` was not enough. What is returned waits for it, and says whether there
-    /// may be others now. An issuer that was asked a moment ago is left alone, and nobody waits for that.
+    /// Requests a refresh because the keys in `seen` were not enough. The future waits for the next
+    /// fetch and returns whether the keys may have changed. During the cooldown it returns `false`
+    /// immediately.
     pub fn refresh(&self, seen: &JwksState) -> impl Future<Output = bool> + Send + use<> {
         let (mut state, fetch_count) = (self.state.clone(), seen.fetch_count);
         self.requested_fetch.send_if_modified(|requested_fetch| {
-            let before = std::mem::replace(requested_fetch, (fetch_count + 1).max(*requested_fetch));
+            let before =
+                std::mem::replace(requested_fetch, (fetch_count + 1).max(*requested_fetch));
             before != *requested_fetch
         });
         async move {
@@ -167,7 +181,7 @@ impl JwksSubscription {
     }
 }
 
-/// Asks one issuer.
+/// The refresh task of one issuer.
 struct JwksRefresher {
     source: KeySource,
     fetcher: Arc<JwksFetcher>,
@@ -179,31 +193,41 @@ struct JwksRefresher {
 
 impl JwksRefresher {
     async fn run(self, mut requested_fetch: watch::Receiver<u64>) {
-        // its last answer, and when that came
+        // Digest and time of the last successful response.
         let mut last: Option<(_, Instant)> = None;
         let (mut backoff, mut failing) = (self.refresh.initial_backoff, None);
         loop {
             let fetched = self.fetcher.fetch(&self.source).await;
-            self.metrics.record_fetch(fetched.as_ref().map_or_else(JwksFetchError::reason, |_| "done"));
+            self.metrics
+                .record_fetch(fetched.as_ref().map_or_else(JwksFetchError::reason, |_| "done"));
             let cooldown = match fetched {
                 Ok((text, keys)) => {
                     if failing.take().is_some() {
-                        tracing::info!(target: LOG_TARGET, uri = %self.source.location.uri(), "the keys of a token issuer can be fetched again");
+                        tracing::info!(
+                            target: LOG_TARGET, uri = %self.source.location.uri(),
+                            "fetching the keys of a token issuer works again"
+                        );
                     }
                     let digest = Sha256::digest(&text);
                     let changed = last.as_ref().is_none_or(|(known, _)| *known != digest);
                     if changed && keys.is_empty() {
-                        tracing::warn!(target: LOG_TARGET, uri = %self.source.location.uri(), "a token issuer publishes no usable key: all its tokens are refused");
+                        tracing::warn!(
+                            target: LOG_TARGET, uri = %self.source.location.uri(),
+                            "a token issuer publishes no usable keys: all its tokens are refused"
+                        );
                     }
                     self.publish_result(Ok(changed.then_some(keys)));
-                    (last, backoff) = (Some((digest, Instant::now())), self.refresh.initial_backoff);
+                    (last, backoff) =
+                        (Some((digest, Instant::now())), self.refresh.initial_backoff);
                     self.refresh.min_interval
                 }
                 Err(error) => {
                     failing.get_or_insert_with(|| self.report_failure(&error));
                     self.publish_result(Err(&error));
                     if last
-                        .take_if(|(_, fetched_at)| fetched_at.elapsed() >= self.refresh.max_staleness)
+                        .take_if(|(_, fetched_at)| {
+                            fetched_at.elapsed() >= self.refresh.max_staleness
+                        })
                         .is_some()
                     {
                         self.expire_keys();
@@ -218,7 +242,7 @@ impl JwksRefresher {
             if failing.is_none() {
                 let interval = self.refresh.interval.mul_f64(rand::rng().random_range(1.0..=2.0));
                 let fetch_count = self.state_tx.borrow().fetch_count;
-                // a wish that came meanwhile counts
+                // A refresh requested during the cooldown ends this wait at once.
                 let _ = timeout(
                     interval.saturating_sub(cooldown),
                     requested_fetch.wait_for(|&requested_fetch| requested_fetch > fetch_count),
@@ -228,13 +252,14 @@ impl JwksRefresher {
         }
     }
 
-    /// The issuer was asked, and has keys that it had not before, if any; or it could not be asked.
+    /// Publishes the result of a fetch. `Ok(None)` means that the keys are unchanged.
     fn publish_result(&self, publish_result: Result<Option<Jwks>, &JwksFetchError>) {
         let failure = publish_result.as_ref().err().map(|error| Arc::from(error.to_string()));
         let keys = publish_result.ok().flatten();
         let changed = keys.is_some();
         self.state_tx.send_modify(|state| {
-            (state.fetch_count, state.in_cooldown, state.last_error) = (state.fetch_count + 1, true, failure);
+            (state.fetch_count, state.in_cooldown, state.last_error) =
+                (state.fetch_count + 1, true, failure);
             if let Some(keys) = keys {
                 (state.keys, state.loaded) = (Arc::new(keys), true);
             }
@@ -244,26 +269,38 @@ impl JwksRefresher {
         }
     }
 
-    /// Its last keys are too old to be believed.
+    /// Drops keys that are too stale to trust.
     fn expire_keys(&self) {
-        tracing::warn!(target: LOG_TARGET, uri = %self.source.location.uri(), after = ?self.refresh.max_staleness, "the last keys of an issuer of tokens are too old: its tokens are refused until it answers");
+        tracing::warn!(
+            target: LOG_TARGET, uri = %self.source.location.uri(),
+            after = ?self.refresh.max_staleness,
+            "the cached keys of a token issuer expired: its tokens are refused until a fetch \
+             succeeds"
+        );
         self.state_tx.send_modify(|state| (state.keys, state.loaded) = (Arc::default(), false));
         self.generation.increment();
     }
 
-    /// Says that the issuer cannot be asked; what is returned counts it until it can.
+    /// Logs the failure. The returned guard counts the issuer as failing until it is dropped.
     fn report_failure(&self, error: &JwksFetchError) -> FailingIssuerGuard {
         let (uri, reason) = (self.source.location.uri(), error.reason());
         if self.state_tx.borrow().loaded {
-            tracing::warn!(target: LOG_TARGET, %uri, reason, %error, "cannot fetch the keys of an issuer of tokens: those that it had stay in use");
+            tracing::warn!(
+                target: LOG_TARGET, %uri, reason, %error,
+                "cannot fetch the keys of a token issuer: using the cached keys"
+            );
         } else {
-            tracing::warn!(target: LOG_TARGET, %uri, reason, %error, "cannot fetch the keys of an issuer of tokens: its tokens are refused until then");
+            tracing::warn!(
+                target: LOG_TARGET, %uri, reason, %error,
+                "cannot fetch the keys of a token issuer: its tokens are refused until a fetch \
+                 succeeds"
+            );
         }
         FailingIssuerGuard::new(&self.metrics.failing)
     }
 }
 
-/// Counts an issuer until it is dropped.
+/// Keeps the gauge incremented until dropped.
 struct FailingIssuerGuard(Gauge);
 
 impl FailingIssuerGuard {

@@ -35,18 +35,23 @@ async fn keys_are_fetched_from_a_server_that_is_trusted() {
     let stranger = JwksFetcher::new(trust(None)).fetch(&source).await.unwrap_err();
     assert!(stranger.to_string().contains("issuer-ca-file"), "{stranger}");
     let other = at(&format!("https://127.0.0.1:{}/", source.location.uri().server().port()));
-    assert_eq!(fetcher(&login).fetch(&other).await.unwrap_err().reason(), "no-tls", "of another name");
+    assert_eq!(
+        fetcher(&login).fetch(&other).await.unwrap_err().reason(),
+        "no-tls",
+        "of another name"
+    );
     let missing = JwksFetcher::new(trust(Some("/no/such/file"))).fetch(&source).await.unwrap_err();
     assert!(missing.to_string().contains("/no/such/file"), "{missing}");
     let empty = JwksFetcher::new(trust(Some("/dev/null"))).fetch(&source).await.unwrap_err();
-    assert!(empty.to_string().contains("it has none"), "{empty}");
+    assert!(empty.to_string().contains("no PEM certificate found"), "{empty}");
 }
 
 #[tokio::test]
 async fn a_source_may_have_a_ca_of_its_own_which_alone_counts() {
     let (login, other) = (Login::start(&[&Signer::new()]).await, Login::start(&[]).await);
     let by = |login: &Login| {
-        let pem: PemCertificates = std::fs::read_to_string(login.ca_file()).unwrap().parse().unwrap();
+        let pem: PemCertificates =
+            std::fs::read_to_string(login.ca_file()).unwrap().parse().unwrap();
         Some(pem)
     };
     let source = KeySource { authority: by(&login), ..at(&login.uri()) };
@@ -98,11 +103,15 @@ async fn an_answer_that_is_no_key_set_says_why() {
     let rows = [
         ("HTTP/1.1 200 OK\r\ncontent-length: 2\r\n\r\n{}".to_owned(), "bad-key-set"),
         (
-            "HTTP/1.1 302 Found\r\nlocation: http://localhost/\r\ncontent-length: 0\r\n\r\n".to_owned(),
+            "HTTP/1.1 302 Found\r\nlocation: http://localhost/\r\ncontent-length: 0\r\n\r\n"
+                .to_owned(),
             "bad-status",
         ),
         ("HTTP/1.1 500 No\r\ncontent-length: 0\r\n\r\n".to_owned(), "bad-status"),
-        (format!("HTTP/1.1 200 OK\r\ncontent-length: {}\r\n\r\n{long}", long.len()), "key-set-too-long"),
+        (
+            format!("HTTP/1.1 200 OK\r\ncontent-length: {}\r\n\r\n{long}", long.len()),
+            "key-set-too-long",
+        ),
         (endless, "key-set-too-long"),
         (format!("HTTP/1.1 200 OK\r\nx: {long}\r\n\r\n"), "broken"),
         ("SSH-2.0\r\n\r\n".to_owned(), "broken"),
@@ -160,7 +169,8 @@ fn follow_at(
     login: &Login,
     pace: JwksRefreshConfig,
 ) -> (Arc<JwksSubscription>, JwksMetrics, Tasks, JwksGeneration) {
-    let (metrics, tasks, changes) = (JwksMetrics::default(), Tasks::new(), JwksGeneration::default());
+    let (metrics, tasks, changes) =
+        (JwksMetrics::default(), Tasks::new(), JwksGeneration::default());
     let publishers = JwksClient::new(trusting(login), pace, &metrics, &tasks);
     (publishers.subscribe(at(&login.uri()), &changes), metrics, tasks, changes)
 }
@@ -182,7 +192,9 @@ async fn the_last_keys_stay_while_the_issuer_fails() {
     comes(&published, |state| state.fetch_count > first.fetch_count + 5).await;
     let failing = published.current();
     assert!(Arc::ptr_eq(&failing.keys, &first.keys) && failing.loaded);
-    assert!(failing.last_error.is_some_and(|cause| cause.contains("503")) && first.last_error.is_none());
+    assert!(
+        failing.last_error.is_some_and(|cause| cause.contains("503")) && first.last_error.is_none()
+    );
     assert_eq!((metrics.failing.get(), changes.get()), (1, 1));
 
     login.publish(&[&Signer::new()]);

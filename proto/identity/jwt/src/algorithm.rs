@@ -1,8 +1,8 @@
-//! The algorithms of signatures, none of them symmetric.
+//! Supported signature algorithms, all asymmetric.
 
 use aws_lc_rs::signature::{self, EcdsaVerificationAlgorithm, RsaParameters};
 
-/// How a key signs (RFC 7518 section 3.1, RFC 8037 section 3.1).
+/// A signature algorithm (RFC 7518 section 3.1, RFC 8037 section 3.1).
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum JwsAlgorithm {
     Rs256,
@@ -17,19 +17,20 @@ pub(crate) enum JwsAlgorithm {
 }
 
 impl JwsAlgorithm {
-    /// The algorithms of an RSA key, which says `alg`: one that says none may sign with any of them (RFC 7517 section 4.4).
+    /// The algorithms allowed for an RSA key with this `alg`. A key without `alg` may use any (RFC
+    /// 7517 section 4.4).
     pub(crate) fn for_rsa_key(alg: Option<&str>) -> impl Iterator<Item = Self> {
         let all = [Self::Rs256, Self::Rs384, Self::Rs512, Self::Ps256, Self::Ps384, Self::Ps512];
         all.into_iter().filter(move |algorithm| alg.is_none_or(|alg| algorithm.has_name(alg)))
     }
 
-    /// Whether it is what a token or key calls `alg`.
+    /// Whether `alg` names this algorithm.
     pub(crate) fn has_name(self, alg: &str) -> bool {
-        // RFC 9864 gave EdDSA with this curve a name of its own
+        // RFC 9864 adds a separate name for EdDSA on this curve.
         alg == self.name() || (self == Self::Ed25519 && alg == "Ed25519")
     }
 
-    /// Its name in tokens.
+    /// The `alg` value.
     pub(crate) fn name(self) -> &'static str {
         match self {
             Self::Rs256 => "RS256",
@@ -44,7 +45,7 @@ impl JwsAlgorithm {
         }
     }
 
-    /// How it is checked, if it is one of RSA.
+    /// The verification parameters, for RSA algorithms.
     pub(crate) fn rsa(self) -> Option<&'static RsaParameters> {
         match self {
             Self::Rs256 => Some(&signature::RSA_PKCS1_2048_8192_SHA256),
@@ -57,7 +58,7 @@ impl JwsAlgorithm {
         }
     }
 
-    /// How it is checked, and the bytes of a coordinate, if it is one of elliptic curves with points of two coordinates.
+    /// The verification algorithm and coordinate length in bytes, for ECDSA algorithms.
     pub(crate) fn ecdsa(self) -> Option<(&'static EcdsaVerificationAlgorithm, usize)> {
         match self {
             Self::Es256 => Some((&signature::ECDSA_P256_SHA256_FIXED, 32)),

@@ -1,4 +1,4 @@
-//! The form of a token: a JSON Web Signature in its compact serialization (RFC 7515 section 7.1).
+//! Parses the JWS compact serialization (RFC 7515 section 7.1).
 
 use crate::{JwtError, MAX_TOKEN_LEN};
 use data_encoding::BASE64URL_NOPAD;
@@ -6,24 +6,22 @@ use serde::Deserialize;
 use serde::de::{DeserializeOwned, IgnoredAny};
 use serde_json::{Map, Value};
 
-/// A token whose signature nobody has checked yet.
+/// A parsed token whose signature is not verified yet.
 pub(crate) struct CompactJws<'a> {
-    /// What it says of its signature.
     pub(crate) header: JwsHeader,
-    /// What it says.
     pub(crate) claims: Map<String, Value>,
-    /// What is signed.
+    /// The bytes that the signature covers.
     pub(crate) signing_input: &'a [u8],
-    /// The signature.
     pub(crate) signature: Vec<u8>,
 }
 
-/// What a token says of its signature. Keys and addresses of keys in it (`jwk`, `jku`, `x5c`) are not read: its writer chose them.
+/// The JOSE header. Embedded keys and key URLs (`jwk`, `jku`, `x5c`) are ignored, because the
+/// token's author controls them.
 #[derive(Deserialize)]
 pub(crate) struct JwsHeader {
-    /// The algorithm, which has to be that of the key.
+    /// The algorithm, which must match the key.
     pub(crate) alg: String,
-    /// The name of the key.
+    /// The key ID.
     #[serde(default)]
     pub(crate) kid: Option<String>,
     #[serde(default)]
@@ -39,19 +37,24 @@ impl<'a> CompactJws<'a> {
             let (header, claims) = signing_input.split_once('.')?;
             Some((signing_input, header, claims, signature))
         });
-        let cause = "it must have three parts with dots between them";
-        let (signing_input, header, claims, signature) = parts.ok_or(JwtError::Malformed { cause })?;
+        let cause = "it must have three parts separated by dots";
+        let (signing_input, header, claims, signature) =
+            parts.ok_or(JwtError::Malformed { cause })?;
 
-        let header: JwsHeader = json(header, "its header must be a JSON object with `alg`, in base64url")?;
-        // extensions that have to be understood (RFC 7515 section 4.1.11), and none is
+        let header: JwsHeader =
+            json(header, "its header must be a base64url-encoded JSON object with `alg`")?;
+        // No critical extensions (RFC 7515 section 4.1.11) are supported.
         if header.crit.is_some() {
             return Err(JwtError::Malformed {
-                cause: "its header has `crit`, of which nothing is supported",
+                cause: "its header has `crit`, which is not supported",
             });
         }
-        let claims =
-            json(claims, "its claims must be a JSON object in base64url; an encrypted token has none")?;
-        let signature = bytes(signature, "its signature must be in base64url")?;
+        let claims = json(
+            claims,
+            "its claims must be a base64url-encoded JSON object; encrypted tokens are not \
+             supported",
+        )?;
+        let signature = bytes(signature, "its signature must be base64url-encoded")?;
         Ok(Self { header, claims, signing_input: signing_input.as_bytes(), signature })
     }
 }

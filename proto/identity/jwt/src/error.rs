@@ -1,56 +1,62 @@
-//! Why a key set or a token is refused. No text holds a signature, so that a log of them lets nobody in.
+//! Key set and token errors. Messages never include a signature, so logs cannot leak a usable
+//! token.
 
 use crate::MAX_TOKEN_LEN;
 
-/// What is wrong with a set of keys.
+/// Why a key set is invalid.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[non_exhaustive]
 pub enum JwksError {
-    /// Its text is too long.
+    /// The key set is too large.
     #[error(
-        "the key set has {length} bytes, and may have {max}: leave out the certificates (x5c) and keys that no longer sign"
+        "the key set has {length} bytes, the limit is {max}: remove certificates (x5c) and keys \
+         that no longer sign"
     )]
     TooLong {
-        /// How long it is, in bytes.
+        /// The size in bytes.
         length: usize,
-        /// How long it may be.
+        /// The limit in bytes.
         max: usize,
     },
-    /// It is no JSON of the right form.
-    #[error("the key set cannot be read: {cause}; it must be a JSON object with `keys` (RFC 7517 section 5)")]
+    /// The JSON is malformed or has the wrong shape.
+    #[error(
+        "cannot parse the key set: {cause}; it must be a JSON object with `keys` (RFC 7517 section \
+         5)"
+    )]
     Json {
-        /// What the parser said.
+        /// The parser's error.
         cause: String,
     },
-    /// It has too many keys.
-    #[error("the key set has {count} keys, and may have 64: leave out those that no longer sign")]
+    /// The key set has too many keys.
+    #[error("the key set has {count} keys, the limit is 64: remove keys that no longer sign")]
     TooMany {
-        /// How many it has.
+        /// The number of keys.
         count: usize,
     },
-    /// No key in it signs.
+    /// The key set has no signing key.
     #[error(
-        "the key set has no key that signs: give the public keys that the issuer publishes at its jwks_uri"
+        "the key set has no signing key: use the public keys that the issuer publishes at its \
+         jwks_uri"
     )]
     Empty,
-    /// Two keys have one name.
-    #[error("the key set has two keys of the kid {kid:?}: a token could mean either, so leave one out")]
+    /// Two keys have the same key ID.
+    #[error("the key set has two keys with the kid {kid:?}, which is ambiguous: remove one")]
     DuplicateKid {
-        /// The name, cut to 128 characters.
+        /// The key ID, truncated to 128 characters.
         kid: String,
     },
-    /// A key that cannot be used.
-    #[error("{key} of the key set is refused: {cause}")]
+    /// A key is unusable.
+    #[error("{key} of the key set is unusable: {cause}")]
     Key {
-        /// Which one: by its `kid`, or its place if it has none.
+        /// The key's `kid`, or its position if it has none.
         key: String,
-        /// What is wrong with it, and what to do.
+        /// The problem and how to fix it.
         cause: &'static str,
     },
 }
 
 impl JwksError {
-    /// A stable name of the kind of error, for logs and metrics.
+    /// A stable reason code for logs and metrics.
     pub fn reason(&self) -> &'static str {
         match self {
             Self::TooLong { .. } => "key-set-too-long",
@@ -63,83 +69,85 @@ impl JwksError {
     }
 }
 
-/// What is wrong with a token.
+/// Why a token is invalid.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[non_exhaustive]
 pub enum JwtError {
-    /// It is too long.
-    #[error("the token has {length} bytes, and may have {MAX_TOKEN_LEN}")]
+    /// The token is too large.
+    #[error("the token has {length} bytes, the limit is {MAX_TOKEN_LEN}")]
     TooLong {
-        /// How long it is, in bytes.
+        /// The size in bytes.
         length: usize,
     },
-    /// It is no signed token.
-    #[error("this is no signed JSON Web Token: {cause}")]
+    /// The input is not a signed JWT.
+    #[error("not a signed JSON Web Token: {cause}")]
     Malformed {
-        /// What is wrong with its form.
+        /// The problem.
         cause: &'static str,
     },
-    /// A claim is missing, or of a kind that it may not be.
+    /// A claim is missing or has the wrong type.
     #[error("the token's claim `{claim}` {cause}")]
     Claim {
         /// The claim's name.
         claim: &'static str,
-        /// What is wrong with it.
+        /// The problem.
         cause: &'static str,
     },
-    /// Somebody else issued it, or says so.
-    #[error("the token is of the issuer {found:?}, not of {expected:?}")]
+    /// The token names a different issuer.
+    #[error("the token's issuer is {found:?}, expected {expected:?}")]
     WrongIssuer {
-        /// What it says, cut to 128 characters.
+        /// The token's `iss`, truncated to 128 characters.
         found: String,
-        /// The one that was asked for.
+        /// The expected issuer.
         expected: String,
     },
     /// The issuer has no such key.
     #[error(
-        "the token is signed by the key {kid:?}, which the issuer's key set does not have: it may have new keys"
+        "the token is signed by key {kid:?}, which is not in the issuer's key set: the issuer may \
+         have rotated its keys"
     )]
     UnknownKey {
-        /// The key's name, cut to 128 characters.
+        /// The key ID, truncated to 128 characters.
         kid: String,
     },
-    /// It names an algorithm that is not that of the key.
-    #[error("the token says that it is signed with {found:?}, and the issuer's key signs with {expected}")]
+    /// The token's algorithm does not match the key.
+    #[error("the token's algorithm is {found:?}, but the issuer's key uses {expected}")]
     WrongAlgorithm {
-        /// What it says, cut to 128 characters.
+        /// The token's `alg`, truncated to 128 characters.
         found: String,
-        /// How the key signs.
+        /// The key's algorithm.
         expected: &'static str,
     },
-    /// The signature is not that of the key.
-    #[error("the token's signature is not that of the issuer's key")]
+    /// The signature is invalid.
+    #[error("the token's signature does not match the issuer's key")]
     BadSignature,
-    /// It is for others.
-    #[error("the token is for {found:?}, and must be for one of {expected:?}")]
+    /// The token is for a different audience.
+    #[error("the token's audience is {found:?}, expected one of {expected:?}")]
     WrongAudience {
-        /// Whom it is for: of its audiences the first, cut to 128 characters.
+        /// The token's first audience, truncated to 128 characters.
         found: String,
-        /// Whom it may be for.
+        /// The accepted audiences.
         expected: Vec<String>,
     },
-    /// It was valid.
+    /// The token has expired.
     #[error("the token expired {seconds} seconds ago")]
     Expired {
-        /// Since when.
+        /// Seconds since it expired.
         seconds: u64,
     },
-    /// It will be valid.
+    /// The token is not valid yet.
     #[error(
-        "the token is not valid before {seconds} seconds from now: check the clocks of its issuer and this machine"
+        "the token is not valid for another {seconds} seconds: check the clocks of its issuer and \
+         this machine"
     )]
     NotYetValid {
-        /// How long until then.
+        /// Seconds until it becomes valid.
         seconds: u64,
     },
 }
 
 impl JwtError {
-    /// A stable name of the kind of error, for logs and metrics.
+    /// A stable reason code for logs and metrics.
     pub fn reason(&self) -> &'static str {
         match self {
             Self::TooLong { .. } => "token-too-long",
@@ -156,7 +164,7 @@ impl JwtError {
     }
 }
 
-/// As much of a text that others wrote as an error shows.
+/// Truncates untrusted text for use in an error message.
 pub(crate) fn truncate(text: &str) -> String {
     text.chars().take(128).collect()
 }

@@ -1,4 +1,4 @@
-//! Who may issue tokens, and what is made of one.
+//! Verifies tokens against a trusted issuer.
 
 use crate::compact::CompactJws;
 use crate::error::truncate;
@@ -6,41 +6,41 @@ use crate::{Jwks, JwtError, claims};
 use serde_json::{Map, Value};
 use std::sync::Arc;
 
-/// How far the clocks of an issuer and this machine may be apart, in seconds: a token is valid for that much longer, and earlier.
+/// Tolerated clock skew between the issuer and this machine, in seconds. Applies to both `exp` and
+/// `nbf`.
 pub const LEEWAY_SECS: u64 = 60;
 
-/// Somebody whose tokens are believed.
+/// Verifies the tokens of one trusted issuer.
 #[derive(Clone, Debug)]
 pub struct JwtVerifier {
-    /// Its name, as tokens have it in `iss`, to the letter.
+    /// The exact value required in `iss`.
     pub issuer: String,
-    /// Whom a token has to be for: `aud` has one of them. If there are none here, it may be for anybody.
+    /// `aud` must contain one of these. An empty list accepts any audience.
     pub audiences: Vec<String>,
-    /// The keys that it signs with.
+    /// The issuer's signing keys.
     pub keys: Arc<Jwks>,
 }
 
-/// A token that is valid.
+/// A verified token.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct VerifiedJwt {
-    /// Whom it is about (`sub`).
+    /// The subject (`sub`).
     pub subject: Option<String>,
-    /// When it expires (`exp`), in seconds since 1970 (UTC); it is believed for [`LEEWAY_SECS`] longer.
+    /// The expiry (`exp`) in Unix seconds. The token is accepted for [`LEEWAY_SECS`] longer.
     pub expires_at: u64,
-    /// All that it says, the registered claims among it.
+    /// All claims, including the registered ones.
     pub claims: Map<String, Value>,
 }
 
 impl JwtVerifier {
-    /// What `token` says, if it is this issuer's, meant for us and valid `now_unix_secs` seconds
-    /// after 1970 (UTC).
+    /// Verifies the issuer, signature, audience and validity of `token` at `now_unix_secs`.
     ///
-    /// It must have `exp`; `nbf` is kept to if it is there. `iss` is looked at first, so a token of
-    /// another issuer costs no check of its signature.
+    /// `exp` is required, and `nbf` is enforced if present. `iss` is checked first, so tokens of
+    /// other issuers cost no signature verification.
     ///
     /// # Errors
-    /// The first thing that is wrong with it: [`JwtError::WrongIssuer`] says that another issuer
-    /// may know it.
+    /// The first check that fails. After [`JwtError::WrongIssuer`], another issuer may still accept
+    /// the token.
     pub fn verify(&self, token: &str, now_unix_secs: u64) -> Result<VerifiedJwt, JwtError> {
         let token = CompactJws::parse(token)?;
         self.check_issuer(&token.claims)?;
@@ -55,28 +55,32 @@ impl JwtVerifier {
         let missing = JwtError::Claim { claim: "iss", cause: "is missing" };
         let found = claims::text(claims, "iss")?.ok_or(missing)?;
         if found != self.issuer {
-            return Err(JwtError::WrongIssuer { found: truncate(found), expected: self.issuer.clone() });
+            return Err(JwtError::WrongIssuer {
+                found: truncate(found),
+                expected: self.issuer.clone(),
+            });
         }
         Ok(())
     }
 
     fn check_audience(&self, claims: &Map<String, Value>) -> Result<(), JwtError> {
         let found = claims::audiences(claims)?;
-        if self.audiences.is_empty() || found.iter().any(|one| self.audiences.iter().any(|ours| ours == one))
+        if self.audiences.is_empty()
+            || found.iter().any(|one| self.audiences.iter().any(|ours| ours == one))
         {
             return Ok(());
         }
         let Some(first) = found.first() else {
             return Err(JwtError::Claim {
                 claim: "aud",
-                cause: "is missing, and only tokens for us are believed",
+                cause: "is missing, but an audience is required",
             });
         };
         Err(JwtError::WrongAudience { found: truncate(first), expected: self.audiences.clone() })
     }
 }
 
-/// When the token expires, if it is valid now.
+/// Checks `exp` and `nbf`, and returns the expiry.
 fn check_time(claims: &Map<String, Value>, now: u64) -> Result<u64, JwtError> {
     let missing = JwtError::Claim { claim: "exp", cause: "is missing: tokens must expire" };
     let expires_at = claims::time(claims, "exp")?.ok_or(missing)?;

@@ -1,4 +1,4 @@
-//! One key of a set (RFC 7517 section 4).
+//! A single JSON Web Key (RFC 7517 section 4).
 
 use crate::algorithm::JwsAlgorithm;
 use aws_lc_rs::signature::{ED25519, ParsedPublicKey, RsaPublicKeyComponents};
@@ -6,7 +6,7 @@ use data_encoding::BASE64URL_NOPAD;
 use serde::Deserialize;
 use serde::de::IgnoredAny;
 
-/// A key as it is written, of whatever kind.
+/// An unvalidated key of any type.
 #[derive(Deserialize)]
 pub(crate) struct Jwk {
     kty: String,
@@ -30,7 +30,7 @@ pub(crate) struct Jwk {
     d: Option<IgnoredAny>,
 }
 
-/// A public key, for each algorithm that it may sign with; there is one at least.
+/// A public key, parsed once for each algorithm that it supports (at least one).
 #[derive(Clone, Debug)]
 pub(crate) struct VerifyingKey {
     pub(crate) kid: Option<String>,
@@ -38,17 +38,17 @@ pub(crate) struct VerifyingKey {
 }
 
 impl VerifyingKey {
-    /// Whether it may sign as a token says that calls its algorithm `alg`.
+    /// Whether the key supports the algorithm named `alg`.
     pub(crate) fn supports(&self, alg: &str) -> bool {
         self.public.iter().any(|(algorithm, _)| algorithm.has_name(alg))
     }
 
-    /// The usual one of its algorithms.
+    /// The name of the key's first algorithm.
     pub(crate) fn default_algorithm(&self) -> &'static str {
         self.public.first().map_or("none", |(algorithm, _)| algorithm.name())
     }
 
-    /// Whether `signature` is its signature of `message` by `alg`.
+    /// Whether `signature` is this key's signature of `message` with `alg`.
     pub(crate) fn verify(&self, alg: &str, message: &[u8], signature: &[u8]) -> bool {
         let mut candidates = self.public.iter().filter(|(algorithm, _)| algorithm.has_name(alg));
         candidates.any(|(_, public)| public.verify_sig(message, signature).is_ok())
@@ -56,16 +56,17 @@ impl VerifyingKey {
 }
 
 impl Jwk {
-    /// Whether it signs. Issuers publish keys for encryption beside those that do, and tokens never mean them.
+    /// Issuers also publish encryption keys, which never sign tokens.
     pub(crate) fn is_signing_key(&self) -> bool {
         self.purpose.as_deref().is_none_or(|purpose| purpose == "sig")
     }
 
-    /// The key, if it can be used; else what is wrong with it.
+    /// Validates and parses the key.
     pub(crate) fn into_key(self) -> Result<VerifyingKey, &'static str> {
         if self.d.is_some() {
             return Err(
-                "it is a private key (`d`), which nobody but its issuer may have: replace it there, and give the public part",
+                "it is a private key (`d`), which must never leave the issuer: rotate it there, \
+                 and provide only the public key",
             );
         }
         let public = match self.kty.as_str() {
@@ -74,7 +75,8 @@ impl Jwk {
             "OKP" => vec![self.ed25519()?],
             "oct" => {
                 return Err(
-                    "it is symmetric: who checks with it can sign with it, too; let the issuer sign with RS256 or ES256",
+                    "it is symmetric, so any verifier could also sign tokens; configure the issuer \
+                     to use RS256 or ES256",
                 );
             }
             _ => return Err("its `kty` must be RSA, EC or OKP"),
@@ -84,12 +86,13 @@ impl Jwk {
 
     fn rsa(&self) -> Result<Vec<(JwsAlgorithm, ParsedPublicKey)>, &'static str> {
         const RULE: &str = "an RSA key must have `n` and `e` in base64url";
-        let cause = "an RSA key signs with RS256, RS384, RS512, PS256, PS384 or PS512: mend its `alg`";
-        let algorithms: Vec<JwsAlgorithm> = JwsAlgorithm::for_rsa_key(self.alg.as_deref()).collect();
+        let cause = "the `alg` of an RSA key must be RS256, RS384, RS512, PS256, PS384 or PS512";
+        let algorithms: Vec<JwsAlgorithm> =
+            JwsAlgorithm::for_rsa_key(self.alg.as_deref()).collect();
         if algorithms.is_empty() {
             return Err(cause);
         }
-        // some put a zero in front, which the standard forbids and forgives (RFC 7518 section 6.3.1.1)
+        // Some issuers add a leading zero, which RFC 7518 section 6.3.1.1 forbids but acknowledges.
         let number = |part: &Option<String>| {
             let bytes = decoded(part)?;
             let zeros = bytes.iter().take_while(|&&byte| byte == 0).count();
@@ -120,7 +123,7 @@ impl Jwk {
         if x.len() != length || y.len() != length {
             return Err(cause);
         }
-        // a point that is not compressed (SEC 1 section 2.3.3)
+        // Uncompressed point encoding (SEC 1 section 2.3.3).
         let point = [&[4][..], &x, &y].concat();
         let public = ParsedPublicKey::new(checked_by, point).map_err(|_| cause)?;
         Ok((self.check_alg(algorithm)?, public))
@@ -136,10 +139,12 @@ impl Jwk {
         Ok((self.check_alg(JwsAlgorithm::Ed25519)?, public))
     }
 
-    /// `algorithm`, which is the only one of this kind of key.
+    /// Checks that `alg`, if present, names `algorithm`, the only one for this key type.
     fn check_alg(&self, algorithm: JwsAlgorithm) -> Result<JwsAlgorithm, &'static str> {
         let agrees = self.alg.as_deref().is_none_or(|alg| algorithm.has_name(alg));
-        agrees.then_some(algorithm).ok_or("its `alg` is not that of its curve: mend it, or leave it out")
+        agrees
+            .then_some(algorithm)
+            .ok_or("its `alg` does not match its curve: correct it or remove it")
     }
 }
 

@@ -1,4 +1,4 @@
-//! The keys of an issuer (RFC 7517 section 5).
+//! An issuer's JSON Web Key Set (RFC 7517 section 5).
 
 use crate::compact::CompactJws;
 use crate::error::truncate;
@@ -7,8 +7,8 @@ use crate::{JwksError, JwtError};
 use serde::Deserialize;
 use std::collections::BTreeSet;
 
-/// Public keys that sign tokens: RSA of at least 2048 bits, ECDSA on P-256 or P-384, Ed25519. The default has none, so that every token is
-/// signed by an [unknown](TokenError::UnknownKey) one.
+/// Public keys for verifying tokens: RSA of at least 2048 bits, ECDSA on P-256 or P-384, or
+/// Ed25519. The default set is empty, so every token fails with [`JwtError::UnknownKey`].
 #[derive(Clone, Debug, Default)]
 pub struct Jwks {
     keys: Vec<VerifyingKey>,
@@ -20,24 +20,26 @@ struct JwksDocument {
 }
 
 impl Jwks {
-    /// The longest text of a set, in bytes.
+    /// Maximum size of a configured key set, in bytes.
     pub const MAX_LEN: usize = 64 * 1024;
-    /// The longest text of a [published](Jwks::published) set, in bytes: it may have certificates, and is not kept.
+    /// Maximum size of a [published](Jwks::parse_published) key set, in bytes. It is larger because
+    /// such sets may include certificates, and their text is not stored.
     pub const MAX_PUBLISHED_LEN: usize = 1024 * 1024;
-    /// The most keys of a set. A token that names none may have to be checked with each.
+    /// Maximum number of keys. A token without `kid` may have to be checked against all of them.
     pub const MAX_KEYS: usize = 64;
 
-    /// The set in `json`, which somebody took from an issuer. Keys for encryption (`use`) are left out.
+    /// Parses a key set from configuration. Encryption keys (`use`) are ignored.
     ///
     /// # Errors
-    /// It is too long, no key set, without any key, or has a key that cannot be used: a symmetric or private one, of another kind or curve,
-    /// or with the `kid` of another.
+    /// The set is too large, malformed or empty, or a key is symmetric, private, unsupported or has
+    /// a duplicate `kid`.
     pub fn parse(json: &str) -> Result<Self, JwksError> {
         let signing = document(json.as_bytes(), Self::MAX_LEN)?
             .into_iter()
             .enumerate()
             .filter(|(_, key)| key.is_signing_key());
-        let set = Self { keys: signing.map(|(at, key)| parse_key(at, key)).collect::<Result<_, _>>()? };
+        let set =
+            Self { keys: signing.map(|(at, key)| parse_key(at, key)).collect::<Result<_, _>>()? };
         if set.is_empty() {
             return Err(JwksError::Empty);
         }
@@ -48,22 +50,26 @@ impl Jwks {
         }
     }
 
-    /// The set in `json`, as an issuer publishes it at its `jwks_uri` now. Nobody looks at it before it counts, so a key that cannot be used is
-    /// left out (RFC 7517 section 5), and a token that names two means either. A set of which nothing is left takes back what was there before.
+    /// Parses a key set fetched from an issuer's `jwks_uri`. No operator reviews it, so unusable
+    /// keys are skipped (RFC 7517 section 5) and a duplicate `kid` matches either key. An empty
+    /// result is valid and withdraws the previous keys.
     ///
     /// # Errors
-    /// It is too long, or no key set.
+    /// The set is too large or malformed.
     pub fn parse_published(json: &[u8]) -> Result<Self, JwksError> {
         let keys = document(json, Self::MAX_PUBLISHED_LEN)?.into_iter();
-        Ok(Self { keys: keys.filter(Jwk::is_signing_key).filter_map(|key| key.into_key().ok()).collect() })
+        Ok(Self {
+            keys: keys.filter(Jwk::is_signing_key).filter_map(|key| key.into_key().ok()).collect(),
+        })
     }
 
-    /// Whether it has no key, so that no token counts.
+    /// Whether the set has no keys, so that no token verifies.
     pub fn is_empty(&self) -> bool {
         self.keys.is_empty()
     }
 
-    /// Whether one of the keys signed `token`: the one that it names, or any that signs as it says if it names none.
+    /// Verifies the signature with the key that the token names, or with any key of its algorithm
+    /// if it names none.
     pub(crate) fn verify_signature(&self, token: &CompactJws<'_>) -> Result<(), JwtError> {
         let header = &token.header;
         let selected = |key: &&VerifyingKey| match (&key.kid, &header.kid) {
@@ -72,19 +78,22 @@ impl Jwks {
         };
         let selected: Vec<&VerifyingKey> = self.keys.iter().filter(selected).collect();
         let Some(first) = selected.first() else {
-            return Err(JwtError::UnknownKey { kid: truncate(header.kid.as_deref().unwrap_or_default()) });
+            return Err(JwtError::UnknownKey {
+                kid: truncate(header.kid.as_deref().unwrap_or_default()),
+            });
         };
         let mut candidates = selected.iter().filter(|key| key.supports(&header.alg)).peekable();
         if candidates.peek().is_none() {
             let expected = first.default_algorithm();
             return Err(JwtError::WrongAlgorithm { found: truncate(&header.alg), expected });
         }
-        let signed = candidates.any(|key| key.verify(&header.alg, token.signing_input, &token.signature));
+        let signed =
+            candidates.any(|key| key.verify(&header.alg, token.signing_input, &token.signature));
         signed.then_some(()).ok_or(JwtError::BadSignature)
     }
 }
 
-/// The keys of the set in `json`, which may have `most` bytes.
+/// Parses the raw keys from `json`, which may have at most `max_len` bytes.
 fn document(json: &[u8], max_len: usize) -> Result<Vec<Jwk>, JwksError> {
     if json.len() > max_len {
         return Err(JwksError::TooLong { length: json.len(), max: max_len });

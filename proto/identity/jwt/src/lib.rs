@@ -1,11 +1,11 @@
-//! JSON Web Tokens (RFC 7519) of other issuers, verified offline. Pure.
+//! Offline verification of JSON Web Tokens (RFC 7519) from external issuers. No I/O.
 //!
-//! This crate owns the question whether a token was signed by a key of an [`JwtVerifier`], for us,
-//! and is valid now. It fetches no keys, remembers no tokens, issues none, and takes the time as an
-//! argument. What the claims allow is for others to say.
+//! A [`JwtVerifier`] checks a token's issuer, signature, audience and validity period. This crate
+//! does not fetch keys, cache or issue tokens, or authorize claims, and it takes the time as an
+//! argument.
 //!
-//! Which algorithm a signature is checked by is said by the key, never by the token, which an
-//! attacker writes (RFC 8725 section 3.1).
+//! The key determines the signature algorithm, never the attacker-controlled token (RFC 8725
+//! section 3.1).
 
 mod algorithm;
 mod claims;
@@ -19,5 +19,5 @@ pub use error::{JwksError, JwtError};
 pub use issuer::{JwtVerifier, LEEWAY_SECS, VerifiedJwt};
 pub use jwks::Jwks;
 
-/// The longest token that is looked at, in bytes.
+/// Maximum size of a token, in bytes.
 pub const MAX_TOKEN_LEN: usize = 16 * 1024;

@@ -1,12 +1,11 @@
-//! Which certificates of a trust domain are refused before they expire.
+//! Revocation lookup for one trust domain.
 
 use crate::cert::CertInfo;
 use crate::{IdentityError, TrustBundle, VerifyError, timestamp};
 use causeway_model::{Revocation, RevokedSubject, SpiffeId, trust_bundle_len};
 use std::collections::HashMap;
 
-/// The revocations of a bundle, by subject: the latest moment for each. One look-up costs the same however many there
-/// are.
+/// The latest revocation cutoff for each subject of a bundle. Lookups take constant time.
 #[derive(Default)]
 pub(crate) struct RevocationIndex {
     identities: HashMap<SpiffeId, u64>,
@@ -17,20 +16,22 @@ impl RevocationIndex {
     pub(crate) fn compile(bundle: &TrustBundle) -> Result<Self, IdentityError> {
         let (count, max) = (bundle.revoked.len(), Revocation::MAX_PER_DOMAIN);
         if count > max {
-            return Err(bundle.error(format!("it has {count} revocations, at most {max} are accepted")));
+            return Err(bundle.error(format!("it has {count} revocations, the limit is {max}")));
         }
-        let (bytes, max) = (trust_bundle_len(&bundle.roots, &bundle.revoked), Revocation::MAX_TRUST_BYTES);
+        let (bytes, max) =
+            (trust_bundle_len(&bundle.roots, &bundle.revoked), Revocation::MAX_TRUST_BYTES);
         if bytes > max {
             return Err(bundle.error(format!(
-                "its roots and revocations take {bytes} bytes, at most {max} are accepted: end a rotation, or reinstate what need \
-                 not be refused any more"
+                "its roots and revocations take {bytes} bytes, the limit is {max}: finish a root \
+                 rotation, or remove revocations that are no longer needed"
             )));
         }
         let mut index = Self::default();
         for Revocation { subject, issued_before } in &bundle.revoked {
             let latest = match subject {
                 RevokedSubject::Identity(id) if id.trust_domain() != &bundle.trust_domain => {
-                    return Err(bundle.error(format!("it revokes {id}, which is of another trust domain")));
+                    return Err(bundle
+                        .error(format!("it revokes {id}, which belongs to another trust domain")));
                 }
                 RevokedSubject::Identity(id) => index.identities.entry(id.clone()).or_default(),
                 RevokedSubject::Key(hash) => index.keys.entry(*hash).or_default(),
@@ -40,12 +41,13 @@ impl RevocationIndex {
         Ok(index)
     }
 
-    /// Whether a key is revoked at all. If not, nobody needs to hash one.
+    /// Whether any key is revoked. If not, callers can skip hashing keys.
     pub(crate) fn has_keys(&self) -> bool {
         !self.keys.is_empty()
     }
 
-    /// Refuses a leaf of `id` that was issued at `issued` (Unix seconds) for the key that `key` hashes.
+    /// Fails if a leaf of `id` issued at `issued` (Unix seconds) is revoked. `key` computes its key
+    /// hash.
     pub(crate) fn check_leaf(
         &self,
         id: &SpiffeId,
@@ -62,13 +64,13 @@ impl RevocationIndex {
         }
     }
 
-    /// Whether a CA certificate with this key that begins at `begins` (Unix seconds) is refused.
+    /// Whether a CA certificate with this key, valid from `not_before` (Unix seconds), is revoked.
     pub(crate) fn is_signer_revoked(&self, key: &[u8; 32], not_before: u64) -> bool {
         self.keys.get(key).is_some_and(|issued_before| not_before <= *issued_before)
     }
 
-    /// As [`RevocationIndex::is_signer_revoked`], of a certificate. One that cannot be read is
-    /// refused.
+    /// Like [`RevocationIndex::is_signer_revoked`] for a DER certificate. An unparsable certificate
+    /// counts as revoked.
     pub(crate) fn is_signer_cert_revoked(&self, der: &[u8]) -> bool {
         CertInfo::parse(der).map_or(true, |facts| {
             self.is_signer_revoked(&facts.key_hash(), timestamp::to_unix(facts.not_before))

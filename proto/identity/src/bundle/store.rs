@@ -1,4 +1,4 @@
-//! The bundles that a process believes now: its own cluster's and its linked clusters'.
+//! The bundles that a process currently trusts: those of its own cluster and of linked clusters.
 
 use super::RevocationIndex;
 use crate::{IdentityError, TrustBundle, fingerprint};
@@ -10,8 +10,8 @@ use std::fmt;
 use std::sync::Arc;
 use tokio::sync::watch;
 
-/// A shared set of trust bundles, one per trust domain. Clones are the same set; reads take no lock, and a handshake
-/// that has begun keeps the bundle it found.
+/// A shared set of trust bundles, one per trust domain. Clones share the set. Reads are lock-free,
+/// and a handshake in progress keeps the bundle it started with.
 #[derive(Clone, Default)]
 pub struct BundleStore(Arc<BundleStoreInner>);
 
@@ -20,7 +20,7 @@ type BundleMap = BTreeMap<TrustDomain, Arc<CompiledBundle>>;
 #[derive(Default)]
 struct BundleStoreInner {
     entries: ArcSwap<BundleMap>,
-    /// How often the set has changed. Written only under the sender's own lock, which thereby orders writers.
+    /// Change counter. Its internal lock also serializes writers.
     changes: watch::Sender<u64>,
 }
 
@@ -44,16 +44,16 @@ impl CompiledBundle {
 }
 
 impl BundleStore {
-    /// An empty store: it believes nobody.
+    /// Creates an empty store, which trusts no one.
     pub fn new() -> Self {
         Self::default()
     }
 
-    /// Adds a bundle, or replaces the one of the same trust domain.
+    /// Adds a bundle, replacing any bundle of the same trust domain.
     ///
     /// # Errors
-    /// [`IdentityError::Bundle`] if its fields were changed to something that [`TrustBundle::new`] or
-    /// [`TrustBundle::with_revoked`] refuses; the store stays as it was.
+    /// [`IdentityError::Bundle`] if the bundle fails the checks of [`TrustBundle::new`] or
+    /// [`TrustBundle::with_revoked`]. The store is then unchanged.
     pub fn set(&self, bundle: TrustBundle) -> Result<(), IdentityError> {
         let (domain, entry) = CompiledBundle::compile(bundle)?;
         self.update(|entries| {
@@ -62,43 +62,46 @@ impl BundleStore {
         Ok(())
     }
 
-    /// Stops believing `trust_domain`; whether it was believed.
+    /// Stops trusting `trust_domain`. Returns whether it was trusted.
     pub fn remove(&self, trust_domain: &TrustDomain) -> bool {
         self.update(|entries| {
             entries.remove(trust_domain);
         })
     }
 
-    /// Believes exactly these bundles; of two for one trust domain the last.
+    /// Replaces all bundles. If a trust domain appears twice, the last bundle wins.
     ///
     /// # Errors
-    /// As [`BundleStore::set`]; then nothing is replaced.
+    /// Same as [`BundleStore::set`]. The store is then unchanged.
     pub fn replace_all(&self, bundles: Vec<TrustBundle>) -> Result<(), IdentityError> {
-        let new = bundles.into_iter().map(CompiledBundle::compile).collect::<Result<BundleMap, _>>()?;
+        let new =
+            bundles.into_iter().map(CompiledBundle::compile).collect::<Result<BundleMap, _>>()?;
         self.update(|entries| *entries = new);
         Ok(())
     }
 
-    /// How often what is believed has changed. Writing what is there already is no change.
+    /// The number of changes so far. Writing an identical bundle is not a change.
     pub fn generation(&self) -> u64 {
         *self.0.changes.borrow()
     }
 
-    /// Tells of changes: holds the [`generation`](Self::generation), which is raised once a change
-    /// can be seen here. Who watches a connection asks for this first and for its
-    /// [`peer_trust`](Self::standing) then, so that no change falls between.
+    /// Subscribes to the [`generation`](Self::generation), which increases once a change is
+    /// visible. To watch a connection, subscribe before calling [`peer_trust`](Self::peer_trust),
+    /// so that no change is missed.
     pub fn changes(&self) -> watch::Receiver<u64> {
         self.0.changes.subscribe()
     }
 
-    /// Applies `change`; whether anything is different then.
+    /// Applies `change` and returns whether anything changed.
     fn update(&self, change: impl FnOnce(&mut BundleMap)) -> bool {
         self.0.changes.send_if_modified(|generation| {
             let before = self.0.entries.load_full();
             let mut after = BundleMap::clone(&before);
             change(&mut after);
-            let same =
-                before.values().map(|entry| &entry.bundle).eq(after.values().map(|entry| &entry.bundle));
+            let same = before
+                .values()
+                .map(|entry| &entry.bundle)
+                .eq(after.values().map(|entry| &entry.bundle));
             if !same {
                 self.0.entries.store(Arc::new(after));
                 *generation += 1;
@@ -107,12 +110,12 @@ impl BundleStore {
         })
     }
 
-    /// The bundle of `trust_domain`, if it is believed.
+    /// The bundle of `trust_domain`, if it is trusted.
     pub fn get(&self, trust_domain: &TrustDomain) -> Option<Arc<TrustBundle>> {
         Some(Arc::clone(&self.entry(trust_domain)?.bundle))
     }
 
-    /// The trust domains that are believed, in order.
+    /// The trusted domains, sorted.
     pub fn domains(&self) -> Vec<TrustDomain> {
         self.0.entries.load().keys().cloned().collect()
     }

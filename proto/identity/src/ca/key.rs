@@ -1,4 +1,4 @@
-//! The key of a CA: our own on P-256, or one that an operator brings.
+//! CA private keys: generated on P-256, or provided by an operator.
 
 use crate::{IdentityError, KeyPair, tls};
 use aws_lc_rs::rand::SystemRandom;
@@ -10,11 +10,11 @@ use std::fmt;
 use std::sync::Arc;
 use zeroize::{Zeroize, Zeroizing};
 
-/// The longest text that is searched for a key, in bytes.
+/// Maximum length of the PEM input, in bytes.
 const MAX_PEM_LEN: usize = 64 * 1024;
 
-/// A CA's private key: ECDSA on P-256 or P-384, or Ed25519. Clones share one key; it is wiped when the last one goes.
-/// `Debug` shows no key.
+/// A CA's private key: ECDSA on P-256 or P-384, or Ed25519. Clones share the key, which is zeroized
+/// when the last one is dropped. `Debug` omits the key.
 #[derive(Clone)]
 pub struct CaKey {
     signing: CaKeyPair,
@@ -28,10 +28,10 @@ enum CaKeyPair {
 }
 
 impl CaKey {
-    /// The key in an unencrypted PKCS#8 (RFC 5208) or SEC1 (RFC 5915) document.
+    /// Parses an unencrypted PKCS#8 (RFC 5208) or SEC1 (RFC 5915) key.
     ///
     /// # Errors
-    /// [`IdentityError::CaKey`] if it is neither or of another kind of key.
+    /// [`IdentityError::CaKey`] if the format or key type is unsupported.
     pub fn from_der(der: &[u8]) -> Result<Self, IdentityError> {
         for (curve, name) in tls::CA_ECDSA {
             let Ok(key) = EcdsaKeyPair::from_private_key_der(curve, der) else { continue };
@@ -44,33 +44,41 @@ impl CaKey {
         }
     }
 
-    /// The only key in PEM text (RFC 7468) of at most 64 KiB; other blocks in it are passed over.
+    /// Parses the single key in PEM text (RFC 7468) of at most 64 KiB. Other blocks are ignored.
     ///
     /// # Errors
-    /// [`IdentityError::CaKey`] if there is none or more than one, if it is encrypted, and as [`CaKey::from_der`].
+    /// [`IdentityError::CaKey`] if there is not exactly one key, if it is encrypted, or if
+    /// [`CaKey::from_der`] fails.
     pub fn from_pem(text: &str) -> Result<Self, IdentityError> {
         if text.len() > MAX_PEM_LEN {
             return Err(key_error(format!(
-                "its text has {} bytes, at most {MAX_PEM_LEN} are read",
+                "the PEM text has {} bytes, the limit is {MAX_PEM_LEN}",
                 text.len()
             )));
         }
         if text.contains("ENCRYPTED") {
-            return Err(key_error("it is encrypted; decrypt it with `openssl pkey -in KEY -out DECRYPTED`"));
+            return Err(key_error(
+                "it is encrypted; decrypt it with `openssl pkey -in KEY -out DECRYPTED`",
+            ));
         }
         let keys = PrivateKeyDer::pem_slice_iter(text.as_bytes()).collect::<Result<Vec<_>, _>>();
         let mut keys = keys.map_err(|e| key_error(crate::svid::pem_error(&e)))?;
         let result = match keys.as_slice() {
-            [] => Err(key_error("its text has no block BEGIN PRIVATE KEY or BEGIN EC PRIVATE KEY")),
+            [] => Err(key_error(
+                "the PEM text has no BEGIN PRIVATE KEY or BEGIN EC PRIVATE KEY block",
+            )),
             [PrivateKeyDer::Pkcs1(_)] => Err(key_error("it is an RSA key")),
             [key] => Self::from_der(key.secret_der()),
-            more => Err(key_error(format!("its text has {} private keys, and must have one", more.len()))),
+            more => Err(key_error(format!(
+                "the PEM text has {} private keys, expected one",
+                more.len()
+            ))),
         };
         keys.iter_mut().for_each(Zeroize::zeroize);
         result
     }
 
-    /// The key as an unencrypted PKCS#8 document; it is wiped when dropped.
+    /// The key as unencrypted PKCS#8, zeroized on drop.
     pub fn pkcs8(&self) -> Zeroizing<Vec<u8>> {
         Zeroizing::clone(&self.pkcs8)
     }
@@ -100,7 +108,7 @@ impl fmt::Debug for CaKey {
     }
 }
 
-/// A CA's key in the hands of rcgen, which stays out of the public API this way.
+/// Adapts a [`CaKey`] to rcgen's traits, which keeps rcgen out of the public API.
 pub(super) struct CaSigner<'a>(pub(super) &'a CaKey);
 
 impl PublicKeyData for CaSigner<'_> {
@@ -134,9 +142,9 @@ impl SigningKey for CaSigner<'_> {
     }
 }
 
-/// What a key that cannot be used seems to be.
+/// Guesses the type of an unsupported key, for the error message.
 fn describe_unsupported_key(der: &[u8]) -> &'static str {
-    // object identifiers, which stand near the beginning of a PKCS#8 document and near either end of a SEC1 one
+    // Search for the OIDs: they are near the start in PKCS#8, and near either end in SEC1.
     const RSA: &[u8] = &[0x2a, 0x86, 0x48, 0x86, 0xf7, 0x0d, 0x01, 0x01, 0x01];
     const P521: &[u8] = &[0x2b, 0x81, 0x04, 0x00, 0x23];
     const K256: &[u8] = &[0x2b, 0x81, 0x04, 0x00, 0x0a];
@@ -145,7 +153,7 @@ fn describe_unsupported_key(der: &[u8]) -> &'static str {
         () if has(RSA) => "it is an RSA key",
         () if has(P521) => "it is an ECDSA key on P-521",
         () if has(K256) => "it is an ECDSA key on secp256k1",
-        () => "it is malformed or of an unknown kind",
+        () => "it is malformed or of an unknown type",
     }
 }
 
@@ -154,7 +162,7 @@ fn key_error(cause: impl Into<String>) -> IdentityError {
 }
 
 fn crypto_error() -> IdentityError {
-    IdentityError::Crypto { what: "store a key" }
+    IdentityError::Crypto { what: "encode a key" }
 }
 
 #[cfg(test)]
@@ -203,17 +211,21 @@ mod tests {
             assert_eq!(error.reason(), "bad-ca-key");
             error.to_string()
         };
-        let rsa =
-            [&[0x30, 0x0b, 0x06, 0x09][..], &[0x2a, 0x86, 0x48, 0x86, 0xf7, 0x0d, 0x01, 0x01, 0x01]].concat();
+        let rsa = [
+            &[0x30, 0x0b, 0x06, 0x09][..],
+            &[0x2a, 0x86, 0x48, 0x86, 0xf7, 0x0d, 0x01, 0x01, 0x01],
+        ]
+        .concat();
         assert!(cause(&block("PRIVATE KEY", &rsa)).contains("RSA"));
         assert!(cause(&block("RSA PRIVATE KEY", &rsa)).contains("RSA"));
-        let p521 = rcgen::KeyPair::generate_for(&rcgen::PKCS_ECDSA_P521_SHA512).unwrap().serialize_der();
+        let p521 =
+            rcgen::KeyPair::generate_for(&rcgen::PKCS_ECDSA_P521_SHA512).unwrap().serialize_der();
         assert!(cause(&block("PRIVATE KEY", &p521)).contains("P-521"));
         assert!(cause(&block("ENCRYPTED PRIVATE KEY", &rsa)).contains("openssl pkey"));
         assert!(cause(&block("PRIVATE KEY", b"junk")).contains("malformed"));
-        assert!(cause(&block("CERTIFICATE", b"junk")).contains("no block"));
+        assert!(cause(&block("CERTIFICATE", b"junk")).contains("no BEGIN PRIVATE KEY"));
         assert!(cause("-----BEGIN PRIVATE KEY-----\nAAAA\n").contains("END PRIVATE KEY"));
-        assert!(cause("").contains("no block"));
+        assert!(cause("").contains("no BEGIN PRIVATE KEY"));
         assert!(cause(&"x".repeat(MAX_PEM_LEN + 1)).contains("65537 bytes"));
         let key = block("PRIVATE KEY", &KeyPair::generate().unwrap().pkcs8());
         assert!(cause(&format!("{key}{key}")).contains("2 private keys"));

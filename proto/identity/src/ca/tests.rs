@@ -31,7 +31,10 @@ fn the_root_says_what_it_is() {
     assert_eq!(ca.expires(), now() + ROOT_TTL);
     root.verify_signature(None).unwrap();
     let bundle = ca.bundle();
-    assert_eq!(TrustBundle::new(bundle.trust_domain.clone(), bundle.roots.clone()).unwrap(), bundle);
+    assert_eq!(
+        TrustBundle::new(bundle.trust_domain.clone(), bundle.roots.clone()).unwrap(),
+        bundle
+    );
     assert_eq!(format!("{ca:?}"), "ClusterCa(TrustDomain(iad.mesh))");
 }
 
@@ -88,13 +91,14 @@ fn foreign_ids_are_refused() {
 fn requests_must_prove_a_p256_key() {
     let ca = ca();
     let csr = KeyPair::generate().unwrap().csr().unwrap();
-    let refusal = |csr: &[u8]| ca.sign_svid(csr, &gateway(&ca), now(), HOUR).unwrap_err().to_string();
+    let refusal =
+        |csr: &[u8]| ca.sign_svid(csr, &gateway(&ca), now(), HOUR).unwrap_err().to_string();
     let mut forged = csr.clone();
     *forged.last_mut().unwrap() ^= 1;
     assert!(refusal(&forged).contains("signature"));
     let mut longer = csr.clone();
     longer.push(0);
-    assert!(refusal(&longer).contains("follow"));
+    assert!(refusal(&longer).contains("trailing"));
     assert!(refusal(&vec![0; 9000]).contains("9000 bytes"));
     assert!(refusal(b"").contains("PKCS#10"));
     let p384 = rcgen::KeyPair::generate_for(&rcgen::PKCS_ECDSA_P384_SHA384).unwrap();
@@ -110,7 +114,10 @@ fn nothing_outlives_the_root() {
     let chain = ca.sign_svid(&csr, &gateway(&ca), late, 24 * HOUR).unwrap();
     assert_eq!(CertInfo::parse(&chain[0]).unwrap().not_after, ca.expires());
     for (when, ttl) in [(ca.expires(), HOUR), (now(), Duration::ZERO)] {
-        assert_eq!(ca.sign_svid(&csr, &gateway(&ca), when, ttl).unwrap_err().reason(), "bad-lifetime");
+        assert_eq!(
+            ca.sign_svid(&csr, &gateway(&ca), when, ttl).unwrap_err().reason(),
+            "bad-lifetime"
+        );
     }
     let never = ClusterCa::create(ca.trust_domain(), timestamp::from_unix(0)).unwrap_err();
     assert_eq!(never.reason(), "bad-lifetime");
@@ -140,7 +147,9 @@ fn web_names_are_checked() {
         ca.sign_web(&csr, &names, now(), HOUR)
     };
     let chain = sign(&["localhost", "admin.iad.example", "::1", "10.0.0.1"]).unwrap();
-    assert!(CertInfo::parse(&chain[0]).unwrap().svid_id().is_err_and(|e| e.contains("0 URI names")));
+    assert!(
+        CertInfo::parse(&chain[0]).unwrap().svid_id().is_err_and(|e| e.contains("0 URI names"))
+    );
     for bad in [&[][..], &["a b"], &["spiffe://iad.mesh/x"], &["host:443"], &[""], &["a"; 65]] {
         assert_eq!(sign(bad).unwrap_err().reason(), "bad-web-name", "{bad:?}");
     }

@@ -1,8 +1,8 @@
-//! How a [`VerifyError`] travels through rustls, and how to get it back.
+//! Wraps a [`VerifyError`] in a rustls error and extracts it again.
 //!
-//! QUIC sends the text of a handshake error to the peer, who has not been authenticated. So the
-//! text that rustls shows says only what the peer showed and why that is not enough; the full cause
-//! is recovered with [`explain_handshake_error`].
+//! QUIC sends the text of a handshake error to the unauthenticated peer. That text therefore covers
+//! only what the peer presented and why it was refused. [`explain_handshake_error`] recovers the
+//! full cause.
 
 use crate::VerifyError;
 use crate::timestamp::{from_tls, to_tls as tls_time};
@@ -11,7 +11,8 @@ use rustls::{CertificateError, Error, OtherError};
 use std::fmt;
 use std::sync::Arc;
 
-/// The cause inside a rustls error. Shows itself without secrets in both forms, for rustls prints the `Debug` form.
+/// The cause inside a rustls error. `Debug` is redacted like `Display`, because rustls prints the
+/// `Debug` form.
 struct HandshakeRefusal(VerifyError);
 
 impl fmt::Display for HandshakeRefusal {
@@ -28,22 +29,24 @@ impl fmt::Debug for HandshakeRefusal {
 
 impl std::error::Error for HandshakeRefusal {}
 
-/// The rustls error with the alert that fits best; where no alert's error has room for the cause, the cause wins.
+/// Converts to the rustls error with the best matching alert. Where that error cannot hold the
+/// cause, keeping the cause takes priority.
 pub(super) fn to_tls(error: VerifyError) -> Error {
     let error = match error {
         VerifyError::Expired { not_after, now, .. } => {
             CertificateError::ExpiredContext { time: tls_time(now), not_after: tls_time(not_after) }
         }
-        VerifyError::NotYetValid { not_before, now, .. } => {
-            CertificateError::NotValidYetContext { time: tls_time(now), not_before: tls_time(not_before) }
-        }
+        VerifyError::NotYetValid { not_before, now, .. } => CertificateError::NotValidYetContext {
+            time: tls_time(now),
+            not_before: tls_time(not_before),
+        },
         other => CertificateError::Other(OtherError(Arc::new(HandshakeRefusal(other)))),
     };
     Error::InvalidCertificate(error)
 }
 
-/// The cause of a failed mesh handshake, where rustls's error still carries it: always, except that of an expired or
-/// not yet valid certificate only the times are left.
+/// Extracts the cause of a failed mesh handshake. Expired and not-yet-valid certificates yield
+/// `None`, because their rustls errors keep only the times.
 pub fn verify_error(error: &Error) -> Option<&VerifyError> {
     match error {
         Error::InvalidCertificate(CertificateError::Other(OtherError(cause))) => {
@@ -53,8 +56,8 @@ pub fn verify_error(error: &Error) -> Option<&VerifyError> {
     }
 }
 
-/// What to tell the operator about a failed mesh handshake: the full text of the [`VerifyError`]; `None` if the peer's
-/// certificate is not what failed. Not for the peer.
+/// The full [`VerifyError`] text of a failed mesh handshake, for the operator. Never send it to the
+/// peer. `None` if the peer's certificate was not the cause.
 pub fn explain_handshake_error(error: &Error) -> Option<String> {
     match error {
         Error::InvalidCertificate(CertificateError::ExpiredContext { time, not_after }) => {

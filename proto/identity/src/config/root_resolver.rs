@@ -1,4 +1,4 @@
-//! The root beside the SVID, for those who have only its fingerprint.
+//! Appends the root to the server's chain, for clients that have only its fingerprint.
 
 use crate::{BundleStore, Svid, SvidSource};
 use arc_swap::ArcSwapOption;
@@ -7,14 +7,14 @@ use rustls::sign::CertifiedKey;
 use rustls_pki_types::CertificateDer;
 use std::sync::Arc;
 
-/// Presents the current SVID and after it the root that it leads to, which is another one after a rotation.
+/// Presents the current SVID followed by the root it chains to, which changes with a rotation.
 #[derive(Debug)]
 pub(super) struct RootChainResolver {
     svid: SvidSource,
     bundles: BundleStore,
-    /// What is presented while no bundle has the SVID's root.
+    /// Presented while no bundle contains the SVID's root.
     fallback_root: CertificateDer<'static>,
-    /// The last SVID whose root was found, and what is presented for it.
+    /// The last SVID whose root was found, with its complete chain.
     cached: ArcSwapOption<(Arc<Svid>, Arc<CertifiedKey>)>,
 }
 
@@ -29,7 +29,9 @@ impl RootChainResolver {
 
     fn certified_key(&self) -> Arc<CertifiedKey> {
         let svid = self.svid.current();
-        if let Some((_, certified)) = self.cached.load().as_deref().filter(|(of, _)| Arc::ptr_eq(of, &svid)) {
+        if let Some((_, certified)) =
+            self.cached.load().as_deref().filter(|(of, _)| Arc::ptr_eq(of, &svid))
+        {
             return Arc::clone(certified);
         }
         let bundle = self.bundles.get(svid.id().trust_domain());

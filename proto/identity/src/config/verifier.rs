@@ -1,4 +1,4 @@
-//! The rules of `verify` as rustls calls them.
+//! Adapts `verify` to the rustls verifier traits.
 
 use super::ClientAuth;
 use super::handshake_error::to_tls;
@@ -8,7 +8,7 @@ use rustls::server::danger::{ClientCertVerified, ClientCertVerifier};
 use rustls::{DigitallySignedStruct, DistinguishedName, Error, SignatureScheme};
 use rustls_pki_types::{CertificateDer, ServerName, UnixTime};
 
-/// How a client judges a server. The server's name plays no part: the identity does.
+/// Verifies a server by its SPIFFE ID. The server name is ignored.
 #[derive(Debug)]
 pub(super) struct ServerVerifier {
     rule: ServerRule,
@@ -21,7 +21,7 @@ impl ServerVerifier {
     }
 }
 
-/// How a server judges a client: any identity that a bundle vouches for; what it may do is decided after the handshake.
+/// Accepts any client that chains to a trusted bundle. Authorization happens after the handshake.
 #[derive(Debug)]
 pub(super) struct ClientVerifier {
     auth: ClientAuth,
@@ -34,8 +34,11 @@ impl ClientVerifier {
     }
 }
 
-/// The presented certificates as one list. They borrow; nothing is copied but the list.
-fn chain<'a>(leaf: &'a CertificateDer<'_>, rest: &'a [CertificateDer<'_>]) -> Vec<CertificateDer<'a>> {
+/// Joins the presented certificates into one list without copying them.
+fn chain<'a>(
+    leaf: &'a CertificateDer<'_>,
+    rest: &'a [CertificateDer<'_>],
+) -> Vec<CertificateDer<'a>> {
     std::iter::once(leaf).chain(rest).map(|cert| CertificateDer::from(cert.as_ref())).collect()
 }
 
@@ -82,7 +85,8 @@ impl ClientCertVerifier for ClientVerifier {
     }
 
     fn root_hint_subjects(&self) -> &[DistinguishedName] {
-        // no hints: a client has one SVID, and the list would tell strangers which clusters are linked
+        // Send no hints: a client has only one SVID, and the list would reveal linked clusters to
+        // unauthenticated peers.
         &[]
     }
 
@@ -92,8 +96,13 @@ impl ClientCertVerifier for ClientVerifier {
         rest: &[CertificateDer<'_>],
         now: UnixTime,
     ) -> Result<ClientCertVerified, Error> {
-        verify_chain(&self.bundles, &chain(leaf, rest), CertUsage::Client, timestamp::from_tls(now))
-            .map_err(to_tls)?;
+        verify_chain(
+            &self.bundles,
+            &chain(leaf, rest),
+            CertUsage::Client,
+            timestamp::from_tls(now),
+        )
+        .map_err(to_tls)?;
         Ok(ClientCertVerified::assertion())
     }
 
@@ -130,7 +139,7 @@ fn verify_signature(
 }
 
 fn tls12_unsupported() -> Error {
-    Error::General("TLS 1.2 is not spoken in the mesh".into())
+    Error::General("the mesh does not support TLS 1.2".into())
 }
 
 fn schemes() -> Vec<SignatureScheme> {

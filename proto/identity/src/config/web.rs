@@ -1,4 +1,5 @@
-//! HTTPS: of the admin API, with server names as the web has them and trust as the mesh has it; and to servers of others.
+//! HTTPS configurations: the admin API (hostname verification against the mesh's roots) and
+//! external servers.
 
 use super::{harden_client, harden_server};
 use crate::{IdentityError, KeyPair, TrustBundle, tls};
@@ -7,19 +8,26 @@ use rustls::{ClientConfig, RootCertStore, ServerConfig};
 use rustls_pki_types::CertificateDer;
 use std::sync::Arc;
 
-/// The protocol of the admin API.
+/// ALPN protocol of the admin API.
 const HTTP: &[u8] = b"http/1.1";
 
-/// The configuration of an HTTPS server with `chain` (DER, leaf first), as [`crate::ClusterCa::sign_web`] signs it, and
-/// its key. Clients are not asked for certificates: the admin API has credentials of its own.
+/// Builds an HTTPS server configuration from a [`crate::ClusterCa::sign_web`] chain (DER, leaf
+/// first) and its key. It requests no client certificates, since the admin API has its own
+/// credentials.
 ///
 /// # Errors
-/// [`IdentityError::KeyMismatch`] if the key is another's, [`IdentityError::Tls`] if there is no certificate.
-pub fn web_server_config(chain: Vec<Vec<u8>>, key: &KeyPair) -> Result<Arc<ServerConfig>, IdentityError> {
+/// [`IdentityError::KeyMismatch`] if the key does not match, [`IdentityError::Tls`] if the chain is
+/// empty.
+pub fn web_server_config(
+    chain: Vec<Vec<u8>>,
+    key: &KeyPair,
+) -> Result<Arc<ServerConfig>, IdentityError> {
     let chain = chain.into_iter().map(CertificateDer::from).collect();
     let certified = CertifiedKey::new(chain, key.handshake_key()?);
     certified.keys_match().map_err(|error| match error {
-        rustls::Error::InconsistentKeys(_) => IdentityError::KeyMismatch { what: "the web certificate" },
+        rustls::Error::InconsistentKeys(_) => {
+            IdentityError::KeyMismatch { what: "the web certificate" }
+        }
         other => IdentityError::Tls(other),
     })?;
     let mut config = ServerConfig::builder_with_provider(tls::provider())
@@ -32,10 +40,12 @@ pub fn web_server_config(chain: Vec<Vec<u8>>, key: &KeyPair) -> Result<Arc<Serve
     Ok(Arc::new(config))
 }
 
-/// The configuration of an HTTPS client that trusts the roots of `bundle` and no others, and checks the server's name.
+/// Builds an HTTPS client configuration that trusts only the roots of `bundle` and verifies the
+/// server name.
 ///
 /// # Errors
-/// [`IdentityError::Bundle`] if the bundle was spoiled, [`IdentityError::Tls`] if rustls refuses the configuration.
+/// [`IdentityError::Bundle`] if the bundle is invalid, [`IdentityError::Tls`] if rustls refuses the
+/// configuration.
 pub fn web_client_config(bundle: &TrustBundle) -> Result<Arc<ClientConfig>, IdentityError> {
     let mut roots = RootCertStore::empty();
     roots.extend(bundle.anchors()?);
@@ -49,8 +59,8 @@ pub fn web_client_config(bundle: &TrustBundle) -> Result<Arc<ClientConfig>, Iden
     Ok(Arc::new(config))
 }
 
-/// The configuration of an HTTPS client for servers that are not of the mesh: it trusts those of `roots` that can be read, and checks the
-/// server's name.
+/// Builds an HTTPS client configuration for servers outside the mesh. It trusts the parsable
+/// certificates in `roots` and verifies the server name.
 ///
 /// # Errors
 /// [`IdentityError::Tls`] if rustls refuses the configuration.

@@ -1,4 +1,5 @@
-//! An SVID as PEM text, to keep over a restart. The caller writes the file, and sees to its mode.
+//! PEM encoding of an SVID, to persist it across restarts. The caller writes the file and sets its
+//! permissions.
 
 use super::Svid;
 use crate::{IdentityError, KeyPair, MAX_CERTIFICATE_LEN, MAX_CHAIN_LEN};
@@ -7,10 +8,11 @@ use rustls_pki_types::pem::{self, PemObject};
 use rustls_pki_types::{CertificateDer, PrivatePkcs8KeyDer};
 use zeroize::{Zeroize, Zeroizing};
 
-/// The longest text that is read, in bytes: the longest chain in base64, and room for the key and the lines.
+/// Maximum input length in bytes: the longest chain in base64, plus room for the key and line
+/// breaks.
 const MAX_PEM_LEN: usize = 2 * MAX_CHAIN_LEN * MAX_CERTIFICATE_LEN;
 
-/// A certificate (DER) as PEM (RFC 7468).
+/// Encodes a DER certificate as PEM (RFC 7468).
 pub fn certificate_pem(der: &[u8]) -> String {
     let mut text = Zeroizing::new(String::new());
     write_block(&mut text, "CERTIFICATE", der);
@@ -18,12 +20,13 @@ pub fn certificate_pem(der: &[u8]) -> String {
 }
 
 impl Svid {
-    /// The certificates, then the key, as PEM (RFC 7468); the text is wiped when dropped.
+    /// Encodes the certificates, then the key, as PEM (RFC 7468). The result is zeroized on drop.
     pub fn to_pem(&self) -> Zeroizing<String> {
         let key = self.key().pkcs8();
-        // room for everything, so that growing the text leaves no copy of the key behind
+        // Preallocate, so that no reallocation leaves a copy of the key behind.
         let size = self.chain().iter().map(|cert| cert.len()).sum::<usize>() + key.len();
-        let mut text = Zeroizing::new(String::with_capacity(2 * size + 128 * (self.chain().len() + 1)));
+        let mut text =
+            Zeroizing::new(String::with_capacity(2 * size + 128 * (self.chain().len() + 1)));
         for cert in self.chain() {
             write_block(&mut text, "CERTIFICATE", cert);
         }
@@ -31,18 +34,19 @@ impl Svid {
         text
     }
 
-    /// The SVID that [`Svid::to_pem`] wrote.
+    /// Parses the output of [`Svid::to_pem`].
     ///
     /// # Errors
-    /// [`IdentityError::Pem`] if the text has no certificate or no key or is too long, and as [`Svid::new`].
+    /// [`IdentityError::Pem`] if the text is too long, malformed or has no key; otherwise the same
+    /// as [`Svid::new`].
     pub fn from_pem(text: &str) -> Result<Self, IdentityError> {
         if text.len() > MAX_PEM_LEN {
-            let cause = format!("it has {} bytes, at most {MAX_PEM_LEN} are read", text.len());
+            let cause = format!("it has {} bytes, the limit is {MAX_PEM_LEN}", text.len());
             return Err(IdentityError::Pem { cause });
         }
         let broken = |error: pem::Error| IdentityError::Pem { cause: describe_error(&error) };
-        let certs =
-            CertificateDer::pem_slice_iter(text.as_bytes()).map(|cert| cert.map(|cert| cert.to_vec()));
+        let certs = CertificateDer::pem_slice_iter(text.as_bytes())
+            .map(|cert| cert.map(|cert| cert.to_vec()));
         let chain = certs.collect::<Result<Vec<_>, _>>().map_err(broken)?;
         let mut der = PrivatePkcs8KeyDer::from_pem_slice(text.as_bytes()).map_err(broken)?;
         let key = KeyPair::from_pkcs8(der.secret_pkcs8_der());
@@ -51,14 +55,14 @@ impl Svid {
     }
 }
 
-/// What is wrong with a PEM text; the library shows markers as numbers.
+/// Formats a PEM error. The library would print the markers as byte values.
 pub(crate) fn describe_error(error: &pem::Error) -> String {
     let text = |marker: &[u8]| String::from_utf8_lossy(marker).into_owned();
     match error {
         pem::Error::MissingSectionEnd { end_marker } => {
             format!("the line -----END {}----- is missing", text(end_marker))
         }
-        pem::Error::IllegalSectionStart { line } => format!("a malformed line: {:?}", text(line)),
+        pem::Error::IllegalSectionStart { line } => format!("malformed line: {:?}", text(line)),
         other => other.to_string(),
     }
 }
@@ -67,7 +71,7 @@ fn write_block(text: &mut String, label: &str, der: &[u8]) {
     text.push_str("-----BEGIN ");
     text.push_str(label);
     text.push_str("-----\n");
-    // 48 bytes are 64 characters, and only the last line is padded
+    // 48 bytes encode to 64 characters, so only the last line is padded.
     for line in der.chunks(48) {
         BASE64.encode_append(line, text);
         text.push('\n');
@@ -89,7 +93,8 @@ mod tests {
         let ca = ClusterCa::create(&td, SystemTime::now()).unwrap();
         let key = KeyPair::generate().unwrap();
         let id = SpiffeId::gateway(&td, NodeId(7));
-        let chain = ca.sign_svid(&key.csr().unwrap(), &id, SystemTime::now(), Duration::from_secs(900));
+        let chain =
+            ca.sign_svid(&key.csr().unwrap(), &id, SystemTime::now(), Duration::from_secs(900));
         Svid::new(chain.unwrap(), key).unwrap()
     }
 
@@ -110,7 +115,13 @@ mod tests {
         assert_eq!(Svid::from_pem("").unwrap_err().reason(), "bad-stored-svid");
         assert_eq!(Svid::from_pem(cert).unwrap_err().reason(), "bad-stored-svid");
         assert_eq!(Svid::from_pem(key).unwrap_err().reason(), "bad-certificate");
-        assert_eq!(Svid::from_pem(&text[..text.len() / 2]).unwrap_err().reason(), "bad-stored-svid");
-        assert_eq!(Svid::from_pem(&"x".repeat(MAX_PEM_LEN + 1)).unwrap_err().reason(), "bad-stored-svid");
+        assert_eq!(
+            Svid::from_pem(&text[..text.len() / 2]).unwrap_err().reason(),
+            "bad-stored-svid"
+        );
+        assert_eq!(
+            Svid::from_pem(&"x".repeat(MAX_PEM_LEN + 1)).unwrap_err().reason(),
+            "bad-stored-svid"
+        );
     }
 }

@@ -1,21 +1,26 @@
-//! When an SVID is to be renewed.
+//! Computes when to renew an SVID.
 
 use crate::MAX_CLOCK_SKEW;
 use std::time::SystemTime;
 
-/// How far from two thirds of the life a renewal may lie, in parts of the life: five hundredths to either side.
+/// The maximum jitter is the lifetime divided by this: 5% in either direction.
 const JITTER_DIVISOR: u32 = 20;
-/// The steps of the spread.
+/// Resolution of the jitter.
 const JITTER_STEPS: u32 = 10_000;
 
-/// When to ask for the successor of a certificate that is valid from `not_before` to `not_after`: after two thirds of
-/// the life that it had when it was issued, give or take a twentieth of that life, by `key` (any hash of its key). So a
-/// quarter is left to find a gateway, and what was issued together is not renewed together. The same certificate always
-/// gives the same moment.
-pub(super) fn renewal_time(not_before: SystemTime, not_after: SystemTime, key: &[u8; 32]) -> SystemTime {
-    // the slack at the beginning is no life: of a short one nothing would be left
-    let issued =
-        not_before.checked_add(MAX_CLOCK_SKEW).filter(|issued| *issued < not_after).unwrap_or(not_before);
+/// Returns the renewal time: two thirds of the lifetime after issuance, with up to 5% jitter
+/// derived from the key hash `key`. This leaves at least a quarter of the lifetime to reach a
+/// gateway, and spreads out certificates that were issued together. The result is deterministic.
+pub(super) fn renewal_time(
+    not_before: SystemTime,
+    not_after: SystemTime,
+    key: &[u8; 32],
+) -> SystemTime {
+    // Exclude the backdating, which would dominate a short lifetime.
+    let issued = not_before
+        .checked_add(MAX_CLOCK_SKEW)
+        .filter(|issued| *issued < not_after)
+        .unwrap_or(not_before);
     let lifetime = not_after.duration_since(issued).unwrap_or_default();
     let [a, b, c, d, ..] = *key;
     let step = u32::from_be_bytes([a, b, c, d]) % (JITTER_STEPS + 1);

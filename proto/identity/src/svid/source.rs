@@ -1,4 +1,4 @@
-//! The SVID in use: shared, replaced at renewal, and what rustls presents at the next handshake.
+//! The current SVID, shared with rustls and replaced on renewal.
 
 use super::Svid;
 use arc_swap::ArcSwap;
@@ -8,23 +8,23 @@ use rustls::server::{ClientHello, ResolvesServerCert};
 use rustls::sign::CertifiedKey;
 use std::sync::Arc;
 
-/// The current SVID of a process. Clones are the same source; after [`SvidSource::replace`] every new handshake uses
-/// the new SVID, through whatever configuration, and connections that stand are not disturbed.
+/// The current SVID of a process. Clones share it. After [`SvidSource::replace`], all new
+/// handshakes use the new SVID; established connections are unaffected.
 #[derive(Clone, Debug)]
 pub struct SvidSource(Arc<ArcSwap<Svid>>);
 
 impl SvidSource {
-    /// A source that begins with `svid`.
+    /// Creates a source with an initial SVID.
     pub fn new(svid: Svid) -> Self {
         Self(Arc::new(ArcSwap::from_pointee(svid)))
     }
 
-    /// The SVID that a handshake would use now.
+    /// The current SVID.
     pub fn current(&self) -> Arc<Svid> {
         self.0.load_full()
     }
 
-    /// Uses `svid` from now on.
+    /// Uses `svid` for all future handshakes.
     pub fn replace(&self, svid: Svid) {
         self.0.store(Arc::new(svid));
     }

@@ -1,4 +1,4 @@
-//! What a live connection's peer is believed on, and whether it still would be.
+//! Re-evaluates the peers of established connections when trust bundles change.
 
 use super::{PresentedChain, VerifyError};
 use crate::bundle::{CompiledBundle, RevocationIndex};
@@ -8,31 +8,32 @@ use causeway_model::{SpiffeId, TrustDomain};
 use rustls_pki_types::{CertificateDer, TrustAnchor};
 use webpki::{ExtendedKeyUsageValidator, KeyPurposeIdIter};
 
-/// What a verified peer is believed on: its identity, the root that vouches for it, and what
-/// revocations could name. Kept beside a connection, it lets [`BundleStore::check_trust`] decide
-/// without cryptography whether the peer would still be believed.
+/// The basis for trusting a verified peer: its identity, its root, and everything a revocation
+/// could match. Stored with a connection, it lets [`BundleStore::check_trust`] re-evaluate the peer
+/// without cryptography.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct PeerTrust {
     id: SpiffeId,
     root: [u8; 32],
     issued: u64,
     key: [u8; 32],
-    /// Of each CA certificate below the root: SHA-256 of its key, and when it begins to be valid.
+    /// The key hash and notBefore of each intermediate.
     signers: Box<[([u8; 32], u64)]>,
 }
 
 impl PeerTrust {
-    /// Who the peer is.
+    /// The peer's identity.
     pub fn id(&self) -> &SpiffeId {
         &self.id
     }
 
-    /// SHA-256 of the root certificate that vouches for the peer.
+    /// SHA-256 of the root that the peer chains to.
     pub fn root(&self) -> &[u8; 32] {
         &self.root
     }
 
-    /// SHA-256 of the peer's SubjectPublicKeyInfo, as [`causeway_model::RevokedSubject::Key`] has it.
+    /// SHA-256 of the peer's SubjectPublicKeyInfo, as used by
+    /// [`causeway_model::RevokedSubject::Key`].
     pub fn key(&self) -> &[u8; 32] {
         &self.key
     }
@@ -43,8 +44,12 @@ impl PeerTrust {
     }
 
     fn new(presented: PresentedChain<'_>, entry: &CompiledBundle) -> Result<Self, VerifyError> {
-        let path =
-            presented.verify_path(&entry.anchors, AnyUsage, &entry.revoked, presented.facts.issued())?;
+        let path = presented.verify_path(
+            &entry.anchors,
+            AnyUsage,
+            &entry.revoked,
+            presented.facts.issued(),
+        )?;
         presented.check_revocation(&entry.revoked)?;
         let root = entry.fingerprints.get(path.anchor).copied();
         let refused = |cause| VerifyError::Chain { id: presented.id.clone(), cause };
@@ -63,14 +68,14 @@ impl PeerTrust {
 }
 
 impl BundleStore {
-    /// What the peer that presented `chain` (leaf first) is believed on now. Meant for a chain whose handshake
-    /// succeeded: it checks everything that the handshake did except the time and the usage, by the bundle as it is now.
+    /// Builds the [`PeerTrust`] for `chain` (leaf first) after a successful handshake. Repeats the
+    /// handshake's checks against the current bundle, except for time and usage.
     ///
-    /// The chain is judged as of the moment when its leaf was issued, so an SVID that expires does not end a connection
-    /// that stands: connections outlive the SVID they began with, and the peer shows the next one at the next handshake.
+    /// The chain is verified as of the leaf's issue time, so established connections outlive the
+    /// SVID they started with.
     ///
     /// # Errors
-    /// The [`VerifyError`] for which a new handshake would be refused.
+    /// The [`VerifyError`] that a new handshake would fail with.
     pub fn peer_trust(&self, chain: &[CertificateDer<'_>]) -> Result<PeerTrust, VerifyError> {
         let presented = PresentedChain::parse(chain)?;
         match self.entry(presented.id.trust_domain()) {
@@ -79,32 +84,32 @@ impl BundleStore {
         }
     }
 
-    /// Whether a peer of this standing would still be believed: its trust domain is known, its root
-    /// is in the bundle, and neither its certificate nor one above it is revoked. As with
-    /// [`BundleStore::peer_trust`], an expired SVID is no reason. A few look-ups, so a gateway can
-    /// judge all its connections at every change.
+    /// Checks that the peer is still trusted: its trust domain is known, its root is in the bundle,
+    /// and nothing in its chain is revoked. Like [`BundleStore::peer_trust`], it ignores expiry. It
+    /// costs a few lookups, so a gateway can check all connections on every change.
     ///
     /// # Errors
-    /// The [`VerifyError`] for which the connection should be closed.
+    /// The [`VerifyError`] to close the connection with.
     pub fn check_trust(&self, peer_trust: &PeerTrust) -> Result<(), VerifyError> {
         let PeerTrust { id, root, issued, key, signers } = peer_trust;
         let Some(entry) = self.entry(id.trust_domain()) else {
             let (trust_domain, known) = (id.trust_domain().clone(), self.domains());
             return Err(VerifyError::UnknownTrustDomain { id: id.clone(), trust_domain, known });
         };
-        if signers.iter().any(|(key, not_before)| entry.revoked.is_signer_revoked(key, *not_before)) {
+        if signers.iter().any(|(key, not_before)| entry.revoked.is_signer_revoked(key, *not_before))
+        {
             return Err(VerifyError::SignerRevoked { id: id.clone() });
         }
         entry.revoked.check_leaf(id, *issued, || *key)?;
-        // the last: who spares a peer whose root was dropped is still to be told that it is revoked
+        // Check this last: a caller that tolerates a dropped root must still see revocations.
         if !entry.fingerprints.contains(root) {
             return Err(VerifyError::BadSignature { id: id.clone() });
         }
         Ok(())
     }
 
-    /// SHA-256 of the root that vouches for `chain` (leaf first); otherwise as
-    /// [`TrustBundle::root_of`](crate::TrustBundle::root_of).
+    /// Like [`TrustBundle::root_of`](crate::TrustBundle::root_of), using the bundle of the leaf's
+    /// trust domain.
     pub fn root_of(&self, chain: &[CertificateDer<'_>]) -> Option<[u8; 32]> {
         let id = PresentedChain::parse(chain).ok()?.id;
         let entry = self.entry(id.trust_domain())?;
@@ -112,19 +117,24 @@ impl BundleStore {
     }
 }
 
-/// The index of the anchor of `trust_domain` that vouches for `chain`, as of when its leaf was issued.
+/// The index of the anchor of `trust_domain` that `chain` leads to, as of the leaf's issue time.
 pub(crate) fn find_anchor(
     trust_domain: &TrustDomain,
     anchors: &[TrustAnchor<'_>],
     chain: &[CertificateDer<'_>],
 ) -> Option<usize> {
-    let presented = PresentedChain::parse(chain).ok().filter(|it| it.id.trust_domain() == trust_domain)?;
-    let path =
-        presented.verify_path(anchors, AnyUsage, &RevocationIndex::default(), presented.facts.issued());
+    let presented =
+        PresentedChain::parse(chain).ok().filter(|it| it.id.trust_domain() == trust_domain)?;
+    let path = presented.verify_path(
+        anchors,
+        AnyUsage,
+        &RevocationIndex::default(),
+        presented.facts.issued(),
+    );
     path.ok().map(|path| path.anchor)
 }
 
-/// Accepts every usage that is well formed: the handshake has checked it.
+/// Accepts any well-formed usage, since the handshake already checked it.
 struct AnyUsage;
 
 impl ExtendedKeyUsageValidator for AnyUsage {

@@ -1,4 +1,4 @@
-//! What a client demands of a server, beyond a chain that verifies.
+//! The identity that a client requires of a server, in addition to a valid chain.
 
 use super::VerifyError;
 use causeway_model::{SpiffeId, SpiffeRole, TrustDomain};
@@ -7,18 +7,19 @@ use std::sync::Arc;
 /// Which servers a client accepts.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum ServerRule {
-    /// One of these identities: those that may serve the service.
+    /// One of the identities that may serve the service.
     OneOf(Arc<[SpiffeId]>),
-    /// Any gateway of this trust domain, but no forwarder.
+    /// Any gateway of this trust domain, but not a forwarder.
     GatewayOf(TrustDomain),
-    /// This gateway, or this forwarder: the ID says which.
+    /// Exactly this gateway or forwarder.
     GatewayNode(SpiffeId),
-    /// Any gateway of the trust domain whose root certificate has this SHA-256 and is in the presented chain, but no
-    /// forwarder. No bundle is asked: this is for join and link tokens.
+    /// Any gateway (not a forwarder) whose chain includes and leads to the root with this SHA-256.
+    /// Needs no bundle; used for join and link tokens.
     Fingerprint([u8; 32]),
-    /// As `Fingerprint`, of this trust domain: for roots that an operator brought, which need not name one.
+    /// Like `Fingerprint`, with an explicit trust domain, since operator-provided roots need not
+    /// name one.
     Pinned {
-        /// SHA-256 of the root certificates, any of which will do: during a rotation there are several.
+        /// SHA-256 of each acceptable root. There are several during a rotation.
         roots: Vec<[u8; 32]>,
         /// The trust domain that the token is for.
         trust_domain: TrustDomain,
@@ -26,10 +27,12 @@ pub enum ServerRule {
 }
 
 impl ServerRule {
-    /// Whether the server `id` will do. Its chain must have been verified.
+    /// Checks the ID of a server whose chain is already verified.
     pub(super) fn check(&self, id: &SpiffeId) -> Result<(), VerifyError> {
         let matches = match self {
-            Self::OneOf(ids) => return if ids.contains(id) { Ok(()) } else { Err(self.wrong_identity(id)) },
+            Self::OneOf(ids) => {
+                return if ids.contains(id) { Ok(()) } else { Err(self.wrong_identity(id)) };
+            }
             Self::GatewayOf(trust_domain) | Self::Pinned { trust_domain, .. } => {
                 id.trust_domain() == trust_domain
             }
@@ -39,11 +42,11 @@ impl ServerRule {
         match id.role() {
             _ if !matches => Err(self.wrong_identity(id)),
             SpiffeRole::Gateway(_) => Ok(()),
-            // an ID that was asked for by name says its role itself
+            // An explicitly requested ID already includes its role.
             SpiffeRole::Forwarder(_) if matches!(self, Self::GatewayNode(_)) => Ok(()),
             SpiffeRole::Forwarder(_) => Err(VerifyError::WrongRole {
                 id: id.clone(),
-                expected: "a gateway of role gateway (a forwarder only forwards packets)",
+                expected: "a full gateway (a forwarder only forwards packets)",
             }),
             _ => Err(VerifyError::WrongRole { id: id.clone(), expected: "a gateway" }),
         }

@@ -41,7 +41,8 @@ fn the_clock_slack_ends_exactly_where_it_says() {
     assert_eq!(at(last + second), "certificate-expired");
     let late = verify_chain(&store, &chain, CertUsage::Client, last + TTL).unwrap_err().to_string();
     assert!(late.contains("65 minutes ago") && late.contains("check the clocks"), "{late}");
-    let early = verify_chain(&store, &chain, CertUsage::Client, first - TTL).unwrap_err().to_string();
+    let early =
+        verify_chain(&store, &chain, CertUsage::Client, first - TTL).unwrap_err().to_string();
     assert!(early.contains("check the clocks"), "{early}");
     assert_eq!(at(SystemTime::UNIX_EPOCH), "certificate-not-yet-valid");
 }
@@ -58,7 +59,7 @@ fn each_trust_domain_is_judged_by_its_own_roots() {
     assert_eq!(reason(check(&both, &issue(&posing, "/ns/a/sa/b"))), "bad-signature");
     let unknown = check(&store(&[&iad]), &issue(&phx, "/ns/a/sa/b")).unwrap_err();
     assert_eq!(unknown.reason(), "unknown-trust-domain");
-    assert!(unknown.to_string().contains("it knows iad.mesh"), "{unknown}");
+    assert!(unknown.to_string().contains("this process trusts iad.mesh"), "{unknown}");
     assert!(!unknown.peer_message().contains("iad.mesh"), "{}", unknown.peer_message());
     both.remove(phx.trust_domain());
     assert_eq!(reason(check(&both, &issue(&phx, "/ns/a/sa/b"))), "unknown-trust-domain");
@@ -68,8 +69,9 @@ fn each_trust_domain_is_judged_by_its_own_roots() {
 fn what_is_no_svid_is_refused() {
     let iad = ca("iad.mesh");
     let store = store(&[&iad]);
-    let check =
-        |chain: &[CertificateDer<'_>]| reason(verify_chain(&store, chain, CertUsage::Client, start()));
+    let check = |chain: &[CertificateDer<'_>]| {
+        reason(verify_chain(&store, chain, CertUsage::Client, start()))
+    };
     assert_eq!(check(&[]), "no-certificate");
     assert_eq!(check(&[CertificateDer::from(iad.root_der().to_vec())]), "not-spiffe");
     assert_eq!(check(&[CertificateDer::from(&b"junk"[..])]), "not-spiffe");
@@ -87,8 +89,9 @@ fn rules_for_servers() {
     let gateway = SpiffeId::gateway(&td, NodeId(7));
     let forwarder = SpiffeId::node(&td, GatewayRole::Forwarder, NodeId(7));
     let workload: SpiffeId = "spiffe://iad.mesh/ns/a/sa/b".parse().unwrap();
-    let check =
-        |rule: &ServerRule, path: &str| reason(verify_server(rule, &store, &issue(&iad, path), start()));
+    let check = |rule: &ServerRule, path: &str| {
+        reason(verify_server(rule, &store, &issue(&iad, path), start()))
+    };
     let of = ServerRule::GatewayOf(td);
     assert_eq!(check(&of, gateway.path()), "ok");
     assert_eq!(check(&of, workload.path()), "wrong-role");
@@ -119,8 +122,9 @@ fn a_pinned_root_must_be_presented_and_have_signed() {
     let root = |ca: &ClusterCa| CertificateDer::from(ca.root_der().to_vec());
     let pin = iad.bundle().fingerprint();
     let rule = ServerRule::Fingerprint(pin);
-    let check =
-        |chain: &[CertificateDer<'_>]| reason(verify_server(&rule, &BundleStore::new(), chain, start()));
+    let check = |chain: &[CertificateDer<'_>]| {
+        reason(verify_server(&rule, &BundleStore::new(), chain, start()))
+    };
     let gateway = issue(&iad, "/causeway/gateway/0000000000000007").remove(0);
     let chain = [gateway.clone(), root(&iad)];
     assert_eq!(check(&chain), "ok");

@@ -1,8 +1,13 @@
-//! Certificates that our CA never makes: what a linked cluster that has gone bad, or a stranger, could present.
+//! Certificates that our CA never makes: what a linked cluster that has gone bad, or a stranger,
+//! could present.
 
 use crate::pair::*;
-use causeway_identity::{BundleStore, CertUsage, ClusterCa, IdentityError, KeyPair, Svid, verify_chain};
-use rcgen::{CertificateParams, CustomExtension, DistinguishedName, IsCa, Issuer, KeyUsagePurpose, SanType};
+use causeway_identity::{
+    BundleStore, CertUsage, ClusterCa, IdentityError, KeyPair, Svid, verify_chain,
+};
+use rcgen::{
+    CertificateParams, CustomExtension, DistinguishedName, IsCa, Issuer, KeyUsagePurpose, SanType,
+};
 use rustls::sign::{CertifiedKey, SingleCertAndKey};
 use rustls_pki_types::{CertificateDer, PrivateKeyDer, PrivatePkcs8KeyDer};
 use std::sync::Arc;
@@ -18,7 +23,8 @@ fn forge(
     edit: impl FnOnce(&mut CertificateParams),
 ) -> (CertificateDer<'static>, rcgen::KeyPair) {
     let signing = rcgen::KeyPair::try_from(ca.export_key().as_slice()).unwrap();
-    let issuer = Issuer::from_ca_cert_der(&CertificateDer::from(ca.root_der().to_vec()), signing).unwrap();
+    let issuer =
+        Issuer::from_ca_cert_der(&CertificateDer::from(ca.root_der().to_vec()), signing).unwrap();
     let mut params = CertificateParams::default();
     params.distinguished_name = DistinguishedName::new();
     edit(&mut params);
@@ -27,14 +33,16 @@ fn forge(
 }
 
 fn verify(bundles: &BundleStore, chain: &[CertificateDer<'_>]) -> &'static str {
-    verify_chain(bundles, chain, CertUsage::Server, SystemTime::now()).map_or_else(|e| e.reason(), |_| "ok")
+    verify_chain(bundles, chain, CertUsage::Server, SystemTime::now())
+        .map_or_else(|e| e.reason(), |_| "ok")
 }
 
 #[test]
 fn a_linked_cluster_cannot_speak_for_another() {
     let (iad, phx) = (ca("iad.mesh"), ca("phx.mesh"));
     let both = store(&[&iad, &phx]);
-    let (cert, key) = forge(&phx, |params| params.subject_alt_names.push(uri("spiffe://iad.mesh/ns/a/sa/b")));
+    let (cert, key) =
+        forge(&phx, |params| params.subject_alt_names.push(uri("spiffe://iad.mesh/ns/a/sa/b")));
     // presented with every root that might help
     let roots = [iad.root_der(), phx.root_der()].map(|root| CertificateDer::from(root.to_vec()));
     let chain: Vec<_> = std::iter::once(cert).chain(roots).collect();
@@ -46,7 +54,11 @@ fn a_linked_cluster_cannot_speak_for_another() {
     let client = client(one_of(id(&iad, "/ns/a/sa/b")), &both, &svid(&iad, "/ns/a/sa/a"));
     let failed = handshake(&client, &Arc::new(server)).err().unwrap();
     assert!(matches!(failed, Failed::Client(_)), "{failed:?}");
-    assert!(failed.explain().contains("not signed by a root of its trust domain"), "{}", failed.explain());
+    assert!(
+        failed.explain().contains("not signed by a known root of its trust domain"),
+        "{}",
+        failed.explain()
+    );
 }
 
 #[test]
@@ -58,7 +70,10 @@ fn only_one_uri_name() {
         verify(&bundles, &[forge(&iad, |params| params.subject_alt_names = names).0])
     };
     assert_eq!(check(&["spiffe://iad.mesh/ns/a/sa/b"]), "ok");
-    assert_eq!(check(&["spiffe://iad.mesh/ns/a/sa/b", "spiffe://iad.mesh/ns/a/sa/c"]), "not-spiffe");
+    assert_eq!(
+        check(&["spiffe://iad.mesh/ns/a/sa/b", "spiffe://iad.mesh/ns/a/sa/c"]),
+        "not-spiffe"
+    );
     assert_eq!(check(&["spiffe://iad.mesh/ns/a/sa/b", "https://iad.mesh/"]), "not-spiffe");
     assert_eq!(check(&["https://iad.mesh/"]), "not-spiffe");
     assert_eq!(check(&["spiffe://iad.mesh"]), "not-spiffe");
@@ -94,9 +109,18 @@ fn leaves_must_be_leaves() {
         verify(&bundles, &[cert])
     };
     assert_eq!(check(|_| {}), "ok");
-    assert_eq!(check(|params| params.is_ca = IsCa::Ca(rcgen::BasicConstraints::Unconstrained)), "not-spiffe");
-    assert_eq!(check(|params| params.key_usages = vec![KeyUsagePurpose::KeyCertSign]), "not-spiffe");
-    assert_eq!(check(|params| params.key_usages = vec![KeyUsagePurpose::KeyAgreement]), "not-spiffe");
+    assert_eq!(
+        check(|params| params.is_ca = IsCa::Ca(rcgen::BasicConstraints::Unconstrained)),
+        "not-spiffe"
+    );
+    assert_eq!(
+        check(|params| params.key_usages = vec![KeyUsagePurpose::KeyCertSign]),
+        "not-spiffe"
+    );
+    assert_eq!(
+        check(|params| params.key_usages = vec![KeyUsagePurpose::KeyAgreement]),
+        "not-spiffe"
+    );
     let only_client = |params: &mut CertificateParams| {
         params.extended_key_usages = vec![rcgen::ExtendedKeyUsagePurpose::ClientAuth];
     };

@@ -2,11 +2,13 @@
 
 use crate::pair::*;
 use causeway_identity::{
-    BundleStore, ClientAuth, ClusterCa, ServerRule, TrustBundle, client_config, fingerprint, server_config,
-    verify_error,
+    BundleStore, ClientAuth, ClusterCa, ServerRule, TrustBundle, client_config, fingerprint,
+    server_config, verify_error,
 };
 use causeway_model::{Revocation, RevokedSubject};
-use rustls::{CertificateError, Error, HandshakeKind, NamedGroup, PeerIncompatible, ProtocolVersion};
+use rustls::{
+    CertificateError, Error, HandshakeKind, NamedGroup, PeerIncompatible, ProtocolVersion,
+};
 use std::sync::Arc;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
@@ -26,7 +28,11 @@ fn two_clusters_trust_each_other() {
     let suite = pair.server.negotiated_cipher_suite().map(|suite| suite.suite());
     assert_eq!(suite, Some(rustls::CipherSuite::TLS13_AES_128_GCM_SHA256));
     assert_eq!(pair.server.alpn_protocol(), Some(ALPN));
-    assert_eq!(pair.server.server_name(), None, "the network must not read which service is called");
+    assert_eq!(
+        pair.server.server_name(),
+        None,
+        "the network must not read which service is called"
+    );
 }
 
 #[test]
@@ -48,13 +54,17 @@ fn an_unknown_trust_domain_is_refused_by_either_side() {
     let (caller, callee) = (svid(&iad, "/ns/a/sa/a"), svid(&phx, "/ns/a/sa/b"));
     let (both, only_phx, only_iad) = (store(&[&iad, &phx]), store(&[&phx]), store(&[&iad]));
     let rule = one_of(id(&phx, "/ns/a/sa/b"));
-    let by_server =
-        handshake(&client(rule.clone(), &both, &caller), &server(&callee, &only_phx)).err().unwrap();
+    let by_server = handshake(&client(rule.clone(), &both, &caller), &server(&callee, &only_phx))
+        .err()
+        .unwrap();
     assert!(matches!(by_server, Failed::Server(_)), "{by_server:?}");
-    assert!(by_server.explain().contains("iad.mesh") && by_server.explain().contains("knows phx.mesh"));
+    assert!(
+        by_server.explain().contains("iad.mesh") && by_server.explain().contains("trusts phx.mesh")
+    );
     let shown = by_server.shown();
     assert!(shown.contains("unknown-trust-domain") && !shown.contains("phx.mesh"), "{shown}");
-    let by_client = handshake(&client(rule, &only_iad, &caller), &server(&callee, &both)).err().unwrap();
+    let by_client =
+        handshake(&client(rule, &only_iad, &caller), &server(&callee, &both)).err().unwrap();
     let Failed::Client(error) = &by_client else { panic!("{by_client:?}") };
     assert_eq!(verify_error(error).unwrap().reason(), "unknown-trust-domain");
 }
@@ -71,7 +81,8 @@ fn a_removed_bundle_ends_trust_at_the_next_handshake() {
     assert!(matches!(handshake(&client, &server), Err(Failed::Client(_))));
 }
 
-/// The result of a handshake in which the client's certificate was issued at `now + offset` for `ttl`.
+/// The result of a handshake in which the client's certificate was issued at `now + offset` for
+/// `ttl`.
 fn with_client_of(offset_minutes: i64, ttl: Duration) -> Result<Pair, Failed> {
     let iad = ca("iad.mesh");
     let bundles = store(&[&iad]);
@@ -79,7 +90,10 @@ fn with_client_of(offset_minutes: i64, ttl: Duration) -> Result<Pair, Failed> {
     let now = SystemTime::now();
     let issued = if offset_minutes < 0 { now - distance } else { now + distance };
     let (caller, callee) = (svid_at(&iad, "/ns/a/sa/a", issued, ttl), svid(&iad, "/ns/a/sa/b"));
-    handshake(&client(one_of(id(&iad, "/ns/a/sa/b")), &bundles, &caller), &server(&callee, &bundles))
+    handshake(
+        &client(one_of(id(&iad, "/ns/a/sa/b")), &bundles, &caller),
+        &server(&callee, &bundles),
+    )
 }
 
 #[test]
@@ -109,7 +123,10 @@ fn an_expired_server_is_refused() {
     let callee = svid_at(&iad, "/ns/a/sa/b", SystemTime::now() - HOUR, 30 * MINUTE);
     let client = client(one_of(id(&iad, "/ns/a/sa/b")), &bundles, &svid(&iad, "/ns/a/sa/a"));
     let failed = handshake(&client, &server(&callee, &bundles)).err().unwrap();
-    assert!(matches!(failed, Failed::Client(_)) && failed.explain().contains("expired"), "{failed:?}");
+    assert!(
+        matches!(failed, Failed::Client(_)) && failed.explain().contains("expired"),
+        "{failed:?}"
+    );
 }
 
 #[test]
@@ -119,7 +136,9 @@ fn the_wrong_server_is_refused() {
     let callee = svid(&iad, "/ns/a/sa/other");
     let client = client(one_of(id(&iad, "/ns/a/sa/b")), &bundles, &svid(&iad, "/ns/a/sa/a"));
     let failed = handshake(&client, &server(&callee, &bundles)).err().unwrap();
-    assert!(failed.explain().contains("/ns/a/sa/other, and spiffe://iad.mesh/ns/a/sa/b was expected"));
+    assert!(
+        failed.explain().contains("/ns/a/sa/other, but spiffe://iad.mesh/ns/a/sa/b was expected")
+    );
     assert!(!failed.shown().contains("/ns/a/sa/b"), "{}", failed.shown());
 }
 
@@ -129,20 +148,27 @@ fn a_token_holder_checks_the_fingerprint() {
     let bundles = store(&[&iad]);
     let gateway = svid(&iad, GATEWAY);
     let root = iad.root_der().to_vec();
-    let join = |pin| client_config(ServerRule::Fingerprint(pin), &BundleStore::new(), None, ALPN).unwrap();
-    let serve = |root| server_config(&gateway, &bundles, &[ALPN], ClientAuth::Optional, root).unwrap();
+    let join =
+        |pin| client_config(ServerRule::Fingerprint(pin), &BundleStore::new(), None, ALPN).unwrap();
+    let serve =
+        |root| server_config(&gateway, &bundles, &[ALPN], ClientAuth::Optional, root).unwrap();
     let pair = handshake(&join(fingerprint(&root)), &serve(Some(root.clone()))).unwrap();
     assert_eq!(pair.ids(), (None, id(&iad, GATEWAY)));
-    let learned =
-        causeway_identity::pinned_bundle(pair.client.peer_certificates().unwrap(), &fingerprint(&root));
+    let learned = causeway_identity::pinned_bundle(
+        pair.client.peer_certificates().unwrap(),
+        &fingerprint(&root),
+    );
     assert_eq!(learned.unwrap(), iad.bundle());
     for (pin, chain) in [([7; 32], Some(root.clone())), (fingerprint(&root), None)] {
         let failed = handshake(&join(pin), &serve(chain)).err().unwrap();
         assert!(failed.explain().contains("get a new token"), "{failed:?}");
     }
     // members who know the bundle are not disturbed by the root in the chain
-    let member =
-        client(ServerRule::GatewayOf(iad.trust_domain().clone()), &bundles, &svid(&iad, "/ns/a/sa/a"));
+    let member = client(
+        ServerRule::GatewayOf(iad.trust_domain().clone()),
+        &bundles,
+        &svid(&iad, "/ns/a/sa/a"),
+    );
     handshake(&member, &serve(Some(root))).unwrap();
 }
 
@@ -162,8 +188,11 @@ fn the_root_beside_an_svid_follows_a_rotation() {
     join(&old).unwrap();
     assert!(join(&new).is_err());
     // before, during and after, members who know both see no difference
-    let member =
-        client(ServerRule::GatewayOf(old.trust_domain().clone()), &bundles, &svid(&old, "/ns/a/sa/a"));
+    let member = client(
+        ServerRule::GatewayOf(old.trust_domain().clone()),
+        &bundles,
+        &svid(&old, "/ns/a/sa/a"),
+    );
     handshake(&member, &server).unwrap();
     gateway.replace((*svid(&new, GATEWAY).current()).clone());
     handshake(&member, &server).unwrap();
@@ -186,7 +215,10 @@ fn a_revoked_client_is_told_what_to_do() {
     bundles.set(iad.bundle().with_revoked(vec![revoked]).unwrap()).unwrap();
     let failed = handshake(&client, &server).err().unwrap();
     let shown = failed.shown();
-    assert!(shown.contains("revoked: ") && shown.contains("join again with a new token"), "{shown}");
+    assert!(
+        shown.contains("revoked: ") && shown.contains("join again with a new token"),
+        "{shown}"
+    );
     // a new token gives a new certificate
     let after = SystemTime::now() + Duration::from_secs(1);
     caller.replace((*svid_at(&iad, "/ns/a/sa/a", after, HOUR).current()).clone());
@@ -198,28 +230,38 @@ fn an_operators_root_is_pinned_with_its_trust_domain() {
     let (iad, phx) = (operators_ca("iad.mesh"), operators_ca("phx.mesh"));
     let gateway = svid(&iad, GATEWAY);
     let root = Some(iad.root_der().to_vec());
-    let server = server_config(&gateway, &store(&[&iad]), &[ALPN], ClientAuth::Optional, root).unwrap();
-    let join = |rule| handshake(&client_config(rule, &BundleStore::new(), None, ALPN).unwrap(), &server);
+    let server =
+        server_config(&gateway, &store(&[&iad]), &[ALPN], ClientAuth::Optional, root).unwrap();
+    let join =
+        |rule| handshake(&client_config(rule, &BundleStore::new(), None, ALPN).unwrap(), &server);
     let pinned = |ca: &ClusterCa, trust_domain| ServerRule::Pinned {
         roots: vec![ca.root_fingerprint()],
         trust_domain,
     };
     let pair = join(pinned(&iad, iad.trust_domain().clone())).unwrap();
     assert_eq!(pair.ids(), (None, id(&iad, GATEWAY)));
-    let learned =
-        causeway_identity::pinned_bundle(pair.client.peer_certificates().unwrap(), &iad.root_fingerprint());
+    let learned = causeway_identity::pinned_bundle(
+        pair.client.peer_certificates().unwrap(),
+        &iad.root_fingerprint(),
+    );
     assert_eq!(learned.unwrap(), iad.bundle());
     // during a rotation there are two
     let roots = vec![phx.root_fingerprint(), iad.root_fingerprint()];
     assert!(join(ServerRule::Pinned { roots, trust_domain: iad.trust_domain().clone() }).is_ok());
-    assert!(join(ServerRule::Pinned { roots: vec![], trust_domain: iad.trust_domain().clone() }).is_err());
+    assert!(
+        join(ServerRule::Pinned { roots: vec![], trust_domain: iad.trust_domain().clone() })
+            .is_err()
+    );
     // the root alone does not say for whom it speaks
     assert!(join(ServerRule::Fingerprint(iad.root_fingerprint())).is_err());
     assert!(join(pinned(&iad, phx.trust_domain().clone())).is_err());
     assert!(join(pinned(&phx, iad.trust_domain().clone())).is_err());
     // with a bundle everything is as with a root of our own
-    let member =
-        client(ServerRule::GatewayOf(iad.trust_domain().clone()), &store(&[&iad]), &svid(&iad, "/ns/a/sa/a"));
+    let member = client(
+        ServerRule::GatewayOf(iad.trust_domain().clone()),
+        &store(&[&iad]),
+        &svid(&iad, "/ns/a/sa/a"),
+    );
     handshake(&member, &server).unwrap();
 }
 
@@ -240,7 +282,8 @@ fn a_certificate_that_is_optional_is_still_verified() {
     let rule = ServerRule::GatewayOf(iad.trust_domain().clone());
     let stranger = client(rule, &store(&[&iad]), &svid(&phx, "/ns/a/sa/a"));
     let bundles = store(&[&iad]);
-    let server = server_config(&svid(&iad, GATEWAY), &bundles, &[ALPN], ClientAuth::Optional, None).unwrap();
+    let server =
+        server_config(&svid(&iad, GATEWAY), &bundles, &[ALPN], ClientAuth::Optional, None).unwrap();
     assert!(matches!(handshake(&stranger, &server), Err(Failed::Server(_))));
 }
 
@@ -281,13 +324,19 @@ fn tls12_is_not_spoken() {
     let iad = ca("iad.mesh");
     let server = server(&svid(&iad, GATEWAY), &store(&[&iad]));
     let mut connection = rustls::ServerConnection::new(Arc::clone(&server)).unwrap();
-    // a ClientHello of TLS 1.2 (RFC 5246 section 7.4.1.2): ECDHE-ECDSA-AES128-GCM, with its curve and signature
-    let extensions = [&[0, 10, 0, 4, 0, 2, 0, 23][..], &[0, 13, 0, 4, 0, 2, 4, 3], &[0, 23, 0, 0]].concat();
+    // a ClientHello of TLS 1.2 (RFC 5246 section 7.4.1.2): ECDHE-ECDSA-AES128-GCM, with its curve
+    // and signature
+    let extensions =
+        [&[0, 10, 0, 4, 0, 2, 0, 23][..], &[0, 13, 0, 4, 0, 2, 4, 3], &[0, 23, 0, 0]].concat();
     let extensions_length = u8::try_from(extensions.len()).unwrap();
     let body =
-        [&[3, 3][..], &[7; 32], &[0, 0, 2, 0xc0, 0x2b, 1, 0, 0, extensions_length], &extensions].concat();
+        [&[3, 3][..], &[7; 32], &[0, 0, 2, 0xc0, 0x2b, 1, 0, 0, extensions_length], &extensions]
+            .concat();
     let length = u8::try_from(body.len()).unwrap();
     let hello = [&[22, 3, 1, 0, length + 4, 1, 0, 0, length][..], &body].concat();
     let error = feed(&mut connection, &hello).unwrap_err();
-    assert_eq!(error, Error::PeerIncompatible(PeerIncompatible::SupportedVersionsExtensionRequired));
+    assert_eq!(
+        error,
+        Error::PeerIncompatible(PeerIncompatible::SupportedVersionsExtensionRequired)
+    );
 }

@@ -1,8 +1,9 @@
-//! A client and a server connection whose bytes are carried by hand, and the material to set them up.
+//! A client and a server connection whose bytes are carried by hand, and the material to set them
+//! up.
 
 use causeway_identity::{
-    BundleStore, ClientAuth, ClusterCa, KeyPair, OperatorCa, ServerRule, Svid, SvidSource, client_config,
-    explain_handshake_error, peer_id, server_config,
+    BundleStore, ClientAuth, ClusterCa, KeyPair, OperatorCa, ServerRule, Svid, SvidSource,
+    client_config, explain_handshake_error, peer_id, server_config,
 };
 use causeway_model::SpiffeId;
 use rcgen::{BasicConstraints, CertificateParams, DnType, IsCa, Issuer, KeyUsagePurpose};
@@ -68,7 +69,11 @@ pub(crate) fn server(svid: &SvidSource, bundles: &BundleStore) -> Arc<ServerConf
     server_config(svid, bundles, &[ALPN], ClientAuth::Required, None).unwrap()
 }
 
-pub(crate) fn client(rule: ServerRule, bundles: &BundleStore, svid: &SvidSource) -> Arc<ClientConfig> {
+pub(crate) fn client(
+    rule: ServerRule,
+    bundles: &BundleStore,
+    svid: &SvidSource,
+) -> Arc<ClientConfig> {
     client_config(rule, bundles, Some(svid), ALPN).unwrap()
 }
 
@@ -103,7 +108,11 @@ impl Pair {
         Self::named("payments.shop", client, server)
     }
 
-    pub(crate) fn named(name: &str, client: &Arc<ClientConfig>, server: &Arc<ServerConfig>) -> Self {
+    pub(crate) fn named(
+        name: &str,
+        client: &Arc<ClientConfig>,
+        server: &Arc<ServerConfig>,
+    ) -> Self {
         let name = name.to_owned().try_into().unwrap();
         Self {
             client: ClientConnection::new(Arc::clone(client), name).unwrap(),
@@ -149,6 +158,9 @@ where
 }
 
 /// The handshake of a client and a server, to its end.
-pub(crate) fn handshake(client: &Arc<ClientConfig>, server: &Arc<ServerConfig>) -> Result<Pair, Failed> {
+pub(crate) fn handshake(
+    client: &Arc<ClientConfig>,
+    server: &Arc<ServerConfig>,
+) -> Result<Pair, Failed> {
     Pair::new(client, server).run()
 }

@@ -1,7 +1,9 @@
 //! HTTPS of the admin API.
 
 use crate::pair::*;
-use causeway_identity::{ClusterCa, KeyPair, explain_handshake_error, web_client_config, web_server_config};
+use causeway_identity::{
+    ClusterCa, KeyPair, explain_handshake_error, web_client_config, web_server_config,
+};
 use rustls::ServerConfig;
 use std::sync::Arc;
 use std::time::SystemTime;

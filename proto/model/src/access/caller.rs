@@ -1,4 +1,4 @@
-//! Who calls, as a rule writes it.
+//! Caller matches of access rules.
 
 use super::{ApproxSize, DomainPattern, NamePattern, OVERHEAD, text_form};
 use crate::{ParseError, SpiffeId};
@@ -6,12 +6,11 @@ use serde::{Deserialize, Serialize};
 use std::fmt;
 use std::str::FromStr;
 
-/// Some callers: all that is said must hold of one, and something is said.
+/// Matches callers. At least one field is set, and all set fields must match.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(try_from = "CallerMatchFields", into = "CallerMatchFields")]
 pub struct CallerMatch(CallerMatchFields);
 
-/// What can be said of a caller.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default, rename_all = "camelCase", deny_unknown_fields)]
 struct CallerMatchFields {
@@ -23,7 +22,7 @@ struct CallerMatchFields {
 }
 
 impl CallerMatch {
-    /// The identity.
+    /// The SPIFFE ID.
     pub fn spiffe_id(&self) -> Option<&SpiffePattern> {
         self.0.spiffe_id.as_ref()
     }
@@ -38,12 +37,12 @@ impl CallerMatch {
         self.0.cluster.as_ref()
     }
 
-    /// The namespace in the identity, of whatever cluster.
+    /// The identity's namespace, in any cluster.
     pub fn namespace(&self) -> Option<&NamePattern> {
         self.0.namespace.as_ref()
     }
 
-    /// The service account in the identity.
+    /// The identity's service account.
     pub fn service_account(&self) -> Option<&NamePattern> {
         self.0.service_account.as_ref()
     }
@@ -54,7 +53,8 @@ impl TryFrom<CallerMatchFields> for CallerMatch {
 
     fn try_from(fields: CallerMatchFields) -> Result<Self, ParseError> {
         if fields == CallerMatchFields::default() {
-            let rule = "it names nobody: give spiffeId, trustDomain, cluster, namespace or serviceAccount; leave `from` out for everybody";
+            let rule = "it is empty: set spiffeId, trustDomain, cluster, namespace or \
+                serviceAccount, or omit `from` to match everyone";
             return Err(ParseError::new("caller", "{}", rule));
         }
         Ok(Self(fields))
@@ -69,13 +69,15 @@ impl From<CallerMatch> for CallerMatchFields {
 
 impl ApproxSize for CallerMatch {
     fn approx_size(&self) -> usize {
-        let CallerMatchFields { spiffe_id, trust_domain, cluster, namespace, service_account } = &self.0;
+        let CallerMatchFields { spiffe_id, trust_domain, cluster, namespace, service_account } =
+            &self.0;
         let names = cluster.approx_size() + namespace.approx_size() + service_account.approx_size();
         OVERHEAD + spiffe_id.approx_size() + trust_domain.approx_size() + names
     }
 }
 
-/// An identity, or all below one: `spiffe://iad.mesh/ns/shop/sa/web`, `spiffe://iad.mesh/ns/shop/*`.
+/// An exact SPIFFE ID or a path prefix: `spiffe://iad.mesh/ns/shop/sa/web`,
+/// `spiffe://iad.mesh/ns/shop/*`.
 #[derive(Clone, PartialEq, Eq, Hash, Serialize, Deserialize)]
 #[serde(try_from = "String", into = "String")]
 pub struct SpiffePattern {
@@ -84,16 +86,17 @@ pub struct SpiffePattern {
 }
 
 impl SpiffePattern {
-    /// The longest one, in bytes: that of a workload has at most 400.
+    /// Maximum length in bytes. A workload ID has at most 400.
     const MAX_LEN: usize = 512;
 
-    /// Whether it means `id`.
+    /// Whether `id` matches.
     pub fn matches(&self, id: &SpiffeId) -> bool {
         if !self.below {
             return self.id == *id;
         }
         let rest = id.path().strip_prefix(self.id.path());
-        self.id.trust_domain() == id.trust_domain() && rest.is_some_and(|rest| rest.starts_with('/'))
+        self.id.trust_domain() == id.trust_domain()
+            && rest.is_some_and(|rest| rest.starts_with('/'))
     }
 }
 
@@ -101,11 +104,13 @@ impl FromStr for SpiffePattern {
     type Err = ParseError;
 
     fn from_str(text: &str) -> Result<Self, ParseError> {
-        const RULE: &str = "write a SPIFFE ID of at most 512 bytes, at its end /* for all below it, for example \
-                            spiffe://iad.mesh/ns/shop/sa/web or spiffe://iad.mesh/ns/shop/*";
+        const RULE: &str = "expected a SPIFFE ID of at most 512 bytes, optionally ending in /* to \
+            match everything below it, for example spiffe://iad.mesh/ns/shop/sa/web or \
+            spiffe://iad.mesh/ns/shop/*";
         let (id, wildcard) = text.strip_suffix("/*").map_or((text, false), |id| (id, true));
         let id = id.parse().ok().filter(|_| text.len() <= Self::MAX_LEN);
-        id.map(|id| Self { id, below: wildcard }).ok_or_else(|| ParseError::new("SPIFFE ID", text, RULE))
+        id.map(|id| Self { id, below: wildcard })
+            .ok_or_else(|| ParseError::new("SPIFFE ID", text, RULE))
     }
 }
 

@@ -1,4 +1,4 @@
-//! What must hold of a request beside who sends it and where to.
+//! Claim and header conditions of access rules.
 
 use super::{AccessList, ApproxSize, OVERHEAD, checked_text, plain_text};
 use crate::ParseError;
@@ -7,10 +7,10 @@ use serde::{Deserialize, Deserializer, Serialize};
 use std::collections::BTreeMap;
 use std::str::FromStr;
 
-/// The values of which one must be there.
+/// Alternative values; any one must match.
 type ValuePatternList = AccessList<ValuePattern, 1, { AccessConditions::MAX_VALUES }>;
 
-/// Conditions on an HTTP request: all of them must hold, each by any of its values, and there is one.
+/// Conditions on an HTTP request. There is at least one, and each must match one of its values.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(try_from = "ConditionFields", into = "ConditionFields")]
 pub struct AccessConditions(ConditionFields);
@@ -23,22 +23,22 @@ struct ConditionFields {
 }
 
 impl AccessConditions {
-    /// The most claims, or headers, of one rule.
+    /// Maximum number of claims, and of headers, in one rule.
     pub const MAX_NAMES: usize = 16;
-    /// The most values of each.
+    /// Maximum number of values per claim or header.
     pub const MAX_VALUES: usize = 64;
 
-    /// Claims of the end user's JSON Web Token (RFC 7519), which was validated before anybody asks.
+    /// Conditions on the claims of the end user's verified JSON Web Token (RFC 7519).
     pub fn claims(&self) -> impl Iterator<Item = (&ClaimName, &[ValuePattern])> {
         self.0.claims.iter().map(|(name, values)| (name, &**values))
     }
 
-    /// Whether there is one on claims.
+    /// Whether there is any condition on claims.
     pub fn has_claims(&self) -> bool {
         !self.0.claims.is_empty()
     }
 
-    /// Fields in the header of the request.
+    /// Conditions on request headers.
     pub fn headers(&self) -> impl Iterator<Item = (&AccessHeaderName, &[ValuePattern])> {
         self.0.headers.iter().map(|(name, values)| (name, &**values))
     }
@@ -51,10 +51,10 @@ impl TryFrom<ConditionFields> for AccessConditions {
         let counts = [fields.claims.len(), fields.headers.len()];
         let error = |rule| Err(ParseError::new("conditions", &format!("{counts:?} names"), rule));
         if counts == [0, 0] {
-            return error("there is none: give claims or headers, or leave `when` out");
+            return error("they are empty: set claims or headers, or omit `when`");
         }
         if counts.iter().any(|&count| count > Self::MAX_NAMES) {
-            return error("give at most 16 claims and 16 headers in one rule");
+            return error("a rule may have at most 16 claims and 16 headers");
         }
         Ok(Self(fields))
     }
@@ -68,20 +68,22 @@ impl From<AccessConditions> for ConditionFields {
 
 impl ApproxSize for AccessConditions {
     fn approx_size(&self) -> usize {
-        let claims = self.0.claims.iter().map(|(name, values)| name.approx_size() + values.approx_size());
-        let headers = self.0.headers.iter().map(|(name, values)| name.approx_size() + values.approx_size());
+        let claims =
+            self.0.claims.iter().map(|(name, values)| name.approx_size() + values.approx_size());
+        let headers =
+            self.0.headers.iter().map(|(name, values)| name.approx_size() + values.approx_size());
         OVERHEAD + claims.sum::<usize>() + headers.sum::<usize>()
     }
 }
 
-/// The name of a claim (RFC 7519 section 4), in which case matters. One inside of another is named as `realm_access[roles]`: names often
-/// have dots, and some are URLs.
+/// A case-sensitive claim name (RFC 7519 section 4). Nested claims use brackets, as in
+/// `realm_access[roles]`, because names often contain dots or are URLs.
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize)]
 #[serde(into = "String")]
 pub struct ClaimName(Box<str>);
 
 impl ClaimName {
-    /// The longest name, in bytes.
+    /// Maximum length in bytes.
     pub const MAX_LEN: usize = MAX_LEN;
 
     /// The name as text.
@@ -89,7 +91,7 @@ impl ClaimName {
         &self.0
     }
 
-    /// Whether it is inside of another.
+    /// Whether this names a nested claim.
     pub fn is_nested(&self) -> bool {
         self.0.contains('[')
     }
@@ -99,12 +101,14 @@ impl FromStr for ClaimName {
     type Err = ParseError;
 
     fn from_str(text: &str) -> Result<Self, ParseError> {
-        const RULE: &str = "use 1 to 256 bytes without control characters; for a claim inside of another write its name in brackets, for \
-                            example realm_access[roles]";
-        let (outer, inner) = text.split_once('[').map_or((text, None), |(outer, inner)| (outer, Some(inner)));
+        const RULE: &str = "use 1 to 256 bytes without control characters; put the name of a \
+            nested claim in brackets, for example realm_access[roles]";
+        let (outer, inner) =
+            text.split_once('[').map_or((text, None), |(outer, inner)| (outer, Some(inner)));
         let is_name = |name: &str| !name.is_empty() && !name.contains(['[', ']']);
-        let closed =
-            |inner: &str| inner.strip_suffix(']').is_some_and(|names| names.split("][").all(is_name));
+        let closed = |inner: &str| {
+            inner.strip_suffix(']').is_some_and(|names| names.split("][").all(is_name))
+        };
         let fits = is_plain(text) && is_name(outer) && inner.is_none_or(closed);
         checked_text("claim", text, RULE, fits).map(Self)
     }
@@ -114,7 +118,8 @@ impl<'de> Deserialize<'de> for ClaimName {
     fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
         let stored = !deserializer.is_human_readable();
         let text = String::deserialize(deserializer)?;
-        // policies were stored before brackets meant anything; where they make no sense no claim has that name
+        // Stored policies may predate the bracket syntax. A name with malformed brackets matches no
+        // claim.
         if stored && is_plain(&text) {
             return Ok(Self(text.into()));
         }
@@ -122,7 +127,7 @@ impl<'de> Deserialize<'de> for ClaimName {
     }
 }
 
-/// The name of a header field (RFC 9110 section 5.1), kept in lower case.
+/// A header name (RFC 9110 section 5.1), stored in lower case.
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 #[serde(try_from = "String", into = "String")]
 pub struct AccessHeaderName(Box<str>);
@@ -138,8 +143,8 @@ impl FromStr for AccessHeaderName {
     type Err = ParseError;
 
     fn from_str(text: &str) -> Result<Self, ParseError> {
-        const RULE: &str = "write the name of a header field of at most 128 letters, digits and hyphens; what `host` says belongs under \
-                            `to`, as hosts";
+        const RULE: &str = "expected a header name of at most 128 letters, digits and hyphens; to \
+            match `host`, use hosts under `to`";
         let letter = |b: u8| b.is_ascii_alphanumeric() || b"!#$%&'*+-.^_`|~".contains(&b);
         let lower = text.to_ascii_lowercase();
         let fits = (1..=128).contains(&text.len()) && text.bytes().all(letter) && lower != "host";
@@ -147,13 +152,13 @@ impl FromStr for AccessHeaderName {
     }
 }
 
-/// A value, letter by letter, or `*` for any.
+/// An exact value, or `*` for any value.
 #[derive(Clone, PartialEq, Eq, Hash, Serialize, Deserialize)]
 #[serde(try_from = "String", into = "String")]
 pub struct ValuePattern(Box<str>);
 
 impl ValuePattern {
-    /// Whether it means `value`.
+    /// Whether `value` matches.
     pub fn matches(&self, value: &str) -> bool {
         &*self.0 == "*" || *self.0 == *value
     }
@@ -163,12 +168,12 @@ impl FromStr for ValuePattern {
     type Err = ParseError;
 
     fn from_str(text: &str) -> Result<Self, ParseError> {
-        const RULE: &str = "use 1 to 256 bytes without control characters; * stands for any value";
+        const RULE: &str = "use 1 to 256 bytes without control characters; * matches any value";
         checked_text("value", text, RULE, is_plain(text)).map(Self)
     }
 }
 
-/// The longest text that tokens and rules have in common, in bytes.
+/// Maximum length of a claim name, value, issuer or audience, in bytes.
 const MAX_LEN: usize = 256;
 
 pub(super) fn is_plain(text: &str) -> bool {

@@ -1,27 +1,28 @@
-//! What policies in dry-run mode would have refused, as sidecars and gateways tell it.
+//! Dry-run denials, as reported by sidecars and gateways.
 
 use super::PolicyName;
 use crate::{ServiceName, SpiffeId};
 use serde::{Deserialize, Serialize};
 
-/// A caller that policies in dry-run mode would have refused, and how often.
+/// How often policies in dry-run mode would have denied a caller.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct DryRunRefusal {
-    /// The service that was called.
+    /// The target service.
     pub service: ServiceName,
-    /// The policy whose rule denies, and the place of that rule in it, counted from 0; nothing where no rule allows.
+    /// The denying policy and its rule index, from 0. `None` if the cause is that no rule allows.
     pub rule: Option<(PolicyName, u16)>,
-    /// Who called.
+    /// The caller.
     pub caller: SpiffeId,
-    /// How often.
+    /// The number of denials.
     pub count: u64,
-    /// How long ago the last time was, in milliseconds.
+    /// Time since the last denial, in milliseconds.
     pub ago_ms: u64,
-    /// What was asked for then, for example `GET /refunds` or `port 5432`: at most [`DryRunRefusal::MAX_LAST`] bytes count.
+    /// The last denied operation, such as `GET /refunds` or `port 5432`. Truncated to
+    /// [`DryRunRefusal::MAX_LAST`] bytes.
     pub last: String,
 }
 
 impl DryRunRefusal {
-    /// The longest word on what was asked for, in bytes.
+    /// Maximum length of `last`, in bytes.
     pub const MAX_LAST: usize = 128;
 }

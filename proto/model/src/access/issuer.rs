@@ -1,28 +1,30 @@
-//! Whose tokens of end users a policy believes.
+//! The issuers of end-user tokens that a policy trusts.
 
 use super::condition::is_plain;
 use super::stored::StoredIssuer;
-use super::{AccessList, ApproxSize, IssuerKeys, JwksUri, KeySet, OVERHEAD, checked_text, plain_text};
+use super::{
+    AccessList, ApproxSize, IssuerKeys, JwksUri, KeySet, OVERHEAD, checked_text, plain_text,
+};
 use crate::ParseError;
 use serde::de::Error;
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 use std::str::FromStr;
 
-/// An issuer of JSON Web Tokens (RFC 7519) whose word rules count on, with the fields of Istio's `jwtRules`.
+/// A trusted issuer of JSON Web Tokens (RFC 7519). The fields follow Istio's `jwtRules`.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct TokenIssuer {
-    /// What tokens have in `iss`.
+    /// The required `iss`.
     pub issuer: TokenParty,
-    /// Of which tokens have one in `aud`; without any they may be for anybody.
+    /// `aud` must contain one of these. If unset, any audience is accepted.
     pub audiences: Option<Audiences>,
-    /// The public keys that sign them.
+    /// The issuer's public keys.
     pub keys: IssuerKeys,
 }
 
-/// Whom the tokens of an issuer may be for.
+/// The accepted audiences of an issuer.
 pub(super) type Audiences = AccessList<TokenParty, 1, { TokenIssuer::MAX_AUDIENCES }>;
 
-/// The fields of an issuer, as documents have them.
+/// The document form of an issuer.
 #[derive(Serialize, Deserialize)]
 #[serde(rename_all = "camelCase", deny_unknown_fields)]
 struct TokenIssuerFields {
@@ -36,7 +38,7 @@ struct TokenIssuerFields {
 }
 
 impl TokenIssuer {
-    /// The most audiences of one.
+    /// Maximum number of audiences per issuer.
     pub const MAX_AUDIENCES: usize = 16;
 }
 
@@ -51,9 +53,9 @@ impl TryFrom<TokenIssuerFields> for TokenIssuer {
             (Some(set), None) => IssuerKeys::Written(set),
             (None, Some(uri)) => IssuerKeys::Published(uri),
             (None, None) => {
-                return error("say which keys sign its tokens: give jwksUri, or the keys as jwks");
+                return error("its signing keys are missing: set jwksUri or jwks");
             }
-            (Some(_), Some(_)) => return error("give either jwks or jwksUri, not both"),
+            (Some(_), Some(_)) => return error("set either jwks or jwksUri, not both"),
         };
         Ok(Self { issuer, audiences, keys })
     }
@@ -81,7 +83,9 @@ impl Serialize for TokenIssuer {
 impl<'de> Deserialize<'de> for TokenIssuer {
     fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
         if deserializer.is_human_readable() {
-            return TokenIssuerFields::deserialize(deserializer)?.try_into().map_err(D::Error::custom);
+            return TokenIssuerFields::deserialize(deserializer)?
+                .try_into()
+                .map_err(D::Error::custom);
         }
         StoredIssuer::deserialize(deserializer).map(Into::into)
     }
@@ -89,11 +93,14 @@ impl<'de> Deserialize<'de> for TokenIssuer {
 
 impl ApproxSize for TokenIssuer {
     fn approx_size(&self) -> usize {
-        OVERHEAD + self.issuer.approx_size() + self.audiences.approx_size() + self.keys.approx_size()
+        OVERHEAD
+            + self.issuer.approx_size()
+            + self.audiences.approx_size()
+            + self.keys.approx_size()
     }
 }
 
-/// Who issues a token, or whom it is for, letter by letter.
+/// An issuer or audience, compared exactly.
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 #[serde(try_from = "String", into = "String")]
 pub struct TokenParty(Box<str>);
@@ -109,7 +116,8 @@ impl FromStr for TokenParty {
     type Err = ParseError;
 
     fn from_str(text: &str) -> Result<Self, ParseError> {
-        const RULE: &str = "use 1 to 256 bytes without control characters, as tokens have it";
+        const RULE: &str =
+            "use 1 to 256 bytes without control characters, exactly as in the tokens";
         checked_text("issuer or audience", text, RULE, is_plain(text)).map(Self)
     }
 }

@@ -1,4 +1,4 @@
-//! The public keys of an issuer of tokens: as a policy has them, or where the issuer publishes them.
+//! A token issuer's public keys: inline in the policy, or at a URI.
 
 use super::{AccessPolicy, checked_text, plain_text, text_form};
 use crate::{HostPort, ParseError};
@@ -9,13 +9,14 @@ use serde_json::{Map, Value};
 use std::fmt;
 use std::str::FromStr;
 
-/// Where the keys of an issuer are to be had. As text it is what it holds, and a set never begins as a URI does.
+/// The source of an issuer's keys. Serialized as a single string, which is unambiguous because a
+/// key set never starts like a URI.
 #[derive(Clone, PartialEq, Eq, Hash, Serialize, Deserialize)]
 #[serde(try_from = "String", into = "String")]
 pub enum IssuerKeys {
-    /// In the policy.
+    /// Inline in the policy.
     Written(KeySet),
-    /// At the issuer, who may change them.
+    /// Published by the issuer, which may rotate them.
     Published(JwksUri),
 }
 
@@ -39,13 +40,14 @@ impl fmt::Display for IssuerKeys {
     }
 }
 
-/// A JSON Web Key Set (RFC 7517), as text; what it says is looked at by those who know keys. Documents may write it as a mapping.
+/// A JSON Web Key Set (RFC 7517) as text. Its keys are not validated here. Documents may also write
+/// it as a mapping.
 #[derive(Clone, PartialEq, Eq, Hash, Serialize)]
 #[serde(into = "String")]
 pub struct KeySet(Box<str>);
 
 impl KeySet {
-    /// It as JSON.
+    /// The JSON text.
     pub fn as_str(&self) -> &str {
         &self.0
     }
@@ -56,12 +58,13 @@ impl FromStr for KeySet {
 
     fn from_str(text: &str) -> Result<Self, ParseError> {
         const RULE: &str =
-            "use 1 to 16384 bytes: leave out certificates (x5c), and keys that no longer sign tokens";
+            "use 1 to 16384 bytes: remove certificates (x5c) and keys that no longer sign tokens";
         let text = text.trim();
         if text.starts_with(JwksUri::SCHEME) {
-            return Err(ParseError::new("key set", text, "that is where the keys are: write it as jwksUri"));
+            return Err(ParseError::new("key set", text, "this is a URL: put it in jwksUri"));
         }
-        checked_text("key set", text, RULE, (1..=AccessPolicy::MAX_SIZE).contains(&text.len())).map(Self)
+        checked_text("key set", text, RULE, (1..=AccessPolicy::MAX_SIZE).contains(&text.len()))
+            .map(Self)
     }
 }
 
@@ -90,8 +93,8 @@ impl<'de> Deserialize<'de> for KeySet {
     }
 }
 
-/// Where an issuer publishes its keys (`jwks_uri` of OpenID Connect Discovery 1.0, section 3). Over https alone: whoever can change them on
-/// their way makes tokens that count.
+/// The URI of an issuer's keys (`jwks_uri` in OpenID Connect Discovery 1.0, section 3). It must use
+/// HTTPS, because anyone who can alter the keys in transit can forge tokens.
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 #[serde(try_from = "String", into = "String")]
 pub struct JwksUri {
@@ -103,18 +106,18 @@ impl JwksUri {
     const SCHEME: &str = "https://";
     const MAX_LEN: usize = 512;
 
-    /// The server that it names.
+    /// The server's host and port.
     pub fn server(&self) -> &HostPort {
         &self.server
     }
 
-    /// The server as it is written, and what is asked of it: a path that begins with `/`, and perhaps a query.
+    /// The authority as written, and the request target (path and optional query).
     pub fn parts(&self) -> (&str, &str) {
         parts(&self.text).unwrap_or_default()
     }
 }
 
-/// The authority of `uri`, and what follows on it, if its scheme is https.
+/// Splits an HTTPS URI into authority and request target.
 fn parts(uri: &str) -> Option<(&str, &str)> {
     let rest = uri.strip_prefix(JwksUri::SCHEME)?;
     let (authority, target) = rest.split_at(rest.find('/').unwrap_or(rest.len()));
@@ -125,8 +128,8 @@ impl FromStr for JwksUri {
     type Err = ParseError;
 
     fn from_str(text: &str) -> Result<Self, ParseError> {
-        const RULE: &str = "write the jwks_uri of the issuer's .well-known/openid-configuration: https://HOST/PATH with at most 512 letters of \
-                            ASCII, without a user or fragment";
+        const RULE: &str = "use the jwks_uri from the issuer's .well-known/openid-configuration: \
+            https://HOST/PATH, at most 512 ASCII characters, without user info or fragment";
         let error = || ParseError::new("jwksUri", text, RULE);
         let letter = |b: u8| b.is_ascii_alphanumeric() || b"-._~!$&'()*+,;=:@/?%".contains(&b);
         let (authority, target) = parts(text).ok_or_else(error)?;

@@ -1,10 +1,10 @@
-//! A list that is never too long.
+//! A length-bounded list for access policies.
 
 use crate::ParseError;
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 use std::ops::Deref;
 
-/// `MIN` to `MAX` items.
+/// A list of `MIN` to `MAX` items.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct AccessList<T, const MIN: usize, const MAX: usize>(Vec<T>);
 
@@ -19,11 +19,12 @@ impl<T, const MIN: usize, const MAX: usize> TryFrom<Vec<T>> for AccessList<T, MI
 
     fn try_from(items: Vec<T>) -> Result<Self, ParseError> {
         let count = items.len();
-        let error = |rule| Err(ParseError::new("list", &format!("{count} items of at most {MAX}"), rule));
+        let error =
+            |rule| Err(ParseError::new("list", &format!("{count} items of at most {MAX}"), rule));
         match count {
-            0 if MIN > 0 => error("it names nothing: leave it out to mean all, or name something"),
+            0 if MIN > 0 => error("it is empty: add an item, or omit it to match everything"),
             _ if count > MAX => {
-                error("it is too long: use wildcards, or part it into several rules or policies")
+                error("it is too long: use wildcards, or split it across several rules or policies")
             }
             _ => Ok(Self(items)),
         }

@@ -1,4 +1,4 @@
-//! What a policy is called, and which services it is for.
+//! Policy names and targets.
 
 use super::text_form;
 use crate::{Label, ParseError, ServiceName};
@@ -15,7 +15,8 @@ impl FromStr for PolicyName {
     type Err = ParseError;
 
     fn from_str(text: &str) -> Result<Self, ParseError> {
-        const RULE: &str = "write NAME.NAMESPACE, two DNS labels, for example payments-callers.shop";
+        const RULE: &str =
+            "expected NAME.NAMESPACE, two DNS labels, for example payments-callers.shop";
         text.parse().map(Self).map_err(|_| ParseError::new("policy name", text, RULE))
     }
 }
@@ -26,18 +27,18 @@ impl fmt::Display for PolicyName {
     }
 }
 
-/// The services that a policy is for.
+/// The services that a policy applies to.
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 #[serde(try_from = "String", into = "String")]
 pub enum AccessTarget {
     /// One service: `payments.shop`.
     Service(ServiceName),
-    /// Every service of a namespace, now and later: `*.shop`.
+    /// All current and future services of a namespace: `*.shop`.
     Namespace(Label),
 }
 
 impl AccessTarget {
-    /// Whether the policy is for `service`, too.
+    /// Whether the target includes `service`.
     pub fn covers(&self, service: &ServiceName) -> bool {
         match self {
             Self::Service(name) => name == service,
@@ -45,7 +46,7 @@ impl AccessTarget {
         }
     }
 
-    /// The namespace that its services are in.
+    /// The namespace of the target services.
     pub fn namespace(&self) -> &Label {
         match self {
             Self::Service(name) => name.namespace(),
@@ -58,7 +59,8 @@ impl FromStr for AccessTarget {
     type Err = ParseError;
 
     fn from_str(text: &str) -> Result<Self, ParseError> {
-        const RULE: &str = "write SERVICE.NAMESPACE, or *.NAMESPACE for all of its services, for example payments.shop or *.shop";
+        const RULE: &str = "expected SERVICE.NAMESPACE, or *.NAMESPACE for all services of a \
+            namespace, for example payments.shop or *.shop";
         let parsed = match text.strip_prefix("*.") {
             Some(namespace) => namespace.parse().map(Self::Namespace),
             None => text.parse().map(Self::Service),

@@ -1,7 +1,8 @@
-//! What is asked for, as a rule writes it.
+//! Operation matches of access rules.
 
 use super::{
-    AccessList, AccessRule, ApproxSize, GrpcPattern, OVERHEAD, PathPattern, checked_text, plain_text,
+    AccessList, AccessRule, ApproxSize, GrpcPattern, OVERHEAD, PathPattern, checked_text,
+    plain_text,
 };
 use crate::{ParseError, PortKey, ServicePort};
 use serde::de::{Error, Visitor};
@@ -9,15 +10,14 @@ use serde::{Deserialize, Deserializer, Serialize, Serializer};
 use std::fmt;
 use std::str::FromStr;
 
-/// The alternatives of one field.
+/// Alternative values of an optional field.
 type AnyOf<T> = Option<AccessList<T, 1, { AccessRule::MAX_ENTRIES }>>;
 
-/// Some operations: each field that is given must hold, by any of its values, and one is given.
+/// Matches operations. At least one field is set, and each set field must match one of its values.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(try_from = "OperationMatchFields", into = "OperationMatchFields")]
 pub struct OperationMatch(OperationMatchFields);
 
-/// What can be said of an operation.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default, rename_all = "camelCase", deny_unknown_fields)]
 struct OperationMatchFields {
@@ -34,22 +34,22 @@ impl OperationMatch {
         self.0.ports.as_deref()
     }
 
-    /// The hosts that an HTTP request names.
+    /// The HTTP hosts.
     pub fn hosts(&self) -> Option<&[AccessHostPattern]> {
         self.0.hosts.as_deref()
     }
 
-    /// The methods of an HTTP request.
+    /// The HTTP methods.
     pub fn methods(&self) -> Option<&[MethodName]> {
         self.0.methods.as_deref()
     }
 
-    /// The paths of an HTTP request.
+    /// The HTTP paths.
     pub fn paths(&self) -> Option<&[PathPattern]> {
         self.0.paths.as_deref()
     }
 
-    /// The methods of a gRPC request.
+    /// The gRPC methods.
     pub fn grpc(&self) -> Option<&[GrpcPattern]> {
         self.0.grpc.as_deref()
     }
@@ -60,7 +60,8 @@ impl TryFrom<OperationMatchFields> for OperationMatch {
 
     fn try_from(fields: OperationMatchFields) -> Result<Self, ParseError> {
         if fields == OperationMatchFields::default() {
-            let rule = "it names nothing: give ports, hosts, methods, paths or grpc; leave `to` out for every operation";
+            let rule = "it is empty: set ports, hosts, methods, paths or grpc, or omit `to` to \
+                match every operation";
             return Err(ParseError::new("operation", "{}", rule));
         }
         Ok(Self(fields))
@@ -86,7 +87,8 @@ impl ApproxSize for OperationMatch {
     }
 }
 
-/// A port of a service, whatever is spoken there. Documents write a port of connections as a number, one of datagrams as `53/udp`.
+/// A service port, regardless of application protocol. Documents write a TCP port as a number and a
+/// UDP port as `53/udp`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct AccessPort(pub PortKey);
 
@@ -94,10 +96,14 @@ impl FromStr for AccessPort {
     type Err = ParseError;
 
     fn from_str(text: &str) -> Result<Self, ParseError> {
-        const RULE: &str = "write PORT, or PORT/udp for datagrams, for example 80 or 53/udp";
+        const RULE: &str = "expected PORT or PORT/udp, for example 80 or 53/udp";
         let number = text.strip_suffix("/udp").unwrap_or(text);
-        let known = number.bytes().all(|b| b.is_ascii_digit()).then(|| text.parse::<ServicePort>().ok());
-        known.flatten().map(|port| Self(port.key())).ok_or_else(|| ParseError::new("port", text, RULE))
+        let known =
+            number.bytes().all(|b| b.is_ascii_digit()).then(|| text.parse::<ServicePort>().ok());
+        known
+            .flatten()
+            .map(|port| Self(port.key()))
+            .ok_or_else(|| ParseError::new("port", text, RULE))
     }
 }
 
@@ -147,7 +153,7 @@ impl<'de> Deserialize<'de> for AccessPort {
     }
 }
 
-/// An HTTP method (RFC 9110 section 9.1), which is in capitals.
+/// An upper-case HTTP method (RFC 9110 section 9.1).
 #[derive(Clone, PartialEq, Eq, Hash, Serialize, Deserialize)]
 #[serde(try_from = "String", into = "String")]
 pub struct MethodName(Box<str>);
@@ -163,24 +169,27 @@ impl FromStr for MethodName {
     type Err = ParseError;
 
     fn from_str(text: &str) -> Result<Self, ParseError> {
-        const RULE: &str = "write a method of HTTP in capitals, for example GET";
-        let letter = |b: u8| b.is_ascii_uppercase() || b.is_ascii_digit() || matches!(b, b'-' | b'_');
+        const RULE: &str = "expected an HTTP method in upper case, for example GET";
+        let letter =
+            |b: u8| b.is_ascii_uppercase() || b.is_ascii_digit() || matches!(b, b'-' | b'_');
         let fits = (1..=32).contains(&text.len()) && text.bytes().all(letter);
         checked_text("method", text, RULE, fits).map(Self)
     }
 }
 
-/// A host that requests name, without a port; case does not matter (RFC 3986 section 3.2.2). `*.example.org` is every host below
-/// example.org.
+/// A case-insensitive host without a port (RFC 3986 section 3.2.2). `*.example.org` matches all
+/// subdomains of example.org.
 #[derive(Clone, PartialEq, Eq, Hash, Serialize, Deserialize)]
 #[serde(try_from = "String", into = "String")]
 pub struct AccessHostPattern(Box<str>);
 
 impl AccessHostPattern {
-    /// Whether it means `host`, given without a port, in whatever case, with or without a dot at its end.
+    /// Whether `host`, given without a port, matches. Ignores case and a trailing dot.
     pub fn matches(&self, host: &str) -> bool {
         let host = host.strip_suffix('.').unwrap_or(host);
-        let Some(tail) = self.0.strip_prefix('*') else { return host.eq_ignore_ascii_case(&self.0) };
+        let Some(tail) = self.0.strip_prefix('*') else {
+            return host.eq_ignore_ascii_case(&self.0);
+        };
         let head = host.len().checked_sub(tail.len()).filter(|head| *head > 0);
         head.and_then(|head| host.get(head..)).is_some_and(|end| end.eq_ignore_ascii_case(tail))
     }
@@ -190,7 +199,8 @@ impl FromStr for AccessHostPattern {
     type Err = ParseError;
 
     fn from_str(text: &str) -> Result<Self, ParseError> {
-        const RULE: &str = "write the name of a host without a port, or *.DOMAIN for every one below it, for example *.example.org";
+        const RULE: &str = "expected a host name without a port, or *.DOMAIN for all its \
+            subdomains, for example *.example.org";
         let name = text.strip_prefix("*.").unwrap_or(text);
         let letter = |b: u8| b.is_ascii_alphanumeric() || matches!(b, b'-' | b'.' | b'_');
         let dotted = name.starts_with('.') || name.ends_with('.');

@@ -1,12 +1,11 @@
-//! Paths of HTTP requests: how they are brought to one form, and how rules write them.
+//! HTTP path normalization and path patterns.
 //!
-//! Two texts can name one resource: `/a/../admin`, `/%61dmin`, `//admin`. A rule that compared
-//! texts could be passed by another spelling. So a path is brought to its normal form once, by
-//! [`RequestPath::parse`], rules are compared with that, *and that is what has to be forwarded*: an
-//! application that got the caller's text could read it in a way that no rule was asked about.
+//! Different spellings can name the same resource (`/a/../admin`, `/%61dmin`, `//admin`), which
+//! would bypass a plain string comparison. [`RequestPath::parse`] normalizes a path once, rules
+//! match the result, *and that result must be forwarded*: the application could interpret the
+//! original differently than the rules did.
 //!
-//! Where applications differ from each other, rules that deny are told by
-//! [`PathPattern::matches_leniently`].
+//! Where applications disagree, deny rules use [`PathPattern::matches_leniently`].
 
 use super::{checked_text, text_form};
 use crate::ParseError;
@@ -15,20 +14,20 @@ use std::borrow::Cow;
 use std::fmt;
 use std::str::FromStr;
 
-/// A path that cannot be brought to one form. The request is to be refused with status 400 and this reason.
+/// A path cannot be normalized. The request must be refused with status 400 and this reason.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum RequestPathError {
-    /// It does not begin with a slash.
-    #[error("the path does not begin with a slash")]
+    /// The path does not start with a slash.
+    #[error("the path does not start with a slash")]
     Relative,
     /// A `%` without two hexadecimal digits.
-    #[error("the path has a % that no two hexadecimal digits follow")]
+    #[error("the path has a % that is not followed by two hexadecimal digits")]
     BrokenEncoding,
-    /// A slash, backslash or control character behind percent encoding, a plain backslash or control character, or a query.
+    /// An encoded slash, a plain or encoded backslash or control character, or a query.
     #[error("the path has a backslash, a control character, an encoded slash or a query")]
     Forbidden,
-    /// A character in more bytes than it takes (RFC 3629 section 3), by which old decoders were made to see a slash.
-    #[error("the path has a character in more bytes than it takes")]
+    /// An overlong UTF-8 sequence (RFC 3629 section 3), which old decoders can turn into a slash.
+    #[error("the path has an overlong UTF-8 sequence")]
     Overlong,
     /// A dot segment with parameters (`..;x`), which some applications resolve and others do not.
     #[error("the path has a dot segment with parameters")]
@@ -36,33 +35,36 @@ pub enum RequestPathError {
 }
 
 impl RequestPathError {
-    /// The stable code that logs, metrics and answers share.
+    /// A stable reason code for logs, metrics and responses.
     pub fn reason(self) -> &'static str {
         "bad-path"
     }
 }
 
-/// The path of an HTTP request in its normal form: what rules are compared with, and what is to be forwarded.
+/// A normalized HTTP path. Rules match against this form, and proxies forward it.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct RequestPath {
     text: Box<str>,
-    /// How the most lenient application reads it, where that is not the text without a slash at its end.
+    /// The lenient form, if it differs from `text` without its trailing slash.
     lenient: Option<Box<[u8]>>,
 }
 
 impl RequestPath {
-    /// Brings `path`, which is that of a request without its query, to its normal form (RFC 3986 section 6.2.2):
+    /// Normalizes `path`, given without its query (RFC 3986 section 6.2.2):
     ///
-    /// - percent-encoded letters, digits, `-`, `.`, `_` and `~` are decoded; other encodings stay, in capitals;
-    /// - what must be encoded and is not, is encoded;
-    /// - dot segments are resolved, also those that were encoded; above the root there is nothing;
-    /// - repeated slashes become one; a slash at the end stays.
+    /// - percent-encoded letters, digits, `-`, `.`, `_` and `~` are decoded; other escapes become
+    ///   upper case;
+    /// - characters that require encoding are encoded;
+    /// - dot segments are resolved, including encoded ones, and stop at the root;
+    /// - repeated slashes are merged; a trailing slash is kept.
     ///
-    /// Case, parameters (`;v=1`) and encodings of reserved characters are kept, because they can matter.
+    /// Case, parameters (`;v=1`) and escapes of reserved characters are kept, because they can be
+    /// significant.
     ///
     /// # Errors
-    /// What applications read in different ways: encoded slashes (`%2f`), backslashes and control characters, plain or encoded, broken
-    /// encodings, overlong characters, and dot segments with parameters.
+    /// The path is ambiguous across applications: it has an encoded slash (`%2f`), a plain or
+    /// encoded backslash or control character, a broken escape, an overlong sequence, or a dot
+    /// segment with parameters.
     pub fn parse(path: &str) -> Result<Self, RequestPathError> {
         let rest = path.strip_prefix('/').ok_or(RequestPathError::Relative)?;
         let mut segments: Vec<String> = Vec::new();
@@ -98,8 +100,8 @@ impl RequestPath {
         &self.text
     }
 
-    /// The path as the most lenient application reads it: everything decoded, without parameters, in lower case, without a slash at its
-    /// end.
+    /// The path as the most lenient application reads it: fully decoded, in lower case, without
+    /// parameters or a trailing slash.
     fn lenient_form(&self) -> &[u8] {
         let text = self.text.as_bytes();
         self.lenient.as_deref().unwrap_or_else(|| text.strip_suffix(b"/").unwrap_or(text))
@@ -112,7 +114,7 @@ impl fmt::Display for RequestPath {
     }
 }
 
-/// Letters that mean the same whether they are encoded or not (RFC 3986 section 2.3).
+/// Whether `b` means the same encoded or not (RFC 3986 section 2.3).
 fn is_unreserved(b: u8) -> bool {
     b.is_ascii_alphanumeric() || matches!(b, b'-' | b'.' | b'_' | b'~')
 }
@@ -122,7 +124,8 @@ fn normalize_segment(raw: &str) -> Result<String, RequestPathError> {
     let (mut rest, mut before) = (raw.as_bytes(), 0);
     while let Some((&first, tail)) = rest.split_first() {
         let encoded = first == b'%';
-        let byte = if encoded { hex_pair(tail).ok_or(RequestPathError::BrokenEncoding)? } else { first };
+        let byte =
+            if encoded { hex_pair(tail).ok_or(RequestPathError::BrokenEncoding)? } else { first };
         rest = if encoded { &tail[2..] } else { tail };
         let ends_path = !encoded && matches!(byte, b'?' | b'#');
         if ends_path || byte.is_ascii_control() || matches!(byte, b'/' | b'\\') {
@@ -144,14 +147,14 @@ fn normalize_segment(raw: &str) -> Result<String, RequestPathError> {
     Ok(segment)
 }
 
-/// The byte that the first two letters of `digits` write.
+/// Decodes the first two hexadecimal digits of `digits`.
 fn hex_pair(digits: &[u8]) -> Option<u8> {
     let value = |at: usize| char::from(*digits.get(at)?).to_digit(16);
     u8::try_from(value(0)? * 16 + value(1)?).ok()
 }
 
-/// [`RequestPath::lenient_form`] of the normal form `text`, where it is not `text` without a slash
-/// at its end.
+/// Computes [`RequestPath::lenient_form`] of the normalized `text`. `None` if that is just `text`
+/// without its trailing slash.
 fn lenient(text: &str) -> Option<Box<[u8]>> {
     if !text.bytes().any(|b| b.is_ascii_uppercase() || matches!(b, b'%' | b';')) {
         return None;
@@ -173,8 +176,8 @@ fn lenient(text: &str) -> Option<Box<[u8]>> {
     Some(read.into())
 }
 
-/// Paths as a rule writes them: `/orders` is that one, `/orders/*` all below it, but not `/orders` itself. They are kept in their
-/// normal form.
+/// A normalized path pattern. `/orders` matches exactly; `/orders/*` matches everything below it,
+/// but not `/orders` itself.
 #[derive(Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(try_from = "String", into = "String")]
 pub struct PathPattern {
@@ -183,16 +186,23 @@ pub struct PathPattern {
 }
 
 impl PathPattern {
-    /// Whether it means `path`, letter by letter.
+    /// Whether `path` matches strictly.
     pub fn matches(&self, path: &RequestPath) -> bool {
-        if self.below { path.text.starts_with(&*self.path.text) } else { path.text == self.path.text }
+        if self.below {
+            path.text.starts_with(&*self.path.text)
+        } else {
+            path.text == self.path.text
+        }
     }
 
-    /// Whether some application could take `path` for one that is meant: many pay no attention to case, to parameters, to a slash at
-    /// the end, or to whether a reserved character is encoded. True whenever [`PathPattern::matches`] is.
+    /// Whether some application could treat `path` as a match. Many ignore case, parameters, a
+    /// trailing slash, or the encoding of reserved characters. Always true if
+    /// [`PathPattern::matches`] is.
     pub fn matches_leniently(&self, path: &RequestPath) -> bool {
         let (own, other) = (self.path.lenient_form(), path.lenient_form());
-        other.strip_prefix(own).is_some_and(|rest| rest.is_empty() || (self.below && rest[0] == b'/'))
+        other
+            .strip_prefix(own)
+            .is_some_and(|rest| rest.is_empty() || (self.below && rest[0] == b'/'))
     }
 }
 
@@ -200,8 +210,9 @@ impl FromStr for PathPattern {
     type Err = ParseError;
 
     fn from_str(text: &str) -> Result<Self, ParseError> {
-        const RULE: &str = "write a path of at most 1024 bytes that begins with a slash, without query, at its end /* for all below it, \
-                            for example /v1/orders or /v1/*";
+        const RULE: &str = "expected a path of at most 1024 bytes that starts with a slash and has \
+            no query, optionally ending in /* to match everything below it, for example /v1/orders \
+            or /v1/*";
         let error = || ParseError::new("path", text, RULE);
         let path: Cow<'_, str> =
             if text.ends_with("/*") { text[..text.len() - 1].into() } else { text.into() };
@@ -219,13 +230,14 @@ impl fmt::Display for PathPattern {
     }
 }
 
-/// A method of gRPC, `package.Service/Method`, or all of a service, `package.Service/*`. It is a path (gRPC over HTTP/2).
+/// A gRPC method (`package.Service/Method`) or all methods of a service (`package.Service/*`). It
+/// is matched as an HTTP/2 path.
 #[derive(Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(try_from = "String", into = "String")]
 pub struct GrpcPattern(PathPattern);
 
 impl GrpcPattern {
-    /// The paths of its requests.
+    /// The equivalent path pattern.
     pub fn paths(&self) -> &PathPattern {
         &self.0
     }
@@ -235,9 +247,11 @@ impl FromStr for GrpcPattern {
     type Err = ParseError;
 
     fn from_str(text: &str) -> Result<Self, ParseError> {
-        const RULE: &str = "write package.Service/Method, or package.Service/* for all of its methods";
+        const RULE: &str =
+            "expected package.Service/Method, or package.Service/* for all its methods";
         let word = |word: &str| {
-            !word.is_empty() && word.bytes().all(|b| b.is_ascii_alphanumeric() || matches!(b, b'.' | b'_'))
+            !word.is_empty()
+                && word.bytes().all(|b| b.is_ascii_alphanumeric() || matches!(b, b'.' | b'_'))
         };
         let fits = text.split_once('/').is_some_and(|(service, method)| {
             word(service)

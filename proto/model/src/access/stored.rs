@@ -1,13 +1,14 @@
-//! The form of a policy where the format does not say what it holds, as in the registry's log and in messages.
+//! The encoding of a policy in formats that are not self-describing: the registry log and wire
+//! messages.
 //!
-//! Fields have only their place there. Issuers of tokens came after the first policies were written, so a policy without any is written as
-//! it was then, and one with some says so where its mode stands. The keys of an issuer are one text, which was a key set before there were
-//! URIs: whoever knows none finds a set that cannot be read, and believes no token.
+//! Fields are positional there. For compatibility with releases without token issuers, issuers are
+//! stored in extra variants of the mode. An issuer's keys are a single string: a release without
+//! URI support reads a URI as an invalid key set and trusts no token.
 
 use super::issuer::Audiences;
 use super::{
-    AccessList, AccessMode, AccessPolicy, AccessPolicyFields, AccessRuleList, AccessTarget, IssuerKeys,
-    TokenIssuer, TokenIssuerList, TokenParty,
+    AccessList, AccessMode, AccessPolicy, AccessPolicyFields, AccessRuleList, AccessTarget,
+    IssuerKeys, TokenIssuer, TokenIssuerList, TokenParty,
 };
 use serde::de::Error;
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
@@ -19,7 +20,7 @@ struct StoredPolicy {
     rules: AccessRuleList,
 }
 
-/// The mode, and whom the policy believes. The first two are [`AccessMode`].
+/// The mode and the trusted issuers. The first two variants match [`AccessMode`].
 #[derive(Serialize, Deserialize)]
 enum StoredAccessMode {
     Enforce,

@@ -40,9 +40,18 @@ fn names_and_patterns_have_one_form() {
             ("spiffe://iad.mesh/ns/shop/sa/web", "spiffe://iad.mesh/ns/shop/sa/web"),
             ("spiffe://iad.mesh/*", "spiffe://iad.mesh/*"),
         ],
-        &["spiffe://iad.mesh/ns/*/sa/web", "spiffe://*/x", "iad.mesh", "*", &format!("spiffe://a/{long}")],
+        &[
+            "spiffe://iad.mesh/ns/*/sa/web",
+            "spiffe://*/x",
+            "iad.mesh",
+            "*",
+            &format!("spiffe://a/{long}"),
+        ],
     );
-    reads::<AccessPort>(&[("80", "80"), ("53/udp", "53/udp")], &["0", "80/http", "+80", "", "65536", "/udp"]);
+    reads::<AccessPort>(
+        &[("80", "80"), ("53/udp", "53/udp")],
+        &["0", "80/http", "+80", "", "65536", "/udp"],
+    );
     reads::<MethodName>(&[("GET", "GET"), ("M-SEARCH", "M-SEARCH")], &["get", "", "G T", &long]);
     reads::<AccessHostPattern>(
         &[("Pay.Example.org", "pay.example.org"), ("*.example.org", "*.example.org")],
@@ -57,12 +66,17 @@ fn names_and_patterns_have_one_form() {
         &["shop.Pay", "/shop.Pay/Charge", "shop.Pay/", "*/Charge", "../x", "a/b/c", "a/b.c"],
     );
     reads::<AccessHeaderName>(&[("X-Tenant", "x-tenant")], &["", "a b", "Host", "ä", &long]);
-    let claims = ["https://x/groups", "a.b", "realm_access[roles]", "kubernetes.io[serviceaccount][name]"];
+    let claims =
+        ["https://x/groups", "a.b", "realm_access[roles]", "kubernetes.io[serviceaccount][name]"];
     reads::<ClaimName>(
         &claims.map(|name| (name, name)),
-        &["", "a\nb", "a[", "a[]", "a]", "[a][b]", "a[b]c", "a[b", "a[b]]", "a[b][]", "a[[b]]", &long],
+        &[
+            "", "a\nb", "a[", "a[]", "a]", "[a][b]", "a[b]c", "a[b", "a[b]]", "a[b][]", "a[[b]]",
+            &long,
+        ],
     );
-    let uris = ["https://a/keys", "https://a.org:8443", "https://[::1]/a?b=c%20&d", "https://[::1]:9/"];
+    let uris =
+        ["https://a/keys", "https://a.org:8443", "https://[::1]/a?b=c%20&d", "https://[::1]:9/"];
     reads::<JwksUri>(
         &uris.map(|uri| (uri, uri)),
         &[
@@ -77,7 +91,10 @@ fn names_and_patterns_have_one_form() {
             "https://a/#b",
         ],
     );
-    reads::<JwksUri>(&[], &["https://a:0/", "https://me@a/", "https://a?b", &format!("https://a/{long}")]);
+    reads::<JwksUri>(
+        &[],
+        &["https://a:0/", "https://me@a/", "https://a?b", &format!("https://a/{long}")],
+    );
     reads::<ValuePattern>(&[("*", "*"), ("a b", "a b")], &["", "a\u{0}", &long]);
 }
 
@@ -93,9 +110,13 @@ fn a_document_reads_as_it_is_written() {
         "rules": [{
             "action": "allow",
             "from": [{
-                "spiffeId": null, "trustDomain": "*.mesh", "cluster": "iad", "namespace": "shop", "serviceAccount": "web-*"
+                "spiffeId": null, "trustDomain": "*.mesh", "cluster": "iad", "namespace": "shop",
+                "serviceAccount": "web-*"
             }],
-            "to": [{ "ports": [80, "53/udp"], "hosts": ["pay.org"], "methods": ["GET"], "paths": ["/v1/*"], "grpc": null }],
+            "to": [{
+                "ports": [80, "53/udp"], "hosts": ["pay.org"], "methods": ["GET"],
+                "paths": ["/v1/*"], "grpc": null
+            }],
             "when": { "claims": { "groups": ["admin"] }, "headers": { "x-tenant": ["a", "b"] } },
         }],
     });
@@ -114,29 +135,36 @@ fn what_says_nothing_or_too_much_is_refused() {
         (json!({}), "action"),
         (json!({ "action": "log" }), "log"),
         (json!({ "action": "allow", "form": [] }), "form"),
-        (json!({ "action": "allow", "from": [] }), "leave it out"),
-        (json!({ "action": "allow", "from": [{}] }), "names nobody"),
-        (json!({ "action": "allow", "to": [{}] }), "names nothing"),
-        (json!({ "action": "allow", "to": [{ "ports": [] }] }), "leave it out"),
-        (json!({ "action": "allow", "when": {} }), "there is none"),
-        (json!({ "action": "allow", "when": { "claims": { "a": [] } } }), "leave it out"),
+        (json!({ "action": "allow", "from": [] }), "omit it"),
+        (json!({ "action": "allow", "from": [{}] }), "it is empty: set spiffeId"),
+        (json!({ "action": "allow", "to": [{}] }), "it is empty: set ports"),
+        (json!({ "action": "allow", "to": [{ "ports": [] }] }), "omit it"),
+        (json!({ "action": "allow", "when": {} }), "they are empty"),
+        (json!({ "action": "allow", "when": { "claims": { "a": [] } } }), "omit it"),
         (json!({ "action": "allow", "when": { "claims": { "a": many(65) } } }), "too long"),
         (json!({ "action": "allow", "from": vec![json!({ "cluster": "a" }); 65] }), "too long"),
-        (json!({ "action": "allow", "when": { "claims": { "a": many(40), "b": many(40) } } }), "16384"),
+        (
+            json!({ "action": "allow", "when": { "claims": { "a": many(40), "b": many(40) } } }),
+            "16384",
+        ),
     ];
     for (value, expected) in rows {
         let error = rule(value.clone()).expect_err(&value.to_string());
         assert!(error.contains(expected), "{error}");
     }
     let rules = vec![json!({ "action": "deny" }); AccessPolicy::MAX_RULES + 1];
-    assert!(policy(json!({ "service": "pay.shop", "rules": rules })).unwrap_err().contains("too long"));
+    assert!(
+        policy(json!({ "service": "pay.shop", "rules": rules })).unwrap_err().contains("too long")
+    );
 }
 
 #[test]
 fn a_policy_says_whose_tokens_it_believes() {
-    let issuer = |name: &str, jwks: Value| json!({ "issuer": name, "audiences": ["pay"], "jwks": jwks });
-    let believing =
-        |jwt: Value| policy(json!({ "service": "pay.shop", "mode": "enforce", "jwt": jwt, "rules": [] }));
+    let issuer =
+        |name: &str, jwks: Value| json!({ "issuer": name, "audiences": ["pay"], "jwks": jwks });
+    let believing = |jwt: Value| {
+        policy(json!({ "service": "pay.shop", "mode": "enforce", "jwt": jwt, "rules": [] }))
+    };
     let written = json!([issuer("https://a", json!(r#"{"keys":[]}"#))]);
     let read = believing(written.clone()).unwrap();
     assert_eq!(read.issuers()[0].issuer.as_str(), "https://a");
@@ -144,7 +172,8 @@ fn a_policy_says_whose_tokens_it_believes() {
     // a key set is JSON, and so may stand in a document as it is
     assert_eq!(believing(json!([issuer("https://a", json!({ "keys": [] }))])).unwrap(), read);
 
-    let published = json!([{ "issuer": "https://a", "audiences": null, "jwksUri": "https://a/keys" }]);
+    let published =
+        json!([{ "issuer": "https://a", "audiences": null, "jwksUri": "https://a/keys" }]);
     let read = believing(published.clone()).unwrap();
     assert_eq!(serde_json::to_value(&read).unwrap()["jwt"], published);
     let IssuerKeys::Published(uri) = &read.issuers()[0].keys else { panic!("{read:?}") };
@@ -159,9 +188,9 @@ fn a_policy_says_whose_tokens_it_believes() {
         (json!([issuer("", keys(1))]), "256"),
         (json!([{ "issuer": "a" }]), "jwksUri"),
         (json!([{ "issuer": "a", "jwks": "x", "jwksUri": "https://a" }]), "not both"),
-        (json!([{ "issuer": "a", "jwks": "https://a" }]), "write it as jwksUri"),
+        (json!([{ "issuer": "a", "jwks": "https://a" }]), "put it in jwksUri"),
         (json!([{ "issuer": "a", "jwksUri": "http://a/keys" }]), "https://HOST/PATH"),
-        (json!([{ "issuer": "a", "jwks": "x", "audiences": [] }]), "leave it out"),
+        (json!([{ "issuer": "a", "jwks": "x", "audiences": [] }]), "omit it"),
         (json!(vec![issuer("a", keys(1)); AccessPolicy::MAX_ISSUERS + 1]), "too long"),
     ];
     for (jwt, expected) in rows {
@@ -172,18 +201,28 @@ fn a_policy_says_whose_tokens_it_believes() {
 
 proptest! {
     #[test]
-    fn a_normal_path_stays_as_it_is(path in "/([a-cA-C.;%/=?\\\\é]|%2[eEfF5]|%4[1z]|%c[03]|%5c|%a9|\\.\\.){0,12}") {
+    fn a_normal_path_stays_as_it_is(
+        path in "/([a-cA-C.;%/=?\\\\é]|%2[eEfF5]|%4[1z]|%c[03]|%5c|%a9|\\.\\.){0,12}"
+    ) {
         if let Ok(once) = RequestPath::parse(&path) {
             let text = once.as_str();
             prop_assert_eq!(&RequestPath::parse(text).unwrap(), &once);
-            prop_assert!(text.starts_with('/') && text.is_ascii() && !text.contains("//"), "{}", text);
+            prop_assert!(
+                text.starts_with('/') && text.is_ascii() && !text.contains("//"),
+                "{}", text
+            );
             prop_assert!(!text.split('/').any(|segment| matches!(segment, "." | "..")), "{}", text);
-            prop_assert!(!text.contains(['\\', '?', '#']) && !text.contains("%2F") && !text.contains("%2E"), "{}", text);
+            prop_assert!(
+                !text.contains(['\\', '?', '#']) && !text.contains("%2F") && !text.contains("%2E"),
+                "{}", text
+            );
         }
     }
 
     #[test]
-    fn what_matches_resembles(pattern in "(/[ab;%]{0,2}){1,3}(/\\*)?", path in "(/([abA;]|%41){0,2}){1,4}") {
+    fn what_matches_resembles(
+        pattern in "(/[ab;%]{0,2}){1,3}(/\\*)?", path in "(/([abA;]|%41){0,2}){1,4}"
+    ) {
         if let (Ok(pattern), Ok(path)) = (pattern.parse::<PathPattern>(), RequestPath::parse(&path)) {
             prop_assert!(!pattern.matches(&path) || pattern.matches_leniently(&path));
         }

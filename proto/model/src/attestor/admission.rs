@@ -1,4 +1,4 @@
-//! Who may join by an attestor, and what they may serve.
+//! An attestor's `allow` entries: who may join and what they may serve.
 
 use super::ClaimValue;
 use crate::route::BoundedVec;
@@ -7,29 +7,30 @@ use serde::de::Error as _;
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 use std::fmt;
 
-/// What of an instance a platform says, by the names that entries of `allow` have for it.
+/// The attested attributes of an instance, keyed by selector name.
 pub type InstanceAttributes = Vec<(&'static str, String)>;
 
-/// Who may join, and what they may serve: service accounts of Kubernetes, or instances of a cloud.
+/// Allows Kubernetes service accounts or cloud instances to join and serve services.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Admission {
-    /// What an instance has to be; nothing for Kubernetes.
+    /// The attributes that an instance must have. Empty for Kubernetes.
     pub(super) selectors: Vec<(&'static str, ClaimValue)>,
-    /// The namespace of their identity.
+    /// The namespace of the identity.
     pub namespace: Label,
-    /// The service account of their identity; without it, every one of the namespace.
+    /// The service account of the identity. If unset, any account in the namespace.
     pub service_account: Option<Label>,
-    /// The services that they may serve, of whatever namespace; without it, all of their own.
+    /// The services that may be served, in any namespace. If unset, all services in the identity's
+    /// namespace.
     pub services: Option<BoundedVec<ServiceName, 0, 64>>,
 }
 
 impl Admission {
-    /// Whether workloads of `account` in `namespace` are meant.
     pub(super) fn matches_account(&self, namespace: &Label, account: &Label) -> bool {
-        self.namespace == *namespace && self.service_account.as_ref().is_none_or(|named| named == account)
+        self.namespace == *namespace
+            && self.service_account.as_ref().is_none_or(|named| named == account)
     }
 
-    /// Whether they may serve `service`.
+    /// Whether this entry allows serving `service`.
     pub fn may_serve(&self, service: &ServiceName) -> bool {
         match &self.services {
             None => *service.namespace() == self.namespace,
@@ -37,8 +38,8 @@ impl Admission {
         }
     }
 
-    /// Whether an instance is meant that `terms` describe. Azure writes its names in changing case,
-    /// and no cloud has two that differ by it alone.
+    /// Whether an instance with these attributes matches. Ignores case: Azure is inconsistent about
+    /// it, and no cloud has names that differ only by case.
     pub(super) fn matches_instance(&self, selectors: &InstanceAttributes) -> bool {
         let is = |(name, wanted): &(&str, ClaimValue)| {
             selectors
@@ -49,7 +50,7 @@ impl Admission {
     }
 }
 
-/// The same, as documents have it.
+/// The document form of an [`Admission`].
 #[derive(Default, Serialize, Deserialize)]
 #[serde(deny_unknown_fields, rename_all = "camelCase", default)]
 struct AdmissionFields {
@@ -84,7 +85,7 @@ struct AdmissionFields {
 }
 
 impl AdmissionFields {
-    /// What they say of instances, but for the service account.
+    /// The instance selectors, except for the service account.
     fn selectors(&mut self) -> [(&'static str, &mut Option<ClaimValue>); 10] {
         [
             ("tenancy", &mut self.tenancy),
@@ -104,13 +105,14 @@ impl AdmissionFields {
 impl<'de> Deserialize<'de> for Admission {
     fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
         let mut fields = AdmissionFields::deserialize(deserializer)?;
-        let named = fields.selectors().into_iter().filter_map(|(name, value)| Some((name, value.take()?)));
+        let named =
+            fields.selectors().into_iter().filter_map(|(name, value)| Some((name, value.take()?)));
         let mut selectors: Vec<(&'static str, ClaimValue)> = named.collect();
         let services = fields.services;
         if let Some(AdmissionIdentity { namespace, account }) = fields.identity {
             if fields.namespace.is_some() {
                 return Err(D::Error::custom(
-                    "namespace is for Kubernetes: identity says who an instance is",
+                    "namespace is only for Kubernetes: use identity for cloud instances",
                 ));
             }
             if let Some(account) = fields.service_account {
@@ -119,7 +121,8 @@ impl<'de> Deserialize<'de> for Admission {
             }
             if selectors.is_empty() {
                 return Err(D::Error::custom(
-                    "say which instances have the identity, by tenancy, account, project or subscription",
+                    "select the instances that get this identity with tenancy, account, project or \
+                     subscription",
                 ));
             }
             return Ok(Self { selectors, namespace, service_account: Some(account), services });
@@ -139,11 +142,14 @@ impl<'de> Deserialize<'de> for Admission {
 
 impl Serialize for Admission {
     fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
-        let mut fields = AdmissionFields { services: self.services.clone(), ..AdmissionFields::default() };
+        let mut fields =
+            AdmissionFields { services: self.services.clone(), ..AdmissionFields::default() };
         match &self.service_account {
             Some(account) if !self.selectors.is_empty() => {
-                fields.identity =
-                    Some(AdmissionIdentity { namespace: self.namespace.clone(), account: account.clone() });
+                fields.identity = Some(AdmissionIdentity {
+                    namespace: self.namespace.clone(),
+                    account: account.clone(),
+                });
                 let term = |name: &str| self.selectors.iter().find(|(known, _)| *known == name);
                 fields.service_account =
                     term("serviceAccount").map(|(_, email)| AdmissionAccount::Email(email.clone()));
@@ -160,7 +166,7 @@ impl Serialize for Admission {
     }
 }
 
-/// A service account: of Kubernetes by its name, of Google Cloud by its address.
+/// A Kubernetes service account name, or a Google Cloud service account email.
 #[derive(Clone, Serialize, Deserialize)]
 #[serde(try_from = "String", into = "String")]
 enum AdmissionAccount {
@@ -172,7 +178,11 @@ impl TryFrom<String> for AdmissionAccount {
     type Error = ParseError;
 
     fn try_from(text: String) -> Result<Self, ParseError> {
-        if text.contains('@') { text.try_into().map(Self::Email) } else { text.parse().map(Self::Name) }
+        if text.contains('@') {
+            text.try_into().map(Self::Email)
+        } else {
+            text.parse().map(Self::Name)
+        }
     }
 }
 
@@ -185,7 +195,7 @@ impl From<AdmissionAccount> for String {
     }
 }
 
-/// An identity of the mesh without its trust domain: `NAMESPACE/ACCOUNT`.
+/// A mesh identity without its trust domain: `NAMESPACE/ACCOUNT`.
 #[derive(Clone, Serialize, Deserialize)]
 #[serde(try_from = "String", into = "String")]
 struct AdmissionIdentity {
@@ -200,7 +210,9 @@ impl TryFrom<String> for AdmissionIdentity {
         let parts = text.split_once('/').and_then(|(namespace, account)| {
             Some(Self { namespace: namespace.parse().ok()?, account: account.parse().ok()? })
         });
-        parts.ok_or_else(|| ParseError::new("identity", &text, "write NAMESPACE/ACCOUNT, such as shop/web"))
+        parts.ok_or_else(|| {
+            ParseError::new("identity", &text, "expected NAMESPACE/ACCOUNT, such as shop/web")
+        })
     }
 }
 

@@ -1,11 +1,11 @@
-//! A value of a token's claim, or of another thing that a platform signs.
+//! The value of a token claim or other attested attribute.
 
 use crate::ParseError;
 use serde::{Deserialize, Serialize};
 use std::fmt;
 use std::str::FromStr;
 
-/// 1 to 512 visible characters of ASCII, such as a URL.
+/// 1 to 512 visible ASCII characters, such as a URL.
 #[derive(Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(try_from = "String", into = "String")]
 pub struct ClaimValue(String);
@@ -13,7 +13,7 @@ pub struct ClaimValue(String);
 impl ClaimValue {
     const MAX_LEN: usize = 512;
 
-    /// It as text.
+    /// The value as text.
     pub fn as_str(&self) -> &str {
         &self.0
     }
@@ -23,10 +23,12 @@ impl TryFrom<String> for ClaimValue {
     type Error = ParseError;
 
     fn try_from(text: String) -> Result<Self, ParseError> {
-        if (1..=Self::MAX_LEN).contains(&text.len()) && text.bytes().all(|byte| byte.is_ascii_graphic()) {
+        if (1..=Self::MAX_LEN).contains(&text.len())
+            && text.bytes().all(|byte| byte.is_ascii_graphic())
+        {
             Ok(Self(text))
         } else {
-            Err(ParseError::new("claim", &text, "write 1 to 512 characters of ASCII without spaces"))
+            Err(ParseError::new("claim", &text, "use 1 to 512 ASCII characters without spaces"))
         }
     }
 }

@@ -5,19 +5,19 @@ use crate::{JwksUri, ParseError};
 use serde::de::Error;
 use serde::{Deserialize, Deserializer, Serialize};
 
-/// Somebody who signs tokens about workloads or instances.
+/// An issuer of workload or instance tokens.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
 #[serde(into = "PlatformIssuerFields")]
 pub struct PlatformIssuer {
-    /// The tokens' `iss`, letter by letter.
+    /// The exact value required in `iss`.
     pub issuer: ClaimValue,
-    /// What must be among the tokens' `aud`.
+    /// The value that `aud` must contain.
     pub audience: ClaimValue,
-    /// The public keys that sign them.
+    /// The issuer's public keys.
     pub keys: PlatformKeys,
 }
 
-/// The same, as documents have it.
+/// The document form of a [`PlatformIssuer`].
 #[derive(Serialize, Deserialize)]
 #[serde(deny_unknown_fields, rename_all = "camelCase")]
 struct PlatformIssuerFields {
@@ -32,22 +32,29 @@ struct PlatformIssuerFields {
 }
 
 impl PlatformIssuer {
-    /// The audience of Kubernetes and Google Cloud unless another one is given.
+    /// The default audience for Kubernetes and Google Cloud.
     pub const AUDIENCE: &str = "causeway";
-    /// The same for Azure, which signs tokens for the URIs of registered applications only.
+    /// The default audience for Azure, which only issues tokens for the URIs of registered
+    /// applications.
     pub const AZURE_AUDIENCE: &str = "api://causeway";
-    /// Who signs the tokens of instances of Google Cloud.
+    /// The issuer of Google Cloud instance tokens.
     const GOOGLE: &str = "https://accounts.google.com";
 
-    pub(super) fn kubernetes<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Option<Self>, D::Error> {
+    pub(super) fn kubernetes<'de, D: Deserializer<'de>>(
+        deserializer: D,
+    ) -> Result<Option<Self>, D::Error> {
         Self::read(deserializer, None, Self::AUDIENCE)
     }
 
-    pub(super) fn gcp<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Option<Self>, D::Error> {
+    pub(super) fn gcp<'de, D: Deserializer<'de>>(
+        deserializer: D,
+    ) -> Result<Option<Self>, D::Error> {
         Self::read(deserializer, Some(Self::GOOGLE), Self::AUDIENCE)
     }
 
-    pub(super) fn azure<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Option<Self>, D::Error> {
+    pub(super) fn azure<'de, D: Deserializer<'de>>(
+        deserializer: D,
+    ) -> Result<Option<Self>, D::Error> {
         Self::read(deserializer, None, Self::AZURE_AUDIENCE)
     }
 
@@ -64,8 +71,12 @@ impl PlatformIssuer {
             (None, None) => return Err(D::Error::missing_field("issuer")),
         };
         let audience = fields.audience.map_or_else(|| usual(audience), Ok)?;
-        let keys: Result<_, ParseError> =
-            PlatformKeys::from_fields(&issuer, fields.jwks, fields.jwks_uri, fields.certificate_authority);
+        let keys: Result<_, ParseError> = PlatformKeys::from_fields(
+            &issuer,
+            fields.jwks,
+            fields.jwks_uri,
+            fields.certificate_authority,
+        );
         Ok(Some(Self { issuer, audience, keys: keys.map_err(D::Error::custom)? }))
     }
 }
@@ -80,9 +91,15 @@ impl From<PlatformIssuer> for PlatformIssuerFields {
             source.map_or((None, None), |source| (Some(source.location), source.authority));
         let jwks_uri = match place {
             Some(KeyLocation::Keys(uri)) => Some(uri),
-            // it follows from the issuer
+            // The discovery URI is derived from the issuer.
             Some(KeyLocation::Discovery { .. }) | None => None,
         };
-        Self { issuer: Some(issuer), audience: Some(audience), jwks, jwks_uri, certificate_authority }
+        Self {
+            issuer: Some(issuer),
+            audience: Some(audience),
+            jwks,
+            jwks_uri,
+            certificate_authority,
+        }
     }
 }

@@ -1,4 +1,4 @@
-//! The public keys of a platform that issues tokens: as an attestor has them, or where the platform publishes them.
+//! A platform's token signing keys: inline in the attestor, or published by the platform.
 
 use super::ClaimValue;
 use crate::{JwksUri, ParseError};
@@ -8,49 +8,51 @@ use serde_json::Value;
 use std::fmt;
 use std::str::FromStr;
 
-/// Where the keys of a platform are to be had.
+/// The source of a platform's keys.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum PlatformKeys {
-    /// In the attestor.
+    /// Inline in the attestor.
     Inline(PublicKeys),
-    /// At the platform, which may change them.
+    /// Published by the platform, which may rotate them.
     Published(KeySource),
 }
 
-/// A place where keys are published, and how its server is known.
+/// Where keys are published, and how to verify that server.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct KeySource {
-    /// The place.
+    /// Where to fetch the keys.
     pub location: KeyLocation,
-    /// The CAs of its server; without them, it is one that the machine trusts.
+    /// The server's CAs. If unset, the system roots are used.
     pub authority: Option<PemCertificates>,
 }
 
-/// What is published at a place.
+/// How to locate a key set.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum KeyLocation {
-    /// The keys.
+    /// The URI of the key set itself.
     Keys(JwksUri),
-    /// What an issuer says of itself, the place of its keys among it (OpenID Connect Discovery 1.0, section 4).
+    /// The issuer's discovery document, which contains the key set's URI (OpenID Connect Discovery
+    /// 1.0, section 4).
     Discovery {
-        /// Where that is.
+        /// The URI of the discovery document.
         uri: JwksUri,
-        /// The issuer that it has to name.
+        /// The issuer that the document must name.
         issuer: String,
     },
 }
 
 impl KeyLocation {
-    /// Where `issuer` says where its keys are.
+    /// The location of the discovery document of `issuer`.
     fn discovery(issuer: &ClaimValue) -> Result<Self, ParseError> {
-        const RULE: &str = "say which keys sign its tokens: give jwksUri, or the keys as jwks; only an issuer that is an https:// address \
-                            is asked for them";
-        let location = format!("{}/.well-known/openid-configuration", issuer.as_str().trim_end_matches('/'));
+        const RULE: &str = "its signing keys are missing: set jwksUri or jwks; keys are only \
+            discovered for an issuer that is an https:// URL";
+        let location =
+            format!("{}/.well-known/openid-configuration", issuer.as_str().trim_end_matches('/'));
         let uri = location.parse().map_err(|_| ParseError::new("issuer", issuer.as_str(), RULE))?;
         Ok(Self::Discovery { uri, issuer: issuer.to_string() })
     }
 
-    /// The address that is asked first.
+    /// The first URI to fetch.
     pub fn uri(&self) -> &JwksUri {
         match self {
             Self::Keys(uri) | Self::Discovery { uri, .. } => uri,
@@ -59,7 +61,7 @@ impl KeyLocation {
 }
 
 impl PlatformKeys {
-    /// Those of `issuer`, by the fields that documents have for that.
+    /// Builds the key source of `issuer` from the document fields.
     pub(super) fn from_fields(
         issuer: &ClaimValue,
         inline: Option<PublicKeys>,
@@ -68,9 +70,9 @@ impl PlatformKeys {
     ) -> Result<Self, ParseError> {
         let error = |rule| Err(ParseError::new("issuer", issuer.as_str(), rule));
         let location = match (inline, uri) {
-            (Some(_), Some(_)) => return error("give either jwks or jwksUri, not both"),
+            (Some(_), Some(_)) => return error("set either jwks or jwksUri, not both"),
             (Some(_), None) if authority.is_some() => {
-                return error("nobody is asked for the keys in jwks: leave certificateAuthority out");
+                return error("the keys in jwks are not fetched: remove certificateAuthority");
             }
             (Some(keys), None) => return Ok(Self::Inline(keys)),
             (None, Some(uri)) => KeyLocation::Keys(uri),
@@ -80,13 +82,14 @@ impl PlatformKeys {
     }
 }
 
-/// A JSON Web Key Set (RFC 7517, section 5): a mapping, or its text. Whether its keys can be used is not looked at here.
+/// A JSON Web Key Set (RFC 7517, section 5), written as a mapping or as text. Its keys are not
+/// validated here.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
 #[serde(transparent)]
 pub struct PublicKeys(Value);
 
 impl PublicKeys {
-    /// It as a mapping.
+    /// The key set as a JSON value.
     pub fn as_value(&self) -> &Value {
         &self.0
     }
@@ -94,16 +97,23 @@ impl PublicKeys {
 
 impl<'de> Deserialize<'de> for PublicKeys {
     fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
-        const RULE: &str = "write a JSON Web Key Set, a mapping with the field keys: what `kubectl get --raw /openid/v1/jwks` prints";
+        const RULE: &str = "expected a JSON Web Key Set, a mapping with the field keys, as printed \
+            by `kubectl get --raw /openid/v1/jwks`";
         let set = match Value::deserialize(deserializer)? {
-            Value::String(text) => serde_json::from_str(&text).map_err(|_| D::Error::custom(RULE))?,
+            Value::String(text) => {
+                serde_json::from_str(&text).map_err(|_| D::Error::custom(RULE))?
+            }
             other => other,
         };
-        if set.get("keys").is_some_and(Value::is_array) { Ok(Self(set)) } else { Err(D::Error::custom(RULE)) }
+        if set.get("keys").is_some_and(Value::is_array) {
+            Ok(Self(set))
+        } else {
+            Err(D::Error::custom(RULE))
+        }
     }
 }
 
-/// Certificates in PEM (RFC 7468), as text. Whether they can be read is not looked at here.
+/// PEM certificates (RFC 7468) as text. They are not parsed here.
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 #[serde(try_from = "String", into = "String")]
 pub struct PemCertificates(Box<str>);
@@ -111,7 +121,7 @@ pub struct PemCertificates(Box<str>);
 impl PemCertificates {
     const MAX_LEN: usize = 32 * 1024;
 
-    /// They as text.
+    /// The PEM text.
     pub fn as_str(&self) -> &str {
         &self.0
     }
@@ -121,7 +131,8 @@ impl FromStr for PemCertificates {
     type Err = ParseError;
 
     fn from_str(text: &str) -> Result<Self, ParseError> {
-        const RULE: &str = "write the certificates of the CA as PEM, at most 32768 bytes that begin with -----BEGIN CERTIFICATE-----";
+        const RULE: &str = "expected the CA certificates as PEM, at most 32768 bytes, starting \
+            with -----BEGIN CERTIFICATE-----";
         let text = text.trim();
         if text.len() > Self::MAX_LEN || !text.contains("-----BEGIN CERTIFICATE-----") {
             return Err(ParseError::new("certificateAuthority", text, RULE));
@@ -159,7 +170,8 @@ mod tests {
     const PEM: &str = "-----BEGIN CERTIFICATE-----\nAA==\n-----END CERTIFICATE-----";
 
     fn read(kubernetes: &Value) -> Result<Attestor, String> {
-        serde_json::from_value(json!({ "kubernetes": kubernetes })).map_err(|error| error.to_string())
+        serde_json::from_value(json!({ "kubernetes": kubernetes }))
+            .map_err(|error| error.to_string())
     }
 
     #[test]
@@ -193,7 +205,7 @@ mod tests {
             (json!({ "issuer": "x", "jwks": { "keys": [] }, "jwksUri": "https://a/" }), "not both"),
             (
                 json!({ "issuer": "x", "jwks": { "keys": [] }, "certificateAuthority": PEM }),
-                "leave certificateAuthority out",
+                "remove certificateAuthority",
             ),
             (json!({ "issuer": "https://a", "certificateAuthority": "/etc/ca.pem" }), "PEM"),
             (json!({ "issuer": "https://a", "jwksUri": "http://a/" }), "https://HOST/PATH"),

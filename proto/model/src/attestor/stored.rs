@@ -1,17 +1,16 @@
-//! Attestors in the registry's log and snapshots, where gateways of earlier releases read them,
-//! too.
+//! Backward-compatible encoding of attestors in the registry log and snapshots.
 //!
-//! Those know Kubernetes clusters whose keys are written, and nothing else. They find a cluster
-//! without keys, by which nobody joins, that admits the same identities: so every replica decides
-//! alike on who was admitted by a newer gateway.
+//! Earlier releases support only Kubernetes attestors with inline keys. They see any other attestor
+//! as a Kubernetes attestor without keys: no one can join through it, but it admits the same
+//! identities. All replicas therefore agree on workloads that a newer gateway admitted.
 
 use super::Attestor;
 use serde_json::{Map, Value, json};
 
-/// The fields of a Kubernetes cluster that releases before published keys do not know.
+/// The Kubernetes fields that are unknown to releases without published keys.
 const PUBLISHED_KEY_FIELDS: [&str; 2] = ["jwksUri", "certificateAuthority"];
 
-/// `document`, which is that of `attestor`, as it is stored.
+/// Converts `document`, the JSON of `attestor`, to its stored form.
 pub(super) fn to_stored(mut document: Value, attestor: &Attestor) -> Value {
     let Some(kubernetes) = document.get_mut("kubernetes").and_then(Value::as_object_mut) else {
         let admission = |admission: &super::Admission| {
@@ -37,10 +36,12 @@ pub(super) fn to_stored(mut document: Value, attestor: &Attestor) -> Value {
     document
 }
 
-/// The document that [`to_stored`] was given. A set without keys is refused where an attestor is
-/// applied, so none that was written looks like this.
+/// The inverse of [`to_stored`]. Empty key sets are refused when an attestor is applied, so a real
+/// attestor cannot be mistaken for this encoding.
 pub(super) fn from_stored(mut stored: Value) -> Value {
-    let Some(kubernetes) = stored.get_mut("kubernetes").and_then(Value::as_object_mut) else { return stored };
+    let Some(kubernetes) = stored.get_mut("kubernetes").and_then(Value::as_object_mut) else {
+        return stored;
+    };
     let Some(Value::Object(keys)) = kubernetes.get_mut("jwks") else { return stored };
     if keys.get("keys") != Some(&json!([])) {
         return stored;

@@ -55,10 +55,20 @@ fn keys_may_be_written_as_text() {
 fn what_is_left_out_has_its_default() {
     let allow = |term: &str| json!([{ term: "a", "identity": "shop/web" }]);
     for (spec, issuer, audience) in [
-        (json!({ "kubernetes": { "issuer": "https://k8s.example" } }), "https://k8s.example", "causeway"),
-        (json!({ "gcp": {}, "allow": allow("project") }), "https://accounts.google.com", "causeway"),
         (
-            json!({ "azure": { "issuer": "https://sts.windows.net/t/" }, "allow": allow("subscription") }),
+            json!({ "kubernetes": { "issuer": "https://k8s.example" } }),
+            "https://k8s.example",
+            "causeway",
+        ),
+        (
+            json!({ "gcp": {}, "allow": allow("project") }),
+            "https://accounts.google.com",
+            "causeway",
+        ),
+        (
+            json!({
+                "azure": { "issuer": "https://sts.windows.net/t/" }, "allow": allow("subscription")
+            }),
             "https://sts.windows.net/t/",
             "api://causeway",
         ),
@@ -89,7 +99,9 @@ fn instances_are_selected_by_what_their_cloud_says_of_them() {
     let named = |tenancy: &str, compartment: &str, instance: &str| {
         let terms = [("tenancy", tenancy), ("compartment", compartment), ("instance", instance)];
         let terms: InstanceAttributes = terms.map(|(name, value)| (name, value.to_owned())).into();
-        let found = document.instance_admissions(&terms).map(|found| found.service_account.clone().unwrap());
+        let found = document
+            .instance_admissions(&terms)
+            .map(|found| found.service_account.clone().unwrap());
         found.map(|account| account.to_string()).collect::<Vec<_>>()
     };
     assert_eq!(named("t", "c", "i"), ["web", "pay"]);
@@ -98,13 +110,16 @@ fn instances_are_selected_by_what_their_cloud_says_of_them() {
     // what the platform does not say is no match
     assert_eq!(document.instance_admissions(&vec![("tenancy", "t".to_owned())]).count(), 0);
     assert_eq!(attestor(&Value::Null).instance_admissions(&Vec::new()).count(), 0);
-    assert_eq!(attestor(&json!([{ "namespace": "shop" }])).instance_admissions(&Vec::new()).count(), 0);
+    assert_eq!(
+        attestor(&json!([{ "namespace": "shop" }])).instance_admissions(&Vec::new()).count(),
+        0
+    );
 }
 
 #[test]
 fn what_lets_in_other_customers_or_says_nothing_is_refused() {
     for (allow, part) in [
-        (json!(null), "say in allow which instances of oci may join"),
+        (json!(null), "allow is required: list which oci instances may join"),
         (json!([{ "compartment": "c", "identity": "shop/web" }]), "allow[0] needs tenancy"),
         (
             json!([{ "tenancy": "t", "region": "r", "identity": "shop/web" }]),
@@ -112,10 +127,13 @@ fn what_lets_in_other_customers_or_says_nothing_is_refused() {
         ),
         (json!([{ "tenancy": "t" }]), "missing field `identity`"),
         (json!([{ "tenancy": "t", "identity": "web" }]), "NAMESPACE/ACCOUNT"),
-        (json!([{ "identity": "shop/web" }]), "say which instances"),
-        (json!([{ "tenancy": "t", "namespace": "shop", "identity": "shop/web" }]), "namespace is for Kuber"),
+        (json!([{ "identity": "shop/web" }]), "select the instances"),
+        (
+            json!([{ "tenancy": "t", "namespace": "shop", "identity": "shop/web" }]),
+            "namespace is only for Kuber",
+        ),
         (json!([{ "namespace": "shop" }]), "allow[0] needs tenancy"),
-        (json!([{ "tenancy": "", "identity": "shop/web" }]), "1 to 512 characters"),
+        (json!([{ "tenancy": "", "identity": "shop/web" }]), "1 to 512 ASCII characters"),
     ] {
         let error = oci(&allow).unwrap_err();
         assert!(error.contains(part), "{allow}: {error}");
@@ -126,8 +144,11 @@ fn what_lets_in_other_customers_or_says_nothing_is_refused() {
         (json!({ "kubernetes": {} }), "missing field `issuer`"),
         (json!({ "azure": {} }), "missing field `issuer`"),
         (
-            json!({ "kubernetes": { "issuer": "https://a" }, "allow": [{ "project": "p", "identity": "a/b" }] }),
-            "kubernetes is selected by: namespace, serviceAccount",
+            json!({
+                "kubernetes": { "issuer": "https://a" },
+                "allow": [{ "project": "p", "identity": "a/b" }]
+            }),
+            "kubernetes only supports: namespace, serviceAccount",
         ),
     ] {
         let error = serde_json::from_value::<Attestor>(spec.clone()).unwrap_err().to_string();
@@ -138,14 +159,18 @@ fn what_lets_in_other_customers_or_says_nothing_is_refused() {
 /// What releases that know written keys of Kubernetes only make of a stored attestor.
 fn earlier(stored: &Value) -> Attestor {
     let names: Vec<&String> = stored["kubernetes"].as_object().unwrap().keys().collect();
-    assert!(names.iter().all(|name| ["audience", "issuer", "jwks"].contains(&name.as_str())), "{stored}");
+    assert!(
+        names.iter().all(|name| ["audience", "issuer", "jwks"].contains(&name.as_str())),
+        "{stored}"
+    );
     assert_eq!(stored["kubernetes"]["jwks"]["keys"], json!([]));
     serde_json::from_value(stored.clone()).unwrap()
 }
 
 #[test]
 fn earlier_releases_find_a_cluster_without_keys_that_admits_the_same() {
-    let uri = json!({ "issuer": "https://a", "jwksUri": "https://a/keys", "certificateAuthority": PEM });
+    let uri =
+        json!({ "issuer": "https://a", "jwksUri": "https://a/keys", "certificateAuthority": PEM });
     let instances = |term: &str| {
         json!([
             { term: "x", "identity": "shop/web", "services": ["web.shop", "web.bank"] },

@@ -1,31 +1,31 @@
-//! Where requests go.
+//! Route backends and their weights.
 
 use super::{BoundedU32, Filters};
 use crate::{ClusterName, ServiceName};
 use serde::{Deserialize, Serialize};
 use std::num::NonZeroU16;
 
-/// A service that requests are sent to, with its share of them.
+/// A destination service and its share of the requests.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct BackendRef {
-    /// Its name.
+    /// The service.
     pub name: ServiceName,
-    /// Its port; without it, the one that the client asked for.
+    /// The port. Defaults to the port that the client requested.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub port: Option<NonZeroU16>,
-    /// The one cluster whose endpoints are used; without it, the nearest that has any.
+    /// Restricts endpoints to this cluster. Defaults to the nearest cluster that has endpoints.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub cluster: Option<ClusterName>,
-    /// Its share, beside the weights of the others.
+    /// The weight, relative to the other backends.
     #[serde(default)]
     pub weight: Weight,
-    /// What is done to requests that go there, and to their answers, beside what the rule does.
+    /// Filters for this backend, applied in addition to the rule's filters.
     #[serde(default, skip_serializing_if = "Filters::is_empty")]
     pub filters: Filters,
 }
 
-/// A share, beside others; 1 unless another is said, and 0 for none at all.
+/// A relative weight. The default is 1; 0 means no traffic.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(transparent)]
 pub struct Weight(BoundedU32<0, 1_000_000>);

@@ -1,4 +1,4 @@
-//! Numbers and lists with bounds that are part of their types.
+//! Numbers and lists whose bounds are part of their type.
 
 use serde::de::{Error, SeqAccess, Visitor};
 use serde::{Deserialize, Deserializer, Serialize};
@@ -6,15 +6,15 @@ use std::fmt;
 use std::marker::PhantomData;
 use std::ops::{Deref, DerefMut};
 
-/// A number or a length that is not within its bounds.
+/// A number or length is out of bounds.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
-#[error("{given} is out of bounds: give {min} to {max}")]
+#[error("{given} is out of bounds: expected {min} to {max}")]
 pub struct OutOfBoundsError {
-    /// What was given.
+    /// The given value.
     pub given: u64,
-    /// The least that is accepted.
+    /// The minimum.
     pub min: u64,
-    /// The most that is accepted.
+    /// The maximum.
     pub max: u64,
 }
 
@@ -29,7 +29,7 @@ impl<const MIN: u32, const MAX: u32> BoundedU32<MIN, MAX> {
         self.0
     }
 
-    /// The accepted number that is nearest to `number`: for defaults, which are known to be within.
+    /// Clamps `number` to the bounds. Intended for defaults.
     pub const fn clamped(number: u32) -> Self {
         Self(if number < MIN {
             MIN
@@ -65,7 +65,7 @@ impl<const MIN: u32, const MAX: u32> fmt::Display for BoundedU32<MIN, MAX> {
     }
 }
 
-/// A list of `MIN` to `MAX` items. Reading one stops at the first item too many.
+/// A list of `MIN` to `MAX` items. Deserialization stops at the first excess item.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize)]
 #[serde(transparent)]
 pub struct BoundedVec<T, const MIN: usize, const MAX: usize>(Vec<T>);
@@ -144,12 +144,13 @@ impl<'de, T: Deserialize<'de>, const MIN: usize, const MAX: usize> Visitor<'de>
         while let Some(item) = seq.next_element()? {
             if items.len() == MAX {
                 return Err(A::Error::custom(format!(
-                    "there are more than {MAX} items: give {MIN} to {MAX}"
+                    "there are more than {MAX} items: expected {MIN} to {MAX}"
                 )));
             }
             items.push(item);
         }
-        BoundedVec::try_from(items).map_err(|error| A::Error::custom(format!("the number of items, {error}")))
+        BoundedVec::try_from(items)
+            .map_err(|error| A::Error::custom(format!("wrong number of items: {error}")))
     }
 }
 
@@ -165,7 +166,7 @@ mod tests {
             assert!(serde_json::from_str::<Attempts>(bad).is_err(), "{bad}");
         }
         let error = serde_json::from_str::<Attempts>("11").unwrap_err().to_string();
-        assert!(error.contains("11 is out of bounds: give 1 to 10"), "{error}");
+        assert!(error.contains("11 is out of bounds: expected 1 to 10"), "{error}");
         assert_eq!(
             (Attempts::clamped(0).get(), Attempts::clamped(3).get(), Attempts::clamped(99).get()),
             (1, 3, 10)

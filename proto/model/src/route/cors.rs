@@ -1,28 +1,28 @@
-//! Which scripts of other origins browsers let read the answers (CORS, Fetch standard).
+//! The CORS filter (Fetch standard).
 
 use super::{BoundedU32, BoundedVec, CorsMethod, HeaderKey, OriginPattern};
 use serde::{Deserialize, Serialize};
 
-/// What browsers are told of scripts that come from elsewhere.
+/// Controls which cross-origin requests browsers allow.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default, deny_unknown_fields, rename_all = "camelCase")]
 pub struct Cors {
-    /// Where they may come from.
+    /// The allowed origins.
     #[serde(skip_serializing_if = "<[_]>::is_empty")]
     pub allow_origins: BoundedVec<OriginPattern, 0, 64>,
-    /// The methods that they may use beside GET, HEAD and POST.
+    /// The allowed methods, in addition to GET, HEAD and POST.
     #[serde(skip_serializing_if = "<[_]>::is_empty")]
     pub allow_methods: BoundedVec<CorsMethod, 0, 16>,
-    /// The headers that they may send; `*` for all.
+    /// The allowed request headers; `*` for all.
     #[serde(skip_serializing_if = "<[_]>::is_empty")]
     pub allow_headers: BoundedVec<HeaderKey, 0, 64>,
-    /// The headers of answers that they may read; `*` for all.
+    /// The response headers that scripts may read; `*` for all.
     #[serde(skip_serializing_if = "<[_]>::is_empty")]
     pub expose_headers: BoundedVec<HeaderKey, 0, 64>,
-    /// Whether cookies and other credentials may go along.
+    /// Whether requests may include cookies and other credentials.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub allow_credentials: bool,
-    /// For how many seconds browsers may remember what they were told.
+    /// How long browsers may cache a preflight response, in seconds.
     pub max_age: BoundedU32<1, { i32::MAX as u32 }>,
 }
 

@@ -1,48 +1,50 @@
-//! The filters of a rule: a list in documents, as in the Gateway API, and here each in its place.
+//! Converts between the Gateway API's list of filters and a struct with one field per filter.
 
-use super::{BoundedVec, Cors, FaultInjection, HeaderModifier, RequestMirror, RequestRedirect, UrlRewrite};
+use super::{
+    BoundedVec, Cors, FaultInjection, HeaderModifier, RequestMirror, RequestRedirect, UrlRewrite,
+};
 use serde::{Deserialize, Serialize};
 
-/// What a rule does to its requests and their answers. The order in the document means nothing.
+/// The filters of a rule or backend. Their order in the document is irrelevant.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(try_from = "BoundedVec<FilterDoc, 0, 16>", into = "Vec<FilterDoc>")]
 pub struct Filters {
-    /// Headers of the request.
+    /// Changes to request headers.
     pub request_headers: Option<HeaderModifier>,
-    /// Headers of the answer.
+    /// Changes to response headers.
     pub response_headers: Option<HeaderModifier>,
-    /// Another host or path. A rule that redirects has none.
+    /// Rewrites the host or path. Cannot be combined with a redirect.
     pub rewrite: Option<UrlRewrite>,
-    /// The answer is a redirect, and no server sees the request.
+    /// Responds with a redirect instead of forwarding the request.
     pub redirect: Option<RequestRedirect>,
-    /// Copies.
+    /// Request mirrors.
     pub mirrors: Vec<RequestMirror>,
-    /// Trouble made on purpose.
+    /// Fault injection.
     pub fault: Option<FaultInjection>,
-    /// What browsers are told of scripts that come from elsewhere.
+    /// The CORS policy.
     pub cors: Option<Cors>,
 }
 
 impl Filters {
-    /// Whether there is none.
+    /// Whether there are no filters.
     pub fn is_empty(&self) -> bool {
         *self == Self::default()
     }
 
-    /// Why these cannot be the filters of a backend; nothing if they can.
+    /// Returns an error if any filter is not allowed on a backend.
     pub(super) fn backend_filter_error(&self) -> Option<&'static str> {
         let for_all = self.redirect.is_some() || self.fault.is_some() || self.cors.is_some();
         for_all.then_some(
-            "the filters of a backend are for requests that are sent there: write requestRedirect, faultInjection and cors in the \
-             filters of the rule",
+            "requestRedirect, faultInjection and cors are not allowed in the filters of a backend: \
+             move them to the filters of the rule",
         )
     }
 }
 
-/// The most copies of one request: each costs what the request costs.
+/// Maximum number of mirrors. Each costs as much as the original request.
 const MAX_MIRRORS: usize = 4;
 
-/// A filter as documents write it: the field says which it is, and `type` may say it again.
+/// The document form of a filter. The field that is set determines the kind; `type` is optional.
 #[derive(Clone, Default, Serialize, Deserialize)]
 #[serde(default, deny_unknown_fields, rename_all = "camelCase")]
 struct FilterDoc {
@@ -78,7 +80,7 @@ enum FilterType {
 }
 
 impl FilterDoc {
-    /// The type of the one field that is given.
+    /// The type of the single field that is set.
     fn kind(&self) -> Result<FilterType, &'static str> {
         let given = [
             (self.request_header_modifier.is_some(), FilterType::RequestHeaderModifier),
@@ -93,10 +95,10 @@ impl FilterDoc {
         match (given.next(), given.next()) {
             (Some(kind), None) if self.r#type.is_none_or(|declared| declared == kind) => Ok(kind),
             (Some(_), None) => {
-                Err("its type is another than its field: write the field of that name, or leave type out")
+                Err("its type does not match its field: use the matching field, or omit type")
             }
-            (None, _) => Err("it is empty: write a field like requestHeaderModifier"),
-            (Some(_), Some(_)) => Err("it is several filters: write an item for each"),
+            (None, _) => Err("it is empty: set a field such as requestHeaderModifier"),
+            (Some(_), Some(_)) => Err("it contains several filters: use one list item for each"),
         }
     }
 }
@@ -110,7 +112,9 @@ impl TryFrom<BoundedVec<FilterDoc, 0, 16>> for Filters {
             match doc.kind() {
                 Err(error) => errors.push(format!("filter {at}: {error}")),
                 Ok(kind) if !filters.insert(doc) => {
-                    errors.push(format!("filter {at}: there is one {kind:?} already: write all of it there"));
+                    errors.push(format!(
+                        "filter {at}: duplicate {kind:?}: merge it into the first one"
+                    ));
                 }
                 Ok(_) => {}
             }
@@ -120,7 +124,7 @@ impl TryFrom<BoundedVec<FilterDoc, 0, 16>> for Filters {
         }
         if filters.redirect.is_some() && filters.rewrite.is_some() {
             errors.push(
-                "a redirected request is sent to no server: take urlRewrite or requestRedirect out"
+                "a redirected request is not forwarded: remove urlRewrite or requestRedirect"
                     .to_owned(),
             );
         }
@@ -129,7 +133,7 @@ impl TryFrom<BoundedVec<FilterDoc, 0, 16>> for Filters {
 }
 
 impl Filters {
-    /// Puts a filter in its place, if that is free.
+    /// Adds a filter. Returns `false` if one of its kind is already set.
     fn insert(&mut self, doc: FilterDoc) -> bool {
         fn put<T>(slot: &mut Option<T>, filter: Option<T>) -> bool {
             let free = slot.is_none() || filter.is_none();
@@ -153,10 +157,16 @@ impl From<Filters> for Vec<FilterDoc> {
         let of = |kind| FilterDoc { r#type: Some(kind), ..FilterDoc::default() };
         let mut docs = Vec::new();
         if let request_header_modifier @ Some(_) = filters.request_headers {
-            docs.push(FilterDoc { request_header_modifier, ..of(FilterType::RequestHeaderModifier) });
+            docs.push(FilterDoc {
+                request_header_modifier,
+                ..of(FilterType::RequestHeaderModifier)
+            });
         }
         if let response_header_modifier @ Some(_) = filters.response_headers {
-            docs.push(FilterDoc { response_header_modifier, ..of(FilterType::ResponseHeaderModifier) });
+            docs.push(FilterDoc {
+                response_header_modifier,
+                ..of(FilterType::ResponseHeaderModifier)
+            });
         }
         if let url_rewrite @ Some(_) = filters.rewrite {
             docs.push(FilterDoc { url_rewrite, ..of(FilterType::UrlRewrite) });

@@ -1,23 +1,23 @@
-//! What is done to requests and answers on their way.
+//! Filters that modify requests and responses.
 
 use super::{
-    AbsolutePath, BackendRef, BoundedU32, BoundedVec, EditableHeader, GrpcCode, HeaderMatch, HeaderText,
-    Hostname, Percent, RouteDuration, validate::checked,
+    AbsolutePath, BackendRef, BoundedU32, BoundedVec, EditableHeader, GrpcCode, HeaderMatch,
+    HeaderText, Hostname, Percent, RouteDuration, validate::checked,
 };
 use serde::{Deserialize, Serialize};
 use std::num::NonZeroU16;
 
-/// Headers that are set, added and removed, in this order.
+/// Headers to set, add and remove, applied in this order.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default, deny_unknown_fields)]
 pub struct HeaderModifier {
-    /// In place of what was there.
+    /// Headers that replace existing values.
     #[serde(skip_serializing_if = "<[_]>::is_empty")]
     pub set: BoundedVec<HeaderEntry, 0, 16>,
-    /// Beside what was there.
+    /// Headers that are appended to existing values.
     #[serde(skip_serializing_if = "<[_]>::is_empty")]
     pub add: BoundedVec<HeaderEntry, 0, 16>,
-    /// What is taken away.
+    /// Headers to remove.
     #[serde(skip_serializing_if = "<[_]>::is_empty")]
     pub remove: BoundedVec<EditableHeader, 0, 16>,
 }
@@ -32,13 +32,13 @@ pub struct HeaderEntry {
     pub value: HeaderText,
 }
 
-/// What becomes of the path. A query stays as it is.
+/// A path rewrite. The query is unchanged.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(try_from = "PathModifierDoc", into = "PathModifierDoc")]
 pub enum PathModifier {
-    /// It is replaced.
+    /// Replaces the whole path.
     Full(AbsolutePath),
-    /// The part that matched is replaced: all matches of the rule are prefixes.
+    /// Replaces the matched prefix. All matches of the rule must be prefix matches.
     PrefixMatch(AbsolutePath),
 }
 
@@ -68,7 +68,8 @@ impl TryFrom<PathModifierDoc> for PathModifier {
             (None | Some(ReplaceFullPath), Some(path), None) => Ok(Self::Full(path)),
             (None | Some(ReplacePrefixMatch), None, Some(path)) => Ok(Self::PrefixMatch(path)),
             _ => Err(
-                "give replaceFullPath or replacePrefixMatch, one of them, and the type of that name or none",
+                "set exactly one of replaceFullPath and replacePrefixMatch; type, if set, must \
+                 match it",
             ),
         }
     }
@@ -78,45 +79,47 @@ impl From<PathModifier> for PathModifierDoc {
     fn from(path: PathModifier) -> Self {
         let (r#type, full, prefix) = match path {
             PathModifier::Full(path) => (PathModifierType::ReplaceFullPath, Some(path), None),
-            PathModifier::PrefixMatch(path) => (PathModifierType::ReplacePrefixMatch, None, Some(path)),
+            PathModifier::PrefixMatch(path) => {
+                (PathModifierType::ReplacePrefixMatch, None, Some(path))
+            }
         };
         Self { r#type: Some(r#type), replace_full_path: full, replace_prefix_match: prefix }
     }
 }
 
-/// Another host or path for the server.
+/// Rewrites the host or path of a request.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default, deny_unknown_fields)]
 pub struct UrlRewrite {
-    /// In place of the host that the client named.
+    /// The new host.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub hostname: Option<Hostname>,
-    /// What becomes of the path.
+    /// The path rewrite.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub path: Option<PathModifier>,
 }
 
-/// An answer that sends the client elsewhere. What is left out stays as the client asked for it.
+/// A redirect. Unset fields are taken from the request.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default, deny_unknown_fields, rename_all = "camelCase")]
 pub struct RequestRedirect {
-    /// Its scheme.
+    /// The new scheme.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub scheme: Option<RedirectScheme>,
-    /// Its host.
+    /// The new host.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub hostname: Option<Hostname>,
-    /// What becomes of the path.
+    /// The path rewrite.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub path: Option<PathModifier>,
-    /// Its port; the one of the scheme, if that is given and this is not.
+    /// The new port. If only the scheme is set, its default port is used.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub port: Option<NonZeroU16>,
     /// 301, 302, 303, 307 or 308.
     pub status_code: RedirectStatus,
 }
 
-/// A scheme that a redirect can name.
+/// The scheme of a redirect.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
 pub enum RedirectScheme {
@@ -126,7 +129,7 @@ pub enum RedirectScheme {
     Https,
 }
 
-/// The status of a redirect (RFC 9110 section 15.4); 302 unless another is said.
+/// The status of a redirect (RFC 9110 section 15.4). The default is 302.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(try_from = "u16", into = "u16")]
 pub struct RedirectStatus(u16);
@@ -144,7 +147,7 @@ impl TryFrom<u16> for RedirectStatus {
         if matches!(code, 301..=303 | 307 | 308) {
             Ok(Self(code))
         } else {
-            Err("give 301, 302, 303, 307 or 308")
+            Err("expected 301, 302, 303, 307 or 308")
         }
     }
 }
@@ -155,13 +158,13 @@ impl From<RedirectStatus> for u16 {
     }
 }
 
-/// A copy of requests, whose answers nobody sees.
+/// Mirrors requests to another backend and discards the responses.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields, rename_all = "camelCase")]
 pub struct RequestMirror {
-    /// Where the copies go. Its weight means nothing.
+    /// The mirror backend. Its weight is ignored.
     pub backend_ref: BackendRef,
-    /// The share of requests that are copied.
+    /// The percentage of requests to mirror.
     #[serde(default = "all")]
     pub percent: Percent,
 }
@@ -170,17 +173,17 @@ fn all() -> Percent {
     Percent::ALL
 }
 
-/// Trouble made on purpose, to see what callers make of it.
+/// Injects faults, to test how callers handle them.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(remote = "Self", default, deny_unknown_fields)]
 pub struct FaultInjection {
-    /// Requests that wait before they go on.
+    /// Delays requests before forwarding them.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub delay: Option<FaultDelay>,
-    /// Requests that are answered with an error.
+    /// Fails requests with an error.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub abort: Option<FaultAbort>,
-    /// Only requests with all of these headers are troubled.
+    /// Restricts faults to requests that match all of these headers.
     #[serde(skip_serializing_if = "<[_]>::is_empty")]
     pub headers: BoundedVec<HeaderMatch, 0, 16>,
 }
@@ -190,32 +193,32 @@ checked!(FaultInjection);
 impl FaultInjection {
     fn validation_errors(&self) -> Vec<&'static str> {
         let nothing = self.delay.is_none() && self.abort.is_none();
-        nothing.then_some("it does nothing: give a delay, an abort, or both").into_iter().collect()
+        nothing.then_some("it has no effect: set delay, abort or both").into_iter().collect()
     }
 }
 
-/// A delay for a share of requests.
+/// A delay for a percentage of requests.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct FaultDelay {
-    /// The share.
+    /// The percentage of requests to delay.
     #[serde(default = "all")]
     pub percent: Percent,
-    /// How long.
+    /// The delay.
     pub duration: RouteDuration,
 }
 
-/// An error for a share of requests.
+/// An error response for a percentage of requests.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(remote = "Self", deny_unknown_fields, rename_all = "camelCase")]
 pub struct FaultAbort {
-    /// The share.
+    /// The percentage of requests to fail.
     #[serde(default = "all")]
     pub percent: Percent,
-    /// The HTTP status that it has.
+    /// The HTTP status.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub status_code: Option<BoundedU32<400, 599>>,
-    /// Or the gRPC status.
+    /// The gRPC status, as an alternative to the HTTP status.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub grpc_status: Option<GrpcCode>,
 }
@@ -225,6 +228,6 @@ checked!(FaultAbort);
 impl FaultAbort {
     fn validation_errors(&self) -> Vec<&'static str> {
         let one = self.status_code.is_some() != self.grpc_status.is_some();
-        (!one).then_some("give statusCode or grpcStatus, one of them").into_iter().collect()
+        (!one).then_some("set exactly one of statusCode and grpcStatus").into_iter().collect()
     }
 }

@@ -1,4 +1,4 @@
-//! What is particular to gRPC.
+//! gRPC method matches and status codes.
 
 use super::{GrpcName, Pattern};
 use crate::ParseError;
@@ -8,19 +8,19 @@ use serde::{Deserialize, Serialize};
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(try_from = "GrpcMethodDoc", into = "GrpcMethodDoc")]
 pub enum GrpcMethodMatch {
-    /// This service, with all its methods.
+    /// Any method of this service.
     Service(GrpcName),
     /// This method of any service.
     Method(GrpcName),
     /// This method of this service.
     Exact(GrpcName, GrpcName),
-    /// A service and a method that match these; without one, any.
+    /// Regular expressions for the service and the method. `None` matches any.
     Patterns(Option<Pattern>, Option<Pattern>),
 }
 
 impl GrpcMethodMatch {
     pub(super) fn regex_count(&self) -> usize {
-        // both are compiled into one
+        // Both are compiled into one expression.
         usize::from(matches!(self, Self::Patterns(..)))
     }
 }
@@ -48,7 +48,9 @@ impl TryFrom<GrpcMethodDoc> for GrpcMethodMatch {
 
     fn try_from(doc: GrpcMethodDoc) -> Result<Self, ParseError> {
         match (doc.r#type, doc.service, doc.method) {
-            (_, None, None) => Err(ParseError::new("gRPC method", "", "give a service, a method, or both")),
+            (_, None, None) => {
+                Err(ParseError::new("gRPC method", "", "set service, method or both"))
+            }
             (GrpcMatchType::Exact, Some(service), None) => Ok(Self::Service(service.parse()?)),
             (GrpcMatchType::Exact, None, Some(method)) => Ok(Self::Method(method.parse()?)),
             (GrpcMatchType::Exact, Some(service), Some(method)) => {
@@ -82,10 +84,10 @@ impl From<GrpcMethodMatch> for GrpcMethodDoc {
     }
 }
 
-/// What a gRPC call may end with, other than well (the numbers of gRPC's `statuscodes.md`).
+/// A gRPC error status, numbered as in gRPC's `statuscodes.md`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
-#[expect(missing_docs, reason = "gRPC defines them, and their names say what they are")]
+#[expect(missing_docs, reason = "the codes are defined by gRPC and self-explanatory")]
 pub enum GrpcCode {
     Cancelled = 1,
     Unknown = 2,
@@ -106,7 +108,7 @@ pub enum GrpcCode {
 }
 
 impl GrpcCode {
-    /// The number that stands in `grpc-status`.
+    /// The value of `grpc-status`.
     pub const fn number(self) -> u8 {
         self as u8
     }

@@ -1,62 +1,63 @@
-//! How much a service is asked for.
+//! Rate limits, circuit breakers and session affinity.
 
 use super::{BoundedU32, CookieKey, HeaderKey, Percent, RouteDuration, validate::checked};
 use serde::{Deserialize, Serialize};
 
-/// How many requests pass.
+/// A request rate limit.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields, rename_all = "camelCase")]
 pub struct RateLimit {
-    /// How many in the long run.
+    /// The sustained rate.
     pub requests_per_second: BoundedU32<1, 1_000_000>,
-    /// How many at once after a pause; without it, those of a second.
+    /// The burst size. Defaults to `requests_per_second`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub burst: Option<BoundedU32<1, 1_000_000>>,
-    /// Who counts, and what; without it, [`RateLimitScope::Sidecar`]. Releases before this field
-    /// read no route that has it.
+    /// Where the limit is enforced. Defaults to [`RateLimitScope::Sidecar`]. Earlier releases
+    /// cannot parse a route that sets it.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub per: Option<RateLimitScope>,
 }
 
-/// Who counts the requests of a rule. Each counts for itself.
+/// Where a rate limit is enforced. Each sidecar counts independently.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 pub enum RateLimitScope {
-    /// Each sidecar of a caller counts what it sends.
+    /// Each calling sidecar limits the requests that it sends.
     Sidecar,
-    /// Each sidecar of the service counts what every client sends it: all that have one identity together.
+    /// Each sidecar of the service limits the requests from each client identity.
     Client,
 }
 
 impl RateLimit {
-    /// How many pass at once after a pause.
+    /// The effective burst size.
     pub fn burst(&self) -> u32 {
         self.burst.unwrap_or(self.requests_per_second).get()
     }
 }
 
-/// When a service is left alone. What is not given has no limit.
+/// Circuit breaker settings. Unset limits do not apply.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(remote = "Self", default, deny_unknown_fields, rename_all = "camelCase")]
 pub struct CircuitBreaker {
-    /// Requests that are under way to a backend.
+    /// Maximum number of in-flight requests to a backend.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub max_requests: Option<BoundedU32<1, 1_000_000>>,
-    /// Requests that wait until one of those is over; what is more is refused at once.
+    /// Maximum number of requests queued behind `max_requests`. Further requests are refused
+    /// immediately.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub max_pending_requests: Option<BoundedU32<1, 1_000_000>>,
-    /// Connections to a backend on a port whose requests are not looked at.
+    /// Maximum number of opaque connections to a backend.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub max_connections: Option<BoundedU32<1, 1_000_000>>,
-    /// So many errors in a row open it.
+    /// Opens the breaker after this many consecutive errors.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub consecutive_errors: Option<BoundedU32<1, 10_000>>,
-    /// So few successes open it.
+    /// Opens the breaker when the success rate is too low.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub success_rate: Option<SuccessRate>,
-    /// How long it stays open the first time. It doubles each time that probes fail.
+    /// How long the breaker initially stays open. Doubles each time a probe fails.
     pub open_for: RouteDuration,
-    /// So many requests, one after the other, must succeed before it closes.
+    /// The number of consecutive successful probes needed to close the breaker.
     pub probes: BoundedU32<1, 100>,
 }
 
@@ -82,23 +83,26 @@ impl CircuitBreaker {
         let nothing = *self == unlimited;
         let endless = self.max_pending_requests.is_some() && self.max_requests.is_none();
         let validation_errors = [
-            nothing.then_some("it limits nothing: give a maximum, consecutiveErrors or successRate"),
-            endless.then_some("no request ever waits: give maxRequests, or take maxPendingRequests out"),
+            nothing.then_some("it limits nothing: set a maximum, consecutiveErrors or successRate"),
+            endless.then_some(
+                "maxPendingRequests has no effect without maxRequests: set \
+                maxRequests, or remove maxPendingRequests",
+            ),
         ];
         validation_errors.into_iter().flatten().collect()
     }
 }
 
-/// How many requests must succeed.
+/// The minimum success rate of a circuit breaker.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields, rename_all = "camelCase")]
 pub struct SuccessRate {
-    /// Less than this is too few.
+    /// The breaker opens below this percentage.
     pub percent: Percent,
-    /// Of the requests of this time.
+    /// The measurement window.
     #[serde(default = "ten_seconds")]
     pub window: RouteDuration,
-    /// With fewer requests than this nothing is concluded.
+    /// The minimum number of requests in the window before the rate is evaluated.
     #[serde(default = "twenty")]
     pub min_requests: BoundedU32<1, 1_000_000>,
 }
@@ -111,7 +115,7 @@ fn twenty() -> BoundedU32<1, 1_000_000> {
     BoundedU32::clamped(20)
 }
 
-/// What requests have in common that go to the same endpoint, as long as there is that endpoint.
+/// The key that pins requests to an endpoint for as long as that endpoint exists.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 pub enum SessionAffinity {
@@ -119,6 +123,6 @@ pub enum SessionAffinity {
     Header(HeaderKey),
     /// The value of this cookie, which the application sets.
     Cookie(CookieKey),
-    /// The workload that they come from.
+    /// The calling workload.
     Source,
 }

@@ -1,4 +1,4 @@
-//! Which requests a rule is for.
+//! Request matches of route rules.
 
 use super::{AbsolutePath, BoundedVec, GrpcMethodMatch, HeaderKey, HttpMethod, Pattern, QueryKey};
 use crate::ParseError;
@@ -7,20 +7,20 @@ use serde::de::{Error, MapAccess, Visitor};
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 use std::fmt;
 
-/// What a request must have, all of it. One without conditions matches every request.
+/// Conditions that must all match. An empty match matches every request.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default, deny_unknown_fields, rename_all = "camelCase")]
 pub struct RouteMatch {
-    /// Its path.
+    /// The path.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub path: Option<PathMatch>,
-    /// Its HTTP or gRPC method.
+    /// The HTTP or gRPC method.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub method: Option<MethodMatch>,
-    /// Headers that it has.
+    /// The headers.
     #[serde(skip_serializing_if = "<[_]>::is_empty")]
     pub headers: BoundedVec<HeaderMatch, 0, 16>,
-    /// Parameters of its query.
+    /// The query parameters.
     #[serde(skip_serializing_if = "<[_]>::is_empty")]
     pub query_params: BoundedVec<QueryMatch, 0, 16>,
 }
@@ -36,30 +36,37 @@ impl RouteMatch {
         root && self.method.is_none() && self.headers.is_empty() && self.query_params.is_empty()
     }
 
-    /// How many regular expressions it has.
+    /// The number of regular expressions in this match.
     pub fn regex_count(&self) -> usize {
         let path = usize::from(matches!(self.path, Some(PathMatch::Pattern(_))));
         let method = match &self.method {
             Some(MethodMatch::Grpc(method)) => method.regex_count(),
             _ => 0,
         };
-        let headers =
-            self.headers.iter().filter(|header| matches!(header.test, ValueMatch::Pattern(_))).count();
+        let headers = self
+            .headers
+            .iter()
+            .filter(|header| matches!(header.test, ValueMatch::Pattern(_)))
+            .count();
         path + method
             + headers
-            + self.query_params.iter().filter(|query| matches!(query.test, ValueMatch::Pattern(_))).count()
+            + self
+                .query_params
+                .iter()
+                .filter(|query| matches!(query.test, ValueMatch::Pattern(_)))
+                .count()
     }
 }
 
-/// A condition on the path, which is compared in its normal form.
+/// A condition on the normalized path.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(try_from = "PathMatchDoc", into = "PathMatchDoc")]
 pub enum PathMatch {
-    /// It is this one.
+    /// The exact path.
     Exact(AbsolutePath),
-    /// Its first segments are these: `/a` and `/a/` match `/a`, `/a/` and `/a/b`, not `/ab`.
+    /// A prefix of whole segments: `/a` and `/a/` match `/a`, `/a/` and `/a/b`, but not `/ab`.
     Prefix(AbsolutePath),
-    /// All of it matches this.
+    /// A regular expression that must match the whole path.
     Pattern(Pattern),
 }
 
@@ -107,7 +114,7 @@ impl From<PathMatch> for PathMatchDoc {
     }
 }
 
-/// A condition on the method: text as in an HTTPRoute, or a mapping as in a GRPCRoute.
+/// A condition on the method: a string as in an HTTPRoute, or a mapping as in a GRPCRoute.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum MethodMatch {
     /// The HTTP method.
@@ -149,12 +156,12 @@ impl<'de> Deserialize<'de> for MethodMatch {
     }
 }
 
-/// A condition on a header. What a request repeats is compared as one value with commas between (RFC 9110 section 5.3).
+/// A condition on a header. Repeated headers are joined with commas (RFC 9110 section 5.3).
 pub type HeaderMatch = FieldMatch<HeaderKey>;
-/// A condition on a parameter of the query. Of what a request repeats the first counts.
+/// A condition on a query parameter. If it is repeated, the first value is used.
 pub type QueryMatch = FieldMatch<QueryKey>;
 
-/// A condition on something with a name and a value.
+/// A condition on a header or query parameter.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(
     try_from = "FieldMatchDoc<N>",
@@ -162,20 +169,20 @@ pub type QueryMatch = FieldMatch<QueryKey>;
     bound(serialize = "N: Clone + Serialize", deserialize = "N: Deserialize<'de>")
 )]
 pub struct FieldMatch<N> {
-    /// What it is called.
+    /// The name.
     pub name: N,
-    /// What holds for its value.
+    /// The condition on the value.
     pub test: ValueMatch,
 }
 
 /// A condition on a value.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum ValueMatch {
-    /// It is this one.
+    /// The exact value.
     Exact(String),
-    /// All of it matches this.
+    /// A regular expression that must match the whole value.
     Pattern(Pattern),
-    /// There is one.
+    /// Any value.
     Present,
 }
 
@@ -201,15 +208,15 @@ impl<N> TryFrom<FieldMatchDoc<N>> for FieldMatch<N> {
     type Error = ParseError;
 
     fn try_from(doc: FieldMatchDoc<N>) -> Result<Self, ParseError> {
-        let wrong = |value: &str, rule| Err(ParseError::new("value to compare with", value, rule));
+        let wrong = |value: &str, rule| Err(ParseError::new("match value", value, rule));
         let test = match (doc.r#type, doc.value) {
             (ValueMatchType::Present, None) => ValueMatch::Present,
             (ValueMatchType::Present, Some(value)) => {
-                return wrong(&value, "Present asks for no value: leave value out, or type");
+                return wrong(&value, "type Present takes no value: remove value or type");
             }
-            (_, None) => return wrong("", "give a value, or `type: Present`"),
+            (_, None) => return wrong("", "set a value, or `type: Present`"),
             (ValueMatchType::Exact, Some(value)) if value.len() > 4096 => {
-                return wrong(&value, "write at most 4096 bytes");
+                return wrong(&value, "use at most 4096 bytes");
             }
             (ValueMatchType::Exact, Some(value)) => ValueMatch::Exact(value),
             (ValueMatchType::RegularExpression, Some(value)) => ValueMatch::Pattern(value.parse()?),
@@ -222,7 +229,9 @@ impl<N> From<FieldMatch<N>> for FieldMatchDoc<N> {
     fn from(field: FieldMatch<N>) -> Self {
         let (r#type, value) = match field.test {
             ValueMatch::Exact(value) => (ValueMatchType::Exact, Some(value)),
-            ValueMatch::Pattern(pattern) => (ValueMatchType::RegularExpression, Some(pattern.into())),
+            ValueMatch::Pattern(pattern) => {
+                (ValueMatchType::RegularExpression, Some(pattern.into()))
+            }
             ValueMatch::Present => (ValueMatchType::Present, None),
         };
         Self { r#type, name: field.name, value }

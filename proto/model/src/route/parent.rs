@@ -1,42 +1,43 @@
-//! For whose requests a route is.
+//! The services and callers that a route applies to.
 
 use super::BoundedVec;
 use crate::{Label, ServiceName, SpiffeId, SpiffeRole};
 use serde::{Deserialize, Serialize};
 use std::num::NonZeroU16;
 
-/// A service that a route is for.
+/// A service that a route applies to.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct ParentRef {
-    /// Its name.
+    /// The service.
     pub name: ServiceName,
-    /// One of its ports; without it, all of them.
+    /// Restricts the route to one port. Defaults to all ports.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub port: Option<NonZeroU16>,
-    /// The callers whose requests it is for; without any, all that no other route names.
+    /// Restricts the route to these callers. If empty, it applies to all callers that no other
+    /// route names.
     #[serde(default, skip_serializing_if = "<[_]>::is_empty")]
     pub from: BoundedVec<RouteCaller, 0, 16>,
 }
 
-/// Callers that a route names.
+/// Selects the callers of a route.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields, rename_all = "camelCase")]
 pub struct RouteCaller {
-    /// The namespace in their identity.
+    /// The caller's namespace.
     pub namespace: Label,
-    /// The service account there; without it, all of them.
+    /// The caller's service account. Defaults to any in the namespace.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub service_account: Option<Label>,
 }
 
 impl ParentRef {
-    /// Whether it is for all callers that no other route names.
+    /// Whether this applies to all callers that no other route names.
     pub fn is_for_all(&self) -> bool {
         self.from.is_empty()
     }
 
-    /// Whether requests of `caller` may follow it.
+    /// Whether this can apply to requests from `caller`.
     pub fn applies_to(&self, caller: &SpiffeId) -> bool {
         self.is_for_all() || self.from.iter().any(|from| from.matches(caller))
     }

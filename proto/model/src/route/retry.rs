@@ -1,31 +1,34 @@
-//! How long a request may take, and what is tried again.
+//! Timeouts, retries and hedging.
 
 use super::{BoundedU32, BoundedVec, GrpcCode, Percent, RouteDuration, validate::checked};
 use serde::de::Error;
 use serde::{Deserialize, Deserializer, Serialize};
 
-/// How long things may take. Without a limit, and with one of zero (`0s`, as in an HTTPRoute), as long as the caller waits.
+/// Request timeouts. Unset or zero (`0s`, as in an HTTPRoute) means no timeout.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(remote = "Self", default, deny_unknown_fields, rename_all = "camelCase")]
 pub struct RouteTimeouts {
-    /// The whole request, with all that is tried for it.
+    /// The timeout for the whole request, including retries.
     #[serde(deserialize_with = "limit", skip_serializing_if = "Option::is_none")]
     pub request: Option<RouteDuration>,
-    /// Each try, until its answer begins.
+    /// The timeout for each attempt, until the response starts.
     #[serde(deserialize_with = "limit", skip_serializing_if = "Option::is_none")]
     pub backend_request: Option<RouteDuration>,
-    /// Each try, until all of its answer has come: what `backendRequest` is in an HTTPRoute.
+    /// The timeout for each attempt, until the response is complete. An HTTPRoute calls this
+    /// `backendRequest`.
     #[serde(deserialize_with = "limit", skip_serializing_if = "Option::is_none")]
     pub backend_response: Option<RouteDuration>,
 }
 
-/// A time, or none for one of zero.
+/// Deserializes a timeout, mapping zero to `None`.
 fn limit<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Option<RouteDuration>, D::Error> {
     let text = Option::<String>::deserialize(deserializer)?;
-    text.filter(|text| !is_zero(text)).map(|text| text.parse().map_err(D::Error::custom)).transpose()
+    text.filter(|text| !is_zero(text))
+        .map(|text| text.parse().map_err(D::Error::custom))
+        .transpose()
 }
 
-/// Whether `text` is a time of zero in some unit.
+/// Whether `text` is a zero duration in any unit.
 fn is_zero(text: &str) -> bool {
     let units = ["ms", "s", "m", "h"];
     units.iter().any(|unit| {
@@ -41,40 +44,42 @@ impl RouteTimeouts {
         let longer = |each: Option<RouteDuration>| {
             self.request.zip(each).is_some_and(|(request, each)| each > request)
         };
-        let never =
-            self.backend_request.zip(self.backend_response).is_some_and(|(begins, ends)| begins > ends);
+        let never = self
+            .backend_request
+            .zip(self.backend_response)
+            .is_some_and(|(begins, ends)| begins > ends);
         let validation_errors = [
             longer(self.backend_request)
-                .then_some("backendRequest is longer than request: no try could take so long"),
+                .then_some("backendRequest is longer than request, so it can never apply"),
             longer(self.backend_response)
-                .then_some("backendResponse is longer than request: no try could take so long"),
-            never.then_some("backendRequest is longer than backendResponse: an answer begins before it ends"),
+                .then_some("backendResponse is longer than request, so it can never apply"),
+            never.then_some("backendRequest is longer than backendResponse, so it can never apply"),
         ];
         validation_errors.into_iter().flatten().collect()
     }
 }
 
-/// What is tried again, how often, and when.
+/// Which failures are retried, how often, and with what backoff.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(remote = "Self", default, deny_unknown_fields, rename_all = "camelCase")]
 pub struct RetryPolicy {
-    /// How many tries may follow the first.
+    /// Maximum number of retries after the first attempt.
     pub attempts: BoundedU32<1, 10>,
-    /// What went wrong. What is not said to be tried again is passed on.
+    /// The failures to retry. Others are returned to the caller.
     pub on: BoundedVec<RetryOn, 0, 5>,
-    /// HTTP statuses that are tried again.
+    /// The HTTP statuses to retry.
     #[serde(skip_serializing_if = "<[_]>::is_empty")]
     pub codes: BoundedVec<BoundedU32<400, 599>, 0, 32>,
-    /// gRPC statuses that are tried again, while nothing but the status was answered.
+    /// The gRPC statuses to retry, if the response contains only the status.
     #[serde(skip_serializing_if = "<[_]>::is_empty")]
     pub grpc_codes: BoundedVec<GrpcCode, 0, 16>,
-    /// Requests may be repeated whatever their method is: the service does not mind.
+    /// Declares requests safe to repeat regardless of their method.
     pub idempotent: bool,
-    /// The longest pause before the second try. It doubles with each further one.
+    /// The maximum backoff before the first retry. Doubles with each retry.
     pub backoff: RouteDuration,
-    /// The longest pause at all.
+    /// The upper limit on the backoff.
     pub max_backoff: RouteDuration,
-    /// How much retries may add to the load.
+    /// Limits the extra load from retries.
     pub budget: RetryBudgetSpec,
 }
 
@@ -102,7 +107,7 @@ impl RetryPolicy {
         let order = self.max_backoff < self.backoff;
         let validation_errors = [
             nothing.then_some(
-                "it tries nothing again: name conditions in on, codes or grpcCodes, or leave retry out",
+                "it retries nothing: list conditions in on, codes or grpcCodes, or remove retry",
             ),
             order.then_some("maxBackoff is shorter than backoff"),
         ];
@@ -110,49 +115,50 @@ impl RetryPolicy {
     }
 }
 
-/// What may go wrong with a try.
+/// A retryable failure.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub enum RetryOn {
-    /// No connection came about.
+    /// The connection could not be established.
     #[serde(rename = "connect-failure")]
     ConnectFailure,
-    /// The server's sidecar or application took the connection, and not the request.
+    /// The server's sidecar or application accepted the connection but refused the request.
     #[serde(rename = "refused")]
     Refused,
-    /// The connection or the stream broke before an answer came.
+    /// The connection or stream was reset before the response started.
     #[serde(rename = "reset-before-response")]
     ResetBeforeResponse,
-    /// 500 to 599, no answer at all, or none in time.
+    /// A 5xx status, no response, or a timeout.
     #[serde(rename = "5xx")]
     ServerError,
-    /// 502, 503 or 504, or no answer in time.
+    /// Status 502, 503 or 504, or a timeout.
     #[serde(rename = "gateway-error")]
     GatewayError,
 }
 
-/// A second try beside the first, for requests that may be carried out twice. The first answer counts.
+/// Sends a second, concurrent attempt for requests that are safe to repeat. The first response
+/// wins.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields, rename_all = "camelCase")]
 pub struct HedgePolicy {
-    /// How long the first endpoint has for its answer before another one is asked, too.
+    /// How long to wait for the first endpoint before also sending to another.
     pub after: RouteDuration,
-    /// How much second tries may add to the load.
+    /// Limits the extra load from hedges.
     #[serde(default)]
     pub budget: RetryBudgetSpec,
 }
 
-/// How many of the requests of the last ten seconds may be retries: the larger of two numbers.
+/// Limits retries over the last ten seconds to the larger of a percentage and a minimum rate.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default, deny_unknown_fields, rename_all = "camelCase")]
 pub struct RetryBudgetSpec {
-    /// For a hundred requests, so many retries.
+    /// Allowed retries as a percentage of requests.
     pub percent: Percent,
-    /// For a second, so many retries, however few requests there are.
+    /// Retries per second that are allowed regardless of the request rate.
     pub min_per_second: BoundedU32<0, 10_000>,
 }
 
 impl Default for RetryBudgetSpec {
-    /// A fifth more load is what a service that is in trouble can be expected to bear.
+    /// A struggling service can be expected to handle 20% more load.
     fn default() -> Self {
         Self { percent: Percent::whole(20), min_per_second: BoundedU32::clamped(1) }
     }

@@ -1,4 +1,4 @@
-//! The pieces of text that routes are made of, each with its rule.
+//! Validated string types for routes.
 
 use crate::ParseError;
 use serde::{Deserialize, Serialize};
@@ -6,7 +6,8 @@ use std::fmt;
 use std::str::FromStr;
 use std::sync::Arc;
 
-/// A kind of text: `$read` gives what is kept of it, or nothing when it breaks `$rule`.
+/// Defines a string type. `$read` returns the value to store, or `None` if the input breaks
+/// `$rule`.
 macro_rules! text {
     ($(#[$doc:meta])* $name:ident, $what:literal, $read:expr, $rule:literal) => {
         $(#[$doc])*
@@ -26,7 +27,9 @@ macro_rules! text {
 
             fn from_str(s: &str) -> Result<Self, ParseError> {
                 let read: fn(&str) -> Option<String> = $read;
-                read(s).map(|text| Self(text.into())).ok_or_else(|| ParseError::new($what, s, $rule))
+                read(s).map(|text| Self(text.into())).ok_or_else(
+                    || ParseError::new($what, s, $rule)
+                )
             }
         }
 
@@ -59,115 +62,126 @@ macro_rules! text {
 }
 
 text!(
-    /// An absolute path in its normal form, without a query: it is compared with paths that were brought into that form, so any
-    /// other would never match.
+    /// A normalized absolute path without a query. Request paths are normalized before matching, so
+    /// any other form would never match.
     AbsolutePath,
     "path",
     |s| is_normal_path(s).then(|| s.to_owned()),
-    "write a path from / on, at most 1024 characters, without ?, #, //, /. or /.., and with % (two upper-case digits) only before \
-     what has to be escaped"
+    "expected a path that starts with /, has at most 1024 characters and no ?, #, //, /. or /.., \
+     and uses % escapes (two upper-case digits) only where required"
 );
 text!(
-    /// A regular expression. It matches a whole value, not a part of it. Whether it is one is seen when the route is compiled.
+    /// A regular expression that must match a whole value. Its syntax is checked when the route is
+    /// compiled.
     Pattern,
     "regular expression",
     |s| (is_short(s, 1024) && !s.chars().any(char::is_control)).then(|| s.to_owned()),
-    "write 1 to 1024 characters without control characters"
+    "use 1 to 1024 characters without control characters"
 );
 text!(
-    /// The name of a header, kept in lower case (RFC 9110 section 5.1).
+    /// A header name, stored in lower case (RFC 9110 section 5.1).
     HeaderKey,
     "header name",
     |s| is_token(s).then(|| s.to_ascii_lowercase()),
-    "write 1 to 256 letters, digits and any of !#$%&'*+-.^_`|~"
+    "use 1 to 256 letters, digits and any of !#$%&'*+-.^_`|~"
 );
 text!(
     /// The name of a header that a route may change.
     ///
-    /// Headers that frame the message, name its host or say who sent it are not among them: a route could smuggle requests or lend
-    /// identities with them.
+    /// Framing, host and identity headers are excluded, since changing them would allow request
+    /// smuggling or identity spoofing.
     EditableHeader,
     "header to change",
     |s| (is_token(s) && is_editable(&s.to_ascii_lowercase())).then(|| s.to_ascii_lowercase()),
-    "headers that frame the message (connection, content-length, te, trailer, transfer-encoding, upgrade, ...), host (use \
-     urlRewrite.hostname), x-forwarded-client-cert and causeway-* belong to the mesh; name another one"
+    "framing headers (connection, content-length, te, trailer, transfer-encoding, upgrade, ...), \
+     host (use urlRewrite.hostname), x-forwarded-client-cert and causeway-* are reserved for the \
+     mesh; use another header"
 );
 text!(
-    /// The value of a header: printable ASCII, so that it can end neither the header nor the message.
+    /// A header value. Restricted to printable ASCII, so it cannot terminate the header or the
+    /// message.
     HeaderText,
     "header value",
-    |s| (s.len() <= 4096 && s.bytes().all(|b| b == b'\t' || (b' '..=b'~').contains(&b))).then(|| s.to_owned()),
-    "write at most 4096 printable ASCII characters"
+    |s| (
+        s.len() <= 4096 && s.bytes().all(|b| b == b'\t' || (b' '..=b'~').contains(&b))
+    ).then(|| s.to_owned()),
+    "use at most 4096 printable ASCII characters"
 );
 text!(
-    /// The name of a query parameter, as it is after decoding.
+    /// A decoded query parameter name.
     QueryKey,
     "query parameter",
     |s| is_short(s, 256).then(|| s.to_owned()),
-    "write 1 to 256 characters"
+    "use 1 to 256 characters"
 );
 text!(
     /// The name of a cookie (RFC 6265 section 4.1.1).
     CookieKey,
     "cookie name",
     |s| is_token(s).then(|| s.to_owned()),
-    "write 1 to 256 letters, digits and any of !#$%&'*+-.^_`|~"
+    "use 1 to 256 letters, digits and any of !#$%&'*+-.^_`|~"
 );
 text!(
     /// An HTTP method. Methods are case-sensitive (RFC 9110 section 9.1).
     HttpMethod,
     "method",
-    |s| (s.len() <= 32 && is_token(s) && !s.bytes().any(|b| b.is_ascii_lowercase())).then(|| s.to_owned()),
-    "write it in upper case, for example GET"
+    |s| (
+        s.len() <= 32 && is_token(s) && !s.bytes().any(|b| b.is_ascii_lowercase())
+    ).then(|| s.to_owned()),
+    "use upper case, for example GET"
 );
 text!(
-    /// A method that scripts may use, or `*` for all.
+    /// A method allowed by CORS, or `*` for all.
     CorsMethod,
     "method",
     |s| (s == "*" || s.parse::<HttpMethod>().is_ok()).then(|| s.to_owned()),
-    "write it in upper case, for example PUT, or * for all"
+    "use upper case, for example PUT, or * for all"
 );
 text!(
-    /// Where scripts come from (RFC 6454): a scheme, a host and a port, if it is not the usual one. `*` at the start of the host stands for
-    /// any letters, and alone for all origins.
+    /// An origin (RFC 6454): scheme, host and optional port. A leading `*` in the host is a
+    /// wildcard, and `*` alone matches all origins.
     OriginPattern,
     "origin",
     |s| is_origin(s).then(|| s.to_owned()),
-    "write * for all, or a scheme and a host in lower case, and perhaps a port: https://shop.example, https://*.shop.example:8443"
+    "expected * for all, or a lower-case scheme and host with an optional port: \
+     https://shop.example, https://*.shop.example:8443"
 );
 text!(
-    /// The name of a gRPC service with its package, or of a method.
+    /// A fully qualified gRPC service name, or a method name.
     GrpcName,
     "gRPC name",
-    |s| (is_short(s, 1024) && s.bytes().all(|b| b.is_ascii_alphanumeric() || b"._".contains(&b))).then(|| s.to_owned()),
-    "write the name as the .proto file has it, for example shop.v1.Orders"
+    |s| (
+        is_short(s, 1024) && s.bytes().all(|b| b.is_ascii_alphanumeric() || b"._".contains(&b))
+    ).then(|| s.to_owned()),
+    "use the name from the .proto file, for example shop.v1.Orders"
 );
 text!(
-    /// The name of a host, in lower case.
+    /// A lower-case host name.
     Hostname,
     "host name",
     |s| is_host(s).then(|| s.to_owned()),
-    "write DNS labels with dots between them, in lower case, at most 253 characters, no address and no port"
+    "expected dot-separated DNS labels in lower case, at most 253 characters, without a port; IP \
+     addresses are not allowed"
 );
 text!(
-    /// A host name, or `*.` and the end of host names: `*.example.com` matches `a.example.com` and `a.b.example.com`, not
-    /// `example.com`.
+    /// A host name or a wildcard: `*.example.com` matches `a.example.com` and `a.b.example.com`,
+    /// but not `example.com`.
     HostPattern,
     "host name",
     |s| is_host(s.strip_prefix("*.").unwrap_or(s)).then(|| s.to_owned()),
-    "write DNS labels with dots between them, in lower case, at most 253 characters, no address and no port; * may stand for the \
-     first ones"
+    "expected dot-separated DNS labels in lower case, at most 253 characters, without a port, \
+     optionally starting with *.; IP addresses are not allowed"
 );
 
 impl HostPattern {
-    /// What hosts end with, with its dot, if it stands for more than one.
+    /// The suffix of a wildcard pattern, including the leading dot.
     pub fn wildcard_suffix(&self) -> Option<&str> {
         self.0.strip_prefix('*')
     }
 }
 
 impl OriginPattern {
-    /// Whether scripts from `origin` are among them.
+    /// Whether `origin` matches.
     pub fn matches(&self, origin: &str) -> bool {
         let Some((scheme, host, port)) = origin_parts(&self.0) else { return *self.0 == *"*" };
         let Some((given, from, at)) = origin_parts(origin) else { return false };
@@ -187,7 +201,7 @@ fn origin_parts(s: &str) -> Option<(&str, &str, u16)> {
         "https" => 443,
         _ => return None,
     };
-    // the colons of an IPv6 address stand in brackets
+    // The colons of an IPv6 address are inside brackets.
     match rest.rsplit_once(':').filter(|(_, port)| !port.ends_with(']')) {
         Some((host, port)) => Some((scheme, host, port.parse().ok()?)),
         None => Some((scheme, rest, default_port)),
@@ -207,7 +221,8 @@ fn is_short(s: &str, max: usize) -> bool {
 }
 
 fn is_token(s: &str) -> bool {
-    is_short(s, 256) && s.bytes().all(|b| b.is_ascii_alphanumeric() || b"!#$%&'*+-.^_`|~".contains(&b))
+    is_short(s, 256)
+        && s.bytes().all(|b| b.is_ascii_alphanumeric() || b"!#$%&'*+-.^_`|~".contains(&b))
 }
 
 fn is_editable(name: &str) -> bool {
@@ -239,7 +254,7 @@ fn is_host(s: &str) -> bool {
     s.len() <= 253 && s.split('.').all(label) && !address
 }
 
-/// RFC 3986 section 6.2.2, and no empty segment.
+/// Whether `s` is normalized (RFC 3986 section 6.2.2) and has no empty segment.
 fn is_normal_path(s: &str) -> bool {
     let plain = |b: u8| b.is_ascii_alphanumeric() || b"/-._~!$&'()*+,;=:@%".contains(&b);
     let segments = s.strip_prefix('/').is_some_and(|rest| {
@@ -250,16 +265,21 @@ fn is_normal_path(s: &str) -> bool {
             _ => true,
         })
     });
-    segments && s.len() <= 1024 && s.bytes().all(plain) && s.split('%').skip(1).all(is_needed_escape)
+    segments
+        && s.len() <= 1024
+        && s.bytes().all(plain)
+        && s.split('%').skip(1).all(is_needed_escape)
 }
 
-/// Whether `rest`, which follows a `%`, begins with the code of a character that cannot stand for itself.
+/// Whether `rest`, which follows a `%`, starts with the code of a character that requires escaping.
 fn is_needed_escape(rest: &str) -> bool {
     let digits = rest
         .get(..2)
         .filter(|digits| digits.bytes().all(|b| b.is_ascii_digit() || (b'A'..=b'F').contains(&b)));
     let byte = digits.and_then(|digits| u8::from_str_radix(digits, 16).ok());
-    byte.is_some_and(|b| !b.is_ascii_alphanumeric() && !b.is_ascii_control() && !b"-._~/\\".contains(&b))
+    byte.is_some_and(|b| {
+        !b.is_ascii_alphanumeric() && !b.is_ascii_control() && !b"-._~/\\".contains(&b)
+    })
 }
 
 #[cfg(test)]
@@ -281,25 +301,50 @@ mod tests {
         check::<AbsolutePath>(
             &["/", "/a", "/a/", "/a/b.c", "/a%20b", "/%C3%A4", "/a..b", "/...", "/@x:y"],
             &[
-                "", "a", "//", "/a//b", "/.", "/..", "/a/./b", "/a/..", "/a?b", "/a#b", "/a b", "/%2f",
-                "/%5C", "/%00", "/%2F", "/%7E", "/%c3", "/%", "/%4", "/ä", &long,
+                "", "a", "//", "/a//b", "/.", "/..", "/a/./b", "/a/..", "/a?b", "/a#b", "/a b",
+                "/%2f", "/%5C", "/%00", "/%2F", "/%7E", "/%c3", "/%", "/%4", "/ä", &long,
             ],
         );
         check::<Pattern>(&["/a/[0-9]+", "ä"], &["", "a\nb"]);
         check::<HeaderKey>(&["x-user"], &["", "x user", "x:y", "ä"]);
         check::<EditableHeader>(
             &["x-user", "via"],
-            &["Host", "content-length", "Transfer-Encoding", "causeway-reason", "x-forwarded-client-cert"],
+            &[
+                "Host",
+                "content-length",
+                "Transfer-Encoding",
+                "causeway-reason",
+                "x-forwarded-client-cert",
+            ],
         );
         check::<HeaderText>(&["", "a b\tc"], &["a\r\nb", "a\0", "ä"]);
         check::<HttpMethod>(&["GET", "PROPFIND"], &["", "get", "G T"]);
         check::<GrpcName>(&["shop.v1.Orders", "Get_It"], &["", "a/b", "a b"]);
-        check::<Hostname>(&["a", "a.b-c.d"], &["", "A.b", "*.b", "10.0.0.1", "a:80", "a..b", "-a", "a_b"]);
+        check::<Hostname>(
+            &["a", "a.b-c.d"],
+            &["", "A.b", "*.b", "10.0.0.1", "a:80", "a..b", "-a", "a_b"],
+        );
         check::<HostPattern>(&["a.b", "*.b"], &["*", "*b", "a.*", "*.*.b", "*.", "*.1"]);
         check::<CorsMethod>(&["*", "PUT"], &["", "put", "P T"]);
         check::<OriginPattern>(
-            &["*", "http://a", "https://a.b:8443", "https://*.a.b", "https://*", "http://10.0.0.1:80"],
-            &["", "a.b", "ftp://a", "https://", "https://A.b", "https://a.b/", "https://a:0", "https://a.*"],
+            &[
+                "*",
+                "http://a",
+                "https://a.b:8443",
+                "https://*.a.b",
+                "https://*",
+                "http://10.0.0.1:80",
+            ],
+            &[
+                "",
+                "a.b",
+                "ftp://a",
+                "https://",
+                "https://A.b",
+                "https://a.b/",
+                "https://a:0",
+                "https://a.*",
+            ],
         );
     }
 

@@ -32,10 +32,13 @@ fn whole() -> Value {
             {
                 "type": "RequestHeaderModifier",
                 "requestHeaderModifier": {
-                    "set": [{ "name": "x-a", "value": "1" }], "add": [{ "name": "x-b", "value": "2" }], "remove": ["x-c"]
+                    "set": [{ "name": "x-a", "value": "1" }],
+                    "add": [{ "name": "x-b", "value": "2" }], "remove": ["x-c"]
                 }
             },
-            { "type": "ResponseHeaderModifier", "responseHeaderModifier": { "remove": ["server"] } },
+            {
+                "type": "ResponseHeaderModifier", "responseHeaderModifier": { "remove": ["server"] }
+            },
             {
                 "type": "URLRewrite",
                 "urlRewrite": {
@@ -45,7 +48,9 @@ fn whole() -> Value {
             },
             {
                 "type": "RequestMirror",
-                "requestMirror": { "backendRef": { "name": "shadow.shop", "weight": 1 }, "percent": 0.5 }
+                "requestMirror": {
+                    "backendRef": { "name": "shadow.shop", "weight": 1 }, "percent": 0.5
+                }
             },
             {
                 "type": "FaultInjection",
@@ -62,14 +67,18 @@ fn whole() -> Value {
         ],
         "timeouts": { "request": "10s", "backendRequest": "2s500ms" },
         "retry": {
-            "attempts": 2, "on": ["connect-failure", "5xx", "gateway-error"], "codes": [429], "grpcCodes": ["unavailable"],
-            "idempotent": true, "backoff": "25ms", "maxBackoff": "1s", "budget": { "percent": 20, "minPerSecond": 3 }
+            "attempts": 2, "on": ["connect-failure", "5xx", "gateway-error"], "codes": [429],
+            "grpcCodes": ["unavailable"],
+            "idempotent": true, "backoff": "25ms", "maxBackoff": "1s",
+            "budget": { "percent": 20, "minPerSecond": 3 }
         },
         "hedge": { "after": "100ms", "budget": { "percent": 5, "minPerSecond": 0 } },
         "rateLimit": { "requestsPerSecond": 100, "burst": 200, "per": "sidecar" },
         "circuitBreaker": {
-            "maxRequests": 1000, "maxPendingRequests": 100, "maxConnections": 50, "consecutiveErrors": 5,
-            "successRate": { "percent": 50, "window": "10s", "minRequests": 20 }, "openFor": "5s", "probes": 3
+            "maxRequests": 1000, "maxPendingRequests": 100, "maxConnections": 50,
+            "consecutiveErrors": 5,
+            "successRate": { "percent": 50, "window": "10s", "minRequests": 20 }, "openFor": "5s",
+            "probes": 3
         },
         "sessionAffinity": { "cookie": "sid" },
         "adaptiveConcurrency": true
@@ -109,8 +118,13 @@ fn what_is_left_out_has_its_default() {
     }))
     .unwrap();
     let rule = &route.rules[0];
-    assert!(matches!(&rule.matches[0].path, Some(PathMatch::Prefix(path)) if path.as_str() == "/a"));
-    assert_eq!(rule.matches.iter().map(RouteMatch::is_any).collect::<Vec<_>>(), [false, true, true]);
+    assert!(
+        matches!(&rule.matches[0].path, Some(PathMatch::Prefix(path)) if path.as_str() == "/a")
+    );
+    assert_eq!(
+        rule.matches.iter().map(RouteMatch::is_any).collect::<Vec<_>>(),
+        [false, true, true]
+    );
     assert_eq!(rule.filters.mirrors[0].percent, Percent::ALL);
     assert_eq!(rule.backend_refs[0].weight.get(), 1);
     let retry = rule.retry.as_ref().unwrap();
@@ -125,64 +139,111 @@ fn each_mistake_is_refused_with_its_cause() {
     let per_client = json!({ "requestsPerSecond": 1, "per": "client" });
     let rows = [
         (json!({ "match": [] }), "unknown field `match`"),
-        (json!({ "matches": [{ "path": { "value": "a" } }] }), "write a path from / on"),
+        (
+            json!({ "matches": [{ "path": { "value": "a" } }] }),
+            "expected a path that starts with /",
+        ),
         (json!({ "matches": [{ "path": { "type": "Prefix" } }] }), "unknown variant `Prefix`"),
         (json!({ "matches": [{ "method": "get" }] }), "upper case"),
-        (json!({ "matches": [{ "method": {} }] }), "give a service, a method, or both"),
-        (json!({ "matches": [{ "method": { "service": "a/b" } }] }), "as the .proto file has it"),
-        (json!({ "matches": [{ "path": {}, "method": { "service": "a" } }] }), "is its service and method"),
-        (json!({ "matches": [{ "headers": [{ "name": "a" }] }] }), "give a value"),
+        (json!({ "matches": [{ "method": {} }] }), "set service, method or both"),
+        (json!({ "matches": [{ "method": { "service": "a/b" } }] }), "from the .proto file"),
         (
-            json!({ "matches": [{ "headers": [{ "name": "a", "type": "Present", "value": "" }] }] }),
-            "asks for no value",
+            json!({ "matches": [{ "path": {}, "method": { "service": "a" } }] }),
+            "is its service and method",
+        ),
+        (json!({ "matches": [{ "headers": [{ "name": "a" }] }] }), "set a value"),
+        (
+            json!({
+                "matches": [{ "headers": [{ "name": "a", "type": "Present", "value": "" }] }]
+            }),
+            "takes no value",
         ),
         (json!({ "matches": [{ "headers": [{ "value": "a" }] }] }), "missing field `name`"),
         (json!({ "matches": vec![json!({}); 65] }), "more than 64 items"),
         (json!({ "filters": [{}] }), "filter 0: it is empty"),
-        (json!({ "filters": [{ "type": "URLRewrite", "requestRedirect": {} }] }), "another than its field"),
-        (json!({ "filters": [{ "urlRewrite": {}, "requestRedirect": {} }] }), "several filters"),
-        (json!({ "filters": [redirect, redirect] }), "filter 1: there is one RequestRedirect already"),
-        (json!({ "filters": [redirect, { "urlRewrite": {} }] }), "take urlRewrite or requestRedirect out"),
-        (json!({ "filters": [{ "requestHeaderModifier": { "remove": ["Host"] } }] }), "belong to the mesh"),
         (
-            json!({ "filters": [{ "requestHeaderModifier": { "set": [{ "name": "a", "value": "\r\n" }] } }] }),
+            json!({ "filters": [{ "type": "URLRewrite", "requestRedirect": {} }] }),
+            "does not match its field",
+        ),
+        (json!({ "filters": [{ "urlRewrite": {}, "requestRedirect": {} }] }), "several filters"),
+        (json!({ "filters": [redirect, redirect] }), "filter 1: duplicate RequestRedirect"),
+        (
+            json!({ "filters": [redirect, { "urlRewrite": {} }] }),
+            "remove urlRewrite or requestRedirect",
+        ),
+        (
+            json!({ "filters": [{ "requestHeaderModifier": { "remove": ["Host"] } }] }),
+            "reserved for the mesh",
+        ),
+        (
+            json!({
+                "filters": [{
+                    "requestHeaderModifier": { "set": [{ "name": "a", "value": "\r\n" }] }
+                }]
+            }),
             "printable",
         ),
-        (json!({ "filters": [{ "requestRedirect": { "statusCode": 200 } }] }), "give 301"),
+        (json!({ "filters": [{ "requestRedirect": { "statusCode": 200 } }] }), "expected 301"),
         (
             json!({ "filters": [{ "urlRewrite": { "path": {} } }] }),
-            "give replaceFullPath or replacePrefixMatch",
+            "set exactly one of replaceFullPath and replacePrefixMatch",
         ),
-        (json!({ "filters": [{ "faultInjection": {} }] }), "it does nothing"),
-        (json!({ "filters": [{ "faultInjection": { "abort": {} } }] }), "give statusCode or grpcStatus"),
+        (json!({ "filters": [{ "faultInjection": {} }] }), "it has no effect"),
         (
-            json!({ "filters": vec![json!({ "requestMirror": { "backendRef": { "name": "a.b" } } }); 5] }),
+            json!({ "filters": [{ "faultInjection": { "abort": {} } }] }),
+            "set exactly one of statusCode and grpcStatus",
+        ),
+        (
+            json!({
+                "filters": vec![json!({ "requestMirror": { "backendRef": { "name": "a.b" } } }); 5]
+            }),
             "more than 4 mirrors",
         ),
         (
             json!({ "filters": [redirect], "backendRefs": [{ "name": "a.b" }] }),
-            "take backendRefs or requestRedirect out",
+            "remove backendRefs or requestRedirect",
         ),
-        (json!({ "filters": prefix, "matches": [{ "path": { "type": "Exact" } }] }), "needs a prefix"),
-        (json!({ "filters": prefix, "matches": [{ "method": { "service": "a" } }] }), "needs a prefix"),
+        (
+            json!({ "filters": prefix, "matches": [{ "path": { "type": "Exact" } }] }),
+            "needs a prefix",
+        ),
+        (
+            json!({ "filters": prefix, "matches": [{ "method": { "service": "a" } }] }),
+            "needs a prefix",
+        ),
         (json!({ "backendRefs": [{ "name": "a.b", "weight": 0 }] }), "every backend has weight 0"),
-        (json!({ "backendRefs": [{ "name": "a.b", "weight": 1_000_001 }] }), "give 0 to 1000000"),
+        (
+            json!({ "backendRefs": [{ "name": "a.b", "weight": 1_000_001 }] }),
+            "expected 0 to 1000000",
+        ),
         (json!({ "backendRefs": [{ "name": "a.b", "port": 0 }] }), "nonzero"),
         (json!({ "timeouts": { "request": "1s", "backendRequest": "2s" } }), "longer than request"),
-        (json!({ "retry": { "attempts": 11 } }), "give 1 to 10"),
-        (json!({ "retry": { "on": [], "backoff": "2s" } }), "tries nothing again"),
+        (json!({ "retry": { "attempts": 11 } }), "expected 1 to 10"),
+        (json!({ "retry": { "on": [], "backoff": "2s" } }), "it retries nothing"),
         (json!({ "retry": { "on": [], "backoff": "2s" } }), "maxBackoff is shorter"),
-        (json!({ "retry": { "codes": [200] } }), "give 400 to 599"),
+        (json!({ "retry": { "codes": [200] } }), "expected 400 to 599"),
         (json!({ "rateLimit": {} }), "missing field `requestsPerSecond`"),
-        (json!({ "rateLimit": { "requestsPerSecond": 1, "per": "host" } }), "expected `sidecar` or `client`"),
+        (
+            json!({ "rateLimit": { "requestsPerSecond": 1, "per": "host" } }),
+            "expected `sidecar` or `client`",
+        ),
         (
             json!({ "rateLimit": per_client, "filters": [{ "urlRewrite": { "hostname": "a" } }] }),
             "counts requests as they arrive",
         ),
-        (json!({ "rateLimit": per_client, "filters": [redirect] }), "counts requests as they arrive"),
-        (json!({ "rateLimit": per_client, "backendRefs": [{ "name": "a.b" }] }), "in a route of those"),
+        (
+            json!({ "rateLimit": per_client, "filters": [redirect] }),
+            "counts requests as they arrive",
+        ),
+        (
+            json!({ "rateLimit": per_client, "backendRefs": [{ "name": "a.b" }] }),
+            "in a route for those services",
+        ),
         (json!({ "circuitBreaker": { "openFor": "1s" } }), "limits nothing"),
-        (json!({ "circuitBreaker": { "maxPendingRequests": 1 } }), "no request ever waits"),
+        (
+            json!({ "circuitBreaker": { "maxPendingRequests": 1 } }),
+            "has no effect without maxRequests",
+        ),
         (json!({ "hedge": {} }), "missing field `after`"),
         (json!({ "sessionAffinity": { "header": "a b" } }), "header name"),
     ];
@@ -194,7 +255,8 @@ fn each_mistake_is_refused_with_its_cause() {
 
 #[test]
 fn a_timeout_of_zero_is_no_limit() {
-    let route = with_rule(&json!({ "timeouts": { "request": "0s", "backendRequest": "0ms" } })).unwrap();
+    let route =
+        with_rule(&json!({ "timeouts": { "request": "0s", "backendRequest": "0ms" } })).unwrap();
     assert_eq!(route.rules[0].timeouts, Some(RouteTimeouts::default()));
 }
 
@@ -202,20 +264,24 @@ fn a_timeout_of_zero_is_no_limit() {
 fn a_route_is_bounded_as_a_whole() {
     let parent = json!([{ "name": "orders.shop" }]);
     let matches = json!({ "matches": vec![json!({}); 64] });
-    let patterns =
-        json!({ "matches": vec![json!({ "path": { "type": "RegularExpression", "value": "a" } }); 33] });
+    let patterns = json!({
+        "matches": vec![json!({ "path": { "type": "RegularExpression", "value": "a" } }); 33]
+    });
     let named = json!({ "name": "a" });
     let rows = [
-        (json!({ "parentRefs": [], "rules": [{}] }), "give 1 to 16"),
-        (json!({ "parentRefs": parent, "rules": [] }), "give 1 to 64"),
+        (json!({ "parentRefs": [], "rules": [{}] }), "expected 1 to 16"),
+        (json!({ "parentRefs": parent, "rules": [] }), "expected 1 to 64"),
         (json!({ "parentRefs": parent }), "missing field `rules`"),
         (json!({ "parentRefs": parent, "rules": [{}], "hostnames": ["A"] }), "in lower case"),
         (
             json!({ "parentRefs": parent, "rules": [matches, matches, { "matches": [{}] }] }),
-            "129 matches together",
+            "129 matches in total",
         ),
-        (json!({ "parentRefs": parent, "rules": [patterns, patterns] }), "66 regular expressions together"),
-        (json!({ "parentRefs": parent, "rules": [named, named] }), "two rules are called a"),
+        (
+            json!({ "parentRefs": parent, "rules": [patterns, patterns] }),
+            "66 regular expressions in total",
+        ),
+        (json!({ "parentRefs": parent, "rules": [named, named] }), "two rules are named a"),
     ];
     for (spec, cause) in rows {
         let error = read(&spec).map(|_| ()).unwrap_err();
@@ -239,7 +305,10 @@ fn the_first_release_gets_what_it_can_read() {
     let first = json!({
         "parentRefs": [{ "name": "orders.shop" }],
         "rules": [{
-            "filters": [{ "type": "RequestHeaderModifier", "requestHeaderModifier": added["requestHeaderModifier"] }],
+            "filters": [{
+                "type": "RequestHeaderModifier",
+                "requestHeaderModifier": added["requestHeaderModifier"]
+            }],
             "backendRefs": [{ "name": "new.shop", "weight": 1 }],
             "timeouts": { "request": "2s", "backendRequest": "1s" },
         }],
@@ -251,7 +320,10 @@ fn the_first_release_gets_what_it_can_read() {
 #[test]
 fn a_route_names_its_callers() {
     let parents = json!([
-        { "name": "orders.shop", "from": [{ "namespace": "web", "serviceAccount": "a" }, { "namespace": "ops" }] },
+        {
+            "name": "orders.shop",
+            "from": [{ "namespace": "web", "serviceAccount": "a" }, { "namespace": "ops" }]
+        },
         { "name": "pay.shop" },
     ]);
     let route = read(&json!({ "parentRefs": parents, "rules": [{}] })).unwrap();
@@ -274,13 +346,17 @@ fn what_a_backend_cannot_do_is_refused() {
     let rewrite = json!({ "urlRewrite": { "path": { "replacePrefixMatch": "/" } } });
     let backend = |filter: &Value| json!([{ "name": "new.shop", "filters": [filter] }]);
     let exact = json!([{ "path": { "type": "Exact", "value": "/a" } }]);
-    let edited = json!({ "requestMirror": { "backendRef": { "name": "a.b", "filters": [rewrite] } } });
+    let edited =
+        json!({ "requestMirror": { "backendRef": { "name": "a.b", "filters": [rewrite] } } });
     for (rule, cause) in [
-        (json!({ "backendRefs": backend(&json!({ "requestRedirect": {} })) }), "filters of the rule"),
+        (
+            json!({ "backendRefs": backend(&json!({ "requestRedirect": {} })) }),
+            "filters of the rule",
+        ),
         (json!({ "backendRefs": backend(&json!({ "cors": {} })) }), "filters of the rule"),
-        (json!({ "backendRefs": backend(&rewrite), "filters": [rewrite] }), "in one of them"),
+        (json!({ "backendRefs": backend(&rewrite), "filters": [rewrite] }), "keep only one"),
         (json!({ "backendRefs": backend(&rewrite), "matches": exact }), "needs a prefix"),
-        (json!({ "filters": [edited] }), "has no filters"),
+        (json!({ "filters": [edited] }), "cannot have filters"),
     ] {
         let error = with_rule(&rule).map(|_| ()).unwrap_err();
         assert!(error.contains(cause), "{error}");

@@ -1,4 +1,4 @@
-//! Shares and times as routes write them.
+//! Percentages and durations in routes.
 
 use crate::ParseError;
 use serde::de::{Error, Visitor};
@@ -7,26 +7,26 @@ use std::fmt;
 use std::str::FromStr;
 use std::time::Duration;
 
-/// A share from 0 to 100 percent, in steps of 0.0001.
+/// A percentage from 0 to 100, in steps of 0.0001.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct Percent(u32);
 
 impl Percent {
-    /// All of it.
+    /// 100 percent.
     pub const ALL: Self = Self(1_000_000);
-    const RULE: &str = "write a number from 0 to 100, with at most 4 decimals";
+    const RULE: &str = "expected a number from 0 to 100 with at most 4 decimals";
 
-    /// `percent` whole percent, at most 100.
+    /// Creates a whole percentage, clamped to 100.
     pub const fn whole(percent: u8) -> Self {
         Self(if percent > 100 { 1_000_000 } else { percent as u32 * 10_000 })
     }
 
-    /// In millionths.
+    /// The value in parts per million.
     pub const fn millionths(self) -> u32 {
         self.0
     }
 
-    /// Whether a draw falls into the share. `random` is from 0 to 1, without 1.
+    /// Whether the sample `random`, in `[0, 1)`, falls within the percentage.
     pub fn includes(self, random: f64) -> bool {
         random * 1e6 < f64::from(self.0)
     }
@@ -53,7 +53,7 @@ impl fmt::Display for Percent {
 
 impl Serialize for Percent {
     fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
-        // 20 is shown as it was written, not as 20.0
+        // Write 20 rather than 20.0.
         if self.0.is_multiple_of(10_000) {
             serializer.serialize_u32(self.0 / 10_000)
         } else {
@@ -90,19 +90,19 @@ impl Visitor<'_> for PercentVisitor {
     }
 }
 
-/// A time from a millisecond to a day, in the format of the Gateway API (GEP-2257): `10s`, `1m30s`, `250ms`. Spaces between the
-/// parts are accepted, as in the other documents.
+/// A duration from one millisecond to one day, in the Gateway API format (GEP-2257): `10s`,
+/// `1m30s`, `250ms`. Spaces between the parts are accepted, as in other documents.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 #[serde(try_from = "String", into = "String")]
 pub struct RouteDuration(u32);
 
-/// The units of [`RouteDuration`] in milliseconds, the largest first.
+/// The units of [`RouteDuration`] in milliseconds, largest first.
 const UNITS: [(&str, u32); 4] = [("h", 3_600_000), ("m", 60_000), ("s", 1000), ("ms", 1)];
 
 impl RouteDuration {
     const MAX: u32 = 24 * 3_600_000;
 
-    /// `ms` milliseconds, or the nearest that is accepted: for defaults.
+    /// Creates a duration of `ms` milliseconds, clamped to the valid range. Intended for defaults.
     pub const fn millis(ms: u32) -> Self {
         Self(if ms == 0 {
             1
@@ -113,7 +113,7 @@ impl RouteDuration {
         })
     }
 
-    /// As a duration.
+    /// The value as a [`Duration`].
     pub const fn get(self) -> Duration {
         Duration::from_millis(self.0 as u64)
     }
@@ -127,13 +127,14 @@ impl FromStr for RouteDuration {
             ParseError::new(
                 "duration",
                 s,
-                "write 1ms to 24h with units h, m, s or ms, for example 10s or 1m30s; leave it out for none",
+                "expected 1ms to 24h with the units h, m, s or ms, for example 10s or 1m30s; omit \
+                 it for none",
             )
         })
     }
 }
 
-/// The milliseconds of `text`, if there is at least one and at most a day of them.
+/// Parses `text` to milliseconds. `None` if it is malformed or out of range.
 fn parse_millis(text: &str) -> Option<u32> {
     let (mut rest, mut total) = (text, 0_u32);
     while !rest.is_empty() {
@@ -231,7 +232,9 @@ mod tests {
     proptest! {
         #[test]
         fn a_time_prints_as_it_parses(ms in 1..=RouteDuration::MAX) {
-            prop_assert_eq!(RouteDuration(ms).to_string().parse::<RouteDuration>().unwrap(), RouteDuration(ms));
+            prop_assert_eq!(
+                RouteDuration(ms).to_string().parse::<RouteDuration>().unwrap(), RouteDuration(ms)
+            );
         }
 
         #[test]

@@ -1,6 +1,7 @@
-//! Types whose fields are right one by one, and may still contradict each other.
+//! Cross-field validation during deserialization.
 
-/// Reads `$name` as serde derives it for `#[serde(remote = "Self")]`, and then refuses what its `mistakes` tell, all of them at once.
+/// Implements serde for a `#[serde(remote = "Self")]` type. Deserialization fails with all of its
+/// `validation_errors` at once.
 macro_rules! checked {
     ($name:ty) => {
         impl serde::Serialize for $name {

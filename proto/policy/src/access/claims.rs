@@ -1,26 +1,28 @@
-//! What an end user's token says, in the form in which rules ask for it.
+//! Flattens token claims into the form that rules match on.
 
 use causeway_model::ClaimName;
 use serde_json::{Map, Value};
 use std::collections::BTreeMap;
 
-/// The claims of an end user's token that was validated, by the [names](ClaimName) that rules give
-/// them, each with its values: one, or those of a list. [`flatten_claims`] a token has them.
+/// The claims of a verified end-user token, keyed by [name](ClaimName). Each has one value, or the
+/// elements of an array. Built by [`flatten_claims`].
 pub type Claims = BTreeMap<String, Vec<String>>;
 
-/// The claims of `token`. Numbers and truth values are as JSON writes them, and `scope` is a list with blanks between (RFC 8693 section 4.2).
-/// Those inside of another are there under its name and their own; what no rule can name is left out.
+/// Flattens the claims of `token`. Numbers and booleans become their JSON text, and `scope` is
+/// split on spaces (RFC 8693 section 4.2). Nested claims are named `outer[inner]`. Claims that no
+/// rule can name are dropped.
 pub fn flatten_claims(token: &Map<String, Value>) -> Claims {
     let mut claims = Claims::new();
     add(&mut claims, None, token);
     claims
 }
 
-/// Adds what `found` has, the claims in `outer`. It is as deep as a parser of JSON goes.
+/// Adds the claims in `found`, nested under `outer`. The JSON parser's depth limit bounds the
+/// recursion.
 fn add(claims: &mut Claims, outer: Option<&str>, found: &Map<String, Value>) {
     for (own, value) in found {
         let name = outer.map_or_else(|| own.clone(), |outer| format!("{outer}[{own}]"));
-        // one that has brackets itself would be taken for another
+        // A name with brackets could impersonate a nested claim.
         if own.contains(['[', ']']) || name.len() > ClaimName::MAX_LEN {
             continue;
         }
@@ -29,7 +31,9 @@ fn add(claims: &mut Claims, outer: Option<&str>, found: &Map<String, Value>) {
                 add(claims, Some(&name), inner);
                 continue;
             }
-            Value::String(scopes) if name == "scope" => scopes.split(' ').filter_map(word).collect(),
+            Value::String(scopes) if name == "scope" => {
+                scopes.split(' ').filter_map(word).collect()
+            }
             Value::Array(values) => values.iter().filter_map(text).collect(),
             value => text(value).into_iter().collect(),
         };
@@ -85,9 +89,13 @@ mod tests {
             ("staff", &["true"]),
             ("sub", &["ann"]),
         ];
-        let texts = |values: &[&str]| values.iter().map(|&value| value.to_owned()).collect::<Vec<_>>();
+        let texts =
+            |values: &[&str]| values.iter().map(|&value| value.to_owned()).collect::<Vec<_>>();
         let found = claims(&token);
-        assert_eq!(found, Claims::from(expected.map(|(name, values)| (name.to_owned(), texts(values)))));
+        assert_eq!(
+            found,
+            Claims::from(expected.map(|(name, values)| (name.to_owned(), texts(values))))
+        );
         for name in found.keys() {
             assert!(name.parse::<ClaimName>().is_ok(), "no rule can ask for {name}");
         }

@@ -1,17 +1,17 @@
-//! Whether a rule is about what a caller asks for.
+//! Matches an access rule against a caller and an operation.
 
 use super::tristate::Tristate;
 use super::{Caller, Claims, Operation};
 use causeway_model::{
-    AccessConditions, AccessHostPattern, AccessRule, CallerMatch, ClusterName, MethodName, NamePattern,
-    OperationMatch, PolicyName, SpiffeRole, ValuePattern,
+    AccessConditions, AccessHostPattern, AccessRule, CallerMatch, ClusterName, MethodName,
+    NamePattern, OperationMatch, PolicyName, SpiffeRole, ValuePattern,
 };
 use http::{HeaderMap, Method};
 
-/// Who calls, and the cluster that is known to be its own.
+/// A caller and its cluster, if known.
 type CallerWithCluster<'a> = (&'a Caller, Option<&'a ClusterName>);
 
-/// Whether `rule` of `policy` is about `operation` of that caller.
+/// Whether `rule` of `policy` matches the caller and `operation`.
 pub(super) fn rule(
     (policy, rule): (&PolicyName, &AccessRule),
     caller: CallerWithCluster<'_>,
@@ -23,22 +23,24 @@ pub(super) fn rule(
     all_of([&from, &to, &when])
 }
 
-/// Whether all hold; those after one that does not are not looked at.
+/// Short-circuiting AND.
 fn all_of<const N: usize>(parts: [&dyn Fn() -> Tristate; N]) -> Tristate {
     Tristate::all(parts.into_iter().map(|part| part()))
 }
 
-/// Whether one of the entries holds, or none is given.
+/// Whether any entry matches. An absent list matches everything.
 fn any_of<T>(entries: Option<&[T]>, holds: impl Fn(&T) -> Tristate) -> Tristate {
     entries.map_or(Tristate::Yes, |entries| Tristate::any(entries.iter().map(holds)))
 }
 
 fn match_caller(entry: &CallerMatch, (caller, cluster): CallerWithCluster<'_>) -> Tristate {
     let (namespace, account) = match &caller.role {
-        SpiffeRole::Workload { namespace, account } => (Some(namespace.as_str()), Some(account.as_str())),
+        SpiffeRole::Workload { namespace, account } => {
+            (Some(namespace.as_str()), Some(account.as_str()))
+        }
         SpiffeRole::Gateway(_) | SpiffeRole::Forwarder(_) | SpiffeRole::Other => (None, None),
     };
-    // an identity that names none has none
+    // An identity without a namespace or account matches no pattern for them.
     let named = |pattern: Option<&NamePattern>, name: Option<&str>| {
         pattern.is_none_or(|pattern| name.is_some_and(|name| pattern.matches(name)))
     };
@@ -64,7 +66,8 @@ fn match_operation(entry: &OperationMatch, operation: &Operation<'_>) -> Tristat
             || entry.grpc().is_some();
         return port().min(if needs_request { Tristate::Maybe } else { Tristate::Yes });
     };
-    let host = || entry.hosts().map_or(Tristate::Yes, |patterns| match_hosts(patterns, &request.hosts()));
+    let host =
+        || entry.hosts().map_or(Tristate::Yes, |patterns| match_hosts(patterns, &request.hosts()));
     let method = || any_of(entry.methods(), |name| match_method(name, request.method));
     let place = |paths: &causeway_model::PathPattern| match request.path() {
         Some(path) => Tristate::of(paths.matches(path), || paths.matches_leniently(path)),
@@ -74,7 +77,7 @@ fn match_operation(entry: &OperationMatch, operation: &Operation<'_>) -> Tristat
     let path = || any_of(entry.paths(), place);
     let grpc = || {
         any_of(entry.grpc(), |called| match place(called.paths()) {
-            // gRPC is POST alone, but some servers take its calls by other methods, too
+            // gRPC requires POST, but some servers also accept other methods.
             Tristate::Yes if request.method != Method::POST => Tristate::Maybe,
             truth => truth,
         })
@@ -82,25 +85,32 @@ fn match_operation(entry: &OperationMatch, operation: &Operation<'_>) -> Tristat
     all_of([&port, &host, &method, &path, &grpc])
 }
 
-/// Whether the hosts that a request names are meant: all of them, for an application may look at any.
+/// All hosts in the request must match for a definite result, because the application may use any
+/// of them.
 fn match_hosts(patterns: &[AccessHostPattern], hosts: &[&str]) -> Tristate {
     let is_match = |host: &&str| patterns.iter().any(|pattern| pattern.matches(host));
     let readable = !hosts.is_empty() && !hosts.contains(&"");
     Tristate::of(readable && hosts.iter().all(is_match), || !readable || hosts.iter().any(is_match))
 }
 
-/// Case matters in methods (RFC 9110 section 9.1), but not to every application.
+/// Methods are case-sensitive (RFC 9110 section 9.1), but some applications ignore case.
 fn match_method(name: &MethodName, method: &Method) -> Tristate {
     let (name, method) = (name.as_str(), method.as_str());
     Tristate::of(name == method, || name.eq_ignore_ascii_case(method))
 }
 
-fn holds(conditions: &AccessConditions, policy: &PolicyName, operation: &Operation<'_>) -> Tristate {
+fn holds(
+    conditions: &AccessConditions,
+    policy: &PolicyName,
+    operation: &Operation<'_>,
+) -> Tristate {
     let Operation::Request { request, .. } = operation else { return Tristate::Maybe };
     let token_claims = request.claims_for(policy);
-    let claims = conditions.claims().map(|(name, values)| match_claim(token_claims, name.as_str(), values));
-    let headers =
-        conditions.headers().map(|(name, values)| match_header(request.headers, name.as_str(), values));
+    let claims =
+        conditions.claims().map(|(name, values)| match_claim(token_claims, name.as_str(), values));
+    let headers = conditions
+        .headers()
+        .map(|(name, values)| match_header(request.headers, name.as_str(), values));
     Tristate::all(claims.chain(headers))
 }
 
@@ -109,8 +119,8 @@ fn match_claim(claims: &Claims, name: &str, patterns: &[ValuePattern]) -> Trista
     values.iter().any(|value| patterns.iter().any(|pattern| pattern.matches(value))).into()
 }
 
-/// Whether the field has one of the values. Of several lines, or of a list in one, an application may look at any (RFC 9110 section
-/// 5.3): so all must be meant to be sure, and one is enough to suspect.
+/// Matches a header's values. An application may use any line or list element (RFC 9110 section
+/// 5.3), so the result is `Yes` only if all lines match, and `Maybe` if any part does.
 fn match_header(headers: &HeaderMap, name: &str, patterns: &[ValuePattern]) -> Tristate {
     let meant = |value: &str| patterns.iter().any(|pattern| pattern.matches(value));
     let mut lines = headers.get_all(name).iter().peekable();
@@ -126,7 +136,7 @@ fn match_header(headers: &HeaderMap, name: &str, patterns: &[ValuePattern]) -> T
                 all &= whole;
                 one |= whole || text.split(',').any(|part| meant(part.trim()));
             }
-            // what is no plain text is nothing that a rule can name
+            // A value that is not ASCII text cannot be compared.
             Err(_) => (all, one) = (false, true),
         }
     }

@@ -1,4 +1,4 @@
-//! What a caller asks for.
+//! The operations that access policies evaluate.
 
 use super::Claims;
 use causeway_model::{PolicyName, PortKey, RequestPath, RequestPathError};
@@ -9,15 +9,16 @@ use std::sync::OnceLock;
 
 static NO_CLAIMS: Claims = Claims::new();
 
-/// What is asked about.
+/// An operation to authorize.
 #[derive(Clone, Debug)]
 pub enum Operation<'a> {
-    /// A connection or flow whose bytes nobody reads on the way: also one to a port of HTTP, where requests are not looked at.
+    /// An opaque connection or UDP flow. This includes connections to an HTTP port whose requests
+    /// are not parsed.
     Opaque {
         /// The port of the service.
         port: PortKey,
     },
-    /// A stream opens on which requests will come, each of which will be asked about.
+    /// The opening of a request stream. Each request on it is authorized separately.
     Opening {
         /// The port of the service.
         port: PortKey,
@@ -48,15 +49,15 @@ impl Operation<'_> {
     }
 }
 
-/// What the target of a request names.
+/// The form of a request target.
 #[derive(Clone, Debug, PartialEq, Eq)]
 enum TargetForm {
     Path(RequestPath),
-    /// A path that applications read in different ways.
+    /// A path that applications interpret differently.
     Ambiguous(RequestPathError),
     /// `OPTIONS *`: the server itself (RFC 9112 section 3.2.4).
     Server,
-    /// `CONNECT host:port`: a tunnel, in which nobody sees paths (RFC 9110 section 9.3.6).
+    /// `CONNECT host:port`: a tunnel, whose paths are not visible (RFC 9110 section 9.3.6).
     Tunnel,
 }
 
@@ -65,25 +66,39 @@ enum TargetForm {
 pub struct AccessRequest<'a> {
     pub(super) method: &'a Method,
     target: &'a Uri,
-    /// What it names, once a rule asks for it.
+    /// Parsed on first use.
     target_form: OnceLock<TargetForm>,
     pub(super) headers: &'a HeaderMap,
     claims: &'a Claims,
-    /// The policies that believe the claims; nothing if all do.
+    /// The policies that trust the token's issuer. `None` means all.
     trusting_policies: Option<&'a [PolicyName]>,
 }
 
 impl<'a> AccessRequest<'a> {
-    /// The request with this head. `claims` are those of a token that was validated; without one there are none.
+    /// Creates a request from its head. `claims` come from a verified token, and are empty without
+    /// one.
     ///
-    /// Where rules [look at paths](super::AccessRules::reads_paths), what is forwarded has to have [`Request::path`] as its path, or the
-    /// application sees another one than the rules.
-    pub fn new(method: &'a Method, target: &'a Uri, headers: &'a HeaderMap, claims: &'a Claims) -> Self {
-        Self { method, target, target_form: OnceLock::new(), headers, claims, trusting_policies: None }
+    /// If the rules [match on paths](super::AccessRules::reads_paths), forward the request with
+    /// [`AccessRequest::path`], so that the application sees the same path as the rules.
+    pub fn new(
+        method: &'a Method,
+        target: &'a Uri,
+        headers: &'a HeaderMap,
+        claims: &'a Claims,
+    ) -> Self {
+        Self {
+            method,
+            target,
+            target_form: OnceLock::new(),
+            headers,
+            claims,
+            trusting_policies: None,
+        }
     }
 
-    /// Only these policies [believe](causeway_model::AccessPolicy::issuers) who issued the token: the rules of others see no claims, for
-    /// what one issuer calls an admin need not be what another does.
+    /// Restricts the claims to the policies that [trust](causeway_model::AccessPolicy::issuers) the
+    /// token's issuer. Other policies see no claims, because one issuer's "admin" need not be
+    /// another's.
     #[must_use]
     pub fn trusted_by(mut self, policies: &'a [PolicyName]) -> Self {
         self.trusting_policies = Some(policies);
@@ -92,8 +107,9 @@ impl<'a> AccessRequest<'a> {
 
     /// The claims that rules of `policy` see.
     pub(super) fn claims_for(&self, policy: &PolicyName) -> &'a Claims {
-        let trusts =
-            self.trusting_policies.is_none_or(|trusting_policies| trusting_policies.contains(policy));
+        let trusts = self
+            .trusting_policies
+            .is_none_or(|trusting_policies| trusting_policies.contains(policy));
         if trusts { self.claims } else { &NO_CLAIMS }
     }
 
@@ -105,7 +121,7 @@ impl<'a> AccessRequest<'a> {
         })
     }
 
-    /// The path in its normal form; nothing for `OPTIONS *`, for a tunnel, and if it has none.
+    /// The normalized path. `None` for `OPTIONS *`, tunnels, and paths that cannot be normalized.
     pub fn path(&self) -> Option<&RequestPath> {
         match self.target_form() {
             TargetForm::Path(path) => Some(path),
@@ -113,7 +129,8 @@ impl<'a> AccessRequest<'a> {
         }
     }
 
-    /// Why the path has no normal form. No rule that names paths allows the request then, and each that does denies it.
+    /// Why the path cannot be normalized. Path conditions then match in deny rules but not in allow
+    /// rules.
     pub fn path_error(&self) -> Option<RequestPathError> {
         match self.target_form() {
             TargetForm::Ambiguous(why) => Some(*why),
@@ -121,19 +138,21 @@ impl<'a> AccessRequest<'a> {
         }
     }
 
-    /// Whether it could be for any path.
+    /// Whether the request could be for any path.
     pub(super) fn is_path_unknown(&self) -> bool {
         matches!(self.target_form(), TargetForm::Tunnel | TargetForm::Ambiguous(_))
     }
 
-    /// Every host that it names, without ports; an application may look at any of them. One that cannot be read is empty.
+    /// All hosts in the request, without ports, since an application may use any of them. An
+    /// unparsable host is an empty string.
     pub(super) fn hosts(&self) -> Vec<&'a str> {
-        let named = self.headers.get_all(HOST).iter().map(|value| value.to_str().map_or("", without_port));
+        let named =
+            self.headers.get_all(HOST).iter().map(|value| value.to_str().map_or("", without_port));
         self.target.host().into_iter().chain(named).collect()
     }
 }
 
-/// The host of `authority`; nothing if it is none.
+/// The host of `authority`, or an empty string if it is invalid.
 fn without_port(authority: &str) -> &str {
     if authority.parse::<Authority>().is_err() || authority.contains('@') {
         return "";

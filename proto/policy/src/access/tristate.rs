@@ -1,13 +1,10 @@
-//! Yes, no, and what cannot be told (the strong logic of Kleene).
+//! Three-valued logic (Kleene's strong logic).
 
-/// Whether something holds. `and` is the minimum, `or` the maximum.
+/// A match result that may be unknown. AND is the minimum, OR the maximum.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum Tristate {
-    /// It does not.
     No,
-    /// It may.
     Maybe,
-    /// It does.
     Yes,
 }
 
@@ -18,7 +15,7 @@ impl From<bool> for Tristate {
 }
 
 impl Tristate {
-    /// Yes if it `holds`, else maybe if it `could`.
+    /// `Yes` if `holds`, otherwise `Maybe` if `could()`, otherwise `No`.
     pub(super) fn of(holds: bool, could: impl FnOnce() -> bool) -> Self {
         if holds {
             Self::Yes
@@ -29,7 +26,7 @@ impl Tristate {
         }
     }
 
-    /// Whether all hold.
+    /// Short-circuiting AND.
     pub(super) fn all(parts: impl IntoIterator<Item = Self>) -> Self {
         let mut least = Self::Yes;
         for part in parts {
@@ -41,7 +38,7 @@ impl Tristate {
         least
     }
 
-    /// Whether one holds.
+    /// Short-circuiting OR.
     pub(super) fn any(parts: impl IntoIterator<Item = Self>) -> Self {
         let mut most = Self::No;
         for part in parts {

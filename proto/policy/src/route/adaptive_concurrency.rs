@@ -1,47 +1,49 @@
-//! As many requests at once as a backend answers without a queue.
+//! Adaptive concurrency limit: as many requests as a backend can handle without queueing.
 //!
-//! A server has room for so many requests; more only wait, and the time that requests take says so. The limit follows that time, by its
-//! gradient as in Netflix's `concurrency-limits`: the least time that was seen lately, divided by the time now. AIMD would need errors
-//! to learn anything, and a server with a long queue makes none until it is too late; Vegas corrects by one at a time, which is slow
-//! for limits of hundreds.
+//! Requests beyond a server's capacity queue up, which shows as latency. As in Netflix's
+//! `concurrency-limits`, the limit follows the gradient: the recent minimum latency divided by the
+//! current latency. AIMD needs errors, which a server with a long queue returns too late. Vegas
+//! adjusts by one at a time, which is too slow for limits in the hundreds.
 
 use std::time::{Duration, Instant};
 
-/// The limit before anything is known.
 const INITIAL_LIMIT: f64 = 20.0;
-/// It never is less: with a single request at a time nothing could be learned about two.
+/// The limit needs some concurrency to learn whether more is possible.
 const MIN_LIMIT: f64 = 4.0;
-/// It never is more, so that it comes down soon from where an idle backend let it go.
+/// Caps growth, so that the limit comes down quickly after a backend was idle.
 const MAX_LIMIT: f64 = 10_000.0;
-/// A round ends when it took so long, and as long as a request takes, and had so many answers: the mean of fewer is chance.
+/// A round lasts at least this long and at least the mean latency. It also needs
+/// `MIN_ROUND_SAMPLES` samples, since the mean of fewer is noise.
 const MIN_ROUND_DURATION: Duration = Duration::from_millis(100);
 const MIN_ROUND_SAMPLES: u32 = 10;
-/// A backend may take so much longer than its best before that counts as a queue.
+/// Latency up to this multiple of the baseline does not count as queueing.
 const TOLERANCE: f64 = 1.2;
-/// The limit shrinks at most so much in a round, and so much when requests are refused or time out.
+/// The strongest decrease per round. `SHRINK_ON_LOSS` applies when requests are refused or time
+/// out.
 const MIN_GRADIENT: f64 = 0.5;
 const SHRINK_ON_LOSS: f64 = 0.9;
-/// The best time is measured again after this. It may have become another.
+/// How often the baseline is measured again, since it can change.
 const BASELINE_INTERVAL: Duration = Duration::from_secs(10);
-/// What a round counts that was better than the best time.
+/// The weight of a round that is faster than the baseline.
 const BASELINE_SMOOTHING: f64 = 0.1;
-/// So much of the limit is let through while that is measured at a backend that has too much to do.
+/// The fraction of the limit that is admitted while measuring the baseline of a saturated backend.
 const MEASURE_FRACTION: f64 = 0.25;
 
-/// A limit on the requests to one backend that finds its own value.
+/// A self-adjusting concurrency limit for one backend.
 #[derive(Clone, Debug)]
 pub struct AdaptiveLimit {
     limit: f64,
     in_flight: u32,
-    /// The mean time of a round without a queue, in seconds.
+    /// The mean latency without queueing, in seconds.
     baseline: Option<f64>,
     measured_at: Instant,
     phase: LimitPhase,
     round: SampleRound,
 }
 
-/// The best time of a backend that always has a queue is only seen without it: less is let through, first until the queue is gone,
-/// then for a round that counts. Where nobody is turned away there is no such need, and nobody is turned away for it.
+/// The baseline of a saturated backend is only visible once its queue is gone. The limit is
+/// therefore lowered for one round to drain the queue and one to measure. A backend that is not
+/// saturated skips this, so measuring never causes refusals there.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum LimitPhase {
     Track,
@@ -55,9 +57,9 @@ struct SampleRound {
     samples: u32,
     seconds: f64,
     lost: bool,
-    /// Somebody was turned away.
+    /// Whether a request was refused.
     saturated: bool,
-    /// The most that were in flight.
+    /// The peak number of in-flight requests.
     peak: u32,
 }
 
@@ -68,7 +70,7 @@ impl SampleRound {
 }
 
 impl AdaptiveLimit {
-    /// Nothing is known yet.
+    /// Creates a limit without any measurements.
     pub fn new(now: Instant) -> Self {
         Self {
             limit: INITIAL_LIMIT,
@@ -80,9 +82,9 @@ impl AdaptiveLimit {
         }
     }
 
-    /// Lets a request pass, if there is room. Its end is told with
-    /// [`record_response`](Self::answered), [`lost`](Self::lost) or
-    /// [`record_cancel`](Self::abandoned), once.
+    /// Admits a request if it is within the limit. Report its end exactly once, with
+    /// [`record_response`](Self::record_response), [`record_loss`](Self::record_loss) or
+    /// [`record_cancel`](Self::record_cancel).
     pub fn admit(&mut self) -> bool {
         let allowed = self.in_flight < self.limit();
         if allowed {
@@ -93,7 +95,7 @@ impl AdaptiveLimit {
         allowed
     }
 
-    /// A request was answered after `took`.
+    /// Records a response that took `latency`.
     pub fn record_response(&mut self, latency: Duration, now: Instant) {
         self.in_flight = self.in_flight.saturating_sub(1);
         self.round.samples += 1;
@@ -101,7 +103,7 @@ impl AdaptiveLimit {
         self.finish_round(now);
     }
 
-    /// A request was refused because there is too much to do, or got no answer in time.
+    /// Records a request that was refused due to overload or timed out.
     pub fn record_loss(&mut self, now: Instant) {
         self.in_flight = self.in_flight.saturating_sub(1);
         self.round.samples += 1;
@@ -109,15 +111,15 @@ impl AdaptiveLimit {
         self.finish_round(now);
     }
 
-    /// A request ended in a way that says nothing of the backend: its caller went away.
+    /// Records that the caller canceled a request, which does not affect the limit.
     pub fn record_cancel(&mut self) {
         self.in_flight = self.in_flight.saturating_sub(1);
     }
 
-    /// How many requests may be under way at once.
+    /// The current limit on in-flight requests.
     pub fn limit(&self) -> u32 {
         let part = if self.phase == LimitPhase::Track { 1.0 } else { MEASURE_FRACTION };
-        #[expect(clippy::cast_possible_truncation, reason = "at most MOST")]
+        #[expect(clippy::cast_possible_truncation, reason = "at most MAX_LIMIT")]
         let limit = (self.limit * part).max(MIN_LIMIT) as u32;
         limit
     }
@@ -126,7 +128,10 @@ impl AdaptiveLimit {
         let round = self.round;
         let mean = round.seconds / f64::from(round.samples.max(1));
         let passed = now.saturating_duration_since(round.since);
-        if round.samples < MIN_ROUND_SAMPLES || passed < MIN_ROUND_DURATION || passed.as_secs_f64() < mean {
+        if round.samples < MIN_ROUND_SAMPLES
+            || passed < MIN_ROUND_DURATION
+            || passed.as_secs_f64() < mean
+        {
             return;
         }
         self.round = SampleRound::new(now);
@@ -136,25 +141,28 @@ impl AdaptiveLimit {
             self.phase = LimitPhase::Track;
             return;
         }
-        let is_due =
-            self.baseline.is_none() || now.saturating_duration_since(self.measured_at) >= BASELINE_INTERVAL;
+        let is_due = self.baseline.is_none()
+            || now.saturating_duration_since(self.measured_at) >= BASELINE_INTERVAL;
         match self.phase {
             LimitPhase::Drain => self.phase = LimitPhase::Measure,
             LimitPhase::Track if is_due && round.saturated => self.phase = LimitPhase::Drain,
             LimitPhase::Track if !is_due => self.adjust_limit(mean, round.peak),
             LimitPhase::Measure | LimitPhase::Track => {
-                (self.baseline, self.measured_at, self.phase) = (Some(mean), now, LimitPhase::Track);
+                (self.baseline, self.measured_at, self.phase) =
+                    (Some(mean), now, LimitPhase::Track);
             }
         }
     }
 
     fn adjust_limit(&mut self, mean: f64, peak: u32) {
-        // a better time is believed slowly: the least of many means is chance, too
-        let baseline =
-            self.baseline.map_or(mean, |baseline| baseline + (mean - baseline).min(0.0) * BASELINE_SMOOTHING);
+        // Lower the baseline slowly: the minimum of many means is also noise.
+        let baseline = self
+            .baseline
+            .map_or(mean, |baseline| baseline + (mean - baseline).min(0.0) * BASELINE_SMOOTHING);
         self.baseline = Some(baseline);
-        let gradient = if mean > 0.0 { (TOLERANCE * baseline / mean).clamp(MIN_GRADIENT, 1.0) } else { 1.0 };
-        // room for a small queue, so that the server always has something to do and the limit can grow
+        let gradient =
+            if mean > 0.0 { (TOLERANCE * baseline / mean).clamp(MIN_GRADIENT, 1.0) } else { 1.0 };
+        // Allow a small queue, so that the server stays busy and the limit can grow.
         let next = (self.limit * gradient + self.limit.sqrt()).clamp(MIN_LIMIT, MAX_LIMIT);
         let needed = f64::from(peak) * 2.0 >= self.limit;
         if needed || next < self.limit {

@@ -1,30 +1,40 @@
-//! Requests that belong together go to the same endpoint.
+//! Session affinity: sends related requests to the same endpoint.
 
 use causeway_model::route::SessionAffinity;
 use http::HeaderMap;
 use http::header::COOKIE;
 
-/// What a request has in common with others of its session: nothing, when it has no such header or cookie. `source` names the workload
-/// that it comes from.
+/// Hashes the request's affinity key. `None` if the header or cookie is missing. `source`
+/// identifies the calling workload.
 pub fn session_hash(affinity: &SessionAffinity, headers: &HeaderMap, source: &[u8]) -> Option<u64> {
     match affinity {
-        SessionAffinity::Header(name) => headers.get(name.as_str()).map(|value| hash(value.as_bytes())),
+        SessionAffinity::Header(name) => {
+            headers.get(name.as_str()).map(|value| hash(value.as_bytes()))
+        }
         SessionAffinity::Cookie(name) => cookie(headers, name.as_str()).map(hash),
         SessionAffinity::Source => Some(hash(source)),
     }
 }
 
-/// The value of the first cookie called `name` (RFC 6265 section 4.2.1).
+/// The value of the first cookie named `name` (RFC 6265 section 4.2.1).
 fn cookie<'a>(headers: &'a HeaderMap, name: &str) -> Option<&'a [u8]> {
-    let pairs = headers.get_all(COOKIE).iter().flat_map(|value| value.as_bytes().split(|b| *b == b';'));
-    pairs.map(<[u8]>::trim_ascii).find_map(|pair| pair.strip_prefix(name.as_bytes())?.strip_prefix(b"="))
+    let pairs =
+        headers.get_all(COOKIE).iter().flat_map(|value| value.as_bytes().split(|b| *b == b';'));
+    pairs
+        .map(<[u8]>::trim_ascii)
+        .find_map(|pair| pair.strip_prefix(name.as_bytes())?.strip_prefix(b"="))
 }
 
-/// The endpoint for a session, out of those with an id and a weight: each has a share by its weight, and when one comes or goes, only its
-/// own share moves (rendezvous hashing). Every sidecar finds the same one. The id is what stays the same when the order changes.
-pub fn rendezvous<T>(session_hash: u64, endpoints: impl IntoIterator<Item = (T, u64, u16)>) -> Option<T> {
+/// Selects the endpoint for a session by weighted rendezvous hashing, from `(endpoint, id, weight)`
+/// tuples. Adding or removing an endpoint moves only its own sessions, and all sidecars get the
+/// same result. IDs must not depend on the order.
+pub fn rendezvous<T>(
+    session_hash: u64,
+    endpoints: impl IntoIterator<Item = (T, u64, u16)>,
+) -> Option<T> {
     let scored = endpoints.into_iter().map(|(endpoint, id, weight)| {
-        // the smallest of exponentially distributed numbers belongs to each with the probability of its weight
+        // Among exponentially distributed scores, each is the minimum with a probability
+        // proportional to its weight.
         let draw = unit_interval(mix(session_hash ^ mix(id)));
         (endpoint, -draw.ln() / f64::from(weight.max(1)), id)
     });
@@ -32,14 +42,15 @@ pub fn rendezvous<T>(session_hash: u64, endpoints: impl IntoIterator<Item = (T, 
     first.map(|(endpoint, ..)| endpoint)
 }
 
-/// FNV-1a, and mixed, because that is weak in its high bits. It is the same in every release: `std` promises that of none of its own.
+/// FNV-1a with a final mix, because its high bits are weak. Unlike the `std` hashers, it is stable
+/// across releases.
 fn hash(bytes: &[u8]) -> u64 {
-    mix(bytes
-        .iter()
-        .fold(0xcbf2_9ce4_8422_2325, |hash, byte| (hash ^ u64::from(*byte)).wrapping_mul(0x0100_0000_01b3)))
+    mix(bytes.iter().fold(0xcbf2_9ce4_8422_2325, |hash, byte| {
+        (hash ^ u64::from(*byte)).wrapping_mul(0x0100_0000_01b3)
+    }))
 }
 
-/// The finalizer of SplitMix64: each bit of the input changes about half of those of the output.
+/// The SplitMix64 finalizer: each input bit flips about half of the output bits.
 fn mix(mut bits: u64) -> u64 {
     bits = bits.wrapping_add(0x9e37_79b9_7f4a_7c15);
     bits = (bits ^ (bits >> 30)).wrapping_mul(0xbf58_476d_1ce4_e5b9);
@@ -47,9 +58,9 @@ fn mix(mut bits: u64) -> u64 {
     bits ^ (bits >> 31)
 }
 
-/// A number between 0 and 1, without both.
+/// Maps `bits` to the open interval (0, 1).
 fn unit_interval(bits: u64) -> f64 {
-    // 53 bits are what a double holds
+    // An `f64` has 53 bits of precision.
     ((bits >> 11) as f64 + 0.5) / (1_u64 << 53) as f64
 }
 
@@ -61,10 +72,13 @@ mod tests {
 
     #[test]
     fn each_kind_of_affinity_has_its_key() {
-        let headers: HeaderMap = [("x-user", "ann"), ("cookie", "sid2=x; sid=7;a=b"), ("cookie", "sid=8")]
-            .into_iter()
-            .map(|(name, value)| (name.parse::<http::HeaderName>().unwrap(), value.parse().unwrap()))
-            .collect();
+        let headers: HeaderMap =
+            [("x-user", "ann"), ("cookie", "sid2=x; sid=7;a=b"), ("cookie", "sid=8")]
+                .into_iter()
+                .map(|(name, value)| {
+                    (name.parse::<http::HeaderName>().unwrap(), value.parse().unwrap())
+                })
+                .collect();
         let rows = [
             (json!({ "header": "X-User" }), Some("ann")),
             (json!({ "header": "x-group" }), None),
@@ -94,7 +108,8 @@ mod tests {
     fn each_endpoint_has_the_share_of_its_weight() {
         let mut counts = [0_u32; 4];
         for session_hash in 0..40_000_u64 {
-            let endpoints = [1, 1, 2, 4].into_iter().enumerate().map(|(at, weight)| (at, at as u64, weight));
+            let endpoints =
+                [1, 1, 2, 4].into_iter().enumerate().map(|(at, weight)| (at, at as u64, weight));
             counts[rendezvous(hash(&session_hash.to_be_bytes()), endpoints).unwrap()] += 1;
         }
         for (count, expected) in counts.into_iter().zip([5000, 5000, 10_000, 20_000]) {
@@ -106,7 +121,8 @@ mod tests {
     proptest! {
         #[test]
         fn only_the_sessions_of_the_endpoint_that_leaves_move(
-            ids in prop::collection::btree_set(any::<u64>(), 2..30), gone in any::<prop::sample::Index>(), salt in any::<u64>(),
+            ids in prop::collection::btree_set(any::<u64>(), 2..30),
+            gone in any::<prop::sample::Index>(), salt in any::<u64>(),
         ) {
             let ids: Vec<u64> = ids.into_iter().collect();
             let gone = ids[gone.index(ids.len())];
@@ -115,13 +131,21 @@ mod tests {
                 rendezvous(mix(session_hash ^ salt), left.map(|id| (id, id, 1))).unwrap()
             };
             let moved = (0..2000).filter(|session_hash| {
-                let (before, after) = (choose(*session_hash, None), choose(*session_hash, Some(gone)));
-                assert!(before == after || before == gone, "{before} became {after} when {gone} left");
+                let (before, after) = (
+                    choose(*session_hash, None), choose(*session_hash, Some(gone))
+                );
+                assert!(
+                    before == after || before == gone,
+                    "{before} became {after} when {gone} left"
+                );
                 before != after
             });
             let (moved, share) = (moved.count() as f64, 2000.0 / ids.len() as f64);
             // six standard deviations
-            prop_assert!((moved - share).abs() < 6.0 * share.sqrt(), "{moved} moved, not about {share}");
+            prop_assert!(
+                (moved - share).abs() < 6.0 * share.sqrt(),
+                "{moved} moved, not about {share}"
+            );
         }
     }
 }

@@ -1,11 +1,12 @@
-//! How long to wait before a further try.
+//! Retry backoff.
 
 use causeway_model::route::RetryPolicy;
 use std::time::Duration;
 
-/// The pause after a try that had `before` others before it. `random` is from 0 to 1.
+/// The delay after a failed attempt that had `prior_attempts` before it. `random` is in `[0, 1]`.
 ///
-/// It is any time up to a longest one, which doubles from try to try: callers that failed together do not come back together.
+/// Uses exponential backoff with full jitter, so that callers that failed together do not retry
+/// together.
 pub(super) fn backoff_delay(policy: &RetryPolicy, prior_attempts: u32, random: f64) -> Duration {
     let doubled = policy.backoff.get().saturating_mul(1 << prior_attempts.min(16));
     doubled.min(policy.max_backoff.get()).mul_f64(random.clamp(0.0, 1.0))
@@ -20,8 +21,9 @@ mod tests {
     fn pauses_double_and_are_spread() {
         let policy: RetryPolicy =
             serde_json::from_value(json!({ "backoff": "25ms", "maxBackoff": "150ms" })).unwrap();
-        let longest: Vec<u128> =
-            (0..40).map(|prior_attempts| backoff_delay(&policy, prior_attempts, 1.0).as_millis()).collect();
+        let longest: Vec<u128> = (0..40)
+            .map(|prior_attempts| backoff_delay(&policy, prior_attempts, 1.0).as_millis())
+            .collect();
         assert_eq!(longest[..5], [25, 50, 100, 150, 150]);
         assert_eq!(longest[39], 150);
         let middle = (backoff_delay(&policy, 1, 0.0), backoff_delay(&policy, 1, 0.5));

@@ -1,31 +1,32 @@
-//! Leaving alone what fails, and finding out when it is well again.
+//! The circuit breaker state machine.
 
 use super::sliding_window::SlidingWindow;
 use causeway_model::route::{CircuitBreaker, SuccessRate};
 use std::time::{Duration, Instant};
 
-/// It stays open at most so many times as long as the first time, however often probes fail.
+/// The open time is capped at this multiple of `open_for`.
 const MAX_OPEN_FACTOR: u32 = 16;
 
-/// A request that was let through. Its end is told with [`Breaker::record_result`] or
-/// [`Breaker::record_cancel`], once.
+/// An admitted request. Report its end exactly once, with [`Breaker::record_result`] or
+/// [`Breaker::record_cancel`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct BreakerPermit(u64);
 
-/// What changed.
+/// A change of the breaker's state.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum BreakerTransition {
-    /// From now on requests are refused.
+    /// The breaker now refuses requests.
     Opened,
-    /// From now on all pass again.
+    /// The breaker admits all requests again.
     Closed,
 }
 
-/// The circuit breaker of one endpoint, or of whatever fails as a whole.
+/// A circuit breaker for an endpoint or any other unit that fails as a whole.
 ///
-/// *Closed*, it lets everything through, until too many requests in a row fail or too few succeed. Then it is *open* for a time, and
-/// refuses. After that it *probes*: one request at a time passes, and when enough of them have succeeded it closes. A probe that fails opens it
-/// again, for twice the time.
+/// While *closed*, it admits everything until there are too many consecutive failures or the
+/// success rate is too low. It is then *open* for a while and refuses requests. After that it is
+/// *half-open*: it admits one probe at a time, and closes once enough succeed. A failed probe
+/// reopens it for twice as long.
 #[derive(Clone, Debug)]
 pub struct Breaker {
     consecutive: Option<u32>,
@@ -33,9 +34,9 @@ pub struct Breaker {
     open_for: Duration,
     probes: u32,
     state: BreakerState,
-    /// The passes that count: results of older ones say nothing of what is now.
+    /// Results of permits from older generations are ignored.
     generation: u64,
-    /// How often it opened since it was closed.
+    /// How often the breaker has opened since it last closed.
     open_count: u32,
 }
 
@@ -44,7 +45,7 @@ enum BreakerState {
     Closed {
         /// Failures since the last success.
         errors: u32,
-        /// Requests, and the failures among them.
+        /// Counts requests, with failures as marked.
         window: Option<SlidingWindow>,
     },
     Open {
@@ -52,13 +53,13 @@ enum BreakerState {
     },
     HalfOpen {
         succeeded: u32,
-        /// Since when a probe is under way.
+        /// When the in-flight probe started.
         since: Option<Instant>,
     },
 }
 
 impl Breaker {
-    /// A closed one.
+    /// Creates a closed breaker.
     pub fn new(settings: &CircuitBreaker, now: Instant) -> Self {
         let rate = settings.success_rate;
         Self {
@@ -72,18 +73,20 @@ impl Breaker {
         }
     }
 
-    /// Whether a request may pass at `now`.
+    /// Admits a request at `now`.
     ///
     /// # Errors
-    /// If it may not: how long nothing passes from now on, as far as that is known.
+    /// If the request is refused: the expected time until the next one can be admitted.
     pub fn admit(&mut self, now: Instant) -> Result<BreakerPermit, Duration> {
         let succeeded = match self.state {
             BreakerState::Closed { .. } => return Ok(BreakerPermit(self.generation)),
-            BreakerState::Open { until } if until > now => return Err(until.saturating_duration_since(now)),
+            BreakerState::Open { until } if until > now => {
+                return Err(until.saturating_duration_since(now));
+            }
             BreakerState::Open { .. } => 0,
             BreakerState::HalfOpen { succeeded, since: None } => succeeded,
             BreakerState::HalfOpen { succeeded, since: Some(since) } => {
-                // one that takes longer than the breaker stays open does not hold up the others
+                // A probe that takes longer than `open_for` does not block further probes.
                 match self.open_for.checked_sub(now.saturating_duration_since(since)) {
                     Some(left) if !left.is_zero() => return Err(left),
                     _ => succeeded,
@@ -95,7 +98,7 @@ impl Breaker {
         Ok(BreakerPermit(self.generation))
     }
 
-    /// A request ended, well or not.
+    /// Records the result of a request, and returns the transition that it causes, if any.
     pub fn record_result(
         &mut self,
         permit: BreakerPermit,
@@ -127,7 +130,7 @@ impl Breaker {
         }
     }
 
-    /// A request ended in a way that says nothing of who was asked: its caller went away.
+    /// Records that the caller canceled a request, which is neither a success nor a failure.
     pub fn record_cancel(&mut self, permit: BreakerPermit) {
         if let BreakerState::HalfOpen { since, .. } = &mut self.state
             && permit.0 == self.generation
@@ -136,15 +139,17 @@ impl Breaker {
         }
     }
 
-    /// Whether requests pass without being probes.
+    /// Whether the breaker is closed.
     pub fn is_closed(&self) -> bool {
         matches!(self.state, BreakerState::Closed { .. })
     }
 
     fn open(&mut self, now: Instant) -> BreakerTransition {
-        let time = self.open_for.saturating_mul((1 << self.open_count.min(16)).min(MAX_OPEN_FACTOR));
+        let time =
+            self.open_for.saturating_mul((1 << self.open_count.min(16)).min(MAX_OPEN_FACTOR));
         self.state = BreakerState::Open { until: now.checked_add(time).unwrap_or(now) };
-        (self.generation, self.open_count) = (self.generation + 1, self.open_count.saturating_add(1));
+        (self.generation, self.open_count) =
+            (self.generation + 1, self.open_count.saturating_add(1));
         BreakerTransition::Opened
     }
 
@@ -157,7 +162,10 @@ impl Breaker {
 
 impl BreakerState {
     fn closed(rate: Option<SuccessRate>, now: Instant) -> Self {
-        Self::Closed { errors: 0, window: rate.map(|rate| SlidingWindow::new(rate.window.get(), now)) }
+        Self::Closed {
+            errors: 0,
+            window: rate.map(|rate| SlidingWindow::new(rate.window.get(), now)),
+        }
     }
 }
 
@@ -179,10 +187,13 @@ mod tests {
         Breaker::new(&serde_json::from_value(settings).unwrap(), now)
     }
 
-    /// Brings one that opens at the second error for 5 s, and closes after two probes, into a state; with a pass of that state.
+    /// Brings one that opens at the second error for 5 s, and closes after two probes, into a
+    /// state; with a pass of that state.
     fn in_state(name: &str, now: Instant) -> (Breaker, BreakerPermit) {
-        let mut it =
-            breaker(json!({ "consecutiveErrors": 2, "probes": 2, "openFor": "5s" }), now - 10 * SECOND);
+        let mut it = breaker(
+            json!({ "consecutiveErrors": 2, "probes": 2, "openFor": "5s" }),
+            now - 10 * SECOND,
+        );
         let permit = it.admit(now).unwrap();
         if name == "closed" {
             return (it, permit);
@@ -255,7 +266,10 @@ mod tests {
         for last in [false, false, true] {
             let probe = it.admit(now).unwrap();
             assert_eq!(it.admit(now), Err(SECOND), "one probe at a time");
-            assert_eq!(it.record_result(probe, true, now), last.then_some(BreakerTransition::Closed));
+            assert_eq!(
+                it.record_result(probe, true, now),
+                last.then_some(BreakerTransition::Closed)
+            );
         }
         assert!(it.is_closed());
         let permit = it.admit(now).unwrap();
@@ -271,7 +285,10 @@ mod tests {
         assert_eq!(it.record_result(hanging, false, now + 5 * SECOND), None);
         assert_eq!(it.record_result(second, true, now + 5 * SECOND), None);
         let third = it.admit(now + 5 * SECOND).unwrap();
-        assert_eq!(it.record_result(third, true, now + 5 * SECOND), Some(BreakerTransition::Closed));
+        assert_eq!(
+            it.record_result(third, true, now + 5 * SECOND),
+            Some(BreakerTransition::Closed)
+        );
     }
 
     #[test]

@@ -1,4 +1,4 @@
-//! How many requests of each client pass in a time.
+//! Per-client rate limiting.
 
 use super::rate_limit::{BucketRate, GcraBucket};
 use causeway_model::route::RateLimit;
@@ -6,46 +6,50 @@ use causeway_model::{SpiffeId, TrustDomain};
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
 
-/// A token bucket for each client of a rule, by its identity.
+/// A token bucket for each client identity of a rule.
 ///
-/// A client whose bucket is full again is as good as one that never came, and is forgotten. Of those that are not, [`ClientLimiter::MAX`]
-/// of each trust domain are told apart; all others of the domain share a bucket. So a linked cluster with very many clients, or one that
-/// makes them up, takes nothing from those of other clusters. Identities are proved: there are as many domains as clusters are linked.
+/// Clients with full buckets are evicted. At most [`ClientLimiter::MAX`] clients are tracked per
+/// trust domain, and the rest of that domain share one bucket. A linked cluster with many or
+/// fabricated clients therefore cannot affect other clusters. Identities are verified, so the
+/// number of domains is bounded by the number of links.
 #[derive(Clone, Debug)]
 pub struct ClientLimiter {
     rate: BucketRate,
     domains: BTreeMap<TrustDomain, DomainClients>,
 }
 
-/// Those of one trust domain.
+/// The clients of one trust domain.
 #[derive(Clone, Debug)]
 struct DomainClients {
     clients: BTreeMap<SpiffeId, GcraBucket>,
     overflow: GcraBucket,
-    /// With so many clients it is time to see who can be forgotten,
+    /// Eviction runs once there are this many clients.
     evict_threshold: usize,
-    /// but not before this, when nobody can.
+    /// The earliest time at which a bucket is full. Eviction is pointless before then.
     next_idle_at: Option<Instant>,
 }
 
 impl ClientLimiter {
-    /// The most clients of a trust domain that it tells apart: they take about half a megabyte.
+    /// Maximum number of tracked clients per trust domain, which takes about half a megabyte.
     pub const MAX: usize = 4096;
 
-    /// One that has seen nobody.
+    /// Creates a limiter without any clients.
     pub fn new(limit: RateLimit) -> Self {
         Self { rate: BucketRate::new(limit), domains: BTreeMap::new() }
     }
 
-    /// Lets a request of `client` pass at `now`.
+    /// Admits a request from `client` at `now`.
     ///
     /// # Errors
-    /// If it has made too many: how long until its next one passes.
+    /// If the client exceeds the limit: the time until its next request is admitted.
     pub fn try_acquire(&mut self, client: &SpiffeId, now: Instant) -> Result<(), Duration> {
         if let Some(clients) = self.domains.get_mut(client.trust_domain()) {
             return clients.try_acquire(client, self.rate, now);
         }
-        self.domains.entry(client.trust_domain().clone()).or_default().try_acquire(client, self.rate, now)
+        self.domains
+            .entry(client.trust_domain().clone())
+            .or_default()
+            .try_acquire(client, self.rate, now)
     }
 }
 
@@ -61,14 +65,20 @@ impl Default for DomainClients {
 }
 
 impl DomainClients {
-    /// With fewer than this nobody need be forgotten.
     const MIN_EVICT_THRESHOLD: usize = 64;
 
-    fn try_acquire(&mut self, client: &SpiffeId, rate: BucketRate, now: Instant) -> Result<(), Duration> {
+    fn try_acquire(
+        &mut self,
+        client: &SpiffeId,
+        rate: BucketRate,
+        now: Instant,
+    ) -> Result<(), Duration> {
         if let Some(bucket) = self.clients.get_mut(client) {
             return bucket.try_acquire(rate, now);
         }
-        if self.clients.len() >= self.evict_threshold && self.next_idle_at.is_none_or(|at| at <= now) {
+        if self.clients.len() >= self.evict_threshold
+            && self.next_idle_at.is_none_or(|at| at <= now)
+        {
             self.evict_idle(now);
         }
         if self.clients.len() >= ClientLimiter::MAX {
@@ -77,11 +87,12 @@ impl DomainClients {
         self.clients.entry(client.clone()).or_default().try_acquire(rate, now)
     }
 
-    /// Forgets whoever made no request for so long that it may make as many as at first. The crowd is then twice those that are left, so
-    /// that a request costs the same on average however many clients there are.
+    /// Evicts clients whose buckets are full. The next threshold is twice the remaining count, so
+    /// the amortized cost per request is constant.
     fn evict_idle(&mut self, now: Instant) {
         self.clients.retain(|_, bucket| bucket.full_at().is_some_and(|at| at > now));
-        self.evict_threshold = (2 * self.clients.len()).clamp(Self::MIN_EVICT_THRESHOLD, ClientLimiter::MAX);
+        self.evict_threshold =
+            (2 * self.clients.len()).clamp(Self::MIN_EVICT_THRESHOLD, ClientLimiter::MAX);
         self.next_idle_at = self.clients.values().filter_map(|bucket| bucket.full_at()).min();
     }
 }
@@ -132,10 +143,15 @@ mod tests {
     #[test]
     fn beyond_the_most_clients_all_others_of_a_domain_share_one_rate() {
         let (start, mut limiter) = (Instant::now(), limiter(1, 2));
-        let passed =
-            (0..2 * ClientLimiter::MAX).filter(|n| limiter.try_acquire(&client(*n), start).is_ok()).count();
+        let passed = (0..2 * ClientLimiter::MAX)
+            .filter(|n| limiter.try_acquire(&client(*n), start).is_ok())
+            .count();
         assert_eq!((passed, known(&limiter)), (ClientLimiter::MAX + 2, ClientLimiter::MAX));
-        assert_eq!(limiter.try_acquire(&client(0), start), Ok(()), "whoever is known keeps its own");
+        assert_eq!(
+            limiter.try_acquire(&client(0), start),
+            Ok(()),
+            "whoever is known keeps its own"
+        );
         let foreign: SpiffeId = "spiffe://phx.mesh/ns/shop/sa/web".parse().unwrap();
         assert_eq!(
             (0..9).filter(|_| limiter.try_acquire(&foreign, start).is_ok()).count(),

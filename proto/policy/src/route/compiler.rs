@@ -1,22 +1,22 @@
-//! Regular expressions, and what is wrong with them.
+//! Compiles regular expressions and collects route compile errors.
 
 use causeway_model::route::ValueMatch;
 use regex::bytes::{Regex, RegexBuilder};
 
-/// The most memory that one takes when it is compiled; a match then takes time that is linear in the text.
+/// Maximum compiled size of a regular expression, in bytes. Matching takes linear time.
 const MAX_SIZE: usize = 256 * 1024;
 
-/// Something in a route that cannot be compiled.
+/// A part of a route cannot be compiled.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("{path}: {cause}")]
 pub struct CompileError {
-    /// Where it stands, from the route's `spec` on: `rules[0].matches[1].path`.
+    /// The location, relative to the route's `spec`: `rules[0].matches[1].path`.
     pub path: String,
-    /// What is wrong with it.
+    /// The problem.
     pub cause: String,
 }
 
-/// Compiles what stands in one place, and keeps what is wrong there.
+/// Tracks the current location in a route and collects errors.
 #[derive(Default)]
 pub(super) struct RouteCompiler {
     pub(super) path: String,
@@ -24,13 +24,13 @@ pub(super) struct RouteCompiler {
 }
 
 impl RouteCompiler {
-    /// Goes on at `path`.
+    /// Sets the location for subsequent errors.
     pub(super) fn at(&mut self, path: String) -> &mut Self {
         self.path = path;
         self
     }
 
-    /// What `made` has, or a mistake at this place.
+    /// Returns the value of `result`, or records its error at the current location.
     pub(super) fn record<T, E: std::fmt::Display>(&mut self, result: Result<T, E>) -> Option<T> {
         result
             .map_err(|error| {
@@ -39,36 +39,41 @@ impl RouteCompiler {
             .ok()
     }
 
-    /// A regular expression that matches whole values.
+    /// Compiles a regular expression that must match the whole value.
     pub(super) fn anchored_regex(&mut self, pattern: &str) -> Option<Regex> {
-        // alone first: what is no expression by itself could be one between these
+        // Compile it alone first: an invalid pattern could become valid once wrapped.
         let alone = self.record(build(pattern));
         alone.and_then(|_| self.record(build(&format!(r"\A(?:{pattern})\z"))))
     }
 
-    /// A condition on a value.
     pub(super) fn value_matcher(&mut self, value_matcher: &ValueMatch) -> Option<ValueMatcher> {
         match value_matcher {
             ValueMatch::Exact(value) => Some(ValueMatcher::Exact(value.as_bytes().into())),
-            ValueMatch::Pattern(pattern) => self.anchored_regex(pattern.as_str()).map(ValueMatcher::Pattern),
+            ValueMatch::Pattern(pattern) => {
+                self.anchored_regex(pattern.as_str()).map(ValueMatcher::Pattern)
+            }
             ValueMatch::Present => Some(ValueMatcher::Present),
         }
     }
 }
 
-/// Of bytes and ASCII classes: headers and paths are no Unicode text, and `\w` would be a table of thousands of ranges.
+/// Uses bytes and ASCII classes: headers and paths are not Unicode text, and a Unicode `\w` has
+/// thousands of ranges.
 fn build(pattern: &str) -> Result<Regex, String> {
-    let built =
-        RegexBuilder::new(pattern).unicode(false).size_limit(MAX_SIZE).dfa_size_limit(MAX_SIZE).build();
+    let built = RegexBuilder::new(pattern)
+        .unicode(false)
+        .size_limit(MAX_SIZE)
+        .dfa_size_limit(MAX_SIZE)
+        .build();
     built.map_err(|error| match error {
         regex::Error::CompiledTooBig(_) => {
-            format!("it takes more than {} KiB when it is compiled: repeat less in it", MAX_SIZE / 1024)
+            format!("it exceeds {} KiB when compiled: use fewer repetitions", MAX_SIZE / 1024)
         }
         error => error.to_string(),
     })
 }
 
-/// A condition on a value, compiled.
+/// A compiled condition on a value.
 #[derive(Clone, Debug)]
 pub(super) enum ValueMatcher {
     Exact(Box<[u8]>),
@@ -104,7 +109,8 @@ mod tests {
         ];
         for (pattern, value, expected) in rows {
             let mut compiler = RouteCompiler::default();
-            let built = compiler.anchored_regex(pattern).map(|built| built.is_match(value.as_bytes()));
+            let built =
+                compiler.anchored_regex(pattern).map(|built| built.is_match(value.as_bytes()));
             assert_eq!(built, Some(expected), "{pattern} {value:?} {:?}", compiler.errors);
         }
     }
@@ -115,7 +121,7 @@ mod tests {
             ("a)|(?:b", "unopened"),
             ("(", "unclosed"),
             (r"\pL", "nicode"),
-            ("((a{99}){99}){99}", "repeat less"),
+            ("((a{99}){99}){99}", "fewer repetitions"),
         ] {
             let mut compiler = RouteCompiler::default();
             assert!(compiler.at("rules[0]".to_owned()).anchored_regex(pattern).is_none());

@@ -1,4 +1,4 @@
-//! What browsers are told of scripts from elsewhere (CORS, Fetch standard): before a request, and with its answer.
+//! CORS headers for preflight and regular responses (Fetch standard).
 
 use causeway_model::route::Cors;
 use http::header::{
@@ -8,18 +8,24 @@ use http::header::{
 };
 use http::{HeaderMap, HeaderName, HeaderValue, Method, request};
 
-/// Stands for all.
+/// The wildcard.
 const ANY: &str = "*";
 
-/// The method that a browser asks for before a script uses it, if this is such a question.
+/// The requested method, if this is a preflight request.
 pub(super) fn preflight_method(parts: &request::Parts) -> Option<Method> {
-    let method = parts.headers.get(ACCESS_CONTROL_REQUEST_METHOD).filter(|_| parts.method == Method::OPTIONS);
+    let method = parts
+        .headers
+        .get(ACCESS_CONTROL_REQUEST_METHOD)
+        .filter(|_| parts.method == Method::OPTIONS);
     let method = method.filter(|_| parts.headers.contains_key(ORIGIN))?;
     Method::from_bytes(method.as_bytes()).ok()
 }
 
-/// What the answer to that question has.
-pub(super) fn preflight_headers(cors: &Cors, request_headers: &HeaderMap) -> Vec<(HeaderName, HeaderValue)> {
+/// The headers of a preflight response.
+pub(super) fn preflight_headers(
+    cors: &Cors,
+    request_headers: &HeaderMap,
+) -> Vec<(HeaderName, HeaderValue)> {
     let mut fields = origin(cors, request_headers);
     if fields.is_empty() {
         return fields;
@@ -31,7 +37,7 @@ pub(super) fn preflight_headers(cors: &Cors, request_headers: &HeaderMap) -> Vec
         (ACCESS_CONTROL_ALLOW_HEADERS, headers, ACCESS_CONTROL_REQUEST_HEADERS),
     ];
     for (name, allowed, request_header) in lists {
-        // with credentials the star is a name like others
+        // With credentials, browsers treat `*` as a literal name.
         let value = match allowed.contains(&ANY) {
             true if cors.allow_credentials => request_headers.get(request_header).cloned(),
             true => Some(HeaderValue::from_static(ANY)),
@@ -43,18 +49,22 @@ pub(super) fn preflight_headers(cors: &Cors, request_headers: &HeaderMap) -> Vec
     fields
 }
 
-/// What the answer to a request has whose headers were `sent`.
-pub(super) fn response_headers(cors: &Cors, request_headers: &HeaderMap) -> Vec<(HeaderName, HeaderValue)> {
+/// The CORS headers of the response to a regular request.
+pub(super) fn response_headers(
+    cors: &Cors,
+    request_headers: &HeaderMap,
+) -> Vec<(HeaderName, HeaderValue)> {
     let mut fields = origin(cors, request_headers);
     if !fields.is_empty() {
         let exposed = cors.expose_headers.iter().map(|header| header.as_str());
-        let exposed: Vec<&str> = exposed.filter(|name| !(cors.allow_credentials && *name == ANY)).collect();
+        let exposed: Vec<&str> =
+            exposed.filter(|name| !(cors.allow_credentials && *name == ANY)).collect();
         fields.extend(list(&exposed).map(|value| (ACCESS_CONTROL_EXPOSE_HEADERS, value)));
     }
     fields
 }
 
-/// Whom the answer may be shown to; nothing if not to the script that asks.
+/// The headers that allow the request's origin. Empty if it is not allowed.
 fn origin(cors: &Cors, request_headers: &HeaderMap) -> Vec<(HeaderName, HeaderValue)> {
     let Some(origin) = request_headers.get(ORIGIN) else { return Vec::new() };
     let text = origin.to_str().unwrap_or_default();
@@ -67,7 +77,7 @@ fn origin(cors: &Cors, request_headers: &HeaderMap) -> Vec<(HeaderName, HeaderVa
     }
     let mut fields = vec![
         (ACCESS_CONTROL_ALLOW_ORIGIN, origin.clone()),
-        // caches keep an answer for each origin
+        // Caches must store one response per origin.
         (VARY, HeaderValue::from_static("origin")),
     ];
     if cors.allow_credentials {
@@ -87,28 +97,39 @@ mod tests {
 
     fn said(fields: Vec<(HeaderName, HeaderValue)>) -> Vec<String> {
         let text = |(name, value): (HeaderName, HeaderValue)| {
-            format!("{}: {}", name.as_str().trim_start_matches("access-control-"), value.to_str().unwrap())
+            format!(
+                "{}: {}",
+                name.as_str().trim_start_matches("access-control-"),
+                value.to_str().unwrap()
+            )
         };
         fields.into_iter().map(text).collect()
     }
 
     #[test]
     fn browsers_are_told_what_the_route_allows() {
-        let plain = json!({ "allowOrigins": ["https://*.shop.example"], "exposeHeaders": ["x-a", "x-b"] });
+        let plain =
+            json!({ "allowOrigins": ["https://*.shop.example"], "exposeHeaders": ["x-a", "x-b"] });
         let all = json!({
-            "allowOrigins": ["*"], "allowMethods": ["*"], "allowHeaders": ["*"], "exposeHeaders": ["*"], "maxAge": 60,
+            "allowOrigins": ["*"], "allowMethods": ["*"], "allowHeaders": ["*"],
+            "exposeHeaders": ["*"], "maxAge": 60,
         });
         let mut trusted = all.clone();
         trusted["allowCredentials"] = true.into();
-        let put =
-            json!({ "allowOrigins": ["*"], "allowMethods": ["PUT", "DELETE"], "allowHeaders": ["X-A"] });
+        let put = json!({
+            "allowOrigins": ["*"], "allowMethods": ["PUT", "DELETE"], "allowHeaders": ["X-A"]
+        });
         let web = "https://web.shop.example";
         let rows: [(&Value, &str, &[&str], &[&str]); 5] = [
             (
                 &plain,
                 web,
                 &["allow-origin: https://web.shop.example", "vary: origin", "max-age: 5"],
-                &["allow-origin: https://web.shop.example", "vary: origin", "expose-headers: x-a, x-b"],
+                &[
+                    "allow-origin: https://web.shop.example",
+                    "vary: origin",
+                    "expose-headers: x-a, x-b",
+                ],
             ),
             (&plain, "https://shop.example", &[], &[]),
             (
@@ -128,12 +149,21 @@ mod tests {
                     "allow-headers: x-a,x-c",
                     "max-age: 60",
                 ],
-                &["allow-origin: https://web.shop.example", "vary: origin", "allow-credentials: true"],
+                &[
+                    "allow-origin: https://web.shop.example",
+                    "vary: origin",
+                    "allow-credentials: true",
+                ],
             ),
             (
                 &put,
                 web,
-                &["allow-origin: *", "allow-methods: PUT, DELETE", "allow-headers: x-a", "max-age: 5"],
+                &[
+                    "allow-origin: *",
+                    "allow-methods: PUT, DELETE",
+                    "allow-headers: x-a",
+                    "max-age: 5",
+                ],
                 &["allow-origin: *"],
             ),
         ];

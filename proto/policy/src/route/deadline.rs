@@ -1,26 +1,25 @@
-//! How long a request may take: all of it, each try, and what the caller has left.
+//! Request deadlines, per-attempt timeouts and deadline propagation.
 //!
-//! Three headers say it. Between hops it is `grpc-timeout` for gRPC and [`TIMEOUT_HEADER`] for all
-//! requests: a time from now on, so that no two clocks have to agree. An application copies what it
-//! got to the requests that it makes for the one it answers, perhaps much later. So its sidecar
-//! tells it the moment, too ([`DEADLINE_HEADER`]), which only that sidecar reads again, by the same
-//! clock.
+//! Between hops, [`TIMEOUT_HEADER`] (and `grpc-timeout` for gRPC) carries the remaining time, so
+//! clocks need not agree. An application may copy headers to its own requests much later, so its
+//! sidecar also gives it the absolute [`DEADLINE_HEADER`]. Only that sidecar reads it back, with
+//! the same clock.
 //!
-//! Envoy's `x-envoy-expected-rq-timeout-ms` is none of them: it may be the time of one try, which
-//! ends with the beginning of the answer.
+//! Envoy's `x-envoy-expected-rq-timeout-ms` is not used: it may be a per-attempt timeout, which
+//! ends when the response starts.
 
 use super::request::is_grpc;
 use causeway_model::route::RouteTimeouts;
 use http::{HeaderMap, HeaderName, HeaderValue};
 use std::time::{Duration, Instant};
 
-/// How long the sender of a request waits for all of the answer, in milliseconds.
+/// How long the sender waits for the complete response, in milliseconds.
 pub const TIMEOUT_HEADER: HeaderName = HeaderName::from_static("causeway-timeout-ms");
-/// When that is over, in milliseconds since 1970: what a sidecar tells its own application.
+/// The absolute deadline in Unix milliseconds, sent by a sidecar to its own application.
 pub const DEADLINE_HEADER: HeaderName = HeaderName::from_static("causeway-deadline");
-/// The header in which gRPC callers say how long they wait (gRPC over HTTP/2, `Timeout`).
+/// The gRPC timeout header (gRPC over HTTP/2, `Timeout`).
 const GRPC_TIMEOUT: &str = "grpc-timeout";
-/// Its units in nanoseconds, the smallest first.
+/// The `grpc-timeout` units in nanoseconds, smallest first.
 const UNITS: [(u8, u64); 6] = [
     (b'n', 1),
     (b'u', 1000),
@@ -29,56 +28,59 @@ const UNITS: [(u8, u64); 6] = [
     (b'M', 60_000_000_000),
     (b'H', 3_600_000_000_000),
 ];
-/// The largest number that it may have: eight digits.
+/// `grpc-timeout` allows at most eight digits.
 const MAX_GRPC_TIMEOUT_VALUE: u64 = 99_999_999;
 
-/// When a request is over, and each try of it.
+/// The deadline of a request and the timeouts of its attempts.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Deadline {
     at: Option<Instant>,
-    /// How long a try has for the beginning of its answer.
+    /// The per-attempt timeout until the response starts.
     head_timeout: Option<Duration>,
-    /// How long it has for all of it.
+    /// The per-attempt timeout until the response is complete.
     response_timeout: Option<Duration>,
-    /// It is the caller's, who waits for a shorter time than the route gives.
+    /// Whether the deadline comes from the caller, whose timeout is shorter than the route's.
     set_by_caller: bool,
 }
 
 impl Deadline {
-    /// Of a request that came at `now`, whose caller waits for `caller` more.
+    /// Creates the deadline of a request received at `now`. `caller` is the caller's remaining
+    /// timeout.
     pub fn new(timeouts: Option<RouteTimeouts>, caller: Option<Duration>, now: Instant) -> Self {
         let timeouts = timeouts.unwrap_or_default();
         let own = timeouts.request.map(|span| span.get());
         let all = [own, caller].into_iter().flatten().min();
-        // a time so far away that it cannot be told is none
+        // A deadline that overflows `Instant` counts as none.
         let at = all.and_then(|all| now.checked_add(all));
         let set_by_caller = caller.is_some() && all != own;
         let response_timeout = timeouts.backend_response.map(|span| span.get());
-        let head_timeout =
-            [timeouts.backend_request.map(|span| span.get()), response_timeout].into_iter().flatten().min();
+        let head_timeout = [timeouts.backend_request.map(|span| span.get()), response_timeout]
+            .into_iter()
+            .flatten()
+            .min();
         Self { at, head_timeout, response_timeout, set_by_caller }
     }
 
-    /// When the request is over.
+    /// The overall deadline.
     pub fn at(&self) -> Option<Instant> {
         self.at
     }
 
-    /// When the answer to a try must begin that begins at `now`.
+    /// The deadline for the response head of an attempt that starts at `now`.
     pub fn for_response_head(&self, now: Instant) -> Option<Instant> {
         let head_timeout = self.head_timeout.and_then(|head_timeout| now.checked_add(head_timeout));
         [self.at, head_timeout].into_iter().flatten().min()
     }
 
-    /// When the answer to a try must be over that began at `then`.
+    /// The deadline for the complete response of an attempt that started at `then`.
     pub fn for_response_end(&self, then: Instant) -> Option<Instant> {
         let response_timeout =
             self.response_timeout.and_then(|response_timeout| then.checked_add(response_timeout));
         [self.at, response_timeout].into_iter().flatten().min()
     }
 
-    /// Whether a try that came to no end between `began` and `now` says something of who was asked. Nobody is to blame for a caller who waits
-    /// for less than `fair`.
+    /// Whether an attempt that timed out between `began` and `now` counts against the backend. It
+    /// does not if the caller's own deadline ended it in less than `min_wait`.
     pub fn is_backend_timeout(&self, began: Instant, now: Instant, min_wait: Duration) -> bool {
         let took = now.saturating_duration_since(began);
         !self.set_by_caller
@@ -86,37 +88,43 @@ impl Deadline {
             || self.head_timeout.is_some_and(|head_timeout| took >= head_timeout)
     }
 
-    /// How long the request may still take at `now`: what the next hop is told. It is not told the time of a try, which ends with the
-    /// beginning of the answer.
+    /// The time remaining at `now`, which is sent to the next hop. It ignores the per-attempt
+    /// timeout, which ends when the response starts.
     pub fn remaining(&self, now: Instant) -> Option<Duration> {
         self.at.map(|at| at.saturating_duration_since(now))
     }
 
-    /// Whether there is time left after `pause`.
+    /// Whether any time remains after waiting for `pause`.
     pub fn has_time_after(&self, pause: Duration, now: Instant) -> bool {
         self.at.is_none_or(|at| at.saturating_duration_since(now) > pause)
     }
 }
 
-/// How long the sender of a request waits, by its `headers`: the shortest of the times that they say. `unix_now` is the time since 1970.
-/// What is no time is as good as none.
+/// The sender's remaining timeout: the shortest one in `headers`. `unix_now` is the current Unix
+/// time. Invalid values are ignored.
 pub fn time_left(headers: &HeaderMap, unix_now: Duration) -> Option<Duration> {
     let millis = |value: &HeaderValue| value.to_str().ok().and_then(parse_millis);
-    let timeouts =
-        headers.get_all(TIMEOUT_HEADER).iter().filter_map(millis).filter(|remaining| !remaining.is_zero());
-    let deadlines =
-        headers.get_all(DEADLINE_HEADER).iter().filter_map(millis).map(|at| at.saturating_sub(unix_now));
+    let timeouts = headers
+        .get_all(TIMEOUT_HEADER)
+        .iter()
+        .filter_map(millis)
+        .filter(|remaining| !remaining.is_zero());
+    let deadlines = headers
+        .get_all(DEADLINE_HEADER)
+        .iter()
+        .filter_map(millis)
+        .map(|at| at.saturating_sub(unix_now));
     let grpc = grpc_timeout(headers).filter(|_| is_grpc(headers));
     timeouts.chain(deadlines).chain(grpc).min()
 }
 
-/// A number of milliseconds in digits. More than fifteen of them mean nothing: that is 30,000 years.
+/// Parses milliseconds of at most 15 digits, which is 30,000 years.
 fn parse_millis(text: &str) -> Option<Duration> {
     let digits = (1..=15).contains(&text.len()) && text.bytes().all(|byte| byte.is_ascii_digit());
     text.parse().ok().filter(|_| digits).map(Duration::from_millis)
 }
 
-/// Tells the next hop that it has `left`: never more, but at least a millisecond.
+/// Sets the next hop's timeout to `remaining`, rounded down but at least one millisecond.
 pub fn set_time_left(headers: &mut HeaderMap, remaining: Duration) {
     headers.insert(TIMEOUT_HEADER, HeaderValue::from(millis(remaining).max(1)));
     if is_grpc(headers) {
@@ -124,7 +132,7 @@ pub fn set_time_left(headers: &mut HeaderMap, remaining: Duration) {
     }
 }
 
-/// Tells the application of this host when the time is over that its caller waits.
+/// Sets the absolute deadline for the local application.
 pub fn set_deadline(headers: &mut HeaderMap, remaining: Duration, unix_now: Duration) {
     headers.insert(DEADLINE_HEADER, HeaderValue::from(millis(unix_now.saturating_add(remaining))));
 }
@@ -133,7 +141,7 @@ fn millis(time: Duration) -> u64 {
     u64::try_from(time.as_millis()).unwrap_or(u64::MAX)
 }
 
-/// How long a gRPC caller waits. What is no such time is as good as none.
+/// Parses `grpc-timeout`. Invalid values are ignored.
 fn grpc_timeout(headers: &HeaderMap) -> Option<Duration> {
     let (unit, digits) = headers.get(GRPC_TIMEOUT)?.as_bytes().split_last()?;
     let (_, nanos) = UNITS.iter().find(|(name, _)| name == unit)?;
@@ -144,11 +152,12 @@ fn grpc_timeout(headers: &HeaderMap) -> Option<Duration> {
     number.checked_mul(*nanos).map(Duration::from_nanos)
 }
 
-/// Tells a gRPC server how long it has: never more than `left`, but at least a nanosecond.
+/// Sets `grpc-timeout` to `remaining`, rounded down but at least one nanosecond.
 fn set_grpc_timeout(headers: &mut HeaderMap, remaining: Duration) {
     let nanos = u64::try_from(remaining.as_nanos()).unwrap_or(u64::MAX).max(1);
     let fits = UNITS.iter().find(|(_, unit)| nanos / unit <= MAX_GRPC_TIMEOUT_VALUE);
-    let (unit, number) = fits.map_or((b'H', MAX_GRPC_TIMEOUT_VALUE), |(name, unit)| (*name, nanos / unit));
+    let (unit, number) =
+        fits.map_or((b'H', MAX_GRPC_TIMEOUT_VALUE), |(name, unit)| (*name, nanos / unit));
     if let Ok(value) = HeaderValue::try_from(format!("{number}{}", char::from(unit))) {
         headers.insert(GRPC_TIMEOUT, value);
     }
@@ -221,8 +230,11 @@ mod tests {
         ] {
             let [request, backend_request, backend_response] =
                 [request, begins, ends].map(|ms| ms.map(RouteDuration::millis));
-            let deadline =
-                Deadline::new(Some(RouteTimeouts { request, backend_request, backend_response }), None, now);
+            let deadline = Deadline::new(
+                Some(RouteTimeouts { request, backend_request, backend_response }),
+                None,
+                now,
+            );
             let after = |at: Option<Instant>| at.map(|at| at - now);
             assert_eq!(
                 (after(deadline.for_response_head(now)), after(deadline.for_response_end(now))),
@@ -234,7 +246,8 @@ mod tests {
     #[test]
     fn nobody_is_blamed_for_a_caller_without_patience() {
         let now = Instant::now();
-        // request, each try, caller, and after how long a try is to blame that may take half a second
+        // request, each try, caller, and after how long a try is to blame that may take half a
+        // second
         let rows = [
             (Some(100), None, None, 0),
             (Some(100), None, Some(100), 0),
@@ -337,10 +350,14 @@ mod tests {
         #[test]
         fn no_header_is_too_strange(text in "[0-9]{0,24}|\\PC{0,12}", seconds in 0..u64::MAX) {
             let Ok(value) = HeaderValue::try_from(text) else { return Ok(()) };
-            let headers = HeaderMap::from_iter([(TIMEOUT_HEADER, value.clone()), (DEADLINE_HEADER, value)]);
+            let headers = HeaderMap::from_iter([
+                (TIMEOUT_HEADER, value.clone()), (DEADLINE_HEADER, value)
+            ]);
             let remaining = time_left(&headers, Duration::from_secs(seconds));
             let _ = Deadline::new(None, remaining, Instant::now());
-            set_deadline(&mut HeaderMap::new(), remaining.unwrap_or_default(), Duration::from_secs(seconds));
+            set_deadline(
+                &mut HeaderMap::new(), remaining.unwrap_or_default(), Duration::from_secs(seconds)
+            );
         }
 
         #[test]
@@ -348,7 +365,10 @@ mod tests {
             let mut headers = HeaderMap::new();
             set_grpc_timeout(&mut headers, Duration::from_nanos(nanos));
             let timeouts = grpc_timeout(&headers).unwrap().as_nanos();
-            prop_assert!(timeouts <= u128::from(nanos) && timeouts >= u128::from(nanos) * 98 / 100, "{timeouts} of {nanos}");
+            prop_assert!(
+                timeouts <= u128::from(nanos) && timeouts >= u128::from(nanos) * 98 / 100,
+                "{timeouts} of {nanos}"
+            );
         }
     }
 }

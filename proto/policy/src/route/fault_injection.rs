@@ -1,4 +1,4 @@
-//! Trouble made on purpose.
+//! Fault injection.
 
 use super::compiler::{RouteCompiler, ValueMatcher};
 use super::request::has_header;
@@ -6,25 +6,25 @@ use causeway_model::route::{FaultInjection, GrpcCode};
 use http::{HeaderMap, HeaderName, StatusCode};
 use std::time::Duration;
 
-/// What a request suffers.
+/// The faults to inject into one request.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct InjectedFault {
-    /// It waits, before anything else.
+    /// A delay, applied before anything else.
     pub delay: Option<Duration>,
-    /// It is answered with an error, and no server sees it.
+    /// An error to respond with instead of forwarding the request.
     pub abort: Option<InjectedAbort>,
 }
 
-/// An error that is answered on purpose.
+/// An injected error response.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum InjectedAbort {
-    /// With this status.
+    /// An HTTP status.
     Http(StatusCode),
-    /// With this gRPC status.
+    /// A gRPC status.
     Grpc(GrpcCode),
 }
 
-/// The faults of a rule.
+/// The compiled fault injection filter of a rule.
 #[derive(Clone, Debug, Default)]
 pub(super) struct FaultInjector {
     fault: Option<FaultInjection>,
@@ -33,8 +33,12 @@ pub(super) struct FaultInjector {
 }
 
 impl FaultInjector {
-    /// Compiles `fault`, which is one of the filters at `place`.
-    pub(super) fn new(fault: Option<&FaultInjection>, path: &str, compiler: &mut RouteCompiler) -> Self {
+    /// Compiles `fault`. `path` locates the filter list for error messages.
+    pub(super) fn new(
+        fault: Option<&FaultInjection>,
+        path: &str,
+        compiler: &mut RouteCompiler,
+    ) -> Self {
         let Some(fault) = fault else { return Self::default() };
         let mut headers = Vec::new();
         for (at, header) in fault.headers.iter().enumerate() {
@@ -53,12 +57,17 @@ impl FaultInjector {
         Self { fault: Some(fault.clone()), abort, headers }
     }
 
-    /// What a request with these headers suffers. `random` are two numbers from 0 to 1, without 1.
+    /// Selects the faults for a request with these headers. Both `random` values are in `[0, 1)`.
     pub(super) fn sample(&self, headers: &HeaderMap, random: [f64; 2]) -> InjectedFault {
         let matched = self.headers.iter().all(|(name, test)| has_header(headers, name, test));
-        let Some(fault) = self.fault.as_ref().filter(|_| matched) else { return InjectedFault::default() };
+        let Some(fault) = self.fault.as_ref().filter(|_| matched) else {
+            return InjectedFault::default();
+        };
         let delay = fault.delay.filter(|delay| delay.percent.includes(random[0]));
         let abort = fault.abort.filter(|abort| abort.percent.includes(random[1]));
-        InjectedFault { delay: delay.map(|delay| delay.duration.get()), abort: abort.and(self.abort) }
+        InjectedFault {
+            delay: delay.map(|delay| delay.duration.get()),
+            abort: abort.and(self.abort),
+        }
     }
 }

@@ -1,4 +1,4 @@
-//! Whether a request matches, and which of two matches counts more.
+//! Request matching and match precedence.
 
 use super::compiler::{RouteCompiler, ValueMatcher};
 use super::request::{MatchInput, has_header, is_grpc};
@@ -6,7 +6,7 @@ use causeway_model::route::{GrpcMethodMatch, MethodMatch, PathMatch, Pattern, Ro
 use http::{HeaderName, Method};
 use regex::bytes::Regex;
 
-/// The conditions of a match, compiled.
+/// A compiled route match.
 #[derive(Clone, Debug)]
 pub(super) struct RequestMatcher {
     path: PathMatcher,
@@ -19,14 +19,14 @@ pub(super) struct RequestMatcher {
 #[derive(Clone, Debug)]
 enum PathMatcher {
     Exact(String),
-    /// Without a slash at its end.
+    /// Has no trailing slash.
     Prefix(String),
     Pattern(Regex),
-    /// The second and last segment is this one.
+    /// A gRPC method of any service: the second of exactly two segments.
     Method(String),
 }
 
-/// How much a match counts beside another one that holds, too, by the rules of the Gateway API.
+/// The precedence of a match, according to the Gateway API.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) struct MatchRank {
     path: PathRank,
@@ -35,8 +35,8 @@ pub(super) struct MatchRank {
     query: usize,
 }
 
-/// What counts less stands first. The Gateway API leaves open where patterns stand: they are beaten only by exact paths, or a prefix `/`
-/// for the rest would hide them.
+/// Ordered from lowest to highest precedence. The Gateway API does not rank regular expressions.
+/// Here only exact paths beat them; otherwise a catch-all `/` prefix would shadow them.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 enum PathRank {
     Everything,
@@ -47,8 +47,12 @@ enum PathRank {
 }
 
 impl RequestMatcher {
-    /// Compiles `one`, which stands at `place`.
-    pub(super) fn new(spec: &RouteMatch, location: &str, compiler: &mut RouteCompiler) -> Option<Self> {
+    /// Compiles `spec`. `location` is its path in the route, for error messages.
+    pub(super) fn new(
+        spec: &RouteMatch,
+        location: &str,
+        compiler: &mut RouteCompiler,
+    ) -> Option<Self> {
         let grpc = match &spec.method {
             Some(MethodMatch::Grpc(method)) => Some(method),
             _ => None,
@@ -72,7 +76,8 @@ impl RequestMatcher {
         }
         let mut query = Vec::new();
         for (at, parameter) in spec.query_params.iter().enumerate() {
-            let test = compiler.at(format!("{location}.queryParams[{at}]")).value_matcher(&parameter.test);
+            let test =
+                compiler.at(format!("{location}.queryParams[{at}]")).value_matcher(&parameter.test);
             query.extend(test.map(|test| (parameter.name.as_str().to_owned(), test)));
         }
         Some(Self { path: path?, method: method?, grpc: grpc.is_some(), headers, query })
@@ -94,7 +99,6 @@ impl RequestMatcher {
         }
     }
 
-    /// Whether it is for requests whatever their path is.
     pub(super) fn matches_all_paths(&self) -> bool {
         matches!(&self.path, PathMatcher::Prefix(prefix_len) if prefix_len.is_empty())
     }
@@ -108,7 +112,7 @@ impl RequestMatcher {
             && self.query.iter().all(|(name, test)| request.has_query(name, test))
     }
 
-    /// How much of the path is the prefix that matched.
+    /// The length of the matched path prefix.
     pub(super) fn prefix_len(&self) -> usize {
         if let PathMatcher::Prefix(prefix_len) = &self.path { prefix_len.len() } else { 0 }
     }
@@ -134,8 +138,12 @@ fn http_path(path: Option<&PathMatch>, compiler: &mut RouteCompiler) -> Option<P
     Some(match path {
         None => PathMatcher::Prefix(String::new()),
         Some(PathMatch::Exact(path)) => PathMatcher::Exact(path.as_str().to_owned()),
-        Some(PathMatch::Prefix(path)) => PathMatcher::Prefix(path.as_str().trim_end_matches('/').to_owned()),
-        Some(PathMatch::Pattern(pattern)) => PathMatcher::Pattern(compiler.anchored_regex(pattern.as_str())?),
+        Some(PathMatch::Prefix(path)) => {
+            PathMatcher::Prefix(path.as_str().trim_end_matches('/').to_owned())
+        }
+        Some(PathMatch::Pattern(pattern)) => {
+            PathMatcher::Pattern(compiler.anchored_regex(pattern.as_str())?)
+        }
     })
 }
 
@@ -144,15 +152,19 @@ fn grpc_path(method: &GrpcMethodMatch, compiler: &mut RouteCompiler) -> Option<P
     Some(match method {
         GrpcMethodMatch::Service(service) => PathMatcher::Prefix(format!("/{service}")),
         GrpcMethodMatch::Method(method) => PathMatcher::Method(method.as_str().to_owned()),
-        GrpcMethodMatch::Exact(service, method) => PathMatcher::Exact(format!("/{service}/{method}")),
+        GrpcMethodMatch::Exact(service, method) => {
+            PathMatcher::Exact(format!("/{service}/{method}"))
+        }
         GrpcMethodMatch::Patterns(service, method) => {
             let part = |pattern: &Option<Pattern>, compiler: &mut RouteCompiler| {
                 let pattern = pattern.as_ref().map_or("[^/]+", Pattern::as_str);
-                // each alone, so that one cannot reach into the other
+                // Validate each separately, so that one cannot break out of its group.
                 compiler.anchored_regex(pattern).map(|_| pattern.to_owned())
             };
             let (service, method) = (part(service, compiler), part(method, compiler));
-            PathMatcher::Pattern(compiler.anchored_regex(&format!("/(?:{})/(?:{})", service?, method?))?)
+            PathMatcher::Pattern(
+                compiler.anchored_regex(&format!("/(?:{})/(?:{})", service?, method?))?,
+            )
         }
     })
 }

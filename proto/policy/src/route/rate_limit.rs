@@ -1,4 +1,4 @@
-//! How many requests pass in a time.
+//! Token bucket rate limiting.
 
 use causeway_model::route::RateLimit;
 use std::time::{Duration, Instant};
@@ -11,26 +11,26 @@ pub struct RateLimiter {
 }
 
 impl RateLimiter {
-    /// A full one.
+    /// Creates a limiter with a full bucket.
     pub fn new(limit: RateLimit) -> Self {
         Self { rate: BucketRate::new(limit), bucket: GcraBucket::default() }
     }
 
-    /// Lets a request pass at `now`.
+    /// Admits a request at `now`.
     ///
     /// # Errors
-    /// If it is empty: how long until the next request passes.
+    /// If the bucket is empty: the time until the next request is admitted.
     pub fn try_acquire(&mut self, now: Instant) -> Result<(), Duration> {
         self.bucket.try_acquire(self.rate, now)
     }
 }
 
-/// How a bucket fills.
+/// The refill rate and capacity of a bucket.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct BucketRate {
-    /// What a request takes, as the time in which it comes back.
+    /// The time to refill one token.
     interval: Duration,
-    /// What a full bucket has.
+    /// The capacity, as the time to refill an empty bucket.
     burst: Duration,
 }
 
@@ -41,22 +41,23 @@ impl BucketRate {
     }
 }
 
-/// A bucket is one time: when it will be full again (the generic cell rate algorithm). At first it is.
+/// A bucket stored as the time at which it is full again (the generic cell rate algorithm). It
+/// starts full.
 #[derive(Clone, Copy, Debug, Default)]
 pub(super) struct GcraBucket {
     full_at: Option<Instant>,
 }
 
 impl GcraBucket {
-    /// When it is full again; none if it never was anything else.
+    /// When the bucket is full again. `None` if it was never used.
     pub(super) fn full_at(self) -> Option<Instant> {
         self.full_at
     }
 
-    /// Takes a request out of it, or says how long until there is one.
+    /// Takes a token, or returns the time until one is available.
     pub(super) fn try_acquire(&mut self, rate: BucketRate, now: Instant) -> Result<(), Duration> {
-        let missing =
-            self.full_at.map_or(Duration::ZERO, |at| at.saturating_duration_since(now)) + rate.interval;
+        let missing = self.full_at.map_or(Duration::ZERO, |at| at.saturating_duration_since(now))
+            + rate.interval;
         if missing > rate.burst {
             return Err(missing - rate.burst);
         }
@@ -82,7 +83,8 @@ mod tests {
         let mut limiter = limiter(10, 5);
         assert_eq!((0..100).filter(|_| limiter.try_acquire(start).is_ok()).count(), 5);
         assert_eq!(limiter.try_acquire(start), Err(Duration::from_millis(100)));
-        let later = (1..=1000).filter(|ms| limiter.try_acquire(start + Duration::from_millis(*ms)).is_ok());
+        let later =
+            (1..=1000).filter(|ms| limiter.try_acquire(start + Duration::from_millis(*ms)).is_ok());
         assert_eq!(later.count(), 10);
     }
 
@@ -102,7 +104,10 @@ mod tests {
                 tokens = (tokens + step * u64::from(per_second)).min(u64::from(burst) * 1000);
                 let passes = tokens >= 1000;
                 tokens -= if passes { 1000 } else { 0 };
-                prop_assert_eq!(limiter.try_acquire(start + Duration::from_millis(ms)).is_ok(), passes, "at {} ms", ms);
+                prop_assert_eq!(
+                    limiter.try_acquire(start + Duration::from_millis(ms)).is_ok(), passes,
+                    "at {} ms", ms
+                );
             }
         }
     }

@@ -1,4 +1,4 @@
-//! Answers that send a client elsewhere.
+//! Builds redirect responses.
 
 use super::request::host;
 use super::rewrite::{RewriteError, rewrite_path, with_query};
@@ -6,16 +6,17 @@ use causeway_model::route::{self, RedirectScheme};
 use http::request::Parts;
 use http::{HeaderValue, StatusCode};
 
-/// An answer that sends the client elsewhere.
+/// A redirect response.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct RedirectResponse {
-    /// Its status.
+    /// The status.
     pub status: StatusCode,
-    /// Its `location`.
+    /// The `location` header.
     pub location: HeaderValue,
 }
 
-/// The answer to a request, of whose path `prefix` bytes matched. What the route does not say stays as the client asked for it.
+/// Builds the redirect for a request. `prefix` is the length of the matched path prefix. Unset
+/// fields are taken from the request.
 pub(super) fn redirect(
     to: &route::RequestRedirect,
     parts: &Parts,
@@ -28,18 +29,19 @@ pub(super) fn redirect(
     };
     let (named, named_port) = host(parts);
     let host = to.hostname.as_ref().map_or(named, |host| host.as_str());
-    // the port that the client named belongs to its scheme
+    // The request's port only applies to the request's scheme.
     let port = match (to.port, to.scheme) {
         (Some(port), _) => Some(port.to_string()),
         (None, Some(_)) => None,
         (None, None) => named_port.map(str::to_owned),
     };
     let default_port = if scheme == "https" { "443" } else { "80" };
-    let port = port.filter(|port| port != default_port).map(|port| format!(":{port}")).unwrap_or_default();
-    let path = to
-        .path
-        .as_ref()
-        .map_or_else(|| parts.uri.path().to_owned(), |change| rewrite_path(change, parts.uri.path(), prefix));
+    let port =
+        port.filter(|port| port != default_port).map(|port| format!(":{port}")).unwrap_or_default();
+    let path = to.path.as_ref().map_or_else(
+        || parts.uri.path().to_owned(),
+        |change| rewrite_path(change, parts.uri.path(), prefix),
+    );
     let location = format!("{scheme}://{host}{port}{}", with_query(path, &parts.uri));
     let status = StatusCode::from_u16(to.status_code.into());
     match (status, HeaderValue::from_str(&location)) {

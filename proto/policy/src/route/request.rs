@@ -1,4 +1,4 @@
-//! What a request says of itself, as rules ask for it.
+//! Extracts the parts of a request that routes match on.
 
 use super::compiler::ValueMatcher;
 use http::header::{CONTENT_TYPE, HOST};
@@ -8,10 +8,10 @@ use std::borrow::Cow;
 use std::cell::OnceCell;
 use std::collections::BTreeMap;
 
-/// A request while its rule is looked for.
+/// A request being matched.
 pub(super) struct MatchInput<'a> {
     pub(super) parts: &'a Parts,
-    /// The first of each parameter, decoded. It is only read when a rule asks for one.
+    /// The first decoded value of each query parameter, parsed on first use.
     query: OnceCell<BTreeMap<Cow<'a, str>, Cow<'a, str>>>,
 }
 
@@ -20,11 +20,12 @@ impl<'a> MatchInput<'a> {
         Self { parts, query: OnceCell::new() }
     }
 
-    /// Whether it has a parameter `name` for which `test` holds.
+    /// Whether the query parameter `name` exists and matches `test`.
     pub(super) fn has_query(&self, name: &str, test: &ValueMatcher) -> bool {
         let query = self.query.get_or_init(|| {
             let mut query = BTreeMap::new();
-            for (name, value) in form_urlencoded::parse(self.parts.uri.query().unwrap_or_default().as_bytes())
+            for (name, value) in
+                form_urlencoded::parse(self.parts.uri.query().unwrap_or_default().as_bytes())
             {
                 query.entry(name).or_insert(value);
             }
@@ -34,7 +35,7 @@ impl<'a> MatchInput<'a> {
     }
 }
 
-/// Whether there is a header `name` for which `test` holds. Repeated ones are one value with commas between.
+/// Whether the header `name` exists and matches `test`. Repeated headers are joined with commas.
 pub(super) fn has_header(headers: &HeaderMap, name: &HeaderName, test: &ValueMatcher) -> bool {
     let mut values = headers.get_all(name).iter();
     match (values.next(), values.next()) {
@@ -42,26 +43,32 @@ pub(super) fn has_header(headers: &HeaderMap, name: &HeaderName, test: &ValueMat
         (Some(value), None) => test.matches(value.as_bytes()),
         (Some(_), Some(_)) if matches!(test, ValueMatcher::Present) => true,
         (Some(_), Some(_)) => {
-            let all: Vec<&[u8]> = headers.get_all(name).iter().map(|value| value.as_bytes()).collect();
+            let all: Vec<&[u8]> =
+                headers.get_all(name).iter().map(|value| value.as_bytes()).collect();
             test.matches(&all.join(&b", "[..]))
         }
     }
 }
 
-/// Whether it is a gRPC call (gRPC over HTTP/2, `Content-Type`).
+/// Whether the request is a gRPC call (gRPC over HTTP/2, `Content-Type`).
 pub(super) fn is_grpc(headers: &HeaderMap) -> bool {
     let kind = headers.get(CONTENT_TYPE).map(|value| value.as_bytes());
     kind.and_then(|kind| kind.strip_prefix(b"application/grpc"))
         .is_some_and(|rest| matches!(rest.first(), None | Some(b'+' | b';')))
 }
 
-/// The host and the port that the client named.
+/// The request's host and port.
 pub(super) fn host(parts: &Parts) -> (&str, Option<&str>) {
     let header = || parts.headers.get(HOST).and_then(|host| host.to_str().ok());
-    let named = parts.uri.authority().map(|authority| authority.as_str()).or_else(header).unwrap_or_default();
+    let named = parts
+        .uri
+        .authority()
+        .map(|authority| authority.as_str())
+        .or_else(header)
+        .unwrap_or_default();
     let named = named.rsplit_once('@').map_or(named, |(_, host)| host);
     match named.rsplit_once(':') {
-        // the colons of an IPv6 address stand in brackets
+        // The colons of an IPv6 address are inside brackets.
         Some((host, port)) if port.bytes().all(|b| b.is_ascii_digit()) => {
             (host, Some(port).filter(|port| !port.is_empty()))
         }

@@ -1,4 +1,4 @@
-//! Whether a request is tried again, and when.
+//! Decides whether and when to retry a request.
 
 use super::backoff::backoff_delay;
 use super::{Deadline, RetryBudget};
@@ -6,63 +6,66 @@ use causeway_model::route::{RetryOn, RetryPolicy};
 use http::{Method, StatusCode};
 use std::time::{Duration, Instant};
 
-/// How a try ended. No byte of it was passed on to the caller.
+/// How an attempt failed. No part of its response has reached the caller.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum AttemptFailure {
-    /// No connection came about.
+    /// The connection could not be established.
     Connect,
-    /// The server's sidecar or application did not take the request.
+    /// The server's sidecar or application refused the request.
     Refused,
-    /// The connection or stream broke before an answer came.
+    /// The connection or stream was reset before the response started.
     Reset,
-    /// No answer came in the time that a try has.
+    /// The per-attempt timeout expired.
     TimedOut,
-    /// An answer with this status.
+    /// A response with this status.
     Status(StatusCode),
-    /// An answer that is nothing but this gRPC status.
+    /// A response that contains only this gRPC status.
     Grpc(u8),
 }
 
-/// A try that failed.
+/// A failed attempt.
 #[derive(Clone, Copy, Debug)]
 pub struct FailedAttempt<'a> {
     /// The request's method.
     pub method: &'a Method,
-    /// How it ended.
+    /// How the attempt failed.
     pub failure: AttemptFailure,
-    /// How many tries there were before it.
+    /// The number of attempts before this one.
     pub prior_attempts: u32,
-    /// Whether the request is still there, with all of its body.
+    /// Whether the whole request, including its body, is still buffered.
     pub replayable: bool,
 }
 
-/// Why a request is not tried again.
+/// Why a request is not retried.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum NoRetryReason {
-    /// The route does not say so.
-    #[error("the route does not retry this; add its cause to retry.on, retry.codes or retry.grpcCodes")]
-    NotConfigured,
-    /// The server may have done what was asked, and would do it twice.
+    /// The route does not retry this failure.
     #[error(
-        "the server may have acted on it already; if that does not matter, set retry.idempotent in the route"
+        "the route does not retry this failure; add it to retry.on, retry.codes or retry.grpcCodes"
+    )]
+    NotConfigured,
+    /// The server may have processed the request, which is not idempotent.
+    #[error(
+        "the server may already have processed the request; if it is safe to repeat, set \
+         retry.idempotent in the route"
     )]
     NotIdempotent,
-    /// The body is too long to be kept.
-    #[error("its body was too long to be kept")]
+    /// The body was too large to buffer.
+    #[error("the request body was too large to buffer")]
     BodyNotBuffered,
-    /// There were as many tries as the route allows.
-    #[error("it was tried as often as retry.attempts of the route allows")]
+    /// The route's retry limit is reached.
+    #[error("the route's retry.attempts limit is reached")]
     AttemptsExhausted,
-    /// There is no time left.
-    #[error("it has no time left")]
+    /// The deadline would pass before the retry.
+    #[error("no time is left before the deadline")]
     PastDeadline,
-    /// There are too many retries already.
-    #[error("retries are as many already as retry.budget of the route allows")]
+    /// The retry budget is exhausted.
+    #[error("the route's retry.budget is exhausted")]
     BudgetExhausted,
 }
 
 impl NoRetryReason {
-    /// The stable word for logs and metrics.
+    /// A stable reason code for logs and metrics.
     pub fn reason(self) -> &'static str {
         match self {
             Self::NotConfigured => "retry-not-asked",
@@ -75,10 +78,11 @@ impl NoRetryReason {
     }
 }
 
-/// How long to wait before the next try. `random` is from 0 to 1, without 1. A try that is granted counts against `budget`.
+/// Decides whether to retry, and returns the backoff. `random` is in `[0, 1)`. A granted retry
+/// counts against `budget`.
 ///
 /// # Errors
-/// If there is no further try; then the caller gets what the last one ended with.
+/// The reason not to retry. The caller then gets the result of the last attempt.
 pub fn retry_delay(
     policy: &RetryPolicy,
     attempt: &FailedAttempt<'_>,
@@ -90,7 +94,9 @@ pub fn retry_delay(
     let pause = backoff_delay(policy, attempt.prior_attempts, random);
     if !is_retryable(policy, attempt.failure) {
         Err(NoRetryReason::NotConfigured)
-    } else if !is_unprocessed(attempt.failure) && !is_safe_to_repeat(policy.idempotent, attempt.method) {
+    } else if !is_unprocessed(attempt.failure)
+        && !is_safe_to_repeat(policy.idempotent, attempt.method)
+    {
         Err(NoRetryReason::NotIdempotent)
     } else if !attempt.replayable {
         Err(NoRetryReason::BodyNotBuffered)
@@ -105,8 +111,8 @@ pub fn retry_delay(
     }
 }
 
-/// Whether nothing is done twice when the server gets two of a request: `idempotent` is what the route says, and else the method does
-/// (RFC 9110 section 9.2.2).
+/// Whether the server can safely receive a request twice: the route declares it `idempotent`, or
+/// its method is idempotent (RFC 9110 section 9.2.2).
 pub fn is_safe_to_repeat(idempotent: bool, method: &Method) -> bool {
     idempotent || method.is_idempotent()
 }
@@ -128,7 +134,8 @@ fn is_retryable(policy: &RetryPolicy, failure: AttemptFailure) -> bool {
     }
 }
 
-/// Whether the server has surely not acted on the request. Of a gRPC status the route says so by naming it.
+/// Whether the server definitely did not process the request. Listing a gRPC status in the route
+/// asserts this for that status.
 fn is_unprocessed(failure: AttemptFailure) -> bool {
     matches!(failure, AttemptFailure::Connect | AttemptFailure::Refused | AttemptFailure::Grpc(_))
 }
@@ -186,9 +193,17 @@ mod tests {
         ];
         for (policy, expected) in rows {
             for (failure, expected) in failures.into_iter().zip(expected) {
-                let attempt =
-                    FailedAttempt { method: &Method::GET, failure, prior_attempts: 0, replayable: true };
-                assert_eq!(ask(&policy, &attempt, None, 100).is_ok(), expected == 1, "{policy} {failure:?}");
+                let attempt = FailedAttempt {
+                    method: &Method::GET,
+                    failure,
+                    prior_attempts: 0,
+                    replayable: true,
+                };
+                assert_eq!(
+                    ask(&policy, &attempt, None, 100).is_ok(),
+                    expected == 1,
+                    "{policy} {failure:?}"
+                );
             }
         }
     }
@@ -227,7 +242,13 @@ mod tests {
             (&careless, post, None, 100, None),
             (&all, FailedAttempt { replayable: false, ..get }, None, 100, Some("retry-body-gone")),
             (&all, FailedAttempt { prior_attempts: 1, ..get }, None, 100, None),
-            (&all, FailedAttempt { prior_attempts: 2, ..get }, None, 100, Some("retry-attempts-used")),
+            (
+                &all,
+                FailedAttempt { prior_attempts: 2, ..get },
+                None,
+                100,
+                Some("retry-attempts-used"),
+            ),
             (&all, get, Some(13), 100, None),
             (&all, get, Some(12), 100, Some("retry-past-deadline")),
             (&all, get, None, 0, Some("retry-budget-spent")),

@@ -1,15 +1,16 @@
-//! How much retries may add to the load.
+//! Limits the extra load from retries.
 
 use super::sliding_window::SlidingWindow;
 use causeway_model::route;
 use std::time::{Duration, Instant};
 
-/// Requests of this time count.
+/// Length of the sliding window.
 const WINDOW_SECS: u64 = 10;
 
-/// Counts requests and retries of the last ten seconds, and lets a retry pass while they are few enough.
+/// Counts requests and retries over the last ten seconds.
 ///
-/// Over any time the retries are at most the percentage of the requests, or, with few requests, the minimum for each second.
+/// Retries are limited to a percentage of the requests, or to a minimum rate when there are few
+/// requests.
 #[derive(Clone, Debug)]
 pub struct RetryBudget {
     limit: route::RetryBudgetSpec,
@@ -17,20 +18,21 @@ pub struct RetryBudget {
 }
 
 impl RetryBudget {
-    /// Nothing was sent before `now`.
+    /// Creates a budget with an empty window.
     pub fn new(limit: route::RetryBudgetSpec, now: Instant) -> Self {
         Self { limit, window: SlidingWindow::new(Duration::from_secs(WINDOW_SECS), now) }
     }
 
-    /// A request was sent for the first time.
+    /// Counts a first attempt.
     pub fn record_request(&mut self, now: Instant) {
         self.window.at(now).total += 1;
     }
 
-    /// Whether a request may be sent again, or a second time at once. If it may, it counts.
+    /// Counts a retry or hedge if the budget allows it, and returns whether it does.
     pub fn try_acquire(&mut self, now: Instant) -> bool {
         let sent = self.window.sum(now);
-        let share = u128::from(sent.total) * u128::from(self.limit.percent.millionths()) / 1_000_000;
+        let share =
+            u128::from(sent.total) * u128::from(self.limit.percent.millionths()) / 1_000_000;
         let least = u128::from(self.limit.min_per_second.get()) * u128::from(WINDOW_SECS);
         let allowed = u128::from(sent.marked) < share.max(least);
         if allowed {
@@ -65,7 +67,10 @@ mod tests {
         });
         assert_eq!(passed.count(), 200);
         assert!(!budget.try_acquire(now + Duration::from_secs(9)));
-        assert!(!budget.try_acquire(now + Duration::from_secs(10)), "the requests are forgotten, too");
+        assert!(
+            !budget.try_acquire(now + Duration::from_secs(10)),
+            "the requests are forgotten, too"
+        );
     }
 
     #[test]
@@ -74,7 +79,10 @@ mod tests {
         let mut budget = budget(20, 2, now);
         budget.record_request(now);
         assert_eq!((0..100).filter(|_| budget.try_acquire(now)).count(), 20);
-        assert_eq!((0..100).filter(|_| budget.try_acquire(now + Duration::from_secs(10))).count(), 20);
+        assert_eq!(
+            (0..100).filter(|_| budget.try_acquire(now + Duration::from_secs(10))).count(),
+            20
+        );
     }
 
     proptest! {
@@ -95,18 +103,25 @@ mod tests {
                     requests += 1;
                 }
                 retries += (0..asked).filter(|_| budget.try_acquire(now)).count() as u64;
-                prop_assert!(retries * 100 <= requests * u64::from(percent), "{retries} of {requests} at {ms} ms");
+                prop_assert!(
+                    retries * 100 <= requests * u64::from(percent),
+                    "{retries} of {requests} at {ms} ms"
+                );
             }
         }
 
         #[test]
-        fn the_minimum_is_bounded_by_time(min in 0..5_u32, steps in prop::collection::vec(0..5000_u64, 1..100)) {
+        fn the_minimum_is_bounded_by_time(
+            min in 0..5_u32, steps in prop::collection::vec(0..5000_u64, 1..100)
+        ) {
             let start = Instant::now();
             let mut budget = budget(0, min, start);
             let (mut ms, mut retries) = (0, 0_u64);
             for step in steps {
                 ms += step;
-                retries += (0..60).filter(|_| budget.try_acquire(start + Duration::from_millis(ms))).count() as u64;
+                retries += (0..60).filter(
+                    |_| budget.try_acquire(start + Duration::from_millis(ms))
+                ).count() as u64;
                 prop_assert!(retries <= u64::from(min) * (ms / 1000 + 10), "{retries} at {ms} ms");
             }
         }

@@ -1,29 +1,33 @@
-//! Requests and answers, changed on their way.
+//! Applies header modifiers and URL rewrites.
 
 use super::compiler::RouteCompiler;
-use causeway_model::route::{Filters, HeaderEntry as Written, HeaderModifier, PathModifier, UrlRewrite};
+use causeway_model::route::{
+    Filters, HeaderEntry as Written, HeaderModifier, PathModifier, UrlRewrite,
+};
 use http::header::HOST;
 use http::uri::{Authority, PathAndQuery};
 use http::{HeaderMap, HeaderName, HeaderValue, Uri, request, response};
 
-/// A request whose new address is none: it must not be sent with the old one.
+/// A rewrite or redirect produced an invalid URI. The request must not be forwarded with the
+/// original one.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error(
-    "the route makes {uri:?} of the request's address, which is none; look at urlRewrite or requestRedirect of the route"
+    "the route rewrites the request to the invalid URI {uri:?}; check urlRewrite or \
+     requestRedirect in the route"
 )]
 pub struct RewriteError {
-    /// What was to be its address.
+    /// The invalid URI.
     pub uri: String,
 }
 
 impl RewriteError {
-    /// The stable word for logs, metrics and answers.
+    /// A stable reason code for logs, metrics and responses.
     pub fn reason(&self) -> &'static str {
         "rewrite-failed"
     }
 }
 
-/// What a rule changes.
+/// The compiled header modifiers and rewrite of a rule or backend.
 #[derive(Clone, Debug, Default)]
 pub(super) struct MessageEdits {
     request: HeaderEdits,
@@ -45,8 +49,12 @@ impl MessageEdits {
         Self { request, response, rewrite: filters.rewrite.clone() }
     }
 
-    /// Changes a request, of whose path `prefix` bytes matched.
-    pub(super) fn request(&self, parts: &mut request::Parts, prefix: usize) -> Result<(), RewriteError> {
+    /// Modifies a request. `prefix` is the length of the matched path prefix.
+    pub(super) fn request(
+        &self,
+        parts: &mut request::Parts,
+        prefix: usize,
+    ) -> Result<(), RewriteError> {
         if let Some(rewrite) = &self.rewrite {
             rewrite_uri(rewrite, parts, prefix)?;
         }
@@ -54,7 +62,6 @@ impl MessageEdits {
         Ok(())
     }
 
-    /// Whether answers are changed.
     pub(super) fn modifies_response(&self) -> bool {
         let HeaderEdits { set, add, remove } = &self.response;
         !(set.is_empty() && add.is_empty() && remove.is_empty())
@@ -79,7 +86,8 @@ impl HeaderEdits {
             written.iter().filter_map(pair).collect()
         };
         let (set, add) = (pairs(&modifier.set, compiler), pairs(&modifier.add, compiler));
-        let remove = modifier.remove.iter().filter_map(|header| name(header.as_str(), compiler)).collect();
+        let remove =
+            modifier.remove.iter().filter_map(|header| name(header.as_str(), compiler)).collect();
         Self { set, add, remove }
     }
 
@@ -96,19 +104,22 @@ impl HeaderEdits {
     }
 }
 
-/// `path` after `change`, if `prefix` bytes of it matched.
+/// Applies `change` to `path`. `prefix` is the length of the matched prefix.
 pub(super) fn rewrite_path(change: &PathModifier, path: &str, prefix: usize) -> String {
     match change {
         PathModifier::Full(full) => full.as_str().to_owned(),
         PathModifier::PrefixMatch(new) => {
-            let joined =
-                format!("{}{}", new.as_str().trim_end_matches('/'), path.get(prefix..).unwrap_or_default());
+            let joined = format!(
+                "{}{}",
+                new.as_str().trim_end_matches('/'),
+                path.get(prefix..).unwrap_or_default()
+            );
             if joined.is_empty() { "/".to_owned() } else { joined }
         }
     }
 }
 
-/// `path` with the query that `uri` has.
+/// Appends the query of `uri` to `path`.
 pub(super) fn with_query(path: String, uri: &Uri) -> String {
     match uri.query() {
         Some(query) => format!("{path}?{query}"),
@@ -116,7 +127,11 @@ pub(super) fn with_query(path: String, uri: &Uri) -> String {
     }
 }
 
-fn rewrite_uri(rewrite: &UrlRewrite, parts: &mut request::Parts, prefix: usize) -> Result<(), RewriteError> {
+fn rewrite_uri(
+    rewrite: &UrlRewrite,
+    parts: &mut request::Parts,
+    prefix: usize,
+) -> Result<(), RewriteError> {
     let mut uri = parts.uri.clone().into_parts();
     // CONNECT has no path
     if let Some(change) = rewrite.path.as_ref().filter(|_| uri.path_and_query.is_some()) {

@@ -1,4 +1,4 @@
-//! A rule that is ready for requests, and its backends.
+//! Compiled route rules and weighted backend selection.
 
 use super::compiler::RouteCompiler;
 use super::fault_injection::FaultInjector;
@@ -7,33 +7,33 @@ use causeway_model::route::{self, BackendRef, Percent, RequestMirror, RouteName}
 use causeway_model::{ClusterName, Label, ServiceName};
 use std::fmt;
 
-/// Where a request goes.
+/// The destination of a request.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct RouteBackend {
     /// The service.
     pub service: ServiceName,
     /// Its port.
     pub port: u16,
-    /// The one cluster whose endpoints are used, if not all.
+    /// Restricts endpoints to this cluster, if set.
     pub cluster: Option<ClusterName>,
 }
 
 impl RouteBackend {
-    /// What `backend` names for those who asked for `port`.
+    /// Resolves `backend` for a client that requested `port`.
     fn new(backend: &BackendRef, port: u16) -> Self {
         let port = backend.port.map_or(port, |port| port.get());
         Self { service: backend.name.clone(), port, cluster: backend.cluster.clone() }
     }
 }
 
-/// Which rule it is: what a proxy remembers of it outlives a change of others.
+/// Identifies a rule, so that its proxy state survives changes to other rules.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct RuleId {
-    /// Its route; none for the rule of a service that has no route.
+    /// The route. `None` for the default rule of a service without routes.
     pub route: Option<RouteName>,
-    /// Its place in the route, from 0 on.
+    /// The rule's index in the route, from 0.
     pub index: usize,
-    /// Its name there.
+    /// The rule's name.
     pub name: Option<Label>,
 }
 
@@ -47,17 +47,17 @@ impl fmt::Display for RuleId {
     }
 }
 
-/// A backend with its share of the requests, and what is done to those.
+/// A backend with its weight and filters.
 #[derive(Debug)]
 struct WeightedBackend {
     backend: RouteBackend,
-    /// The sum of the weights up to its own.
+    /// The sum of the weights up to and including this backend.
     cumulative_weight: u32,
     mirrors: Vec<(RouteBackend, Percent)>,
     edits: MessageEdits,
 }
 
-/// What becomes of the requests that match, compiled.
+/// A compiled route rule.
 #[derive(Debug)]
 pub struct CompiledRule {
     id: RuleId,
@@ -69,7 +69,7 @@ pub struct CompiledRule {
 }
 
 impl CompiledRule {
-    /// The rule `spec` for those who asked for `port` of `service`.
+    /// Compiles `spec` for requests to `port` of `service`.
     pub(super) fn new(
         id: RuleId,
         spec: &route::RouteRule,
@@ -118,29 +118,31 @@ impl CompiledRule {
         }
     }
 
-    /// Which one it is.
+    /// The rule's ID.
     pub fn id(&self) -> &RuleId {
         &self.id
     }
 
-    /// What the route says: timeouts, retries, limits.
+    /// The rule's specification, including timeouts, retries and limits.
     pub fn spec(&self) -> &route::RouteRule {
         &self.spec
     }
 
-    /// The backend for a connection, by weight; none for a redirect. `random` is from 0 to 1,
-    /// without 1: see [`golden_ratio_sequence`].
+    /// Selects a backend for a connection by weight. `None` for a redirect. `random` is in `[0,
+    /// 1)`; see [`golden_ratio_sequence`].
     pub fn pick(&self, random: f64) -> Option<&RouteBackend> {
         self.pick_index(random).and_then(|at| self.backend(at))
     }
 
-    /// Which of the backends a request gets.
+    /// Selects the index of a backend by weight.
     pub(super) fn pick_index(&self, random: f64) -> Option<usize> {
         let last = self.weighted.len().checked_sub(1)?;
         let total = self.weighted.get(last).map_or(0, |share| share.cumulative_weight);
         let pick_index = random.clamp(0.0, 1.0) * f64::from(total);
         Some(
-            self.weighted.partition_point(|share| f64::from(share.cumulative_weight) <= pick_index).min(last),
+            self.weighted
+                .partition_point(|share| f64::from(share.cumulative_weight) <= pick_index)
+                .min(last),
         )
     }
 
@@ -157,13 +159,15 @@ impl CompiledRule {
         self.weighted.iter().map(|share| &share.backend)
     }
 
-    /// The same with those that copies may go to.
+    /// All backends, including mirrors.
     pub fn destinations(&self) -> impl Iterator<Item = &RouteBackend> {
-        let mirrors = self.mirrors.iter().chain(self.weighted.iter().flat_map(|share| &share.mirrors));
+        let mirrors =
+            self.mirrors.iter().chain(self.weighted.iter().flat_map(|share| &share.mirrors));
         self.backends().chain(mirrors.map(|(backend, _)| backend))
     }
 
-    /// Where copies of a request go that the backend `at` gets. `random` gives numbers from 0 to 1, without 1.
+    /// Selects the mirrors for a request to the backend at index `at`. `random` returns values in
+    /// `[0, 1)`.
     pub(super) fn mirrors(
         &self,
         at: Option<usize>,
@@ -175,10 +179,10 @@ impl CompiledRule {
     }
 }
 
-/// The `count`th of numbers from 0 to 1, without 1, that fill the range evenly (multiples of the golden ratio).
+/// Element `count` of a low-discrepancy sequence in `[0, 1)`: multiples of the golden ratio.
 ///
-/// Counted for each rule from a random number on, they split requests by their weights much more exactly than random numbers: of ten
-/// thousand, no more than a few go elsewhere than they should.
+/// With a per-rule counter that starts at a random value, this splits traffic far more accurately
+/// than random numbers. Only a few requests in ten thousand deviate from the weights.
 pub fn golden_ratio_sequence(count: u64) -> f64 {
     let bits = count.wrapping_mul(0x9e37_79b9_7f4a_7c15);
     (bits >> 11) as f64 / (1_u64 << 53) as f64

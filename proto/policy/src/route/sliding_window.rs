@@ -1,20 +1,17 @@
-//! Counts over the time that has just passed.
+//! Sliding-window counters.
 
 use std::time::{Duration, Instant};
 
-/// In so many parts the time is forgotten.
 const SLOTS: usize = 10;
 
-/// What was counted.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(super) struct WindowCounts {
-    /// Everything.
     pub(super) total: u64,
-    /// What the owner counts apart.
+    /// The events of interest, such as failures or retries.
     pub(super) marked: u64,
 }
 
-/// Counts over a sliding time, in ten slots: it forgets a tenth at a time.
+/// A sliding window of ten slots, which expire one at a time.
 #[derive(Clone, Debug)]
 pub(super) struct SlidingWindow {
     start: Instant,
@@ -24,13 +21,13 @@ pub(super) struct SlidingWindow {
 }
 
 impl SlidingWindow {
-    /// Nothing was counted before `now`.
+    /// Creates an empty window that starts at `now`.
     pub(super) fn new(length: Duration, now: Instant) -> Self {
         let slot = (length / 10).max(Duration::from_micros(1));
         Self { start: now, slot, newest: 0, slots: [WindowCounts::default(); SLOTS] }
     }
 
-    /// The counts that `now` belongs to. A time before the last one counts as the last one.
+    /// Advances to `now` and returns the current slot. Earlier times map to the newest slot.
     pub(super) fn at(&mut self, now: Instant) -> &mut WindowCounts {
         let passed = now.saturating_duration_since(self.start).as_nanos() / self.slot.as_nanos();
         let newest = u64::try_from(passed).unwrap_or(u64::MAX).max(self.newest);
@@ -41,7 +38,7 @@ impl SlidingWindow {
         self.slot_of(newest)
     }
 
-    /// What was counted until `now`.
+    /// The totals of the window that ends at `now`.
     pub(super) fn sum(&mut self, now: Instant) -> WindowCounts {
         self.at(now);
         self.slots.iter().fold(WindowCounts::default(), |sum, slot| WindowCounts {
@@ -62,7 +59,9 @@ mod tests {
 
     proptest! {
         #[test]
-        fn it_counts_as_a_list_of_events_does(steps in prop::collection::vec((0..2500_u64, any::<bool>()), 1..200)) {
+        fn it_counts_as_a_list_of_events_does(
+            steps in prop::collection::vec((0..2500_u64, any::<bool>()), 1..200)
+        ) {
             let start = Instant::now();
             let mut window = SlidingWindow::new(Duration::from_secs(10), start);
             let (mut ms, mut events) = (0, Vec::new());

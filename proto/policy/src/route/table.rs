@@ -1,4 +1,4 @@
-//! The routes of a service, and the rule of a request among them.
+//! The route table of a service.
 
 mod compile;
 mod lookup;
@@ -18,14 +18,16 @@ use std::borrow::Cow;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-/// The routes for one port of a service.
+/// The compiled routes for one port of a service.
 ///
-/// A request gets the rule that the Gateway API gives it: that of the longest host name without `*`, then of the longest with one; an exact
-/// path before a regular expression before the longest prefix; one with a method; that with the most headers, then query parameters; the oldest
-/// route, the first by namespace and name; the first rule. A service without routes has one rule that sends everything to itself.
+/// Precedence follows the Gateway API: the exact host name, then the longest wildcard; an exact
+/// path, then a regular expression, then the longest prefix; a method match; the most headers; the
+/// most query parameters; the oldest route; the first route by namespace and name; the first rule.
+/// A service without routes has one rule that sends everything to the service itself.
 #[derive(Clone, Debug)]
 pub struct RouteTable {
-    /// By host name: `a.b`, `.b` for what ends so, and nothing for all hosts; the best match first.
+    /// Candidates in order of precedence, keyed by exact host (`a.b`), suffix (`.b`), or the empty
+    /// string for all hosts.
     hosts: BTreeMap<String, Vec<RouteCandidate>>,
     tcp_rule: Arc<CompiledRule>,
 }
@@ -38,19 +40,20 @@ struct RouteCandidate {
 }
 
 impl RouteTable {
-    /// The rule of a request, whose path is in its normal form. Without one it is answered with 404.
+    /// Finds the rule for a request whose path is already normalized. `None` means 404.
     pub fn match_request(&self, parts: &request::Parts) -> Option<MatchedRoute> {
         self.match_request_among(parts, |_| true)
     }
 
-    /// The same among the matches that `may` holds for.
+    /// Like `match_request`, considering only `eligible` matchers.
     fn match_request_among(
         &self,
         parts: &request::Parts,
         may: impl Fn(&RequestMatcher) -> bool,
     ) -> Option<MatchedRoute> {
         let request = MatchInput::new(parts);
-        // without the dot of a full name at its end, or one at its start, with which it would be taken for an ending
+        // Trim the trailing dot of a fully qualified name, and a leading dot, which would look like
+        // a suffix key.
         let named = host(parts).0.trim_matches('.');
         let host = if named.bytes().any(|b| b.is_ascii_uppercase()) {
             Cow::from(named.to_ascii_lowercase())
@@ -58,97 +61,110 @@ impl RouteTable {
             Cow::from(named)
         };
         let suffixes = host.match_indices('.').filter_map(|(at, _)| host.get(at..));
-        let groups = Some(&*host).filter(|host| !host.is_empty()).into_iter().chain(suffixes).chain([""]);
+        let groups =
+            Some(&*host).filter(|host| !host.is_empty()).into_iter().chain(suffixes).chain([""]);
         let mut candidates = groups.filter_map(|host| self.hosts.get(host)).flatten();
-        let found =
-            candidates.find(|candidate| may(&candidate.matcher) && candidate.matcher.matches(&request))?;
+        let found = candidates
+            .find(|candidate| may(&candidate.matcher) && candidate.matcher.matches(&request))?;
         let (rule, prefix_len) = (Arc::clone(&found.rule), found.matcher.prefix_len());
         Some(MatchedRoute { rule, prefix_len, backend: None, cors_headers: Vec::new() })
     }
 
-    /// All rules; one that has several matches comes several times.
+    /// All rules. A rule with several matches appears several times.
     pub fn rules(&self) -> impl Iterator<Item = &Arc<CompiledRule>> {
         self.hosts.values().flatten().map(|candidate| &candidate.rule).chain([&self.tcp_rule])
     }
 
-    /// The rule of connections whose requests are not looked at: the first that is for all requests to all hosts, as in a TCPRoute. Without
-    /// one they go to the service itself.
+    /// The rule for opaque connections: the first that matches all requests to all hosts, as in a
+    /// TCPRoute. The default sends them to the service itself.
     pub fn tcp_rule(&self) -> &Arc<CompiledRule> {
         &self.tcp_rule
     }
 }
 
-/// The rule of a request, and what it does to it.
+/// The rule that matched a request, with per-request state.
 #[derive(Clone, Debug)]
 pub struct MatchedRoute {
     /// The rule.
     pub rule: Arc<CompiledRule>,
-    /// So many bytes of the path are the prefix that matched.
+    /// The length of the matched path prefix.
     prefix_len: usize,
-    /// The backend that the request goes to, by its place in the rule.
+    /// The index of the selected backend.
     backend: Option<usize>,
-    /// What its answer has for scripts from elsewhere.
+    /// CORS headers to add to the response.
     cors_headers: Vec<(HeaderName, HeaderValue)>,
 }
 
 impl MatchedRoute {
-    /// The trouble that is made for the request on purpose. `random` are two numbers from 0 to 1, without 1.
+    /// Selects the faults to inject. Both `random` values are in `[0, 1)`.
     pub fn injected_fault(&self, headers: &HeaderMap, random: [f64; 2]) -> InjectedFault {
         self.rule.faults.sample(headers, random)
     }
 
-    /// The answer, if the rule sends clients elsewhere.
+    /// The redirect response, if the rule redirects.
     ///
     /// # Errors
-    /// If what the rule makes of the address is none.
-    pub fn redirect(&self, parts: &request::Parts) -> Result<Option<RedirectResponse>, RewriteError> {
-        self.rule.spec().filters.redirect.as_ref().map(|to| redirect(to, parts, self.prefix_len)).transpose()
+    /// The resulting location is invalid.
+    pub fn redirect(
+        &self,
+        parts: &request::Parts,
+    ) -> Result<Option<RedirectResponse>, RewriteError> {
+        self.rule
+            .spec()
+            .filters
+            .redirect
+            .as_ref()
+            .map(|to| redirect(to, parts, self.prefix_len))
+            .transpose()
     }
 
-    /// The headers of the answer to a browser that asks what a script may do; none if that is for the service to answer.
+    /// The response headers, if this is a CORS preflight request and the rule has a CORS filter.
+    /// Otherwise the request is forwarded.
     pub fn preflight(&self, parts: &request::Parts) -> Option<Vec<(HeaderName, HeaderValue)>> {
         let cors = self.rule.spec().filters.cors.as_ref()?;
         cors::preflight_method(parts).map(|_| cors::preflight_headers(cors, &parts.headers))
     }
 
-    /// Takes a backend for the request, by weight; none for a redirect. `random` is from 0 to 1,
-    /// without 1: see [`golden_ratio_sequence`](super::evenly).
+    /// Selects a backend by weight. `None` for a redirect. `random` is in `[0, 1)`; see
+    /// [`golden_ratio_sequence`](super::golden_ratio_sequence).
     pub fn pick(&mut self, random: f64) -> Option<&RouteBackend> {
         self.backend = self.rule.pick_index(random);
         self.backend.and_then(|at| self.rule.backend(at))
     }
 
-    /// Where copies of the request go. `random` gives numbers from 0 to 1, without 1.
+    /// Selects the mirrors for the request. `random` returns values in `[0, 1)`.
     pub fn mirrors(&self, random: impl FnMut() -> f64) -> impl Iterator<Item = &RouteBackend> {
         self.rule.mirrors(self.backend, random)
     }
 
-    /// Changes the request as the rule and its backend say, before it is sent. Its path is still the one that was chosen by.
+    /// Applies the request filters of the rule and the backend. The path must still be the one that
+    /// was matched.
     ///
     /// # Errors
-    /// If what they make of the address is none. The request is not sent then.
+    /// The rewritten URI is invalid. The request must then not be sent.
     pub fn edit_request(&mut self, parts: &mut request::Parts) -> Result<(), RewriteError> {
         let cors = self.rule.spec().filters.cors.as_ref();
-        self.cors_headers = cors.map(|cors| cors::response_headers(cors, &parts.headers)).unwrap_or_default();
+        self.cors_headers =
+            cors.map(|cors| cors::response_headers(cors, &parts.headers)).unwrap_or_default();
         self.rule.edits.request(parts, self.prefix_len)?;
         self.backend_edits().map_or(Ok(()), |edits| edits.request(parts, self.prefix_len))
     }
 
-    /// Whether the answer is changed.
+    /// Whether any filter modifies the response.
     pub fn edits_response(&self) -> bool {
         !self.cors_headers.is_empty()
             || self.rule.edits.modifies_response()
             || self.backend_edits().is_some_and(MessageEdits::modifies_response)
     }
 
-    /// Changes the answer as the rule and its backend say, before it is passed on.
+    /// Applies the response filters of the backend and the rule.
     pub fn edit_response(&self, parts: &mut response::Parts) {
         if let Some(edits) = self.backend_edits() {
             edits.response(parts);
         }
         self.rule.edits.response(parts);
         for (name, value) in &self.cors_headers {
-            // an answer may depend on more than the origin
+            // The response may also vary by other headers.
             if *name == VARY {
                 parts.headers.append(name, value.clone());
             } else {

@@ -11,7 +11,8 @@ const CORPUS: &str = include_str!("requests.txt");
 fn forwarded(method: &str, target: &str) -> String {
     // what the library does not take for a target never comes so far
     let Ok(uri) = target.parse::<Uri>() else { return "bad-path".to_owned() };
-    let (method, headers, claims) = (method.parse::<Method>().unwrap(), HeaderMap::new(), Claims::new());
+    let (method, headers, claims) =
+        (method.parse::<Method>().unwrap(), HeaderMap::new(), Claims::new());
     let request = AccessRequest::new(&method, &uri, &headers, &claims);
     match (request.path(), request.path_error()) {
         (Some(path), _) => path.to_string(),

@@ -4,7 +4,8 @@ use super::{Ask, caller, one};
 use causeway_model::PortKey;
 use serde_json::{Value, json};
 
-/// Whether a rule with `part` is about `ask`: `sure` enough to allow it, and `suspected` enough to deny it.
+/// Whether a rule with `part` is about `ask`: `sure` enough to allow it, and `suspected` enough to
+/// deny it.
 fn about(part: &Value, ask: &Ask) -> (bool, bool) {
     let rule = |action: &str| {
         let mut rule = part.clone();
@@ -39,13 +40,21 @@ fn callers() {
             ask(),
             by("spiffe://iad.mesh/ns/shopping/sa/web"),
         ),
-        (from(json!({ "spiffeId": "spiffe://iad.mesh/*" })), ask(), by("spiffe://phx.mesh/ns/shop/sa/web")),
+        (
+            from(json!({ "spiffeId": "spiffe://iad.mesh/*" })),
+            ask(),
+            by("spiffe://phx.mesh/ns/shop/sa/web"),
+        ),
         (from(json!({ "trustDomain": "iad.mesh" })), ask(), by("spiffe://phx.mesh/ns/shop/sa/web")),
         (from(json!({ "trustDomain": "*.mesh" })), ask(), by("spiffe://mesh/ns/shop/sa/web")),
         (from(json!({ "cluster": "iad" })), ask(), by("spiffe://phx.mesh/ns/shop/sa/web")),
         (from(json!({ "cluster": "i*d" })), ask(), by("spiffe://phx.mesh/ns/shop/sa/web")),
         (from(json!({ "namespace": "shop" })), ask(), by("spiffe://iad.mesh/ns/ops/sa/web")),
-        (from(json!({ "namespace": "*" })), ask(), by("spiffe://iad.mesh/causeway/gateway/0000000000000001")),
+        (
+            from(json!({ "namespace": "*" })),
+            ask(),
+            by("spiffe://iad.mesh/causeway/gateway/0000000000000001"),
+        ),
         (from(json!({ "serviceAccount": "we*" })), ask(), by("spiffe://iad.mesh/ns/shop/sa/job")),
         // all fields of an entry are needed, and one entry is enough
         (
@@ -60,7 +69,11 @@ fn callers() {
         ),
     ]);
     let stranger = Ask { caller: caller("spiffe://new.mesh/ns/shop/sa/web"), ..Ask::new() };
-    assert_eq!(about(&from(json!({ "cluster": "iad" })), &stranger), (false, true), "of an unknown cluster");
+    assert_eq!(
+        about(&from(json!({ "cluster": "iad" })), &stranger),
+        (false, true),
+        "of an unknown cluster"
+    );
 }
 
 #[test]
@@ -85,8 +98,16 @@ fn operations() {
             get("http://a.b.example.org/"),
             get("http://example.org/"),
         ),
-        (to(json!({ "grpc": ["shop.Pay/Charge"] })), post("/shop.Pay/Charge"), post("/shop.Pay/Refund")),
-        (to(json!({ "grpc": ["shop.Pay/*"] })), post("/shop.Pay/Charge"), post("/shop.Payments/Charge")),
+        (
+            to(json!({ "grpc": ["shop.Pay/Charge"] })),
+            post("/shop.Pay/Charge"),
+            post("/shop.Pay/Refund"),
+        ),
+        (
+            to(json!({ "grpc": ["shop.Pay/*"] })),
+            post("/shop.Pay/Charge"),
+            post("/shop.Payments/Charge"),
+        ),
         (to(json!({ "methods": ["GET"], "paths": ["/a"] })), get("/a"), post("/a")),
         (json!({ "to": [{ "paths": ["/b"] }, { "paths": ["/a"] }] }), get("/a"), get("/c")),
     ]);
@@ -103,8 +124,16 @@ fn conditions() {
             Ask::new().with_claim("groups", &["dev", "ops"]),
             Ask::new().with_claim("groups", &["dev"]),
         ),
-        (claims, Ask::new().with_claim("groups", &["admin"]), Ask::new().with_claim("Groups", &["admin"])),
-        (headers.clone(), Ask::new().with_header("x-tenant", "b"), Ask::new().with_header("x-tenant", "c")),
+        (
+            claims,
+            Ask::new().with_claim("groups", &["admin"]),
+            Ask::new().with_claim("Groups", &["admin"]),
+        ),
+        (
+            headers.clone(),
+            Ask::new().with_header("x-tenant", "b"),
+            Ask::new().with_header("x-tenant", "c"),
+        ),
         (headers, Ask::new().with_header("x-tenant", " a "), Ask::new()),
         (
             both,

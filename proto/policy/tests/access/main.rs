@@ -83,13 +83,13 @@ fn rules_of(service: &str, policies: &[Value]) -> AccessRules {
         .iter()
         .enumerate()
         .map(|(n, policy)| {
-            let policy =
-                serde_json::from_value(policy.clone()).unwrap_or_else(|error| panic!("{error}: {policy}"));
+            let policy = serde_json::from_value(policy.clone())
+                .unwrap_or_else(|error| panic!("{error}: {policy}"));
             (format!("p{n}.shop").parse().unwrap(), Arc::new(policy))
         })
         .collect();
-    let clusters =
-        ["iad", "phx", "lhr"].map(|name| (format!("{name}.mesh").parse().unwrap(), name.parse().unwrap()));
+    let clusters = ["iad", "phx", "lhr"]
+        .map(|name| (format!("{name}.mesh").parse().unwrap(), name.parse().unwrap()));
     let policies = named.iter().map(|(name, policy)| (name, policy));
     AccessRules::for_service(&service.parse().unwrap(), policies, Arc::new(clusters.into()))
 }

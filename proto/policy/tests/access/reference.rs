@@ -1,4 +1,5 @@
-//! 200 generated sets of policies decide 100,000 random requests as a naive reference does, and name the same rule.
+//! 200 generated sets of policies decide 100,000 random requests as a naive reference does, and
+//! name the same rule.
 //!
 //! The seed is random unless `ACCESS_SEED` gives it, and is printed.
 
@@ -16,8 +17,13 @@ const SETS: usize = 200;
 const REQUESTS: usize = 100_000;
 
 /// The least share of the requests that each outcome has to have, in percent.
-const SHARES: [(&str, usize); 5] =
-    [("open", 10), ("allowed", 5), ("denied", 5), ("not allowed", 5), ("a dry run would refuse", 2)];
+const SHARES: [(&str, usize); 5] = [
+    ("open", 10),
+    ("allowed", 5),
+    ("denied", 5),
+    ("not allowed", 5),
+    ("a dry run would refuse", 2),
+];
 
 /// How often something occurred.
 type Counts = BTreeMap<String, usize>;
@@ -34,7 +40,8 @@ fn name(ruling: &AccessOutcome) -> &'static str {
 /// Counts the fields of the rule that decided.
 fn count_fields(decided: &mut Counts, ruling: &AccessOutcome, policies: &[Value]) {
     let Some(at) = ruling.rule() else { return };
-    let number = at.policy.to_string().trim_matches(|c: char| !c.is_ascii_digit()).parse::<usize>().unwrap();
+    let number =
+        at.policy.to_string().trim_matches(|c: char| !c.is_ascii_digit()).parse::<usize>().unwrap();
     let text = policies[number]["rules"][at.index].to_string();
     for field in fields().filter(|field| text.contains(&format!("\"{field}\""))) {
         *decided.entry(format!("{} by {field}", name(ruling))).or_default() += 1;
@@ -57,8 +64,8 @@ fn generated_policies_decide_as_the_reference() {
             let (found, expected) = (plain.decide(rules), naive::decide(&policies, &plain));
             assert_eq!(found, expected, "{plain:?}\n{}", json!(policies));
             let lets = |ruling: &AccessOutcome| matches!(name(ruling), "open" | "allowed");
-            let refuses =
-                lets(&expected.outcome) && expected.dry_run.as_ref().is_some_and(|ruling| !lets(ruling));
+            let refuses = lets(&expected.outcome)
+                && expected.dry_run.as_ref().is_some_and(|ruling| !lets(ruling));
             assert_eq!(
                 (found.is_allowed(), found.dry_run_denial().is_some()),
                 (lets(&expected.outcome), refuses)
@@ -75,7 +82,9 @@ fn generated_policies_decide_as_the_reference() {
         let count = outcomes.get(outcome).copied().unwrap_or_default();
         assert!(count >= REQUESTS / 100 * least, "{outcome}: {count} of {REQUESTS}");
     }
-    for by in fields().flat_map(|field| ["allowed", "denied"].map(|how| format!("{how} by {field}"))) {
+    for by in
+        fields().flat_map(|field| ["allowed", "denied"].map(|how| format!("{how} by {field}")))
+    {
         assert!(decided.contains_key(&by), "nothing was {by}");
     }
 }

@@ -17,7 +17,8 @@ fn said(policies: &[Value]) -> (String, Option<String>) {
 #[test]
 fn the_verdict_names_the_rule_that_decided() {
     let (allow, deny) = (json!([{ "action": "allow" }]), json!([{ "action": "deny" }]));
-    let other = json!([{ "action": "deny", "from": [{ "cluster": "phx" }] }, { "action": "allow" }]);
+    let other =
+        json!([{ "action": "deny", "from": [{ "cluster": "phx" }] }, { "action": "allow" }]);
     let enforce = |list: &Value| policy("enforce", list);
     let dry_run = |list: &Value| policy("dry-run", list);
     let foreign = json!({ "service": "db.shop", "rules": [] });
@@ -42,8 +43,16 @@ fn the_verdict_names_the_rule_that_decided() {
             allowed("p0.shop rule 0"),
             Some(allowed("p0.shop rule 0")),
         ),
-        (vec![enforce(&allow), dry_run(&deny)], allowed("p0.shop rule 0"), Some(denied("p1.shop rule 0"))),
-        (vec![enforce(&json!([])), dry_run(&allow)], closed.into(), Some(allowed("p1.shop rule 0"))),
+        (
+            vec![enforce(&allow), dry_run(&deny)],
+            allowed("p0.shop rule 0"),
+            Some(denied("p1.shop rule 0")),
+        ),
+        (
+            vec![enforce(&json!([])), dry_run(&allow)],
+            closed.into(),
+            Some(allowed("p1.shop rule 0")),
+        ),
     ];
     for (policies, ruling, rehearsed) in rows {
         assert_eq!(said(&policies), (ruling, rehearsed), "{policies:?}");
@@ -74,20 +83,36 @@ fn bytes_that_nobody_reads_are_decided_on_the_safe_side() {
         (json!([{ "action": "allow", "to": [get] }]), false, true),
         (json!([{ "action": "allow", "to": [{ "ports": [81], "paths": ["/a"] }] }]), false, false),
         (json!([{ "action": "allow", "when": { "claims": { "sub": ["*"] } } }]), false, true),
-        (json!([{ "action": "allow" }, { "action": "deny", "to": [{ "paths": ["/a"] }] }]), false, true),
         (
-            json!([{ "action": "allow" }, { "action": "deny", "when": { "headers": { "x": ["*"] } } }]),
+            json!([{ "action": "allow" }, { "action": "deny", "to": [{ "paths": ["/a"] }] }]),
             false,
             true,
         ),
         (
-            json!([{ "action": "allow" }, { "action": "deny", "to": [{ "ports": [81], "paths": ["/a"] }] }]),
+            json!([
+                { "action": "allow" }, { "action": "deny", "when": { "headers": { "x": ["*"] } } }
+            ]),
+            false,
+            true,
+        ),
+        (
+            json!([
+                { "action": "allow" },
+                { "action": "deny", "to": [{ "ports": [81], "paths": ["/a"] }] }
+            ]),
             true,
             true,
         ),
-        (json!([{ "action": "allow" }, { "action": "deny", "to": [{ "ports": [80] }] }]), false, false),
         (
-            json!([{ "action": "allow" }, { "action": "deny", "from": [{ "cluster": "phx" }], "to": [{ "grpc": ["a/b"] }] }]),
+            json!([{ "action": "allow" }, { "action": "deny", "to": [{ "ports": [80] }] }]),
+            false,
+            false,
+        ),
+        (
+            json!([
+                { "action": "allow" },
+                { "action": "deny", "from": [{ "cluster": "phx" }], "to": [{ "grpc": ["a/b"] }] }
+            ]),
             true,
             true,
         ),
@@ -103,7 +128,8 @@ fn bytes_that_nobody_reads_are_decided_on_the_safe_side() {
 
 #[test]
 fn paths_are_left_alone_until_an_enforced_rule_names_them() {
-    let naming = |to: Value| json!([{ "action": "deny", "from": [{ "cluster": "phx" }], "to": [to] }]);
+    let naming =
+        |to: Value| json!([{ "action": "deny", "from": [{ "cluster": "phx" }], "to": [to] }]);
     let rows = [
         (policy("enforce", &json!([{ "action": "allow" }])), false),
         (policy("enforce", &naming(json!({ "methods": ["GET"], "hosts": ["a.shop"] }))), false),
@@ -121,8 +147,10 @@ fn paths_are_left_alone_until_an_enforced_rule_names_them() {
 
 #[test]
 fn rules_see_claims_only_of_issuers_that_their_policy_believes() {
-    let admin =
-        policy("enforce", &json!([{ "action": "allow", "when": { "claims": { "groups": ["admin"] } } }]));
+    let admin = policy(
+        "enforce",
+        &json!([{ "action": "allow", "when": { "claims": { "groups": ["admin"] } } }]),
+    );
     let rules = rules(&[admin.clone(), admin]);
     let ask = Ask::new().with_claim("groups", &["admin"]);
     let names: Vec<PolicyName> = ["p1.shop", "p9.shop"].map(|name| name.parse().unwrap()).into();
@@ -130,8 +158,8 @@ fn rules_see_claims_only_of_issuers_that_their_policy_believes() {
         (&names[..], "allowed by access policy p1.shop rule 0 (allow)"),
         (&names[1..], "denied: no rule of the access policies p0.shop, p1.shop allows it"),
     ] {
-        let request =
-            AccessRequest::new(&ask.method, &ask.uri, &ask.headers, &ask.claims).trusted_by(believers);
+        let request = AccessRequest::new(&ask.method, &ask.uri, &ask.headers, &ask.claims)
+            .trusted_by(believers);
         let verdict = rules.decide(&ask.caller, &Operation::Request { port: ask.port, request });
         assert_eq!(verdict.outcome.to_string(), expected);
     }

@@ -1,4 +1,4 @@
-//! The plain endpoint of a process that has no keys yet.
+//! A plain QUIC client endpoint for a process that has no overlay keys yet.
 
 use super::cids::RandomCids;
 use super::{client_config, endpoint_config};
@@ -12,12 +12,12 @@ use std::io;
 use std::net::{IpAddr, SocketAddr, UdpSocket};
 use std::sync::Arc;
 
-/// The largest datagram of a bootstrap connection: joining is a few kilobytes, and quinn's own socket does not keep batches of
-/// larger ones below the 64 KiB of a send.
+/// Maximum datagram size for bootstrap connections. Joining takes only a few kilobytes, and with
+/// larger datagrams quinn's own socket can exceed the 64 KiB send limit.
 const MAX_DATAGRAM: u16 = 1452;
 
-/// A client on a UDP port of its own, for joining before there are keys, and for gateways that join a cluster or accept a link.
-/// Clones share it.
+/// A QUIC client on its own UDP port. Used by sidecars before they have keys, and by gateways to
+/// join a cluster or accept a link. Clones share it.
 #[derive(Clone, Debug)]
 pub struct BootstrapEndpoint {
     endpoint: quinn::Endpoint,
@@ -26,10 +26,11 @@ pub struct BootstrapEndpoint {
 }
 
 impl BootstrapEndpoint {
-    /// A client on a free UDP port of `ip`; `::` reaches IPv4 as well. Call it on the runtime that is to drive it.
+    /// Binds a free UDP port on `ip`; `::` is dual-stack. Call it on the runtime that will drive
+    /// it.
     ///
     /// # Errors
-    /// [`ConnectError::Endpoint`] with what the system says, or outside of a runtime.
+    /// [`ConnectError::Endpoint`] on an OS error or outside a runtime.
     pub fn bind(ip: IpAddr, settings: &TransportSettings) -> Result<Self, ConnectError> {
         tokio::runtime::Handle::try_current()
             .map_err(|error| ConnectError::Endpoint(io::Error::other(error)))?;
@@ -43,11 +44,12 @@ impl BootstrapEndpoint {
         Ok(Self { endpoint, v6: ip.is_ipv6(), control: Arc::new(settings.control()) })
     }
 
-    /// Begins a control connection to gateway `node` of `cluster` at `addr`; [`NodeId::ANY`] takes whichever answers there.
+    /// Starts a control connection to gateway `node` of `cluster` at `addr`. [`NodeId::ANY`]
+    /// accepts any gateway there.
     ///
     /// # Errors
-    /// [`ConnectError::Tls`] and [`ConnectError::Connect`], the latter also for an address of a family that the endpoint does not
-    /// reach.
+    /// [`ConnectError::Tls`], or [`ConnectError::Connect`], which includes an unreachable address
+    /// family.
     pub fn connect(
         &self,
         addr: SocketAddr,
@@ -56,21 +58,22 @@ impl BootstrapEndpoint {
         tls: Arc<rustls::ClientConfig>,
         server_name: &str,
     ) -> Result<Connecting, ConnectError> {
-        let config = client_config(tls, &self.control, move || Cid::gateway(cluster, node, rand::random()))?;
+        let config =
+            client_config(tls, &self.control, move || Cid::gateway(cluster, node, rand::random()))?;
         Ok(self.endpoint.connect_with(config, addr, server_name)?)
     }
 
-    /// Of `addrs`, in their order, those of a family that the endpoint reaches.
+    /// Filters `addrs` to the address families that this endpoint can reach, keeping their order.
     pub fn reachable(&self, addrs: &[SocketAddr]) -> Vec<SocketAddr> {
         addrs.iter().copied().filter(|addr| self.v6 || addr.is_ipv4()).collect()
     }
 
-    /// Closes every connection.
+    /// Closes all connections.
     pub fn close(&self, code: CloseCode, message: &str) {
         self.endpoint.close(code.code().into(), message.as_bytes());
     }
 
-    /// Waits until every connection has said goodbye.
+    /// Waits until all connections have closed.
     pub async fn wait_idle(&self) {
         self.endpoint.wait_idle().await;
     }

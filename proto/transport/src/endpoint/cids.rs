@@ -1,4 +1,4 @@
-//! The connection IDs that endpoints give themselves.
+//! Connection ID generators for overlay and bootstrap endpoints.
 
 use crate::overlay::Overlay;
 use causeway_wire::cid::CID_LEN;
@@ -6,12 +6,12 @@ use quinn::{ConnectionId, ConnectionIdGenerator};
 use quinn_proto::InvalidCid;
 use std::time::Duration;
 
-/// How long a connection uses one ID. Far above the idle timeout, because the exchange of IDs is traffic: a lifetime below it would
-/// keep idle connections alive for ever. Bounded at all, because an epoch's key can only be dropped once no connection has an ID
-/// of it.
+/// How long a connection uses one ID. Far above the idle timeout, because rotating IDs is traffic
+/// and would keep idle connections alive. Finite, because an epoch's key can be retired only when
+/// no connection uses it.
 const CID_LIFETIME: Duration = Duration::from_secs(3600);
 
-/// Mints WORKLOAD ids under the overlay's newest key.
+/// Generates WORKLOAD ids with the overlay's newest key.
 pub(super) struct WorkloadCids {
     overlay: Overlay,
 }
@@ -23,7 +23,8 @@ impl WorkloadCids {
 }
 
 impl ConnectionIdGenerator for WorkloadCids {
-    /// Connections begin only when there is a key, and a key is never taken away; without one the ID leads nowhere.
+    /// Connections start only once there is a key, and keys are never removed. The random fallback
+    /// is unroutable.
     fn generate_cid(&mut self) -> ConnectionId {
         match self.overlay.mint() {
             Some(cid) => ConnectionId::new(&cid.0),
@@ -31,8 +32,8 @@ impl ConnectionIdGenerator for WorkloadCids {
         }
     }
 
-    /// No packet of an unknown connection is answered with a stateless reset, which would have random bytes where gateways read
-    /// the destination.
+    /// Rejects all unknown IDs to suppress stateless resets, which have random bytes where gateways
+    /// read the destination.
     fn validate(&self, _: &ConnectionId) -> Result<(), InvalidCid> {
         Err(InvalidCid)
     }
@@ -46,7 +47,7 @@ impl ConnectionIdGenerator for WorkloadCids {
     }
 }
 
-/// Random IDs of the mesh's length, for an endpoint whose packets nobody forwards.
+/// Generates random IDs of the mesh's length, for endpoints whose packets are not forwarded.
 pub(super) struct RandomCids;
 
 impl ConnectionIdGenerator for RandomCids {
@@ -54,7 +55,8 @@ impl ConnectionIdGenerator for RandomCids {
         ConnectionId::new(&rand::random::<[u8; CID_LEN]>())
     }
 
-    /// As with [`WorkloadCids`]: the gateways' forwarders could not tell a stateless reset from a packet to forward.
+    /// Suppresses stateless resets like [`WorkloadCids`]: forwarders cannot distinguish them from
+    /// packets to forward.
     fn validate(&self, _: &ConnectionId) -> Result<(), InvalidCid> {
         Err(InvalidCid)
     }

@@ -1,4 +1,4 @@
-//! Calling somebody who has several addresses.
+//! Races connections to a peer with several addresses (Happy Eyeballs).
 
 use quinn::{Connecting, Connection};
 use std::fmt::Display;
@@ -9,14 +9,16 @@ use tokio::time::{sleep, timeout};
 
 use super::close_reason_text;
 
-/// How long an address may be silent before the next one is tried beside it (RFC 8305, section 5).
+/// Delay before the next address is tried in parallel (RFC 8305 section 5).
 const ATTEMPT_DELAY: Duration = Duration::from_millis(250);
 
-/// The first connection that is established with one of `addrs`. They are tried in their order, each for `within` at most: the next
-/// one as soon as the one before has failed, or has been silent for 250 ms. The other connections are dropped.
+/// Returns the first connection established to any of `addrs` and drops the others.
+///
+/// Addresses are tried in order, each for up to `attempt_timeout`. The next attempt starts when one
+/// fails or after 250 ms.
 ///
 /// # Errors
-/// What became of each address.
+/// The failure at each address.
 pub async fn race_connect<E: Display>(
     addrs: Vec<SocketAddr>,
     attempt_timeout: Duration,
@@ -39,11 +41,13 @@ pub async fn race_connect<E: Display>(
             Some(Ok((addr, ended))) = attempts.join_next() => match ended {
                 Ok(Ok(connection)) => return Ok(connection),
                 Ok(Err(error)) => causes.push(format!("{addr}: {}", close_reason_text(&error))),
-                Err(_) => causes.push(format!("{addr}: no answer within {} s", attempt_timeout.as_secs())),
+                Err(_) => causes.push(
+                    format!("{addr}: no answer within {} s", attempt_timeout.as_secs())
+                ),
             },
             () = sleep(ATTEMPT_DELAY), if waiting.len() > 0 => {}
             else => {}
         }
     }
-    Err(if causes.is_empty() { "it has no address".to_owned() } else { causes.join("; ") })
+    Err(if causes.is_empty() { "no address to connect to".to_owned() } else { causes.join("; ") })
 }

@@ -1,4 +1,4 @@
-//! What a connection says about its peer, and about its own end.
+//! Connection helpers: peer identity, close reasons and name resolution.
 
 use crate::error::{ConnectError, PeerError};
 use causeway_model::{HostPort, SpiffeId};
@@ -10,36 +10,42 @@ use rustls::pki_types::CertificateDer;
 use std::io;
 use std::net::SocketAddr;
 
-/// The longest text of a peer's that is shown, in bytes.
+/// Maximum length of a peer's close reason in messages, in bytes.
 const MAX_REASON_LEN: usize = 256;
 
-/// The certificates that the peer showed, leaf first; `None` if it showed none.
+/// The peer's certificate chain, leaf first, or `None` if it presented none.
 pub fn peer_chain(connection: &Connection) -> Option<Vec<CertificateDer<'static>>> {
     let chain = connection.peer_identity()?.downcast::<Vec<CertificateDer<'static>>>().ok()?;
     (!chain.is_empty()).then_some(*chain)
 }
 
-/// Who the peer is. Its chain was verified in the handshake.
+/// The peer's SPIFFE ID. Its chain was verified during the handshake.
 ///
 /// # Errors
-/// [`PeerError`] if it showed no certificate, or one without a SPIFFE ID.
+/// [`PeerError`] if it presented no certificate, or one without a SPIFFE ID.
 pub fn peer_identity(connection: &Connection) -> Result<SpiffeId, PeerError> {
     let chain = peer_chain(connection).ok_or(PeerError::NoCertificate)?;
     Ok(causeway_identity::peer_id(&chain)?)
 }
 
-/// The protocol that the handshake chose.
+/// The negotiated ALPN protocol.
 pub fn alpn(connection: &Connection) -> Option<Vec<u8>> {
     connection.handshake_data()?.downcast::<HandshakeData>().ok()?.protocol
 }
 
-/// A key that both ends of the connection, and nobody else, can derive (RFC 8446 section 7.5).
+/// Exports a key that only the two ends of the connection can derive (RFC 8446 section 7.5).
 ///
 /// # Errors
-/// [`ConnectError::Export`] if the TLS session cannot, as before the handshake is complete.
-pub fn exporter(connection: &Connection, label: &[u8], context: &[u8]) -> Result<[u8; 32], ConnectError> {
+/// [`ConnectError::Export`] if the export fails, such as before the handshake completes.
+pub fn exporter(
+    connection: &Connection,
+    label: &[u8],
+    context: &[u8],
+) -> Result<[u8; 32], ConnectError> {
     let mut key = [0; 32];
-    connection.export_keying_material(&mut key, label, context).map_err(|_| ConnectError::Export)?;
+    connection
+        .export_keying_material(&mut key, label, context)
+        .map_err(|_| ConnectError::Export)?;
     Ok(key)
 }
 
@@ -48,11 +54,12 @@ pub fn close(connection: &Connection, code: CloseCode, message: &str) {
     connection.close(code.code().into(), message.as_bytes());
 }
 
-/// The stable word for the end of a connection: the close code's own where a side gave one.
+/// The stable reason code for a closed connection. Uses the application close code if there is one.
 pub fn close_reason(error: &ConnectionError) -> &'static str {
     match error {
         ConnectionError::ApplicationClosed(close) => {
-            CloseCode::from_code(close.error_code.into_inner()).map_or("closed-by-peer", CloseCode::reason)
+            CloseCode::from_code(close.error_code.into_inner())
+                .map_or("closed-by-peer", CloseCode::reason)
         }
         ConnectionError::ConnectionClosed(close) => transport_reason(close.error_code),
         ConnectionError::TransportError(error) => transport_reason(error.code),
@@ -73,8 +80,8 @@ fn transport_reason(code: TransportErrorCode) -> &'static str {
     }
 }
 
-/// Whether the peer ended a connection that stood on this side because the certificate that it was shown is revoked: by its close
-/// code, or by how it refuses the handshake, of which a client is told after it has completed it.
+/// Whether the peer closed the connection because our certificate is revoked, by close code or by
+/// TLS alert. A client receives that alert only after its own handshake has completed.
 pub fn is_revoked_close(error: &ConnectionError) -> bool {
     let word = CloseCode::Revoked.reason();
     match error {
@@ -87,14 +94,14 @@ pub fn is_revoked_close(error: &ConnectionError) -> bool {
     }
 }
 
-/// Why a connection ended, as a sentence for an operator: whose doing it was, and the cause as far as it is known.
+/// Describes for an operator which side closed a connection and why.
 pub fn close_reason_text(error: &ConnectionError) -> String {
     match error {
         ConnectionError::ApplicationClosed(close) => {
             let code = close.error_code.into_inner();
             let reason = match CloseCode::from_code(code) {
                 None => format!("code {code}"),
-                // where the peer says nothing more, the word alone would have to do
+                // without a message from the peer, explain the code
                 Some(code) if close.reason.is_empty() => code.meaning().to_owned(),
                 Some(code) => code.reason().to_owned(),
             };
@@ -109,7 +116,7 @@ pub fn close_reason_text(error: &ConnectionError) -> String {
             }
             None => {
                 format!(
-                    "the peer's QUIC closed the connection: {}{}",
+                    "the peer closed the connection with a QUIC error: {}{}",
                     close.error_code,
                     reason_suffix(&close.reason)
                 )
@@ -123,24 +130,22 @@ pub fn close_reason_text(error: &ConnectionError) -> String {
                 )
             }
             None => format!(
-                "QUIC gave up the connection: {}{}",
+                "the connection failed with a QUIC error: {}{}",
                 error.code,
                 reason_suffix(error.reason.as_bytes())
             ),
         },
-        ConnectionError::VersionMismatch => {
-            "the peer speaks no version of QUIC that this side does".to_owned()
-        }
-        ConnectionError::Reset => "the peer does not know the connection, it may have restarted".to_owned(),
+        ConnectionError::VersionMismatch => "the peer supports no common QUIC version".to_owned(),
+        ConnectionError::Reset => "the peer reset the connection, it may have restarted".to_owned(),
         ConnectionError::TimedOut => {
-            "the peer did not answer in time: it is gone, or no path to it works".to_owned()
+            "the peer did not answer in time: it is down or unreachable".to_owned()
         }
-        ConnectionError::LocallyClosed => "this side closed the connection".to_owned(),
-        ConnectionError::CidsExhausted => "no connection id is free".to_owned(),
+        ConnectionError::LocallyClosed => "the connection was closed locally".to_owned(),
+        ConnectionError::CidsExhausted => "no connection id is available".to_owned(),
     }
 }
 
-/// The TLS alert in a QUIC error code (RFC 9001 section 4.8), by its name in RFC 8446.
+/// The name (RFC 8446) of the TLS alert in a QUIC error code (RFC 9001 section 4.8).
 fn alert(code: TransportErrorCode) -> Option<String> {
     let alert = u64::from(code).checked_sub(0x100).and_then(|alert| u8::try_from(alert).ok())?;
     Some(match AlertDescription::from(alert) {
@@ -149,30 +154,32 @@ fn alert(code: TransportErrorCode) -> Option<String> {
     })
 }
 
-/// What a peer said, made harmless for a log: bounded, on one line, without control characters.
+/// Formats a peer's close reason as a log-safe suffix: truncated and without control characters.
 fn reason_suffix(text: &[u8]) -> String {
     if text.is_empty() {
         return String::new();
     }
     let shown = String::from_utf8_lossy(&text[..text.len().min(MAX_REASON_LEN)]);
-    let shown: String =
-        strip_rustls_wrapper(&shown).chars().map(|c| if c.is_control() { ' ' } else { c }).collect();
+    let shown: String = strip_rustls_wrapper(&shown)
+        .chars()
+        .map(|c| if c.is_control() { ' ' } else { c })
+        .collect();
     format!(": {shown}")
 }
 
-/// The cause in what rustls says of a certificate that one of our own rules refuses: it puts the names of its
-/// types around it.
+/// Strips the type names that rustls wraps around our own certificate errors.
 fn strip_rustls_wrapper(text: &str) -> &str {
     let cause = text.strip_prefix("invalid peer certificate: Other(OtherError(");
     cause.map_or(text, |cause| cause.strip_suffix("))").unwrap_or(cause))
 }
 
-/// The socket addresses of a host, in the resolver's order.
+/// Resolves a host to socket addresses, in the resolver's order.
 ///
 /// # Errors
-/// What the resolver says, with the name.
+/// The resolver's error, with the host name added.
 pub async fn resolve(host: &HostPort) -> io::Result<Vec<SocketAddr>> {
-    let named = |error: io::Error| io::Error::new(error.kind(), format!("cannot resolve {host}: {error}"));
+    let named =
+        |error: io::Error| io::Error::new(error.kind(), format!("cannot resolve {host}: {error}"));
     Ok(tokio::net::lookup_host((host.host(), host.port())).await.map_err(named)?.collect())
 }
 
@@ -206,25 +213,27 @@ mod tests {
             (
                 application(10, b""),
                 "superseded",
-                "the peer closed the connection: a newer connection has taken its place",
+                "the peer closed the connection: a newer connection replaced this one",
             ),
             (application(999, b""), "closed-by-peer", "the peer closed the connection: code 999"),
-            (application(0, b"a\nb\x1b[1m"), "done", "the peer closed the connection: done: a b [1m"),
+            (application(0, b"a\nb\x1b[1m"), "done", "the peer closed the connection: done: a b \
+                [1m"),
             (
                 refused(b"wrong-identity: not a gateway"),
                 "tls-failed",
-                "the peer refused the TLS handshake with alert BadCertificate (42): wrong-identity: not a gateway",
+                "the peer refused the TLS handshake with alert BadCertificate (42): \
+                 wrong-identity: not a gateway",
             ),
             (
                 refused(b"invalid peer certificate: Other(OtherError(unknown-trust-domain: phx.mesh (iad)))"),
                 "tls-failed",
-                "the peer refused the TLS handshake with alert BadCertificate (42): unknown-trust-domain: \
-                 phx.mesh (iad)",
+                "the peer refused the TLS handshake with alert BadCertificate (42): \
+                 unknown-trust-domain: phx.mesh (iad)",
             ),
             (
                 ConnectionError::TimedOut,
                 "timed-out",
-                "the peer did not answer in time: it is gone, or no path to it works",
+                "the peer did not answer in time: it is down or unreachable",
             ),
         ] {
             assert_eq!((close_reason(&error), close_reason_text(&error).as_str()), (reason, text));

@@ -1,8 +1,11 @@
 //! `sendmmsg(2)` with GSO and ECN over borrowed buffers: the unsafe part of the forwarding sockets.
 //!
-//! quinn-udp sends one message of one contiguous buffer a call. A gateway gathers runs of many receive buffers into
-//! one message, and many messages into one call: that is half of what a packet costs it.
-#![allow(unsafe_code, reason = "sendmmsg takes pointers; each block says why its pointers are valid")]
+//! quinn-udp sends one contiguous buffer per call. Gathering many receive buffers into one message,
+//! and many messages into one call, halves a gateway's cost per packet.
+#![allow(
+    unsafe_code,
+    reason = "sendmmsg takes raw pointers; each block documents why they are valid"
+)]
 
 use super::ForwardSocket;
 use super::send::{SEARCH_DEPTH, SendStats, remaining_segments};
@@ -11,23 +14,25 @@ use socket2::SockAddr;
 use std::io;
 use std::net::SocketAddr;
 
-/// Room for an ECN mark (int) and a segment size (u16), each with its header and padding, aligned as `cmsghdr`.
+/// Space for an ECN mark (int) and a segment size (u16), each with header and padding, aligned for
+/// `cmsghdr`.
 type CmsgBuffer = [u64; 8];
 
-/// One message to be sent.
+/// One outgoing message of one or more datagrams.
 struct GsoMessage {
     to: SocketAddr,
     ecn: Option<EcnCodepoint>,
-    /// The size of each datagram but the last, in bytes.
+    /// The size of each datagram except the last, in bytes.
     size: usize,
     bytes: usize,
     segments: usize,
-    /// A shorter datagram was added: nothing may follow it.
+    /// A shorter datagram was added, so no more can follow.
     closed: bool,
     parts: Vec<libc::iovec>,
 }
 
-/// The messages of a batch and the arrays that the system call wants. All memory is kept between batches.
+/// The messages of a batch and the arrays for the system call. Allocations are reused between
+/// batches.
 #[derive(Default)]
 pub(super) struct GsoMessages {
     slots: Vec<GsoMessage>,
@@ -37,8 +42,9 @@ pub(super) struct GsoMessages {
     headers: Vec<libc::mmsghdr>,
 }
 
-// SAFETY: the pointers in `slots` and `headers` are only read between `begin` and `flush` of one `SendBatch`, whose lifetime
-// keeps the buffers alive; between batches nobody reads them, so the memory may move to another thread.
+// SAFETY: the pointers in `slots` and `headers` are only read between `begin` and `flush` of one
+// `SendBatch`, whose lifetime keeps the buffers alive. They are not read between batches, so the
+// value may move to another thread.
 unsafe impl Send for GsoMessages {}
 
 impl GsoMessages {
@@ -50,7 +56,8 @@ impl GsoMessages {
         self.used == 0
     }
 
-    /// Adds as much of `run` as fits to the newest message for `to`; returns how many bytes.
+    /// Appends as much of `run` as fits to the newest message for `to`. Returns the number of bytes
+    /// added.
     pub(super) fn extend_open(
         &mut self,
         to: SocketAddr,
@@ -58,23 +65,34 @@ impl GsoMessages {
         run: &[u8],
         stride: usize,
     ) -> usize {
-        let newest =
-            self.slots[..self.used].iter_mut().rev().take(SEARCH_DEPTH).find(|message| message.to == to);
+        let newest = self.slots[..self.used]
+            .iter_mut()
+            .rev()
+            .take(SEARCH_DEPTH)
+            .find(|message| message.to == to);
         let Some(message) = newest else { return 0 };
         let first = run.len().min(stride);
         let fits = first == message.size || (first < message.size && run.len() <= stride);
         if message.closed || message.ecn != ecn || !fits {
             return 0;
         }
-        let take = run.len().min(remaining_segments(message.segments, message.bytes, message.size) * stride);
+        let take = run
+            .len()
+            .min(remaining_segments(message.segments, message.bytes, message.size) * stride);
         if take > 0 {
             message.add(&run[..take], stride);
         }
         take
     }
 
-    /// Starts a message with `run`, which fits in one.
-    pub(super) fn start(&mut self, to: SocketAddr, ecn: Option<EcnCodepoint>, run: &[u8], stride: usize) {
+    /// Starts a new message with `run`, which must fit in one.
+    pub(super) fn start(
+        &mut self,
+        to: SocketAddr,
+        ecn: Option<EcnCodepoint>,
+        run: &[u8],
+        stride: usize,
+    ) {
         if self.used == self.slots.len() {
             self.slots.push(GsoMessage {
                 to,
@@ -133,14 +151,17 @@ impl GsoMessages {
         }
     }
 
-    /// Sends the messages from `at` on; returns how many the kernel took, at least one.
+    /// Sends the messages starting at index `at`. Returns how many the kernel accepted, at least
+    /// one.
     fn sendmmsg(&mut self, socket: &ForwardSocket, at: usize) -> io::Result<usize> {
         let headers = &mut self.headers[at..];
         let count = libc::c_uint::try_from(headers.len()).unwrap_or(libc::c_uint::MAX);
-        // SAFETY: `headers` holds `count` initialised messages; their names, parts and controls point into `addrs`,
-        // `slots` and `controls`, none of which changed since `prepare`, and the parts' buffers are borrowed by the batch.
-        let result =
-            unsafe { libc::sendmmsg(socket.raw_fd(), headers.as_mut_ptr(), count, libc::MSG_DONTWAIT) };
+        // SAFETY: `headers` holds `count` initialized messages. Their names, parts and controls
+        // point into `addrs`, `slots` and `controls`, which are unchanged since `prepare`, and the
+        // batch borrows the parts' buffers.
+        let result = unsafe {
+            libc::sendmmsg(socket.raw_fd(), headers.as_mut_ptr(), count, libc::MSG_DONTWAIT)
+        };
         match usize::try_from(result) {
             Ok(0) => Err(io::ErrorKind::WouldBlock.into()),
             Ok(sent) => Ok(sent),
@@ -151,14 +172,15 @@ impl GsoMessages {
 
 impl GsoMessage {
     fn add(&mut self, run: &[u8], stride: usize) {
-        self.parts.push(libc::iovec { iov_base: run.as_ptr().cast_mut().cast(), iov_len: run.len() });
+        self.parts
+            .push(libc::iovec { iov_base: run.as_ptr().cast_mut().cast(), iov_len: run.len() });
         self.bytes += run.len();
         self.segments += run.len().div_ceil(stride);
         self.closed = !self.bytes.is_multiple_of(self.size.max(1));
     }
 
     fn header(&mut self, addr: &SockAddr, control: &mut CmsgBuffer) -> libc::mmsghdr {
-        // SAFETY: all fields of mmsghdr are integers and pointers, for which zero is a value
+        // SAFETY: all fields of mmsghdr are integers or pointers, for which zero is valid
         let mut header: libc::mmsghdr = unsafe { std::mem::zeroed() };
         let message = &mut header.msg_hdr;
         message.msg_name = addr.as_ptr().cast_mut().cast();
@@ -168,16 +190,24 @@ impl GsoMessage {
         message.msg_control = control.as_mut_ptr().cast();
         message.msg_controllen = std::mem::size_of::<CmsgBuffer>() as _;
         let v4 = self.to.is_ipv4();
-        let (level, kind) =
-            if v4 { (libc::IPPROTO_IP, libc::IP_TOS) } else { (libc::IPPROTO_IPV6, libc::IPV6_TCLASS) };
+        let (level, kind) = if v4 {
+            (libc::IPPROTO_IP, libc::IP_TOS)
+        } else {
+            (libc::IPPROTO_IPV6, libc::IPV6_TCLASS)
+        };
         let mark = self.ecn.map_or(0, |ecn| ecn as libc::c_int);
-        // SAFETY: `control` has room for both entries (asserted below by their sizes) and is aligned as u64
+        // SAFETY: `control` is large enough for both entries and is aligned as u64
         let used = unsafe {
             let first = libc::CMSG_FIRSTHDR(message);
             let mut used = write_cmsg(first, level, kind, mark);
             if self.segments > 1 {
                 let size = u16::try_from(self.size).unwrap_or(u16::MAX);
-                used += write_cmsg(libc::CMSG_NXTHDR(message, first), libc::SOL_UDP, libc::UDP_SEGMENT, size);
+                used += write_cmsg(
+                    libc::CMSG_NXTHDR(message, first),
+                    libc::SOL_UDP,
+                    libc::UDP_SEGMENT,
+                    size,
+                );
             }
             used
         };
@@ -185,19 +215,21 @@ impl GsoMessage {
         header
     }
 
-    /// Sends the datagrams one by one after the message failed with `error`, where that can help. Returns how many left and
-    /// how many did not.
+    /// Falls back to one send per datagram if `error` means that GSO is unsupported. Returns the
+    /// numbers sent and lost.
     fn send_individually(&self, socket: &ForwardSocket, error: &io::Error) -> (u64, u64) {
-        // a device without checksum offload refuses GSO with EIO, an old kernel with EINVAL
-        let gso_refused = matches!(error.raw_os_error(), Some(libc::EIO | libc::EINVAL)) && self.segments > 1;
+        // GSO fails with EIO on devices without checksum offload, and with EINVAL on old kernels
+        let gso_refused =
+            matches!(error.raw_os_error(), Some(libc::EIO | libc::EINVAL)) && self.segments > 1;
         if !gso_refused {
             return (0, self.segments as u64);
         }
         let (mut sent_count, mut lost) = (0, 0);
         for part in &self.parts {
             // SAFETY: the part was made from a slice that the batch still borrows
-            let run =
-                unsafe { std::slice::from_raw_parts(part.iov_base.cast::<u8>().cast_const(), part.iov_len) };
+            let run = unsafe {
+                std::slice::from_raw_parts(part.iov_base.cast::<u8>().cast_const(), part.iov_len)
+            };
             for datagram in run.chunks(self.size.max(1)) {
                 match socket.send_to(datagram, self.to) {
                     Ok(()) => sent_count += 1,
@@ -209,16 +241,21 @@ impl GsoMessage {
     }
 }
 
-/// Writes one control message; returns the room it takes.
+/// Writes one control message and returns the space that it uses.
 ///
 /// # Safety
-/// `at` is null, or points to `CMSG_SPACE(size_of::<T>())` writable bytes aligned as `cmsghdr`.
-unsafe fn write_cmsg<T>(at: *mut libc::cmsghdr, level: libc::c_int, kind: libc::c_int, value: T) -> usize {
+/// `at` is null, or points to `CMSG_SPACE(size_of::<T>())` writable bytes aligned for `cmsghdr`.
+unsafe fn write_cmsg<T>(
+    at: *mut libc::cmsghdr,
+    level: libc::c_int,
+    kind: libc::c_int,
+    value: T,
+) -> usize {
     let size = libc::c_uint::try_from(std::mem::size_of::<T>()).unwrap_or(0);
     if at.is_null() {
         return 0;
     }
-    // SAFETY: as promised by the caller
+    // SAFETY: guaranteed by the caller
     unsafe {
         (*at).cmsg_level = level;
         (*at).cmsg_type = kind;

@@ -5,31 +5,32 @@ use quinn_udp::{BATCH_SIZE, EcnCodepoint, RecvMeta, UdpSocketState};
 use std::io::{self, IoSliceMut};
 use std::net::{SocketAddr, UdpSocket};
 
-/// The room for one message: the kernel hands over up to 64 KiB of datagrams of one source at once (GRO).
+/// Buffer size per message. With GRO, the kernel delivers up to 64 KiB from one source at once.
 const MESSAGE_SIZE: usize = 1 << 16;
 
-/// The buffers of one receive call, used again for the next. About 2 MiB, of which only what was used is resident.
+/// Reusable buffers for one receive call. About 2 MiB, of which only the used part is resident.
 pub struct ReceiveBatch {
     storage: Box<[u8]>,
     metas: [RecvMeta; BATCH_SIZE],
     filled: usize,
 }
 
-/// One message: one or more datagrams of one source, each of `stride` bytes but the last, which may be shorter.
+/// One or more datagrams from one source. Each has `stride` bytes, except that the last may be
+/// shorter.
 #[derive(Clone, Copy, Debug)]
 pub struct ReceivedMessage<'a> {
-    /// Where it came from.
+    /// The source address.
     pub from: SocketAddr,
     /// The ECN mark of its packets (RFC 3168).
     pub ecn: Option<EcnCodepoint>,
-    /// The size of each datagram but the last, in bytes; never 0.
+    /// The size of each datagram except the last, in bytes. Never 0.
     pub stride: usize,
     /// The datagrams.
     pub data: &'a [u8],
 }
 
 impl ReceiveBatch {
-    /// Room for one call.
+    /// Allocates the buffers.
     pub fn new() -> Self {
         Self {
             storage: vec![0; MESSAGE_SIZE * BATCH_SIZE].into_boxed_slice(),
@@ -46,7 +47,7 @@ impl ReceiveBatch {
         self.filled = match state.recv(socket.into(), &mut buffers, &mut self.metas) {
             Ok(count) => count,
             Err(error) if error.kind() == io::ErrorKind::WouldBlock => 0,
-            // an ICMP error for something that was sent earlier is no reason to stop receiving
+            // ignore ICMP errors caused by earlier sends
             Err(error)
                 if matches!(
                     error.kind(),
@@ -60,12 +61,12 @@ impl ReceiveBatch {
         Ok(self.filled)
     }
 
-    /// Whether every slot was used, so that more may be waiting.
+    /// Whether every slot was used, so more data may be waiting.
     pub fn is_full(&self) -> bool {
         self.filled == BATCH_SIZE
     }
 
-    /// The messages of the last call; empty datagrams are left out.
+    /// The messages from the last call, without empty datagrams.
     pub fn iter(&self) -> impl Iterator<Item = ReceivedMessage<'_>> {
         self.metas[..self.filled]
             .iter()

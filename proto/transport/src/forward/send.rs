@@ -1,4 +1,5 @@
-//! Batches of datagrams to send: runs for one destination leave in one GSO message, all messages in one system call.
+//! Batched sends: datagrams for one destination share a GSO message, and all messages share one
+//! system call.
 
 use super::ForwardSocket;
 use super::mmsg::GsoMessages;
@@ -6,39 +7,39 @@ use quinn_udp::EcnCodepoint;
 use std::marker::PhantomData;
 use std::net::SocketAddr;
 
-/// The most datagrams in one GSO message (`UDP_MAX_SEGMENTS` of older kernels).
+/// Maximum datagrams per GSO message (`UDP_MAX_SEGMENTS` on older kernels).
 const MAX_SEGMENTS: usize = 64;
-/// The most bytes in one GSO message: an IP packet's 64 KiB less its headers, with room to spare.
+/// Maximum bytes per GSO message: 64 KiB minus headers and a margin.
 const MAX_BYTES: usize = 65_000;
-/// How many of the newest messages are searched for one that a run can join.
+/// Number of recent messages searched for one that a run can be appended to.
 const OPEN_MESSAGES: usize = 16;
 
-/// The memory of a [`SendBatch`], used again for the next.
+/// Reusable memory for a [`SendBatch`].
 #[derive(Default)]
 pub struct SendQueue {
     messages: GsoMessages,
 }
 
-/// What became of a batch.
+/// The result of sending a batch.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct SendStats {
-    /// Datagrams that the kernel took.
+    /// Datagrams that the kernel accepted.
     pub datagrams: u64,
-    /// System messages they left in.
+    /// The number of messages that they were sent in.
     pub messages: u64,
-    /// Datagrams that it did not take: the socket buffer was full, or the destination is unreachable or takes only smaller
-    /// ones. To the connection they belong to they are lost, as on any wire.
+    /// Datagrams dropped because the socket buffer was full, the destination was unreachable, or
+    /// they were too large. Connections see this as ordinary packet loss.
     pub lost: u64,
 }
 
-/// Datagrams on their way out. They are borrowed until they are flushed; nothing is copied.
+/// A batch of outgoing datagrams. They are borrowed, not copied, until the batch is flushed.
 pub struct SendBatch<'queue, 'data> {
     queue: &'queue mut SendQueue,
     data: PhantomData<&'data [u8]>,
 }
 
 impl SendQueue {
-    /// No memory yet: it grows to what a batch needs and stays.
+    /// Creates an empty queue. Memory is allocated on demand and then kept.
     pub fn new() -> Self {
         Self::default()
     }
@@ -51,9 +52,15 @@ impl SendQueue {
 }
 
 impl<'data> SendBatch<'_, 'data> {
-    /// Adds a run of datagrams for one destination: each of `stride` bytes but the last, which may be shorter. The order within a
-    /// destination is kept.
-    pub fn push(&mut self, to: SocketAddr, ecn: Option<EcnCodepoint>, run: &'data [u8], stride: usize) {
+    /// Adds a run of datagrams for one destination. Each has `stride` bytes, except that the last
+    /// may be shorter. Order is preserved per destination.
+    pub fn push(
+        &mut self,
+        to: SocketAddr,
+        ecn: Option<EcnCodepoint>,
+        run: &'data [u8],
+        stride: usize,
+    ) {
         let messages = &mut self.queue.messages;
         let stride = stride.clamp(1, run.len().max(1));
         let mut rest = run;
@@ -70,18 +77,19 @@ impl<'data> SendBatch<'_, 'data> {
         }
     }
 
-    /// Whether nothing was added.
+    /// Whether the batch is empty.
     pub fn is_empty(&self) -> bool {
         self.queue.messages.is_empty()
     }
 
-    /// Sends everything through `socket`.
+    /// Sends the batch through `socket`.
     pub fn flush(self, socket: &ForwardSocket) -> SendStats {
         if self.is_empty() { SendStats::default() } else { self.queue.messages.send(socket) }
     }
 }
 
-/// How much of a run a message of `segments` datagrams and `bytes` bytes, of `size` each, can still take.
+/// How many more datagrams of `size` bytes fit in a message that has `segments` datagrams and
+/// `bytes` bytes.
 pub(super) fn remaining_segments(segments: usize, bytes: usize, size: usize) -> usize {
     let by_count = MAX_SEGMENTS.saturating_sub(segments);
     let by_bytes = MAX_BYTES.saturating_sub(bytes) / size.max(1);

@@ -1,4 +1,4 @@
-//! The connection IDs of a gateway's own connections.
+//! The connection ID generator for a gateway's own connections.
 
 use causeway_model::{ClusterId, NodeId};
 use causeway_wire::Cid;
@@ -6,7 +6,7 @@ use causeway_wire::cid::CID_LEN;
 use quinn_proto::{ConnectionId, ConnectionIdGenerator, InvalidCid};
 use std::time::Duration;
 
-/// Mints GATEWAY ids of one node.
+/// Generates GATEWAY ids for one node.
 pub(super) struct GatewayCids {
     cluster: ClusterId,
     node: NodeId,
@@ -23,7 +23,7 @@ impl ConnectionIdGenerator for GatewayCids {
         ConnectionId::new(&Cid::gateway(self.cluster, self.node, rand::random()).0)
     }
 
-    /// No id is ever "ours but of no connection": quinn would answer it with a stateless reset, which nobody could route.
+    /// Rejects all unknown IDs to suppress stateless resets, which cannot be routed.
     fn validate(&self, _: &ConnectionId) -> Result<(), InvalidCid> {
         Err(InvalidCid)
     }

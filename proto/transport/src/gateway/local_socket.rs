@@ -1,4 +1,4 @@
-//! The queue between the forwarder and the gateway's own endpoint, as a socket for quinn.
+//! The queue from the forwarder to the gateway's own endpoint, exposed to quinn as a socket.
 
 use super::transit::{TransitExit, transit_cluster};
 use crate::forward::{EcnCodepoint, ForwardSocket, canonical};
@@ -12,9 +12,9 @@ use std::pin::Pin;
 use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
 use std::task::{Context, Poll, Waker};
 
-/// The longest packet that is taken, in bytes: control connections agree on no more.
+/// Maximum packet size, in bytes. Control connections never negotiate more.
 const MAX_PACKET_SIZE: usize = 9000;
-/// The most packets that wait for the endpoint; more are dropped, as a full socket buffer would.
+/// Maximum number of queued packets. Further ones are dropped, as with a full socket buffer.
 const CAPACITY: usize = 4096;
 
 struct LocalPacket {
@@ -30,8 +30,8 @@ struct LocalQueueState {
     waker: Option<Waker>,
 }
 
-/// Packets for the gateway itself: the forwarder's threads put them in, the endpoint takes them out. It also knows the way out to
-/// gateways that are reached through other clusters.
+/// Packets addressed to the gateway itself, pushed by forwarder threads and read by the endpoint.
+/// Also holds the exit for transit traffic.
 #[derive(Clone, Default)]
 pub struct LocalPacketQueue {
     queue: Arc<Mutex<LocalQueueState>>,
@@ -39,18 +39,19 @@ pub struct LocalPacketQueue {
 }
 
 impl LocalPacketQueue {
-    /// An empty queue.
+    /// Creates an empty queue.
     pub fn new() -> Self {
         Self::default()
     }
 
-    /// What the endpoint sends to [`super::transit_addr`] leaves by `exit`; the first one that is told stays. Without any it is lost.
+    /// Sets the exit for packets sent to a [`super::transit_addr`]. Only the first call has an
+    /// effect. Until then, such packets are dropped.
     pub fn set_transit_exit(&self, exit: Arc<dyn TransitExit>) {
         let _ = self.exit.set(exit);
     }
 
-    /// Adds the datagrams of one source, which came in on one of this host's addresses where that is known; returns how many
-    /// found no room or are too long to be of a control connection.
+    /// Queues datagrams from one source, with the local address if known. Returns how many were
+    /// dropped because the queue was full or they were too large.
     pub fn push(
         &self,
         (from, to): (SocketAddr, Option<IpAddr>),
@@ -98,8 +99,8 @@ impl LocalSocket {
         Self { packets, sockets }
     }
 
-    /// A source in the form in which quinn has the addresses that it was told to call: it maps them by the family of the socket, and
-    /// takes a packet from elsewhere for somebody else's.
+    /// Maps a source address to the socket's family. quinn does the same with the addresses that it
+    /// dials, and ignores packets whose source differs.
     fn map_source(&self, from: SocketAddr) -> SocketAddr {
         let v6 = self.primary().is_some_and(|socket| socket.local_addr().is_ipv6());
         match from {
@@ -108,12 +109,16 @@ impl LocalSocket {
         }
     }
 
-    /// The socket that quinn takes for the only one: of IPv6 if there is any, as quinn calls no IPv6 address from one of IPv4.
+    /// The socket whose address is reported to quinn. IPv6 is preferred, because quinn will not
+    /// dial IPv6 from an IPv4 socket.
     fn primary(&self) -> Option<&ForwardSocket> {
-        self.sockets.iter().find(|socket| socket.local_addr().is_ipv6()).or_else(|| self.sockets.first())
+        self.sockets
+            .iter()
+            .find(|socket| socket.local_addr().is_ipv6())
+            .or_else(|| self.sockets.first())
     }
 
-    /// The socket from which packets for `to` leave: the one at the address at which the connection is, if it can.
+    /// The socket for sending to `to`, preferably the one bound to `src_ip`.
     fn egress_socket(&self, to: SocketAddr, src_ip: Option<IpAddr>) -> Option<&ForwardSocket> {
         let mut usable = self.sockets.iter().filter(|socket| socket.can_reach(to));
         let at = src_ip.map(|ip| ip.to_canonical());
@@ -122,7 +127,8 @@ impl LocalSocket {
     }
 }
 
-/// Always writable: a full socket buffer is treated as loss, which control connections recover from.
+/// Always writable: a full socket buffer is treated as loss, which control connections recover
+/// from.
 #[derive(Debug)]
 struct AlwaysWritable;
 
@@ -146,9 +152,9 @@ impl AsyncUdpSocket for LocalSocket {
             }
             return Ok(());
         }
-        // an error here would end every connection of the endpoint: an unreachable peer is that peer's loss
+        // ignore errors: returning one would close every connection, not just the one to this peer
         if let Some(socket) = self.egress_socket(to, transmit.src_ip) {
-            // the form in which quinn has the address is of its first socket, and this one may be of the other family
+            // quinn mapped the address for the primary socket, but this one may have another family
             let _ = socket.transmit(&Transmit { destination: to, ..transmit.clone() });
         }
         Ok(())
@@ -165,7 +171,7 @@ impl AsyncUdpSocket for LocalSocket {
         for (buffer, meta) in bufs.iter_mut().zip(meta) {
             let Some(packet) = queue.packets.pop_front() else { break };
             let len = packet.data.len();
-            // quinn skips a slot of length 0: a packet longer than was agreed is no packet of ours
+            // drop a packet above the negotiated size: quinn skips slots of length 0
             let fits = len <= buffer.len();
             if fits {
                 buffer[..len].copy_from_slice(&packet.data);
@@ -183,7 +189,9 @@ impl AsyncUdpSocket for LocalSocket {
     }
 
     fn local_addr(&self) -> io::Result<SocketAddr> {
-        self.primary().map(ForwardSocket::local_addr).ok_or_else(|| io::ErrorKind::AddrNotAvailable.into())
+        self.primary()
+            .map(ForwardSocket::local_addr)
+            .ok_or_else(|| io::ErrorKind::AddrNotAvailable.into())
     }
 
     fn may_fragment(&self) -> bool {
@@ -238,15 +246,20 @@ mod tests {
             let sockets: Vec<ForwardSocket> = order.iter().map(|ip| bind(ip).unwrap()).collect();
             let ports: Vec<SocketAddr> = sockets.iter().map(ForwardSocket::local_addr).collect();
             let own = LocalSocket::new(LocalPacketQueue::new(), sockets);
-            assert!(own.local_addr().unwrap().is_ipv6(), "quinn calls no IPv6 address from {order:?}");
+            assert!(
+                own.local_addr().unwrap().is_ipv6(),
+                "quinn calls no IPv6 address from {order:?}"
+            );
             for ip in ["127.0.0.1", "::1"] {
                 let ip: IpAddr = ip.parse().unwrap();
                 let peer = std::net::UdpSocket::bind((ip, 0)).unwrap();
                 peer.set_read_timeout(Some(std::time::Duration::from_secs(5))).unwrap();
                 let called = peer.local_addr().unwrap();
-                for (destination, src_ip) in
-                    [(own.map_source(called), None), (own.map_source(called), Some(ip)), (called, None)]
-                {
+                for (destination, src_ip) in [
+                    (own.map_source(called), None),
+                    (own.map_source(called), Some(ip)),
+                    (called, None),
+                ] {
                     own.try_send(&Transmit { src_ip, ..transmit(destination, None) }).unwrap();
                     let mut packet = [0; 300];
                     let (len, from) = peer.recv_from(&mut packet).unwrap();

@@ -1,24 +1,25 @@
-//! Peers behind other clusters: the addresses that stand for them, and the way out to them.
+//! Synthetic addresses and the send path for peers reached through other clusters.
 
 use crate::forward::canonical;
 use causeway_model::ClusterId;
 use std::fmt::Debug;
 use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 
-/// The first byte of [`transit_addr`]: 241.0.0.0/8 is of the block that is kept for future use (RFC 1112 section 4), and the other
-/// three bytes hold a cluster id.
+/// The first byte of a [`transit_addr`]. 241.0.0.0/8 is reserved for future use (RFC 1112 section
+/// 4). The other three bytes hold the cluster id.
 const TRANSIT_PREFIX: u8 = 241;
-/// quinn wants a port.
+/// An arbitrary port, because quinn requires one.
 const PORT: u16 = 7443;
 
-/// The address that stands for the gateways of `cluster` as they are reached through other clusters. A connection keeps it whichever
-/// way its packets take, so a change of way is no migration. Nothing is ever sent to it, and nothing is taken that comes from it.
+/// The synthetic address of the gateways of `cluster` when they are reached through transit. It is
+/// independent of the path, so a path change is not a QUIC migration. It never appears on the wire,
+/// and packets from it are not accepted.
 pub fn transit_addr(cluster: ClusterId) -> SocketAddr {
     let [_, a, b, c] = cluster.get().to_be_bytes();
     SocketAddr::new(Ipv4Addr::new(TRANSIT_PREFIX, a, b, c).into(), PORT)
 }
 
-/// The cluster for which `addr` stands, if it is one of [`transit_addr`], in whatever form a socket shows it.
+/// The cluster of a [`transit_addr`], in plain or IPv4-mapped form. `None` for other addresses.
 pub fn transit_cluster(addr: SocketAddr) -> Option<ClusterId> {
     match canonical(addr).ip() {
         IpAddr::V4(ip) => match ip.octets() {
@@ -29,9 +30,10 @@ pub fn transit_cluster(addr: SocketAddr) -> Option<ClusterId> {
     }
 }
 
-/// Sends packets of the gateway's own connections on their way through other clusters.
+/// Sends packets of the gateway's own connections through other clusters.
 pub trait TransitExit: Debug + Send + Sync {
-    /// Sends `datagrams`, each of `stride` bytes but the last, towards `cluster`. What finds no way is lost, as on any wire.
+    /// Sends `datagrams` toward `cluster`. Each has `stride` bytes except the last. They are
+    /// dropped if there is no path.
     fn send(&self, cluster: ClusterId, datagrams: &[u8], stride: usize);
 }
 

@@ -1,9 +1,10 @@
-//! Addresses as the socket has them: an IPv6 socket shows and takes IPv4 addresses as mapped ones (RFC 4291 section 2.5.5.2).
+//! Address normalization. An IPv6 socket represents IPv4 addresses in mapped form (RFC 4291 section
+//! 2.5.5.2).
 
 use std::net::{IpAddr, SocketAddr, SocketAddrV6};
 
-/// `addr` as a socket of the given family shows it; `None` if that family cannot reach it. Flow labels are dropped, for two
-/// packets of one sender may differ in them.
+/// Converts `addr` to the socket's family, or returns `None` if that family cannot reach it. Clears
+/// the flow label, which may vary between packets from one sender.
 pub(super) fn to_socket(addr: SocketAddr, v6: bool) -> Option<SocketAddr> {
     match (addr.ip().to_canonical(), v6) {
         (IpAddr::V4(ip), false) => Some(SocketAddr::new(ip.into(), addr.port())),
@@ -16,7 +17,7 @@ pub(super) fn to_socket(addr: SocketAddr, v6: bool) -> Option<SocketAddr> {
     }
 }
 
-/// The source of a packet in the form of [`to_socket`].
+/// Normalizes a packet's source address to match [`to_socket`].
 #[inline]
 pub(super) fn normalize_source(source: SocketAddr) -> SocketAddr {
     match source {

@@ -1,24 +1,29 @@
-//! Batches of datagrams: how they are split for sending, and how probes are taken out of received ones.
+//! Splits outgoing batches and extracts probes from incoming ones.
 
 use causeway_wire::packet::DatagramKind;
 use causeway_wire::probe::PROBE_LEN;
 
-/// The most bytes of one send: a UDP datagram's 65,507, rounded down. A larger batch fails with EMSGSIZE, which quinn-udp
-/// swallows: it would be lost without a trace.
+/// Maximum bytes per send: the UDP limit of 65,507, rounded down. A larger batch fails with
+/// EMSGSIZE, which quinn-udp silently ignores.
 const MAX_BATCH: usize = 65_000;
 
-/// How many datagrams of `size` bytes one send may carry; at least one.
+/// The number of datagrams of `size` bytes that fit in one send, at least one.
 #[inline]
 pub(super) fn datagrams_per_call(size: usize) -> usize {
     (MAX_BATCH / size.max(1)).max(1)
 }
 
-/// Gives every probe and answer in `batch` to `take` and closes the gaps; returns the length of what is left.
+/// Passes each probe and probe reply in `batch` to `take` and compacts the rest. Returns the
+/// remaining length.
 ///
-/// GRO joins datagrams of one flow when all but the last have the same length (`stride`), whatever is in them: a short probe may be
-/// the tail of a batch of packets, and packets of a probe's length may be mixed with probes.
+/// GRO merges datagrams of one flow by length (`stride`), regardless of content. A probe may
+/// therefore be the tail of a batch of packets, and probe-sized packets may be mixed with probes.
 #[inline]
-pub(super) fn take_probes(batch: &mut [u8], stride: usize, mut take: impl FnMut(&[u8; PROBE_LEN])) -> usize {
+pub(super) fn take_probes(
+    batch: &mut [u8],
+    stride: usize,
+    mut take: impl FnMut(&[u8; PROBE_LEN]),
+) -> usize {
     let len = batch.len();
     let stride = stride.max(1);
     let tail = len.saturating_sub(1) / stride * stride;
@@ -94,7 +99,9 @@ mod tests {
         }
 
         #[test]
-        fn any_bytes_are_taken_without_panic(mut batch in proptest::collection::vec(any::<u8>(), 0..300), stride in 0usize..300) {
+        fn any_bytes_are_taken_without_panic(
+            mut batch in proptest::collection::vec(any::<u8>(), 0..300), stride in 0usize..300
+        ) {
             let left = take_probes(&mut batch, stride, |_| ());
             prop_assert!(left <= batch.len());
         }

@@ -1,23 +1,23 @@
-//! Making the overlay's UDP socket.
+//! Creates the overlay's UDP socket.
 
 use socket2::{Domain, Protocol, Socket, Type};
 use std::io;
 use std::net::{SocketAddr, UdpSocket};
 
-/// What is asked for: with the usual 208 KiB bursts are lost.
+/// Requested socket buffer size. The usual default of 208 KiB drops bursts.
 const REQUESTED_BUFFER_SIZE: usize = 4 << 20;
 
-/// The socket buffers that the system granted, in bytes; raise `net.core.rmem_max` and `net.core.wmem_max` where they are below
-/// 4 MiB.
+/// The socket buffer sizes that the kernel granted, in bytes. If they are below 4 MiB, raise
+/// `net.core.rmem_max` and `net.core.wmem_max`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct BufferSizes {
-    /// For packets that wait to be read.
+    /// The receive buffer size.
     pub receive: usize,
-    /// For packets that wait to be sent.
+    /// The send buffer size.
     pub send: usize,
 }
 
-/// A non-blocking socket on `addr`, dual stack where that is `[::]`.
+/// Binds a non-blocking socket to `addr`; `[::]` is dual-stack.
 pub(super) fn socket(addr: SocketAddr) -> io::Result<(UdpSocket, BufferSizes)> {
     let socket = Socket::new(Domain::for_address(addr), Type::DGRAM, Some(Protocol::UDP))?;
     if addr.is_ipv6() {
@@ -25,15 +25,15 @@ pub(super) fn socket(addr: SocketAddr) -> io::Result<(UdpSocket, BufferSizes)> {
     }
     socket.set_nonblocking(true)?;
     socket.bind(&addr.into())?;
-    // the system grants what it allows without an error; a refusal leaves its default, which is reported
+    // the kernel silently caps the size; on an error the default stays and is reported
     let refused = [
         socket.set_recv_buffer_size(REQUESTED_BUFFER_SIZE),
         socket.set_send_buffer_size(REQUESTED_BUFFER_SIZE),
     ];
     if let Some(error) = refused.into_iter().find_map(Result::err) {
-        tracing::debug!(%error, "the system refused larger socket buffers");
+        tracing::debug!(%error, "cannot enlarge the socket buffers");
     }
-    // Linux reports twice what was granted, half of it for its own bookkeeping (socket(7))
+    // Linux reports twice the granted size to account for its bookkeeping (socket(7))
     let granted = |size: usize| if cfg!(target_os = "linux") { size / 2 } else { size };
     let buffers = BufferSizes {
         receive: granted(socket.recv_buffer_size()?),

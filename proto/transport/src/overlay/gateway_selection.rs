@@ -1,4 +1,6 @@
-//! The routing table: where a packet goes, by its destination connection ID. A snapshot that senders read without a lock.
+//! Selects the gateway or direct peer that each packet takes, by its destination connection ID.
+//!
+//! The table is an immutable snapshot that senders read without locking.
 
 use super::addr::to_socket;
 use super::next_hop::{NextHop, NextHopKind};
@@ -16,23 +18,23 @@ const LOG_TARGET: &str = "causeway_transport::overlay::table";
 #[cfg(test)]
 mod tests;
 
-/// A gateway and the ways to it, best first; there is at least one.
+/// A gateway and its addresses, best first. There is at least one.
 #[derive(Clone)]
 pub(super) struct GatewayHops {
     pub(super) node: NodeId,
-    /// What stands for the gateway in rendezvous hashing: every sidecar of a cluster picks alike.
+    /// The gateway's key for rendezvous hashing, the same on every sidecar of the cluster.
     hash_key: u64,
     pub(super) hops: Vec<Arc<NextHop>>,
 }
 
 impl GatewayHops {
-    /// The first way that answers.
+    /// The first responsive hop.
     #[inline]
     pub(super) fn live_hop(&self) -> Option<&Arc<NextHop>> {
         self.hops.iter().find(|hop| hop.is_alive())
     }
 
-    /// The way that answered last; the first if none ever did.
+    /// The hop that responded most recently, or the first if none has.
     fn last_alive(&self) -> Option<&Arc<NextHop>> {
         self.hops.iter().rev().max_by_key(|hop| hop.last_answer())
     }
@@ -47,12 +49,13 @@ pub(super) struct NextHopTable {
     pub(super) attached: Option<Arc<AttachedKeys>>,
     pub(super) gateways: Vec<GatewayHops>,
     pub(super) direct: FxHashMap<WorkloadId, Arc<NextHop>>,
-    /// Whose packets are taken, by source address.
+    /// The accepted source addresses.
     sources: FxHashMap<SocketAddr, Arc<NextHop>>,
 }
 
 impl NextHopTable {
-    /// The way for a packet to `cid`; `None` if there is no gateway at all, or the ID is none of the mesh.
+    /// Selects the next hop for a packet to `cid`. Returns `None` if there are no gateways or the
+    /// ID is invalid.
     #[inline]
     pub(super) fn select_hop(&self, cid: &Cid) -> Option<&Arc<NextHop>> {
         let kind = cid.kind()?;
@@ -85,25 +88,26 @@ impl NextHopTable {
         self.gateways.iter().find(|gateway| gateway.node == node)?.live_hop()
     }
 
-    /// The gateway for a connection among those that answer. If none does, among all of them by the same rule: when all fell
-    /// silent at once, as when this machine's own network fails, each connection keeps its gateway.
+    /// Selects a responsive gateway by rendezvous hashing. If none responds, hashes over all of
+    /// them, so connections keep their gateway when the local network fails.
     #[inline]
     fn select_gateway(&self, key: u64) -> Option<&Arc<NextHop>> {
         let weigh = |gateway: &GatewayHops| rendezvous(key, gateway.hash_key);
-        let live = self.gateways.iter().filter_map(|gateway| Some((weigh(gateway), gateway.live_hop()?)));
+        let live =
+            self.gateways.iter().filter_map(|gateway| Some((weigh(gateway), gateway.live_hop()?)));
         if let Some((_, hop)) = live.max_by_key(|(weight, _)| *weight) {
             return Some(hop);
         }
         self.gateways.iter().max_by_key(|gateway| weigh(gateway))?.last_alive()
     }
 
-    /// Whose packets come from `source`.
+    /// The hop with the address `source`.
     #[inline]
     pub(super) fn source(&self, source: &SocketAddr) -> Option<&Arc<NextHop>> {
         self.sources.get(source)
     }
 
-    /// Every way there is, each once.
+    /// All hops, each once.
     pub(super) fn hops(&self) -> impl Iterator<Item = &Arc<NextHop>> {
         self.gateways.iter().flat_map(|gateway| &gateway.hops).chain(self.direct.values())
     }
@@ -123,7 +127,10 @@ impl NextHopTable {
                 }
             }
             if hops.is_empty() || gateways.len() == MAX_GATEWAYS {
-                tracing::debug!(target: LOG_TARGET, node = %target.node, addrs = ?target.addrs, "a gateway without a usable address of its own");
+                tracing::debug!(
+                    target: LOG_TARGET, node = %target.node, addrs = ?target.addrs,
+                    "skipped a gateway that has no usable address or exceeds the gateway limit"
+                );
                 continue;
             }
             gateways.push(GatewayHops {
@@ -135,7 +142,7 @@ impl NextHopTable {
         Self { gateways, ..self.clone() }.indexed()
     }
 
-    /// The link that there is already, whichever node it was believed to be, or a new one.
+    /// Reuses the existing hop for `addr`, even from another node, or creates one.
     fn hop_for_addr(&self, addr: SocketAddr) -> Arc<NextHop> {
         let mut hops = self.gateways.iter().flat_map(|gateway| &gateway.hops);
         let found = hops.find(|hop| hop.addr == addr).cloned();
@@ -153,13 +160,19 @@ impl NextHopTable {
         let peer = NextHopKind::Direct { workload, key };
         match to_socket(addr, v6) {
             Some(addr)
-                if !self.direct.get(&workload).is_some_and(|hop| (hop.peer, hop.addr) == (peer, addr)) =>
+                if !self
+                    .direct
+                    .get(&workload)
+                    .is_some_and(|hop| (hop.peer, hop.addr) == (peer, addr)) =>
             {
                 table.direct.insert(workload, Arc::new(NextHop::new(peer, addr)));
             }
             Some(_) => {}
             None => {
-                tracing::debug!(target: LOG_TARGET, %workload, %addr, "a direct address of a family that the overlay is not bound to");
+                tracing::debug!(
+                    target: LOG_TARGET, %workload, %addr,
+                    "ignored a direct address in an IP family that the overlay cannot reach"
+                );
                 table.direct.remove(&workload);
             }
         }
@@ -172,15 +185,16 @@ impl NextHopTable {
         table.indexed()
     }
 
-    /// With the index of sources: where a gateway and a direct peer have one address, it is the gateway's.
+    /// Rebuilds the source index. A gateway wins if a direct peer has the same address.
     fn indexed(mut self) -> Self {
         let gateways = self.gateways.iter().flat_map(|gateway| &gateway.hops);
-        self.sources = self.direct.values().chain(gateways).map(|hop| (hop.addr, Arc::clone(hop))).collect();
+        self.sources =
+            self.direct.values().chain(gateways).map(|hop| (hop.addr, Arc::clone(hop))).collect();
         self
     }
 }
 
-/// A gateway is its node id; while that is not known, its address.
+/// A gateway's hash key: its node id, or a hash of its address while the id is unknown.
 fn hash_key(node: NodeId, addr: SocketAddr) -> u64 {
     if node == NodeId::ANY {
         mix(BuildHasherDefault::<rustc_hash::FxHasher>::default().hash_one(addr))

@@ -1,4 +1,4 @@
-//! One way to send packets: an address of a gateway, or of a direct peer, with the state of its probes.
+//! A next hop for packets: the address of a gateway or direct peer, with its probe state.
 
 use super::{AttachedKeys, GatewayPathStatus};
 use crate::path_liveness::{PathState, PathTransition, ProbeTiming};
@@ -9,14 +9,14 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
 
-/// A link counts as in use this long after a packet, in milliseconds: some round trips, so that a request and its answer's
-/// acknowledgement are one use.
+/// How long a hop counts as in use after a packet, in milliseconds. Several RTTs, so that a request
+/// and the ACK of its response count as one use.
 const IN_USE_MS: u64 = 100;
-/// The interval of probes to direct peers that no packets go to: a sidecar may have a thousand of them, and the start of use
-/// probes at once.
+/// Probe interval for idle direct peers. A sidecar may have a thousand of them, and new traffic
+/// triggers a probe immediately.
 const DIRECT_IDLE_INTERVAL: Duration = Duration::from_secs(2);
 
-/// Who is at the other end.
+/// The kind of peer at a next hop.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) enum NextHopKind {
     Gateway,
@@ -25,14 +25,14 @@ pub(super) enum NextHopKind {
 
 pub(super) struct NextHop {
     pub(super) peer: NextHopKind,
-    /// In the form of the socket's family.
+    /// Normalized to the socket's family.
     pub(super) addr: SocketAddr,
     path: Mutex<PathState>,
-    /// What `path` says, for the senders, who take no lock.
+    /// A lock-free copy of the liveness in `path`, for senders.
     alive: AtomicBool,
-    /// When a packet was sent last, on [`super::Inner::clock`]; 0 is never.
+    /// When the last packet was sent, on [`super::Inner::clock`]. Zero means never.
     last_sent: AtomicU64,
-    /// When an answer came last, likewise.
+    /// When the last probe reply arrived, on the same clock.
     last_answer: AtomicU64,
 }
 
@@ -61,7 +61,7 @@ impl NextHop {
         matches!(self.peer, NextHopKind::Direct { .. })
     }
 
-    /// For logs.
+    /// Describes the peer for logs.
     pub(super) fn peer_name(&self) -> String {
         match self.peer {
             NextHopKind::Gateway => "gateway".to_owned(),
@@ -69,12 +69,12 @@ impl NextHop {
         }
     }
 
-    /// When it answered last, on the overlay's clock; 0 is never.
+    /// When the last probe reply arrived, on the overlay's clock. Zero means never.
     pub(super) fn last_answer(&self) -> u64 {
         self.last_answer.load(Ordering::Relaxed)
     }
 
-    /// Notes that a packet goes out; true when that begins a new use.
+    /// Records an outgoing packet. Returns whether the hop was idle before.
     #[inline]
     pub(super) fn touch(&self, clock: u64) -> bool {
         let last = self.last_sent.swap(clock, Ordering::Relaxed);
@@ -86,7 +86,7 @@ impl NextHop {
         last != 0 && clock.saturating_sub(last) <= IN_USE_MS
     }
 
-    /// Runs `step` on the path state and publishes what comes out.
+    /// Runs a closure on the path state and publishes the resulting liveness.
     pub(super) fn update<T>(&self, step: impl FnOnce(&mut PathState) -> T) -> T {
         let mut path = self.lock();
         let result = step(&mut path);
@@ -94,11 +94,18 @@ impl NextHop {
         result
     }
 
-    /// The probe with sequence number `seq`, and the key of its tag.
-    pub(super) fn probe(&self, attached: &AttachedKeys, seq: u64, in_use: bool) -> (Probe, [u8; 32]) {
+    /// Builds probe number `seq` and returns it with the key for its tag.
+    pub(super) fn probe(
+        &self,
+        attached: &AttachedKeys,
+        seq: u64,
+        in_use: bool,
+    ) -> (Probe, [u8; 32]) {
         let attachment = &attached.attachment;
         let (scope, epoch_bits, key) = match self.peer {
-            NextHopKind::Gateway => (ProbeScope::Workload, attachment.probe_epoch_bits, attached.key),
+            NextHopKind::Gateway => {
+                (ProbeScope::Workload, attachment.probe_epoch_bits, attached.key)
+            }
             NextHopKind::Direct { key, .. } => (ProbeScope::Direct, 0, key),
         };
         let (cookie, replies_lost) = {
@@ -109,7 +116,7 @@ impl NextHop {
         (Probe { scope, epoch_bits, cluster, sender, seq, cookie, in_use, replies_lost }, key)
     }
 
-    /// Takes an answer whose tag was verified. Also says whether a probe is due at once.
+    /// Handles a verified probe reply. Also returns whether another probe is due immediately.
     pub(super) fn answer(
         &self,
         now: Instant,
@@ -118,7 +125,8 @@ impl NextHop {
     ) -> (Option<PathTransition>, bool) {
         self.last_answer.store(clock, Ordering::Relaxed);
         self.update(|path| {
-            let change = path.on_answer(now, answer.seq, answer.state, answer.interval_ms, answer.cookie);
+            let change =
+                path.on_answer(now, answer.seq, answer.state, answer.interval_ms, answer.cookie);
             (change, path.next_due(false).is_none())
         })
     }

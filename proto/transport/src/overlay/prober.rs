@@ -1,4 +1,4 @@
-//! The task that probes: sends what is due, counts what is overdue.
+//! The task that sends probes and handles their timeouts.
 
 use super::Inner;
 use super::gateway_selection::NextHopTable;
@@ -11,13 +11,13 @@ use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
 use tokio_util::sync::CancellationToken;
 
-/// The shortest sleep: timers that are due within it are served together.
+/// Minimum sleep, so that timers close together are handled in one round.
 const MIN_SLEEP: Duration = Duration::from_millis(1);
 
 /// What to wait for before the next round.
 struct ProberWait {
     until: Option<Instant>,
-    /// The socket's buffer was full: a probe waits for room.
+    /// A probe is waiting for space in the socket buffer.
     writable: bool,
 }
 
@@ -46,7 +46,7 @@ pub(super) async fn run(inner: Arc<Inner>, token: CancellationToken) {
 }
 
 impl Inner {
-    /// Serves every timer that has expired.
+    /// Handles all expired timers.
     fn probe_round(&self) -> ProberWait {
         let (now, clock) = (Instant::now(), self.clock());
         let table = self.table.load();
@@ -54,8 +54,9 @@ impl Inner {
         for hop in table.hops() {
             self.expire(hop, now, clock);
             wait.writable |= !self.send_due(&table, hop, now, clock);
-            let (due, timeout) = hop.update(|path| (path.next_due(hop.in_use(clock)), path.next_timeout()));
-            // a probe that is due at once could not be sent: it waits for room or for keys
+            let (due, timeout) =
+                hop.update(|path| (path.next_due(hop.in_use(clock)), path.next_timeout()));
+            // if a probe is still due now, it is waiting for buffer space or keys
             wait.until = [wait.until, due, timeout].into_iter().flatten().min();
         }
         wait.until = wait.until.map(|until| until.max(now + MIN_SLEEP));
@@ -71,7 +72,7 @@ impl Inner {
         self.on_change(hop, change, clock);
     }
 
-    /// Sends the probe that is due, if one is; false when the socket has no room for it.
+    /// Sends a probe if one is due. Returns `false` if the socket buffer is full.
     fn send_due(&self, table: &NextHopTable, hop: &NextHop, now: Instant, clock: u64) -> bool {
         let Some(attached) = table.attached.as_deref() else { return true };
         let in_use = hop.in_use(clock);
@@ -82,15 +83,15 @@ impl Inner {
                 hop.update(|path| path.cancel(seq));
                 return false;
             }
-            // no route, no buffers: an unanswered probe says it soon enough
-            Err(error) => tracing::debug!(addr = %hop.addr, %error, "a probe could not be sent"),
+            // no route or no buffers: the probe timeout will detect it
+            Err(error) => tracing::debug!(addr = %hop.addr, %error, "cannot send a probe"),
             Ok(_) => {}
         }
         self.metrics.probes_sent.inc();
         true
     }
 
-    /// Publishes and logs a link's change.
+    /// Publishes and logs a liveness change.
     pub(super) fn on_change(&self, hop: &NextHop, change: Option<PathTransition>, clock: u64) {
         let Some(change) = change else { return };
         if change == PathTransition::Dead && !hop.is_direct() && hop.in_use(clock) {
@@ -100,9 +101,15 @@ impl Inner {
         self.publish_liveness();
         let (peer, addr) = (hop.peer_name(), canonical(hop.addr));
         match change {
-            PathTransition::Alive => tracing::info!(%peer, %addr, "path is up: it answers probes"),
+            PathTransition::Alive => {
+                tracing::info!(%peer, %addr, "path is up: the peer responds to probes")
+            }
             PathTransition::Dead => {
-                tracing::warn!(%peer, %addr, "path is down: it does not answer probes, takes no packets, or was started again")
+                tracing::warn!(
+                    %peer, %addr,
+                    "path is down: the peer does not respond to probes, is not accepting packets, \
+                     or has restarted"
+                )
             }
         }
     }

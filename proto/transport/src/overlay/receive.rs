@@ -1,4 +1,5 @@
-//! What arrives: probes and answers are taken out, packets of strangers dropped, the rest is quinn's.
+//! The receive path: handles probes and replies, drops packets from unknown sources, and passes the
+//! rest to quinn.
 
 use super::addr::normalize_source;
 use super::batch::take_probes;
@@ -11,7 +12,7 @@ use std::net::IpAddr;
 use std::time::Instant;
 
 impl Inner {
-    /// Leaves in `batch` what quinn is to see; `meta.len` 0 makes quinn skip it.
+    /// Reduces `batch` to the packets for quinn. Setting `meta.len` to 0 makes quinn skip it.
     #[inline]
     pub(super) fn filter_batch(&self, table: &NextHopTable, meta: &mut RecvMeta, batch: &mut [u8]) {
         let Some(hop) = table.source(&normalize_source(meta.addr)) else {
@@ -33,7 +34,7 @@ impl Inner {
         meta.dst_ip = None;
     }
 
-    /// Takes a probe or an answer from the other end of `link`; false if it is malformed or forged.
+    /// Handles a probe or reply from `hop`. Returns `false` if it is malformed or forged.
     fn on_probe(
         &self,
         table: &NextHopTable,
@@ -46,7 +47,9 @@ impl Inner {
         }
         match (Probe::decode(bytes), hop.peer) {
             (Some(probe), NextHopKind::Direct { workload, key })
-                if probe.scope == ProbeScope::Direct && probe.sender == workload.0 && verify(bytes, &key) =>
+                if probe.scope == ProbeScope::Direct
+                    && probe.sender == workload.0
+                    && verify(bytes, &key) =>
             {
                 self.answer_direct(table, hop, &probe, &key, to);
                 true
@@ -62,14 +65,16 @@ impl Inner {
         bytes: &[u8; PROBE_LEN],
         answer: &ProbeReply,
     ) -> bool {
-        // a gateway may answer under another node id than it was announced by: behind a load balancer, or after it was
-        // replaced. It takes packets all the same, and the key says that it is of the cluster.
+        // do not check a gateway's node id: it may differ behind a load balancer or after a
+        // replacement, and the key proves that it belongs to the cluster
         let authentic = match (hop.peer, table.attached.as_deref()) {
             (NextHopKind::Gateway, Some(attached)) => {
                 answer.scope == ProbeScope::Workload && verify(bytes, &attached.key)
             }
             (NextHopKind::Direct { workload, key }, Some(_)) => {
-                answer.scope == ProbeScope::Direct && answer.responder == workload.0 && verify(bytes, &key)
+                answer.scope == ProbeScope::Direct
+                    && answer.responder == workload.0
+                    && verify(bytes, &key)
             }
             (_, None) => false,
         };
@@ -85,8 +90,8 @@ impl Inner {
         authentic
     }
 
-    /// Answers a peer's probe from the address that it was sent to. That the peer probes means that it knows this side: the own
-    /// probe, which it may have dropped before, need not wait.
+    /// Replies to a direct peer's probe from the address that it was sent to. The peer evidently
+    /// knows this side now, so our own probe, which it may have dropped earlier, is expedited.
     fn answer_direct(
         &self,
         table: &NextHopTable,
@@ -105,12 +110,17 @@ impl Inner {
             cookie: [0; 16],
         };
         let bytes = answer.encode(key);
-        let transmit =
-            Transmit { destination: hop.addr, ecn: None, contents: &bytes, segment_size: None, src_ip: to };
-        // an answer that finds no room is lost like any packet: the peer asks again
+        let transmit = Transmit {
+            destination: hop.addr,
+            ecn: None,
+            contents: &bytes,
+            segment_size: None,
+            src_ip: to,
+        };
+        // if the buffer is full, drop the reply: the peer will probe again
         let sent = self.io.send(|socket| self.state.send(socket.into(), &transmit));
         if let Err(error) = sent {
-            tracing::trace!(%error, "an answer to a direct probe was dropped");
+            tracing::trace!(%error, "dropped a reply to a direct probe");
         }
         if !hop.is_alive() {
             hop.update(|path| path.expedite());

@@ -1,4 +1,4 @@
-//! What leaves: each transmit goes to the place that its destination connection ID picks.
+//! The send path: forwards each transmit to the next hop for its destination connection ID.
 
 use super::Inner;
 use super::batch::datagrams_per_call;
@@ -9,8 +9,8 @@ use std::io;
 use std::net::SocketAddr;
 
 impl Inner {
-    /// Sends a transmit of quinn's, whose datagrams all have one destination. The only error is `WouldBlock`, before anything was
-    /// sent: quinn takes every other for the end of the connection, and a path that fails is the probes' to report.
+    /// Sends a transmit from quinn. The only error is `WouldBlock`, before anything was sent: quinn
+    /// would close the connection on any other, and probes detect failed paths.
     #[inline]
     pub(super) fn send(&self, transmit: &Transmit<'_>) -> io::Result<()> {
         let contents = transmit.contents;
@@ -34,8 +34,8 @@ impl Inner {
         Ok(())
     }
 
-    /// Sends in as many calls as it takes; false if the end of the batch was dropped, which happens when the socket is full after
-    /// the first call: to ask for a retry would send its beginning twice.
+    /// Sends a batch in as many calls as needed. Returns `false` if part of it was dropped. A full
+    /// socket after the first call drops the rest, because a retry would resend the beginning.
     fn send_batch(&self, transmit: &Transmit<'_>, to: SocketAddr, size: usize) -> io::Result<bool> {
         let bytes_per_call = datagrams_per_call(size) * size;
         if transmit.contents.len() > bytes_per_call {
@@ -43,7 +43,13 @@ impl Inner {
         }
         for (call, contents) in transmit.contents.chunks(bytes_per_call).enumerate() {
             let segment_size = (contents.len() > size).then_some(size);
-            let part = Transmit { destination: to, ecn: transmit.ecn, contents, segment_size, src_ip: None };
+            let part = Transmit {
+                destination: to,
+                ecn: transmit.ecn,
+                contents,
+                segment_size,
+                src_ip: None,
+            };
             match self.io.send(|socket| self.state.send(socket.into(), &part)) {
                 Ok(()) => {}
                 Err(error) if error.kind() == io::ErrorKind::WouldBlock => {
@@ -51,7 +57,7 @@ impl Inner {
                     return if call == 0 { Err(error) } else { Ok(false) };
                 }
                 Err(error) => {
-                    tracing::debug!(%error, %to, "a send failed");
+                    tracing::debug!(%error, %to, "send failed");
                     return Ok(false);
                 }
             }

@@ -1,4 +1,4 @@
-//! The overlay as quinn's socket.
+//! Implements quinn's socket trait for the overlay.
 
 use super::socket_readiness::WritableWaiter;
 use super::{Inner, virtual_addr};
@@ -12,9 +12,9 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::task::{Context, Poll, ready};
 
-/// For how many batches a receive call makes room at least. Each place costs, and mostly one is found.
+/// Minimum number of buffers per receive call. Each has a cost, and usually only one is filled.
 const MIN_RECEIVE_SLOTS: usize = 4;
-/// How many failed receive calls are passed over in one poll before the task yields.
+/// Number of failed receive calls in one poll before the task yields.
 const MAX_FAILURES: u32 = 16;
 
 impl AsyncUdpSocket for Inner {
@@ -40,9 +40,10 @@ impl AsyncUdpSocket for Inner {
                 Ok(count) => break count,
                 Err(error) if error.kind() == io::ErrorKind::WouldBlock => {}
                 Err(error) => {
-                    // quinn would end every connection; on a UDP socket errors are of one packet, and pass
+                    // UDP errors are transient and affect one packet, but quinn would close every
+                    // connection
                     self.metrics.receive_errors.inc();
-                    tracing::debug!(%error, "a receive call failed");
+                    tracing::debug!(%error, "receive failed");
                     failures += 1;
                     if failures == MAX_FAILURES {
                         cx.waker().wake_by_ref();
@@ -58,7 +59,8 @@ impl AsyncUdpSocket for Inner {
         Poll::Ready(Ok(count))
     }
 
-    /// Not the socket's own address but one of the family of [`virtual_addr`]: quinn maps peer addresses by it.
+    /// Returns a placeholder in the family of [`virtual_addr`], because quinn maps peer addresses
+    /// to the local family.
     fn local_addr(&self) -> io::Result<SocketAddr> {
         let mut addr = virtual_addr();
         addr.set_port(addr.port() + 1);
@@ -79,15 +81,18 @@ impl AsyncUdpSocket for Inner {
 }
 
 impl Inner {
-    /// Receives what there is, as much as it makes room for, which is by what came before. A batch that is short has emptied the socket's buffer, and tokio is told
-    /// so: else the next poll would pay for a call that only finds it empty, before any connection has seen a packet. No wake-up is
-    /// lost, for tokio keeps the readiness if another event has come since the call began.
+    /// Receives into a number of buffers that adapts to the previous call.
+    ///
+    /// A short batch means that the socket is drained, so tokio's readiness is cleared. This saves
+    /// an empty system call before connections see their packets. No wakeup is lost, because tokio
+    /// keeps the readiness if another event arrived during the call.
     fn receive(&self, bufs: &mut [IoSliceMut<'_>], meta: &mut [RecvMeta]) -> io::Result<usize> {
         let most = bufs.len().min(meta.len()).min(BATCH_SIZE);
         let offered = self.slots.load(Ordering::Relaxed).min(most);
         let mut short = None;
         let result = self.io.receive(|socket| {
-            let count = self.state.recv(socket.into(), &mut bufs[..offered], &mut meta[..offered])?;
+            let count =
+                self.state.recv(socket.into(), &mut bufs[..offered], &mut meta[..offered])?;
             self.slots.store((count * 2).max(MIN_RECEIVE_SLOTS), Ordering::Relaxed);
             if count < offered {
                 short = Some(count);
@@ -99,7 +104,7 @@ impl Inner {
     }
 }
 
-/// Waits for room in the socket's buffer for one connection.
+/// Waits for send buffer space on behalf of one connection.
 struct WritablePoller {
     socket: Arc<Inner>,
     waiting: WritableWaiter,

@@ -1,7 +1,8 @@
-//! The UDP socket as the runtime watches it: for what arrives always, for room only while somebody waits for it.
+//! Readiness of the UDP socket: always polled for reading, but for writing only while a sender is
+//! blocked.
 //!
-//! The kernel tells whoever watches a UDP socket for room of each packet that has left. That would wake the process once for every
-//! packet that it sends, for nothing: the buffer is hardly ever full.
+//! The kernel signals writability after every sent packet. Polling for it permanently would cause
+//! one useless wakeup per packet, because the buffer is rarely full.
 
 use std::fmt;
 use std::io;
@@ -16,49 +17,54 @@ use tokio::io::unix::AsyncFd;
 
 const LOG_TARGET: &str = "causeway_transport::overlay::watched";
 
-/// How long to wait for room where the system has no descriptor left to watch for it.
+/// Delay before retrying a send if no descriptor is available to poll for writability.
 const FALLBACK_WAIT: Duration = Duration::from_millis(1);
 
-/// The socket.
+/// A UDP socket registered with the runtime.
 pub(super) struct PolledSocket {
-    /// Watched for what arrives.
+    /// Registered for reading only.
     socket: AsyncFd<UdpSocket>,
-    /// Whether there is somebody to wait for in `full`, told without the lock.
+    /// Whether `full` is set, readable without the lock.
     is_full: AtomicBool,
     full: Mutex<Option<Arc<WritableWatch>>>,
 }
 
-/// The room that a send found missing. All who wait for it share one watch, which ends with the last of them.
+/// A writability watch, created when a send would block. All waiters share it, and it ends with the
+/// last one.
 #[derive(Debug, Default)]
 struct WritableWatch {
-    /// A second descriptor of the socket; none if the system had none.
+    /// A duplicate of the socket, or `None` if no descriptor was available.
     watch: OnceLock<Option<AsyncFd<UdpSocket>>>,
 }
 
-/// Somebody who waits for room, or will.
+/// The state of one task that waits for writability.
 #[derive(Default)]
 pub(super) struct WritableWaiter(Option<(Arc<WritableWatch>, WritableFuture)>);
 
 type WritableFuture = Pin<Box<dyn Future<Output = ()> + Send + Sync>>;
 
 impl PolledSocket {
-    /// Watches `socket`, which does not block, on the current runtime.
+    /// Registers the non-blocking `socket` with the current runtime.
     pub(super) fn new(socket: UdpSocket) -> io::Result<Self> {
         let socket = watch(socket, Interest::READABLE)?;
         Ok(Self { socket, is_full: AtomicBool::new(false), full: Mutex::default() })
     }
 
-    /// Resolves when something has arrived. It wakes one task only: the last that asked.
+    /// Polls for readability. Only the most recent caller is woken.
     pub(super) fn poll_readable(&self, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
         self.socket.poll_read_ready(cx).map_ok(drop)
     }
 
-    /// Receives by `call`. `WouldBlock` says that nothing is left; so does the error before any call when that is known.
-    pub(super) fn receive<R>(&self, call: impl FnOnce(&UdpSocket) -> io::Result<R>) -> io::Result<R> {
+    /// Receives with `call`. `WouldBlock` means that the socket is empty; if that is already known,
+    /// `call` is skipped.
+    pub(super) fn receive<R>(
+        &self,
+        call: impl FnOnce(&UdpSocket) -> io::Result<R>,
+    ) -> io::Result<R> {
         self.socket.try_io(Interest::READABLE, call)
     }
 
-    /// Sends by `call`. After `WouldBlock` there is something to wait for.
+    /// Sends with `call`. After `WouldBlock`, `poll_writable` waits for buffer space.
     pub(super) fn send<R>(&self, call: impl FnOnce(&UdpSocket) -> io::Result<R>) -> io::Result<R> {
         let result = call(self.socket.get_ref());
         if matches!(&result, Err(error) if error.kind() == io::ErrorKind::WouldBlock) {
@@ -68,8 +74,13 @@ impl PolledSocket {
         result
     }
 
-    /// Resolves when there may be room: at once, unless the last send found none. Any number may wait.
-    pub(super) fn poll_writable(&self, cx: &mut Context<'_>, waiter: &mut WritableWaiter) -> Poll<()> {
+    /// Polls for writability. Ready immediately unless the last send would have blocked. Supports
+    /// any number of waiters.
+    pub(super) fn poll_writable(
+        &self,
+        cx: &mut Context<'_>,
+        waiter: &mut WritableWaiter,
+    ) -> Poll<()> {
         while self.is_full.load(Ordering::Acquire) {
             let Some(shared) = self.full().clone() else { break };
             let future = match &mut waiter.0 {
@@ -83,35 +94,38 @@ impl PolledSocket {
         Poll::Ready(())
     }
 
-    /// Waits until there may be room.
+    /// Waits until the socket may be writable.
     pub(super) async fn writable(&self) {
         let mut waiter = WritableWaiter::default();
         std::future::poll_fn(|cx| self.poll_writable(cx, &mut waiter)).await;
     }
 
-    /// Resolves when `room` is there.
+    /// Returns a future that resolves when the watch fires.
     fn writable_future(&self, shared: &Arc<WritableWatch>) -> WritableFuture {
-        // a new watch is told at once if there is room already
+        // a new registration fires immediately if the socket is already writable
         shared.watch.get_or_init(|| {
             let second = self.socket.get_ref().try_clone();
             let watch = second.and_then(|second| watch(second, Interest::WRITABLE));
             watch
-                .inspect_err(
-                    |error| tracing::debug!(target: LOG_TARGET, %error, "cannot watch for room to send"),
-                )
+                .inspect_err(|error| {
+                    tracing::debug!(
+                        target: LOG_TARGET, %error,
+                        "cannot poll the socket for writability"
+                    )
+                })
                 .ok()
         });
         let shared = Arc::clone(shared);
         Box::pin(async move {
             match shared.watch.get() {
-                // an error is for the next send to find
+                // the next send will report any error
                 Some(Some(watch)) => drop(watch.writable().await),
                 _ => tokio::time::sleep(FALLBACK_WAIT).await,
             }
         })
     }
 
-    /// Notes that `room` is there. Those who wait for another one, missing since, go on waiting.
+    /// Clears the watch that fired. Waiters on a newer watch keep waiting.
     fn mark_writable(&self, shared: &Arc<WritableWatch>) {
         let mut full = self.full();
         if full.as_ref().is_some_and(|missing| Arc::ptr_eq(missing, shared)) {
@@ -127,7 +141,8 @@ impl PolledSocket {
 
 #[expect(
     deprecated,
-    reason = "what is unsound is a descriptor that changes or is closed early, and a socket owns its own"
+    reason = "only unsound if the descriptor changes or closes early, and the socket owns its \
+        descriptor"
 )]
 fn watch(socket: UdpSocket, interest: Interest) -> io::Result<AsyncFd<UdpSocket>> {
     AsyncFd::with_interest(socket, interest)
@@ -164,7 +179,8 @@ mod tests {
         let echo = std::thread::spawn(move || {
             for _ in 0..20 {
                 let (_, from) = far.recv_from(&mut [0; 8]).unwrap();
-                // by then what was sent has left the buffer, and nobody sleeps who would have been woken by that
+                // by then what was sent has left the buffer, and nobody sleeps who would have been
+                // woken by that
                 std::thread::sleep(Duration::from_millis(2));
                 far.send_to(b"x", from).unwrap();
             }
@@ -197,7 +213,8 @@ mod tests {
         let mut second = WritableWaiter::default();
         assert!(poll(&mut first).is_pending() && poll(&mut second).is_pending());
         timeout(Duration::from_secs(10), io.writable()).await.unwrap();
-        // whoever waited finds it too; one who finds it taken again waits again, however often that was
+        // whoever waited finds it too; one who finds it taken again waits again, however often that
+        // was
         assert!(poll(&mut first).is_ready() && first.0.is_none());
         blocked(&io);
         blocked(&io);

@@ -27,8 +27,10 @@ async fn a_batch_of_more_than_64_kib_is_split() {
     let receiver = UdpSocket::bind("127.0.0.1:0").unwrap();
     receiver.set_read_timeout(Some(Duration::from_secs(10))).unwrap();
     let overlay = overlay(8900);
-    overlay
-        .set_gateways(vec![OverlayGateway { node: NodeId(1), addrs: vec![receiver.local_addr().unwrap()] }]);
+    overlay.set_gateways(vec![OverlayGateway {
+        node: NodeId(1),
+        addrs: vec![receiver.local_addr().unwrap()],
+    }]);
     let mut batch = packet(8900).repeat(10);
     batch.extend(packet(500));
     let socket = overlay.socket();
@@ -50,8 +52,10 @@ async fn what_has_nowhere_to_go_is_counted_and_no_error() {
     let overlay = overlay(1452);
     let socket = overlay.socket();
     socket.try_send(&transmit(&packet(1200), None)).unwrap();
-    overlay
-        .set_gateways(vec![OverlayGateway { node: NodeId(1), addrs: vec!["127.0.0.1:9".parse().unwrap()] }]);
+    overlay.set_gateways(vec![OverlayGateway {
+        node: NodeId(1),
+        addrs: vec!["127.0.0.1:9".parse().unwrap()],
+    }]);
     // a stateless reset has random bytes where the destination would be
     socket.try_send(&transmit(&[0x50; 43], None)).unwrap();
     socket.try_send(&transmit(&[], None)).unwrap();
@@ -99,11 +103,13 @@ async fn a_short_batch_ends_the_readiness_and_the_next_packet_wakes_again() {
     for _ in 0..3 {
         sender.send_to(&packet(1200), overlay.local_addr()).unwrap();
         let received = std::future::poll_fn(|cx| {
-            let mut slices: Vec<_> = buffers.iter_mut().map(|buffer| io::IoSliceMut::new(buffer)).collect();
+            let mut slices: Vec<_> =
+                buffers.iter_mut().map(|buffer| io::IoSliceMut::new(buffer)).collect();
             let mut meta = vec![quinn_udp::RecvMeta::default(); slices.len()];
             socket.poll_recv(cx, &mut slices, &mut meta)
         });
-        let received = tokio::time::timeout(Duration::from_secs(10), received).await.unwrap().unwrap();
+        let received =
+            tokio::time::timeout(Duration::from_secs(10), received).await.unwrap().unwrap();
         assert_eq!(received, 1);
         let mut called = false;
         let call = |_: &UdpSocket| {
@@ -134,7 +140,8 @@ async fn a_burst_after_a_quiet_time_arrives_whole() {
                 let mut meta = vec![quinn_udp::RecvMeta::default(); slices.len()];
                 socket.poll_recv(cx, &mut slices, &mut meta)
             });
-            let count = tokio::time::timeout(Duration::from_secs(10), received).await.unwrap().unwrap();
+            let count =
+                tokio::time::timeout(Duration::from_secs(10), received).await.unwrap().unwrap();
             calls.push(count);
             left -= count;
         }

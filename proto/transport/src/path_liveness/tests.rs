@@ -83,7 +83,11 @@ fn a_path_is_dead_until_its_cookie_has_been_echoed() {
         assert!(!world.path.is_alive());
         assert_eq!((world.path.srtt(), world.path.cookie()), (Some(ms(30)), [1; 16]));
         let first = if in_use { 2 } else { 1 };
-        assert_eq!(world.sent.get(first), Some(&(world.start + ms(30))), "the cookie goes back at once");
+        assert_eq!(
+            world.sent.get(first),
+            Some(&(world.start + ms(30))),
+            "the cookie goes back at once"
+        );
         world.run(ms(25));
         assert!(!world.path.is_alive(), "an answer to a probe without it is none to the cookie");
         world.run(ms(5));
@@ -223,7 +227,10 @@ fn an_old_answer_does_not_hide_newer_misses() {
     assert_eq!(path.on_answer(start + ms(102), late, READY, 0, [0; 16]), None);
     assert!(!path.is_alive());
     // one to a newer probe does revive the path
-    assert_eq!(path.on_answer(start + ms(103), late + 2, READY, 0, [0; 16]), Some(PathTransition::Alive));
+    assert_eq!(
+        path.on_answer(start + ms(103), late + 2, READY, 0, [0; 16]),
+        Some(PathTransition::Alive)
+    );
 }
 
 #[test]
@@ -262,7 +269,9 @@ fn a_path_whose_delay_grows_recovers() {
 
 proptest! {
     #[test]
-    fn a_path_in_use_is_dead_soon_after_its_responder_stops(rtt_us in 50u64..5000, alive_ms in 50u64..1000, off_us in 0u64..20_000) {
+    fn a_path_in_use_is_dead_soon_after_its_responder_stops(
+        rtt_us in 50u64..5000, alive_ms in 50u64..1000, off_us in 0u64..20_000
+    ) {
         let mut world = World::new(Duration::from_micros(rtt_us), true);
         world.run(ms(alive_ms) + Duration::from_micros(off_us));
         prop_assert!(world.path.is_alive());
@@ -281,7 +290,9 @@ proptest! {
     }
 
     #[test]
-    fn any_order_of_events_keeps_the_bounds(events in proptest::collection::vec((0u8..6, 0u64..300, any::<u32>()), 0..400)) {
+    fn any_order_of_events_keeps_the_bounds(
+        events in proptest::collection::vec((0u8..6, 0u64..300, any::<u32>()), 0..400)
+    ) {
         let mut now = Instant::now();
         let mut path = PathState::new(ProbeTiming::default());
         let mut alive = false;

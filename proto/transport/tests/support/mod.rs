@@ -1,10 +1,15 @@
-//! A cluster in one process: a certificate authority, gateways that only answer probes and forward, and sidecars.
+//! A cluster in one process: a certificate authority, gateways that only answer probes and forward,
+//! and sidecars.
 
-#![allow(dead_code, unreachable_pub, reason = "each test file is a crate of its own and uses a part")]
+#![allow(
+    dead_code,
+    unreachable_pub,
+    reason = "each test file is a crate of its own and uses a part"
+)]
 
 use causeway_identity::{
-    BundleStore, ClientAuth, ClusterCa, KeyPair, SVID_TTL, ServerRule, Svid, SvidSource, client_config,
-    server_config,
+    BundleStore, ClientAuth, ClusterCa, KeyPair, SVID_TTL, ServerRule, Svid, SvidSource,
+    client_config, server_config,
 };
 use causeway_model::{ClusterId, Epoch, NodeId, SpiffeId, WorkloadId};
 use causeway_transport::{
@@ -57,13 +62,18 @@ impl Identities {
     }
 
     pub fn id(&self, account: &str) -> SpiffeId {
-        SpiffeId::workload(self.ca.trust_domain(), &"shop".parse().unwrap(), &account.parse().unwrap())
+        SpiffeId::workload(
+            self.ca.trust_domain(),
+            &"shop".parse().unwrap(),
+            &account.parse().unwrap(),
+        )
     }
 
     fn svid(&self, account: &str) -> SvidSource {
         let key = KeyPair::generate().unwrap();
         let csr = key.csr().unwrap();
-        let chain = self.ca.sign_svid(&csr, &self.id(account), SystemTime::now(), SVID_TTL).unwrap();
+        let chain =
+            self.ca.sign_svid(&csr, &self.id(account), SystemTime::now(), SVID_TTL).unwrap();
         SvidSource::new(Svid::new(chain, key).unwrap())
     }
 
@@ -73,7 +83,8 @@ impl Identities {
     }
 
     pub fn server(&self, account: &str) -> Arc<rustls::ServerConfig> {
-        server_config(&self.svid(account), &self.bundles, &[alpn::DATA], ClientAuth::Required, None).unwrap()
+        server_config(&self.svid(account), &self.bundles, &[alpn::DATA], ClientAuth::Required, None)
+            .unwrap()
     }
 }
 
@@ -172,7 +183,10 @@ impl FakeGateway {
     fn tagged(&self, tag: u64) -> Option<WorkloadId> {
         let keys = cid_keys();
         let workloads = self.workloads.lock().unwrap();
-        workloads.keys().copied().find(|&workload| keys.newest().unwrap().endpoint_tag(workload) == tag)
+        workloads
+            .keys()
+            .copied()
+            .find(|&workload| keys.newest().unwrap().endpoint_tag(workload) == tag)
     }
 
     pub fn target(&self) -> OverlayGateway {
@@ -217,23 +231,35 @@ impl Sidecar {
     pub async fn with_gateways(self, gateways: &[&FakeGateway]) -> Self {
         let targets: Vec<_> = gateways.iter().map(|gateway| gateway.target()).collect();
         self.overlay.set_gateways(targets);
-        until("every gateway answers", || self.overlay.gateways().iter().all(|status| status.alive)).await;
+        until("every gateway answers", || {
+            self.overlay.gateways().iter().all(|status| status.alive)
+        })
+        .await;
         self
     }
 
     /// A data connection from here to `server`, which has let it in.
-    pub async fn connect(&self, server: &Self, tls: Arc<rustls::ClientConfig>) -> (Connection, Connection) {
+    pub async fn connect(
+        &self,
+        server: &Self,
+        tls: Arc<rustls::ClientConfig>,
+    ) -> (Connection, Connection) {
         let (client, server) = self.handshake(server, tls).await;
         TransportSettings::default().admit(&server);
         (client, server)
     }
 
     /// A data connection from here to `server`, right after the handshake.
-    pub async fn handshake(&self, server: &Self, tls: Arc<rustls::ClientConfig>) -> (Connection, Connection) {
+    pub async fn handshake(
+        &self,
+        server: &Self,
+        tls: Arc<rustls::ClientConfig>,
+    ) -> (Connection, Connection) {
         let tag = cid_keys().newest().unwrap().endpoint_tag(server.workload);
         let cid = Cid::endpoint(cluster(), Epoch(1), tag, 0);
         let destination = OverlayDestination::Workload(cid);
-        let connecting = self.endpoint.connect(destination, tls, NAME, ConnectionKind::Data).unwrap();
+        let connecting =
+            self.endpoint.connect(destination, tls, NAME, ConnectionKind::Data).unwrap();
         let accepted = async { server.endpoint.accept().await.unwrap().await };
         let (client, server) = tokio::join!(connecting, accepted);
         (client.unwrap(), server.unwrap())

@@ -10,7 +10,10 @@ use causeway_wire::view::{Offer, RouteView, ServiceRoutes, ServiceView};
 pub(crate) fn to_gateway() -> Examples<ToGateway> {
     Examples::of("ctl.to-gateway")
         .with("hello", Hello { version: version(), workload: None })
-        .with("hello-again", Hello { version: version(), workload: Some(WorkloadId(0x0102_0304_0506_0708)) })
+        .with(
+            "hello-again",
+            Hello { version: version(), workload: Some(WorkloadId(0x0102_0304_0506_0708)) },
+        )
         .with("join", Join { request: 1, token: [1; 8], proof: [2; 32], csr: vec![0x30, 0x82] })
         .with("renew", Renew { request: 2, csr: vec![0x30; 251] })
         .with("attach", Attach { request: 70_000 })
@@ -28,7 +31,10 @@ pub(crate) fn to_gateway() -> Examples<ToGateway> {
         .with("dry-runs", DryRunReport { refusals: dry_run_refusals(), others: 70_000 })
         .with("exposed", Exposed { services: vec![parsed("a.b"), parsed("payments.shop")] })
         .with("runs-as", RunsAs { instance: "6a3f0c0e-8a5b-4b0c-9c52-0a7a3d1a2f11".into() })
-        .with("find-endpoint", FindEndpoint { request: 8, service: parsed("a.b"), ip: [10, 1, 0, 7].into() })
+        .with(
+            "find-endpoint",
+            FindEndpoint { request: 8, service: parsed("a.b"), ip: [10, 1, 0, 7].into() },
+        )
 }
 
 fn attest() -> Attest {
@@ -75,7 +81,10 @@ pub(crate) fn to_sidecar() -> Examples<ToSidecar> {
         .with("bundle", Bundle { bundle: bundle("iad.mesh") })
         .with(
             "bundles",
-            Bundles { revision: Revision(5), domains: vec![parsed("iad.mesh"), parsed("phx.mesh")] },
+            Bundles {
+                revision: Revision(5),
+                domains: vec![parsed("iad.mesh"), parsed("phx.mesh")],
+            },
         )
         .with("service", service())
         .with(
@@ -97,7 +106,10 @@ pub(crate) fn to_sidecar() -> Examples<ToSidecar> {
             AccessKnown { revision: Revision(300), services: vec![parsed("payments.shop")] },
         )
         .with("service-routes", routes())
-        .with("advice", Advice { reason: "protocol-differs".into(), message: "port 80 is http".into() })
+        .with(
+            "advice",
+            Advice { reason: "protocol-differs".into(), message: "port 80 is http".into() },
+        )
         .with("assigned", assigned())
         .with("endpoint-is", EndpointIs { request: 8, endpoint: endpoints().remove(0) })
 }
@@ -112,23 +124,32 @@ fn assigned() -> Assigned {
         AssignedService { name: parsed("payments.shop"), ports, health: Health::Healthy },
         AssignedService { name: parsed("a.b"), ports: Vec::new(), health: Health::Draining },
     ];
-    let listeners = vec![AssignedListener { listen: 20_000, service: parsed("payments.shop"), port: 80 }];
+    let listeners =
+        vec![AssignedListener { listen: 20_000, service: parsed("payments.shop"), port: 80 }];
     Assigned { revision: 70_000, services, listeners }
 }
 
 fn routes() -> ServiceRoutes {
     let spec =
-        r#"{"parentRefs":[{"name":"payments.shop"}],"rules":[{"timeouts":{"request":"1s"}}]}"#.to_owned();
+        r#"{"parentRefs":[{"name":"payments.shop"}],"rules":[{"timeouts":{"request":"1s"}}]}"#
+            .to_owned();
     let route = RouteView { name: parsed("patience.shop"), created: Revision(300), spec };
-    ServiceRoutes { service: parsed("payments.shop"), revision: Revision(70_000), routes: vec![route] }
+    ServiceRoutes {
+        service: parsed("payments.shop"),
+        revision: Revision(70_000),
+        routes: vec![route],
+    }
 }
 
 /// As many routes as a service may have, each as long as it may be: they fit in a frame.
 #[test]
 fn the_longest_routes_fit_in_a_frame() {
     let name = format!("{0}.{0}", "n".repeat(63));
-    let route =
-        RouteView { name: parsed(&name), created: Revision(u64::MAX), spec: "x".repeat(Route::MAX_SIZE) };
+    let route = RouteView {
+        name: parsed(&name),
+        created: Revision(u64::MAX),
+        spec: "x".repeat(Route::MAX_SIZE),
+    };
     let routes = vec![route; 2 * Route::MAX_PER_SERVICE];
     let told = ServiceRoutes { service: parsed(&name), revision: Revision(u64::MAX), routes };
     assert!(ToSidecar::from(told).to_frame().is_ok());
@@ -136,7 +157,8 @@ fn the_longest_routes_fit_in_a_frame() {
 
 fn access() -> ServiceAccess {
     let rule = r#"{ "action": "deny", "from": [{ "cluster": "phx" }], "to": [{ "ports": [80], "paths": ["/a/*"] }] }"#;
-    let policy = serde_json::from_str(&format!(r#"{{ "service": "*.shop", "rules": [{rule}] }}"#)).unwrap();
+    let policy =
+        serde_json::from_str(&format!(r#"{{ "service": "*.shop", "rules": [{rule}] }}"#)).unwrap();
     ServiceAccess {
         service: parsed("payments.shop"),
         policies: vec![(parsed("callers.shop"), std::sync::Arc::new(policy))],
@@ -151,10 +173,15 @@ fn believing() -> ServiceAccess {
         "rules": [{ "action": "allow", "when": { "claims": { "groups": ["admin"] } } }]
     });
     let policy = std::sync::Arc::new(serde_json::from_value(policy).unwrap());
-    ServiceAccess { policies: vec![(parsed("callers.shop"), policy)], clusters: Vec::new(), ..access() }
+    ServiceAccess {
+        policies: vec![(parsed("callers.shop"), policy)],
+        clusters: Vec::new(),
+        ..access()
+    }
 }
 
-/// As many policies as a service may have, each as long as it may be, and as many clusters: it fits in a frame.
+/// As many policies as a service may have, each as long as it may be, and as many clusters: it fits
+/// in a frame.
 #[test]
 fn the_longest_access_fits_in_a_frame() {
     let values: Vec<String> = (0..60).map(|n| format!("{n:0>248}")).collect();
@@ -168,14 +195,21 @@ fn the_longest_access_fits_in_a_frame() {
         policies: (0..AccessPolicy::MAX_PER_SERVICE)
             .map(|n| (parsed(&format!("{0}.{0}", long(n))), policy.clone()))
             .collect(),
-        clusters: (0..MAX_BUNDLES).map(|n| (parsed(&format!("{n:0>255}")), parsed(&long(n)))).collect(),
+        clusters: (0..MAX_BUNDLES)
+            .map(|n| (parsed(&format!("{n:0>255}")), parsed(&long(n))))
+            .collect(),
     };
     let frame = ToSidecar::from(access).to_frame().unwrap();
     assert!(frame.len() > 800_000, "{}", frame.len());
 }
 
 fn welcome() -> Welcome {
-    Welcome { version: version(), cluster: facts("iad", 1), node: NodeId(2), unix_time: 1_800_000_000 }
+    Welcome {
+        version: version(),
+        cluster: facts("iad", 1),
+        node: NodeId(2),
+        unix_time: 1_800_000_000,
+    }
 }
 
 fn attached() -> Attached {

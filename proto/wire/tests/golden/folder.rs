@@ -1,11 +1,13 @@
-//! A folder of golden files: one subfolder for each release, one file for each sample. Owns how they are compared and
-//! rewritten; it knows nothing of what is in them, so that the registry's golden files use it too.
+//! A folder of golden files: one subfolder for each release, one file for each sample. Owns how
+//! they are compared and rewritten; it knows nothing of what is in them, so that the registry's
+//! golden files use it too.
 
 use std::collections::BTreeMap;
 use std::fs;
 use std::path::{Path, PathBuf};
 
-/// The subfolder of the present release. The next release that changes what is written gets one of its own, and this one stays.
+/// The subfolder of the present release. The next release that changes what is written gets one of
+/// its own, and this one stays.
 const PRESENT: &str = "v1";
 
 /// What is compared with a file.
@@ -52,7 +54,9 @@ impl Sample {
         let whole = text.clone();
         Self::text(name, text, move |earlier| {
             let grown = earlier.ends_with('\n') && whole.starts_with(earlier);
-            grown.then_some(()).ok_or_else(|| "an item of the list was changed, moved or removed".to_owned())
+            grown
+                .then_some(())
+                .ok_or_else(|| "an item of the list was changed, moved or removed".to_owned())
         })
     }
 
@@ -80,14 +84,16 @@ impl Sample {
 
 /// 32 bytes a line.
 fn hex(bytes: &[u8]) -> String {
-    let line = |line: &[u8]| line.iter().map(|byte| format!("{byte:02x}")).collect::<String>() + "\n";
+    let line =
+        |line: &[u8]| line.iter().map(|byte| format!("{byte:02x}")).collect::<String>() + "\n";
     bytes.chunks(32).map(line).collect()
 }
 
 fn unhex(text: &str) -> Result<Vec<u8>, String> {
     let digits: Vec<u8> = text.bytes().filter(|byte| !byte.is_ascii_whitespace()).collect();
-    let byte =
-        |pair: &[u8]| std::str::from_utf8(pair).ok().and_then(|pair| u8::from_str_radix(pair, 16).ok());
+    let byte = |pair: &[u8]| {
+        std::str::from_utf8(pair).ok().and_then(|pair| u8::from_str_radix(pair, 16).ok())
+    };
     digits.chunks(2).map(byte).collect::<Option<_>>().ok_or_else(|| "not hexadecimal".to_owned())
 }
 
@@ -98,10 +104,12 @@ pub(crate) struct Golden {
 }
 
 impl Golden {
-    /// The files under `root`. With `UPDATE_GOLDEN` in the environment those of the present release are rewritten.
+    /// The files under `root`. With `UPDATE_GOLDEN` in the environment those of the present release
+    /// are rewritten.
     pub(crate) fn new(root: impl Into<PathBuf>, samples: Vec<Sample>) -> Self {
         let count = samples.len();
-        let samples: BTreeMap<String, Sample> = samples.into_iter().map(|s| (s.file(), s)).collect();
+        let samples: BTreeMap<String, Sample> =
+            samples.into_iter().map(|s| (s.file(), s)).collect();
         assert_eq!(samples.len(), count, "two samples have one name");
         let golden = Self { root: root.into(), samples };
         if std::env::var_os("UPDATE_GOLDEN").is_some() {
@@ -124,25 +132,28 @@ impl Golden {
     /// What this release writes is what its golden files hold, and there is one for each sample.
     pub(crate) fn check_written(&self) {
         let folder = self.root.join(PRESENT);
-        let wrong =
-            self.samples.iter().filter_map(|(file, sample)| match fs::read_to_string(folder.join(file)) {
+        let wrong = self.samples.iter().filter_map(|(file, sample)| {
+            match fs::read_to_string(folder.join(file)) {
                 Ok(content) if content == sample.content() => None,
                 Ok(content) => {
                     let (now, golden) = (sample.content(), content.trim_end());
                     Some(format!("{file} differs\n  golden {golden}\n  now    {}", now.trim_end()))
                 }
                 Err(error) => Some(format!("{file}: {error}")),
-            });
+            }
+        });
         let wrong: Vec<String> = wrong.collect();
         assert!(
             wrong.is_empty(),
-            "{}\nOther releases would not understand this one: undo the change. Only what was never released may change: \
-             then run this test with UPDATE_GOLDEN=1 and look at the difference.",
+            "{}\nOther releases would not understand this one: undo the change. Only what was \
+             never released may change: then run this test with UPDATE_GOLDEN=1 and look at the \
+             difference.",
             wrong.join("\n")
         );
     }
 
-    /// This release reads the golden files of every release as the samples they were made from. The number of files.
+    /// This release reads the golden files of every release as the samples they were made from. The
+    /// number of files.
     pub(crate) fn check_read(&self) -> usize {
         let mut read = 0;
         let mut wrong = Vec::new();

@@ -16,7 +16,12 @@ pub(crate) fn messages() -> Examples<LinkMessage> {
         .with("hello-resuming", hello(Some((Epoch(7), Revision(300)))))
         .with(
             "facts",
-            Facts { revision: Revision(9), bundle: bundle("iad.mesh"), gateways: gateways(), paused: true },
+            Facts {
+                revision: Revision(9),
+                bundle: bundle("iad.mesh"),
+                gateways: gateways(),
+                paused: true,
+            },
         )
         .with("exports-delta", exports(None))
         .with("exports-snapshot", exports(Some(SnapshotPart { index: 1, last: true })))
@@ -51,7 +56,14 @@ pub(crate) fn introduction() -> Introduction {
 }
 
 fn heartbeat() -> Heartbeat {
-    Heartbeat { seq: 7, unix_ms: 1_800_000_000_123, heard: 9, received: 8, heard_ago_ms: 480, hearing: 0 }
+    Heartbeat {
+        seq: 7,
+        unix_ms: 1_800_000_000_123,
+        heard: 9,
+        received: 8,
+        heard_ago_ms: 480,
+        hearing: 0,
+    }
 }
 
 pub(crate) fn pair_reports() -> PairReports {
@@ -69,8 +81,9 @@ pub(crate) fn pair_reports() -> PairReports {
 }
 
 fn routes() -> Routes {
-    let path =
-        |clusters: &[u32]| TransitPath { clusters: clusters.iter().map(|&id| cluster_id(id)).collect() };
+    let path = |clusters: &[u32]| TransitPath {
+        clusters: clusters.iter().map(|&id| cluster_id(id)).collect(),
+    };
     Routes { transit: true, paths: vec![path(&[1, 3]), path(&[1, 3, 2, 0x0a_0b0c])] }
 }
 

@@ -1,7 +1,8 @@
 //! Golden files: an example of everything that this crate writes, as each release wrote it.
 //!
-//! `v1/` holds the examples of the releases that speak version 1. The samples they are compared with are built here:
-//! `UPDATE_GOLDEN=1 cargo test -p causeway-wire --test golden` rewrites the files of the present version.
+//! `v1/` holds the examples of the releases that speak version 1. The samples they are compared
+//! with are built here: `UPDATE_GOLDEN=1 cargo test -p causeway-wire --test golden` rewrites the
+//! files of the present version.
 
 #![allow(
     clippy::unwrap_used,
@@ -65,9 +66,29 @@ fn every_kind_of_message_has_a_sample() {
         known_kinds::<M>().difference(&sampled).copied().collect()
     }
     let none: Vec<u16> = Vec::new();
-    assert_eq!(missing::<ToGateway>(&ctl::to_gateway()), none, "kinds of ToGateway without a sample");
-    assert_eq!(missing::<ToSidecar>(&ctl::to_sidecar()), none, "kinds of ToSidecar without a sample");
-    assert_eq!(missing::<DataMessage>(&data::messages()), none, "kinds of DataMessage without a sample");
-    assert_eq!(missing::<LinkMessage>(&link::messages()), none, "kinds of LinkMessage without a sample");
-    assert_eq!(missing::<PeerMessage>(&peer::messages()), none, "kinds of PeerMessage without a sample");
+    assert_eq!(
+        missing::<ToGateway>(&ctl::to_gateway()),
+        none,
+        "kinds of ToGateway without a sample"
+    );
+    assert_eq!(
+        missing::<ToSidecar>(&ctl::to_sidecar()),
+        none,
+        "kinds of ToSidecar without a sample"
+    );
+    assert_eq!(
+        missing::<DataMessage>(&data::messages()),
+        none,
+        "kinds of DataMessage without a sample"
+    );
+    assert_eq!(
+        missing::<LinkMessage>(&link::messages()),
+        none,
+        "kinds of LinkMessage without a sample"
+    );
+    assert_eq!(
+        missing::<PeerMessage>(&peer::messages()),
+        none,
+        "kinds of PeerMessage without a sample"
+    );
 }

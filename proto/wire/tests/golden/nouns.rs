@@ -40,7 +40,10 @@ pub(crate) fn bundle(trust_domain: &str) -> BundleView {
     BundleView {
         trust_domain: parsed(trust_domain),
         roots: vec![vec![0x30, 0x82, 1], vec![0x30; 300]],
-        revoked: vec![Revocation { subject: RevokedSubject::Key([7; 32]), issued_before: 1_800_000_000 }],
+        revoked: vec![Revocation {
+            subject: RevokedSubject::Key([7; 32]),
+            issued_before: 1_800_000_000,
+        }],
     }
 }
 

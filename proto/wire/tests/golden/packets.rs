@@ -1,4 +1,5 @@
-//! What is in packets: connection IDs, probes, and the keys that are derived for them; the numbers and names of the protocols.
+//! What is in packets: connection IDs, probes, and the keys that are derived for them; the numbers
+//! and names of the protocols.
 
 use crate::folder::Sample;
 use crate::nouns::cluster_id;
@@ -46,7 +47,12 @@ fn cids() -> Vec<Sample> {
             let cid = Cid::from_slice(bytes).ok_or("not 20 bytes")?;
             same(&keys.decode(&cid), &Some(workload))
         }),
-        cid("cid.service", Cid::service(cluster, handle, tail), |c| c.handle().map(|h| h.0), handle.0),
+        cid(
+            "cid.service",
+            Cid::service(cluster, handle, tail),
+            |c| c.handle().map(|h| h.0),
+            handle.0,
+        ),
         cid("cid.gateway", Cid::gateway(cluster, NodeId(3), tail), |c| c.node().map(|n| n.0), 3),
         cid("cid.endpoint", Cid::endpoint(cluster, Epoch(0x23), tag, tail), Cid::tag, tag),
     ]
@@ -88,8 +94,14 @@ fn probes() -> Vec<Sample> {
 
 fn answers() -> Vec<Sample> {
     let sample = |(file, scope, state)| {
-        let answer =
-            ProbeReply { scope, state, interval_ms: 500, responder: 2, seq: 0x1000, cookie: [0xc1; 16] };
+        let answer = ProbeReply {
+            scope,
+            state,
+            interval_ms: 500,
+            responder: 2,
+            seq: 0x1000,
+            cookie: [0xc1; 16],
+        };
         Sample::bytes(file, answer.encode(&KEY), move |bytes| {
             same(&ProbeReply::decode(datagram(bytes)?), &Some(answer))
         })
@@ -149,7 +161,8 @@ fn derived_keys() -> Vec<Sample> {
 fn tables() -> Vec<Sample> {
     let mut codes: Vec<CloseCode> = CloseCode::ALL.to_vec();
     codes.sort_by_key(|code| code.code());
-    let lines: String = codes.iter().map(|code| format!("{} {}\n", code.code(), code.reason())).collect();
+    let lines: String =
+        codes.iter().map(|code| format!("{} {}\n", code.code(), code.reason())).collect();
     let names: Vec<String> = [alpn::RAFT, alpn::LINK, alpn::CTL, alpn::DATA]
         .into_iter()
         .map(|name| String::from_utf8(name.to_vec()).unwrap())

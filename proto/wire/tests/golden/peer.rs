@@ -1,4 +1,5 @@
-//! `causeway-raft/1`. What calls and presence carry is the registry's, which has golden files of its own.
+//! `causeway-raft/1`. What calls and presence carry is the registry's, which has golden files of
+//! its own.
 
 use crate::messages::Examples;
 use crate::nouns::*;

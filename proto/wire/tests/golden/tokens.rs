@@ -33,12 +33,16 @@ fn instances() -> [Sample; 2] {
     let signed = SignedEvidence { text: "{\"region\":\"a\"}".into(), signature: vec![0xff; 4] };
     let challenge = instance_challenge(&EXPORTER, b"csr");
     [
-        Sample::text("evidence.signed", Evidence::from(&signed).0, move |text| match text.parse() {
-            Ok(read) if signed == read => Ok(()),
-            read => Err(format!("reads as {read:?}")),
+        Sample::text("evidence.signed", Evidence::from(&signed).0, move |text| {
+            match text.parse() {
+                Ok(read) if signed == read => Ok(()),
+                read => Err(format!("reads as {read:?}")),
+            }
         }),
         Sample::bytes("proof.instance-challenge", challenge.clone(), move |bytes| {
-            (bytes == challenge).then_some(()).ok_or_else(|| "another text is signed now".to_owned())
+            (bytes == challenge)
+                .then_some(())
+                .ok_or_else(|| "another text is signed now".to_owned())
         }),
     ]
 }
@@ -71,7 +75,9 @@ fn proofs() -> [Sample; 3] {
     let verifier = core().verifier();
     let pair = |name: &str, side| {
         let made = pair_proof(side, &verifier, &EXPORTER, &introduction()).unwrap();
-        proof(name, made, move |proof| verify_pair_proof(side, &verifier, &EXPORTER, &introduction(), proof))
+        proof(name, made, move |proof| {
+            verify_pair_proof(side, &verifier, &EXPORTER, &introduction(), proof)
+        })
     };
     [
         proof("proof.join", join_proof(&verifier, &EXPORTER, b"csr"), move |proof| {

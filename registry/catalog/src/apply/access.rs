@@ -6,7 +6,10 @@ use causeway_model::{AccessTarget, PolicyName};
 use std::collections::BTreeSet;
 
 impl Catalog {
-    pub(crate) fn set_access_policy(&mut self, c: &SetAccessPolicy) -> Result<CommandEffect, Refusal> {
+    pub(crate) fn set_access_policy(
+        &mut self,
+        c: &SetAccessPolicy,
+    ) -> Result<CommandEffect, Refusal> {
         self.require_facts()?;
         let existing = self.access.get(&c.name);
         if existing == Some(&c.policy) {
@@ -27,7 +30,10 @@ impl Catalog {
         Ok(done([CatalogEvent::AccessChanged(c.name.clone())]))
     }
 
-    pub(crate) fn remove_access_policy(&mut self, c: &RemoveAccessPolicy) -> Result<CommandEffect, Refusal> {
+    pub(crate) fn remove_access_policy(
+        &mut self,
+        c: &RemoveAccessPolicy,
+    ) -> Result<CommandEffect, Refusal> {
         self.require_facts()?;
         if !self.access.contains_key(&c.name) {
             return Err(Refusal::AccessPolicyUnknown { name: c.name.clone() });
@@ -38,8 +44,8 @@ impl Catalog {
         Ok(done([CatalogEvent::AccessChanged(c.name.clone())]))
     }
 
-    /// Refuses a further policy for `target` where a service would have more than sidecars take. The policy left `before`, if it was
-    /// for something else.
+    /// Refuses another policy for `target` if a service would then have more than sidecars accept.
+    /// `before` is the policy's previous target, if any.
     fn check_policy_limit(
         &self,
         target: &AccessTarget,
@@ -53,7 +59,11 @@ impl Catalog {
         let own = match target {
             AccessTarget::Service(_) => count(target),
             AccessTarget::Namespace(namespace) => {
-                let inside = |other: &&AccessTarget| matches!(other, AccessTarget::Service(service) if service.namespace() == namespace);
+                let inside = |other: &&AccessTarget| {
+                    matches!(
+                        other, AccessTarget::Service(service) if service.namespace() == namespace
+                    )
+                };
                 self.by_target.keys().filter(inside).map(count).max().unwrap_or(0)
             }
         };
@@ -61,7 +71,9 @@ impl Catalog {
     }
 
     fn unindex_policy(&mut self, name: &PolicyName) {
-        let Some(target) = self.access.get(name).map(|policy| policy.service().clone()) else { return };
+        let Some(target) = self.access.get(name).map(|policy| policy.service().clone()) else {
+            return;
+        };
         if let Some(names) = self.by_target.get_mut(&target) {
             names.remove(name);
             if names.is_empty() {

@@ -1,10 +1,10 @@
-//! Attestors, and the workloads that they vouch for.
+//! Attestors and admission of attested workloads.
 
 use crate::catalog::{CommandContext, CommandEffect, done};
 use crate::persistent_map::PersistentMap;
 use crate::{
-    AdmitWorkload, Catalog, CatalogEvent, CatalogLimit, Refusal, RemoveAttestor, ServiceDeclaration,
-    SetAttestor,
+    AdmitWorkload, Catalog, CatalogEvent, CatalogLimit, Refusal, RemoveAttestor,
+    ServiceDeclaration, SetAttestor,
 };
 use causeway_model::{PortSet, RevokedSubject, SpiffeRole};
 
@@ -36,11 +36,12 @@ impl Catalog {
         c: &AdmitWorkload,
     ) -> Result<CommandEffect, Refusal> {
         self.check_admission(c)?;
-        let events = declarations(c).filter_map(|service| self.grant(context, &c.identity, &service));
+        let events =
+            declarations(c).filter_map(|service| self.grant(context, &c.identity, &service));
         Ok(done(events.collect::<Vec<_>>()))
     }
 
-    /// Whether `admit` would be carried out; says why not.
+    /// Checks whether `admit` would succeed, without applying it.
     pub fn check_admission(&self, admit: &AdmitWorkload) -> Result<(), Refusal> {
         self.require_facts()?;
         let unknown = || Refusal::AttestorUnknown { name: admit.attestor.clone() };
@@ -57,7 +58,11 @@ impl Catalog {
         if let Some(service) =
             admit.services.iter().find(|service| !attestor.may_serve(&namespace, &account, service))
         {
-            return Err(Refusal::ServiceNotAdmitted { identity, attestor: name, service: service.clone() });
+            return Err(Refusal::ServiceNotAdmitted {
+                identity,
+                attestor: name,
+                service: service.clone(),
+            });
         }
         let existing = self.by_identity.get(&identity);
         let new = admit
@@ -66,19 +71,25 @@ impl Catalog {
             .filter(|name| existing.is_none_or(|existing| !existing.contains_key(*name)))
             .count();
         if new > 0 {
-            // nobody who is vouched for fills the registry with names
+            // keeps an attested workload from filling the registry with service names
             CatalogLimit::IdentityServices.check(existing.map_or(0, PersistentMap::len) + new)?;
         }
         match self.revoked.get(&RevokedSubject::Identity(identity.clone())) {
             Some(revoked) if admit.issued_at <= revoked.revocation.issued_before => {
-                Err(Refusal::EvidenceRevoked { identity, issued_before: revoked.revocation.issued_before })
+                Err(Refusal::EvidenceRevoked {
+                    identity,
+                    issued_before: revoked.revocation.issued_before,
+                })
             }
             _ => Ok(()),
         }
     }
 }
 
-/// What the workload is to serve. Its ports are declared when it registers.
+/// The services to grant to the workload. Ports are declared later, when it registers.
 fn declarations(admit: &AdmitWorkload) -> impl Iterator<Item = ServiceDeclaration> {
-    admit.services.iter().map(|name| ServiceDeclaration { name: name.clone(), ports: PortSet::default() })
+    admit
+        .services
+        .iter()
+        .map(|name| ServiceDeclaration { name: name.clone(), ports: PortSet::default() })
 }

@@ -1,16 +1,16 @@
-//! The cluster's facts and its gateways.
+//! Cluster initialization and gateway membership.
 
 use crate::catalog::{CommandContext, CommandEffect, done};
 use crate::limits::{MAX_REMOVED, check_gateway, check_locality, check_roots, check_sealed};
 use crate::{
-    CaState, Catalog, CatalogEvent, CatalogLimit, ClusterState, DrainGateway, InitCluster, NameGateway,
-    Refusal, RemoveGateway,
+    CaState, Catalog, CatalogEvent, CatalogLimit, ClusterState, DrainGateway, InitCluster,
+    NameGateway, Refusal, RemoveGateway,
 };
 use causeway_model::{ClusterFacts, GatewayFacts, GatewayRole, NodeId, RevokedSubject, SpiffeId};
 use std::collections::BTreeSet;
 
 impl Catalog {
-    /// The cluster's facts, or the refusal that there are none.
+    /// The cluster's facts, or a refusal if it is not initialized.
     pub(crate) fn require_facts(&self) -> Result<&ClusterFacts, Refusal> {
         self.cluster.as_ref().map(|cluster| &cluster.facts).ok_or(Refusal::NotInitialised)
     }
@@ -54,7 +54,11 @@ impl Catalog {
         });
         self.gateways.insert(c.gateway.node, c.gateway.clone());
         self.mark_own_trust_changed(context.revision);
-        Ok(done([CatalogEvent::ClusterChanged, CatalogEvent::GatewaysChanged, CatalogEvent::KeysChanged]))
+        Ok(done([
+            CatalogEvent::ClusterChanged,
+            CatalogEvent::GatewaysChanged,
+            CatalogEvent::KeysChanged,
+        ]))
     }
 
     pub(crate) fn add_gateway(&mut self, facts: &GatewayFacts) -> Result<CommandEffect, Refusal> {
@@ -70,7 +74,10 @@ impl Catalog {
         Ok(done([CatalogEvent::GatewaysChanged]))
     }
 
-    pub(crate) fn update_gateway(&mut self, facts: &GatewayFacts) -> Result<CommandEffect, Refusal> {
+    pub(crate) fn update_gateway(
+        &mut self,
+        facts: &GatewayFacts,
+    ) -> Result<CommandEffect, Refusal> {
         self.require_facts()?;
         check_gateway(facts)?;
         let node = facts.node;
@@ -96,7 +103,11 @@ impl Catalog {
     }
 
     fn check_not_removed(&self, node: NodeId) -> Result<(), Refusal> {
-        if self.removed.contains_key(&node) { Err(Refusal::GatewayRemoved { node }) } else { Ok(()) }
+        if self.removed.contains_key(&node) {
+            Err(Refusal::GatewayRemoved { node })
+        } else {
+            Ok(())
+        }
     }
 
     pub(crate) fn drain_gateway(&mut self, c: &DrainGateway) -> Result<CommandEffect, Refusal> {
@@ -105,16 +116,17 @@ impl Catalog {
         if !self.gateways.contains_key(&node) {
             return Err(Refusal::GatewayUnknown { node });
         }
-        // of two gateways that are drained at once the second sees here that the first is on its way out
+        // if two gateways are drained concurrently, the second command sees the first as draining
         let stays = |other: &NodeId| *other != node && self.is_in_use(*other);
         if c.draining && !self.draining.contains(&node) && !c.ready.iter().any(stays) {
             return Err(Refusal::GatewayLastInUse { node });
         }
-        let changed = if c.draining { self.draining.insert(node) } else { self.draining.remove(&node) };
+        let changed =
+            if c.draining { self.draining.insert(node) } else { self.draining.remove(&node) };
         Ok(done(changed.then_some(CatalogEvent::GatewaysChanged).into_iter().collect::<Vec<_>>()))
     }
 
-    /// Whether sidecars may turn to that gateway: a forwarder takes none.
+    /// Whether sidecars can use the gateway. Forwarders never count.
     fn is_in_use(&self, node: NodeId) -> bool {
         let serves = |gateway: &GatewayFacts| gateway.role == GatewayRole::Gateway;
         self.gateways.get(&node).is_some_and(serves) && !self.draining.contains(&node)
@@ -129,10 +141,14 @@ impl Catalog {
         self.check_not_removed(node)?;
         let existing = self.gateways.get(&node).ok_or(Refusal::GatewayUnknown { node })?;
         let registry = |gateway: &GatewayFacts| gateway.role == GatewayRole::Gateway;
-        if registry(existing) && self.gateways.values().filter(|gateway| registry(gateway)).count() == 1 {
+        if registry(existing)
+            && self.gateways.values().filter(|gateway| registry(gateway)).count() == 1
+        {
             return Err(Refusal::GatewayLast { node });
         }
-        if registry(existing) && !self.gateways.keys().any(|other| *other != node && self.is_in_use(*other)) {
+        if registry(existing)
+            && !self.gateways.keys().any(|other| *other != node && self.is_in_use(*other))
+        {
             return Err(Refusal::GatewayLastInUse { node });
         }
         let identity = SpiffeId::node(&trust_domain, existing.role, node);

@@ -1,24 +1,24 @@
-//! Changes that hold only if the resource still is what it was.
+//! Conditional (compare-and-set) changes.
 
 use crate::catalog::{CommandContext, CommandEffect};
 use crate::{
-    Catalog, ChangeAll, ChangeIf, CommandOutcome, LinkPrecondition, MAX_CHANGES, MergeRule, Precondition,
-    Refusal, ResourceChange,
+    Catalog, ChangeAll, ChangeIf, CommandOutcome, LinkPrecondition, MAX_CHANGES, MergeRule,
+    Precondition, Refusal, ResourceChange,
 };
 use causeway_model::{ClusterName, Label, PolicyName, RouteName, ServiceName};
 
 impl Catalog {
-    /// What the ports of `service` are, for a [`ChangeIf`].
+    /// The current ports of `service`, for a [`ChangeIf`].
     pub fn service_precondition(&self, service: &ServiceName) -> Precondition {
         Precondition::Service(self.services.get(service).map(|service| service.ports.clone()))
     }
 
-    /// To whom `service` is exported, for a [`ChangeIf`].
+    /// The current export targets of `service`, for a [`ChangeIf`].
     pub fn export_precondition(&self, service: &ServiceName) -> Precondition {
         Precondition::Export(self.exports.get(service).map(|export| export.to.clone()))
     }
 
-    /// How the link to `cluster` is used, for a [`ChangeIf`].
+    /// The current settings of the link to `cluster`, for a [`ChangeIf`].
     pub fn link_precondition(&self, cluster: &ClusterName) -> Precondition {
         let intent = self.links.get(cluster).map(|link| LinkPrecondition {
             merge_namespaces: match &link.merge_namespaces {
@@ -32,17 +32,17 @@ impl Catalog {
         Precondition::Link(intent)
     }
 
-    /// What the access policy `name` says, for a [`ChangeIf`].
+    /// The current access policy `name`, for a [`ChangeIf`].
     pub fn access_policy_precondition(&self, name: &PolicyName) -> Precondition {
         Precondition::AccessPolicy(self.access.get(name).cloned())
     }
 
-    /// What the route `name` says, for a [`ChangeIf`].
+    /// The current route `name`, for a [`ChangeIf`].
     pub fn route_precondition(&self, name: &RouteName) -> Precondition {
         Precondition::Route(self.routes.get(name).map(|known| known.route.clone()))
     }
 
-    /// What the attestor `name` says, for a [`ChangeIf`].
+    /// The current attestor `name`, for a [`ChangeIf`].
     pub fn attestor_precondition(&self, name: &Label) -> Precondition {
         Precondition::Attestor(self.attestors.get(name).cloned())
     }

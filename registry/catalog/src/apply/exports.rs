@@ -2,7 +2,8 @@
 
 use crate::catalog::{CommandContext, CommandEffect, done};
 use crate::{
-    Catalog, CatalogEvent, CatalogLimit, CommandOutcome, Export, ExportRecord, ExportTo, Refusal, Unexport,
+    Catalog, CatalogEvent, CatalogLimit, CommandOutcome, Export, ExportRecord, ExportTo, Refusal,
+    Unexport,
 };
 use causeway_model::{ClusterName, ServiceName};
 use std::collections::BTreeSet;
@@ -38,17 +39,21 @@ impl Catalog {
                 (c.handle, true)
             }
         };
-        let events = if changed { vec![CatalogEvent::ExportChanged(c.service.clone())] } else { Vec::new() };
+        let events =
+            if changed { vec![CatalogEvent::ExportChanged(c.service.clone())] } else { Vec::new() };
         Ok((CommandOutcome::Exported { handle, unlinked }, events))
     }
 
-    /// Refuses an export to nobody, to too many, or to this cluster.
+    /// Refuses an export to no cluster, to too many or to this one.
     fn check_targets(&self, c: &Export) -> Result<(), Refusal> {
         let own = self.require_facts()?;
         let ExportTo::Clusters(named) = &c.to else { return Ok(()) };
         check_named(named)?;
         if named.contains(&own.name) {
-            return Err(Refusal::ExportToSelf { service: c.service.clone(), cluster: own.name.clone() });
+            return Err(Refusal::ExportToSelf {
+                service: c.service.clone(),
+                cluster: own.name.clone(),
+            });
         }
         Ok(())
     }
@@ -59,7 +64,8 @@ impl Catalog {
         }
         let (service, handle) = (c.service.clone(), c.handle);
         self.by_handle.insert(handle, service.clone());
-        let exported = ExportRecord { service, handle, to: c.to.clone(), changed: context.revision };
+        let exported =
+            ExportRecord { service, handle, to: c.to.clone(), changed: context.revision };
         self.exports.insert(c.service.clone(), exported);
         Ok(())
     }
@@ -86,7 +92,7 @@ impl Catalog {
         }
     }
 
-    /// Ends the export of `service`, and with it the handle.
+    /// Removes the export of `service` and its handle.
     fn withdraw(&mut self, service: &ServiceName) -> CommandEffect {
         if let Some(gone) = self.exports.remove(service) {
             self.by_handle.remove(&gone.handle);
@@ -95,7 +101,7 @@ impl Catalog {
     }
 }
 
-/// To whom a service is exported after `new` is asked of one that is exported to `known`.
+/// The export's targets after applying `new` to the `existing` ones.
 fn merge(existing: &ExportTo, new: &ExportTo) -> Result<ExportTo, Refusal> {
     let (ExportTo::Clusters(existing), ExportTo::Clusters(new)) = (existing, new) else {
         return Ok(new.clone());

@@ -1,4 +1,4 @@
-//! Epochs of keys.
+//! Key rotation.
 
 use crate::catalog::{CommandEffect, done};
 use crate::{Catalog, CatalogEvent, CatalogLimit, ClusterState, DropKeys, Refusal, RotateKeys};
@@ -12,7 +12,7 @@ impl Catalog {
             return Err(Refusal::invalid(
                 "rotation",
                 "no key",
-                "give a key for connection IDs, for probes, or both",
+                "specify a connection ID key, a probe key or both",
             ));
         }
         c.cid.map_or(Ok(()), |(epoch, _)| check_new_epoch(&cluster.cid_keys, epoch))?;
@@ -25,7 +25,7 @@ impl Catalog {
     pub(crate) fn drop_keys(&mut self, c: &DropKeys) -> Result<CommandEffect, Refusal> {
         let cluster: &mut ClusterState = self.cluster.as_mut().ok_or(Refusal::NotInitialised)?;
         if c.cid.is_empty() && c.probe.is_empty() {
-            return Err(Refusal::invalid("epochs", "none", "name the epochs to drop"));
+            return Err(Refusal::invalid("epochs", "none", "specify the epochs to drop"));
         }
         check_droppable(&cluster.cid_keys, &c.cid)?;
         check_droppable(&cluster.probe_keys, &c.probe)?;
@@ -35,8 +35,8 @@ impl Catalog {
     }
 }
 
-/// Refuses an epoch that is not newer than all others, that connection IDs could not tell from another, or for which
-/// there is no room. The oldest is never pushed out: sidecars may still use it.
+/// Refuses an epoch that is not the newest, collides with a live one in connection IDs, or exceeds
+/// the limit. The oldest epoch is never evicted, because sidecars may still use it.
 fn check_new_epoch<K>(keys: &BTreeMap<Epoch, K>, asked: Epoch) -> Result<(), Refusal> {
     if let Some((&newest, _)) = keys.last_key_value().filter(|(newest, _)| **newest >= asked) {
         return Err(Refusal::EpochNotNewer { newest, asked });
@@ -47,7 +47,7 @@ fn check_new_epoch<K>(keys: &BTreeMap<Epoch, K>, asked: Epoch) -> Result<(), Ref
     CatalogLimit::Epochs.check(keys.len() + 1)
 }
 
-/// Refuses epochs of which there is no key, and the newest.
+/// Refuses to drop an unknown epoch or the newest one.
 fn check_droppable<K>(keys: &BTreeMap<Epoch, K>, epochs: &BTreeSet<Epoch>) -> Result<(), Refusal> {
     if let Some(&epoch) = epochs.iter().find(|epoch| !keys.contains_key(epoch)) {
         return Err(Refusal::EpochUnknown { epoch });

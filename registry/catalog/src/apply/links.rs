@@ -4,8 +4,9 @@ use super::tokens::check_expiry;
 use crate::catalog::{CommandContext, CommandEffect, done};
 use crate::limits::{check_gateways, check_locality, check_revoked, check_roots, check_trust_size};
 use crate::{
-    Catalog, CatalogEvent, CatalogLimit, CommandOutcome, CreateInvite, EstablishLink, InviteId, InviteRecord,
-    InviteState, LinkRecord, MergeRule, PauseLink, Refusal, SetLinkPolicy, StalePolicy, UpdateLinkPeer,
+    Catalog, CatalogEvent, CatalogLimit, CommandOutcome, CreateInvite, EstablishLink, InviteId,
+    InviteRecord, InviteState, LinkRecord, MergeRule, PauseLink, Refusal, SetLinkPolicy,
+    StalePolicy, UpdateLinkPeer,
 };
 use causeway_model::{ClusterFacts, ClusterName, GatewayFacts, NodeId, Revision};
 use std::collections::BTreeMap;
@@ -20,7 +21,7 @@ impl Catalog {
         if self.invites.contains_key(&c.id) {
             return Err(Refusal::InviteExists { id: c.id });
         }
-        check_expiry("expiry of a link invite", c.expires_at, context.at)?;
+        check_expiry("link invite expiry", c.expires_at, context.at)?;
         if c.for_cluster.as_ref() == Some(&own.name) {
             return Err(Refusal::invalid(
                 "invited cluster",
@@ -90,11 +91,13 @@ impl Catalog {
         Ok((CommandOutcome::Link { replaced }, events))
     }
 
-    /// Refuses a peer whose trust domain, id or name is that of this cluster or of another linked one.
+    /// Refuses a peer that shares its trust domain, ID or name with this cluster or another linked
+    /// one.
     fn check_peer_conflict(&self, peer: &ClusterFacts) -> Result<(), Refusal> {
         let own = self.require_facts()?;
-        let same =
-            |o: &ClusterFacts| o.name == peer.name && o.id == peer.id && o.trust_domain == peer.trust_domain;
+        let same = |o: &ClusterFacts| {
+            o.name == peer.name && o.id == peer.id && o.trust_domain == peer.trust_domain
+        };
         let linked = self.links.values().map(|link| &link.peer).filter(|other| !same(other));
         let others: Vec<&ClusterFacts> = std::iter::once(own).chain(linked).collect();
         let name = || peer.name.clone();
@@ -107,7 +110,11 @@ impl Catalog {
             });
         }
         if let Some(other) = others.iter().find(|other| other.id == peer.id) {
-            return Err(Refusal::LinkIdClash { peer: name(), id: peer.id, holder: other.name.clone() });
+            return Err(Refusal::LinkIdClash {
+                peer: name(),
+                id: peer.id,
+                holder: other.name.clone(),
+            });
         }
         if others.iter().any(|other| other.name == peer.name) {
             return Err(Refusal::LinkNameClash { peer: name() });

@@ -5,12 +5,12 @@ use crate::{Catalog, CatalogEvent, CatalogLimit, Refusal, RemoveRoute, RouteReco
 use causeway_model::{Label, Route, RouteName, ServiceName};
 use std::collections::BTreeSet;
 
-/// The services that `route` is for, each once.
+/// The distinct parent services of `route`.
 fn parents(route: &Route) -> BTreeSet<&ServiceName> {
     route.parent_refs.iter().map(|parent| &parent.name).collect()
 }
 
-/// For whose requests to `service` a route is: of all callers, or of those of some namespaces.
+/// The client namespaces to which `route` applies for `service`. `None` means all clients.
 fn audiences<'a>(route: &'a Route, service: &ServiceName) -> BTreeSet<Option<&'a Label>> {
     let mut audiences = BTreeSet::new();
     for parent in route.parent_refs.iter().filter(|parent| parent.name == *service) {
@@ -36,7 +36,8 @@ impl Catalog {
         for parent in parents(&c.route) {
             for audience in audiences(&c.route, parent) {
                 let others = self.routes_of(parent).filter(|(name, _)| **name != c.name);
-                let others = others.filter(|(_, other)| audiences(&other.route, parent).contains(&audience));
+                let others =
+                    others.filter(|(_, other)| audiences(&other.route, parent).contains(&audience));
                 CatalogLimit::ServiceRoutes.check(others.count() + 1)?;
             }
         }
@@ -59,7 +60,9 @@ impl Catalog {
     }
 
     fn unindex_route(&mut self, name: &RouteName) {
-        let Some(route) = self.routes.get(name).map(|existing| existing.route.clone()) else { return };
+        let Some(route) = self.routes.get(name).map(|existing| existing.route.clone()) else {
+            return;
+        };
         for parent in parents(&route) {
             if let Some(names) = self.by_parent.get_mut(parent) {
                 names.remove(name);

@@ -10,7 +10,8 @@ use causeway_model::{PortSet, ServiceName, SpiffeId};
 use std::collections::BTreeSet;
 
 impl Catalog {
-    /// Refuses a declaration whose ports differ from the service's, or for whose identity there is no room.
+    /// Refuses a declaration whose ports differ from the service's or that exceeds the identity
+    /// limit.
     pub(crate) fn check_declaration(
         &self,
         identity: &SpiffeId,
@@ -24,7 +25,8 @@ impl Catalog {
         CatalogLimit::Identities.check(service.identities.len() + new)
     }
 
-    /// Lets `identity` serve a service, which comes into being if it does not exist. The declaration was checked.
+    /// Allows `identity` to serve a service, creating the service if needed. The caller has checked
+    /// the declaration.
     pub(crate) fn grant(
         &mut self,
         context: CommandContext<'_>,
@@ -47,7 +49,8 @@ impl Catalog {
                 }
             },
         );
-        self.by_identity.update(identity, PersistentMap::default, |served| served.insert(name.clone(), ()));
+        self.by_identity
+            .update(identity, PersistentMap::default, |served| served.insert(name.clone(), ()));
         changed.then(|| CatalogEvent::ServiceChanged(name.clone()))
     }
 
@@ -60,7 +63,11 @@ impl Catalog {
         let unknown = || Refusal::ServiceUnknown { service: c.service.clone() };
         let service = self.services.get_mut(&c.service).ok_or_else(unknown)?;
         if c.ports.is_empty() {
-            return Err(Refusal::invalid("ports", "none", "declare at least one port, for example 80/http"));
+            return Err(Refusal::invalid(
+                "ports",
+                "none",
+                "declare at least one port, for example 80/http",
+            ));
         }
         check_ports(service, &c.ports)?;
         if service.ports == c.ports {
@@ -114,7 +121,7 @@ impl Catalog {
     }
 }
 
-/// A service without ports that nobody may serve.
+/// A service with no ports and no identities.
 fn new_service(context: CommandContext<'_>, name: &ServiceName) -> ServiceRecord {
     ServiceRecord {
         name: name.clone(),
@@ -124,7 +131,7 @@ fn new_service(context: CommandContext<'_>, name: &ServiceName) -> ServiceRecord
     }
 }
 
-/// Refuses ports that differ from those that the service has.
+/// Refuses ports that differ from the service's.
 fn check_ports(service: &ServiceRecord, asked: &PortSet) -> Result<(), Refusal> {
     if service.ports.is_empty() || service.ports == *asked {
         return Ok(());

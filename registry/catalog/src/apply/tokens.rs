@@ -3,8 +3,8 @@
 use crate::catalog::{CommandContext, CommandEffect, done};
 use crate::limits::MAX_LAST_USES;
 use crate::{
-    Catalog, CatalogEvent, CatalogLimit, CommandOutcome, CreateToken, Refusal, ServiceDeclaration, TokenId,
-    TokenKind, TokenRecord, UseToken,
+    Catalog, CatalogEvent, CatalogLimit, CommandOutcome, CreateToken, Refusal, ServiceDeclaration,
+    TokenId, TokenKind, TokenRecord, UseToken,
 };
 use causeway_model::{SpiffeId, SpiffeRole};
 use std::collections::BTreeSet;
@@ -20,9 +20,9 @@ impl Catalog {
             return Err(Refusal::TokenExists { id: c.id });
         }
         if c.uses == 0 {
-            return Err(Refusal::invalid("uses of a token", "0", "a token is used at least once"));
+            return Err(Refusal::invalid("number of token uses", "0", "allow at least one use"));
         }
-        check_expiry("expiry of a token", c.expires_at, context.at)?;
+        check_expiry("token expiry", c.expires_at, context.at)?;
         if let TokenKind::Workload { identity, services } = &c.kind {
             self.check_grant(identity, services)?;
         }
@@ -35,13 +35,14 @@ impl Catalog {
             }
         }
         self.schedule_purge(c.expires_at);
-        // another token may have had its number, and was purged
+        // a purged token may have had the same ID
         self.last_uses.retain(|(id, _)| *id != c.id);
         self.tokens.insert(c.id, new_token(context, c));
         Ok((CommandOutcome::Done, events))
     }
 
-    /// Refuses an identity that is not ours to give to a workload, or services that cannot be declared for it.
+    /// Refuses an identity that is not a workload of this trust domain, or services that cannot be
+    /// granted to it.
     pub(crate) fn check_grant(
         &self,
         identity: &SpiffeId,
@@ -59,7 +60,11 @@ impl Catalog {
         for declaration in services {
             if !names.insert(&declaration.name) {
                 let name = declaration.name.to_string();
-                return Err(Refusal::invalid("services of a workload", &name, "declare each service once"));
+                return Err(Refusal::invalid(
+                    "workload service list",
+                    &name,
+                    "declare each service once",
+                ));
             }
             self.check_declaration(identity, declaration)?;
         }
@@ -67,7 +72,7 @@ impl Catalog {
         CatalogLimit::Services.check(self.services.len() + new)
     }
 
-    /// Refuses another token when there are too many, after giving up those that cannot be used any more.
+    /// At the token limit, removes unusable tokens; refuses if there is still no room.
     fn ensure_token_capacity(&mut self, at: u64) -> Result<(), Refusal> {
         if self.tokens.len() >= CatalogLimit::Tokens.limit() {
             self.tokens.retain(|_, token| token.check(at).is_ok());
@@ -84,7 +89,7 @@ impl Catalog {
         let used = self.used_by(c.id, c.user);
         let token = self.tokens.get_mut(&c.id).ok_or(Refusal::TokenUnknown { id: c.id })?;
         if used {
-            // the answer was lost, and the same user asks again
+            // the same user is retrying after a lost response
             token.check_retry(c.user, context.at)?;
             return Ok((CommandOutcome::Token { kind: token.kind.clone() }, Vec::new()));
         }
@@ -108,13 +113,17 @@ impl Catalog {
     }
 }
 
-/// Refuses a token or invite that would be dead on arrival.
+/// Refuses an expiry time that has already passed.
 pub(crate) fn check_expiry(what: &str, expires_at: u64, at: u64) -> Result<(), Refusal> {
     if expires_at > at {
         return Ok(());
     }
     let value = format!("unix time {expires_at}");
-    Err(Refusal::invalid(what, &value, &format!("name a time after now, which is unix time {at}")))
+    Err(Refusal::invalid(
+        what,
+        &value,
+        &format!("specify a time in the future; the current unix time is {at}"),
+    ))
 }
 
 fn new_token(context: CommandContext<'_>, c: &CreateToken) -> TokenRecord {

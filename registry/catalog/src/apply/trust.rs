@@ -1,8 +1,10 @@
-//! The rotation of the certificate authority, and revocations.
+//! CA rotation and revocations.
 
 use super::tokens::check_expiry;
 use crate::catalog::{CommandContext, CommandEffect, done};
-use crate::limits::{GATEWAY_REVOCATIONS, check_chain, check_own_trust_size, check_roots, check_sealed};
+use crate::limits::{
+    GATEWAY_REVOCATIONS, check_chain, check_own_trust_size, check_roots, check_sealed,
+};
 use crate::{
     ActivateRoot, Catalog, CatalogEvent, CatalogLimit, ConfirmRoots, DropRoot, Refusal, Reinstate,
     RevocationRecord, Revoke, StageRoot, StagedCa, TokenKind, TokenRecord,
@@ -25,7 +27,7 @@ impl Catalog {
         if let Some(staged) = &ca.staged {
             return Err(Refusal::RotationUnderWay { since: staged.at });
         }
-        // the root that signs may be announced again with another signer below it
+        // the active root may be staged again with a different intermediate
         if !roots.contains(&c.root_der) {
             roots.push(c.root_der.clone());
         }
@@ -72,11 +74,16 @@ impl Catalog {
         c: &DropRoot,
     ) -> Result<CommandEffect, Refusal> {
         let ca = &mut self.cluster.as_mut().ok_or(Refusal::NotInitialised)?.ca;
-        let index = ca.roots.iter().position(|root| *root == c.root_der).ok_or(Refusal::RootUnknown)?;
+        let index =
+            ca.roots.iter().position(|root| *root == c.root_der).ok_or(Refusal::RootUnknown)?;
         let staged = ca.staged.take_if(|staged| staged.root_der == c.root_der).is_some();
         if index == ca.active_root {
-            // a new signer below the same root was announced: that is what ends
-            return if staged { Ok(done([CatalogEvent::ClusterChanged])) } else { Err(Refusal::RootActive) };
+            // only a new intermediate under the same root was staged, so cancel just that
+            return if staged {
+                Ok(done([CatalogEvent::ClusterChanged]))
+            } else {
+                Err(Refusal::RootActive)
+            };
         }
         ca.roots.remove(index);
         ca.active_root -= usize::from(index < ca.active_root);
@@ -94,7 +101,7 @@ impl Catalog {
             return Err(Refusal::invalid(
                 "confirmed revision",
                 &c.revision.to_string(),
-                "the linked cluster cannot have seen more than there is",
+                "the linked cluster cannot confirm a revision newer than the current one",
             ));
         }
         if c.revision <= link.confirmed {
@@ -119,7 +126,7 @@ impl Catalog {
         }
         if c.subjects.is_empty() {
             return Err(Refusal::invalid(
-                "subjects of a revocation",
+                "revocation subjects",
                 "none",
                 "name at least one identity or key",
             ));
@@ -128,7 +135,7 @@ impl Catalog {
         Ok(done(self.add_revocations(context, &c.subjects, c.ends_at)))
     }
 
-    /// Refuses a revocation that is over already, or for which there is no room.
+    /// Refuses a revocation that has already expired or exceeds a limit.
     pub(crate) fn check_revocable(
         &self,
         context: CommandContext<'_>,
@@ -136,10 +143,11 @@ impl Catalog {
         ends_at: u64,
     ) -> Result<(), Refusal> {
         let cluster = self.cluster.as_ref().ok_or(Refusal::NotInitialised)?;
-        check_expiry("end of a revocation", ends_at, context.at)?;
+        check_expiry("revocation expiry", ends_at, context.at)?;
         let new = subjects.iter().filter(|subject| !self.revoked.contains_key(*subject));
-        let new: Vec<Revocation> =
-            new.map(|subject| Revocation { subject: subject.clone(), issued_before: context.at }).collect();
+        let new: Vec<Revocation> = new
+            .map(|subject| Revocation { subject: subject.clone(), issued_before: context.at })
+            .collect();
         if new.is_empty() {
             return Ok(());
         }
@@ -147,10 +155,15 @@ impl Catalog {
         let kept = if reserved { 0 } else { GATEWAY_REVOCATIONS };
         CatalogLimit::Revocations.check(self.revoked.len() + new.len() + kept)?;
         let known = self.revoked.values().map(|revoked| &revoked.revocation);
-        check_own_trust_size(&cluster.facts.trust_domain, &cluster.ca.roots, known.chain(&new), reserved)
+        check_own_trust_size(
+            &cluster.facts.trust_domain,
+            &cluster.ca.roots,
+            known.chain(&new),
+            reserved,
+        )
     }
 
-    /// Refuses all certificates of `subjects` that were issued until now. It was checked.
+    /// Revokes all certificates issued to `subjects` so far. The caller has run the checks.
     pub(crate) fn add_revocations(
         &mut self,
         context: CommandContext<'_>,
@@ -171,11 +184,17 @@ impl Catalog {
         events
     }
 
-    /// Revokes the tokens that would give the identity new certificates. True when there were any.
+    /// Revokes the tokens that could issue new certificates for the identity. Returns whether there
+    /// were any.
     fn revoke_tokens_of(&mut self, subject: &RevokedSubject) -> bool {
         let RevokedSubject::Identity(revoked) = subject else { return false };
-        let gives = |token: &TokenRecord| matches!(&token.kind, TokenKind::Workload { identity, .. } if identity == revoked);
-        self.tokens.update_where(|token| gives(token) && !token.revoked, |token| token.revoked = true)
+        let gives = |token: &TokenRecord| {
+            matches!(
+                &token.kind, TokenKind::Workload { identity, .. } if identity == revoked
+            )
+        };
+        self.tokens
+            .update_where(|token| gives(token) && !token.revoked, |token| token.revoked = true)
     }
 
     pub(crate) fn reinstate(
@@ -192,7 +211,7 @@ impl Catalog {
     }
 }
 
-/// Whether the subject is a gateway or a forwarder, by its identity.
+/// Whether the subject is the identity of a gateway or forwarder.
 fn is_gateway(subject: &RevokedSubject) -> bool {
     let RevokedSubject::Identity(identity) = subject else { return false };
     matches!(identity.role(), SpiffeRole::Gateway(_) | SpiffeRole::Forwarder(_))

@@ -5,16 +5,18 @@ use crate::{AllocateVips, Catalog, CatalogEvent, CommandOutcome, MAX_VIP_BATCH, 
 use causeway_model::{Vip, VipName};
 
 impl Catalog {
-    /// Unlike other commands this one may be carried out in part: each name has a result of its own.
+    /// Unlike other commands, this one can partly succeed: each name has its own result.
     pub(crate) fn allocate_vips(&mut self, c: &AllocateVips) -> Result<CommandEffect, Refusal> {
         self.require_facts()?;
         if c.names.is_empty() || c.names.len() > MAX_VIP_BATCH {
-            let (count, rule) = (c.names.len().to_string(), format!("name 1 to {MAX_VIP_BATCH} at a time"));
+            let (count, rule) =
+                (c.names.len().to_string(), format!("specify 1 to {MAX_VIP_BATCH} at a time"));
             return Err(Refusal::invalid("number of names", &count, &rule));
         }
         let before = self.vips.len();
         let vips = c.names.iter().map(|name| self.allocate_vip(name)).collect();
-        let events = if self.vips.len() > before { vec![CatalogEvent::VipsAllocated] } else { Vec::new() };
+        let events =
+            if self.vips.len() > before { vec![CatalogEvent::VipsAllocated] } else { Vec::new() };
         Ok((CommandOutcome::Vips { vips }, events))
     }
 

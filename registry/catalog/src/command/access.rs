@@ -1,22 +1,23 @@
-//! Commands about access policies.
+//! Access policy commands.
 
 use causeway_model::{AccessPolicy, PolicyName};
 use serde::{Deserialize, Serialize};
 use std::sync::Arc;
 
-/// Makes an access policy, or replaces what it says. The service that it is for need not exist yet: so it can be closed before it is
-/// first served.
+/// Creates or replaces an access policy. The service need not exist yet, so it can be protected
+/// before it is first served.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct SetAccessPolicy {
-    /// What it is called.
+    /// The policy's name.
     pub name: PolicyName,
-    /// What it says.
+    /// The policy.
     pub policy: Arc<AccessPolicy>,
 }
 
-/// Removes an access policy. A service without another one that is enforced is open to all that may reach it.
+/// Removes an access policy. A service with no enforced policy left is open to every client that
+/// can reach it.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct RemoveAccessPolicy {
-    /// What it is called.
+    /// The policy's name.
     pub name: PolicyName,
 }

@@ -1,34 +1,34 @@
-//! Commands about attestors, and about workloads that they vouch for.
+//! Attestor and workload admission commands.
 
 use causeway_model::{Attestor, Label, ServiceName, SpiffeId};
 use serde::{Deserialize, Serialize};
 use std::sync::Arc;
 
-/// Makes an attestor, or replaces what it says. Who joined by it before stays.
+/// Creates or replaces an attestor. Workloads that already joined are unaffected.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct SetAttestor {
-    /// What it is called.
+    /// The attestor's name.
     pub name: Label,
-    /// What it says.
+    /// The attestor.
     pub attestor: Arc<Attestor>,
 }
 
-/// Removes an attestor: nobody joins by it any more, and who did stays.
+/// Removes an attestor. Workloads that already joined are unaffected.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct RemoveAttestor {
-    /// What it is called.
+    /// The attestor's name.
     pub name: Label,
 }
 
-/// Takes a workload in for which an attestor vouches; the proposer has checked its evidence. The services come into being if they do
-/// not exist, and the identity may serve them from now on.
+/// Admits an attested workload whose evidence the proposer has verified. Creates missing services
+/// and allows the identity to serve them.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct AdmitWorkload {
     /// The attestor.
     pub attestor: Label,
-    /// Who the workload is: an identity of the cluster's own trust domain.
+    /// The workload's identity, in the cluster's own trust domain.
     pub identity: SpiffeId,
-    /// The services that it is to serve, each once.
+    /// The services it will serve, without duplicates.
     pub services: Vec<ServiceName>,
     /// When its evidence was issued, in seconds since the Unix epoch.
     pub issued_at: u64,

@@ -1,4 +1,4 @@
-//! Commands about the cluster itself: its facts, gateways and keys.
+//! Commands for the cluster's facts, gateways and keys.
 
 use crate::{CidKey, ProbeKey};
 use causeway_model::{ClusterFacts, Epoch, GatewayFacts, GatewayName, NodeId};
@@ -6,10 +6,11 @@ use serde::{Deserialize, Serialize};
 use std::collections::BTreeSet;
 use std::fmt;
 
-/// Gives the cluster its facts, CA, keys and first gateway. Refused once the cluster has them.
+/// Sets the cluster's facts, CA, keys and first gateway. Refused if the cluster is already
+/// initialized.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct InitCluster {
-    /// What the cluster is, for good.
+    /// The cluster's permanent facts.
     pub facts: ClusterFacts,
     /// The root certificate of its CA, in DER.
     pub root_der: Vec<u8>,
@@ -30,45 +31,47 @@ pub struct AddGateway {
     pub facts: GatewayFacts,
 }
 
-/// Changes where a known gateway runs and is reached. Its role stays: a forwarder must not make itself a signer.
+/// Updates a gateway's locality and addresses. The role cannot change: a forwarder must not promote
+/// itself to a signer.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct UpdateGateway {
     /// The gateway's new facts.
     pub facts: GatewayFacts,
 }
 
-/// Says what people call a gateway.
+/// Sets a gateway's human-readable name.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct NameGateway {
     /// The gateway.
     pub node: NodeId,
-    /// Its name, which others may have, too.
+    /// The name. It need not be unique.
     pub name: GatewayName,
 }
 
-/// Removes a gateway for good: its number is never taken again, and its certificates are refused, also by linked clusters, which
-/// hear of revocations. The last one that keeps the registry stays, and so does the last one that is not being drained.
+/// Removes a gateway permanently. Its node ID is never reused, and its certificates are revoked,
+/// also for linked clusters. Refused for the last signing gateway and for the last one that is not
+/// draining.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct RemoveGateway {
     /// The gateway.
     pub node: NodeId,
-    /// When the last of its certificates has expired, in seconds since the Unix epoch; in the future.
+    /// When its last certificate expires, in seconds since the Unix epoch. Must be in the future.
     pub revoked_until: u64,
 }
 
-/// Takes a gateway out of use, so that it can be stopped without anybody noticing, or into use again.
+/// Drains a gateway so that it can stop without disruption, or undrains it.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct DrainGateway {
     /// The gateway.
     pub node: NodeId,
-    /// Out of use, or in use.
+    /// True to drain, false to undrain.
     pub draining: bool,
-    /// The gateways that are ready, as far as the proposer knows: another one of them, no forwarder, has to stay in use. Nothing is
-    /// asked of them when the gateway is taken into use again.
+    /// The gateways that the proposer considers ready. Another one of them, not a forwarder, must
+    /// stay in use. Ignored when undraining.
     pub ready: BTreeSet<NodeId>,
 }
 
-/// Adds an epoch of keys, strictly newer than the newest of its kind.
+/// Adds a key epoch, which must be newer than all others of its kind.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct RotateKeys {
     /// A new key for connection IDs.
@@ -85,7 +88,7 @@ impl fmt::Display for RotateKeys {
     }
 }
 
-/// Drops epochs of keys. The newest of a kind stays. The two kinds have epochs of their own.
+/// Drops key epochs, except the newest. Connection ID keys and probe keys have separate epochs.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct DropKeys {
     /// Epochs of keys for connection IDs.

@@ -1,81 +1,82 @@
-//! Changes that hold only if nobody else changed the resource meanwhile.
+//! Conditional (compare-and-set) changes.
 
 use crate::{
-    CommandBody, DeclarePorts, DefineService, Export, ExportTo, MergeRule, PauseLink, SetAccessPolicy,
-    SetAttestor, SetLinkPolicy, SetRoute, StalePolicy, Unexport,
+    CommandBody, DeclarePorts, DefineService, Export, ExportTo, MergeRule, PauseLink,
+    SetAccessPolicy, SetAttestor, SetLinkPolicy, SetRoute, StalePolicy, Unexport,
 };
 use causeway_model::{AccessPolicy, Attestor, PortSet, Route};
 use serde::{Deserialize, Serialize};
 use std::sync::Arc;
 
-/// Changes a resource if it still is what the change was worked out from. Who reads, compares and then writes would otherwise take
-/// back what somebody else wrote in between, and nobody would notice.
+/// Changes a resource only if it is unchanged since it was read. This prevents lost updates.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ChangeIf {
-    /// What the resource was when it was read.
+    /// The resource's state when it was read.
     pub was: Precondition,
-    /// What becomes of it.
+    /// The change to apply.
     pub change: ResourceChange,
 }
 
-/// Several changes in one entry of the log, so that thousands of documents cost a few writes to the disks of the members. They are carried
-/// out in their order until one is refused; those before it stand. Each is audited as if it had come alone.
+/// Several changes in one log entry, so that thousands of documents need only a few disk writes.
+/// They are applied in order until one is refused; earlier ones stay applied. Each is audited
+/// separately.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ChangeAll {
     /// The changes: 1 to [`crate::MAX_CHANGES`].
     pub changes: Vec<ChangeIf>,
 }
 
-/// What operators have said of a resource; nothing where there is none.
+/// The expected configuration of a resource; `None` if it does not exist.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Precondition {
     /// The ports of a service.
     Service(Option<PortSet>),
-    /// To whom a service is exported.
+    /// The targets of an export.
     Export(Option<ExportTo>),
-    /// How a link is used.
+    /// The settings of a link.
     Link(Option<LinkPrecondition>),
-    /// What an access policy says.
+    /// An access policy.
     AccessPolicy(Option<Arc<AccessPolicy>>),
-    /// What a route says.
+    /// A route.
     Route(Option<Arc<Route>>),
-    /// What an attestor says.
+    /// An attestor.
     Attestor(Option<Arc<Attestor>>),
 }
 
-/// What operators have said of a link. What its peer says of itself is no part of it.
+/// The operator-controlled settings of a link, without anything the peer reports.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct LinkPrecondition {
-    /// Where its services merge with ours. No namespaces are [`MergeRule::None`].
+    /// Namespaces in which the peer's services merge with local ones. An empty list is normalized
+    /// to [`MergeRule::None`].
     pub merge_namespaces: MergeRule,
-    /// What becomes of them while the link is silent.
+    /// How to treat the peer's services while the link is unresponsive.
     pub stale: StalePolicy,
     /// Whether traffic between this peer and others may pass through this cluster.
     pub transit: bool,
-    /// Whether it is paused here.
+    /// Whether the link is paused locally.
     pub paused: bool,
 }
 
-/// A change of one resource.
+/// A change to one resource.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum ResourceChange {
-    /// Of a service.
+    /// Declares a service's ports.
     DeclarePorts(DeclarePorts),
-    /// Of an export.
+    /// Exports a service.
     Export(Export),
-    /// Of an export.
+    /// Withdraws an export.
     Unexport(Unexport),
-    /// Of a link.
+    /// Sets a link's policy.
     SetLinkPolicy(SetLinkPolicy),
-    /// Of a link.
+    /// Pauses or resumes a link.
     PauseLink(PauseLink),
-    /// Of an access policy.
+    /// Sets an access policy.
     SetAccessPolicy(SetAccessPolicy),
-    /// Of a route.
+    /// Sets a route.
     SetRoute(SetRoute),
-    /// Of an attestor.
+    /// Sets an attestor.
     SetAttestor(SetAttestor),
-    /// Of a service.
+    /// Defines a service.
     DefineService(DefineService),
 }
 
@@ -122,4 +123,6 @@ macro_rules! changes {
     };
 }
 
-changes! { DeclarePorts Export Unexport SetLinkPolicy PauseLink SetAccessPolicy SetRoute SetAttestor DefineService }
+changes! {
+    DeclarePorts Export Unexport SetLinkPolicy PauseLink SetAccessPolicy SetRoute SetAttestor DefineService
+}

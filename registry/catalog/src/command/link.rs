@@ -1,39 +1,39 @@
-//! Commands about links to other clusters.
+//! Link commands.
 
 use crate::{InviteId, LinkKey, Verifier};
 use causeway_model::{ClusterFacts, ClusterName, GatewayFacts, Label, Revision, Revocation};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeSet;
 
-/// Creates an invite, with which one other cluster may make a link, once.
+/// Creates a single-use invite for another cluster to establish a link.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct CreateInvite {
-    /// Its number, the proposer's random.
+    /// A random ID chosen by the proposer.
     pub id: InviteId,
-    /// What proves its secret.
+    /// The verifier for its secret.
     pub verifier: Verifier,
-    /// The only cluster that may use it; `None` is whichever comes first.
+    /// The only cluster that may use it; `None` allows any.
     pub for_cluster: Option<ClusterName>,
-    /// When it ends, in seconds since the Unix epoch; in the future.
+    /// Expiry in seconds since the Unix epoch. Must be in the future.
     pub expires_at: u64,
 }
 
-/// Revokes an invite that is not used yet. Revoking it again changes nothing.
+/// Revokes an unused invite. Idempotent.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct RevokeInvite {
     /// The invite.
     pub id: InviteId,
 }
 
-/// In which namespaces a peer's services merge with local services of the same name.
+/// The namespaces in which a peer's services merge with local services of the same name.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub enum MergeRule {
-    /// In none: local definitions hide the peer's.
+    /// No namespace: local services shadow the peer's.
     #[default]
     None,
-    /// In all.
+    /// All namespaces.
     All,
-    /// In these.
+    /// Only these namespaces.
     Only(BTreeSet<Label>),
 }
 
@@ -48,25 +48,25 @@ impl MergeRule {
     }
 }
 
-/// Makes a link, after both sides have proved the invite's secret. Of a cluster that is linked already, with the same
-/// name, id and trust domain, it replaces the link.
+/// Creates a link after both sides have proved the invite's secret. Replaces an existing link with
+/// the same name, ID and trust domain.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct EstablishLink {
-    /// The invite that this consumes, on the inviting side; `None` on the side that accepts.
+    /// The invite to consume on the inviting side; `None` on the accepting side.
     pub invite: Option<InviteId>,
-    /// What the peer is.
+    /// The peer's facts.
     pub peer: ClusterFacts,
     /// The peer's trust bundle: its root certificates in DER, at least one.
     pub roots: Vec<Vec<u8>>,
     /// The peer's gateways, at least one.
     pub gateways: Vec<GatewayFacts>,
-    /// The link's own key, from which the keys of its probes are derived.
+    /// The link key, from which its probe keys are derived.
     pub key: LinkKey,
-    /// Where its services merge with ours.
+    /// Namespaces in which the peer's services merge with local ones.
     pub merge_namespaces: MergeRule,
 }
 
-/// Records what a linked cluster says of itself. Both lists are complete and replace the ones before.
+/// Records the state that a linked cluster reports. The lists replace the previous ones.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct UpdateLinkPeer {
     /// The linked cluster.
@@ -75,57 +75,57 @@ pub struct UpdateLinkPeer {
     pub gateways: Vec<GatewayFacts>,
     /// Its root certificates in DER, at least one.
     pub roots: Vec<Vec<u8>>,
-    /// The peer's revision of what it says; newer than the last.
+    /// The peer's revision of this state. Must be newer than the recorded one.
     pub peer_revision: Revision,
-    /// Whose certificates it refuses.
+    /// The peer's revocations.
     pub revoked: Vec<Revocation>,
     /// Whether it has paused the link on its side.
     pub paused: bool,
 }
 
-/// What becomes of a peer's services while its link is silent.
+/// How to treat a peer's services while its link is unresponsive.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub enum StalePolicy {
-    /// They are used when nobody else offers them.
+    /// Use them only if no other cluster offers the service.
     #[default]
     ServeLast,
-    /// So they are for a while, and then not at all.
+    /// Like `ServeLast` for a limited time, then stop using them.
     EjectAfter {
-        /// The while.
+        /// The time limit.
         seconds: u32,
     },
-    /// They are not used from the moment the link is silent.
+    /// Stop using them immediately.
     Fence,
 }
 
 impl StalePolicy {
-    /// How long they are used after the link fell silent when nobody says otherwise, in seconds.
+    /// The default time limit for `EjectAfter`, in seconds.
     pub const DEFAULT_EJECT_SECS: u32 = 30;
 }
 
-/// Stops sharing services over a link for a while, or shares them again. What flows already is not cut.
+/// Pauses or resumes service sharing over a link. Existing connections continue.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct PauseLink {
     /// The linked cluster.
     pub cluster: ClusterName,
-    /// Paused, or not.
+    /// True to pause, false to resume.
     pub paused: bool,
 }
 
-/// Changes how the services of a linked cluster are used. It replaces what was said before.
+/// Replaces the policy for a linked cluster's services.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct SetLinkPolicy {
     /// The linked cluster.
     pub cluster: ClusterName,
-    /// Where its services merge with ours.
+    /// Namespaces in which the peer's services merge with local ones.
     pub merge_namespaces: MergeRule,
-    /// What becomes of them while the link is silent.
+    /// How to treat the peer's services while the link is unresponsive.
     pub stale: StalePolicy,
     /// Whether traffic between this peer and others may pass through this cluster.
     pub transit: bool,
 }
 
-/// Removes a link. Exports that name the cluster stay: they are intent, and wait for a link of that name.
+/// Removes a link. Exports to the cluster remain and take effect again if it is relinked.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct RemoveLink {
     /// The linked cluster.

@@ -1,21 +1,21 @@
-//! Commands about routes.
+//! Route commands.
 
 use causeway_model::{Route, RouteName};
 use serde::{Deserialize, Serialize};
 use std::sync::Arc;
 
-/// Makes a route, or replaces what it says. The services that it names need not exist yet.
+/// Creates or replaces a route. The services it refers to need not exist yet.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct SetRoute {
-    /// What it is called.
+    /// The route's name.
     pub name: RouteName,
-    /// What it says.
+    /// The route.
     pub route: Arc<Route>,
 }
 
-/// Removes a route. A service without another one gets its requests as they are.
+/// Removes a route. A service with no routes receives requests unmodified.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct RemoveRoute {
-    /// What it is called.
+    /// The route's name.
     pub name: RouteName,
 }

@@ -1,11 +1,11 @@
-//! Commands about services and their exports.
+//! Service and export commands.
 
 use causeway_model::{ClusterName, PortSet, ServiceHandle, ServiceName};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeSet;
 use std::fmt;
 
-/// Declares the ports of an existing service that has none; of another one only equal ports are accepted.
+/// Declares the ports of an existing service. If it already has ports, they must match.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct DeclarePorts {
     /// The service.
@@ -14,8 +14,8 @@ pub struct DeclarePorts {
     pub ports: PortSet,
 }
 
-/// Makes a service, or replaces the ports of one that exists. One without ports that nobody may serve is a name that was mentioned before
-/// the service exists.
+/// Creates a service or replaces its ports. A service with no ports and no identities is a
+/// placeholder for a name that is referenced before it exists.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct DefineService {
     /// The service.
@@ -24,24 +24,24 @@ pub struct DefineService {
     pub ports: PortSet,
 }
 
-/// Removes a service that is not exported, and with it the right of every identity to serve it.
+/// Removes a service that is not exported, including all grants to serve it.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct RemoveService {
     /// The service.
     pub name: ServiceName,
 }
 
-/// To whom a service is exported.
+/// The targets of an export.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum ExportTo {
-    /// Every linked cluster, now and later.
+    /// All current and future linked clusters.
     All,
-    /// These, linked or not yet.
+    /// These clusters, whether or not they are linked yet.
     Clusters(BTreeSet<ClusterName>),
 }
 
 impl ExportTo {
-    /// True when `cluster` is among them.
+    /// Whether `cluster` is a target.
     pub fn includes(&self, cluster: &ClusterName) -> bool {
         match self {
             Self::All => true,
@@ -62,23 +62,24 @@ impl fmt::Display for ExportTo {
     }
 }
 
-/// Exports an existing service. Of one that is exported already the handle stays, and clusters that are named join those
-/// named before; going from named clusters to all or back replaces.
+/// Exports an existing service. An existing export keeps its handle. Named clusters are added to
+/// those already named; switching between named clusters and all replaces the targets.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Export {
     /// The service.
     pub service: ServiceName,
-    /// Its handle if it is not exported yet, the proposer's random.
+    /// A random handle chosen by the proposer, used if the service is not exported yet.
     pub handle: ServiceHandle,
-    /// To whom.
+    /// The targets.
     pub to: ExportTo,
 }
 
-/// Takes back an export, from some clusters or from all.
+/// Withdraws an export from some or all clusters.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Unexport {
     /// The service.
     pub service: ServiceName,
-    /// From whom; `None` takes it back from everybody. When nobody is left, the handle is gone too.
+    /// The clusters to withdraw from; `None` means all. The handle is released when no target
+    /// remains.
     pub from: Option<BTreeSet<ClusterName>>,
 }

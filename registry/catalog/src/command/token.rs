@@ -1,4 +1,4 @@
-//! Commands about join tokens.
+//! Join token commands.
 
 use crate::{TokenId, Verifier};
 use causeway_model::{GatewayRole, Label, NodeId, PortSet, ServiceName, SpiffeId, WorkloadId};
@@ -11,18 +11,18 @@ use std::str::FromStr;
 pub struct ServiceDeclaration {
     /// Its name.
     pub name: ServiceName,
-    /// Its ports; empty leaves them to whoever declares them.
+    /// Its ports; empty if they are declared elsewhere.
     pub ports: PortSet,
 }
 
-/// What an operator may do. Each role may do what those before it may.
+/// An operator's permissions. Each role includes the previous ones.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub enum OperatorRole {
-    /// Reads.
+    /// Read-only access.
     Viewer,
-    /// Changes what services do.
+    /// May change service configuration.
     Operator,
-    /// Changes whom the cluster trusts.
+    /// May change trust configuration.
     Admin,
 }
 
@@ -43,16 +43,16 @@ impl FromStr for OperatorRole {
 
     fn from_str(text: &str) -> Result<Self, String> {
         let role = Self::ALL.iter().find(|(_, name)| *name == text).map(|(role, _)| *role);
-        role.ok_or_else(|| format!("{text:?} is no role: write viewer, operator or admin"))
+        role.ok_or_else(|| format!("invalid role {text:?}: use viewer, operator or admin"))
     }
 }
 
-/// What a token lets its holder become.
+/// What a token grants.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum TokenKind {
     /// A workload with this identity.
     Workload {
-        /// The identity, of the cluster's own trust domain.
+        /// The identity, in the cluster's own trust domain.
         identity: SpiffeId,
         /// The services that it may serve.
         services: Vec<ServiceDeclaration>,
@@ -62,11 +62,11 @@ pub enum TokenKind {
         /// Its role.
         role: GatewayRole,
     },
-    /// Nobody who joins: whoever shows it may use the admin API.
+    /// Access to the admin API. Cannot be used to join.
     Operator {
-        /// Whom it was made for.
+        /// The credential's owner.
         name: Label,
-        /// What it allows.
+        /// The credential's permissions.
         role: OperatorRole,
     },
 }
@@ -81,28 +81,28 @@ impl fmt::Display for TokenKind {
     }
 }
 
-/// Creates a join token. One for a workload declares its services: they come into being if they do not exist, and the
-/// identity may serve them from now on.
+/// Creates a join token. A workload token also creates missing services and allows the identity to
+/// serve them.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct CreateToken {
-    /// Its number, the proposer's random.
+    /// A random ID chosen by the proposer.
     pub id: TokenId,
-    /// What proves its secret.
+    /// The verifier for its secret.
     pub verifier: Verifier,
-    /// What it is for.
+    /// What it grants.
     pub kind: TokenKind,
     /// How many times it may be used, at least 1.
     pub uses: u32,
-    /// When it ends, in seconds since the Unix epoch; in the future.
+    /// Expiry in seconds since the Unix epoch. Must be in the future.
     pub expires_at: u64,
 }
 
-/// Who uses a token.
+/// The user of a token.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum TokenUser {
-    /// A workload, by 64 bits of its key's hash.
+    /// A workload, identified by 64 bits of its key's hash.
     Workload(WorkloadId),
-    /// A gateway, by its node id, which comes from its key too.
+    /// A gateway, identified by its node ID, which is also derived from its key.
     Gateway(NodeId),
 }
 
@@ -115,17 +115,18 @@ impl fmt::Display for TokenUser {
     }
 }
 
-/// Spends one use of a token whose secret the proposer has checked. Answered with the token's kind. A repetition by the same
-/// user is answered alike and spends nothing, while it is among the last 1,000 uses of all tokens.
+/// Consumes one use of a token whose secret the proposer has verified, and returns the token's
+/// kind. A retry by the same user consumes nothing, as long as the use is among the last 1,000 of
+/// all tokens.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct UseToken {
     /// The token.
     pub id: TokenId,
-    /// Who joins with it.
+    /// The joining workload or gateway.
     pub user: TokenUser,
 }
 
-/// Revokes a token. Revoking it again changes nothing.
+/// Revokes a token. Idempotent.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct RevokeToken {
     /// The token.

@@ -1,37 +1,40 @@
-//! Commands about who is trusted: the roots of the cluster's certificate authority, and revocations.
+//! Commands for CA roots and revocations.
 
 use causeway_model::{ClusterName, Revision, RevokedSubject};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeSet;
 
-/// Announces a further root: from now on it is trusted, and nothing is signed with it yet. The first step of a rotation.
+/// First step of a rotation: adds a root to the trust bundle without signing with it.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct StageRoot {
     /// The root certificate, in DER.
     pub root_der: Vec<u8>,
-    /// The certificates between the root and what it signs, in DER, the signer first; empty when the root signs itself.
+    /// Intermediate certificates in DER, signer first. Empty if the root signs directly.
     pub chain: Vec<Vec<u8>>,
     /// The signer's private key, sealed under the key that only signing gateways hold.
     pub sealed_key: Vec<u8>,
-    /// For how long, in seconds, the root before it stays trusted after nobody who is connected has a certificate of it.
+    /// How long the previous root stays trusted, in seconds, after no connected member has a
+    /// certificate from it.
     pub keep_secs: u64,
 }
 
-/// Signs with the announced root from now on. The second step of a rotation.
+/// Second step of a rotation: starts signing with the staged root.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ActivateRoot {
-    /// The announced root, in DER.
+    /// The staged root, in DER.
     pub root_der: Vec<u8>,
 }
 
-/// Trusts a root no longer. The last step of a rotation; of a root that is only announced, its end.
+/// Last step of a rotation: removes a root from the trust bundle. For a staged root, cancels the
+/// rotation.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct DropRoot {
-    /// The root, in DER; not the one that signs.
+    /// The root, in DER. Must not be the active one.
     pub root_der: Vec<u8>,
 }
 
-/// Records that everybody in a linked cluster has taken what this cluster said of itself at a revision.
+/// Records that all members of a linked cluster have installed this cluster's trust bundle as of a
+/// revision.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ConfirmRoots {
     /// The linked cluster.
@@ -40,18 +43,20 @@ pub struct ConfirmRoots {
     pub revision: Revision,
 }
 
-/// Refuses all certificates of some subjects that were issued until now. Of an identity it revokes the tokens, too.
+/// Revokes all certificates issued to the subjects so far. For an identity, also revokes its
+/// tokens.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Revoke {
-    /// Whose certificates: at least one. A workload has as many keys as SVIDs that have not expired.
+    /// At least one subject. A workload has one key per unexpired SVID.
     pub subjects: BTreeSet<RevokedSubject>,
-    /// When the last of them has expired and the revocation can be forgotten, in seconds since the Unix epoch.
+    /// When the last certificate expires and the revocation can be dropped, in seconds since the
+    /// Unix epoch.
     pub ends_at: u64,
 }
 
-/// Takes back a revocation.
+/// Removes a revocation.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Reinstate {
-    /// Whose certificates are good again.
+    /// The subject whose certificates become valid again.
     pub subject: RevokedSubject,
 }

@@ -1,13 +1,15 @@
-//! The command about virtual addresses.
+//! The virtual address allocation command.
 
 use causeway_model::VipName;
 use serde::{Deserialize, Serialize};
 
-/// Gives each of these names a virtual address, unless it has one. A name that has one keeps it for ever: also when its service is
-/// removed or no longer imported, because an application may still hold the address, and it must never lead to another service.
+/// Allocates a virtual address to each name that has none. Allocations are permanent, even if the
+/// service is removed or no longer imported: an application may have cached the address, and it
+/// must never lead to another service.
 ///
-/// The answer has one result for each name, so that one that cannot have an address keeps none of the others from theirs. Not audited:
-/// sidecars cause it when applications first ask for names, and that must not push what operators did out of the audit.
+/// Each name has its own result, so one failure does not affect the others. The command is not
+/// audited, because application lookups trigger it and would push operator actions out of the audit
+/// log.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct AllocateVips {
     /// The names, 1 to [`crate::MAX_VIP_BATCH`].

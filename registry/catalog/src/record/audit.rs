@@ -1,4 +1,4 @@
-//! The audit: who asked for what, and what became of it.
+//! The audit log.
 
 use crate::Refusal;
 use causeway_model::Revision;
@@ -11,11 +11,11 @@ pub struct AuditEntry {
     pub revision: Revision,
     /// The proposer's clock, in seconds since the Unix epoch.
     pub at: u64,
-    /// Who asked, at most [`crate::MAX_ACTOR_LEN`] bytes.
+    /// The actor; at most [`crate::MAX_ACTOR_LEN`] bytes.
     pub by: String,
     /// The command's name ([`crate::CommandBody::name`]).
     pub command: String,
-    /// What it was about, at most 256 bytes.
+    /// The command's subject; at most 256 bytes.
     pub subject: String,
     /// Why it was refused, if it was.
     pub refused: Option<Refusal>,

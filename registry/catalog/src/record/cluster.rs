@@ -1,4 +1,4 @@
-//! The cluster itself.
+//! The cluster's facts, CA and keys.
 
 use crate::{CidKey, ProbeKey};
 use causeway_model::{ClusterFacts, Epoch, Revision};
@@ -10,40 +10,40 @@ use std::collections::BTreeMap;
 pub struct CaState {
     /// The root certificates in DER: what members and linked clusters trust.
     pub roots: Vec<Vec<u8>>,
-    /// Which of the roots signs, as an index.
+    /// Index of the active root.
     pub active_root: usize,
-    /// The certificates between the root that signs and what it signs, in DER, the signer first; empty when the root signs
-    /// itself.
+    /// Intermediate certificates in DER, signer first. Empty if the root signs directly.
     pub chain: Vec<Vec<u8>>,
     /// The signer's private key, sealed under a key that only signing gateways hold.
     pub sealed_key: Vec<u8>,
-    /// The root that was announced and signs nothing yet.
+    /// The staged root, which is trusted but does not sign yet.
     pub staged: Option<StagedCa>,
     /// The revision at which the list of roots last changed.
     pub roots_changed: Revision,
     /// The revision at which the signer last changed.
     pub activated: Revision,
-    /// When it did, in seconds since the Unix epoch.
+    /// When the signer last changed, in seconds since the Unix epoch.
     pub activated_at: u64,
-    /// For how long, in seconds, an older root stays trusted after nobody who is connected has a certificate of it.
+    /// How long an old root stays trusted, in seconds, after no connected member has a certificate
+    /// from it.
     pub keep_secs: u64,
 }
 
-/// A root that was announced, and its signer.
+/// A staged root and its signer.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct StagedCa {
     /// The root certificate, in DER.
     pub root_der: Vec<u8>,
-    /// As [`CaState::chain`].
+    /// See [`CaState::chain`].
     pub chain: Vec<Vec<u8>>,
-    /// As [`CaState::sealed_key`].
+    /// See [`CaState::sealed_key`].
     pub sealed_key: Vec<u8>,
-    /// When it was announced, in seconds since the Unix epoch.
+    /// When it was staged, in seconds since the Unix epoch.
     pub at: u64,
 }
 
 impl CaState {
-    /// The root certificate that signs, in DER.
+    /// The active root certificate, in DER.
     pub fn active_root_der(&self) -> Option<&[u8]> {
         self.roots.get(self.active_root).map(Vec::as_slice)
     }
@@ -52,11 +52,11 @@ impl CaState {
 /// The facts, CA and keys of an initialised cluster.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ClusterState {
-    /// What the cluster is.
+    /// The cluster's facts.
     pub facts: ClusterFacts,
     /// Its CA.
     pub ca: CaState,
-    /// The live keys for connection IDs; new ids are minted with the newest.
+    /// The live connection ID keys. New IDs use the newest.
     pub cid_keys: BTreeMap<Epoch, CidKey>,
     /// The live keys for probes.
     pub probe_keys: BTreeMap<Epoch, ProbeKey>,

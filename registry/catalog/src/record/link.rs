@@ -1,33 +1,33 @@
-//! Links and the invites that lead to them.
+//! Links and link invites.
 
 use crate::{InviteId, LinkKey, MergeRule, Refusal, StalePolicy, Verifier};
 use causeway_model::{ClusterFacts, ClusterName, GatewayFacts, NodeId, Revision, Revocation};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 
-/// What became of an invite.
+/// The state of an invite.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum InviteState {
-    /// It waits.
+    /// Not used yet.
     Open,
-    /// A link was made with it.
+    /// Used to establish a link.
     Used,
-    /// It was revoked.
+    /// Revoked.
     Revoked,
 }
 
-/// A link invite, live or dead. The dead are kept for a while, so that who uses one is told why it does not work.
+/// A link invite. Unusable invites are kept for a while, so that using one gives a specific error.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct InviteRecord {
-    /// Its number.
+    /// Its ID.
     pub id: InviteId,
-    /// What proves its secret.
+    /// The verifier for its secret.
     pub verifier: Verifier,
     /// The only cluster that may use it.
     pub for_cluster: Option<ClusterName>,
-    /// When it ends, in seconds since the Unix epoch.
+    /// Expiry in seconds since the Unix epoch.
     pub expires_at: u64,
-    /// What became of it.
+    /// Its state.
     pub state: InviteState,
     /// When it was created, in seconds since the Unix epoch.
     pub created_at: u64,
@@ -36,7 +36,8 @@ pub struct InviteRecord {
 }
 
 impl InviteRecord {
-    /// Can it be used at `at`, in seconds since the Unix epoch? Says why not. There is no slack for clocks.
+    /// Checks that the invite is usable at `at` (seconds since the Unix epoch). No clock skew is
+    /// tolerated.
     pub fn check(&self, at: u64) -> Result<(), Refusal> {
         let id = self.id;
         match self.state {
@@ -49,7 +50,7 @@ impl InviteRecord {
         }
     }
 
-    /// [`InviteRecord::check`], and that `cluster` may use it.
+    /// Like [`InviteRecord::check`], and also checks that `cluster` may use it.
     pub fn check_for(&self, cluster: &ClusterName, at: u64) -> Result<(), Refusal> {
         self.check(at)?;
         match &self.for_cluster {
@@ -63,38 +64,38 @@ impl InviteRecord {
     }
 }
 
-/// The agreement with another cluster to carry traffic and share services.
+/// A link with another cluster, for exchanging traffic and sharing services.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct LinkRecord {
-    /// What the peer is.
+    /// The peer's facts.
     pub peer: ClusterFacts,
     /// The peer's trust bundle: its root certificates in DER.
     pub roots: Vec<Vec<u8>>,
     /// The peer's gateways.
     pub gateways: BTreeMap<NodeId, GatewayFacts>,
-    /// The link's own key.
+    /// The link key.
     pub key: LinkKey,
-    /// Where the peer's services merge with ours.
+    /// Namespaces in which the peer's services merge with local ones.
     pub merge_namespaces: MergeRule,
-    /// The peer's revision of its roots and gateways; 0 until it first speaks over the link.
+    /// The peer's revision of its roots and gateways; 0 until its first update.
     pub peer_revision: Revision,
-    /// Whose certificates the peer refuses.
+    /// The peer's revocations.
     pub revoked: Vec<Revocation>,
     /// Whether the peer has paused the link.
     pub peer_paused: bool,
-    /// Whether it is paused here.
+    /// Whether the link is paused locally.
     pub paused: bool,
-    /// What becomes of the peer's services while the link is silent.
+    /// How to treat the peer's services while the link is unresponsive.
     pub stale: StalePolicy,
     /// Whether traffic between this peer and others may pass through this cluster.
     pub transit: bool,
-    /// This cluster's revision of which everybody in the peer's cluster has taken the roots; 0 until it says so.
+    /// The local revision whose roots all of the peer's members have installed; 0 until confirmed.
     pub confirmed: Revision,
-    /// The revision at which its roots or revocations last changed here.
+    /// The local revision at which the peer's roots or revocations last changed.
     pub trust_changed: Revision,
-    /// When the link was made, in seconds since the Unix epoch.
+    /// When the link was established, in seconds since the Unix epoch.
     pub established_at: u64,
-    /// The revision at which it was made; a link that is made again has a new one.
+    /// The revision at which it was established. Relinking sets a new one.
     pub established: Revision,
     /// The revision at which it last changed.
     pub changed: Revision,

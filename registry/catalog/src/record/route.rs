@@ -4,11 +4,11 @@ use causeway_model::{Revision, Route};
 use serde::{Deserialize, Serialize};
 use std::sync::Arc;
 
-/// A route, and since when there is one of its name.
+/// A route and its creation revision.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct RouteRecord {
-    /// The revision in which it was made: of two that match a request equally well, the older one counts.
+    /// The revision at which it was created. The older of two equally good matches wins.
     pub created: Revision,
-    /// What it says.
+    /// The route.
     pub route: Arc<Route>,
 }

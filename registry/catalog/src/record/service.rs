@@ -10,7 +10,7 @@ use std::collections::BTreeSet;
 pub struct ServiceRecord {
     /// Its name.
     pub name: ServiceName,
-    /// Its ports; empty when nobody has declared them yet.
+    /// Its ports; empty until they are declared.
     pub ports: PortSet,
     /// The identities that may serve it.
     pub identities: BTreeSet<SpiffeId>,
@@ -19,7 +19,7 @@ pub struct ServiceRecord {
 }
 
 impl ServiceRecord {
-    /// Whether nothing is known but its name: something was said of it before it exists.
+    /// Whether the service is only a referenced name, with no ports or identities.
     pub fn is_placeholder(&self) -> bool {
         self.ports.is_empty() && self.identities.is_empty()
     }
@@ -30,9 +30,9 @@ impl ServiceRecord {
 pub struct ExportRecord {
     /// The service.
     pub service: ServiceName,
-    /// Its opaque name in connection IDs, for as long as it is exported.
+    /// Its opaque identifier in connection IDs, valid while it is exported.
     pub handle: ServiceHandle,
-    /// To whom.
+    /// The targets.
     pub to: ExportTo,
     /// The revision at which it last changed.
     pub changed: Revision,

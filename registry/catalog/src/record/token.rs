@@ -3,18 +3,18 @@
 use crate::{Refusal, TokenId, TokenKind, TokenUser, Verifier};
 use serde::{Deserialize, Serialize};
 
-/// A join token, live or dead. The dead are kept for a while, so that who uses one is told why it does not work.
+/// A join token. Unusable tokens are kept for a while, so that using one gives a specific error.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct TokenRecord {
-    /// Its number.
+    /// Its ID.
     pub id: TokenId,
-    /// What proves its secret.
+    /// The verifier for its secret.
     pub verifier: Verifier,
-    /// What it is for.
+    /// What it grants.
     pub kind: TokenKind,
     /// How many times it may still be used.
     pub uses_left: u32,
-    /// When it ends, in seconds since the Unix epoch.
+    /// Expiry in seconds since the Unix epoch.
     pub expires_at: u64,
     /// True when it was revoked.
     pub revoked: bool,
@@ -25,7 +25,8 @@ pub struct TokenRecord {
 }
 
 impl TokenRecord {
-    /// Can it be used at `at`, in seconds since the Unix epoch? Says why not. There is no slack for clocks.
+    /// Checks that the token is usable at `at` (seconds since the Unix epoch). No clock skew is
+    /// tolerated.
     pub fn check(&self, at: u64) -> Result<(), Refusal> {
         let id = self.id;
         if self.revoked {
@@ -37,14 +38,15 @@ impl TokenRecord {
         self.check_expired(at)
     }
 
-    /// [`TokenRecord::check`], and that the token is for a `user` of this kind.
+    /// Like [`TokenRecord::check`], and also checks that the token's kind matches `user`.
     pub fn check_for(&self, user: TokenUser, at: u64) -> Result<(), Refusal> {
         self.check(at)?;
         self.check_kind(user)
     }
 
-    /// Can a use that was spent on `user` be repeated at `at`, in seconds since the Unix epoch? It can though nothing is left.
-    /// Whether one was, [`Catalog::used_by`](crate::Catalog::used_by) tells.
+    /// Checks that `user` may repeat an earlier use at `at` (seconds since the Unix epoch), even if
+    /// no uses are left. [`Catalog::used_by`](crate::Catalog::used_by) reports whether there was
+    /// one.
     pub fn check_retry(&self, user: TokenUser, at: u64) -> Result<(), Refusal> {
         if self.revoked {
             return Err(Refusal::TokenRevoked { id: self.id });
@@ -64,9 +66,11 @@ impl TokenRecord {
         match (&self.kind, user) {
             (TokenKind::Workload { .. }, TokenUser::Workload(_))
             | (TokenKind::Gateway { .. }, TokenUser::Gateway(_)) => Ok(()),
-            (kind, user) => {
-                Err(Refusal::TokenWrongKind { id: self.id, kind: kind.to_string(), user: user.to_string() })
-            }
+            (kind, user) => Err(Refusal::TokenWrongKind {
+                id: self.id,
+                kind: kind.to_string(),
+                user: user.to_string(),
+            }),
         }
     }
 }

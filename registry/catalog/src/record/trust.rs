@@ -3,13 +3,14 @@
 use causeway_model::Revocation;
 use serde::{Deserialize, Serialize};
 
-/// A revocation of this cluster.
+/// A revocation issued by this cluster.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct RevocationRecord {
-    /// What is refused.
+    /// What is revoked.
     pub revocation: Revocation,
-    /// When it is forgotten, in seconds since the Unix epoch: what it refuses has expired by then.
+    /// When the record is dropped, in seconds since the Unix epoch. The revoked certificates have
+    /// expired by then.
     pub ends_at: u64,
-    /// Who asked for it.
+    /// Who requested it.
     pub by: String,
 }

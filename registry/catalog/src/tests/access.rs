@@ -29,7 +29,10 @@ fn a_policy_is_found_by_its_services_until_it_is_removed() {
     );
     r.ok(RemoveAccessPolicy { name: parsed("a.ops") });
     assert!(names(&r, "db.bank").is_empty());
-    assert_eq!(r.refuse(RemoveAccessPolicy { name: parsed("a.ops") }).reason(), "access-policy-unknown");
+    assert_eq!(
+        r.refuse(RemoveAccessPolicy { name: parsed("a.ops") }).reason(),
+        "access-policy-unknown"
+    );
 }
 
 #[test]
@@ -42,7 +45,11 @@ fn a_service_has_no_more_policies_than_sidecars_take() {
     }
     r.ok(access("last.ops", "web.shop", ENFORCE));
     for target in ["web.shop", "*.shop"] {
-        assert_eq!(r.refuse(access("more.ops", target, ENFORCE)).reason(), "limit-reached", "{target}");
+        assert_eq!(
+            r.refuse(access("more.ops", target, ENFORCE)).reason(),
+            "limit-reached",
+            "{target}"
+        );
     }
     r.ok(access("other.ops", "pay.shop", ENFORCE));
     assert_eq!(r.refuse(access("other.ops", "*.shop", ENFORCE)).reason(), "limit-reached");
@@ -74,8 +81,11 @@ fn a_change_holds_only_if_nobody_else_changed_the_policy() {
 #[test]
 fn nobody_is_denied_by_a_claim_in_another_until_every_member_sees_to_it() {
     let set = |action: &str, claim: &str| {
-        let rule = format!(r#"{{ "action": "{action}", "when": {{ "claims": {{ "{claim}": ["x"] }} }} }}"#);
-        let policy = serde_json::from_str(&format!(r#"{{ "service": "web.shop", "rules": [{rule}] }}"#));
+        let rule = format!(
+            r#"{{ "action": "{action}", "when": {{ "claims": {{ "{claim}": ["x"] }} }} }}"#
+        );
+        let policy =
+            serde_json::from_str(&format!(r#"{{ "service": "web.shop", "rules": [{rule}] }}"#));
         SetAccessPolicy { name: parsed("a.ops"), policy: policy.unwrap() }
     };
     for (set, needs) in [
@@ -83,8 +93,10 @@ fn nobody_is_denied_by_a_claim_in_another_until_every_member_sees_to_it() {
         (set("allow", "realm_access[roles]"), 30),
         (set("deny", "realm_access[roles]"), 1003),
     ] {
-        let body =
-            CommandBody::from(ChangeIf { was: Precondition::AccessPolicy(None), change: set.clone().into() });
+        let body = CommandBody::from(ChangeIf {
+            was: Precondition::AccessPolicy(None),
+            change: set.clone().into(),
+        });
         assert_eq!(
             (CommandBody::from(set).required_number(), body.required_number()),
             (needs, needs),

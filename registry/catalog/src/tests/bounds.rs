@@ -10,8 +10,9 @@ fn limited(bound: CatalogLimit) -> Refusal {
 
 fn declares(n: u64, services: usize) -> CreateToken {
     let name = |i| parsed(&format!("s{n}-{i}.shop"));
-    let services =
-        (0..services).map(|i| ServiceDeclaration { name: name(i), ports: PortSet::default() }).collect();
+    let services = (0..services)
+        .map(|i| ServiceDeclaration { name: name(i), ports: PortSet::default() })
+        .collect();
     let kind = TokenKind::Workload { identity: identity("web"), services };
     CreateToken { kind, ..token(n, "x", "x.x", "") }
 }
@@ -101,7 +102,10 @@ fn what_one_cluster_says_of_its_trust_is_limited_in_bytes() {
     let mut r = Replica::new();
     r.ok(link(None, facts("phx", 2)));
     let name = |n: usize| {
-        parsed(&format!("spiffe://phx.mesh/ns/shop/sa/{n:04}/{}", vec!["a".repeat(60); 4].join("/")))
+        parsed(&format!(
+            "spiffe://phx.mesh/ns/shop/sa/{n:04}/{}",
+            vec!["a".repeat(60); 4].join("/")
+        ))
     };
     let revoked = |count: usize| {
         let one = |n| Revocation { subject: RevokedSubject::Identity(name(n)), issued_before: NOW };
@@ -112,9 +116,10 @@ fn what_one_cluster_says_of_its_trust_is_limited_in_bytes() {
     assert!(most < Revocation::MAX_PER_DOMAIN, "{most}");
     let refused = r.refuse(UpdateLinkPeer { revoked: revoked(most + 1), ..update_peer("phx", 1) });
     let text = refused.to_string();
-    assert!(text.contains("phx.mesh") && text.contains("of at most 262144"), "{text}");
+    assert!(text.contains("phx.mesh") && text.contains("the limit is 262144"), "{text}");
     r.ok(UpdateLinkPeer { revoked: revoked(most), ..update_peer("phx", 1) });
-    // with as many revocations as there may be, of names of a usual length, there is room for roots of a rotation
+    // with as many revocations as there may be, of names of a usual length, there is room for roots
+    // of a rotation
     let usual = (0..Revocation::MAX_PER_DOMAIN).map(|n| Revocation {
         subject: RevokedSubject::Identity(parsed(&format!(
             "spiffe://phx.mesh/ns/payments-production/sa/card-authorisation-{n:04}"
@@ -129,11 +134,18 @@ fn what_one_cluster_says_of_its_trust_is_limited_in_bytes() {
 fn clusters_of_an_export_are_limited() {
     let mut r = Replica::new();
     r.ok(token(1, "web", "web.shop", ""));
-    let named =
-        |range: std::ops::Range<u32>| ExportTo::Clusters(range.map(|n| parsed(&format!("c{n}"))).collect());
-    assert_eq!(r.refuse(export("web.shop", 1, named(0..1_001))), limited(CatalogLimit::ExportClusters));
+    let named = |range: std::ops::Range<u32>| {
+        ExportTo::Clusters(range.map(|n| parsed(&format!("c{n}"))).collect())
+    };
+    assert_eq!(
+        r.refuse(export("web.shop", 1, named(0..1_001))),
+        limited(CatalogLimit::ExportClusters)
+    );
     r.ok(export("web.shop", 1, named(0..1_000)));
-    assert_eq!(r.refuse(export("web.shop", 1, named(999..1_001))), limited(CatalogLimit::ExportClusters));
+    assert_eq!(
+        r.refuse(export("web.shop", 1, named(999..1_001))),
+        limited(CatalogLimit::ExportClusters)
+    );
     r.ok(export("web.shop", 1, named(998..1_000)));
 }
 

@@ -37,10 +37,14 @@ impl Replica {
     }
 
     /// Applies a command that must succeed; its answer and events.
-    pub(super) fn effect(&mut self, body: impl Into<CommandBody>) -> (CommandOutcome, Vec<CatalogEvent>) {
+    pub(super) fn effect(
+        &mut self,
+        body: impl Into<CommandBody>,
+    ) -> (CommandOutcome, Vec<CatalogEvent>) {
         let applied = self.apply(body);
         let outcome = applied.outcome.unwrap_or_else(|refusal| panic!("refused: {refusal}"));
-        let audited = self.catalog.audit().last().filter(|entry| entry.revision == self.catalog.revision());
+        let audited =
+            self.catalog.audit().last().filter(|entry| entry.revision == self.catalog.revision());
         assert!(audited.is_none_or(|entry| entry.refused.is_none()));
         (outcome, applied.events)
     }
@@ -57,7 +61,8 @@ impl Replica {
     }
 }
 
-/// True when two catalogs differ at most in their revision, their audit, and when they look for something to purge.
+/// True when two catalogs differ at most in their revision, their audit, and when they look for
+/// something to purge.
 pub(super) fn same_but_audit(before: &Catalog, after: &Catalog) -> bool {
     let mut before = before.clone();
     before.revision = after.revision;
@@ -134,7 +139,10 @@ pub(super) fn token(n: u64, account: &str, service: &str, declared: &str) -> Cre
 }
 
 pub(super) fn gateway_token(n: u64) -> CreateToken {
-    CreateToken { kind: TokenKind::Gateway { role: GatewayRole::Gateway }, ..token(n, "x", "x.x", "") }
+    CreateToken {
+        kind: TokenKind::Gateway { role: GatewayRole::Gateway },
+        ..token(n, "x", "x.x", "")
+    }
 }
 
 pub(super) fn use_token(n: u64) -> UseToken {
@@ -247,11 +255,15 @@ pub(super) fn access(name: &str, target: &str, mode: AccessMode) -> SetAccessPol
 
 /// An attestor that lets `account` of the namespace `shop` join, and serve `services`.
 pub(super) fn attestor(name: &str, account: &str, services: &[&str]) -> SetAttestor {
-    let allow =
-        format!(r#"{{ "namespace": "shop", "serviceAccount": "{account}", "services": {services:?} }}"#);
+    let allow = format!(
+        r#"{{ "namespace": "shop", "serviceAccount": "{account}", "services": {services:?} }}"#
+    );
     let kubernetes = r#"{ "issuer": "https://k8s.example", "jwks": { "keys": [] } }"#;
     let text = format!(r#"{{ "kubernetes": {kubernetes}, "allow": [{allow}] }}"#);
-    SetAttestor { name: parsed(name), attestor: serde_json::from_str::<Attestor>(&text).unwrap().into() }
+    SetAttestor {
+        name: parsed(name),
+        attestor: serde_json::from_str::<Attestor>(&text).unwrap().into(),
+    }
 }
 
 /// The attestor `oke` vouches for `account`, as it did a moment ago.

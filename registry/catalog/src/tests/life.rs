@@ -39,7 +39,10 @@ fn gateways_come_change_and_go() {
 fn a_token_declares_services_and_who_may_serve_them() {
     let mut r = Replica::new();
     let (_, events) = r.effect(token(1, "web", "web.shop", ""));
-    assert_eq!(events, [CatalogEvent::TokensChanged, CatalogEvent::ServiceChanged(parsed("web.shop"))]);
+    assert_eq!(
+        events,
+        [CatalogEvent::TokensChanged, CatalogEvent::ServiceChanged(parsed("web.shop"))]
+    );
     assert!(r.catalog.may_serve(&identity("web"), &parsed("web.shop")).is_ok());
     assert_eq!(
         r.catalog.may_serve(&identity("web"), &parsed("no.shop")).unwrap_err().reason(),
@@ -51,7 +54,8 @@ fn a_token_declares_services_and_who_may_serve_them() {
     assert_eq!((service.ports.to_string(), service.changed), ("80/http".into(), Revision(3)));
     assert_eq!(service.identities, [identity("web"), identity("web2")].into());
     r.ok(token(4, "web", "api.shop", "81"));
-    let served: Vec<String> = r.catalog.services_of(&identity("web")).map(|s| s.name.to_string()).collect();
+    let served: Vec<String> =
+        r.catalog.services_of(&identity("web")).map(|s| s.name.to_string()).collect();
     assert_eq!(served, ["api.shop", "web.shop"]);
     r.ok(RemoveService { name: parsed("web.shop") });
     assert_eq!(r.catalog.services_of(&identity("web")).count(), 1);
@@ -65,7 +69,10 @@ fn a_service_is_defined_before_anybody_may_serve_it_and_its_ports_change() {
     assert_eq!(r.effect(define("web.shop", "")).1, [CatalogEvent::ServiceChanged(name.clone())]);
     assert!(r.catalog.service(&name).unwrap().is_placeholder());
     r.ok(token(1, "web", "web.shop", "80/http"));
-    assert_eq!(r.effect(define("web.shop", "80/http,81")).1, [CatalogEvent::ServiceChanged(name.clone())]);
+    assert_eq!(
+        r.effect(define("web.shop", "80/http,81")).1,
+        [CatalogEvent::ServiceChanged(name.clone())]
+    );
     assert_eq!(r.effect(define("web.shop", "80/http,81")).1, []);
     let service = r.catalog.service(&name).unwrap();
     assert_eq!(service.ports.to_string(), "80/http,81/tcp");
@@ -119,9 +126,11 @@ fn changes_that_come_together_are_made_until_one_is_refused() {
     };
     assert_eq!(refusal.reason(), "resource-changed");
     assert_eq!(events, [CatalogEvent::ServiceChanged(parsed("a.shop"))]);
-    let there = ["a.shop", "b.shop", "c.shop"].map(|name| r.catalog.service(&parsed(name)).is_some());
+    let there =
+        ["a.shop", "b.shop", "c.shop"].map(|name| r.catalog.service(&parsed(name)).is_some());
     assert_eq!(there, [true, false, false]);
-    let audited: Vec<_> = r.catalog.audit().skip(audited).map(|entry| entry.refused.is_some()).collect();
+    let audited: Vec<_> =
+        r.catalog.audit().skip(audited).map(|entry| entry.refused.is_some()).collect();
     assert_eq!(audited, [false, true], "each as if it had come alone");
     assert_eq!(r.refuse(ChangeAll { changes: Vec::new() }).reason(), "invalid-value");
 }
@@ -217,7 +226,11 @@ fn ports_are_declared_once() {
     assert_eq!(r.effect(declare("web.shop", "80/http")).1, []);
     assert_eq!(
         r.refuse(declare("web.shop", "81")),
-        Refusal::PortsDiffer { service: parsed("web.shop"), declared: ports("80/http"), asked: ports("81") }
+        Refusal::PortsDiffer {
+            service: parsed("web.shop"),
+            declared: ports("80/http"),
+            asked: ports("81")
+        }
     );
 }
 
@@ -233,7 +246,10 @@ fn an_export_keeps_its_handle_and_gathers_clusters() {
     assert_eq!(r.ok(export("web.shop", 1, clusters(&["lhr", "phx"]))), answer(1, &["lhr"]));
     assert_eq!(r.ok(export("web.shop", 2, clusters(&["fra"]))), answer(1, &["fra"]));
     assert_eq!(r.effect(export("web.shop", 3, clusters(&["phx"]))).1, []);
-    assert_eq!(r.catalog.export_of(&parsed("web.shop")).unwrap().to, clusters(&["fra", "lhr", "phx"]));
+    assert_eq!(
+        r.catalog.export_of(&parsed("web.shop")).unwrap().to,
+        clusters(&["fra", "lhr", "phx"])
+    );
     assert_eq!(r.catalog.export_domains(&parsed("web.shop")), BTreeSet::from([parsed("phx.mesh")]));
     r.ok(unexport("web.shop", Some(&["lhr", "xyz"])));
     assert_eq!(r.catalog.exports_to(&parsed("lhr")).count(), 0);
@@ -264,7 +280,10 @@ fn a_link_consumes_its_invite_and_is_found_by_name_id_and_domain() {
     assert_eq!(r.catalog.link_by_domain(&parsed("phx.mesh")), found);
     assert_eq!(r.catalog.link_by_id(ClusterId::new(2).unwrap()), found);
     assert_eq!(r.catalog.link_by_id(ClusterId::new(1).unwrap()), None);
-    assert_eq!(r.effect(RemoveLink { cluster: parsed("phx") }).1, [CatalogEvent::LinkRemoved(parsed("phx"))]);
+    assert_eq!(
+        r.effect(RemoveLink { cluster: parsed("phx") }).1,
+        [CatalogEvent::LinkRemoved(parsed("phx"))]
+    );
     assert_eq!(r.catalog.links().len(), 0);
 }
 
@@ -282,7 +301,11 @@ fn a_link_made_again_replaces_the_old_one() {
     r.ok(link(None, facts("phx", 2)));
     r.ok(update_peer("phx", 9));
     r.ok(invite(1, None));
-    let again = EstablishLink { key: [4; 32].into(), roots: vec![vec![8]], ..link(Some(1), facts("phx", 2)) };
+    let again = EstablishLink {
+        key: [4; 32].into(),
+        roots: vec![vec![8]],
+        ..link(Some(1), facts("phx", 2))
+    };
     assert_eq!(r.ok(again), CommandOutcome::Link { replaced: true });
     let found = r.catalog.link(&parsed("phx")).unwrap();
     assert_eq!(

@@ -1,4 +1,5 @@
-//! Random sequences of commands: replicas stay equal, refusals change nothing, what is held twice agrees.
+//! Random sequences of commands: replicas stay equal, refusals change nothing, what is held twice
+//! agrees.
 
 use super::fixture::*;
 use crate::persistent_map::PersistentMap;
@@ -31,8 +32,14 @@ fn on_tokens() -> impl Strategy<Value = CommandBody> {
         4 => Just(TokenUser::Workload(WorkloadId(1))),
         1 => Just(TokenUser::Gateway(NodeId(2))),
     ];
-    let created =
-        (0..6_u64, prop::sample::select(&["a", "b"][..]), service(), declared(), 0..3_u32, 0..9_000_u64);
+    let created = (
+        0..6_u64,
+        prop::sample::select(&["a", "b"][..]),
+        service(),
+        declared(),
+        0..3_u32,
+        0..9_000_u64,
+    );
     prop_oneof![
         4 => created.prop_map(|(n, account, service, ports, uses, life)| {
             CreateToken { uses, expires_at: NOW + life, ..token(n, account, service, ports) }.into()
@@ -49,7 +56,9 @@ fn on_services() -> impl Strategy<Value = CommandBody> {
         2 => (service(), declared()).prop_map(|(service, ports)| declare(service, ports).into()),
         1 => (service(), declared()).prop_map(|(service, text)| define(service, text).into()),
         1 => service().prop_map(|name| RemoveService { name: parsed(name) }.into()),
-        3 => (service(), 0..4_u64, to).prop_map(|(service, handle, to)| export(service, handle, to).into()),
+        3 => (service(), 0..4_u64, to).prop_map(
+            |(service, handle, to)| export(service, handle, to).into()
+        ),
         2 => (service(), prop::option::of(named()))
             .prop_map(|(service, from)| unexport(service, from.as_deref()).into()),
     ]
@@ -92,7 +101,9 @@ fn on_cluster() -> impl Strategy<Value = CommandBody> {
         2 => (0..4_u8).prop_map(|n| DropRoot { root_der: vec![n] }.into()),
         2 => prop::sample::select(&["a", "b"][..]).prop_map(|account| revoke(account).into()),
         1 => prop::sample::select(&["a", "b"][..])
-            .prop_map(|account| Reinstate { subject: RevokedSubject::Identity(identity(account)) }.into()),
+            .prop_map(
+                |account| Reinstate { subject: RevokedSubject::Identity(identity(account)) }.into()
+            ),
     ]
 }
 
@@ -112,7 +123,9 @@ fn on_access() -> impl Strategy<Value = CommandBody> {
     let target = prop::sample::select(&["web.shop", "*.shop", "*.bank", "new.bank"][..]);
     let mode = prop::sample::select(&[AccessMode::Enforce, AccessMode::DryRun][..]);
     prop_oneof![
-        3 => (name(), target, mode).prop_map(|(name, target, mode)| access(name, target, mode).into()),
+        3 => (name(), target, mode).prop_map(
+            |(name, target, mode)| access(name, target, mode).into()
+        ),
         1 => name().prop_map(|name| RemoveAccessPolicy { name: parsed(name) }.into()),
     ]
 }
@@ -135,14 +148,17 @@ fn on_attestors() -> impl Strategy<Value = CommandBody> {
         3 => (name(), account(), services())
             .prop_map(|(name, account, services)| attestor(name, account, &services).into()),
         1 => name().prop_map(|name| RemoveAttestor { name: parsed(name) }.into()),
-        4 => (account(), services()).prop_map(|(account, services)| admit(account, &services).into()),
+        4 => (account(), services()).prop_map(
+            |(account, services)| admit(account, &services).into()
+        ),
     ]
 }
 
 /// Commands with the time that passes before each.
 fn history() -> impl Strategy<Value = Vec<(u64, CommandBody)>> {
     let body = prop_oneof![
-        3 => on_tokens(), 3 => on_services(), 3 => on_links(), 1 => on_cluster(), 1 => on_vips(), 1 => on_access(),
+        3 => on_tokens(), 3 => on_services(), 3 => on_links(), 1 => on_cluster(), 1 => on_vips(),
+        1 => on_access(),
         1 => on_routes(), 1 => on_attestors(),
     ];
     prop::collection::vec((0..400_u64, body), 0..120)
@@ -170,8 +186,11 @@ fn check_consistent(catalog: &Catalog) {
         assert_ne!(link.peer.id, catalog.cluster().unwrap().facts.id);
     }
     for service in SERVICES.map(parsed::<ServiceName>) {
-        let own = catalog.access_policies_after(None).filter(|(_, policy)| policy.service().covers(&service));
-        let found: std::collections::BTreeMap<_, _> = catalog.access_policies_of(&service).collect();
+        let own = catalog
+            .access_policies_after(None)
+            .filter(|(_, policy)| policy.service().covers(&service));
+        let found: std::collections::BTreeMap<_, _> =
+            catalog.access_policies_of(&service).collect();
         assert_eq!(found, own.collect());
         let own = catalog
             .routes_after(None)
@@ -214,12 +233,15 @@ fn told(before: &Catalog, after: &Catalog, events: &[CatalogEvent]) {
     let has = |event: CatalogEvent| events.contains(&event);
     let gateways = before.gateways != after.gateways || before.draining != after.draining;
     assert_eq!(gateways, has(CatalogEvent::GatewaysChanged));
-    let trusted = |c: &Catalog| (c.revoked.clone(), c.cluster.as_ref().map(|cluster| cluster.ca.clone()));
+    let trusted =
+        |c: &Catalog| (c.revoked.clone(), c.cluster.as_ref().map(|cluster| cluster.ca.clone()));
     assert_eq!(trusted(before) != trusted(after), has(CatalogEvent::ClusterChanged));
     if before.revoked != after.revoked || before.links.len() != after.links.len() {
         assert!(after.trust_revision() > before.trust_revision());
     }
-    let own = |c: &Catalog| (c.revoked.clone(), c.cluster.as_ref().map(|cluster| cluster.ca.roots_changed));
+    let own = |c: &Catalog| {
+        (c.revoked.clone(), c.cluster.as_ref().map(|cluster| cluster.ca.roots_changed))
+    };
     assert_eq!(own(before) != own(after), after.own_trust_revision() > before.own_trust_revision());
     assert_eq!(
         before.tokens != after.tokens || before.invites != after.invites,
@@ -229,18 +251,25 @@ fn told(before: &Catalog, after: &Catalog, events: &[CatalogEvent]) {
         let (old, new) = (before.service(&name), after.service(&name));
         assert_eq!(old != new && new.is_some(), has(CatalogEvent::ServiceChanged(name.clone())));
         assert_eq!(old.is_some() && new.is_none(), has(CatalogEvent::ServiceRemoved(name.clone())));
-        assert_eq!(before.export_of(&name) != after.export_of(&name), has(CatalogEvent::ExportChanged(name)));
+        assert_eq!(
+            before.export_of(&name) != after.export_of(&name),
+            has(CatalogEvent::ExportChanged(name))
+        );
     }
     for name in CLUSTERS.map(parsed::<ClusterName>) {
         let seen = |catalog: &Catalog| {
-            catalog.link(&name).cloned().map(|link| LinkRecord { peer_revision: Revision(0), ..link })
+            catalog
+                .link(&name)
+                .cloned()
+                .map(|link| LinkRecord { peer_revision: Revision(0), ..link })
         };
         let (old, new) = (seen(before), seen(after));
         assert_eq!(old != new && new.is_some(), has(CatalogEvent::LinkChanged(name.clone())));
         assert_eq!(old.is_some() && new.is_none(), has(CatalogEvent::LinkRemoved(name.clone())));
     }
-    let keys =
-        |catalog: &Catalog| catalog.cluster.as_ref().map(|c| (c.cid_keys.clone(), c.probe_keys.clone()));
+    let keys = |catalog: &Catalog| {
+        catalog.cluster.as_ref().map(|c| (c.cid_keys.clone(), c.probe_keys.clone()))
+    };
     assert_eq!(keys(before) != keys(after), has(CatalogEvent::KeysChanged));
     assert_eq!(before.vips != after.vips, has(CatalogEvent::VipsAllocated));
     for name in ["a.shop", "b.shop", "c.bank"].map(parsed::<PolicyName>) {
@@ -255,7 +284,8 @@ fn told(before: &Catalog, after: &Catalog, events: &[CatalogEvent]) {
     }
 }
 
-/// A copy by way of serde. The store's golden files try the format that is stored, which does not describe itself.
+/// A copy by way of serde. The store's golden files try the format that is stored, which does not
+/// describe itself.
 fn copied<T: serde::Serialize + serde::de::DeserializeOwned>(value: &T) -> T {
     serde_json::from_slice(&serde_json::to_vec(value).unwrap()).unwrap()
 }

@@ -45,7 +45,8 @@ fn invalid_values() -> Vec<CommandBody> {
         EstablishLink { roots: vec![vec![]], ..link(None, facts("lhr", 3)) }.into(),
         EstablishLink { roots: vec![vec![0; 20_000]], ..link(None, facts("lhr", 3)) }.into(),
         EstablishLink { gateways: vec![], ..link(None, facts("lhr", 3)) }.into(),
-        EstablishLink { gateways: vec![gateway(1), gateway(1)], ..link(None, facts("lhr", 3)) }.into(),
+        EstablishLink { gateways: vec![gateway(1), gateway(1)], ..link(None, facts("lhr", 3)) }
+            .into(),
         UpdateLinkPeer { roots: vec![], ..update_peer("phx", 6) }.into(),
         UpdateLinkPeer { gateways: vec![], ..update_peer("phx", 6) }.into(),
         rotate(None, None).into(),
@@ -167,8 +168,11 @@ fn refused() -> Vec<(&'static str, CommandBody)> {
         ("trust-too-large", UpdateLinkPeer { revoked: long(900), ..update_peer("phx", 6) }.into()),
         (
             "trust-too-large",
-            Revoke { subjects: long(900).into_iter().map(|one| one.subject).collect(), ..revoke("web") }
-                .into(),
+            Revoke {
+                subjects: long(900).into_iter().map(|one| one.subject).collect(),
+                ..revoke("web")
+            }
+            .into(),
         ),
         ("resource-changed", unchanged(Precondition::Export(None), unexport("web.shop", None))),
         ("resource-changed", unchanged(Precondition::Service(None), unexport("web.shop", None))),
@@ -190,7 +194,9 @@ fn unchanged(was: Precondition, change: impl Into<ResourceChange>) -> CommandBod
 
 /// Revocations of long names.
 fn long(count: usize) -> Vec<Revocation> {
-    let name = |n| parsed(&format!("spiffe://iad.mesh/ns/shop/sa/{n}/{}", vec!["a".repeat(60); 5].join("/")));
+    let name = |n| {
+        parsed(&format!("spiffe://iad.mesh/ns/shop/sa/{n}/{}", vec!["a".repeat(60); 5].join("/")))
+    };
     let subject = |n| RevokedSubject::Identity(name(n));
     (0..count).map(|n| Revocation { subject: subject(n), issued_before: NOW }).collect()
 }
@@ -313,7 +319,11 @@ fn opaque_ports_are_declared_once_every_member_can_read_them() {
 
 #[test]
 fn numbers_and_names_of_commands_are_stable() {
-    let first = [(1, CommandBody::from(init())), (6, use_token(1).into()), (18, drop_keys(&[], &[]).into())];
+    let first = [
+        (1, CommandBody::from(init())),
+        (6, use_token(1).into()),
+        (18, drop_keys(&[], &[]).into()),
+    ];
     for (number, body) in first {
         assert_eq!(body.number(), number);
     }

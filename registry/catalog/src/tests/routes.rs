@@ -15,7 +15,11 @@ fn a_route_is_found_by_its_services_until_it_is_removed() {
     let (_, events) = r.effect(route("a.ops", &["web.shop", "pay.shop"], "new.shop"));
     assert_eq!(events, [CatalogEvent::RouteChanged(parsed("a.ops"))]);
     let created = r.catalog.revision();
-    assert_eq!(r.effect(route("a.ops", &["web.shop", "pay.shop"], "new.shop")).1, [], "nothing new");
+    assert_eq!(
+        r.effect(route("a.ops", &["web.shop", "pay.shop"], "new.shop")).1,
+        [],
+        "nothing new"
+    );
     r.ok(route("b.ops", &["web.shop"], "new.shop"));
     assert_eq!(
         (names(&r, "web.shop"), names(&r, "pay.shop")),
@@ -26,12 +30,19 @@ fn a_route_is_found_by_its_services_until_it_is_removed() {
         (names(&r, "web.shop"), names(&r, "db.bank")),
         (vec!["b.ops".to_owned()], vec!["a.ops".to_owned()])
     );
-    assert_eq!(r.catalog.route(&parsed("a.ops")).unwrap().created, created, "a change makes it no younger");
+    assert_eq!(
+        r.catalog.route(&parsed("a.ops")).unwrap().created,
+        created,
+        "a change makes it no younger"
+    );
     r.ok(RemoveRoute { name: parsed("a.ops") });
     assert!(names(&r, "db.bank").is_empty());
     assert_eq!(r.refuse(RemoveRoute { name: parsed("a.ops") }).reason(), "route-unknown");
     r.ok(route("a.ops", &["db.bank"], "new.shop"));
-    assert_eq!(r.catalog.route(&parsed("a.ops")).unwrap().created, Revision(r.catalog.revision().0));
+    assert_eq!(
+        r.catalog.route(&parsed("a.ops")).unwrap().created,
+        Revision(r.catalog.revision().0)
+    );
 }
 
 #[test]
@@ -40,13 +51,17 @@ fn a_service_has_no_more_routes_than_sidecars_take() {
     for n in 0..Route::MAX_PER_SERVICE {
         r.ok(route(&format!("r{n}.ops"), &["web.shop"], "new.shop"));
     }
-    assert_eq!(r.refuse(route("more.ops", &["pay.shop", "web.shop"], "new.shop")).reason(), "limit-reached");
+    assert_eq!(
+        r.refuse(route("more.ops", &["pay.shop", "web.shop"], "new.shop")).reason(),
+        "limit-reached"
+    );
     // one that is there may change
     r.ok(route("r0.ops", &["web.shop", "pay.shop"], "old.shop"));
     // callers of other namespaces take no room away
     let of = |name: &str, namespace: &str| {
         let parent = format!(r#"{{"name":"web.shop","from":[{{"namespace":"{namespace}"}}]}}"#);
-        let route = Route::from_json(&format!(r#"{{"parentRefs":[{parent}],"rules":[{{}}]}}"#)).unwrap();
+        let route =
+            Route::from_json(&format!(r#"{{"parentRefs":[{parent}],"rules":[{{}}]}}"#)).unwrap();
         SetRoute { name: parsed(name), route: route.into() }
     };
     for n in 0..Route::MAX_PER_SERVICE {
@@ -59,8 +74,7 @@ fn a_service_has_no_more_routes_than_sidecars_take() {
 #[test]
 fn what_is_new_in_routes_is_said_once_every_member_can_read_it() {
     let limited = |per: &str| -> Arc<Route> {
-        let text =
-            r#"{"parentRefs":[{"name":"web.shop"}],"rules":[{"rateLimit":{"requestsPerSecond":5PER}}]}"#;
+        let text = r#"{"parentRefs":[{"name":"web.shop"}],"rules":[{"rateLimit":{"requestsPerSecond":5PER}}]}"#;
         Arc::new(Route::from_json(&text.replace("PER", per)).unwrap())
     };
     let (plain, counting) = (limited(""), limited(r#","per":"client""#));
@@ -94,7 +108,10 @@ fn a_change_holds_only_if_nobody_else_changed_the_route() {
     let name: RouteName = parsed("a.ops");
     let change = |was, to| ChangeIf { was, change: route("a.ops", &["web.shop"], to).into() };
     r.ok(change(Precondition::Route(None), "new.shop"));
-    assert_eq!(r.refuse(change(Precondition::Route(None), "old.shop")).reason(), "resource-changed");
+    assert_eq!(
+        r.refuse(change(Precondition::Route(None), "old.shop")).reason(),
+        "resource-changed"
+    );
     r.ok(change(r.catalog.route_precondition(&name), "old.shop"));
     let body = CommandBody::from(change(Precondition::Route(None), "new.shop"));
     assert_eq!(

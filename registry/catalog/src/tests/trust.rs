@@ -17,12 +17,21 @@ fn a_rotation_announces_then_signs_then_drops() {
     let staged = ca(&r);
     assert_eq!((staged.roots.len(), staged.active_root_der()), (2, old.active_root_der()));
     assert_eq!((staged.sealed_key, staged.keep_secs), (old.sealed_key, 60));
-    assert!(r.catalog.trust_revision() > start && staged.roots_changed == r.catalog.trust_revision());
+    assert!(
+        r.catalog.trust_revision() > start && staged.roots_changed == r.catalog.trust_revision()
+    );
     let announced = r.catalog.trust_revision();
     r.ok(ActivateRoot { root_der: vec![7] });
     let active = ca(&r);
-    assert_eq!(active.active_root_der(), Some(&[7][..]), "the root that signs is the first: tokens pin that");
-    assert_eq!((active.active_root, active.sealed_key, active.chain), (0, vec![7, 7], vec![vec![7, 1]]));
+    assert_eq!(
+        active.active_root_der(),
+        Some(&[7][..]),
+        "the root that signs is the first: tokens pin that"
+    );
+    assert_eq!(
+        (active.active_root, active.sealed_key, active.chain),
+        (0, vec![7, 7], vec![vec![7, 1]])
+    );
     assert_eq!((active.staged, active.activated), (None, r.catalog.revision()));
     assert_eq!(r.catalog.trust_revision(), announced, "whom to trust is the same");
     r.ok(DropRoot { root_der: old.roots[0].clone() });
@@ -128,10 +137,17 @@ fn a_gateway_is_drained_and_a_removed_one_never_comes_back() {
     assert_eq!(events, [CatalogEvent::GatewaysChanged, CatalogEvent::ClusterChanged]);
     let revoked = r.catalog.revoked().next().unwrap();
     let identity = "spiffe://iad.mesh/causeway/gateway/0000000000000002";
-    assert_eq!(revoked.revocation.subject.to_string(), identity, "linked clusters hear of revocations alone");
+    assert_eq!(
+        revoked.revocation.subject.to_string(),
+        identity,
+        "linked clusters hear of revocations alone"
+    );
     assert_eq!((revoked.revocation.issued_before, revoked.ends_at), (NOW, NOW + 100_000));
     assert!(r.catalog.trust_revision() > before);
-    assert_eq!((r.catalog.is_draining(NodeId(2)), r.catalog.removed_at(NodeId(2))), (false, Some(NOW)));
+    assert_eq!(
+        (r.catalog.is_draining(NodeId(2)), r.catalog.removed_at(NodeId(2))),
+        (false, Some(NOW))
+    );
     assert_eq!(r.refuse(AddGateway { facts: gateway(2) }).reason(), "gateway-removed");
     assert_eq!(r.refuse(remove_gateway(2)).reason(), "gateway-removed");
     for node in 3..5_003 {
@@ -152,7 +168,10 @@ fn a_gateway_that_cannot_be_revoked_is_not_removed_either() {
     r.ok(AddGateway { facts: gateway(2) });
     let key = |n: usize| {
         RevokedSubject::Key(
-            [u8::try_from(n / 256).unwrap(), u8::try_from(n % 256).unwrap()].repeat(16).try_into().unwrap(),
+            [u8::try_from(n / 256).unwrap(), u8::try_from(n % 256).unwrap()]
+                .repeat(16)
+                .try_into()
+                .unwrap(),
         )
     };
     let keys = Revocation::MAX_PER_DOMAIN - GATEWAY_REVOCATIONS;
@@ -183,11 +202,14 @@ fn room_for_the_revocations_of_gateways_is_kept_in_bytes_too() {
         let path = vec!["a".repeat(60); 4].join("/");
         RevokedSubject::Identity(parsed(&format!("spiffe://iad.mesh/ns/shop/sa/{n:04}/{path}")))
     };
-    let full = (0..)
-        .map(long)
-        .find_map(|subject| r.apply(Revoke { subjects: [subject].into(), ..revoke("web") }).outcome.err());
+    let full = (0..).map(long).find_map(|subject| {
+        r.apply(Revoke { subjects: [subject].into(), ..revoke("web") }).outcome.err()
+    });
     assert_eq!(full.unwrap().reason(), "trust-too-large");
-    assert_eq!(r.refuse(StageRoot { root_der: vec![7; 400], ..stage(7) }).reason(), "trust-too-large");
+    assert_eq!(
+        r.refuse(StageRoot { root_der: vec![7; 400], ..stage(7) }).reason(),
+        "trust-too-large"
+    );
     r.ok(remove_gateway(2));
 }
 
@@ -210,7 +232,8 @@ fn of_two_gateways_that_are_drained_at_once_one_stays() {
     let mut r = Replica::new();
     [2, 3].into_iter().for_each(|node| drop(r.ok(AddGateway { facts: gateway(node) })));
     // gateway 3 is dead: whoever asked for each of these saw the other one ready, and nobody else
-    let drain_from = |node, ready: u64| DrainGateway { ready: [NodeId(ready)].into(), ..drain(node, true) };
+    let drain_from =
+        |node, ready: u64| DrainGateway { ready: [NodeId(ready)].into(), ..drain(node, true) };
     r.ok(drain_from(1, 2));
     assert_eq!(r.refuse(drain_from(2, 1)), Refusal::GatewayLastInUse { node: NodeId(2) });
     r.ok(drain_from(1, 2));
@@ -245,10 +268,16 @@ fn of_two_changes_from_the_same_start_the_second_is_refused() {
         r.refuse(change(&before, export("web.shop", 2, ExportTo::All).into())).reason(),
         "resource-changed"
     );
-    r.ok(change(&Precondition::Export(Some(clusters(&["phx"]))), unexport("web.shop", None).into()));
+    r.ok(change(
+        &Precondition::Export(Some(clusters(&["phx"]))),
+        unexport("web.shop", None).into(),
+    ));
     let before = r.catalog.service_precondition(&service);
     r.ok(change(&before, declare("web.shop", "80").into()));
-    assert_eq!(r.refuse(change(&before, declare("web.shop", "80").into())).reason(), "resource-changed");
+    assert_eq!(
+        r.refuse(change(&before, declare("web.shop", "80").into())).reason(),
+        "resource-changed"
+    );
 }
 
 #[test]

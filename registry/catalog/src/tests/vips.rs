@@ -31,7 +31,10 @@ fn a_name_has_one_address_and_keeps_it_when_its_service_is_gone() {
     let (outcome, events) = r.effect(allocate(&["web.shop"]));
     assert_eq!((vips(outcome), events), (vec![Ok(given[0])], vec![]));
     assert_eq!(r.catalog.vip_name(given[0]), Some(parsed("web.shop")));
-    assert_eq!((r.catalog.vip(&parsed("pay.shop")), r.catalog.vip_name(Vip::new(1).unwrap())), (None, None));
+    assert_eq!(
+        (r.catalog.vip(&parsed("pay.shop")), r.catalog.vip_name(Vip::new(1).unwrap())),
+        (None, None)
+    );
 }
 
 #[test]
@@ -44,7 +47,10 @@ fn a_pinned_name_needs_a_cluster_that_is_linked_and_keeps_no_other_from_its_addr
     let given = vips(r.ok(allocate(&["web.shop@phx"])));
     assert!(given[0].is_ok());
     r.ok(RemoveLink { cluster: parsed("phx") });
-    assert_eq!(vips(r.ok(allocate(&["web.shop@phx", "pay.shop@phx"]))), [given[0].clone(), unlinked()]);
+    assert_eq!(
+        vips(r.ok(allocate(&["web.shop@phx", "pay.shop@phx"]))),
+        [given[0].clone(), unlinked()]
+    );
 }
 
 #[test]
@@ -76,7 +82,10 @@ fn a_cluster_without_addresses_left_says_so() {
     let refusal = Refusal::VipExhausted { name: parsed("web.shop@phx") };
     assert_eq!(refusal.reason(), "vip-exhausted");
     let text = refusal.to_string();
-    assert!(text.contains("1000000") && text.contains("web.shop@phx") && text.contains("--listen"), "{text}");
+    assert!(
+        text.contains("1000000") && text.contains("web.shop@phx") && text.contains("--listen"),
+        "{text}"
+    );
 }
 
 #[test]

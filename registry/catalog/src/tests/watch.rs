@@ -54,8 +54,8 @@ fn steps() -> impl Strategy<Value = Vec<Step>> {
     prop::collection::vec(step, 0..100)
 }
 
-/// A watcher: the revision that it has reached, and the events of the truth that it has been told or that its snapshots
-/// have covered.
+/// A watcher: the revision that it has reached, and the events of the truth that it has been told
+/// or that its snapshots have covered.
 #[derive(Clone, Debug, Default)]
 struct Watcher {
     reached: Revision,
@@ -85,7 +85,9 @@ proptest! {
             match step {
                 Step::Record { skip, events } => {
                     let revision = Revision(log.latest().0 + skip);
-                    let new: Vec<CatalogEvent> = (0..events).map(|i| named(truth.len() + i)).collect();
+                    let new: Vec<CatalogEvent> = (0..events).map(
+                        |i| named(truth.len() + i)
+                    ).collect();
                     log.record(revision, &new);
                     truth.extend(new.into_iter().map(|event| (revision, event)));
                 }
@@ -105,13 +107,17 @@ proptest! {
     }
 
     #[test]
-    fn a_watcher_that_keeps_up_never_needs_a_snapshot(batches in prop::collection::vec(0..4_usize, 0..50)) {
+    fn a_watcher_that_keeps_up_never_needs_a_snapshot(
+        batches in prop::collection::vec(0..4_usize, 0..50)
+    ) {
         let mut log = EventLog::with_capacity(Revision(0), 4);
         let mut reached = Revision(0);
         for (i, events) in batches.into_iter().enumerate() {
             let new: Vec<CatalogEvent> = (0..events).map(named).collect();
             log.record(Revision(i as u64 + 1), &new);
-            let EventReplay::Deltas(deltas) = log.since(reached) else { panic!("snapshot at {reached}") };
+            let EventReplay::Deltas(deltas) = log.since(reached) else {
+                panic!("snapshot at {reached}")
+            };
             prop_assert_eq!(deltas.len(), events);
             reached = log.latest();
         }

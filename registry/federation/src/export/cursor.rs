@@ -1,36 +1,36 @@
-//! What one connection has sent.
+//! Per-connection progress in sending exports.
 
 use causeway_model::{Epoch, Revision};
 use std::time::{Duration, Instant};
 
-/// The least time between two snapshots that a peer may ask for on one connection: building and sending one is much more
-/// work than asking.
+/// Minimum time between requested snapshots on one connection. A snapshot costs much more to build
+/// and send than to request.
 pub const SNAPSHOT_INTERVAL: Duration = Duration::from_secs(1);
 
-/// Where one connection stands in what an [`super::Exporter`] has to tell. Made when the peer's hello arrives.
+/// One connection's position in an [`super::Exporter`]. Created when the peer's hello arrives.
 #[derive(Clone, Debug)]
 pub struct ExportCursor {
     sent: Option<(Epoch, Revision)>,
-    /// Something was sent that leads to `sent`, or the peer is known to be there.
+    /// Whether frames up to `sent` were sent, or the peer is known to be at that position.
     in_sync: bool,
     snapshot_requested: bool,
     snapshot_at: Option<Instant>,
 }
 
 impl ExportCursor {
-    /// The cursor of a connection whose peer said in its hello that its copy ends at `have`.
+    /// A cursor for a peer whose hello reported the position `have`.
     pub fn new(have: Option<(Epoch, Revision)>) -> Self {
         Self { sent: have, in_sync: false, snapshot_requested: false, snapshot_at: None }
     }
 
-    /// The peer asked for a snapshot: the next poll sends it, but no earlier than [`SNAPSHOT_INTERVAL`] after the last one
-    /// it asked for.
+    /// Records a snapshot request. The next poll sends it, at least [`SNAPSHOT_INTERVAL`] after the
+    /// previous one.
     pub fn handle_send_snapshot(&mut self) {
         self.snapshot_requested = true;
     }
 
-    /// The peer's copy is what a digest said of this position; returns whether that is news. Once something was sent, only what lies
-    /// beyond it is.
+    /// Records that the peer's copy matches the digest at position `at`, and returns whether the
+    /// cursor moved. Once frames have been sent, it only moves forward.
     pub fn handle_have(&mut self, at: (Epoch, Revision)) -> bool {
         let beyond = |sent: (Epoch, Revision)| at.0 == sent.0 && at.1 > sent.1;
         let advanced = self.sent.is_none_or(|sent| beyond(sent) || (!self.in_sync && at != sent));
@@ -40,12 +40,12 @@ impl ExportCursor {
         advanced
     }
 
-    /// When to poll again although nothing changed.
+    /// When to poll again even if nothing changes.
     pub fn poll_timeout(&self) -> Option<Instant> {
         self.snapshot_at.filter(|_| self.snapshot_requested).map(|at| at + SNAPSHOT_INTERVAL)
     }
 
-    /// How far this connection has sent.
+    /// The position sent so far.
     pub fn sent(&self) -> Option<(Epoch, Revision)> {
         self.sent
     }

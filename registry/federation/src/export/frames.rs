@@ -1,16 +1,16 @@
-//! Cuts exports into frames.
+//! Splits exports into frames.
 
 use causeway_model::{Epoch, Revision, ServiceHandle};
 use causeway_wire::link::{Exports, MAX_EXPORTS_PER_FRAME, SnapshotPart};
 use causeway_wire::view::ExportSummary;
 
-/// The most bytes of summaries in a frame: half of what a frame may hold, so that no frame is ever too long. A single
-/// summary is always smaller, because its identities and localities are bounded.
+/// Maximum bytes of summaries per frame: half the frame limit, so no frame can be too long. A
+/// single summary is always smaller, because its identities and localities are bounded.
 const MAX_BYTES: usize = 512 * 1024;
-/// More than the encoded length of a handle.
+/// Upper bound on the encoded length of a handle.
 const HANDLE_BYTES: usize = 16;
 
-/// Whose numbers a frame carries, and where the numbering stands.
+/// The exporter's epoch and current revision.
 #[derive(Clone, Copy)]
 pub(super) struct ExportPosition {
     pub(super) epoch: Epoch,
@@ -30,13 +30,13 @@ impl ExportPosition {
     }
 }
 
-/// One export's last change; an upsert with its encoded length.
+/// The last change to one export. An upsert includes its encoded length.
 pub(super) enum ExportDelta<'a> {
     Upsert(&'a ExportSummary, usize),
     Remove(ServiceHandle),
 }
 
-/// All exports, with their encoded lengths, as the parts of a snapshot: at least one.
+/// Splits exports, given with their encoded lengths, into one or more snapshot parts.
 pub(super) fn snapshot<'a>(
     at: ExportPosition,
     exports: impl Iterator<Item = (&'a ExportSummary, usize)>,
@@ -61,9 +61,13 @@ pub(super) fn snapshot<'a>(
     frames
 }
 
-/// `changes`, in order of their revisions, as frames that lead from `from` to where the numbering stands. None when that
-/// is the same.
-pub(super) fn delta(at: ExportPosition, from: u64, changes: &[(u64, ExportDelta<'_>)]) -> Vec<Exports> {
+/// Splits `changes`, in revision order, into frames from `from` to the current revision. Empty if
+/// the two are equal.
+pub(super) fn delta(
+    at: ExportPosition,
+    from: u64,
+    changes: &[(u64, ExportDelta<'_>)],
+) -> Vec<Exports> {
     let mut frames = Vec::new();
     if from == at.revision {
         return frames;

@@ -15,7 +15,10 @@ fn summary(handle: u64, healthy: u32) -> ExportSummary {
     }
 }
 
-fn set(handles: impl IntoIterator<Item = u64>, healthy: u32) -> BTreeMap<ServiceHandle, ExportSummary> {
+fn set(
+    handles: impl IntoIterator<Item = u64>,
+    healthy: u32,
+) -> BTreeMap<ServiceHandle, ExportSummary> {
     handles.into_iter().map(|handle| (ServiceHandle(handle), summary(handle, healthy))).collect()
 }
 
@@ -72,9 +75,15 @@ fn no_frame_is_too_long_and_deltas_lead_from_one_to_the_next() {
     let mut exporter = Exporter::new(Epoch(1));
     let long = "a".repeat(1900);
     let large = |handle: u64| {
-        let ids = (0..64).map(|i| format!("spiffe://{}/ns/shop/sa/a{i}", "d".repeat(200)).parse().unwrap());
-        let locality = causeway_model::Locality { region: long[..128].into(), zone: long[..128].into() };
-        ExportSummary { identities: ids.collect(), localities: vec![(locality, 1); 64], ..summary(handle, 1) }
+        let ids = (0..64)
+            .map(|i| format!("spiffe://{}/ns/shop/sa/a{i}", "d".repeat(200)).parse().unwrap());
+        let locality =
+            causeway_model::Locality { region: long[..128].into(), zone: long[..128].into() };
+        ExportSummary {
+            identities: ids.collect(),
+            localities: vec![(locality, 1); 64],
+            ..summary(handle, 1)
+        }
     };
     let outcome = exporter.set_exports((0..700).map(|i| (ServiceHandle(i), large(i))).collect());
     assert!(outcome.skipped.is_empty());
@@ -149,13 +158,15 @@ fn a_peer_that_has_what_a_digest_said_is_told_what_came_later() {
     assert_eq!(exporter.poll(now, &mut cursor)[0].removed, [ServiceHandle(999)]);
 }
 
-/// An exporter that is told of some services at a time has what one has that is told of all of them.
+/// An exporter that is told of some services at a time has what one has that is told of all of
+/// them.
 #[test]
 fn what_is_updated_equals_what_is_set_anew() {
     let mut exporter = Exporter::new(Epoch(1));
     let mut all = set(1..=8, 1);
     exporter.set_exports(all.clone());
-    // which service, the handle that it is exported under, how many of its endpoints are healthy; 11 of 10 cannot be
+    // which service, the handle that it is exported under, how many of its endpoints are healthy;
+    // 11 of 10 cannot be
     let steps: [&[(u64, Option<u64>, u32)]; 7] = [
         &[(1, Some(1), 2)],
         &[(2, None, 0), (3, Some(30), 1)],
@@ -190,5 +201,8 @@ fn what_is_updated_equals_what_is_set_anew() {
         assert_eq!(exporter.names, fresh.names);
         assert_eq!(before.1.0 + outcome.changed as u64, exporter.position().1.0);
     }
-    assert_eq!(exporter.update([(summary(1, 1).name, all.get(&ServiceHandle(1)).cloned())]).changed, 0);
+    assert_eq!(
+        exporter.update([(summary(1, 1).name, all.get(&ServiceHandle(1)).cloned())]).changed,
+        0
+    );
 }

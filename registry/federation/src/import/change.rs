@@ -1,26 +1,26 @@
-//! What an event changed.
+//! Descriptions of changes to imports.
 
 use crate::offer_validation::RefusedOffer;
 use causeway_model::{ServiceHandle, ServiceName};
 use std::collections::BTreeSet;
 
-/// The most refused offers that are reported at a time; the rest are only counted.
+/// Maximum number of refused offers reported at once. The rest are only counted.
 const MAX_REPORTED: usize = 1024;
 
-/// What an event changed in the imports of a peer.
+/// How an event changed a peer's imports.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct ImportChange {
-    /// Services whose offer of this peer is new, changed or gone, as [`PeerImports`](crate::PeerImports) answers.
+    /// Services whose offer was added, changed or removed in [`PeerImports`](crate::PeerImports).
     pub changed: BTreeSet<ServiceName>,
     /// The handles of these offers.
     pub handles: BTreeSet<ServiceHandle>,
-    /// Offers that were refused, the first 1024 of them.
+    /// The first 1024 refused offers.
     pub refused: Vec<RefusedOffer>,
-    /// How many offers were refused.
+    /// The number of refused offers.
     pub refused_count: u64,
-    /// How many offers the cap kept out.
+    /// The number of offers dropped because of the cap.
     pub over_cap: u64,
-    /// Set when all imports of the peer became stale (`true`) or are no longer (`false`).
+    /// Set when the peer's imports became stale (`true`) or fresh (`false`).
     pub staleness: Option<bool>,
 }
 
@@ -30,7 +30,7 @@ impl ImportChange {
         self.handles.insert(handle);
     }
 
-    /// Takes over what was refused and kept out.
+    /// Adds refused and over-cap offers.
     pub(crate) fn add_refusals(&mut self, refusals: OfferRefusals) {
         self.refused_count += refusals.count;
         self.over_cap += refusals.over_cap;
@@ -38,13 +38,13 @@ impl ImportChange {
         self.refused.extend(refusals.reported.into_iter().take(room));
     }
 
-    /// Whether there is nothing to tell anybody.
+    /// Whether nothing changed.
     pub fn is_empty(&self) -> bool {
         *self == Self::default()
     }
 }
 
-/// Offers that were not taken.
+/// Offers that were refused or over the cap.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct OfferRefusals {
     pub(crate) reported: Vec<RefusedOffer>,
@@ -61,10 +61,10 @@ impl OfferRefusals {
     }
 }
 
-/// What an event changed in the copy of one gateway's exports.
+/// How an event changed the copy of one gateway's exports.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct ImportTableChange {
-    /// The handles whose accepted offer is new, changed or gone.
+    /// Handles whose accepted offer was added, changed or removed.
     pub(crate) handles: BTreeSet<ServiceHandle>,
     pub(crate) refusals: OfferRefusals,
 }

@@ -1,13 +1,14 @@
-//! An accepted offer, as others read it.
+//! Read access to an accepted offer.
 
 use crate::packed_offer::PackedOffer;
 use causeway_model::{ClusterFacts, Locality, PortSet, ServiceHandle, ServiceName, SpiffeId};
 use causeway_wire::view::{EndpointView, ExportSummary, MAX_ENDPOINTS, Offer};
 use std::time::Duration;
 
-/// An offer of a peer that was accepted.
+/// An accepted offer from a peer.
 ///
-/// It is kept packed: to read its name, handle or counts costs little, what else it holds is unpacked at each call.
+/// It is stored packed. Reading the name, handle or counts is cheap; other fields are unpacked on
+/// each call.
 #[derive(Clone, Copy, Debug)]
 pub struct ImportedOffer<'a> {
     packed: &'a PackedOffer,
@@ -39,12 +40,12 @@ impl<'a> ImportedOffer<'a> {
         *self.packed.handle()
     }
 
-    /// Endpoints that take new requests.
+    /// The number of endpoints that accept new requests.
     pub fn healthy(&self) -> u32 {
         self.packed.counts().0
     }
 
-    /// Endpoints in all.
+    /// The total number of endpoints.
     pub fn total(&self) -> u32 {
         self.packed.counts().1
     }
@@ -59,18 +60,18 @@ impl<'a> ImportedOffer<'a> {
         self.summary().identities
     }
 
-    /// Where the endpoints run, and how many there.
+    /// The number of endpoints per locality.
     pub fn localities(&self) -> Vec<(Locality, u32)> {
         self.summary().localities
     }
 
-    /// All of it.
+    /// The whole offer, unpacked.
     pub fn summary(&self) -> ExportSummary {
         self.packed.unpack(self.peer)
     }
 
-    /// The offer as sidecars are told of it. `stale_for` is how long the peer has been silent. Where it is served from is what
-    /// the link says of the peer, not what the offer says.
+    /// The offer as sent to sidecars. `stale_for` is how long the peer has been unresponsive. The
+    /// cluster facts come from the link, not from the offer.
     pub fn offer(&self, stale_for: Option<Duration>, endpoints: &[EndpointView]) -> Offer {
         let summary = self.summary();
         Offer {

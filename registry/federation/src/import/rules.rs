@@ -1,45 +1,45 @@
-//! The bounds of what a peer can make us believe.
+//! Limits on what is imported from a peer.
 
 use causeway_model::ClusterFacts;
 use causeway_wire::link::{DEFAULT_MAX_IMPORTS, MAX_LINK_ENDPOINTS};
 use std::time::Duration;
 
-/// How long a peer may be silent before [`StaleImportPolicy::EjectAfter`] takes its imports out of
-/// the answers, unless configured otherwise.
+/// The default time limit for [`StaleImportPolicy::EjectAfter`].
 pub const DEFAULT_EJECT_AFTER: Duration = Duration::from_secs(30);
 
-/// What becomes of the imports of a peer that is silent.
+/// How to treat the imports of an unresponsive peer.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum StaleImportPolicy {
-    /// They are served, after those of peers that speak, until they are withdrawn.
+    /// Serve them after those of responsive peers, until they are withdrawn.
     #[default]
     ServeLast,
-    /// The same for so long; then they are part of no answer, and are back at once when the peer speaks again.
+    /// Like `ServeLast` for this long, then withhold them until the peer responds again.
     EjectAfter(Duration),
-    /// They are part of no answer as soon as they are stale, and are back at once when they no longer are.
+    /// Withhold them whenever they are stale.
     Fence,
 }
 
-/// What is taken from one peer cluster.
+/// Import limits and policy for one peer cluster.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ImportRules {
-    /// The peer, as it was introduced when the link was made.
+    /// The peer's facts, as recorded when the link was established.
     pub peer: ClusterFacts,
-    /// The most offers that are held, refused ones included. Of more those with the lowest handles are kept: a rule that
-    /// leaves every gateway with the same ones, in whatever order it heard of them.
+    /// Maximum number of offers, including refused ones. The lowest handles are kept, so all
+    /// gateways keep the same offers regardless of arrival order.
     pub max_imports: usize,
-    /// The most bytes of offers, as they are packed in memory, that are held of each of the peer's gateways.
+    /// Maximum packed size of the offers per peer gateway, in bytes.
     pub max_bytes: usize,
-    /// The most endpoints of one service.
+    /// Maximum number of endpoints per service.
     pub max_endpoints: usize,
-    /// What becomes of the imports of a silent peer.
+    /// How to treat the imports while the peer is unresponsive.
     pub stale: StaleImportPolicy,
-    /// How long the imports of a silent peer are kept.
+    /// How long the imports of an unresponsive peer are kept.
     pub withdraw_after: Duration,
 }
 
 impl ImportRules {
-    /// The defaults: 10,000 offers, 32 MiB, 64 endpoints a service; stale ones are served last for 24 hours.
+    /// The defaults: 10,000 offers, 32 MiB and 64 endpoints per service. Stale imports are served
+    /// last, for 24 hours.
     pub fn new(peer: ClusterFacts) -> Self {
         Self {
             peer,

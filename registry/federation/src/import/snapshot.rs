@@ -1,5 +1,5 @@
-//! A snapshot that is being received: it is built aside, within the same bounds, and takes the place of the copy with its
-//! last part.
+//! Assembles an incoming snapshot separately, under the same limits. It replaces the copy when the
+//! last part arrives.
 
 use super::change::{ImportTableChange, OfferRefusals};
 use super::rules::ImportRules;
@@ -9,13 +9,13 @@ use causeway_model::{Epoch, Revision};
 use causeway_wire::view::ExportSummary;
 use std::time::{Duration, Instant};
 
-/// The most parts of a snapshot: more than the largest exports that are taken fill.
+/// Maximum number of parts: more than the largest accepted set of exports needs.
 const MAX_PARTS: u32 = 4096;
-/// When what was received of a snapshot is dropped because no part follows.
+/// A partial snapshot is dropped if no part arrives for this long.
 const ASSEMBLY_TIMEOUT: Duration = Duration::from_secs(30);
 
-/// The parts so far of one snapshot. Its parts are the same on whichever connection to the gateway they come, because
-/// there is one content for each (epoch, revision).
+/// The parts of a snapshot received so far. Parts are identical on all connections to the gateway,
+/// because (epoch, revision) determines the content.
 #[derive(Debug)]
 pub(super) struct SnapshotAssembly {
     at: (Epoch, Revision),
@@ -23,20 +23,20 @@ pub(super) struct SnapshotAssembly {
     started_at: Instant,
     last_part_at: Instant,
     table: ImportTable,
-    /// What was refused; what changed is known at the end only.
+    /// Refusals so far. The changes are known only at the end.
     refusals: OfferRefusals,
 }
 
-/// What a part is to the snapshot that is being received.
+/// How a part relates to the snapshot being assembled.
 #[derive(Debug, PartialEq, Eq)]
 pub(super) enum SnapshotStep {
-    /// The part that is expected.
+    /// The expected part.
     Next,
     /// The first part of another snapshot.
     Begin,
-    /// One that is here already, or one of an older snapshot.
+    /// A duplicate, or a part of an older snapshot.
     Repeated,
-    /// A part before it is missing.
+    /// An earlier part is missing.
     Missing,
     /// More parts than a snapshot may have.
     TooMany,
@@ -78,7 +78,12 @@ impl SnapshotAssembly {
         }
     }
 
-    pub(super) fn add(&mut self, now: Instant, context: ImportContext<'_>, part: Vec<ExportSummary>) {
+    pub(super) fn add(
+        &mut self,
+        now: Instant,
+        context: ImportContext<'_>,
+        part: Vec<ExportSummary>,
+    ) {
         for summary in part {
             self.table.add(context, summary, &mut self.refusals);
         }
@@ -87,12 +92,12 @@ impl SnapshotAssembly {
         self.last_part_at = now;
     }
 
-    /// When its first part came.
+    /// When the first part arrived.
     pub(super) fn started_at(&self) -> Instant {
         self.started_at
     }
 
-    /// Whether parts still come.
+    /// Whether parts are still arriving.
     pub(super) fn is_progressing(&self, now: Instant) -> bool {
         now.saturating_duration_since(self.last_part_at) < IDLE_TIMEOUT
     }
@@ -101,12 +106,12 @@ impl SnapshotAssembly {
         self.last_part_at + ASSEMBLY_TIMEOUT
     }
 
-    /// Puts the snapshot in the place of `table`.
+    /// Replaces `table` with the snapshot.
     pub(super) fn finish(self, table: &mut ImportTable, event: u64) -> ImportTableChange {
         table.replace_by(self.table, self.refusals, event)
     }
 
-    /// The bounds are others now.
+    /// Applies new limits.
     pub(super) fn handle_rules(&mut self, rules: &ImportRules) {
         self.table.enforce_cap(rules, &mut self.refusals);
     }

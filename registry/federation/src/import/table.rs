@@ -1,4 +1,4 @@
-//! The offers of one gateway of a peer, judged and bounded.
+//! The validated, bounded offers of one peer gateway.
 
 use super::change::{ImportTableChange, OfferRefusals};
 use super::rules::ImportRules;
@@ -11,36 +11,36 @@ use causeway_wire::view::ExportSummary;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-/// What offers are judged by, and where equal ones are found.
+/// Inputs for validating and deduplicating offers.
 #[derive(Clone, Copy)]
 pub(crate) struct ImportContext<'a> {
     pub(crate) rules: &'a ImportRules,
-    /// What the peer's other gateways offer: equal offers share its memory.
+    /// Offers of the peer's other gateways. Equal offers share their memory.
     pub(crate) known: &'a OfferSet,
-    /// The number of the event: a later one has a greater number.
+    /// An increasing event counter.
     pub(crate) event: u64,
 }
 
-/// An offer that was refused: its hash is kept, so that digests can be compared.
+/// A refused offer. Its hash is kept so that digests stay comparable.
 #[derive(Clone, Copy, Debug)]
 struct RefusedEntry {
     hash: u64,
-    /// It was refused because its name was taken.
+    /// Whether it was refused because of a name conflict.
     clash: bool,
 }
 
-/// All offers of one gateway: the accepted ones, and the hashes of the refused. A clone shares the memory of the offers.
+/// One gateway's accepted offers and the hashes of its refused ones. Clones share the offers.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct ImportTable {
-    /// Gateways of one cluster offer the same most of the time, and then have one set in common.
+    /// Gateways of one cluster usually have the same offers and then share one set.
     offers: Arc<OfferSet>,
     refused: BTreeMap<ServiceHandle, RefusedEntry>,
     bytes: usize,
-    /// How many are refused because their name was taken.
+    /// The number of offers refused because of a name conflict.
     clashes: usize,
     digest: u64,
     over_cap: bool,
-    /// Something that was left out could be taken now, so a snapshot is wanted.
+    /// Whether a previously dropped offer could now be accepted, so that a snapshot is needed.
     repair: bool,
 }
 
@@ -49,7 +49,7 @@ impl ImportTable {
         &self.offers
     }
 
-    /// Lets the table have its offers in common with others: `equal` is the same set.
+    /// Replaces the offer set with the identical `equal`, to share memory.
     pub(crate) fn share_offer_set(&mut self, equal: &Arc<OfferSet>) {
         self.offers = Arc::clone(equal);
     }
@@ -66,17 +66,17 @@ impl ImportTable {
         self.len() < rules.max_imports && self.bytes < rules.max_bytes
     }
 
-    /// How many offers and what they add up to.
+    /// The number of offers and their digest.
     pub(crate) fn digest(&self) -> (u32, u64) {
         (u32::try_from(self.len()).unwrap_or(u32::MAX), self.digest)
     }
 
-    /// How many places are taken.
+    /// The number of accepted and refused offers.
     pub(crate) fn len(&self) -> usize {
         self.offers.len() + self.refused.len()
     }
 
-    /// Takes a delta.
+    /// Applies a delta.
     pub(crate) fn apply(
         &mut self,
         context: ImportContext<'_>,
@@ -84,7 +84,7 @@ impl ImportTable {
         removed: &[ServiceHandle],
     ) -> ImportTableChange {
         let mut change = ImportTableChange::default();
-        // all old values go before the new ones come, so that two services may swap their names
+        // remove all old values first, so that two services can swap names
         let mut old: BTreeMap<ServiceHandle, Arc<PackedOffer>> = BTreeMap::new();
         let upserted: Vec<ServiceHandle> = upserts.iter().map(|summary| summary.handle).collect();
         for handle in removed.iter().chain(&upserted) {
@@ -110,8 +110,7 @@ impl ImportTable {
         change
     }
 
-    /// Adds an offer of a handle that is not here yet; the second one of a handle is refused. The cap is enforced within one
-    /// frame.
+    /// Adds an offer, refusing a duplicate handle. The caller enforces the cap once per frame.
     pub(crate) fn add(
         &mut self,
         context: ImportContext<'_>,
@@ -120,7 +119,11 @@ impl ImportTable {
     ) {
         let handle = summary.handle;
         if self.offers.get(handle).is_some() || self.refused.contains_key(&handle) {
-            refusals.refuse(RefusedOffer { name: summary.name, handle, fault: OfferError::HandleClash });
+            refusals.refuse(RefusedOffer {
+                name: summary.name,
+                handle,
+                fault: OfferError::HandleClash,
+            });
             return;
         }
         let validated = match self.offers.named(&summary.name).next() {
@@ -149,7 +152,7 @@ impl ImportTable {
         Arc::make_mut(&mut self.offers).insert(known.map_or_else(|| Arc::new(packed), Arc::clone));
     }
 
-    /// Takes out what `handle` has; returns the offer if it was an accepted one.
+    /// Removes the entry for `handle` and returns the offer if it was accepted.
     fn remove_offer(&mut self, handle: ServiceHandle) -> Option<Arc<PackedOffer>> {
         if self.offers.get(handle).is_some()
             && let Some(packed) = Arc::make_mut(&mut self.offers).remove(handle)
@@ -165,7 +168,8 @@ impl ImportTable {
         None
     }
 
-    /// Drops the highest handles until all are within the bounds; returns those whose offers had been accepted.
+    /// Drops the highest handles until the table is within its limits. Returns those that had
+    /// accepted offers.
     pub(crate) fn enforce_cap(
         &mut self,
         rules: &ImportRules,
@@ -182,7 +186,7 @@ impl ImportTable {
         dropped
     }
 
-    /// The bounds are others now.
+    /// Applies new limits.
     pub(crate) fn handle_rules(&mut self, rules: &ImportRules) -> ImportTableChange {
         let mut change = ImportTableChange::default();
         change.handles.extend(self.enforce_cap(rules, &mut change.refusals));
@@ -190,8 +194,13 @@ impl ImportTable {
         change
     }
 
-    /// Puts `new` in the place of this table. What is the same in both counts as unchanged.
-    pub(crate) fn replace_by(&mut self, new: Self, refusals: OfferRefusals, event: u64) -> ImportTableChange {
+    /// Replaces this table with `new`. Offers equal in both count as unchanged.
+    pub(crate) fn replace_by(
+        &mut self,
+        new: Self,
+        refusals: OfferRefusals,
+        event: u64,
+    ) -> ImportTableChange {
         let old = std::mem::replace(self, new);
         let mut change = ImportTableChange { refusals, ..ImportTableChange::default() };
         for new in self.offers.iter() {
@@ -209,29 +218,38 @@ impl ImportTable {
         change
     }
 
-    /// Puts a copy of another gateway's table in the place of this one.
+    /// Replaces this table with a copy of another gateway's.
     pub(crate) fn adopt(&mut self, new: Self, event: u64) -> ImportTableChange {
         let old = std::mem::replace(self, new);
         let mut change = ImportTableChange::default();
         for new in self.offers.iter() {
-            // the offer is the other gateway's, too: there it changed no earlier than here
-            let here = old.offers.get(*new.handle()).filter(|old| old.is_same(new)).map(|old| old.changed());
+            // the offer is shared with the other gateway, so its change stamp must not go back
+            let here = old
+                .offers
+                .get(*new.handle())
+                .filter(|old| old.is_same(new))
+                .map(|old| old.changed());
             new.mark_changed(here.unwrap_or(event).max(new.changed()));
             if here.is_none() {
                 change.handles.insert(*new.handle());
             }
         }
-        let gone = old.offers.iter().map(|old| *old.handle()).filter(|old| self.offers.get(*old).is_none());
+        let gone = old
+            .offers
+            .iter()
+            .map(|old| *old.handle())
+            .filter(|old| self.offers.get(*old).is_none());
         change.handles.extend(gone);
         change
     }
 
-    /// `old` is offered no longer: if its name is free now, an offer that clashed with it could be taken.
+    /// Called when `old` is removed. If its name is now free, an offer that conflicted with it may
+    /// be accepted.
     fn release_name(&mut self, old: &PackedOffer) {
         self.repair |= self.clashes > 0 && self.offers.named(&old.name()).next().is_none();
     }
 
-    /// Lets an offer that is here share the memory of an equal one.
+    /// Replaces one offer with the identical `equal`, to share memory.
     pub(crate) fn share_offer(&mut self, equal: &Arc<PackedOffer>) {
         let held = self.offers.get(*equal.handle());
         if held.is_some_and(|held| !Arc::ptr_eq(held, equal) && held.is_same(equal)) {
@@ -240,7 +258,7 @@ impl ImportTable {
     }
 }
 
-/// Notes since when `new` is offered; returns whether it is what `old` was.
+/// Sets the change stamp of `new` and returns whether it equals `old`.
 fn stamp_change(new: &PackedOffer, old: Option<&Arc<PackedOffer>>, event: u64) -> bool {
     let old = old.filter(|old| old.is_same(new));
     new.mark_changed(old.map_or(event, |old| old.changed()));
@@ -253,12 +271,15 @@ impl ImportTable {
     pub(crate) fn is_consistent(&self) -> bool {
         let packed = || self.offers.iter();
         let terms = packed().map(|p| (*p.handle(), p.hash()));
-        let terms = terms.chain(self.refused.iter().map(|(handle, refused)| (*handle, refused.hash)));
+        let terms =
+            terms.chain(self.refused.iter().map(|(handle, refused)| (*handle, refused.hash)));
         let names: std::collections::BTreeSet<_> = packed().map(|p| p.name()).collect();
         self.bytes
-            == packed().map(|p| p.size()).sum::<usize>() + self.refused.len() * size_of::<RefusedEntry>()
+            == packed().map(|p| p.size()).sum::<usize>()
+                + self.refused.len() * size_of::<RefusedEntry>()
             && self.clashes == self.refused.values().filter(|refused| refused.clash).count()
-            && self.digest == terms.fold(0, |sum: u64, (h, hash)| sum.wrapping_add(digest::term(h, hash)))
+            && self.digest
+                == terms.fold(0, |sum: u64, (h, hash)| sum.wrapping_add(digest::term(h, hash)))
             && names.len() == self.offers.len()
             && self.offers.name_count() == names.len()
             && self.offers.after(None).count() == names.len()

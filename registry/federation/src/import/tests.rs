@@ -43,7 +43,10 @@ fn part(epoch: u64, to: u64, index: u32, last: bool, upserts: Vec<ExportSummary>
     Exports { epoch: Epoch(epoch), snapshot, ..delta(0, to, upserts, &[]) }
 }
 
-fn started(rules: ImportRules, offers: Vec<ExportSummary>) -> (Importer, ImportTableChange, Instant) {
+fn started(
+    rules: ImportRules,
+    offers: Vec<ExportSummary>,
+) -> (Importer, ImportTableChange, Instant) {
     let now = Instant::now();
     let mut importer = Importer::new(rules);
     let change = importer.hear(now, part(1, 10, 0, true, offers)).unwrap();
@@ -87,20 +90,27 @@ fn offers_that_break_a_rule_are_refused_and_the_others_are_taken() {
             "not-a-workload",
         ),
         (
-            ExportSummary { identities: vec![offer(0, "x").identities[0].clone(); 65], ..offer(4, "d") },
+            ExportSummary {
+                identities: vec![offer(0, "x").identities[0].clone(); 65],
+                ..offer(4, "d")
+            },
             "too-many-identities",
         ),
         (ExportSummary { identities: Vec::new(), ..offer(5, "e") }, "no-identity"),
         (ExportSummary { ports: Default::default(), ..offer(6, "f") }, "no-ports"),
         (ExportSummary { localities: vec![(locality(129), 1)], ..offer(7, "g") }, "long-locality"),
-        (ExportSummary { localities: vec![(locality(128), 1); 65], ..offer(8, "h") }, "too-many-localities"),
+        (
+            ExportSummary { localities: vec![(locality(128), 1); 65], ..offer(8, "h") },
+            "too-many-localities",
+        ),
         (ExportSummary { healthy: 2, ..offer(9, "i") }, "impossible-counts"),
         (offer(20, "z"), "handle-clash"),
         (offer(21, "good"), "name-clash"),
     ];
     let offers = [offer(20, "good")].into_iter().chain(bad.iter().map(|(offer, _)| offer.clone()));
     let (importer, change, _) = started(rules(100), offers.collect());
-    let reasons: Vec<_> = change.refusals.reported.iter().map(|refused| refused.fault.reason()).collect();
+    let reasons: Vec<_> =
+        change.refusals.reported.iter().map(|refused| refused.fault.reason()).collect();
     assert_eq!(reasons, bad.iter().map(|(_, reason)| *reason).collect::<Vec<_>>());
     assert_eq!((names(&importer), change.refusals.count), (vec!["good".to_owned()], 11));
 }
@@ -111,11 +121,22 @@ fn the_cap_keeps_the_lowest_handles_in_whatever_order_they_come() {
     let backward: Vec<_> = forward.iter().rev().cloned().collect();
     for offers in [forward, backward] {
         let (mut importer, change, now) = started(rules(4), offers);
-        assert_eq!((names(&importer).join(" "), change.refusals.over_cap), ("s0 s1 s2 s3".to_owned(), 5));
+        assert_eq!(
+            (names(&importer).join(" "), change.refusals.over_cap),
+            ("s0 s1 s2 s3".to_owned(), 5)
+        );
         assert!(importer.is_over_cap());
-        let digest =
-            |revision| ExportsDigest { epoch: Epoch(1), revision: Revision(revision), count: 9, digest: 5 };
-        assert_eq!(importer.handle_digest(now, &digest(10), true), DigestAction::InSync, "nothing to gain");
+        let digest = |revision| ExportsDigest {
+            epoch: Epoch(1),
+            revision: Revision(revision),
+            count: 9,
+            digest: 5,
+        };
+        assert_eq!(
+            importer.handle_digest(now, &digest(10), true),
+            DigestAction::InSync,
+            "nothing to gain"
+        );
         importer.hear(now, delta(10, 11, vec![], &[0])).unwrap();
         assert_eq!(
             importer.handle_digest(now, &digest(11), true),
@@ -133,7 +154,8 @@ fn the_cap_keeps_the_lowest_handles_in_whatever_order_they_come() {
 fn bytes_are_capped_too() {
     let mut tight = rules(100);
     tight.max_bytes = 300;
-    let (importer, change, _) = started(tight, (0..50).map(|i| offer(i, &format!("s{i}"))).collect());
+    let (importer, change, _) =
+        started(tight, (0..50).map(|i| offer(i, &format!("s{i}"))).collect());
     assert!(change.refusals.over_cap > 40);
     assert!(names(&importer).len() < 10 && !names(&importer).is_empty());
 }
@@ -162,8 +184,14 @@ fn a_snapshot_without_end_is_cut_off_and_holds_no_memory() {
 fn frames_that_break_the_protocol_change_nothing() {
     let (mut importer, _, now) = started(rules(1000), vec![offer(1, "a")]);
     let many = (0..513).map(|i| offer(i, &format!("s{i}"))).collect();
-    assert_eq!(importer.hear(now, delta(10, 11, many, &[])).unwrap_err().reason(), "too-many-exports");
-    assert_eq!(importer.hear(now, delta(10, 9, vec![], &[1])).unwrap_err().reason(), "backwards-delta");
+    assert_eq!(
+        importer.hear(now, delta(10, 11, many, &[])).unwrap_err().reason(),
+        "too-many-exports"
+    );
+    assert_eq!(
+        importer.hear(now, delta(10, 9, vec![], &[1])).unwrap_err().reason(),
+        "backwards-delta"
+    );
     assert_eq!(
         (names(&importer).join(" "), importer.have()),
         ("a".to_owned(), Some((Epoch(1), Revision(10))))
@@ -175,8 +203,12 @@ fn deltas_follow_each_other_and_a_gap_asks_once() {
     let (mut importer, _, now) = started(rules(10), vec![offer(1, "a")]);
     let change = importer.hear(now, delta(10, 12, vec![offer(2, "b")], &[1])).unwrap();
     assert_eq!(changed(&change), [1, 2]);
-    assert!(is_nothing(&importer.hear(now, delta(10, 12, vec![offer(2, "b")], &[1])).unwrap()), "repeated");
-    let overlap = importer.hear(now, delta(11, 13, vec![offer(2, "b"), offer(3, "c")], &[])).unwrap();
+    assert!(
+        is_nothing(&importer.hear(now, delta(10, 12, vec![offer(2, "b")], &[1])).unwrap()),
+        "repeated"
+    );
+    let overlap =
+        importer.hear(now, delta(11, 13, vec![offer(2, "b"), offer(3, "c")], &[])).unwrap();
     assert_eq!(changed(&overlap), [3]);
     let gap = importer.hear(now, delta(14, 15, vec![], &[2])).unwrap_err();
     assert!(gap.needs_snapshot() && !gap.is_violation());
@@ -280,16 +312,21 @@ fn any_frame() -> impl Strategy<Value = Exports> {
 
 proptest! {
     #[test]
-    fn whatever_comes_the_bounds_hold(frames in prop::collection::vec((any_frame(), 0u64..4000), 0..60)) {
+    fn whatever_comes_the_bounds_hold(
+        frames in prop::collection::vec((any_frame(), 0u64..4000), 0..60)
+    ) {
         let mut now = Instant::now();
         let mut importer = Importer::new(rules(5));
-        let mut known: std::collections::BTreeMap<ServiceHandle, (ServiceName, u32)> = Default::default();
+        let mut known: std::collections::BTreeMap<ServiceHandle,
+        (ServiceName, u32)> = Default::default();
         for (frame, pause) in frames {
             now += Duration::from_millis(pause);
             importer.handle_timeout(now);
             if let Ok(change) = importer.hear(now, frame) {
                 let held: std::collections::BTreeMap<_, _> =
-                    importer.offers().iter().map(|o| (*o.handle(), (o.name(), o.counts().0))).collect();
+                    importer.offers().iter().map(
+                        |o| (*o.handle(), (o.name(), o.counts().0))
+                    ).collect();
                 for (handle, value) in &held {
                     if known.get(handle) != Some(value) {
                         prop_assert!(change.handles.contains(handle));
@@ -307,7 +344,9 @@ proptest! {
             for packed in importer.offers().iter() {
                 let offer = packed.unpack(&rules(5).peer);
                 prop_assert!(names.insert(offer.name.clone()), "a name twice");
-                prop_assert!(offer.identities.iter().all(|id| id.trust_domain().as_str() == "phx.mesh"));
+                prop_assert!(
+                    offer.identities.iter().all(|id| id.trust_domain().as_str() == "phx.mesh")
+                );
                 prop_assert!(offer.healthy <= offer.total);
             }
             prop_assert!(importer.table.is_consistent());

@@ -32,7 +32,10 @@ fn peer(offer: Offer, linked_at: u64) -> PeerOffer {
     PeerOffer { offer, may_merge: true, linked_at: Revision(linked_at) }
 }
 
-fn merge(local: Option<Offer>, peers: Vec<PeerOffer>) -> (Vec<u32>, Vec<(u32, &'static str)>, MergedOffers) {
+fn merge(
+    local: Option<Offer>,
+    peers: Vec<PeerOffer>,
+) -> (Vec<u32>, Vec<(u32, &'static str)>, MergedOffers) {
     let own = offer(1, "iad/a", &[]).cluster;
     let merged = merge_offers(&"pay.shop".parse().unwrap(), &own, local, peers, &locality("iad/a"));
     let order = merged.view.offers.iter().map(|offer| offer.cluster.id.get()).collect();
@@ -83,14 +86,21 @@ fn a_local_definition_without_endpoints_shadows_no_import() {
     for list in [&[][..], &["80/tcp"], &["443/http"]] {
         let (order, conflicts, merged) = merge(Some(empty(list)), vec![import.clone()]);
         assert_eq!((order, conflicts), (vec![1, 2], vec![]), "{list:?}");
-        assert!(merged.view.offers.iter().all(|offer| offer.ports == ports(&["80/http"])), "{list:?}");
+        assert!(
+            merged.view.offers.iter().all(|offer| offer.ports == ports(&["80/http"])),
+            "{list:?}"
+        );
     }
     let (.., merged) = merge(Some(empty(&["80/tcp"])), Vec::new());
     assert_eq!(merged.view.offers[0].ports, ports(&["80/tcp"]), "nobody else defines it");
     // a link that may not merge the namespace does not take over a service whose endpoints are gone
     let foreign = PeerOffer { may_merge: false, ..import };
     assert_eq!(merge(Some(empty(&["80/http"])), vec![foreign.clone()]).1, [(2, "not-merged")]);
-    assert_eq!(merge(Some(empty(&[])), vec![foreign]).0, [1, 2], "there is no service to take over yet");
+    assert_eq!(
+        merge(Some(empty(&[])), vec![foreign]).0,
+        [1, 2],
+        "there is no service to take over yet"
+    );
 }
 
 #[test]
@@ -127,8 +137,15 @@ fn a_conflict_names_both_sides() {
     let more = peer(offer(4, "iad/a", &["81/tcp"]), 3);
     let late = peer(offer(5, "iad/a", &["81/http"]), 4);
     let peers = vec![foreign, other, more, late];
-    assert_eq!(against(Some(offer(1, "iad/a", &["80/http"])), peers.clone()), [(2, 1), (3, 1), (5, 4)]);
-    assert_eq!(against(None, peers), [(3, 2), (5, 4)], "no local one: the oldest link's defines it");
+    assert_eq!(
+        against(Some(offer(1, "iad/a", &["80/http"])), peers.clone()),
+        [(2, 1), (3, 1), (5, 4)]
+    );
+    assert_eq!(
+        against(None, peers),
+        [(3, 2), (5, 4)],
+        "no local one: the oldest link's defines it"
+    );
 }
 
 fn any_peers() -> impl Strategy<Value = Vec<PeerOffer>> {
@@ -157,10 +174,14 @@ fn any_peers() -> impl Strategy<Value = Vec<PeerOffer>> {
 proptest! {
     #[test]
     fn the_order_of_arrival_does_not_matter(
-        (peers, shuffled) in any_peers().prop_flat_map(|peers| (Just(peers.clone()), Just(peers).prop_shuffle())),
+        (peers, shuffled) in any_peers().prop_flat_map(
+            |peers| (Just(peers.clone()), Just(peers).prop_shuffle())
+        ),
         local in prop::option::of(0u32..2),
     ) {
-        let local = local.map(|total| Offer { healthy: 0, total, ..offer(1, "iad/a", &["80/http"]) });
+        let local = local.map(
+            |total| Offer { healthy: 0, total, ..offer(1, "iad/a", &["80/http"]) }
+        );
         let merged = merge(local.clone(), peers.clone()).2;
         prop_assert_eq!(&merged, &merge(local.clone(), shuffled).2);
         // nobody is lost without a word, and all that is left agrees
@@ -168,7 +189,9 @@ proptest! {
             merged.view.offers.len() + merged.conflicts.len(),
             peers.len() + usize::from(local.is_some())
         );
-        let called = merged.view.offers.iter().filter(|offer| offer.total > 0).flat_map(|offer| offer.ports.iter());
+        let called = merged.view.offers.iter().filter(|offer| offer.total > 0).flat_map(
+            |offer| offer.ports.iter()
+        );
         let mut spoken = std::collections::BTreeMap::new();
         for port in called {
             prop_assert_eq!(*spoken.entry(port.key()).or_insert(port.protocol), port.protocol);

@@ -12,14 +12,14 @@ impl PackedWriter {
         self.0.push((number & 0x7f) as u8);
     }
 
-    /// At most 254 bytes: labels have 63 and regions and zones 128 at most.
+    /// At most 254 bytes. Labels have at most 63, regions and zones at most 128.
     pub(super) fn text(&mut self, text: &str) {
         let length = u8::try_from(text.len()).unwrap_or(u8::MAX - 1);
         self.0.push(length);
         self.0.extend_from_slice(&text.as_bytes()[..usize::from(length)]);
     }
 
-    /// At most 255 entries: every list of an accepted offer has 64 at most.
+    /// At most 255 entries. Lists in an accepted offer have at most 64.
     pub(super) fn list<T>(
         &mut self,
         entries: impl IntoIterator<Item = T>,
@@ -34,7 +34,7 @@ impl PackedWriter {
     }
 }
 
-/// The fields that are still to be read. Past the end there are zeros.
+/// The unread fields. Reads past the end return zeros.
 pub(super) struct PackedReader<'a>(pub(super) &'a [u8]);
 
 impl<'a> PackedReader<'a> {
@@ -69,7 +69,7 @@ impl<'a> PackedReader<'a> {
         self.text_of(length)
     }
 
-    /// Text up to a 0, which is read too.
+    /// Reads a string and its terminating 0 byte.
     pub(super) fn label(&mut self) -> &'a str {
         let length = self.0.iter().position(|byte| *byte == 0).unwrap_or(self.0.len());
         let text = std::str::from_utf8(self.take(length)).unwrap_or_default();

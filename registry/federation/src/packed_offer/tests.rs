@@ -26,8 +26,10 @@ fn any_offer() -> impl Strategy<Value = ExportSummary> {
     let localities = prop::collection::vec((region(), region(), any::<u32>()), 0..64);
     ((label(), label()), any::<u64>(), ports, identities, any::<(u32, u32)>(), localities).prop_map(
         |((service, namespace), handle, ports, identities, (a, b), localities)| {
-            let protocols = [Protocol::Tcp, Protocol::Udp, Protocol::Http, Protocol::Grpc, Protocol::Opaque];
-            let port = |(port, index): (u16, usize)| ServicePort { port, protocol: protocols[index] };
+            let protocols =
+                [Protocol::Tcp, Protocol::Udp, Protocol::Http, Protocol::Grpc, Protocol::Opaque];
+            let port =
+                |(port, index): (u16, usize)| ServicePort { port, protocol: protocols[index] };
             ExportSummary {
                 name: format!("{service}.{namespace}").parse().unwrap(),
                 handle: ServiceHandle(handle),
@@ -41,7 +43,9 @@ fn any_offer() -> impl Strategy<Value = ExportSummary> {
                 localities: localities
                     .into_iter()
                     .map(|(region, zone, count)| (Locality { region, zone }, count))
-                    .filter(|(locality, _)| crate::offer_validation::check_locality(locality).is_ok())
+                    .filter(|(locality, _)| {
+                        crate::offer_validation::check_locality(locality).is_ok()
+                    })
                     .collect(),
             }
         },

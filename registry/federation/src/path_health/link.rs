@@ -1,4 +1,4 @@
-//! All pairs of gateways of a link, and the verdict on each.
+//! Connectivity of all gateway pairs of a link.
 
 #[cfg(test)]
 mod tests;
@@ -12,25 +12,25 @@ use causeway_model::{ClusterId, NodeId};
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
 
-/// How long a gateway that hears nothing waits for word that it is heard, before it calls the pair silent. With this both ends
-/// come to their verdict within 3 s of the loss.
+/// How long a gateway that receives nothing waits for a report on the reverse direction before it
+/// declares the pair down. Both ends then agree within 3 s of the loss.
 const DECISION_TIMEOUT: Duration = Duration::from_millis(2750);
-/// What was said longer ago says nothing about now.
+/// Reports older than this are ignored.
 const REPORT_TTL: Duration = Duration::from_secs(3);
-/// By how much later the one direction must have been heard than the other, for the difference to be no accident of the ways that
-/// reports took: when a gateway dies, both end at once.
+/// How much longer one direction must have worked than the other to count as one-way loss. When a
+/// gateway dies both end together, and differences come only from report delays.
 const ONE_WAY_MARGIN: Duration = Duration::from_millis(500);
-/// The most directions of which reports are kept: those between 16 gateways of each cluster.
+/// Maximum number of directions with stored reports: enough for 16 gateways per cluster.
 const MAX_REPORTS: usize = 512;
-/// The most gateways of the peer that are measured.
+/// Maximum number of peer gateways measured.
 const MAX_PAIRS: usize = 64;
 
-/// What a listener said, and when.
+/// A receiver's report and its age.
 #[derive(Clone, Copy, Debug)]
 struct StoredReport {
-    /// By the listener's clock.
+    /// The report's time by its author's clock.
     unix_ms: u64,
-    /// It came from another gateway of this cluster, who tells all others itself.
+    /// Whether it came from a sibling, which sends it to all other siblings itself.
     relayed: bool,
     arrived: Instant,
     reported_ago: Duration,
@@ -55,59 +55,67 @@ impl StoredReport {
 #[derive(Debug)]
 struct GatewayPair {
     health: PairHealth,
-    /// How long ago something was heard when the other gateway was found to be deaf. From then on it gives the connection up, so
-    /// that hearing nothing of it says nothing any longer.
+    /// The idle time at the moment the other gateway reported one-way loss. That gateway then
+    /// abandons the connection, so further idle time carries no information.
     frozen_idle: Option<Duration>,
 }
 
-/// What is to be told now.
+/// Reports that are due.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct OutgoingReports {
-    /// To the peer cluster, over every connection.
+    /// For the peer cluster, on every connection.
     pub to_peer: Vec<DirectionReport>,
-    /// To the other gateways of this cluster.
+    /// For the other gateways of this cluster.
     pub to_siblings: Vec<DirectionReport>,
 }
 
-/// The pairs of gateways of one link, as one gateway knows them: its own pairs by heartbeats, all others by reports.
+/// One gateway's view of a link's gateway pairs: its own from heartbeats, the others from reports.
 ///
-/// A gateway of the peer can misstate what it hears, as it could just as well not listen; of what gateways of this cluster hear
-/// only they are believed.
+/// A peer gateway can misreport what it receives, but it could equally drop the packets. Reports on
+/// what local gateways receive are accepted only from local gateways.
 #[derive(Debug)]
 pub struct LinkHealth {
     own: GatewayId,
     peer: ClusterId,
     pairs: BTreeMap<NodeId, GatewayPair>,
-    /// By (from, to), where `to` is another gateway than this one.
+    /// By (from, to), where `to` is not this gateway.
     stored: BTreeMap<(GatewayId, GatewayId), StoredReport>,
     due: Option<Instant>,
     last_sent: Vec<(GatewayId, GatewayId, ReceiveStatus)>,
 }
 
 impl LinkHealth {
-    /// The link of the gateway `own` with the cluster `peer`.
+    /// Tracks the link between the gateway `own` and the cluster `peer`.
     pub fn new(own: GatewayId, peer: ClusterId) -> Self {
-        Self { own, peer, pairs: BTreeMap::new(), stored: BTreeMap::new(), due: None, last_sent: Vec::new() }
+        Self {
+            own,
+            peer,
+            pairs: BTreeMap::new(),
+            stored: BTreeMap::new(),
+            due: None,
+            last_sent: Vec::new(),
+        }
     }
 
-    /// A connection with the peer's gateway `node` was made. Heartbeats of more than 64 gateways are not measured.
+    /// Records a new connection to the peer's gateway `node`. At most 64 gateways are measured.
     pub fn handle_open(&mut self, now: Instant, node: NodeId) {
         if let Some(pair) = self.pairs.get_mut(&node) {
             pair.health.handle_open(now);
             pair.frozen_idle = None;
         } else if self.pairs.len() < MAX_PAIRS {
-            self.pairs.insert(node, GatewayPair { health: PairHealth::new(now), frozen_idle: None });
+            self.pairs
+                .insert(node, GatewayPair { health: PairHealth::new(now), frozen_idle: None });
         }
     }
 
-    /// The peer's gateway `node` is no more, by what the peer says of its gateways.
+    /// Removes a gateway that the peer no longer lists.
     pub fn remove_gateway(&mut self, node: NodeId) {
         self.pairs.remove(&node);
         let gone = self.peer_gateway(node);
         self.stored.retain(|(from, to), _| *from != gone && *to != gone);
     }
 
-    /// A heartbeat of the peer's gateway `node` arrived.
+    /// Handles a heartbeat from the peer's gateway `node`.
     pub fn handle_heartbeat(&mut self, now: Instant, node: NodeId, heartbeat: &PairHeartbeat) {
         let (own, peer_gateway) = (self.own, self.peer_gateway(node));
         let Some(pair) = self.pairs.get_mut(&node) else { return };
@@ -125,7 +133,7 @@ impl LinkHealth {
         self.update_frozen_idle(now);
     }
 
-    /// Reports of the peer arrived, over any connection. Of the directions to this cluster the peer has no say.
+    /// Handles reports from the peer. Reports on directions toward this cluster are ignored.
     pub fn handle_peer_reports(&mut self, now: Instant, reports: &[DirectionReport]) {
         let (own, peer) = (self.own.cluster, self.peer);
         let peer_gateway =
@@ -138,7 +146,7 @@ impl LinkHealth {
         self.update_frozen_idle(now);
     }
 
-    /// Reports of another gateway of this cluster arrived.
+    /// Handles reports from a sibling.
     pub fn handle_sibling_reports(&mut self, now: Instant, reports: &[DirectionReport]) {
         let (own, peer) = (self.own, self.peer);
         let between = |report: &&DirectionReport| {
@@ -160,13 +168,17 @@ impl LinkHealth {
             relayed,
             arrived: now,
             reported_ago,
-            received_ago: Duration::from_millis(u64::from(report.received_ago_ms)).max(reported_ago),
+            received_ago: Duration::from_millis(u64::from(report.received_ago_ms))
+                .max(reported_ago),
             status: report.status,
         };
         let key = (report.from, report.to);
-        // what goes round in circles gets no younger by it; a clock that was set back is believed after a while
-        let newer =
-            self.stored.get(&key).is_none_or(|known| report.unix_ms > known.unix_ms || !known.is_fresh(now));
+        // a looping report must not refresh itself; a clock that was set back is accepted once the
+        // old report expires
+        let newer = self
+            .stored
+            .get(&key)
+            .is_none_or(|known| report.unix_ms > known.unix_ms || !known.is_fresh(now));
         if !newer || !stored.is_fresh(now) {
             return;
         }
@@ -178,7 +190,7 @@ impl LinkHealth {
         }
     }
 
-    /// Stops the clock of what is heard of gateways that were found to be deaf, and lets it run again.
+    /// Freezes the idle time of gateways that report one-way loss, and unfreezes the others.
     fn update_frozen_idle(&mut self, now: Instant) {
         let (own, peer) = (self.own, self.peer);
         for (node, pair) in &mut self.pairs {
@@ -191,13 +203,20 @@ impl LinkHealth {
         }
     }
 
-    /// The heartbeat that is due to `node`, if one is. `unix_ms` is this gateway's clock, in milliseconds since 1970.
-    pub fn poll_heartbeat(&mut self, now: Instant, unix_ms: u64, node: NodeId) -> Option<PairHeartbeat> {
+    /// The heartbeat due for `node`, if any. `unix_ms` is the local clock, in milliseconds since
+    /// the Unix epoch.
+    pub fn poll_heartbeat(
+        &mut self,
+        now: Instant,
+        unix_ms: u64,
+        node: NodeId,
+    ) -> Option<PairHeartbeat> {
         let receive_status = self.receive_status(now, node)?;
         self.pairs.get_mut(&node)?.health.poll_heartbeat(now, unix_ms, receive_status)
     }
 
-    /// The reports that are due, if they are: every [`HEARTBEAT_INTERVAL`], and at once when something was decided.
+    /// The reports that are due: every [`HEARTBEAT_INTERVAL`], and immediately when a status
+    /// changes.
     pub fn poll_reports(&mut self, now: Instant, unix_ms: u64) -> Option<OutgoingReports> {
         self.update_frozen_idle(now);
         let reports = self.reports(now, unix_ms);
@@ -212,7 +231,7 @@ impl LinkHealth {
         Some(reports)
     }
 
-    /// When to poll again: what is decided by time is decided within this time, too.
+    /// When to poll again, including for status changes caused by timeouts.
     pub fn poll_timeout(&self, now: Instant) -> Option<Instant> {
         let decisions = self.pairs.values().flat_map(|pair| {
             [LOSS_TIMEOUT, DECISION_TIMEOUT]
@@ -237,30 +256,37 @@ impl LinkHealth {
         let (of_siblings, of_peer): (Vec<_>, Vec<_>) =
             fresh.partition(|(_, reported_status)| reported_status.relayed);
         let to_report =
-            |((from, to), reported_status): (&(GatewayId, GatewayId), &StoredReport)| DirectionReport {
-                from: *from,
-                to: *to,
-                unix_ms: reported_status.unix_ms,
-                received_ago_ms: millis(reported_status.received_ago(now)),
-                reported_ago_ms: millis(reported_status.reported_ago(now)),
-                status: reported_status.status,
+            |((from, to), reported_status): (&(GatewayId, GatewayId), &StoredReport)| {
+                DirectionReport {
+                    from: *from,
+                    to: *to,
+                    unix_ms: reported_status.unix_ms,
+                    received_ago_ms: millis(reported_status.received_ago(now)),
+                    reported_ago_ms: millis(reported_status.reported_ago(now)),
+                    status: reported_status.status,
+                }
             };
         let own: Vec<DirectionReport> = own.collect();
-        let ours = |((_, to), _): &(&(GatewayId, GatewayId), &StoredReport)| to.cluster == self.own.cluster;
-        let to_peer =
-            own.iter().copied().chain(of_siblings.into_iter().filter(ours).map(to_report)).collect();
+        let ours = |((_, to), _): &(&(GatewayId, GatewayId), &StoredReport)| {
+            to.cluster == self.own.cluster
+        };
+        let to_peer = own
+            .iter()
+            .copied()
+            .chain(of_siblings.into_iter().filter(ours).map(to_report))
+            .collect();
         let to_siblings = own.iter().copied().chain(of_peer.into_iter().map(to_report)).collect();
         OutgoingReports { to_peer, to_siblings }
     }
 
-    /// How long ago `node` was heard here.
+    /// The time since the last heartbeat from `node`.
     fn received_ago(&self, now: Instant, node: NodeId) -> Option<Duration> {
         let pair = self.pairs.get(&node)?;
         let idle = pair.health.idle_time(now);
         Some(pair.frozen_idle.map_or(idle, |frozen_idle| frozen_idle.min(idle)))
     }
 
-    /// What this gateway says of the direction from `node`.
+    /// This gateway's status for the direction from `node`.
     fn receive_status(&self, now: Instant, node: NodeId) -> Option<ReceiveStatus> {
         let idle = self.received_ago(now, node)?;
         if idle < LOSS_TIMEOUT {
@@ -270,7 +296,7 @@ impl LinkHealth {
             .stored
             .get(&(self.own, self.peer_gateway(node)))
             .filter(|reported_status| reported_status.is_fresh(now));
-        // heard when it was said, and later than the other direction was
+        // the reverse direction worked when reported, and for longer than this one
         let was_received = reported_status.is_some_and(|reported_status| {
             reported_status.received_ago - reported_status.reported_ago < LOSS_TIMEOUT
                 && reported_status.received_ago(now) + ONE_WAY_MARGIN < idle
@@ -282,7 +308,7 @@ impl LinkHealth {
         })
     }
 
-    /// The verdict on this gateway and the peer's `node`; `None` when there never was a connection.
+    /// Connectivity between this gateway and the peer's `node`; `None` if they never connected.
     pub fn pair_status(&self, now: Instant, node: NodeId) -> Option<PairConnectivity> {
         let peer_gateway = self.peer_gateway(node);
         let inbound = self.receive_status(now, node)?;
@@ -294,13 +320,12 @@ impl LinkHealth {
         ))
     }
 
-    /// The verdicts on all pairs that something was said of lately: (gateway of this cluster, gateway of the peer, verdict).
+    /// Connectivity of all known pairs, as (local gateway, peer gateway, status).
     pub fn pair_statuses(&self, now: Instant) -> Vec<(GatewayId, GatewayId, PairConnectivity)> {
         let own = self.pairs.keys().map(|node| (self.own, self.peer_gateway(*node)));
-        let others = self
-            .stored
-            .keys()
-            .map(|(from, to)| if from.cluster == self.own.cluster { (*from, *to) } else { (*to, *from) });
+        let others = self.stored.keys().map(|(from, to)| {
+            if from.cluster == self.own.cluster { (*from, *to) } else { (*to, *from) }
+        });
         let mut pairs: Vec<_> = own.chain(others).collect();
         pairs.sort_unstable();
         pairs.dedup();
@@ -320,12 +345,17 @@ impl LinkHealth {
         statuses.collect()
     }
 
-    /// What is measured between this gateway and the peer's `node`.
+    /// Measurements between this gateway and the peer's `node`.
     pub fn pair(&self, node: NodeId) -> Option<&PairHealth> {
         self.pairs.get(&node).map(|pair| &pair.health)
     }
 
-    fn reported_status(&self, now: Instant, from: GatewayId, to: GatewayId) -> Option<ReceiveStatus> {
+    fn reported_status(
+        &self,
+        now: Instant,
+        from: GatewayId,
+        to: GatewayId,
+    ) -> Option<ReceiveStatus> {
         self.stored
             .get(&(from, to))
             .filter(|reported_status| reported_status.is_fresh(now))
@@ -337,7 +367,8 @@ impl LinkHealth {
     }
 }
 
-/// What follows from what both listeners say: `inward` of the direction from `theirs` to `ours`, `outward` of the other one.
+/// Combines both receivers' statuses: `inbound` for the direction from `theirs` to `ours`,
+/// `outbound` for the reverse.
 fn combine_statuses(
     ours: GatewayId,
     theirs: GatewayId,
@@ -349,7 +380,7 @@ fn combine_statuses(
         PairConnectivity::OneWay { from: ours, to: theirs },
     );
     match (inbound, outbound) {
-        // both cannot be, and both ends name the same one
+        // contradictory, so break the tie the same way at both ends
         (Some(ReceiveStatus::OneWay), Some(ReceiveStatus::OneWay)) => {
             if theirs < ours {
                 to_us

@@ -1,4 +1,4 @@
-//! Loss over the last seconds, from counts.
+//! Loss over a sliding window, computed from counters.
 
 use super::HEARTBEAT_INTERVAL;
 use std::collections::VecDeque;
@@ -6,15 +6,15 @@ use std::time::{Duration, Instant};
 
 /// The time over which loss is measured.
 const WINDOW: Duration = Duration::from_secs(20);
-/// More than a peer sends in that time.
+/// More than a peer sends within the window.
 const MAX_SAMPLES: usize = 64;
 
-/// How many were numbered and how many of them arrived, as known at some times.
+/// Samples of (time, highest sequence number, received count).
 #[derive(Clone, Debug, Default)]
 pub(super) struct LossWindow(VecDeque<(Instant, u64, u64)>);
 
 impl LossWindow {
-    /// At `now` the highest number is `numbered`, and so many arrived. Smaller ones than before begin anew.
+    /// Adds a sample. Counters that go backward reset the window.
     pub(super) fn push(&mut self, now: Instant, highest_seq: u64, arrived: u64) {
         if self.0.back().is_some_and(|&(_, n, a)| highest_seq < n || arrived < a) {
             self.0.clear();
@@ -26,13 +26,15 @@ impl LossWindow {
         self.0.push_back((now, highest_seq, arrived));
     }
 
-    /// The loss in percent when nothing arrived for `silent`; `None` before there is anything to tell it from.
+    /// The loss in percent, given that nothing has arrived for `idle`; `None` without enough
+    /// samples.
     pub(super) fn loss(&self, now: Instant, idle: Duration) -> Option<u8> {
         let lately = |at: &Instant| now.saturating_duration_since(*at) <= WINDOW;
         let (_, to, arrived_to) = self.0.back()?;
-        let (_, from, arrived_from) = self.0.iter().find(|(at, ..)| lately(at)).or(self.0.back())?;
+        let (_, from, arrived_from) =
+            self.0.iter().find(|(at, ..)| lately(at)).or(self.0.back())?;
         let (sent, arrived) = (to - from, arrived_to - arrived_from);
-        // one may be under way
+        // one may still be in flight
         let missing = idle.min(WINDOW).as_millis() / HEARTBEAT_INTERVAL.as_millis();
         let missing = u64::try_from(missing).unwrap_or(0).saturating_sub(1);
         let sent = sent.saturating_add(missing);

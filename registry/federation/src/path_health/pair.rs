@@ -1,25 +1,25 @@
-//! One pair of gateways, as this one sees it.
+//! Measurements between this gateway and one peer gateway.
 
 use super::loss_window::LossWindow;
 use super::{HEARTBEAT_INTERVAL, PairHeartbeat, ReceiveStatus};
 use std::collections::VecDeque;
 use std::time::{Duration, Instant};
 
-/// Heartbeats whose time of sending is remembered: more than are under way on any path.
+/// Number of heartbeat send times kept: more than can be in flight on any path.
 const MAX_SENT: usize = 64;
-/// A number that is lower by so much than the highest is not late: the peer counts anew.
+/// A sequence number this far below the highest means that the peer restarted its count.
 const RESTART_SEQ_GAP: u64 = 8;
-/// A round trip that a heartbeat can show; a longer one is a peer that makes things up.
+/// Longer round-trip samples are discarded as bogus.
 const MAX_RTT: Duration = Duration::from_secs(30);
 
-/// What is measured between this gateway and one of the peer's: hearing, round trip, loss in both directions.
+/// Idle time, round-trip time and loss in both directions for one gateway pair.
 ///
-/// It outlives connections: it counts over all that the pair makes.
+/// The measurements span all of the pair's connections.
 #[derive(Clone, Debug)]
 pub struct PairHealth {
-    /// The last time that a connection was made.
+    /// When the latest connection opened.
     opened: Instant,
-    /// The highest number that was heard, and when.
+    /// The highest sequence number received, and when.
     last_received: Option<(u64, Instant)>,
     received: u64,
     seq: u64,
@@ -29,12 +29,12 @@ pub struct PairHealth {
     rtt: Option<Duration>,
     inbound: LossWindow,
     outbound: LossWindow,
-    /// The peer's silence as it said it last, and when.
+    /// The idle time that the peer last reported, and when.
     peer_idle: Option<(Instant, Duration)>,
 }
 
 impl PairHealth {
-    /// Nothing has been heard yet; a connection is made now.
+    /// Starts measuring a pair whose first connection opened at `now`.
     pub fn new(now: Instant) -> Self {
         Self {
             opened: now,
@@ -51,13 +51,13 @@ impl PairHealth {
         }
     }
 
-    /// A connection was made, which shows that both directions work.
+    /// Records a new connection, which proves that both directions work.
     pub fn handle_open(&mut self, now: Instant) {
         self.opened = now;
         self.due = now;
     }
 
-    /// A heartbeat of the other gateway arrived. Returns whether it is news: late and repeated ones are not.
+    /// Handles a heartbeat. Returns false if it is late or a duplicate.
     pub fn handle_heartbeat(&mut self, now: Instant, heartbeat: &PairHeartbeat) -> bool {
         if let Some((highest, _)) = self.last_received {
             if highest.saturating_sub(heartbeat.seq) >= RESTART_SEQ_GAP {
@@ -77,10 +77,11 @@ impl PairHealth {
     }
 
     fn sample_rtt(&mut self, now: Instant, echoed_seq: u64, ago: Duration) {
-        let Some(at) = self.sent.iter().find(|(seq, _)| *seq == echoed_seq).map(|(_, at)| *at) else {
+        let Some(at) = self.sent.iter().find(|(seq, _)| *seq == echoed_seq).map(|(_, at)| *at)
+        else {
             return;
         };
-        // of one of ours only the first echo counts: after that the age may be of a new connection
+        // use only the first echo of a heartbeat; later ages may refer to a new connection
         self.sent.retain(|(seq, _)| *seq > echoed_seq);
         let Some(sample) = now.saturating_duration_since(at).checked_sub(ago) else { return };
         if sample <= MAX_RTT {
@@ -88,7 +89,8 @@ impl PairHealth {
         }
     }
 
-    /// The heartbeat that is due, if one is: `hearing` is what this gateway makes of the other's direction, `unix_ms` its clock.
+    /// The heartbeat that is due, if any. `status` is the local status for the incoming direction;
+    /// `unix_ms` is the local clock.
     pub fn poll_heartbeat(
         &mut self,
         now: Instant,
@@ -115,28 +117,28 @@ impl PairHealth {
         })
     }
 
-    /// When a heartbeat is due.
+    /// When the next heartbeat is due.
     pub fn poll_timeout(&self) -> Instant {
         self.due
     }
 
-    /// For how long nothing was heard.
+    /// The time since the last heartbeat or new connection.
     pub fn idle_time(&self, now: Instant) -> Duration {
         let since = self.last_received.map_or(self.opened, |(_, at)| at.max(self.opened));
         now.saturating_duration_since(since)
     }
 
-    /// The smoothed round trip; `None` before the first echo.
+    /// The smoothed round-trip time; `None` before the first echo.
     pub fn rtt(&self) -> Option<Duration> {
         self.rtt
     }
 
-    /// What is lost of the other's heartbeats, in percent of those of the last 20 s; `None` before there are two.
+    /// Inbound heartbeat loss over the last 20 s, in percent; `None` until two have arrived.
     pub fn loss_in(&self, now: Instant) -> Option<u8> {
         self.inbound.loss(now, self.idle_time(now))
     }
 
-    /// What is lost of ours, by what the other said last.
+    /// Outbound heartbeat loss in percent, from the peer's latest counts.
     pub fn loss_out(&self, now: Instant) -> Option<u8> {
         let (_, idle) = self.peer_idle?;
         self.outbound.loss(now, idle)
@@ -170,7 +172,9 @@ mod tests {
             ];
             for (to_b, heartbeat) in sent {
                 let arrives = heartbeat.filter(|heartbeat| passes(to_b, heartbeat.seq));
-                queue.extend(arrives.map(|heartbeat| (now + Duration::from_millis(40), to_b, heartbeat)));
+                queue.extend(
+                    arrives.map(|heartbeat| (now + Duration::from_millis(40), to_b, heartbeat)),
+                );
             }
         }
         (a, b, now)
@@ -197,7 +201,9 @@ mod tests {
     fn a_direction_that_dies_is_lost_in_the_eyes_of_both() {
         let (a, b, now) = run(60, |to_b, seq| !to_b || seq < 40);
         assert_eq!((b.loss_in(now), a.loss_out(now)), (Some(100), Some(100)));
-        assert!(b.idle_time(now) > Duration::from_secs(30) && a.idle_time(now) < Duration::from_secs(1));
+        assert!(
+            b.idle_time(now) > Duration::from_secs(30) && a.idle_time(now) < Duration::from_secs(1)
+        );
         assert_eq!(a.loss_in(now), Some(0));
     }
 

@@ -1,26 +1,26 @@
-//! Whether a peer speaks, and for how long it has not.
+//! Tracks whether a peer is responsive, with flap damping.
 
 use crate::IDLE_TIMEOUT;
 use std::time::{Duration, Instant};
 
-/// For every such time without a new silence one earlier silence is forgiven.
+/// The flap count drops by one for each such interval without a flap.
 const FLAP_DECAY_INTERVAL: Duration = Duration::from_secs(60);
-/// The longest time that a peer which speaks again still counts as stale.
+/// The longest time that a recovered peer still counts as stale.
 const MAX_HOLD: Duration = Duration::from_secs(30);
 
 #[derive(Debug, Default)]
 pub(super) struct PeerActivity {
     connections: usize,
     last_seen: Option<Instant>,
-    /// Set when a connection closes and none is left.
+    /// Set when the last connection closes.
     disconnected: bool,
-    /// How many silences ended lately, and when the last one did.
+    /// The number of recent recoveries, and the time of the last one.
     flaps: u32,
     last_flap: Option<Instant>,
     hold: Option<FlapHold>,
 }
 
-/// The time after a silence in which it is not yet believed to be over.
+/// The period after a recovery during which the peer still counts as stale.
 #[derive(Clone, Copy, Debug)]
 struct FlapHold {
     stale_since: Instant,
@@ -50,15 +50,17 @@ impl PeerActivity {
 
     fn record_flap(&mut self, now: Instant, stale_since: Instant) {
         let quiet = self.last_flap.map_or(Duration::ZERO, |at| now.saturating_duration_since(at));
-        let decayed = u32::try_from(quiet.as_secs() / FLAP_DECAY_INTERVAL.as_secs()).unwrap_or(u32::MAX);
+        let decayed =
+            u32::try_from(quiet.as_secs() / FLAP_DECAY_INTERVAL.as_secs()).unwrap_or(u32::MAX);
         let earlier = self.flaps.saturating_sub(decayed);
-        // the first silence costs nothing, the next ones 1, 2, 4, ... seconds
+        // no hold after the first outage, then 1, 2, 4, ... seconds
         let hold = match earlier {
             0 => Duration::ZERO,
             1..=5 => Duration::from_secs(1 << (earlier - 1)),
             _ => MAX_HOLD,
         };
-        let stale_since = self.hold.filter(|hold| now < hold.until).map_or(stale_since, |h| h.stale_since);
+        let stale_since =
+            self.hold.filter(|hold| now < hold.until).map_or(stale_since, |h| h.stale_since);
         self.flaps = earlier.saturating_add(1);
         self.last_flap = Some(now);
         self.hold = Some(FlapHold { stale_since, until: now + hold });
@@ -69,7 +71,8 @@ impl PeerActivity {
     }
 
     pub(super) fn is_unresponsive(&self, now: Instant) -> bool {
-        self.disconnected || self.last_seen.is_none_or(|at| now.saturating_duration_since(at) >= IDLE_TIMEOUT)
+        self.disconnected
+            || self.last_seen.is_none_or(|at| now.saturating_duration_since(at) >= IDLE_TIMEOUT)
     }
 
     pub(super) fn stale_for(&self, now: Instant) -> Option<Duration> {
@@ -79,13 +82,13 @@ impl PeerActivity {
         since.map(|since| now.saturating_duration_since(since))
     }
 
-    /// When staleness changes by itself; `stale` is what it was found to be.
+    /// When staleness next changes by timeout. `stale` is the current value.
     pub(super) fn next_change(&self, stale: bool) -> Option<Instant> {
         let last_seen = self.last_seen?;
         if !stale {
             return Some(last_seen + IDLE_TIMEOUT);
         }
-        // in a hold: it ends, unless the peer is silent by then
+        // the hold ends, unless the peer is unresponsive again by then
         let active_until = if self.disconnected { last_seen } else { last_seen + IDLE_TIMEOUT };
         self.hold.map(|hold| hold.until).filter(|until| *until < active_until)
     }
@@ -109,7 +112,11 @@ mod tests {
         silence.handle_activity(at(14));
         assert_eq!(silence.stale_for(at(14)), None);
         silence.handle_activity(at(18));
-        assert_eq!(silence.stale_for(at(18)), Some(Duration::from_secs(4)), "the second one costs 1 s");
+        assert_eq!(
+            silence.stale_for(at(18)),
+            Some(Duration::from_secs(4)),
+            "the second one costs 1 s"
+        );
         assert_eq!(silence.next_change(true), Some(at(19)));
         assert_eq!(silence.stale_for(at(19)), None);
         for round in 0..20 {
@@ -135,6 +142,10 @@ mod tests {
         silence.handle_closed();
         assert_eq!(silence.stale_for(now), Some(Duration::ZERO));
         silence.handle_activity(now);
-        assert_eq!(silence.stale_for(now), Some(Duration::ZERO), "a late frame of a closed connection");
+        assert_eq!(
+            silence.stale_for(now),
+            Some(Duration::ZERO),
+            "a late frame of a closed connection"
+        );
     }
 }

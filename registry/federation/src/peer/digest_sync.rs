@@ -1,5 +1,5 @@
-//! What one gateway of a peer has may be here already: gateways of one cluster offer the same most of the time, and so does one
-//! that restarted.
+//! Digest handling. Gateways of one cluster usually have the same exports, also after a restart, so
+//! an existing copy can often replace a snapshot.
 
 use super::{DigestOutcome, PeerImports};
 use crate::import::{DigestAction, ImportChange};
@@ -10,12 +10,13 @@ use causeway_wire::link::ExportsDigest;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-/// Gateways that offered the same for so long share the memory of the whole set.
+/// Gateways whose offers have been equal for this long share one offer set.
 pub(super) const SHARE_SET_DELAY: Duration = Duration::from_secs(10);
 
 impl PeerImports {
-    /// A digest of the peer's gateway `node` arrived. What differs is asked for if there is `room` for a snapshot, and from one
-    /// gateway at a time: what that brings is most often what the others have.
+    /// Handles a digest from the peer's gateway `node`. On a mismatch, requests a snapshot if
+    /// `can_fetch` is set. Only one gateway is fetched from at a time, because its snapshot usually
+    /// matches the others too.
     pub fn handle_digest(
         &mut self,
         now: Instant,
@@ -43,7 +44,9 @@ impl PeerImports {
         can_fetch: bool,
         change: &mut ImportChange,
     ) -> DigestAction {
-        let Some(open) = self.nodes.get(&node).filter(|n| n.is_open()) else { return DigestAction::Wait };
+        let Some(open) = self.nodes.get(&node).filter(|n| n.is_open()) else {
+            return DigestAction::Wait;
+        };
         let behind = open.importer.is_behind(now, digest);
         let own = behind && open.importer.matching_table(digest).is_some();
         let may_adopt = open.importer.may_adopt(now);
@@ -72,19 +75,18 @@ impl PeerImports {
         }
     }
 
-    /// How often what a gateway has was here already, from before it restarted or from another gateway of its cluster, so that no
-    /// snapshot had to be asked for.
+    /// The number of snapshots avoided by reusing a stored copy.
     pub fn adopted(&self) -> u64 {
         self.adopted
     }
 
-    /// Whether a snapshot of the peer is asked for or under way.
+    /// Whether a snapshot from the peer is requested or in progress.
     pub fn is_fetching(&self, now: Instant) -> bool {
         self.nodes.values().any(|node| node.is_open() && node.importer.is_fetching(now))
     }
 
-    /// Lets the voices and what is merged of them have one set in common where they are the same. The next change takes it apart
-    /// again, which costs as much as a look at all of them.
+    /// Makes active gateways share the merged offer set where theirs is equal. The next change
+    /// unshares it, at the cost of copying the set.
     fn share_offer_sets(&mut self) {
         self.changed = None;
         for id in &self.active_nodes {
@@ -95,10 +97,13 @@ impl PeerImports {
         }
     }
 
-    /// What all voices offer, if they have it in common.
+    /// The offer set, if all active gateways share one.
     pub(super) fn shared_offer_set(&self) -> Option<&Arc<OfferSet>> {
-        let mut sets =
-            self.active_nodes.iter().filter_map(|id| self.nodes.get(id)).map(|node| node.importer.offers());
+        let mut sets = self
+            .active_nodes
+            .iter()
+            .filter_map(|id| self.nodes.get(id))
+            .map(|node| node.importer.offers());
         let first = sets.next()?;
         sets.all(|other| Arc::ptr_eq(first, other)).then_some(first)
     }
@@ -111,7 +116,10 @@ impl PeerImports {
             let differs = |offer: &&Arc<PackedOffer>| {
                 those.get(*offer.handle()).is_none_or(|other| !offer.is_same(other))
             };
-            these.iter().filter(differs).for_each(|offer| change.mark_changed(offer.name(), *offer.handle()));
+            these
+                .iter()
+                .filter(differs)
+                .for_each(|offer| change.mark_changed(offer.name(), *offer.handle()));
         }
     }
 }

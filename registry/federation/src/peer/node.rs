@@ -1,11 +1,11 @@
-//! One gateway of a peer: its connections and the copy of its exports.
+//! One peer gateway: its connections and the copy of its exports.
 
 use crate::IDLE_TIMEOUT;
 use crate::import::{ImportRules, Importer};
 use causeway_model::{Epoch, Revision};
 use std::time::{Duration, Instant};
 
-/// How long the copy of a gateway without connections is kept, so that a new connection can resume from it.
+/// How long a disconnected gateway's copy is kept, so that a new connection can resume from it.
 const RETENTION: Duration = Duration::from_secs(600);
 
 #[derive(Debug)]
@@ -26,7 +26,7 @@ impl ImportSource {
         self.importer.have()
     }
 
-    /// Counts a connection as closed; false if none was open.
+    /// Counts a connection as closed. Returns false if none was open.
     pub(super) fn close(&mut self, now: Instant) -> bool {
         self.closed_at = now;
         let open = self.is_open();
@@ -42,12 +42,12 @@ impl ImportSource {
         self.closed_at
     }
 
-    /// Forgets the copy; the connections stay.
+    /// Clears the copy but keeps the connection count.
     pub(super) fn reset(&mut self, rules: ImportRules) {
         self.importer = Importer::new(rules);
     }
 
-    /// Until when the copy counts as what the gateway has, unless it is confirmed again.
+    /// When the copy stops counting as current, unless it is confirmed again.
     pub(super) fn active_until(&self) -> Option<Instant> {
         self.importer.confirmed().map(|at| at + IDLE_TIMEOUT)
     }
@@ -60,7 +60,7 @@ impl ImportSource {
         !self.is_open() && now.saturating_duration_since(self.closed_at) >= RETENTION
     }
 
-    /// When time changes something; a `voice` is not forgotten.
+    /// The next timeout. An `active` gateway does not expire.
     pub(super) fn poll_timeout(&self, active: bool) -> Option<Instant> {
         let forget = (!self.is_open() && !active).then(|| self.closed_at + RETENTION);
         self.importer.poll_timeout().into_iter().chain(forget).min()

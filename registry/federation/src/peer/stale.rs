@@ -1,4 +1,4 @@
-//! Whether the imports of a silent peer are part of the answers.
+//! Decides whether a stale peer's imports are withheld from queries.
 
 use super::PeerImports;
 use crate::import::{ImportChange, StaleImportPolicy};
@@ -10,20 +10,25 @@ impl PeerImports {
             _ if !self.stale => false,
             StaleImportPolicy::ServeLast => false,
             StaleImportPolicy::Fence => true,
-            // while a peer that speaks again is not yet trusted to go on, nothing changes
-            StaleImportPolicy::EjectAfter(_) if !self.activity.is_unresponsive(now) => self.withheld,
-            StaleImportPolicy::EjectAfter(_) => self.withheld || self.eject_at().is_some_and(|at| at <= now),
+            // keep the current state during the hold time after a recovery
+            StaleImportPolicy::EjectAfter(_) if !self.activity.is_unresponsive(now) => {
+                self.withheld
+            }
+            StaleImportPolicy::EjectAfter(_) => {
+                self.withheld || self.eject_at().is_some_and(|at| at <= now)
+            }
         }
     }
 
-    /// When the imports leave the answers if the peer stays silent; nothing when they have, or the policy lets them stay.
+    /// When the imports will be withheld if the peer stays unresponsive; `None` if they already
+    /// are, or the policy has no time limit.
     pub(super) fn eject_at(&self) -> Option<Instant> {
         let StaleImportPolicy::EjectAfter(timeout) = self.rules.stale else { return None };
         let last_seen = self.activity.last_seen().filter(|_| self.stale && !self.withheld)?;
         last_seen.checked_add(timeout)
     }
 
-    /// Forgets that the imports were withheld by an earlier policy.
+    /// Re-evaluates withheld imports after a policy change.
     pub(super) fn reevaluate_withheld(&mut self, now: Instant, change: &mut ImportChange) {
         if self.withheld {
             self.withheld = false;

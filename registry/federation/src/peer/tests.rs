@@ -27,7 +27,9 @@ fn offers(list: &[(u64, u32)]) -> BTreeMap<ServiceHandle, ExportSummary> {
         total: 10,
         localities: Vec::new(),
     };
-    list.iter().map(|(handle, healthy)| (ServiceHandle(*handle), offer(*handle, *healthy))).collect()
+    list.iter()
+        .map(|(handle, healthy)| (ServiceHandle(*handle), offer(*handle, *healthy)))
+        .collect()
 }
 
 /// Two gateways of the peer, and what we believe of it.
@@ -40,7 +42,11 @@ struct World {
 impl World {
     fn new() -> Self {
         let exporters = [A, B].map(|node| (node, Exporter::new(causeway_model::Epoch(node.0))));
-        Self { now: Instant::now(), imports: PeerImports::new(rules()), exporters: exporters.into() }
+        Self {
+            now: Instant::now(),
+            imports: PeerImports::new(rules()),
+            exporters: exporters.into(),
+        }
     }
 
     fn open(&mut self, node: NodeId) {
@@ -54,7 +60,9 @@ impl World {
         exporter.set_exports(offers(list));
         let mut all = ImportChange::default();
         let importer = self.imports.nodes.get(&node).and_then(|node| node.importer.have());
-        for frame in importer.and_then(|have| exporter.resume(have)).unwrap_or_else(|| exporter.snapshot()) {
+        for frame in
+            importer.and_then(|have| exporter.resume(have)).unwrap_or_else(|| exporter.snapshot())
+        {
             let change = self.imports.handle_exports(self.now, node, frame).unwrap();
             all.changed.extend(change.changed);
             all.staleness = change.staleness.or(all.staleness);
@@ -165,7 +173,8 @@ fn a_peer_that_was_restored_from_a_backup_takes_its_exports_back() {
     for node in [A, B] {
         world.open(node);
         world.tell(node, &backup);
-        // what happened after the backup: many revisions, another health, one export gone and one new
+        // what happened after the backup: many revisions, another health, one export gone and one
+        // new
         for healthy in 3..10 {
             world.tell(node, &[(1, healthy), (9, healthy)]);
         }
@@ -241,7 +250,11 @@ fn imports_of_a_silent_peer_are_ejected_after_a_time_and_back_at_once() {
     assert_eq!((change.changed.len(), change.staleness, world.held().len()), (2, Some(false), 2));
     assert!(world.imports.handle_activity(world.now).is_empty());
     world.pass(24 * 3600);
-    assert_eq!((world.imports.retained(None).count(), world.imports.poll_timeout()), (0, None), "withdrawn");
+    assert_eq!(
+        (world.imports.retained(None).count(), world.imports.poll_timeout()),
+        (0, None),
+        "withdrawn"
+    );
 }
 
 #[test]
@@ -251,7 +264,11 @@ fn imports_of_a_silent_peer_are_fenced_at_once() {
     assert_eq!((change.staleness, change.changed.len(), world.held().len()), (Some(true), 2, 0));
     assert_eq!(world.digest(A).change.changed.len(), 2);
     let change = world.imports.handle_closed(world.now, A);
-    assert_eq!((change.staleness, change.changed.len(), world.held().len()), (Some(true), 2, 0), "closed");
+    assert_eq!(
+        (change.staleness, change.changed.len(), world.held().len()),
+        (Some(true), 2, 0),
+        "closed"
+    );
     world.open(A);
     let change = world.imports.handle_activity(world.now);
     assert_eq!((change.staleness, world.held().len()), (None, 0), "the second silence is damped");
@@ -298,7 +315,8 @@ fn equal_offers_of_a_peers_gateways_share_memory() {
     world.tell(A, &[(1, 5), (2, 5)]);
     world.tell(B, &[(1, 5), (2, 4)]);
     let shared = |world: &World, handle| {
-        let of = |node| world.imports.nodes[&node].importer.offers().get(ServiceHandle(handle)).unwrap();
+        let of =
+            |node| world.imports.nodes[&node].importer.offers().get(ServiceHandle(handle)).unwrap();
         Arc::ptr_eq(of(A), of(B))
     };
     assert_eq!((shared(&world, 1), shared(&world, 2)), (true, false));

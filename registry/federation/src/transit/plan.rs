@@ -1,4 +1,4 @@
-//! What follows from what was said: the best path to each cluster, whose packets may come in where, and what is told to whom.
+//! Route computation: best paths, permitted origins and advertisements.
 
 use super::TransitRib;
 use causeway_model::{ClusterId, NodeId};
@@ -8,33 +8,39 @@ use std::collections::{BTreeMap, BTreeSet};
 /// The best path to a cluster.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct BestPath {
-    /// The clusters on it in order, the destination last. One that is linked and reached directly is its own path.
+    /// The clusters on the path, ending with the destination. For a direct neighbor, only that
+    /// cluster.
     pub path: Vec<ClusterId>,
-    /// The gateways of the first one that say they forward along it.
+    /// The first cluster's gateways that advertise this path.
     pub nodes: BTreeSet<NodeId>,
 }
 
 impl BestPath {
-    /// The cluster to which packets are sent.
+    /// The next-hop cluster.
     pub fn next(&self) -> Option<ClusterId> {
         self.path.first().copied()
     }
 }
 
-/// Where packets go, where they may come from, and what is told of it.
+/// The result of route computation.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct TransitPlan {
-    /// By destination: the shortest path; of several the one whose first different cluster has the lower id.
+    /// By destination: the shortest path. Ties go to the path with the lower ID at the first
+    /// difference.
     pub routes: BTreeMap<ClusterId, BestPath>,
-    /// By neighbour with transit on: the clusters whose packets may come in from it. Itself, and whom it says it reaches, at most
-    /// [`MAX_PATHS`]: paths lead both ways.
+    /// By neighbor with transit enabled: the origins accepted from it. Paths are symmetric, so
+    /// these are the neighbor itself and up to [`MAX_PATHS`] clusters that it advertises.
     pub origins: BTreeMap<ClusterId, BTreeSet<ClusterId>>,
-    /// By neighbour with transit on: what it is told.
+    /// By neighbor with transit enabled: the routes to advertise to it.
     pub advertised: BTreeMap<ClusterId, Routes>,
 }
 
 impl TransitPlan {
-    pub(super) fn compute(rib: &TransitRib, on: &BTreeSet<ClusterId>, up: &BTreeSet<ClusterId>) -> Self {
+    pub(super) fn compute(
+        rib: &TransitRib,
+        on: &BTreeSet<ClusterId>,
+        up: &BTreeSet<ClusterId>,
+    ) -> Self {
         let usable: BTreeSet<ClusterId> = on.intersection(up).copied().collect();
         let reachable = rib.reachable(on);
         let mut plan = Self { routes: routes(rib, &usable, &reachable), ..Self::default() };
@@ -43,15 +49,16 @@ impl TransitPlan {
             let advertised = Routes { transit: true, paths: plan.paths_for(rib.own, neighbor) };
             plan.advertised.insert(neighbor, advertised);
         }
-        // a neighbour may send what it has even while we see no way to it
+        // accept a neighbor's packets even while it is unreachable from here
         for (neighbor, reached) in reachable {
             plan.origins.entry(neighbor).or_default().extend(reached);
         }
         plan
     }
 
-    /// The best paths that `neighbour` may use: those that do not lead through it, the shortest first. If there are too many, each
-    /// cluster to which packets would be sent has as many of them as any other: one that says it reaches everybody crowds out nobody.
+    /// The best paths that do not go through `neighbor`, shortest first. If there are too many,
+    /// each next hop gets an equal share, so that one which advertises everything cannot crowd out
+    /// the others.
     fn paths_for(&self, own: ClusterId, neighbor: ClusterId) -> Vec<TransitPath> {
         let usable = self.routes.values().map(|route| &route.path);
         let usable = usable.filter(|path| path.len() < MAX_PATH && !path.contains(&neighbor));
@@ -80,15 +87,18 @@ fn routes(
     let mut routes: BTreeMap<ClusterId, BestPath> = BTreeMap::new();
     for (neighbor, node, received) in rib.transit_sessions(usable) {
         let direct = [neighbor];
-        let counts = |to: &ClusterId| reachable.get(&neighbor).is_some_and(|reached| reached.contains(to));
-        let learned = received.paths.iter().filter(|(to, _)| counts(to)).map(|(&to, path)| (to, &path[..]));
+        let counts =
+            |to: &ClusterId| reachable.get(&neighbor).is_some_and(|reached| reached.contains(to));
+        let learned =
+            received.paths.iter().filter(|(to, _)| counts(to)).map(|(&to, path)| (to, &path[..]));
         for (to, path) in std::iter::once((neighbor, &direct[..])).chain(learned) {
-            let best =
-                routes.entry(to).or_insert_with(|| BestPath { path: path.to_vec(), nodes: BTreeSet::new() });
+            let best = routes
+                .entry(to)
+                .or_insert_with(|| BestPath { path: path.to_vec(), nodes: BTreeSet::new() });
             if (path.len(), path) < (best.path.len(), &best.path[..]) {
                 *best = BestPath { path: path.to_vec(), nodes: BTreeSet::new() };
             }
-            // a gateway that goes another way may not have heard yet what this one has
+            // a gateway that advertises a different path may not have converged yet
             if path == best.path {
                 best.nodes.insert(node);
             }

@@ -63,14 +63,19 @@ fn nonsense_is_refused_and_counted_and_a_way_back_is_left_out() {
     let mut flooded = TransitRib::new(cluster(1));
     flooded.open(cluster(2), B1);
     flooded.handle_routes(cluster(2), B1, &Routes { transit: true, paths: many });
-    assert_eq!((flooded.refused(), flooded.plan(&set(&[2]), &set(&[2])).routes.len()), (44, MAX_PATHS + 1));
+    assert_eq!(
+        (flooded.refused(), flooded.plan(&set(&[2]), &set(&[2])).routes.len()),
+        (44, MAX_PATHS + 1)
+    );
 }
 
 #[test]
 fn both_ends_must_agree_and_the_way_must_be_open() {
     let said = routes(&[&[2, 3]]);
     let mut routing = routing([&said, &said]);
-    let used = |routing: &TransitRib, on: &[u32], up: &[u32]| routing.plan(&set(on), &set(up)).routes.len();
+    let used = |routing: &TransitRib, on: &[u32], up: &[u32]| {
+        routing.plan(&set(on), &set(up)).routes.len()
+    };
     assert_eq!(used(&routing, &[2], &[2]), 2);
     assert_eq!(used(&routing, &[], &[2]), 0, "off here");
     assert_eq!(used(&routing, &[2], &[]), 0, "it does not answer");
@@ -95,7 +100,10 @@ fn only_the_gateways_that_go_the_best_way_are_used() {
     assert!(routing.is_open(cluster(2), NodeId(1)));
     assert_eq!(nodes(&plan(&routing), 3), [1]);
     routing.close(cluster(2), (NodeId(1), 9));
-    assert_eq!((plan(&routing).routes[&cluster(3)].path.len(), nodes(&plan(&routing), 3)), (3, vec![2]));
+    assert_eq!(
+        (plan(&routing).routes[&cluster(3)].path.len(), nodes(&plan(&routing), 3)),
+        (3, vec![2])
+    );
     routing.close(cluster(2), B2);
     assert!(plan(&routing).routes.is_empty() && !routing.is_open(cluster(2), NodeId(1)));
     // who is not connected is not heard
@@ -110,7 +118,11 @@ fn a_neighbour_is_told_no_way_through_itself() {
     routing.handle_routes(cluster(4), (NodeId(1), 3), &routes(&[&[4, 5, 6, 7]]));
     let on = set(&[2, 4]);
     let told = routing.plan(&on, &on).advertised;
-    assert_eq!(told[&cluster(2)].paths, [path(&[1, 4])], "and none that is longer than an envelope goes");
+    assert_eq!(
+        told[&cluster(2)].paths,
+        [path(&[1, 4])],
+        "and none that is longer than an envelope goes"
+    );
     assert_eq!(told[&cluster(4)].paths, [path(&[1, 2]), path(&[1, 2, 3])]);
 }
 
@@ -143,7 +155,10 @@ fn a_neighbour_reaches_so_many_clusters_at_most_over_however_many_connections() 
         routing.handle_routes(cluster(2), speaker, &Routes { transit: true, paths });
     }
     let plan = routing.plan(&set(&[2]), &set(&[2]));
-    assert_eq!((plan.routes.len(), plan.origins[&cluster(2)].len()), (MAX_PATHS + 1, MAX_PATHS + 1));
+    assert_eq!(
+        (plan.routes.len(), plan.origins[&cluster(2)].len()),
+        (MAX_PATHS + 1, MAX_PATHS + 1)
+    );
     assert!(plan.routes.keys().all(|to| plan.origins[&cluster(2)].contains(to)));
 }
 
@@ -209,7 +224,11 @@ impl World {
         for (at, of) in [edge, (edge.1, edge.0)] {
             let speaker = (NodeId(1), session);
             let routing = &mut self.clusters[at];
-            if up { routing.open(Self::id(of), speaker) } else { routing.close(Self::id(of), speaker) }
+            if up {
+                routing.open(Self::id(of), speaker)
+            } else {
+                routing.close(Self::id(of), speaker)
+            }
         }
     }
 
@@ -290,11 +309,12 @@ impl World {
 
 fn graph() -> impl Strategy<Value = (usize, BTreeSet<(usize, usize)>)> {
     (2usize..8).prop_flat_map(|count| {
-        let edge = (0..count, 0..count).prop_filter_map("no loop of one", |(a, b)| match a.cmp(&b) {
-            std::cmp::Ordering::Less => Some((a, b)),
-            std::cmp::Ordering::Greater => Some((b, a)),
-            std::cmp::Ordering::Equal => None,
-        });
+        let edge =
+            (0..count, 0..count).prop_filter_map("no loop of one", |(a, b)| match a.cmp(&b) {
+                std::cmp::Ordering::Less => Some((a, b)),
+                std::cmp::Ordering::Greater => Some((b, a)),
+                std::cmp::Ordering::Equal => None,
+            });
         (Just(count), prop::collection::btree_set(edge, 1..12))
     })
 }
@@ -303,7 +323,9 @@ proptest! {
     #[test]
     fn once_all_is_said_paths_are_shortest_and_have_no_loop(
         (count, edges) in graph(),
-        changes in prop::collection::vec((any::<prop::sample::Index>(), any::<bool>(), 0usize..12), 0..12),
+        changes in prop::collection::vec(
+            (any::<prop::sample::Index>(), any::<bool>(), 0usize..12), 0..12
+        ),
         picks in prop::collection::vec(0usize..100, 1..40),
     ) {
         let mut world = World::new(count, &edges);
@@ -329,11 +351,14 @@ proptest! {
             for (&to, route) in &plans[from].routes {
                 let index = |id: ClusterId| usize::try_from(id.get()).unwrap() - 1;
                 prop_assert_eq!(route.path.len(), distances[&index(to)]);
-                // hop by hop, as packets go: each step is one of its own plan, and takes what comes from there
+                // hop by hop, as packets go: each step is one of its own plan, and takes what comes
+                // from there
                 let (mut at, mut steps) = (from, 0);
                 while World::id(at) != to {
                     let next = plans[at].routes[&to].next().unwrap();
-                    prop_assert!(plans[index(next)].origins[&World::id(at)].contains(&World::id(from)));
+                    prop_assert!(
+                        plans[index(next)].origins[&World::id(at)].contains(&World::id(from))
+                    );
                     (at, steps) = (index(next), steps + 1);
                     prop_assert!(steps <= route.path.len(), "{} to {}: a loop", from, to);
                 }
@@ -344,7 +369,9 @@ proptest! {
     }
 
     #[test]
-    fn nothing_that_is_said_does_harm(said in prop::collection::vec(prop::collection::vec(1u32..8, 0..6), 0..20)) {
+    fn nothing_that_is_said_does_harm(
+        said in prop::collection::vec(prop::collection::vec(1u32..8, 0..6), 0..20)
+    ) {
         let paths = said.iter().map(|ids| path(ids)).collect();
         let routing = routing([&Routes { transit: true, paths }, &routes(&[])]);
         let plan = routing.plan(&set(&[2]), &set(&[2]));

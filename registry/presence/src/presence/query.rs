@@ -1,4 +1,4 @@
-//! Questions about the merged view and the siblings.
+//! Queries on the merged view and the siblings.
 
 use super::PresenceTracker;
 use crate::{Incarnation, PresenceCounters, SiblingPresenceStatus, WorkloadPresence, WorkloadRow};
@@ -12,50 +12,50 @@ impl PresenceTracker {
         self.node
     }
 
-    /// This process of the gateway.
+    /// This gateway's incarnation.
     pub fn incarnation(&self) -> Incarnation {
         self.own.incarnation
     }
 
-    /// What the gateways together say of a workload; nothing once it is gone.
+    /// The merged state of a workload; `None` once it is gone.
     pub fn get(&self, workload: WorkloadId) -> Option<WorkloadPresence<'_>> {
         self.view.get(workload)
     }
 
-    /// Whether the workload is not gone. True also in the grace of a dead gateway, when
+    /// Whether the workload is in the view. Also true during a dead gateway's grace period, when
     /// [`WorkloadPresence::alive`] is false.
     pub fn is_alive(&self, workload: WorkloadId) -> bool {
         self.view.contains(workload)
     }
 
-    /// All workloads that are not gone, in ascending order.
+    /// All workloads in the view, in ascending order.
     pub fn workloads(&self) -> impl Iterator<Item = WorkloadPresence<'_>> {
         self.view.workloads()
     }
 
-    /// How many workloads are not gone.
+    /// The number of workloads in the view.
     pub fn workload_count(&self) -> usize {
         self.view.len()
     }
 
-    /// The gateway through which a workload is reached: this one if it vouches for it, else a live one that does, with a
-    /// control connection if possible. Nothing while only dead gateways vouch.
+    /// The gateway through which to reach a workload: this one if it is attached here, else a live
+    /// one, preferably with a control connection. `None` if only dead gateways report it.
     pub fn gateway_of(&self, workload: WorkloadId) -> Option<NodeId> {
         self.view.gateway_of(workload)
     }
 
-    /// Another gateway than this one that reaches a workload, whether this one vouches for it or not. One that is not heard is named
-    /// if there is no better: it may be this gateway that cannot hear.
+    /// Another gateway that reaches the workload, whether or not it is attached here. Falls back to
+    /// a dead one, because this gateway may be the one cut off.
     pub fn other_gateway_of(&self, workload: WorkloadId) -> Option<NodeId> {
         self.view.other_gateway_of(workload)
     }
 
-    /// The rows of the workloads that serve a service, whatever their health, in ascending order of the workloads.
+    /// The rows of all workloads that serve a service, healthy or not, in workload order.
     pub fn endpoints(&self, service: &ServiceName) -> impl Iterator<Item = &Arc<WorkloadRow>> {
         self.view.endpoints(service)
     }
 
-    /// How many endpoints of a service are healthy, and how many there are.
+    /// The healthy and total endpoint counts of a service.
     pub fn counts(&self, service: &ServiceName) -> (usize, usize) {
         self.view.counts(service)
     }
@@ -65,18 +65,19 @@ impl PresenceTracker {
         self.view.services()
     }
 
-    /// The keys of the SVIDs that a workload has, as any gateway knows them: SHA-256 of their SubjectPublicKeyInfo. Empty when it is
-    /// gone, or nothing is known. A sidecar renews over one of its control connections, so no single gateway knows them all.
+    /// The workload's SVID keys known to any gateway, as SHA-256 of the SubjectPublicKeyInfo. Empty
+    /// if it is gone or none are known. A sidecar renews over only one control connection, so no
+    /// single gateway has them all.
     pub fn svid_keys(&self, workload: WorkloadId) -> BTreeSet<[u8; 32]> {
         self.view.rows_of(workload).flat_map(|row| row.svid_keys()).copied().collect()
     }
 
-    /// The rows that this gateway owns, in ascending order of the workloads.
+    /// This gateway's own rows, in workload order.
     pub fn local_rows(&self) -> impl Iterator<Item = &Arc<WorkloadRow>> {
         self.own.rows()
     }
 
-    /// The version of this gateway's own table: how often it changed.
+    /// The version of this gateway's table, incremented by each change.
     pub fn version(&self) -> u64 {
         self.own.version()
     }
@@ -86,7 +87,7 @@ impl PresenceTracker {
         self.peers.values().map(super::PresenceSibling::status)
     }
 
-    /// What was counted since the start.
+    /// The counters since startup.
     pub fn counters(&self) -> PresenceCounters {
         self.counters
     }

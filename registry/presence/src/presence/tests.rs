@@ -40,7 +40,10 @@ fn exchange(now: Instant, cores: &mut [&mut PresenceTracker]) {
         let mut sent = Vec::new();
         for core in cores.iter_mut() {
             let from = core.node();
-            sent.extend(std::iter::from_fn(|| core.poll_transmit()).map(|(to, message)| (from, to, message)));
+            sent.extend(
+                std::iter::from_fn(|| core.poll_transmit())
+                    .map(|(to, message)| (from, to, message)),
+            );
         }
         if sent.is_empty() {
             return;
@@ -80,7 +83,10 @@ fn a_silent_workload_is_gone_after_its_lease_and_a_heard_one_stays() {
     let mut core = core(A, start);
     core.handle_attach(start, row(1, &["a.b"])).unwrap();
     core.handle_attach(start, row(2, &["a.b"])).unwrap();
-    assert_eq!(of_workloads(&mut core), [PresenceEvent::Up(WorkloadId(1)), PresenceEvent::Up(WorkloadId(2))]);
+    assert_eq!(
+        of_workloads(&mut core),
+        [PresenceEvent::Up(WorkloadId(1)), PresenceEvent::Up(WorkloadId(2))]
+    );
     for step in 1..=10 {
         core.handle_seen(start + ms(150 * step), WorkloadId(1));
         advance(&mut core, start + ms(150 * step));
@@ -207,7 +213,10 @@ fn what_is_silent_together_with_all_siblings_may_be_alive_there() {
     for seconds in [2, 6, 7, 60] {
         advance(&mut core, at(seconds * 1000));
         assert_eq!(core.gateway_of(WorkloadId(1)), None, "{seconds}");
-        assert!(core.is_alive(WorkloadId(1)) && core.other_gateway_of(WorkloadId(1)) == Some(B), "{seconds}");
+        assert!(
+            core.is_alive(WorkloadId(1)) && core.other_gateway_of(WorkloadId(1)) == Some(B),
+            "{seconds}"
+        );
     }
 
     // where it is heard here all the time, the other way to it stays known, too
@@ -240,7 +249,10 @@ fn a_gateway_that_is_cut_off_itself_calls_nobody_gone() {
     events(&mut core);
     advance(&mut core, at(60_000));
     assert_eq!(
-        of_workloads(&mut core).iter().filter(|event| matches!(event, PresenceEvent::Gone(_))).count(),
+        of_workloads(&mut core)
+            .iter()
+            .filter(|event| matches!(event, PresenceEvent::Gone(_)))
+            .count(),
         0
     );
     assert_eq!(core.counts(&"a.b".parse().unwrap()), (6, 6));
@@ -254,7 +266,8 @@ fn a_gateway_that_is_cut_off_itself_calls_nobody_gone() {
     core.handle_deregister(at(67_000), WorkloadId(1));
     assert!(!core.is_alive(WorkloadId(1)) && core.is_alive(WorkloadId(2)));
 
-    // one that was heard here long after them is gone when it falls silent, as if it had said goodbye
+    // one that was heard here long after them is gone when it falls silent, as if it had said
+    // goodbye
     core.handle_attach(at(67_000), row(3, &["a.b"])).unwrap();
     advance(&mut core, at(68_400));
     assert!(core.is_alive(WorkloadId(3)));
@@ -270,8 +283,12 @@ fn a_gateway_that_is_cut_off_itself_calls_nobody_gone() {
     let asked = std::iter::from_fn(|| core.poll_transmit_to(B))
         .any(|message| matches!(message, PresenceMessage::SnapshotRequest { .. }));
     assert!(asked, "its rows were held and are not its word any more");
-    core.handle_message(at(70_000), B, deltas(1, 0, vec![row(1, &[]), row(2, &["a.b"]), row(3, &["a.b"])]))
-        .unwrap();
+    core.handle_message(
+        at(70_000),
+        B,
+        deltas(1, 0, vec![row(1, &[]), row(2, &["a.b"]), row(3, &["a.b"])]),
+    )
+    .unwrap();
     assert!(core.is_alive(WorkloadId(1)), "it had only moved");
     for step in 1..=49 {
         core.handle_message(at(70_000 + 100 * step), B, heartbeat(1, 3)).unwrap();
@@ -341,7 +358,8 @@ fn twenty_thousand_workloads_reach_a_gateway_that_comes_late() {
 #[test]
 fn limits_hold_for_local_workloads_and_for_siblings() {
     let start = Instant::now();
-    let config = PresenceConfig { max_rows: 5, max_rows_per_gateway: 3, ..PresenceConfig::default() };
+    let config =
+        PresenceConfig { max_rows: 5, max_rows_per_gateway: 3, ..PresenceConfig::default() };
     let mut core = PresenceTracker::new(A, Incarnation(1), config, start);
     for peer in [B, C] {
         core.handle_peer_up(start, peer);
@@ -361,7 +379,8 @@ fn a_row_as_large_as_may_be_is_exchanged_with_all_the_keys_that_it_comes_to_have
     let (mut a, mut b) = (core(A, start), core(B, start));
     a.handle_peer_up(start, B);
     b.handle_peer_up(start, A);
-    a.handle_attach(start, WorkloadRow { svid_key: [9; 32], ..crate::row::tests::largest(1) }).unwrap();
+    a.handle_attach(start, WorkloadRow { svid_key: [9; 32], ..crate::row::tests::largest(1) })
+        .unwrap();
     a.handle_attach(start, row(2, &["a.b"])).unwrap();
     for key in 1..=3 {
         a.handle_renewed(start, WorkloadId(1), [key; 32]);
@@ -390,7 +409,9 @@ fn a_row_that_breaks_a_limit_does_not_keep_those_beside_it_out() {
     let bad = |workload| WorkloadRow { release: "x".repeat(65), ..row(workload, &["a.b"]) };
     core.handle_message(start, B, deltas(1, 0, vec![row(1, &["a.b"]), row(2, &["a.b"])])).unwrap();
     core.handle_message(start, B, deltas(1, 2, vec![bad(1), row(3, &["a.b"]), bad(4)])).unwrap();
-    let held = |core: &PresenceTracker| core.workloads().map(|view| view.row.workload.0).collect::<Vec<_>>();
+    let held = |core: &PresenceTracker| {
+        core.workloads().map(|view| view.row.workload.0).collect::<Vec<_>>()
+    };
     assert_eq!(held(&core), [1, 2, 3], "of a workload that was known, what was known stays");
     assert_eq!((core.counters().bad_rows, core.counters().rejected_messages), (2, 0));
     assert_eq!(core.take_bad_row(B).unwrap().reason(), "bad_text");
@@ -407,8 +428,12 @@ fn a_row_that_breaks_a_limit_does_not_keep_those_beside_it_out() {
     assert_eq!((core.counters().bad_rows, core.take_bad_row(B)), (4, None), "it is told once");
     let gone = vec![RowChange::Gone { workload: WorkloadId(1), seq: 8 }];
     let incarnation = Incarnation(1);
-    core.handle_message(start, B, PresenceMessage::Deltas { incarnation, from: 7, to: 8, changes: gone })
-        .unwrap();
+    core.handle_message(
+        start,
+        B,
+        PresenceMessage::Deltas { incarnation, from: 7, to: 8, changes: gone },
+    )
+    .unwrap();
     assert_eq!(held(&core), [3, 5]);
     core.handle_message(start, B, deltas(2, 0, vec![bad(1)])).unwrap();
     assert!(core.take_bad_row(B).is_some(), "another process may be of another release");
@@ -422,7 +447,8 @@ fn a_sibling_whose_digest_never_fits_is_asked_ever_more_rarely() {
     let lie = TableDigest { count: 1, hash: 1 };
     for step in 0..6000 {
         let now = start + ms(10 * step);
-        let digest = PresenceMessage::Digest { incarnation: Incarnation(1), version: 0, digest: lie };
+        let digest =
+            PresenceMessage::Digest { incarnation: Incarnation(1), version: 0, digest: lie };
         core.handle_message(now, B, digest).unwrap();
         advance(&mut core, now);
         while core.poll_transmit().is_some() {}
@@ -448,7 +474,8 @@ fn the_keys_of_a_workload_are_those_that_any_gateway_knows() {
     let (mut a, mut b) = (core(A, start), core(B, start));
     a.handle_peer_up(start, B);
     b.handle_peer_up(start, A);
-    let (w, at) = (WorkloadId(1), |key: u8| WorkloadRow { svid_key: [key; 32], ..row(1, &["a.b"]) });
+    let (w, at) =
+        (WorkloadId(1), |key: u8| WorkloadRow { svid_key: [key; 32], ..row(1, &["a.b"]) });
     a.handle_attach(start, at(1)).unwrap();
     b.handle_attach(start, at(1)).unwrap();
     exchange(start, &mut [&mut a, &mut b]);
@@ -461,9 +488,12 @@ fn the_keys_of_a_workload_are_those_that_any_gateway_knows() {
     assert_eq!(a.version(), 2);
     exchange(later, &mut [&mut a, &mut b]);
     assert_eq!(b.get(w).unwrap().row.svid_key, [1; 32], "b's own row");
-    let keys = |core: &PresenceTracker| core.svid_keys(w).into_iter().map(|key| key[0]).collect::<Vec<u8>>();
+    let keys = |core: &PresenceTracker| {
+        core.svid_keys(w).into_iter().map(|key| key[0]).collect::<Vec<u8>>()
+    };
     assert_eq!((keys(&a), keys(&b), events(&mut b)), (vec![1, 2], vec![1, 2], vec![]));
-    // what it registers anew over the older connection brings no key back as the newest, and loses none
+    // what it registers anew over the older connection brings no key back as the newest, and loses
+    // none
     a.handle_attach(later, row(1, &["a.b"])).unwrap();
     assert_eq!((a.version(), keys(&a)), (2, vec![1, 2]));
     // a gateway that it attaches to afterwards knows them, when the others are gone, too
@@ -481,11 +511,13 @@ fn the_keys_of_a_workload_are_those_that_any_gateway_knows() {
 }
 
 fn any_change() -> impl Strategy<Value = RowChange> {
-    let up = (0u64..6, 0u64..12, any::<bool>(), any::<bool>()).prop_map(|(workload, seq, attached, sick)| {
-        let mut row = WorkloadRow { seq, attached, ..row(workload, &["a.b"]) };
-        row.release = if sick { "x".repeat(65) } else { "2".into() };
-        RowChange::Up(Arc::new(row))
-    });
+    let up = (0u64..6, 0u64..12, any::<bool>(), any::<bool>()).prop_map(
+        |(workload, seq, attached, sick)| {
+            let mut row = WorkloadRow { seq, attached, ..row(workload, &["a.b"]) };
+            row.release = if sick { "x".repeat(65) } else { "2".into() };
+            RowChange::Up(Arc::new(row))
+        },
+    );
     let gone = (0u64..6, 0u64..12)
         .prop_map(|(workload, seq)| RowChange::Gone { workload: WorkloadId(workload), seq });
     prop_oneof![9 => up, 3 => gone]
@@ -535,11 +567,16 @@ fn any_message() -> impl Strategy<Value = PresenceMessage> {
 }
 
 proptest! {
-    /// Whatever a sibling says, what this gateway and another sibling own stays, is shown as they say, and counts add up.
+    /// Whatever a sibling says, what this gateway and another sibling own stays, is shown as they
+    /// say, and counts add up.
     #[test]
-    fn a_hostile_sibling_speaks_only_for_itself(messages in prop::collection::vec((any_message(), 0u64..400), 1..60)) {
+    fn a_hostile_sibling_speaks_only_for_itself(
+        messages in prop::collection::vec((any_message(), 0u64..400), 1..60)
+    ) {
         let mut now = Instant::now();
-        let config = PresenceConfig { max_rows_per_gateway: 4, max_rows: 6, ..PresenceConfig::default() };
+        let config = PresenceConfig {
+            max_rows_per_gateway: 4, max_rows: 6, ..PresenceConfig::default()
+        };
         let mut core = PresenceTracker::new(A, Incarnation(1), config, now);
         [B, C].into_iter().for_each(|peer| core.handle_peer_up(now, peer));
         let mine = row(1, &["a.b"]);

@@ -17,7 +17,8 @@ pub(crate) fn live() -> usize {
     LIVE.load(Relaxed)
 }
 
-// SAFETY: every call is handed to the system's allocator as it came; counting touches no memory of the caller
+// SAFETY: every call is handed to the system's allocator as it came; counting touches no memory of
+// the caller
 unsafe impl GlobalAlloc for Counting {
     unsafe fn alloc(&self, layout: Layout) -> *mut u8 {
         LIVE.fetch_add(layout.size(), Relaxed);
@@ -27,7 +28,8 @@ unsafe impl GlobalAlloc for Counting {
 
     unsafe fn dealloc(&self, block: *mut u8, layout: Layout) {
         LIVE.fetch_sub(layout.size(), Relaxed);
-        // SAFETY: `block` came from `alloc` above, thus from the system's allocator, with this layout
+        // SAFETY: `block` came from `alloc` above, thus from the system's allocator, with this
+        // layout
         unsafe { System.dealloc(block, layout) }
     }
 }

@@ -1,6 +1,6 @@
-//! Several cores against each other in virtual time, over a network that loses, delays, repeats and reorders, with
-//! partitions, dying and restarting gateways. A failing run prints its seed; `SEED=N` runs only that one,
-//! `SEEDS=N` many of each test.
+//! Several cores against each other in virtual time, over a network that loses, delays, repeats and
+//! reorders, with partitions, dying and restarting gateways. A failing run prints its seed;
+//! `SEED=N` runs only that one, `SEEDS=N` many of each test.
 
 #![allow(
     clippy::unwrap_used,
@@ -52,7 +52,9 @@ fn a_goodbye_is_told_at_once() {
         world.goodbye(id);
         world.run(ms(51));
         world.check_settled();
-        assert!(world.live().into_iter().all(|node| world.saw(node, &PresenceEvent::Gone(id)) == 1));
+        assert!(
+            world.live().into_iter().all(|node| world.saw(node, &PresenceEvent::Gone(id)) == 1)
+        );
     });
 }
 
@@ -67,7 +69,9 @@ fn workloads_of_a_dead_gateway_that_reattach_in_time_are_never_gone() {
         world.reattach_orphans(ms(0), ms(4900));
         world.run(ms(12_000));
         world.check_settled();
-        for (node, id) in world.live().into_iter().flat_map(|node| ids.iter().map(move |&id| (node, id))) {
+        for (node, id) in
+            world.live().into_iter().flat_map(|node| ids.iter().map(move |&id| (node, id)))
+        {
             assert_eq!(world.saw(node, &PresenceEvent::Gone(id)), 0, "{id} at {node}");
         }
     });
@@ -87,7 +91,9 @@ fn workloads_of_a_restarted_gateway_that_reattach_in_time_are_never_gone() {
         world.reattach_orphans(ms(0), ms(4900).saturating_sub(pause));
         world.run(ms(12_000));
         world.check_settled();
-        for (other, id) in world.live().into_iter().flat_map(|other| ids.iter().map(move |&id| (other, id))) {
+        for (other, id) in
+            world.live().into_iter().flat_map(|other| ids.iter().map(move |&id| (other, id)))
+        {
             assert_eq!(world.saw(other, &PresenceEvent::Gone(id)), 0, "{id} at {other}");
         }
     });
@@ -128,7 +134,10 @@ fn a_short_partition_is_not_noticed_and_a_long_one_heals() {
                 let home = world.homes(id)[0];
                 let other = NodeId(3 - home.0);
                 assert_eq!(
-                    (world.saw(home, &PresenceEvent::Gone(id)), world.saw(other, &PresenceEvent::Gone(id))),
+                    (
+                        world.saw(home, &PresenceEvent::Gone(id)),
+                        world.saw(other, &PresenceEvent::Gone(id))
+                    ),
                     (0, gone)
                 );
             }
@@ -140,8 +149,11 @@ fn a_short_partition_is_not_noticed_and_a_long_one_heals() {
 fn after_chaos_all_gateways_agree_within_ten_seconds() {
     let (mut gaps, mut fenced) = (0, 0);
     each_seed(60, |seed| {
-        let config =
-            PresenceConfig { max_rows_per_message: 4, max_tombstones: 6, ..PresenceConfig::default() };
+        let config = PresenceConfig {
+            max_rows_per_message: 4,
+            max_tombstones: 6,
+            ..PresenceConfig::default()
+        };
         let gateways = 2 + seed % 3;
         let mut world = World::new(seed, gateways, config, CALM);
         (0..20).for_each(|_| _ = world.birth(1 + seed % 2));
@@ -159,7 +171,10 @@ fn after_chaos_all_gateways_agree_within_ten_seconds() {
         fenced += world.counters().map(|counters| counters.fenced_messages).sum::<u64>();
     });
     if std::env::var_os("SEED").is_none() {
-        assert!(gaps > 100 && fenced > 0, "the chaos was too tame: {gaps} gaps, {fenced} fenced messages");
+        assert!(
+            gaps > 100 && fenced > 0,
+            "the chaos was too tame: {gaps} gaps, {fenced} fenced messages"
+        );
     }
 }
 
@@ -185,7 +200,8 @@ fn disturb(world: &mut World) {
         18 => world.restart(NodeId(a)),
         _ => {
             let (loss_percent, longest) = (world.rng.below(40), 1 + world.rng.below(400));
-            world.net = Net { loss_percent, delay_ms: (0, longest), repeat_percent: world.rng.below(10) };
+            world.net =
+                Net { loss_percent, delay_ms: (0, longest), repeat_percent: world.rng.below(10) };
         }
     }
 }
@@ -200,8 +216,11 @@ fn with_any(world: &mut World, act: fn(&mut World, WorkloadId)) {
 #[test]
 fn a_large_table_comes_in_parts_and_survives_some_loss() {
     each_seed(5, |seed| {
-        let config =
-            PresenceConfig { max_rows_per_message: 8, max_tombstones: 4, ..PresenceConfig::default() };
+        let config = PresenceConfig {
+            max_rows_per_message: 8,
+            max_tombstones: 4,
+            ..PresenceConfig::default()
+        };
         let mut world = World::new(seed, 2, config, CALM);
         (0..300).for_each(|_| _ = world.birth(1));
         world.run(ms(2000));
@@ -218,7 +237,8 @@ fn a_large_table_comes_in_parts_and_survives_some_loss() {
 #[test]
 fn the_same_seed_gives_the_same_run() {
     let run = || {
-        let mut world = World::new(7, 3, PresenceConfig::default(), Net { loss_percent: 10, ..CALM });
+        let mut world =
+            World::new(7, 3, PresenceConfig::default(), Net { loss_percent: 10, ..CALM });
         (0..10).for_each(|_| _ = world.birth(2));
         world.run(ms(1000));
         (0..40).for_each(|_| {

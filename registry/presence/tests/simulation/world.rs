@@ -1,7 +1,9 @@
 //! The simulated cluster: gateways, their connections, workloads, and the truth to compare with.
 
 use crate::rng::Rng;
-use causeway_model::{Health, Locality, NodeId, PortSet, Protocol, ServiceName, ServicePort, WorkloadId};
+use causeway_model::{
+    Health, Locality, NodeId, PortSet, Protocol, ServiceName, ServicePort, WorkloadId,
+};
 use causeway_presence::{
     Incarnation, PresenceConfig, PresenceCounters, PresenceEvent, PresenceMessage, PresenceTracker,
     WorkloadPresence, WorkloadRow, WorkloadService,
@@ -89,7 +91,11 @@ impl World {
     }
 
     pub(crate) fn live(&self) -> Vec<NodeId> {
-        self.gateways.iter().filter(|(_, gateway)| gateway.is_some()).map(|(&node, _)| node).collect()
+        self.gateways
+            .iter()
+            .filter(|(_, gateway)| gateway.is_some())
+            .map(|(&node, _)| node)
+            .collect()
     }
 
     pub(crate) fn all(&self) -> Vec<WorkloadId> {
@@ -114,7 +120,10 @@ impl World {
     }
 
     pub(crate) fn fingerprint(&self) -> (u64, Vec<Vec<PresenceEvent>>) {
-        (self.delivered, self.gateways.values().flatten().map(|gateway| gateway.events.clone()).collect())
+        (
+            self.delivered,
+            self.gateways.values().flatten().map(|gateway| gateway.events.clone()).collect(),
+        )
     }
 
     fn core(&self, node: NodeId) -> &PresenceTracker {
@@ -156,8 +165,10 @@ impl World {
         }
         let incarnation = self.incarnations.entry(node).or_default();
         *incarnation += 1;
-        let core = PresenceTracker::new(node, Incarnation(*incarnation), self.config.clone(), self.now);
-        let gateway = Gateway { core, known: BTreeSet::new(), counts: BTreeMap::new(), events: Vec::new() };
+        let core =
+            PresenceTracker::new(node, Incarnation(*incarnation), self.config.clone(), self.now);
+        let gateway =
+            Gateway { core, known: BTreeSet::new(), counts: BTreeMap::new(), events: Vec::new() };
         self.gateways.insert(node, Some(gateway));
         for other in self.live().into_iter().filter(|&other| other != node) {
             self.connect(node, other);
@@ -181,8 +192,9 @@ impl World {
     pub(crate) fn heal(&mut self, a: NodeId, b: NodeId) {
         if self.cuts.remove(&pair(a, b)) {
             // a connection is only made anew once the old one is known to be broken
-            self.agenda
-                .retain(|_, action| !matches!(action, Action::PeerDown(x, y) if pair(*x, *y) == pair(a, b)));
+            self.agenda.retain(
+                |_, action| !matches!(action, Action::PeerDown(x, y) if pair(*x, *y) == pair(a, b)),
+            );
             self.connect(a, b);
         }
     }
@@ -288,8 +300,10 @@ impl World {
         let end = self.now + length;
         self.drain();
         loop {
-            let timers = self.gateways.values().flatten().filter_map(|gateway| gateway.core.poll_timeout());
-            let next = timers.chain(self.agenda.first_key_value().map(|((time, _), _)| *time)).min();
+            let timers =
+                self.gateways.values().flatten().filter_map(|gateway| gateway.core.poll_timeout());
+            let next =
+                timers.chain(self.agenda.first_key_value().map(|((time, _), _)| *time)).min();
             let Some(next) = next.filter(|&next| next <= end) else { break };
             self.now = self.now.max(next);
             self.step();
@@ -318,7 +332,10 @@ impl World {
                 // refused only where the receiver does not know of the connection yet
                 self.with(to, |core, now| {
                     let result = core.handle_message(now, from, message);
-                    assert!(result.is_ok() || core.peers().all(|peer| peer.node != from), "{result:?}");
+                    assert!(
+                        result.is_ok() || core.peers().all(|peer| peer.node != from),
+                        "{result:?}"
+                    );
                 });
             }
             Action::Deliver { .. } => {}
@@ -342,7 +359,9 @@ impl World {
             }
             Action::Attach(id, node) => match (&self.gateways[&node], self.workloads.get(&id)) {
                 (Some(_), Some(workload)) if workload.homes.is_empty() => self.attach(id, node),
-                (None, Some(_)) => self.reattach_orphans(Duration::ZERO, Duration::from_millis(500)),
+                (None, Some(_)) => {
+                    self.reattach_orphans(Duration::ZERO, Duration::from_millis(500))
+                }
                 _ => {}
             },
         }
@@ -377,8 +396,10 @@ impl World {
             let views: BTreeMap<WorkloadId, WorkloadPresence<'_>> =
                 gateway.core.workloads().map(|view| (view.row.workload, view)).collect();
             let peers: Vec<_> = gateway.core.peers().collect();
-            let context = format!("gateway {node} after {:?}, siblings {peers:?}", self.now - self.start);
-            let (said, truth): (Vec<_>, Vec<_>) = (views.keys().collect(), self.workloads.keys().collect());
+            let context =
+                format!("gateway {node} after {:?}, siblings {peers:?}", self.now - self.start);
+            let (said, truth): (Vec<_>, Vec<_>) =
+                (views.keys().collect(), self.workloads.keys().collect());
             assert_eq!(said, truth, "{context}");
             assert!(
                 gateway.known.iter().eq(views.keys()),
@@ -386,11 +407,18 @@ impl World {
             );
             for (id, workload) in &self.workloads {
                 let view = &views[id];
-                assert!(view.alive && view.row.has_same_endpoint(&workload.row), "{context}: {view:?}");
+                assert!(
+                    view.alive && view.row.has_same_endpoint(&workload.row),
+                    "{context}: {view:?}"
+                );
                 let gateways: BTreeSet<NodeId> = view.gateways.iter().copied().collect();
                 assert_eq!(gateways, workload.homes, "{context}: {id}");
                 let through = gateway.core.gateway_of(*id).unwrap();
-                assert!(if gateways.contains(node) { through == *node } else { gateways.contains(&through) });
+                assert!(if gateways.contains(node) {
+                    through == *node
+                } else {
+                    gateways.contains(&through)
+                });
             }
             self.check_services(gateway, &context);
         }
@@ -406,7 +434,10 @@ impl World {
         assert_eq!(gateway.counts, truth, "{context}: events of services do not tell what is true");
         assert!(gateway.core.services().eq(truth.keys()), "{context}");
         for (name, &counts) in &truth {
-            assert_eq!((gateway.core.counts(name), gateway.core.endpoints(name).count()), (counts, counts.1));
+            assert_eq!(
+                (gateway.core.counts(name), gateway.core.endpoints(name).count()),
+                (counts, counts.1)
+            );
         }
     }
 }
@@ -416,8 +447,12 @@ impl Gateway {
         while let Some(event) = self.core.poll_event() {
             match &event {
                 PresenceEvent::Up(id) => assert!(self.known.insert(*id), "{id} came up twice"),
-                PresenceEvent::Changed(id) => assert!(self.known.contains(id), "{id} changed but was not up"),
-                PresenceEvent::Gone(id) => assert!(self.known.remove(id), "{id} went but was not up"),
+                PresenceEvent::Changed(id) => {
+                    assert!(self.known.contains(id), "{id} changed but was not up")
+                }
+                PresenceEvent::Gone(id) => {
+                    assert!(self.known.remove(id), "{id} went but was not up")
+                }
                 PresenceEvent::ServiceChanged(name) => {
                     self.counts.insert(name.clone(), self.core.counts(name));
                     self.counts.retain(|_, (_, total)| *total > 0);
@@ -438,7 +473,10 @@ fn row(id: WorkloadId) -> WorkloadRow {
     WorkloadRow {
         workload: id,
         identity: "spiffe://iad.mesh/ns/shop/sa/payments".parse().unwrap(),
-        services: vec![served(format!("s{}.shop", id.0 % 5)), served(format!("t{}.shop", id.0 % 3))],
+        services: vec![
+            served(format!("s{}.shop", id.0 % 5)),
+            served(format!("t{}.shop", id.0 % 3)),
+        ],
         locality: Locality { region: "us-ashburn-1".into(), zone: format!("AD-{}", id.0 % 3) },
         weight: 100,
         overlay: vec!["192.0.2.1:7000".parse().unwrap()],

@@ -1,4 +1,4 @@
-//! The file on the file system: its name, mode and birth.
+//! The database file's name, permissions and creation.
 
 use super::overlay::CopyOnWriteFile;
 use super::{DatabaseError, LOG, STATE, check, put, to_store_error};
@@ -14,23 +14,27 @@ use std::ops::Bound;
 use std::os::unix::fs::{OpenOptionsExt, PermissionsExt};
 use std::path::{Path, PathBuf};
 
-/// Only the owner reads it: it holds the keys of connection IDs and probes.
+/// Owner-only, because the file contains connection ID and probe keys.
 const MODE: u32 = 0o600;
-/// What redb may keep in memory, in bytes. The catalog is in memory anyway; this is for the log that is replicated.
+/// redb's cache size. The catalog is in memory anyway, so this serves log replication.
 const CACHE_BYTES: usize = 8 << 20;
 
 pub(crate) fn path_in(dir: &Path) -> PathBuf {
     dir.join("registry.redb")
 }
 
-/// The settings of every open: all pages are checked, since redb otherwise trusts a file that was closed cleanly.
+/// The settings for every open. All pages are verified, because redb otherwise trusts a cleanly
+/// closed file.
 pub(super) fn builder() -> Builder {
     let mut builder = Builder::new();
     builder.set_cache_size(CACHE_BYTES).set_check_integrity_on_open(true);
     builder
 }
 
-pub(super) fn open_or_create(dir: &Path, node: NodeId) -> Result<(Database, DatabaseOwner), StoreError> {
+pub(super) fn open_or_create(
+    dir: &Path,
+    node: NodeId,
+) -> Result<(Database, DatabaseOwner), StoreError> {
     let path = path_in(dir);
     refuse_symlink(&path)?;
     let exists = path.try_exists().map_err(|error| to_store_error(&path, "find", error.into()))?;
@@ -45,7 +49,7 @@ pub(super) fn open_or_create(dir: &Path, node: NodeId) -> Result<(Database, Data
     Ok((database, found))
 }
 
-/// Refuses a database where a symbolic link has its name.
+/// Refuses a database path that is a symbolic link.
 pub(super) fn refuse_symlink(path: &Path) -> Result<(), StoreError> {
     if path.is_symlink() { Err(StoreError::Link { path: path.to_owned() }) } else { Ok(()) }
 }
@@ -54,7 +58,7 @@ fn open(path: &Path) -> Result<Database, DatabaseError> {
     let file = OpenOptions::new().read(true).write(true).open(path)?;
     let metadata = file.metadata()?;
     if metadata.len() == 0 {
-        // redb would make a new database of it, and this node would have forgotten its votes
+        // redb would initialize a new database, and this node would lose its votes
         return Err(empty_file_error());
     }
     if metadata.permissions().mode() & 0o077 != 0 {
@@ -63,8 +67,11 @@ fn open(path: &Path) -> Result<Database, DatabaseError> {
     Ok(builder().create_with_backend(FileBackend::new(file)?)?)
 }
 
-/// Opens the database at `path` without changing it, and returns its size with what `read` makes of it.
-pub(super) fn inspect<T>(path: &Path, read: impl FnOnce(&Database) -> T) -> Result<(u64, T), StoreError> {
+/// Opens the database at `path` without modifying it. Returns its size and the result of `read`.
+pub(super) fn inspect<T>(
+    path: &Path,
+    read: impl FnOnce(&Database) -> T,
+) -> Result<(u64, T), StoreError> {
     refuse_symlink(path)?;
     let failed = |fault: DatabaseError| to_store_error(path, "open", fault);
     let locked = || StoreError::Locked { path: path.to_owned() };
@@ -86,31 +93,32 @@ pub(super) fn inspect<T>(path: &Path, read: impl FnOnce(&Database) -> T) -> Resu
         Ok(read(&database))
     };
     let looked = looked();
-    // what a gateway changes meanwhile looks like damage
+    // concurrent writes by a gateway would look like corruption
     if used() || state().ok() != Some(before) {
         return Err(locked());
     }
     Ok((before.0, looked.map_err(failed)?))
 }
 
-/// Whether a process has the file open as its database. No lock is taken where the system can be asked.
+/// Whether another process has the database open. Queries the lock without taking it where
+/// possible.
 fn is_in_use(file: File) -> bool {
     let probe = file.try_clone();
-    let queried =
-        FileBackend::new(file).map(|backend| backend.query_lock_range(Bound::Unbounded, Bound::Unbounded));
+    let queried = FileBackend::new(file)
+        .map(|backend| backend.query_lock_range(Bound::Unbounded, Bound::Unbounded));
     match queried {
         Ok(Ok(used)) => used,
-        // a file system that has no locks of ranges
+        // the file system has no range locks
         _ => probe.is_ok_and(|file| is_locked(&file)),
     }
 }
 
-/// Whether another process has locked the file for itself. The probe's own lock does not outlast it: every handle that was cloned
-/// of the file shares it, and a gateway that starts meanwhile would be kept out.
+/// Whether another process holds an exclusive lock. The probe's lock is released immediately:
+/// cloned handles share it, and it would block a starting gateway.
 fn is_locked(file: &File) -> bool {
     match file.try_lock_shared() {
         Ok(()) => {
-            // one that cannot be released ends with the file
+            // if this fails, closing the file releases the lock
             let _ = file.unlock();
             false
         }
@@ -122,7 +130,8 @@ fn empty_file_error() -> DatabaseError {
     DatabaseError::damaged("pages", "the file is empty")
 }
 
-/// Makes the database beside its place, fills it and moves it there whole, so that a crash leaves none or a good one.
+/// Creates and fills the database under a temporary name, then renames it, so that a crash leaves
+/// either no file or a complete one.
 pub(super) fn create(
     dir: &Path,
     path: &Path,
@@ -139,7 +148,8 @@ pub(super) fn create(
             Err(error) if error.kind() != io::ErrorKind::NotFound => return Err(error.into()),
             _ => {}
         }
-        let file = OpenOptions::new().read(true).write(true).create_new(true).mode(MODE).open(&new)?;
+        let file =
+            OpenOptions::new().read(true).write(true).create_new(true).mode(MODE).open(&new)?;
         let database = builder().create_with_backend(FileBackend::new(file)?)?;
         prepare(&database, owner)?;
         let mut transaction = database.begin_write()?;
@@ -157,7 +167,7 @@ pub(super) fn create(
     place().map_err(|error| to_store_error(path, "make", error.into()))
 }
 
-/// Gives a new database its tables and its owner.
+/// Creates the tables and owner record of a new database.
 pub(super) fn prepare(database: &Database, owner: DatabaseOwner) -> Result<(), DatabaseError> {
     let mut transaction = database.begin_write()?;
     transaction.set_two_phase_commit(true);

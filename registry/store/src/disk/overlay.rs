@@ -1,6 +1,6 @@
-//! A file as redb wants it, of which nothing is changed: what is written stays in memory.
+//! A copy-on-write redb backend: writes stay in memory and the file is never modified.
 //!
-//! redb has no look at a file that would leave it alone: to open one it repairs what a crash left, and marks the file as in use.
+//! Opening a file with redb always writes to it, to run crash recovery and mark it as in use.
 
 use redb::StorageBackend;
 use std::collections::BTreeMap;
@@ -12,7 +12,7 @@ use std::sync::{Mutex, MutexGuard, PoisonError};
 const BLOCK_LEN: usize = 4096;
 const BLOCK: u64 = BLOCK_LEN as u64;
 
-/// A file, and what was written over it.
+/// A file with an in-memory layer of writes.
 #[derive(Debug)]
 pub(super) struct CopyOnWriteFile {
     file: File,
@@ -21,27 +21,31 @@ pub(super) struct CopyOnWriteFile {
 
 #[derive(Debug)]
 struct CopyOnWriteState {
-    /// How long it is.
+    /// The logical length.
     len: u64,
-    /// Up to where the file counts; beyond it are zeros.
+    /// The length of the file's valid prefix. Reads beyond it return zeros.
     base: u64,
-    /// What was written, whole blocks by their number.
+    /// Written blocks, by block number.
     blocks: BTreeMap<u64, Vec<u8>>,
 }
 
 impl CopyOnWriteFile {
     pub(super) fn new(file: File) -> io::Result<Self> {
         let len = file.metadata()?.len();
-        Ok(Self { file, state: Mutex::new(CopyOnWriteState { len, base: len, blocks: BTreeMap::new() }) })
+        Ok(Self {
+            file,
+            state: Mutex::new(CopyOnWriteState { len, base: len, blocks: BTreeMap::new() }),
+        })
     }
 
     fn state(&self) -> MutexGuard<'_, CopyOnWriteState> {
         self.state.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// What the file has at `offset`, and zeros beyond its end.
+    /// Reads the file at `offset`, filling with zeros beyond `base`.
     fn read_base(&self, base: u64, offset: u64, out: &mut [u8]) -> io::Result<()> {
-        let there = usize::try_from(base.saturating_sub(offset)).unwrap_or(usize::MAX).min(out.len());
+        let there =
+            usize::try_from(base.saturating_sub(offset)).unwrap_or(usize::MAX).min(out.len());
         let (from_file, beyond) = out.split_at_mut(there);
         self.file.read_exact_at(from_file, offset)?;
         beyond.fill(0);
@@ -49,12 +53,12 @@ impl CopyOnWriteFile {
     }
 }
 
-/// Where in its block `offset` is.
+/// The position of `offset` within its block.
 fn within(offset: u64) -> usize {
     usize::try_from(offset % BLOCK).unwrap_or(0)
 }
 
-/// The pieces of `length` bytes from `offset` on: the number of the block, where in it, where in the whole, and how much.
+/// Splits a byte range by block into (block number, offset in block, offset in range, size).
 fn pieces(offset: u64, length: usize) -> impl Iterator<Item = (u64, usize, usize, usize)> {
     let mut done = 0;
     std::iter::from_fn(move || {
@@ -145,7 +149,9 @@ mod tests {
 
     proptest! {
         #[test]
-        fn it_is_as_the_file_would_be_and_the_file_stays(before in prop::collection::vec(any::<u8>(), 0..12_000), steps in steps()) {
+        fn it_is_as_the_file_would_be_and_the_file_stays(
+            before in prop::collection::vec(any::<u8>(), 0..12_000), steps in steps()
+        ) {
             let dir = tempfile::tempdir().unwrap();
             let path = dir.path().join("file");
             std::fs::write(&path, &before).unwrap();

@@ -1,4 +1,4 @@
-//! What only a leader can do: done here when this node leads, else asked of the one that does.
+//! Executes requests on the leader: locally, or by forwarding them.
 
 use super::Registry;
 use crate::RaftCallError;
@@ -14,13 +14,13 @@ use std::sync::atomic::Ordering;
 use std::time::Duration;
 use tokio::time::{Instant, sleep, timeout, timeout_at};
 
-/// Between two looks for a leader.
+/// Interval between checks for a leader.
 pub(super) const POLL_INTERVAL: Duration = Duration::from_millis(25);
-/// How long a node may take to show that it answers at all.
+/// Timeout for checking that a node responds.
 const PING_TIMEOUT: Duration = Duration::from_millis(250);
 
 impl Registry {
-    /// Has the leader do `request`, waiting for one to be elected as long as an election takes.
+    /// Executes `request` on the leader, waiting up to one election for there to be one.
     pub(super) async fn execute_on_leader(
         &self,
         request: LeaderRequest,
@@ -29,14 +29,18 @@ impl Registry {
         check_size(&request)?;
         let deadline = Instant::now() + within;
         let leader_wait = match request {
-            // the lead may have to change hands on the way
+            // may include a leadership transfer
             LeaderRequest::Members(_) => within,
-            LeaderRequest::Propose(_) | LeaderRequest::ReadIndex => self.inner.timing.leaderless_timeout(),
+            LeaderRequest::Propose(_) | LeaderRequest::ReadIndex => {
+                self.inner.timing.leaderless_timeout()
+            }
         };
         let give_up = Instant::now() + leader_wait.min(within.saturating_sub(PING_TIMEOUT));
         loop {
             let attempt = match self.leader()? {
-                Some(node) if node == self.inner.node => self.execute_as_leader(&request, deadline).await,
+                Some(node) if node == self.inner.node => {
+                    self.execute_as_leader(&request, deadline).await
+                }
                 Some(node) => self.forward_to_leader(node, &request, deadline).await,
                 None => Err(LeaderError::NotLeader),
             };
@@ -51,7 +55,7 @@ impl Registry {
         }
     }
 
-    /// The leader that this node knows of.
+    /// The current leader, as known to this node.
     fn leader(&self) -> Result<Option<NodeId>, ProposeError> {
         let metrics = self.inner.raft.metrics();
         let metrics = metrics.borrow();
@@ -61,7 +65,7 @@ impl Registry {
         Ok(metrics.current_leader.map(NodeId))
     }
 
-    /// Does `request` as the leader. The whole of it happens here or nothing: it is never passed on.
+    /// Executes `request` locally as the leader. It is never forwarded.
     pub(super) async fn execute_as_leader(
         &self,
         request: &LeaderRequest,
@@ -71,7 +75,9 @@ impl Registry {
             return Err(LeaderError::NotLeader);
         }
         match request {
-            LeaderRequest::ReadIndex => self.confirm_leadership(deadline).await.map(LeaderReply::Index),
+            LeaderRequest::ReadIndex => {
+                self.confirm_leadership(deadline).await.map(LeaderReply::Index)
+            }
             LeaderRequest::Propose(command) => {
                 self.check_supported(&command.body)?;
                 self.check_majority(deadline).await?;
@@ -84,16 +90,17 @@ impl Registry {
         }
     }
 
-    /// A leader that has lost its majority does not know it: finds out before anything enters the log.
+    /// A leader does not notice losing its quorum, so confirm it before appending to the log.
     async fn check_majority(&self, deadline: Instant) -> Result<(), LeaderError> {
-        let answered = self.inner.raft.metrics().borrow().millis_since_quorum_ack.map(Duration::from_millis);
+        let answered =
+            self.inner.raft.metrics().borrow().millis_since_quorum_ack.map(Duration::from_millis);
         if answered.is_some_and(|time| time <= self.inner.timing.heartbeat * 2) {
             return Ok(());
         }
         self.confirm_leadership(deadline).await.map(drop)
     }
 
-    /// Makes sure that a majority follows this node, and returns the index up to which everything is committed.
+    /// Confirms leadership with a majority and returns the commit index.
     async fn confirm_leadership(&self, deadline: Instant) -> Result<u64, LeaderError> {
         let until = deadline.min(Instant::now() + self.inner.timing.election_max);
         match timeout_at(until, self.inner.raft.get_read_log_id()).await {
@@ -103,39 +110,45 @@ impl Registry {
         }
     }
 
-    async fn write(&self, command: Command, deadline: Instant) -> Result<CommittedChange, LeaderError> {
+    async fn write(
+        &self,
+        command: Command,
+        deadline: Instant,
+    ) -> Result<CommittedChange, LeaderError> {
         let written = timeout_at(deadline, self.inner.raft.client_write(command)).await;
         let response = match written {
             Ok(Ok(response)) => response,
-            // a group of one cannot lose the entry after it was taken: it never was
+            // a sole voter cannot lose an appended entry, so it was never appended
             Ok(Err(RaftWriteError::APIError(_))) if self.is_sole_voter() => {
                 return Err(LeaderError::NotLeader);
             }
             Ok(Err(RaftWriteError::APIError(error))) => {
                 return Err(ProposeError::Timeout {
-                    cause: format!("leadership was lost meanwhile ({error})"),
+                    cause: format!("leadership was lost during the change ({error})"),
                 }
                 .into());
             }
-            Ok(Err(RaftWriteError::Fatal(_))) => return Err(ProposeError::failed(self.stop_cause()).into()),
+            Ok(Err(RaftWriteError::Fatal(_))) => {
+                return Err(ProposeError::failed(self.stop_cause()).into());
+            }
             Err(_) => {
-                return Err(
-                    ProposeError::Timeout { cause: "no majority confirmed it in time".to_owned() }.into()
-                );
+                return Err(ProposeError::Timeout {
+                    cause: "no majority confirmed it in time".to_owned(),
+                }
+                .into());
             }
         };
         to_committed(Revision(response.log_id.index), response.data).map_err(LeaderError::Error)
     }
 
-    /// Asks `leader` to do `request`.
+    /// Forwards `request` to `leader`.
     async fn forward_to_leader(
         &self,
         leader: NodeId,
         request: &LeaderRequest,
         deadline: Instant,
     ) -> Result<LeaderReply, LeaderError> {
-        // a call into the void would leave the outcome unknown, so a leader that fell silent first has to show that it
-        // is there
+        // ping an unresponsive leader first, because a lost request would leave the outcome unknown
         let unresponsive = !self.leader_seen_recently(leader);
         if unresponsive && !ping(&*self.inner.peers, leader, PING_TIMEOUT).await {
             return Err(LeaderError::NotLeader);
@@ -153,11 +166,11 @@ impl Registry {
                 .map_err(|error| ProposeError::failed(error.to_string()))?,
             Err(RaftCallError::Unreachable(_)) => Err(LeaderError::NotLeader),
             Err(RaftCallError::Timeout) if request.is_idempotent() => Err(LeaderError::NotLeader),
-            Err(RaftCallError::Timeout) => {
-                Err(ProposeError::Timeout { cause: format!("the leader, node {leader}, did not answer") }
-                    .into())
+            Err(RaftCallError::Timeout) => Err(ProposeError::Timeout {
+                cause: format!("the leader, node {leader}, did not respond"),
             }
-            // said before anything was done
+            .into()),
+            // refused before anything was done
             Err(RaftCallError::Refused { reason, .. }) if reason == super::serve::STOPPED => {
                 Err(LeaderError::NotLeader)
             }
@@ -165,24 +178,25 @@ impl Registry {
         }
     }
 
-    /// Waits until somebody else leads and `leader` has had the time to say so.
+    /// Waits until another node is the leader and `leader` has had time to reply.
     async fn wait_leader_replaced(&self, leader: NodeId) {
         let mut metrics = self.inner.raft.metrics();
         let other = |leads: Option<u64>| leads.is_some_and(|leads| leads != leader.0);
-        let wait_leader_replaced = metrics.wait_for(|metrics| other(metrics.current_leader)).await.is_ok();
+        let wait_leader_replaced =
+            metrics.wait_for(|metrics| other(metrics.current_leader)).await.is_ok();
         match wait_leader_replaced {
             true => sleep(POLL_INTERVAL).await,
-            // the engine ended: the call has its own end
+            // the engine stopped; the call has its own timeout
             false => std::future::pending().await,
         }
     }
 
-    /// Whether `leader` spoke so lately that it is asked without looking whether it is there.
+    /// Whether `leader` was seen recently enough to skip the ping.
     pub(crate) fn leader_seen_recently(&self, leader: NodeId) -> bool {
         self.leader_seen_within(leader, self.inner.timing.heartbeat * 2)
     }
 
-    /// Counts the voters that answer, for the operator.
+    /// Builds the no-leader error, counting the voters that respond.
     async fn no_leader_error(&self) -> ProposeError {
         let voters = self.voters();
         if voters.is_empty() {
@@ -198,7 +212,8 @@ impl Registry {
 
 fn check_size(request: &LeaderRequest) -> Result<(), ProposeError> {
     let LeaderRequest::Propose(command) = request else { return Ok(()) };
-    let size = to_vec_unlimited(command).map_err(|error| ProposeError::failed(error.to_string()))?.len();
+    let size =
+        to_vec_unlimited(command).map_err(|error| ProposeError::failed(error.to_string()))?.len();
     if size > MAX_COMMAND_LEN {
         return Err(ProposeError::TooLarge { size, max: MAX_COMMAND_LEN });
     }
@@ -209,6 +224,6 @@ fn to_committed(revision: Revision, reply: ApplyResult) -> Result<CommittedChang
     match reply {
         Some(Ok(outcome)) => Ok(CommittedChange { revision, outcome }),
         Some(Err(refusal)) => Err(refusal.into()),
-        None => Err(ProposeError::failed("the log holds no command where this one was put")),
+        None => Err(ProposeError::failed("the log entry for this change contains no command")),
     }
 }

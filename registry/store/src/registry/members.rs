@@ -1,4 +1,4 @@
-//! Who is in the group and who votes. The leader changes it, one change at a time; every node can ask it to.
+//! Membership changes. The leader applies them one at a time; any node can request them.
 
 use super::Registry;
 use super::leader_requests::POLL_INTERVAL;
@@ -14,12 +14,11 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 use tokio::time::{Instant, sleep, timeout_at};
 
-/// How long a change of the group may take: the lead may have to change hands on the way.
+/// Timeout for a membership change, which may include a leadership transfer.
 pub(super) const MEMBERSHIP_TIMEOUT: Duration = Duration::from_secs(6);
 
 impl Registry {
-    /// Lets `node` follow the group without a vote. Doing so twice is doing so once. Answers within 6 s, as do the others
-    /// that change the group.
+    /// Adds `node` as a learner. Idempotent. Like all membership changes, returns within 6 s.
     ///
     /// # Errors
     /// As for [`Registry::propose`].
@@ -27,21 +26,22 @@ impl Registry {
         self.request_member_change(MemberChange::Add(node)).await
     }
 
-    /// Takes `node`, which may be dead, out of the group, as long as a majority of the voters answers. If it votes somebody
-    /// else gets its vote, or the votes become as many as make an odd number; if it leads it hands over first. Removing a node
-    /// that is no member does nothing.
+    /// Removes `node`, which may be dead, provided that a majority of voters responds. A voter is
+    /// replaced, or the voter set shrinks to an odd size. A leader first transfers leadership.
+    /// Removing a non-member does nothing.
     ///
     /// # Errors
-    /// As for [`Registry::propose`]; and nobody who has everything could vote in its place.
+    /// As for [`Registry::propose`], or no caught-up member can replace it.
     pub async fn remove_member(&self, node: NodeId) -> Result<(), ProposeError> {
         self.request_member_change(MemberChange::Remove(node)).await
     }
 
-    /// Gives the votes to `voters` and to nobody else; those that lose theirs stay as learners. What of it was cut short is
-    /// completed by asking again. If the leader loses its vote it hands over first.
+    /// Makes exactly `voters` the voters; former voters become learners. Repeating the call
+    /// completes an interrupted change. A leader that loses its vote first transfers leadership.
     ///
     /// # Errors
-    /// As for [`Registry::propose`]; and a voter is no member, is a forwarder, does not answer or has not caught up.
+    /// As for [`Registry::propose`], or a new voter is not a member, is a forwarder, does not
+    /// respond or has not caught up.
     pub async fn set_voters(&self, voters: BTreeSet<NodeId>) -> Result<(), ProposeError> {
         self.request_member_change(MemberChange::Vote(voters)).await
     }
@@ -50,7 +50,7 @@ impl Registry {
         self.execute_on_leader(LeaderRequest::Members(change), MEMBERSHIP_TIMEOUT).await.map(drop)
     }
 
-    /// The members, by their number.
+    /// The members, in node ID order.
     pub fn members(&self) -> Vec<MemberStatus> {
         let voters = self.voters();
         let replication_lag = self.replication_lag();
@@ -71,8 +71,8 @@ impl Registry {
         status.collect()
     }
 
-    /// The members as candidates for a vote, as this node sees them if it leads; else nobody. Who lives is who answers the
-    /// calls of the group: one that speaks of itself elsewhere and refuses those, because its disk is another one, does not.
+    /// The members as voter candidates; empty unless this node is the leader. A member is alive
+    /// only if it responds to Raft calls, so one that refuses them with `wrong-disk` is not.
     pub(crate) fn candidates(&self) -> Vec<VoterCandidate> {
         let (catalog, term) = (self.catalog(), self.term());
         let candidate = |(node, replication_lag): (NodeId, Option<u64>)| {
@@ -94,10 +94,12 @@ impl Registry {
         self.replication_lag().into_iter().map(candidate).collect()
     }
 
-    /// Who should vote instead of those who do: what [`choose_voters`] makes of the members as this leader sees them. If that changes
-    /// nothing, but the leader that began a change died half-way, the same ones: until [`Registry::set_voters`] completes the change
-    /// the old voters count for everything, too, though the status shows the new ones. Of those that are `unready` none gets a vote
-    /// that it has not. `None` when nothing is to be done, and on a node that does not lead.
+    /// The voter set to switch to, as computed by [`choose_voters`]. Members that are `unready` are
+    /// not promoted. `None` if nothing needs to change or this node is not the leader.
+    ///
+    /// If a previous leader died during a change, this returns the current voters: until
+    /// [`Registry::set_voters`] completes the change, the old voters are still needed for a quorum,
+    /// although the status shows the new ones.
     pub fn next_voters(&self, unready: &BTreeSet<NodeId>) -> Option<BTreeSet<NodeId>> {
         let mut candidates = self.candidates();
         for candidate in &mut candidates {
@@ -110,7 +112,7 @@ impl Registry {
         choose_voters(&voters, &candidates).or_else(|| self.is_changing_voters().then_some(voters))
     }
 
-    /// On the leader, by how many entries each member is behind; else nothing.
+    /// How many entries each member is behind; empty unless this node is the leader.
     pub(super) fn replication_lag(&self) -> BTreeMap<NodeId, Option<u64>> {
         let metrics = self.inner.raft.metrics();
         let metrics = metrics.borrow();
@@ -123,7 +125,7 @@ impl Registry {
         replication_lag.collect()
     }
 
-    /// Whether a member has answered this leader within the time that an election takes.
+    /// Whether a member has responded to this leader within the worst-case election time.
     pub(super) fn is_responsive(&self, node: NodeId) -> bool {
         let recent = |time: Duration| time <= self.inner.timing.leaderless_timeout();
         node == self.inner.node
@@ -134,14 +136,17 @@ impl Registry {
         self.inner.raft.metrics().borrow().current_term
     }
 
-    /// Makes a change as the leader.
+    /// Applies a membership change as the leader.
     pub(super) async fn change_members(
         &self,
         change: &MemberChange,
         deadline: Instant,
     ) -> Result<(), LeaderError> {
-        let late = || ProposeError::Timeout { cause: "another change of the group took too long".to_owned() };
-        let _one = timeout_at(deadline, self.inner.membership_lock.lock()).await.map_err(|_| late())?;
+        let late = || ProposeError::Timeout {
+            cause: "another membership change took too long".to_owned(),
+        };
+        let _one =
+            timeout_at(deadline, self.inner.membership_lock.lock()).await.map_err(|_| late())?;
         match change {
             MemberChange::Add(node) => self.add(*node, deadline).await,
             MemberChange::Remove(node) => self.remove(*node, deadline).await,
@@ -151,12 +156,15 @@ impl Registry {
 
     async fn add(&self, node: NodeId, deadline: Instant) -> Result<(), LeaderError> {
         if node == NodeId::ANY {
-            return Err(ProposeError::membership("node id 0 stands for any gateway and cannot join").into());
+            return Err(ProposeError::membership(
+                "node id 0 is reserved for any gateway and cannot join",
+            )
+            .into());
         }
         let new = BTreeMap::from([(node.0, RaftMember::default())]);
         match self.member(node) {
             None => self.change(ChangeMembers::AddNodes(new), deadline).await,
-            // it lost its vote: it may also lose its disk from now on
+            // a former voter no longer needs to be bound to its database
             Some(member) if member.disk.is_some() && !self.voters().contains(&node) => {
                 self.change(ChangeMembers::SetNodes(new), deadline).await
             }
@@ -171,17 +179,19 @@ impl Registry {
         let voters = self.voters();
         if voters.contains(&node) {
             let rest = voters_after_removal(&voters, node, self.inner.node, &self.candidates());
-            let rest =
-                rest.filter(|rest| node != self.inner.node || rest.iter().any(|&one| self.is_caught_up(one)));
+            let rest = rest.filter(|rest| {
+                node != self.inner.node || rest.iter().any(|&one| self.is_caught_up(one))
+            });
             let Some(rest) = rest else {
                 let cause = format!(
-                    "gateway {node} is the only voter that has everything: let another gateway join and catch up first"
+                    "gateway {node} is the only up-to-date voter: add another gateway and let it \
+                     catch up first"
                 );
                 return Err(ProposeError::Membership { cause }.into());
             };
             self.change_voters(&rest, deadline).await?;
             if node == self.inner.node {
-                // whoever leads now removes it
+                // the new leader performs the removal
                 return Err(LeaderError::NotLeader);
             }
         }
@@ -190,9 +200,13 @@ impl Registry {
         Ok(())
     }
 
-    async fn change_voters(&self, voters: &BTreeSet<NodeId>, deadline: Instant) -> Result<(), LeaderError> {
+    async fn change_voters(
+        &self,
+        voters: &BTreeSet<NodeId>,
+        deadline: Instant,
+    ) -> Result<(), LeaderError> {
         if voters.is_empty() {
-            return Err(ProposeError::membership("somebody has to vote").into());
+            return Err(ProposeError::membership("at least one voter is required").into());
         }
         if self.has_exact_voters(voters) {
             return Ok(());
@@ -203,7 +217,7 @@ impl Registry {
             && current.intersection(voters).any(|&one| self.is_caught_up(one))
         {
             self.transfer_to(voters, deadline).await?;
-            // whoever leads now gives the votes
+            // the new leader changes the voters
             return Err(LeaderError::NotLeader);
         }
         self.bind_disks(voters.difference(&current), deadline).await?;
@@ -211,7 +225,7 @@ impl Registry {
         self.change(ChangeMembers::ReplaceAllVoters(ids), deadline).await
     }
 
-    /// Whether exactly `voters` vote, and no change of that is under way.
+    /// Whether the voters are exactly `voters` and no change is in progress.
     fn has_exact_voters(&self, voters: &BTreeSet<NodeId>) -> bool {
         let metrics = self.inner.raft.metrics();
         let metrics = metrics.borrow();
@@ -221,7 +235,8 @@ impl Registry {
         }
     }
 
-    /// A group in which a majority does not answer could not even be changed back.
+    /// Validates a new voter set. Without a responsive majority, the change could not even be
+    /// reverted.
     fn check_voters(
         &self,
         current: &BTreeSet<NodeId>,
@@ -229,11 +244,12 @@ impl Registry {
     ) -> Result<(), ProposeError> {
         for &node in voters.difference(current) {
             let catalog = self.catalog();
-            let forwards = catalog.gateway(node).is_some_and(|facts| facts.role != GatewayRole::Gateway);
+            let forwards =
+                catalog.gateway(node).is_some_and(|facts| facts.role != GatewayRole::Gateway);
             let why = match () {
-                () if !self.is_member(node) => "is no member: let it join first",
+                () if !self.is_member(node) => "is not a member: join it first",
                 () if forwards => "is a forwarder, which never votes",
-                () if !self.is_responsive(node) => "does not answer",
+                () if !self.is_responsive(node) => "does not respond",
                 () if !self.is_caught_up(node) => "has not caught up yet: try again in a moment",
                 () => continue,
             };
@@ -241,7 +257,7 @@ impl Registry {
         }
         let answering = voters.iter().filter(|&&node| self.is_responsive(node)).count();
         if answering * 2 <= voters.len() {
-            let cause = format!("only {answering} of the {} new voters answer", voters.len());
+            let cause = format!("only {answering} of the {} new voters respond", voters.len());
             return Err(ProposeError::Membership { cause });
         }
         Ok(())
@@ -253,7 +269,7 @@ impl Registry {
             && replication_lag.is_some_and(|replication_lag| replication_lag <= MAX_VOTER_LAG)
     }
 
-    /// Records with which databases the newcomers get their votes.
+    /// Records the database IDs of new voters.
     async fn bind_disks(
         &self,
         newcomers: impl Iterator<Item = &NodeId>,
@@ -262,8 +278,9 @@ impl Registry {
         let mut bound = BTreeMap::new();
         for &node in newcomers {
             let disk = self.inner.tracker.disk(node);
-            let disk =
-                disk.ok_or_else(|| ProposeError::membership(format!("gateway {node} does not answer")))?;
+            let disk = disk.ok_or_else(|| {
+                ProposeError::membership(format!("gateway {node} does not respond"))
+            })?;
             bound.insert(node.0, RaftMember { disk: Some(disk) });
         }
         bound.retain(|&node, member| self.member(NodeId(node)) != Some(*member));
@@ -278,16 +295,17 @@ impl Registry {
         metrics.borrow().membership_config.membership().get_node(&node.0).copied()
     }
 
-    /// Makes one change, once those before it are made.
+    /// Applies one change, waiting for earlier ones to finish.
     async fn change(
         &self,
         change: ChangeMembers<u64, RaftMember>,
         deadline: Instant,
     ) -> Result<(), LeaderError> {
         loop {
-            let changed = timeout_at(deadline, self.inner.raft.change_membership(change.clone(), true)).await;
+            let changed =
+                timeout_at(deadline, self.inner.raft.change_membership(change.clone(), true)).await;
             let Ok(changed) = changed else {
-                let cause = "no majority of the voters, the old and the new, confirmed it in time".to_owned();
+                let cause = "no majority of the old and new voters confirmed it in time".to_owned();
                 return Err(ProposeError::Timeout { cause }.into());
             };
             match changed {
@@ -298,8 +316,12 @@ impl Registry {
                 Err(RaftError::APIError(ClientWriteError::ChangeMembershipError(
                     ChangeMembershipError::InProgress(_),
                 ))) if Instant::now() < deadline => sleep(POLL_INTERVAL).await,
-                Err(RaftError::APIError(error)) => return Err(ProposeError::failed(error.to_string()).into()),
-                Err(RaftError::Fatal(_)) => return Err(ProposeError::failed(self.stop_cause()).into()),
+                Err(RaftError::APIError(error)) => {
+                    return Err(ProposeError::failed(error.to_string()).into());
+                }
+                Err(RaftError::Fatal(_)) => {
+                    return Err(ProposeError::failed(self.stop_cause()).into());
+                }
             }
         }
     }

@@ -1,5 +1,5 @@
-//! Calls from other nodes. They are authenticated members of the cluster, and still may be of another release or in the
-//! wrong: what they send is checked before openraft sees it, which would panic over some of it.
+//! Handles calls from other nodes. Callers are authenticated but may be faulty or run another
+//! release, so their input is validated first: openraft panics on some invalid input.
 
 use super::members::MEMBERSHIP_TIMEOUT;
 use super::{REQUEST_TIMEOUT, Registry};
@@ -8,8 +8,8 @@ use crate::format::{EntryId, LogEntry, StoredVote};
 use crate::machine::decode_snapshot;
 use crate::member::DiskId;
 use crate::message::{
-    AppendReply, AppendRequest, LeaderError, LeaderRequest, MAX_COMMAND_LEN, MemberChange, RaftVoteReply,
-    RaftVoteRequest, SnapshotChunk, SnapshotChunkReply, decode, encode, refused,
+    AppendReply, AppendRequest, LeaderError, LeaderRequest, MAX_COMMAND_LEN, MemberChange,
+    RaftVoteReply, RaftVoteRequest, SnapshotChunk, SnapshotChunkReply, decode, encode, refused,
 };
 use crate::network::WRONG_DISK;
 use crate::raft::{RaftEntry, RaftSnapshot};
@@ -22,15 +22,15 @@ use std::io::Cursor;
 use std::sync::PoisonError;
 use tokio::time::Instant;
 
-/// The reason of a refusal by a node that takes no part any more.
+/// The refusal reason of a node that has stopped participating.
 pub(super) const STOPPED: &str = "registry-stopped";
 
 impl Registry {
-    /// Answers a call of `from`, which must be the caller's authenticated node id.
+    /// Handles a call. `from` must be the caller's authenticated node ID.
     ///
     /// # Errors
-    /// [`RaftCallError::Refused`]: the body is malformed or of another release, the caller may not
-    /// ask this, or this node takes no part any more.
+    /// [`RaftCallError::Refused`] if the body is malformed or from another release, the caller is
+    /// not authorized, or this node has stopped.
     pub async fn handle_call(
         &self,
         from: NodeId,
@@ -43,9 +43,12 @@ impl Registry {
         match method {
             RegistryMethod::Append => encode(&self.handle_append(from, decode(&body)?).await?),
             RegistryMethod::Vote => encode(&self.handle_vote(from, decode(&body)?).await?),
-            RegistryMethod::Snapshot => encode(&self.handle_snapshot_chunk(from, &decode(&body)?).await?),
+            RegistryMethod::Snapshot => {
+                encode(&self.handle_snapshot_chunk(from, &decode(&body)?).await?)
+            }
             RegistryMethod::Propose => {
-                self.handle_forwarded(from, LeaderRequest::Propose(decode(&body)?), body.len()).await
+                self.handle_forwarded(from, LeaderRequest::Propose(decode(&body)?), body.len())
+                    .await
             }
             RegistryMethod::AddLearner => {
                 self.handle_forwarded(from, LeaderRequest::Members(decode(&body)?), 0).await
@@ -75,8 +78,9 @@ impl Registry {
             entries,
             leader_commit: handle_append.committed.map(Into::into),
         };
-        let response = self.inner.raft.append_entries(request).await.map_err(|_| self.stopped_error())?;
-        // one that was replaced and does not know it leads nobody
+        let response =
+            self.inner.raft.append_entries(request).await.map_err(|_| self.stopped_error())?;
+        // a deposed leader does not count as seen
         if !matches!(response, AppendEntriesResponse::HigherVote(_)) {
             self.record_leader_seen(from);
         }
@@ -90,8 +94,10 @@ impl Registry {
     ) -> Result<RaftVoteReply, RaftCallError> {
         check_sender(from, vote_request.ballot)?;
         self.check_disk(vote_request.disk)?;
-        let request =
-            VoteRequest { vote: vote_request.ballot.into(), last_log_id: vote_request.last.map(Into::into) };
+        let request = VoteRequest {
+            vote: vote_request.ballot.into(),
+            last_log_id: vote_request.last.map(Into::into),
+        };
         self.inner.raft.vote(request).await.map(Into::into).map_err(|_| self.stopped_error())
     }
 
@@ -114,15 +120,17 @@ impl Registry {
             ChunkProgress::Gap => return Ok(SnapshotChunkReply::StartAgain),
             ChunkProgress::Complete(record) => record,
         };
-        // openraft would take a snapshot that does not decode for a failure of this node
+        // openraft would treat an undecodable snapshot as a local failure
         if let Err(error) = decode_snapshot(&record) {
             return Err(refused(
                 "bad-snapshot",
-                &format!("the snapshot is damaged or of another release: {error}"),
+                &format!("the snapshot is damaged or from another release: {error}"),
             ));
         }
-        let snapshot =
-            RaftSnapshot { meta: chunk.head.clone().into(), snapshot: Box::new(Cursor::new(record)) };
+        let snapshot = RaftSnapshot {
+            meta: chunk.head.clone().into(),
+            snapshot: Box::new(Cursor::new(record)),
+        };
         let installed = self.inner.raft.install_full_snapshot(chunk.ballot.into(), snapshot).await;
         let handle_vote = installed.map_err(|_| self.stopped_error())?.vote;
         if handle_vote == chunk.ballot.into() {
@@ -131,43 +139,51 @@ impl Registry {
         Ok(SnapshotChunkReply::Taken(handle_vote.into()))
     }
 
-    /// A voter that has another database than the one its vote is bound to has forgotten what it acknowledged.
+    /// Refuses a call meant for another database: this voter has lost what it acknowledged.
     fn check_disk(&self, expected: Option<DiskId>) -> Result<(), RaftCallError> {
         let own = self.inner.disk.id();
         let Some(expected) = expected.filter(|&expected| expected != own) else { return Ok(()) };
         let node = self.inner.node;
         let message = format!(
-            "gateway {node} votes with database {expected} and came back with {own}: put the lost file back, or remove the \
-             gateway from the cluster and let it join again"
+            "the vote of gateway {node} is bound to database {expected}, but it came back with \
+             {own}: put the lost file back, or remove the gateway from the cluster and join it \
+             again"
         );
         let first = |reported: &mut Option<String>| reported.replace(message.clone()).is_none();
         if self.inner.disk_mismatch.send_if_modified(first) {
-            tracing::error!(%message, "the registry takes no part");
+            tracing::error!(
+                %message,
+                "refused by the Raft group: this gateway's registry was replaced"
+            );
         }
         Err(refused(WRONG_DISK, &message))
     }
 
-    /// Does for another node what only the leader can, if this node leads.
+    /// Executes a forwarded request if this node is the leader.
     async fn handle_forwarded(
         &self,
         from: NodeId,
         request: LeaderRequest,
         size: usize,
     ) -> Result<Vec<u8>, RaftCallError> {
-        let joins = matches!(request, LeaderRequest::Members(MemberChange::Add(node)) if node == from);
+        let joins =
+            matches!(request, LeaderRequest::Members(MemberChange::Add(node)) if node == from);
         if !joins && !self.is_member(from) {
-            let message = format!("node {from} is not a member of this registry: let it join first");
+            let message = format!("node {from} is not a member of this registry: join it first");
             return Err(refused("not-a-member", &message));
         }
         if size > MAX_COMMAND_LEN + 1 {
             return Err(refused(
                 "too-large",
-                &format!("a command of {size} bytes; the most is {MAX_COMMAND_LEN}"),
+                &format!("the command has {size} bytes, but the limit is {MAX_COMMAND_LEN}"),
             ));
         }
         let leads = self.inner.raft.metrics().borrow().state.is_leader();
-        let deadline =
-            if matches!(request, LeaderRequest::Members(_)) { MEMBERSHIP_TIMEOUT } else { REQUEST_TIMEOUT };
+        let deadline = if matches!(request, LeaderRequest::Members(_)) {
+            MEMBERSHIP_TIMEOUT
+        } else {
+            REQUEST_TIMEOUT
+        };
         let reply = match leads {
             true => self.execute_as_leader(&request, Instant::now() + deadline).await,
             false => Err(LeaderError::NotLeader),
@@ -176,31 +192,38 @@ impl Registry {
     }
 
     fn record_leader_seen(&self, leader: NodeId) {
-        let mut last_seen = self.inner.leader_last_seen.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut last_seen =
+            self.inner.leader_last_seen.lock().unwrap_or_else(PoisonError::into_inner);
         *last_seen = Some((leader, Instant::now()));
     }
 
     pub(super) fn stopped_error(&self) -> RaftCallError {
-        refused(STOPPED, &format!("node {} takes no part any more: {}", self.inner.node, self.stop_cause()))
+        refused(
+            STOPPED,
+            &format!("the registry of node {} has stopped: {}", self.inner.node, self.stop_cause()),
+        )
     }
 }
 
-/// Nobody speaks for another leader or candidate.
+/// Checks that the vote in a call is the caller's own.
 fn check_sender(from: NodeId, ballot: StoredVote) -> Result<(), RaftCallError> {
     if ballot.node != from.0 {
-        let message = format!("node {from} speaks for node {}", NodeId(ballot.node));
+        let message = format!("node {from} sent a call on behalf of node {}", NodeId(ballot.node));
         return Err(refused("wrong-speaker", &message));
     }
     Ok(())
 }
 
-/// The entries of `append`, which must follow each other and what is said to be before them.
+/// Decodes the entries of `append` and checks that they are contiguous with its previous entry.
 fn decode_entries(append: &AppendRequest) -> Result<Vec<RaftEntry>, RaftCallError> {
     let mut previous: Option<EntryId> = append.previous;
     let mut entries = Vec::with_capacity(append.entries.len());
     for record in &append.entries {
         let entry: LogEntry = decode_record(RecordKind::Entry, record).map_err(|error| {
-            refused("bad-entry", &format!("a log entry is damaged or of another release: {error}"))
+            refused(
+                "bad-entry",
+                &format!("a log entry is damaged or from another release: {error}"),
+            )
         })?;
         let expected = previous.map_or(Some(0), |previous| previous.index.checked_add(1));
         let older = previous.is_some_and(|previous| entry.id.term < previous.term);

@@ -1,8 +1,9 @@
-//! The lead changes hands, on purpose. openraft has no such thing; this is made of what it has.
+//! Leadership transfer, which openraft does not provide.
 //!
-//! The leader takes nothing more, lets a voter catch up with the last of its log, and falls silent. Once its lease has run
-//! out at every voter, it asks the one that it chose to stand for election, which wins: it has the whole log. If anything
-//! goes wrong the leader speaks again, or the voters elect another one, as if it had died.
+//! The leader refuses new requests, stops its heartbeats and lets the chosen voter catch up. Once
+//! the lease has expired on every voter, it requests an election from that voter, which wins
+//! because it has the whole log. On failure, the leader resumes heartbeats or the voters elect
+//! another as if it had died.
 
 use super::Registry;
 use super::leader_requests::POLL_INTERVAL;
@@ -16,12 +17,12 @@ use std::sync::atomic::Ordering;
 use std::time::Duration;
 use tokio::time::{Instant, sleep, timeout, timeout_at};
 
-/// How much longer than the lease a leader stays silent: what it said last may still be on the way.
+/// Extra wait beyond the lease, for messages still in flight.
 const LEASE_MARGIN: Duration = Duration::from_millis(30);
-/// How long the lead may take to change hands.
+/// Timeout for a leadership transfer.
 const TRANSFER_TIMEOUT: Duration = Duration::from_millis(950);
 
-/// The leader's silence, which ends with this value.
+/// Suspends heartbeats and new requests until dropped.
 struct TransferGuard<'a> {
     registry: &'a Registry,
 }
@@ -42,15 +43,19 @@ impl Drop for TransferGuard<'_> {
 }
 
 impl Registry {
-    /// Hands the lead to another voter if this node has it, within a second; else does nothing. Changes that are proposed
-    /// meanwhile wait for the new leader.
+    /// Transfers leadership to another voter within a second. Does nothing unless this node is the
+    /// leader. Concurrent changes wait for the new leader.
     ///
     /// # Errors
-    /// No other voter answers and has caught up, or nobody took over in time: then this node goes on leading.
+    /// No other voter is responsive and caught up, or none took over in time. This node then
+    /// remains the leader.
     pub async fn transfer_leadership(&self) -> Result<(), ProposeError> {
         let deadline = Instant::now() + TRANSFER_TIMEOUT;
-        let late = || ProposeError::Timeout { cause: "another change of the group took too long".to_owned() };
-        let _one = timeout_at(deadline, self.inner.membership_lock.lock()).await.map_err(|_| late())?;
+        let late = || ProposeError::Timeout {
+            cause: "another membership change took too long".to_owned(),
+        };
+        let _one =
+            timeout_at(deadline, self.inner.membership_lock.lock()).await.map_err(|_| late())?;
         if !self.is_leader() {
             return Ok(());
         }
@@ -64,7 +69,7 @@ impl Registry {
         self.inner.raft.metrics().borrow().state.is_leader()
     }
 
-    /// Hands over to the best of `to`.
+    /// Transfers leadership to the best voter in `to`.
     pub(super) async fn transfer_to(
         &self,
         to: &BTreeSet<NodeId>,
@@ -79,28 +84,31 @@ impl Registry {
                 .await
                 .map_err(|_| timeout_error(best_successor))?;
             sleep(self.inner.timing.election_max + LEASE_MARGIN).await;
-            // what was on its way into the log when the silence began
+            // repeat if in-flight writes extended the log in the meantime
             if metrics.borrow().last_log_index == index {
                 break;
             }
         }
-        tracing::info!(to = %best_successor, "hands over the registry's lead");
+        tracing::info!(to = %best_successor, "transferring registry leadership");
         loop {
             let asked = self.request_election(best_successor, deadline).await;
             let me = self.inner.node.0;
             let step = deadline.min(Instant::now() + self.inner.timing.election_min);
-            let other =
-                metrics.wait_for(|metrics| metrics.current_leader.is_some_and(|is_leader| is_leader != me));
+            let other = metrics.wait_for(|metrics| {
+                metrics.current_leader.is_some_and(|is_leader| is_leader != me)
+            });
             match timeout_at(step, other).await {
                 Ok(Ok(_)) => return Ok(()),
                 Ok(Err(_)) => return Err(ProposeError::failed(self.stop_cause()).into()),
-                Err(_) if Instant::now() < deadline => tracing::debug!(?asked, "asks again"),
+                Err(_) if Instant::now() < deadline => {
+                    tracing::debug!(?asked, "repeating the election request")
+                }
                 Err(_) => return Err(timeout_error(best_successor).into()),
             }
         }
     }
 
-    /// The best of `to`; a leader that is new has yet to hear from them.
+    /// Waits briefly for a successor in `to`, because a new leader has no responses yet.
     async fn wait_for_successor(&self, to: &BTreeSet<NodeId>) -> Result<NodeId, ProposeError> {
         let give_up = Instant::now() + self.inner.timing.heartbeat * 3;
         loop {
@@ -108,21 +116,21 @@ impl Registry {
                 Some(best_successor) => return Ok(best_successor),
                 None if Instant::now() < give_up => sleep(POLL_INTERVAL).await,
                 None => {
-                    let cause = "no other voter answers and has caught up: there is nobody to hand over to";
+                    let cause =
+                        "cannot transfer leadership: no other voter is responsive and caught up";
                     return Err(ProposeError::membership(cause));
                 }
             }
         }
     }
 
-    /// Which of `to` is best to lead.
+    /// The best successor in `to`.
     fn best_successor(&self, to: &BTreeSet<NodeId>) -> Option<NodeId> {
         let behind = self.replication_lag();
         let voters = self.voters();
-        let eligible = to
-            .iter()
-            .copied()
-            .filter(|&node| node != self.inner.node && voters.contains(&node) && self.is_caught_up(node));
+        let eligible = to.iter().copied().filter(|&node| {
+            node != self.inner.node && voters.contains(&node) && self.is_caught_up(node)
+        });
         let draining = |node| self.catalog().is_draining(node);
         eligible.min_by_key(|&node| (draining(node), behind.get(&node).copied().flatten(), node))
     }
@@ -131,27 +139,34 @@ impl Registry {
     async fn wait_caught_up(&self, node: NodeId) -> Option<u64> {
         let mut metrics = self.inner.raft.metrics();
         let done = metrics.wait_for(|metrics| {
-            let matched =
-                metrics.replication.as_ref().and_then(|members| members.get(&node.0).copied().flatten());
+            let matched = metrics
+                .replication
+                .as_ref()
+                .and_then(|members| members.get(&node.0).copied().flatten());
             matched.map(|id| id.index) == metrics.last_log_index || !metrics.state.is_leader()
         });
         done.await.ok().and_then(|metrics| metrics.last_log_index)
     }
 
-    async fn request_election(&self, best_successor: NodeId, deadline: Instant) -> Result<(), RaftCallError> {
-        let left = deadline.saturating_duration_since(Instant::now()).min(self.inner.timing.election_min);
+    async fn request_election(
+        &self,
+        best_successor: NodeId,
+        deadline: Instant,
+    ) -> Result<(), RaftCallError> {
+        let left =
+            deadline.saturating_duration_since(Instant::now()).min(self.inner.timing.election_min);
         let call = self.inner.peers.call(best_successor, RegistryMethod::Elect, encode(&())?, left);
         timeout(left, call).await.unwrap_or(Err(RaftCallError::Timeout)).map(drop)
     }
 
-    /// Stands for election at the wish of the leader.
+    /// Starts an election at the leader's request.
     pub(super) async fn handle_elect(&self, from: NodeId) -> Result<(), RaftCallError> {
         let metrics = self.inner.raft.metrics();
         let leader = metrics.borrow().current_leader;
         if leader != Some(from.0) {
             return Err(refused(
                 "not-the-leader",
-                &format!("node {from} does not lead and cannot hand over"),
+                &format!("node {from} is not the leader and cannot transfer leadership"),
             ));
         }
         self.inner.raft.trigger().elect().await.map_err(|_| self.stopped_error())
@@ -159,5 +174,7 @@ impl Registry {
 }
 
 fn timeout_error(successor: NodeId) -> ProposeError {
-    ProposeError::Timeout { cause: format!("gateway {successor} did not take over the lead in time") }
+    ProposeError::Timeout {
+        cause: format!("gateway {successor} did not take over leadership in time"),
+    }
 }

@@ -39,7 +39,11 @@ async fn a_command_waits_until_every_member_knows_it() {
     one.announce(NodeId(2), CommandBody::KNOWN.to_vec());
     two.propose(later_command()).await.unwrap();
     one.announce(NodeId(2), vec![1]);
-    assert_eq!(one.propose(later_command()).await.unwrap_err().reason(), "member-too-old", "it was set back");
+    assert_eq!(
+        one.propose(later_command()).await.unwrap_err().reason(),
+        "member-too-old",
+        "it was set back"
+    );
     one.remove_member(NodeId(2)).await.unwrap();
     one.propose(later_command()).await.unwrap();
     for node in [1, 2] {

@@ -2,7 +2,9 @@
 
 use super::mesh::{Mesh, admit, init, port, set_port};
 use crate::record::{RecordKind, encode_record, seal_as};
-use crate::{BackupError, REVISION_GAP, RegistryBackup, RegistryRole, StoreConfig, StoreError, restore};
+use crate::{
+    BackupError, REVISION_GAP, RegistryBackup, RegistryRole, StoreConfig, StoreError, restore,
+};
 use causeway_catalog::Catalog;
 use causeway_model::{GatewayRole, NodeId, Revision};
 use std::sync::Arc;

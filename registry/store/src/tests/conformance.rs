@@ -16,7 +16,8 @@ impl StoreBuilder<TypeConfig, LogStore, StateMachine, TempDir> for Builder {
     async fn build(&self) -> Result<(TempDir, LogStore, StateMachine), StorageError> {
         let dir = tempfile::tempdir().unwrap();
         let disk = RegistryDisk::open(dir.path(), NodeId(1)).await.unwrap();
-        let machine = StateMachine::load(disk.clone(), Arc::new(CatalogReplica::new())).await.unwrap();
+        let machine =
+            StateMachine::load(disk.clone(), Arc::new(CatalogReplica::new())).await.unwrap();
         Ok((dir, LogStore::new(disk), machine))
     }
 }

@@ -38,8 +38,8 @@ async fn what_was_acknowledged_survives_a_kill() {
             .spawn()
             .unwrap();
         let lines = BufReader::new(writer.stdout.take().unwrap()).lines();
-        let numbers =
-            lines.filter_map(|line| line.unwrap().strip_prefix("acknowledged ")?.parse::<u16>().ok());
+        let numbers = lines
+            .filter_map(|line| line.unwrap().strip_prefix("acknowledged ")?.parse::<u16>().ok());
         let mut taken = 0;
         for number in numbers {
             acknowledged = number;

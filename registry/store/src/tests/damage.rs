@@ -14,8 +14,11 @@ use tempfile::TempDir;
 /// A database with a few changes, closed.
 pub(super) async fn written() -> (TempDir, PathBuf) {
     let (dir, mesh) = (tempfile::tempdir().unwrap(), Arc::new(Mesh::default()));
-    let config =
-        StoreConfig { snapshot_every: 8, keep_entries: 2, ..StoreConfig::new(dir.path(), NodeId(1)) };
+    let config = StoreConfig {
+        snapshot_every: 8,
+        keep_entries: 2,
+        ..StoreConfig::new(dir.path(), NodeId(1))
+    };
     let registry = mesh.open_with(config).await.unwrap();
     registry.initialise(init()).await.unwrap();
     for port in 2..=12 {
@@ -57,7 +60,8 @@ async fn rows(disk: &Arc<RegistryDisk>) -> Rows {
     read.await.unwrap()
 }
 
-/// Opens what `bytes` make of the file: it is refused by name, or holds exactly what was acknowledged. True when refused.
+/// Opens what `bytes` make of the file: it is refused by name, or holds exactly what was
+/// acknowledged. True when refused.
 async fn refused_or_whole(dir: &Path, bytes: &[u8], whole: &Rows, what: &str) -> bool {
     let path = dir.join("registry.redb");
     std::fs::write(&path, bytes).unwrap();
@@ -99,7 +103,9 @@ async fn a_changed_bit_is_refused_or_harmless_wherever_it_is() {
         let mut changed = bytes.clone();
         changed[at] ^= 1 << (at / 64 % 8);
         checked += 1;
-        refused += usize::from(refused_or_whole(dir.path(), &changed, &whole, &format!("byte {at}")).await);
+        refused += usize::from(
+            refused_or_whole(dir.path(), &changed, &whole, &format!("byte {at}")).await,
+        );
     }
     println!("{refused} of {checked} changed bits were refused");
     assert!(refused > 20, "only {refused} of {checked} refused");
@@ -181,7 +187,11 @@ async fn a_later_release_is_told_from_damage() {
     let (dir, path) = written().await;
     with_database(&path, |transaction| {
         let record = crate::record::seal_as(RecordKind::Vote, 2, b"something else");
-        transaction.open_table(STATE).unwrap().insert(RecordKind::Vote.name(), record.as_slice()).unwrap();
+        transaction
+            .open_table(STATE)
+            .unwrap()
+            .insert(RecordKind::Vote.name(), record.as_slice())
+            .unwrap();
     });
     let error = open_error(dir.path()).await.unwrap();
     assert_eq!(error, StoreError::Newer { path, what: "vote".into(), found: 2, known: 1 });
@@ -193,7 +203,11 @@ async fn a_record_in_another_ones_place_is_refused() {
     with_database(&path, |transaction| {
         let owner = DatabaseOwner { node: NodeId(1), disk: DiskId(1) };
         let record = encode_record(RecordKind::Identity, &owner).unwrap();
-        transaction.open_table(STATE).unwrap().insert(RecordKind::Vote.name(), record.as_slice()).unwrap();
+        transaction
+            .open_table(STATE)
+            .unwrap()
+            .insert(RecordKind::Vote.name(), record.as_slice())
+            .unwrap();
     });
     let error = open_error(dir.path()).await.unwrap();
     assert_eq!(error.reason(), "corrupt", "{error}");

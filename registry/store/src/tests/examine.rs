@@ -56,11 +56,16 @@ async fn a_sound_database_is_described_and_left_as_it_is() {
     // what a start serves from it
     let mesh = Arc::new(Mesh::default());
     let registry = mesh.open(dir.path(), 1).await;
-    assert!(registry.revision() >= report.revision && report.revision.0 >= report.snapshot.unwrap().0);
+    assert!(
+        registry.revision() >= report.revision && report.revision.0 >= report.snapshot.unwrap().0
+    );
     let text = report.to_string();
-    for part in
-        ["gateway 0000000000000001 of cluster iad: revision ", ", snapshot at ", " log entries ", "; voters "]
-    {
+    for part in [
+        "gateway 0000000000000001 of cluster iad: revision ",
+        ", snapshot at ",
+        " log entries ",
+        "; voters ",
+    ] {
         assert!(text.contains(part), "{part}: {text}");
     }
     mesh.stop(1).await;
@@ -69,8 +74,11 @@ async fn a_sound_database_is_described_and_left_as_it_is() {
 #[tokio::test]
 async fn the_replayed_log_is_what_the_state_machine_says() {
     let (dir, mesh) = (tempfile::tempdir().unwrap(), Arc::new(Mesh::default()));
-    let config =
-        StoreConfig { snapshot_every: 8, keep_entries: 6, ..StoreConfig::new(dir.path(), NodeId(1)) };
+    let config = StoreConfig {
+        snapshot_every: 8,
+        keep_entries: 6,
+        ..StoreConfig::new(dir.path(), NodeId(1))
+    };
     let registry = mesh.open_with(config).await.unwrap();
     registry.initialise(init()).await.unwrap();
     for port in 2..=12 {
@@ -109,8 +117,9 @@ async fn whoever_looks_keeps_no_gateway_from_starting() {
     let mut opened = None;
     let looked = crate::disk::inspect(&path, |_, _| {
         // at the first entry: in the middle of the look
-        opened
-            .get_or_insert_with(|| redb::Database::open(&path).map(drop).map_err(|error| error.to_string()));
+        opened.get_or_insert_with(|| {
+            redb::Database::open(&path).map(drop).map_err(|error| error.to_string())
+        });
         None
     });
     assert_eq!(opened, Some(Ok(())));
@@ -175,20 +184,24 @@ async fn what_does_not_fit_together_is_told() {
         with_database(path, |transaction| {
             transaction.open_table(LOG).unwrap().remove(last - 2).unwrap().unwrap();
         });
-        fault(&format!("log entry {}", last - 1), &format!("entry {} is missing before it", last - 2))
+        fault(
+            &format!("log entry {}", last - 1),
+            &format!("entry {} is missing before it", last - 2),
+        )
     };
     let forgotten = |path: &Path| {
         let last = last(path);
         with_database(path, |transaction| {
             let record =
-                encode_record(RecordKind::Vote, &StoredVote { term: 0, node: 1, committed: false }).unwrap();
+                encode_record(RecordKind::Vote, &StoredVote { term: 0, node: 1, committed: false })
+                    .unwrap();
             transaction
                 .open_table(STATE)
                 .unwrap()
                 .insert(RecordKind::Vote.name(), record.as_slice())
                 .unwrap();
         });
-        fault("vote", &format!("it is of term 0, and log entry {last} of term 1"))
+        fault("vote", &format!("it has term 0, but log entry {last} has term 1"))
     };
     let backwards = |path: &Path| {
         let last = last(path);
@@ -198,7 +211,7 @@ async fn what_does_not_fit_together_is_told() {
             let record = encode_record(RecordKind::Entry, &LogEntry::from(entry)).unwrap();
             transaction.open_table(LOG).unwrap().insert(last, record.as_slice()).unwrap();
         });
-        fault(&format!("log entry {last}"), "its term is 0, and 1 before it")
+        fault(&format!("log entry {last}"), "its term is 0, but the previous entry's is 1")
     };
     type Damage<'a> = &'a dyn Fn(&Path) -> (String, String);
     let damages: [(&str, Damage<'_>); 4] =
@@ -222,7 +235,9 @@ async fn a_snapshot_that_is_not_of_this_log_is_told() {
         let mut state = transaction.open_table(STATE).unwrap();
         let other = encode_record(RecordKind::Snapshot, &Catalog::new()).unwrap();
         let right = state.get(RecordKind::Snapshot.name()).unwrap().unwrap().value().to_vec();
-        assert!(decode_record::<Catalog>(RecordKind::Snapshot, &right).unwrap().revision().0 <= covered);
+        assert!(
+            decode_record::<Catalog>(RecordKind::Snapshot, &right).unwrap().revision().0 <= covered
+        );
         // a whole catalog, whose audit knows of other commands
         let mut foreign: Catalog = decode_record(RecordKind::Snapshot, &other).unwrap();
         for revision in [1, covered] {
@@ -232,7 +247,8 @@ async fn a_snapshot_that_is_not_of_this_log_is_told() {
         state.insert(RecordKind::Snapshot.name(), record.as_slice()).unwrap();
     });
     let report = examine(dir.path());
-    let named = |fault: &(String, String)| fault.0 == "snapshot" && fault.1.ends_with(", update-gateway");
+    let named =
+        |fault: &(String, String)| fault.0 == "snapshot" && fault.1.ends_with(", update-gateway");
     assert!(!report.faults.is_empty() && faults(&report).iter().all(named), "{:?}", report.faults);
 }
 
@@ -240,15 +256,21 @@ async fn a_snapshot_that_is_not_of_this_log_is_told() {
 #[tokio::test]
 async fn virtual_addresses_are_kept_and_no_damage() {
     let (dir, mesh) = (tempfile::tempdir().unwrap(), Arc::new(Mesh::default()));
-    let config =
-        StoreConfig { snapshot_every: 8, keep_entries: 6, ..StoreConfig::new(dir.path(), NodeId(1)) };
+    let config = StoreConfig {
+        snapshot_every: 8,
+        keep_entries: 6,
+        ..StoreConfig::new(dir.path(), NodeId(1))
+    };
     let registry = mesh.open_with(config).await.unwrap();
     registry.initialise(init()).await.unwrap();
     let name = |n: u16| -> VipName { format!("s{n}.shop").parse().unwrap() };
     for n in 2..=30 {
         registry.propose(set_port(n)).await.unwrap();
-        let allocate =
-            Command { at: 1, by: "test".into(), body: AllocateVips { names: vec![name(n)] }.into() };
+        let allocate = Command {
+            at: 1,
+            by: "test".into(),
+            body: AllocateVips { names: vec![name(n)] }.into(),
+        };
         registry.propose(allocate).await.unwrap();
     }
     let vips: Vec<_> = (2..=30).map(|n| registry.catalog().vip(&name(n)).unwrap()).collect();

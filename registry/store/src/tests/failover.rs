@@ -67,7 +67,9 @@ impl Writer {
 fn assert_kept(written: &Written, registry: &Registry) {
     let catalog = registry.catalog();
     let audited: Vec<Revision> = catalog.audit().map(|entry| entry.revision).collect();
-    for (number, revision) in written.acknowledged.iter().filter(|(_, revision)| *revision >= audited[0]) {
+    for (number, revision) in
+        written.acknowledged.iter().filter(|(_, revision)| *revision >= audited[0])
+    {
         assert!(audited.contains(revision), "{number}, acknowledged at {revision}, is lost");
     }
     let revisions = written.acknowledged.iter().map(|(_, revision)| revision);

@@ -76,6 +76,7 @@ async fn a_full_disk_ends_the_part_that_the_node_takes_and_is_reported() {
     // space alone does not bring it back: it may have forgotten what it acknowledged
     full.store(false, Ordering::Relaxed);
     assert_eq!(registry.propose(set_port(4)).await.unwrap_err().reason(), "registry-failed");
-    let refused = registry.handle_call(NodeId(2), RegistryMethod::ReadIndex, vec![1]).await.unwrap_err();
+    let refused =
+        registry.handle_call(NodeId(2), RegistryMethod::ReadIndex, vec![1]).await.unwrap_err();
     assert_eq!(refused.reason(), "registry-stopped");
 }

@@ -85,7 +85,8 @@ async fn without_the_voter_changes_are_refused_soon_and_reads_go_on() {
         let done = two.propose(set_port(2)).await.unwrap();
         group.all_at(done.revision).await;
         group.mesh.cut(1, how);
-        // a leader that was heard a moment ago gets the benefit of the doubt: then the outcome of a call is unknown
+        // a leader that was heard a moment ago gets the benefit of the doubt: then the outcome of a
+        // call is unknown
         until("the leader is silent", || !two.leader_seen_recently(NodeId(1))).await;
         let asked = Instant::now();
         let error = two.propose(set_port(3)).await.unwrap_err();
@@ -214,7 +215,7 @@ async fn learners_join_by_themselves_and_leave() {
     two.remove_member(NodeId(3)).await.unwrap();
     let error = one.remove_member(NodeId(1)).await.unwrap_err();
     assert_eq!(error.reason(), "membership");
-    assert!(error.to_string().contains("only voter"), "{error}");
+    assert!(error.to_string().contains("only up-to-date voter"), "{error}");
     let before = group.nodes[2].revision();
     let done = one.propose(set_port(9)).await.unwrap();
     two.wait_applied(done.revision, super::mesh::SOON).await.unwrap();

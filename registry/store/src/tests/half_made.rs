@@ -19,7 +19,8 @@ async fn last(disk: &Arc<RegistryDisk>) -> EntryId {
     let read = disk.read(|transaction| {
         let log = transaction.open_table(LOG)?;
         let (_, record) = log.last()?.unwrap();
-        let entry: LogEntry = crate::record::decode_record(RecordKind::Entry, record.value()).unwrap();
+        let entry: LogEntry =
+            crate::record::decode_record(RecordKind::Entry, record.value()).unwrap();
         Ok(entry.id)
     });
     read.await.unwrap()
@@ -29,22 +30,26 @@ async fn open(dir: &Path, node: u64) -> Arc<RegistryDisk> {
     RegistryDisk::open(dir, NodeId(node)).await.unwrap()
 }
 
-/// Writes into every log what a leader writes there first when it gives votes to all of the nodes: 1 voted alone.
+/// Writes into every log what a leader writes there first when it gives votes to all of the nodes:
+/// 1 voted alone.
 async fn begin_change(group: &Voters, nodes: &[u64]) {
     let mut disks = Vec::new();
     for (dir, &node) in group.dirs.iter().zip(nodes) {
         disks.push(open(dir.path(), node).await);
     }
-    let all = nodes.iter().zip(&disks).map(|(&node, disk)| (node, RaftMember { disk: Some(disk.id()) }));
+    let all =
+        nodes.iter().zip(&disks).map(|(&node, disk)| (node, RaftMember { disk: Some(disk.id()) }));
     let joint = vec![BTreeSet::from([1]), nodes.iter().copied().collect()];
     let membership = RaftMembership::new(joint, all.collect::<BTreeMap<_, _>>());
     for disk in disks {
         let before = last(&disk).await;
         let id = EntryId { index: before.index + 1, ..before };
         let payload = EntryPayload::Membership(membership.clone());
-        let record =
-            encode_record(RecordKind::Entry, &LogEntry::from(RaftEntry { log_id: id.into(), payload }))
-                .unwrap();
+        let record = encode_record(
+            RecordKind::Entry,
+            &LogEntry::from(RaftEntry { log_id: id.into(), payload }),
+        )
+        .unwrap();
         let written = disk.write(move |transaction| {
             transaction.open_table(LOG)?.insert(id.index, record.as_slice())?;
             Ok::<_, DatabaseError>(())

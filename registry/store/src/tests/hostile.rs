@@ -4,8 +4,8 @@ use super::mesh::{Mesh, init, set_port};
 use crate::format::{EntryId, LogEntry, StoredVote};
 use crate::member::DiskId;
 use crate::message::{
-    AppendOutcome, AppendReply, AppendRequest, RaftVoteRequest, SnapshotChunk, SnapshotChunkReply, decode,
-    encode,
+    AppendOutcome, AppendReply, AppendRequest, RaftVoteRequest, SnapshotChunk, SnapshotChunkReply,
+    decode, encode,
 };
 use crate::raft::{LogId, RaftEntry, SnapshotMeta};
 use crate::record::{RecordKind, encode_record};
@@ -47,7 +47,8 @@ fn record(index: u64) -> Bytes {
 
 fn append(previous: Option<u64>, entries: Vec<Bytes>) -> Vec<u8> {
     let previous = previous.map(|index| EntryId { term: 1, node: 1, index });
-    encode(&AppendRequest { disk: None, ballot: ballot(2), previous, committed: None, entries }).unwrap()
+    encode(&AppendRequest { disk: None, ballot: ballot(2), previous, committed: None, entries })
+        .unwrap()
 }
 
 async fn refusal(registry: &Registry, from: u64, method: RegistryMethod, body: Vec<u8>) -> String {
@@ -62,7 +63,10 @@ async fn what_does_not_belong_together_is_refused() {
     let (_dir, mesh, registry) = node().await;
     let vote = encode(&RaftVoteRequest { disk: None, ballot: ballot(2), last: None }).unwrap();
     assert_eq!(refusal(&registry, 3, RegistryMethod::Vote, vote).await, "wrong-speaker");
-    assert_eq!(refusal(&registry, 3, RegistryMethod::Append, append(None, vec![])).await, "wrong-speaker");
+    assert_eq!(
+        refusal(&registry, 3, RegistryMethod::Append, append(None, vec![])).await,
+        "wrong-speaker"
+    );
     for (previous, entries) in [
         (None, vec![record(1)]),
         (Some(3), vec![record(3)]),
@@ -78,16 +82,24 @@ async fn what_does_not_belong_together_is_refused() {
     let elect = encode(&()).unwrap();
     assert_eq!(refusal(&registry, 2, RegistryMethod::Elect, elect).await, "not-the-leader");
     let mut vote = RaftVoteRequest { disk: Some(DiskId(1)), ballot: ballot(2), last: None };
-    assert_eq!(refusal(&registry, 2, RegistryMethod::Vote, encode(&vote).unwrap()).await, "wrong-disk");
+    assert_eq!(
+        refusal(&registry, 2, RegistryMethod::Vote, encode(&vote).unwrap()).await,
+        "wrong-disk"
+    );
     vote.disk = None;
-    assert!(registry.handle_call(NodeId(2), RegistryMethod::Vote, encode(&vote).unwrap()).await.is_ok());
+    assert!(
+        registry.handle_call(NodeId(2), RegistryMethod::Vote, encode(&vote).unwrap()).await.is_ok()
+    );
     let propose = encode(&set_port(2)).unwrap();
     assert_eq!(refusal(&registry, 7, RegistryMethod::Propose, propose).await, "not-a-member");
     let add = encode(&crate::message::MemberChange::Add(NodeId(8))).unwrap();
     assert_eq!(refusal(&registry, 7, RegistryMethod::AddLearner, add).await, "not-a-member");
     assert_eq!(refusal(&registry, 1, RegistryMethod::ReadIndex, vec![2]).await, "unknown-version");
     assert_eq!(refusal(&registry, 1, RegistryMethod::ReadIndex, vec![]).await, "malformed");
-    assert_eq!(registry.propose(set_port(5)).await.unwrap().outcome, causeway_catalog::CommandOutcome::Done);
+    assert_eq!(
+        registry.propose(set_port(5)).await.unwrap().outcome,
+        causeway_catalog::CommandOutcome::Done
+    );
     mesh.stop(1).await;
 }
 
@@ -99,14 +111,23 @@ async fn a_snapshot_that_is_none_does_not_end_the_node() {
         ..SnapshotMeta::default()
     };
     let data = Bytes::from_static(b"noise");
-    let chunk =
-        SnapshotChunk { disk: None, ballot: ballot(2), head: (&meta).into(), offset: 0, data, done: true };
+    let chunk = SnapshotChunk {
+        disk: None,
+        ballot: ballot(2),
+        head: (&meta).into(),
+        offset: 0,
+        data,
+        done: true,
+    };
     assert_eq!(
         refusal(&registry, 2, RegistryMethod::Snapshot, encode(&chunk).unwrap()).await,
         "bad-snapshot"
     );
     assert_eq!(*registry.failure().borrow(), None);
-    assert_eq!(registry.propose(set_port(5)).await.unwrap().outcome, causeway_catalog::CommandOutcome::Done);
+    assert_eq!(
+        registry.propose(set_port(5)).await.unwrap().outcome,
+        causeway_catalog::CommandOutcome::Done
+    );
     mesh.stop(1).await;
 }
 
@@ -115,11 +136,13 @@ async fn a_leader_that_was_replaced_is_not_heard() {
     let (_dir, mesh, registry) = node().await;
     let stale = StoredVote { term: 0, ..ballot(2) };
     let append = |ballot| {
-        let append = AppendRequest { disk: None, ballot, previous: None, committed: None, entries: vec![] };
+        let append =
+            AppendRequest { disk: None, ballot, previous: None, committed: None, entries: vec![] };
         encode(&append).unwrap()
     };
     let chunk = |ballot, done| {
-        let (head, data) = ((&SnapshotMeta::default()).into(), Bytes::from_static(b"the beginning of one"));
+        let (head, data) =
+            ((&SnapshotMeta::default()).into(), Bytes::from_static(b"the beginning of one"));
         encode(&SnapshotChunk { disk: None, ballot, head, offset: 0, data, done }).unwrap()
     };
     let call = async |method, body| registry.handle_call(NodeId(2), method, body).await.unwrap();
@@ -128,7 +151,8 @@ async fn a_leader_that_was_replaced_is_not_heard() {
     let AppendOutcome::HigherVote(own) = appended else { panic!("{appended:?}") };
     for done in [false, true] {
         let taken =
-            decode::<SnapshotChunkReply>(&call(RegistryMethod::Snapshot, chunk(stale, done)).await).unwrap();
+            decode::<SnapshotChunkReply>(&call(RegistryMethod::Snapshot, chunk(stale, done)).await)
+                .unwrap();
         assert_eq!(taken, SnapshotChunkReply::Taken(own), "it is told of the vote");
     }
     assert!(!registry.leader_seen_recently(NodeId(2)));
@@ -137,13 +161,15 @@ async fn a_leader_that_was_replaced_is_not_heard() {
     // one of a newer term is heard, by each of its words
     let newer = StoredVote { term: own.term + 1, ..ballot(2) };
     let taken =
-        decode::<SnapshotChunkReply>(&call(RegistryMethod::Snapshot, chunk(newer, false)).await).unwrap();
+        decode::<SnapshotChunkReply>(&call(RegistryMethod::Snapshot, chunk(newer, false)).await)
+            .unwrap();
     assert_eq!(taken, SnapshotChunkReply::Taken(newer));
     assert!(registry.leader_seen_recently(NodeId(2)));
     mesh.stop(1).await;
 
     let (_dir, mesh, registry) = node().await;
-    let appended = registry.handle_call(NodeId(2), RegistryMethod::Append, append(newer)).await.unwrap();
+    let appended =
+        registry.handle_call(NodeId(2), RegistryMethod::Append, append(newer)).await.unwrap();
     let appended = decode::<AppendReply>(&appended).unwrap().appended;
     assert!(!matches!(appended, AppendOutcome::HigherVote(_)), "{appended:?}");
     assert!(registry.leader_seen_recently(NodeId(2)));

@@ -1,7 +1,9 @@
 //! Registries of one process that call each other, and commands for them.
 
 use crate::message::SNAPSHOT_CHUNK;
-use crate::{MAX_BODY, RaftCallError, RaftCallFuture, RaftTransport, Registry, StoreConfig, StoreError};
+use crate::{
+    MAX_BODY, RaftCallError, RaftCallFuture, RaftTransport, Registry, StoreConfig, StoreError,
+};
 use causeway_catalog::{
     AddGateway, Command, CommandBody, DeclarePorts, DrainGateway, InitCluster, UpdateGateway,
 };
@@ -45,7 +47,13 @@ struct Port {
 }
 
 impl RaftTransport for Port {
-    fn call(&self, to: NodeId, method: RegistryMethod, body: Vec<u8>, timeout: Duration) -> RaftCallFuture {
+    fn call(
+        &self,
+        to: NodeId,
+        method: RegistryMethod,
+        body: Vec<u8>,
+        timeout: Duration,
+    ) -> RaftCallFuture {
         assert!(body.len() <= MAX_BODY, "{method:?} of {} bytes", body.len());
         let (from, mesh) = (self.from, self.mesh.clone());
         Box::pin(async move {
@@ -57,9 +65,11 @@ impl RaftTransport for Port {
                     Err(RaftCallError::Timeout)
                 }
                 Ok(node) => {
-                    let call = tokio::spawn(async move { node.handle_call(from, method, body).await });
-                    let answer =
-                        tokio::time::timeout(timeout, call).await.map_err(|_| RaftCallError::Timeout)?;
+                    let call =
+                        tokio::spawn(async move { node.handle_call(from, method, body).await });
+                    let answer = tokio::time::timeout(timeout, call)
+                        .await
+                        .map_err(|_| RaftCallError::Timeout)?;
                     let answer = answer.map_err(|_| RaftCallError::Timeout)??;
                     if mesh.way(to, from).is_err() {
                         sleep(timeout).await;
@@ -99,8 +109,8 @@ impl Mesh {
         };
     }
 
-    /// Ends a node at once: nothing that it says or is told any more arrives. Its directory can be opened again, after
-    /// [`Mesh::heal`].
+    /// Ends a node at once: nothing that it says or is told any more arrives. Its directory can be
+    /// opened again, after [`Mesh::heal`].
     pub(super) async fn kill(&self, node: u64) {
         self.cut(node, Cut::Swallowed);
         self.stop(node).await;
@@ -111,9 +121,13 @@ impl Mesh {
         self.cut.lock().unwrap().remove(&NodeId(node));
     }
 
-    pub(super) async fn open_with(self: &Arc<Self>, config: StoreConfig) -> Result<Registry, StoreError> {
+    pub(super) async fn open_with(
+        self: &Arc<Self>,
+        config: StoreConfig,
+    ) -> Result<Registry, StoreError> {
         let node = config.node;
-        let registry = Registry::open(config, Arc::new(Port { from: node, mesh: self.clone() })).await?;
+        let registry =
+            Registry::open(config, Arc::new(Port { from: node, mesh: self.clone() })).await?;
         self.nodes.lock().unwrap().insert(node, registry.clone());
         Ok(registry)
     }
@@ -206,7 +220,8 @@ pub(super) async fn fill(registry: &Registry) {
     let service: ServiceName = format!("{}.{}", "s".repeat(60), "n".repeat(60)).parse().unwrap();
     for _ in 0..20 {
         let changes = (0..50).map(|_| {
-            let mut command = command(DeclarePorts { service: service.clone(), ports: ports.clone() });
+            let mut command =
+                command(DeclarePorts { service: service.clone(), ports: ports.clone() });
             command.by = "a".repeat(256);
             registry.propose(command)
         });

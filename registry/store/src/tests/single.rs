@@ -43,15 +43,22 @@ async fn the_catalog_decides_and_watchers_are_told() {
     let mut watch = registry.watch();
     let start = registry.initialise(init()).await.unwrap().revision;
     let refused = registry.propose(init()).await.unwrap_err();
-    assert!(matches!(refused, ProposeError::Refused(Refusal::AlreadyInitialised { .. })), "{refused}");
+    assert!(
+        matches!(refused, ProposeError::Refused(Refusal::AlreadyInitialised { .. })),
+        "{refused}"
+    );
     assert_eq!(refused.reason(), "already-initialised");
     let end = registry.propose(set_port(2)).await.unwrap().revision;
-    let seen = tokio::time::timeout(SOON, watch.wait_for(|catalog| catalog.revision() == end)).await;
+    let seen =
+        tokio::time::timeout(SOON, watch.wait_for(|catalog| catalog.revision() == end)).await;
     assert_eq!(*seen.unwrap().unwrap(), registry.catalog());
-    let EventReplay::Deltas(deltas) = registry.events_since(start) else { panic!("the log reaches back") };
+    let EventReplay::Deltas(deltas) = registry.events_since(start) else {
+        panic!("the log reaches back")
+    };
     assert_eq!(deltas, [(end, CatalogEvent::GatewaysChanged)]);
     assert_eq!(registry.current().await.unwrap().revision(), end);
-    let lagging = registry.wait_applied(Revision(end.0 + 1), Duration::from_millis(1)).await.unwrap_err();
+    let lagging =
+        registry.wait_applied(Revision(end.0 + 1), Duration::from_millis(1)).await.unwrap_err();
     assert_eq!(lagging.wanted, Revision(end.0 + 1));
     mesh.stop(1).await;
 }
@@ -86,8 +93,11 @@ async fn a_command_that_is_too_large_never_enters_the_log() {
 #[tokio::test]
 async fn a_log_that_was_compacted_comes_back_from_its_snapshot() {
     let (dir, mesh) = (tempfile::tempdir().unwrap(), Arc::new(Mesh::default()));
-    let config =
-        StoreConfig { snapshot_every: 10, keep_entries: 2, ..StoreConfig::new(dir.path(), NodeId(1)) };
+    let config = StoreConfig {
+        snapshot_every: 10,
+        keep_entries: 2,
+        ..StoreConfig::new(dir.path(), NodeId(1))
+    };
     let registry = mesh.open_with(config.clone()).await.unwrap();
     registry.initialise(init()).await.unwrap();
     for port in 2..60 {
@@ -127,7 +137,10 @@ async fn the_file_is_private_and_bound_to_its_node() {
     registry.initialise(init()).await.unwrap();
     mesh.stop(1).await;
     let other = mesh.open_with(StoreConfig::new(dir.path(), NodeId(2))).await.err().unwrap();
-    assert_eq!(other, StoreError::WrongNode { path: path.clone(), found: NodeId(1), expected: NodeId(2) });
+    assert_eq!(
+        other,
+        StoreError::WrongNode { path: path.clone(), found: NodeId(1), expected: NodeId(2) }
+    );
     std::fs::set_permissions(&path, std::fs::Permissions::from_mode(0o644)).unwrap();
     mesh.open(dir.path(), 1).await;
     assert_eq!(mode(), 0o600, "a mode that was too wide is corrected");

@@ -111,7 +111,10 @@ async fn learners_become_voters_and_back() {
     assert_eq!(port(group.node(5)), Some(7), "it stayed as a learner");
     let members = one.members();
     assert_eq!(members.iter().filter(|one| one.votes).count(), 3);
-    assert!(members[1..].iter().all(|one| one.silent.is_some_and(|time| time < SOON)), "{members:?}");
+    assert!(
+        members[1..].iter().all(|one| one.silent.is_some_and(|time| time < SOON)),
+        "{members:?}"
+    );
     assert_eq!((members[0].silent, group.node(2).members()[2].silent), (None, None));
     group.stop(&[1, 2, 3, 4, 5]).await;
 }
@@ -125,15 +128,17 @@ async fn a_vote_is_not_given_to_who_could_block_the_group() {
         assert_eq!(error.reason(), "membership", "{error}");
         assert!(error.to_string().contains(why), "{error}");
     };
-    refused(&[], "somebody has to vote").await;
-    refused(&[1, 2, 9], "no member").await;
+    refused(&[], "at least one voter is required").await;
+    refused(&[1, 2, 9], "not a member").await;
     one.propose(admit(8, GatewayRole::Forwarder)).await.unwrap();
     one.add_learner(NodeId(8)).await.unwrap();
     refused(&[1, 2, 8], "forwarder").await;
     group.mesh.cut(3, Cut::Refused);
-    until("node 3 is missed", || one.candidates().iter().any(|one| one.node == NodeId(3) && !one.alive))
-        .await;
-    refused(&[1, 2, 3], "does not answer").await;
+    until("node 3 is missed", || {
+        one.candidates().iter().any(|one| one.node == NodeId(3) && !one.alive)
+    })
+    .await;
+    refused(&[1, 2, 3], "does not respond").await;
     one.propose(set_port(2)).await.unwrap();
     assert_eq!(one.voters(), ids(&[1]));
     group.stop(&[1, 2, 3, 4]).await;
@@ -212,7 +217,8 @@ async fn a_voter_that_lost_its_disk_takes_no_part_until_it_is_added_again() {
     let done = group.node(1).propose(set_port(2)).await.unwrap();
     std::fs::remove_file(group.dirs[2].path().join("registry.redb")).unwrap();
     group.reopen(3).await;
-    let answers = || group.node(1).candidates().iter().any(|one| one.node == NodeId(3) && one.alive);
+    let answers =
+        || group.node(1).candidates().iter().any(|one| one.node == NodeId(3) && one.alive);
     until("node 3 is missed", || !answers()).await;
     group.node(1).propose(set_port(3)).await.unwrap();
     assert_eq!(group.node(3).revision(), Revision(0), "it was not filled");
@@ -233,8 +239,10 @@ async fn a_voter_that_lost_its_disk_takes_no_part_until_it_is_added_again() {
     group.node(3).wait_applied(done.revision, SOON).await.unwrap();
     let all = ids(&[1, 2, 3]);
     let leader = group.leader(&[1, 2, 3]).await;
-    let ready =
-        || choose_voters(&group.node(leader).voters(), &group.node(leader).candidates()) == Some(all.clone());
+    let ready = || {
+        choose_voters(&group.node(leader).voters(), &group.node(leader).candidates())
+            == Some(all.clone())
+    };
     until("it has caught up", ready).await;
     group.node(leader).set_voters(all.clone()).await.unwrap();
     group.node(3).propose(set_port(5)).await.unwrap();

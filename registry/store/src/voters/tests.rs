@@ -19,7 +19,12 @@ fn fine(node: u64) -> VoterCandidate {
 }
 
 fn dead(node: u64, secs: u64) -> VoterCandidate {
-    VoterCandidate { alive: false, behind: None, dead_for: Some(Duration::from_secs(secs)), ..fine(node) }
+    VoterCandidate {
+        alive: false,
+        behind: None,
+        dead_for: Some(Duration::from_secs(secs)),
+        ..fine(node)
+    }
 }
 
 fn draining(node: u64) -> VoterCandidate {
@@ -43,7 +48,8 @@ fn a_group_grows_by_two() {
 fn only_who_caught_up_and_signs_gets_a_vote() {
     let behind = |behind| VoterCandidate { behind, ..fine(3) };
     let forwarder = VoterCandidate { is_signer: false, ..fine(3) };
-    for third in [behind(None), behind(Some(MAX_VOTER_LAG + 1)), forwarder, draining(3), dead(3, 1)] {
+    for third in [behind(None), behind(Some(MAX_VOTER_LAG + 1)), forwarder, draining(3), dead(3, 1)]
+    {
         assert_eq!(choose_voters(&nodes(&[1]), &[fine(1), fine(2), third]), None);
     }
     let third = behind(Some(MAX_VOTER_LAG));
@@ -91,7 +97,11 @@ fn who_stops_gives_up_its_vote_when_the_others_need_it() {
     let away = [fine(1), fine(2), dead(3, 4)];
     assert_eq!(voters_after_shutdown(&three, NodeId(2), &away), Some(nodes(&[1])));
     let back = [fine(1), fine(2), dead(3, 4), fine(4)];
-    assert_eq!(voters_after_shutdown(&three, NodeId(2), &back), Some(nodes(&[1])), "never an even number");
+    assert_eq!(
+        voters_after_shutdown(&three, NodeId(2), &back),
+        Some(nodes(&[1])),
+        "never an even number"
+    );
     let stopping = [fine(1), fine(2), VoterCandidate { unready: true, ..fine(3) }];
     assert_eq!(
         voters_after_shutdown(&three, NodeId(2), &stopping),
@@ -135,7 +145,8 @@ fn zones_are_shared_out() {
     let at = |node: u64, zone: &str| VoterCandidate { zone: zone.into(), ..fine(node) };
     let group = [at(1, "a"), at(2, "a"), at(3, "a"), at(4, "b"), at(5, "c")];
     assert_eq!(choose_voters(&nodes(&[1]), &group[..4]), Some(nodes(&[1, 2, 4])));
-    let seven = [at(1, "a"), at(2, "a"), at(3, "a"), at(4, "a"), at(5, "a"), at(6, "b"), at(7, "c")];
+    let seven =
+        [at(1, "a"), at(2, "a"), at(3, "a"), at(4, "a"), at(5, "a"), at(6, "b"), at(7, "c")];
     assert_eq!(choose_voters(&nodes(&[1, 2, 3]), &seven), Some(nodes(&[1, 2, 3, 6, 7])));
 }
 
@@ -149,17 +160,33 @@ fn a_removal_is_made_up_for_or_shrinks_to_the_leader() {
     assert_eq!(out(3, 2, &all(1..=3)), Some(nodes(&[2])), "to the leader");
     assert_eq!(out(3, 2, &[dead(1, 90), fine(2), fine(3)]), Some(nodes(&[2])));
     assert_eq!(out(3, 2, &[]), Some(nodes(&[2])), "gateways that are not known");
-    assert_eq!(voters_after_removal(&nodes(&[1]), NodeId(1), NodeId(1), &all(1..=2)), Some(nodes(&[2])));
+    assert_eq!(
+        voters_after_removal(&nodes(&[1]), NodeId(1), NodeId(1), &all(1..=2)),
+        Some(nodes(&[2]))
+    );
     assert_eq!(voters_after_removal(&nodes(&[1]), NodeId(1), NodeId(1), &all(1..=1)), None);
     let five = nodes(&[1, 2, 3, 4, 5]);
-    assert_eq!(voters_after_removal(&five, NodeId(1), NodeId(5), &all(1..=5)), Some(nodes(&[2, 3, 5])));
-    assert_eq!(voters_after_removal(&five, NodeId(1), NodeId(5), &all(1..=6)), Some(nodes(&[2, 3, 4, 5, 6])));
+    assert_eq!(
+        voters_after_removal(&five, NodeId(1), NodeId(5), &all(1..=5)),
+        Some(nodes(&[2, 3, 5]))
+    );
+    assert_eq!(
+        voters_after_removal(&five, NodeId(1), NodeId(5), &all(1..=6)),
+        Some(nodes(&[2, 3, 4, 5, 6]))
+    );
 }
 
 fn candidate(node: u64) -> impl Strategy<Value = VoterCandidate> {
     let behind = prop_oneof![Just(None), Just(Some(0)), Just(Some(MAX_VOTER_LAG + 1))];
     let zone = prop_oneof![Just("a"), Just("b"), Just("c")];
-    (prop::bool::weighted(0.9), prop::bool::weighted(0.8), prop::bool::weighted(0.2), behind, zone, 0u64..60)
+    (
+        prop::bool::weighted(0.9),
+        prop::bool::weighted(0.8),
+        prop::bool::weighted(0.2),
+        behind,
+        zone,
+        0u64..60,
+    )
         .prop_map(move |(is_signer, alive, draining, behind, zone, secs)| VoterCandidate {
             node: NodeId(node),
             is_signer,
@@ -203,9 +230,15 @@ proptest! {
         let lives = |node: &&NodeId| find(&candidates, **node).is_some_and(|one| one.alive);
         let living = current.iter().filter(lives).count();
         let dropped = current.difference(&next).filter(lives).count();
-        prop_assert!(dropped <= living / 2 || (living == 1 && !next.is_disjoint(&nodes(&[1,2,3,4,5,6,7,8,9]))));
+        prop_assert!(
+            dropped <= living / 2 || (
+                living == 1 && !next.is_disjoint(&nodes(&[1,2,3,4,5,6,7,8,9]))
+            )
+        );
         // who lives and should stay does, unless there were too many
-        let stays = |node: &&NodeId| find(&candidates, **node).is_some_and(|one| one.alive && one.may_keep_vote());
+        let stays = |node: &&NodeId| find(&candidates, **node).is_some_and(
+            |one| one.alive && one.may_keep_vote()
+        );
         let lost = current.difference(&next).filter(stays).count();
         prop_assert!(lost == 0 || current.len() % 2 == 0 || current.len() > 5);
         // three do not become one
@@ -216,8 +249,12 @@ proptest! {
     fn it_settles((current, candidates) in group()) {
         let Some(first) = choose_voters(&current, &candidates) else { return Ok(()) };
         let alive = |node: &&NodeId| find(&candidates, **node).is_some_and(|one| one.alive);
-        let go = |node: &&NodeId| alive(node) && !find(&candidates, **node).is_some_and(VoterCandidate::may_keep_vote);
-        let (living, going) = (current.iter().filter(alive).count(), current.iter().filter(go).count());
+        let go = |node: &&NodeId| alive(node) && !find(&candidates, **node).is_some_and(
+            VoterCandidate::may_keep_vote
+        );
+        let (living, going) = (
+            current.iter().filter(alive).count(), current.iter().filter(go).count()
+        );
         // one step does, unless a majority is to go or the group is of no regular size
         if matches!(current.len(), 1 | 3 | 5) && going <= living / 2 {
             prop_assert_eq!(choose_voters(&first, &candidates), None, "after {:?}", first);
@@ -232,8 +269,12 @@ proptest! {
     }
 
     #[test]
-    fn a_removal_leaves_an_odd_group((current, candidates) in group(), gone: prop::sample::Index, leader: prop::sample::Index) {
-        let pick = |index: prop::sample::Index| current.iter().copied().nth(index.index(current.len())).unwrap();
+    fn a_removal_leaves_an_odd_group(
+        (current, candidates) in group(), gone: prop::sample::Index, leader: prop::sample::Index
+    ) {
+        let pick = |index: prop::sample::Index| current.iter().copied().nth(
+            index.index(current.len())
+        ).unwrap();
         let (gone, leader) = (pick(gone), pick(leader));
         match voters_after_removal(&current, gone, leader, &candidates) {
             None => prop_assert!(current.len() == 1),

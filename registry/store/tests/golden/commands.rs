@@ -22,7 +22,10 @@ pub(crate) fn all() -> Vec<(&'static str, Command)> {
     ];
     let bodies = parts.concat();
     let command = |(n, (name, body))| {
-        (name, Command { at: 1_700_000_000 + n, by: "spiffe://iad.mesh/ns/ops/sa/admin".into(), body })
+        (
+            name,
+            Command { at: 1_700_000_000 + n, by: "spiffe://iad.mesh/ns/ops/sa/admin".into(), body },
+        )
     };
     (0_u64..).zip(bodies).map(command).collect()
 }
@@ -47,19 +50,29 @@ fn cluster() -> Vec<Named> {
         ("add-gateway", AddGateway { facts: gateway(2, GatewayRole::Forwarder) }.into()),
         ("update-gateway", UpdateGateway { facts: moved }.into()),
         // refused: there is no such gateway
-        ("remove-gateway", RemoveGateway { node: NodeId(u64::MAX), revoked_until: 1_700_086_400 }.into()),
+        (
+            "remove-gateway",
+            RemoveGateway { node: NodeId(u64::MAX), revoked_until: 1_700_086_400 }.into(),
+        ),
         (
             "drain-gateway",
-            DrainGateway { node: NodeId(2), draining: true, ready: [NodeId(1), NodeId(2)].into() }.into(),
+            DrainGateway { node: NodeId(2), draining: true, ready: [NodeId(1), NodeId(2)].into() }
+                .into(),
         ),
         ("rotate-keys", rotate(2).into()),
         ("rotate-keys-cid-only", RotateKeys { probe: None, ..rotate(3) }.into()),
-        ("drop-keys", DropKeys { cid: [Epoch(1), Epoch(2)].into(), probe: [Epoch(1)].into() }.into()),
+        (
+            "drop-keys",
+            DropKeys { cid: [Epoch(1), Epoch(2)].into(), probe: [Epoch(1)].into() }.into(),
+        ),
     ]
 }
 
 fn rotate(epoch: u64) -> RotateKeys {
-    RotateKeys { cid: Some((Epoch(epoch), [3; 16].into())), probe: Some((Epoch(epoch), [4; 32].into())) }
+    RotateKeys {
+        cid: Some((Epoch(epoch), [3; 16].into())),
+        probe: Some((Epoch(epoch), [4; 32].into())),
+    }
 }
 
 fn tokens() -> Vec<Named> {
@@ -77,9 +90,18 @@ fn tokens() -> Vec<Named> {
     };
     let spend = |id: u64, user| UseToken { id: id.to_be_bytes().into(), user };
     vec![
-        ("create-token-workload", create(1, TokenKind::Workload { identity: identity(), services }).into()),
-        ("create-token-gateway", create(2, TokenKind::Gateway { role: GatewayRole::Gateway }).into()),
-        ("create-token-forwarder", create(3, TokenKind::Gateway { role: GatewayRole::Forwarder }).into()),
+        (
+            "create-token-workload",
+            create(1, TokenKind::Workload { identity: identity(), services }).into(),
+        ),
+        (
+            "create-token-gateway",
+            create(2, TokenKind::Gateway { role: GatewayRole::Gateway }).into(),
+        ),
+        (
+            "create-token-forwarder",
+            create(3, TokenKind::Gateway { role: GatewayRole::Forwarder }).into(),
+        ),
         ("use-token-workload", spend(1, TokenUser::Workload(WorkloadId(7))).into()),
         ("use-token-gateway", spend(2, TokenUser::Gateway(NodeId(9))).into()),
         ("revoke-token", RevokeToken { id: 3_u64.to_be_bytes().into() }.into()),
@@ -87,7 +109,11 @@ fn tokens() -> Vec<Named> {
 }
 
 fn services() -> Vec<Named> {
-    let export = |service, handle, to| Export { service: parsed(service), handle: ServiceHandle(handle), to };
+    let export = |service, handle, to| Export {
+        service: parsed(service),
+        handle: ServiceHandle(handle),
+        to,
+    };
     let clusters = |names: &[&str]| names.iter().map(|name| parsed(name)).collect();
     let some = ExportTo::Clusters(clusters(&["lhr", "phx"]));
     vec![
@@ -121,7 +147,10 @@ fn links() -> Vec<Named> {
         gateways: vec![gateway(5, GatewayRole::Gateway), gateway(6, GatewayRole::Forwarder)],
         roots: vec![vec![0x32; 3]],
         peer_revision: Revision(300),
-        revoked: vec![Revocation { subject: RevokedSubject::Key([7; 32]), issued_before: 1_700_000_000 }],
+        revoked: vec![Revocation {
+            subject: RevokedSubject::Key([7; 32]),
+            issued_before: 1_700_000_000,
+        }],
         paused: false,
     };
     let only = MergeRule::Only([parsed("shop"), parsed("bank")].into());
@@ -153,8 +182,10 @@ fn trust() -> Vec<Named> {
         keep_secs: 90_000,
     };
     let identity = RevokedSubject::Identity(identity());
-    let revoke =
-        |subject: &RevokedSubject| Revoke { subjects: [subject.clone()].into(), ends_at: 1_700_086_400 };
+    let revoke = |subject: &RevokedSubject| Revoke {
+        subjects: [subject.clone()].into(),
+        ends_at: 1_700_086_400,
+    };
     vec![
         ("stage-root", stage(0x40).into()),
         ("confirm-roots", ConfirmRoots { cluster: parsed("phx"), revision: Revision(20) }.into()),
@@ -175,13 +206,18 @@ fn guarded() -> Vec<Named> {
         transit: true,
         paused: true,
     };
-    let export = Export { service: parsed("old.shop"), handle: ServiceHandle(7), to: ExportTo::All };
+    let export =
+        Export { service: parsed("old.shop"), handle: ServiceHandle(7), to: ExportTo::All };
     let unexport = Unexport { service: parsed("web.shop"), from: None };
     let declare = DeclarePorts { service: parsed("web.shop"), ports: ports() };
     let resume = PauseLink { cluster: parsed("phx"), paused: false };
     vec![
         guarded("change-if-link-paused", Precondition::Link(Some(intent)), resume.into()),
-        guarded("change-if-link-policy", Precondition::Link(None), policy(StalePolicy::Fence).into()),
+        guarded(
+            "change-if-link-policy",
+            Precondition::Link(None),
+            policy(StalePolicy::Fence).into(),
+        ),
         guarded("change-if-service", Precondition::Service(Some(ports())), declare.into()),
         guarded("change-if-exported", Precondition::Export(Some(ExportTo::All)), export.into()),
         guarded("change-if-unexported", Precondition::Export(None), unexport.into()),
@@ -205,7 +241,8 @@ fn endings() -> Vec<Named> {
 
 /// One policy stays.
 fn access() -> Vec<Named> {
-    let policy = |text: &str| -> Arc<AccessPolicy> { Arc::new(serde_json::from_str(text).unwrap()) };
+    let policy =
+        |text: &str| -> Arc<AccessPolicy> { Arc::new(serde_json::from_str(text).unwrap()) };
     let all = policy(
         r#"{
             "service": "payments.shop",
@@ -233,8 +270,11 @@ fn access() -> Vec<Named> {
         ("set-access-policy-of-a-namespace", set("closed.ops", wide.clone()).into()),
         (
             "change-if-access-policy",
-            ChangeIf { was: Precondition::AccessPolicy(Some(wide)), change: set("closed.ops", all).into() }
-                .into(),
+            ChangeIf {
+                was: Precondition::AccessPolicy(Some(wide)),
+                change: set("closed.ops", all).into(),
+            }
+            .into(),
         ),
         ("remove-access-policy", RemoveAccessPolicy { name: parsed("closed.ops") }.into()),
     ]
@@ -263,8 +303,12 @@ pub(crate) fn later() -> Vec<(&'static str, Command)> {
         ChangeIf { was: Precondition::Service(None), change: define.clone().into() },
         ChangeIf {
             was: Precondition::Export(None),
-            change: Export { service: parsed("payments.shop"), handle: ServiceHandle(8), to: ExportTo::All }
-                .into(),
+            change: Export {
+                service: parsed("payments.shop"),
+                handle: ServiceHandle(8),
+                to: ExportTo::All,
+            }
+            .into(),
         },
     ];
     let named = [
@@ -276,7 +320,11 @@ pub(crate) fn later() -> Vec<(&'static str, Command)> {
         ("define-service", define.clone().into()),
         (
             "change-if-defined",
-            ChangeIf { was: Precondition::Service(Some(PortSet::default())), change: define.into() }.into(),
+            ChangeIf {
+                was: Precondition::Service(Some(PortSet::default())),
+                change: define.into(),
+            }
+            .into(),
         ),
     ];
     named.map(|(name, body)| (name, Command { at: 1_700_000_000, by: "ops".into(), body })).into()
@@ -326,8 +374,11 @@ fn routes() -> Vec<Named> {
         ("set-route-that-says-nothing", set("plain.shop", plain.clone()).into()),
         (
             "change-if-route",
-            ChangeIf { was: Precondition::Route(Some(plain)), change: set("plain.shop", canary).into() }
-                .into(),
+            ChangeIf {
+                was: Precondition::Route(Some(plain)),
+                change: set("plain.shop", canary).into(),
+            }
+            .into(),
         ),
         ("remove-route", RemoveRoute { name: parsed("plain.shop") }.into()),
     ]
@@ -358,8 +409,11 @@ fn attestors() -> Vec<Named> {
         ("set-attestor-for-all", set("oke", open.clone()).into()),
         (
             "change-if-attestor",
-            ChangeIf { was: Precondition::Attestor(Some(open.clone())), change: set("oke", one).into() }
-                .into(),
+            ChangeIf {
+                was: Precondition::Attestor(Some(open.clone())),
+                change: set("oke", one).into(),
+            }
+            .into(),
         ),
         ("admit-workload", admit.into()),
         ("set-attestor", set("other", open).into()),

@@ -1,8 +1,10 @@
-//! Golden files: an example of everything of the registry that is stored or sent, as each release wrote it: the commands in the
-//! log, a whole catalog, and what gateways tell each other of liveness. The crates that own these know no encoding; here
-//! they meet the codec. Records and their checksums are in `format`.
+//! Golden files: an example of everything of the registry that is stored or sent, as each release
+//! wrote it: the commands in the log, a whole catalog, and what gateways tell each other of
+//! liveness. The crates that own these know no encoding; here they meet the codec. Records and
+//! their checksums are in `format`.
 //!
-//! `UPDATE_GOLDEN=1 cargo test -p causeway-store --test golden` rewrites the files of the present version.
+//! `UPDATE_GOLDEN=1 cargo test -p causeway-store --test golden` rewrites the files of the present
+//! version.
 
 #![allow(
     clippy::unwrap_used,
@@ -36,16 +38,19 @@ fn stored<T>(name: String, value: T) -> Sample
 where
     T: Serialize + DeserializeOwned + PartialEq + Debug + 'static,
 {
-    Sample::bytes(name, to_vec_unlimited(&value).unwrap(), move |bytes| {
-        match from_slice_unlimited::<T>(bytes) {
+    Sample::bytes(
+        name,
+        to_vec_unlimited(&value).unwrap(),
+        move |bytes| match from_slice_unlimited::<T>(bytes) {
             Ok(read) if read == value => Ok(()),
             Ok(read) => Err(format!("reads as {read:?}")),
             Err(error) => Err(error.to_string()),
-        }
-    })
+        },
+    )
 }
 
-/// A whole catalog. That of an earlier release need only read back: the words of its audit may be others.
+/// A whole catalog. That of an earlier release need only read back: the words of its audit may be
+/// others.
 fn snapshot(name: &str, catalog: &Catalog) -> Sample {
     let zeros = Catalog::missing_fields(catalog.layout()).unwrap();
     let written = move |catalog: &Catalog| {
@@ -60,7 +65,9 @@ fn snapshot(name: &str, catalog: &Catalog) -> Sample {
     Sample::bytes(name, written(catalog), move |bytes| {
         let whole = [bytes, &vec![0; zeros]].concat();
         let read: Catalog = from_slice_unlimited(&whole).map_err(|error| error.to_string())?;
-        (written(&read) == bytes).then_some(()).ok_or_else(|| "is written in another way".to_owned())
+        (written(&read) == bytes)
+            .then_some(())
+            .ok_or_else(|| "is written in another way".to_owned())
     })
 }
 
@@ -97,7 +104,8 @@ fn samples() -> Vec<Sample> {
     // what the audit keeps of a refusal begins with its place in this list
     let refusals: Vec<String> = Refusal::REASONS.iter().map(ToString::to_string).collect();
     samples.push(Sample::list("refusals", &refusals));
-    samples.extend(presence::all().into_iter().map(|(name, message)| presence::sample(name, message)));
+    samples
+        .extend(presence::all().into_iter().map(|(name, message)| presence::sample(name, message)));
     samples
 }
 
@@ -130,7 +138,11 @@ fn the_catalog_of_the_sample_has_something_of_everything() {
     let catalog = catalog();
     assert!(catalog.cluster().is_some());
     assert!(catalog.services().count() > 0 && catalog.exports().count() > 0);
-    assert!(catalog.links().count() > 0 && catalog.tokens().count() > 0 && catalog.invites().count() > 0);
+    assert!(
+        catalog.links().count() > 0
+            && catalog.tokens().count() > 0
+            && catalog.invites().count() > 0
+    );
     assert_eq!((catalog.vip_count(), catalog.access_policies_after(None).count()), (2, 1));
     assert_eq!((catalog.routes_after(None).count(), catalog.attestors_after(None).count()), (1, 1));
     let refused = catalog.audit().filter(|entry| entry.refused.is_some()).count();
@@ -146,19 +158,25 @@ fn a_stored_catalog_goes_on_where_it_was() {
             if revision == cut as u64 {
                 resumed = from_slice_unlimited(&to_vec_unlimited(&resumed).unwrap()).unwrap();
             }
-            let command: Command = from_slice_unlimited(&to_vec_unlimited(command).unwrap()).unwrap();
+            let command: Command =
+                from_slice_unlimited(&to_vec_unlimited(command).unwrap()).unwrap();
             let _ = resumed.apply(Revision(revision), &command);
         }
         assert_eq!(resumed, catalog(), "stored before command {cut}");
     }
 }
 
-/// Policies were stored before a claim could be inside of another, and before issuers published their keys.
+/// Policies were stored before a claim could be inside of another, and before issuers published
+/// their keys.
 #[test]
 fn what_policies_say_is_read_as_it_was_and_by_those_who_know_no_uri() {
     let claim: ClaimName = from_slice_unlimited(&to_vec_unlimited(&"a]").unwrap()).unwrap();
     assert_eq!(claim.as_str(), "a]");
     let uri = "https://login.example/keys";
     let keys: IssuerKeys = uri.parse().unwrap();
-    assert_eq!(to_vec_unlimited(&keys).unwrap(), to_vec_unlimited(&uri).unwrap(), "a key set is a text");
+    assert_eq!(
+        to_vec_unlimited(&keys).unwrap(),
+        to_vec_unlimited(&uri).unwrap(),
+        "a key set is a text"
+    );
 }

@@ -3,7 +3,9 @@
 use crate::folder::Sample;
 use crate::nouns::*;
 use causeway_model::{Health, WorkloadId};
-use causeway_presence::{Incarnation, PresenceMessage, RowChange, TableDigest, WorkloadRow, WorkloadService};
+use causeway_presence::{
+    Incarnation, PresenceMessage, RowChange, TableDigest, WorkloadRow, WorkloadService,
+};
 use causeway_wire::codec;
 use std::sync::Arc;
 

@@ -1,35 +1,35 @@
-//! Which candidates may be chosen at all, and from which tier.
+//! Determines which candidates are eligible, and from which tier to select.
 
 use super::EndpointCandidate;
 use crate::LocalityTier;
 use std::collections::BTreeMap;
 use std::time::Instant;
 
-/// Whether an endpoint is ejected.
+/// The ejection status of an endpoint.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum EjectionStatus {
-    /// No.
+    /// Not ejected.
     Active,
-    /// It was, until then; one connection may try it.
+    /// The ejection expired at this time, and one trial connection is allowed.
     TrialDue(Instant),
-    /// Until then, or as long as one tries it.
+    /// Ejected until this time, or `None` during a trial.
     Ejected(Option<Instant>),
 }
 
-/// What became of each candidate.
+/// The eligibility of each candidate.
 #[derive(Debug)]
 pub(super) struct Eligibility {
-    /// Whether each takes connections.
+    /// Whether each candidate is available.
     available: Vec<bool>,
-    /// Since when each is due for a trial.
+    /// When each candidate became due for a trial.
     due: Vec<Option<Instant>>,
     /// The candidates of each tier, nearest first.
     tiers: BTreeMap<LocalityTier, Vec<usize>>,
 }
 
 impl Eligibility {
-    /// Judges `candidates` by what `grade` says of each. No more than `most` percent of a tier's healthy ones stay ejected: of
-    /// the others, those whose time is over first take part.
+    /// Evaluates `candidates` by their `status`. At most `max_percent` of a tier's healthy
+    /// endpoints stay ejected; those whose ejection expires first are readmitted.
     pub(super) fn evaluate<K: Copy>(
         candidates: &[EndpointCandidate<K>],
         grade: impl Fn(K) -> EjectionStatus,
@@ -39,11 +39,14 @@ impl Eligibility {
         for (at, candidate) in candidates.iter().enumerate() {
             tiers.entry(candidate.tier).or_default().push(at);
         }
-        let statuses: Vec<EjectionStatus> = candidates.iter().map(|candidate| grade(candidate.key)).collect();
-        let open =
-            |at: usize| candidates.get(at).is_some_and(|candidate| candidate.healthy && candidate.reachable);
-        let mut available: Vec<bool> =
-            (0..candidates.len()).map(|at| open(at) && statuses[at] == EjectionStatus::Active).collect();
+        let statuses: Vec<EjectionStatus> =
+            candidates.iter().map(|candidate| grade(candidate.key)).collect();
+        let open = |at: usize| {
+            candidates.get(at).is_some_and(|candidate| candidate.healthy && candidate.reachable)
+        };
+        let mut available: Vec<bool> = (0..candidates.len())
+            .map(|at| open(at) && statuses[at] == EjectionStatus::Active)
+            .collect();
         for members in tiers.values() {
             let mut out: Vec<(Option<Instant>, usize)> = Vec::new();
             let mut count = 0;
@@ -55,9 +58,11 @@ impl Eligibility {
                     EjectionStatus::Ejected(until) => out.push((until, at)),
                 }
             }
-            let others =
-                available.iter().enumerate().any(|(at, available)| *available && !members.contains(&at));
-            // those that are being tried come last: one connection is enough
+            let others = available
+                .iter()
+                .enumerate()
+                .any(|(at, available)| *available && !members.contains(&at));
+            // readmit endpoints under trial last: one connection is enough
             out.sort_by_key(|(until, _)| (until.is_none(), *until));
             let back = out.len().saturating_sub(max_ejected(count, max_percent, others));
             out.iter().take(back).for_each(|(_, at)| available[*at] = true);
@@ -79,13 +84,14 @@ impl Eligibility {
         self.tiers.keys().copied()
     }
 
-    /// Whether the candidate at `at` takes connections.
+    /// Whether the candidate at index `at` is available.
     pub(super) fn available(&self, at: usize) -> bool {
         self.available.get(at).copied().unwrap_or(false)
     }
 
-    /// From which candidates one is chosen, when the tiers have `shares`; and whether that is a trial. `None` if all were tried. One that
-    /// is not expected to take connections is better than none: what is known of it may be wrong.
+    /// Returns the candidates to select from, given the tier `shares`, and whether this is a trial.
+    /// Returns `None` if all were tried. Falls back to unavailable candidates, because their status
+    /// may be wrong.
     pub(super) fn pool<K: Copy>(
         &self,
         candidates: &[EndpointCandidate<K>],
@@ -101,7 +107,8 @@ impl Eligibility {
         let in_tier = |tier: LocalityTier, may: &dyn Fn(usize) -> bool| {
             let members = self.tiers.get(&tier)?.iter().copied();
             let pool: Vec<usize> = members.filter(|at| untried(at) && may(*at)).collect();
-            let up: Vec<usize> = pool.iter().copied().filter(|at| candidates[*at].connected).collect();
+            let up: Vec<usize> =
+                pool.iter().copied().filter(|at| candidates[*at].connected).collect();
             Some(if up.is_empty() { pool } else { up }).filter(|pool| !pool.is_empty())
         };
         let usable = |at: usize| self.available(at);
@@ -115,9 +122,11 @@ impl Eligibility {
         Some((pool, false))
     }
 
-    /// Who is tried next: of the nearest tier that is not farther than those that have a share, who waits longest.
+    /// The next endpoint to get a trial: the one waiting longest in the nearest tier, up to the
+    /// farthest tier with load.
     fn trial(&self, shares: &[(LocalityTier, f64)]) -> Option<usize> {
-        let farthest = shares.iter().filter(|(_, share)| *share > 0.0).map(|(tier, _)| *tier).max()?;
+        let farthest =
+            shares.iter().filter(|(_, share)| *share > 0.0).map(|(tier, _)| *tier).max()?;
         let waits = |members: &Vec<usize>| {
             let due = members.iter().filter_map(|at| Some(((*self.due.get(*at)?)?, *at)));
             due.min().map(|(_, at)| at)
@@ -126,7 +135,8 @@ impl Eligibility {
     }
 }
 
-/// How many of `count` may stay ejected when `most` percent may. `others` is whether anybody else takes connections.
+/// How many of `count` endpoints may stay ejected. `others` is whether another tier has available
+/// endpoints.
 fn max_ejected(count: usize, max_percent: u8, others: bool) -> usize {
     if max_percent == 0 {
         return 0;
@@ -135,7 +145,7 @@ fn max_ejected(count: usize, max_percent: u8, others: bool) -> usize {
     if others { may } else { may.min(count.saturating_sub(1)) }
 }
 
-/// The tier that `random` falls on.
+/// Draws a tier in proportion to `shares`.
 fn draw_tier(shares: &[(LocalityTier, f64)], random: f64) -> Option<LocalityTier> {
     let mut left = random;
     for (tier, share) in shares {

@@ -27,7 +27,8 @@ fn a_failing_endpoint_is_out_within_a_second_and_comes_back() {
             run(&mut world, ms(11_000));
             let all = world.log.iter().filter(|served| served.at > failed + ms(1000));
             let to_it = all.filter(|served| served.by == 7).count();
-            // one trial for each ejection, of which one half a second and one a second long began within the first second
+            // one trial for each ejection, of which one half a second and one a second long began
+            // within the first second
             assert!(to_it <= 5, "seed {seed}, {mood:?}: {to_it} trials");
             assert!(to_it >= 1, "seed {seed}, {mood:?}: it is never tried again");
             world.servers.get_mut(&7).unwrap().mood = Mood::Well;
@@ -77,8 +78,11 @@ fn not_more_than_half_are_ejected() {
 fn the_last_is_never_ejected() {
     for count in 1..=3 {
         for seed in 0..SEEDS {
-            let mut world =
-                World::new(seed, BalancerSettings::default(), vec![Server::new(ZONE, ms(5)); count]);
+            let mut world = World::new(
+                seed,
+                BalancerSettings::default(),
+                vec![Server::new(ZONE, ms(5)); count],
+            );
             for server in world.servers.values_mut() {
                 server.mood = Mood::Breaks;
             }

@@ -1,4 +1,5 @@
-//! The balancer in virtual time: endpoints with latencies and failures, clients, and what each got. Every seed that fails is printed.
+//! The balancer in virtual time: endpoints with latencies and failures, clients, and what each got.
+//! Every seed that fails is printed.
 
 mod ejection;
 mod spill;

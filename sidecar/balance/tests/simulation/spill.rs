@@ -12,8 +12,8 @@ fn world(seed: u64, settings: BalancerSettings, tiers: &[(LocalityTier, usize)])
 /// The part of connections after `from` that went to `tier`.
 fn part(world: &World, tier: LocalityTier, from: Duration) -> f64 {
     let all = world.log.iter().filter(|served| served.at > from);
-    let (count, there) =
-        all.fold((0, 0), |(all, there), served| (all + 1, there + usize::from(served.tier == tier)));
+    let (count, there) = all
+        .fold((0, 0), |(all, there), served| (all + 1, there + usize::from(served.tier == tier)));
     there as f64 / f64::from(count.max(1))
 }
 
@@ -39,8 +39,11 @@ fn the_nearest_has_all_while_it_is_well_enough() {
 fn the_part_that_is_missing_spills_over() {
     for (gone, expected) in [(4, 6.0 / 7.0), (6, 4.0 / 7.0), (9, 1.0 / 7.0), (10, 0.0)] {
         for seed in 0..SEEDS {
-            let mut world =
-                world(seed, BalancerSettings::default(), &[(ZONE, 10), (REMOTE, 10), (FARTHER, 10)]);
+            let mut world = world(
+                seed,
+                BalancerSettings::default(),
+                &[(ZONE, 10), (REMOTE, 10), (FARTHER, 10)],
+            );
             run(&mut world, ms(1000));
             world.servers.values_mut().take(gone).for_each(|server| server.healthy = false);
             let from = world.elapsed() + ms(1);
@@ -58,8 +61,11 @@ fn a_region_that_is_cut_off_is_left_at_once_and_comes_back_without_a_herd() {
     for seed in 0..SEEDS / 10 {
         let mut returned = Vec::new();
         for client in 0..CLIENTS {
-            let mut world =
-                world(seed * CLIENTS + client, BalancerSettings::default(), &[(REMOTE, 5), (FARTHER, 5)]);
+            let mut world = world(
+                seed * CLIENTS + client,
+                BalancerSettings::default(),
+                &[(REMOTE, 5), (FARTHER, 5)],
+            );
             run(&mut world, ms(1000));
             world.servers.values_mut().take(5).for_each(|server| server.reachable = false);
             let cut = world.elapsed();
@@ -68,11 +74,17 @@ fn a_region_that_is_cut_off_is_left_at_once_and_comes_back_without_a_herd() {
             world.servers.values_mut().for_each(|server| server.reachable = true);
             let healed = world.elapsed();
             run(&mut world, ms(10_000));
-            assert!(part(&world, REMOTE, healed + ms(7000)) > 1.0 - 1e-9, "seed {seed}: it is back");
-            let near =
-                world.log.iter().filter(|served| served.at >= healed && served.at < healed + ms(10_000));
-            returned
-                .extend(near.map(|served| ((served.at - healed).as_millis() / 100, served.tier == REMOTE)));
+            assert!(
+                part(&world, REMOTE, healed + ms(7000)) > 1.0 - 1e-9,
+                "seed {seed}: it is back"
+            );
+            let near = world
+                .log
+                .iter()
+                .filter(|served| served.at >= healed && served.at < healed + ms(10_000));
+            returned.extend(
+                near.map(|served| ((served.at - healed).as_millis() / 100, served.tier == REMOTE)),
+            );
         }
         let share = |slot: u128| {
             let here = returned.iter().filter(|(at, _)| *at == slot);
@@ -135,7 +147,8 @@ fn a_saturated_tier_shares_with_the_next() {
     let settings = BalancerSettings { spill_in_flight: Some(10), ..BalancerSettings::default() };
     for seed in 0..SEEDS / 4 {
         let mut world = world(seed, settings, &[(ZONE, 5), (REMOTE, 5)]);
-        // twice what the zone may have: 200 a second that stay half a second are 100, and it may have 50
+        // twice what the zone may have: 200 a second that stay half a second are 100, and it may
+        // have 50
         while world.elapsed() < ms(30_000) {
             world.hold(ms(500));
             world.wait(ms(5));

@@ -70,7 +70,8 @@ pub(crate) struct Server {
     pub(crate) reachable: bool,
 }
 
-pub(crate) const ZONE: LocalityTier = LocalityTier { stale: false, last_resort: false, distance: 0, path: 0 };
+pub(crate) const ZONE: LocalityTier =
+    LocalityTier { stale: false, last_resort: false, distance: 0, path: 0 };
 pub(crate) const REMOTE: LocalityTier =
     LocalityTier { stale: false, last_resort: false, distance: 2, path: 9 };
 pub(crate) const FARTHER: LocalityTier =
@@ -158,7 +159,8 @@ impl World {
         self.balancer.choose(&self.candidates(tried), self.now, random)
     }
 
-    /// One connection that ends before the next begins, with three attempts. Returns whether it was served.
+    /// One connection that ends before the next begins, with three attempts. Returns whether it was
+    /// served.
     pub(crate) fn connect(&mut self) -> bool {
         self.attempts(None)
     }
@@ -182,7 +184,8 @@ impl World {
         false
     }
 
-    /// A latency with a tail: half of it is fixed, the rest is exponential, and one in a hundred waits for something else.
+    /// A latency with a tail: half of it is fixed, the rest is exponential, and one in a hundred
+    /// waits for something else.
     fn latency(&mut self, mean: Duration) -> Duration {
         let tail = -(1.0 - self.random.unit()).ln();
         let stall = if self.random.unit() < 0.01 { ms(40) } else { Duration::ZERO };

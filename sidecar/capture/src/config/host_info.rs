@@ -1,17 +1,17 @@
-//! Users and groups by name, and what else of the host a configuration depends on.
+//! Host lookups that a configuration depends on: users, groups, IPv6 support and default gateways.
 
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 use std::process::Command;
 
-/// What a configuration needs to know of the host.
+/// The host information that a configuration needs.
 pub trait HostInfo {
-    /// The number of user `name`.
+    /// The id of user `name`.
     fn uid(&self, name: &str) -> Option<u32>;
-    /// The number of group `name`.
+    /// The id of group `name`.
     fn gid(&self, name: &str) -> Option<u32>;
     /// Whether loopback has an IPv6 address.
     fn has_ipv6(&self) -> bool;
-    /// The default gateway of each family: in a pod of Kubernetes usually its node.
+    /// The default gateway of each address family. In a Kubernetes pod this is usually the node.
     fn gateways(&self) -> Vec<IpAddr> {
         Vec::new()
     }
@@ -31,14 +31,16 @@ impl HostInfo for LocalHost {
     }
 
     fn has_ipv6(&self) -> bool {
-        // of the thread, because threads can be in network namespaces of their own
-        let addresses = std::fs::read_to_string("/proc/thread-self/net/if_inet6").unwrap_or_default();
+        // Use `thread-self`, because a thread can have its own network namespace.
+        let addresses =
+            std::fs::read_to_string("/proc/thread-self/net/if_inet6").unwrap_or_default();
         addresses.lines().any(|line| line.split_whitespace().next_back() == Some("lo"))
     }
 
     fn gateways(&self) -> Vec<IpAddr> {
-        let read =
-            |name: &str| std::fs::read_to_string(format!("/proc/thread-self/net/{name}")).unwrap_or_default();
+        let read = |name: &str| {
+            std::fs::read_to_string(format!("/proc/thread-self/net/{name}")).unwrap_or_default()
+        };
         let v4 = default_gateway(&read("route")).map(IpAddr::from);
         v4.into_iter().chain(default_gateway_v6(&read("ipv6_route")).map(IpAddr::from)).collect()
     }
@@ -47,13 +49,13 @@ impl HostInfo for LocalHost {
 fn look_up(database: &str, name: &str) -> Option<u32> {
     let file = std::fs::read_to_string(format!("/etc/{database}")).unwrap_or_default();
     find_id(&file, name).or_else(|| {
-        // users that systemd makes as they are needed, or a directory service has, are in no file
+        // systemd's dynamic users and directory service users are not in the file.
         let output = Command::new("getent").args([database, "--", name]).output().ok()?;
         find_id(&String::from_utf8_lossy(&output.stdout), name)
     })
 }
 
-/// The gateway of the default route in the lines of /proc/net/route: network, gateway and mask are numbers in the host's order of bytes.
+/// Parses the default gateway from /proc/net/route, where addresses are in host byte order.
 fn default_gateway(lines: &str) -> Option<Ipv4Addr> {
     lines.lines().skip(1).find_map(|line| {
         let mut fields = line.split_whitespace().skip(1);
@@ -65,8 +67,8 @@ fn default_gateway(lines: &str) -> Option<Ipv4Addr> {
     })
 }
 
-/// The same in the lines of /proc/net/ipv6_route: network, its length, source network, its length,
-/// gateway.
+/// Parses the default gateway from /proc/net/ipv6_route. The columns are network, prefix length,
+/// source network, prefix length and gateway.
 fn default_gateway_v6(lines: &str) -> Option<Ipv6Addr> {
     lines.lines().find_map(|line| {
         let mut fields = line.split_whitespace();
@@ -78,7 +80,7 @@ fn default_gateway_v6(lines: &str) -> Option<Ipv6Addr> {
     })
 }
 
-/// The number of `name` in the lines of passwd(5) or group(5).
+/// Finds the id of `name` in passwd(5) or group(5) lines.
 fn find_id(lines: &str, name: &str) -> Option<u32> {
     lines.lines().find_map(|line| {
         let mut fields = line.split(':');
@@ -92,7 +94,8 @@ mod tests {
 
     #[test]
     fn numbers_are_in_the_third_field() {
-        let passwd = "root:x:0:0:root:/root:/bin/sh\ncauseway:x:991:990::/:/sbin/nologin\nbad:x:y:\nshort";
+        let passwd =
+            "root:x:0:0:root:/root:/bin/sh\ncauseway:x:991:990::/:/sbin/nologin\nbad:x:y:\nshort";
         assert_eq!(find_id(passwd, "root"), Some(0));
         assert_eq!(find_id(passwd, "causeway"), Some(991));
         for name in ["bad", "short", "cause", ""] {
@@ -102,7 +105,8 @@ mod tests {
 
     #[test]
     fn the_default_gateway_is_that_of_the_route_to_everywhere() {
-        let head = "Iface\tDestination\tGateway\tFlags\tRefCnt\tUse\tMetric\tMask\tMTU\tWindow\tIRTT\n";
+        let head =
+            "Iface\tDestination\tGateway\tFlags\tRefCnt\tUse\tMetric\tMask\tMTU\tWindow\tIRTT\n";
         let number = |ip: [u8; 4]| format!("{:08X}", u32::from_ne_bytes(ip));
         let route = |network, gateway, mask| {
             format!(
@@ -114,7 +118,10 @@ mod tests {
         };
         let local = route([10, 244, 1, 0], [0; 4], [255, 255, 255, 0]);
         let default = route([0; 4], [10, 244, 1, 1], [0; 4]);
-        assert_eq!(default_gateway(&format!("{head}{local}{default}")), Some([10, 244, 1, 1].into()));
+        assert_eq!(
+            default_gateway(&format!("{head}{local}{default}")),
+            Some([10, 244, 1, 1].into())
+        );
         assert_eq!(default_gateway(&format!("{head}{local}")), None);
         assert_eq!(default_gateway(""), None);
     }
@@ -123,7 +130,9 @@ mod tests {
     fn a_route_to_everywhere_may_be_of_ipv6() {
         let none = "0".repeat(32);
         let route = |network: &str, length: &str, gateway: &str| {
-            format!("{network} {length} {none} 00 {gateway} 00000400 00000001 00000000 00000003 eth0\n")
+            format!(
+                "{network} {length} {none} 00 {gateway} 00000400 00000001 00000000 00000003 eth0\n"
+            )
         };
         let gateway = "fd110001000100000000000000000001";
         let local = route("fd110001000100000000000000000000", "40", &none);

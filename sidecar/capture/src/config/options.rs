@@ -1,66 +1,79 @@
-//! The flags of `causeway sidecar init`, and how they become a configuration: every mistake is told at once.
+//! Validates the flags of `causeway sidecar init` and builds a configuration. All errors are
+//! reported together.
 
 use super::{
-    CaptureConfig, CaptureMethod, CaptureMode, DNS_PORT, HostInfo, InboundMode, IpNetworks, OUTBOUND_PORT,
-    PortRanges, RedirectConfig, ResolvConfOverride,
+    CaptureConfig, CaptureMethod, CaptureMode, DNS_PORT, HostInfo, InboundMode, IpNetworks,
+    OUTBOUND_PORT, PortRanges, RedirectConfig, ResolvConfOverride,
 };
 use causeway_runtime::{ConfigError, ConfigErrors};
 use ipnet::{IpNet, Ipv4Net, Ipv6Net};
 use std::net::IpAddr;
 use std::path::PathBuf;
 
-/// The group that a sidecar is taken to run as if neither user nor group is named: that of the systemd unit.
+/// The sidecar's group if no user or group is given. The systemd unit uses it.
 const DEFAULT_GROUP: &str = "causeway-sidecar";
-/// The users, in one distribution or another, of resolvers that ask others for their answers: their questions must not come back to
+/// Users that common distributions run resolvers as. Their upstream queries must not loop back to
 /// the sidecar.
-const RESOLVER_USERS: [&str; 8] =
-    ["systemd-resolve", "dnsmasq", "unbound", "bind", "named", "pdns-recursor", "pdns", "knot-resolver"];
+const RESOLVER_USERS: [&str; 8] = [
+    "systemd-resolve",
+    "dnsmasq",
+    "unbound",
+    "bind",
+    "named",
+    "pdns-recursor",
+    "pdns",
+    "knot-resolver",
+];
 
-/// What flags say, as written. A flag is named as its field, with hyphens.
+/// The raw flag values. Each flag is named after its field, with hyphens.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct CaptureOptions {
-    /// The users that the sidecar runs as, by number or name.
+    /// The sidecar's users, by id or name.
     pub uid: Vec<String>,
-    /// The groups that the sidecar runs as, by number or name.
+    /// The sidecar's groups, by id or name.
     pub gid: Vec<String>,
-    /// Users whose traffic is left alone.
+    /// Users whose traffic is not captured.
     pub exclude_uid: Vec<String>,
-    /// Where TCP and UDP is led to.
+    /// The port for captured TCP and UDP.
     pub outbound_port: Option<String>,
-    /// Where DNS questions are led to.
+    /// The port for captured DNS queries.
     pub dns_port: Option<String>,
-    /// The ports that TCP is captured to.
+    /// Destination ports to capture TCP for.
     pub include_port: Vec<String>,
-    /// The ports that nothing is captured to.
+    /// Destination ports to exclude.
     pub exclude_port: Vec<String>,
-    /// The networks that TCP is captured to.
+    /// Destination networks to capture TCP for.
     pub include_cidr: Vec<String>,
-    /// The networks that TCP is not captured to.
+    /// Destination networks to exclude for TCP.
     pub exclude_cidr: Vec<String>,
-    /// What becomes of plain traffic to served ports.
+    /// How to treat plain traffic to served ports.
     pub inbound: Option<InboundMode>,
-    /// Hosts whose plain traffic to served ports passes though others' is refused.
+    /// Hosts that are exempt from `--inbound refuse`.
     pub inbound_from: Vec<String>,
     /// The ports that the workload serves.
     pub served_port: Vec<String>,
     /// Whether IPv4 is captured.
     pub ipv4: Option<bool>,
-    /// Whether IPv6 is captured; `None` means if loopback has it.
+    /// Whether IPv6 is captured; defaults to whether loopback has IPv6.
     pub ipv6: Option<bool>,
-    /// Whether a process without privilege may bind ports below 1024.
+    /// Whether to let unprivileged processes bind ports below 1024.
     pub unprivileged_ports: bool,
-    /// A `resolv.conf` that is to name the sidecar.
+    /// A `resolv.conf` to point at the sidecar.
     pub resolv_conf: Option<PathBuf>,
-    /// What it is to name.
+    /// The name server address to write into it.
     pub dns: Option<String>,
 }
 
 impl CaptureOptions {
-    /// The configuration of `mode`, with what is left open taken from `host`.
+    /// Builds the configuration for `mode`, with defaults from `host`.
     ///
     /// # Errors
-    /// Every mistake at once.
-    pub fn build(self, mode: CaptureMode, host: &dyn HostInfo) -> Result<CaptureConfig, ConfigErrors> {
+    /// All invalid flags, together.
+    pub fn build(
+        self,
+        mode: CaptureMode,
+        host: &dyn HostInfo,
+    ) -> Result<CaptureConfig, ConfigErrors> {
         let mut parser = CaptureFlagParser { host, mistakes: Vec::new() };
         let config = parser.config(&self, mode);
         if parser.mistakes.is_empty() {
@@ -69,7 +82,7 @@ impl CaptureOptions {
         Err(ConfigErrors { path: PathBuf::new(), errors: parser.mistakes })
     }
 
-    /// The flags that were given and mean something with `redirect` only.
+    /// The given flags that apply only to `redirect`.
     fn redirect_flags(&self) -> impl Iterator<Item = &'static str> {
         let given = [
             ("--uid", !self.uid.is_empty()),
@@ -88,14 +101,14 @@ impl CaptureOptions {
         given.into_iter().filter_map(|(flag, given)| given.then_some(flag))
     }
 
-    /// The same for `vip`.
+    /// The given flags that apply only to `vip`.
     fn vip_flags(&self) -> impl Iterator<Item = &'static str> {
         let given = [("--resolv-conf", self.resolv_conf.is_some()), ("--dns", self.dns.is_some())];
         given.into_iter().filter_map(|(flag, given)| given.then_some(flag))
     }
 }
 
-/// Reads flags and collects what is wrong with them.
+/// Parses flags and collects errors.
 struct CaptureFlagParser<'a> {
     host: &'a dyn HostInfo,
     mistakes: Vec<ConfigError>,
@@ -106,17 +119,17 @@ impl CaptureFlagParser<'_> {
         let (ipv4, ipv6) =
             (options.ipv4.unwrap_or(true), options.ipv6.unwrap_or_else(|| self.host.has_ipv6()));
         if !ipv4 && !ipv6 {
-            self.reject("--ipv4", None, "neither IPv4 nor IPv6 is left to capture");
+            self.reject("--ipv4", None, "at least one of IPv4 and IPv6 must be captured");
         }
         if mode != CaptureMode::Redirect {
             for flag in options.redirect_flags() {
-                self.reject(flag, None, "only --capture redirect has rules to which this belongs");
+                self.reject(flag, None, "applies only to --capture redirect");
             }
         }
         if mode != CaptureMode::Vip {
             for flag in options.vip_flags() {
-                let problem =
-                    "only --capture vip changes resolv.conf; redirect captures the questions themselves";
+                let problem = "applies only to --capture vip; redirect captures DNS queries \
+                    without changing resolv.conf";
                 self.reject(flag, None, problem);
             }
         }
@@ -137,7 +150,11 @@ impl CaptureFlagParser<'_> {
             exclude_uids: self
                 .resolve_ids("--exclude-uid", &options.exclude_uid, |host, name| host.uid(name)),
             resolver_uids: self.resolvers(),
-            outbound_port: self.port("--outbound-port", options.outbound_port.as_deref(), OUTBOUND_PORT),
+            outbound_port: self.port(
+                "--outbound-port",
+                options.outbound_port.as_deref(),
+                OUTBOUND_PORT,
+            ),
             dns_port: self.port("--dns-port", options.dns_port.as_deref(), DNS_PORT),
             include_ports: self.ports("--include-port", &options.include_port),
             exclude_ports: self.ports("--exclude-port", &options.exclude_port),
@@ -150,32 +167,29 @@ impl CaptureFlagParser<'_> {
         };
         if redirect.outbound_port == redirect.dns_port {
             let value = redirect.dns_port.to_string();
-            self.reject("--dns-port", Some(&value), "the outbound port is the same; they need one each");
+            self.reject("--dns-port", Some(&value), "must differ from the outbound port");
         }
         if redirect.inbound == InboundMode::Refuse && options.served_port.is_empty() {
             self.reject(
                 "--served-port",
                 None,
-                "--inbound refuse needs the ports that are served in the mesh",
+                "--inbound refuse requires the ports that are served in the mesh",
             );
         }
         if redirect.inbound == InboundMode::Pass && !options.inbound_from.is_empty() {
-            self.reject(
-                "--inbound-from",
-                None,
-                "it names exceptions from --inbound refuse, which is not given",
-            );
+            self.reject("--inbound-from", None, "requires --inbound refuse");
         }
         redirect
     }
 
-    /// Networks, among which `gateway` stands for the default gateway of each family.
+    /// Parses networks. The word `gateway` means the default gateway of each address family.
     fn inbound_from(&mut self, texts: &[String]) -> IpNetworks {
         const GATEWAY: &str = "gateway";
         let gateways: Vec<String> = self.host.gateways().iter().map(ToString::to_string).collect();
         let is_named = texts.iter().any(|text| text == GATEWAY);
         let others = texts.iter().filter(|text| *text != GATEWAY).cloned();
-        let known: Vec<String> = others.chain(gateways.iter().filter(|_| is_named).cloned()).collect();
+        let known: Vec<String> =
+            others.chain(gateways.iter().filter(|_| is_named).cloned()).collect();
         if is_named && gateways.is_empty() {
             self.reject(
                 "--inbound-from",
@@ -195,17 +209,18 @@ impl CaptureFlagParser<'_> {
         let fallback = self.host.gid(DEFAULT_GROUP);
         if fallback.is_none() {
             let problem = format!(
-                "there is no group {DEFAULT_GROUP:?}: name the group that the sidecar runs as (or its user, with --uid), \
-                 or what it sends would be led back to it"
+                "the group {DEFAULT_GROUP:?} does not exist: specify the sidecar's group (or its \
+                 user, with --uid), or its own traffic would be redirected back to it"
             );
             self.reject("--gid", None, &problem);
         }
         (Vec::new(), fallback.into_iter().collect())
     }
 
-    /// The users of resolvers that this host has.
+    /// The resolver users that exist on this host.
     fn resolvers(&self) -> Vec<u32> {
-        let mut uids: Vec<_> = RESOLVER_USERS.iter().filter_map(|name| self.host.uid(name)).collect();
+        let mut uids: Vec<_> =
+            RESOLVER_USERS.iter().filter_map(|name| self.host.uid(name)).collect();
         uids.sort_unstable();
         uids.dedup();
         uids
@@ -216,7 +231,7 @@ impl CaptureFlagParser<'_> {
             Ok(ip) if !ip.is_unspecified() && !ip.is_multicast() => Some(ip),
             _ => {
                 let problem =
-                    "write the IP address, without a port, where the sidecar answers DNS on port 53";
+                    "write the IP address, without a port, where the sidecar serves DNS on port 53";
                 self.reject("--dns", Some(text), problem);
                 None
             }
@@ -243,14 +258,14 @@ impl CaptureFlagParser<'_> {
     ) -> Vec<u32> {
         let mut resolve_ids = Vec::with_capacity(names.len());
         for name in names {
-            // u32::MAX is no id: system calls take it for "unchanged"
+            // u32::MAX is not a valid id: system calls treat it as "unchanged".
             let number = name.parse().ok().filter(|&number| number != u32::MAX);
             match number.or_else(|| look_up(self.host, name)) {
                 Some(number) => resolve_ids.push(number),
                 None => self.reject(
                     flag,
                     Some(name),
-                    "nobody here has this name; write a number, or a name that exists",
+                    "no such user or group: write a numeric id or an existing name",
                 ),
             }
         }
@@ -279,16 +294,18 @@ impl CaptureFlagParser<'_> {
         ranges.into_iter().collect()
     }
 
-    /// The served ports by protocol: `8080` and `8080/tcp`, `5353/udp`.
+    /// Splits the served ports by protocol: `8080` and `8080/tcp`, `5353/udp`.
     fn served(&mut self, texts: &[String]) -> (PortRanges, PortRanges) {
         let (mut tcp, mut udp) = (Vec::new(), Vec::new());
         for text in texts {
             let (ports, protocol) = text.split_once('/').unwrap_or((text, "tcp"));
             match (PortRanges::parse_range(ports), protocol) {
                 (Ok(range), "udp") => udp.push(range),
-                // what else is spoken on a port is spoken over TCP
+                // All other protocols run over TCP.
                 (Ok(range), "tcp" | "http" | "grpc") => tcp.push(range),
-                (Ok(_), _) => self.reject("--served-port", Some(text), "write PORT, PORT/tcp or PORT/udp"),
+                (Ok(_), _) => {
+                    self.reject("--served-port", Some(text), "write PORT, PORT/tcp or PORT/udp")
+                }
                 (Err(problem), _) => self.reject("--served-port", Some(text), &problem),
             }
         }
@@ -298,7 +315,8 @@ impl CaptureFlagParser<'_> {
     fn networks(&mut self, flag: &str, texts: &[String]) -> IpNetworks {
         let (mut v4, mut v6) = (Vec::new(), Vec::new());
         for text in texts {
-            let network = text.parse::<IpNet>().or_else(|_| text.parse::<IpAddr>().map(IpNet::from));
+            let network =
+                text.parse::<IpNet>().or_else(|_| text.parse::<IpAddr>().map(IpNet::from));
             match network {
                 Ok(IpNet::V4(network)) => v4.push(network.trunc()),
                 Ok(IpNet::V6(network)) => v6.push(network.trunc()),
@@ -311,7 +329,7 @@ impl CaptureFlagParser<'_> {
                 }
             }
         }
-        // sets of nftables may not overlap
+        // nftables sets must not have overlapping elements.
         IpNetworks { v4: Ipv4Net::aggregate(&v4), v6: Ipv6Net::aggregate(&v6) }
     }
 
@@ -454,9 +472,13 @@ mod tests {
         let gateway = Host { users: &[("causeway", 991)], ipv6: false };
         for host in [BARE, gateway] {
             let errors = CaptureOptions::default().build(CaptureMode::Redirect, &host).unwrap_err();
-            assert!(errors.to_string().contains("--gid: there is no group \"causeway-sidecar\""), "{errors}");
+            assert!(
+                errors.to_string().contains("--gid: the group \"causeway-sidecar\" does not exist"),
+                "{errors}"
+            );
         }
-        let options = CaptureOptions { dns_port: Some("15001".into()), ..CaptureOptions::default() };
+        let options =
+            CaptureOptions { dns_port: Some("15001".into()), ..CaptureOptions::default() };
         assert!(options.build(CaptureMode::Redirect, &HOST).is_err());
     }
 
@@ -496,10 +518,13 @@ mod tests {
             dns: dns.map(str::to_owned),
             ..CaptureOptions::default()
         };
-        let config =
-            options(Some("/etc/resolv.conf"), Some("127.0.0.1")).build(CaptureMode::Vip, &BARE).unwrap();
-        let expected =
-            ResolvConfOverride { path: "/etc/resolv.conf".into(), dns: "127.0.0.1".parse().unwrap() };
+        let config = options(Some("/etc/resolv.conf"), Some("127.0.0.1"))
+            .build(CaptureMode::Vip, &BARE)
+            .unwrap();
+        let expected = ResolvConfOverride {
+            path: "/etc/resolv.conf".into(),
+            dns: "127.0.0.1".parse().unwrap(),
+        };
         assert_eq!(config.method, CaptureMethod::Vip(Some(expected)));
         for (path, dns) in [
             (Some("/etc/resolv.conf"), None),

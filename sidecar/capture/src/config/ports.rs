@@ -3,21 +3,22 @@
 use std::fmt;
 use std::ops::RangeInclusive;
 
-/// A set of ports 1 to 65535. Displayed as nftables and people write it: `22, 8000-8010`.
+/// A set of ports from 1 to 65535, displayed in nftables syntax: `22, 8000-8010`.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct PortRanges {
-    /// In order; neither overlapping nor touching.
+    /// Sorted, and neither overlapping nor adjacent.
     ranges: Vec<RangeInclusive<u16>>,
 }
 
 impl PortRanges {
-    /// Reads `8080` or `8000-8010`.
+    /// Parses `8080` or `8000-8010`.
     ///
     /// # Errors
-    /// What to write instead.
+    /// A message with the expected format.
     pub fn parse_range(text: &str) -> Result<RangeInclusive<u16>, String> {
         let rule = || "write a port from 1 to 65535, or a range such as 8000-8010".to_owned();
-        let port = |text: &str| text.trim().parse::<u16>().ok().filter(|&port| port != 0).ok_or_else(rule);
+        let port =
+            |text: &str| text.trim().parse::<u16>().ok().filter(|&port| port != 0).ok_or_else(rule);
         let (first, last) = text.split_once('-').unwrap_or((text, text));
         let (first, last) = (port(first)?, port(last)?);
         if first > last {
@@ -26,12 +27,12 @@ impl PortRanges {
         Ok(first..=last)
     }
 
-    /// Whether there is none.
+    /// Whether the set is empty.
     pub fn is_empty(&self) -> bool {
         self.ranges.is_empty()
     }
 
-    /// Whether `port` is one of them.
+    /// Whether `port` is in the set.
     pub fn contains(&self, port: u16) -> bool {
         self.ranges.iter().any(|parse_range| parse_range.contains(&port))
     }
@@ -39,7 +40,8 @@ impl PortRanges {
 
 impl FromIterator<RangeInclusive<u16>> for PortRanges {
     fn from_iter<I: IntoIterator<Item = RangeInclusive<u16>>>(ranges: I) -> Self {
-        let mut given: Vec<_> = ranges.into_iter().filter(|parse_range| !parse_range.is_empty()).collect();
+        let mut given: Vec<_> =
+            ranges.into_iter().filter(|parse_range| !parse_range.is_empty()).collect();
         given.sort_unstable_by_key(|parse_range| *parse_range.start());
         let mut merged: Vec<RangeInclusive<u16>> = Vec::with_capacity(given.len());
         for parse_range in given {
@@ -83,7 +85,8 @@ mod tests {
 
     #[test]
     fn what_touches_is_one_range() {
-        let ports: PortRanges = [443..=443, 81..=90, 80..=80, 85..=95, 65535..=65535].into_iter().collect();
+        let ports: PortRanges =
+            [443..=443, 81..=90, 80..=80, 85..=95, 65535..=65535].into_iter().collect();
         assert_eq!(ports.to_string(), "80-95, 443, 65535");
         assert!(ports.contains(80) && ports.contains(95) && !ports.contains(96));
         assert!(PortRanges::default().is_empty());
@@ -91,11 +94,19 @@ mod tests {
 
     proptest! {
         #[test]
-        fn merging_changes_no_membership(ranges in prop::collection::vec((1u16.., 0u16..50), 0..8), probe in 1u16..) {
-            let ranges: Vec<_> = ranges.into_iter().map(|(first, more)| first..=first.saturating_add(more)).collect();
+        fn merging_changes_no_membership(
+            ranges in prop::collection::vec((1u16.., 0u16..50), 0..8), probe in 1u16..
+        ) {
+            let ranges: Vec<_> = ranges.into_iter().map(
+                |(first, more)| first..=first.saturating_add(more)
+            ).collect();
             let ports: PortRanges = ranges.iter().cloned().collect();
-            prop_assert_eq!(ports.contains(probe), ranges.iter().any(|range| range.contains(&probe)));
-            let apart = ports.ranges.windows(2).all(|pair| u32::from(*pair[0].end()) + 1 < u32::from(*pair[1].start()));
+            prop_assert_eq!(
+                ports.contains(probe), ranges.iter().any(|range| range.contains(&probe))
+            );
+            let apart = ports.ranges.windows(2).all(
+                |pair| u32::from(*pair[0].end()) + 1 < u32::from(*pair[1].start())
+            );
             prop_assert!(apart, "{ports}");
         }
     }

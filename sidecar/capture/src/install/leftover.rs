@@ -1,35 +1,38 @@
-//! What of ours is on this host and not in a plan: of an earlier configuration, or all of it when everything is to go.
+//! Finds and removes installed items that a plan does not contain.
 
 use super::record::InstallRecord;
 use super::{
-    is_not_found, is_routed, require_net_admin, resolv_conf, route_name, run, table, table_name, tools,
-    unprivileged_ports,
+    is_not_found, is_routed, require_net_admin, resolv_conf, route_name, run, table, table_name,
+    tools, unprivileged_ports,
 };
 use crate::error::CaptureError;
 use crate::plan::{CapturePlan, LocalRoute};
 use std::fmt;
 use std::path::{Path, PathBuf};
 
-/// The file whose name servers programs use.
+/// The system's resolver configuration.
 const DEFAULT_RESOLV_CONF: &str = "/etc/resolv.conf";
 
-/// One thing that is there.
+/// An installed item.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) enum Leftover {
     Table,
     Route(LocalRoute),
     UnprivilegedPorts,
-    /// A file that was pointed at the sidecar, and may have been written by somebody else since.
+    /// A file that was pointed at the sidecar. It may have been overwritten since.
     ResolvConf(PathBuf),
 }
 
-/// All that is there and not in `plan`. Rules are seen by the privileged only.
+/// Finds the installed items that are not in `plan`. Only privileged callers see rules.
 ///
 /// # Errors
-/// A program or a file says neither that something is there nor that it is not.
-pub(super) fn find(plan: &CapturePlan, record: &InstallRecord) -> Result<Vec<Leftover>, CaptureError> {
+/// A program fails or a file cannot be read.
+pub(super) fn find(
+    plan: &CapturePlan,
+    record: &InstallRecord,
+) -> Result<Vec<Leftover>, CaptureError> {
     let mut left = Vec::new();
-    // a host without nft has no rules of ours, and one without ip no routes
+    // A host without `nft` has none of our rules, and one without `ip` none of our routes.
     let has_rules = || Ok::<_, CaptureError>(tools::find("nft").is_ok() && table()?.is_some());
     if plan.nft_script.is_empty() && require_net_admin().is_ok() && has_rules()? {
         left.push(Leftover::Table);
@@ -46,14 +49,14 @@ pub(super) fn find(plan: &CapturePlan, record: &InstallRecord) -> Result<Vec<Lef
     }
     let wanted = plan.resolv_conf.as_ref().map(|conf| conf.path.as_path());
     let changed = resolv_conf::changed(record, Path::new(DEFAULT_RESOLV_CONF))?.into_iter();
-    let changed =
-        changed.filter(|path| !wanted.is_some_and(|wanted| resolv_conf::is_same_file(wanted, path)));
+    let changed = changed
+        .filter(|path| !wanted.is_some_and(|wanted| resolv_conf::is_same_file(wanted, path)));
     left.extend(changed.map(Leftover::ResolvConf));
     Ok(left)
 }
 
 impl Leftover {
-    /// Takes it away, and out of `record`. Tells whether anything has changed by that.
+    /// Removes the item from the host and from `record`. Returns whether the host changed.
     pub(super) fn remove(&self, record: &mut InstallRecord) -> Result<bool, CaptureError> {
         match self {
             Self::Table => tools::nft(&CapturePlan::removal().nft_script).map(|()| true),
@@ -76,7 +79,7 @@ impl Leftover {
         }
     }
 
-    /// Whether it makes a difference, and is not just remembered.
+    /// Whether the item is in effect, rather than only recorded.
     pub(super) fn is_in_use(&self) -> bool {
         match self {
             Self::Table | Self::Route(_) => true,
@@ -92,7 +95,7 @@ impl fmt::Display for Leftover {
             Self::Table => f.write_str(&table_name()),
             Self::Route(route) => f.write_str(&route_name(route)),
             Self::UnprivilegedPorts => f.write_str(unprivileged_ports::NAME),
-            Self::ResolvConf(path) => write!(f, "{}: nameserver of the sidecar", path.display()),
+            Self::ResolvConf(path) => write!(f, "{}: sidecar nameserver", path.display()),
         }
     }
 }

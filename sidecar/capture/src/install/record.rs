@@ -1,5 +1,5 @@
-//! What an installation has to remember so that a removal can restore it: a small file in /run, one for each network namespace.
-//! Rules and routes are not in it, because they are known by themselves.
+//! Records what removal must restore, in one small file in /run per network namespace. Rules and
+//! routes are not recorded, because they can be identified directly.
 
 use crate::error::CaptureError;
 use std::fs;
@@ -7,7 +7,8 @@ use std::io::{self, ErrorKind};
 use std::os::unix::fs::MetadataExt as _;
 use std::path::{Path, PathBuf};
 
-/// Where records are; gone at the next boot, as most that they tell of is. A changed `resolv.conf` stays, and says itself what it is.
+/// Cleared at boot, like most of the recorded changes. A modified `resolv.conf` persists, but has
+/// its own marker.
 const RECORD_DIR: &str = "/run/causeway-capture";
 const PORT_START: &str = "unprivileged-port-start ";
 const RESOLV_CONF: &str = "resolv-conf ";
@@ -21,7 +22,7 @@ pub(super) struct InstallRecord {
 }
 
 impl InstallRecord {
-    /// That of the calling thread's namespace, empty if there is none.
+    /// Loads the record of the calling thread's namespace; empty if there is none.
     ///
     /// # Errors
     /// It cannot be read.
@@ -50,17 +51,17 @@ impl InstallRecord {
         })
     }
 
-    /// The first unprivileged port before it was changed, as the kernel writes it.
+    /// The original value of `ip_unprivileged_port_start`.
     pub(super) fn port_start(&self) -> Option<&str> {
         self.port_start.as_deref()
     }
 
-    /// The files that name the sidecar.
+    /// The files that point at the sidecar.
     pub(super) fn resolv_confs(&self) -> impl Iterator<Item = &Path> {
         self.resolv_confs.iter().map(PathBuf::as_path)
     }
 
-    /// Whether `path` is what another namespace has remembered.
+    /// Whether another namespace has recorded `path`.
     ///
     /// # Errors
     /// The other records cannot be read.
@@ -79,13 +80,13 @@ impl InstallRecord {
         Ok(false)
     }
 
-    /// Remembers the first unprivileged port, which is about to be changed.
+    /// Records the first unprivileged port before it is changed.
     pub(super) fn record_port_start(&mut self, value: &str) -> Result<(), CaptureError> {
         self.port_start = Some(value.to_owned());
         self.save()
     }
 
-    /// Remembers that `path` is about to be changed.
+    /// Records that `path` is about to be changed.
     pub(super) fn record_resolv_conf(&mut self, path: &Path) -> Result<(), CaptureError> {
         if !self.resolv_confs.iter().any(|kept| kept == path) {
             self.resolv_confs.push(path.to_owned());
@@ -94,19 +95,19 @@ impl InstallRecord {
         Ok(())
     }
 
-    /// Forgets the first unprivileged port, which is what it was.
+    /// Forgets the first unprivileged port after it was restored.
     pub(super) fn forget_port_start(&mut self) -> Result<(), CaptureError> {
         self.port_start = None;
         self.save()
     }
 
-    /// Forgets `path`, which has been restored.
+    /// Forgets `path` after it was restored.
     pub(super) fn forget_resolv_conf(&mut self, path: &Path) -> Result<(), CaptureError> {
         self.resolv_confs.retain(|kept| kept != path);
         self.save()
     }
 
-    /// Writes what is remembered; a record of nothing is no file.
+    /// Writes the record, or deletes the file if the record is empty.
     fn save(&self) -> Result<(), CaptureError> {
         if self.port_start.is_none() && self.resolv_confs.is_empty() {
             return match fs::remove_file(&self.file) {
@@ -128,7 +129,7 @@ impl InstallRecord {
     }
 }
 
-/// Turns what the system says of `path` into an error.
+/// Maps an I/O error on `path` to a [`CaptureError`].
 pub(super) fn file_error(what: &'static str, path: &Path) -> impl Fn(io::Error) -> CaptureError {
     move |source| CaptureError::File { what, path: path.to_owned(), source }
 }
@@ -163,10 +164,13 @@ mod tests {
         let dir = tempfile::tempdir().unwrap();
         let path = Path::new("/etc/resolv.conf");
         let records = dir.path().join("records");
-        let [mut one, other] = ["1", "2"].map(|name| InstallRecord::open(records.join(name)).unwrap());
+        let [mut one, other] =
+            ["1", "2"].map(|name| InstallRecord::open(records.join(name)).unwrap());
         assert!(!other.is_in_other_namespace(path).unwrap());
         one.record_resolv_conf(path).unwrap();
-        assert!(other.is_in_other_namespace(path).unwrap() && !one.is_in_other_namespace(path).unwrap());
+        assert!(
+            other.is_in_other_namespace(path).unwrap() && !one.is_in_other_namespace(path).unwrap()
+        );
         assert!(!other.is_in_other_namespace(Path::new("/etc/other.conf")).unwrap());
     }
 }

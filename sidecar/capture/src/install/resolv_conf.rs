@@ -1,6 +1,6 @@
-//! A `resolv.conf` that names the sidecar. The original is kept beside it (`PATH.causeway`), where the sidecar finds whom to ask
-//! about everything that is not of the mesh, and from where it is restored. The file also says itself whom it named: the containers
-//! of a pod share it, but not what is beside it.
+//! Points a `resolv.conf` at the sidecar. The original is saved as `PATH.causeway`, for restoring
+//! and as the sidecar's list of upstream resolvers. The new file also lists the original name
+//! servers in comments, because the containers of a pod share the file but not its directory.
 
 use super::record::{InstallRecord, file_error};
 use crate::config::ResolvConfOverride;
@@ -10,48 +10,56 @@ use std::io::{self, ErrorKind};
 use std::os::unix::fs::{MetadataExt as _, PermissionsExt as _, symlink};
 use std::path::{Path, PathBuf};
 
-/// The first line of a file of ours.
-const MARKER: &str = "# written by `causeway sidecar init`; `causeway sidecar cleanup` restores what was here before, which is kept in ";
-/// How lines begin that say whom the original named; the sidecar's DNS server reads them.
+/// The first line of a managed file.
+const MARKER: &str = "# written by `causeway sidecar init`; `causeway sidecar cleanup` restores \
+    what was here before, which is kept in ";
+/// Prefix of the lines with the original name servers. The sidecar's DNS server reads them.
 const ORIGINAL_PREFIX: &str = "# before: ";
-/// What of the original goes on to hold; everything else is about its name servers.
+/// Directives that are copied from the original.
 const PRESERVED_KEYWORDS: [&str; 4] = ["search", "domain", "options", "sortlist"];
 
 pub(super) fn name(conf: &ResolvConfOverride) -> String {
     format!("{}: nameserver {}", conf.path.display(), conf.dns)
 }
 
-/// Whether the file names the sidecar.
+/// Whether the file points at the configured address.
 pub(super) fn is_installed(conf: &ResolvConfOverride) -> Result<bool, CaptureError> {
     let text = fs::read_to_string(&conf.path).map_err(file_error("read", &conf.path))?;
     Ok(is_ours(&text) && text.lines().any(|line| line == nameserver_line(conf)))
 }
 
-/// Whether `path` names a sidecar, and whatever address.
+/// Whether `path` points at a sidecar, at any address.
 pub(super) fn is_managed(path: &Path) -> bool {
     fs::read_to_string(path).is_ok_and(|text| is_ours(&text))
 }
 
-/// Whether both paths lead to one file, as they do where `ip netns exec` has mounted the one over the other.
+/// Whether both paths are the same file, as when `ip netns exec` bind-mounts one over the other.
 pub(super) fn is_same_file(one: &Path, other: &Path) -> bool {
     let file = |path: &Path| fs::metadata(path).map(|found| (found.dev(), found.ino()));
     one == other || matches!((file(one), file(other)), (Ok(one), Ok(other)) if one == other)
 }
 
-/// The files that were pointed at the sidecar of this namespace. The `usual` one counts without a record, for it outlives a boot and
-/// records do not, unless another namespace has one of it.
-pub(super) fn changed(record: &InstallRecord, default_path: &Path) -> Result<Vec<PathBuf>, CaptureError> {
+/// The files that were pointed at this namespace's sidecar. `default_path` counts even without a
+/// record, because it survives a reboot, unless another namespace has recorded it.
+pub(super) fn changed(
+    record: &InstallRecord,
+    default_path: &Path,
+) -> Result<Vec<PathBuf>, CaptureError> {
     let mut changed: Vec<_> = record.resolv_confs().map(Path::to_owned).collect();
     let known = changed.iter().any(|path| is_same_file(path, default_path));
-    let touched = || is_managed(default_path) || fs::symlink_metadata(backup_path(default_path)).is_ok();
+    let touched =
+        || is_managed(default_path) || fs::symlink_metadata(backup_path(default_path)).is_ok();
     if !known && touched() && !record.is_in_other_namespace(default_path)? {
         changed.push(default_path.to_owned());
     }
     Ok(changed)
 }
 
-/// Makes the file name the sidecar.
-pub(super) fn install(conf: &ResolvConfOverride, record: &mut InstallRecord) -> Result<(), CaptureError> {
+/// Points the file at the sidecar.
+pub(super) fn install(
+    conf: &ResolvConfOverride,
+    record: &mut InstallRecord,
+) -> Result<(), CaptureError> {
     let path = &conf.path;
     let text = fs::read_to_string(path).map_err(file_error("read", path))?;
     record.record_resolv_conf(path)?;
@@ -61,23 +69,23 @@ pub(super) fn install(conf: &ResolvConfOverride, record: &mut InstallRecord) -> 
     }
     let linked = fs::symlink_metadata(path).map_err(file_error("read", path))?.is_symlink();
     if !is_ours(&text) {
-        back_up(path, linked).map_err(file_error("keep a copy of", path))?;
+        back_up(path, linked).map_err(file_error("back up", path))?;
     }
-    // what a link leads to is another's file
+    // Replace a symlink instead of writing through it: its target belongs to another program.
     let write = if linked { replace(path, &wanted) } else { fs::write(path, &wanted) };
     write.map_err(file_error("write", path))
 }
 
-/// Puts the original back, unless somebody else has written the file since. Tells whether it did.
+/// Restores the original, unless the file was overwritten since. Returns whether it did.
 pub(super) fn restore(path: &Path) -> Result<bool, CaptureError> {
     let backup = backup_path(path);
     let current = fs::read_to_string(path).unwrap_or_default();
     let ours = is_ours(&current);
     let restored = match fs::symlink_metadata(&backup) {
         Ok(original) if ours && original.is_symlink() => fs::rename(&backup, path),
-        Ok(_) if ours => {
-            fs::read(&backup).and_then(|text| fs::write(path, text)).and_then(|()| fs::remove_file(&backup))
-        }
+        Ok(_) if ours => fs::read(&backup)
+            .and_then(|text| fs::write(path, text))
+            .and_then(|()| fs::remove_file(&backup)),
         Ok(_) => fs::remove_file(&backup),
         Err(_) if ours => fs::write(path, reconstruct_original(&current)),
         Err(_) => Ok(()),
@@ -116,7 +124,7 @@ fn ours(text: &str, conf: &ResolvConfOverride) -> String {
     ours
 }
 
-/// What a file of ours says of the one that was there before.
+/// Reconstructs the original from a managed file.
 fn reconstruct_original(ours: &str) -> String {
     let servers = ours.lines().filter_map(|line| line.strip_prefix(ORIGINAL_PREFIX));
     let rest = ours.lines().filter(|line| PRESERVED_KEYWORDS.contains(&first_word(line)));
@@ -127,7 +135,7 @@ fn first_word(line: &str) -> &str {
     line.split_whitespace().next().unwrap_or_default()
 }
 
-/// Keeps the original: a link as a link, a file as a file that is complete or not there.
+/// Backs up the original: a symlink as a symlink, a file atomically.
 fn back_up(path: &Path, linked: bool) -> io::Result<()> {
     let backup = backup_path(path);
     if linked {
@@ -140,13 +148,13 @@ fn back_up(path: &Path, linked: bool) -> io::Result<()> {
     replace(&backup, &fs::read_to_string(path)?)
 }
 
-/// Writes a file anew. Not for one that a container runtime has mounted, which can only be written in place.
+/// Replaces a file atomically. A file mounted by a container runtime can only be written in place.
 fn replace(path: &Path, text: &str) -> io::Result<()> {
     let mut name = path.as_os_str().to_owned();
     name.push(".new");
     let new = PathBuf::from(name);
     fs::write(&new, text)?;
-    // everybody resolves names, whatever the umask
+    // Every user must be able to read it, regardless of the umask.
     fs::set_permissions(&new, Permissions::from_mode(0o644))?;
     fs::rename(&new, path)
 }
@@ -155,7 +163,8 @@ fn replace(path: &Path, text: &str) -> io::Result<()> {
 mod tests {
     use super::*;
 
-    const ORIGINAL: &str = "# by dhcp\nnameserver 10.0.0.2\nnameserver 10.0.0.3\nsearch shop.internal internal\noptions ndots:2\n";
+    const ORIGINAL: &str = "# by dhcp\nnameserver 10.0.0.2\nnameserver 10.0.0.3\nsearch \
+        shop.internal internal\noptions ndots:2\n";
 
     fn conf(path: &Path, dns: &str) -> ResolvConfOverride {
         ResolvConfOverride { path: path.to_owned(), dns: dns.parse().unwrap() }
@@ -176,7 +185,8 @@ mod tests {
             assert!(is_installed(&conf(&path, dns)).unwrap());
             assert_eq!(fs::read_to_string(backup_path(&path)).unwrap(), ORIGINAL);
             let text = fs::read_to_string(&path).unwrap();
-            let servers: Vec<_> = text.lines().filter(|line| line.starts_with("nameserver")).collect();
+            let servers: Vec<_> =
+                text.lines().filter(|line| line.starts_with("nameserver")).collect();
             assert_eq!(servers, [format!("nameserver {dns}")]);
             // as causeway-dns reads it
             assert!(

@@ -1,14 +1,14 @@
-//! The programs that change the network: finding them, running them, and what they mean when they fail.
+//! Finds and runs `nft` and `ip`, and interprets their errors.
 
 use crate::error::CaptureError;
 use std::io::{ErrorKind, Write as _};
 use std::path::PathBuf;
 use std::process::{Command, Stdio};
 
-/// Where system programs are, even if the caller's PATH leaves them out.
+/// Directories that are searched even if they are not in PATH.
 const SYSTEM_DIRS: [&str; 2] = ["/usr/sbin", "/sbin"];
 
-/// What a program answered.
+/// The result of running a program.
 #[derive(Clone, Debug, Default)]
 pub(super) struct ToolOutput {
     pub(super) ok: bool,
@@ -17,7 +17,7 @@ pub(super) struct ToolOutput {
 }
 
 impl ToolOutput {
-    /// The error that `command` failed, if it did.
+    /// Returns an error if `command` failed.
     pub(super) fn or_failed(self, command: &[String]) -> Result<Self, CaptureError> {
         if self.ok {
             return Ok(self);
@@ -30,31 +30,32 @@ impl ToolOutput {
     }
 }
 
-/// Where program `tool` is.
+/// Finds the program `tool`.
 ///
 /// # Errors
-/// It is nowhere.
+/// It is not installed.
 pub(super) fn find(tool: &str) -> Result<PathBuf, CaptureError> {
     let path = std::env::var_os("PATH").unwrap_or_default();
     let directories = std::env::split_paths(&path).chain(SYSTEM_DIRS.iter().map(PathBuf::from));
-    let mut candidates =
-        directories.filter(|directory| directory.is_absolute()).map(|directory| directory.join(tool));
+    let mut candidates = directories
+        .filter(|directory| directory.is_absolute())
+        .map(|directory| directory.join(tool));
     candidates.find(|file| file.is_file()).ok_or_else(|| {
         let package = if tool == "nft" { "nftables" } else { "iproute2" };
         CaptureError::ToolMissing { tool: tool.to_owned(), package }
     })
 }
 
-/// Runs `command` with `input` and waits for its end.
+/// Runs `command` with `input` and waits for it to exit.
 ///
 /// # Errors
-/// It is not there or could not be run. That it failed is part of the answer.
+/// It is missing or cannot be run. A non-zero exit status is not an error.
 pub(super) fn run(command: &[String], input: Option<&str>) -> Result<ToolOutput, CaptureError> {
     let Some((tool, arguments)) = command.split_first() else { return Ok(ToolOutput::default()) };
     let failed = |source| CaptureError::Spawn { command: command.join(" "), source };
     let mut child = Command::new(find(tool)?)
         .args(arguments)
-        // what they say is read below
+        // The error messages are parsed, so they must not be localized.
         .env("LC_ALL", "C")
         .stdin(if input.is_some() { Stdio::piped() } else { Stdio::null() })
         .stdout(Stdio::piped())
@@ -64,7 +65,7 @@ pub(super) fn run(command: &[String], input: Option<&str>) -> Result<ToolOutput,
     if let (Some(mut stdin), Some(input)) = (child.stdin.take(), input) {
         match stdin.write_all(input.as_bytes()) {
             Ok(()) => {}
-            // it has given up and says why
+            // It exited early; its error output has the reason.
             Err(error) if error.kind() == ErrorKind::BrokenPipe => {}
             Err(error) => return Err(failed(error)),
         }
@@ -77,28 +78,33 @@ pub(super) fn run(command: &[String], input: Option<&str>) -> Result<ToolOutput,
     })
 }
 
-/// Runs a script of nftables, as one transaction.
+/// Runs an nftables script as one transaction.
 ///
 /// # Errors
-/// What `nft` says, as an operator needs it.
+/// `nft` failed; see [`nft_error`].
 pub(super) fn nft(script: &str) -> Result<(), CaptureError> {
     let command = ["nft", "-f", "-"].map(str::to_owned);
     let output = run(&command, Some(script))?;
     if output.ok { Ok(()) } else { Err(nft_error(&output.stderr)) }
 }
 
-/// What a failure of `nft` means. It names the line that the kernel refused, but not what the kernel lacks.
+/// Interprets an `nft` failure. `nft` quotes the rejected line but does not name the missing kernel
+/// feature.
 pub(super) fn nft_error(stderr: &str) -> CaptureError {
     let message = stderr.trim().to_owned();
     if message.contains("Operation not permitted") {
         return CaptureError::NotPermitted { stderr: message };
     }
-    let lacking =
-        ["No such file or directory", "Operation not supported", "Protocol not supported", "Protocol error"];
+    let lacking = [
+        "No such file or directory",
+        "Operation not supported",
+        "Protocol not supported",
+        "Protocol error",
+    ];
     if !lacking.iter().any(|words| message.contains(words)) {
         return CaptureError::Failed { command: "nft -f -".to_owned(), stderr: message };
     }
-    // the first that fits: a refused rule is quoted, and so are the rules around it in some releases
+    // Use the first match: some releases also quote the rules around the rejected one.
     let features = [
         ("tproxy", "TPROXY", "nft_tproxy"),
         ("redirect to", "REDIRECT", "nft_redir"),
@@ -143,7 +149,10 @@ mod tests {
     #[test]
     fn what_nft_says_is_translated() {
         let rule = |rule: &str, why: &str| {
-            format!("/dev/stdin:25:3-99: Error: Could not process rule: {why}\n\t\t{rule}\n\t\t^^^^^^^^^\n")
+            format!(
+                "/dev/stdin:25:3-99: Error: Could not process rule: {why}\n\t\t{rule}\n\
+                 \t\t^^^^^^^^^\n"
+            )
         };
         let absent = "No such file or directory";
         for (message, reason, part) in [

@@ -1,5 +1,5 @@
-//! Ports below 1024 for processes without privilege, so that a sidecar may listen on port 80 of a virtual address. The setting
-//! is of the network namespace; it counts for IPv6, too.
+//! Lets unprivileged processes bind ports below 1024, so that a sidecar can listen on port 80 of a
+//! virtual address. The setting is per network namespace and also applies to IPv6.
 
 use super::record::{InstallRecord, file_error};
 use crate::error::CaptureError;
@@ -7,14 +7,14 @@ use crate::plan::UNPRIVILEGED_PORTS;
 use std::fs;
 use std::path::Path;
 
-/// What it is called when it is told of.
+/// The description of this item in output.
 pub(super) const NAME: &str = "net.ipv4.ip_unprivileged_port_start = 0";
 const OPEN: &str = "0";
 
-/// Frees every port, and remembers what was before.
+/// Makes all ports unprivileged and records the previous value.
 pub(super) fn open(record: &mut InstallRecord) -> Result<(), CaptureError> {
     let before = read()?;
-    // what is remembered of an earlier time, if anything, goes on to hold
+    // Keep any value that was recorded earlier.
     if before == OPEN {
         return Ok(());
     }
@@ -22,7 +22,7 @@ pub(super) fn open(record: &mut InstallRecord) -> Result<(), CaptureError> {
     write(OPEN)
 }
 
-/// Restores what was before, unless somebody else has changed it since. Tells whether there was anything to restore.
+/// Restores the previous value, unless it was changed since. Returns whether it did.
 pub(super) fn close(record: &InstallRecord) -> Result<bool, CaptureError> {
     match record.port_start() {
         Some(before) if is_open()? => write(before).map(|()| true),
@@ -40,6 +40,7 @@ fn read() -> Result<String, CaptureError> {
 }
 
 fn write(value: &str) -> Result<(), CaptureError> {
-    let error = |source| CaptureError::Sysctl { path: UNPRIVILEGED_PORTS, value: value.to_owned(), source };
+    let error =
+        |source| CaptureError::Sysctl { path: UNPRIVILEGED_PORTS, value: value.to_owned(), source };
     fs::write(UNPRIVILEGED_PORTS, value).map_err(error)
 }

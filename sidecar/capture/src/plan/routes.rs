@@ -1,16 +1,16 @@
-//! Local routes: they make every virtual address one of this host, so that connecting to one, or listening on it, works
-//! without a packet leaving.
+//! Local routes that make all virtual addresses local, so that connecting and listening work
+//! without packets leaving the host.
 //!
-//! `redirect` needs them as well. A connect is routed before any rule sees it, and a host without a default route (a container
-//! without IPv6, often) would refuse it; and a datagram that is delivered locally needs no mark and no routing policy to come
-//! by the TPROXY rule.
+//! `redirect` needs them too. A connect is routed before any rule sees it, so it would fail without
+//! a default route (common for IPv6 in containers). Locally delivered datagrams also reach the
+//! TPROXY rule without a mark or policy routing.
 
 use crate::config::CaptureConfig;
 use causeway_model::Vip;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 
-/// The number by which routes of ours are known (`proto` of ip-route(8)), so that only these are removed. Nobody else is known
-/// to use it.
+/// The route protocol number (`proto` in ip-route(8)) that identifies our routes, so that only
+/// these are removed. It has no other known user.
 const PROTOCOL: &str = "243";
 
 /// A route for the virtual addresses of one family.
@@ -19,8 +19,8 @@ pub struct LocalRoute {
     /// `-4` or `-6`.
     family: &'static str,
     network: (IpAddr, u8),
-    /// What a connection to it comes from. The kernel's own choice is the destination: a source that tells nothing, and with
-    /// which a connection can meet itself.
+    /// The source address for connections. The kernel would pick the destination, which is
+    /// uninformative and lets a socket connect to itself.
     source: IpAddr,
 }
 
@@ -42,15 +42,15 @@ pub(super) fn required(config: &CaptureConfig) -> Vec<LocalRoute> {
 }
 
 impl LocalRoute {
-    /// Every route that there can be.
+    /// All possible routes.
     pub const ALL: [Self; 2] = [V4, V6];
 
-    /// The network that it leads to.
+    /// The destination network.
     pub fn network(&self) -> String {
         format!("{}/{}", self.network.0, self.network.1)
     }
 
-    /// The command that makes it, or leaves it as it is.
+    /// The command that adds the route; idempotent.
     pub fn add_command(&self) -> Vec<String> {
         let line = format!(
             "ip {} route replace local {} dev lo proto {PROTOCOL} src {}",
@@ -63,13 +63,20 @@ impl LocalRoute {
 
     /// The command that removes it; it fails if there is none.
     pub fn delete_command(&self) -> Vec<String> {
-        words(&format!("ip {} route del local {} dev lo proto {PROTOCOL}", self.family, self.network()))
+        words(&format!(
+            "ip {} route del local {} dev lo proto {PROTOCOL}",
+            self.family,
+            self.network()
+        ))
     }
 
-    /// The command that prints it, or nothing.
+    /// The command that prints the route if it exists.
     pub fn show_command(&self) -> Vec<String> {
-        let line =
-            format!("ip {} route show table local exact {} proto {PROTOCOL}", self.family, self.network());
+        let line = format!(
+            "ip {} route show table local exact {} proto {PROTOCOL}",
+            self.family,
+            self.network()
+        );
         words(&line)
     }
 }

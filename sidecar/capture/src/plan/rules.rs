@@ -1,5 +1,5 @@
-//! The nftables rules of `redirect`. They live in a table of their own, which is made anew as a whole: nothing else of the host
-//! is touched, and installing them twice is as good as once.
+//! The nftables rules for `redirect`. They have their own table, which is replaced as a whole, so
+//! installing is idempotent and leaves other rules alone.
 
 use crate::config::{CaptureConfig, InboundMode, IpNetworks, RedirectConfig};
 use causeway_model::Vip;
@@ -10,18 +10,19 @@ use std::net::Ipv4Addr;
 /// The family and name of the table.
 pub const TABLE: &str = "inet causeway";
 
-/// Where the sidecar, which may not read these rules, sees whether [`InboundMode::Refuse`] holds
-/// for a port: connections there are rejected then. Nothing is bound to this address alone, so
-/// without the rule whoever answers there listens on all addresses.
+/// The sidecar cannot read the rules, so it connects here to test whether [`InboundMode::Refuse`]
+/// is active for a port. With the rule the connection is rejected. Without it, anything that
+/// accepts must be listening on the wildcard address.
 pub const INBOUND_CHECK: Ipv4Addr = Ipv4Addr::new(127, 0, 0, 7);
 
-/// The connection-tracking zone of what is left alone; any number that nobody else uses.
+/// The conntrack zone for uncaptured traffic; any otherwise unused number.
 const ZONE: u16 = 15001;
 
-/// Begins a connection. Rules that did not see the beginning of one leave it alone, so that installing them breaks nothing.
+/// Matches the first packet of a connection. The rules skip established connections, so that
+/// installing them breaks nothing.
 const SYN_ONLY: &str = "tcp flags & (fin | syn | rst | ack) == syn";
 
-/// One rule, and why it is there: its comment, by which it is found again.
+/// A rule and the comment that identifies it.
 #[derive(Clone, Debug, PartialEq, Eq)]
 struct NftRule {
     text: String,
@@ -32,7 +33,8 @@ struct NftRule {
 #[derive(Clone, Debug, PartialEq, Eq)]
 struct NftChain {
     name: &'static str,
-    /// Where in the packets' way. Priorities are numbers, because not every release of nft knows every name at every hook.
+    /// The chain type, hook and priority. Priorities are numeric, because not every nft release
+    /// accepts every name at every hook.
     hook: &'static str,
     rules: Vec<NftRule>,
 }
@@ -51,11 +53,11 @@ impl NftChain {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct NftRuleset {
     chains: Vec<NftChain>,
-    /// A chain that some kernels do not take.
+    /// An optional chain that some kernels do not support.
     conntrack_zones: NftChain,
 }
 
-/// The script that removes the table, whether it is there or not.
+/// The script that removes the table, if it exists.
 pub(super) fn removal_script() -> String {
     format!("add table {TABLE}\ndelete table {TABLE}\n")
 }
@@ -79,7 +81,7 @@ impl NftRuleset {
         removal_script() + &table(&self.chains)
     }
 
-    /// The same for what is added after that, as far as the kernel can.
+    /// The script for the optional rules.
     pub(super) fn optional_script(&self) -> String {
         table(std::slice::from_ref(&self.conntrack_zones))
     }
@@ -104,9 +106,9 @@ fn table(chains: &[NftChain]) -> String {
     script
 }
 
-/// Tracks what is left alone apart from what is captured, before anything is tracked. A flow is known by its addresses and ports: what was
-/// decided for an application's would hold for the next one from the same port, though that is the sidecar's own, and the other way round.
-/// Answers are unique, so they need no zone.
+/// Puts uncaptured traffic in its own conntrack zone, before tracking starts. Conntrack identifies
+/// flows by address and port, so the NAT decision for an application's flow would otherwise apply
+/// to a sidecar flow from the same port, and vice versa. Reply tuples are unique and need no zone.
 fn conntrack_zones(redirect: &RedirectConfig) -> NftChain {
     let mut chain = NftChain::new("apart", "filter hook output priority -300");
     for (owner, ids, whose) in [
@@ -123,7 +125,8 @@ fn conntrack_zones(redirect: &RedirectConfig) -> NftChain {
     chain
 }
 
-/// TCP and DNS of the application. A chain of this type sees the first packet of each connection.
+/// Redirects the application's TCP and DNS. A NAT chain sees only the first packet of each
+/// connection.
 fn outbound(config: &CaptureConfig, redirect: &RedirectConfig) -> NftChain {
     let mut chain = NftChain::new("outbound", "nat hook output priority -100");
     let old = SYN_ONLY.replace("==", "!=");
@@ -137,9 +140,12 @@ fn outbound(config: &CaptureConfig, redirect: &RedirectConfig) -> NftChain {
         chain.rule("the sidecar itself", format!("meta skuid {} return", set(&redirect.uids)));
     }
     if !redirect.gids.is_empty() {
-        chain.rule("the sidecar itself, by group", format!("meta skgid {} return", set(&redirect.gids)));
+        chain.rule(
+            "the sidecar itself, by group",
+            format!("meta skgid {} return", set(&redirect.gids)),
+        );
     }
-    // virtual addresses lead nowhere else, so nothing below excludes them
+    // Virtual addresses work only through the sidecar, so they come before all exclusions.
     for network in vip_networks(config) {
         let to = destination(&network);
         chain.rule(
@@ -151,30 +157,38 @@ fn outbound(config: &CaptureConfig, redirect: &RedirectConfig) -> NftChain {
     if !redirect.exclude_uids.is_empty() {
         chain.rule("users excluded", format!("meta skuid {} return", set(&redirect.exclude_uids)));
     }
-    // before the networks, one of which the resolver is often in
+    // DNS comes before the network exclusions, which often contain the resolver.
     dns_rules(&mut chain, redirect);
     exclusions(&mut chain, redirect);
-    // this host's own addresses as well as 127.0.0.0/8 and ::1
+    // Covers this host's own addresses as well as 127.0.0.0/8 and ::1.
     chain.rule("this host", "oif \"lo\" return");
     if !redirect.include_ports.is_empty() {
-        chain.rule("ports not included", format!("tcp dport != {{ {} }} return", redirect.include_ports));
+        chain.rule(
+            "ports not included",
+            format!("tcp dport != {{ {} }} return", redirect.include_ports),
+        );
     }
     inclusions(&mut chain, &redirect.include);
     chain.rule("TCP", format!("meta l4proto tcp redirect to :{}", redirect.outbound_port));
     chain
 }
 
-/// The networks and ports that TCP is not captured to.
+/// Adds the rules for excluded networks and ports.
 fn exclusions(chain: &mut NftChain, redirect: &RedirectConfig) {
     let IpNetworks { v4, v6 } = &redirect.exclude;
-    for (family, keyword, networks) in [("ipv4", "ip", selection(v4)), ("ipv6", "ip6", selection(v6))] {
+    for (family, keyword, networks) in
+        [("ipv4", "ip", selection(v4)), ("ipv6", "ip6", selection(v6))]
+    {
         match networks {
             NetworkSelection::None => {}
             NetworkSelection::All => {
                 chain.rule(format!("{family} excluded"), format!("meta nfproto {family} return"))
             }
             NetworkSelection::Set(set) => {
-                chain.rule(format!("{family} networks excluded"), format!("{keyword} daddr {set} return"));
+                chain.rule(
+                    format!("{family} networks excluded"),
+                    format!("{keyword} daddr {set} return"),
+                );
             }
         }
     }
@@ -183,7 +197,8 @@ fn exclusions(chain: &mut NftChain, redirect: &RedirectConfig) {
     }
 }
 
-/// DNS, also to a stub resolver on loopback. Its questions to others must come from itself, or they would go in circles.
+/// Redirects DNS, including queries to a stub resolver on loopback. That resolver's own queries are
+/// exempt, or they would loop.
 fn dns_rules(chain: &mut NftChain, redirect: &RedirectConfig) {
     if redirect.exclude_ports.contains(53) {
         return;
@@ -212,7 +227,10 @@ fn inclusions(chain: &mut NftChain, include: &IpNetworks) {
         match networks {
             NetworkSelection::All => {}
             NetworkSelection::None => {
-                chain.rule(format!("{family} not included"), format!("meta nfproto {family} return"));
+                chain.rule(
+                    format!("{family} not included"),
+                    format!("meta nfproto {family} return"),
+                );
             }
             NetworkSelection::Set(set) => {
                 chain.rule(
@@ -224,7 +242,8 @@ fn inclusions(chain: &mut NftChain, include: &IpNetworks) {
     }
 }
 
-/// UDP to virtual addresses, which a local route brings to loopback. TPROXY keeps source and destination as they are.
+/// Captures UDP to virtual addresses, which a local route sends to loopback. TPROXY preserves
+/// source and destination.
 fn datagrams(config: &CaptureConfig, redirect: &RedirectConfig) -> NftChain {
     let mut chain = NftChain::new("datagrams", "filter hook prerouting priority -150");
     for network in vip_networks(config) {
@@ -241,15 +260,16 @@ fn datagrams(config: &CaptureConfig, redirect: &RedirectConfig) -> NftChain {
     chain
 }
 
-/// Plain traffic to served ports from other hosts is refused. What the sidecar delivers comes over loopback.
+/// Rejects plain traffic from other hosts to served ports. The sidecar delivers over loopback.
 fn inbound(redirect: &RedirectConfig) -> NftChain {
     let mut chain = NftChain::new("inbound", "filter hook input priority 0");
     if !redirect.served_tcp.is_empty() {
-        // tells the sidecar, which may not read these rules, that they are there
+        // Lets the sidecar detect these rules, which it cannot read.
         chain.rule(
             "for the sidecar to see",
             format!(
-                "ip daddr {INBOUND_CHECK} tcp dport {{ {} }} reject with icmp type admin-prohibited",
+                "ip daddr {INBOUND_CHECK} tcp dport {{ {} }} reject with icmp type \
+                 admin-prohibited",
                 redirect.served_tcp
             ),
         );
@@ -269,7 +289,7 @@ fn inbound(redirect: &RedirectConfig) -> NftChain {
         );
     }
     if !redirect.served_udp.is_empty() {
-        // answers to what the workload asks from such a port belong to a flow of its own
+        // Replies to the workload's own datagrams from such a port are not `new`, so they pass.
         chain.rule(
             "plain UDP to served ports",
             format!("udp dport {{ {} }} ct state new reject", redirect.served_udp),
@@ -293,10 +313,10 @@ fn destination(network: &IpNet) -> String {
     }
 }
 
-/// The destinations of one family in a list.
+/// The networks of one address family in a list.
 enum NetworkSelection {
     None,
-    /// A prefix of no bits, which not every release of nft takes as a member of a set.
+    /// A /0 prefix, which some nft releases reject as a set element.
     All,
     Set(String),
 }
@@ -316,7 +336,7 @@ fn set<T: Display>(members: &[T]) -> String {
     format!("{{ {} }}", members.join(", "))
 }
 
-/// FNV-1a, 64 bits: the same in every release, which the standard library's hash is not.
+/// 64-bit FNV-1a. Unlike the standard library's hash, it is stable across releases.
 fn fnv1a(bytes: &[u8]) -> u64 {
     bytes.iter().fold(0xcbf2_9ce4_8422_2325, |hash, &byte| {
         (hash ^ u64::from(byte)).wrapping_mul(0x0000_0100_0000_01b3)

@@ -11,7 +11,8 @@ fn golden(name: &str, plan: &CapturePlan) {
     if std::env::var_os("UPDATE_GOLDEN").is_some() {
         std::fs::write(&path, &text).unwrap();
     }
-    let kept = std::fs::read_to_string(&path).unwrap_or_else(|error| panic!("{}: {error}", path.display()));
+    let kept = std::fs::read_to_string(&path)
+        .unwrap_or_else(|error| panic!("{}: {error}", path.display()));
     assert_eq!(text, kept, "{name} is not what it was");
 }
 
@@ -20,7 +21,12 @@ fn config(method: CaptureMethod) -> CaptureConfig {
 }
 
 fn usual() -> RedirectConfig {
-    RedirectConfig { uids: vec![991], outbound_port: 15001, dns_port: 15053, ..RedirectConfig::default() }
+    RedirectConfig {
+        uids: vec![991],
+        outbound_port: 15001,
+        dns_port: 15053,
+        ..RedirectConfig::default()
+    }
 }
 
 fn ports(text: &str) -> PortRanges {
@@ -103,7 +109,12 @@ fn rules_are_found_again_by_comments_that_fit() {
     let mut marks = plan.rule_comments.clone();
     marks.sort_unstable();
     marks.dedup();
-    assert_eq!(marks.len(), plan.rule_comments.len(), "two rules have one comment: {:?}", plan.rule_comments);
+    assert_eq!(
+        marks.len(),
+        plan.rule_comments.len(),
+        "two rules have one comment: {:?}",
+        plan.rule_comments
+    );
     for mark in &plan.rule_comments {
         // NFTNL_UDATA_COMMENT_MAXLEN
         assert!(mark.len() < 128, "{mark}");
@@ -116,7 +127,8 @@ fn rules_are_found_again_by_comments_that_fit() {
 }
 
 proptest! {
-    /// Whatever is excluded: the sidecar's own traffic is let go first, and virtual addresses are captured before anything is.
+    /// Whatever is excluded: the sidecar's own traffic is let go first, and virtual addresses are
+    /// captured before anything is.
     #[test]
     fn the_order_of_rules_holds(
         uids in prop::collection::vec(any::<u32>(), 1..4),
@@ -125,7 +137,8 @@ proptest! {
         ipv6 in any::<bool>(),
     ) {
         let redirect = RedirectConfig {
-            uids, exclude_uids: exclude, exclude_ports: std::iter::once(port..=port).collect(), ..everything()
+            uids, exclude_uids: exclude, exclude_ports: std::iter::once(port..=port).collect(),
+            ..everything()
         };
         let mut config = config(CaptureMethod::Redirect(Box::new(redirect)));
         config.ipv6 = ipv6;
@@ -135,9 +148,16 @@ proptest! {
         prop_assert!(at("TCP to 240.0.0.0/8").unwrap() < at("ports excluded").unwrap());
         prop_assert_eq!(at("DNS over udp").is_some(), port != 53);
         prop_assert!(at("DNS over udp").is_none_or(|dns| dns < at("this host").unwrap()));
-        // a resolver in an excluded network is asked through the sidecar, too, but not by excluded users
-        prop_assert!(at("DNS over tcp").is_none_or(|dns| dns < at("ipv4 networks excluded").unwrap()));
-        prop_assert!(at("users excluded").is_none_or(|users| at("DNS over udp").is_none_or(|dns| users < dns)));
+        // a resolver in an excluded network is asked through the sidecar, too, but not by excluded
+        // users
+        prop_assert!(
+            at("DNS over tcp").is_none_or(|dns| dns < at("ipv4 networks excluded").unwrap())
+        );
+        prop_assert!(
+            at("users excluded").is_none_or(
+                |users| at("DNS over udp").is_none_or(|dns| users < dns)
+            )
+        );
         prop_assert_eq!(at("UDP to fd9c:43a6:77c1::/48").is_some(), ipv6);
     }
 }

@@ -1,8 +1,9 @@
-//! `recvmmsg(2)` with the original destination of each datagram: the unsafe part of this crate, which is the calls themselves. What
-//! the kernel wrote is read as bytes.
+//! `recvmmsg(2)` with the original destination of each datagram. The system calls here are the
+//! crate's only unsafe code; their results are parsed as bytes.
 #![allow(
     unsafe_code,
-    reason = "recvmmsg and two socket options take pointers; each block says why its pointers are valid"
+    reason = "recvmmsg and two socket options take pointers; each block says why its pointers are \
+        valid"
 )]
 
 use causeway_model::Vip;
@@ -11,21 +12,22 @@ use std::io;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
 use std::os::fd::{AsRawFd, BorrowedFd};
 
-/// How many datagrams one call takes at most.
+/// Maximum number of datagrams per call.
 const SLOTS: usize = 16;
-/// More than the largest datagram. Pages that nothing was ever written to take no memory.
+/// Larger than any datagram. Untouched pages use no memory.
 const PAYLOAD_LEN: usize = 65_536;
-/// `sockaddr_in6`, the largest address.
+/// The size of `sockaddr_in6`, the largest address.
 const NAME_LEN: usize = 28;
-/// One control message with an address: a header of 16 bytes (12 with 32 bits), 28 bytes, padding.
+/// Space for one control message with an address: a 16-byte header (12 on 32-bit targets), 28 bytes
+/// and padding.
 const CONTROL_LEN: usize = 64;
 
-/// What one call took in. The memory is kept between calls.
+/// The datagrams from one call. The buffers are reused.
 pub struct RedirectedBatch {
     payloads: Vec<u8>,
     names: [[u8; NAME_LEN]; SLOTS],
     controls: [[u8; CONTROL_LEN]; SLOTS],
-    /// The bytes of payload and of control messages of each datagram.
+    /// The payload and control lengths of each datagram.
     lengths: [(usize, usize); SLOTS],
     used: usize,
 }
@@ -33,11 +35,11 @@ pub struct RedirectedBatch {
 /// A redirected datagram.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct RedirectedDatagram<'a> {
-    /// What it carries.
+    /// The payload.
     pub payload: &'a [u8],
-    /// Who sent it.
+    /// The source address.
     pub source: SocketAddr,
-    /// Whom it was for.
+    /// The original destination.
     pub original: SocketAddr,
 }
 
@@ -49,12 +51,14 @@ impl Default for RedirectedBatch {
 
 impl fmt::Debug for RedirectedBatch {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_list().entries(self.all().map(|datagram| (datagram.source, datagram.original))).finish()
+        f.debug_list()
+            .entries(self.all().map(|datagram| (datagram.source, datagram.original)))
+            .finish()
     }
 }
 
 impl RedirectedBatch {
-    /// An empty one.
+    /// Creates an empty batch.
     pub fn new() -> Self {
         Self {
             payloads: vec![0; SLOTS * PAYLOAD_LEN],
@@ -65,34 +69,42 @@ impl RedirectedBatch {
         }
     }
 
-    /// The datagrams to virtual addresses, in the order of arrival. What was sent straight to the socket is left out: it was
-    /// never meant for the mesh.
+    /// The datagrams to virtual addresses, in arrival order. Skips those sent directly to the
+    /// socket, which are not mesh traffic.
     pub fn iter(&self) -> impl Iterator<Item = RedirectedDatagram<'_>> {
         self.all().filter(|datagram| Vip::contains(datagram.original.ip()))
     }
 
-    /// Every datagram of which source and destination are known.
+    /// All datagrams with a known source and destination.
     pub(super) fn all(&self) -> impl Iterator<Item = RedirectedDatagram<'_>> {
-        let slots =
-            self.payloads.chunks_exact(PAYLOAD_LEN).zip(&self.names).zip(&self.controls).zip(&self.lengths);
-        slots.take(self.used).filter_map(|(((payload, name), control), &(length, control_length))| {
-            Some(RedirectedDatagram {
-                payload: payload.get(..length)?,
-                source: address(name)?,
-                original: destination(control.get(..control_length)?)?,
-            })
-        })
+        let slots = self
+            .payloads
+            .chunks_exact(PAYLOAD_LEN)
+            .zip(&self.names)
+            .zip(&self.controls)
+            .zip(&self.lengths);
+        slots.take(self.used).filter_map(
+            |(((payload, name), control), &(length, control_length))| {
+                Some(RedirectedDatagram {
+                    payload: payload.get(..length)?,
+                    source: address(name)?,
+                    original: destination(control.get(..control_length)?)?,
+                })
+            },
+        )
     }
 
-    /// Takes what waits at `socket`, at least one datagram.
+    /// Reads at least one pending datagram from `socket`.
     ///
     /// # Errors
-    /// `WouldBlock` if nothing waits, or what the system says.
+    /// `WouldBlock` if there is none, or another OS error.
     pub(super) fn receive(&mut self, socket: BorrowedFd<'_>) -> io::Result<()> {
         self.used = 0;
-        let mut parts: [libc::iovec; SLOTS] =
-            std::array::from_fn(|_| libc::iovec { iov_base: std::ptr::null_mut(), iov_len: PAYLOAD_LEN });
-        // SAFETY: all fields of mmsghdr are integers and pointers, for which zero is a value
+        let mut parts: [libc::iovec; SLOTS] = std::array::from_fn(|_| libc::iovec {
+            iov_base: std::ptr::null_mut(),
+            iov_len: PAYLOAD_LEN,
+        });
+        // SAFETY: all fields of mmsghdr are integers or pointers, for which zero is valid.
         let mut headers: [libc::mmsghdr; SLOTS] = unsafe { std::mem::zeroed() };
         for (index, payload) in self.payloads.chunks_exact_mut(PAYLOAD_LEN).enumerate() {
             parts[index].iov_base = payload.as_mut_ptr().cast();
@@ -102,11 +114,12 @@ impl RedirectedBatch {
             message.msg_iov = &raw mut parts[index];
             message.msg_iovlen = 1;
             message.msg_control = self.controls[index].as_mut_ptr().cast();
-            // its type differs between C libraries
+            // The field's type differs between C libraries.
             message.msg_controllen = CONTROL_LEN as _;
         }
-        // SAFETY: `headers` holds SLOTS messages; their names, parts, controls and payloads point into `self` and `parts`, which
-        // live through the call and are not used otherwise in it, and each length is that of what is pointed to
+        // SAFETY: `headers` holds SLOTS messages. Their name, iovec, control and payload pointers
+        // point into `self` and `parts`, which outlive the call and are not otherwise used during
+        // it. Each length matches its buffer.
         let result = unsafe {
             libc::recvmmsg(
                 socket.as_raw_fd(),
@@ -128,10 +141,10 @@ impl RedirectedBatch {
     }
 }
 
-/// Makes the kernel tell with each datagram at `socket` whom it was for.
+/// Makes the kernel report the original destination of each datagram on `socket`.
 ///
 /// # Errors
-/// What the system says.
+/// The OS error.
 pub(super) fn enable_original_destination(socket: BorrowedFd<'_>, v4: bool) -> io::Result<()> {
     let (level, option) = if v4 {
         (libc::SOL_IP, libc::IP_RECVORIGDSTADDR)
@@ -139,15 +152,18 @@ pub(super) fn enable_original_destination(socket: BorrowedFd<'_>, v4: bool) -> i
         (libc::SOL_IPV6, libc::IPV6_RECVORIGDSTADDR)
     };
     let on: libc::c_int = 1;
-    // a c_int has four bytes everywhere
+    // A c_int is four bytes on all supported targets.
     let length: libc::socklen_t = 4;
-    // SAFETY: the descriptor is open as long as it is borrowed, and the option's value is a c_int that outlives the call
-    let result =
-        unsafe { libc::setsockopt(socket.as_raw_fd(), level, option, (&raw const on).cast(), length) };
+    // SAFETY: the descriptor is open while it is borrowed, and the option value is a c_int that
+    // outlives the call.
+    let result = unsafe {
+        libc::setsockopt(socket.as_raw_fd(), level, option, (&raw const on).cast(), length)
+    };
     if result == 0 { Ok(()) } else { Err(io::Error::last_os_error()) }
 }
 
-/// The original destination among control messages (cmsg(3)): a length of the header and data, a level, a kind, the data.
+/// Finds the original destination in the control messages (cmsg(3)). Each has a total length, a
+/// level, a type and data.
 fn destination(mut control: &[u8]) -> Option<SocketAddr> {
     const WORD: usize = size_of::<usize>();
     const HEADER: usize = WORD + 8;
@@ -167,7 +183,8 @@ fn destination(mut control: &[u8]) -> Option<SocketAddr> {
     None
 }
 
-/// A `sockaddr_in` (family, port, address) or `sockaddr_in6` (family, port, flow, address, scope).
+/// Parses a `sockaddr_in` (family, port, address) or `sockaddr_in6` (family, port, flow, address,
+/// scope).
 fn address(bytes: &[u8]) -> Option<SocketAddr> {
     let family = i32::from(u16::from_ne_bytes(*bytes.first_chunk()?));
     let port = u16::from_be_bytes(*bytes.get(2..)?.first_chunk()?);
@@ -176,7 +193,7 @@ fn address(bytes: &[u8]) -> Option<SocketAddr> {
         libc::AF_INET6 => Ipv6Addr::from(*bytes.get(8..)?.first_chunk::<16>()?).into(),
         _ => return None,
     };
-    // the scope of a link-local source, without which it cannot be answered
+    // Keep the scope id, which is needed to reply to a link-local source.
     match (ip, bytes.get(24..).and_then(|rest| rest.first_chunk())) {
         (IpAddr::V6(ip), Some(scope)) => {
             Some(std::net::SocketAddrV6::new(ip, port, 0, u32::from_ne_bytes(*scope)).into())
@@ -211,7 +228,11 @@ mod tests {
         let message = |level: i32, kind: i32, data: &[u8]| {
             let mut bytes = (word + 8 + data.len()).to_ne_bytes().to_vec();
             bytes.extend(
-                level.to_ne_bytes().into_iter().chain(kind.to_ne_bytes()).chain(data.iter().copied()),
+                level
+                    .to_ne_bytes()
+                    .into_iter()
+                    .chain(kind.to_ne_bytes())
+                    .chain(data.iter().copied()),
             );
             bytes.resize(bytes.len().next_multiple_of(word), 0);
             bytes
@@ -226,7 +247,9 @@ mod tests {
 
     proptest! {
         #[test]
-        fn any_bytes_are_read_to_an_end(control in prop::collection::vec(any::<u8>(), 0..CONTROL_LEN), small in 0usize..80) {
+        fn any_bytes_are_read_to_an_end(
+            control in prop::collection::vec(any::<u8>(), 0..CONTROL_LEN), small in 0usize..80
+        ) {
             let _ = destination(&control);
             let _ = address(&control);
             // a length that fits is the interesting case

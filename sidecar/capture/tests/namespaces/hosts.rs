@@ -1,5 +1,5 @@
-//! Two network namespaces, `host` and `peer`, joined by a cable. The host's default routes lead to the peer, which has addresses
-//! that stand for the rest of the world.
+//! Two network namespaces, `host` and `peer`, joined by a cable. The host's default routes lead to
+//! the peer, which has addresses that stand for the rest of the world.
 
 use rustix::fs::{Mode, OFlags, open};
 use rustix::thread::{LinkNameSpaceType, move_into_link_name_space};
@@ -98,7 +98,8 @@ fn go(namespace: &OwnedFd) {
 }
 
 fn file(path: &str) -> Result<OwnedFd, String> {
-    open(path, OFlags::RDONLY | OFlags::CLOEXEC, Mode::empty()).map_err(|error| format!("{path}: {error}"))
+    open(path, OFlags::RDONLY | OFlags::CLOEXEC, Mode::empty())
+        .map_err(|error| format!("{path}: {error}"))
 }
 
 fn ip(args: &str) -> Result<(), String> {

@@ -26,8 +26,9 @@ fn plain_traffic_is_refused_if_asked_for_and_passed_otherwise() {
     serve_udp("[::]:9000", "application");
     hosts.at_peer(|| serve_udp("10.77.0.2:9200", "peer"));
     let listener = TcpListener::bind("10.77.0.1:8082").unwrap();
-    let mut standing =
-        Standing::new(&listener, || hosts.at_peer(|| TcpStream::connect("10.77.0.1:8082").unwrap()));
+    let mut standing = Standing::new(&listener, || {
+        hosts.at_peer(|| TcpStream::connect("10.77.0.1:8082").unwrap())
+    });
     let mut refuse = options(InboundMode::Refuse);
     refuse.served_port.push("8082".into());
 
@@ -48,7 +49,10 @@ fn plain_traffic_is_refused_if_asked_for_and_passed_otherwise() {
     assert_eq!(ask("127.0.0.1:8080").unwrap(), "application");
     standing.works();
     // how the sidecar, which may not read the rules, sees that they are there
-    assert_eq!(ask(&format!("{INBOUND_CHECK}:8080")).unwrap_err().kind(), ErrorKind::HostUnreachable);
+    assert_eq!(
+        ask(&format!("{INBOUND_CHECK}:8080")).unwrap_err().kind(),
+        ErrorKind::HostUnreachable
+    );
     assert_eq!(ask(&format!("{INBOUND_CHECK}:8081")).unwrap(), "application");
     // an answer to a question of the workload's own
     let socket = UdpSocket::bind("10.77.0.1:9100").unwrap();

@@ -1,4 +1,5 @@
-//! Capture in real network namespaces. These tests need root, `ip` and `nft`; where one is missing they say that they are skipped.
+//! Capture in real network namespaces. These tests need root, `ip` and `nft`; where one is missing
+//! they say that they are skipped.
 
 #![expect(
     clippy::unwrap_used,
@@ -63,7 +64,8 @@ fn hosts(test: &str) -> Option<Hosts> {
     }
 }
 
-/// Says that a test was not run, past the capture of the test runner, and in the file that the summary is made of.
+/// Says that a test was not run, past the capture of the test runner, and in the file that the
+/// summary is made of.
 fn skip(test: &str, why: &str) {
     let line = format!("SKIPPED {test}: {why}\n");
     std::io::stderr().lock().write_all(line.as_bytes()).unwrap();

@@ -1,5 +1,6 @@
-//! The programs at work: servers that say who they are, and applications that know nothing of a mesh. Servers live until the end of
-//! the test process; their sockets keep the namespace that they were made in.
+//! The programs at work: servers that say who they are, and applications that know nothing of a
+//! mesh. Servers live until the end of the test process; their sockets keep the namespace that they
+//! were made in.
 
 use causeway_capture::original_destination;
 use socket2::{Domain, Socket, Type};

@@ -6,8 +6,8 @@ use crate::programs::{
 };
 use crate::{APP, EXCLUDED, RESOLVER, SIDECAR, as_user, config, hosts};
 use causeway_capture::{
-    CaptureConfig, CaptureMode, CaptureOptions, RedirectedBatch, ReplySocket, TransparentUdp, inspect,
-    install, remove,
+    CaptureConfig, CaptureMode, CaptureOptions, RedirectedBatch, ReplySocket, TransparentUdp,
+    inspect, install, remove,
 };
 use std::net::{SocketAddr, TcpListener, TcpStream, UdpSocket};
 use std::time::Duration;
@@ -42,10 +42,19 @@ fn tcp_goes_to_the_sidecar_but_for_what_is_excluded() {
     assert_eq!(ask("192.0.2.1:80").unwrap_err().kind(), std::io::ErrorKind::ConnectionRefused);
     serve_captured("127.0.0.1:15001");
     serve_captured("[::1]:15001");
-    for to in ["192.0.2.1:80", "240.0.0.7:80", "240.0.0.7:2222", "[2001:db8::1]:80", "[fd9c:43a6:77c1::7]:80"]
-    {
+    for to in [
+        "192.0.2.1:80",
+        "240.0.0.7:80",
+        "240.0.0.7:2222",
+        "[2001:db8::1]:80",
+        "[fd9c:43a6:77c1::7]:80",
+    ] {
         for uid in [0, APP] {
-            assert_eq!(as_user(uid, || ask(to)).unwrap(), format!("captured {to}"), "{to} by {uid}");
+            assert_eq!(
+                as_user(uid, || ask(to)).unwrap(),
+                format!("captured {to}"),
+                "{to} by {uid}"
+            );
         }
     }
     for (uid, to) in [
@@ -103,7 +112,8 @@ fn dns_goes_to_the_sidecar_wherever_it_is_sent() {
     assert_eq!(ask_udp("192.0.2.1:53").unwrap(), "peer");
 }
 
-/// Whoever sends from a port, and whoever did before: an application's questions go to the sidecar, its own to the name server.
+/// Whoever sends from a port, and whoever did before: an application's questions go to the sidecar,
+/// its own to the name server.
 #[test]
 fn a_source_port_says_nothing_of_who_asks() {
     let Some(hosts) = hosts("redirect, source ports") else { return };
@@ -115,10 +125,16 @@ fn a_source_port_says_nothing_of_who_asks() {
     serve_udp("127.0.0.1:15053", "sidecar");
     serve_udp("[::1]:15053", "sidecar");
     for to in ["192.0.2.1:53", "[2001:db8::1]:53"] {
-        for (port, uids) in [(41_001, [SIDECAR, APP]), (41_002, [APP, SIDECAR]), (41_003, [APP, RESOLVER])] {
+        for (port, uids) in
+            [(41_001, [SIDECAR, APP]), (41_002, [APP, SIDECAR]), (41_003, [APP, RESOLVER])]
+        {
             for uid in uids.into_iter().chain(uids) {
                 let answer = as_user(uid, || ask_udp_from(port, to)).unwrap();
-                assert_eq!(answer, if uid == APP { "sidecar" } else { "peer" }, "{to} by {uid} from {port}");
+                assert_eq!(
+                    answer,
+                    if uid == APP { "sidecar" } else { "peer" },
+                    "{to} by {uid} from {port}"
+                );
             }
         }
     }
@@ -139,7 +155,8 @@ fn udp_to_virtual_addresses_comes_as_it_was_sent_and_is_answered_from_there() {
             let mut batch = RedirectedBatch::new();
             let application = application_udp(to);
             let original: SocketAddr = to.parse().unwrap();
-            // one that listens on the same port of all addresses, before and after there are answers
+            // one that listens on the same port of all addresses, before and after there are
+            // answers
             let all = (if original.is_ipv4() { "0.0.0.0" } else { "::" }, original.port());
             let listening = UdpSocket::bind(all).unwrap();
             let replies = ReplySocket::new(original).unwrap();
@@ -211,7 +228,10 @@ fn rules_are_installed_once_told_of_and_removed_once() {
     let (rules, routes) = (said("nft list ruleset"), said("ip route show table local proto 243"));
     assert!(first.removed.is_empty() && first.installed.len() == 3, "{first:?}");
     assert_eq!(install(&config).unwrap(), first);
-    assert_eq!((said("nft list ruleset"), said("ip route show table local proto 243")), (rules, routes));
+    assert_eq!(
+        (said("nft list ruleset"), said("ip route show table local proto 243")),
+        (rules, routes)
+    );
     assert!(inspect(&config).unwrap().iter().all(|finding| finding.installed));
 
     // another's table is not touched
@@ -262,11 +282,18 @@ fn without_privilege_it_says_what_is_needed() {
         as_user(APP, remove).unwrap_err(),
         as_user(APP, || inspect(&redirect())).unwrap_err(),
     ] {
-        assert!(error.reason() == "not_permitted" && error.to_string().contains("CAP_NET_ADMIN"), "{error}");
+        assert!(
+            error.reason() == "not_permitted" && error.to_string().contains("CAP_NET_ADMIN"),
+            "{error}"
+        );
     }
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap();
-    let bound =
-        as_user(APP, || runtime.block_on(async { TransparentUdp::bind("127.0.0.1:0".parse().unwrap()) }));
+    let bound = as_user(APP, || {
+        runtime.block_on(async { TransparentUdp::bind("127.0.0.1:0".parse().unwrap()) })
+    });
     let error = bound.unwrap_err();
-    assert!(error.reason() == "capability_missing" && error.to_string().contains("CAP_NET_RAW"), "{error}");
+    assert!(
+        error.reason() == "capability_missing" && error.to_string().contains("CAP_NET_RAW"),
+        "{error}"
+    );
 }

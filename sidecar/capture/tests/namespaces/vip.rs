@@ -3,7 +3,9 @@
 use crate::hosts::said;
 use crate::programs::{DEADLINE, application_udp, ask};
 use crate::{APP, SIDECAR, as_user, config, hosts};
-use causeway_capture::{CaptureConfig, CaptureMode, CaptureOptions, any_ip, inspect, install, remove};
+use causeway_capture::{
+    CaptureConfig, CaptureMode, CaptureOptions, any_ip, inspect, install, remove,
+};
 use socket2::{Domain, Socket, Type};
 use std::io::{Read as _, Write as _};
 use std::net::{SocketAddr, TcpListener, TcpStream, UdpSocket};
@@ -12,7 +14,10 @@ use std::time::Duration;
 const VIPS: [&str; 2] = ["240.0.0.7:80", "[fd9c:43a6:77c1::7]:80"];
 
 fn vip() -> CaptureConfig {
-    config(CaptureMode::Vip, CaptureOptions { unprivileged_ports: true, ..CaptureOptions::default() })
+    config(
+        CaptureMode::Vip,
+        CaptureOptions { unprivileged_ports: true, ..CaptureOptions::default() },
+    )
 }
 
 /// As the sidecar does: without privilege.
@@ -50,7 +55,8 @@ fn a_sidecar_without_privilege_serves_virtual_addresses_to_this_host_only() {
         client.read_to_string(&mut text).unwrap();
         assert_eq!(text, "sidecar");
         // a neighbour that routes virtual addresses to this host
-        let reached = hosts.at_peer(|| TcpStream::connect_timeout(&addr(vip), Duration::from_millis(500)));
+        let reached =
+            hosts.at_peer(|| TcpStream::connect_timeout(&addr(vip), Duration::from_millis(500)));
         assert!(reached.is_err(), "{vip} is open to the network");
         // another service has the same port
         drop(listen(other));
@@ -101,7 +107,10 @@ fn datagrams_are_received_and_answered_without_privilege_to_this_host_only() {
             application.send(b"ping").unwrap();
             let mut buffer = [0; 16];
             let (length, from) = socket.recv_from(&mut buffer).unwrap();
-            assert_eq!((&buffer[..length], from), (&b"ping"[..], application.local_addr().unwrap()));
+            assert_eq!(
+                (&buffer[..length], from),
+                (&b"ping"[..], application.local_addr().unwrap())
+            );
             socket.send_to(b"pong", from).unwrap();
             assert_eq!(application.recv(&mut buffer).unwrap(), 4);
         }
@@ -143,7 +152,8 @@ fn another_mode_takes_away_what_it_does_not_need() {
     let options = CaptureOptions { uid: vec![SIDECAR.to_string()], ..CaptureOptions::default() };
     let redirect = config(CaptureMode::Redirect, options);
     let listen = config(CaptureMode::Listen, CaptureOptions::default());
-    let left = |config| inspect(config).unwrap().into_iter().filter(|finding| !finding.wanted).count();
+    let left =
+        |config| inspect(config).unwrap().into_iter().filter(|finding| !finding.wanted).count();
 
     install(&redirect).unwrap();
     assert_eq!((left(&redirect), left(&vip), left(&listen)), (0, 1, 3));
@@ -160,5 +170,8 @@ fn another_mode_takes_away_what_it_does_not_need() {
     assert!(inspect(&listen).unwrap().is_empty());
     assert_eq!(remove().unwrap(), Vec::<String>::new());
     // who may not install anything is not refused what needs nothing
-    assert_eq!(as_user(APP, || install(&listen)).unwrap(), causeway_capture::CaptureChanges::default());
+    assert_eq!(
+        as_user(APP, || install(&listen)).unwrap(),
+        causeway_capture::CaptureChanges::default()
+    );
 }

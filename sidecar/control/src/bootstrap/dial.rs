@@ -1,7 +1,8 @@
-//! Reaching any gateway out of a list of addresses.
+//! Connects to any gateway from a list of addresses.
 //!
-//! The addresses are tried in their order, the next one as soon as the one before failed or was silent for a moment, so that a
-//! dead first gateway costs little. The first that completes the handshake is used and the others are dropped.
+//! Addresses are tried in order. The next attempt starts when the previous one fails or after a
+//! short delay, so a dead first gateway costs little. The first completed handshake wins and the
+//! others are dropped.
 
 use causeway_identity::{BundleStore, IdentityError, ServerRule, SvidSource, client_config};
 use causeway_model::{ClusterId, GatewayFacts, GatewayRole, HostPort, NodeId};
@@ -12,25 +13,25 @@ use std::net::SocketAddr;
 use std::time::Duration;
 use tokio::task::JoinSet;
 
-/// How long one handshake may take.
+/// Timeout for one handshake.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(4);
-/// How long one resolution may take.
+/// Timeout for one DNS lookup.
 const RESOLVE_TIMEOUT: Duration = Duration::from_secs(3);
-/// How long an address may be silent before the next one is tried beside it.
+/// Delay before the next address is tried in parallel.
 const ATTEMPT_DELAY: Duration = Duration::from_millis(300);
-/// The most addresses that are tried in one round.
+/// Maximum number of addresses tried in one round.
 const MAX_DIAL_ADDRESSES: usize = 64;
 
-/// A gateway that was reached.
+/// A connection to a gateway.
 pub(super) struct DialedGateway {
     pub(super) connection: Connection,
-    /// Its address, as text.
+    /// The address, formatted for messages.
     pub(super) peer: String,
     pub(super) addr: SocketAddr,
 }
 
-/// Addresses that completed a handshake and then did not do what they were asked, the latest one last. They are tried after
-/// all others: a gateway that is full says so only after the handshake, and the next one may have room.
+/// Addresses where a request failed after the handshake, most recent last. They are tried last: an
+/// overloaded gateway only refuses after the handshake, and another one may have capacity.
 #[derive(Debug, Default)]
 pub(super) struct FailedAddresses(Vec<SocketAddr>);
 
@@ -47,23 +48,23 @@ impl FailedAddresses {
         self.0.retain(|other| *other != addr);
     }
 
-    /// When `addr` is due: those without a setback first, then those whose setback is the oldest.
+    /// Sort key: addresses without a failure come first, then the oldest failures.
     fn rank(&self, addr: SocketAddr) -> usize {
         self.0.iter().position(|other| *other == addr).map_or(0, |at| at + 1)
     }
 }
 
-/// Why no gateway was reached, one cause an address.
+/// The failure cause for each address.
 #[derive(Debug, Default)]
 pub(super) struct DialFailures(pub(super) Vec<(String, String)>);
 
 impl DialFailures {
-    /// Whether every address answered with a certificate of another root than the pinned one.
+    /// Whether every address presented a certificate from a root other than the pinned one.
     pub(super) fn is_wrong_root(&self) -> bool {
         self.all_contain("wrong-fingerprint")
     }
 
-    /// Whether every address answered with a certificate of another trust domain than the pinned one.
+    /// Whether every address presented a certificate from a trust domain other than the pinned one.
     pub(super) fn is_wrong_domain(&self) -> bool {
         self.all_contain("wrong-identity")
     }
@@ -82,8 +83,8 @@ impl std::fmt::Display for DialFailures {
     }
 }
 
-/// Where gateways are reached: those that are known, then those of the credential, each once. Forwarders speak no control
-/// protocol and are left out.
+/// The addresses of the known gateways, then those in the credential, without duplicates.
+/// Forwarders are skipped because they do not serve the control protocol.
 pub(crate) fn hosts(gateways: &[GatewayFacts], pin: Option<&ClusterPin>) -> Vec<HostPort> {
     let known = gateways.iter().filter(|gateway| gateway.role == GatewayRole::Gateway);
     let known = known.flat_map(|gateway| &gateway.cluster_addrs);
@@ -97,14 +98,15 @@ pub(crate) fn hosts(gateways: &[GatewayFacts], pin: Option<&ClusterPin>) -> Vec<
     hosts
 }
 
-/// How a round of dialling authenticates.
+/// TLS authentication for one dial round.
 pub(super) struct DialAuth<'a> {
     pub(super) rule: ServerRule,
     pub(super) bundles: &'a BundleStore,
     pub(super) svid: Option<&'a SvidSource>,
 }
 
-/// A connection to the first of `hosts` that completes a handshake; those in `setbacks` are tried last.
+/// Connects to the first of `hosts` that completes a handshake. Addresses in `failed_addrs` are
+/// tried last.
 pub(super) async fn connect_any(
     endpoint: &BootstrapEndpoint,
     cluster: ClusterId,
@@ -146,7 +148,7 @@ pub(super) async fn connect_any(
     }
 }
 
-/// The addresses of `hosts` with a name for each, in their order, and why the others have none.
+/// Resolves `hosts` in order. Returns the addresses with display names, and the failures.
 async fn resolve_all(
     endpoint: &BootstrapEndpoint,
     hosts: &[HostPort],
@@ -162,7 +164,8 @@ async fn resolve_all(
         };
         match resolved.map(|addrs| endpoint.reachable(&addrs)) {
             Ok(addrs) if addrs.is_empty() => {
-                let cause = "it has no address of the overlay's family; listen on [::] for both";
+                let cause =
+                    "no address in the overlay's IP family; listen on [::] for both families";
                 failed.0.push((host.to_string(), cause.to_owned()));
             }
             Ok(addrs) => addresses.extend(addrs.into_iter().map(|addr| (name(host, addr), addr))),
@@ -229,7 +232,10 @@ mod tests {
     fn every_cause_is_named_with_its_address() {
         let cause = |text: &str| ("10.0.0.1:7443".to_owned(), text.to_owned());
         let both = DialFailures(vec![cause("x wrong-fingerprint: y"), cause("no answer")]);
-        assert_eq!(both.to_string(), "10.0.0.1:7443: x wrong-fingerprint: y; 10.0.0.1:7443: no answer");
+        assert_eq!(
+            both.to_string(),
+            "10.0.0.1:7443: x wrong-fingerprint: y; 10.0.0.1:7443: no answer"
+        );
         assert!(!both.is_wrong_root() && !DialFailures::default().is_wrong_root());
         assert!(DialFailures(vec![cause("wrong-fingerprint: y")]).is_wrong_root());
     }

@@ -1,4 +1,4 @@
-//! Joining and attaching over plain connections.
+//! The join and attach requests, sent over direct QUIC connections without the overlay.
 
 use super::dial::{self, DialAuth, DialedGateway, FailedAddresses};
 use super::preflight::svid_expired_error;
@@ -28,12 +28,12 @@ use std::time::{Duration, SystemTime};
 
 const LOG_TARGET: &str = "causeway_client::bootstrap::enroll";
 
-/// Why a try failed.
+/// Why an attempt failed.
 #[derive(Debug)]
 pub(crate) enum AttemptError {
-    /// Another try may succeed; the causes, each with its address.
+    /// A retry may succeed. Contains the cause for each address.
     Retry(String),
-    /// No other try will.
+    /// Retrying will not help.
     Fatal(BootstrapError),
 }
 
@@ -43,27 +43,28 @@ impl<E: Into<BootstrapError>> From<E> for AttemptError {
     }
 }
 
-/// What a sidecar has joined.
+/// The result of a successful join.
 pub(crate) struct JoinOutcome {
     pub(crate) cluster: ClusterFacts,
-    /// A root that was pinned was believed already; if not, trust begins anew, whatever was learned of it before.
+    /// Whether a pinned root was already trusted. If not, the saved trust revision no longer
+    /// applies.
     pub(crate) trusted_before: bool,
 }
 
-/// What a sidecar joins and attaches with. It has one key for all tries: a gateway that had signed it before its answer was
-/// lost can tell that the same sidecar asks again.
+/// Joins and attaches a sidecar. All attempts use the same key, so a gateway can recognize a retry
+/// after a lost response.
 pub(crate) struct Enroller {
     expected: ExpectedCluster,
     credential: Option<JoinCredential>,
-    /// What the workload is to serve.
+    /// The services that the workload will serve.
     serves: Vec<ServiceName>,
     hosts: Vec<HostPort>,
     failed_addrs: FailedAddresses,
-    /// The gateway that attached it last.
+    /// The gateway of the last successful attach.
     gateway: Option<NodeId>,
     key: KeyPair,
     svid: Option<SvidSource>,
-    /// The identity was revoked, so that another one is needed though it lives.
+    /// The SVID was revoked and must be replaced even though it has not expired.
     revoked: bool,
     bundles: BundleStore,
     endpoint: Option<BootstrapEndpoint>,
@@ -104,7 +105,7 @@ impl Enroller {
         &self.expected
     }
 
-    /// The identity, once there is one.
+    /// The SVID, once the sidecar has one.
     pub(crate) fn svid(&self) -> Result<SvidSource, BootstrapError> {
         self.svid.clone().ok_or(BootstrapError::NoToken { state_dir: None })
     }
@@ -113,24 +114,26 @@ impl Enroller {
         self.credential.is_some()
     }
 
-    /// Joins anew with `key`, because the identity was revoked. What `key` was before is not told: it may be what was revoked.
+    /// Makes the next attempt rejoin with `key` after a revocation. The old key is not reused
+    /// because it may be what was revoked.
     pub(crate) fn rejoin_with_key(&mut self, key: KeyPair) {
         (self.key, self.revoked) = (key, true);
     }
 
-    /// As [`Enroller::rejoin_with_key`], and the credential decides who this is, as at the first
-    /// start.
+    /// Like [`Enroller::rejoin_with_key`], but the credential may yield a different identity, as on
+    /// first start.
     pub(crate) fn forget_identity(&mut self, key: KeyPair) {
         (self.key, self.svid) = (key, None);
     }
 
-    /// Whether there is no identity that lives.
+    /// Whether the SVID is missing, expired or revoked.
     pub(crate) fn needs_to_join(&self) -> bool {
         let now = SystemTime::now();
-        self.revoked || self.svid.as_ref().is_none_or(|svid| svid.current().expires_in(now).is_zero())
+        self.revoked
+            || self.svid.as_ref().is_none_or(|svid| svid.current().expires_in(now).is_zero())
     }
 
-    /// Dials these, and the credential's, from now on.
+    /// Replaces the addresses to dial with those of `gateways` and of the credential.
     pub(crate) fn set_hosts(&mut self, gateways: &[causeway_model::GatewayFacts]) {
         let pin = self.credential.as_ref().map(JoinCredential::pin);
         let hosts = dial::hosts(gateways, pin.as_ref());
@@ -139,14 +142,14 @@ impl Enroller {
         }
     }
 
-    /// Gives the UDP port back until it is needed again.
+    /// Releases the UDP port until it is needed again.
     pub(crate) fn close(&mut self) {
         if let Some(endpoint) = self.endpoint.take() {
             endpoint.close(CloseCode::Done, "");
         }
     }
 
-    /// Joins with the credential unless there is an identity that lives; what it joined, if it did.
+    /// Joins with the credential. Returns `None` if the current SVID is still valid.
     pub(crate) async fn join_if_needed(&mut self) -> Result<Option<JoinOutcome>, AttemptError> {
         if !self.needs_to_join() {
             return Ok(None);
@@ -162,17 +165,25 @@ impl Enroller {
         self.finish_attempt(&dialed, &outcome);
         let (cluster, issued) = outcome?;
         let (key, domain) = (self.key.clone(), &self.expected.trust_domain);
-        let verified = issued_svid::verify_issued(issued, key, domain, Some(&roots), SystemTime::now());
-        let (svid, bundle) =
-            verified.map_err(|cause| BootstrapError::InvalidSvid { peer: dialed.peer.clone(), cause })?;
+        let verified =
+            issued_svid::verify_issued(issued, key, domain, Some(&roots), SystemTime::now());
+        let (svid, bundle) = verified
+            .map_err(|cause| BootstrapError::InvalidSvid { peer: dialed.peer.clone(), cause })?;
         let other = self.svid.as_ref().map(SvidSource::current).filter(|old| old.id() != svid.id());
         if let Some(old) = other {
-            let cause = format!("{credential} makes it {}, and this sidecar is {}", svid.id(), old.id());
+            let cause = format!(
+                "{credential} grants the identity {}, but this sidecar is {}",
+                svid.id(),
+                old.id()
+            );
             return Err(BootstrapError::InvalidSvid { peer: dialed.peer, cause }.into());
         }
         let trusted_before = self.trust_bundle(bundle, &roots)?;
         self.revoked = false;
-        tracing::info!(target: LOG_TARGET, id = %svid.id(), cluster = %cluster.name, with = %credential, "joined");
+        tracing::info!(
+            target: LOG_TARGET, id = %svid.id(), cluster = %cluster.name, with = %credential,
+            "joined"
+        );
         match &self.svid {
             Some(source) => source.replace(svid),
             None => self.svid = Some(SvidSource::new(svid)),
@@ -180,7 +191,7 @@ impl Enroller {
         Ok(Some(JoinOutcome { cluster, trusted_before }))
     }
 
-    /// Believes the bundle that came with an identity; whether a root that was pinned was believed before.
+    /// Trusts the bundle that came with an SVID. Returns whether a pinned root was already trusted.
     fn trust_bundle(&self, issued: TrustBundle, pins: &[[u8; 32]]) -> Result<bool, IdentityError> {
         let known = self.bundles.get(&issued.trust_domain);
         let known = known.filter(|known| pins.iter().any(|pin| known.has_root(pin)));
@@ -200,7 +211,9 @@ impl Enroller {
                 let bound_to = exporter(&dialed.connection, EXPORTER_LABEL, b"")?;
                 let proof = join_proof(&token.core.verifier(), &bound_to, &csr);
                 stream
-                    .request("join", |request| Join { request, token: token.core.id, proof, csr }.into())
+                    .request("join", |request| {
+                        Join { request, token: token.core.id, proof, csr }.into()
+                    })
                     .await
             }
             JoinCredential::Platform(platform) => {
@@ -217,7 +230,7 @@ impl Enroller {
         match response {
             Ok(ToSidecar::Issued(issued)) => Ok((stream.welcome.cluster, issued)),
             Ok(_) => Err(classify_error(
-                ControlStreamError::Protocol("its answer to join is no identity"),
+                ControlStreamError::Protocol("unexpected response to join"),
                 "join",
                 dialed,
             )),
@@ -225,12 +238,12 @@ impl Enroller {
         }
     }
 
-    /// The gateway that attached it last.
+    /// The gateway of the last successful attach.
     pub(crate) fn gateway(&self) -> Option<NodeId> {
         self.gateway
     }
 
-    /// Gets workload id and keys; those of `workload` if it is attached already.
+    /// Requests a workload id and keys. Pass `workload` to keep an existing id.
     pub(crate) async fn attach(
         &mut self,
         workload: Option<WorkloadId>,
@@ -240,17 +253,19 @@ impl Enroller {
         let outcome = async {
             let mut stream = self.open_stream(&dialed, workload).await?;
             match stream.request("attach", |request| Attach { request }.into()).await {
-                Ok(ToSidecar::Attached(attached)) if attached.cid_keys.is_empty() => Err(classify_error(
-                    ControlStreamError::Protocol("it attached without keys"),
-                    "attach",
-                    &dialed,
-                )),
+                Ok(ToSidecar::Attached(attached)) if attached.cid_keys.is_empty() => {
+                    Err(classify_error(
+                        ControlStreamError::Protocol("the attach response has no keys"),
+                        "attach",
+                        &dialed,
+                    ))
+                }
                 Ok(ToSidecar::Attached(attached)) => {
                     self.gateway = Some(stream.welcome.node);
                     Ok((stream.welcome.cluster, attached))
                 }
                 Ok(_) => Err(classify_error(
-                    ControlStreamError::Protocol("its answer to attach has no keys"),
+                    ControlStreamError::Protocol("unexpected response to attach"),
                     "attach",
                     &dialed,
                 )),
@@ -262,7 +277,7 @@ impl Enroller {
         outcome
     }
 
-    /// Ends the connection, and remembers whether its gateway did what it was asked.
+    /// Closes the connection and records whether the request to this address succeeded.
     fn finish_attempt<T>(&mut self, dialed: &DialedGateway, outcome: &Result<T, AttemptError>) {
         close(&dialed.connection, CloseCode::Done, "");
         match outcome {
@@ -271,7 +286,11 @@ impl Enroller {
         }
     }
 
-    async fn dial(&mut self, rule: ServerRule, with_svid: bool) -> Result<DialedGateway, AttemptError> {
+    async fn dial(
+        &mut self,
+        rule: ServerRule,
+        with_svid: bool,
+    ) -> Result<DialedGateway, AttemptError> {
         let endpoint = match &self.endpoint {
             Some(endpoint) => endpoint.clone(),
             None => self.endpoint.insert(BootstrapEndpoint::bind(self.ip, &self.settings)?).clone(),
@@ -279,9 +298,14 @@ impl Enroller {
         let svid = self.svid.as_ref().filter(|_| with_svid);
         let pinned = matches!(rule, ServerRule::Pinned { .. });
         let credentials = DialAuth { rule, bundles: &self.bundles, svid };
-        let dialed =
-            dial::connect_any(&endpoint, self.expected.id, &self.hosts, &self.failed_addrs, credentials)
-                .await?;
+        let dialed = dial::connect_any(
+            &endpoint,
+            self.expected.id,
+            &self.hosts,
+            &self.failed_addrs,
+            credentials,
+        )
+        .await?;
         match (dialed, &self.credential) {
             (Ok(dialed), _) => Ok(dialed),
             (Err(causes), Some(credential)) if pinned && causes.is_wrong_root() => {
@@ -300,14 +324,15 @@ impl Enroller {
         }
     }
 
-    /// Opens the stream and checks who welcomes, and when.
+    /// Opens the control stream and checks the gateway's cluster and clock.
     async fn open_stream(
         &self,
         dialed: &DialedGateway,
         workload: Option<WorkloadId>,
     ) -> Result<ControlStream, AttemptError> {
         let opened = ControlStream::open(&dialed.connection, workload).await;
-        let stream = opened.map_err(|error| classify_error(error, "be greeted", dialed))?;
+        let stream =
+            opened.map_err(|error| classify_error(error, "accept the connection", dialed))?;
         let (found, ours) = (&stream.welcome.cluster, unix_secs(SystemTime::now()));
         if found.id != self.expected.id || found.trust_domain != self.expected.trust_domain {
             return Err(BootstrapError::WrongCluster {
@@ -320,13 +345,15 @@ impl Enroller {
         }
         let theirs = stream.welcome.unix_time;
         if !clocks_agree(ours, theirs) {
-            return Err(BootstrapError::ClockSkew { peer: dialed.peer.clone(), ours, theirs }.into());
+            return Err(
+                BootstrapError::ClockSkew { peer: dialed.peer.clone(), ours, theirs }.into()
+            );
         }
         Ok(stream)
     }
 }
 
-/// Refuses a gateway that would pass over what a platform gave this workload.
+/// Rejects a gateway that is too old to support this kind of evidence.
 fn check_evidence_support(
     source: &EvidenceSource,
     gateway: &VersionInfo,
@@ -337,17 +364,22 @@ fn check_evidence_support(
     }
     let (release, method) = (&gateway.release, source.method());
     Err(AttemptError::Retry(format!(
-        "{peer}: its release, {release}, does not know how to join with {method}: update it, or join with a token"
+        "{peer}: release {release} does not support joining with {method}: upgrade the gateway, or \
+         join with a token"
     )))
 }
 
-/// Whether two clocks, in seconds since 1970, are within the slack of certificates.
+/// Whether two Unix timestamps are within the clock skew that certificates allow.
 pub(crate) fn clocks_agree(ours: u64, theirs: u64) -> bool {
     Duration::from_secs(ours.abs_diff(theirs)) <= MAX_CLOCK_SKEW
 }
 
-/// Whether another try may succeed after `fault`.
-fn classify_error(fault: ControlStreamError, what: &'static str, dialed: &DialedGateway) -> AttemptError {
+/// Classifies an error as retryable or fatal.
+fn classify_error(
+    fault: ControlStreamError,
+    what: &'static str,
+    dialed: &DialedGateway,
+) -> AttemptError {
     let peer = dialed.peer.clone();
     match fault {
         ControlStreamError::Refused(refusal) if !is_transient(&refusal.reason) => {
@@ -361,9 +393,12 @@ fn classify_error(fault: ControlStreamError, what: &'static str, dialed: &Dialed
             let (reason, message) = (error.reason().to_owned(), error.to_string());
             AttemptError::Fatal(BootstrapError::Refused { peer, what, reason, message })
         }
-        ControlStreamError::Stream(error) if error.reason() == "tls-failed" => AttemptError::Retry(format!(
-            "{peer}: {error}; if the cluster was rebuilt, delete the state folder and give a new token"
-        )),
+        ControlStreamError::Stream(error) if error.reason() == "tls-failed" => {
+            AttemptError::Retry(format!(
+                "{peer}: {error}; if the cluster was rebuilt, delete the state directory and use a \
+                 new token"
+            ))
+        }
         fault => AttemptError::Retry(format!("{peer}: {fault}")),
     }
 }

@@ -1,4 +1,4 @@
-//! Judging an SVID that a gateway issued, at joining and at renewal.
+//! Verification of an SVID that a gateway issued on join or renewal.
 
 use crate::trust_bundles;
 use causeway_identity::{BundleStore, CertUsage, KeyPair, Svid, TrustBundle, verify_chain};
@@ -6,8 +6,11 @@ use causeway_model::{SpiffeRole, TrustDomain};
 use causeway_wire::control::Issued;
 use std::time::SystemTime;
 
-/// The SVID and the bundle in `issued`, if they are a workload's of `trust_domain`, fit each other and the key, and the bundle has
-/// a root with one of the fingerprints `pins`, where there are any, and does not revoke it.
+/// Verifies `issued` and returns its SVID and bundle.
+///
+/// The SVID must be a workload identity in `trust_domain`, match `key`, chain to the bundle and not
+/// be revoked by it. If `pins` is given, the bundle must contain a root with one of these
+/// fingerprints.
 pub(crate) fn verify_issued(
     issued: Issued,
     key: KeyPair,
@@ -17,19 +20,20 @@ pub(crate) fn verify_issued(
 ) -> Result<(Svid, TrustBundle), String> {
     let named = &issued.bundle.trust_domain;
     if named != trust_domain {
-        return Err(format!("its bundle is of trust domain {named}, not of {trust_domain}"));
+        return Err(format!("the bundle is for trust domain {named}, expected {trust_domain}"));
     }
     let bundle = trust_bundles::bundle(issued.bundle).map_err(|error| error.to_string())?;
     if pins.is_some_and(|pins| !pins.iter().any(|pin| bundle.has_root(pin))) {
-        return Err("its bundle does not have the root that was pinned".to_owned());
+        return Err("the bundle does not contain the pinned root".to_owned());
     }
     let svid = Svid::new(issued.chain, key).map_err(|error| error.to_string())?;
     if !matches!(svid.id().role(), SpiffeRole::Workload { .. }) {
-        return Err(format!("{} is no workload's identity", svid.id()));
+        return Err(format!("{} is not a workload identity", svid.id()));
     }
     let store = BundleStore::new();
     store.set(bundle.clone()).map_err(|error| error.to_string())?;
-    verify_chain(&store, svid.chain(), CertUsage::Client, now).map_err(|error| error.to_string())?;
+    verify_chain(&store, svid.chain(), CertUsage::Client, now)
+        .map_err(|error| error.to_string())?;
     Ok((svid, bundle))
 }
 
@@ -89,10 +93,14 @@ mod tests {
         assert_eq!(good.to_string(), "spiffe://iad.mesh/ns/shop/sa/web");
         for (bad, key, word) in [
             (issued(&other, &other, &key, web), &key, "trust domain phx.mesh"),
-            (issued(&impostor, &impostor, &key, web), &key, "that was pinned"),
-            (issued(&impostor, &own, &key, web), &key, "not signed by a root"),
+            (issued(&impostor, &impostor, &key, web), &key, "the pinned root"),
+            (issued(&impostor, &own, &key, web), &key, "not signed by a known root"),
             (issued(&own, &own, &key, web), &foreign_key, "private key"),
-            (issued(&own, &own, &key, "/causeway/gateway/0000000000000007"), &key, "no workload"),
+            (
+                issued(&own, &own, &key, "/causeway/gateway/0000000000000007"),
+                &key,
+                "not a workload",
+            ),
         ] {
             let error = judge(bad, key).unwrap_err();
             assert!(error.contains(word), "{error} has no {word:?}");

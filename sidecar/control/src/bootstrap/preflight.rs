@@ -1,4 +1,4 @@
-//! What can be told to be wrong before anything is sent. Pure: time is an argument.
+//! Checks that run before anything is sent. Pure: time is an argument.
 
 use super::ExpectedCluster;
 use crate::config::WorkloadConfig;
@@ -12,7 +12,7 @@ use causeway_wire::join_token::JoinScope;
 use std::path::PathBuf;
 use std::time::{Duration, SystemTime};
 
-/// An identity with less life left than this is as good as expired: it would not last the start.
+/// An SVID with less remaining lifetime counts as expired: it might not outlast startup.
 const MIN_SVID_LIFETIME: Duration = Duration::from_secs(10);
 
 pub(super) fn check_service_count(config: &WorkloadConfig) -> Result<(), BootstrapError> {
@@ -20,12 +20,13 @@ pub(super) fn check_service_count(config: &WorkloadConfig) -> Result<(), Bootstr
     if count > MAX_SERVED { Err(BootstrapError::TooManyServices { count }) } else { Ok(()) }
 }
 
-/// Whether the saved state is of the cluster that is to be joined.
+/// Checks that the saved state belongs to the cluster of the credential.
 pub(super) fn check_same_cluster(
     config: &WorkloadConfig,
     known: Option<&StateSnapshot>,
 ) -> Result<(), BootstrapError> {
-    let (Some(credential), Some(known), Some(dir)) = (&config.credential, known, &config.state_dir) else {
+    let (Some(credential), Some(known), Some(dir)) = (&config.credential, known, &config.state_dir)
+    else {
         return Ok(());
     };
     let (pin, saved) = (credential.pin(), &known.cluster);
@@ -42,15 +43,19 @@ pub(super) fn check_same_cluster(
     })
 }
 
-/// The saved identity, if it still lives at `now`; without it there must be a credential that will do.
+/// Returns the saved identity if it is still valid at `now`. Otherwise checks that the credential
+/// is usable.
 pub(super) fn usable_identity(
     config: &WorkloadConfig,
     saved: &SavedState,
     now: SystemTime,
 ) -> Result<Option<Svid>, BootstrapError> {
-    // an identity without the cluster that it is of cannot be used: the folder lost its other file
+    // an identity is unusable without the saved cluster, for example if state.json was lost
     let complete = saved.identity.as_ref().filter(|svid| {
-        saved.snapshot.as_ref().is_some_and(|known| known.cluster.trust_domain == *svid.id().trust_domain())
+        saved
+            .snapshot
+            .as_ref()
+            .is_some_and(|known| known.cluster.trust_domain == *svid.id().trust_domain())
     });
     if let Some(svid) = complete.filter(|svid| svid.expires_in(now) > MIN_SVID_LIFETIME) {
         return Ok(Some(svid.clone()));
@@ -67,7 +72,7 @@ pub(super) fn usable_identity(
     Ok(None)
 }
 
-/// That an identity has expired and cannot be replaced.
+/// The error for an expired SVID that cannot be replaced.
 pub(super) fn svid_expired_error(svid: &Svid, state_dir: Option<PathBuf>) -> BootstrapError {
     BootstrapError::SvidExpired {
         id: svid.id().to_string(),
@@ -76,7 +81,8 @@ pub(super) fn svid_expired_error(svid: &Svid, state_dir: Option<PathBuf>) -> Boo
     }
 }
 
-/// Whether a token is for a sidecar that serves what this one is to serve. What a platform's word allows only gateways know.
+/// Checks that a token is for a sidecar and allows all configured services. Only gateways can check
+/// platform credentials.
 pub(super) fn check_token_scope(
     credential: &JoinCredential,
     config: &WorkloadConfig,
@@ -100,7 +106,8 @@ pub(super) fn check_token_scope(
     }
 }
 
-/// Whether a token still lives at `now`, if one is needed. What a platform gave is read when it is sent.
+/// Checks that the token has not expired, if one is needed. Platform evidence is only read when it
+/// is sent.
 pub(super) fn check_token_expiry(
     config: &WorkloadConfig,
     needed: bool,
@@ -121,13 +128,14 @@ pub(super) fn check_token_expiry(
     })
 }
 
-/// The cluster that is to be joined: the credential's or the saved one, which are the same if there are both.
+/// The cluster to join, from the credential or the saved state. If both exist, they match.
 pub(super) fn expected_cluster(
     config: &WorkloadConfig,
     known: Option<&StateSnapshot>,
 ) -> Result<ExpectedCluster, BootstrapError> {
     let pin = config.credential.as_ref().map(JoinCredential::pin);
-    let from_pin = pin.map(|pin| ExpectedCluster { id: pin.cluster_id, trust_domain: pin.trust_domain });
+    let from_pin =
+        pin.map(|pin| ExpectedCluster { id: pin.cluster_id, trust_domain: pin.trust_domain });
     let from_state = || {
         known.map(|known| ExpectedCluster {
             id: known.cluster.id,

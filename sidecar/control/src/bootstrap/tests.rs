@@ -78,7 +78,10 @@ fn a_token_must_cover_every_service_that_is_served() {
     assert!(!check(workload(&["web.shop", "pay.shop"]), &["pay.shop"]).unwrap());
     let error = check(workload(&["web.shop"]), &["web.shop", "pay.shop"]).unwrap_err();
     assert_eq!(error.reason(), "token-service");
-    assert!(error.to_string().contains("does not allow to serve pay.shop (it allows web.shop)"), "{error}");
+    assert!(
+        error.to_string().contains("does not allow serving pay.shop (it allows web.shop)"),
+        "{error}"
+    );
     let error = check(JoinScope::Gateway(GatewayRole::Forwarder), &[]).unwrap_err();
     assert_eq!(error.reason(), "token-wrong-kind");
     assert!(error.to_string().contains("is for a forwarder"), "{error}");
@@ -90,8 +93,13 @@ fn an_expired_token_is_told_with_both_times_unless_the_saved_identity_lives() {
     let config = config(Some(token("iad.mesh", now - HOUR, workload(&[]))), &[]);
     let error = preflight::usable_identity(&config, &SavedState::default(), now).unwrap_err();
     assert_eq!(error.reason(), "token-expired");
-    assert!(error.to_string().contains(&crate::timestamp::format_timestamp(unix_secs(now))), "{error}");
-    assert!(preflight::usable_identity(&config, &saved("iad.mesh", now + HOUR), now).unwrap().is_some());
+    assert!(
+        error.to_string().contains(&crate::timestamp::format_timestamp(unix_secs(now))),
+        "{error}"
+    );
+    assert!(
+        preflight::usable_identity(&config, &saved("iad.mesh", now + HOUR), now).unwrap().is_some()
+    );
 }
 
 #[test]
@@ -104,7 +112,8 @@ fn an_expired_identity_needs_a_token() {
     assert!(text.contains("/state") && text.contains("causeway token create"), "{text}");
     let with_token = config(Some(token("iad.mesh", now + HOUR, workload(&[]))), &[]);
     assert!(preflight::usable_identity(&with_token, &old, now).unwrap().is_none());
-    let error = preflight::usable_identity(&config(None, &[]), &SavedState::default(), now).unwrap_err();
+    let error =
+        preflight::usable_identity(&config(None, &[]), &SavedState::default(), now).unwrap_err();
     assert_eq!(error.reason(), "no-token");
 }
 
@@ -112,7 +121,10 @@ fn an_expired_identity_needs_a_token() {
 fn a_folder_that_lost_half_its_files_is_not_used() {
     let now = SystemTime::now();
     let half = SavedState { snapshot: None, ..saved("iad.mesh", now + HOUR) };
-    assert_eq!(preflight::usable_identity(&config(None, &[]), &half, now).unwrap_err().reason(), "no-token");
+    assert_eq!(
+        preflight::usable_identity(&config(None, &[]), &half, now).unwrap_err().reason(),
+        "no-token"
+    );
 }
 
 #[test]
@@ -120,11 +132,18 @@ fn the_state_of_another_cluster_is_refused_with_both_names() {
     let now = SystemTime::now();
     let config = config(Some(token("phx.mesh", now + HOUR, workload(&[]))), &[]);
     let error =
-        preflight::check_same_cluster(&config, saved("iad.mesh", now + HOUR).snapshot.as_ref()).unwrap_err();
+        preflight::check_same_cluster(&config, saved("iad.mesh", now + HOUR).snapshot.as_ref())
+            .unwrap_err();
     assert_eq!(error.reason(), "state-other-cluster");
     let text = error.to_string();
-    assert!(text.contains("iad.mesh") && text.contains("phx.mesh") && text.contains("/state"), "{text}");
-    assert!(preflight::check_same_cluster(&config, saved("phx.mesh", now + HOUR).snapshot.as_ref()).is_ok());
+    assert!(
+        text.contains("iad.mesh") && text.contains("phx.mesh") && text.contains("/state"),
+        "{text}"
+    );
+    assert!(
+        preflight::check_same_cluster(&config, saved("phx.mesh", now + HOUR).snapshot.as_ref())
+            .is_ok()
+    );
 }
 
 #[test]

@@ -1,4 +1,4 @@
-//! Who may do what on the services that this workload serves.
+//! Access policies of the services that this workload serves.
 
 use causeway_model::{ClusterName, Revision, ServiceName, TrustDomain};
 use causeway_wire::control::{AccessKnown, MAX_SERVED, ServiceAccess};
@@ -6,28 +6,29 @@ use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-/// The access policies of the services that this workload serves. A service that is not in it is not known yet, and is to be closed.
+/// The access policies of the served services. A missing service has no known policies yet and must
+/// refuse all traffic.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ServedPolicies {
-    /// The revision of the registry that they are of; 0 if no gateway has said one.
+    /// Registry revision of the policies; 0 until a gateway reports one.
     revision: Revision,
-    /// One for each service.
+    /// Policies by service.
     services: BTreeMap<ServiceName, Arc<ServiceAccess>>,
 }
 
 impl ServedPolicies {
-    /// The policies of `service`, if they are known.
+    /// The policies of `service`, if known.
     pub fn get(&self, service: &ServiceName) -> Option<&ServiceAccess> {
         self.services.get(service).map(AsRef::as_ref)
     }
 
-    /// The clusters that rules ask for, by trust domain.
+    /// The clusters that rules refer to, with their trust domains.
     pub(super) fn clusters(&self) -> impl Iterator<Item = &(TrustDomain, ClusterName)> {
         self.services.values().flat_map(|access| &access.clusters)
     }
 
-    /// Takes what a gateway said; whether it is to be saved. The newest revision counts, whoever says it: a gateway that lags opens
-    /// nothing.
+    /// Applies an update and returns whether anything changed. The newest revision wins, so a
+    /// lagging gateway cannot reopen access.
     pub(super) fn update(&mut self, received: Self) -> bool {
         if received.revision < self.revision || received == *self {
             return false;
@@ -36,28 +37,34 @@ impl ServedPolicies {
         true
     }
 
-    /// Opens `services`, unless anything is known: a gateway that never tells of access policies is of a release before them. Nobody
-    /// has made one then, for the registry takes the first only when every gateway knows what it is.
+    /// Allows all access to `services`, unless a revision has been received. Returns whether
+    /// anything changed.
+    ///
+    /// Used with gateways that predate access policies. No policy can exist then, because the
+    /// registry accepts the first one only when every gateway supports them.
     pub(super) fn default_open(&mut self, services: impl Iterator<Item = ServiceName>) -> bool {
         if self.revision != Revision::default() {
             return false;
         }
         let before = self.services.len();
         for service in services {
-            let default_open =
-                ServiceAccess { service: service.clone(), policies: Vec::new(), clusters: Vec::new() };
+            let default_open = ServiceAccess {
+                service: service.clone(),
+                policies: Vec::new(),
+                clusters: Vec::new(),
+            };
             self.services.entry(service).or_insert_with(|| Arc::new(default_open));
         }
         self.services.len() != before
     }
 }
 
-/// What one gateway has told of access policies.
+/// The access policies received on one session.
 #[derive(Debug, Default)]
 pub(super) struct PendingPolicies(BTreeMap<ServiceName, Arc<ServiceAccess>>);
 
 impl PendingPolicies {
-    /// It tells `access`, in the place of what it told of that service before; whether there was room for it.
+    /// Adds or replaces the policies of a service. Returns `false` if the limit is reached.
     pub(super) fn insert(&mut self, access: ServiceAccess) -> bool {
         let has_room = self.0.len() < MAX_SERVED || self.0.contains_key(&access.service);
         if has_room {
@@ -66,7 +73,8 @@ impl PendingPolicies {
         has_room
     }
 
-    /// What it says now, and forgets what does not count any more. A service of which it told nothing stays unknown.
+    /// Drops the services that `known` does not list and returns the rest. A listed service without
+    /// received policies stays unknown.
     pub(super) fn commit(&mut self, known: &AccessKnown) -> ServedPolicies {
         self.0.retain(|service, _| known.services.contains(service));
         ServedPolicies { revision: known.revision, services: self.0.clone() }
@@ -112,20 +120,26 @@ mod tests {
         let (service, mut access): (ServiceName, _) =
             ("pay.shop".parse().unwrap(), ServedPolicies::default());
         assert!(access.get(&service).is_none());
-        assert!(access.default_open([service.clone()].into_iter()) && access.get(&service).is_some());
+        assert!(
+            access.default_open([service.clone()].into_iter()) && access.get(&service).is_some()
+        );
         let another: ServiceName = "web.shop".parse().unwrap();
         assert!(
             access.default_open([service.clone(), another.clone()].into_iter())
                 && access.get(&another).is_some()
         );
         assert!(access.update(PendingPolicies::default().commit(&known(1, &["pay.shop"]))));
-        assert!(!access.default_open([service.clone()].into_iter()) && access.get(&service).is_none());
+        assert!(
+            !access.default_open([service.clone()].into_iter()) && access.get(&service).is_none()
+        );
     }
 
     #[test]
     fn what_a_gateway_can_make_us_keep_is_bounded() {
         let mut telling = PendingPolicies::default();
-        let kept = (0..MAX_SERVED + 9).filter(|n| telling.insert(received(&format!("s{n}.shop"), 0))).count();
+        let kept = (0..MAX_SERVED + 9)
+            .filter(|n| telling.insert(received(&format!("s{n}.shop"), 0)))
+            .count();
         assert_eq!(kept, MAX_SERVED);
         assert!(telling.insert(received("s0.shop", 1)));
     }

@@ -1,17 +1,18 @@
-//! What gateways say to whoever runs this workload. Each of them says it at each registration, and it is logged once.
+//! Deduplicates operator advice from gateways. Every gateway repeats it on each registration, but
+//! it is logged once.
 
 use std::collections::BTreeSet;
 use std::sync::{Mutex, PoisonError};
 
-/// How many are remembered; what comes after is not logged.
+/// Maximum number of distinct messages. Further ones are not logged.
 const MAX_MESSAGES: usize = 256;
 
-/// What was said already.
+/// The advice that has been logged.
 #[derive(Debug, Default)]
 pub(super) struct LoggedAdvice(Mutex<BTreeSet<String>>);
 
 impl LoggedAdvice {
-    /// Whether `message` is to be logged: nobody has said it before.
+    /// Records `message` and returns whether it should be logged.
     pub(super) fn is_new(&self, message: &str) -> bool {
         let mut known = self.0.lock().unwrap_or_else(PoisonError::into_inner);
         known.len() < MAX_MESSAGES && known.insert(message.to_owned())

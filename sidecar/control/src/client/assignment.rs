@@ -1,20 +1,20 @@
-//! What a controller of the platform has this workload serve, as gateways tell it.
+//! The services that a platform controller assigned to this workload, as received from gateways.
 
 use causeway_model::NodeId;
 use causeway_wire::control::Assigned;
 use std::sync::{Arc, Mutex, PoisonError};
 use tokio::sync::watch;
 
-/// The newest word on it.
+/// The latest assignment.
 #[derive(Debug)]
 pub(super) struct AssignmentCache {
     current: watch::Sender<Option<Arc<Assigned>>>,
-    /// The gateway that said it, while there is a session with it.
+    /// The gateway that sent it, while its session is open.
     source: Mutex<Option<NodeId>>,
 }
 
 impl AssignmentCache {
-    /// As it was last known, which anything that a gateway says replaces.
+    /// Starts with the saved assignment, which any update replaces.
     pub(super) fn new(current: Option<Arc<Assigned>>) -> Self {
         Self { current: watch::Sender::new(current), source: Mutex::default() }
     }
@@ -27,26 +27,34 @@ impl AssignmentCache {
         self.current.borrow().clone()
     }
 
-    /// Takes what gateway `node` says; whether it is news. The controller of one gateway may lag behind that of another: an older
-    /// revision counts only once the gateway that told the newer one is gone.
+    /// Applies an update from `node` and returns whether it changed anything. One gateway's
+    /// controller may lag behind another's, so an older revision is accepted only from the current
+    /// source or after that source is gone.
     pub(super) fn update(&self, node: NodeId, received: Assigned) -> bool {
         let mut source = self.source.lock().unwrap_or_else(PoisonError::into_inner);
-        let stale =
-            self.current.borrow().as_ref().is_some_and(|current| received.revision < current.revision);
+        let stale = self
+            .current
+            .borrow()
+            .as_ref()
+            .is_some_and(|current| received.revision < current.revision);
         if stale && source.is_some_and(|source| source != node) {
             return false;
         }
         *source = Some(node);
         self.current.send_if_modified(|current| {
-            let changed = current.as_ref().is_none_or(|current| !current.has_same_content(&received));
+            let changed =
+                current.as_ref().is_none_or(|current| !current.has_same_content(&received));
             *current = Some(Arc::new(received));
             changed
         })
     }
 
-    /// The session with `node` has ended.
+    /// Handles the end of the session with `node`.
     pub(super) fn on_session_closed(&self, node: NodeId) {
-        self.source.lock().unwrap_or_else(PoisonError::into_inner).take_if(|source| *source == node);
+        self.source
+            .lock()
+            .unwrap_or_else(PoisonError::into_inner)
+            .take_if(|source| *source == node);
     }
 }
 
@@ -62,7 +70,11 @@ mod tests {
             ports: Vec::new(),
             health: Health::Healthy,
         };
-        Assigned { revision, services: services.iter().map(service).collect(), ..Assigned::default() }
+        Assigned {
+            revision,
+            services: services.iter().map(service).collect(),
+            ..Assigned::default()
+        }
     }
 
     #[test]

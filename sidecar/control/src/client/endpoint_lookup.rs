@@ -1,4 +1,4 @@
-//! Single endpoints, by their addresses.
+//! Looks up a single endpoint by IP address.
 
 use super::hedged_query::{GatewayQuery, QUERY_TIMEOUT, query_gateways};
 use super::session::SessionRequest;
@@ -10,18 +10,18 @@ use std::net::IpAddr;
 use tokio::sync::oneshot;
 use tokio::time::timeout;
 
-/// How a gateway says that there is none.
+/// Refusal reason for an endpoint that does not exist.
 pub(super) const ENDPOINT_UNKNOWN: &str = "endpoint-unknown";
 
-/// No gateway could say which workload has an address.
+/// No gateway could look up the workload at an address.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
-#[error("no gateway could say which workload has the address")]
+#[error("no gateway could look up the workload at this address")]
 pub struct EndpointLookupError;
 
-/// What a gateway said.
+/// A gateway's reply to an endpoint query.
 pub(super) type EndpointReply = Result<EndpointView, Refusal>;
 
-/// The endpoint of a service at an address.
+/// A query for the endpoint of a service at an address.
 #[derive(Clone, Debug)]
 pub(super) struct EndpointQuery {
     pub(super) service: ServiceName,
@@ -29,7 +29,7 @@ pub(super) struct EndpointQuery {
 }
 
 impl EndpointQuery {
-    /// The question as a message.
+    /// Converts the query into a wire message.
     pub(super) fn into_message(self, request: u32) -> FindEndpoint {
         FindEndpoint { request, service: self.service, ip: self.ip }
     }
@@ -43,10 +43,10 @@ impl GatewayQuery for EndpointQuery {
     }
 }
 
-/// Asks gateways.
+/// Queries the gateways for an endpoint.
 ///
 /// # Errors
-/// None could say.
+/// No gateway could respond.
 pub(super) async fn find(
     shared: &ClientState,
     query: EndpointQuery,

@@ -1,17 +1,17 @@
-//! To whom the services that this workload serves are exported.
+//! The trust domains that the served services are exported to.
 
 use causeway_model::{ServiceName, TrustDomain};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-/// The most services whose exports are kept: a workload serves far fewer.
+/// Maximum number of services tracked, far more than a workload serves.
 const MAX_SERVICES: usize = 1024;
 
-/// The trust domains that each service is exported to; a service that is not in it is exported to none.
+/// The trust domains that each service is exported to. A missing service is not exported.
 pub type ExportedDomains = Arc<BTreeMap<ServiceName, BTreeSet<TrustDomain>>>;
 
-/// Takes what a gateway said; whether it is news. It names each service that it knows this workload to serve, also if that is
-/// exported to none: of one that it does not name it knows nothing, and what was known stays.
+/// Merges an update and returns whether anything changed. A gateway lists every served service that
+/// it knows, even unexported ones, so unlisted services keep their previous value.
 pub(super) fn merge_exports(
     known: &mut ExportedDomains,
     received: Vec<(ServiceName, Vec<TrustDomain>)>,
@@ -42,8 +42,10 @@ mod tests {
         let name = |text: &str| text.parse::<ServiceName>().unwrap();
         let domain = |text: &str| text.parse::<TrustDomain>().unwrap();
         let mut known = ExportedDomains::default();
-        let first =
-            vec![(name("web.shop"), vec![domain("phx.mesh")]), (name("pay.shop"), vec![domain("lhr.mesh")])];
+        let first = vec![
+            (name("web.shop"), vec![domain("phx.mesh")]),
+            (name("pay.shop"), vec![domain("lhr.mesh")]),
+        ];
         assert!(merge_exports(&mut known, first.clone()));
         assert!(!merge_exports(&mut known, first));
         // a gateway that has just been started knows nothing yet
@@ -57,7 +59,8 @@ mod tests {
     fn what_is_kept_is_bounded() {
         let mut known = ExportedDomains::default();
         for round in 0..3 {
-            let received = (0..700).map(|n| (format!("s{round}-{n}.shop").parse().unwrap(), Vec::new()));
+            let received =
+                (0..700).map(|n| (format!("s{round}-{n}.shop").parse().unwrap(), Vec::new()));
             merge_exports(&mut known, received.collect());
         }
         assert_eq!(known.len(), MAX_SERVICES);

@@ -1,7 +1,7 @@
-//! The gateways' addresses: names are resolved, and the overlay is told.
+//! Resolves gateway host names and passes the addresses to the overlay.
 //!
-//! A gateway that has fallen silent may come back at another address, so its name is resolved anew soon. An address that answers stays
-//! in use whatever name servers say.
+//! An unresponsive gateway may come back at another address, so its name is soon resolved again. An
+//! address that responds stays in use regardless of DNS.
 
 mod schedule;
 
@@ -18,12 +18,12 @@ use tokio_util::sync::CancellationToken;
 
 const LOG_TARGET: &str = "causeway_client::control::directory";
 
-/// How often it is looked whether a name is to be resolved anew.
+/// How often to check whether a lookup is due.
 const POLL_INTERVAL: Duration = Duration::from_millis(250);
-/// How long one resolution may take.
+/// Timeout for one DNS lookup.
 const RESOLVE_TIMEOUT: Duration = Duration::from_secs(3);
 
-/// The addresses of names, as last resolved.
+/// The last resolved addresses of each host name.
 #[derive(Debug, Default)]
 struct GatewayAddressCache {
     by_host: BTreeMap<HostPort, Vec<SocketAddr>>,
@@ -36,7 +36,7 @@ pub(super) async fn run(shared: Arc<ClientState>, token: CancellationToken) {
         (GatewayAddressCache::default(), Vec::new(), ResolveSchedule::default());
     loop {
         let facts = gateways.borrow_and_update().clone();
-        // those that need no resolver are told at once: a resolver may be reached through the mesh
+        // pass on literal addresses first: the DNS server may only be reachable through the mesh
         update_overlay(&shared, cache.targets(&facts, &shared.overlay.gateways()), &mut last);
         let named = cache.retain_current(&facts);
         if named
@@ -58,50 +58,56 @@ pub(super) async fn run(shared: Arc<ClientState>, token: CancellationToken) {
         };
         tokio::select! {
             () = token.cancelled() => return,
-            // the picture has the sender, so this cannot fail
+            // cannot fail: the shared state owns the sender
             _ = gateways.changed() => schedule.reset(),
             () = poll => {}
         }
     }
 }
 
-fn update_overlay(shared: &ClientState, targets: Vec<OverlayGateway>, last: &mut Vec<OverlayGateway>) {
+fn update_overlay(
+    shared: &ClientState,
+    targets: Vec<OverlayGateway>,
+    last: &mut Vec<OverlayGateway>,
+) {
     if !targets.is_empty() && targets != *last {
-        tracing::debug!(target: LOG_TARGET, gateways = targets.len(), "the overlay's gateways changed");
+        tracing::debug!(target: LOG_TARGET, gateways = targets.len(), "overlay gateways changed");
         shared.overlay.set_gateways(targets.clone());
         *last = targets;
     }
 }
 
-/// What came of resolving all names.
+/// Whether all names were resolved.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum ResolveOutcome {
     All,
     Partial,
 }
 
-/// The names among the gateways' addresses.
+/// The host names among the gateway addresses.
 fn names(facts: &[GatewayFacts]) -> BTreeSet<HostPort> {
     let hosts = facts.iter().flat_map(|gateway| &gateway.cluster_addrs);
     hosts.filter(|host| host.socket_addr().is_none()).cloned().collect()
 }
 
 impl GatewayAddressCache {
-    /// Forgets what other names resolved to than those in `facts`; whether there are any in it.
+    /// Drops names that are not in `facts`. Returns whether `facts` contains any names.
     fn retain_current(&mut self, facts: &[GatewayFacts]) -> bool {
         let names = names(facts);
         self.by_host.retain(|host, _| names.contains(host));
         !names.is_empty()
     }
 
-    /// Resolves the names in `facts`; one that cannot be resolved keeps what it had.
+    /// Resolves the names in `facts`. A name that fails keeps its previous addresses.
     async fn refresh(&mut self, facts: &[GatewayFacts]) -> ResolveOutcome {
         let mut resolving = JoinSet::new();
         for host in names(facts) {
             resolving.spawn(async move {
                 let outcome = tokio::time::timeout(RESOLVE_TIMEOUT, resolve(&host)).await;
                 let outcome = outcome.unwrap_or_else(|_| {
-                    Err(std::io::Error::other(format!("cannot resolve {host} within {RESOLVE_TIMEOUT:?}")))
+                    Err(std::io::Error::other(format!(
+                        "cannot resolve {host} within {RESOLVE_TIMEOUT:?}"
+                    )))
                 });
                 (host, outcome)
             });
@@ -114,11 +120,11 @@ impl GatewayAddressCache {
         if all { ResolveOutcome::All } else { ResolveOutcome::Partial }
     }
 
-    /// Takes the outcome of a resolution; whether it was one.
+    /// Records the result of a lookup and returns whether it succeeded.
     fn record(&mut self, host: HostPort, outcome: std::io::Result<Vec<SocketAddr>>) -> bool {
         match outcome {
             Ok(mut addrs) if !addrs.is_empty() => {
-                // resolvers rotate their answers, which is no change
+                // DNS servers rotate their answers, which is not a change
                 addrs.sort_unstable();
                 addrs.dedup();
                 self.by_host.insert(host, addrs);
@@ -127,15 +133,24 @@ impl GatewayAddressCache {
             Ok(_) => false,
             Err(error) => {
                 let kept = self.by_host.contains_key(&host);
-                tracing::warn!(target: LOG_TARGET, %error, kept, "a gateway's name cannot be resolved, trying again");
+                tracing::warn!(
+                    target: LOG_TARGET, %error, kept,
+                    "cannot resolve a gateway's name, retrying"
+                );
                 false
             }
         }
     }
 
-    /// Where each gateway is reached, as far as it is known, best first: an address of each of its hosts before the second of any, for few are
-    /// used. An address that answers by `statuses` stays, unless it is another gateway's by now.
-    fn targets(&self, facts: &[GatewayFacts], statuses: &[GatewayPathStatus]) -> Vec<OverlayGateway> {
+    /// The known addresses of each gateway, best first.
+    ///
+    /// Only a few are used, so the first address of every host comes before the second of any. An
+    /// address that is alive in `statuses` is kept unless it now belongs to another gateway.
+    fn targets(
+        &self,
+        facts: &[GatewayFacts],
+        statuses: &[GatewayPathStatus],
+    ) -> Vec<OverlayGateway> {
         let addrs = |gateway: &GatewayFacts| {
             let by_host = |host: &HostPort| {
                 let known = self.by_host.get(host).into_iter().flatten().copied();
@@ -155,7 +170,9 @@ impl GatewayAddressCache {
         let mut targets: Vec<OverlayGateway> = facts.iter().map(addrs).collect();
         for status in statuses.iter().filter(|status| status.alive) {
             let listed = targets.iter().any(|target| target.addrs.contains(&status.addr));
-            if let Some(target) = targets.iter_mut().find(|target| target.node == status.node && !listed) {
+            if let Some(target) =
+                targets.iter_mut().find(|target| target.node == status.node && !listed)
+            {
                 target.addrs.insert(target.addrs.len().min(MAX_ADDRESSES - 1), status.addr);
             }
         }
@@ -200,7 +217,8 @@ mod tests {
     fn addresses_need_no_resolver() {
         let mut cache = GatewayAddressCache::default();
         let facts = [gateway(1, &["10.0.0.1:7443", "10.0.0.2:7443", "10.0.0.1:7443"])];
-        let target = OverlayGateway { node: NodeId(1), addrs: addrs(&["10.0.0.1:7443", "10.0.0.2:7443"]) };
+        let target =
+            OverlayGateway { node: NodeId(1), addrs: addrs(&["10.0.0.1:7443", "10.0.0.2:7443"]) };
         assert_eq!(cache.targets(&facts, &[]), [target]);
         assert!(!cache.retain_current(&facts));
     }
@@ -210,13 +228,17 @@ mod tests {
         let mut cache = GatewayAddressCache::default();
         let (host, facts) = ("gw.example.org:7443", [gateway(1, &["gw.example.org:7443"])]);
         assert!(cache.targets(&facts, &[]).is_empty(), "nothing is known yet");
-        assert!(cache.record(host.parse().unwrap(), Ok(addrs(&["10.0.0.2:7443", "10.0.0.1:7443"]))));
+        assert!(
+            cache.record(host.parse().unwrap(), Ok(addrs(&["10.0.0.2:7443", "10.0.0.1:7443"])))
+        );
         let known = cache.targets(&facts, &[]);
         assert_eq!(known[0].addrs, addrs(&["10.0.0.1:7443", "10.0.0.2:7443"]));
         assert!(!cache.record(host.parse().unwrap(), Err(std::io::Error::other("no resolver"))));
         assert!(!cache.record(host.parse().unwrap(), Ok(Vec::new())));
         assert_eq!(cache.targets(&facts, &[]), known);
-        assert!(cache.record(host.parse().unwrap(), Ok(addrs(&["10.0.0.1:7443", "10.0.0.2:7443"]))));
+        assert!(
+            cache.record(host.parse().unwrap(), Ok(addrs(&["10.0.0.1:7443", "10.0.0.2:7443"])))
+        );
         assert_eq!(cache.targets(&facts, &[]), known, "another order is no change");
         assert!(cache.retain_current(&facts) && !cache.by_host.is_empty());
         assert!(!cache.retain_current(&[]) && cache.by_host.is_empty());
@@ -231,11 +253,16 @@ mod tests {
             answers(2, "10.0.0.2:7443", true),
             answers(3, "10.0.0.3:7443", true),
         ];
-        let facts = [gateway(1, &["10.0.0.5:7443"]), gateway(2, &[]), gateway(4, &["10.0.0.3:7443"])];
+        let facts =
+            [gateway(1, &["10.0.0.5:7443"]), gateway(2, &[]), gateway(4, &["10.0.0.3:7443"])];
         let targets = cache.targets(&facts, &statuses);
-        let found: Vec<_> = targets.into_iter().map(|target| (target.node.0, target.addrs)).collect();
+        let found: Vec<_> =
+            targets.into_iter().map(|target| (target.node.0, target.addrs)).collect();
         let one = addrs(&["10.0.0.5:7443", "10.0.0.1:7443"]);
-        assert_eq!(found, [(1, one), (2, addrs(&["10.0.0.2:7443"])), (4, addrs(&["10.0.0.3:7443"]))]);
+        assert_eq!(
+            found,
+            [(1, one), (2, addrs(&["10.0.0.2:7443"])), (4, addrs(&["10.0.0.3:7443"]))]
+        );
     }
 
     #[test]

@@ -1,4 +1,4 @@
-//! Questions that any gateway may answer.
+//! Hedged queries that any gateway can serve.
 
 use super::session::SessionRequest;
 use super::shared_state::ClientState;
@@ -9,25 +9,25 @@ use tokio::sync::{mpsc, oneshot};
 use tokio::task::JoinSet;
 use tokio::time::timeout;
 
-/// How long a question may take, all gateways that are asked together.
+/// Total timeout for a query across all gateways.
 pub(super) const QUERY_TIMEOUT: Duration = Duration::from_secs(2);
-/// How long one gateway has until another one is asked, too: more than a change of the registry takes, and far less than it takes until
-/// the connection to a gateway that was killed counts as lost.
+/// Delay before also querying the next gateway. Longer than a registry write, and much shorter than
+/// detecting a dead connection.
 pub(super) const HEDGE_DELAY: Duration = Duration::from_millis(300);
-/// How soon gateways are looked for again when there is none to ask.
+/// How often to check for sessions while there are none.
 const SESSION_POLL_INTERVAL: Duration = Duration::from_millis(50);
 
-/// A question.
+/// A query that can be sent on any session.
 pub(super) trait GatewayQuery: Clone + Send + 'static {
-    /// What answers it.
+    /// The response type.
     type Answer: Send + 'static;
 
-    /// The question as a session takes it.
+    /// Converts the query into a session request.
     fn into_request(self, reply: oneshot::Sender<Result<Self::Answer, Refusal>>) -> SessionRequest;
 }
 
-/// Asks the gateways that there are, and those that come, until one has answered. Nothing if no gateway has answered for a while, or this
-/// sidecar is leaving.
+/// Queries current and new sessions until one responds. Returns `None` if the sidecar is isolated
+/// or shutting down.
 pub(super) async fn query_gateways<Q: GatewayQuery>(
     shared: &ClientState,
     query: &Q,
@@ -40,19 +40,19 @@ pub(super) async fn query_gateways<Q: GatewayQuery>(
         if let Some(response) = query_hedged(shared.sessions(), query).await {
             return Some(response);
         }
-        // this sidecar has just started, or its sessions have ended and others are being made
+        // no session yet: the sidecar has just started or is reconnecting
         let _ = timeout(SESSION_POLL_INTERVAL, state.changed()).await;
     }
 }
 
-/// Asks one session after the other, the next one as well when one is slow; nothing if all ended meanwhile. What one refuses another may
-/// know: replicas of the registry lag behind each other.
+/// Queries the sessions in turn, adding the next one when one is slow. Returns `None` if none
+/// responded. Continues after a refusal because registry replicas may lag.
 pub(super) async fn query_hedged<Q: GatewayQuery>(
     mut sessions: Vec<mpsc::Sender<SessionRequest>>,
     query: &Q,
 ) -> Option<Result<Q::Answer, Refusal>> {
     if !sessions.is_empty() {
-        // every gateway is the first one of some questions
+        // spread queries over the gateways
         let first = rand::random_range(0..sessions.len());
         sessions.rotate_left(first);
     }
@@ -64,15 +64,17 @@ pub(super) async fn query_hedged<Q: GatewayQuery>(
         let wait = if sessions.len() > 0 { HEDGE_DELAY } else { QUERY_TIMEOUT };
         match timeout(wait, in_flight.join_next()).await {
             Ok(Some(Ok(Some(Ok(known))))) => return Some(Ok(known)),
-            Ok(Some(Ok(Some(Err(refusal))))) => refused = Some(more_specific_refusal(refused, refusal)),
-            // it is slow, or its session has ended
+            Ok(Some(Ok(Some(Err(refusal))))) => {
+                refused = Some(more_specific_refusal(refused, refusal))
+            }
+            // the gateway is slow, or its session ended
             _ => {}
         }
     }
     refused.map(Err)
 }
 
-/// What one session says; nothing if it ends before.
+/// Queries one session. Returns `None` if it ends first.
 async fn query_session<Q: GatewayQuery>(
     session: mpsc::Sender<SessionRequest>,
     query: Q,
@@ -82,7 +84,8 @@ async fn query_session<Q: GatewayQuery>(
     response.await.ok()
 }
 
-/// Of two refusals the one that says more: a gateway that could not do it knew the name.
+/// Prefers the more informative refusal: any reason other than "unknown" means that the gateway
+/// knew the name.
 fn more_specific_refusal(one: Option<Refusal>, other: Refusal) -> Refusal {
     match one {
         Some(one) if !is_unknown_reason(&one.reason) => one,

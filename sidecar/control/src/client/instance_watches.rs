@@ -1,4 +1,4 @@
-//! The instances that somebody waits for the end of.
+//! Watches that fire when a workload instance is gone.
 
 use crate::metrics::ClientMetrics;
 use causeway_model::{ClusterId, WorkloadId};
@@ -10,11 +10,11 @@ use tokio_util::sync::CancellationToken;
 
 type InstanceKey = (ClusterId, WorkloadId);
 
-/// Every instance that is watched.
+/// All watched instances.
 #[derive(Debug)]
 pub(super) struct InstanceWatches {
     entries: Mutex<WatchEntries>,
-    /// Counts the changes of what is watched.
+    /// Incremented when the set of watched instances changes.
     version: watch::Sender<u64>,
     metrics: ClientMetrics,
 }
@@ -29,7 +29,7 @@ struct WatchEntries {
 struct WatchEntry {
     gone: CancellationToken,
     users: usize,
-    /// Tells this entry from a later one of the same instance.
+    /// Distinguishes this entry from a later one for the same instance.
     id: u64,
 }
 
@@ -47,10 +47,15 @@ impl InstanceWatches {
         self.version.send_modify(|version| *version += 1);
     }
 
-    /// Another user of an instance.
-    pub(super) fn watch(self: &Arc<Self>, cluster: ClusterId, workload: WorkloadId) -> InstanceWatchGuard {
+    /// Adds a watch on an instance.
+    pub(super) fn watch(
+        self: &Arc<Self>,
+        cluster: ClusterId,
+        workload: WorkloadId,
+    ) -> InstanceWatchGuard {
         let (instance, mut entries) = ((cluster, workload), self.lock());
-        if !entries.by_instance.contains_key(&instance) && entries.by_instance.len() >= MAX_WATCHED {
+        if !entries.by_instance.contains_key(&instance) && entries.by_instance.len() >= MAX_WATCHED
+        {
             self.metrics.watches_refused.inc();
             return InstanceWatchGuard { instance, gone: CancellationToken::new(), hold: None };
         }
@@ -73,7 +78,8 @@ impl InstanceWatches {
 
     fn release(&self, instance: InstanceKey, id: u64) {
         let mut entries = self.lock();
-        let Some(entry) = entries.by_instance.get_mut(&instance).filter(|entry| entry.id == id) else {
+        let Some(entry) = entries.by_instance.get_mut(&instance).filter(|entry| entry.id == id)
+        else {
             return;
         };
         entry.users = entry.users.saturating_sub(1);
@@ -85,7 +91,7 @@ impl InstanceWatches {
         }
     }
 
-    /// A gateway says that these are gone; how many of them were watched.
+    /// Fires the watches on `instances`. Returns how many of them were watched.
     pub(super) fn mark_gone(&self, instances: &[InstanceKey]) -> usize {
         let mut entries = self.lock();
         let ended: Vec<WatchEntry> =
@@ -101,7 +107,7 @@ impl InstanceWatches {
         ended.len()
     }
 
-    /// The instances that are watched.
+    /// The watched instances.
     pub(super) fn instances(&self) -> Vec<InstanceKey> {
         self.lock().by_instance.keys().copied().collect()
     }
@@ -112,7 +118,7 @@ impl InstanceWatches {
     }
 }
 
-/// An instance that is watched, for as long as this lives.
+/// A watch on an instance. Dropping it ends the watch.
 #[derive(Debug)]
 pub struct InstanceWatchGuard {
     instance: InstanceKey,
@@ -121,12 +127,12 @@ pub struct InstanceWatchGuard {
 }
 
 impl InstanceWatchGuard {
-    /// Resolves when a gateway says that the instance is gone. Cancel safe.
+    /// Resolves when a gateway reports that the instance is gone. Cancel safe.
     pub async fn gone(&self) {
         self.gone.cancelled().await;
     }
 
-    /// Whether a gateway has said so.
+    /// Whether a gateway has reported that the instance is gone.
     pub fn is_gone(&self) -> bool {
         self.gone.is_cancelled()
     }

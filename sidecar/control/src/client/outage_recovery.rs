@@ -1,4 +1,4 @@
-//! Connections go on at once when a gateway answers again after none did.
+//! Resumes connections immediately after an outage of all gateways.
 
 use causeway_transport::OverlayEndpoint;
 use tokio::sync::watch;
@@ -14,10 +14,10 @@ pub(super) async fn run(
     loop {
         tokio::select! {
             () = token.cancelled() => return,
-            // the overlay has the sender, and the endpoint has the overlay: this cannot fail
+            // cannot fail: the endpoint owns the overlay, which owns the sender
             _ = any_alive.wait_for(|alive| *alive) => {}
         }
-        // the first gateway that answers ends no outage
+        // the first response after startup does not end an outage
         if std::mem::replace(&mut outage, true) {
             endpoint.wake_connections();
         }

@@ -1,9 +1,10 @@
-//! Attaches again when every gateway has been lost for a while.
+//! Reattaches after all gateways have been unreachable for a while.
 //!
-//! A sidecar that was cut off for long may hold keys that the cluster has dropped; its probes are then not answered, and no
-//! control connection over the overlay can come about. A plain connection with its SVID can, and brings the keys in use.
+//! After a long partition, the sidecar may hold keys that the cluster has retired. Gateways then
+//! ignore its probes, so it cannot connect over the overlay. A direct connection with its SVID
+//! still works and fetches the current keys.
 //!
-//! Here a sidecar joins anew, too, when its SVID was revoked and it has a credential.
+//! Also rejoins with the credential when the SVID is revoked.
 
 use super::shared_state::{ClientState, ControlStatus};
 use super::svid_status::RevokedSvid;
@@ -18,25 +19,23 @@ use tokio_util::sync::CancellationToken;
 
 const LOG_TARGET: &str = "causeway_client::control::reattach";
 
-/// How long a sidecar is alone at least before it tries, and at most: a gateway that only restarts is back by then, over the overlay. One
-/// that came in the place of those that were lost is found by trying alone: nobody has told of it. Sidecars that were alone at one
-/// instant do not come at one instant.
+/// Range of the random delay between isolation and the first attempt. A gateway that merely
+/// restarts is back by then, whereas a replacement gateway can only be found by dialing.
 const INITIAL_DELAY: (Duration, Duration) = (Duration::from_millis(1500), Duration::from_secs(3));
-/// The shortest wait between two tries, and the longest, of which a random part is waited. A try that nobody answers takes 4 s.
+/// Minimum and maximum backoff between attempts. An attempt without a response takes 4 s.
 const ATTACH_BACKOFF: (Duration, Duration) = (Duration::from_millis(250), Duration::from_secs(4));
 
-/// How long after it joined anew a sidecar does not do so again: whoever revokes it twice means it.
+/// A second revocation within this time after a rejoin is treated as final.
 const REJOIN_COOLDOWN: Duration = Duration::from_secs(3600);
-/// How often it tries to join anew where no gateway can be reached.
+/// Maximum number of rejoin attempts while no gateway is reachable.
 const MAX_REJOIN_ATTEMPTS: u32 = 20;
-/// The shortest and the longest wait between these tries.
+/// Minimum and maximum backoff between rejoin attempts.
 const REJOIN_BACKOFF: (Duration, Duration) = (Duration::from_millis(250), Duration::from_secs(15));
 
-/// Watches over being alone, and over being revoked, until `token` is cancelled.
+/// Handles isolation and revocation until `token` is cancelled.
 ///
 /// # Errors
-/// [`BootstrapError::Revoked`] if the SVID was revoked and there is no credential that brings
-/// another.
+/// [`BootstrapError::Revoked`] if the SVID was revoked and cannot be replaced.
 pub(super) async fn run(
     shared: Arc<ClientState>,
     mut enroller: Enroller,
@@ -68,7 +67,7 @@ pub(super) async fn run(
     }
 }
 
-/// Waits until the SVID in use is revoked; why.
+/// Waits until the current SVID is revoked and returns the cause.
 async fn wait_for_revocation(
     shared: &ClientState,
     revocation: &mut watch::Receiver<Option<RevokedSvid>>,
@@ -77,13 +76,13 @@ async fn wait_for_revocation(
         let found = revocation.borrow_and_update().clone();
         match found {
             Some(found) if found.key == *shared.svid.current().key_hash() => return found.cause,
-            // the picture has the sender, so this cannot fail
+            // cannot fail: the shared state owns the sender
             _ => drop(revocation.changed().await),
         }
     }
 }
 
-/// Joins anew with the credential after the SVID was revoked.
+/// Rejoins with the credential after the SVID was revoked.
 async fn rejoin(
     shared: &ClientState,
     enroller: &mut Enroller,
@@ -95,7 +94,7 @@ async fn rejoin(
         return Err(end(""));
     }
     if rejoined.is_some_and(|at| at.elapsed() < REJOIN_COOLDOWN) {
-        return Err(end(", again after it had joined anew"));
+        return Err(end(", for the second time after rejoining"));
     }
     tracing::warn!(target: LOG_TARGET, cause, "this workload's SVID was revoked, joining again");
     enroller.rejoin_with_key(
@@ -112,25 +111,27 @@ async fn rejoin(
                 shared.save_identity(shared.svid.current()).await;
                 shared.state_dir.iter().for_each(|dir| dir.remove_join_key());
                 *rejoined = Some(Instant::now());
-                tracing::info!(target: LOG_TARGET, id = %shared.svid.current().id(), "joined again after the SVID was revoked");
+                tracing::info!(
+                    target: LOG_TARGET, id = %shared.svid.current().id(),
+                    "joined again after the SVID was revoked"
+                );
                 return Ok(());
             }
             Err(AttemptError::Fatal(error)) => {
-                return Err(end(&format!(", and joining again did not help: {error}")));
+                return Err(end(&format!(", and rejoining failed: {error}")));
             }
             Err(AttemptError::Retry(cause)) => last = cause,
         }
         tokio::time::sleep(backoff.next_delay(rand::random())).await;
     }
-    Err(end(&format!(", and no gateway could be joined anew: {last}")))
+    Err(end(&format!(", and no gateway was available to rejoin: {last}")))
 }
 
-/// When it is time for a try.
+/// Schedules reattach attempts.
 struct ReattachTimer {
     status: watch::Receiver<ControlStatus>,
-    /// How long to wait between tries.
     backoff: Backoff,
-    /// It has been tried since the sidecar is alone.
+    /// Whether an attempt was made during the current isolation.
     tried: bool,
 }
 
@@ -139,7 +140,7 @@ impl ReattachTimer {
         Self { status, backoff: Backoff::new(ATTACH_BACKOFF.0, ATTACH_BACKOFF.1), tried: false }
     }
 
-    /// Ends when the sidecar has been alone for a while, and again later if it still is. `random` draws evenly from `0.0..1.0`.
+    /// Waits until the next attempt is due. `random` returns uniform values in `0.0..1.0`.
     async fn wait(&mut self, random: impl Fn() -> f64) {
         let first = INITIAL_DELAY.0 + (INITIAL_DELAY.1 - INITIAL_DELAY.0).mul_f64(random());
         let backoff = if self.tried { self.backoff.next_delay(random()) } else { Duration::ZERO };
@@ -159,7 +160,7 @@ impl ReattachTimer {
                 }
             };
             tokio::select! {
-                // the picture has the sender, so this cannot fail
+                // cannot fail: the shared state owns the sender
                 _ = self.status.changed() => {}
                 () = due => break,
             }
@@ -174,14 +175,22 @@ async fn attach(shared: &ClientState, enroller: &mut Enroller) {
     let (began, svid) = (Instant::now(), shared.svid.current());
     match try_attach(shared, enroller).await {
         Ok(()) => {
-            tracing::info!(target: LOG_TARGET, took = ?began.elapsed(), "attached again after every gateway was lost")
+            tracing::info!(
+                target: LOG_TARGET, took = ?began.elapsed(),
+                "reattached after losing all gateways"
+            )
         }
         Err(AttemptError::Retry(cause)) => {
-            tracing::warn!(target: LOG_TARGET, cause, "no gateway can be reached")
+            tracing::warn!(target: LOG_TARGET, cause, "cannot reattach: no gateway is reachable")
         }
-        Err(AttemptError::Fatal(BootstrapError::Revoked { cause })) => shared.on_svid_revoked(&svid, cause),
+        Err(AttemptError::Fatal(BootstrapError::Revoked { cause })) => {
+            shared.on_svid_revoked(&svid, cause)
+        }
         Err(AttemptError::Fatal(error)) => {
-            tracing::error!(target: LOG_TARGET, %error, reason = error.reason(), "the cluster does not take this sidecar back");
+            tracing::error!(
+                target: LOG_TARGET, %error, reason = error.reason(),
+                "the cluster refused to reattach this sidecar"
+            );
         }
     }
 }
@@ -193,9 +202,10 @@ async fn try_attach(shared: &ClientState, enroller: &mut Enroller) -> Result<(),
     }
     let (_, attached) = enroller.attach(Some(shared.workload)).await?;
     if attached.workload != shared.workload {
-        // connections that live carry the old id, which cannot be changed under them
+        // open connections use the old id, which cannot be changed
         return Err(AttemptError::Retry(format!(
-            "the gateway gave this sidecar a new instance id, {}, in place of {}; restart it if this does not end",
+            "the gateway assigned this sidecar the new instance id {} instead of {}; restart the \
+             sidecar if this persists",
             attached.workload, shared.workload
         )));
     }
@@ -236,7 +246,8 @@ mod tests {
         let alone = Virtual::now();
         timer.wait(latest).await;
         assert!(
-            alone.elapsed() >= INITIAL_DELAY.1 - SLACK && alone.elapsed() <= INITIAL_DELAY.1 + SLACK,
+            alone.elapsed() >= INITIAL_DELAY.1 - SLACK
+                && alone.elapsed() <= INITIAL_DELAY.1 + SLACK,
             "{:?}",
             alone.elapsed()
         );
@@ -257,8 +268,10 @@ mod tests {
     #[tokio::test(start_paused = true)]
     async fn ten_thousand_sidecars_do_not_come_at_one_instant() {
         let (mut tries, began) = (std::collections::BTreeMap::<u128, u32>::new(), Virtual::now());
-        let state =
-            watch::Sender::new(ControlStatus { isolated_since: Some(now()), ..ControlStatus::default() });
+        let state = watch::Sender::new(ControlStatus {
+            isolated_since: Some(now()),
+            ..ControlStatus::default()
+        });
         let mut sidecars = tokio::task::JoinSet::new();
         for _ in 0..10_000 {
             let mut timer = ReattachTimer::new(state.subscribe());

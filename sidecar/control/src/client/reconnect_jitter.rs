@@ -1,61 +1,62 @@
-//! When sessions begin and end where many sidecars have the same reason to do so at the same time. Pure.
+//! Jitter for opening and closing sessions when many sidecars react to the same event. Pure.
 //!
-//! A gateway with tens of thousands of sidecars that dies or drains would otherwise hand all of them to its neighbours in one
-//! moment. Which path packets take does not depend on sessions: probes decide that, within milliseconds.
+//! Without it, a gateway that dies or drains would move tens of thousands of sidecars to the other
+//! gateways at once. Packet paths do not depend on sessions: probes switch them within
+//! milliseconds.
 
 use causeway_model::{NodeId, WorkloadId};
 use causeway_wire::cid::rendezvous;
 use std::time::{Duration, Instant};
 
-/// Over which time the replacements of a lost session are spread, while the sidecar has another one that works.
+/// Window for replacing a lost session while another one still works.
 const SPARE_JITTER: Duration = Duration::from_secs(3);
-/// The same when it has none: the rows of a dead gateway stay 5 s, and by then another one has to vouch for the workload.
+/// Window when no session works. A dead gateway's presence entries last 5 s, and another gateway
+/// must report the workload by then.
 const URGENT_JITTER: Duration = Duration::from_millis(250);
-/// Over which time sidecars leave a gateway that is about to stop.
+/// Window for leaving a draining gateway.
 const DRAIN_JITTER: Duration = Duration::from_secs(5);
-/// How long a gateway must have answered before it replaces one that works, at least: until then it may be on its way down
-/// again.
+/// How long a gateway must be responsive before it replaces a working one, in case it is flapping.
 const MIN_STABLE_TIME: Duration = Duration::from_secs(30);
-/// Over which time sidecars return to such a gateway, in milliseconds.
+/// Window for returning to a recovered gateway, in milliseconds.
 const FAILBACK_JITTER_MS: u64 = 30_000;
 
-/// When `random`, drawn evenly from `0.0..1.0`, says to leave a gateway that said at `now` that it is about to stop.
+/// When to leave a gateway that announced its drain at `now`. `random` is uniform in `0.0..1.0`.
 pub(super) fn leave_at(now: Instant, random: f64) -> Instant {
     now + DRAIN_JITTER.mul_f64(random)
 }
 
-/// How long `node` must have answered before `workload` returns to it from one that works: each at another time, and always
-/// the same.
+/// How long `node` must be responsive before `workload` returns to it. Deterministic, but different
+/// for each workload.
 pub(super) fn failback_delay(workload: WorkloadId, node: NodeId) -> Duration {
     MIN_STABLE_TIME + Duration::from_millis(rendezvous(workload.0, node.0) % FAILBACK_JITTER_MS)
 }
 
-/// How a sidecar is off that wants another session.
+/// The situation of a sidecar that needs another session.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct SessionDemand {
-    /// How many sessions work: registered, with a gateway that answers probes and has not said that it stops.
+    /// Number of registered sessions with responsive gateways that are not draining.
     pub(super) working: usize,
-    /// It leaves a gateway that stops: the time for that was drawn before.
+    /// The sidecar is leaving a draining gateway, so jitter has already been applied.
     pub(super) leaving: bool,
 }
 
-/// Says when the next session may begin.
+/// Decides when the next session may start.
 #[derive(Debug, Default)]
 pub(super) struct ReconnectJitter {
-    /// When the first session worked.
+    /// When the first session became usable.
     first: Option<Instant>,
-    /// When the next one may begin, and over which time that was drawn.
+    /// When the next session may start, and the window that this time was drawn from.
     due: Option<(Instant, Duration)>,
 }
 
 impl ReconnectJitter {
-    /// Whether sessions may begin at `now`, when some are wanted. `random` is drawn evenly from `0.0..1.0`.
+    /// Whether needed sessions may start at `now`. `random` is uniform in `0.0..1.0`.
     pub(super) fn may_start(&mut self, now: Instant, demand: SessionDemand, random: f64) -> bool {
         let window = self.window(now, demand);
         let drawn = now + window.mul_f64(random);
         let due = match self.due {
             Some((due, before)) if before == window => due,
-            // the last session that worked is lost now
+            // the last working session was just lost
             Some((due, before)) if window < before => due.min(drawn),
             _ => drawn,
         };
@@ -63,21 +64,22 @@ impl ReconnectJitter {
         now >= due
     }
 
-    /// No session is wanted beyond those that there are. While none works what was waited counts: the back-off of each
-    /// gateway does the rest.
+    /// Called when no further session is needed. While no session works, the deadline is kept and
+    /// per-gateway backoff limits retries.
     pub(super) fn on_satisfied(&mut self, working: usize) {
         if working > 0 {
             self.due = None;
         }
     }
 
-    /// Over which time the next session is to begin.
+    /// The jitter window for the next session.
     fn window(&mut self, now: Instant, demand: SessionDemand) -> Duration {
         if demand.working > 0 {
             self.first.get_or_insert(now);
         }
-        // a sidecar that starts did not lose anything
-        let starting = self.first.is_none_or(|first| now.saturating_duration_since(first) < SPARE_JITTER);
+        // no jitter at startup
+        let starting =
+            self.first.is_none_or(|first| now.saturating_duration_since(first) < SPARE_JITTER);
         match demand {
             _ if starting || demand.leaving => Duration::ZERO,
             SessionDemand { working: 0, .. } => URGENT_JITTER,
@@ -104,8 +106,14 @@ mod tests {
         (pace, start + Duration::from_secs(60))
     }
 
-    /// How long it takes from `now` until a session begins, looked at as often as the supervisor does.
-    fn wait(pace: &mut ReconnectJitter, now: Instant, demand: SessionDemand, random: f64) -> Duration {
+    /// How long it takes from `now` until a session begins, looked at as often as the supervisor
+    /// does.
+    fn wait(
+        pace: &mut ReconnectJitter,
+        now: Instant,
+        demand: SessionDemand,
+        random: f64,
+    ) -> Duration {
         let steps = (0u32..).find(|step| pace.may_start(now + LOOK * *step, demand, random));
         LOOK * steps.unwrap()
     }
@@ -117,7 +125,8 @@ mod tests {
             let (mut pace, now) = running(start);
             let spare = wait(&mut pace, now, ONE, random);
             assert!(
-                spare >= SPARE_JITTER.mul_f64(random) && spare <= SPARE_JITTER.mul_f64(random) + LOOK,
+                spare >= SPARE_JITTER.mul_f64(random)
+                    && spare <= SPARE_JITTER.mul_f64(random) + LOOK,
                 "{spare:?}"
             );
             let (mut pace, now) = running(start);
@@ -146,7 +155,10 @@ mod tests {
             "one works now, and there is no hurry with the other"
         );
         pace.on_satisfied(1);
-        assert!(!pace.may_start(tried + Duration::from_secs(60), NONE, 0.9), "another loss is another wait");
+        assert!(
+            !pace.may_start(tried + Duration::from_secs(60), NONE, 0.9),
+            "another loss is another wait"
+        );
     }
 
     #[test]
@@ -157,7 +169,8 @@ mod tests {
         assert!(leave_at(now, 0.999) < now + DRAIN_JITTER);
     }
 
-    /// A gateway dies that 50,000 sidecars have their second session with: how many turn to its neighbours in any 50 ms.
+    /// A gateway dies that 50,000 sidecars have their second session with: how many turn to its
+    /// neighbours in any 50 ms.
     #[test]
     fn a_gateway_with_fifty_thousand_sidecars_dies_without_a_storm() {
         let (start, sidecars) = (Instant::now(), 50_000u64);
@@ -166,7 +179,8 @@ mod tests {
             // evenly spread, as random draws are
             let random = f64::from(u32::try_from(sidecar).unwrap()) / 50_000.0;
             let (mut pace, now) = running(start);
-            begun[usize::try_from(wait(&mut pace, now, ONE, random).as_millis() / 50).unwrap()] += 1;
+            begun[usize::try_from(wait(&mut pace, now, ONE, random).as_millis() / 50).unwrap()] +=
+                1;
         }
         assert_eq!(begun.iter().sum::<usize>(), 50_000);
         assert!(begun.iter().all(|count| *count <= 1_000), "{begun:?}");
@@ -177,7 +191,8 @@ mod tests {
     fn sidecars_return_over_half_a_minute() {
         let mut returned = [0usize; 30];
         for workload in 0..30_000u64 {
-            let after = failback_delay(WorkloadId(workload.wrapping_mul(0x9e37_79b9_7f4a_7c15)), NodeId(7));
+            let after =
+                failback_delay(WorkloadId(workload.wrapping_mul(0x9e37_79b9_7f4a_7c15)), NodeId(7));
             assert!(after >= MIN_STABLE_TIME && after < 2 * MIN_STABLE_TIME);
             returned[usize::try_from((after - MIN_STABLE_TIME).as_secs()).unwrap()] += 1;
         }
@@ -194,7 +209,9 @@ mod tests {
             for (working, leaving, random) in steps {
                 now += LOOK;
                 alone = if working == 0 { alone.or(Some(now)) } else { None };
-                let start = pace.may_start(now, SessionDemand { working, leaving: leaving && working > 0 }, random);
+                let start = pace.may_start(
+                    now, SessionDemand { working, leaving: leaving && working > 0 }, random
+                );
                 let late = alone.is_some_and(|alone| now >= alone + URGENT_JITTER);
                 prop_assert!(start || !late, "alone since {:?}", alone.map(|alone| now - alone));
             }

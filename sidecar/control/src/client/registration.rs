@@ -1,23 +1,23 @@
-//! What this workload serves, as it is told to gateways. Pure.
+//! The services that this workload registers with gateways. Pure.
 
 use causeway_model::{Health, ServiceName};
 use causeway_wire::control::{ReportHealth, ServedService};
 
-/// What a workload serves now.
+/// The services that this workload currently serves.
 #[derive(Clone, Debug, PartialEq)]
 pub(super) struct LocalRegistration {
     services: Vec<ServedService>,
     draining: bool,
 }
 
-/// How a gateway is brought up to date.
+/// What to send to bring a gateway up to date.
 #[derive(Clone, Debug, PartialEq)]
 pub(super) enum RegistrationUpdate {
-    /// It is already.
+    /// Nothing to send.
     Unchanged,
-    /// By the health of some services.
+    /// Health reports for some services.
     Health(Vec<ReportHealth>),
-    /// By a registration.
+    /// A full registration.
     Register,
 }
 
@@ -26,7 +26,7 @@ impl LocalRegistration {
         Self { services, draining: false }
     }
 
-    /// The services with the health that gateways are told.
+    /// The services with their effective health.
     pub(super) fn services(&self) -> Vec<ServedService> {
         let effective = |served: &ServedService| match self.draining {
             true => ServedService { health: Health::Draining, ..served.clone() },
@@ -35,28 +35,29 @@ impl LocalRegistration {
         self.services.iter().map(effective).collect()
     }
 
-    /// Serves these services and no others; whether that changed anything.
+    /// Replaces the services. Returns whether anything changed.
     pub(super) fn serve(&mut self, services: Vec<ServedService>) -> bool {
         let changed = self.services != services;
         self.services = services;
         changed
     }
 
-    /// Sets the health of a service; whether that changed anything.
+    /// Sets the health of a service. Returns whether anything changed.
     pub(super) fn set_health(&mut self, service: &ServiceName, health: Health) -> bool {
         let served = self.services.iter_mut().find(|served| served.name == *service);
         served.is_some_and(|served| std::mem::replace(&mut served.health, health) != health)
     }
 
-    /// Drains every service; whether that changed anything.
+    /// Marks every service as draining. Returns whether anything changed.
     pub(super) fn drain(&mut self) -> bool {
         !std::mem::replace(&mut self.draining, true)
     }
 
-    /// What a gateway that was told `before` has to be told.
+    /// The update for a gateway that last received `before`.
     pub(super) fn diff(&self, before: &Self) -> RegistrationUpdate {
-        let same =
-            |(now, then): (&ServedService, &ServedService)| now.name == then.name && now.ports == then.ports;
+        let same = |(now, then): (&ServedService, &ServedService)| {
+            now.name == then.name && now.ports == then.ports
+        };
         let served = (&self.services, &before.services);
         if self.draining != before.draining
             || served.0.len() != served.1.len()
@@ -66,19 +67,24 @@ impl LocalRegistration {
         }
         let (now, then) = (self.services(), before.services());
         let changed = now.into_iter().zip(then).filter(|(now, then)| now.health != then.health);
-        let reports: Vec<ReportHealth> =
-            changed.map(|(now, _)| ReportHealth { service: now.name, health: now.health }).collect();
-        if reports.is_empty() { RegistrationUpdate::Unchanged } else { RegistrationUpdate::Health(reports) }
+        let reports: Vec<ReportHealth> = changed
+            .map(|(now, _)| ReportHealth { service: now.name, health: now.health })
+            .collect();
+        if reports.is_empty() {
+            RegistrationUpdate::Unchanged
+        } else {
+            RegistrationUpdate::Health(reports)
+        }
     }
 }
 
-/// Why a gateway does not let this workload serve what it is to serve.
+/// A gateway refused to register this workload's services.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("the gateway refused to register this workload ({reason}): {message}")]
 pub struct RegistrationError {
-    /// The gateway's stable word.
+    /// The gateway's stable reason code.
     pub reason: String,
-    /// What it said to the operator.
+    /// The gateway's message for the operator.
     pub message: String,
 }
 

@@ -1,17 +1,17 @@
-//! Whether a gateway was started again under a session. Pure.
+//! Detects a gateway restart during a session. Pure.
 
 use causeway_model::NodeId;
 use causeway_transport::GatewayPathStatus;
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
 
-/// The processes that a session has gone by, by address.
+/// The gateway process seen at each address that a session has used.
 #[derive(Debug, Default)]
 pub(super) struct RestartDetector {
     seen: BTreeMap<SocketAddr, ProcessMarker>,
 }
 
-/// What tells one process of a gateway from another at the same address, and at different ones.
+/// Identifies a gateway process: `generation` at one address, `cookie` across addresses.
 #[derive(Clone, Copy, Debug)]
 struct ProcessMarker {
     generation: u64,
@@ -19,13 +19,16 @@ struct ProcessMarker {
 }
 
 impl RestartDetector {
-    /// Takes how the gateways are now; whether `node` was started again since the last call. Only the address in use counts, the
-    /// first that answers: the others, which are probed less often, show the same restart later.
+    /// Returns whether `node` restarted since the last call. Only the first responsive address is
+    /// checked: the others are probed less often and would report the same restart later.
     pub(super) fn detect_restart(&mut self, node: NodeId, statuses: &[GatewayPathStatus]) -> bool {
         let in_use = statuses.iter().find(|status| status.node == node && status.alive);
-        let Some(&GatewayPathStatus { addr, generation, cookie, .. }) = in_use else { return false };
-        // one process gives a socket the same cookie at each of its addresses
-        let elsewhere = !self.seen.is_empty() && self.seen.values().all(|known| known.cookie != cookie);
+        let Some(&GatewayPathStatus { addr, generation, cookie, .. }) = in_use else {
+            return false;
+        };
+        // a process gives a socket the same cookie at all of its addresses
+        let elsewhere =
+            !self.seen.is_empty() && self.seen.values().all(|known| known.cookie != cookie);
         match self.seen.insert(addr, ProcessMarker { generation, cookie }) {
             Some(before) => generation > before.generation,
             None => elsewhere,
@@ -53,12 +56,16 @@ mod tests {
     #[test]
     fn a_restart_is_seen_once_by_the_address_in_use() {
         let mut session = RestartDetector::default();
-        let mut grown = |statuses: &[GatewayPathStatus]| session.detect_restart(NodeId(1), statuses);
+        let mut grown =
+            |statuses: &[GatewayPathStatus]| session.detect_restart(NodeId(1), statuses);
         assert!(!grown(&[status(1, true, 4, 1), status(2, true, 2, 1)]));
         assert!(!grown(&[status(1, false, 5, 2), status(2, true, 2, 1)]), "not admitted yet");
         assert!(grown(&[status(1, true, 5, 2), status(2, true, 2, 1)]));
         assert!(!grown(&[status(1, true, 5, 2), status(2, true, 3, 2)]), "the same restart");
-        assert!(!grown(&[status(1, true, 0, 2), status(2, true, 3, 2)]), "the address is a new one");
+        assert!(
+            !grown(&[status(1, true, 0, 2), status(2, true, 3, 2)]),
+            "the address is a new one"
+        );
         assert!(grown(&[status(1, true, 1, 3)]));
         assert!(!grown(&[]));
     }
@@ -66,7 +73,8 @@ mod tests {
     #[test]
     fn a_restart_at_another_address_is_one() {
         let mut session = RestartDetector::default();
-        let mut grown = |statuses: &[GatewayPathStatus]| session.detect_restart(NodeId(1), statuses);
+        let mut grown =
+            |statuses: &[GatewayPathStatus]| session.detect_restart(NodeId(1), statuses);
         assert!(!grown(&[status(1, true, 0, 1)]));
         assert!(
             !grown(&[status(1, false, 0, 1), status(2, true, 0, 1)]),

@@ -1,31 +1,31 @@
-//! Whose word counts when gateways differ in what they say of the cluster as a whole: trust bundles, exports. Pure.
+//! Orders updates of cluster-wide state (trust bundles, exports) from different gateways. Pure.
 //!
-//! Each word names the revision of the registry that it was made from, and the newest counts, whoever says it: a gateway that was
-//! started again and has not caught up yet brings no removed link back and cuts no new one, also if it is the only one left. What
-//! *services* are is merged from all words and not by order.
+//! Each update has a registry revision, and the newest wins. A restarted gateway that has not
+//! caught up therefore cannot restore a removed link or drop a new one, even if it is the only
+//! gateway left. Service data is merged across gateways instead.
 
 use causeway_model::Revision;
 
-/// The newest word on one thing, known by its fingerprint.
+/// The revision and fingerprint of the latest accepted update.
 #[derive(Clone, Copy, Debug, Default)]
 pub(super) struct RevisionGate {
     newest: Revision,
-    /// None before the first word.
+    /// `None` before the first update.
     fingerprint: Option<u64>,
 }
 
 impl RevisionGate {
-    /// The next word counts whatever it says, unless it is older than `revision`.
+    /// Creates a gate that accepts the next update unless it is older than `revision`.
     pub(super) fn since(revision: Revision) -> Self {
         Self { newest: revision, fingerprint: None }
     }
 
-    /// The revision of the newest word; 0 before the first.
+    /// The latest revision; 0 before the first update.
     pub(super) fn revision(&self) -> Revision {
         self.newest
     }
 
-    /// Whether a word of `revision` counts and is news.
+    /// Records an update. Returns whether it is current and has new content.
     pub(super) fn accept(&mut self, revision: Revision, fingerprint: u64) -> bool {
         if revision < self.newest {
             return false;

@@ -1,4 +1,4 @@
-//! What becomes of the requests for the services in use, and for those that this workload serves.
+//! The routes of the subscribed and served services.
 
 use causeway_model::{NodeId, Revision, Route, RouteName, ServiceName};
 use causeway_wire::control::{MAX_SERVED, MAX_SUBSCRIPTIONS};
@@ -10,11 +10,11 @@ use std::sync::Arc;
 /// A route of a service.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct CachedRoute {
-    /// What it is called.
+    /// The route's name.
     pub name: RouteName,
-    /// Since when there is one of that name.
+    /// The revision at which the route was created.
     pub created: Revision,
-    /// What it says.
+    /// The route's specification.
     pub route: Arc<Route>,
 }
 
@@ -24,12 +24,12 @@ pub struct CachedRoute {
 pub struct RouteCache(BTreeMap<ServiceName, Arc<Vec<CachedRoute>>>);
 
 impl RouteCache {
-    /// Those of `service`, if it has any. It is the same allocation for as long as nothing changes.
+    /// The routes of `service`, if any. The `Arc` stays the same until they change.
     pub fn get(&self, service: &ServiceName) -> Option<&Arc<Vec<CachedRoute>>> {
         self.0.get(service)
     }
 
-    /// From now on these are the routes of `service`; whether that is news.
+    /// Replaces the routes of `service`. Returns whether anything changed.
     pub fn set(&mut self, service: &ServiceName, routes: Arc<Vec<CachedRoute>>) -> bool {
         if self.0.get(service).map_or(routes.is_empty(), |known| *known == routes) {
             return false;
@@ -42,12 +42,12 @@ impl RouteCache {
         true
     }
 
-    /// The services that have any.
+    /// The services that have routes.
     pub(super) fn services(&self) -> impl Iterator<Item = &ServiceName> {
         self.0.keys()
     }
 
-    /// Forgets the services that are not `kept`; whether there were any.
+    /// Keeps only the services that match `kept`. Returns whether any were removed.
     pub(super) fn retain(&mut self, kept: impl Fn(&ServiceName) -> bool) -> bool {
         let before = self.0.len();
         self.0.retain(|service, _| kept(service));
@@ -55,40 +55,40 @@ impl RouteCache {
     }
 }
 
-/// What a gateway said of a service's routes.
+/// One gateway's latest routes for a service.
 #[derive(Debug)]
 struct RouteUpdate {
     revision: Revision,
     routes: Arc<Vec<CachedRoute>>,
 }
 
-/// What each gateway that there is a session with said of routes. The newest revision counts, whoever says it: one that lags takes
-/// nothing back.
+/// The routes received from each connected gateway. The newest revision wins, so a lagging gateway
+/// cannot undo a change.
 #[derive(Debug, Default)]
 pub(super) struct RouteUpdates(BTreeMap<NodeId, BTreeMap<ServiceName, RouteUpdate>>);
 
-/// A gateway said something that breaks a rule, or that this release does not understand.
+/// A route update that exceeds a limit or that this release cannot parse.
 #[derive(Debug, thiserror::Error)]
 pub(super) enum RouteUpdateError {
-    /// More than there may be.
-    #[error("it has more routes than a service may have, or there are too many services")]
+    /// Too many routes or services.
+    #[error("too many routes for one service, or too many services")]
     TooMany,
-    /// Of a later release, most likely.
-    #[error("route {0} cannot be read, what was known stays: {1}")]
+    /// Probably sent by a newer release.
+    #[error("cannot parse route {0}, keeping the previous routes: {1}")]
     Route(RouteName, serde_json::Error),
 }
 
 impl RouteUpdates {
-    /// Takes what the gateway `node` says. Returns what is known then.
+    /// Records an update from `node`. Returns the routes now in effect.
     pub(super) fn insert(
         &mut self,
         node: NodeId,
         received: ServiceRoutes,
     ) -> Result<Arc<Vec<CachedRoute>>, RouteUpdateError> {
         let updates = self.0.entry(node).or_default();
-        let has_room =
-            updates.len() < MAX_SUBSCRIPTIONS + MAX_SERVED || updates.contains_key(&received.service);
-        // those for all callers, and those that name this one
+        let has_room = updates.len() < MAX_SUBSCRIPTIONS + MAX_SERVED
+            || updates.contains_key(&received.service);
+        // routes for all clients, plus routes for this client
         if !has_room || received.routes.len() > 2 * Route::MAX_PER_SERVICE {
             return Err(RouteUpdateError::TooMany);
         }
@@ -96,7 +96,8 @@ impl RouteUpdates {
             Ok(route) => Ok(CachedRoute { name, created, route: Arc::new(route) }),
             Err(error) => Err(RouteUpdateError::Route(name, error)),
         };
-        let routes: Arc<Vec<_>> = Arc::new(received.routes.into_iter().map(read).collect::<Result<_, _>>()?);
+        let routes: Arc<Vec<_>> =
+            Arc::new(received.routes.into_iter().map(read).collect::<Result<_, _>>()?);
         updates.insert(
             received.service.clone(),
             RouteUpdate { revision: received.revision, routes: Arc::clone(&routes) },
@@ -104,13 +105,18 @@ impl RouteUpdates {
         Ok(self.newest(&received.service).unwrap_or(routes))
     }
 
-    /// The session with `node` has ended. Returns what others say of the services that it spoke of.
-    pub(super) fn remove_gateway(&mut self, node: NodeId) -> Vec<(ServiceName, Arc<Vec<CachedRoute>>)> {
+    /// Drops the updates from `node`. Returns the other gateways' routes for the affected services.
+    pub(super) fn remove_gateway(
+        &mut self,
+        node: NodeId,
+    ) -> Vec<(ServiceName, Arc<Vec<CachedRoute>>)> {
         let gone = self.0.remove(&node).unwrap_or_default();
-        gone.into_keys().filter_map(|service| self.newest(&service).map(|routes| (service, routes))).collect()
+        gone.into_keys()
+            .filter_map(|service| self.newest(&service).map(|routes| (service, routes)))
+            .collect()
     }
 
-    /// Forgets the services that are not `kept`.
+    /// Keeps only the services that match `kept`.
     pub(super) fn retain(&mut self, kept: impl Fn(&ServiceName) -> bool) {
         self.0.values_mut().for_each(|updates| updates.retain(|service, _| kept(service)));
     }
@@ -130,8 +136,11 @@ mod tests {
 
     fn received(revision: u64, names: &[&str]) -> ServiceRoutes {
         let spec = r#"{"parentRefs":[{"name":"pay.shop"}],"rules":[{}]}"#;
-        let view =
-            |name: &&str| RouteView { name: name.parse().unwrap(), created: Revision(1), spec: spec.into() };
+        let view = |name: &&str| RouteView {
+            name: name.parse().unwrap(),
+            created: Revision(1),
+            spec: spec.into(),
+        };
         let (service, routes) = ("pay.shop".parse().unwrap(), names.iter().map(view).collect());
         ServiceRoutes { service, revision: Revision(revision), routes }
     }
@@ -156,7 +165,8 @@ mod tests {
         let mut updates = RouteUpdates::default();
         updates.insert(A, received(5, &["a.shop"])).unwrap();
         let mut later = received(6, &["a.shop"]);
-        later.routes[0].spec = r#"{"parentRefs":[{"name":"pay.shop"}],"rules":[{"teleport":{}}]}"#.into();
+        later.routes[0].spec =
+            r#"{"parentRefs":[{"name":"pay.shop"}],"rules":[{"teleport":{}}]}"#.into();
         assert!(updates.insert(A, later).unwrap_err().to_string().contains("a.shop"));
         assert_eq!(names(&updates.newest(&"pay.shop".parse().unwrap()).unwrap()), ["a.shop"]);
         let many = vec!["a.shop"; 2 * Route::MAX_PER_SERVICE + 1];

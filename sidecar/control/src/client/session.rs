@@ -1,8 +1,7 @@
-//! One control connection: from the handshake to its end.
+//! One control connection, from handshake to close.
 //!
-//! What the gateway says is taken by [`SessionReader`], what it has to be told is said by
-//! [`SessionWriter`]; both run at once, so that neither side of the connection can wait for the
-//! other for ever.
+//! [`SessionReader`] handles incoming messages and [`SessionWriter`] sends outgoing ones. They run
+//! concurrently so that the two ends cannot deadlock.
 
 mod inbound;
 mod outbound;
@@ -32,42 +31,42 @@ use tokio_util::sync::CancellationToken;
 
 const LOG_TARGET: &str = "causeway_client::control::session";
 
-/// How long a handshake may take.
+/// Handshake timeout.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(4);
 
-/// What a session is asked to ask.
+/// A request to send on a session.
 pub(super) enum SessionRequest {
-    /// A new SVID.
+    /// Renew the SVID.
     Renew { csr: Vec<u8>, reply: oneshot::Sender<Result<Issued, String>> },
-    /// A virtual address, or the name of one.
+    /// Look up a virtual address or its name.
     Vip { query: VipQuery, reply: oneshot::Sender<VipQueryReply> },
-    /// An endpoint.
+    /// Look up an endpoint.
     Endpoint { query: EndpointQuery, reply: oneshot::Sender<endpoint_lookup::EndpointReply> },
-    /// To say goodbye; answered when the gateway has it.
+    /// Deregister. Completes when the gateway has received the message.
     Deregister(oneshot::Sender<()>),
 }
 
-/// What happened to a session.
+/// A session event, reported to the supervisor.
 #[derive(Debug)]
 pub(super) enum SessionEvent {
-    /// The gateway welcomed it.
+    /// The gateway sent its welcome.
     Connected,
-    /// The registration stands.
+    /// The registration was accepted.
     Registered,
-    /// The registration was refused; whether that is for good.
+    /// The registration was refused, permanently if `fatal`.
     Refused { refusal: Refusal, fatal: bool },
-    /// The gateway is about to stop.
+    /// The gateway is draining.
     Draining,
-    /// It ended; `None` when this side ended it.
+    /// The session ended. `lost` is `None` if this side closed it.
     Ended { lost: Option<SessionLoss>, duration: Duration },
 }
 
-/// How a session was lost.
+/// Why a session was lost.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct SessionLoss {
-    /// Why, for operators.
+    /// The cause, for operators.
     pub(super) cause: String,
-    /// The gateway has more to do than it can: to ask again soon makes it worse.
+    /// The gateway is overloaded, so reconnecting quickly would make it worse.
     pub(super) overloaded: bool,
 }
 
@@ -86,7 +85,9 @@ impl From<&ConnectionError> for SessionLoss {
 impl From<&ControlStreamError> for SessionLoss {
     fn from(fault: &ControlStreamError) -> Self {
         let overloaded = match fault {
-            ControlStreamError::Stream(FrameError::Connection(error)) => is_overloaded(close_reason(error)),
+            ControlStreamError::Stream(FrameError::Connection(error)) => {
+                is_overloaded(close_reason(error))
+            }
             ControlStreamError::Refused(refusal) => is_overloaded(&refusal.reason),
             _ => false,
         };
@@ -98,7 +99,7 @@ fn is_overloaded(reason: &str) -> bool {
     reason == CloseCode::Overloaded.reason()
 }
 
-/// A session to run.
+/// A session that has not started yet.
 pub(super) struct GatewaySession {
     pub(super) shared: Arc<ClientState>,
     pub(super) endpoint: OverlayEndpoint,
@@ -108,18 +109,18 @@ pub(super) struct GatewaySession {
     pub(super) stop: CancellationToken,
 }
 
-/// What both directions of a session know.
+/// State shared by the reader and writer of a session.
 struct SessionContext {
     node: NodeId,
     events: mpsc::Sender<(NodeId, SessionEvent)>,
     pending: Mutex<PendingRequests>,
-    /// The answer to the last registration.
+    /// The result of the latest registration.
     registered: watch::Sender<Option<Result<(), Refusal>>>,
-    /// The SVID that the connection was made with.
+    /// The SVID that authenticated the connection.
     svid: Arc<Svid>,
 }
 
-/// The requests that wait for an answer.
+/// Requests that are waiting for a response.
 #[derive(Default)]
 struct PendingRequests {
     last_id: u32,
@@ -131,7 +132,7 @@ struct PendingRequests {
 
 impl PendingRequests {
     fn next_id(&mut self) -> u32 {
-        // 0 stands for no request in particular
+        // id 0 means no specific request
         self.last_id = self.last_id.wrapping_add(1).max(1);
         self.last_id
     }
@@ -143,25 +144,26 @@ impl SessionContext {
     }
 
     async fn emit(&self, event: SessionEvent) {
-        // without a supervisor the process is ending
+        // if the supervisor is gone, the process is exiting
         let _ = self.events.send((self.node, event)).await;
     }
 }
 
 impl GatewaySession {
-    /// Runs until the connection is lost or the session is stopped, and says so.
+    /// Runs until the connection is lost or the session is stopped, then reports the end.
     pub(super) async fn run(self) {
-        let (events, node, stop, began) = (self.events.clone(), self.node, self.stop.clone(), Instant::now());
+        let (events, node, stop, began) =
+            (self.events.clone(), self.node, self.stop.clone(), Instant::now());
         let lost = tokio::select! {
             biased;
-            // dropping the connection closes it with code 0, done
+            // dropping the connection closes it with code 0 (done)
             () = stop.cancelled() => None,
             lost = self.connect_and_serve() => Some(lost),
         };
         let _ = events.send((node, SessionEvent::Ended { lost, duration: began.elapsed() })).await;
     }
 
-    /// Why it ended.
+    /// Runs the connection and returns why it ended.
     async fn connect_and_serve(self) -> SessionLoss {
         let (svid, shared) = (self.shared.svid.current(), self.shared.clone());
         let connection = match self.connect().await {
@@ -200,12 +202,19 @@ impl GatewaySession {
     fn check_welcome(&self, welcome: &Welcome) -> Result<(), String> {
         let cluster = &self.shared.cluster;
         if welcome.cluster.id != cluster.id || welcome.node != self.node {
-            return Err(format!("gateway {} of cluster {} answered", welcome.node, welcome.cluster.name));
+            return Err(format!(
+                "unexpected peer: gateway {} of cluster {}",
+                welcome.node, welcome.cluster.name
+            ));
         }
         let (ours, theirs) = (unix_secs(SystemTime::now()), welcome.unix_time);
         if !clocks_agree(ours, theirs) {
-            let (gateway, ours, theirs) = (self.node, format_timestamp(ours), format_timestamp(theirs));
-            tracing::warn!(target: LOG_TARGET, %gateway, ours, theirs, "the clocks differ by more than 5 minutes: correct the wrong one");
+            let (gateway, ours, theirs) =
+                (self.node, format_timestamp(ours), format_timestamp(theirs));
+            tracing::warn!(
+                target: LOG_TARGET, %gateway, ours, theirs,
+                "the clocks differ by more than 5 minutes: check time synchronization on both hosts"
+            );
         }
         Ok(())
     }
@@ -222,7 +231,8 @@ impl GatewaySession {
             svid,
         });
         context.emit(SessionEvent::Connected).await;
-        let inbound = SessionReader::new(reader, self.shared.clone(), context.clone(), supports_policies);
+        let inbound =
+            SessionReader::new(reader, self.shared.clone(), context.clone(), supports_policies);
         let outbound = SessionWriter::new(writer, self.shared, context, (self.requests, protocol));
         tokio::select! {
             ended = inbound.run() => ended,
@@ -248,6 +258,9 @@ mod tests {
         assert!(full.overloaded && full.cause == "too many sessions (overloaded)", "{full:?}");
         assert!(!SessionLoss::from(&refusal("not-ready")).overloaded);
         assert!(!SessionLoss::from(&ConnectionError::TimedOut).overloaded);
-        assert!(!SessionLoss::from(&ControlStreamError::Protocol("it ended the stream")).overloaded);
+        assert!(
+            !SessionLoss::from(&ControlStreamError::Protocol("the gateway closed the stream"))
+                .overloaded
+        );
     }
 }

@@ -1,7 +1,11 @@
-//! Which gateways to keep control connections to. Pure.
+//! Selects the gateways to keep control connections to. Pure.
 //!
-//! The nearest that answer, and among equals those that rendezvous hashing picks for this workload, so that a cluster's sidecars
-//! spread over its gateways. A connection that works is not given up before its successor works.
+//! Prefers the nearest responsive gateways. Rendezvous hashing on the workload id breaks ties,
+//! which spreads sidecars over the gateways. A working session is closed only after its replacement
+//! is ready.
+//!
+//! The gateway that a packet takes is chosen separately, in `gateway_selection` of
+//! `causeway-transport`.
 
 use super::reconnect_jitter::failback_delay;
 use causeway_model::{NodeId, WorkloadId};
@@ -9,41 +13,41 @@ use causeway_wire::cid::rendezvous;
 use std::cmp::Reverse;
 use std::time::Duration;
 
-/// The most sessions at a time, those that are about to be given up included.
+/// Maximum number of concurrent sessions, including those being replaced.
 pub(super) const MAX_SESSIONS: usize = 5;
-/// How long a session with a gateway that does not answer is kept in the hope that it does again.
+/// How long to keep a session with an unresponsive gateway in case it recovers.
 const UNRESPONSIVE_GRACE: Duration = Duration::from_secs(5);
 
-/// A gateway as seen now.
+/// The current status of a gateway.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct SessionCandidate {
     pub(super) node: NodeId,
-    /// How far it is: [`causeway_model::Locality::distance`].
+    /// Its [`causeway_model::Locality::distance`] from this sidecar.
     pub(super) distance: u8,
-    /// Whether it answers probes.
+    /// Whether it responds to probes.
     pub(super) alive: bool,
-    /// How long it has answered, or not.
+    /// Time since `alive` last changed.
     pub(super) since: Duration,
-    /// Whether the last try with it failed a moment ago, or it said that it is about to stop and it is time to leave it.
+    /// Whether it is in backoff after a failure, or is draining and due to be left.
     pub(super) blocked: bool,
 }
 
-/// A session as it is now.
+/// A session that is open or opening.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct ExistingSession {
     pub(super) node: NodeId,
-    /// Whether its gateway has answered to the registration.
+    /// Whether the gateway has responded to the registration.
     pub(super) ready: bool,
 }
 
-/// What to do.
+/// The sessions to start and stop.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(super) struct SessionPlan {
     pub(super) start: Vec<NodeId>,
     pub(super) stop: Vec<NodeId>,
 }
 
-/// What to do to have sessions with the `count` best gateways.
+/// Plans the changes needed to have sessions with the `count` best gateways.
 pub(super) fn plan_sessions(
     workload: WorkloadId,
     count: usize,
@@ -51,7 +55,8 @@ pub(super) fn plan_sessions(
     existing: &[ExistingSession],
 ) -> SessionPlan {
     let has = |node: NodeId| existing.iter().find(|existing| existing.node == node);
-    let mut usable: Vec<&SessionCandidate> = candidates.iter().filter(|c| c.alive && !c.blocked).collect();
+    let mut usable: Vec<&SessionCandidate> =
+        candidates.iter().filter(|c| c.alive && !c.blocked).collect();
     usable.sort_by_key(|c| {
         let newcomer = has(c.node).is_none() && c.since < failback_delay(workload, c.node);
         (newcomer, c.distance, Reverse(rendezvous(workload.0, c.node.0)), c.node)
@@ -59,12 +64,13 @@ pub(super) fn plan_sessions(
     usable.truncate(count);
     let wanted: Vec<NodeId> = usable.iter().map(|c| c.node).collect();
     let room = MAX_SESSIONS.saturating_sub(existing.len());
-    let start: Vec<NodeId> = wanted.iter().copied().filter(|&node| has(node).is_none()).take(room).collect();
-    let all_ready =
-        !wanted.is_empty() && wanted.iter().all(|&node| has(node).is_some_and(|existing| existing.ready));
+    let start: Vec<NodeId> =
+        wanted.iter().copied().filter(|&node| has(node).is_none()).take(room).collect();
+    let all_ready = !wanted.is_empty()
+        && wanted.iter().all(|&node| has(node).is_some_and(|existing| existing.ready));
     let given_up = |node: NodeId| match candidates.iter().find(|c| c.node == node) {
         Some(c) => c.alive || c.since >= UNRESPONSIVE_GRACE,
-        // it is no gateway of the cluster any more
+        // no longer a gateway of the cluster
         None => true,
     };
     let stop = existing
@@ -125,14 +131,18 @@ mod tests {
             SessionPlan::default(),
             "it may come back"
         );
-        let gateways = [alive(1, 0, LONG), dead(2, UNRESPONSIVE_GRACE), alive(3, 0, UNRESPONSIVE_GRACE)];
+        let gateways =
+            [alive(1, 0, LONG), dead(2, UNRESPONSIVE_GRACE), alive(3, 0, UNRESPONSIVE_GRACE)];
         assert_eq!(plan_sessions(WORKLOAD, 2, &gateways, &settled).stop, nodes(&[2]));
     }
 
     #[test]
     fn when_none_answers_what_there_is_is_kept() {
         let gateways = [dead(1, LONG), dead(2, LONG)];
-        assert_eq!(plan_sessions(WORKLOAD, 2, &gateways, &[ready(1), ready(2)]), SessionPlan::default());
+        assert_eq!(
+            plan_sessions(WORKLOAD, 2, &gateways, &[ready(1), ready(2)]),
+            SessionPlan::default()
+        );
     }
 
     #[test]
@@ -141,7 +151,8 @@ mod tests {
         let early = [alive(1, 0, LONG), alive(2, 1, LONG), alive(3, 0, Duration::from_secs(5))];
         assert_eq!(plan_sessions(WORKLOAD, 2, &early, &existing), SessionPlan::default());
         let after = failback_delay(WORKLOAD, NodeId(3));
-        let nearly = [alive(1, 0, LONG), alive(2, 1, LONG), alive(3, 0, after - Duration::from_millis(1))];
+        let nearly =
+            [alive(1, 0, LONG), alive(2, 1, LONG), alive(3, 0, after - Duration::from_millis(1))];
         assert_eq!(plan_sessions(WORKLOAD, 2, &nearly, &existing), SessionPlan::default());
         let late = [alive(1, 0, LONG), alive(2, 1, LONG), alive(3, 0, after)];
         assert_eq!(
@@ -162,11 +173,16 @@ mod tests {
         let gateways = [draining, alive(2, 0, LONG)];
         assert_eq!(plan_sessions(WORKLOAD, 2, &gateways, &[ready(1)]).start, nodes(&[2]));
         assert_eq!(plan_sessions(WORKLOAD, 2, &gateways, &[ready(1), ready(2)]).stop, nodes(&[1]));
-        assert_eq!(plan_sessions(WORKLOAD, 2, &[alive(2, 0, LONG)], &[ready(9), ready(2)]).stop, nodes(&[9]));
+        assert_eq!(
+            plan_sessions(WORKLOAD, 2, &[alive(2, 0, LONG)], &[ready(9), ready(2)]).stop,
+            nodes(&[9])
+        );
     }
 
     prop_compose! {
-        fn candidate()(node in 1u64..8, distance in 0u8..3, alive: bool, since in 0u64..60, blocked: bool) -> SessionCandidate {
+        fn candidate()(
+            node in 1u64..8, distance in 0u8..3, alive: bool, since in 0u64..60, blocked: bool
+        ) -> SessionCandidate {
             let since = Duration::from_secs(since);
             SessionCandidate { node: NodeId(node), distance, alive, since, blocked }
         }
@@ -182,16 +198,32 @@ mod tests {
             candidates.sort_by_key(|c| c.node);
             candidates.dedup_by_key(|c| c.node);
             let mut existing: Vec<ExistingSession> =
-                existing.into_iter().map(|(node, ready)| ExistingSession { node: NodeId(node), ready }).collect();
+                existing.into_iter().map(
+                    |(node, ready)| ExistingSession { node: NodeId(node), ready }
+                ).collect();
             existing.sort_by_key(|existing| existing.node);
             existing.dedup_by_key(|existing| existing.node);
             let plan_sessions = plan_sessions(WORKLOAD, 2, &candidates, &existing);
             let find = |node: &NodeId| candidates.iter().find(|c| c.node == *node);
-            prop_assert!(plan_sessions.start.iter().all(|node| find(node).is_some_and(|c| c.alive && !c.blocked)));
-            prop_assert!(plan_sessions.start.iter().all(|node| existing.iter().all(|existing| existing.node != *node)));
-            prop_assert!(plan_sessions.start.len() <= 2 && existing.len() + plan_sessions.start.len() <= MAX_SESSIONS);
-            let left = existing.iter().filter(|existing| !plan_sessions.stop.contains(&existing.node));
-            prop_assert!(plan_sessions.stop.is_empty() || left.filter(|existing| existing.ready).count() >= 1);
+            prop_assert!(
+                plan_sessions.start.iter().all(
+                    |node| find(node).is_some_and(|c| c.alive && !c.blocked)
+                )
+            );
+            prop_assert!(
+                plan_sessions.start.iter().all(
+                    |node| existing.iter().all(|existing| existing.node != *node)
+                )
+            );
+            prop_assert!(
+                plan_sessions.start.len() <= 2 && existing.len() + plan_sessions.start.len() <= MAX_SESSIONS
+            );
+            let left = existing.iter().filter(
+                |existing| !plan_sessions.stop.contains(&existing.node)
+            );
+            prop_assert!(
+                plan_sessions.stop.is_empty() || left.filter(|existing| existing.ready).count() >= 1
+            );
         }
     }
 }

@@ -1,4 +1,5 @@
-//! What this sidecar is and what it has learned: shared by the sessions that learn it and everybody who asks.
+//! The sidecar's identity and cached control plane state, written by the sessions and read through
+//! the client.
 
 use super::access_policies::ServedPolicies;
 use super::advice::LoggedAdvice;
@@ -21,7 +22,8 @@ use crate::state_dir::{StateDir, StateSnapshot};
 use crate::trust_bundles::{PendingBundles, merge_revocations, trusted_bundles};
 use causeway_identity::{BundleStore, Svid, SvidSource, TrustBundle};
 use causeway_model::{
-    ClusterFacts, Epoch, GatewayFacts, Locality, NodeId, Revision, ServiceName, TrustDomain, WorkloadId,
+    ClusterFacts, Epoch, GatewayFacts, Locality, NodeId, Revision, ServiceName, TrustDomain,
+    WorkloadId,
 };
 use causeway_transport::{Overlay, OverlayAttachment};
 use causeway_wire::CidKeys;
@@ -36,29 +38,29 @@ use tokio_util::sync::CancellationToken;
 
 const LOG_TARGET: &str = "causeway_client::control::picture";
 
-/// The most gateways that a cluster may name.
+/// Maximum number of gateways accepted in an update.
 const MAX_GATEWAYS: usize = 256;
-/// The most direct addresses that gateways are told.
+/// Maximum number of direct addresses advertised to gateways.
 const MAX_DIRECT_ADDRESSES: usize = 8;
-/// The most keys of one kind that a gateway may name: epochs are told apart by 4 bits.
+/// Maximum number of connection ID keys: an epoch has 4 bits.
 const MAX_KEYS: usize = 16;
 
-/// How the control connections are.
+/// Status of the control connections.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct ControlStatus {
-    /// The gateways that have welcomed this sidecar.
+    /// The gateways with an established session.
     pub connected: Vec<NodeId>,
-    /// Whether a registration stands with one of them.
+    /// Whether at least one gateway has accepted the registration.
     pub registered: bool,
-    /// The last error that is not mended yet, for the operator.
+    /// The latest unresolved error, for operators.
     pub error: Option<String>,
-    /// Why this workload may not serve what it is to serve: the configuration is wrong, and the process should end.
+    /// A permanent registration failure. The configuration is wrong and the process should exit.
     pub registration_error: Option<RegistrationError>,
-    /// Since when no gateway has answered and the sidecar goes on with what it knows.
+    /// When the sidecar lost all gateways and began running on cached state.
     pub isolated_since: Option<Instant>,
 }
 
-/// The keys in use, to tell news from what a slower gateway repeats.
+/// The keys in use, kept to detect stale updates from lagging gateways.
 struct OverlayKeys {
     cids: Vec<CidSecret>,
     probe: ProbeSecret,
@@ -69,66 +71,65 @@ impl OverlayKeys {
         (self.cids.iter().map(|key| key.epoch).max(), self.probe.epoch)
     }
 
-    /// Whether these replace `current`: neither kind is older, and something differs.
+    /// Whether these keys differ from `current` and neither kind is older.
     fn supersedes(&self, current: &Self) -> bool {
         let (now, then) = (self.newest(), current.newest());
-        now.0 >= then.0 && now.1 >= then.1 && (self.cids != current.cids || self.probe != current.probe)
+        now.0 >= then.0
+            && now.1 >= then.1
+            && (self.cids != current.cids || self.probe != current.probe)
     }
 }
 
 /// A service with the trust domains that it is exported to.
 type ServiceExportEntry = (ServiceName, Vec<TrustDomain>);
 
-/// What gateways say of the cluster as a whole, by which those that lag behind are known.
+/// The latest revisions of cluster-wide state, used to ignore lagging gateways.
 #[derive(Default)]
 struct RevisionGates {
     bundles: RevisionGate,
     exports: RevisionGate,
 }
 
-/// A number by which equal words are known.
+/// A hash for detecting identical updates.
 fn fingerprint(value: &impl Hash) -> u64 {
     let mut hasher = DefaultHasher::new();
     value.hash(&mut hasher);
     hasher.finish()
 }
 
-/// What this sidecar is and what it has learned.
+/// The sidecar's identity and cached control plane state.
 pub(super) struct ClientState {
     pub(super) cluster: ClusterFacts,
     pub(super) workload: WorkloadId,
     pub(super) svid: SvidSource,
     pub(super) bundles: BundleStore,
-    /// How its own SVID stands.
     pub(super) svid_status: SvidStatus,
     pub(super) services: Arc<ServiceCache>,
     pub(super) watches: Arc<InstanceWatches>,
     pub(super) vips: VipResolver,
     pub(super) registration: watch::Sender<LocalRegistration>,
     pub(super) assignment: AssignmentCache,
-    /// How the platform calls this workload.
+    /// The platform's name for this workload.
     pub(super) instance: Option<String>,
     pub(super) exported: watch::Sender<ExportedDomains>,
     pub(super) access: watch::Sender<Arc<ServedPolicies>>,
     pub(super) routes: watch::Sender<Arc<RouteCache>>,
     pub(super) gateways: watch::Sender<Arc<Vec<GatewayFacts>>>,
     pub(super) status: watch::Sender<ControlStatus>,
-    /// Cancelled once goodbye has been said.
+    /// Cancelled when deregistration begins.
     pub(super) leaving: CancellationToken,
-    /// Something that is saved has changed.
+    /// Notified when state that is saved to disk changes.
     pub(super) dirty: Notify,
     pub(super) metrics: ClientMetrics,
-    /// What gateways are to be told of dry runs.
+    /// Dry-run denials to report to gateways.
     pub(super) dry_runs: DryRunBuffer,
-    /// What clusters are called.
     cluster_names: ClusterNames,
-    /// What gateways had to say to whoever runs this workload.
     pub(super) logged_advice: LoggedAdvice,
-    /// The services that can be reached around the sidecar.
+    /// The services that are reachable without the sidecar.
     pub(super) exposed: watch::Sender<Exposed>,
     pub(super) overlay: Overlay,
     pub(super) state_dir: Option<Arc<StateDir>>,
-    /// What a registration says besides services.
+    /// The fields of a registration other than its services.
     register_template: Register,
     keys: Mutex<OverlayKeys>,
     gates: Mutex<RevisionGates>,
@@ -137,7 +138,7 @@ pub(super) struct ClientState {
 }
 
 impl ClientState {
-    /// The picture right after the start; gives the overlay its keys.
+    /// Creates the initial state and installs the keys in the overlay.
     pub(super) fn new(
         joined: JoinedSidecar,
         overlay: Overlay,
@@ -208,8 +209,12 @@ impl ClientState {
         (shared, enroller)
     }
 
-    /// The registration as a message, with `registration`'s services.
-    pub(super) fn register_message(&self, request: u32, registration: &LocalRegistration) -> Register {
+    /// Builds the `Register` message for `registration`.
+    pub(super) fn register_message(
+        &self,
+        request: u32,
+        registration: &LocalRegistration,
+    ) -> Register {
         Register { request, services: registration.services(), ..self.register_template.clone() }
     }
 
@@ -218,17 +223,17 @@ impl ClientState {
         self.register_template.locality.clone().unwrap_or_else(|| self.cluster.locality.clone())
     }
 
-    /// How far a gateway is, as far as this sidecar knows where it runs itself.
+    /// The distance to `gateway`, or 0 if this sidecar has no locality.
     pub(super) fn distance(&self, gateway: &GatewayFacts) -> u8 {
         self.register_template.locality.as_ref().map_or(0, |here| here.distance(&gateway.locality))
     }
 
-    /// The sessions that stand.
+    /// The request channels of all established sessions.
     pub(super) fn sessions(&self) -> Vec<mpsc::Sender<SessionRequest>> {
         self.sessions.lock().unwrap_or_else(PoisonError::into_inner).values().cloned().collect()
     }
 
-    /// The session with `node` stands, or no more.
+    /// Adds or removes the session with `node`.
     pub(super) fn set_session(&self, node: NodeId, requests: Option<mpsc::Sender<SessionRequest>>) {
         let mut sessions = self.sessions.lock().unwrap_or_else(PoisonError::into_inner);
         match requests {
@@ -237,7 +242,7 @@ impl ClientState {
         };
     }
 
-    /// The session with `node` has ended: what it said of services counts for less now.
+    /// Handles the end of the session with `node`: updates from other gateways now take precedence.
     pub(super) fn on_session_closed(&self, node: NodeId) {
         self.set_session(node, None);
         self.assignment.on_session_closed(node);
@@ -257,7 +262,7 @@ impl ClientState {
         self.gates.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Forgets what lost gateways said of services, where others have said something for a while.
+    /// Drops service data from lost gateways after its grace period.
     pub(super) fn expire(&self, now: Instant) {
         if self.services.expire(now) {
             self.services_changed();
@@ -269,7 +274,7 @@ impl ClientState {
         self.dirty.notify_one();
     }
 
-    /// Takes what gateway `node` tells without being asked; whether it was acceptable.
+    /// Applies an update pushed by `node`. Returns whether it was valid.
     pub(super) fn apply_update(&self, node: NodeId, message: ToSidecar) -> bool {
         let valid = match message {
             ToSidecar::Gateways(received) => self.update_gateways(received.gateways),
@@ -292,8 +297,10 @@ impl ClientState {
             }
             ToSidecar::Keys(received) => self.update_keys(received.cid_keys, received.probe_key),
             ToSidecar::RenewNow(received) => {
-                self.svid_status
-                    .schedule_renewal(received.root, Duration::from_millis(received.within_ms.into()));
+                self.svid_status.schedule_renewal(
+                    received.root,
+                    Duration::from_millis(received.within_ms.into()),
+                );
                 true
             }
             _ => false,
@@ -317,12 +324,15 @@ impl ClientState {
 
     fn update_routes(&self, node: NodeId, received: ServiceRoutes) -> bool {
         let service = received.service.clone();
-        // held, so that another session's cannot come between
+        // hold the lock so that another session cannot interleave
         let mut updates = self.route_updates();
         match updates.insert(node, received) {
             Ok(routes) => self.change_routes(|known| known.set(&service, routes)),
             Err(error) => {
-                tracing::warn!(target: LOG_TARGET, %service, gateway = %node, %error, "the routes of a service are not taken");
+                tracing::warn!(
+                    target: LOG_TARGET, %service, gateway = %node, %error,
+                    "rejected a route update for a service"
+                );
                 return false;
             }
         }
@@ -335,7 +345,7 @@ impl ClientState {
         }
     }
 
-    /// Forgets the routes of services that nothing is remembered of, and that are not served.
+    /// Drops the routes of services that are neither cached nor served.
     fn prune_routes(&self) {
         let served = self.registration.borrow().services();
         let kept = |service: &ServiceName| {
@@ -366,9 +376,12 @@ impl ClientState {
         true
     }
 
-    /// Believes the bundles that a gateway says count: those in `telling`, and of the others what is believed already. Nothing changes
-    /// if its own cluster's is missing, or they are of an older revision than those that are believed; what is in `telling` stays
-    /// there unless it has been taken, or is known to be older. A bundle that cannot be used is left out. Whether it was acceptable.
+    /// Trusts the bundles that a gateway lists, taken from `pending` or else from the current
+    /// store. Returns whether the update was valid.
+    ///
+    /// Nothing changes if the local cluster's bundle is missing or the revision is older than the
+    /// current one. `pending` is cleared only if it was applied or is outdated. Invalid bundles are
+    /// skipped.
     pub(super) fn update_bundles(&self, received: &Bundles, pending: &mut PendingBundles) -> bool {
         let valid = self.apply_bundles(received, pending);
         if !valid {
@@ -378,10 +391,10 @@ impl ClientState {
     }
 
     fn apply_bundles(&self, received: &Bundles, pending: &mut PendingBundles) -> bool {
-        // held while they are taken over, so that another session's cannot come between
+        // hold the lock so that another session cannot interleave
         let mut gates = self.gates();
         if received.revision < gates.bundles.revision() {
-            // whoever believes the newer ones misses nothing of these
+            // the newer bundles supersede these
             pending.clear();
             return true;
         }
@@ -389,10 +402,13 @@ impl ClientState {
         if !usable.iter().any(|bundle| bundle.trust_domain == self.cluster.trust_domain) {
             return false;
         }
-        let parts: Vec<_> = usable.iter().map(|b| (b.trust_domain.as_str(), &b.roots, &b.revoked)).collect();
+        let parts: Vec<_> =
+            usable.iter().map(|b| (b.trust_domain.as_str(), &b.roots, &b.revoked)).collect();
         let hash = fingerprint(&parts);
         let before = gates.bundles;
-        if gates.bundles.accept(received.revision, hash) && self.bundles.replace_all(usable).is_err() {
+        if gates.bundles.accept(received.revision, hash)
+            && self.bundles.replace_all(usable).is_err()
+        {
             gates.bundles = before;
             return false;
         }
@@ -400,11 +416,15 @@ impl ClientState {
         if gates.bundles.revision() != before.revision() {
             self.dirty.notify_one();
         }
-        self.svid_status.on_bundles_changed(gates.bundles.revision(), &self.svid.current(), &self.bundles);
+        self.svid_status.on_bundles_changed(
+            gates.bundles.revision(),
+            &self.svid.current(),
+            &self.bundles,
+        );
         true
     }
 
-    /// Takes what a gateway answered.
+    /// Caches a virtual address received from a gateway.
     pub(super) fn cache_vip(&self, known: NamedVip) {
         if self.vips.insert(known) {
             self.update_vip_metric();
@@ -416,24 +436,29 @@ impl ClientState {
         self.metrics.vips.set(i64::try_from(self.vips.count()).unwrap_or(i64::MAX));
     }
 
-    /// A message that breaks a rule was dropped.
+    /// Counts a dropped invalid message.
     pub(super) fn count_invalid_message(&self) {
         self.metrics.refused_messages.inc();
     }
 
-    /// Takes a renewed SVID. The bundle that came with it counts only until gateways have told theirs, which bear a revision.
+    /// Installs a renewed SVID. Its bundle has no revision, so it is used only until gateways send
+    /// theirs.
     ///
     /// # Errors
-    /// Why the SVID is of no use; then the one in use stays.
-    pub(super) fn install_renewed_svid(&self, svid: Svid, bundle: TrustBundle) -> Result<Arc<Svid>, String> {
+    /// Why the SVID is unusable. The current one then stays in use.
+    pub(super) fn install_renewed_svid(
+        &self,
+        svid: Svid,
+        bundle: TrustBundle,
+    ) -> Result<Arc<Svid>, String> {
         let gates = self.gates();
         if gates.bundles.revision() == Revision::default() {
             let known = self.bundles.get(&bundle.trust_domain);
-            let kept =
-                merge_revocations(bundle, known.as_deref()).and_then(|bundle| self.bundles.set(bundle));
+            let kept = merge_revocations(bundle, known.as_deref())
+                .and_then(|bundle| self.bundles.set(bundle));
             kept.map_err(|error| error.to_string())?;
         }
-        // peers believe no more than this sidecar does: an SVID of a root that has not been told yet would be refused
+        // peers would also reject an SVID from a root that has not been distributed yet
         self.bundles.peer_trust(svid.chain()).map_err(|error| error.to_string())?;
         self.svid.replace(svid);
         let current = self.svid.current();
@@ -441,8 +466,8 @@ impl ClientState {
         Ok(current)
     }
 
-    /// After a token brought an identity again, whose bundle is believed: the next word of a gateway on trust counts whatever it
-    /// says, and if the token's root was not believed before, also if it seems to be older.
+    /// Resets trust tracking after a rejoin so that the next bundle update is applied. If the
+    /// credential's root was not trusted before, an older revision is accepted too.
     pub(super) fn on_rejoined(&self, trusted_before: bool) {
         let mut gates = self.gates();
         let revision = if trusted_before { gates.bundles.revision() } else { Revision::default() };
@@ -452,7 +477,7 @@ impl ClientState {
         self.dirty.notify_one();
     }
 
-    /// A gateway refused `svid` as revoked. One that was replaced meanwhile does not matter.
+    /// Records that a gateway refused `svid` as revoked, unless it has already been replaced.
     pub(super) fn on_svid_revoked(&self, svid: &Svid, cause: String) {
         if svid.key_hash() == self.svid.current().key_hash() {
             self.svid_status.revoked(svid, cause);
@@ -460,7 +485,7 @@ impl ClientState {
     }
 
     fn update_exports(&self, revision: Revision, mut received: Vec<ServiceExportEntry>) {
-        // a gateway that names no service knows nothing, rather than that nothing is exported
+        // an empty list means that the gateway has no data, not that nothing is exported
         if received.is_empty() {
             return;
         }
@@ -472,16 +497,18 @@ impl ClientState {
         }
     }
 
-    /// Takes what a gateway says of access policies.
+    /// Applies access policies received from a gateway.
     pub(super) fn update_access(&self, received: ServedPolicies) {
         received.clusters().for_each(|(domain, name)| self.cluster_names.insert(domain, name));
         self.change_access(|access| access.update(received));
     }
 
-    /// The gateway that this workload is registered with knows no access policies.
+    /// Called after registering with a gateway that predates access policies.
     pub(super) fn assume_no_policies(&self) {
         let services = self.registration.borrow().services();
-        self.change_access(|access| access.default_open(services.into_iter().map(|served| served.name)));
+        self.change_access(|access| {
+            access.default_open(services.into_iter().map(|served| served.name))
+        });
     }
 
     fn change_access(&self, change: impl FnOnce(&mut ServedPolicies) -> bool) {
@@ -490,7 +517,8 @@ impl ClientState {
         }
     }
 
-    /// Uses keys that a gateway told, unless they are older than those in use.
+    /// Installs keys from a gateway unless they are older than the current ones. Returns whether
+    /// they were valid.
     pub(super) fn update_keys(&self, cids: Vec<CidSecret>, probe: ProbeSecret) -> bool {
         if cids.is_empty() || cids.len() > MAX_KEYS {
             return false;
@@ -500,7 +528,10 @@ impl ClientState {
         if received.supersedes(&keys) {
             *keys = received;
             self.install_keys(&keys);
-            tracing::info!(target: LOG_TARGET, newest = ?keys.newest(), "new keys of the cluster are in use");
+            tracing::info!(
+                target: LOG_TARGET, newest = ?keys.newest(),
+                "installed new cluster keys"
+            );
         }
         true
     }
@@ -516,11 +547,11 @@ impl ClientState {
         });
     }
 
-    /// What is to be saved.
+    /// The state to save to disk.
     pub(super) fn snapshot(&self) -> StateSnapshot {
         let services = self.services.snapshot(Instant::now());
         self.prune_routes();
-        // held, so that the bundles are of this revision
+        // hold the lock so that the bundles match the revision
         let gates = self.gates();
         StateSnapshot {
             cluster: self.cluster.clone(),
@@ -535,13 +566,16 @@ impl ClientState {
         }
     }
 
-    /// Saves an identity that was renewed. That it could not be is told and no reason to stop.
+    /// Saves a renewed SVID. A failure is logged and is not fatal.
     pub(super) async fn save_identity(&self, svid: Arc<Svid>) {
         let Some(status) = self.state_dir.clone() else { return };
         let saved = tokio::task::spawn_blocking(move || status.save_identity(&svid)).await;
         if let Ok(Err(error)) = saved {
             self.metrics.save_errors.inc();
-            tracing::warn!(target: LOG_TARGET, %error, reason = error.reason(), "the renewed identity is not saved");
+            tracing::warn!(
+                target: LOG_TARGET, %error, reason = error.reason(),
+                "cannot save the renewed SVID"
+            );
         }
     }
 }

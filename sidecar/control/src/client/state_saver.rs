@@ -1,4 +1,4 @@
-//! Saves what was learned, a moment after it changes.
+//! Saves the cached state to disk shortly after it changes.
 
 use super::shared_state::ClientState;
 use std::sync::Arc;
@@ -7,12 +7,13 @@ use tokio_util::sync::CancellationToken;
 
 const LOG_TARGET: &str = "causeway_client::control::keeper";
 
-/// How long changes are gathered before they are saved.
+/// How long to collect changes before saving.
 const DEBOUNCE: Duration = Duration::from_secs(1);
-/// The shortest time between two saves: services change all the time, and each save is a whole file and two flushes.
+/// Minimum time between saves. Services change constantly, and each save rewrites the file and
+/// syncs twice.
 const MIN_SAVE_INTERVAL: Duration = Duration::from_secs(10);
 
-/// Saves until `token` is cancelled, and then once more.
+/// Saves changes until `token` is cancelled, then saves one last time.
 pub(super) async fn run(shared: Arc<ClientState>, token: CancellationToken) {
     if shared.state_dir.is_none() {
         return token.cancelled().await;
@@ -30,7 +31,7 @@ pub(super) async fn run(shared: Arc<ClientState>, token: CancellationToken) {
     save(&shared).await;
 }
 
-/// Whether `wait` went by without a cancellation.
+/// Waits for `wait`. Returns `false` if cancelled first.
 async fn elapsed_or_cancelled(wait: Duration, token: &CancellationToken) -> bool {
     tokio::time::timeout(wait, token.cancelled()).await.is_err()
 }
@@ -41,6 +42,9 @@ async fn save(shared: &ClientState) {
     let saved = tokio::task::spawn_blocking(move || state.save_snapshot(&known)).await;
     if let Ok(Err(error)) = saved {
         shared.metrics.save_errors.inc();
-        tracing::warn!(target: LOG_TARGET, %error, reason = error.reason(), "what was learned is not saved");
+        tracing::warn!(
+            target: LOG_TARGET, %error, reason = error.reason(),
+            "cannot save the cached state"
+        );
     }
 }

@@ -1,8 +1,9 @@
-//! The services in use: who uses them, and what is known of each.
+//! Service subscriptions and their cached data.
 //!
-//! Each gateway that there is a session with says what it knows; what is published is what follows from all of it.
+//! Each connected gateway reports its view of a service, and subscribers receive the merged result.
 //!
-//! A service that nobody uses any more is kept for a while, so that its next use has an answer even when no gateway has one.
+//! A service without subscribers stays cached for a while, so it can be used again even if no
+//! gateway is reachable.
 
 mod merge;
 
@@ -18,18 +19,18 @@ use tokio::sync::watch;
 
 const LOG_TARGET: &str = "causeway_client::control::views";
 
-/// How long a service that nobody uses is kept.
+/// How long a service without subscribers stays cached.
 const IDLE_RETENTION: Duration = Duration::from_secs(3600);
-/// The most clusters that may offer one service.
+/// Maximum number of clusters that offer one service.
 const MAX_OFFERS: usize = 1024;
 
 type CachedService = Option<Arc<ServiceView>>;
 
-/// Every service that is in use or was.
+/// All subscribed and recently used services.
 #[derive(Debug)]
 pub(super) struct ServiceCache {
     entries: Mutex<ServiceCacheEntries>,
-    /// Counts the changes of what is in use.
+    /// Incremented when the set of subscribed services changes.
     version: watch::Sender<u64>,
     metrics: ClientMetrics,
 }
@@ -37,9 +38,9 @@ pub(super) struct ServiceCache {
 #[derive(Debug, Default)]
 struct ServiceCacheEntries {
     by_name: BTreeMap<ServiceName, ServiceCacheEntry>,
-    /// How many of them have users.
+    /// Number of entries with subscribers.
     in_use: usize,
-    /// Whether some have something to expire.
+    /// Whether any entry has a report that will expire.
     expiring: bool,
 }
 
@@ -51,21 +52,22 @@ struct ServiceCacheEntry {
     idle_since: Instant,
 }
 
-/// What publishing a view did.
+/// The result of publishing a service view.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum PublishOutcome {
-    /// It was news.
+    /// The merged view changed.
     Changed,
-    /// It was known, or nobody uses the service.
+    /// Nothing changed, or the service has no subscribers.
     Ignored,
-    /// It breaks a limit.
+    /// The view exceeds a limit.
     Refused,
 }
 
 impl ServiceCache {
-    /// The services that were saved, used by nobody yet.
+    /// Creates a cache from saved services, without subscribers.
     pub(super) fn new(saved: Vec<ServiceView>, now: Instant, metrics: ClientMetrics) -> Self {
-        let offered = saved.into_iter().filter(|view| is_within_limits(view) && !view.offers.is_empty());
+        let offered =
+            saved.into_iter().filter(|view| is_within_limits(view) && !view.offers.is_empty());
         let entries = offered.take(MAX_SUBSCRIPTIONS).map(|view| {
             let name = view.name.clone();
             let view = Arc::new(view);
@@ -80,7 +82,8 @@ impl ServiceCache {
                 },
             )
         });
-        let entries = ServiceCacheEntries { by_name: entries.collect(), in_use: 0, expiring: false };
+        let entries =
+            ServiceCacheEntries { by_name: entries.collect(), in_use: 0, expiring: false };
         Self { entries: Mutex::new(entries), version: watch::Sender::new(0), metrics }
     }
 
@@ -93,7 +96,7 @@ impl ServiceCache {
         self.version.send_modify(|version| *version += 1);
     }
 
-    /// Another user of `name`.
+    /// Adds a subscriber to `name`.
     pub(super) fn subscribe(self: &Arc<Self>, name: &ServiceName) -> ServiceSubscription {
         let mut entries = self.lock();
         if !entries.by_name.contains_key(name)
@@ -102,7 +105,10 @@ impl ServiceCache {
         {
             drop(entries);
             self.metrics.subscriptions_refused.inc();
-            tracing::warn!(target: LOG_TARGET, service = %name, limit = MAX_SUBSCRIPTIONS, "too many services in use, this one learns nothing");
+            tracing::warn!(
+                target: LOG_TARGET, service = %name, limit = MAX_SUBSCRIPTIONS,
+                "too many services in use, this one will receive no updates"
+            );
             return ServiceSubscription::detached(name.clone());
         }
         let entry = entries.by_name.entry(name.clone()).or_insert_with(ServiceCacheEntry::new);
@@ -127,8 +133,7 @@ impl ServiceCache {
         entry.users = entry.users.saturating_sub(1);
         if entry.users == 0 {
             entry.idle_since = Instant::now();
-            // gateways say nothing of it from here on
-            // that nobody offers it may be wrong by its next use, which has to ask again
+            // updates stop here, so drop an empty view: it may be outdated by the next use
             let known = entry.view.borrow().clone().filter(|view| !view.offers.is_empty());
             entry.reports = known.map(ServiceReports::from_cache).unwrap_or_default();
             entry.publish();
@@ -139,13 +144,14 @@ impl ServiceCache {
         }
     }
 
-    /// Takes what gateway `node` says of a service.
+    /// Applies a service view from gateway `node`.
     pub(super) fn publish(&self, node: NodeId, view: ServiceView, now: Instant) -> PublishOutcome {
         if !is_within_limits(&view) {
             return PublishOutcome::Refused;
         }
         let mut entries = self.lock();
-        let Some(entry) = entries.by_name.get_mut(&view.name).filter(|entry| entry.users > 0) else {
+        let Some(entry) = entries.by_name.get_mut(&view.name).filter(|entry| entry.users > 0)
+        else {
             return PublishOutcome::Ignored;
         };
         entry.reports.insert(node, Arc::new(view), now);
@@ -154,7 +160,7 @@ impl ServiceCache {
         if changed { PublishOutcome::Changed } else { PublishOutcome::Ignored }
     }
 
-    /// The session with gateway `node` has ended: what others say counts from here on. Whether that is news.
+    /// Handles the end of the session with `node`. Returns whether any merged view changed.
     pub(super) fn remove_gateway(&self, node: NodeId) -> bool {
         let mut changed = false;
         for entry in self.lock().by_name.values_mut() {
@@ -164,7 +170,7 @@ impl ServiceCache {
         changed
     }
 
-    /// Forgets what lost gateways said, where others have said something for a while. Whether that is news.
+    /// Drops expired reports from lost gateways. Returns whether any merged view changed.
     pub(super) fn expire(&self, now: Instant) -> bool {
         let (mut entries, mut changed, mut expiring) = (self.lock(), false, false);
         if !entries.expiring {
@@ -180,15 +186,20 @@ impl ServiceCache {
         changed
     }
 
-    /// Whether `name` is in use, or was not long ago.
+    /// Whether `name` is subscribed or was used recently.
     pub(super) fn contains(&self, name: &ServiceName) -> bool {
         self.lock().by_name.contains_key(name)
     }
 
-    /// The services in use.
+    /// The services with subscribers.
     pub(super) fn in_use(&self) -> Vec<ServiceName> {
         let entries = self.lock();
-        entries.by_name.iter().filter(|(_, entry)| entry.users > 0).map(|(name, _)| name.clone()).collect()
+        entries
+            .by_name
+            .iter()
+            .filter(|(_, entry)| entry.users > 0)
+            .map(|(name, _)| name.clone())
+            .collect()
     }
 
     /// Changes whenever [`ServiceCache::in_use`] does.
@@ -196,17 +207,18 @@ impl ServiceCache {
         self.version.subscribe()
     }
 
-    /// What is known, to be saved; forgets what nobody has used for an hour.
+    /// Returns the services to save, and evicts those unused for an hour.
     pub(super) fn snapshot(&self, now: Instant) -> Vec<ServiceView> {
         let mut entries = self.lock();
         entries.by_name.retain(|_, entry| {
             entry.users > 0 || now.saturating_duration_since(entry.idle_since) < IDLE_RETENTION
         });
-        let views = entries.by_name.values().filter_map(|entry| entry.view.borrow().as_deref().cloned());
+        let views =
+            entries.by_name.values().filter_map(|entry| entry.view.borrow().as_deref().cloned());
         views.filter(|view| !view.offers.is_empty()).collect()
     }
 
-    /// How many services something is known of.
+    /// Number of services with cached data.
     pub(super) fn count_known(&self) -> usize {
         self.lock().by_name.values().filter(|entry| entry.view.borrow().is_some()).count()
     }
@@ -222,7 +234,7 @@ impl ServiceCacheEntry {
         }
     }
 
-    /// Publishes what follows from all that was said; whether it is news.
+    /// Publishes the merged view. Returns whether it changed.
     fn publish(&self) -> bool {
         let merged = self.reports.merged();
         self.view.send_if_modified(|known| {
@@ -236,7 +248,7 @@ impl ServiceCacheEntry {
 }
 
 impl ServiceCacheEntries {
-    /// Makes room by forgetting the service that has been without users for longest; whether there was one.
+    /// Evicts the service that has been unused the longest. Returns whether there was one.
     fn evict(&mut self) -> bool {
         let idle = self.by_name.iter().filter(|(_, entry)| entry.users == 0);
         let oldest = idle.min_by_key(|(_, entry)| entry.idle_since).map(|(name, _)| name.clone());
@@ -244,8 +256,8 @@ impl ServiceCacheEntries {
     }
 }
 
-/// Whether a view keeps the limits of the protocol. Its frame was at most 1 MiB, so it is not dangerous, but a sidecar would
-/// pay for it at every choice.
+/// Whether a view is within the protocol limits. The 1 MiB frame limit already bounds memory, but
+/// an oversized view would slow down every endpoint selection.
 fn is_within_limits(view: &ServiceView) -> bool {
     let short = |locality: &Locality| {
         locality.region.len() <= Locality::MAX_LEN && locality.zone.len() <= Locality::MAX_LEN
@@ -259,7 +271,7 @@ fn is_within_limits(view: &ServiceView) -> bool {
     view.offers.len() <= MAX_OFFERS && view.offers.iter().all(offer)
 }
 
-/// A service in use, for as long as this lives.
+/// A subscription to a service. Dropping it unsubscribes.
 #[derive(Debug)]
 pub struct ServiceSubscription {
     name: ServiceName,
@@ -269,9 +281,9 @@ pub struct ServiceSubscription {
 
 #[derive(Debug)]
 enum SubscriptionHold {
-    /// Counts as a user.
+    /// Counts as a subscriber.
     Attached(Arc<ServiceCache>),
-    /// There were too many: the sender that never sends.
+    /// Over the subscription limit. The sender never sends.
     Detached { _sender: watch::Sender<CachedService> },
 }
 
@@ -281,26 +293,26 @@ impl ServiceSubscription {
         Self { name, receiver, hold: SubscriptionHold::Detached { _sender: sender } }
     }
 
-    /// The service.
+    /// The service name.
     pub fn name(&self) -> &ServiceName {
         &self.name
     }
 
-    /// What is known of the service; `None` until a gateway has answered, if nothing was saved.
+    /// The current view of the service. `None` until a gateway responds, unless it was cached.
     pub fn current(&self) -> Option<Arc<ServiceView>> {
         self.receiver.borrow().clone()
     }
 
-    /// Resolves when [`ServiceSubscription::current`] is another than at the last call. Cancel
-    /// safe.
+    /// Resolves when [`ServiceSubscription::current`] has changed since the last call. Cancel safe.
     pub async fn changed(&mut self) {
         if self.receiver.changed().await.is_err() {
-            // the sender lives as long as this does: there is nothing to come
+            // unreachable in practice: the sender outlives the subscription
             std::future::pending::<()>().await;
         }
     }
 
-    /// A receiver of the same values, for a select over several. It does not keep the service in use.
+    /// A receiver of the same values, for selecting over several services. It does not keep the
+    /// subscription alive.
     pub fn receiver(&self) -> watch::Receiver<Option<Arc<ServiceView>>> {
         self.receiver.clone()
     }

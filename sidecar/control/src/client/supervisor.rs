@@ -1,4 +1,4 @@
-//! Keeps sessions with the best gateways, and says how they are. The only writer of
+//! Keeps sessions with the best gateways and publishes their status. The only writer of
 //! [`ControlStatus`].
 
 use super::reconnect_jitter::{ReconnectJitter, SessionDemand, leave_at};
@@ -19,50 +19,50 @@ use tokio_util::sync::CancellationToken;
 
 const LOG_TARGET: &str = "causeway_client::control::supervisor";
 
-/// How often the gateways are looked at: one that died is replaced within twice this.
+/// How often gateway status is checked. A dead gateway is noticed within twice this interval.
 const POLL_INTERVAL: Duration = Duration::from_millis(50);
-/// How long there must have been no connection to a gateway that answers before the sidecar calls itself alone.
+/// Time without a session to a responsive gateway before the sidecar counts as isolated.
 const ISOLATION_TIMEOUT: Duration = Duration::from_secs(1);
-/// The same right after the start, when no probe has been answered yet.
+/// The isolation timeout at startup, until the first session is established.
 const STARTUP_ISOLATION_TIMEOUT: Duration = Duration::from_secs(3);
-/// The shortest and the longest wait before a gateway that failed is tried again.
+/// Minimum and maximum backoff before reconnecting to a gateway.
 const RETRY_BACKOFF: (Duration, Duration) = (Duration::from_millis(100), Duration::from_secs(5));
-/// The same for one that said that it has too much to do.
+/// Minimum and maximum backoff for an overloaded gateway.
 const OVERLOADED_BACKOFF: (Duration, Duration) = (Duration::from_secs(1), Duration::from_secs(15));
-/// A session that lived this long was a success.
+/// A session that lasts this long resets the backoff.
 const STABLE_SESSION: Duration = Duration::from_secs(10);
-/// How long a gateway that said that it would stop is left alone.
+/// How long to avoid a gateway after it has drained.
 const DRAIN_COOLDOWN: Duration = Duration::from_secs(3);
-/// How often the loss of one gateway's session is told.
+/// Minimum interval between warnings about one gateway.
 const LOG_INTERVAL: Duration = Duration::from_secs(5);
-/// The most events that wait; sessions wait when there are more.
+/// Capacity of the event queue. Sessions wait when it is full.
 const EVENT_QUEUE: usize = 64;
-/// The most requests that wait in a session.
+/// Capacity of each session's request queue.
 const REQUEST_QUEUE: usize = 8;
 
-/// A session that runs.
+/// A running session.
 struct RunningSession {
     restarts: RestartDetector,
-    /// Its gateway was started again meanwhile.
+    /// The gateway restarted during the session.
     orphaned: bool,
     stop: CancellationToken,
     requests: mpsc::Sender<SessionRequest>,
     connected: bool,
     registered: bool,
     refused: Option<(RegistrationError, bool)>,
-    /// Its gateway said that it is about to stop: when to leave it, once there is another.
+    /// When to leave a draining gateway, once a replacement is ready.
     leave_at: Option<Instant>,
 }
 
-/// What is known of a gateway beyond its session.
+/// Per-gateway state that outlives sessions.
 struct GatewayHistory {
     alive: bool,
-    /// Since when it has answered, or not.
+    /// When `alive` last changed.
     since: Instant,
     backoff: Backoff,
     overloaded: Backoff,
     retry_at: Instant,
-    /// It said that it would stop, and has not come back since.
+    /// The gateway drained and has not come back since.
     drained: bool,
     cause: Option<String>,
     log_throttle: MessageThrottle,
@@ -82,13 +82,13 @@ impl GatewayHistory {
         }
     }
 
-    /// The session with it was lost: not again before a while.
+    /// Delays the next attempt after a lost session.
     fn back_off(&mut self, now: Instant, lost: &SessionLoss, random: f64) {
         let backoff = if lost.overloaded { &mut self.overloaded } else { &mut self.backoff };
         self.retry_at = self.retry_at.max(now + backoff.next_delay(random));
     }
 
-    /// The session with it was a success.
+    /// Resets the backoff after a stable session.
     fn reset_backoff(&mut self) {
         self.backoff.reset();
         self.overloaded.reset();
@@ -177,19 +177,21 @@ impl SessionSupervisor {
         self.publish(now, alive > 0);
     }
 
-    /// Whether a session that is `wanted` may begin now.
+    /// Whether a `wanted` session may start now.
     fn may_start(&mut self, now: Instant, wanted: bool) -> bool {
         let working = self.working();
         if !wanted {
             self.jitter.on_satisfied(working.len());
             return false;
         }
-        let leaves = self.running.values().any(|session| session.leave_at.is_some_and(|at| at <= now));
-        let demand = SessionDemand { working: working.len(), leaving: leaves && !working.is_empty() };
+        let leaves =
+            self.running.values().any(|session| session.leave_at.is_some_and(|at| at <= now));
+        let demand =
+            SessionDemand { working: working.len(), leaving: leaves && !working.is_empty() };
         self.jitter.may_start(now, demand, rand::random())
     }
 
-    /// The gateways with a session that works, and that are here to stay.
+    /// The responsive, non-draining gateways with a registered session.
     fn working(&self) -> Vec<NodeId> {
         let alive = |node: &NodeId| self.history.get(node).is_some_and(|history| history.alive);
         let works = |(node, session): &(&NodeId, &RunningSession)| {
@@ -198,7 +200,8 @@ impl SessionSupervisor {
         self.running.iter().filter(works).map(|(&node, _)| node).collect()
     }
 
-    /// Ends the sessions whose gateway was started again: it knows nothing of them, and this side would notice only by silence.
+    /// Stops sessions whose gateway restarted. The gateway has forgotten them, and they would
+    /// otherwise have to time out.
     fn stop_orphaned(&mut self, statuses: &[GatewayPathStatus]) {
         for (&node, session) in &mut self.running {
             if session.restarts.detect_restart(node, statuses) && !session.orphaned {
@@ -208,10 +211,15 @@ impl SessionSupervisor {
         }
     }
 
-    /// The gateways that speak the control protocol, as seen at `now`.
-    fn candidates(&mut self, statuses: &[GatewayPathStatus], now: Instant) -> Vec<SessionCandidate> {
+    /// The status at `now` of the gateways that serve the control protocol.
+    fn candidates(
+        &mut self,
+        statuses: &[GatewayPathStatus],
+        now: Instant,
+    ) -> Vec<SessionCandidate> {
         let facts = self.shared.gateways.borrow().clone();
-        let answering: BTreeSet<NodeId> = statuses.iter().filter(|s| s.alive).map(|s| s.node).collect();
+        let answering: BTreeSet<NodeId> =
+            statuses.iter().filter(|s| s.alive).map(|s| s.node).collect();
         self.history.retain(|node, _| facts.iter().any(|gateway| gateway.node == *node));
         let another_works = !self.working().is_empty();
         let mut candidates = Vec::new();
@@ -229,7 +237,8 @@ impl SessionSupervisor {
                 continue;
             }
             let blocked = match self.running.get(&node) {
-                // it may stop any moment: who has no other session does not wait
+                // a draining gateway may stop at any time, so do not wait if there is no other
+                // session
                 Some(session) => session.leave_at.is_some_and(|at| at <= now || !another_works),
                 None => now < history.retry_at,
             };
@@ -277,7 +286,10 @@ impl SessionSupervisor {
                 session.connected = true;
                 self.shared.set_session(node, Some(session.requests.clone()));
                 self.shared.metrics.connections.inc();
-                tracing::info!(target: LOG_TARGET, gateway = %node, "control connection stands");
+                tracing::info!(
+                    target: LOG_TARGET, gateway = %node,
+                    "control connection established"
+                );
             }
             SessionEvent::Registered => {
                 session.registered = true;
@@ -289,25 +301,37 @@ impl SessionSupervisor {
             SessionEvent::Refused { refusal, fatal } => {
                 let error = RegistrationError { reason: refusal.reason, message: refusal.message };
                 session.registered = false;
-                let changed =
-                    session.refused.as_ref().is_none_or(|(known, was)| *known != error || *was != fatal);
+                let changed = session
+                    .refused
+                    .as_ref()
+                    .is_none_or(|(known, was)| *known != error || *was != fatal);
                 session.refused = Some((error.clone(), fatal));
-                // one that is for good ends the process, which says why, unless another gateway has accepted it
+                // a fatal refusal is reported when the process exits, unless another gateway
+                // accepted the registration
                 let ends = fatal && !self.running.values().any(|session| session.registered);
                 if changed && !ends {
                     let (reason, message) = (error.reason, error.message);
-                    tracing::warn!(target: LOG_TARGET, gateway = %node, reason, message, "the gateway refused to register this workload");
+                    tracing::warn!(
+                        target: LOG_TARGET, gateway = %node, reason, message,
+                        "the gateway refused to register this workload"
+                    );
                 }
             }
             SessionEvent::Draining => {
                 session.leave_at.get_or_insert_with(|| leave_at(now, rand::random()));
-                tracing::info!(target: LOG_TARGET, gateway = %node, "the gateway is about to stop");
+                tracing::info!(target: LOG_TARGET, gateway = %node, "the gateway is draining");
             }
             SessionEvent::Ended { .. } => {}
         }
     }
 
-    fn on_session_ended(&mut self, node: NodeId, lost: Option<SessionLoss>, lived: Duration, now: Instant) {
+    fn on_session_ended(
+        &mut self,
+        node: NodeId,
+        lost: Option<SessionLoss>,
+        lived: Duration,
+        now: Instant,
+    ) {
         let Some(session) = self.running.remove(&node) else { return };
         self.shared.on_session_closed(node);
         if session.connected {
@@ -317,7 +341,10 @@ impl SessionSupervisor {
         let Some(history) = self.history.get_mut(&node) else { return };
         if session.orphaned && lost.is_none() && !leaving {
             self.shared.metrics.reconnects.inc();
-            tracing::info!(target: LOG_TARGET, gateway = %node, "the gateway was started again, connecting anew");
+            tracing::info!(
+                target: LOG_TARGET, gateway = %node,
+                "the gateway restarted, reconnecting"
+            );
             return;
         }
         if session.leave_at.is_some() {
@@ -332,23 +359,31 @@ impl SessionSupervisor {
         history.back_off(now, &lost, rand::random());
         if history.log_throttle.allow(now) {
             let stood = session.connected;
-            tracing::warn!(target: LOG_TARGET, gateway = %node, stood, cause = lost.cause, "control connection lost, trying again");
+            tracing::warn!(
+                target: LOG_TARGET, gateway = %node, stood, cause = lost.cause,
+                "control connection lost, retrying"
+            );
         }
         history.cause = Some(lost.cause);
     }
 
     fn publish(&mut self, now: Instant, any_alive: bool) {
-        let connected: Vec<NodeId> =
-            self.running.iter().filter(|(_, session)| session.connected).map(|(&node, _)| node).collect();
-        // at the address of a lost gateway another one may answer; and a connection to one that does not answer times out later
+        let connected: Vec<NodeId> = self
+            .running
+            .iter()
+            .filter(|(_, session)| session.connected)
+            .map(|(&node, _)| node)
+            .collect();
+        // require both: another gateway may respond at a lost one's address, and dead connections
+        // take a while to time out
         let answers = |node: &NodeId| self.history.get(node).is_some_and(|history| history.alive);
         let disconnected = !connected.iter().any(answers);
         self.disconnected_since =
             if disconnected { Some(self.disconnected_since.unwrap_or(now)) } else { None };
         let leaving = self.shared.leaving.is_cancelled();
-        let isolated_since = self
-            .disconnected_since
-            .filter(|&since| !leaving && now.saturating_duration_since(since) >= self.isolation_timeout);
+        let isolated_since = self.disconnected_since.filter(|&since| {
+            !leaving && now.saturating_duration_since(since) >= self.isolation_timeout
+        });
         if !disconnected {
             self.isolation_timeout = ISOLATION_TIMEOUT;
         }
@@ -360,20 +395,24 @@ impl SessionSupervisor {
                 .max_by_key(|(_, fatal)| *fatal)
         };
         let refused = if registered { None } else { refused() };
-        let lost = || self.history.iter().find_map(|(node, history)| Some((node, history.cause.as_ref()?)));
+        let lost = || {
+            self.history.iter().find_map(|(node, history)| Some((node, history.cause.as_ref()?)))
+        };
         let error = match &refused {
             Some((error, _)) => Some(error.to_string()),
             None if registered => None,
             None => lost().map(|(node, cause)| format!("gateway {node}: {cause}")),
         };
-        // a gateway that has not answered yet may know better
+        // a gateway that has not responded yet may still accept the registration
         let unanswered = self
             .running
             .values()
             .any(|session| session.connected && !session.registered && session.refused.is_none());
-        let registration_error = refused.filter(|(_, fatal)| *fatal && !unanswered).map(|(error, _)| error);
+        let registration_error =
+            refused.filter(|(_, fatal)| *fatal && !unanswered).map(|(error, _)| error);
         self.report_isolation(isolated_since, any_alive, connected.len());
-        let state = ControlStatus { connected, registered, error, registration_error, isolated_since };
+        let state =
+            ControlStatus { connected, registered, error, registration_error, isolated_since };
         self.shared.status.send_if_modified(|known| {
             let changed = *known != state;
             *known = state;
@@ -381,8 +420,13 @@ impl SessionSupervisor {
         });
     }
 
-    /// Logs the beginning and the end of being alone.
-    fn report_isolation(&self, isolated_since: Option<Instant>, any_alive: bool, connections: usize) {
+    /// Updates the isolation metric and logs when isolation begins and ends.
+    fn report_isolation(
+        &self,
+        isolated_since: Option<Instant>,
+        any_alive: bool,
+        connections: usize,
+    ) {
         let was = self.shared.status.borrow().isolated_since;
         self.shared.metrics.alone.set(i64::from(isolated_since.is_some()));
         match (was, isolated_since) {
@@ -391,12 +435,17 @@ impl SessionSupervisor {
                 probes_answered = any_alive,
                 known_services = self.shared.services.count_known(),
                 svid_expires_at =
-                    crate::timestamp::format_timestamp(crate::timestamp::unix_secs(self.shared.svid.current().not_after())),
-                "no gateway answers: connections inside the cluster go on, services are used as last known, and nothing \
-                 new is learned until a gateway is back"
+                    crate::timestamp::format_timestamp(
+                        crate::timestamp::unix_secs(self.shared.svid.current().not_after())
+                    ),
+                "no gateway is reachable: connections within the cluster continue with cached \
+                 service data, but no updates arrive until a gateway is back"
             ),
             (Some(since), None) => {
-                tracing::info!(target: LOG_TARGET, after = ?since.elapsed(), connections, "gateways answer again");
+                tracing::info!(
+                    target: LOG_TARGET, after = ?since.elapsed(), connections,
+                    "gateways are reachable again"
+                );
             }
             _ => {}
         }

@@ -1,4 +1,4 @@
-//! Renews the SVID in time, through any gateway.
+//! Renews the SVID through any gateway before it expires.
 
 use super::session::SessionRequest;
 use super::shared_state::ClientState;
@@ -14,18 +14,18 @@ use tokio_util::sync::CancellationToken;
 
 const LOG_TARGET: &str = "causeway_client::control::renewal";
 
-/// The longest sleep: the wall clock may be set, and another task may have replaced the SVID.
+/// Maximum sleep: the wall clock may jump, or another task may replace the SVID.
 const MAX_SLEEP: Duration = Duration::from_secs(60);
-/// When a renewal that failed is tried again.
+/// Delay after a failed renewal.
 const RETRY_INTERVAL: Duration = Duration::from_secs(60);
-/// The shortest wait where nobody could be asked.
+/// Minimum delay before retrying when there was no session.
 const MIN_RETRY_DELAY: Duration = Duration::from_millis(200);
-/// How long one gateway may take.
+/// Timeout for one gateway's response.
 const RESPONSE_TIMEOUT: Duration = Duration::from_secs(10);
-/// Renews until `token` is cancelled.
+/// Renews the SVID until `token` is cancelled.
 pub(super) async fn run(shared: Arc<ClientState>, token: CancellationToken) {
     let (mut state, mut requested) = (shared.status.subscribe(), shared.svid_status.requested());
-    // not before then, once it has failed
+    // earliest retry after a failure
     let mut retry_at: Option<Instant> = None;
     loop {
         let svid = shared.svid.current();
@@ -45,7 +45,7 @@ pub(super) async fn run(shared: Arc<ClientState>, token: CancellationToken) {
             }
         };
         let connected = async {
-            // one that was due while there was nobody to ask is renewed as soon as there is somebody
+            // if renewal was due while disconnected, retry as soon as there is a session
             tokio::time::sleep(MIN_RETRY_DELAY).await;
             if state.wait_for(|state| !state.connected.is_empty()).await.is_err() {
                 std::future::pending::<()>().await;
@@ -54,28 +54,36 @@ pub(super) async fn run(shared: Arc<ClientState>, token: CancellationToken) {
         tokio::select! {
             () = token.cancelled() => return,
             () = tokio::time::sleep(wait) => {}
-            // the picture has the sender, so this cannot fail
+            // cannot fail: the shared state owns the sender
             _ = requested.changed() => {}
             () = connected, if disconnected && left.is_none() => retry_at = None,
         }
     }
 }
 
-/// How long there is until the SVID is to be renewed, because it ends or because a gateway asked for it; `None` when it is to be
-/// now.
-fn time_left(svid: &Svid, requested: Option<RequestedRenewal>, now: SystemTime) -> Option<Duration> {
+/// Time until the next scheduled or requested renewal; `None` if it is due.
+fn time_left(
+    svid: &Svid,
+    requested: Option<RequestedRenewal>,
+    now: SystemTime,
+) -> Option<Duration> {
     let life = svid.renewal_due().duration_since(now).ok();
-    let requested = requested.map(|requested| requested.at.saturating_duration_since(Instant::now()));
+    let requested =
+        requested.map(|requested| requested.at.saturating_duration_since(Instant::now()));
     let left = requested.map_or(life, |requested| life.map(|life| life.min(requested)));
     left.filter(|left| !left.is_zero())
 }
 
-/// Renews once; how long to wait until another try, if it failed.
+/// Attempts one renewal. Returns the retry delay on failure.
 async fn try_renew(shared: &ClientState) -> Option<Duration> {
     match renew(shared).await {
         Ok(svid) => {
             shared.metrics.renewals.inc();
-            tracing::info!(target: LOG_TARGET, id = %svid.id(), until = format_timestamp(unix_secs(svid.not_after())), "the identity was renewed");
+            tracing::info!(
+                target: LOG_TARGET, id = %svid.id(),
+                until = format_timestamp(unix_secs(svid.not_after())),
+                "renewed the SVID"
+            );
             None
         }
         Err(cause) => {
@@ -85,7 +93,7 @@ async fn try_renew(shared: &ClientState) -> Option<Duration> {
                 target: LOG_TARGET,
                 cause,
                 expires_at,
-                "the identity is due and was not renewed, trying again in a minute"
+                "cannot renew the SVID, retrying in one minute"
             );
             Some(RETRY_INTERVAL)
         }
@@ -95,7 +103,7 @@ async fn try_renew(shared: &ClientState) -> Option<Duration> {
 async fn renew(shared: &ClientState) -> Result<Arc<Svid>, String> {
     let key = KeyPair::generate().map_err(|error| error.to_string())?;
     let csr = key.csr().map_err(|error| error.to_string())?;
-    let mut cause = "no control connection stands".to_owned();
+    let mut cause = "no control connection".to_owned();
     for session in shared.sessions() {
         let (reply, response) = oneshot::channel();
         let request = async {
@@ -109,7 +117,7 @@ async fn renew(shared: &ClientState) -> Result<Arc<Svid>, String> {
                 continue;
             }
             Ok(None) => {
-                cause = "the control connection ended".to_owned();
+                cause = "the control connection closed".to_owned();
                 continue;
             }
             Err(_) => {
@@ -120,7 +128,7 @@ async fn renew(shared: &ClientState) -> Result<Arc<Svid>, String> {
         let domain = &shared.cluster.trust_domain;
         match accept_issue(issued, key.clone(), domain, None, SystemTime::now()) {
             Ok((svid, _)) if svid.id() != shared.svid.current().id() => {
-                cause = format!("the gateway issued {} instead", svid.id());
+                cause = format!("the gateway issued a different identity, {}", svid.id());
             }
             Ok((svid, bundle)) => match shared.install_renewed_svid(svid, bundle) {
                 Ok(current) => {

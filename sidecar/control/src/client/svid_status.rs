@@ -1,4 +1,4 @@
-//! How this sidecar's own SVID stands: which root vouches for it, whether it is to be renewed at once, whether it was revoked.
+//! Status of this sidecar's SVID: its root, any requested renewal, and revocation.
 
 use crate::trust_bundles::{is_revoked, root_id};
 use causeway_identity::{BundleStore, Svid};
@@ -8,32 +8,32 @@ use std::time::Duration;
 use tokio::sync::watch;
 use tokio::time::Instant;
 
-/// The longest time over which renewals that a gateway asks for are spread.
+/// Maximum window over which requested renewals are spread.
 const MAX_RENEWAL_WINDOW: Duration = Duration::from_secs(600);
-/// When a renewal that did not lead to the root that was asked for is tried again.
+/// Retry delay after a renewal that did not yield the requested root.
 const RETRY_INTERVAL: Duration = Duration::from_secs(60);
 
 /// The first bytes of a root's fingerprint.
 type RootPrefix = [u8; 8];
 
-/// A renewal that a gateway asked for.
+/// A renewal that a gateway requested.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct RequestedRenewal {
     pub(super) root: RootPrefix,
-    /// When this sidecar does it.
+    /// When to renew.
     pub(super) at: Instant,
 }
 
-/// An SVID that is of no use any more.
+/// A revoked SVID.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct RevokedSvid {
     /// SHA-256 of its key.
     pub(super) key: [u8; 32],
-    /// Who says so, and why.
+    /// Who reported the revocation, and why.
     pub(super) cause: String,
 }
 
-/// How the own SVID stands.
+/// Status of this sidecar's SVID.
 #[derive(Debug)]
 pub(super) struct SvidStatus {
     report: watch::Sender<TrustReport>,
@@ -51,23 +51,28 @@ impl SvidStatus {
         }
     }
 
-    /// What gateways are told.
+    /// The trust report to send to gateways.
     pub(super) fn report(&self) -> watch::Receiver<TrustReport> {
         self.report.subscribe()
     }
 
-    /// The renewal that a gateway asked for and that is not done.
+    /// The pending renewal request.
     pub(super) fn requested(&self) -> watch::Receiver<Option<RequestedRenewal>> {
         self.requested.subscribe()
     }
 
-    /// The SVID that was found to be revoked last.
+    /// The most recently revoked SVID.
     pub(super) fn revocation(&self) -> watch::Receiver<Option<RevokedSvid>> {
         self.revoked.subscribe()
     }
 
-    /// `bundles` are of `revision` now.
-    pub(super) fn on_bundles_changed(&self, revision: Revision, svid: &Svid, bundles: &BundleStore) {
+    /// Records that `bundles` are now at `revision`, and checks whether they revoke `svid`.
+    pub(super) fn on_bundles_changed(
+        &self,
+        revision: Revision,
+        svid: &Svid,
+        bundles: &BundleStore,
+    ) {
         let report = TrustReport { bundles: revision, root: root(svid, bundles) };
         self.report.send_if_modified(|last| {
             let changed = *last != report;
@@ -81,14 +86,16 @@ impl SvidStatus {
         }
     }
 
-    /// `svid` is in use from now on. Gateways are told even if it is of the same root.
+    /// Records that `svid` is now in use. Gateways are notified even if the root is unchanged.
     pub(super) fn on_renewed(&self, svid: &Svid, bundles: &BundleStore) {
         let root = root(svid, bundles);
         self.report.send_modify(|report| report.root = root);
-        let first = bundles.get(svid.id().trust_domain()).map(|bundle| root_id(&bundle.fingerprint()));
+        let first =
+            bundles.get(svid.id().trust_domain()).map(|bundle| root_id(&bundle.fingerprint()));
         self.requested.send_if_modified(|requested| {
             let Some(was) = requested else { return false };
-            // one that signs with the root that signs by the newest word has done what can be done: whoever asked for another lags
+            // an SVID from the newest signing root is enough: a gateway that requested another root
+            // is lagging
             let done = was.root == root || first == Some(root);
             *requested = if done {
                 None
@@ -99,8 +106,8 @@ impl SvidStatus {
         });
     }
 
-    /// A gateway asks for an SVID of `root` within a time. It is due at a random moment of that, which stays if another gateway
-    /// asks for the same.
+    /// Schedules a renewal under `root` at a random time in `within`. Repeated requests for the
+    /// same root keep that time.
     pub(super) fn schedule_renewal(&self, root: RootPrefix, within: Duration) {
         if self.report.borrow().root == root {
             return;
@@ -115,7 +122,7 @@ impl SvidStatus {
         });
     }
 
-    /// `svid` was revoked, by what `cause` says.
+    /// Records that `svid` was revoked.
     pub(super) fn revoked(&self, svid: &Svid, cause: String) {
         let key = *svid.key_hash();
         self.revoked.send_if_modified(|known| {
@@ -128,7 +135,7 @@ impl SvidStatus {
     }
 }
 
-/// The root that vouches for `svid`; zeros if none does.
+/// The root that `svid` chains to, or zeros if there is none.
 fn root(svid: &Svid, bundles: &BundleStore) -> RootPrefix {
     bundles.root_of(svid.chain()).map_or_else(RootPrefix::default, |root| root_id(&root))
 }
@@ -177,7 +184,10 @@ mod tests {
         let svid = world.svid(&world.old);
         let own = SvidStatus::new(&svid, &world.bundles, Revision(0));
         let mut report = own.report();
-        assert_eq!(*report.borrow_and_update(), TrustReport { bundles: Revision(0), root: id(&world.old) });
+        assert_eq!(
+            *report.borrow_and_update(),
+            TrustReport { bundles: Revision(0), root: id(&world.old) }
+        );
         own.on_bundles_changed(Revision(4), &svid, &world.bundles);
         assert!(report.has_changed().unwrap());
         assert_eq!(report.borrow_and_update().bundles, Revision(4));
@@ -223,7 +233,8 @@ mod tests {
         let own = SvidStatus::new(&svid, &world.bundles, Revision(1));
         own.on_bundles_changed(Revision(2), &svid, &world.bundles);
         assert_eq!(*own.revocation().borrow(), None);
-        let revoke = Revocation { subject: svid.id().to_string().parse().unwrap(), issued_before: u64::MAX };
+        let revoke =
+            Revocation { subject: svid.id().to_string().parse().unwrap(), issued_before: u64::MAX };
         world.bundles.set(world.bundle(&[&world.old]).with_revoked(vec![revoke]).unwrap()).unwrap();
         own.on_bundles_changed(Revision(3), &svid, &world.bundles);
         let revoked = own.revocation().borrow().clone().unwrap();

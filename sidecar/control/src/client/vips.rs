@@ -1,7 +1,7 @@
-//! Virtual addresses: what is remembered of them, and how gateways are asked for others.
+//! Virtual address lookup, from the cache or from gateways.
 //!
-//! A name keeps its virtual address for ever, so what was told once is answered from memory, whether or not a gateway is there. What is
-//! remembered is bounded; it says nothing of whether anybody offers the service now.
+//! A name keeps its virtual address forever, so cached entries are valid even without a gateway.
+//! The cache is bounded. An entry does not imply that the service has endpoints.
 
 mod cache;
 mod error;
@@ -25,13 +25,13 @@ use tokio::time::timeout;
 /// A name and its virtual address.
 pub(crate) type NamedVip = (VipName, Vip);
 
-/// What a gateway said.
+/// A gateway's reply to a query.
 pub(super) type VipQueryReply = Result<NamedVip, Refusal>;
 
-/// What came of a question.
+/// The result of a lookup.
 pub(super) type VipQueryResult = Result<NamedVip, VipQueryError>;
 
-/// What a gateway is asked.
+/// A virtual address query.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub(super) enum VipQuery {
     /// The virtual address of a name.
@@ -41,7 +41,7 @@ pub(super) enum VipQuery {
 }
 
 impl VipQuery {
-    /// The question as a message.
+    /// Builds the wire message for the query.
     pub(super) fn to_message(&self, request: u32) -> ToGateway {
         match self {
             Self::Name(name) => AskVip { request, name: name.clone() }.into(),
@@ -49,7 +49,7 @@ impl VipQuery {
         }
     }
 
-    /// Whether this answers it.
+    /// Whether a reply matches this query.
     pub(super) fn matches(&self, (name, vip): &NamedVip) -> bool {
         match self {
             Self::Name(requested) => requested == name,
@@ -66,16 +66,16 @@ impl GatewayQuery for VipQuery {
     }
 }
 
-/// What is known, and what is being asked.
+/// The cache and the queries in flight.
 #[derive(Debug)]
 pub(super) struct VipResolver {
     cache: RwLock<VipCache>,
-    /// Whoever asks what is being asked already waits for the same answer.
+    /// Concurrent identical queries share one result.
     in_flight: Mutex<HashMap<VipQuery, watch::Receiver<Option<VipQueryResult>>>>,
 }
 
 impl VipResolver {
-    /// Those that were saved.
+    /// Creates a resolver with the saved entries.
     pub(super) fn new(saved: Vec<NamedVip>) -> Self {
         let mut cache = VipCache::default();
         for (name, vip) in saved {
@@ -84,22 +84,22 @@ impl VipResolver {
         Self { cache: RwLock::new(cache), in_flight: Mutex::default() }
     }
 
-    /// The virtual address of `name`, if it is known.
+    /// The cached virtual address of `name`.
     pub(super) fn vip(&self, name: &VipName) -> Option<Vip> {
         self.cache.read().unwrap_or_else(PoisonError::into_inner).vip(name)
     }
 
-    /// All that is known, what was learned first first.
+    /// All cached entries, roughly oldest first.
     pub(super) fn entries(&self) -> Vec<NamedVip> {
         self.cache.read().unwrap_or_else(PoisonError::into_inner).all()
     }
 
-    /// How many are known.
+    /// Number of cached entries.
     pub(super) fn count(&self) -> usize {
         self.cache.read().unwrap_or_else(PoisonError::into_inner).len()
     }
 
-    /// What memory answers.
+    /// The cached result of `query`.
     fn cached(&self, query: &VipQuery) -> Option<NamedVip> {
         match query {
             VipQuery::Name(name) => self.vip(name).map(|vip| (name.clone(), vip)),
@@ -110,29 +110,31 @@ impl VipResolver {
         }
     }
 
-    /// Whether it was news.
+    /// Caches an entry. Returns whether it is new.
     pub(super) fn insert(&self, (name, vip): NamedVip) -> bool {
         self.cache.write().unwrap_or_else(PoisonError::into_inner).insert(name, vip)
     }
 
-    fn in_flight(&self) -> MutexGuard<'_, HashMap<VipQuery, watch::Receiver<Option<VipQueryResult>>>> {
+    fn in_flight(
+        &self,
+    ) -> MutexGuard<'_, HashMap<VipQuery, watch::Receiver<Option<VipQueryResult>>>> {
         self.in_flight.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 
-/// Answers from memory, or asks gateways. Dropping the future does not end the question: others may
-/// wait for its answer, and it ends by itself after [`QUERY_TIMEOUT`].
+/// Resolves `query` from the cache or through a gateway. Dropping the future does not cancel the
+/// query, because others may be waiting for it; it times out after [`QUERY_TIMEOUT`].
 pub(super) async fn resolve(shared: &Arc<ClientState>, query: VipQuery) -> VipQueryResult {
     if let Some(known) = shared.vips.cached(&query) {
         return Ok(known);
     }
     let mut answer = start_or_join_query(shared, query)?;
-    // without a sender the runtime is ending
+    // the sender is only dropped when the runtime shuts down
     let answered = answer.wait_for(Option::is_some).await.ok().and_then(|answer| answer.clone());
     answered.unwrap_or(Err(VipQueryError::NoGateway))
 }
 
-/// Where the answer will be, of a new question or of the same one that was asked already.
+/// Starts a query, or joins an identical one in flight. Returns a receiver for the result.
 fn start_or_join_query(
     shared: &Arc<ClientState>,
     query: VipQuery,
@@ -158,7 +160,7 @@ fn start_or_join_query(
             Ok(known) => shared.cache_vip(known.clone()),
             Err(_) => _ = shared.metrics.vip_failures.inc(),
         }
-        // only now: who comes later finds it in memory
+        // remove only after caching, so that later callers find the result
         shared.vips.in_flight().remove(&query);
         sender.send_replace(Some(result));
     });
@@ -203,8 +205,11 @@ mod tests {
         let expected = known(query.clone()).unwrap();
         for reason in ["service-unknown", "no-quorum"] {
             for _ in 0..8 {
-                let sessions =
-                    vec![session(move |_| Some(Err(refusal(reason)))), session(known), session(|_| None)];
+                let sessions = vec![
+                    session(move |_| Some(Err(refusal(reason)))),
+                    session(known),
+                    session(|_| None),
+                ];
                 assert_eq!(query_hedged(sessions, &query).await, Some(expected.clone()));
             }
         }
@@ -235,6 +240,10 @@ mod tests {
             assert_eq!(result, known(query.clone()));
         }
         assert!(unread.try_recv().is_ok(), "it was never asked first");
-        assert!(began.elapsed() <= 8 * HEDGE_DELAY + Duration::from_millis(10), "{:?}", began.elapsed());
+        assert!(
+            began.elapsed() <= 8 * HEDGE_DELAY + Duration::from_millis(10),
+            "{:?}",
+            began.elapsed()
+        );
     }
 }

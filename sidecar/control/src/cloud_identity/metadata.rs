@@ -1,5 +1,5 @@
-//! Requests to the metadata service of an instance, over plain HTTP. They are bounded in time and
-//! size, and follow no redirects.
+//! Plain HTTP requests to the instance metadata service, with time and size limits and no
+//! redirects.
 
 use bytes::Bytes;
 use causeway_wire::evidence::Evidence;
@@ -13,20 +13,20 @@ use std::time::Duration;
 use tokio::net::TcpStream;
 use tokio::time::timeout;
 
-/// How long one request may take. The service is on the same host, or next to it.
+/// Timeout for one request. The service is on or close to this host.
 const TIMEOUT: Duration = Duration::from_secs(2);
-/// The longest head of an answer, in bytes.
+/// Maximum size of a response head, in bytes.
 const MAX_HEAD_SIZE: usize = 16 * 1024;
-/// How much of an answer that is no success is told.
+/// Maximum number of characters quoted from an error response.
 const MAX_ERROR_EXCERPT: usize = 300;
 
-/// Why the service told nothing of use.
+/// A failed metadata request.
 #[derive(Debug)]
 pub(super) struct MetadataError {
-    /// What it was asked for.
+    /// The requested path.
     pub(super) path: String,
     pub(super) cause: String,
-    /// Another try may succeed.
+    /// A retry may succeed.
     pub(super) retryable: bool,
 }
 
@@ -36,7 +36,7 @@ impl MetadataError {
     }
 }
 
-/// What is at `path` for who sends `header`.
+/// Sends a GET request for `path` with `header`.
 pub(super) async fn get(
     service: SocketAddr,
     path: &str,
@@ -45,7 +45,7 @@ pub(super) async fn get(
     fetch(service, path, Request::get(path).header(header.0, header.1)).await
 }
 
-/// The answer to `request`, which is for `path`.
+/// Sends `request` and returns the response body. `path` is used in errors.
 pub(super) async fn fetch(
     service: SocketAddr,
     path: &str,
@@ -56,22 +56,24 @@ pub(super) async fn fetch(
     let request = request.map_err(|error| failed(error.to_string()))?;
     let response = timeout(TIMEOUT, round_trip(service, request)).await;
     let (status, body) = response
-        .map_err(|_| failed(format!("nobody answered within {TIMEOUT:?}")))?
+        .map_err(|_| failed(format!("no response within {TIMEOUT:?}")))?
         .map_err(|cause| match cause.is::<LengthLimitError>() {
-            true => failed(format!("the answer has more than {} bytes", Evidence::MAX_LEN)),
-            false => failed(cause.to_string()),
-        })?;
-    let text = String::from_utf8(body.to_vec()).map_err(|_| failed("the answer is not UTF-8".to_owned()));
+        true => failed(format!("the response is larger than {} bytes", Evidence::MAX_LEN)),
+        false => failed(cause.to_string()),
+    })?;
+    let text = String::from_utf8(body.to_vec())
+        .map_err(|_| failed("the response is not valid UTF-8".to_owned()));
     if status == StatusCode::OK {
         return text;
     }
     let excerpt: String = text.unwrap_or_default().chars().take(MAX_ERROR_EXCERPT).collect();
     let excerpt: Vec<&str> = excerpt.split_whitespace().collect();
-    let excerpt = if excerpt.is_empty() { String::new() } else { format!(" ({})", excerpt.join(" ")) };
+    let excerpt =
+        if excerpt.is_empty() { String::new() } else { format!(" ({})", excerpt.join(" ")) };
     let retryable = status == StatusCode::TOO_MANY_REQUESTS || status.is_server_error();
     Err(MetadataError {
         retryable,
-        ..failed(format!("the answer has the status {status}, not 200{excerpt}"))
+        ..failed(format!("unexpected response status {status}{excerpt}"))
     })
 }
 
@@ -89,7 +91,7 @@ async fn round_trip(
         Ok((status, body.to_bytes()))
     };
     let driver = async {
-        // what went wrong is told to who waits for the answer
+        // connection errors are reported through the response future
         let _ = connection.await;
         std::future::pending().await
     };

@@ -47,14 +47,16 @@ async fn what_is_of_no_use_is_told_with_its_address_and_the_way_out() {
         (azure(), http("200 OK", "{}"), ["no access_token", "api%3A%2F%2Fcauseway"]),
         (gcp.clone(), http("404 Not Found", ""), ["404 Not Found", "service account"]),
         (gcp.clone(), http("301 Moved", ""), ["status 301", "Google Cloud"]),
-        (gcp.clone(), http("200 OK", &long), ["more than 16384 bytes", "format=full"]),
+        (gcp.clone(), http("200 OK", &long), ["larger than 16384 bytes", "format=full"]),
         (gcp.clone(), endless, ["cannot read the identity", "format=full"]),
         (gcp, "SSH-2.0-x\r\n".to_owned(), ["cannot read the identity", "--metadata-service"]),
-        (CloudProvider::Aws, http("200 OK", "{}"), ["no base64", "EC2"]),
+        (CloudProvider::Aws, http("200 OK", "{}"), ["not valid base64", "EC2"]),
         (CloudProvider::Oci, http("200 OK", secret), ["/opc/v2/identity/key.pem", "private key"]),
     ] {
         let addr = service(answer);
-        let Err(AttemptError::Fatal(error)) = cloud.evidence(addr, b"").await else { panic!("{parts:?}") };
+        let Err(AttemptError::Fatal(error)) = cloud.evidence(addr, b"").await else {
+            panic!("{parts:?}")
+        };
         let message = error.to_string();
         assert!(message.contains(&format!("http://{addr}/")), "{message}");
         assert!(parts.iter().all(|part| message.contains(part)), "{parts:?}: {message}");
@@ -71,7 +73,10 @@ async fn what_is_of_no_use_is_told_with_its_address_and_the_way_out() {
 async fn a_busy_service_is_asked_again() {
     for status in ["429 Too Many Requests", "503 Service Unavailable"] {
         let answer = azure().evidence(service(http(status, "")), b"").await;
-        assert!(matches!(answer, Err(AttemptError::Retry(cause)) if cause.contains(status)), "{status}");
+        assert!(
+            matches!(answer, Err(AttemptError::Retry(cause)) if cause.contains(status)),
+            "{status}"
+        );
     }
 }
 

@@ -1,6 +1,7 @@
-//! Reads what a sidecar of an earlier or later release has learned, as far as this one understands it.
+//! Reads a state file from an older or newer release, skipping what this release cannot parse.
 //!
-//! Gateways tell again what is missing. Without the cluster, its bundles and its gateways nobody could be asked, so those must be there.
+//! Gateways resend the skipped parts. The cluster, bundles and gateways are required, because no
+//! gateway can be contacted without them.
 
 use super::{StateFile, StateSnapshot};
 use crate::client::{RouteCache, ServedPolicies};
@@ -13,9 +14,11 @@ use std::path::Path;
 
 const LOG_TARGET: &str = "causeway_client::state::other_release";
 
-/// What the file at `path` says, which has these `bytes`. Until a gateway has told the access policies, nobody may use what the workload serves.
+/// Parses `bytes`, read from `path`. If the access policies are skipped, the served services refuse
+/// all traffic until a gateway resends them.
 pub(super) fn read(bytes: &[u8], path: &Path) -> Result<StateSnapshot, Error> {
-    let StateFile { mut known, .. } = serde_json::from_slice::<StateFile<Map<String, Value>>>(bytes)?;
+    let StateFile { mut known, .. } =
+        serde_json::from_slice::<StateFile<Map<String, Value>>>(bytes)?;
     if let Some(access) = known.get_mut("access") {
         restore_jwks_uris(access);
     }
@@ -27,7 +30,7 @@ pub(super) fn read(bytes: &[u8], path: &Path) -> Result<StateSnapshot, Error> {
     serde_json::from_value(Value::Object(known))
 }
 
-/// Leaves `field` out of what is `known` if it is no `T`.
+/// Removes `field` from `known` if it does not parse as `T`.
 fn drop_if_invalid<T: DeserializeOwned>(known: &mut Map<String, Value>, field: &str, path: &Path) {
     let Some(Err(error)) = known.get(field).map(T::deserialize) else { return };
     tracing::warn!(
@@ -35,17 +38,18 @@ fn drop_if_invalid<T: DeserializeOwned>(known: &mut Map<String, Value>, field: &
         path = %path.display(),
         field,
         %error,
-        "this release cannot read all that another one has saved: a gateway has to tell it again"
+        "cannot parse part of the state saved by another release; a gateway will resend it"
     );
     known.remove(field);
 }
 
-/// Whoever knew no `jwksUri` took it for the `jwks`, and wrote it as that.
+/// Releases without `jwksUri` saved the URI in `jwks`. Moves it back.
 fn restore_jwks_uris(access: &mut Value) {
     match access {
         Value::Array(items) => items.iter_mut().for_each(restore_jwks_uris),
         Value::Object(fields) => {
-            let is_uri = |keys: &Value| keys.as_str().is_some_and(|keys| keys.starts_with("https://"));
+            let is_uri =
+                |keys: &Value| keys.as_str().is_some_and(|keys| keys.starts_with("https://"));
             if fields.get("jwks").is_some_and(is_uri)
                 && let Some(uri) = fields.remove("jwks")
             {

@@ -1,19 +1,19 @@
-//! What is wrong with a state folder.
+//! Errors of the state directory.
 
 use causeway_runtime::{DiskError, LockError};
 use std::path::PathBuf;
 
-/// Why the state folder cannot be used.
+/// Why the state directory is unusable.
 #[derive(Debug, thiserror::Error)]
 #[non_exhaustive]
 pub enum StateDirError {
-    /// The disk refused.
+    /// A disk operation failed.
     #[error(transparent)]
     Disk(#[from] DiskError),
-    /// Another process has the folder.
+    /// The directory could not be locked.
     #[error(transparent)]
     Lock(#[from] LockError),
-    /// A file is not what was written.
+    /// A file is corrupt.
     #[error(
         "{} is damaged: {cause}; delete it and start with a token from `causeway token create`",
         path.display()
@@ -24,24 +24,24 @@ pub enum StateDirError {
         /// What is wrong with it.
         cause: String,
     },
-    /// A file is of another release.
+    /// A file has the format of another release.
     #[error(
-        "{} has format {format}, and this release reads format 1; run the release that wrote it, or delete the file and \
-         start with a token from `causeway token create`",
+        "{} has format {format}, but this release reads format 1; run the release that wrote it, \
+         or delete the file and start with a token from `causeway token create`",
         path.display()
     )]
     UnsupportedFormat {
         /// The file.
         path: PathBuf,
-        /// Its format.
+        /// Its format version.
         format: u32,
     },
-    /// The state could not be put into words.
-    #[error("the state for {} cannot be encoded: {cause}", path.display())]
+    /// The state could not be serialized.
+    #[error("cannot encode the state for {}: {cause}", path.display())]
     Encode {
         /// The file.
         path: PathBuf,
-        /// What the encoder said.
+        /// The encoder's error.
         cause: String,
     },
 }

@@ -1,6 +1,8 @@
 use super::*;
 use causeway_identity::{ClusterCa, KeyPair};
-use causeway_model::{ClusterId, Epoch, Health, Locality, NodeId, PortSet, Revision, Revocation, WorkloadId};
+use causeway_model::{
+    ClusterId, Epoch, Health, Locality, NodeId, PortSet, Revision, Revocation, WorkloadId,
+};
 use causeway_wire::view::{EndpointView, Offer};
 use causeway_wire::{Cid, CidKeys};
 use serde_json::{Value, json};
@@ -14,7 +16,9 @@ fn ca() -> ClusterCa {
 fn svid(ca: &ClusterCa) -> Svid {
     let key = KeyPair::generate().unwrap();
     let id = "spiffe://iad.mesh/ns/shop/sa/web".parse().unwrap();
-    let chain = ca.sign_svid(&key.csr().unwrap(), &id, SystemTime::now(), Duration::from_secs(3600)).unwrap();
+    let chain = ca
+        .sign_svid(&key.csr().unwrap(), &id, SystemTime::now(), Duration::from_secs(3600))
+        .unwrap();
     Svid::new(chain, key).unwrap()
 }
 
@@ -73,13 +77,17 @@ fn known(ca: &ClusterCa) -> StateSnapshot {
         cluster_addrs: vec!["gw.example.org:7443".parse().unwrap()],
         link_addrs: Vec::new(),
     };
-    let services = vec![ServiceView { name: "payments.shop".parse().unwrap(), offers: vec![offer] }];
+    let services =
+        vec![ServiceView { name: "payments.shop".parse().unwrap(), offers: vec![offer] }];
     let vip = |name: &str, n| (name.parse().unwrap(), causeway_model::Vip::new(n).unwrap());
     let vips = vec![vip("payments.shop", 7), vip("payments.shop@phx", 8)];
-    let revoked =
-        Revocation { subject: "spiffe://iad.mesh/ns/shop/sa/pay".parse().unwrap(), issued_before: 9 };
+    let revoked = Revocation {
+        subject: "spiffe://iad.mesh/ns/shop/sa/pay".parse().unwrap(),
+        issued_before: 9,
+    };
     let bundles = vec![ca.bundle().with_revoked(vec![revoked]).unwrap()];
-    let (access, routes) = (serde_json::from_str(ACCESS).unwrap(), serde_json::from_str(ROUTES).unwrap());
+    let (access, routes) =
+        (serde_json::from_str(ACCESS).unwrap(), serde_json::from_str(ROUTES).unwrap());
     let assigned = Some(serde_json::from_str(ASSIGNED).unwrap());
     let gateways = vec![gateway];
     StateSnapshot {
@@ -112,7 +120,11 @@ fn what_was_saved_is_read_back_and_private() {
     for (file, mode) in
         [(path.join(IDENTITY_FILE), 0o600), (path.join(STATE_FILE), 0o600), (path.clone(), 0o700)]
     {
-        assert_eq!(std::fs::metadata(&file).unwrap().permissions().mode() & 0o777, mode, "{file:?}");
+        assert_eq!(
+            std::fs::metadata(&file).unwrap().permissions().mode() & 0o777,
+            mode,
+            "{file:?}"
+        );
     }
 }
 
@@ -127,7 +139,10 @@ fn who_left_the_folder_to_another_process_writes_nothing_and_has_its_lock() {
     state.release();
     state.save_snapshot(&known(&ca)).unwrap();
     state.save_identity(&svid(&ca)).unwrap();
-    assert_eq!(std::fs::metadata(dir.path().join(STATE_FILE)).unwrap().modified().unwrap(), written);
+    assert_eq!(
+        std::fs::metadata(dir.path().join(STATE_FILE)).unwrap().modified().unwrap(),
+        written
+    );
     assert!(!dir.path().join(IDENTITY_FILE).exists());
 }
 
@@ -143,7 +158,9 @@ fn a_second_process_is_told_who_has_the_folder() {
 #[test]
 fn a_damaged_file_is_named_with_the_way_out() {
     let ca = ca();
-    for (file, cut) in [(IDENTITY_FILE, 200), (STATE_FILE, 100), (IDENTITY_FILE, 0), (STATE_FILE, 0)] {
+    for (file, cut) in
+        [(IDENTITY_FILE, 200), (STATE_FILE, 100), (IDENTITY_FILE, 0), (STATE_FILE, 0)]
+    {
         let dir = tempfile::tempdir().unwrap();
         {
             let (state, _) = StateDir::open(dir.path(), None).unwrap();
@@ -211,7 +228,8 @@ fn what_another_release_has_learned_is_read_as_far_as_it_is_understood() {
 fn a_place_of_keys_that_was_taken_for_the_keys_is_one_again() {
     let mut known = known(&ca());
     let issuer = |keys: &str| {
-        let jwt = format!(r#""jwt": [{{ "issuer": "https://a", "{keys}": "https://a/keys" }}], "rules""#);
+        let jwt =
+            format!(r#""jwt": [{{ "issuer": "https://a", "{keys}": "https://a/keys" }}], "rules""#);
         ACCESS.replace(r#""rules""#, &jwt)
     };
     known.access = serde_json::from_str(&issuer("jwksUri")).unwrap();

@@ -12,13 +12,19 @@ async fn evidence_is_read_each_time_and_shown_only_to_gateways_that_know_what_it
     let path = dir.path().join("token");
     let pin = ClusterPin::from(&world.token(&[gateway.addr], &[]).core);
     let with = |pin: ClusterPin| {
-        let platform = PlatformCredential { pin, source: EvidenceSource::ServiceAccount(path.clone()) };
-        WorkloadConfig { credential: Some(JoinCredential::Platform(platform)), ..config(None, None) }
+        let platform =
+            PlatformCredential { pin, source: EvidenceSource::ServiceAccount(path.clone()) };
+        WorkloadConfig {
+            credential: Some(JoinCredential::Platform(platform)),
+            ..config(None, None)
+        }
     };
     let shown = |evidence: &str| {
-        world.has_heard(
-            |_, message| matches!(message, ToGateway::Attest(attest) if attest.evidence.0 == evidence),
-        )
+        world.has_heard(|_, message| {
+            matches!(
+                message, ToGateway::Attest(attest) if attest.evidence.0 == evidence
+            )
+        })
     };
 
     std::fs::write(&path, "first").unwrap();
@@ -33,7 +39,11 @@ async fn evidence_is_read_each_time_and_shown_only_to_gateways_that_know_what_it
     world.version.lock().unwrap().protocol = ATTESTATION;
     joining.await.unwrap().unwrap();
     assert!(shown("second") && !shown("first"));
-    let asks = |message: &ToGateway| matches!(message, ToGateway::Attest(attest) if attest.services == [name("web.shop")]);
+    let asks = |message: &ToGateway| {
+        matches!(
+            message, ToGateway::Attest(attest) if attest.services == [name("web.shop")]
+        )
+    };
     assert!(world.has_heard(|_, message| asks(message)));
 
     // a gateway of another root sees nothing of it
@@ -57,9 +67,12 @@ async fn a_metadata_service_is_asked_once_a_gateway_knows_the_identities_of_inst
     let pin = ClusterPin::from(&world.token(&[gateway.addr], &[]).core);
     // nobody is there
     let metadata = std::net::TcpListener::bind("127.0.0.1:0").unwrap().local_addr().unwrap();
-    let platform = PlatformCredential { pin, source: EvidenceSource::Instance(CloudProvider::Aws, metadata) };
-    let config =
-        WorkloadConfig { credential: Some(JoinCredential::Platform(platform)), ..config(None, None) };
+    let platform =
+        PlatformCredential { pin, source: EvidenceSource::Instance(CloudProvider::Aws, metadata) };
+    let config = WorkloadConfig {
+        credential: Some(JoinCredential::Platform(platform)),
+        ..config(None, None)
+    };
     let joining = tokio::spawn(join(config));
     until("it has tried twice with a gateway of an earlier release", || {
         let heard = world.heard.lock().unwrap();

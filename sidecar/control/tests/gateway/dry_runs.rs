@@ -20,7 +20,9 @@ fn refusal(count: u64) -> DryRunRefusal {
 fn told(world: &World) -> Vec<u64> {
     let heard = world.heard.lock().unwrap();
     let reports = heard.iter().filter_map(|(_, message)| match message {
-        ToGateway::DryRuns(report) => Some(report.refusals.iter().map(|refusal| refusal.count).sum()),
+        ToGateway::DryRuns(report) => {
+            Some(report.refusals.iter().map(|refusal| refusal.count).sum())
+        }
         _ => None,
     });
     reports.collect()
@@ -31,7 +33,8 @@ async fn what_a_dry_run_would_refuse_is_told_once_and_to_the_end() {
     let world = World::new("iad.mesh");
     *world.version.lock().unwrap() = own_version();
     let gateways = three(&world);
-    let joined = join(config(Some(world.token(&[gateways[0].addr], &["web.shop"])), None)).await.unwrap();
+    let joined =
+        join(config(Some(world.token(&[gateways[0].addr], &["web.shop"])), None)).await.unwrap();
     let dry_runs = DryRunBuffer::default();
     // before there is a connection
     dry_runs.add(refusal(2));
@@ -48,7 +51,8 @@ async fn what_a_dry_run_would_refuse_is_told_once_and_to_the_end() {
 async fn a_gateway_that_knows_no_access_policies_is_told_nothing_of_them() {
     let world = World::new("iad.mesh");
     let gateways = three(&world);
-    let joined = join(config(Some(world.token(&[gateways[0].addr], &["web.shop"])), None)).await.unwrap();
+    let joined =
+        join(config(Some(world.token(&[gateways[0].addr], &["web.shop"])), None)).await.unwrap();
     let dry_runs = DryRunBuffer::default();
     dry_runs.add(refusal(2));
     let sidecar = Sidecar::with(joined, dry_runs);

@@ -1,23 +1,28 @@
 //! A gateway that speaks `causeway-ctl/1` out of a script, on a real socket with real certificates.
 
 use causeway_identity::{
-    BundleStore, ClientAuth, ClusterCa, KeyPair, Svid, SvidSource, TrustBundle, VerifyError, csr_key_id,
-    server_config,
+    BundleStore, ClientAuth, ClusterCa, KeyPair, Svid, SvidSource, TrustBundle, VerifyError,
+    csr_key_id, server_config,
 };
 use causeway_model::{
-    ClusterFacts, ClusterId, Epoch, GatewayFacts, GatewayRole, Locality, NodeId, Revision, Revocation,
-    ServiceName, SpiffeId, Vip, VipName, WorkloadId,
+    ClusterFacts, ClusterId, Epoch, GatewayFacts, GatewayRole, Locality, NodeId, Revision,
+    Revocation, ServiceName, SpiffeId, Vip, VipName, WorkloadId,
 };
 use causeway_transport::forward::{ForwardSocket, ReceiveBatch};
 use causeway_transport::gateway::{GatewayEndpoint, LocalPacketQueue};
 use causeway_transport::{
-    Connection, FrameReader, FrameWriter, TransportSettings, close, exporter, peer_chain, peer_identity,
+    Connection, FrameReader, FrameWriter, TransportSettings, close, exporter, peer_chain,
+    peer_identity,
 };
 use causeway_wire::control::{
     Attached, Bundle, Bundles, EndpointIs, Issued, Registered, ToGateway, ToSidecar, VipIs, Welcome,
 };
-use causeway_wire::join_token::{EXPORTER_LABEL, JoinScope, JoinToken, TokenCore, verify_join_proof};
-use causeway_wire::probe::{PROBE_LEN, Probe, ProbeReply, ProbeScope, ResponderState, verify, workload_key};
+use causeway_wire::join_token::{
+    EXPORTER_LABEL, JoinScope, JoinToken, TokenCore, verify_join_proof,
+};
+use causeway_wire::probe::{
+    PROBE_LEN, Probe, ProbeReply, ProbeScope, ResponderState, verify, workload_key,
+};
 use causeway_wire::view::{BundleView, CidSecret, ProbeSecret, Refusal, ServiceView, VersionInfo};
 use causeway_wire::{Cid, CloseCode, alpn};
 use std::collections::BTreeMap;
@@ -174,7 +179,8 @@ impl World {
         self.bundles.set(bundle.with_revoked(known.revoked.clone()).unwrap()).unwrap();
     }
 
-    /// From now on the gateways refuse `id` with every certificate that it has, and end its connections.
+    /// From now on the gateways refuse `id` with every certificate that it has, and end its
+    /// connections.
     pub(crate) fn revoke(&self, id: &SpiffeId, issued_before: u64) {
         let revocation = Revocation { subject: id.to_string().parse().unwrap(), issued_before };
         let known = self.bundles.get(&self.facts.trust_domain).unwrap();
@@ -250,8 +256,10 @@ impl FakeGateway {
         });
         let dead = Arc::new(AtomicBool::new(false));
         let packets = LocalPacketQueue::new();
-        let process = Arc::new(Process { cookie: AtomicU8::new(5), packets: Mutex::new(packets.clone()) });
-        let (received, running, stop) = (socket.try_clone().unwrap(), process.clone(), dead.clone());
+        let process =
+            Arc::new(Process { cookie: AtomicU8::new(5), packets: Mutex::new(packets.clone()) });
+        let (received, running, stop) =
+            (socket.try_clone().unwrap(), process.clone(), dead.clone());
         std::thread::spawn(move || pump(&received, &running, node, &stop));
         let (world, endpoints) = (world.clone(), Mutex::default());
         let gateway = Self { node, addr, world, socket, dead, process, endpoints };
@@ -268,7 +276,8 @@ impl FakeGateway {
         let bundles = &world.bundles;
         let svid = SvidSource::new(Svid::new(chain, key).unwrap());
         let root = world.ca.root_der().to_vec();
-        let tls = server_config(&svid, bundles, &[alpn::CTL], ClientAuth::Optional, Some(root)).unwrap();
+        let tls =
+            server_config(&svid, bundles, &[alpn::CTL], ClientAuth::Optional, Some(root)).unwrap();
         let endpoint = GatewayEndpoint::new(
             packets,
             vec![self.socket.try_clone().unwrap()],
@@ -281,8 +290,8 @@ impl FakeGateway {
         self.endpoints.lock().unwrap().push(endpoint);
     }
 
-    /// As if it had been killed and started again at once: it knows of no connection, and admits nobody until its new cookie is
-    /// echoed.
+    /// As if it had been killed and started again at once: it knows of no connection, and admits
+    /// nobody until its new cookie is echoed.
     pub(crate) fn restart(&self) {
         let packets = LocalPacketQueue::new();
         self.listen(&packets);
@@ -415,7 +424,9 @@ fn answers(
         ToGateway::Join(join) => {
             let bound_to = exporter(connection, EXPORTER_LABEL, b"").unwrap();
             let verifier = world.token(&[], &[]).core.verifier();
-            if join.token != TOKEN.0 || !verify_join_proof(&verifier, &bound_to, &join.csr, &join.proof) {
+            if join.token != TOKEN.0
+                || !verify_join_proof(&verifier, &bound_to, &join.csr, &join.proof)
+            {
                 return refused(join.request, "token-unknown");
             }
             let (key, used) = (csr_key_id(&join.csr).unwrap(), |uses: u64| uses.checked_sub(1));
@@ -429,11 +440,13 @@ fn answers(
             if world.mute.load(Ordering::Relaxed) {
                 return Vec::new();
             }
-            let id = format!("spiffe://{}/ns/shop/sa/web", world.facts.trust_domain).parse().unwrap();
+            let id =
+                format!("spiffe://{}/ns/shop/sa/web", world.facts.trust_domain).parse().unwrap();
             vec![world.issue(join.request, &join.csr, &id)]
         }
         ToGateway::Attest(attest) => {
-            let id = format!("spiffe://{}/ns/shop/sa/web", world.facts.trust_domain).parse().unwrap();
+            let id =
+                format!("spiffe://{}/ns/shop/sa/web", world.facts.trust_domain).parse().unwrap();
             vec![world.issue(attest.request, &attest.csr, &id)]
         }
         ToGateway::Renew(renew) => {
@@ -456,7 +469,9 @@ fn answers(
             Some(refusal) => vec![Refusal { request: register.request, ..refusal }.into()],
             None => vec![Registered { request: register.request }.into()],
         },
-        ToGateway::AskVip(_) | ToGateway::FindVip(_) if world.silent.lock().unwrap().contains(&node) => {
+        ToGateway::AskVip(_) | ToGateway::FindVip(_)
+            if world.silent.lock().unwrap().contains(&node) =>
+        {
             Vec::new()
         }
         ToGateway::AskVip(ask) => {
@@ -466,7 +481,12 @@ fn answers(
         ToGateway::FindVip(find) => {
             let vips = world.vips.lock().unwrap();
             let found = vips.iter().find(|(_, vip)| **vip == find.vip);
-            vip_is(world, find.request, found.map(|(name, vip)| (name.clone(), *vip)), "vip-unknown")
+            vip_is(
+                world,
+                find.request,
+                found.map(|(name, vip)| (name.clone(), *vip)),
+                "vip-unknown",
+            )
         }
         ToGateway::FindEndpoint(find) => {
             let services = world.services.lock().unwrap();
@@ -491,7 +511,12 @@ fn answers(
     }
 }
 
-fn vip_is(world: &World, request: u32, found: Option<(VipName, Vip)>, reason: &str) -> Vec<ToSidecar> {
+fn vip_is(
+    world: &World,
+    request: u32,
+    found: Option<(VipName, Vip)>,
+    reason: &str,
+) -> Vec<ToSidecar> {
     let lie = world.vip_lie.lock().unwrap().clone();
     if let Some((name, vip)) = lie.or(found) {
         return vec![VipIs { request, name, vip }.into()];

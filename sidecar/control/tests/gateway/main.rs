@@ -1,4 +1,5 @@
-//! The client against scripted gateways, over loopback, with real certificates and the real overlay.
+//! The client against scripted gateways, over loopback, with real certificates and the real
+//! overlay.
 
 #![allow(clippy::unwrap_used, clippy::expect_used, reason = "a test that cannot go on must fail")]
 
@@ -9,8 +10,8 @@ mod trust;
 mod vips;
 
 use causeway_control::{
-    BootstrapError, ClientMetrics, ControlClient, ControlConfig, ControlStatus, DryRunBuffer, JoinedSidecar,
-    WorkloadConfig, bootstrap,
+    BootstrapError, ClientMetrics, ControlClient, ControlConfig, ControlStatus, DryRunBuffer,
+    JoinedSidecar, WorkloadConfig, bootstrap,
 };
 use causeway_model::{
     ClusterFacts, ClusterId, Health, Locality, NodeId, PortSet, Revision, ServiceName, WorkloadId,
@@ -64,7 +65,10 @@ async fn until(what: &str, condition: impl Fn() -> bool) {
             tokio::time::sleep(Duration::from_millis(5)).await;
         }
     };
-    assert!(tokio::time::timeout(DEADLINE, waited).await.is_ok(), "not within {DEADLINE:?}: {what}");
+    assert!(
+        tokio::time::timeout(DEADLINE, waited).await.is_ok(),
+        "not within {DEADLINE:?}: {what}"
+    );
 }
 
 /// A sidecar that runs.
@@ -86,7 +90,8 @@ impl Sidecar {
         let endpoint = OverlayEndpoint::new(&overlay, None, &settings).unwrap();
         tasks.spawn("prober", overlay.run_prober(tasks.token()));
         let metrics = ClientMetrics::default();
-        let config = ControlConfig { metrics: metrics.clone(), dry_runs, ..ControlConfig::default() };
+        let config =
+            ControlConfig { metrics: metrics.clone(), dry_runs, ..ControlConfig::default() };
         let control = ControlClient::start(joined, endpoint.clone(), &overlay, config, &tasks);
         Self { control, metrics, tasks, endpoint }
     }
@@ -137,7 +142,8 @@ async fn a_sidecar_joins_registers_and_learns_what_it_asks_for() {
     let world = World::new("iad.mesh");
     let gateways = three(&world);
     world.services.lock().unwrap().insert(name("pay.shop"), view("pay.shop"));
-    let joined = join(config(Some(world.token(&[gateways[0].addr], &["web.shop"])), None)).await.unwrap();
+    let joined =
+        join(config(Some(world.token(&[gateways[0].addr], &["web.shop"])), None)).await.unwrap();
     assert_eq!(joined.svid().current().id().to_string(), "spiffe://iad.mesh/ns/shop/sa/web");
     let sidecar = Sidecar::start(joined);
     sidecar.connected(2).await;
@@ -158,8 +164,11 @@ async fn a_sidecar_joins_registers_and_learns_what_it_asks_for() {
     let instance = sidecar.control.watch_instance(world.facts.id, WorkloadId(5));
     until("the instance is watched at two gateways", || {
         let heard = world.heard.lock().unwrap();
-        let watching =
-            |message: &ToGateway| matches!(message, ToGateway::WatchInstances(w) if !w.instances.is_empty());
+        let watching = |message: &ToGateway| {
+            matches!(
+                message, ToGateway::WatchInstances(w) if !w.instances.is_empty()
+            )
+        };
         heard.iter().filter(|(_, message)| watching(message)).count() >= 2
     })
     .await;
@@ -176,9 +185,11 @@ async fn a_sidecar_joins_registers_and_learns_what_it_asks_for() {
 
     sidecar.control.report_health(&name("web.shop"), Health::Unhealthy);
     until("the health is reported", || {
-        world.has_heard(
-            |_, message| matches!(message, ToGateway::ReportHealth(r) if r.health == Health::Unhealthy),
-        )
+        world.has_heard(|_, message| {
+            matches!(
+                message, ToGateway::ReportHealth(r) if r.health == Health::Unhealthy
+            )
+        })
     })
     .await;
     sidecar.control.drain();
@@ -189,8 +200,13 @@ async fn a_sidecar_joins_registers_and_learns_what_it_asks_for() {
     })
     .await;
     sidecar.control.deregister().await;
-    let goodbyes =
-        world.heard.lock().unwrap().iter().filter(|(_, m)| matches!(m, ToGateway::Deregister(_))).count();
+    let goodbyes = world
+        .heard
+        .lock()
+        .unwrap()
+        .iter()
+        .filter(|(_, m)| matches!(m, ToGateway::Deregister(_)))
+        .count();
     assert_eq!(goodbyes, 2);
     assert_eq!(sidecar.metrics.refused_messages.get(), 0);
     sidecar.stop().await;
@@ -201,7 +217,8 @@ async fn another_gateway_takes_over_and_alone_it_goes_on_with_what_it_knows() {
     let world = World::new("iad.mesh");
     let mut gateways = three(&world);
     world.services.lock().unwrap().insert(name("pay.shop"), view("pay.shop"));
-    let joined = join(config(Some(world.token(&[gateways[0].addr], &["web.shop"])), None)).await.unwrap();
+    let joined =
+        join(config(Some(world.token(&[gateways[0].addr], &["web.shop"])), None)).await.unwrap();
     let sidecar = Sidecar::start(joined);
     let mut pay = sidecar.control.subscribe(&name("pay.shop"));
     sidecar.connected(2).await;
@@ -221,7 +238,8 @@ async fn another_gateway_takes_over_and_alone_it_goes_on_with_what_it_knows() {
     assert_eq!(*sidecar.control.subscribe(&name("pay.shop")).current().unwrap(), view("pay.shop"));
 
     let addr =
-        world.gateways.lock().unwrap().iter().find(|g| g.node == third).unwrap().cluster_addrs[0].to_string();
+        world.gateways.lock().unwrap().iter().find(|g| g.node == third).unwrap().cluster_addrs[0]
+            .to_string();
     until("the port is free", || std::net::UdpSocket::bind(&addr).is_ok()).await;
     let _back = FakeGateway::start(&world, third.0, &addr);
     until("it is not alone any more", || sidecar.state().isolated_since.is_none()).await;
@@ -254,7 +272,10 @@ async fn a_sidecar_waits_for_its_gateway_and_starts_again_without_a_token() {
 
     let joined = join(config(None, Some(dir.path()))).await.unwrap();
     assert_eq!(joined.svid().current().id(), &id);
-    assert!(joined.svid().current().expires_in(std::time::SystemTime::now()) > Duration::from_secs(3600));
+    assert!(
+        joined.svid().current().expires_in(std::time::SystemTime::now())
+            > Duration::from_secs(3600)
+    );
     drop(gateway);
     let sidecar = Sidecar::start(joined);
     assert_ne!(sidecar.control.workload(), first, "a new start is a new instance");
@@ -266,8 +287,10 @@ async fn a_sidecar_waits_for_its_gateway_and_starts_again_without_a_token() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_gateway_without_room_is_not_asked_for_ever() {
     let world = World::new("iad.mesh");
-    let gateways =
-        [FakeGateway::start(&world, 1, "127.0.0.1:0"), FakeGateway::start(&world, 2, "127.0.0.1:0")];
+    let gateways = [
+        FakeGateway::start(&world, 1, "127.0.0.1:0"),
+        FakeGateway::start(&world, 2, "127.0.0.1:0"),
+    ];
     world.full.lock().unwrap().push(NodeId(1));
     let token = world.token(&[gateways[0].addr, gateways[1].addr], &["web.shop"]);
     join(config(Some(token.clone()), None)).await.unwrap();
@@ -317,12 +340,18 @@ async fn refusals_are_final_and_say_why() {
 
     let mut other_root = good.clone();
     other_root.core.root_fingerprint = [3; 32];
-    assert_eq!(join(config(Some(other_root), None)).await.unwrap_err().reason(), "wrong-fingerprint");
+    assert_eq!(
+        join(config(Some(other_root), None)).await.unwrap_err().reason(),
+        "wrong-fingerprint"
+    );
 
     world.ahead.store(3600, Ordering::Relaxed);
     let error = join(config(Some(good.clone()), None)).await.unwrap_err();
     assert_eq!(error.reason(), "clock");
-    assert!(error.to_string().contains("3600 s") || error.to_string().contains("3599 s"), "{error}");
+    assert!(
+        error.to_string().contains("3600 s") || error.to_string().contains("3599 s"),
+        "{error}"
+    );
 
     let mut other_cluster = good;
     other_cluster.core.trust_domain = "phx.mesh".parse().unwrap();
@@ -335,10 +364,15 @@ async fn a_refused_registration_is_told_and_tried_again_when_it_may_be_mended() 
     let world = World::new("iad.mesh");
     let gateway = FakeGateway::start(&world, 1, "127.0.0.1:0");
     let refusal = |reason: &str| {
-        Some(Refusal { request: 0, reason: reason.to_owned(), message: "the ports differ".to_owned() })
+        Some(Refusal {
+            request: 0,
+            reason: reason.to_owned(),
+            message: "the ports differ".to_owned(),
+        })
     };
     *world.refuse.lock().unwrap() = refusal("no-quorum");
-    let joined = join(config(Some(world.token(&[gateway.addr], &["web.shop"])), None)).await.unwrap();
+    let joined =
+        join(config(Some(world.token(&[gateway.addr], &["web.shop"])), None)).await.unwrap();
     let sidecar = Sidecar::start(joined);
     until("the refusal is known", || sidecar.state().error.is_some()).await;
     assert_eq!(sidecar.state().registration_error, None, "it may pass");
@@ -359,9 +393,12 @@ async fn a_refused_registration_is_told_and_tried_again_when_it_may_be_mended() 
 async fn a_gateway_that_lags_takes_no_trust_and_no_export_back() {
     let world = World::new("iad.mesh");
     let (phx, lhr) = (World::new("phx.mesh"), World::new("lhr.mesh"));
-    let gateways =
-        [FakeGateway::start(&world, 1, "127.0.0.1:0"), FakeGateway::start(&world, 2, "127.0.0.1:0")];
-    let joined = join(config(Some(world.token(&[gateways[0].addr], &["web.shop"])), None)).await.unwrap();
+    let gateways = [
+        FakeGateway::start(&world, 1, "127.0.0.1:0"),
+        FakeGateway::start(&world, 2, "127.0.0.1:0"),
+    ];
+    let joined =
+        join(config(Some(world.token(&[gateways[0].addr], &["web.shop"])), None)).await.unwrap();
     let sidecar = Sidecar::start(joined);
     sidecar.connected(2).await;
     until("both have the registration", || {
@@ -375,15 +412,22 @@ async fn a_gateway_that_lags_takes_no_trust_and_no_export_back() {
     };
     let exported = |revision, to: &[&World]| ExportedTo {
         revision: Revision(revision),
-        services: vec![(name("web.shop"), to.iter().map(|world| world.facts.trust_domain.clone()).collect())],
+        services: vec![(
+            name("web.shop"),
+            to.iter().map(|world| world.facts.trust_domain.clone()).collect(),
+        )],
     };
     let (old, new) = ([&*world, &*phx], [&*world, &*phx, &*lhr]);
     let told = sidecar.control.exported();
     for (revision, now) in [(5, &old[..]), (7, &new[..])] {
         world.tell_trust(Some(NodeId(1)), bundles(revision, now));
         world.tell(Some(NodeId(1)), exported(revision, now));
-        until("the bundles are believed", || sidecar.control.bundles().domains().len() == now.len()).await;
-        until("the exports are known", || told.borrow().values().any(|to| to.len() == now.len())).await;
+        until("the bundles are believed", || {
+            sidecar.control.bundles().domains().len() == now.len()
+        })
+        .await;
+        until("the exports are known", || told.borrow().values().any(|to| to.len() == now.len()))
+            .await;
     }
     let believed = sidecar.control.bundles().generation();
     world.tell_trust(Some(NodeId(2)), bundles(6, &old));
@@ -394,9 +438,11 @@ async fn a_gateway_that_lags_takes_no_trust_and_no_export_back() {
     assert_eq!(sidecar.control.bundles().domains().len(), new.len());
     assert_eq!(told.borrow()[&name("web.shop")].len(), new.len());
     assert_eq!(sidecar.control.bundles().generation(), believed);
-    // a link that is removed is not believed from then on, whoever says so first, though it was so once before
+    // a link that is removed is not believed from then on, whoever says so first, though it was so
+    // once before
     world.tell_trust(Some(NodeId(2)), bundles(8, &old));
-    until("the link's bundle is gone", || sidecar.control.bundles().domains().len() == old.len()).await;
+    until("the link's bundle is gone", || sidecar.control.bundles().domains().len() == old.len())
+        .await;
     sidecar.stop().await;
 }
 
@@ -407,14 +453,16 @@ async fn a_service_that_may_not_be_served_is_a_mistake_soon() {
     world.uses.store(2, Ordering::Relaxed);
     let (reason, message) = ("may-not-serve".to_owned(), "ask the operator".to_owned());
     *world.refuse.lock().unwrap() = Some(Refusal { request: 0, reason, message });
-    let joined = join(config(Some(world.token(&[gateway.addr], &["web.shop"])), None)).await.unwrap();
+    let joined =
+        join(config(Some(world.token(&[gateway.addr], &["web.shop"])), None)).await.unwrap();
     let sidecar = Sidecar::start(joined);
     until("the refusal is known", || sidecar.state().error.is_some()).await;
     let refused = Instant::now();
     assert_eq!(sidecar.state().registration_error, None, "the registry may lag");
     until("the mistake is known", || sidecar.state().registration_error.is_some()).await;
     let took = refused.elapsed();
-    // 500 ms, and more on a machine that is busy; how many refusals it takes is tested in virtual time
+    // 500 ms, and more on a machine that is busy; how many refusals it takes is tested in virtual
+    // time
     assert!(took < Duration::from_secs(4), "{took:?}");
     let asked = {
         let heard = world.heard.lock().unwrap();
@@ -425,8 +473,9 @@ async fn a_service_that_may_not_be_served_is_a_mistake_soon() {
     sidecar.stop().await;
 
     // a registry that lags a little is no mistake
-    let sidecar =
-        Sidecar::start(join(config(Some(world.token(&[gateway.addr], &["web.shop"])), None)).await.unwrap());
+    let sidecar = Sidecar::start(
+        join(config(Some(world.token(&[gateway.addr], &["web.shop"])), None)).await.unwrap(),
+    );
     until("the refusal is known", || sidecar.state().error.is_some()).await;
     *world.refuse.lock().unwrap() = None;
     sidecar.connected(1).await;
@@ -438,7 +487,8 @@ async fn a_service_that_may_not_be_served_is_a_mistake_soon() {
 async fn a_gateway_that_was_started_again_is_connected_to_at_once_and_wipes_nothing() {
     let world = World::new("iad.mesh");
     let gateway = FakeGateway::start(&world, 1, "127.0.0.1:0");
-    let joined = join(config(Some(world.token(&[gateway.addr], &["web.shop"])), None)).await.unwrap();
+    let joined =
+        join(config(Some(world.token(&[gateway.addr], &["web.shop"])), None)).await.unwrap();
     let sidecar = Sidecar::start(joined);
     sidecar.connected(1).await;
     let web = |domains: &[&str]| {
@@ -468,8 +518,8 @@ async fn a_gateway_that_was_started_again_is_connected_to_at_once_and_wipes_noth
     sidecar.stop().await;
 }
 
-/// The registry was lost with its gateways, and a backup of it was restored: at an address that the sidecar knows there is a gateway
-/// with a number of which nobody has told.
+/// The registry was lost with its gateways, and a backup of it was restored: at an address that the
+/// sidecar knows there is a gateway with a number of which nobody has told.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_gateway_in_the_place_of_those_that_were_lost_is_found_soon() {
     let world = World::new("iad.mesh");

@@ -80,14 +80,20 @@ async fn every_gateway_is_told_what_was_taken_and_an_asked_renewal_is_done_once(
     world.tell(None, RenewNow { root: root(&world.next), within_ms: 200 });
     world.tell(Some(NodeId(2)), RenewNow { root: root(&world.next), within_ms: 100 });
     for node in [1, 2] {
-        until("the renewal is reported", || reports(&world, node).contains(&report(6, &world.next))).await;
+        until("the renewal is reported", || {
+            reports(&world, node).contains(&report(6, &world.next))
+        })
+        .await;
     }
     assert_ne!(sidecar.control.svid().current().key_hash(), old.key_hash());
     // it is of that root now; what follows on the same stream shows that it was heard
     world.tell(None, RenewNow { root: root(&world.next), within_ms: 0 });
     world.tell_trust(None, world.told(7));
     for node in [1, 2] {
-        until("what follows is reported", || reports(&world, node).contains(&report(7, &world.next))).await;
+        until("what follows is reported", || {
+            reports(&world, node).contains(&report(7, &world.next))
+        })
+        .await;
     }
     assert_eq!((renewals(&world), sidecar.metrics.renewals.get()), (1, 1));
     // the control connections stand
@@ -156,7 +162,9 @@ async fn a_revoked_sidecar_without_a_token_ends_and_says_why() {
     let ended = tokio::time::timeout(DEADLINE, sidecar.tasks.cancelled());
     assert!(ended.await.is_ok(), "it goes on");
     let failure = sidecar.tasks.failure().unwrap().to_string();
-    for part in ["this workload's SVID was revoked", "/ns/shop/sa/web", "join again with a new token"] {
+    for part in
+        ["this workload's SVID was revoked", "/ns/shop/sa/web", "join again with a new token"]
+    {
         assert!(failure.contains(part), "{failure}");
     }
     sidecar.tasks.shutdown(DEADLINE).await.unwrap();
@@ -203,7 +211,14 @@ async fn a_revoked_sidecar_joins_again_with_a_token_that_still_works_once() {
 
     world.revoke(&own_id(&world), u64::MAX);
     assert!(tokio::time::timeout(DEADLINE, sidecar.tasks.cancelled()).await.is_ok(), "it goes on");
-    assert!(sidecar.tasks.failure().unwrap().to_string().contains("again after it had joined anew"));
+    assert!(
+        sidecar
+            .tasks
+            .failure()
+            .unwrap()
+            .to_string()
+            .contains("for the second time after rejoining")
+    );
     assert_eq!(world.joined.lock().unwrap().len(), 2);
     sidecar.tasks.shutdown(DEADLINE).await.unwrap();
 }
@@ -239,10 +254,12 @@ async fn an_operators_root_that_names_no_trust_domain_is_joined() {
     let root_der = root.self_signed(&root_key).unwrap();
     let signer = signer.signed_by(&signer_key, &Issuer::from_params(&root, &root_key)).unwrap();
     let brought =
-        OperatorCa::from_pem(&(signer.pem() + &root_der.pem()), &signer_key.serialize_pem()).unwrap();
+        OperatorCa::from_pem(&(signer.pem() + &root_der.pem()), &signer_key.serialize_pem())
+            .unwrap();
     let ca = brought.for_trust_domain(&"iad.mesh".parse().unwrap(), SystemTime::now()).unwrap();
     let world = World::of(ca);
     let gateway = FakeGateway::start(&world, 1, "127.0.0.1:0");
-    let joined = join(config(Some(world.token(&[gateway.addr], &["web.shop"])), None)).await.unwrap();
+    let joined =
+        join(config(Some(world.token(&[gateway.addr], &["web.shop"])), None)).await.unwrap();
     assert_eq!(joined.svid().current().id(), &own_id(&world));
 }

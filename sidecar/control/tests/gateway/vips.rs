@@ -15,8 +15,9 @@ fn vip(number: u32) -> Vip {
 
 /// How many questions the gateways have heard.
 fn asked(world: &World) -> usize {
-    let question =
-        |(_, message): &&(NodeId, ToGateway)| matches!(message, ToGateway::AskVip(_) | ToGateway::FindVip(_));
+    let question = |(_, message): &&(NodeId, ToGateway)| {
+        matches!(message, ToGateway::AskVip(_) | ToGateway::FindVip(_))
+    };
     world.heard.lock().unwrap().iter().filter(question).count()
 }
 
@@ -79,7 +80,10 @@ async fn who_has_no_answer_is_told_why() {
     assert_eq!(control.vip_name(vip(99)).await.unwrap_err().reason(), "vip-unknown");
     *world.vip_refusal.lock().unwrap() = Some("no-quorum".to_owned());
     let refused = control.vip(vip_name("nobody.shop")).await.unwrap_err();
-    assert!(matches!(refused, VipQueryError::Refused { .. }) && refused.reason() == "no-quorum", "{refused}");
+    assert!(
+        matches!(refused, VipQueryError::Refused { .. }) && refused.reason() == "no-quorum",
+        "{refused}"
+    );
     assert_eq!(sidecar.metrics.vip_failures.get(), 3);
     // all silent
     world.silent.lock().unwrap().extend(gateways.iter().map(|gateway| gateway.node));
@@ -142,7 +146,12 @@ async fn an_endpoint_is_found_by_its_address() {
     let (gateways, sidecar) = start(&world, None).await;
     let endpoint = EndpointView {
         instance: WorkloadId(7),
-        cid: causeway_wire::Cid::endpoint(ClusterId::new(8).unwrap(), causeway_model::Epoch(1), 7, 0),
+        cid: causeway_wire::Cid::endpoint(
+            ClusterId::new(8).unwrap(),
+            causeway_model::Epoch(1),
+            7,
+            0,
+        ),
         locality: Locality { region: "us-phoenix-1".to_owned(), zone: "AD-1".to_owned() },
         weight: 1,
         health: Health::Healthy,

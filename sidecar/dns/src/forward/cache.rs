@@ -1,4 +1,4 @@
-//! Answers of upstreams, within a bound of bytes. Time is an argument.
+//! A size-bounded cache of upstream answers. The caller passes in the time.
 
 use super::message::UpstreamAnswer;
 use crate::question::DnsQuestion;
@@ -6,10 +6,10 @@ use std::collections::{HashMap, VecDeque};
 use std::sync::Arc;
 use std::time::Instant;
 
-/// What an entry takes beside its answer and the bytes of its key, about.
+/// Approximate bytes per entry, in addition to its answer and key.
 const ENTRY_OVERHEAD: usize = 160;
 
-/// What an answer depends on: name, type and class, and what the asker set.
+/// What an answer depends on: name, type, class and the query's flags.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub(super) struct DnsCacheKey {
     question: Arc<[u8]>,
@@ -19,7 +19,7 @@ pub(super) struct DnsCacheKey {
 impl DnsCacheKey {
     pub(super) fn of(question: &DnsQuestion) -> Self {
         let (name, rest) = question.raw.split_at(question.raw_name().len());
-        // the case of a name is the asker's own, not the answer's
+        // Names are case-insensitive.
         let lower = name.iter().map(u8::to_ascii_lowercase).chain(rest.iter().copied()).collect();
         let meta = &question.meta;
         let flags = [
@@ -39,11 +39,11 @@ struct DnsCacheEntry {
     answer: Arc<UpstreamAnswer>,
     inserted: Instant,
     expires: Instant,
-    /// It was asked for since it was last looked at for eviction.
+    /// Whether it was hit since the last eviction pass.
     used: bool,
 }
 
-/// The answers that are kept. When there is no room, the oldest ones go, but those that were asked for get a second chance.
+/// Cached answers, with second-chance eviction.
 #[derive(Debug)]
 pub(super) struct DnsCache {
     entries: HashMap<DnsCacheKey, DnsCacheEntry>,
@@ -54,32 +54,37 @@ pub(super) struct DnsCache {
 }
 
 impl DnsCache {
-    /// A cache of `capacity` bytes.
+    /// Creates a cache of `capacity` bytes.
     pub(super) fn new(capacity: usize) -> Self {
         Self { entries: HashMap::new(), order: VecDeque::new(), bytes: 0, capacity }
     }
 
-    /// About how many bytes it takes.
+    /// The approximate size in bytes.
     pub(super) fn bytes(&self) -> usize {
         self.bytes
     }
 
     /// The answer, and its age in seconds.
-    pub(super) fn get(&mut self, key: &DnsCacheKey, now: Instant) -> Option<(Arc<UpstreamAnswer>, u32)> {
+    pub(super) fn get(
+        &mut self,
+        key: &DnsCacheKey,
+        now: Instant,
+    ) -> Option<(Arc<UpstreamAnswer>, u32)> {
         let entry = self.entries.get_mut(key).filter(|entry| now < entry.expires)?;
         entry.used = true;
         let age = now.saturating_duration_since(entry.inserted).as_secs();
         Some((Arc::clone(&entry.answer), u32::try_from(age).unwrap_or(u32::MAX)))
     }
 
-    /// Keeps `answer` for as long as it may be kept.
+    /// Caches `answer` for its TTL.
     pub(super) fn insert(&mut self, key: DnsCacheKey, answer: &Arc<UpstreamAnswer>, now: Instant) {
         let size = size(&key, answer);
         if answer.cache_ttl().is_zero() || size > self.capacity / 8 {
             return;
         }
         let expires = now + answer.cache_ttl();
-        let entry = DnsCacheEntry { answer: Arc::clone(answer), inserted: now, expires, used: false };
+        let entry =
+            DnsCacheEntry { answer: Arc::clone(answer), inserted: now, expires, used: false };
         match self.entries.insert(key.clone(), entry) {
             Some(old) => self.bytes -= self::size(&key, &old.answer),
             None => self.order.push_back(key),
@@ -140,15 +145,23 @@ mod tests {
         let (mut cache, now) = (DnsCache::new(1 << 20), Instant::now());
         let key = DnsCacheKey::of(&question("A.example.", false));
         cache.insert(key.clone(), &answer("a.example.", 60), now);
-        let at =
-            |cache: &mut DnsCache, secs| cache.get(&key, now + Duration::from_secs(secs)).map(|(_, age)| age);
-        assert_eq!((at(&mut cache, 0), at(&mut cache, 59), at(&mut cache, 60)), (Some(0), Some(59), None));
+        let at = |cache: &mut DnsCache, secs| {
+            cache.get(&key, now + Duration::from_secs(secs)).map(|(_, age)| age)
+        };
+        assert_eq!(
+            (at(&mut cache, 0), at(&mut cache, 59), at(&mut cache, 60)),
+            (Some(0), Some(59), None)
+        );
         assert!(cache.get(&DnsCacheKey::of(&question("a.EXAMPLE.", false)), now).is_some());
         assert!(cache.get(&DnsCacheKey::of(&question("a.example.", true)), now).is_none());
         cache.insert(key.clone(), &answer("a.example.", 60), now + Duration::from_secs(70));
         assert_eq!(at(&mut cache, 71), Some(1));
         assert_eq!((cache.order.len(), cache.entries.len()), (1, 1));
-        cache.insert(DnsCacheKey::of(&question("b.example.", false)), &answer("b.example.", 0), now);
+        cache.insert(
+            DnsCacheKey::of(&question("b.example.", false)),
+            &answer("b.example.", 0),
+            now,
+        );
         assert_eq!(cache.entries.len(), 1);
     }
 

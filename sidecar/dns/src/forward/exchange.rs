@@ -1,4 +1,5 @@
-//! One question to one upstream: over UDP from a port of its own, over TCP if the answer was too long.
+//! Sends one query to one upstream: over UDP from a fresh port, then over TCP if the answer is
+//! truncated.
 
 use super::message::{MalformedAnswerError, UpstreamAnswer};
 use crate::question::{DnsQuestion, HEADER};
@@ -8,24 +9,24 @@ use std::net::{Ipv4Addr, Ipv6Addr, SocketAddr};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::{TcpStream, UdpSocket};
 
-/// The largest datagram that is read. We ask for 1232 bytes, and a server that sends more is heard too.
+/// Receive buffer size. Queries advertise 1232 bytes, but larger answers are accepted.
 const MAX_DATAGRAM: usize = 4096;
-/// Datagrams that do not answer the question, after which the exchange is over: somebody is guessing.
+/// The exchange fails after this many non-matching datagrams, which suggest spoofing.
 const MAX_STRAY_DATAGRAMS: usize = 16;
 
 /// Why an upstream gave no answer.
 #[derive(Debug, thiserror::Error)]
 pub(super) enum DnsExchangeError {
-    #[error("no answer in time")]
+    #[error("timed out")]
     Timeout,
     #[error("{0}")]
     Io(#[from] io::Error),
-    #[error("its answer is not one to the question")]
+    #[error("its answer does not match the query")]
     Malformed(#[from] MalformedAnswerError),
 }
 
 impl DnsExchangeError {
-    /// The stable word for metrics.
+    /// The stable reason for metrics.
     pub(super) fn reason(&self) -> &'static str {
         match self {
             Self::Timeout => "timeout",
@@ -35,12 +36,12 @@ impl DnsExchangeError {
     }
 }
 
-/// Asks `upstream` the `question`. Bounded in time by the caller.
+/// Sends `question` to `upstream`. The caller applies the timeout.
 pub(super) async fn send_query(
     upstream: SocketAddr,
     question: &DnsQuestion,
 ) -> Result<UpstreamAnswer, DnsExchangeError> {
-    // with the port, 32 bits that a forger must guess (RFC 5452)
+    // With the source port, a forger has to guess 32 bits (RFC 5452).
     let id = u16::try_from(random()? & 0xffff).unwrap_or_default();
     let query = query(question, id);
     let answer = query_udp(upstream, &query, question, id).await?;
@@ -85,7 +86,7 @@ async fn query_tcp(
     id: u16,
 ) -> Result<UpstreamAnswer, DnsExchangeError> {
     let mut stream = TcpStream::connect(upstream).await?;
-    // a question is at most 282 bytes long
+    // A query is at most 282 bytes long.
     let len = u16::try_from(query.len()).unwrap_or_default();
     stream.write_all(&[&len.to_be_bytes(), query].concat()).await?;
     let mut packet = vec![0; usize::from(stream.read_u16().await?)];
@@ -94,8 +95,8 @@ async fn query_tcp(
     if answer.is_truncated() { Err(MalformedAnswerError.into()) } else { Ok(answer) }
 }
 
-/// The question as its asker put it, in a message of our own: options of EDNS are between neighbours (RFC 6891 section 6.1.1),
-/// and the asker's id is not for others to see.
+/// Builds a new query for the client's question. EDNS options are hop-by-hop (RFC 6891 section
+/// 6.1.1), and the client's id must not leak.
 fn query(question: &DnsQuestion, id: u16) -> Vec<u8> {
     let meta = &question.meta;
     let mut query = Vec::with_capacity(HEADER + question.raw.len() + 11);
@@ -121,7 +122,10 @@ mod tests {
     #[test]
     fn a_question_is_passed_on_without_what_is_between_neighbours() {
         let mut asked = Message::new(7, MessageType::Query, OpCode::Query);
-        asked.add_query(Query::query(Name::from_ascii("wWw.example.com.").unwrap(), RecordType::CAA));
+        asked.add_query(Query::query(
+            Name::from_ascii("wWw.example.com.").unwrap(),
+            RecordType::CAA,
+        ));
         (asked.metadata.recursion_desired, asked.metadata.checking_disabled) = (true, true);
         let mut edns = Edns::new();
         edns.set_dnssec_ok(true).set_max_payload(4096);

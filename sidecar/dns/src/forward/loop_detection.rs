@@ -1,5 +1,5 @@
-//! Questions that nobody else asks, sent to see whether they come back: then an upstream forwards to us, and every question would
-//! go round in circles.
+//! Detects forwarding loops by sending unique probe queries. If a probe returns to this server, the
+//! upstream forwards to it.
 
 use super::exchange;
 use super::upstream::DnsUpstream;
@@ -14,18 +14,19 @@ use tokio::sync::Notify;
 
 const LOG_TARGET: &str = "causeway_dns::forward::probe";
 
-/// How long to wait between two looks at upstreams that do not answer.
+/// Minimum interval between probe rounds.
 const PROBE_INTERVAL: Duration = Duration::from_secs(30);
-/// The same while one of them is known to send questions back.
+/// The interval while an upstream is looping.
 const LOOPING_PROBE_INTERVAL: Duration = Duration::from_secs(10);
 
-/// So many questions in a row have to come back before an upstream is not asked any more: one may be led here by mistake.
+/// This many probes in a row must return before an upstream is disabled, because a single one may
+/// be misrouted.
 const CONFIRMATIONS: usize = 3;
 
-/// The questions that are out.
+/// The outstanding probes.
 #[derive(Debug, Default)]
 pub(super) struct DnsLoopDetector {
-    /// By name as it is in a message; whether it came back.
+    /// Whether each probe has returned, by wire-format name.
     outstanding: Mutex<HashMap<Vec<u8>, bool>>,
     recheck: Notify,
 }
@@ -35,12 +36,12 @@ impl DnsLoopDetector {
         self.outstanding.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Notes that an upstream did not answer, which it cannot if it waits for us.
+    /// Requests a probe round after an upstream timeout, which a loop would cause.
     pub(super) fn request_check(&self) {
         self.recheck.notify_one();
     }
 
-    /// Whether the name of a question is one of ours that came back.
+    /// Marks the probe with this name as returned. Returns false if there is no such probe.
     pub(super) fn mark_returned(&self, raw_name: &[u8]) -> bool {
         let mut outstanding = self.outstanding();
         match outstanding.get_mut(&raw_name.to_ascii_lowercase()) {
@@ -52,8 +53,13 @@ impl DnsLoopDetector {
         }
     }
 
-    /// Looks at every upstream, at once and when there is reason to.
-    pub(super) async fn watch(&self, upstreams: &[DnsUpstream], timeout: Duration, metrics: &DnsMetrics) {
+    /// Probes every upstream at startup and when requested.
+    pub(super) async fn watch(
+        &self,
+        upstreams: &[DnsUpstream],
+        timeout: Duration,
+        metrics: &DnsMetrics,
+    ) {
         loop {
             for upstream in upstreams {
                 self.check_upstream(upstream, timeout).await;
@@ -84,28 +90,33 @@ impl DnsLoopDetector {
                     target: LOG_TARGET,
                     upstream = %address,
                     reason = "dns-loop",
-                    "this DNS upstream sends questions back to this server, so it is not asked any more: \
-                     name another upstream, or the one that it used before"
+                    "disabled this DNS upstream because it forwards queries back to this server: \
+                     configure another upstream, or the resolver that it used before"
                 );
             } else {
-                tracing::info!(target: LOG_TARGET, upstream = %address, "this DNS upstream no longer sends questions back, and is asked again");
+                tracing::info!(
+                    target: LOG_TARGET, upstream = %address,
+                    "re-enabled this DNS upstream: it no longer forwards queries back"
+                );
             }
         }
     }
 
-    /// Whether `upstream` sends a question back.
+    /// Sends one probe to `upstream` and reports whether it came back.
     async fn probe_once(&self, upstream: &DnsUpstream, timeout: Duration) -> bool {
         let Some(question) = question() else { return false };
         let name = question.raw_name().to_vec();
         self.outstanding().insert(name.clone(), false);
-        // what it answers is of no interest, and it need not: in a circle it answers when we have
-        let _ = tokio::time::timeout(timeout, exchange::send_query(upstream.address, &question)).await;
+        // The answer does not matter. In a loop, it arrives only after this server has seen the
+        // probe.
+        let _ =
+            tokio::time::timeout(timeout, exchange::send_query(upstream.address, &question)).await;
         self.outstanding().remove(&name).unwrap_or_default()
     }
 }
 
-/// A question for a random name at the root, of a type that hardly anybody asks for. No zone would do: a resolver may forward
-/// one zone to us and be right.
+/// A query of a rarely used type for a random name under the root. It avoids real zones, because a
+/// resolver may legitimately forward one zone here.
 fn question() -> Option<DnsQuestion> {
     let label = || getrandom::u64().ok().map(|random| format!("{random:016x}"));
     let name = Name::from_ascii(format!("{}.{}.", label()?, label()?)).ok()?;

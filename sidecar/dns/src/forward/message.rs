@@ -1,5 +1,5 @@
-//! An upstream's answer, kept as it was written, and passed on with what belongs to the asker: id, case of the name, remaining
-//! lifetimes, and EDNS.
+//! An upstream answer, stored in wire format. The id, name case, remaining TTLs and EDNS record are
+//! rewritten for each client.
 
 use crate::question::{DnsQuestion, HEADER};
 use crate::reply::{EXTENDED_ERROR, opt_record};
@@ -9,16 +9,16 @@ use hickory_proto::serialize::binary::{BinDecodable, BinDecoder, DecodeError};
 use std::net::IpAddr;
 use std::time::Duration;
 
-/// The longest that a positive answer is kept.
+/// Maximum time to cache a positive answer, in seconds.
 const MAX_TTL: u32 = 86_400;
-/// The longest that a negative one is (RFC 2308 section 5 has one to three hours).
+/// Maximum time to cache a negative answer (RFC 2308 section 5 suggests one to three hours).
 const MAX_NEGATIVE_TTL: u32 = 3_600;
-/// The most bytes of extended errors that are passed on.
+/// Maximum bytes of extended errors to pass on.
 const MAX_OPTIONS_LEN: usize = 256;
 
-/// Not an answer to the question.
+/// The message is malformed or does not match the query.
 #[derive(Clone, Copy, Debug, thiserror::Error)]
-#[error("not an answer to the question")]
+#[error("the answer does not match the query")]
 pub(crate) struct MalformedAnswerError;
 
 impl From<DecodeError> for MalformedAnswerError {
@@ -31,23 +31,23 @@ impl From<DecodeError> for MalformedAnswerError {
 #[derive(Clone, Debug)]
 pub(crate) struct UpstreamAnswer {
     bytes: Vec<u8>,
-    /// Where lifetimes stand.
+    /// The offsets of the TTL fields.
     ttls: Vec<usize>,
     code_high: u8,
     dnssec_ok: bool,
-    /// Extended errors (RFC 8914), which are of use to the asker.
+    /// Extended errors (RFC 8914) to pass on to the client.
     options: Vec<u8>,
     cache_ttl: u32,
 }
 
-/// What is gathered from records on the way.
+/// The lowest TTLs seen while parsing.
 #[derive(Default)]
 struct MinimumTtls {
     answers: Option<u32>,
     negative: Option<u32>,
 }
 
-/// A record, as far as it is looked at.
+/// The fields of a record that the cache needs.
 struct RawDnsRecord<'a> {
     start: usize,
     kind: RecordType,
@@ -58,11 +58,16 @@ struct RawDnsRecord<'a> {
 }
 
 impl UpstreamAnswer {
-    /// Reads an answer to `question`, which was asked with `id`.
-    pub(crate) fn read(packet: &[u8], question: &DnsQuestion, id: u16) -> Result<Self, MalformedAnswerError> {
+    /// Parses the answer to `question`, which was sent with `id`.
+    pub(crate) fn read(
+        packet: &[u8],
+        question: &DnsQuestion,
+        id: u16,
+    ) -> Result<Self, MalformedAnswerError> {
         let mut decoder = BinDecoder::new(packet);
         let header = Header::read(&mut decoder)?;
-        let is_answer = header.message_type == MessageType::Response && header.op_code == OpCode::Query;
+        let is_answer =
+            header.message_type == MessageType::Response && header.op_code == OpCode::Query;
         if !is_answer || header.id != id {
             return Err(MalformedAnswerError);
         }
@@ -76,7 +81,7 @@ impl UpstreamAnswer {
         };
         let counts = header.counts;
         if counts.queries == 0 && header.response_code != ResponseCode::NoError {
-            // some refuse without repeating the question
+            // Some servers omit the question in error responses.
             stored.set_question_only(&packet[..HEADER], &question.raw);
             return Ok(stored);
         }
@@ -84,11 +89,13 @@ impl UpstreamAnswer {
         if counts.queries != 1 || !is_same_question(raw, &question.raw) {
             return Err(MalformedAnswerError);
         }
-        let (end, additionals) =
-            stored.read_records(&mut decoder, [counts.answers, counts.authorities, counts.additionals])?;
+        let (end, additionals) = stored
+            .read_records(&mut decoder, [counts.answers, counts.authorities, counts.additionals])?;
         stored.bytes.extend_from_slice(packet.get(..end).ok_or(MalformedAnswerError)?);
         stored.bytes[10..HEADER].copy_from_slice(&additionals.to_be_bytes());
-        if header.truncation || !matches!(stored.code(), ResponseCode::NoError | ResponseCode::NXDomain) {
+        if header.truncation
+            || !matches!(stored.code(), ResponseCode::NoError | ResponseCode::NXDomain)
+        {
             stored.cache_ttl = 0;
         }
         Ok(stored)
@@ -100,8 +107,9 @@ impl UpstreamAnswer {
         self.bytes[4..HEADER].copy_from_slice(&[0, 1, 0, 0, 0, 0, 0, 0]);
     }
 
-    /// Reads the records; where what is kept of them ends, and how many of the last section that are. What follows the EDNS
-    /// record, usually nothing, is left away with it: its compressed names could point behind it.
+    /// Parses the records. Returns the end offset of those to keep and the number of additional
+    /// records among them. Anything after the EDNS record (usually nothing) is dropped with it,
+    /// because removing that record could break compression pointers.
     fn read_records(
         &mut self,
         decoder: &mut BinDecoder<'_>,
@@ -145,9 +153,10 @@ impl UpstreamAnswer {
         }
     }
 
-    /// The addresses that it gives.
+    /// The addresses in the answer section.
     pub(crate) fn addresses(&self) -> Vec<IpAddr> {
-        let answers = Message::from_vec(&self.bytes).map(|message| message.answers).unwrap_or_default();
+        let answers =
+            Message::from_vec(&self.bytes).map(|message| message.answers).unwrap_or_default();
         let address = |record: &hickory_proto::rr::Record| match &record.data {
             RData::A(ip) => Some(ip.0.into()),
             RData::AAAA(ip) => Some(ip.0.into()),
@@ -156,14 +165,17 @@ impl UpstreamAnswer {
         answers.iter().filter_map(address).collect()
     }
 
-    /// How long it may be kept; not at all if that is zero.
+    /// How long it may be cached; zero if not at all.
     pub(crate) fn cache_ttl(&self) -> Duration {
         Duration::from_secs(self.cache_ttl.into())
     }
 
-    /// What it takes to keep it, in bytes.
+    /// Its memory use in bytes.
     pub(crate) fn size(&self) -> usize {
-        size_of::<Self>() + self.bytes.len() + self.ttls.len() * size_of::<usize>() + self.options.len()
+        size_of::<Self>()
+            + self.bytes.len()
+            + self.ttls.len() * size_of::<usize>()
+            + self.options.len()
     }
 
     pub(crate) fn is_truncated(&self) -> bool {
@@ -174,7 +186,8 @@ impl UpstreamAnswer {
         ResponseCode::from(self.code_high, self.bytes[3] & 0x0f)
     }
 
-    /// Writes it as the answer to `question`, `age` seconds after it came: as many records as the asker takes.
+    /// Writes it as the answer to `question`, with TTLs reduced by `age` seconds and as many
+    /// records as the client accepts.
     pub(crate) fn write(&self, question: &DnsQuestion, age: u32, out: &mut Vec<u8>) {
         out.clear();
         let extra = if question.edns.is_some() { 11 + self.options.len() } else { 0 };
@@ -192,10 +205,10 @@ impl UpstreamAnswer {
         }
     }
 
-    /// Where the last record ends that fits into `room` bytes, and how many do. Compressed names point to what is before them, so the first
-    /// records are whole without the others.
+    /// The end offset and number of the records that fit into `capacity` bytes. Compression
+    /// pointers only point backward, so any prefix of the records is valid.
     fn fitting(&self, name_end: usize, capacity: usize) -> (usize, usize) {
-        // behind a lifetime stand the length of the data and the data
+        // The TTL is followed by RDLENGTH and RDATA.
         let ends = self.ttls.iter().map(|at| at + 6 + usize::from(read_u16(&self.bytes[at + 4..])));
         let fitting = ends.take_while(|end| *end <= capacity);
         fitting.fold((name_end, 0), |(_, kept), end| (end, kept + 1))
@@ -212,9 +225,9 @@ impl UpstreamAnswer {
             (left, *missing) = (left - kept, count - kept);
             out[at..at + 2].copy_from_slice(&u16::try_from(kept).unwrap_or_default().to_be_bytes());
         }
-        // what is additional may be left out (RFC 2181 section 9)
+        // Additional records may be dropped without setting TC (RFC 2181 section 9).
         let truncated = if missing[..2] == [0, 0] { self.bytes[2] & 0x02 } else { 0x02 };
-        // a response, not from an authority: that is what a resolver in between is not
+        // Set QR and clear AA: a forwarder is not authoritative.
         out[2] = 0x80 | truncated | u8::from(meta.recursion_desired);
         out[3] = 0x80 | (self.bytes[3] & 0x2f) | u8::from(meta.checking_disabled) << 4;
         if question.edns.is_some() {
@@ -240,11 +253,11 @@ impl<'a> RawDnsRecord<'a> {
 
 impl MinimumTtls {
     fn observe(&mut self, section: usize, record: &RawDnsRecord<'_>) {
-        // one with the first bit set is no lifetime at all (RFC 2181 section 8)
+        // A TTL with the high bit set counts as zero (RFC 2181 section 8).
         let ttl = if record.ttl >> 31 == 0 { record.ttl } else { 0 };
         match (section, record.kind, record.data.last_chunk()) {
             (0, _, _) => self.answers = Some(self.answers.map_or(ttl, |least| least.min(ttl))),
-            // its last number is how long a negative answer may be kept (RFC 2308 section 4)
+            // The SOA's last field is the negative caching TTL (RFC 2308 section 4).
             (1, RecordType::SOA, Some(&minimum)) if record.class == 1 => {
                 self.negative = Some(ttl.min(u32::from_be_bytes(minimum)).min(MAX_NEGATIVE_TTL));
             }
@@ -268,7 +281,7 @@ fn skip_name(decoder: &mut BinDecoder<'_>) -> Result<(), DecodeError> {
     }
 }
 
-/// Whether two questions are the same but for the case of the name, which some servers do not keep.
+/// Whether two questions are equal, ignoring name case, which some servers do not preserve.
 fn is_same_question(one: &[u8], other: &[u8]) -> bool {
     let split = other.len().saturating_sub(4);
     one.len() == other.len()

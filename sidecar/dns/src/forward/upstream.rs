@@ -1,15 +1,15 @@
-//! One upstream: whether it answers, and whether it sends questions back to us.
+//! The health and loop state of an upstream.
 
 use std::net::SocketAddr;
 use std::sync::{Mutex, PoisonError};
 use std::time::{Duration, Instant};
 
-/// For how long an upstream that failed once is asked after the others; twice as long after each further failure.
+/// How long a failed upstream is tried last. Doubles with each further failure.
 const INITIAL_BACKOFF: Duration = Duration::from_secs(1);
-/// The most doublings of that: 32 s.
+/// Caps the backoff at 32 s.
 const MAX_DOUBLINGS: u32 = 5;
 
-/// An upstream.
+/// An upstream resolver.
 #[derive(Debug)]
 pub(super) struct DnsUpstream {
     pub(super) address: SocketAddr,
@@ -43,7 +43,7 @@ impl DnsUpstream {
         state.failures = state.failures.saturating_add(1);
     }
 
-    /// Notes whether it sends questions back; true if that is news.
+    /// Sets whether it is looping. Returns whether that changed.
     pub(super) fn set_looping(&self, looping: bool) -> bool {
         std::mem::replace(&mut self.state().looping, looping) != looping
     }
@@ -57,8 +57,8 @@ impl DnsUpstream {
     }
 }
 
-/// Those that may be asked: first those that answer, as they are configured, then those that do not, the one that will be
-/// given a chance soonest first.
+/// The usable upstreams: healthy ones in configured order, then failed ones by the end of their
+/// backoff.
 pub(super) fn by_preference(upstreams: &[DnsUpstream], now: Instant) -> Vec<&DnsUpstream> {
     let mut list: Vec<_> = upstreams
         .iter()
@@ -79,8 +79,9 @@ mod tests {
 
     #[test]
     fn those_that_fail_are_asked_last_for_a_while_and_those_that_loop_not_at_all() {
-        let upstreams: Vec<_> =
-            (1..=3).map(|port| DnsUpstream::new(SocketAddr::from(([127, 0, 0, 1], port)))).collect();
+        let upstreams: Vec<_> = (1..=3)
+            .map(|port| DnsUpstream::new(SocketAddr::from(([127, 0, 0, 1], port))))
+            .collect();
         let now = Instant::now();
         assert_eq!(order(&upstreams, now), [1, 2, 3]);
         upstreams[0].record_failure(now);

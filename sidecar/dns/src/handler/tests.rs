@@ -79,7 +79,9 @@ proptest! {
     #[test]
     fn no_name_or_type_panics(
         labels in proptest::collection::vec("(_?[a-zA-Z0-9-]{1,9}|at|svc|_tcp|_http|pay)", 0..6),
-        zone in prop::sample::select(vec!["mesh.", "svc.clusterset.local.", "240.in-addr.arpa.", "example."]),
+        zone in prop::sample::select(
+            vec!["mesh.", "svc.clusterset.local.", "240.in-addr.arpa.", "example."]
+        ),
         kind in any::<u16>(),
         at in 0usize..80,
         byte in any::<u8>(),

@@ -1,4 +1,4 @@
-//! Questions over TCP (RFC 7766): several at a time on a connection, answers in the order in which they are known.
+//! DNS over TCP (RFC 7766), with pipelining and out-of-order answers.
 
 use crate::config::DnsLimits;
 use crate::handler::{DnsAction, DnsHandler};
@@ -13,12 +13,12 @@ use tokio::sync::{OwnedSemaphorePermit, Semaphore, mpsc};
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 
-/// The longest question that is read, in bytes.
+/// Maximum size of a query in bytes.
 const MAX_QUERY_LEN: usize = 4096;
-/// The pause after a connection could not be taken: descriptors do not come back at once.
+/// Delay after a failed accept, because file descriptors are not freed immediately.
 const ACCEPT_BACKOFF: Duration = Duration::from_millis(100);
 
-/// What the listeners of a server share.
+/// State shared by a server's TCP listeners.
 #[derive(Clone, Debug)]
 pub(super) struct DnsTcpServer {
     handler: Arc<DnsHandler>,
@@ -46,7 +46,7 @@ impl DnsTcpServer {
         }
     }
 
-    /// Takes connections until the server stops.
+    /// Accepts connections until the server stops.
     pub(super) async fn serve(self, listener: TcpListener) {
         loop {
             let accepted = tokio::select! {
@@ -56,7 +56,7 @@ impl DnsTcpServer {
             match accepted {
                 Ok((stream, _)) => self.spawn_connection(stream),
                 Err(error) => {
-                    tracing::warn!(%error, "a DNS connection cannot be taken");
+                    tracing::warn!(%error, "cannot accept a DNS connection");
                     tokio::time::sleep(ACCEPT_BACKOFF).await;
                 }
             }
@@ -78,15 +78,19 @@ impl DnsTcpServer {
         let (answers, queue) = mpsc::channel(self.pipeline);
         let ended = tokio::join!(self.read(reader, answers), write(writer, queue, self.idle));
         if let (Err(error), _) | (_, Err(error)) = ended {
-            tracing::debug!(%error, "a DNS connection ended early");
+            tracing::debug!(%error, "a DNS connection failed");
         }
         self.handler.metrics.tcp_open.dec();
         drop(permit);
     }
 
-    /// Reads questions until the connection ends, is silent for too long, or the server stops. Those that wait hold a
-    /// sender, so the writer ends after them.
-    async fn read(&self, mut reader: OwnedReadHalf, answers: mpsc::Sender<Vec<u8>>) -> io::Result<()> {
+    /// Reads queries until the connection closes or idles out, or the server stops. Pending queries
+    /// hold a sender, so the writer outlives them.
+    async fn read(
+        &self,
+        mut reader: OwnedReadHalf,
+        answers: mpsc::Sender<Vec<u8>>,
+    ) -> io::Result<()> {
         let pipeline = Arc::new(Semaphore::new(self.pipeline));
         let mut packet = vec![0; MAX_QUERY_LEN];
         loop {
@@ -112,7 +116,7 @@ impl DnsTcpServer {
                     let (handler, answers) = (Arc::clone(&self.handler), answers.clone());
                     self.tasks.spawn(async move {
                         if handler.finish(*waiting, &mut out).await {
-                            // an asker that has gone needs no answer
+                            // The client may have disconnected.
                             let _ = answers.send(out).await;
                         }
                         drop(slot);
@@ -123,7 +127,7 @@ impl DnsTcpServer {
     }
 }
 
-/// Reads one message; nothing at the end of the connection.
+/// Reads one message; `None` at the end of the connection.
 async fn read_question(reader: &mut OwnedReadHalf, packet: &mut [u8]) -> io::Result<Option<usize>> {
     let len = match reader.read_u16().await {
         Ok(len) => usize::from(len),
@@ -131,7 +135,9 @@ async fn read_question(reader: &mut OwnedReadHalf, packet: &mut [u8]) -> io::Res
         Err(error) => return Err(error),
     };
     let Some(packet) = packet.get_mut(..len) else {
-        return Err(io::Error::other(format!("a question of {len} bytes is longer than {MAX_QUERY_LEN}")));
+        return Err(io::Error::other(format!(
+            "a query of {len} bytes exceeds the limit of {MAX_QUERY_LEN}"
+        )));
     };
     reader.read_exact(packet).await?;
     Ok(Some(len))
@@ -143,7 +149,7 @@ async fn write(
     write_timeout: Duration,
 ) -> io::Result<()> {
     while let Some(answer) = queue.recv().await {
-        // answers are bounded by what a length of two bytes can say
+        // Answers are limited to what the two-byte length can express.
         let len = u16::try_from(answer.len()).map_err(io::Error::other)?;
         let message = [&len.to_be_bytes()[..], &answer].concat();
         tokio::time::timeout(write_timeout, writer.write_all(&message)).await??;

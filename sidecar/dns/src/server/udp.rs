@@ -1,4 +1,4 @@
-//! Questions in datagrams. What is known is answered by the loop that reads.
+//! DNS over UDP. The read loop answers known names directly.
 
 use crate::handler::{DnsAction, DnsHandler, PendingQuestion};
 use crate::question::DnsTransport;
@@ -10,14 +10,14 @@ use tokio::net::UdpSocket;
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 
-/// The longest question that is read; a sensible one has less than 600 bytes.
+/// Maximum size of a query. Normal queries are below 600 bytes.
 const MAX_DATAGRAM: usize = 4096;
-/// Datagrams that are read before other tasks have their turn.
+/// Number of datagrams read before yielding to other tasks.
 const BATCH: usize = 64;
-/// The pause after an error of the socket, so that one that stays does not take a core.
+/// Delay after a socket error, so that a persistent error does not spin a core.
 const ERROR_BACKOFF: Duration = Duration::from_millis(100);
 
-/// Answers what comes to `socket` until `stop`.
+/// Serves queries on `socket` until `stop`.
 pub(super) async fn serve(
     handler: Arc<DnsHandler>,
     socket: Arc<UdpSocket>,
@@ -44,7 +44,7 @@ pub(super) async fn serve(
             Err(error) => Err(error),
         };
         if let Err(error) = read {
-            tracing::warn!(%error, "a DNS socket fails");
+            tracing::warn!(%error, "cannot read from a DNS socket");
             tokio::time::sleep(ERROR_BACKOFF).await;
         }
     }
@@ -92,8 +92,8 @@ async fn send(socket: &UdpSocket, answer: &[u8], to: SocketAddr) {
         Err(error) if error.kind() == io::ErrorKind::WouldBlock => socket.send_to(answer, to).await,
         sent => sent,
     };
-    // the asker's address may be one that nothing can be sent to; it asks again
+    // The client's address may be unreachable. It will retry.
     if let Err(error) = sent {
-        tracing::debug!(%error, %to, "a DNS answer cannot be sent");
+        tracing::debug!(%error, %to, "cannot send a DNS answer");
     }
 }

@@ -1,4 +1,4 @@
-//! The records of our zones, written as an answer.
+//! Builds the answers for the authoritative zones.
 
 use super::{ServedZone, SrvPorts, ZoneNode, forward_name};
 use crate::config::{DnsConfig, zone};
@@ -12,10 +12,10 @@ use hickory_proto::rr::rdata::{A, AAAA, PTR, SOA, SRV, TXT};
 use hickory_proto::rr::{Name, RData, RecordType};
 use std::time::Duration;
 
-/// The version of the multi-cluster DNS specification, and how long it may be kept (its section 2.2).
+/// The version of the multi-cluster DNS specification and its TTL (section 2.2 there).
 const SCHEMA_VERSION: (&str, u32) = ("1.0.0", 28_800);
 
-/// Which addresses names have.
+/// The address families to answer with.
 #[derive(Clone, Copy, Debug)]
 struct AnswerFamilies {
     v4: bool,
@@ -30,18 +30,18 @@ impl AnswerFamilies {
     }
 }
 
-/// What is known about the owner of a question's name.
+/// The result of looking up a query's name.
 #[derive(Clone, Debug)]
 pub(crate) enum ZoneLookup {
-    /// It needs nobody's knowledge, or there is no such name.
+    /// A static or nonexistent name, which needs no lookup.
     Fixed(ZoneNode),
-    /// A service, or ports of it.
+    /// A service, or some of its ports.
     Service(Result<ResolvedVip, MeshNameError>, Option<SrvPorts>),
     /// The name of a virtual address.
     Reverse(Result<VipName, MeshNameError>),
 }
 
-/// Writes answers for our zones.
+/// Writes answers for the authoritative zones.
 #[derive(Clone, Debug)]
 pub(crate) struct ZoneAnswerWriter {
     mesh: Name,
@@ -51,15 +51,15 @@ pub(crate) struct ZoneAnswerWriter {
     recursive: bool,
 }
 
-/// An answer before its header is known.
+/// The records of an answer, before encoding.
 enum AnswerRecords {
-    /// These, all of the question's name.
+    /// Records for the queried name, and their TTL.
     Some(Vec<RData>, u32),
-    /// Ports of a service whose own name begins at this label.
+    /// SRV records: the ports, the number of labels before the service name, and its address.
     Ports(Vec<u16>, usize, Vip),
     /// The name exists, and has no record of the type.
     NoData,
-    /// There is no such name.
+    /// The name does not exist.
     NxDomain,
 }
 
@@ -69,7 +69,8 @@ fn begins_with_at(name: &Name) -> bool {
 
 impl ZoneAnswerWriter {
     pub(crate) fn new(config: &DnsConfig, recursive: bool) -> Self {
-        let secs = |time: Duration| u32::try_from(time.as_secs()).unwrap_or(u32::MAX).min(i32::MAX as u32);
+        let secs =
+            |time: Duration| u32::try_from(time.as_secs()).unwrap_or(u32::MAX).min(i32::MAX as u32);
         Self {
             mesh: config.zone.clone(),
             families: AnswerFamilies { v4: config.ipv4, v6: config.ipv6 },
@@ -79,7 +80,7 @@ impl ZoneAnswerWriter {
         }
     }
 
-    /// Writes the answer to `question`, which lies in `zone`.
+    /// Writes the answer to `question`, whose name is in `zone`.
     pub(crate) fn write(
         &self,
         question: &DnsQuestion,
@@ -92,12 +93,17 @@ impl ZoneAnswerWriter {
             | ZoneLookup::Reverse(Err(MeshNameError::Unavailable(why))) => {
                 return self.unavailable(question, why, out);
             }
-            // `at.phx.mesh` is above `pay.shop.at.phx.mesh`, whether or not there is a service of that name
-            ZoneLookup::Service(Err(MeshNameError::Unknown), None) if begins_with_at(&question.name) => {
+            // `at.phx.mesh` is an ancestor of `pay.shop.at.phx.mesh`, so it exists even if no
+            // service has that name.
+            ZoneLookup::Service(Err(MeshNameError::Unknown), None)
+                if begins_with_at(&question.name) =>
+            {
                 AnswerRecords::NoData
             }
             ZoneLookup::Service(Err(MeshNameError::Unknown), _) => AnswerRecords::NxDomain,
-            ZoneLookup::Service(Ok(resolved), ports) => self.service(question.kind, resolved, *ports),
+            ZoneLookup::Service(Ok(resolved), ports) => {
+                self.service(question.kind, resolved, *ports)
+            }
             ZoneLookup::Reverse(name) => self.reverse(question.kind, name.as_ref().ok()),
             ZoneLookup::Fixed(owner) => self.fixed(question.kind, owner, zone),
         };
@@ -105,15 +111,18 @@ impl ZoneAnswerWriter {
             AnswerRecords::NxDomain => ResponseCode::NXDomain,
             _ => ResponseCode::NoError,
         };
-        let mut reply =
-            DnsReplyBuilder::new(out, question, code, None)?.authoritative().recursive(self.recursive);
+        let mut reply = DnsReplyBuilder::new(out, question, code, None)?
+            .authoritative()
+            .recursive(self.recursive);
         match records {
             AnswerRecords::Some(records, ttl) => {
                 records.iter().for_each(|record| reply.answer(QUESTION_NAME, ttl, record));
             }
-            AnswerRecords::Ports(ports, skip, vip) => self.ports(&mut reply, question, &ports, skip, vip),
+            AnswerRecords::Ports(ports, skip, vip) => {
+                self.ports(&mut reply, question, &ports, skip, vip)
+            }
             AnswerRecords::NoData | AnswerRecords::NxDomain => {
-                // the name of a zone is the end of every name in it
+                // The zone name is a suffix of the queried name.
                 let apex = QUESTION_NAME + wire_len(&question.name) - zone.wire_len;
                 reply.authority(apex, self.negative_ttl, &self.soa(zone));
             }
@@ -133,7 +142,12 @@ impl ZoneAnswerWriter {
             .finish()
     }
 
-    fn service(&self, kind: RecordType, resolved: &ResolvedVip, ports: Option<SrvPorts>) -> AnswerRecords {
+    fn service(
+        &self,
+        kind: RecordType,
+        resolved: &ResolvedVip,
+        ports: Option<SrvPorts>,
+    ) -> AnswerRecords {
         let has = |port| ports.is_none_or(|ports| ports.matches(port));
         let numbers: Vec<u16> = match (kind, ports) {
             (RecordType::A | RecordType::AAAA, None) => Vec::new(),
@@ -145,8 +159,10 @@ impl ZoneAnswerWriter {
         let leaf = ports.is_none_or(SrvPorts::is_leaf);
         match (kind, ports) {
             (RecordType::A | RecordType::AAAA, None) => self.addresses(kind, resolved.vip),
-            // one set of records is answer enough to the question for all of them (RFC 8482 section 4.1)
-            (RecordType::ANY, None) if self.families.v4 => self.addresses(RecordType::A, resolved.vip),
+            // One record set is enough to answer ANY (RFC 8482 section 4.1).
+            (RecordType::ANY, None) if self.families.v4 => {
+                self.addresses(RecordType::A, resolved.vip)
+            }
             (RecordType::ANY, None) => self.addresses(RecordType::AAAA, resolved.vip),
             (RecordType::SRV | RecordType::ANY, _) if leaf && !numbers.is_empty() => {
                 AnswerRecords::Ports(numbers, ports.map_or(0, SrvPorts::labels), resolved.vip)
@@ -158,7 +174,11 @@ impl ZoneAnswerWriter {
     fn addresses(&self, kind: RecordType, vip: Vip) -> AnswerRecords {
         let records: Vec<RData> =
             self.families.of(vip).filter(|record| record.record_type() == kind).collect();
-        if records.is_empty() { AnswerRecords::NoData } else { AnswerRecords::Some(records, self.ttl) }
+        if records.is_empty() {
+            AnswerRecords::NoData
+        } else {
+            AnswerRecords::Some(records, self.ttl)
+        }
     }
 
     fn reverse(&self, kind: RecordType, name: Option<&VipName>) -> AnswerRecords {
@@ -179,7 +199,9 @@ impl ZoneAnswerWriter {
             (ZoneNode::SchemaVersion, RecordType::TXT | RecordType::ANY) => {
                 let (version, ttl) = SCHEMA_VERSION;
                 let text = TXT::try_new(std::iter::once(version.as_bytes()));
-                text.map_or(AnswerRecords::NoData, |text| AnswerRecords::Some(vec![RData::TXT(text)], ttl))
+                text.map_or(AnswerRecords::NoData, |text| {
+                    AnswerRecords::Some(vec![RData::TXT(text)], ttl)
+                })
             }
             (ZoneNode::Apex | ZoneNode::EmptyNonTerminal | ZoneNode::SchemaVersion, _) => {
                 AnswerRecords::NoData
@@ -200,17 +222,22 @@ impl ZoneAnswerWriter {
         let target = (0..skip).fold(name.clone(), |name, _| name.base_name());
         let owner = QUESTION_NAME + wire_len(name) - wire_len(&target);
         for &port in ports {
-            reply.answer(QUESTION_NAME, self.ttl, &RData::SRV(SRV::new(0, 0, port, target.clone())));
+            reply.answer(
+                QUESTION_NAME,
+                self.ttl,
+                &RData::SRV(SRV::new(0, 0, port, target.clone())),
+            );
         }
         for address in self.families.of(vip) {
             reply.additional(owner, self.ttl, &address);
         }
     }
 
-    /// The record that makes a negative answer worth keeping (RFC 2308). Zones are not transferred, so their serial number
-    /// stays what it is.
+    /// The SOA record, which makes negative answers cacheable (RFC 2308). Zones are never
+    /// transferred, so the serial is constant.
     fn soa(&self, of: &ServedZone) -> RData {
-        let below = |label| zone([label]).append_domain(&of.apex).unwrap_or_else(|_| of.apex.clone());
+        let below =
+            |label| zone([label]).append_domain(&of.apex).unwrap_or_else(|_| of.apex.clone());
         let (server, mailbox) = (below("ns"), below("hostmaster"));
         RData::SOA(SOA::new(server, mailbox, 1, 7_200, 1_800, 86_400, self.negative_ttl))
     }

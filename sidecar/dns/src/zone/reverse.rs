@@ -1,4 +1,5 @@
-//! The reverse zones of virtual addresses (RFC 1035 section 3.5, RFC 3596 section 2.5): nobody else can answer for them.
+//! The reverse zones of virtual addresses (RFC 1035 section 3.5, RFC 3596 section 2.5), which no
+//! other server can answer for.
 
 use super::ZoneNode;
 use crate::config::zone;
@@ -6,7 +7,7 @@ use causeway_model::Vip;
 use hickory_proto::rr::Name;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 
-/// Nibbles of an IPv6 address after the network of virtual addresses.
+/// Number of nibbles after the IPv6 prefix of virtual addresses.
 const V6_NIBBLES: usize = 32 - Vip::V6_NET.1 as usize / 4;
 
 /// `240.in-addr.arpa`.
@@ -15,7 +16,7 @@ pub(super) fn zone_v4() -> Name {
     zone([first.as_str(), "in-addr", "arpa"])
 }
 
-/// The zone of the network of virtual addresses below `ip6.arpa`.
+/// The `ip6.arpa` zone for virtual addresses.
 pub(super) fn zone_v6() -> Name {
     let nibbles: Vec<String> =
         (0..32 - V6_NIBBLES).rev().map(|at| format!("{:x}", nibble(Vip::V6_NET.0, at))).collect();
@@ -26,7 +27,7 @@ fn nibble(ip: Ipv6Addr, at: usize) -> u128 {
     ip.to_bits() >> (124 - 4 * at) & 0xf
 }
 
-/// What the labels before the zone mean, the last part of the address first.
+/// Parses the labels before the zone, least significant first.
 pub(super) fn owner<'a>(
     v4: bool,
     labels: impl DoubleEndedIterator<Item = &'a [u8]> + ExactSizeIterator,
@@ -39,18 +40,22 @@ pub(super) fn owner<'a>(
     let Some(parts) = parts(v4, labels.rev()) else { return ZoneNode::NonExistent };
     match count.cmp(&full) {
         std::cmp::Ordering::Less => ZoneNode::EmptyNonTerminal,
-        std::cmp::Ordering::Equal => Vip::from_ip(parts).map_or(ZoneNode::NonExistent, ZoneNode::Reverse),
+        std::cmp::Ordering::Equal => {
+            Vip::from_ip(parts).map_or(ZoneNode::NonExistent, ZoneNode::Reverse)
+        }
         std::cmp::Ordering::Greater => ZoneNode::NonExistent,
     }
 }
 
 fn parts<'a>(v4: bool, labels: impl Iterator<Item = &'a [u8]>) -> Option<IpAddr> {
     if v4 {
-        let bits =
-            labels.take(3).try_fold(0, |bits: u32, label| Some(bits << 8 | u32::from(octet(label)?)))?;
+        let bits = labels
+            .take(3)
+            .try_fold(0, |bits: u32, label| Some(bits << 8 | u32::from(octet(label)?)))?;
         return Some(Ipv4Addr::from_bits(Vip::V4_NET.0.to_bits() | bits).into());
     }
-    let bits = labels.take(V6_NIBBLES).try_fold(0, |bits: u128, label| Some(bits << 4 | hex(label)?))?;
+    let bits =
+        labels.take(V6_NIBBLES).try_fold(0, |bits: u128, label| Some(bits << 4 | hex(label)?))?;
     Some(Ipv6Addr::from_bits(Vip::V6_NET.0.to_bits() | bits).into())
 }
 

@@ -2,7 +2,8 @@
 
 use crate::upstream::{Upstream, address};
 use crate::world::{
-    DEADLINE, World, ask_tcp, ask_udp, config, exchange, extended_error, question, read_tcp, send_tcp, until,
+    DEADLINE, World, ask_tcp, ask_udp, config, exchange, extended_error, question, read_tcp,
+    send_tcp, until,
 };
 use causeway_dns::{DnsMetrics, DnsServer, MeshNames};
 use hickory_proto::op::{Message, ResponseCode};
@@ -34,7 +35,10 @@ async fn questions_beyond_the_bound_are_refused_and_known_names_are_not() {
         assert_eq!(answer.response_code, ResponseCode::ServFail);
         assert!(extended_error(&answer).unwrap().1.contains("within 2s"));
     }
-    assert_eq!(world.ask("nobody.shop.mesh.", RecordType::A).await.response_code, ResponseCode::NXDomain);
+    assert_eq!(
+        world.ask("nobody.shop.mesh.", RecordType::A).await.response_code,
+        ResponseCode::NXDomain
+    );
 }
 
 #[tokio::test]
@@ -44,7 +48,10 @@ async fn connections_beyond_the_bound_are_closed_and_silent_ones_too() {
     config.limits.tcp_idle = Duration::from_millis(300);
     let world = World::start(&config);
     let mut first = TcpStream::connect(world.address).await.unwrap();
-    assert_eq!(ask_tcp(&mut first, &question("pay.shop.mesh.", RecordType::A)).await.answers.len(), 1);
+    assert_eq!(
+        ask_tcp(&mut first, &question("pay.shop.mesh.", RecordType::A)).await.answers.len(),
+        1
+    );
     let mut second = TcpStream::connect(world.address).await.unwrap();
     let mut byte = [0];
     let got = tokio::time::timeout(DEADLINE, second.read(&mut byte)).await.unwrap();
@@ -52,7 +59,10 @@ async fn connections_beyond_the_bound_are_closed_and_silent_ones_too() {
     assert_eq!(tokio::time::timeout(DEADLINE, first.read(&mut byte)).await.unwrap().unwrap(), 0);
     until("there is room again", || world.metrics.tcp_open.get() == 0).await;
     let mut third = TcpStream::connect(world.address).await.unwrap();
-    assert_eq!(ask_tcp(&mut third, &question("pay.shop.mesh.", RecordType::A)).await.answers.len(), 1);
+    assert_eq!(
+        ask_tcp(&mut third, &question("pay.shop.mesh.", RecordType::A)).await.answers.len(),
+        1
+    );
 }
 
 #[tokio::test]
@@ -92,7 +102,9 @@ async fn sockets_are_handed_over_and_the_questions_that_wait_are_answered() {
         let table = Arc::clone(&names.table) as Arc<dyn MeshNames>;
         match sockets {
             None => DnsServer::bind(&config, table, DnsMetrics::new()).unwrap(),
-            Some(sockets) => DnsServer::from_sockets(sockets, &config, table, DnsMetrics::new()).unwrap(),
+            Some(sockets) => {
+                DnsServer::from_sockets(sockets, &config, table, DnsMetrics::new()).unwrap()
+            }
         }
     };
     let old = bind(None);
@@ -100,7 +112,9 @@ async fn sockets_are_handed_over_and_the_questions_that_wait_are_answered() {
     let (stop_old, stop_new) = (CancellationToken::new(), CancellationToken::new());
     let old = tokio::spawn(old.serve(stop_old.clone()));
     let waiting =
-        tokio::spawn(async move { ask_udp(address, &question("slow.example.", RecordType::A)).await });
+        tokio::spawn(
+            async move { ask_udp(address, &question("slow.example.", RecordType::A)).await },
+        );
     until("a question waits", || upstream.asked() == 1).await;
     let new = bind(Some(sockets));
     assert_eq!(new.local_addrs(), [address]);
@@ -111,7 +125,10 @@ async fn sockets_are_handed_over_and_the_questions_that_wait_are_answered() {
     assert_eq!(waiting.await.unwrap().answers.len(), 1);
     old.await.unwrap().unwrap();
     let mut stream = TcpStream::connect(address).await.unwrap();
-    assert_eq!(ask_tcp(&mut stream, &question("pay.shop.mesh.", RecordType::A)).await.answers.len(), 1);
+    assert_eq!(
+        ask_tcp(&mut stream, &question("pay.shop.mesh.", RecordType::A)).await.answers.len(),
+        1
+    );
     stop_new.cancel();
     tokio::time::timeout(DEADLINE, new).await.unwrap().unwrap().unwrap();
 }
@@ -119,7 +136,9 @@ async fn sockets_are_handed_over_and_the_questions_that_wait_are_answered() {
 proptest! {
     #![proptest_config(ProptestConfig::with_cases(16))]
     #[test]
-    fn no_datagrams_end_the_server(packets in proptest::collection::vec(proptest::collection::vec(any::<u8>(), 0..80), 1..40)) {
+    fn no_datagrams_end_the_server(
+        packets in proptest::collection::vec(proptest::collection::vec(any::<u8>(), 0..80), 1..40)
+    ) {
         let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap();
         runtime.block_on(async {
             let world = World::start(&config(&[]));

@@ -2,7 +2,9 @@
 
 use crate::upstream::{Upstream, address, answer};
 use crate::world::{World, ask_tcp, ask_udp, config, data, extended_error, plain, question, until};
-use causeway_dns::{DnsConfig, DnsMetrics, DnsServer, DnsUpstreams, MeshNameError, MeshNames, ResolvedVip};
+use causeway_dns::{
+    DnsConfig, DnsMetrics, DnsServer, DnsUpstreams, MeshNameError, MeshNames, ResolvedVip,
+};
 use causeway_model::VipName;
 use hickory_proto::op::{Message, ResponseCode};
 use hickory_proto::rr::rdata::{CNAME, NULL, SOA};
@@ -30,8 +32,13 @@ async fn an_answer_is_passed_on_as_the_upstream_gave_it() {
         let mut message = answer(question, ResponseCode::NXDomain);
         let own = question.queries[0].name().clone();
         message.metadata.authentic_data = question.checking_disabled;
-        message.add_answer(Record::from_rdata(own, 60, RData::CNAME(CNAME(name("there.example.")))));
-        let unknown = RData::Unknown { code: RecordType::Unknown(65_000), rdata: NULL::with(vec![1, 2, 3]) };
+        message.add_answer(Record::from_rdata(
+            own,
+            60,
+            RData::CNAME(CNAME(name("there.example."))),
+        ));
+        let unknown =
+            RData::Unknown { code: RecordType::Unknown(65_000), rdata: NULL::with(vec![1, 2, 3]) };
         message.add_answer(Record::from_rdata(name("there.example."), 60, unknown));
         let soa = SOA::new(name("ns.example."), name("me.example."), 1, 2, 3, 4, 5);
         message.add_authority(Record::from_rdata(name("example."), 60, RData::SOA(soa)));
@@ -44,7 +51,12 @@ async fn an_answer_is_passed_on_as_the_upstream_gave_it() {
     for _ in 0..2 {
         let got = ask_udp(world.address, &asked).await;
         assert_eq!(got.response_code, ResponseCode::NXDomain);
-        assert!(got.authentic_data && got.checking_disabled && got.recursion_available && !got.authoritative);
+        assert!(
+            got.authentic_data
+                && got.checking_disabled
+                && got.recursion_available
+                && !got.authoritative
+        );
         assert_eq!(got.queries[0].name().to_ascii(), "heRe.exAmple.");
         assert_eq!((got.answers.len(), got.authorities.len()), (2, 1));
         assert_eq!(data(&got.answers)[0], RData::CNAME(CNAME(name("there.example."))));
@@ -75,8 +87,10 @@ async fn names_that_only_look_like_ours_are_forwarded() {
 #[tokio::test]
 async fn names_of_the_kubernetes_cluster_are_ours_where_it_has_the_service() {
     let upstream = Upstream::start(|question, _| Some(address(question, 60, 1))).await;
-    let world =
-        World::start(&DnsConfig { kubernetes: Some(name("cluster.local.")), ..config(&[upstream.address]) });
+    let world = World::start(&DnsConfig {
+        kubernetes: Some(name("cluster.local.")),
+        ..config(&[upstream.address])
+    });
     world.ask("pay.shop.svc.cluster.local.", RecordType::A).await;
     world.ask("late.shop.svc.cluster.local.", RecordType::A).await;
     assert_eq!(upstream.asked(), 0);
@@ -102,12 +116,14 @@ async fn names_of_the_kubernetes_cluster_keep_their_addresses_where_those_are_ca
     let RData::A(own) = &asked.answers[0].data else { panic!("{asked}") };
     world.ask("pay-0.pay.shop.svc.cluster.local.", RecordType::A).await;
     world.ask("nobody.shop.svc.cluster.local.", RecordType::A).await;
-    let learned =
-        |(service, is_pod): (&str, bool)| (service.parse().unwrap(), vec![IpAddr::from(own.0)], is_pod);
+    let learned = |(service, is_pod): (&str, bool)| {
+        (service.parse().unwrap(), vec![IpAddr::from(own.0)], is_pod)
+    };
     let expected = [("pay.shop", false), ("pay.shop", true), ("nobody.shop", false)].map(learned);
     assert_eq!(*world.table.addresses.lock().unwrap(), expected);
     // without it the mesh says where its services are
-    let failing = Upstream::start(|question, _| Some(answer(question, ResponseCode::ServFail))).await;
+    let failing =
+        Upstream::start(|question, _| Some(answer(question, ResponseCode::ServFail))).await;
     let upstream = DnsUpstreams::List(vec![failing.address]);
     let alone = World::start(&DnsConfig { upstream, ..kubernetes });
     let said = alone.ask("pay.shop.svc.cluster.local.", RecordType::A).await;
@@ -125,7 +141,11 @@ async fn what_may_not_be_kept_is_asked_for_again() {
         } else {
             ResponseCode::NoError
         };
-        Some(if code == ResponseCode::NXDomain { answer(question, code) } else { address(question, 0, 1) })
+        Some(if code == ResponseCode::NXDomain {
+            answer(question, code)
+        } else {
+            address(question, 0, 1)
+        })
     })
     .await;
     let world = World::start(&config(&[upstream.address]));
@@ -175,7 +195,8 @@ async fn an_upstream_that_does_not_answer_is_passed_over() {
 
 #[tokio::test]
 async fn a_refusal_of_one_upstream_is_not_the_answer_if_another_one_knows() {
-    let refuses = Upstream::start(|question, _| Some(answer(question, ResponseCode::Refused))).await;
+    let refuses =
+        Upstream::start(|question, _| Some(answer(question, ResponseCode::Refused))).await;
     let good = Upstream::start(|question, _| Some(address(question, 60, 1))).await;
     let world = World::start(&quick(&[refuses.address, good.address]));
     assert_eq!(world.ask("one.example.", RecordType::A).await.answers.len(), 1);
@@ -209,7 +230,11 @@ async fn answers_that_are_forged_are_not_taken() {
     .await;
     let world = World::start(&quick(&[upstream.address]));
     for name in ["id.example.", "name.example."] {
-        assert_eq!(world.ask(name, RecordType::A).await.response_code, ResponseCode::ServFail, "{name}");
+        assert_eq!(
+            world.ask(name, RecordType::A).await.response_code,
+            ResponseCode::ServFail,
+            "{name}"
+        );
     }
 }
 
@@ -273,9 +298,9 @@ async fn mirror(
         tokio::spawn(async move {
             let answer = match returns {
                 true => crate::world::exchange(to, &packet).await,
-                false => {
-                    answer(&Message::from_vec(&packet).unwrap(), ResponseCode::NoError).to_vec().unwrap()
-                }
+                false => answer(&Message::from_vec(&packet).unwrap(), ResponseCode::NoError)
+                    .to_vec()
+                    .unwrap(),
             };
             let _ = socket.send_to(&answer, from).await;
         });
@@ -334,12 +359,17 @@ async fn a_server_that_is_its_own_upstream_does_not_begin() {
     let address = taken.local_addr().unwrap();
     let mut config = config(&[address]);
     config.listen = vec![address];
-    let bind = |config: &DnsConfig| DnsServer::bind(config, Arc::new(Nobody), DnsMetrics::new()).unwrap_err();
+    let bind = |config: &DnsConfig| {
+        DnsServer::bind(config, Arc::new(Nobody), DnsMetrics::new()).unwrap_err()
+    };
     let error = bind(&config);
-    assert!(error.reason() == "dns-bind" && error.to_string().contains(&address.to_string()), "{error}");
+    assert!(
+        error.reason() == "dns-bind" && error.to_string().contains(&address.to_string()),
+        "{error}"
+    );
     drop(taken);
     let error = bind(&config);
-    assert!(error.reason() == "dns-loop" && error.to_string().contains("circles"), "{error}");
+    assert!(error.reason() == "dns-loop" && error.to_string().contains("would loop"), "{error}");
     config.listen.clear();
     assert_eq!(bind(&config).reason(), "dns-no-listener");
 }

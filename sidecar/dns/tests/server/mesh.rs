@@ -1,6 +1,8 @@
 //! The zones of the mesh.
 
-use crate::world::{World, ask_tcp, ask_udp, config, data, exchange, extended_error, plain, question};
+use crate::world::{
+    World, ask_tcp, ask_udp, config, data, exchange, extended_error, plain, question,
+};
 use causeway_model::Vip;
 use hickory_proto::op::{Edns, Message, OpCode, ResponseCode};
 use hickory_proto::rr::rdata::{A, AAAA, PTR, TXT};
@@ -52,9 +54,16 @@ async fn a_service_has_an_address_of_each_family() {
     ] {
         for (kind, record) in [(RecordType::A, v4(number)), (RecordType::AAAA, v6(number))] {
             let answer = world.ask(name, kind).await;
-            assert_eq!((answer.response_code, answer.authoritative), (ResponseCode::NoError, true), "{name}");
+            assert_eq!(
+                (answer.response_code, answer.authoritative),
+                (ResponseCode::NoError, true),
+                "{name}"
+            );
             assert_eq!(data(&answer.answers), [record], "{name}");
-            assert_eq!((answer.answers[0].name.to_ascii().as_str(), answer.answers[0].ttl), (name, 30));
+            assert_eq!(
+                (answer.answers[0].name.to_ascii().as_str(), answer.answers[0].ttl),
+                (name, 30)
+            );
         }
     }
     assert_eq!(world.table.known_asked.load(Ordering::Relaxed), 8);
@@ -72,11 +81,16 @@ async fn the_case_of_a_question_comes_back_in_its_answer() {
 #[tokio::test]
 async fn a_search_list_with_the_zone_finds_the_service() {
     let world = World::start(&config(&[]));
-    // what a resolver with `search svc.example mesh` asks for `pay.shop`, one after the other, and for `pay.shop.mesh`
+    // what a resolver with `search svc.example mesh` asks for `pay.shop`, one after the other, and
+    // for `pay.shop.mesh`
     let refused = world.ask("pay.shop.svc.example.", RecordType::A).await;
     assert_eq!(refused.response_code, ResponseCode::Refused, "not ours, and no upstream is there");
     assert_eq!(data(&world.ask("pay.shop.mesh.", RecordType::A).await.answers), [v4(0x1_0203)]);
-    assert_negative(&world.ask("pay.shop.mesh.mesh.", RecordType::A).await, ResponseCode::NXDomain, "mesh.");
+    assert_negative(
+        &world.ask("pay.shop.mesh.mesh.", RecordType::A).await,
+        ResponseCode::NXDomain,
+        "mesh.",
+    );
 }
 
 #[tokio::test]
@@ -128,7 +142,11 @@ async fn a_name_without_the_record_is_told_from_one_that_does_not_exist() {
         "shop.svc.clusterset.local.",
         "pay.shop.svc.clusterset.local.",
     ] {
-        assert_negative(&world.ask(name, RecordType::MX).await, ResponseCode::NoError, "clusterset.local.");
+        assert_negative(
+            &world.ask(name, RecordType::MX).await,
+            ResponseCode::NoError,
+            "clusterset.local.",
+        );
     }
     for name in [
         "nobody.shop.mesh.",
@@ -149,7 +167,11 @@ async fn a_name_without_the_record_is_told_from_one_that_does_not_exist() {
 async fn a_name_that_does_not_exist_is_found_out_about_once_in_a_while() {
     let world = World::start(&config(&[]));
     for kind in [RecordType::A, RecordType::AAAA, RecordType::A, RecordType::SRV] {
-        assert_negative(&world.ask("nobody.shop.mesh.", kind).await, ResponseCode::NXDomain, "mesh.");
+        assert_negative(
+            &world.ask("nobody.shop.mesh.", kind).await,
+            ResponseCode::NXDomain,
+            "mesh.",
+        );
     }
     assert_eq!(world.table.resolve_asked.load(Ordering::Relaxed), 1);
     assert_eq!(world.table.known_asked.load(Ordering::Relaxed), 4);
@@ -182,7 +204,10 @@ async fn the_zones_say_what_they_are() {
     let soa = world.ask("mesh.", RecordType::SOA).await;
     assert_eq!((soa.answers.len(), soa.answers[0].record_type()), (1, RecordType::SOA));
     let version = world.ask("dns-version.clusterset.local.", RecordType::TXT).await;
-    assert_eq!(data(&version.answers), [RData::TXT(TXT::try_new(std::iter::once(*b"1.0.0")).unwrap())]);
+    assert_eq!(
+        data(&version.answers),
+        [RData::TXT(TXT::try_new(std::iter::once(*b"1.0.0")).unwrap())]
+    );
     assert_eq!(version.answers[0].ttl, 28_800);
     let any = world.ask("pay.shop.mesh.", RecordType::ANY).await;
     assert_eq!(data(&any.answers), [v4(0x1_0203)]);
@@ -194,7 +219,11 @@ async fn an_address_has_its_name() {
     for (number, name) in [(0x1_0203, "pay.shop.mesh."), (7, "pay.shop.at.phx.mesh.")] {
         for ip in [IpAddr::from(vip(number).v4()), vip(number).v6().into()] {
             let answer = world.ask(&Name::from(ip).to_ascii(), RecordType::PTR).await;
-            assert_eq!(data(&answer.answers), [RData::PTR(PTR(Name::from_ascii(name).unwrap()))], "{ip}");
+            assert_eq!(
+                data(&answer.answers),
+                [RData::PTR(PTR(Name::from_ascii(name).unwrap()))],
+                "{ip}"
+            );
         }
     }
     let unknown = world.ask("1.1.1.240.in-addr.arpa.", RecordType::PTR).await;
@@ -238,7 +267,9 @@ async fn a_long_answer_is_cut_over_udp_and_whole_over_tcp() {
 #[tokio::test]
 async fn what_is_not_a_question_for_us_is_refused_by_its_code() {
     let world = World::start(&config(&[]));
-    for (op, expected) in [(OpCode::Update, ResponseCode::NotImp), (OpCode::Notify, ResponseCode::NotImp)] {
+    for (op, expected) in
+        [(OpCode::Update, ResponseCode::NotImp), (OpCode::Notify, ResponseCode::NotImp)]
+    {
         let mut message = question("mesh.", RecordType::SOA);
         message.metadata.op_code = op;
         assert_eq!(ask_udp(world.address, &message).await.response_code, expected);

@@ -1,6 +1,8 @@
 //! A server, its names, and somebody who asks it.
 
-use causeway_dns::{DnsConfig, DnsMetrics, DnsServer, DnsUpstreams, MeshNameError, MeshNames, ResolvedVip};
+use causeway_dns::{
+    DnsConfig, DnsMetrics, DnsServer, DnsUpstreams, MeshNameError, MeshNames, ResolvedVip,
+};
 use causeway_model::{Vip, VipName};
 use hickory_proto::op::{Edns, Message, MessageType, OpCode, Query};
 use hickory_proto::rr::rdata::opt::{EdnsCode, EdnsOption};
@@ -19,7 +21,8 @@ use tokio_util::sync::CancellationToken;
 /// How long anything may take before the test fails.
 pub(crate) const DEADLINE: Duration = Duration::from_secs(20);
 
-/// Names that are known, and names that must be found out about: `late` comes, `gone` cannot be told, `never` does not end.
+/// Names that are known, and names that must be found out about: `late` comes, `gone` cannot be
+/// told, `never` does not end.
 #[derive(Default)]
 pub(crate) struct Table {
     known: HashMap<VipName, ResolvedVip>,
@@ -31,8 +34,11 @@ pub(crate) struct Table {
 
 impl Table {
     fn with(mut self, name: &str, number: u32, ports: &str) -> Self {
-        let ports: Vec<_> =
-            ports.split(' ').filter(|port| !port.is_empty()).map(|port| port.parse().unwrap()).collect();
+        let ports: Vec<_> = ports
+            .split(' ')
+            .filter(|port| !port.is_empty())
+            .map(|port| port.parse().unwrap())
+            .collect();
         let (vip, ports) = (Vip::new(number).unwrap(), ports.try_into().unwrap());
         let resolved = ResolvedVip { vip, ports, is_local: !name.starts_with("far") };
         self.known.insert(name.parse().unwrap(), resolved);
@@ -88,8 +94,11 @@ impl Drop for World {
 
 /// A configuration for tests, with these upstreams.
 pub(crate) fn config(upstreams: &[SocketAddr]) -> DnsConfig {
-    let upstream =
-        if upstreams.is_empty() { DnsUpstreams::None } else { DnsUpstreams::List(upstreams.to_vec()) };
+    let upstream = if upstreams.is_empty() {
+        DnsUpstreams::None
+    } else {
+        DnsUpstreams::List(upstreams.to_vec())
+    };
     DnsConfig { listen: vec!["127.0.0.1:0".parse().unwrap()], upstream, ..DnsConfig::default() }
 }
 
@@ -106,7 +115,8 @@ impl World {
             .with("far.shop", 11, "80/http");
         let (table, metrics) = (Arc::new(table), DnsMetrics::new());
         let server =
-            DnsServer::bind(config, Arc::clone(&table) as Arc<dyn MeshNames>, metrics.clone()).unwrap();
+            DnsServer::bind(config, Arc::clone(&table) as Arc<dyn MeshNames>, metrics.clone())
+                .unwrap();
         let address = server.local_addrs()[0];
         let stop = CancellationToken::new();
         let running = tokio::spawn({
@@ -144,7 +154,8 @@ pub(crate) async fn exchange(to: SocketAddr, packet: &[u8]) -> Vec<u8> {
     let socket = UdpSocket::bind("127.0.0.1:0").await.unwrap();
     socket.send_to(packet, to).await.unwrap();
     let mut answer = vec![0; 65_535];
-    let (len, from) = tokio::time::timeout(DEADLINE, socket.recv_from(&mut answer)).await.unwrap().unwrap();
+    let (len, from) =
+        tokio::time::timeout(DEADLINE, socket.recv_from(&mut answer)).await.unwrap().unwrap();
     assert_eq!(from, to);
     answer.truncate(len);
     answer

@@ -1,4 +1,4 @@
-//! The body of a message as it comes over HTTP/1.1.
+//! Reads a message body over HTTP/1.1.
 
 use super::head::Http1ParseError;
 use super::reader::Http1Reader;
@@ -10,20 +10,20 @@ use std::pin::Pin;
 use std::task::{Context, Poll, ready};
 use tokio::sync::oneshot;
 
-/// What follows.
+/// What the parser expects next.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Http1BodyState {
-    /// So many bytes, and then the end.
+    /// This many bytes, then the end.
     Length(u64),
-    /// The line with which a chunk begins.
+    /// A chunk size line.
     Chunk,
-    /// So many bytes of a chunk.
+    /// This many bytes of a chunk.
     InChunk(u64),
-    /// The line end after a chunk.
+    /// The CRLF after a chunk.
     ChunkEnd,
     /// The trailers.
     Trailers,
-    /// Bytes, until the connection ends.
+    /// Bytes until the connection closes.
     UntilClose,
     /// Nothing.
     Done,
@@ -35,12 +35,12 @@ pub struct Http1Body {
     reader: Option<Http1Reader>,
     state: Http1BodyState,
     length: Option<u64>,
-    /// Takes the reader at the end of the body.
+    /// Returns the reader to the connection at the end of the body.
     return_reader: Option<oneshot::Sender<Http1Reader>>,
 }
 
 impl Http1Body {
-    /// A body that `reader` reads, which is given `back` at its end.
+    /// Reads a body from `reader`, then sends the reader to `return_reader`.
     pub(super) fn new(
         reader: Http1Reader,
         framing: BodyFraming,
@@ -52,17 +52,18 @@ impl Http1Body {
             BodyFraming::Chunked => (Http1BodyState::Chunk, None),
             BodyFraming::UntilClose => (Http1BodyState::UntilClose, None),
         };
-        let mut this = Self { reader: Some(reader), state, length, return_reader: Some(return_reader) };
+        let mut this =
+            Self { reader: Some(reader), state, length, return_reader: Some(return_reader) };
         this.release_if_done();
         this
     }
 
-    /// No body.
+    /// An empty body.
     pub(crate) fn empty() -> Self {
         Self { reader: None, state: Http1BodyState::Done, length: Some(0), return_reader: None }
     }
 
-    /// The next frame that was read already, if the state allows to tell.
+    /// Parses the next frame from the buffered data, if possible.
     fn step(&mut self) -> Result<Option<Frame<Bytes>>, Http1ParseError> {
         let Some(reader) = &mut self.reader else { return Ok(None) };
         let buffer = &mut reader.buffer;
@@ -73,14 +74,19 @@ impl Http1Body {
                     Some(length) => self.state = Http1BodyState::InChunk(length),
                     None => return Ok(None),
                 },
-                Http1BodyState::ChunkEnd if chunk::end(buffer)? => self.state = Http1BodyState::Chunk,
+                Http1BodyState::ChunkEnd if chunk::end(buffer)? => {
+                    self.state = Http1BodyState::Chunk
+                }
                 Http1BodyState::Trailers => {
                     let Some(trailers) = chunk::trailers(buffer)? else { return Ok(None) };
                     self.state = Http1BodyState::Done;
                     return Ok((!trailers.is_empty()).then(|| Frame::trailers(trailers)));
                 }
-                Http1BodyState::Length(left) | Http1BodyState::InChunk(left) if !buffer.is_empty() => {
-                    let count = usize::try_from(left).map_or(buffer.len(), |left| left.min(buffer.len()));
+                Http1BodyState::Length(left) | Http1BodyState::InChunk(left)
+                    if !buffer.is_empty() =>
+                {
+                    let count =
+                        usize::try_from(left).map_or(buffer.len(), |left| left.min(buffer.len()));
                     let data = buffer.split_to(count).freeze();
                     self.state = match (self.state, left - count as u64) {
                         (Http1BodyState::Length(_), 0) => Http1BodyState::Done,
@@ -98,22 +104,26 @@ impl Http1Body {
         }
     }
 
-    /// Finds the end that was read with the last bytes, and gives the reader back. Whoever takes these bytes need not ask again.
+    /// Detects an end of body that is already buffered and returns the reader, which saves the
+    /// caller another poll.
     fn release_if_done(&mut self) {
         let end: &[u8] = match self.state {
             Http1BodyState::ChunkEnd => b"\r\n0\r\n\r\n",
             Http1BodyState::Chunk => b"0\r\n\r\n",
             _ => b"",
         };
-        if let Some(reader) = self.reader.as_mut().filter(|reader| !end.is_empty() && reader.buffer == end) {
+        if let Some(reader) =
+            self.reader.as_mut().filter(|reader| !end.is_empty() && reader.buffer == end)
+        {
             reader.buffer.clear();
             self.state = Http1BodyState::Done;
         }
         if self.state == Http1BodyState::Done
-            && let (Some(mut reader), Some(return_reader)) = (self.reader.take(), self.return_reader.take())
+            && let (Some(mut reader), Some(return_reader)) =
+                (self.reader.take(), self.return_reader.take())
         {
             reader.mid_message = false;
-            // nobody may want it
+            // The connection may be gone.
             let _ = return_reader.send(reader);
         }
     }
@@ -140,10 +150,13 @@ impl Body for Http1Body {
     type Data = Bytes;
     type Error = io::Error;
 
-    fn poll_frame(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Option<io::Result<Frame<Bytes>>>> {
+    fn poll_frame(
+        mut self: Pin<&mut Self>,
+        cx: &mut Context<'_>,
+    ) -> Poll<Option<io::Result<Frame<Bytes>>>> {
         let polled = ready!(self.poll(cx));
         if polled.is_err() {
-            // nothing can be read after it
+            // The connection is unusable after an error.
             self.reader = None;
         }
         Poll::Ready(polled.transpose())

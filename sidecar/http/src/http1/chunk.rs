@@ -1,15 +1,15 @@
-//! The chunks of a body (RFC 9112 section 7.1).
+//! Parses chunked encoding (RFC 9112 section 7.1).
 
 use super::MAX_HEAD;
 use super::head::{Http1ParseError, headers};
 use bytes::{Buf, BytesMut};
 use http::HeaderMap;
 
-/// The longest line that says how long a chunk is, with its extensions, in bytes.
+/// Maximum length of a chunk size line in bytes, including extensions.
 const MAX_LINE: usize = 4096;
-const INVALID: Http1ParseError = Http1ParseError::Syntax("a chunk does not begin with its length");
+const INVALID: Http1ParseError = Http1ParseError::Syntax("invalid chunk size");
 
-/// The length of the chunk that `buffer` begins with, whose line is taken out; `None` if more must be read first.
+/// Consumes a chunk size line from `buffer`; `None` if more data is needed.
 pub(super) fn length(buffer: &mut BytesMut) -> Result<Option<u64>, Http1ParseError> {
     let looked = &buffer[..buffer.len().min(MAX_LINE)];
     let Some(end) = looked.iter().position(|byte| *byte == b'\n') else {
@@ -22,12 +22,13 @@ pub(super) fn length(buffer: &mut BytesMut) -> Result<Option<u64>, Http1ParseErr
     if !(extensions.is_empty() || extensions.starts_with(b";")) || extensions.contains(&b'\r') {
         return Err(INVALID);
     }
-    let number = std::str::from_utf8(number).ok().and_then(|number| u64::from_str_radix(number, 16).ok());
+    let number =
+        std::str::from_utf8(number).ok().and_then(|number| u64::from_str_radix(number, 16).ok());
     buffer.advance(end + 1);
     number.map(Some).ok_or(INVALID)
 }
 
-/// Takes the line end after a chunk out of `buffer`; whether it was there.
+/// Consumes the CRLF after a chunk. Returns false if more data is needed.
 pub(super) fn end(buffer: &mut BytesMut) -> Result<bool, Http1ParseError> {
     match &buffer[..] {
         [b'\r', b'\n', ..] => {
@@ -35,11 +36,11 @@ pub(super) fn end(buffer: &mut BytesMut) -> Result<bool, Http1ParseError> {
             Ok(true)
         }
         [] | [b'\r'] => Ok(false),
-        _ => Err(Http1ParseError::Syntax("a chunk is longer than it says")),
+        _ => Err(Http1ParseError::Syntax("a chunk is longer than its declared size")),
     }
 }
 
-/// The trailers that `buffer` begins with, which are taken out; `None` if more must be read first.
+/// Consumes the trailers from `buffer`; `None` if more data is needed.
 pub(super) fn trailers(buffer: &mut BytesMut) -> Result<Option<HeaderMap>, Http1ParseError> {
     if buffer.starts_with(b"\r\n") {
         buffer.advance(2);

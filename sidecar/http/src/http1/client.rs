@@ -1,4 +1,4 @@
-//! Connections to an application that speaks HTTP/1.1.
+//! HTTP/1.1 client connections to an application.
 
 use super::body::Http1Body;
 use super::head::{self, Http1Head, Http1ParseError};
@@ -29,28 +29,29 @@ use tokio::time::sleep;
 pub(crate) struct Http1Connection {
     tcp: Arc<TcpStream>,
     reader: Option<Http1Reader>,
-    /// Gives the reader back, at the end of a response.
+    /// Receives the reader back at the end of a response.
     returned_reader: Option<oneshot::Receiver<Http1Reader>>,
     request: Arc<RequestProgress>,
-    /// Told when the response is over before the request is. If this is dropped before, nobody waits for the response.
+    /// Signaled when the response completes before the request. Dropped unsignaled if the response
+    /// is abandoned.
     response_done: Option<oneshot::Sender<()>>,
     /// Another request may follow.
     keep_alive: bool,
-    /// A request was answered on it.
+    /// Whether it has already served a response.
     used: bool,
     guard: Arc<dyn Any + Send + Sync>,
 }
 
-/// What became of a request.
+/// The progress of the current request.
 #[derive(Debug, Default)]
 struct RequestProgress {
-    /// Set when all of it is written.
+    /// Set when the request is fully written.
     sent: SetOnce<()>,
-    /// It is the last one on its connection.
+    /// Whether it is the last request on its connection.
     last: AtomicBool,
 }
 
-/// Ends this side's half of a connection once its request is written. It keeps no connection open.
+/// Half-closes a connection once its request is written. It does not keep the connection open.
 #[derive(Clone, Debug)]
 pub struct HalfCloseHandle {
     tcp: Weak<TcpStream>,
@@ -58,19 +59,19 @@ pub struct HalfCloseHandle {
 }
 
 impl HalfCloseHandle {
-    /// Says that nothing follows the request, when all of it is written.
+    /// Waits until the request is written, then shuts down the write half.
     pub async fn after_request(self) {
         self.request.sent.wait().await;
         self.request.last.store(true, Relaxed);
         if let Some(tcp) = self.tcp.upgrade() {
-            // an error means that the connection is gone
+            // An error means that the connection is already closed.
             let _ = SockRef::from(&*tcp).shutdown(Shutdown::Write);
         }
     }
 }
 
 impl Http1Connection {
-    /// Speaks HTTP/1.1 on `tcp`; `held` is dropped with it.
+    /// Uses `tcp` for HTTP/1.1. `guard` is dropped with the connection.
     pub(crate) fn new(tcp: TcpStream, guard: impl Send + Sync + 'static) -> Self {
         let tcp = Arc::new(tcp);
         Self {
@@ -85,20 +86,21 @@ impl Http1Connection {
         }
     }
 
-    /// Whether it stands, and nothing was said on it that nobody asked for.
+    /// Whether the connection is open and has no unsolicited data.
     pub(crate) fn is_idle(&self) -> bool {
         let nothing = |error: io::Error| error.kind() == ErrorKind::WouldBlock;
-        // the runtime may not have heard of an end that the system knows of
+        // Peek, because the runtime may not have noticed a close yet.
         self.reader.as_ref().is_some_and(|reader| reader.buffer.is_empty())
             && SockRef::from(&*self.tcp).peek(&mut [MaybeUninit::uninit()]).is_err_and(nothing)
     }
 
-    /// What ends this side's half of it after the next request.
+    /// Returns a handle that half-closes the connection after the next request.
     pub(crate) fn half_close(&self) -> HalfCloseHandle {
         HalfCloseHandle { tcp: Arc::downgrade(&self.tcp), request: Arc::clone(&self.request) }
     }
 
-    /// Waits until the last request and its response are over; whether another one may follow.
+    /// Waits for the current request and response to complete. Returns whether the connection can
+    /// be reused.
     pub(crate) async fn wait_until_reusable(&mut self) -> bool {
         if let Some(returned_reader) = self.returned_reader.take() {
             self.reader = returned_reader.await.ok();
@@ -107,7 +109,7 @@ impl Http1Connection {
             return false;
         }
         if let Some(response_done) = self.response_done.take() {
-            // all may be written by now
+            // The request may already be fully written.
             let _ = response_done.send(());
         }
         if !self.keep_alive {
@@ -117,13 +119,13 @@ impl Http1Connection {
         !std::mem::take(&mut self.request).last.load(Relaxed)
     }
 
-    /// The connection, which changes to another protocol after the request.
+    /// Converts the connection into a tunnel once the request is written.
     pub(crate) async fn into_tunnel(self) -> Option<Http1Tunnel> {
         self.request.sent.wait().await;
         self.reader.map(Http1Tunnel::new)
     }
 
-    /// Sends a request, and waits for the response. `early` is told of interim ones.
+    /// Sends a request and waits for the response. Interim responses go to `interim`.
     pub(crate) async fn send<B>(
         &mut self,
         request: Request<B>,
@@ -139,14 +141,18 @@ impl Http1Connection {
         };
         let method = request.method().clone();
         let mut sending = self.begin(request);
-        let (response, sent) = exchange(&mut reader, (&mut sending, &self.request), &method, interim).await;
+        let (response, sent) =
+            exchange(&mut reader, (&mut sending, &self.request), &method, interim).await;
         let Http1Head { message, framing, keep_alive } = match response {
             Ok(head) => head,
             Err(error) => {
                 let unprocessed = self.used
                     && !reader.mid_message
                     && closed_before_request(&error, &self.tcp, sending.written);
-                return Err(SendRequestError { error, unprocessed: unprocessed.then_some(sending.body) });
+                return Err(SendRequestError {
+                    error,
+                    unprocessed: unprocessed.then_some(sending.body),
+                });
             }
         };
         self.keep_alive = keep_alive && sent != SendProgress::Failed;
@@ -165,7 +171,7 @@ impl Http1Connection {
         Ok(message.map(|()| Http1Body::new(reader, framing, return_reader)))
     }
 
-    /// Sends the rest of a request beside its response, and a while longer.
+    /// Keeps sending the request during the response, and for up to [`LINGER`] after it.
     fn send_in_background<B>(&mut self, mut sending: Http1Writer<B>)
     where
         B: Body<Data = Bytes> + Send + Unpin + 'static,
@@ -208,12 +214,13 @@ impl Http1Connection {
     }
 }
 
-/// How the end of a request with `head` and `body` is told.
+/// Chooses the framing of a request.
 fn framing(head: &mut request::Parts, body: &impl Body) -> BodyFraming {
     if body.is_end_stream() {
         head.headers.remove(TRANSFER_ENCODING);
         if matches!(head.method, Method::POST | Method::PUT | Method::PATCH) {
-            // there are applications that ask for the length (RFC 9110 section 8.6), which HTTP/2 tells without a field
+            // Some applications require a length (RFC 9110 section 8.6), which HTTP/2 requests may
+            // omit.
             head.headers.entry(CONTENT_LENGTH).or_insert(HeaderValue::from_static("0"));
         }
         return BodyFraming::Empty;
@@ -222,20 +229,21 @@ fn framing(head: &mut request::Parts, body: &impl Body) -> BodyFraming {
         head.headers.remove(CONTENT_LENGTH);
         return BodyFraming::Chunked;
     }
-    let length = head.headers.get(CONTENT_LENGTH).and_then(|length| length.to_str().ok()?.parse().ok());
+    let length =
+        head.headers.get(CONTENT_LENGTH).and_then(|length| length.to_str().ok()?.parse().ok());
     length.or_else(|| body.size_hint().exact()).map_or(BodyFraming::Chunked, BodyFraming::Length)
 }
 
-/// How much of a request was written when its response came.
+/// How much of a request was written when its response arrived.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum SendProgress {
     All,
     Partial,
-    /// The application takes no more.
+    /// Writing failed.
     Failed,
 }
 
-/// Sends a request and waits for the response, which may come before all is sent.
+/// Sends a request and waits for the response, which may arrive before the request is complete.
 async fn exchange<B: Body<Data = Bytes> + Unpin>(
     reader: &mut Http1Reader,
     (sending, request): (&mut Http1Writer<B>, &RequestProgress),
@@ -253,16 +261,18 @@ async fn exchange<B: Body<Data = Bytes> + Unpin>(
                     all = SendProgress::All;
                     let _ = request.sent.set(());
                 }
-                // an application may answer and close the connection before it has read all
+                // An application may respond and close before reading the whole request.
                 Err(Http1WriteError::Connection) => all = SendProgress::Failed,
-                Err(Http1WriteError::Body(_) | Http1WriteError::Length) => return (Err(AppError::RequestTruncated), SendProgress::Failed),
+                Err(Http1WriteError::Body(_) | Http1WriteError::Length) => return (
+                    Err(AppError::RequestTruncated), SendProgress::Failed
+                ),
             },
             response = &mut response => return (response, all),
         }
     }
 }
 
-/// The response, after interim ones.
+/// Reads the final response head, queuing interim ones.
 async fn read_response(
     reader: &mut Http1Reader,
     method: &Method,
@@ -280,14 +290,14 @@ async fn read_response(
             return Err(if reader.buffer.is_empty() {
                 io::Error::from(ErrorKind::UnexpectedEof).into()
             } else {
-                Http1ParseError::Syntax("it ends within its header").into()
+                Http1ParseError::Syntax("the connection closed in the middle of the headers").into()
             });
         }
     }
 }
 
-/// Whether the application had closed the connection before any of the request came, of which `written` bytes were: its last word acknowledged
-/// none of them.
+/// Whether the application closed the connection before the request arrived: it acknowledged none
+/// of the `written` bytes.
 fn closed_before_request(error: &AppError, tcp: &TcpStream, written: usize) -> bool {
     matches!(error, AppError::Http1(error) if error.kind() == ErrorKind::UnexpectedEof)
         && written > 0

@@ -1,4 +1,4 @@
-//! Reading a connection: what came and was not taken yet.
+//! Buffered reading from a connection.
 
 use bytes::BytesMut;
 use std::future::poll_fn;
@@ -7,16 +7,16 @@ use std::sync::Arc;
 use std::task::{Context, Poll, ready};
 use tokio::net::TcpStream;
 
-/// How many bytes are read at once.
+/// Bytes to reserve for each read.
 const READ_SIZE: usize = 16 << 10;
 
-/// The reading half of a connection. It holds no memory while nothing comes.
+/// The read half of a connection. It frees its buffer while idle.
 #[derive(Debug)]
 pub(super) struct Http1Reader {
     pub(super) tcp: Arc<TcpStream>,
-    /// What was read and not taken.
+    /// Data that was read but not consumed.
     pub(super) buffer: BytesMut,
-    /// Some of a message was read, and its rest is on its way.
+    /// Whether a message is partly read.
     pub(super) mid_message: bool,
 }
 
@@ -25,7 +25,7 @@ impl Http1Reader {
         Self { tcp, buffer: BytesMut::new(), mid_message: false }
     }
 
-    /// Reads more; returns how many bytes came, which is none at the end.
+    /// Reads more data. Returns the number of bytes, or 0 at the end.
     pub(super) fn poll_fill(&mut self, cx: &mut Context<'_>) -> Poll<io::Result<usize>> {
         loop {
             ready!(self.tcp.poll_read_ready(cx))?;
@@ -41,19 +41,19 @@ impl Http1Reader {
         }
     }
 
-    /// Nothing is there yet.
+    /// Prepares to wait for more data.
     fn on_would_block(&mut self) {
         if self.buffer.is_empty() {
             self.buffer = BytesMut::new();
         }
         if self.mid_message {
-            // an application that writes a message in parts has its system hold the next one back until this is acknowledged, which would
-            // take another 40 ms
+            // With Nagle's algorithm, the sender holds the next part of a message until this one is
+            // acknowledged. A delayed ACK would add 40 ms.
             let _ = self.tcp.set_quickack(true);
         }
     }
 
-    /// The same. Cancel safe.
+    /// Async form of [`Self::poll_fill`]. Cancel safe.
     pub(super) async fn fill(&mut self) -> io::Result<usize> {
         poll_fn(|cx| self.poll_fill(cx)).await
     }

@@ -1,4 +1,4 @@
-//! Requests that an application makes over HTTP/1.1.
+//! Serves an application's HTTP/1.1 requests.
 
 use super::body::Http1Body;
 use super::head::{self, Http1Head, Http1ParseError, ReasonPhrase};
@@ -25,32 +25,33 @@ use tokio::net::TcpStream;
 use tokio::sync::{mpsc, oneshot};
 use tokio::time::{Instant, sleep_until, timeout};
 
-/// How long an application may take to read why its request cannot be read, and to close the connection.
+/// How long an application gets to read the response to an invalid request and close the
+/// connection.
 const REFUSAL_TIMEOUT: Duration = Duration::from_secs(2);
 
-/// The application that made a request, as whoever answers sees it.
+/// The handler's link to the application that made a request.
 #[derive(Debug)]
 pub struct Http1Requester {
-    /// Takes interim responses.
+    /// Sends interim responses.
     pub interim: mpsc::Sender<ResponseHead>,
-    /// The connection, if the request asks for another protocol on it.
+    /// The pending upgrade, if the request asks for one.
     pub upgrade: Option<PendingUpgrade>,
 }
 
-/// What the connection keeps of a request while it is answered.
+/// Connection state for the request being handled.
 struct Http1Exchange {
     method: Method,
     version: Version,
     keep_alive: bool,
-    /// The application may send the body only once it is told to go on.
+    /// Whether the application is waiting for 100 Continue before sending the body.
     expects_continue: bool,
-    /// Gives back what reads the connection, at the end of the request's body.
+    /// Receives the reader back at the end of the request body.
     returned_reader: oneshot::Receiver<Http1Reader>,
     tunnel: Option<oneshot::Sender<Http1Tunnel>>,
 }
 
-/// Serves the requests on `tcp`, one after the other. Once `last` resolves, no others are taken. Returns why the last one could not be read,
-/// if that is so: the application was told.
+/// Serves the requests on `tcp` in order, and accepts no more once `stop` resolves. Returns the
+/// refusal that was sent if a request was invalid.
 pub async fn serve<F, B>(
     tcp: Arc<TcpStream>,
     stop: impl Future<Output = ()>,
@@ -70,15 +71,16 @@ where
         };
         let (request, client) = request;
         let response =
-            await_response(&tcp, answer(request, client), interim_rx, (&mut stop, &mut exchange)).await?;
+            await_response(&tcp, answer(request, client), interim_rx, (&mut stop, &mut exchange))
+                .await?;
         exchange.keep_alive &= !stop.done;
         reader = respond(&tcp, response, exchange).await?;
     }
 }
 
 impl Http1Exchange {
-    /// Whether the application was not told to go on with the body, and has not sent all of it. It may leave that out now, and some do so on
-    /// connections that they use again, so that nobody could tell what comes next.
+    /// Whether the application got no 100 Continue and has not sent the whole body. It may then
+    /// skip the body, as some clients do on reused connections, so the next bytes are ambiguous.
     fn lacks_body(&mut self) -> bool {
         if !self.expects_continue {
             return false;
@@ -90,7 +92,7 @@ impl Http1Exchange {
     }
 }
 
-/// When no other request is to be taken.
+/// The signal to stop accepting requests.
 struct StopSignal<'a, F> {
     done: bool,
     future: Pin<&'a mut F>,
@@ -106,7 +108,7 @@ impl<F: Future<Output = ()>> StopSignal<'_, F> {
     }
 }
 
-/// The header section of the next request; `None` at the end.
+/// Reads the next request head; `None` at the end.
 async fn read_head(
     reader: &mut Http1Reader,
     stop: &mut StopSignal<'_, impl Future<Output = ()>>,
@@ -120,7 +122,7 @@ async fn read_head(
             deadline.get_or_insert_with(|| Instant::now() + HEADER_TIMEOUT);
         }
         tokio::select! {
-            // what has come is read before the connection ends, which would lose a first request
+            // Read pending data before stopping, or a first request could be lost.
             biased;
             read = reader.fill() => {
                 if !read.is_ok_and(|count| count > 0) {
@@ -143,7 +145,7 @@ async fn sleep_until_deadline(at: Option<Instant>) {
     }
 }
 
-/// The request with `head` for whoever answers, and what is kept of it.
+/// Builds the request for the handler, and the connection's state for it.
 fn begin_exchange(
     reader: Http1Reader,
     Http1Head { message, framing, keep_alive }: Http1Head<Request<()>>,
@@ -162,12 +164,13 @@ fn begin_exchange(
     };
     let (method, version) = (message.method().clone(), message.version());
     let expects_continue = headers.contains_key(EXPECT) && framing != BodyFraming::Empty;
-    let exchange = Http1Exchange { method, version, keep_alive, expects_continue, returned_reader, tunnel };
+    let exchange =
+        Http1Exchange { method, version, keep_alive, expects_continue, returned_reader, tunnel };
     let request = message.map(|()| Http1Body::new(reader, framing, return_reader));
     ((request, Http1Requester { interim, upgrade }), exchange, interim_rx)
 }
 
-/// What `answer` comes to, after interim responses; `None` if the application is gone.
+/// Waits for the final response while writing interim ones; `None` if the application disconnected.
 async fn await_response<B>(
     tcp: &TcpStream,
     handler: impl Future<Output = Response<B>>,
@@ -180,7 +183,8 @@ async fn await_response<B>(
             biased;
             Some(head) = interim_rx.recv() => write_interim(tcp, head, exchange).await?,
             response = &mut handler => break response,
-            // else what it said is delivered, and only its server knows what an end means
+            // Only for tunnels. Other requests are still delivered, because only the server can
+            // interpret the close.
             _ = tcp.ready(Interest::ERROR), if exchange.tunnel.is_some() => return None,
             () = stop.wait() => {}
         }
@@ -191,8 +195,12 @@ async fn await_response<B>(
     Some(response)
 }
 
-/// Writes an interim response, which clients of HTTP/1.0 know nothing of.
-async fn write_interim(tcp: &TcpStream, head: ResponseHead, exchange: &mut Http1Exchange) -> Option<()> {
+/// Writes an interim response, except to HTTP/1.0 clients, which do not support them.
+async fn write_interim(
+    tcp: &TcpStream,
+    head: ResponseHead,
+    exchange: &mut Http1Exchange,
+) -> Option<()> {
     if exchange.version != Version::HTTP_11 {
         return Some(());
     }
@@ -200,7 +208,7 @@ async fn write_interim(tcp: &TcpStream, head: ResponseHead, exchange: &mut Http1
     writer::write(tcp, &mut vec![head.into_interim_http1().into()]).await.ok()
 }
 
-/// Writes `response`. Returns what reads the next request, if there may be one.
+/// Writes `response`. Returns the reader if another request may follow.
 async fn respond<B>(
     tcp: &Arc<TcpStream>,
     response: Response<B>,
@@ -213,7 +221,8 @@ where
     let is_tunnel = head.status == StatusCode::SWITCHING_PROTOCOLS
         || (exchange.method == Method::CONNECT && head.status.is_success());
     let framing = framing(&head, &body, &exchange);
-    exchange.keep_alive &= framing != BodyFraming::UntilClose && !is_tunnel && !exchange.lacks_body();
+    exchange.keep_alive &=
+        framing != BodyFraming::UntilClose && !is_tunnel && !exchange.lacks_body();
     let connection = match (exchange.keep_alive, exchange.version) {
         (true, Version::HTTP_10) => Some("keep-alive"),
         (false, Version::HTTP_11) if !is_tunnel => Some("close"),
@@ -228,8 +237,10 @@ where
     let mut text = BytesMut::with_capacity(512);
     let version = if exchange.version == Version::HTTP_10 { b"HTTP/1.0 " } else { b"HTTP/1.1 " };
     let canonical = head.status.canonical_reason().unwrap_or_default().as_bytes();
-    let phrase =
-        head.extensions.get::<ReasonPhrase>().map_or(canonical, |ReasonPhrase(phrase)| phrase.as_bytes());
+    let phrase = head
+        .extensions
+        .get::<ReasonPhrase>()
+        .map_or(canonical, |ReasonPhrase(phrase)| phrase.as_bytes());
     let first = [version, head.status.as_str().as_bytes(), b" ", phrase];
     writer::write_head(&mut text, &first, &head.headers, framing);
     let mut sending = Http1Writer::new(Arc::clone(tcp), text.freeze(), body, framing);
@@ -239,7 +250,8 @@ where
         _ = tcp.ready(Interest::ERROR) => return None,
     };
     if sent.is_err() {
-        // a response whose length nothing tells must not look whole; of others the application gets what there is
+        // Reset the connection so that a close-delimited response does not look complete. With
+        // other framings the application gets the partial body.
         if framing == BodyFraming::UntilClose && !matches!(sent, Err(Http1WriteError::Connection)) {
             let _ = tcp.set_zero_linger();
         }
@@ -248,23 +260,30 @@ where
     drop(sending);
     if is_tunnel {
         let reader = exchange.returned_reader.await.ok()?;
-        // nobody may want it
+        // The handler may have dropped the upgrade.
         let _ = exchange.tunnel?.send(Http1Tunnel::new(reader));
         return None;
     }
     finish(tcp, exchange.keep_alive, exchange.returned_reader).await
 }
 
-/// How the end of a response with `head` and `body` is told.
-fn framing(head: &http::response::Parts, body: &impl Body, exchange: &Http1Exchange) -> BodyFraming {
+/// Chooses the framing of a response.
+fn framing(
+    head: &http::response::Parts,
+    body: &impl Body,
+    exchange: &Http1Exchange,
+) -> BodyFraming {
     let status = head.status;
-    let none =
-        status.is_informational() || matches!(status, StatusCode::NO_CONTENT | StatusCode::NOT_MODIFIED);
-    if none || exchange.method == Method::HEAD || (exchange.method == Method::CONNECT && status.is_success())
+    let none = status.is_informational()
+        || matches!(status, StatusCode::NO_CONTENT | StatusCode::NOT_MODIFIED);
+    if none
+        || exchange.method == Method::HEAD
+        || (exchange.method == Method::CONNECT && status.is_success())
     {
         return BodyFraming::Empty;
     }
-    let length = head.headers.get(CONTENT_LENGTH).and_then(|length| length.to_str().ok()?.parse().ok());
+    let length =
+        head.headers.get(CONTENT_LENGTH).and_then(|length| length.to_str().ok()?.parse().ok());
     let exact = if body.is_end_stream() { Some(0) } else { body.size_hint().exact() };
     match length.or(exact) {
         Some(length) => BodyFraming::Length(length),
@@ -273,19 +292,20 @@ fn framing(head: &http::response::Parts, body: &impl Body, exchange: &Http1Excha
     }
 }
 
-/// Reads the rest of a request that is answered. Returns what reads the next one, if the connection is kept.
+/// Reads the rest of a request after its response. Returns the reader if the connection is kept
+/// alive.
 async fn finish(
     tcp: &TcpStream,
     keep_alive: bool,
     returned_reader: oneshot::Receiver<Http1Reader>,
 ) -> Option<Http1Reader> {
     if !keep_alive {
-        // an error means that the connection is gone
+        // An error means that the connection is already closed.
         let _ = SockRef::from(tcp).shutdown(Shutdown::Write);
     }
     let rest = async {
         let returned_reader = returned_reader.await.ok();
-        // when all was read, nothing is lost by a connection that is closed
+        // With no unread data, closing the connection loses nothing.
         if returned_reader.as_ref().is_some_and(|reader| keep_alive || reader.buffer.is_empty()) {
             return returned_reader.filter(|_| keep_alive);
         }
@@ -296,7 +316,7 @@ async fn finish(
     timeout(LINGER, rest).await.ok().flatten()
 }
 
-/// Reads until the application has closed the connection.
+/// Discards data until the application closes the connection.
 async fn drain(tcp: &TcpStream) {
     let mut scratch = vec![0; 4096];
     while tcp.readable().await.is_ok() {
@@ -308,10 +328,10 @@ async fn drain(tcp: &TcpStream) {
     }
 }
 
-/// Tells the application why its request cannot be read.
+/// Responds to an invalid request.
 async fn refuse(tcp: &Arc<TcpStream>, invalid: Http1ParseError) -> HttpRefusal {
     let refusal =
-        HttpRefusal { reason: invalid.reason(), text: format!("the request cannot be read: {invalid}") };
+        HttpRefusal { reason: invalid.reason(), text: format!("invalid request: {invalid}") };
     let (status, headers, text) = refusal.to_response(RefusingHop::Client, false);
     let mut response = Response::new(Full::new(text));
     (*response.status_mut(), *response.headers_mut()) = (status, headers);

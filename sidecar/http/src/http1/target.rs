@@ -1,11 +1,11 @@
-//! The targets of requests. Many applications understand more than RFC 3986 allows, like `/query?up>0`: such a target is passed on as it was
-//! written, and rules see it with these characters in percent encoding.
+//! Request targets. Many applications accept more than RFC 3986 allows, such as `/query?up>0`. Such
+//! a target is forwarded unchanged, while rules see it percent-encoded.
 
 use bytes::Bytes;
 use http::uri::PathAndQuery;
 use std::fmt::Write;
 
-/// `written`, a path with its query, as rules see it; `None` if it is none.
+/// Percent-encodes the path and query `raw` for rule matching; `None` if it is invalid.
 pub(crate) fn normalize_target(raw: &[u8]) -> Option<PathAndQuery> {
     if !raw.starts_with(b"/") {
         return None;
@@ -27,13 +27,13 @@ fn push(text: &mut String, byte: u8, encoded: &[u8]) {
     if byte.is_ascii_graphic() && !encoded.contains(&byte) {
         text.push(byte.into());
     } else {
-        // writing to a string cannot fail
+        // Writing to a string cannot fail.
         let _ = write!(text, "%{byte:02X}");
     }
 }
 
-/// What an application gets for a request that was `written` so, and is for `seen` by now: a rule may have changed its path. `None` if that is
-/// what `seen` says.
+/// The raw target to forward after rules may have changed the path to that of `normalized`; `None`
+/// if `normalized` can be sent as is.
 pub(crate) fn forwarded_target(raw: &Bytes, normalized: &PathAndQuery) -> Option<Bytes> {
     let was = normalize_target(raw)?;
     let raw = if was == *normalized {
@@ -46,7 +46,8 @@ pub(crate) fn forwarded_target(raw: &Bytes, normalized: &PathAndQuery) -> Option
     (normalized.as_str().as_bytes() != &raw[..]).then_some(raw)
 }
 
-/// The path of `seen` with the query of `written`; `None` if that is what `seen` says.
+/// Combines the path of `normalized` with the query of `raw`; `None` if the result equals
+/// `normalized`.
 pub(crate) fn with_path(raw: &Bytes, normalized: &PathAndQuery) -> Option<Bytes> {
     let query = raw.iter().position(|byte| *byte == b'?').unwrap_or(raw.len());
     let whole = [normalized.path().as_bytes(), &raw[query..]].concat();

@@ -1,4 +1,4 @@
-//! A connection that changed to another protocol, whose bytes are passed on as they are.
+//! Upgraded connections, whose bytes are relayed unchanged.
 
 use super::reader::Http1Reader;
 use super::writer::write;
@@ -10,19 +10,19 @@ use std::sync::Arc;
 use tokio::net::TcpStream;
 use tokio::sync::oneshot;
 
-/// A connection that changed to another protocol.
+/// A connection after an upgrade or `CONNECT`.
 #[derive(Debug)]
 pub struct Http1Tunnel(Http1Reader);
 
-/// Its reading half.
+/// The read half of a tunnel.
 #[derive(Debug)]
 pub struct TunnelReader(Http1Reader);
 
-/// Its writing half.
+/// The write half of a tunnel.
 #[derive(Debug)]
 pub struct TunnelWriter(Arc<TcpStream>);
 
-/// Resolves to the connection of a request once its application has read that it changes.
+/// Resolves to the tunnel once the response that accepts the upgrade is written.
 #[derive(Debug)]
 pub struct PendingUpgrade(pub(super) oneshot::Receiver<Http1Tunnel>);
 
@@ -31,7 +31,7 @@ impl Http1Tunnel {
         Self(reader)
     }
 
-    /// Both halves.
+    /// Splits the tunnel into its halves.
     pub fn split(self) -> (TunnelReader, TunnelWriter) {
         let tcp = Arc::clone(&self.0.tcp);
         (TunnelReader(self.0), TunnelWriter(tcp))
@@ -39,7 +39,7 @@ impl Http1Tunnel {
 }
 
 impl TunnelReader {
-    /// The next bytes, empty at the end.
+    /// Reads the next bytes; empty at the end.
     ///
     /// # Errors
     /// The connection failed.
@@ -60,15 +60,15 @@ impl TunnelWriter {
         write(&self.0, &mut vec![bytes]).await
     }
 
-    /// Says that nothing follows.
+    /// Shuts down the write half.
     pub fn finish(self) {
-        // an error means that the connection is gone, which the other half is told
+        // An error means that the connection is closed, which the read half reports.
         let _ = SockRef::from(&*self.0).shutdown(Shutdown::Write);
     }
 }
 
 impl PendingUpgrade {
-    /// The connection; `None` if it ended.
+    /// Waits for the tunnel; `None` if the connection closed.
     pub async fn wait(self) -> Option<Http1Tunnel> {
         self.0.await.ok()
     }

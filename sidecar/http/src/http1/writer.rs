@@ -1,4 +1,4 @@
-//! Writing messages: their header sections, and their bodies as the headers say.
+//! Writes HTTP/1.1 heads and bodies.
 
 use super::BodyFraming;
 use bytes::{Buf, Bytes, BytesMut};
@@ -10,34 +10,42 @@ use std::io::{self, ErrorKind, IoSlice};
 use std::sync::Arc;
 use tokio::net::TcpStream;
 
-/// How many parts go into one write.
+/// Maximum number of buffers per vectored write.
 const MAX_IO_SLICES: usize = 16;
 
-/// Why a body was not written to its end.
+/// Why a body was not fully written.
 #[derive(Debug)]
 pub(super) enum Http1WriteError<E> {
     /// The connection failed.
     Connection,
-    /// The body ended in an error.
+    /// The body returned an error.
     Body(E),
-    /// It has another length than its header says.
+    /// The body does not match Content-Length.
     Length,
 }
 
-/// Adds a header section to `out`: `first`, the line before the fields, and what tells the end of the body.
-pub(super) fn write_head(out: &mut BytesMut, first: &[&[u8]], headers: &HeaderMap, framing: BodyFraming) {
+/// Appends a head to `out`: the start line `first`, the headers and the framing header.
+pub(super) fn write_head(
+    out: &mut BytesMut,
+    first: &[&[u8]],
+    headers: &HeaderMap,
+    framing: BodyFraming,
+) {
     first.iter().for_each(|part| out.extend_from_slice(part));
     out.extend_from_slice(b"\r\n");
     for (name, value) in headers {
-        // what is said of a body that does not follow is passed on
-        let frames = *name == TRANSFER_ENCODING || (*name == CONTENT_LENGTH && framing != BodyFraming::Empty);
+        // Without a body (as for HEAD), the original Content-Length is forwarded.
+        let frames = *name == TRANSFER_ENCODING
+            || (*name == CONTENT_LENGTH && framing != BodyFraming::Empty);
         if !frames {
             write_header(out, name, value.as_bytes());
         }
     }
     let codings = headers.get(TRANSFER_ENCODING).map(|codings| codings.as_bytes());
     match (framing, codings) {
-        (BodyFraming::Length(length), _) => write_header(out, &CONTENT_LENGTH, length.to_string().as_bytes()),
+        (BodyFraming::Length(length), _) => {
+            write_header(out, &CONTENT_LENGTH, length.to_string().as_bytes())
+        }
         (BodyFraming::Chunked, Some(codings)) => {
             write_header(out, &TRANSFER_ENCODING, &[codings, b", chunked"].concat());
         }
@@ -54,23 +62,28 @@ fn write_header(out: &mut BytesMut, name: &HeaderName, value: &[u8]) {
     }
 }
 
-/// A message on its way.
+/// Writes one message.
 #[derive(Debug)]
 pub(super) struct Http1Writer<B> {
     tcp: Arc<TcpStream>,
     pub(super) body: B,
     framing: BodyFraming,
-    /// What is to be written before the rest of the body.
+    /// Buffers to write before the rest of the body.
     parts: Vec<Bytes>,
-    /// The end of the body was taken.
+    /// Whether the body has been read to its end.
     body_done: bool,
-    /// How many bytes the system took.
+    /// The number of bytes written to the socket.
     pub(super) written: usize,
 }
 
 impl<B: Body<Data = Bytes> + Unpin> Http1Writer<B> {
-    /// Writes `head`, then `body`, whose end is told by `framing`.
-    pub(super) fn new(tcp: Arc<TcpStream>, encoded_head: Bytes, body: B, framing: BodyFraming) -> Self {
+    /// Creates a writer for an encoded head and a `body` delimited by `framing`.
+    pub(super) fn new(
+        tcp: Arc<TcpStream>,
+        encoded_head: Bytes,
+        body: B,
+        framing: BodyFraming,
+    ) -> Self {
         let body_done = framing == BodyFraming::Empty || framing == BodyFraming::Length(0);
         Self { tcp, body, framing, parts: vec![encoded_head], body_done, written: 0 }
     }
@@ -78,7 +91,7 @@ impl<B: Body<Data = Bytes> + Unpin> Http1Writer<B> {
     /// Writes the rest. Cancel safe.
     pub(super) async fn finish(&mut self) -> Result<(), Http1WriteError<B::Error>> {
         while !self.body_done {
-            // what goes with the header need not wait for another write
+            // Send body data that is already available in the same write as the head.
             let frame = tokio::select! {
                 biased;
                 frame = self.body.frame() => frame,
@@ -103,7 +116,7 @@ impl<B: Body<Data = Bytes> + Unpin> Http1Writer<B> {
             .map_err(|_| Http1WriteError::Connection)
     }
 
-    /// Takes the next frame of the body, or its end.
+    /// Queues the next frame of the body, or its end.
     fn push_frame(&mut self, frame: Option<Frame<Bytes>>) -> Result<(), Http1WriteError<B::Error>> {
         let Some(frame) = frame else { return self.end(&HeaderMap::new()) };
         match frame.into_data() {
@@ -145,7 +158,9 @@ impl<B: Body<Data = Bytes> + Unpin> Http1Writer<B> {
             BodyFraming::Length(1..) => return Err(Http1WriteError::Length),
             BodyFraming::Chunked => {
                 let mut last = BytesMut::from(&b"0\r\n"[..]);
-                trailers.iter().for_each(|(name, value)| write_header(&mut last, name, value.as_bytes()));
+                trailers
+                    .iter()
+                    .for_each(|(name, value)| write_header(&mut last, name, value.as_bytes()));
                 last.extend_from_slice(b"\r\n");
                 self.parts.push(last.freeze());
             }
@@ -155,13 +170,17 @@ impl<B: Body<Data = Bytes> + Unpin> Http1Writer<B> {
     }
 }
 
-/// Writes all of `parts`, which are taken out as they are written. Cancel safe.
+/// Writes all of `parts`, removing them as they are written. Cancel safe.
 pub(super) async fn write(tcp: &TcpStream, parts: &mut Vec<Bytes>) -> io::Result<()> {
     write_counted(tcp, parts, &mut 0).await
 }
 
-/// The same, which adds to `written` how many bytes were written.
-async fn write_counted(tcp: &TcpStream, parts: &mut Vec<Bytes>, written: &mut usize) -> io::Result<()> {
+/// Like [`write()`], and adds the number of bytes to `written`.
+async fn write_counted(
+    tcp: &TcpStream,
+    parts: &mut Vec<Bytes>,
+    written: &mut usize,
+) -> io::Result<()> {
     while !parts.is_empty() {
         let mut slices = [IoSlice::new(&[]); MAX_IO_SLICES];
         let count = parts.len().min(MAX_IO_SLICES);
@@ -178,7 +197,7 @@ async fn write_counted(tcp: &TcpStream, parts: &mut Vec<Bytes>, written: &mut us
     Ok(())
 }
 
-/// Takes the first `count` bytes out of `parts`.
+/// Removes the first `count` bytes from `parts`.
 fn advance(parts: &mut Vec<Bytes>, mut count: usize) {
     let whole = parts.iter().take_while(|part| {
         let whole = part.len() <= count;

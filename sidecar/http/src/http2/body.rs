@@ -1,4 +1,4 @@
-//! The body of a message as it comes over HTTP/2.
+//! Reads a message body over HTTP/2.
 
 use super::client::Http2StreamPermit;
 use bytes::Bytes;
@@ -10,7 +10,7 @@ use std::pin::Pin;
 use std::sync::Arc;
 use std::task::{Context, Poll, ready};
 
-/// What may follow.
+/// What may come next.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Http2BodyState {
     Data,
@@ -22,15 +22,15 @@ enum Http2BodyState {
 #[derive(Debug)]
 pub struct Http2Body {
     stream: RecvStream,
-    /// Bytes, as the header says.
+    /// The Content-Length of the message.
     length: Option<u64>,
     next: Http2BodyState,
-    /// Counts the stream until it has ended.
+    /// Counts the stream against the connection's limit.
     _permit: Option<Arc<Http2StreamPermit>>,
 }
 
 impl Http2Body {
-    /// The body of a message with `fields`, which takes `place` on its connection.
+    /// Wraps the body of a message with `headers`, holding its stream `permit`.
     pub(super) fn new(
         stream: RecvStream,
         headers: &HeaderMap,
@@ -47,7 +47,7 @@ impl Http2Body {
         if self.next == Http2BodyState::Data {
             match ready!(self.stream.poll_data(cx)) {
                 Some(Ok(data)) => {
-                    // it fails only if more is released than came
+                    // Fails only if more is released than was received.
                     let _ = self.stream.flow_control().release_capacity(data.len());
                     return Poll::Ready(Ok(Some(Frame::data(data))));
                 }
@@ -63,7 +63,8 @@ impl Http2Body {
     }
 }
 
-/// The end, if it is what follows a whole response whose request need not go on (RFC 9113 section 8.1).
+/// Treats a NO_ERROR reset as the end of the body. A server may send it after a complete response
+/// (RFC 9113 section 8.1).
 fn end_on_no_error(error: h2::Error) -> Result<Option<Frame<Bytes>>, h2::Error> {
     if error.is_reset() && error.reason() == Some(Reason::NO_ERROR) { Ok(None) } else { Err(error) }
 }

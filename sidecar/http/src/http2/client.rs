@@ -1,4 +1,4 @@
-//! Connections to an application that speaks HTTP/2: how many requests each may carry, and what becomes of them.
+//! HTTP/2 client connections to an application, with tracking of their stream limits.
 
 use super::body::Http2Body;
 use super::writer::{Http2WriteError, Http2Writer};
@@ -19,33 +19,34 @@ use tokio::net::TcpStream;
 use tokio::sync::watch;
 use tokio::time::timeout;
 
-/// How many requests `h2` sends as long as the application has not said how many it allows: a number that no application can say.
+/// The stream limit that `h2` reports until the application's SETTINGS arrive. No application can
+/// send this value.
 const UNKNOWN_STREAM_LIMIT: usize = usize::MAX - 1;
-/// How long a new connection waits for the application's settings before its first request is sent all the same.
+/// How long a new connection waits for SETTINGS before it sends its first request anyway.
 const SETTINGS_TIMEOUT: Duration = Duration::from_secs(1);
 
-/// So many streams that were given up lately are remembered, since the application may still send something on them.
+/// How many reset streams to remember, since the application may still send frames on them.
 const MAX_RESET_STREAMS: usize = 1024;
-/// How often something may come on streams that are forgotten, before the connection ends for that.
+/// How many frames on forgotten streams are tolerated before the connection is closed.
 const MAX_LATE_FRAMES: usize = 1 << 16;
 
-/// What is known of a connection.
+/// The state of a connection.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Http2ConnectionState {
-    /// The application has not said anything.
+    /// No SETTINGS have arrived yet.
     New,
-    /// So many requests may be open at once.
+    /// Open, with this limit of concurrent streams.
     Open(usize),
-    /// It takes no other request.
+    /// It accepts no more requests.
     Closed,
-    /// What the application said first is not HTTP/2.
+    /// The application's first bytes were not HTTP/2.
     OtherProtocol,
 }
 
 #[derive(Debug)]
 struct Http2Shared {
     state: watch::Sender<Http2ConnectionState>,
-    /// Requests that are not over.
+    /// The number of requests in flight.
     open: AtomicUsize,
     last_used: Mutex<Instant>,
 }
@@ -57,29 +58,34 @@ pub(crate) struct Http2Connection {
     shared: Arc<Http2Shared>,
 }
 
-/// Why there is no connection.
+/// Why a connection could not be established.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum Http2ConnectError {
-    /// The application answers in another protocol.
-    #[error("the application does not speak HTTP/2")]
+    /// The application responded in another protocol.
+    #[error("the application does not support HTTP/2")]
     OtherProtocol,
-    /// The connection ended before the application said anything.
-    #[error("the application closed the connection before it said anything")]
+    /// The connection closed before the application sent anything.
+    #[error("the application closed the connection without sending anything")]
     Closed,
     /// The connection failed.
     #[error(transparent)]
     Failed(#[from] h2::Error),
 }
 
-/// Room for one request on a connection. It is free again when this is dropped.
+/// A permit for one request on a connection, released on drop.
 #[derive(Debug)]
 pub(crate) struct Http2StreamPermit(Http2Connection);
 
 impl Http2Connection {
-    /// Speaks HTTP/2 on `tcp`; `held` is dropped when that ends.
-    pub(crate) async fn new(tcp: TcpStream, guard: impl Send + 'static) -> Result<Self, Http2ConnectError> {
+    /// Starts HTTP/2 on `tcp`. `guard` is dropped when the connection closes.
+    pub(crate) async fn new(
+        tcp: TcpStream,
+        guard: impl Send + 'static,
+    ) -> Result<Self, Http2ConnectError> {
         let mut builder = Builder::new();
-        builder.initial_window_size(STREAM_WINDOW).initial_connection_window_size(CONNECTION_WINDOW);
+        builder
+            .initial_window_size(STREAM_WINDOW)
+            .initial_connection_window_size(CONNECTION_WINDOW);
         builder
             .max_header_list_size(MAX_HEADER_LIST_SIZE)
             .initial_max_send_streams(UNKNOWN_STREAM_LIMIT)
@@ -89,11 +95,13 @@ impl Http2Connection {
             .max_local_error_reset_streams(Some(MAX_LATE_FRAMES));
         let (sender, connection) = builder.handshake(tcp).await?;
         let (state, mut update) = watch::channel(Http2ConnectionState::New);
-        let shared = Http2Shared { state, open: AtomicUsize::new(0), last_used: Mutex::new(Instant::now()) };
+        let shared =
+            Http2Shared { state, open: AtomicUsize::new(0), last_used: Mutex::new(Instant::now()) };
         let this = Self { sender, shared: Arc::new(shared) };
         tokio::spawn(drive(connection, Arc::clone(&this.shared), guard));
         let update =
-            timeout(SETTINGS_TIMEOUT, update.wait_for(|state| *state != Http2ConnectionState::New)).await;
+            timeout(SETTINGS_TIMEOUT, update.wait_for(|state| *state != Http2ConnectionState::New))
+                .await;
         match update.map(|state| state.map_or(Http2ConnectionState::Closed, |state| *state)) {
             Ok(Http2ConnectionState::OtherProtocol) => Err(Http2ConnectError::OtherProtocol),
             Ok(Http2ConnectionState::Closed) => Err(Http2ConnectError::Closed),
@@ -101,7 +109,7 @@ impl Http2Connection {
         }
     }
 
-    /// Room for one more request, if there is any.
+    /// Reserves a stream, if the limit allows.
     pub(crate) fn try_reserve(&self) -> Option<Http2StreamPermit> {
         let allowed = match *self.shared.state.borrow() {
             Http2ConnectionState::New => 1,
@@ -113,7 +121,7 @@ impl Http2Connection {
         Some(Http2StreamPermit(self.clone()))
     }
 
-    /// Whether it takes no other request.
+    /// Whether it accepts no more requests.
     pub(crate) fn is_closed(&self) -> bool {
         matches!(
             *self.shared.state.borrow(),
@@ -121,7 +129,7 @@ impl Http2Connection {
         )
     }
 
-    /// How long it has had no request.
+    /// The time since its last request ended; zero while it is in use.
     pub(crate) fn idle_time(&self) -> Duration {
         if self.shared.open.load(Relaxed) > 0 {
             return Duration::ZERO;
@@ -131,11 +139,14 @@ impl Http2Connection {
 }
 
 impl Http2Shared {
-    /// The connection is in `now`, unless it is closed.
+    /// Sets the state, unless the connection is already closed.
     fn set_state(&self, now: Http2ConnectionState) {
         self.state.send_if_modified(|state| {
             let changes = *state != now
-                && !matches!(state, Http2ConnectionState::Closed | Http2ConnectionState::OtherProtocol);
+                && !matches!(
+                    state,
+                    Http2ConnectionState::Closed | Http2ConnectionState::OtherProtocol
+                );
             if changes {
                 *state = now;
             }
@@ -144,7 +155,7 @@ impl Http2Shared {
     }
 }
 
-/// Carries `connection` to its end, and tells what becomes of it.
+/// Drives `connection` to completion and publishes its state.
 async fn drive(
     mut connection: h2::client::Connection<TcpStream, Bytes>,
     shared: Arc<Http2Shared>,
@@ -158,10 +169,10 @@ async fn drive(
         }
         polled
     });
-    // whoever waits for a response is told the error
+    // Pending requests receive the error themselves.
     let ended = ended.await;
-    let is_other_protocol =
-        *shared.state.borrow() == Http2ConnectionState::New && ended.is_err_and(|error| error.is_library());
+    let is_other_protocol = *shared.state.borrow() == Http2ConnectionState::New
+        && ended.is_err_and(|error| error.is_library());
     shared.set_state(if is_other_protocol {
         Http2ConnectionState::OtherProtocol
     } else {
@@ -178,7 +189,7 @@ impl Drop for Http2StreamPermit {
 }
 
 impl Http2StreamPermit {
-    /// Sends a request, and waits for the response. `early` is told of interim responses.
+    /// Sends a request and waits for the response. Interim responses go to `interim`.
     pub(crate) async fn send<B>(
         self: &Arc<Self>,
         request: Request<B>,
@@ -190,10 +201,13 @@ impl Http2StreamPermit {
     {
         let (head, body) = request.into_parts();
         let ends = body.is_end_stream() && head.method != Method::CONNECT;
-        let unsent =
-            |error: h2::Error, body| SendRequestError { error: error.into(), unprocessed: Some(body) };
+        let unsent = |error: h2::Error, body| SendRequestError {
+            error: error.into(),
+            unprocessed: Some(body),
+        };
         let sent = self.0.sender.clone().ready().await;
-        let sent = sent.and_then(|mut sender| sender.send_request(Request::from_parts(head, ()), ends));
+        let sent =
+            sent.and_then(|mut sender| sender.send_request(Request::from_parts(head, ()), ends));
         let (mut response, stream) = match sent {
             Ok(sent) => sent,
             Err(error) => {
@@ -230,7 +244,8 @@ impl Http2StreamPermit {
     }
 }
 
-/// Sends a body and waits for the response, which may come before all is sent. Returns whether all was.
+/// Sends the body and waits for the response, which may arrive first. Also returns whether sending
+/// is complete.
 async fn exchange<B: Body<Data = Bytes> + Unpin>(
     response: &mut ResponseFuture,
     sending: &mut Http2Writer<B>,
@@ -245,7 +260,7 @@ async fn exchange<B: Body<Data = Bytes> + Unpin>(
                 biased;
                 received = &mut received => return (received.map_err(AppError::from), all),
                 sent = &mut sent, if !all => match sent {
-                    // of a stream that was reset the response tells why, if there is none
+                    // If the stream was reset, the response future reports why.
                     Ok(()) | Err(Http2WriteError::Stream) => all = true,
                     Err(Http2WriteError::Body(_)) => break AppError::RequestTruncated,
                 },
@@ -256,7 +271,7 @@ async fn exchange<B: Body<Data = Bytes> + Unpin>(
     (Err(cut), true)
 }
 
-/// The response, after interim ones.
+/// Waits for the final response, queuing interim ones.
 async fn read_response(
     response: &mut ResponseFuture,
     early: &InterimResponses,
@@ -267,14 +282,14 @@ async fn read_response(
     response.await
 }
 
-/// Sends the rest of a body whose request is answered.
+/// Sends the rest of a body after the response has arrived.
 async fn send_remaining_body<B: Body<Data = Bytes> + Unpin>(mut sending: Http2Writer<B>) {
     if let Err(Http2WriteError::Body(_)) = sending.finish().await {
         sending.stream.send_reset(Reason::CANCEL);
     }
 }
 
-/// Whether the application certainly did nothing with a request that failed so (RFC 9113 section 8.7).
+/// Whether `error` proves that the application did not process the request (RFC 9113 section 8.7).
 fn is_unprocessed(error: &AppError) -> bool {
     let AppError::Http2(error) = error else { return false };
     let refused = error.is_reset() && error.reason() == Some(Reason::REFUSED_STREAM);

@@ -1,4 +1,4 @@
-//! Requests that an application makes over HTTP/2.
+//! Serves an application's HTTP/2 requests.
 
 use super::body::Http2Body;
 use super::writer::{Http2WriteError, Http2Writer};
@@ -16,17 +16,18 @@ use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::sync::mpsc;
 use tokio::time::timeout;
 
-/// How many requests an application may have open on one connection.
+/// Maximum number of concurrent requests per connection.
 const MAX_CONCURRENT_STREAMS: u32 = 1000;
 
-/// In the extensions of a response: the stream is reset with this code in its place.
+/// Response extension: reset the stream with this code instead of responding.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct ResetStream(pub u32);
 
-/// Serves the requests on `io` to their end. Each gets what takes its interim responses. Once `last` resolves, no others are taken.
+/// Serves the requests on `io`, and accepts no more once `stop` resolves. The handler gets a sender
+/// for interim responses.
 ///
 /// # Errors
-/// The application broke the protocol, or the connection.
+/// The application violated the protocol, or the connection failed.
 pub async fn serve<F, B>(
     io: impl AsyncRead + AsyncWrite + Unpin,
     stop: impl Future<Output = ()>,
@@ -39,7 +40,9 @@ where
 {
     let mut builder = Builder::new();
     builder.initial_window_size(STREAM_WINDOW).initial_connection_window_size(CONNECTION_WINDOW);
-    builder.max_header_list_size(MAX_HEADER_LIST_SIZE).max_concurrent_streams(MAX_CONCURRENT_STREAMS);
+    builder
+        .max_header_list_size(MAX_HEADER_LIST_SIZE)
+        .max_concurrent_streams(MAX_CONCURRENT_STREAMS);
     let (mut stop, mut ends) = (pin!(stop), false);
     let handshake = tokio::select! {
         biased;
@@ -50,7 +53,7 @@ where
     let mut connection = connection?;
     loop {
         let accepted = tokio::select! {
-            // what has come is read before the connection is told to end, which would lose a first request
+            // Accept pending requests before sending GOAWAY, or a first request could be lost.
             biased;
             accepted = connection.accept() => accepted,
             () = &mut stop, if !ends => {
@@ -64,11 +67,16 @@ where
         let (head, stream) = request.into_parts();
         let body = Http2Body::new(stream, &head.headers, None);
         let (interim, interim_rx) = mpsc::channel(MAX_INTERIM);
-        tokio::spawn(respond(response, interim_rx, answer(Request::from_parts(head, body), interim)));
+        tokio::spawn(respond(
+            response,
+            interim_rx,
+            answer(Request::from_parts(head, body), interim),
+        ));
     }
 }
 
-/// Sends what `answer` comes to, and before it the `interim` responses. It is given up if the application leaves.
+/// Sends the `interim` responses and then the final one. Stops if the application resets the
+/// stream.
 async fn respond<B>(
     mut stream: SendResponse<Bytes>,
     mut interim: mpsc::Receiver<ResponseHead>,
@@ -95,7 +103,7 @@ async fn respond<B>(
     let (head, body) = response.into_parts();
     let ends = body.is_end_stream();
     let Ok(sending) = stream.send_response(Response::from_parts(head, ()), ends) else {
-        // the application has left, or the response has fields that HTTP/2 does not allow
+        // The application is gone, or the response has headers that HTTP/2 forbids.
         return stream.send_reset(h2::Reason::INTERNAL_ERROR);
     };
     if !ends {
@@ -107,6 +115,6 @@ async fn respond<B>(
 }
 
 fn send_interim(stream: &mut SendResponse<Bytes>, head: ResponseHead) {
-    // it fails only if the application has left, which the response finds out
+    // Fails only if the application is gone, which the final response detects.
     let _ = stream.send_informational(head.into_interim());
 }

@@ -1,4 +1,4 @@
-//! Sending a body over HTTP/2, as fast as the other end takes it.
+//! Writes a body over HTTP/2, with flow control.
 
 use bytes::Bytes;
 use h2::SendStream;
@@ -7,26 +7,26 @@ use hyper::body::Body;
 use std::future::poll_fn;
 use std::task::{Poll, ready};
 
-/// Why a body was not sent to its end.
+/// Why a body was not fully sent.
 #[derive(Debug)]
 pub(super) enum Http2WriteError<E> {
-    /// The other end reset the stream, or the connection ended.
+    /// The peer reset the stream, or the connection closed.
     Stream,
-    /// The body ended in an error.
+    /// The body returned an error.
     Body(E),
 }
 
-/// A body on its way.
+/// Writes one body.
 #[derive(Debug)]
 pub(super) struct Http2Writer<B> {
     pub(super) body: B,
     pub(super) stream: SendStream<Bytes>,
-    /// What was taken of the body and waits for room, and whether it is the last of it.
+    /// Data that is waiting for capacity, and whether it ends the body.
     next: Option<(Bytes, bool)>,
 }
 
 impl<B: Body<Data = Bytes> + Unpin> Http2Writer<B> {
-    /// Sends `body` on `stream`.
+    /// Creates a writer for `body` on `stream`.
     pub(super) fn new(body: B, stream: SendStream<Bytes>) -> Self {
         Self { body, stream, next: None }
     }
@@ -50,20 +50,27 @@ impl<B: Body<Data = Bytes> + Unpin> Http2Writer<B> {
                 frame = self.body.frame() => frame,
             };
             let Some(frame) = frame.transpose().map_err(Http2WriteError::Body)? else {
-                return self.stream.send_data(Bytes::new(), true).map_err(|_| Http2WriteError::Stream);
+                return self
+                    .stream
+                    .send_data(Bytes::new(), true)
+                    .map_err(|_| Http2WriteError::Stream);
             };
             match frame.into_data() {
                 Ok(data) => self.next = Some((data, self.body.is_end_stream())),
                 Err(frame) => {
                     if let Ok(trailers) = frame.into_trailers() {
-                        return self.stream.send_trailers(trailers).map_err(|_| Http2WriteError::Stream);
+                        return self
+                            .stream
+                            .send_trailers(trailers)
+                            .map_err(|_| Http2WriteError::Stream);
                     }
                 }
             }
         }
     }
 
-    /// Waits until the other end takes some of what is next. All of it is handed over then: `h2` keeps the rest until there is room.
+    /// Waits until the stream has some capacity. The whole chunk is then passed to `h2`, which
+    /// buffers the rest.
     async fn wait_for_capacity(&mut self) -> Result<(), Http2WriteError<B::Error>> {
         if self.next.as_ref().is_none_or(|(data, _)| data.is_empty()) {
             return Ok(());

@@ -35,7 +35,12 @@ fn policy(policies: &[(&str, Value)]) -> Arc<InboundPolicy> {
     let policies = named.iter().map(|(name, policy)| (name, policy));
     let rules = AccessRules::for_service(&service(), policies, Arc::default());
     let (served, exported) = (BTreeMap::new(), BTreeMap::new());
-    Arc::new(InboundPolicy::new("iad.mesh".parse().unwrap(), served, exported, [(service(), rules)].into()))
+    Arc::new(InboundPolicy::new(
+        "iad.mesh".parse().unwrap(),
+        served,
+        exported,
+        [(service(), rules)].into(),
+    ))
 }
 
 fn fields(authorizations: &[&str]) -> HeaderMap {
@@ -43,7 +48,10 @@ fn fields(authorizations: &[&str]) -> HeaderMap {
 }
 
 /// Which policies believe the token, or why none does.
-fn believers(policy: &Arc<InboundPolicy>, authorization: &str) -> Result<Vec<String>, &'static str> {
+fn believers(
+    policy: &Arc<InboundPolicy>,
+    authorization: &str,
+) -> Result<Vec<String>, &'static str> {
     let user = users().verify(policy, &service(), &fields(&[authorization]), NOW);
     let user = user.map_err(|why| why.reason)?;
     Ok(user.iter().flat_map(|user| &user.trusting_policies).map(ToString::to_string).collect())
@@ -75,7 +83,8 @@ async fn a_request_without_a_token_speaks_for_nobody_and_one_with_a_bad_token_is
     let good = format!("Bearer {}", ann.token(NOW + 60, &json!({})));
     let late = format!("Bearer {}", ann.token(NOW - 60, &json!({})));
     let forged = format!("Bearer {}", eve.token(NOW + 60, &json!({})));
-    let other = format!("Bearer {}", ann.token(NOW + 60, &json!({ "iss": "https://else.example" })));
+    let other =
+        format!("Bearer {}", ann.token(NOW + 60, &json!({ "iss": "https://else.example" })));
     let rows: &[(&[&str], Result<bool, &str>)] = &[
         (&[], Ok(false)),
         (&["Basic YTpi"], Ok(false)),
@@ -134,8 +143,10 @@ async fn keys_that_cannot_be_read_have_signed_nothing() {
 #[tokio::test]
 async fn what_was_checked_is_forgotten_when_it_expires_and_when_the_policy_changes() {
     let (ann, eve) = (Signer::new(), Signer::new());
-    let (first, second) =
-        (policy(&[("enforce", json!([ann.named()]))]), policy(&[("enforce", json!([eve.named()]))]));
+    let (first, second) = (
+        policy(&[("enforce", json!([ann.named()]))]),
+        policy(&[("enforce", json!([eve.named()]))]),
+    );
     let fields = fields(&[&format!("Bearer {}", ann.token(NOW + 60, &json!({})))]);
     let users = users();
     let ask = |policy, now| {
@@ -163,7 +174,8 @@ async fn arrives(
     token: &str,
 ) -> Result<Vec<String>, &'static str> {
     let (_tell, policy) = watch::channel(Arc::clone(policy));
-    let found = users.authenticate(&policy, &service(), &fields(&[&format!("Bearer {token}")]), NOW).await;
+    let found =
+        users.authenticate(&policy, &service(), &fields(&[&format!("Bearer {token}")]), NOW).await;
     found.map(|user| user.unwrap().claims["sub"].clone()).map_err(|why| why.reason)
 }
 
@@ -228,7 +240,8 @@ async fn a_token_no_longer_counts_when_its_issuer_takes_the_key_back_but_what_it
     let users = asking(Some(login.ca_file()), PACE);
     let issuer = login.named();
     let before = policy(&[("enforce", json!([issuer]))]);
-    let [first, second] = [&old, &new].map(|signer| signer.token(NOW + 60, &json!({ "sub": "ann" })));
+    let [first, second] =
+        [&old, &new].map(|signer| signer.token(NOW + 60, &json!({ "sub": "ann" })));
     assert!(arrives(&users, &before, &first).await.is_ok());
     let request = fields(&[&format!("Bearer {first}")]);
     let user = users.verify(&before, &service(), &request, NOW).ok().flatten().unwrap();
@@ -236,13 +249,20 @@ async fn a_token_no_longer_counts_when_its_issuer_takes_the_key_back_but_what_it
     login.publish(&[&new]);
     rested(&users).await;
     assert!(arrives(&users, &before, &second).await.is_ok());
-    assert_eq!(arrives(&users, &before, &first).await, Err("unknown-key"), "it is remembered no more");
+    assert_eq!(
+        arrives(&users, &before, &first).await,
+        Err("unknown-key"),
+        "it is remembered no more"
+    );
 
     let still = |policy: &Arc<InboundPolicy>| {
         let user = users.reverify(policy, &service(), &request, (Some(&user), NOW));
         user.map(|user| user.unwrap().trusting_policies.len()).map_err(|why| why.reason)
     };
-    assert_eq!(still(&policy(&[("enforce", json!([issuer])), ("enforce", json!([issuer]))])), Ok(2));
+    assert_eq!(
+        still(&policy(&[("enforce", json!([issuer])), ("enforce", json!([issuer]))])),
+        Ok(2)
+    );
     let mut narrower = issuer.clone();
     narrower["audiences"] = json!(["ours"]);
     assert_eq!(still(&policy(&[("enforce", json!([narrower]))])), Err("unknown-key"));
@@ -254,9 +274,12 @@ async fn what_goes_on_does_not_end_when_its_issuer_publishes_the_keys_from_now_o
     let ann = Signer::called("a");
     let users = users();
     let request = fields(&[&format!("Bearer {}", ann.token(NOW + 60, &json!({})))]);
-    let user =
-        users.verify(&policy(&[("enforce", json!([ann.named()]))]), &service(), &request, NOW).ok().flatten();
-    let published = policy(&[("enforce", json!([{ "issuer": ISSUER, "jwksUri": "https://127.0.0.1:9/" }]))]);
+    let user = users
+        .verify(&policy(&[("enforce", json!([ann.named()]))]), &service(), &request, NOW)
+        .ok()
+        .flatten();
+    let published =
+        policy(&[("enforce", json!([{ "issuer": ISSUER, "jwksUri": "https://127.0.0.1:9/" }]))]);
     let still = users.reverify(&published, &service(), &request, (user.as_deref(), NOW));
     assert_eq!(still.ok().flatten().unwrap().trusting_policies.len(), 1);
 }
@@ -289,7 +312,8 @@ async fn a_token_waits_for_keys_that_are_under_way_though_another_policy_has_som
     let (old, new) = (Signer::called("old"), Signer::called("new"));
     let login = Login::start(&[&new]).await;
     let token = new.token(NOW + 60, &json!({ "sub": "ann" }));
-    let (published, written) = (("enforce", json!([login.named()])), ("enforce", json!([old.named()])));
+    let (published, written) =
+        (("enforce", json!([login.named()])), ("enforce", json!([old.named()])));
     let gone = json!([{ "issuer": ISSUER, "jwksUri": "https://127.0.0.1:9/" }]);
     for policies in [
         vec![published.clone(), written.clone()],
@@ -347,7 +371,10 @@ async fn keys_are_fetched_before_a_request_comes_and_stay_when_a_policy_changes(
     }
     assert_eq!(login.asked(), 1);
     drop(tell);
-    timeout(Duration::from_secs(20), preparing).await.expect("it goes on without policies").unwrap();
+    timeout(Duration::from_secs(20), preparing)
+        .await
+        .expect("it goes on without policies")
+        .unwrap();
 }
 
 #[tokio::test]

@@ -1,4 +1,5 @@
-//! The tokens that were checked last, in bounded memory. Kept are their hashes: who reads this memory has no token.
+//! A size-limited LRU cache of verified tokens. It stores only hashes, so a memory dump reveals no
+//! token.
 
 use super::EndUser;
 use causeway_model::ServiceName;
@@ -6,25 +7,30 @@ use sha2::{Digest, Sha256};
 use std::collections::{BTreeMap, HashMap};
 use std::sync::Arc;
 
-/// How many bytes what they say may take, about: that of some thousand users.
+/// Approximate size limit; enough for several thousand users.
 const MAX_BYTES: usize = 4 << 20;
-/// What a user takes beside claims, and a claim or value beside its letters.
+/// Approximate overhead in bytes per user, and per claim name or value.
 const USER_OVERHEAD: usize = 256;
 const STRING_OVERHEAD: usize = 48;
 
-/// Stands for a token that was sent to a service.
+/// The hash of a service name and a token.
 pub(super) type TokenCacheKey = [u8; 32];
 
 pub(super) fn key(service: &ServiceName, token: &str) -> TokenCacheKey {
-    // the name of a service has no such byte
-    Sha256::new().chain_update(service.to_string()).chain_update([0]).chain_update(token).finalize().into()
+    // service names contain no zero byte
+    Sha256::new()
+        .chain_update(service.to_string())
+        .chain_update([0])
+        .chain_update(token)
+        .finalize()
+        .into()
 }
 
-/// End users by their tokens.
+/// End users by token hash.
 #[derive(Default)]
 pub(super) struct TokenCache {
     users: HashMap<TokenCacheKey, TokenCacheEntry>,
-    /// When each was used last, in turns.
+    /// Keys by sequence number of their last use.
     lru: BTreeMap<u64, TokenCacheKey>,
     sequence: u64,
     bytes: usize,
@@ -37,7 +43,7 @@ struct TokenCacheEntry {
 }
 
 impl TokenCache {
-    /// Whose token `key` stands for, if that is known and valid at `now`.
+    /// The cached user for `key`, unless expired at `now`.
     pub(super) fn get(&mut self, key: &TokenCacheKey, now: u64) -> Option<Arc<EndUser>> {
         let entry = self.users.get_mut(key)?;
         if now >= entry.user.expires_at {
@@ -51,12 +57,15 @@ impl TokenCache {
         Some(Arc::clone(&entry.user))
     }
 
-    /// Remembers `user`, in the place of those that were not seen for longest.
+    /// Inserts `user`, evicting the least recently used entries.
     pub(super) fn put(&mut self, key: TokenCacheKey, user: &Arc<EndUser>) {
         self.remove(&key);
         let bytes = size(user);
         self.sequence += 1;
-        self.users.insert(key, TokenCacheEntry { user: Arc::clone(user), sequence: self.sequence, bytes });
+        self.users.insert(
+            key,
+            TokenCacheEntry { user: Arc::clone(user), sequence: self.sequence, bytes },
+        );
         self.lru.insert(self.sequence, key);
         self.bytes += bytes;
         while self.bytes > MAX_BYTES
@@ -75,10 +84,13 @@ impl TokenCache {
     }
 }
 
-/// How many bytes `user` takes, about.
+/// Approximate size of `user`, in bytes.
 fn size(user: &EndUser) -> usize {
     let text = |text: &String| STRING_OVERHEAD + text.len();
-    let claims = user.claims.iter().map(|(name, values)| text(name) + values.iter().map(text).sum::<usize>());
+    let claims = user
+        .claims
+        .iter()
+        .map(|(name, values)| text(name) + values.iter().map(text).sum::<usize>());
     USER_OVERHEAD + claims.sum::<usize>()
 }
 
@@ -113,7 +125,9 @@ mod tests {
             assert!(recent.get(&of("0"), 1).is_some() && recent.bytes <= MAX_BYTES, "{number}");
         }
         assert!(recent.get(&of("1"), 1).is_none() && recent.get(&of("9999"), 1).is_some());
-        assert!((1_000..5_000).contains(&recent.users.len()) && recent.users.len() == recent.lru.len());
+        assert!(
+            (1_000..5_000).contains(&recent.users.len()) && recent.users.len() == recent.lru.len()
+        );
     }
 
     #[test]

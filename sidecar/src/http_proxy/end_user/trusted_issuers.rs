@@ -1,33 +1,35 @@
-//! The issuers that the access policies of one service believe, with their keys.
+//! The token issuers that a service's access policies trust, with their keys.
 
 use super::{EndUser, NO_KEYS, RejectedToken};
 use causeway_jwks::JwksSubscription;
 use causeway_jwt::{Jwks, JwtError, JwtVerifier, LEEWAY_SECS};
-use causeway_model::{AccessMode, AccessPolicy, IssuerKeys, JwksUri, KeySet, PolicyName, TokenIssuer};
+use causeway_model::{
+    AccessMode, AccessPolicy, IssuerKeys, JwksUri, KeySet, PolicyName, TokenIssuer,
+};
 use causeway_policy::flatten_claims;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-/// The issuers of one service. An issuer that several policies name in the same words is there once, so that its signatures are checked
-/// once.
+/// The trusted issuers of one service. Identical entries of several policies are merged, so each
+/// signature is verified once.
 pub(super) struct TrustedIssuers(Vec<TrustedIssuer>);
 
 struct TrustedIssuer {
     spec: Arc<TokenIssuer>,
     keys: TrustedIssuerKeys,
     trusting_policies: Vec<PolicyName>,
-    /// One of the policies decides.
+    /// At least one of the policies is enforced.
     enforced: bool,
 }
 
 enum TrustedIssuerKeys {
-    /// Those in the policy, or why they cannot be read. Then the issuer has signed nothing.
+    /// Keys given in the policy, or their parse error. With an error, no token is valid.
     Inline(Result<Arc<Jwks>, String>),
     Published(Arc<JwksSubscription>),
 }
 
 impl TrustedIssuers {
-    /// The issuers of `policies`; `published` has the keys at every place that one names.
+    /// Collects the issuers of `policies`. `published` has an entry for each key URI they use.
     pub(super) fn new<'a>(
         policies: impl Iterator<Item = (&'a PolicyName, &'a AccessPolicy)>,
         published: &BTreeMap<JwksUri, Arc<JwksSubscription>>,
@@ -54,11 +56,11 @@ impl TrustedIssuers {
         Self(all)
     }
 
-    /// Who `token` is of, `now` seconds after 1970; nothing if only policies in dry-run mode ask, and they do not believe it. It was of `before`
-    /// then: who vouched for that is not asked again.
+    /// Verifies `token` at `now` (Unix seconds). `None` if only dry-run policies use tokens and
+    /// they reject it. Issuers that already verified it as `before` are not checked again.
     ///
     /// # Errors
-    /// Policies that are enforced ask for tokens, and none believes this one.
+    /// Enforced policies use tokens, and none accepts this one.
     pub(super) fn verify(
         &self,
         token: &str,
@@ -78,7 +80,7 @@ impl TrustedIssuers {
                     user.issuers.push(Arc::clone(&entry.spec));
                     enforced |= entry.enforced;
                 }
-                // what the issuer says that the token names tells more than that another did not issue it
+                // an error from the token's own issuer is more informative than an issuer mismatch
                 Err((theirs, error)) if entry.enforced && (theirs || refused.is_none()) => {
                     refused = Some(match refused {
                         Some(earlier) => earlier.merge(error),
@@ -96,7 +98,7 @@ impl TrustedIssuers {
 }
 
 impl EndUser {
-    /// The same, whom nobody believes yet.
+    /// A copy without trusting policies or issuers.
     fn claims_only(&self) -> Self {
         Self {
             claims: self.claims.clone(),
@@ -108,14 +110,15 @@ impl EndUser {
 }
 
 impl TrustedIssuer {
-    /// Whether what `named` has vouched for goes on with this one. One that publishes its keys may change them meanwhile, and may not have told
-    /// them yet.
+    /// Whether a token verified by `spec` stays valid for this issuer. Published keys are not
+    /// compared: they may have rotated or not be fetched yet.
     fn matches(&self, spec: &TokenIssuer) -> bool {
         let same = spec.issuer == self.spec.issuer && spec.audiences == self.spec.audiences;
-        same && (spec.keys == self.spec.keys || matches!(self.keys, TrustedIssuerKeys::Published(_)))
+        same && (spec.keys == self.spec.keys
+            || matches!(self.keys, TrustedIssuerKeys::Published(_)))
     }
 
-    /// Who `token` is of; else why not, and whether it is of this issuer.
+    /// Verifies `token`. The error also says whether the token is from this issuer.
     fn verify(&self, token: &str, now: u64) -> Result<EndUser, (bool, RejectedToken)> {
         let (keys, source) = match &self.keys {
             TrustedIssuerKeys::Inline(Ok(keys)) => (Arc::clone(keys), None),
@@ -128,7 +131,8 @@ impl TrustedIssuer {
             }
         };
         let issuer = self.spec.issuer.to_string();
-        let audiences = self.spec.audiences.iter().flat_map(|all| all.iter()).map(ToString::to_string);
+        let audiences =
+            self.spec.audiences.iter().flat_map(|all| all.iter()).map(ToString::to_string);
         let issuer = JwtVerifier { issuer, audiences: audiences.collect(), keys };
         match (issuer.verify(token, now), source) {
             (Ok(verified), _) => Ok(EndUser {
@@ -139,10 +143,21 @@ impl TrustedIssuer {
             }),
             (Err(error @ JwtError::UnknownKey { .. }), Some((source, state))) => {
                 let (issuer, uri) = (&issuer.issuer, source.uri());
-                let unfetched =
-                    || format!("the keys of {issuer} were not fetched from {uri}: the log says why");
-                let why = if state.loaded { error.into() } else { RejectedToken::new(NO_KEYS, unfetched()) };
-                Err((true, RejectedToken { key_refresh: Some(Box::pin(source.refresh(&state))), ..why }))
+                let unfetched = || {
+                    format!(
+                        "the keys of {issuer} could not be fetched from {uri}: see the log for the \
+                         cause"
+                    )
+                };
+                let why = if state.loaded {
+                    error.into()
+                } else {
+                    RejectedToken::new(NO_KEYS, unfetched())
+                };
+                Err((
+                    true,
+                    RejectedToken { key_refresh: Some(Box::pin(source.refresh(&state))), ..why },
+                ))
             }
             (Err(error), _) => Err((!matches!(error, JwtError::WrongIssuer { .. }), error.into())),
         }
@@ -151,13 +166,16 @@ impl TrustedIssuer {
 
 impl TrustedIssuerKeys {
     fn of(issuer: &TokenIssuer, published: &BTreeMap<JwksUri, Arc<JwksSubscription>>) -> Self {
-        let unread = |why: &dyn std::fmt::Display| format!("no token of {} counts: {why}", issuer.issuer);
-        let read = |set: &KeySet| Jwks::parse(set.as_str()).map(Arc::new).map_err(|error| unread(&error));
+        let unread = |why: &dyn std::fmt::Display| {
+            format!("cannot verify any token of {}: {why}", issuer.issuer)
+        };
+        let read =
+            |set: &KeySet| Jwks::parse(set.as_str()).map(Arc::new).map_err(|error| unread(&error));
         match &issuer.keys {
             IssuerKeys::Written(set) => Self::Inline(read(set)),
             IssuerKeys::Published(uri) => match published.get(uri) {
                 Some(keys) => Self::Published(Arc::clone(keys)),
-                None => Self::Inline(Err(unread(&"nobody fetches its keys"))),
+                None => Self::Inline(Err(unread(&"its keys are not being fetched"))),
             },
         }
     }

@@ -1,5 +1,7 @@
-//! Ports that the application may want of all addresses of this host (`0.0.0.0`, `::`). It could not start while a virtual address has one,
-//! so they are left to it, whether or not it runs just now.
+//! Ports reserved for the application's wildcard listeners (`0.0.0.0`, `::`).
+//!
+//! The application cannot start while a virtual address holds such a port, so the port stays
+//! reserved even while the application is down.
 
 use super::ListenAddr;
 use crate::host_ports::{has_wildcard_listener, is_listening, is_observable};
@@ -8,36 +10,45 @@ use std::io;
 use std::sync::{Mutex, PoisonError};
 use std::time::{Duration, Instant};
 
-/// How long a port is left to a program that was seen on it. Kubernetes starts one that crashes again after 5 minutes at the latest.
+/// How long a port stays reserved after a program was seen on it. Kubernetes restarts a crashed
+/// container within 5 minutes.
 const RESERVATION_TTL: Duration = Duration::from_secs(600);
 
-/// The ports of the application.
+/// The ports reserved for the application.
 #[derive(Debug, Default)]
 pub(crate) struct ApplicationPorts {
-    /// Where it listens for what is delivered to it.
+    /// The addresses at which it is served.
     served: Vec<ListenAddr>,
-    /// Those on which a program was seen that listens on all addresses, and when that was last.
+    /// Ports with a wildcard listener, and when that was last seen.
     seen: Mutex<FxHashMap<(u16, bool), Instant>>,
 }
 
 impl ApplicationPorts {
-    /// Of an application that is reached at `served`.
+    /// `served` lists the application's upstream addresses.
     pub(crate) fn new(served: Vec<ListenAddr>) -> Self {
         Self { served, seen: Mutex::default() }
     }
 
-    /// Whether a virtual address may have the port of `place` now. One that nobody has `asked` for since the start also waits until the
-    /// application listens where it serves.
+    /// Checks whether a virtual address may bind the port of `listen_addr`. A name that was not
+    /// `requested` since startup also waits for the application to listen on its served address.
     ///
     /// # Errors
-    /// It is left to the application.
-    pub(super) fn check(&self, listen_addr: ListenAddr, requested: bool, now: Instant) -> io::Result<()> {
+    /// The port is reserved for the application.
+    pub(super) fn check(
+        &self,
+        listen_addr: ListenAddr,
+        requested: bool,
+        now: Instant,
+    ) -> io::Result<()> {
         let ((addr, udp), key) = (listen_addr, (listen_addr.0.port(), listen_addr.1));
         let waits = |(at, udp): &&ListenAddr| {
             (at.port(), *udp) == key && is_observable(*at) && !is_listening(*at, *udp)
         };
         if !requested && let Some((at, _)) = self.served.iter().find(waits) {
-            return Err(reserved_error(key, &format!("it is to listen at {at}, and does not yet")));
+            return Err(reserved_error(
+                key,
+                &format!("it should listen on {at}, but does not yet"),
+            ));
         }
         let mut seen = self.seen.lock().unwrap_or_else(PoisonError::into_inner);
         let Some(last) = seen.get_mut(&key) else { return Ok(()) };
@@ -47,13 +58,16 @@ impl ApplicationPorts {
             seen.remove(&key);
             return Ok(());
         }
-        Err(reserved_error(key, "a program listened on that port of all addresses"))
+        Err(reserved_error(key, "a program was listening on that port on all addresses"))
     }
 
-    /// Somebody has the port of `place`: looks whether that is a program that listens on all addresses.
+    /// Called when a port is in use. Reserves it if a wildcard listener holds it.
     pub(super) fn record_conflict(&self, (addr, udp): ListenAddr, now: Instant) {
         if has_wildcard_listener(addr.port(), udp, addr.is_ipv4()) {
-            self.seen.lock().unwrap_or_else(PoisonError::into_inner).insert((addr.port(), udp), now);
+            self.seen
+                .lock()
+                .unwrap_or_else(PoisonError::into_inner)
+                .insert((addr.port(), udp), now);
         }
     }
 }
@@ -61,7 +75,8 @@ impl ApplicationPorts {
 fn reserved_error((port, udp): (u16, bool), why: &str) -> io::Error {
     let transport = if udp { "udp" } else { "tcp" };
     io::Error::other(format!(
-        "port {port}/{transport} is left to the application: {why}; let it listen on one address only, or capture with redirect"
+        "port {port}/{transport} is reserved for the application: {why}; bind the application to a \
+         single address, or use capture mode redirect"
     ))
 }
 

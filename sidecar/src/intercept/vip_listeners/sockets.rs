@@ -1,4 +1,5 @@
-//! The sockets on virtual addresses: from the process before where it had them, bound anew otherwise, and offered to the next.
+//! Sockets on virtual addresses: inherited from the previous process or newly bound, and offered to
+//! the next process.
 
 use super::ListenAddr;
 use super::application_ports::ApplicationPorts;
@@ -10,10 +11,10 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Instant;
 use tokio_util::sync::CancellationToken;
 
-/// How the names begin under which they are handed over.
+/// Prefix of these sockets' names in a handover.
 pub(crate) const VIP_SOCKET_PREFIX: &str = "vip ";
 
-/// The sockets of the process before that nobody has claimed. Clones share them.
+/// Unclaimed sockets of the previous process. Clones share state.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct InheritedVipSockets {
     sockets: Arc<Mutex<Vec<(SocketAddr, HandoverSocket)>>>,
@@ -21,29 +22,31 @@ pub(crate) struct InheritedVipSockets {
 }
 
 impl InheritedVipSockets {
-    /// Those that it had when it was asked.
+    /// `sockets` are those received at the start of the handover.
     pub(crate) fn new(sockets: Vec<(SocketAddr, HandoverSocket)>) -> Self {
         Self { sockets: Arc::new(Mutex::new(sockets)), all_received: CancellationToken::new() }
     }
 
-    /// Adds those of virtual addresses among `late`, which it came to use until it left. There are no more.
+    /// Adds the virtual address sockets among `late`, which the previous process opened during the
+    /// handover. No more follow.
     pub(crate) fn complete(&self, late: Vec<(String, HandoverSocket)>) {
         let of_vips = late.into_iter().filter(|(name, _)| name.starts_with(VIP_SOCKET_PREFIX));
-        self.sockets().extend(of_vips.filter_map(|(_, socket)| Some((socket.local_addr()?, socket))));
+        self.sockets()
+            .extend(of_vips.filter_map(|(_, socket)| Some((socket.local_addr()?, socket))));
         self.all_received.cancel();
     }
 
-    /// Resolves once all are there.
+    /// Resolves once all sockets have been received.
     pub(super) async fn completed(&self) {
         self.all_received.cancelled().await;
     }
 
-    /// Where those are bound that nobody has claimed.
+    /// The addresses of the unclaimed sockets.
     pub(super) fn unclaimed(&self) -> Vec<SocketAddr> {
         self.sockets().iter().map(|(addr, _)| *addr).collect()
     }
 
-    /// Closes these.
+    /// Closes the unclaimed sockets.
     pub(super) fn close(&self) {
         self.sockets().clear();
     }
@@ -62,7 +65,7 @@ impl InheritedVipSockets {
     }
 }
 
-/// Where the sockets come from, and to whom they go.
+/// Provides sockets on virtual addresses and registers them for handover.
 #[derive(Debug, Default)]
 pub(crate) struct VipSockets {
     inherited: InheritedVipSockets,
@@ -70,7 +73,7 @@ pub(crate) struct VipSockets {
     application: ApplicationPorts,
 }
 
-/// The next process' handle of a socket. Dropping it closes it.
+/// A socket duplicate held for the next process. Dropping this closes it.
 #[derive(Debug)]
 pub(super) struct HandoverRegistration {
     offers: HandoverSet,
@@ -84,7 +87,7 @@ impl Drop for HandoverRegistration {
 }
 
 impl VipSockets {
-    /// Those of the process before; all are added to `offers`. None is bound to a port of the `application`.
+    /// All sockets are added to `offers`. Ports reserved for the `application` are never bound.
     pub(crate) fn new(
         inherited: InheritedVipSockets,
         offers: Option<HandoverSet>,
@@ -93,7 +96,7 @@ impl VipSockets {
         Self { inherited, offers, application }
     }
 
-    /// What `bind` binds, if that may be.
+    /// Calls `bind` unless the port is reserved.
     fn bind<T>(
         &self,
         listen_addr: ListenAddr,
@@ -109,17 +112,17 @@ impl VipSockets {
         })
     }
 
-    /// The sockets of the process before.
+    /// The sockets of the previous process.
     pub(super) fn inherited(&self) -> &InheritedVipSockets {
         &self.inherited
     }
 
-    /// How many descriptors a port takes: what is read, for UDP what answers, and the next process' handle.
+    /// Descriptors per port: the listener, a reply socket for UDP, and the duplicate for handover.
     pub(super) fn descriptors(&self, udp: bool) -> u32 {
         1 + u32::from(udp) + u32::from(self.offers.is_some())
     }
 
-    /// A listener on `addr`, the address of a name that was `asked` for since the start or not.
+    /// A TCP listener on `addr`. `requested` is whether its name was queried since startup.
     pub(super) fn tcp(
         &self,
         addr: SocketAddr,
@@ -129,13 +132,14 @@ impl VipSockets {
             Some(HandoverSocket::Tcp(listener)) => listener,
             _ => self.bind((addr, false), requested, any_ip::bind_tcp)?,
         };
-        let registration = self.register_for_handover(format!("{VIP_SOCKET_PREFIX}{addr}"), || {
-            Ok(HandoverSocket::Tcp(listener.try_clone()?))
-        })?;
+        let registration = self
+            .register_for_handover(format!("{VIP_SOCKET_PREFIX}{addr}"), || {
+                Ok(HandoverSocket::Tcp(listener.try_clone()?))
+            })?;
         Ok((listener, registration))
     }
 
-    /// The same for datagrams.
+    /// Like [`tcp`](Self::tcp), for UDP.
     pub(super) fn udp(
         &self,
         addr: SocketAddr,
@@ -145,9 +149,10 @@ impl VipSockets {
             Some(HandoverSocket::Udp(socket)) => socket,
             _ => self.bind((addr, true), requested, any_ip::bind_udp)?,
         };
-        let registration = self.register_for_handover(format!("{VIP_SOCKET_PREFIX}{addr}/udp"), || {
-            Ok(HandoverSocket::Udp(socket.try_clone()?))
-        })?;
+        let registration = self
+            .register_for_handover(format!("{VIP_SOCKET_PREFIX}{addr}/udp"), || {
+                Ok(HandoverSocket::Udp(socket.try_clone()?))
+            })?;
         Ok((socket, registration))
     }
 
@@ -173,12 +178,14 @@ mod tests {
         let dir = tempfile::tempdir().unwrap();
         let offers = HandoverSet::new(Arc::new(lock_dir(dir.path()).unwrap()));
         let of_before = TcpListener::bind("127.0.0.1:0").unwrap();
-        let (addr, other) = (of_before.local_addr().unwrap(), TcpListener::bind("127.0.0.1:0").unwrap());
+        let (addr, other) =
+            (of_before.local_addr().unwrap(), TcpListener::bind("127.0.0.1:0").unwrap());
         let unused = other.local_addr().unwrap();
         // as if another process still had it
         let still = of_before.try_clone().unwrap();
         let inherited = InheritedVipSockets::new(vec![(addr, HandoverSocket::Tcp(of_before))]);
-        let sockets = VipSockets::new(inherited.clone(), Some(offers.clone()), ApplicationPorts::default());
+        let sockets =
+            VipSockets::new(inherited.clone(), Some(offers.clone()), ApplicationPorts::default());
         // it came last, with one of something else
         let dns = HandoverSocket::Tcp(TcpListener::bind("127.0.0.1:0").unwrap());
         inherited.complete(vec![

@@ -3,8 +3,8 @@
 use super::{CID_SECRET, ports, tag};
 use causeway_identity::{ClusterCa, KeyPair, Svid, SvidSource, TrustBundle};
 use causeway_model::{
-    ClusterFacts, ClusterId, Epoch, Health, Locality, Revocation, RevokedSubject, SpiffeId, TrustDomain,
-    WorkloadId,
+    ClusterFacts, ClusterId, Epoch, Health, Locality, Revocation, RevokedSubject, SpiffeId,
+    TrustDomain, WorkloadId,
 };
 use causeway_wire::view::{EndpointView, Offer};
 use causeway_wire::{Cid, CidKeys};

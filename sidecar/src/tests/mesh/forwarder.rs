@@ -96,7 +96,10 @@ impl Tables {
         self.tags.insert(tag(WorkloadId(probe.sender)), WorkloadId(probe.sender));
         let (scope, seq) = (probe.scope, probe.seq);
         let state = ResponderState::Ready;
-        Some(ProbeReply { scope, state, interval_ms: 0, responder: 1, seq, cookie: [1; 16] }.encode(&key))
+        Some(
+            ProbeReply { scope, state, interval_ms: 0, responder: 1, seq, cookie: [1; 16] }
+                .encode(&key),
+        )
     }
 
     fn route(&self, bytes: &[u8], from: SocketAddr) -> Option<SocketAddr> {

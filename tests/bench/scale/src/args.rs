@@ -45,19 +45,29 @@ pub(crate) struct Args {
     #[arg(long, default_value_t = 100, value_parser = clap::value_parser!(u32).range(1..=900))]
     pub(crate) clusters: u32,
     /// Services of each linked cluster
-    #[arg(long, default_value_t = 5_000, value_parser = clap::value_parser!(u64).range(10..=10_000))]
+    #[arg(
+        long, default_value_t = 5_000, value_parser = clap::value_parser!(u64).range(10..=10_000)
+    )]
     pub(crate) services: u64,
     /// How many gateways of a linked cluster tell them, one run for each
-    #[arg(long, value_delimiter = ',', default_values_t = [1, 3], value_parser = clap::value_parser!(u64).range(1..=16))]
+    #[arg(
+        long, value_delimiter = ',', default_values_t = [1, 3],
+        value_parser = clap::value_parser!(u64).range(1..=16)
+    )]
     pub(crate) tellers: Vec<u64>,
     /// The time within which the gateways of all linked clusters call, in seconds; 0: all at once
     #[arg(long, default_value_t = 0)]
     pub(crate) spread: u64,
     /// Workloads of one cluster
-    #[arg(long, default_value_t = 100_000, value_parser = clap::value_parser!(u64).range(100..=100_000))]
+    #[arg(
+        long, default_value_t = 100_000,
+        value_parser = clap::value_parser!(u64).range(100..=100_000)
+    )]
     pub(crate) workloads: u64,
     /// Sidecars at one gateway
-    #[arg(long, default_value_t = 10_000, value_parser = clap::value_parser!(u32).range(10..=15_000))]
+    #[arg(
+        long, default_value_t = 10_000, value_parser = clap::value_parser!(u32).range(10..=15_000)
+    )]
     pub(crate) sidecars: u32,
     /// Changes of each kind whose way is timed
     #[arg(long, default_value_t = 200, value_parser = clap::value_parser!(u32).range(2..))]
@@ -98,7 +108,11 @@ impl Args {
             let own = std::env::current_exe().expect("the path of this executable");
             own.with_file_name(format!("causeway{}", std::env::consts::EXE_SUFFIX))
         });
-        assert!(path.is_file(), "{}: no such file: build the package causeway first", path.display());
+        assert!(
+            path.is_file(),
+            "{}: no such file: build the package causeway first",
+            path.display()
+        );
         path
     }
 

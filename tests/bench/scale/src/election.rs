@@ -31,7 +31,11 @@ pub(crate) fn run(args: &Args, figures: &mut Figures) {
     }
     writes.stop();
     let verdict = writes.judge(&wait_equal(&fleet.admins(), SOON).exports);
-    gaps.note(figures, &format!("{} kills of the leader: no write acknowledged for", args.kills), Some(GOAL));
+    gaps.note(
+        figures,
+        &format!("{} kills of the leader: no write acknowledged for", args.kills),
+        Some(GOAL),
+    );
     figures.note("writes acknowledged", verdict.acknowledged as f64, "");
     figures.hold("acknowledged writes lost", verdict.lost.len() as f64, "", 1.0);
 }

@@ -65,7 +65,8 @@ impl Figures {
     }
 
     fn add(&mut self, what: String, value: f64, unit: &str, below: Option<f64>) {
-        let figure = Figure { scenario: self.scenario.clone(), what, value, unit: unit.to_owned(), below };
+        let figure =
+            Figure { scenario: self.scenario.clone(), what, value, unit: unit.to_owned(), below };
         eprintln!("{figure}");
         self.all.push(figure);
     }
@@ -87,8 +88,10 @@ impl Figures {
             "|---|---|---|---|---|---|".to_owned(),
         ];
         for figure in &self.all {
-            let goal = figure.below.map(|below| format!("< {}", Figure::shown(below))).unwrap_or_default();
-            let met = figure.below.map_or("", |_| if figure.is_missed() { "**no**" } else { "yes" });
+            let goal =
+                figure.below.map(|below| format!("< {}", Figure::shown(below))).unwrap_or_default();
+            let met =
+                figure.below.map_or("", |_| if figure.is_missed() { "**no**" } else { "yes" });
             let value = Figure::shown(figure.value);
             lines.push(format!(
                 "| {} | {} | {value} | {} | {goal} | {met} |",

@@ -1,4 +1,5 @@
-//! The core that believes linked clusters: every frame is encoded, cut out of a stream, decoded and believed.
+//! The core that believes linked clusters: every frame is encoded, cut out of a stream, decoded and
+//! believed.
 
 use crate::args::Args;
 use crate::figures::Figures;
@@ -49,7 +50,12 @@ fn cold(args: &Args, tellers: u64, of: &str, figures: &mut Figures) {
         peers.push(imports);
     }
     let count = f64::from(args.clusters) * args.services as f64;
-    figures.hold(format!("{of}: allocated for each service"), bytes as f64 / count, "bytes", SERVICE_BYTES);
+    figures.hold(
+        format!("{of}: allocated for each service"),
+        bytes as f64 / count,
+        "bytes",
+        SERVICE_BYTES,
+    );
     let resident = process::resident(std::process::id()) - resident;
     if tellers == args.tellers[0] {
         // later ones find pages that the first one has left
@@ -82,7 +88,10 @@ fn take(imports: &mut PeerImports, now: Instant, node: NodeId, message: LinkMess
             assert_eq!(imports.handle_exports(now, node, exports).unwrap().refused_count, 0);
         }
         LinkMessage::Digest(digest) => {
-            assert_eq!(imports.handle_digest(now, node, &digest, true).action, DigestAction::InSync);
+            assert_eq!(
+                imports.handle_digest(now, node, &digest, true).action,
+                DigestAction::InSync
+            );
         }
         other => panic!("{other:?}"),
     }

@@ -1,9 +1,11 @@
-//! The registry at scale: what a service, a workload and a session cost, how fast clusters learn of each other, how long a change
-//! takes to whom it concerns, and how fast the registry writes and elects.
+//! The registry at scale: what a service, a workload and a session cost, how fast clusters learn of
+//! each other, how long a change takes to whom it concerns, and how fast the registry writes and
+//! elects.
 //!
-//! This program owns the loads and the figures. Each scenario runs in a process of its own, so that none measures what another
-//! left behind; the gateways and sidecars in it are the real binary, started by `causeway-test-mesh`. What there are thousands of (the
-//! gateways of linked clusters, sidecars) is played here, with the real protocols over the real transport.
+//! This program owns the loads and the figures. Each scenario runs in a process of its own, so that
+//! none measures what another left behind; the gateways and sidecars in it are the real binary,
+//! started by `causeway-test-mesh`. What there are thousands of (the gateways of linked clusters,
+//! sidecars) is played here, with the real protocols over the real transport.
 
 #![allow(
     clippy::unwrap_used,
@@ -59,7 +61,8 @@ fn inside(args: &Args, scenario: Scenario) -> ExitCode {
     ExitCode::SUCCESS
 }
 
-/// Runs the scenarios one after the other, each in a process of its own, and prints what they found.
+/// Runs the scenarios one after the other, each in a process of its own, and prints what they
+/// found.
 fn outside(args: &Args) -> ExitCode {
     let folder = tempfile::tempdir().expect("a temporary folder");
     let (mut all, mut failed) = (Figures::default(), Vec::new());

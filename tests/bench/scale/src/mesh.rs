@@ -18,7 +18,8 @@ use tokio::runtime::Runtime;
 const USED: u64 = 10;
 /// The most memory that it may take, in MB.
 const SIDECAR_MB: f64 = 24.0;
-/// From how many imports on the resident memory of a gateway is about imports: below, it is about connections.
+/// From how many imports on the resident memory of a gateway is about imports: below, it is about
+/// connections.
 const MANY: f64 = 200_000.0;
 /// How long memory and CPU are left to settle, and are watched.
 const QUIET: Duration = Duration::from_secs(5);
@@ -54,7 +55,9 @@ fn one(args: &Args, tellers: u64, figures: &mut Figures) {
             });
         }
     }
-    wait_until(Duration::from_secs(300), "everything is imported", || imports(&admin) as f64 >= count);
+    wait_until(Duration::from_secs(300), "everything is imported", || {
+        imports(&admin) as f64 >= count
+    });
     let synced = begun.elapsed().as_secs_f64();
     let busy = process::worked(pid).saturating_sub(worked).as_secs_f64();
     let settled = settle(&counts, u64::from(args.clusters) * tellers);
@@ -65,8 +68,16 @@ fn one(args: &Args, tellers: u64, figures: &mut Figures) {
     let each = (process::resident(pid) - resident) / count;
     figures.hold(format!("{of}: cold sync, from the first call"), synced, "s", COLD_SYNC_S);
     figures.note(format!("{of}: CPU time of the gateway meanwhile"), busy, "s");
-    figures.note(format!("{of}: until every gateway is heard out"), (settled - begun).as_secs_f64(), "s");
-    figures.note(format!("{of}: link connections lost until then"), counts.lost.load(Relaxed) as f64, "");
+    figures.note(
+        format!("{of}: until every gateway is heard out"),
+        (settled - begun).as_secs_f64(),
+        "s",
+    );
+    figures.note(
+        format!("{of}: link connections lost until then"),
+        counts.lost.load(Relaxed) as f64,
+        "",
+    );
     figures.note(format!("{of}: snapshots asked for"), counts.snapshots.load(Relaxed) as f64, "");
     figures.note(format!("{of}: packets that found its queue full"), queue_full(&admin), "");
     let what = format!("{of}: resident for each service");
@@ -92,14 +103,16 @@ fn link(
     let gateway = cluster.gateways[0].overlay();
     let one = |number| {
         let made = admin.post("/v1/links/invite", &json!({})).done();
-        let token: LinkToken = made["token"].as_str().expect("a token").parse().expect("a link token");
+        let token: LinkToken =
+            made["token"].as_str().expect("a token").parse().expect("a link token");
         let linking = Peer::link(number, args.services, tellers, (gateway, &token), counts.clone());
         Arc::new(runtime.block_on(linking))
     };
     (0..args.clusters).map(one).collect()
 }
 
-/// Waits until all connections stand and none is lost for a while, and returns since when that is so.
+/// Waits until all connections stand and none is lost for a while, and returns since when that is
+/// so.
 fn settle(counts: &Counts, connections: u64) -> Instant {
     let mut since = (Instant::now(), u64::MAX);
     wait_until(Duration::from_secs(300), "every connection stands", || {

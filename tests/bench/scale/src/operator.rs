@@ -51,14 +51,17 @@ impl Operator {
 
     /// `PUT PATH` of JSON, which must succeed.
     pub(crate) fn put(&self, path: &str, body: &Value) {
-        let request = self.agent.put(format!("{}{path}", self.url)).header("authorization", &self.bearer);
-        let answer = request.send(body.to_string()).and_then(|mut answer| answer.body_mut().read_to_vec());
+        let request =
+            self.agent.put(format!("{}{path}", self.url)).header("authorization", &self.bearer);
+        let answer =
+            request.send(body.to_string()).and_then(|mut answer| answer.body_mut().read_to_vec());
         answer.unwrap_or_else(|error| panic!("PUT {path}: {error}"));
     }
 
     /// `DELETE PATH`, which must succeed.
     pub(crate) fn delete(&self, path: &str) {
-        let request = self.agent.delete(format!("{}{path}", self.url)).header("authorization", &self.bearer);
+        let request =
+            self.agent.delete(format!("{}{path}", self.url)).header("authorization", &self.bearer);
         let answer = request.call().and_then(|mut answer| answer.body_mut().read_to_vec());
         answer.unwrap_or_else(|error| panic!("DELETE {path}: {error}"));
     }

@@ -4,10 +4,12 @@ use crate::services;
 use bytes::Bytes;
 use causeway_federation::{DIGEST_INTERVAL, Exporter};
 use causeway_identity::{
-    BundleStore, ClusterCa, KeyPair, SVID_TTL, ServerRule, Svid, SvidSource, TrustBundle, client_config,
+    BundleStore, ClusterCa, KeyPair, SVID_TTL, ServerRule, Svid, SvidSource, TrustBundle,
+    client_config,
 };
 use causeway_model::{
-    ClusterFacts, Epoch, GatewayFacts, GatewayRole, Health, NodeId, ServiceHandle, SpiffeId, WorkloadId,
+    ClusterFacts, Epoch, GatewayFacts, GatewayRole, Health, NodeId, ServiceHandle, SpiffeId,
+    WorkloadId,
 };
 use causeway_transport::{
     BootstrapEndpoint, Connection, FrameReader, FrameWriter, TransportSettings, exporter,
@@ -95,7 +97,8 @@ impl Peer {
         Self { cluster, ca, far: far.cluster, bundles, endpoint, snapshot, digest, counts }
     }
 
-    /// Gateway `node` connects, tells everything, and then answers. It calls again whenever the connection is lost, as gateways do.
+    /// Gateway `node` connects, tells everything, and then answers. It calls again whenever the
+    /// connection is lost, as gateways do.
     pub(crate) async fn speak(self: Arc<Self>, node: u64, gateway: SocketAddr) {
         while self.once(node, gateway).await.is_none() {
             self.counts.lost.fetch_add(1, Relaxed);
@@ -128,11 +131,16 @@ impl Peer {
     async fn connect(&self, node: NodeId, gateway: SocketAddr) -> Option<Connection> {
         let key = KeyPair::generate().unwrap();
         let id = SpiffeId::gateway(&self.cluster.trust_domain, node);
-        let chain = self.ca.sign_svid(&key.csr().unwrap(), &id, SystemTime::now(), SVID_TTL).unwrap();
+        let chain =
+            self.ca.sign_svid(&key.csr().unwrap(), &id, SystemTime::now(), SVID_TTL).unwrap();
         let svid = SvidSource::new(Svid::new(chain, key).unwrap());
         let rule = ServerRule::GatewayOf(self.far.trust_domain.clone());
         let tls = client_config(rule, &self.bundles, Some(&svid), alpn::LINK).unwrap();
-        self.endpoint.connect(gateway, self.far.id, NodeId::ANY, tls, SERVER_NAME).unwrap().await.ok()
+        self.endpoint
+            .connect(gateway, self.far.id, NodeId::ANY, tls, SERVER_NAME)
+            .unwrap()
+            .await
+            .ok()
     }
 
     async fn answer(&self, mut writer: FrameWriter, mut reader: FrameReader) -> Option<Never> {
@@ -215,10 +223,13 @@ async fn pair(
     own: Introduction,
 ) -> Introduction {
     let core = &token.core;
-    let rule =
-        ServerRule::Pinned { roots: vec![core.root_fingerprint], trust_domain: core.trust_domain.clone() };
+    let rule = ServerRule::Pinned {
+        roots: vec![core.root_fingerprint],
+        trust_domain: core.trust_domain.clone(),
+    };
     let tls = client_config(rule, &BundleStore::new(), None, alpn::LINK).unwrap();
-    let connecting = endpoint.connect(gateway, core.cluster_id, NodeId::ANY, tls, SERVER_NAME).unwrap();
+    let connecting =
+        endpoint.connect(gateway, core.cluster_id, NodeId::ANY, tls, SERVER_NAME).unwrap();
     let connection = connecting.await.expect("a connection for a token");
     let key = exporter(&connection, EXPORTER_LABEL, &[]).unwrap();
     let proof = pair_proof(PairSide::Accepting, &core.verifier(), &key, &own).unwrap();

@@ -1,13 +1,17 @@
-//! A sidecar, played: it joins with a token, attaches, registers and subscribes, as a client of the control protocol.
+//! A sidecar, played: it joins with a token, attaches, registers and subscribes, as a client of the
+//! control protocol.
 
 use crate::peer::SERVER_NAME;
 use crate::probes::Probed;
-use causeway_identity::{BundleStore, KeyPair, ServerRule, Svid, SvidSource, TrustBundle, client_config};
+use causeway_identity::{
+    BundleStore, KeyPair, ServerRule, Svid, SvidSource, TrustBundle, client_config,
+};
 use causeway_model::{ClusterId, Health, NodeId, ServiceName, TrustDomain, WorkloadId};
 use causeway_transport::{BootstrapEndpoint, Connection, FrameReader, FrameWriter, exporter};
 use causeway_wire::alpn;
 use causeway_wire::control::{
-    Attach, Attached, Hello, Join, Register, ReportHealth, ServedService, Subscribe, ToGateway, ToSidecar,
+    Attach, Attached, Hello, Join, Register, ReportHealth, ServedService, Subscribe, ToGateway,
+    ToSidecar,
 };
 use causeway_wire::join_token::{EXPORTER_LABEL, JoinToken, join_proof};
 use causeway_wire::view::{ServiceView, VersionInfo};
@@ -49,14 +53,19 @@ async fn open(connection: Connection) -> Option<Session> {
 
 impl Identity {
     /// Joins with a token.
-    pub(crate) async fn join(endpoint: &BootstrapEndpoint, gateway: SocketAddr, token: &JoinToken) -> Self {
+    pub(crate) async fn join(
+        endpoint: &BootstrapEndpoint,
+        gateway: SocketAddr,
+        token: &JoinToken,
+    ) -> Self {
         let core = &token.core;
         let rule = ServerRule::Pinned {
             roots: vec![core.root_fingerprint],
             trust_domain: core.trust_domain.clone(),
         };
         let tls = client_config(rule, &BundleStore::new(), None, alpn::CTL).unwrap();
-        let connecting = endpoint.connect(gateway, core.cluster_id, NodeId::ANY, tls, SERVER_NAME).unwrap();
+        let connecting =
+            endpoint.connect(gateway, core.cluster_id, NodeId::ANY, tls, SERVER_NAME).unwrap();
         let connection = connecting.await.expect("a connection to join");
         let proven = exporter(&connection, EXPORTER_LABEL, &[]).unwrap();
         let mut session = open(connection).await.expect("a stream");
@@ -88,7 +97,8 @@ impl Identity {
     async fn connect(&self, endpoint: &BootstrapEndpoint) -> Option<Session> {
         let rule = ServerRule::GatewayOf(self.trust_domain.clone());
         let tls = client_config(rule, &self.bundles, Some(&self.svid), alpn::CTL).unwrap();
-        let connecting = endpoint.connect(self.gateway, self.cluster, NodeId::ANY, tls, SERVER_NAME).unwrap();
+        let connecting =
+            endpoint.connect(self.gateway, self.cluster, NodeId::ANY, tls, SERVER_NAME).unwrap();
         open(connecting.await.ok()?).await
     }
 
@@ -132,7 +142,13 @@ impl Identity {
         };
         let services = services.iter().map(served).collect();
         session
-            .say(Register { request: 2, services, locality: None, weight: 100, overlay: Vec::new() })
+            .say(Register {
+                request: 2,
+                services,
+                locality: None,
+                weight: 100,
+                overlay: Vec::new(),
+            })
             .await?;
         loop {
             match session.hear().await? {
@@ -190,8 +206,8 @@ pub(crate) struct User {
 pub(crate) type Told = (u32, Instant, ServiceView);
 
 impl User {
-    /// Attaches, however often it takes; then goes on in the background as long as somebody listens. Connections that were lost
-    /// are counted.
+    /// Attaches, however often it takes; then goes on in the background as long as somebody
+    /// listens. Connections that were lost are counted.
     pub(crate) async fn start(self, probing: Sender<Probed>, lost: Arc<AtomicU64>) {
         let attached = loop {
             match self.identity.attach(&self.endpoint).await {

@@ -1,4 +1,5 @@
-//! The probes of many played sidecars: each from a socket of its own, as often as its gateway lets it.
+//! The probes of many played sidecars: each from a socket of its own, as often as its gateway lets
+//! it.
 
 use causeway_model::{ClusterId, WorkloadId};
 use causeway_wire::probe::{PROBE_LEN, Probe, ProbeReply, ProbeScope};

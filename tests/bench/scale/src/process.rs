@@ -6,8 +6,10 @@ use std::time::Duration;
 /// The resident memory of a process, in bytes.
 pub(crate) fn resident(pid: u32) -> f64 {
     let status = fs::read_to_string(format!("/proc/{pid}/status")).expect("a running process");
-    let line =
-        status.lines().find_map(|line| line.strip_prefix("VmRSS:")).expect("a running process has VmRSS");
+    let line = status
+        .lines()
+        .find_map(|line| line.strip_prefix("VmRSS:"))
+        .expect("a running process has VmRSS");
     let kib: f64 = line.trim().trim_end_matches(" kB").trim().parse().expect("a number of kB");
     kib * 1024.0
 }
@@ -17,8 +19,12 @@ pub(crate) fn worked(pid: u32) -> Duration {
     let stat = fs::read_to_string(format!("/proc/{pid}/stat")).expect("a running process");
     // PID (NAME) STATE ...: utime and stime are fields 14 and 15
     let (_, rest) = stat.rsplit_once(')').expect("a name in parentheses");
-    let ticks: u64 =
-        rest.split_whitespace().skip(11).take(2).map(|ticks| ticks.parse::<u64>().expect("ticks")).sum();
+    let ticks: u64 = rest
+        .split_whitespace()
+        .skip(11)
+        .take(2)
+        .map(|ticks| ticks.parse::<u64>().expect("ticks"))
+        .sum();
     Duration::from_millis(ticks * 10)
 }
 

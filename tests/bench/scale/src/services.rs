@@ -36,9 +36,11 @@ pub(crate) fn handle(number: u64) -> ServiceHandle {
 /// A service as they are: two ports, two identities, one of its own, endpoints in three zones.
 pub(crate) fn summary(cluster: u32, number: u64) -> ExportSummary {
     let account = format!("payments-{number:05}");
-    let identity = |account: &str| format!("spiffe://c{cluster}.mesh/ns/shop/sa/{account}").parse().unwrap();
-    let zone =
-        |zone: u32| (Locality { region: "us-phoenix-1".into(), zone: format!("PHX-AD-{zone}") }, 3 + zone);
+    let identity =
+        |account: &str| format!("spiffe://c{cluster}.mesh/ns/shop/sa/{account}").parse().unwrap();
+    let zone = |zone: u32| {
+        (Locality { region: "us-phoenix-1".into(), zone: format!("PHX-AD-{zone}") }, 3 + zone)
+    };
     ExportSummary {
         name: name(cluster, number).parse().unwrap(),
         handle: handle(number),
@@ -52,7 +54,10 @@ pub(crate) fn summary(cluster: u32, number: u64) -> ExportSummary {
 
 /// All services of a cluster, by handle.
 pub(crate) fn all(cluster: u32, services: u64) -> BTreeMap<ServiceHandle, ExportSummary> {
-    (0..services).map(|number| summary(cluster, number)).map(|summary| (summary.handle, summary)).collect()
+    (0..services)
+        .map(|number| summary(cluster, number))
+        .map(|summary| (summary.handle, summary))
+        .collect()
 }
 
 /// What a cluster's gateways tell.
@@ -65,6 +70,8 @@ pub(crate) fn exporter(cluster: u32, services: u64) -> Exporter {
 /// The bytes of messages.
 pub(crate) fn encoded<M: Into<LinkMessage>>(messages: impl IntoIterator<Item = M>) -> Bytes {
     let mut all = BytesMut::new();
-    messages.into_iter().for_each(|message| all.extend_from_slice(&message.into().to_frame().unwrap()));
+    messages
+        .into_iter()
+        .for_each(|message| all.extend_from_slice(&message.into().to_frame().unwrap()));
     all.freeze()
 }

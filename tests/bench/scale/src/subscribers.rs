@@ -23,7 +23,8 @@ use tokio::sync::Semaphore;
 
 /// The services that every sidecar uses.
 const USED: usize = 10;
-/// How many sidecars share a socket for their control connections, and so a gateway's allowance for handshakes.
+/// How many sidecars share a socket for their control connections, and so a gateway's allowance for
+/// handshakes.
 const SHARE: u32 = 100;
 /// Handshakes at a time.
 const AT_ONCE: usize = 64;
@@ -37,7 +38,10 @@ const QUIET: Duration = Duration::from_secs(5);
 /// A token of a cluster for a workload that serves these services.
 pub(crate) fn token(admin: &Admin, services: &[ServiceName], account: &str) -> JoinToken {
     let declared: Vec<String> = services.iter().map(|name| format!("{name}:80/http")).collect();
-    let wanted = json!({"role": "workload", "services": declared, "namespace": "shop", "account": account, "uses": 10});
+    let wanted = json!({
+        "role": "workload", "services": declared, "namespace": "shop", "account": account,
+        "uses": 10
+    });
     let made = admin.post("/v1/tokens", &wanted).done();
     made["token"].as_str().expect("a token").parse().expect("a join token")
 }
@@ -79,9 +83,13 @@ pub(crate) fn run(args: &Args, figures: &mut Figures) {
     let using = token(&admin, &[], "web");
     let ((sender, told), lost) = (channel(), Arc::new(AtomicU64::new(0)));
     attach(args.sidecars, &runtime, gateway, &using, &services, (&probing, &sender, &lost));
-    wait_until(Duration::from_secs(120), "every sidecar is attached", || match admin.get("/v1/status") {
-        Answer::Done(status) => status["attached"].as_u64() == Some(u64::from(args.sidecars) + 2),
-        _ => false,
+    wait_until(Duration::from_secs(120), "every sidecar is attached", || {
+        match admin.get("/v1/status") {
+            Answer::Done(status) => {
+                status["attached"].as_u64() == Some(u64::from(args.sidecars) + 2)
+            }
+            _ => false,
+        }
     });
     let took = begun.elapsed().as_secs_f64();
     let busy = (process::worked(pid) - worked).as_secs_f64();
@@ -106,7 +114,11 @@ pub(crate) fn run(args: &Args, figures: &mut Figures) {
     let worked = process::worked(pid);
     std::thread::sleep(QUIET);
     let rest = (process::worked(pid) - worked).as_secs_f64() / QUIET.as_secs_f64();
-    figures.note(format!("{of}: gateway at rest (probes, keep-alives), of a core"), rest * 1e2, "%");
+    figures.note(
+        format!("{of}: gateway at rest (probes, keep-alives), of a core"),
+        rest * 1e2,
+        "%",
+    );
     let each = (process::resident(pid) - resident) / f64::from(args.sidecars);
     figures.note(format!("{of}: gateway, resident for each"), each / 1e3, "kB");
     fan_out(args, &runtime, &mut changing[1], (&services[0], pid, rest), &told, figures);
@@ -131,7 +143,8 @@ fn attach(
             let turn = turns.clone().acquire_owned().await.expect("it is never closed");
             let endpoint =
                 endpoints[(number % u32::try_from(endpoints.len()).expect("few")) as usize].clone();
-            let (identity, services, sender) = (identity.clone(), services.to_vec(), sender.clone());
+            let (identity, services, sender) =
+                (identity.clone(), services.to_vec(), sender.clone());
             let user = User { number, identity, endpoint, services, sender };
             let (probing, lost) = (probing.clone(), lost.clone());
             attaching.spawn(async move {
@@ -169,15 +182,16 @@ fn fan_out(
     let (mut delays, mut lasts, mut work) = (Times::default(), Times::default(), 0.0);
     let rounds = (args.changes / 10).max(2);
     for round in 0..rounds {
-        let (health, want) = if round % 2 == 0 { (Health::Unhealthy, 1) } else { (Health::Healthy, 2) };
+        let (health, want) =
+            if round % 2 == 0 { (Health::Unhealthy, 1) } else { (Health::Healthy, 2) };
         let (worked, begun) = (process::worked(pid), Instant::now());
         runtime.block_on(session.report(service.clone(), health)).expect("it is heard");
         let (mut heard, mut last) = (BTreeSet::new(), begun);
         while heard.len() < args.sidecars as usize {
             let left = PATIENCE.saturating_sub(begun.elapsed());
-            let (sidecar, at, view) = told
-                .recv_timeout(left)
-                .unwrap_or_else(|_| panic!("{} of {} were told in time", heard.len(), args.sidecars));
+            let (sidecar, at, view) = told.recv_timeout(left).unwrap_or_else(|_| {
+                panic!("{} of {} were told in time", heard.len(), args.sidecars)
+            });
             if view.name == *service && healthy(&view) == Some(want) && heard.insert(sidecar) {
                 last = last.max(at);
                 delays.add(at - begun);
@@ -186,10 +200,15 @@ fn fan_out(
         lasts.add(last - begun);
         // what acknowledges it follows
         std::thread::sleep(Duration::from_millis(500));
-        work += (process::worked(pid) - worked).as_secs_f64() - rest * begun.elapsed().as_secs_f64();
+        work +=
+            (process::worked(pid) - worked).as_secs_f64() - rest * begun.elapsed().as_secs_f64();
     }
     let of = format!("a change told to {} sidecars", args.sidecars);
     delays.note(figures, &format!("{of}: to one of them"), None);
     lasts.note(figures, &format!("{of}: to the last"), None);
-    figures.note(format!("{of}: CPU time of the gateway"), (work / f64::from(rounds)).max(0.0) * 1e3, "ms");
+    figures.note(
+        format!("{of}: CPU time of the gateway"),
+        (work / f64::from(rounds)).max(0.0) * 1e3,
+        "ms",
+    );
 }

@@ -28,7 +28,11 @@ impl Times {
         assert!(!self.0.is_empty(), "nothing was measured");
         let mut sorted = self.0.clone();
         sorted.sort();
-        #[expect(clippy::cast_possible_truncation, clippy::cast_sign_loss, reason = "a place in the list")]
+        #[expect(
+            clippy::cast_possible_truncation,
+            clippy::cast_sign_loss,
+            reason = "a place in the list"
+        )]
         let place = (sorted.len() as f64 * share).ceil() as usize;
         millis(sorted[place.clamp(1, sorted.len()) - 1])
     }

@@ -76,7 +76,11 @@ struct World {
 }
 
 impl World {
-    fn start(runtime: &Runtime, (iad, near): (&Cluster, &Admin), (phx, far): (&Cluster, &Admin)) -> Self {
+    fn start(
+        runtime: &Runtime,
+        (iad, near): (&Cluster, &Admin),
+        (phx, far): (&Cluster, &Admin),
+    ) -> Self {
         let services: Vec<ServiceName> =
             (0..SERVICES).map(|number| format!("pay{number}.shop").parse().unwrap()).collect();
         let coming: ServiceName = "coming.shop".parse().unwrap();
@@ -90,7 +94,9 @@ impl World {
             for _ in 0..2 {
                 let attached = identity.attach(&here).await.expect("it attaches");
                 probing.send(identity.probed(&attached)).unwrap();
-                serving.push(identity.session(&here, attached.workload, &all).await.expect("it registers"));
+                serving.push(
+                    identity.session(&here, attached.workload, &all).await.expect("it registers"),
+                );
             }
             let identity = Identity::join(&there, phx.gateways[0].overlay(), &using_token).await;
             let user = User { number: 0, identity, endpoint: there, services: all, sender };
@@ -100,14 +106,16 @@ impl World {
         for service in &services {
             near.put(&format!("/v1/exports/{service}"), &json!({})).done();
         }
-        let mut world = Self { services, coming, serving, told, known: BTreeMap::new(), _probing: probing };
+        let mut world =
+            Self { services, coming, serving, told, known: BTreeMap::new(), _probing: probing };
         for service in world.services.clone() {
             world.wait(&service, Instant::now(), |view| offered(view) == Some((2, 2)));
         }
         world
     }
 
-    /// Waits until the sidecar is told what `wanted` says of a service, and returns how long after `since` that was.
+    /// Waits until the sidecar is told what `wanted` says of a service, and returns how long after
+    /// `since` that was.
     fn wait(
         &mut self,
         service: &ServiceName,
@@ -120,10 +128,9 @@ impl World {
         }
         loop {
             let left = PATIENCE.saturating_sub(begun.elapsed());
-            let (_, at, view) = self
-                .told
-                .recv_timeout(left)
-                .unwrap_or_else(|_| panic!("not told in time of {service}: {:?}", self.known.get(service)));
+            let (_, at, view) = self.told.recv_timeout(left).unwrap_or_else(|_| {
+                panic!("not told in time of {service}: {:?}", self.known.get(service))
+            });
             let found = view.name == *service && wanted(&view);
             self.known.insert(view.name.clone(), view);
             if found {
@@ -138,7 +145,8 @@ impl World {
         for round in 0..args.changes as usize {
             let service = self.services[round % SERVICES].clone();
             let is_even = (round / SERVICES).is_multiple_of(2);
-            let (health, want) = if is_even { (Health::Unhealthy, 1) } else { (Health::Healthy, 2) };
+            let (health, want) =
+                if is_even { (Health::Unhealthy, 1) } else { (Health::Healthy, 2) };
             pause();
             let begun = Instant::now();
             runtime.block_on(self.serving[1].report(service.clone(), health)).expect("it is heard");
@@ -155,9 +163,9 @@ impl World {
             pause();
             let begun = Instant::now();
             near.put(&path, &json!({})).done();
-            exports.add(
-                self.wait(&service, begun, |view| offered(view).is_some_and(|(healthy, _)| healthy == 2)),
-            );
+            exports.add(self.wait(&service, begun, |view| {
+                offered(view).is_some_and(|(healthy, _)| healthy == 2)
+            }));
             pause();
             let begun = Instant::now();
             near.delete(&path).done();
@@ -174,6 +182,7 @@ fn pause() {
 /// How many endpoints the other cluster says are healthy, and how many healthy ones are known.
 fn offered(view: &ServiceView) -> Option<(u32, u32)> {
     let offer = view.offers.iter().find(|offer| offer.cluster.name.as_str() == "iad")?;
-    let known = offer.endpoints.iter().filter(|endpoint| endpoint.health == Health::Healthy).count();
+    let known =
+        offer.endpoints.iter().filter(|endpoint| endpoint.health == Health::Healthy).count();
     Some((offer.healthy, u32::try_from(known).expect("few")))
 }

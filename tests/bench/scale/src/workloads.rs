@@ -1,11 +1,13 @@
-//! The core that knows who is alive: a gateway with many workloads, and another one that learns of them.
+//! The core that knows who is alive: a gateway with many workloads, and another one that learns of
+//! them.
 
 use crate::args::Args;
 use crate::figures::Figures;
 use crate::{memory, process};
 use causeway_model::{Health, Locality, NodeId, PortSet, Protocol, ServicePort, WorkloadId};
 use causeway_presence::{
-    Incarnation, PresenceConfig, PresenceMessage, PresenceTracker, RowChange, WorkloadRow, WorkloadService,
+    Incarnation, PresenceConfig, PresenceMessage, PresenceTracker, RowChange, WorkloadRow,
+    WorkloadService,
 };
 use causeway_wire::codec::{from_slice, to_vec};
 use std::time::{Duration, Instant};
@@ -50,7 +52,8 @@ struct Pair {
 pub(crate) fn run(args: &Args, figures: &mut Figures) {
     let now = Instant::now();
     // the sidecars of this test do not probe
-    let config = || PresenceConfig { lease: Duration::from_secs(86_400), ..PresenceConfig::default() };
+    let config =
+        || PresenceConfig { lease: Duration::from_secs(86_400), ..PresenceConfig::default() };
     let core = |node| PresenceTracker::new(node, Incarnation(1), config(), now);
     let mut pair = Pair { now, owner: core(OWNER), other: core(OTHER), bytes: 0, messages: 0 };
     let (count, of) = (args.workloads as f64, args.workloads);
@@ -99,7 +102,8 @@ fn repair(pair: &mut Pair, args: &Args, figures: &mut Figures) {
     pair.owner.handle_attach(pair.now, row(1, 7)).unwrap();
     pair.now += PresenceConfig::default().delta_interval;
     pair.owner.handle_timeout(pair.now);
-    let Some(PresenceMessage::Deltas { incarnation, from, to, changes }) = pair.owner.poll_transmit_to(OTHER)
+    let Some(PresenceMessage::Deltas { incarnation, from, to, changes }) =
+        pair.owner.poll_transmit_to(OTHER)
     else {
         panic!("a change is told");
     };
@@ -141,7 +145,8 @@ impl Pair {
     /// Carries what they say, as bytes, until both are silent.
     fn pump(&mut self) {
         loop {
-            let (said, answered) = (self.owner.poll_transmit_to(OTHER), self.other.poll_transmit_to(OWNER));
+            let (said, answered) =
+                (self.owner.poll_transmit_to(OTHER), self.other.poll_transmit_to(OWNER));
             if said.is_none() && answered.is_none() {
                 return;
             }

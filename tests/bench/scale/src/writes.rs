@@ -1,4 +1,5 @@
-//! Changes of the registry of three real gateways: acknowledged ones in a second, each on two disks before it is acknowledged.
+//! Changes of the registry of three real gateways: acknowledged ones in a second, each on two disks
+//! before it is acknowledged.
 
 use crate::args::Args;
 use crate::figures::Figures;
@@ -23,8 +24,9 @@ pub(crate) fn run(args: &Args, figures: &mut Figures) {
     disk(mesh.dir(), figures);
     let mut fleet = Fleet::builder(&mesh, "iad").start();
     for number in 0..CLIENTS[1] {
-        let wanted =
-            json!({"role": "workload", "services": [format!("{}:80", service(number))], "account": "writer"});
+        let wanted = json!({
+            "role": "workload", "services": [format!("{}:80", service(number))], "account": "writer"
+        });
         fleet.ask("a service to write to", |admin| admin.post("/v1/tokens", &wanted));
     }
     for clients in CLIENTS {
@@ -33,8 +35,13 @@ pub(crate) fn run(args: &Args, figures: &mut Figures) {
         for (through, member) in [("leader", leader), ("a follower", follower)] {
             let path = mesh.path(&format!("contexts/{}.toml", fleet.members[member].context));
             let (times, took) = load(&path, clients, Duration::from_secs(args.seconds));
-            let of = format!("{clients} clients through {through}").replace("1 clients", "1 client");
-            figures.note(format!("{of}: writes in a second"), times.len() as f64 / took.as_secs_f64(), "1/s");
+            let of =
+                format!("{clients} clients through {through}").replace("1 clients", "1 client");
+            figures.note(
+                format!("{of}: writes in a second"),
+                times.len() as f64 / took.as_secs_f64(),
+                "1/s",
+            );
             times.note(figures, &format!("{of}: a write"), None);
         }
         assert_eq!(fleet.wait_leader(), leader, "the leader changed meanwhile");

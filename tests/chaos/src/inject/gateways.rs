@@ -20,7 +20,8 @@ impl Injector {
         if matches!(kind, Kind::KillLeader | Kind::StopLeader) {
             return leader;
         }
-        let others: Vec<usize> = (0..fleet.members.len()).filter(|index| *index != leader).collect();
+        let others: Vec<usize> =
+            (0..fleet.members.len()).filter(|index| *index != leader).collect();
         others[random.random_range(0..others.len())]
     }
 
@@ -51,13 +52,15 @@ impl Injector {
         member.wait_ready();
     }
 
-    /// The disk of one gateway is full: it says so and ends, and comes back when there is room. It may have room enough in its
-    /// file for what comes meanwhile; then nothing happens.
+    /// The disk of one gateway is full: it says so and ends, and comes back when there is room. It
+    /// may have room enough in its file for what comes meanwhile; then nothing happens.
     #[track_caller]
     pub(super) fn fill(&mut self, planned: &Planned) {
         let members = &mut self.fleets[planned.cluster].members;
-        let index =
-            members.iter().position(|member| member.disk.is_some()).expect("a gateway with a small disk");
+        let index = members
+            .iter()
+            .position(|member| member.disk.is_some())
+            .expect("a gateway with a small disk");
         let member = &mut members[index];
         let before = member.said();
         member.disk.as_ref().expect("it has one").fill().expect("a disk can be filled");
@@ -68,7 +71,10 @@ impl Injector {
         let ended = member.process.exit().is_some();
         if ended {
             let said = member.wait_refusal(SOON, before);
-            assert!(said.contains(&member.data_dir.display().to_string()), "no file is named:\n{said}");
+            assert!(
+                said.contains(&member.data_dir.display().to_string()),
+                "no file is named:\n{said}"
+            );
             self.hold(planned);
         } else {
             println!("           it needed no more space within {FILLED:?}");
@@ -81,7 +87,8 @@ impl Injector {
         member.wait_ready();
     }
 
-    /// A gateway's registry is damaged while it is away: it refuses to start, and another one takes its place.
+    /// A gateway's registry is damaged while it is away: it refuses to start, and another one takes
+    /// its place.
     #[track_caller]
     pub(super) fn damage(&mut self, planned: &Planned, damage: Damage, random: &mut StdRng) {
         let fleet = &mut self.fleets[planned.cluster];
@@ -94,7 +101,11 @@ impl Injector {
         let path = damage.inflict(&member.data_dir, random);
         member.restart();
         let said = member.wait_refusal(SOON, before);
-        assert!(said.contains(&path.display().to_string()), "{} is not named:\n{said}", path.display());
+        assert!(
+            said.contains(&path.display().to_string()),
+            "{} is not named:\n{said}",
+            path.display()
+        );
         self.hold(planned);
         let fleet = &mut self.fleets[planned.cluster];
         fleet.remove(index);

@@ -22,7 +22,9 @@ impl Injector {
             writes.stop();
         }
         let answered = self.requests.done();
-        wait_until(HEALED, "requests are answered at the end", || self.requests.done() > answered + 10);
+        wait_until(HEALED, "requests are answered at the end", || {
+            self.requests.done() > answered + 10
+        });
         let views = self.agreed();
         self.summary.took = took;
         self.summary.unavailable = std::iter::zip(&self.fleets, &self.writes)
@@ -42,26 +44,32 @@ impl Injector {
         self.summary.clone()
     }
 
-    /// Prints how the caller's sidecar ended connections other than well: the reasons of requests that failed are there.
+    /// Prints how the caller's sidecar ended connections other than well: the reasons of requests
+    /// that failed are there.
     fn print_endings(&self) {
         let log = self.client.process.log();
-        let ended = log.lines().filter(|line| line.contains("access:") && !line.contains("reason=\"done\""));
+        let ended = log
+            .lines()
+            .filter(|line| line.contains("access:") && !line.contains("reason=\"done\""));
         ended.for_each(|line| println!("           {}: {line}", self.client.process.name()));
     }
 
-    /// Waits until all gateways of each cluster answer the same, and watchers saw it; returns that for each cluster.
+    /// Waits until all gateways of each cluster answer the same, and watchers saw it; returns that
+    /// for each cluster.
     #[track_caller]
     fn agreed(&mut self) -> [View; 2] {
         let (exporter, importer) = (self.fleets[1].name().to_owned(), self.fleets[0].admins());
         wait_until(HEALED, "the service that is asked is offered at the end", || {
-            importer.iter().all(|admin| View::of(admin).is_ok_and(|view| view.healthy(ASKED, &exporter) == 1))
+            importer
+                .iter()
+                .all(|admin| View::of(admin).is_ok_and(|view| view.healthy(ASKED, &exporter) == 1))
         });
         let names = self.fleets.each_ref().map(|fleet| fleet.name().to_owned());
         let all: [Vec<Admin>; 2] = self.fleets.each_ref().map(Fleet::admins);
         let (views, _) = wait_for(HEALED, "imports are what is exported", || {
             let views = all.each_ref().map(|admins| wait_equal(admins, HEALED));
-            let agree =
-                (0..2).all(|at| differing_imports(&views[at], &views[1 - at], &names[1 - at]).is_empty());
+            let agree = (0..2)
+                .all(|at| differing_imports(&views[at], &views[1 - at], &names[1 - at]).is_empty());
             agree.then_some(views)
         });
         for (watchers, admins) in self.watchers.iter().zip(&all) {
@@ -83,7 +91,11 @@ impl Injector {
             }
         }
         for at in 0..2 {
-            ghosts.extend(differing_imports(&views[at], &views[1 - at], self.fleets[1 - at].name()));
+            ghosts.extend(differing_imports(
+                &views[at],
+                &views[1 - at],
+                self.fleets[1 - at].name(),
+            ));
         }
         ghosts
     }
@@ -99,13 +111,17 @@ fn wait_agrees(watcher: &Watcher, admins: &[Admin]) {
     }
 }
 
-/// The services that one of two has and the other has not: what `importer` sees of cluster `name`, and what that one exports to
-/// every linked cluster.
+/// The services that one of two has and the other has not: what `importer` sees of cluster `name`,
+/// and what that one exports to every linked cluster.
 fn differing_imports(importer: &View, exporter: &View, name: &str) -> Vec<String> {
     let seen = importer.offered_by(name);
     let to_all = |to: &BTreeSet<String>| to.contains("*");
-    let exported =
-        exporter.exports.iter().filter(|(_, to)| to_all(to)).map(|(service, _)| service.clone()).collect();
+    let exported = exporter
+        .exports
+        .iter()
+        .filter(|(_, to)| to_all(to))
+        .map(|(service, _)| service.clone())
+        .collect();
     let apart = seen.symmetric_difference(&exported);
     apart
         .map(|service| {

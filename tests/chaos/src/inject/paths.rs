@@ -19,8 +19,9 @@ impl Injector {
         self.requests.cut(false);
     }
 
-    /// Cuts some of a cluster's gateways off from the others and from their sidecars: what is dialled to them does not arrive, or its
-    /// answers do not come back. What they dial themselves passes, unless the other end is cut off, too.
+    /// Cuts some of a cluster's gateways off from the others and from their sidecars: what is
+    /// dialled to them does not arrive, or its answers do not come back. What they dial themselves
+    /// passes, unless the other end is cut off, too.
     pub(super) fn part(&mut self, planned: &Planned, random: &mut StdRng) {
         let lossy = match planned.kind {
             Kind::PartOneWay if random.random_bool(0.5) => Lossy::Sent,
@@ -36,8 +37,10 @@ impl Injector {
         for &index in &parted {
             self.fleets[planned.cluster].members[index].lose_near(lossy);
         }
-        let names: Vec<&str> =
-            parted.iter().map(|&index| self.fleets[planned.cluster].members[index].name()).collect();
+        let names: Vec<&str> = parted
+            .iter()
+            .map(|&index| self.fleets[planned.cluster].members[index].name())
+            .collect();
         println!("           {} ({lossy:?})", names.join(", "));
         self.hold(planned);
         for member in &self.fleets[planned.cluster].members {

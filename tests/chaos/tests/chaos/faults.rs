@@ -1,6 +1,7 @@
-//! Random faults under load. Slow: it runs when `CAUSEWAY_SLOW` is 1, for `CAUSEWAY_FAULT_SECONDS` (1800 unless given), with the
-//! faults that follow from `CAUSEWAY_FAULT_SEED` (random unless given, and printed), of all kinds or of
-//! those in `CAUSEWAY_FAULT_KINDS`, such as `kill-leader,full-disk`.
+//! Random faults under load. Slow: it runs when `CAUSEWAY_SLOW` is 1, for `CAUSEWAY_FAULT_SECONDS`
+//! (1800 unless given), with the faults that follow from `CAUSEWAY_FAULT_SEED` (random unless
+//! given, and printed), of all kinds or of those in `CAUSEWAY_FAULT_KINDS`, such as
+//! `kill-leader,full-disk`.
 
 use causeway_test_chaos::{Injector, Kind, Plan};
 use causeway_test_mesh::{Mesh, is_measured, skip};
@@ -33,7 +34,8 @@ fn random_faults_under_load_lose_nothing() {
         skip(&format!("{NAME} ({kind})"), why);
     }
     let wanted = std::env::var("CAUSEWAY_FAULT_KINDS").unwrap_or_default();
-    let is_wanted = |kind: &Kind| wanted.is_empty() || wanted.split(',').any(|name| name == kind.to_string());
+    let is_wanted =
+        |kind: &Kind| wanted.is_empty() || wanted.split(',').any(|name| name == kind.to_string());
     let kinds: Vec<Kind> = kinds.into_iter().filter(is_wanted).collect();
     assert!(!kinds.is_empty(), "CAUSEWAY_FAULT_KINDS={wanted} names no kind that can be injected");
     let mut plan = Plan::new(seed, &kinds);

@@ -4,15 +4,17 @@ use causeway_test_chaos::{Fleet, View, Writes, wait_equal};
 use causeway_test_mesh::{Mesh, SOON, wait_until, within};
 use std::time::{Duration, Instant};
 
-/// How long a gateway may take until it acknowledges writes again: three times the promise of 1 s, for the cores are shared with
-/// other tests.
+/// How long a gateway may take until it acknowledges writes again: three times the promise of 1 s,
+/// for the cores are shared with other tests.
 const RESUMED: Duration = Duration::from_secs(3);
-/// After this time without an answer gateways close their connections with one that sleeps, and some more.
+/// After this time without an answer gateways close their connections with one that sleeps, and
+/// some more.
 const GIVEN_UP: Duration = Duration::from_secs(6);
 /// How long one that wakes up may take to acknowledge writes: what it knew of the others is old.
 const AWAKE: Duration = Duration::from_secs(5);
 
-/// Starts three gateways with a writer at each, does `lose` to the leader, and returns the fleet once the others acknowledge writes.
+/// Starts three gateways with a writer at each, does `lose` to the leader, and returns the fleet
+/// once the others acknowledge writes.
 #[track_caller]
 fn lose_leader(name: &str, lose: impl Fn(&mut Fleet, usize)) -> (Mesh, Fleet, Writes) {
     let mesh = Mesh::new(name);
@@ -31,7 +33,11 @@ fn lose_leader(name: &str, lose: impl Fn(&mut Fleet, usize)) -> (Mesh, Fleet, Wr
         wait_until(SOON, "writes go on", || gaps.last() > lost + RESUMED);
         let gap = gaps.take_recent().length;
         println!("{} acknowledged no write for {gap:?}", fleet.members[index].name());
-        assert!(gap < within(RESUMED), "{} acknowledged no write for {gap:?}", fleet.members[index].name());
+        assert!(
+            gap < within(RESUMED),
+            "{} acknowledged no write for {gap:?}",
+            fleet.members[index].name()
+        );
     }
     assert_ne!(fleet.wait_leader(), leader);
     (mesh, fleet, writes)
@@ -64,7 +70,8 @@ fn a_killed_leader_is_replaced_and_no_acknowledged_write_is_lost() {
 
 #[test]
 fn a_stopped_leader_is_replaced_and_follows_when_it_wakes() {
-    let (_mesh, mut fleet, writes) = lose_leader("leader-stop", |fleet, leader| fleet.members[leader].stop());
+    let (_mesh, mut fleet, writes) =
+        lose_leader("leader-stop", |fleet, leader| fleet.members[leader].stop());
     // until the others have given up the connections that the one that sleeps still believes in
     std::thread::sleep(GIVEN_UP.saturating_sub(RESUMED));
     for index in 0..fleet.members.len() {

@@ -26,8 +26,8 @@ fn assert_linearizable(histories: &Histories) {
     println!("{calls} calls for {} keys, {open} without a known outcome", histories.len());
 }
 
-/// Changes one outcome in each history in a way that cannot have happened, and returns how many were changed and how many of
-/// those the checker takes nevertheless.
+/// Changes one outcome in each history in a way that cannot have happened, and returns how many
+/// were changed and how many of those the checker takes nevertheless.
 fn forge(histories: &Histories, change: impl Fn(&mut Export) -> bool) -> (usize, usize) {
     let (mut changed, mut taken) = (0, 0);
     for calls in histories.values() {
@@ -73,7 +73,10 @@ fn reads_and_writes_through_any_gateway_are_linearizable() {
         Export::Read(Some(seen)) => seen.insert(never),
         _ => false,
     });
-    assert!(changed > 3 && taken == 0, "{taken} of {changed} reads of what nobody wrote were taken");
+    assert!(
+        changed > 3 && taken == 0,
+        "{taken} of {changed} reads of what nobody wrote were taken"
+    );
     let (changed, taken) = forge(&histories, |operation| match operation {
         Export::Remove(cluster, outcome @ Withdrawn::NotExported) => {
             (*cluster, *outcome) = (never, Withdrawn::Done);
@@ -81,5 +84,8 @@ fn reads_and_writes_through_any_gateway_are_linearizable() {
         }
         _ => false,
     });
-    assert!(changed > 3 && taken == 0, "{taken} of {changed} withdrawals of what nobody wrote were taken");
+    assert!(
+        changed > 3 && taken == 0,
+        "{taken} of {changed} withdrawals of what nobody wrote were taken"
+    );
 }

@@ -1,4 +1,5 @@
-//! What the registry promises, held against real processes. One executable, so that its tests share the cores.
+//! What the registry promises, held against real processes. One executable, so that its tests share
+//! the cores.
 
 #![allow(
     clippy::unwrap_used,

@@ -5,7 +5,8 @@ use causeway_test_mesh::{Mesh, SOON, Service, wait_until, within};
 use std::collections::BTreeSet;
 use std::time::{Duration, Instant};
 
-/// How long a dead workload may be told of: the promise of 2 s, and one more for cores that are shared with other tests.
+/// How long a dead workload may be told of: the promise of 2 s, and one more for cores that are
+/// shared with other tests.
 const GONE: Duration = Duration::from_secs(3);
 /// For how long a workload is watched after its gateway died: its rows stay 5 s without an owner.
 const WATCHED: Duration = Duration::from_secs(9);
@@ -16,14 +17,18 @@ fn setting(name: &str) -> (Mesh, Fleet, Service, Side) {
     let mesh = Mesh::new(name);
     let mut fleet = Fleet::builder(&mesh, "iad").start();
     let service = Service::http("payments");
-    let side = Side::builder(&mut fleet, "pay").serve(&format!("{SERVICE}:80"), service.addr()).start();
+    let side =
+        Side::builder(&mut fleet, "pay").serve(&format!("{SERVICE}:80"), service.addr()).start();
     for admin in fleet.admins() {
-        wait_until(SOON, &format!("{} knows the workload", admin.name()), || is_found(&admin) == Some(true));
+        wait_until(SOON, &format!("{} knows the workload", admin.name()), || {
+            is_found(&admin) == Some(true)
+        });
     }
     (mesh, fleet, service, side)
 }
 
-/// Whether a gateway answers with the workload, and with a healthy endpoint for it; nothing if it does not answer.
+/// Whether a gateway answers with the workload, and with a healthy endpoint for it; nothing if it
+/// does not answer.
 fn is_found(admin: &Admin) -> Option<bool> {
     let view = View::of(admin).ok()?;
     Some(view.workloads.len() == 1 && view.healthy(SERVICE, "iad") == 1)
@@ -59,7 +64,9 @@ fn a_workload_that_dies_is_gone_from_every_gateways_answers() {
 #[test]
 fn a_workload_whose_gateway_dies_is_never_gone() {
     let (_mesh, mut fleet, _service, _side) = setting("gateway-of-workload");
-    let Answer::Done(workloads) = fleet.members[0].admin().get("/v1/workloads") else { panic!("no answer") };
+    let Answer::Done(workloads) = fleet.members[0].admin().get("/v1/workloads") else {
+        panic!("no answer")
+    };
     let vouching: BTreeSet<String> = workloads[0]["gateways"]
         .as_array()
         .unwrap()
@@ -100,9 +107,9 @@ fn a_workload_whose_gateway_dies_is_never_gone() {
     for admin in &others {
         wait_until(SOON, &format!("{} knows who vouches", admin.name()), || {
             let view = View::of(admin).unwrap_or_default();
-            view.workloads
-                .values()
-                .all(|workload| !workload["gateways"].as_array().unwrap().iter().any(|by| by == node))
+            view.workloads.values().all(|workload| {
+                !workload["gateways"].as_array().unwrap().iter().any(|by| by == node)
+            })
         });
     }
 }

@@ -18,7 +18,9 @@ fn finds(admin: &Admin, service: &str) -> bool {
 fn attached(admin: &Admin, node: &str) -> usize {
     let Answer::Done(workloads) = admin.get("/v1/workloads") else { return 0 };
     let here = |workload: &&Value| {
-        workload["gateways"].as_array().is_some_and(|gateways| gateways.iter().any(|gateway| gateway == node))
+        workload["gateways"]
+            .as_array()
+            .is_some_and(|gateways| gateways.iter().any(|gateway| gateway == node))
     };
     workloads.as_array().map_or(0, |workloads| workloads.iter().filter(here).count())
 }
@@ -29,7 +31,8 @@ fn loss_of_quorum_refuses_changes_and_forgets_nothing() {
     let mut fleet = Fleet::builder(&mesh, "iad").start();
     let service = Service::http("payments");
     let _pay = Side::builder(&mut fleet, "pay").serve("payments.shop:80", service.addr()).start();
-    let mut orders = Side::builder(&mut fleet, "orders").serve("orders.shop:80", service.addr()).start();
+    let mut orders =
+        Side::builder(&mut fleet, "orders").serve("orders.shop:80", service.addr()).start();
     fleet.ask("an export", |admin| admin.put("/v1/exports/payments.shop", &json!({"to": ["phx"]})));
     for admin in fleet.admins() {
         wait_until(SOON, "both services are found", || {
@@ -55,7 +58,10 @@ fn loss_of_quorum_refuses_changes_and_forgets_nothing() {
         match &answer {
             Answer::Refused { reason, message, .. } => {
                 assert_eq!(reason, REASON);
-                assert!(message.contains("voters answer") && message.contains("majority"), "{message}");
+                assert!(
+                    message.contains("voters respond") && message.contains("majority"),
+                    "{message}"
+                );
             }
             Answer::Unknown(_) if attempt == 0 => {}
             other => panic!("{other:?}"),
@@ -66,7 +72,8 @@ fn loss_of_quorum_refuses_changes_and_forgets_nothing() {
     wait_until(SOON, "running workloads are found", || {
         finds(&left, "payments.shop") && finds(&left, "orders.shop")
     });
-    // those that were attached to the lost ones come here, or their death would be for a silent gateway to tell
+    // those that were attached to the lost ones come here, or their death would be for a silent
+    // gateway to tell
     let node = fleet.members[(leader + 2) % 3].node().to_owned();
     wait_until(SOON, "both workloads are attached here", || attached(&left, &node) == 2);
     // what dies is missed, and comes back with the SVID on its disk

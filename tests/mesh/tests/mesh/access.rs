@@ -1,4 +1,5 @@
-//! Access policies: who may call is decided at the service's sidecar, and again whenever a policy changes.
+//! Access policies: who may call is decided at the service's sidecar, and again whenever a policy
+//! changes.
 
 use crate::traffic::{echo, echoes, echoing, ended};
 use causeway_test_mesh::{Mesh, SOON, Service, reset, wait_until};
@@ -13,8 +14,9 @@ const WITHIN: Duration = Duration::from_secs(1);
 /// A policy for `payments.shop` that lets the workload `web` alone.
 fn only_web(mesh: &Mesh, mode: &str) {
     let text = format!(
-        "apiVersion: causeway/v1\nkind: AccessPolicy\nmetadata: {{ name: callers.shop }}\nspec:\n  service: payments.shop\n  \
-         mode: {mode}\n  rules:\n    - action: allow\n      from: [{{ cluster: iad, serviceAccount: web }}]\n"
+        "apiVersion: causeway/v1\nkind: AccessPolicy\nmetadata: {{ name: callers.shop }}\nspec:\n  \
+         service: payments.shop\n  mode: {mode}\n  rules:\n    - action: allow\n      from: \
+         [{{ cluster: iad, serviceAccount: web }}]\n"
     );
     let file = mesh.path("policy.yaml");
     std::fs::write(&file, text).unwrap();
@@ -23,7 +25,8 @@ fn only_web(mesh: &Mesh, mode: &str) {
 
 /// Whether `record` is of an inbound connection of `account` whose `field` names the policy.
 fn tells(record: &Value, account: &str, field: &str) -> bool {
-    let has = |field: &str, part: &str| record[field].as_str().is_some_and(|text| text.contains(part));
+    let has =
+        |field: &str, part: &str| record[field].as_str().is_some_and(|text| text.contains(part));
     record["direction"] == "inbound" && has("src.identity", account) && has(field, "access polic")
 }
 
@@ -52,7 +55,16 @@ fn a_policy_lets_some_and_cuts_off_others_at_once() {
     let [web, job]: [SocketAddr; 2] = [&web, &job].map(|sidecar| sidecar.addr("payments.shop:80"));
     let asks = |account: &str| {
         let from = format!("test/{account}");
-        mesh.run(&["policy", "test", "--from", &from, "--to", "payments.shop:80", "--context", "iad"])
+        mesh.run(&[
+            "policy",
+            "test",
+            "--from",
+            &from,
+            "--to",
+            "payments.shop:80",
+            "--context",
+            "iad",
+        ])
     };
 
     // without a policy everybody may

@@ -9,7 +9,8 @@ pub(crate) fn can_ask() -> bool {
     Command::new("curl").arg("--version").stdout(Stdio::null()).status().is_ok()
 }
 
-/// Sends `method path` with `body` to the first gateway of `cluster`, which is called `name`; the status and the answer.
+/// Sends `method path` with `body` to the first gateway of `cluster`, which is called `name`; the
+/// status and the answer.
 pub(crate) fn ask(
     mesh: &Mesh,
     name: &str,
@@ -17,9 +18,11 @@ pub(crate) fn ask(
     (method, path): (&str, &str),
     body: &Value,
 ) -> (String, String) {
-    let context = std::fs::read_to_string(mesh.path("contexts").join(format!("{name}.toml"))).unwrap();
+    let context =
+        std::fs::read_to_string(mesh.path("contexts").join(format!("{name}.toml"))).unwrap();
     let quoted = |key: &str| {
-        let line = context.lines().find_map(|line| line.strip_prefix(&format!("{key} = "))).unwrap();
+        let line =
+            context.lines().find_map(|line| line.strip_prefix(&format!("{key} = "))).unwrap();
         line.trim_matches('"').to_owned()
     };
     let from = context.find("-----BEGIN").unwrap();

@@ -1,4 +1,5 @@
-//! Connections that begin at a steady pace, whatever becomes of those before: as those of many clients do.
+//! Connections that begin at a steady pace, whatever becomes of those before: as those of many
+//! clients do.
 
 use causeway_test_mesh::get;
 use std::collections::BTreeMap;
@@ -99,10 +100,17 @@ pub(crate) fn counts<'a>(calls: impl IntoIterator<Item = &'a Call>) -> BTreeMap<
 }
 
 /// What failed, with its place in time after `from`.
-pub(crate) fn failures<'a>(calls: impl IntoIterator<Item = &'a Call>, from: Instant) -> Vec<String> {
+pub(crate) fn failures<'a>(
+    calls: impl IntoIterator<Item = &'a Call>,
+    from: Instant,
+) -> Vec<String> {
     let failed = calls.into_iter().filter_map(|call| {
         let why = call.answer.as_ref().err()?;
-        Some(format!("at {:?}, after {:?}: {why}", call.began.saturating_duration_since(from), call.took))
+        Some(format!(
+            "at {:?}, after {:?}: {why}",
+            call.began.saturating_duration_since(from),
+            call.took
+        ))
     });
     failed.collect()
 }

@@ -14,7 +14,10 @@ fn assign(mesh: &Mesh, cluster: &Cluster, method: &str, assignments: &Value) -> 
 #[test]
 fn a_workload_serves_what_a_controller_assigns_to_it() {
     if !admin::can_ask() {
-        return skip("assigned::a_workload_serves_what_a_controller_assigns_to_it", "there is no curl");
+        return skip(
+            "assigned::a_workload_serves_what_a_controller_assigns_to_it",
+            "there is no curl",
+        );
     }
     let mesh = Mesh::new("assigned");
     let mut iad = mesh.cluster("iad").start();
@@ -29,8 +32,9 @@ fn a_workload_serves_what_a_controller_assigns_to_it() {
 
     let (old, new) = (Service::http("old"), Service::http_at("[::1]:0".parse().unwrap(), "new"));
     let serves = |revision: u64, name: &str, target: u16, health: &str| {
-        let service =
-            json!({ "service": name, "ports": [{ "port": "80/http", "target": target }], "health": health });
+        let service = json!({
+            "service": name, "ports": [{ "port": "80/http", "target": target }], "health": health
+        });
         json!({ "revision": revision, "instances": { "pod-1": [service] } })
     };
     let payments = |revision, target, health| serves(revision, "payments.shop", target, health);
@@ -53,7 +57,8 @@ fn a_workload_serves_what_a_controller_assigns_to_it() {
 
     // the attestor lets nobody serve what is of another namespace
     send(&iad, "PATCH", &serves(5, "vault.bank", old.addr().port(), "healthy"));
-    pod.process.wait_log("vault.bank is assigned to this workload, which may not serve it");
+    pod.process
+        .wait_log("vault.bank is assigned to this workload, but it is not allowed to serve it");
     send(&iad, "PATCH", &payments(6, new.addr().port(), "healthy"));
     wait_until(SOON, "the service answers again", || says("new"));
 
@@ -63,7 +68,8 @@ fn a_workload_serves_what_a_controller_assigns_to_it() {
     let mut proxy = payments(7, new.addr().port(), "healthy");
     proxy["listeners"] = json!({ "pod-1": [listener] });
     send(&iad, "PATCH", &proxy);
-    let at_port = || get(([127, 0, 0, 1], port).into(), "/").is_ok_and(|answer| answer.text() == "new");
+    let at_port =
+        || get(([127, 0, 0, 1], port).into(), "/").is_ok_and(|answer| answer.text() == "new");
     wait_until(SOON, "the service answers at the port of a proxy", at_port);
     send(&iad, "PATCH", &payments(8, new.addr().port(), "healthy"));
     wait_until(SOON, "the port is closed", || get(([127, 0, 0, 1], port).into(), "/").is_err());

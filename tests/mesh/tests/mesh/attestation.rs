@@ -15,8 +15,9 @@ pub(crate) fn now() -> u64 {
 pub(crate) fn believe(mesh: &Mesh, kubernetes: &Kubernetes) {
     // as an operator writes it, with what kubectl prints in its place
     let text = format!(
-        "apiVersion: causeway/v1\nkind: Attestor\nmetadata: {{ name: oke }}\nspec:\n  kubernetes:\n    issuer: {ISSUER}\n    \
-         audience: iad\n    jwks: {}\n  allow:\n    - namespace: shop\n",
+        "apiVersion: causeway/v1\nkind: Attestor\nmetadata: {{ name: oke }}\nspec:\n  \
+         kubernetes:\n    issuer: {ISSUER}\n    audience: iad\n    jwks: {}\n  allow:\n    - \
+         namespace: shop\n",
         kubernetes.jwks()
     );
     let file = mesh.path("attestor.yaml");
@@ -41,13 +42,19 @@ fn a_workload_joins_by_its_service_account_and_nobody_else_does() {
     let (pay, web) = (mount(&mesh, "pay", &account("pay")), mount(&mesh, "web", &account("web")));
 
     let service = Service::echo();
-    let mut server =
-        mesh.sidecar(&iad, "pay").service_account(&pay).serve("payments.shop:80", service.addr()).start();
+    let mut server = mesh
+        .sidecar(&iad, "pay")
+        .service_account(&pay)
+        .serve("payments.shop:80", service.addr())
+        .start();
     let client = mesh.sidecar(&iad, "web").service_account(&web).listen("payments.shop:80").start();
     let addr = client.addr("payments.shop:80");
     wait_until(SOON, "the service answers", || echoes(addr));
     let workloads = mesh.json(&["workloads", "--context", "iad"]).to_string();
-    assert!(workloads.contains("/ns/shop/sa/pay") && workloads.contains("/ns/shop/sa/web"), "{workloads}");
+    assert!(
+        workloads.contains("/ns/shop/sa/pay") && workloads.contains("/ns/shop/sa/web"),
+        "{workloads}"
+    );
 
     // a pod that is made anew has a new token and no state
     server.process.kill();
@@ -70,7 +77,8 @@ fn refused(mesh: &Mesh, token: &str, service: &str, parts: &[&str]) {
     let file = format!("kubernetes:{}", mount(mesh, "refused", token).display());
     let pin = mesh.ok(&["ca", "pin", "--context", "iad"]);
     let (overlay, serve) = (format!("{}:0", loopback()), format!("{service}:80=127.0.0.1:9"));
-    let args = ["sidecar", "--join-with", &file, "--pin", &pin, "--overlay", &overlay, "--serve", &serve];
+    let args =
+        ["sidecar", "--join-with", &file, "--pin", &pin, "--overlay", &overlay, "--serve", &serve];
     let said = mesh.run(&args).refused(parts);
     assert!(token.is_empty() || !said.contains(token), "it tells the token");
 }
@@ -87,7 +95,11 @@ fn refusals(mesh: &Mesh, kubernetes: &Kubernetes) {
     for (token, service, parts) in [
         (with("/aud", json!(["vault"])), "web.shop", ["other-audience", "\"vault\"", "\"iad\""]),
         (with("/exp", json!(now() - 600)), "web.shop", ["expired", "seconds ago", "kubelet"]),
-        (with("/iss", json!("https://other")), "web.shop", ["other-issuer", "https://other", ISSUER]),
+        (
+            with("/iss", json!("https://other")),
+            "web.shop",
+            ["other-issuer", "https://other", ISSUER],
+        ),
         (foreign, "web.shop", ["unknown-key", "\"two\"", "kubectl get --raw /openid/v1/jwks"]),
         (good, "web.bank", ["service-not-admitted", "web.bank", "spec.allow"]),
         (other, "web.bank", ["not-admitted", "/ns/bank/sa/web", "spec.allow"]),

@@ -4,7 +4,8 @@ use causeway_test_mesh::{Mesh, SOON, Service, get, wait_until};
 use std::fs;
 use std::time::Duration;
 
-/// How long a sidecar may take to find a gateway that is another one than those it knew: 6 s, and more on a machine that is busy.
+/// How long a sidecar may take to find a gateway that is another one than those it knew: 6 s, and
+/// more on a machine that is busy.
 const REATTACH: Duration = Duration::from_secs(10);
 
 #[test]
@@ -17,28 +18,37 @@ fn a_cluster_is_restored_from_its_backup_and_its_peers_go_on() {
     let (orders, payments) = (Service::http("orders"), Service::http("payments"));
     let web = mesh.sidecar(&iad, "web").serve("orders.shop:80", orders.addr());
     let web = web.serve("late.shop:80", orders.addr()).listen("payments.shop:80").start();
-    let pay =
-        mesh.sidecar(&phx, "pay").serve("payments.shop:80", payments.addr()).listen("orders.shop:80").start();
+    let pay = mesh
+        .sidecar(&phx, "pay")
+        .serve("payments.shop:80", payments.addr())
+        .listen("orders.shop:80")
+        .start();
     for (service, from, at) in [("payments.shop", "phx", "iad"), ("orders.shop", "iad", "phx")] {
         mesh.ok(&["export", service, "--context", from]);
         mesh.wait_offer(at, service, from, 1);
     }
     let token = mesh.ok(&["token", "create", "--account", "later", "--context", "iad"]);
-    let revision = || mesh.json(&["status", "--context", "iad"])["registry"]["revision"].as_u64().unwrap();
+    let revision =
+        || mesh.json(&["status", "--context", "iad"])["registry"]["revision"].as_u64().unwrap();
     let names = |of: &[&str], key: &str| -> Vec<String> {
         let all = mesh.json(&[of, &["--context", "iad"]].concat());
         let rows = all.as_array().or_else(|| all["services"].as_array()).unwrap();
         rows.iter().map(|row| row[key].as_str().unwrap().to_owned()).collect()
     };
     let kept = || {
-        (names(&["services"], "name"), names(&["token", "list"], "id"), names(&["link", "list"], "cluster"))
+        (
+            names(&["services"], "name"),
+            names(&["token", "list"], "id"),
+            names(&["link", "list"], "cluster"),
+        )
     };
 
     let (file, seal) = (mesh.path("iad.backup"), mesh.path("kept-seal.key"));
     mesh.ok(&["backup", "-o", file.to_str().unwrap(), "--context", "iad"]);
     fs::copy(iad.gateways[1].data_dir.join("seal.key"), &seal).unwrap();
     let before = kept();
-    // what happens after the backup is lost, and phx sees it: newer revisions than the backup has of exports and of the cluster's facts
+    // what happens after the backup is lost, and phx sees it: newer revisions than the backup has
+    // of exports and of the cluster's facts
     mesh.ok(&["unexport", "orders.shop", "--context", "iad"]);
     mesh.ok(&["export", "late.shop", "--context", "iad"]);
     mesh.ok(&["link", "pause", "phx", "--context", "iad"]);
@@ -80,8 +90,12 @@ fn a_cluster_is_restored_from_its_backup_and_its_peers_go_on() {
     mesh.wait_offer("phx", "orders.shop", "iad", 1);
     mesh.wait_offer("iad", "payments.shop", "phx", 1);
     wait_until(SOON, "phx has the exports of the backup", || !offered("late.shop"));
-    for (addr, text) in [(web.addr("payments.shop:80"), "payments"), (pay.addr("orders.shop:80"), "orders")] {
-        wait_until(SOON, "calls work again", || get(addr, "/").is_ok_and(|answer| answer.text() == text));
+    for (addr, text) in
+        [(web.addr("payments.shop:80"), "payments"), (pay.addr("orders.shop:80"), "orders")]
+    {
+        wait_until(SOON, "calls work again", || {
+            get(addr, "/").is_ok_and(|answer| answer.text() == text)
+        });
     }
     // a token of before, and more gateways
     mesh.sidecar(&iad, "later").token(&token).listen("payments.shop:80").start();

@@ -1,4 +1,5 @@
-//! Sidecars that have taken on all that they may: what comes then is refused with a reason, and what they have goes on.
+//! Sidecars that have taken on all that they may: what comes then is refused with a reason, and
+//! what they have goes on.
 
 use crate::traffic::{echo, echoes, echoing};
 use causeway_test_mesh::{Cluster, Mesh, SOON, Service, Sidecar, get, wait_until, within};
@@ -58,10 +59,16 @@ fn without_descriptors_connections_are_refused_at_either_side_and_the_rest_goes_
     wait_until(SOON, "the first connection", || echoes(addr));
     wait_until(SOON, "it has ended", || outcomes(&web, "outbound", "done") >= 1.0);
     let open = fill(addr, DESCRIPTORS - RESERVED);
-    wait_until(SOON, "the refusal is counted", || outcomes(&web, "outbound", "no-descriptors") >= 1.0);
-    let record = web.process.wait_access("the refusal", |record| record["reason"] == "no-descriptors");
+    wait_until(SOON, "the refusal is counted", || {
+        outcomes(&web, "outbound", "no-descriptors") >= 1.0
+    });
+    let record =
+        web.process.wait_access("the refusal", |record| record["reason"] == "no-descriptors");
     let detail = record["detail"].as_str().unwrap();
-    assert!(detail.contains(&DESCRIPTORS.to_string()) && detail.contains("LimitNOFILE"), "{detail}");
+    assert!(
+        detail.contains(&DESCRIPTORS.to_string()) && detail.contains("LimitNOFILE"),
+        "{detail}"
+    );
     goes_on(&mut web, &open);
     drop(open);
     wait_until(SOON, "there is room again", || echoes(addr));
@@ -84,7 +91,12 @@ fn without_descriptors_connections_are_refused_at_either_side_and_the_rest_goes_
 }
 
 /// A sidecar that calls another, each with a table of limits of its own.
-fn limited(mesh: &Mesh, iad: &Cluster, service: &Service, [call, serve]: [&str; 2]) -> [Sidecar; 2] {
+fn limited(
+    mesh: &Mesh,
+    iad: &Cluster,
+    service: &Service,
+    [call, serve]: [&str; 2],
+) -> [Sidecar; 2] {
     let config = |name: &str, limits: &str| {
         let path = mesh.path(name);
         fs::write(&path, format!("[limits]\n{limits}\n")).unwrap();
@@ -117,7 +129,8 @@ fn connections_beyond_a_limit_are_refused_with_its_name_and_eject_nobody() {
         });
         let open = fill(addr, 3);
         assert_eq!(open.len(), 3);
-        let record = web.process.wait_access("the refusal", |record| record["reason"] == "overloaded");
+        let record =
+            web.process.wait_access("the refusal", |record| record["reason"] == "overloaded");
         assert!(record["detail"].as_str().unwrap().contains(key), "{record}");
         assert_eq!(web.scrape().sum("causeway_sidecar_balance_ejections_total", ""), 0.0);
         open.iter().for_each(|stream| echo(stream).unwrap());

@@ -1,4 +1,5 @@
-//! What users see when something breaks, row by row. Each row has its test; those that are not here:
+//! What users see when something breaks, row by row. Each row has its test; those that are not
+//! here:
 //!
 //! | what breaks | test |
 //! | --- | --- |
@@ -17,7 +18,8 @@ use std::io::{ErrorKind, Read as _, Write as _};
 use std::net::TcpStream;
 use std::time::{Duration, Instant};
 
-/// In which time a dead sidecar's streams are reset, and nobody is led to it any more; counted with `CAUSEWAY_SLOW=1`.
+/// In which time a dead sidecar's streams are reset, and nobody is led to it any more; counted with
+/// `CAUSEWAY_SLOW=1`.
 const GONE: Duration = Duration::from_secs(2);
 /// Longer than gateways take to find one that is away, shorter than a connection may be idle.
 const AWAY: Duration = Duration::from_secs(6);
@@ -56,14 +58,20 @@ fn without_any_gateway_of_a_cluster_its_own_traffic_goes_on_and_the_rest_waits_f
     let (near, far) = (Service::echo(), Service::echo());
     let page = Service::http("page");
     let serve = |cluster, name: &str| mesh.sidecar(cluster, name);
-    let _near =
-        serve(&iad, "near").serve("near.shop:9", near.addr()).serve("page.shop:80", page.addr()).start();
+    let _near = serve(&iad, "near")
+        .serve("near.shop:9", near.addr())
+        .serve("page.shop:80", page.addr())
+        .start();
     let _far = serve(&phx, "far").serve("far.shop:9", far.addr()).start();
     mesh.ok(&["export", "far.shop", "--context", "phx"]);
     for context in ["iad", "iad-2"] {
         mesh.wait_offer(context, "far.shop", "phx", 1);
     }
-    let web = serve(&iad, "web").listen("near.shop:9").listen("far.shop:9").listen("page.shop:80").start();
+    let web = serve(&iad, "web")
+        .listen("near.shop:9")
+        .listen("far.shop:9")
+        .listen("page.shop:80")
+        .start();
     let asked = Asked::start(serve(&iad, "asked"));
     let known = ["far.shop.mesh.", "near.shop.mesh."].map(|name| asked.vip(name));
     let mut near = Talk::begin(web.addr("near.shop:9"));
@@ -85,7 +93,10 @@ fn without_any_gateway_of_a_cluster_its_own_traffic_goes_on_and_the_rest_waits_f
         std::thread::sleep(Duration::from_millis(20));
     }
     println!("within the cluster, the slowest answers took {slowest:?}");
-    assert!(slowest < within(Duration::from_secs(1)), "within the cluster, answers took {slowest:?}");
+    assert!(
+        slowest < within(Duration::from_secs(1)),
+        "within the cluster, answers took {slowest:?}"
+    );
     assert_eq!(["far.shop.mesh.", "near.shop.mesh."].map(|name| asked.vip(name)), known);
     far.0.set_nonblocking(true).unwrap();
     let pending = far.0.read(&mut [0]).map_err(|error| error.kind());
@@ -101,7 +112,8 @@ fn without_any_gateway_of_a_cluster_its_own_traffic_goes_on_and_the_rest_waits_f
     iad.gateways.iter_mut().for_each(|gateway| gateway.wait_ready());
     drop(Talk::begin(web.addr("far.shop:9")));
     for sidecar in [&web, &asked.sidecar] {
-        let broken = sidecar.process.access().iter().filter(|record| record["reason"] != "done").count();
+        let broken =
+            sidecar.process.access().iter().filter(|record| record["reason"] != "done").count();
         assert_eq!(broken, 0, "{}", sidecar.process.tail());
     }
 }
@@ -119,7 +131,8 @@ fn the_streams_of_a_sidecar_that_is_killed_are_reset_and_every_gateway_forgets_i
         mesh.wait_offer(context, "far.shop", "phx", 1);
     }
     // over gateways, and straight
-    let callers = [&iad, &phx].map(|cluster| mesh.sidecar(cluster, "caller").listen("far.shop:9").start());
+    let callers =
+        [&iad, &phx].map(|cluster| mesh.sidecar(cluster, "caller").listen("far.shop:9").start());
     let mut talks = callers.each_ref().map(|caller| Talk::begin(caller.addr("far.shop:9")));
 
     // beside other tests, and not optimised, the last look of the command line alone takes its time

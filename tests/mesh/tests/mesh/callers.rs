@@ -13,7 +13,8 @@ fn a_route_for_callers_of_one_namespace_changes_nothing_for_others() {
     let web = Web::start("orders");
     let _served = mesh.sidecar(&iad, "orders").serve(&format!("{PORT}/http"), web.addr()).start();
     let caller = |namespace: &str| {
-        let args = ["token", "create", "--namespace", namespace, "--account", "web", "--context", "iad"];
+        let args =
+            ["token", "create", "--namespace", namespace, "--account", "web", "--context", "iad"];
         mesh.sidecar(&iad, namespace).token(&mesh.ok(&args)).listen(PORT).start()
     };
     let (bank, other) = (caller("bank"), caller("mail"));
@@ -23,10 +24,13 @@ fn a_route_for_callers_of_one_namespace_changes_nothing_for_others() {
     };
 
     let apply = |name: &str, from: serde_json::Value| {
-        let filter = json!({ "responseHeaderModifier": { "set": [{ "name": "x-route", "value": name }] } });
+        let filter =
+            json!({ "responseHeaderModifier": { "set": [{ "name": "x-route", "value": name }] } });
         let parent = json!({ "name": "orders.shop", "from": from });
         let spec = json!({ "parentRefs": [parent], "rules": [{ "filters": [filter] }] });
-        let document = json!({ "apiVersion": "causeway/v1", "kind": "Route", "metadata": { "name": name }, "spec": spec });
+        let document = json!({
+            "apiVersion": "causeway/v1", "kind": "Route", "metadata": { "name": name }, "spec": spec
+        });
         let file = mesh.path("route.json");
         std::fs::write(&file, document.to_string()).unwrap();
         mesh.run(&["apply", "-f", file.to_str().unwrap(), "--context", "iad"])
@@ -43,5 +47,7 @@ fn a_route_for_callers_of_one_namespace_changes_nothing_for_others() {
     let misspelled = apply("typo.bank", json!([{ "namespace": "bnak" }]));
     assert!(misspelled.stderr.contains("bank"), "{}", misspelled.stderr);
     mesh.ok(&["delete", "route", "own.bank", "--context", "iad"]);
-    wait_until(SOON, "the route for all counts again", || seen(&bank) == (200, "all.shop".to_owned()));
+    wait_until(SOON, "the route for all counts again", || {
+        seen(&bank) == (200, "all.shop".to_owned())
+    });
 }

@@ -6,7 +6,8 @@ use std::io::{ErrorKind, Read, Write};
 use std::net::{SocketAddr, TcpListener, TcpStream};
 use std::time::{Duration, Instant};
 
-/// How a connection to `addr` ends on which `hello` is said, and how long that took; nothing may be answered.
+/// How a connection to `addr` ends on which `hello` is said, and how long that took; nothing may be
+/// answered.
 fn refused(addr: SocketAddr) -> (ErrorKind, Duration) {
     let began = Instant::now();
     let mut stream = TcpStream::connect(addr).unwrap();
@@ -31,10 +32,16 @@ fn two_clusters_call_each_other_by_service() {
     let mesh = Mesh::new("two-clusters");
     let (iad, phx) = mesh.pair(1);
     let (orders, payments) = (Service::http("orders in iad"), Service::http("payments in phx"));
-    let web =
-        mesh.sidecar(&iad, "web").serve("orders.shop:80", orders.addr()).listen("payments.shop:80").start();
-    let pay =
-        mesh.sidecar(&phx, "pay").serve("payments.shop:80", payments.addr()).listen("orders.shop:80").start();
+    let web = mesh
+        .sidecar(&iad, "web")
+        .serve("orders.shop:80", orders.addr())
+        .listen("payments.shop:80")
+        .start();
+    let pay = mesh
+        .sidecar(&phx, "pay")
+        .serve("payments.shop:80", payments.addr())
+        .listen("orders.shop:80")
+        .start();
     mesh.ok(&["export", "payments.shop", "--context", "phx"]);
     mesh.ok(&["export", "orders.shop", "--to", "phx", "--context", "iad"]);
 
@@ -57,10 +64,16 @@ fn two_clusters_call_each_other_by_service() {
     assert_eq!(get(pay.addr("orders.shop:80"), "/").unwrap().text(), "orders in iad");
 
     // the receiver knows who calls
-    let domain = mesh.json(&["status", "--context", "iad"])["trust_domain"].as_str().unwrap().to_owned();
+    let domain =
+        mesh.json(&["status", "--context", "iad"])["trust_domain"].as_str().unwrap().to_owned();
     let caller = format!("spiffe://{domain}/ns/shop/sa/orders");
-    let record = pay.process.wait_access("an inbound connection", |record| record["direction"] == "inbound");
-    assert_eq!((&record["src.identity"], &record["reason"]), (&json!(caller), &json!("done")), "{record}");
+    let record =
+        pay.process.wait_access("an inbound connection", |record| record["direction"] == "inbound");
+    assert_eq!(
+        (&record["src.identity"], &record["reason"]),
+        (&json!(caller), &json!("done")),
+        "{record}"
+    );
     assert_eq!(record["dst.service"], "payments.shop", "{record}");
 }
 
@@ -68,8 +81,10 @@ fn two_clusters_call_each_other_by_service() {
 fn what_cannot_be_called_is_reset_and_the_log_says_why() {
     let mesh = Mesh::new("refusals");
     let (iad, phx) = mesh.pair(1);
-    // a port that is free for as long as nobody binds it again: it was bound on an address of this test
-    let closed = TcpListener::bind((causeway_test_mesh::loopback(), 0)).unwrap().local_addr().unwrap();
+    // a port that is free for as long as nobody binds it again: it was bound on an address of this
+    // test
+    let closed =
+        TcpListener::bind((causeway_test_mesh::loopback(), 0)).unwrap().local_addr().unwrap();
     let hangs_up = Service::tcp(|stream| {
         reset(stream);
         Ok(())
@@ -105,11 +120,20 @@ fn what_cannot_be_called_is_reset_and_the_log_says_why() {
     let record = outbound(&web, "port-unknown");
     assert!(record["detail"].as_str().unwrap().contains("81"), "{record}");
 
-    assert_eq!(refused(web.addr("closed.shop:80")).0, ErrorKind::ConnectionReset, "an upstream that refuses");
+    assert_eq!(
+        refused(web.addr("closed.shop:80")).0,
+        ErrorKind::ConnectionReset,
+        "an upstream that refuses"
+    );
     outbound(&web, "upstream-refused");
-    let is = |record: &Value| record["direction"] == "inbound" && record["reason"] == "upstream-refused";
+    let is =
+        |record: &Value| record["direction"] == "inbound" && record["reason"] == "upstream-refused";
     let record = _pay.process.wait_access("upstream-refused", is);
     assert!(record["detail"].as_str().unwrap().contains(&closed.to_string()), "{record}");
 
-    assert_eq!(refused(web.addr("rude.shop:80")).0, ErrorKind::ConnectionReset, "an upstream that resets");
+    assert_eq!(
+        refused(web.addr("rude.shop:80")).0,
+        ErrorKind::ConnectionReset,
+        "an upstream that resets"
+    );
 }

@@ -16,13 +16,16 @@ fn check(mesh: &Mesh, args: &[&str]) -> (Vec<Value>, bool) {
     (found, !failed)
 }
 
-/// Waits until a check at one of `contexts` has a finding of this name and state whose words contain `words`.
+/// Waits until a check at one of `contexts` has a finding of this name and state whose words
+/// contain `words`.
 #[track_caller]
 fn named(mesh: &Mesh, contexts: &[&str], (name, state): (&str, &str), words: &str) -> Value {
     let what = format!("{name} is {state} with {words:?} at {contexts:?}");
     let is = |check: &Value| {
         let said = [&check["seen"], &check["cause"]].map(|said| said.as_str().unwrap_or_default());
-        check["name"] == name && check["state"] == state && said.iter().any(|said| said.contains(words))
+        check["name"] == name
+            && check["state"] == state
+            && said.iter().any(|said| said.contains(words))
     };
     wait_for(SOON, &what, || {
         let found = contexts.iter().flat_map(|context| check(mesh, &["--context", context]).0);
@@ -53,8 +56,12 @@ fn each_fault_is_named_by_check() {
     // definitions that contradict each other
     mesh.ok(&["link", "set", "phx", "--merge", "shop", "--context", "iad"]);
     mesh.ok(&["export", "orders.shop", "--context", "phx"]);
-    let collision = named(&mesh, &["iad"], ("service definitions", "warning"), "its port 80 speaks opaque");
-    assert!(collision["seen"].as_str().unwrap().contains("orders.shop of phx against iad"), "{collision}");
+    let collision =
+        named(&mesh, &["iad"], ("service definitions", "warning"), "its port 80 speaks opaque");
+    assert!(
+        collision["seen"].as_str().unwrap().contains("orders.shop of phx conflicts with iad"),
+        "{collision}"
+    );
 
     // a link that is paused, and one whose peer hangs
     mesh.ok(&["link", "pause", "phx", "--context", "iad"]);
@@ -63,30 +70,40 @@ fn each_fault_is_named_by_check() {
     mesh.ok(&["link", "resume", "phx", "--context", "iad"]);
     named(&mesh, &["iad"], ("link phx", "ok"), "up");
     phx.gateways[0].process.signal(Signal::STOP);
-    named(&mesh, &["iad"], ("link phx", "failed"), "silent for");
+    named(&mesh, &["iad"], ("link phx", "failed"), "unresponsive for");
     phx.gateways[0].process.signal(Signal::CONT);
     named(&mesh, &["iad"], ("link phx", "ok"), "up");
 
     // a sidecar that is lost: only the gateways that it was attached to know
     web.process.kill();
-    let contexts: Vec<String> = iad.gateways.iter().map(|gateway| gateway.context.clone()).collect();
+    let contexts: Vec<String> =
+        iad.gateways.iter().map(|gateway| gateway.context.clone()).collect();
     let contexts: Vec<&str> = contexts.iter().map(String::as_str).collect();
-    named(&mesh, &contexts, ("lost sidecars", "warning"), "orders.shop has no healthy endpoint left");
+    named(
+        &mesh,
+        &contexts,
+        ("lost sidecars", "warning"),
+        "orders.shop has no healthy endpoint left",
+    );
 
     // a gateway that hangs, and then is dead
     let leader = iad.leader("iad");
     let (at, other, last) = (contexts[leader], (leader + 1) % 3, (leader + 2) % 3);
     let node = iad.gateways[other].node();
     let listed = mesh.gateways(at);
-    let called = listed.iter().find(|row| row["node"] == node.as_str()).and_then(|row| row["name"].as_str());
+    let called =
+        listed.iter().find(|row| row["node"] == node.as_str()).and_then(|row| row["name"].as_str());
     let name = called.map_or(format!("gateway {node}"), |name| format!("gateway {name} ({node})"));
     iad.gateways[other].process.signal(Signal::STOP);
-    named(&mesh, &[at], (&name, "failed"), "hangs (SIGSTOP");
+    named(&mesh, &[at], (&name, "failed"), "is hung (SIGSTOP");
     named(&mesh, &[at], ("registry voters", "warning"), "one more failure stops changes");
     iad.gateways[other].process.signal(Signal::CONT);
-    named(&mesh, &[at], (&name, "ok"), "answers");
+    named(&mesh, &[at], (&name, "ok"), "responds on");
     let running = registry_file(&mesh, &iad.gateways[other].data_dir);
-    assert!(running["state"] == "ok" && running["seen"].as_str().unwrap().contains("in use by"), "{running}");
+    assert!(
+        running["state"] == "ok" && running["seen"].as_str().unwrap().contains("in use by"),
+        "{running}"
+    );
     iad.gateways[other].process.kill();
     named(&mesh, &[at], (&name, "failed"), "it was killed");
 
@@ -94,7 +111,8 @@ fn each_fault_is_named_by_check() {
     let data_dir = &iad.gateways[other].data_dir;
     let sound = registry_file(&mesh, data_dir);
     assert!(
-        sound["state"] == "ok" && sound["seen"].as_str().unwrap().contains("of cluster iad: revision"),
+        sound["state"] == "ok"
+            && sound["seen"].as_str().unwrap().contains("of cluster iad: revision"),
         "{sound}"
     );
     let file = data_dir.join("registry").join("registry.redb");
@@ -108,11 +126,15 @@ fn each_fault_is_named_by_check() {
     gateway.restart();
     assert!(!gateway.process.wait_exit(SOON).success());
     wait_until(SOON, "the refusal is told", || gateway.process.log().contains(cause));
-    assert!(gateway.process.log().contains(damaged["fix"].as_str().unwrap()), "{}", gateway.process.tail());
+    assert!(
+        gateway.process.log().contains(damaged["fix"].as_str().unwrap()),
+        "{}",
+        gateway.process.tail()
+    );
 
     // the quorum is lost
     iad.gateways[last].process.kill();
-    named(&mesh, &[at], ("registry", "failed"), "no quorum: 1 of 3 voters answer");
+    named(&mesh, &[at], ("registry", "failed"), "no quorum: 1 of 3 voters respond");
     named(&mesh, &[at], ("registry voters", "failed"), "changes are refused");
 }
 
@@ -124,7 +146,8 @@ fn an_application_that_is_gone_is_found_in_both_clusters() {
     let upstream = (loopback(), 9999).into();
     let _inv = mesh.sidecar(&phx, "inv").serve("inv.shop:80", upstream).start();
     mesh.ok(&["export", "inv.shop", "--context", phx.name()]);
-    let own = named(&mesh, &[phx.name()], ("services", "warning"), "inv.shop: 0 of 1 endpoints healthy");
+    let own =
+        named(&mesh, &[phx.name()], ("services", "warning"), "inv.shop: 0 of 1 endpoints healthy");
     assert!(own["cause"].as_str().unwrap().contains("does not accept connections"), "{own}");
     let imported = ("imported services", "warning");
     named(&mesh, &[iad.name()], imported, "inv.shop of phx: 0 of 1 endpoints healthy");
@@ -138,9 +161,10 @@ fn a_service_that_is_reached_around_its_policy_is_found() {
     let upstream = (loopback(), open.local_addr().unwrap().port()).into();
     let _pay = mesh.sidecar(&iad, "pay").serve("pay.shop:80", upstream).start();
     let policy = mesh.path("policy.yaml");
-    let text = "apiVersion: causeway/v1\nkind: AccessPolicy\nmetadata: { name: callers.shop }\nspec: { service: pay.shop, mode: MODE }\n";
+    let text = "apiVersion: causeway/v1\nkind: AccessPolicy\nmetadata: { name: callers.shop }\n\
+        spec: { service: pay.shop, mode: MODE }\n";
     for (mode, state, words) in
-        [("dry-run", "ok", "no service is known here"), ("enforce", "warning", "pay.shop of workload")]
+        [("dry-run", "ok", "knows of no service"), ("enforce", "warning", "pay.shop of workload")]
     {
         fs::write(&policy, text.replace("MODE", mode)).unwrap();
         mesh.ok(&["apply", "-f", policy.to_str().unwrap(), "--context", iad.name()]);

@@ -25,7 +25,11 @@ fn a_gateway_refuses_a_data_directory_that_is_not_its_own_or_not_whole() {
     };
 
     // in use
-    run(&mesh, &other_ip(&args)).refused(&[&shown, &gateway.process.pid().to_string(), "stop that process"]);
+    run(&mesh, &other_ip(&args)).refused(&[
+        &shown,
+        &gateway.process.pid().to_string(),
+        "stop that process",
+    ]);
     gateway.process.assert_running();
     gateway.process.kill();
 
@@ -116,10 +120,14 @@ fn a_directory_that_cannot_be_written_is_named() {
     with(&file).refused(&[file.to_str().unwrap()]);
     with(&file.join("below")).refused(&[file.to_str().unwrap()]);
     let state = file.display().to_string();
-    mesh.run(&["sidecar", "--state-dir", &state, "--listen", "127.0.0.1:0=a.b:80"]).refused(&[&state]);
+    mesh.run(&["sidecar", "--state-dir", &state, "--listen", "127.0.0.1:0=a.b:80"])
+        .refused(&[&state]);
 
     if rustix::process::geteuid().is_root() {
-        skip("damage::a_directory_that_cannot_be_written_is_named (mode 0500)", "root may write everywhere");
+        skip(
+            "damage::a_directory_that_cannot_be_written_is_named (mode 0500)",
+            "root may write everywhere",
+        );
         return;
     }
     let folder = mesh.path("folder");

@@ -39,12 +39,18 @@ fn an_unknown_service_or_port_is_said_at_once() {
     let web = web.listen("orders.shop:81").listen("nobody.shop:80").start();
     wait_until(SOON, "the service is known", || get(web.addr("orders.shop:80"), "/").is_ok());
     // what is not there is said at once, not after the time that a service gets to appear
-    for (unknown, reason) in [("orders.shop:81", "port-unknown"), ("nobody.shop:80", "service-unknown")] {
+    for (unknown, reason) in
+        [("orders.shop:81", "port-unknown"), ("nobody.shop:80", "service-unknown")]
+    {
         let began = Instant::now();
         let answer = get(web.addr(unknown), "/").unwrap();
         assert_eq!(answer.status, 503, "{unknown}");
         assert!(answer.text().contains(reason), "{}", answer.text());
-        assert!(began.elapsed() < within(Duration::from_secs(1)), "{unknown}: {:?}", began.elapsed());
+        assert!(
+            began.elapsed() < within(Duration::from_secs(1)),
+            "{unknown}: {:?}",
+            began.elapsed()
+        );
     }
 }
 

@@ -34,10 +34,14 @@ fn a_platform_describes_its_exports_to_the_clusters_that_they_are_for() {
         known() == json!({ "phx": { "web.shop": { "type": "a" } } })
     });
     mesh.ok(&["export", "pay.shop", "--context", "phx"]);
-    wait_until(SOON, "the other one follows its export", || known()["phx"]["pay.shop"]["type"] == "b");
+    wait_until(SOON, "the other one follows its export", || {
+        known()["phx"]["pay.shop"]["type"] == "b"
+    });
     describe(2, json!({ "web.shop": { "type": "c" } }));
-    wait_until(SOON, "a change arrives", || known() == json!({ "phx": { "web.shop": { "type": "c" } } }));
+    wait_until(SOON, "a change arrives", || {
+        known() == json!({ "phx": { "web.shop": { "type": "c" } } })
+    });
     let long = json!({ "revision": 3, "services": { "web.shop": "x".repeat(9000) } });
     let (status, answer) = ask(&mesh, "phx", &phx, ("PUT", "/v1/descriptions"), &long);
-    assert!(status == "400" && answer.contains("at most 8192"), "{status}: {answer}");
+    assert!(status == "400" && answer.contains("the limit is 8192"), "{status}: {answer}");
 }

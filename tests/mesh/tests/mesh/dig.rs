@@ -1,7 +1,10 @@
-//! A sidecar's DNS server as `dig` sees it, an independent reader of what it writes (package bind9-dnsutils).
+//! A sidecar's DNS server as `dig` sees it, an independent reader of what it writes (package
+//! bind9-dnsutils).
 
 use crate::upstream::{self, Upstream};
-use causeway_test_mesh::{Cluster, Mesh, SOON, Service, Sidecar, loopback, skip, wait_until, within};
+use causeway_test_mesh::{
+    Cluster, Mesh, SOON, Service, Sidecar, loopback, skip, wait_until, within,
+};
 use std::net::{IpAddr, SocketAddr, UdpSocket};
 use std::process::Command;
 use std::time::{Duration, Instant};
@@ -50,7 +53,10 @@ impl Answer {
     fn section(&self, name: &str) -> Vec<Vec<&str>> {
         let head = format!(";; {name} SECTION:");
         let lines = self.text.lines().skip_while(|line| *line != head).skip(1);
-        lines.take_while(|line| !line.is_empty()).map(|line| line.split_whitespace().collect()).collect()
+        lines
+            .take_while(|line| !line.is_empty())
+            .map(|line| line.split_whitespace().collect())
+            .collect()
     }
 
     /// The data of the answer's records, their times to live and classes left out.
@@ -62,7 +68,11 @@ impl Answer {
     /// The least time to live of the answer.
     fn ttl(&self) -> u32 {
         let records = self.section("ANSWER");
-        records.iter().map(|words| words[1].parse().unwrap()).min().unwrap_or_else(|| panic!("{}", self.text))
+        records
+            .iter()
+            .map(|words| words[1].parse().unwrap())
+            .min()
+            .unwrap_or_else(|| panic!("{}", self.text))
     }
 
     /// Panics unless it says that there is nothing, as `zone` and for a short time.
@@ -133,7 +143,8 @@ impl World {
         Answer { text: String::from_utf8(output.stdout).unwrap() }
     }
 
-    /// Asks with a message of its own, which `dig` would not send, and returns the code of the answer.
+    /// Asks with a message of its own, which `dig` would not send, and returns the code of the
+    /// answer.
     #[track_caller]
     fn code_of(&self, packet: &[u8]) -> u8 {
         let socket = UdpSocket::bind("127.0.0.1:0").unwrap();
@@ -141,7 +152,11 @@ impl World {
         socket.send_to(packet, self.server).unwrap();
         let mut answer = [0; 512];
         let (len, _) = socket.recv_from(&mut answer).unwrap();
-        assert!(len >= 12 && answer[..2] == packet[..2] && answer[2] & 0x80 != 0, "{:?}", &answer[..len]);
+        assert!(
+            len >= 12 && answer[..2] == packet[..2] && answer[2] & 0x80 != 0,
+            "{:?}",
+            &answer[..len]
+        );
         answer[3] & 15
     }
 }
@@ -165,7 +180,12 @@ fn dig_reads_the_names_of_services() {
         for transport in ["+notcp", "+tcp"] {
             let answer = world.dig(&format!("{name} A {transport}"));
             answer.assert_data(&[&format!("A {v4}")]);
-            assert_eq!((answer.ttl(), answer.over_tcp()), (30, transport == "+tcp"), "{}", answer.text);
+            assert_eq!(
+                (answer.ttl(), answer.over_tcp()),
+                (30, transport == "+tcp"),
+                "{}",
+                answer.text
+            );
             assert_eq!(answer.flags(), "qr aa rd ra");
         }
     }
@@ -206,7 +226,12 @@ fn dig_reads_ports_and_negative_answers() {
         ["SRV 0 0 443 pay.shop.mesh.", "SRV 0 0 53 pay.shop.mesh.", "SRV 0 0 80 pay.shop.mesh."]
     );
     let extra = all.section("ADDITIONAL");
-    assert_eq!(extra.iter().map(|words| words[3]).collect::<Vec<_>>(), ["A", "AAAA"], "{}", all.text);
+    assert_eq!(
+        extra.iter().map(|words| words[3]).collect::<Vec<_>>(),
+        ["A", "AAAA"],
+        "{}",
+        all.text
+    );
     world.dig("_http._tcp.pay.shop.mesh SRV").assert_data(&["SRV 0 0 80 pay.shop.mesh."]);
     world.dig("_53._udp.pay.shop.mesh SRV").assert_data(&["SRV 0 0 53 pay.shop.mesh."]);
     world.dig("_http._udp.pay.shop.mesh SRV").assert_negative("NXDOMAIN", "mesh.");
@@ -256,10 +281,16 @@ fn dig_is_answered_as_the_rules_of_edns_and_of_messages_have_it() {
         "+nsid",
     ] {
         let answer = world.dig(&format!("pay.shop.mesh {words}"));
-        assert_eq!((answer.status(), answer.edns()), ("NOERROR", "version: 0, flags:; udp: 1232"), "{words}");
+        assert_eq!(
+            (answer.status(), answer.edns()),
+            ("NOERROR", "version: 0, flags:; udp: 1232"),
+            "{words}"
+        );
         // nothing of what is not understood comes back
         assert!(
-            !["OPT=65001", "CLIENT-SUBNET", "NSID"].iter().any(|option| answer.text.contains(option)),
+            !["OPT=65001", "CLIENT-SUBNET", "NSID"]
+                .iter()
+                .any(|option| answer.text.contains(option)),
             "{}",
             answer.text
         );

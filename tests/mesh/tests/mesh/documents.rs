@@ -4,7 +4,8 @@
 use causeway_test_mesh::{Mesh, SOON, is_measured, skip, wait_until, within};
 use std::time::{Duration, Instant};
 
-/// By how much a gateway may have grown after it looked at documents that changed nothing, in bytes.
+/// By how much a gateway may have grown after it looked at documents that changed nothing, in
+/// bytes.
 const KEPT: u64 = 16 << 20;
 const SERVICES: usize = 3_000;
 /// How many services one token may name.
@@ -47,9 +48,9 @@ fn what_documents_needed_for_a_moment_is_given_back() {
     std::fs::write(&empty, format!("[{}{{}}]", "{},".repeat(49_999))).unwrap();
     let refused = apply(&empty);
     given_back(before, "50,000 empty documents");
-    refused.refused(&["mistakes in the documents", "nothing was changed"]);
+    refused.refused(&["errors in the documents", "nothing was changed"]);
     std::fs::write(&empty, format!("[{}{{}}]", "{},".repeat(50_000))).unwrap();
-    apply(&empty).refused(&["at most 50000 are applied together"]);
+    apply(&empty).refused(&["exceed the limit of 50000 per request"]);
 
     std::fs::write(&many, documents(SERVICES, "Service", r#"{"ports":["80/http"]}"#)).unwrap();
     apply(&many).ok();

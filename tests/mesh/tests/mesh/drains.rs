@@ -19,7 +19,8 @@ fn a_caller_that_stops_takes_nothing_new_waits_for_what_is_open_and_cuts_the_res
     let iad = mesh.cluster("iad").start();
     let service = Service::echo();
     let _pay = mesh.sidecar(&iad, "pay").serve("payments.shop:80", service.addr()).start();
-    let mut web = mesh.sidecar(&iad, "web").listen("payments.shop:80").flag("--drain", "3s").start();
+    let mut web =
+        mesh.sidecar(&iad, "web").listen("payments.shop:80").flag("--drain", "3s").start();
     let addr = web.addr("payments.shop:80");
     wait_until(SOON, "the first connection", || echoes(addr));
     assert_eq!(health(&web), Some((200, 200)));
@@ -42,7 +43,7 @@ fn a_caller_that_stops_takes_nothing_new_waits_for_what_is_open_and_cuts_the_res
     assert!(lasted >= GRACE && lasted < GRACE + Duration::from_secs(2), "{lasted:?}, {cut:?}");
     assert_eq!(web.process.wait_exit(SOON).code(), Some(0), "{}", web.process.tail());
     println!("the last connection was cut after {lasted:?}, it ended after {:?}", began.elapsed());
-    assert!(!web.process.log().contains("tasks still run"), "{}", web.process.tail());
+    assert!(!web.process.log().contains("tasks are still running"), "{}", web.process.tail());
     let reasons: Vec<String> =
         web.process.access().iter().map(|record| record["reason"].to_string()).collect();
     assert_eq!(reasons.iter().filter(|reason| *reason != "\"done\"").count(), 1, "{reasons:?}");
@@ -54,13 +55,18 @@ fn a_called_one_that_stops_says_so_to_gateways_and_callers_and_finishes_what_is_
     let iad = mesh.cluster("iad").start();
     let service = Service::echo();
     let mut peers: Vec<Sidecar> = (0..2)
-        .map(|at| mesh.sidecar(&iad, &format!("pay-{at}")).serve("payments.shop:80", service.addr()).start())
+        .map(|at| {
+            mesh.sidecar(&iad, &format!("pay-{at}"))
+                .serve("payments.shop:80", service.addr())
+                .start()
+        })
         .collect();
     let web = mesh.sidecar(&iad, "web").listen("payments.shop:80").start();
     let addr = web.addr("payments.shop:80");
     mesh.wait_offer("iad", "payments.shop", "iad", 2);
-    let carried =
-        |peer: &Sidecar| peer.scrape().sum("causeway_sidecar_connections_open", "direction=\"inbound\"");
+    let carried = |peer: &Sidecar| {
+        peer.scrape().sum("causeway_sidecar_connections_open", "direction=\"inbound\"")
+    };
     // as many as it takes until both have one
     let mut open = Vec::new();
     wait_until(SOON, "both are called", || {
@@ -84,7 +90,10 @@ fn a_called_one_that_stops_says_so_to_gateways_and_callers_and_finishes_what_is_
     drop(open);
     let left = Instant::now();
     assert_eq!(leaves.process.wait_exit(SOON).code(), Some(0), "{}", leaves.process.tail());
-    println!("gateways know after {told:?}; it ends {:?} after its last connection", left.elapsed());
+    println!(
+        "gateways know after {told:?}; it ends {:?} after its last connection",
+        left.elapsed()
+    );
     assert!(left.elapsed() < within(Duration::from_secs(5)), "{:?}", left.elapsed());
 }
 
@@ -128,7 +137,7 @@ fn a_called_one_that_stops_cuts_what_is_left_after_its_grace() {
     let lasted = began.elapsed();
     assert!(lasted >= GRACE && lasted < GRACE + Duration::from_secs(2), "{lasted:?}");
     assert_eq!(pay.process.wait_exit(SOON).code(), Some(0), "{}", pay.process.tail());
-    assert!(!pay.process.log().contains("tasks still run"), "{}", pay.process.tail());
+    assert!(!pay.process.log().contains("tasks are still running"), "{}", pay.process.tail());
     // both ends say that it was cut
     let told = web.process.wait_access("the cut", |record| record["reason"] != "done");
     let cut = pay.process.wait_access("the cut", |record| record["reason"] != "done");
@@ -140,7 +149,16 @@ fn a_sidecar_may_start_before_its_gateways_and_its_application() {
     let mesh = Mesh::new("start-order");
     let mut iad = mesh.cluster("iad").start();
     let serve = mesh.ok(&["token", "create", "--context", "iad", "--service", "payments.shop:80"]);
-    let call = mesh.ok(&["token", "create", "--context", "iad", "--account", "web", "--namespace", "test"]);
+    let call = mesh.ok(&[
+        "token",
+        "create",
+        "--context",
+        "iad",
+        "--account",
+        "web",
+        "--namespace",
+        "test",
+    ]);
     iad.gateways[0].process.kill();
     let application = TcpListener::bind("127.0.0.1:0").unwrap().local_addr().unwrap();
     let pay = mesh.sidecar(&iad, "pay").token(&serve).serve("payments.shop:80", application);

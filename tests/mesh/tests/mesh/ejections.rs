@@ -1,4 +1,5 @@
-//! An endpoint that fails in one way or another is left alone, and only that one; well again, it gets its share back.
+//! An endpoint that fails in one way or another is left alone, and only that one; well again, it
+//! gets its share back.
 
 use crate::arrivals::{Arrivals, Call, between, counts, failures};
 use crate::shares::Ten;
@@ -12,11 +13,14 @@ const EVERY: Duration = Duration::from_millis(10);
 const OUT: Duration = Duration::from_secs(1);
 /// For how long it is watched then.
 const WATCHED: Duration = Duration::from_millis(1500);
-/// How many connections show meanwhile that it is not well yet: it is left alone for half a second, then one, then two.
+/// How many connections show meanwhile that it is not well yet: it is left alone for half a second,
+/// then one, then two.
 const TRIALS: u64 = 2;
-/// What a single connection may take, if its endpoint is not to blame: the promise is kept by other endpoints.
+/// What a single connection may take, if its endpoint is not to blame: the promise is kept by other
+/// endpoints.
 const QUICK: Duration = Duration::from_secs(1);
-/// How often an endpoint may break connections before it is left alone, and what may be on its way to it then.
+/// How often an endpoint may break connections before it is left alone, and what may be on its way
+/// to it then.
 const BREAKS: usize = 3 + 4;
 /// With debugging of the choice, so that the log names who is ejected.
 const LOG: &str = "info,causeway_sidecar::balance=debug";
@@ -37,8 +41,10 @@ fn fails(ten: &mut Ten, at: usize, mood: Mood) -> Vec<String> {
     let name = format!("phx-{at}");
     let metrics = || ten.client.scrape();
     let count = |of: &str| metrics().sum(of, "");
-    let (ejections, retries) =
-        (count("causeway_sidecar_balance_ejections_total"), count("causeway_sidecar_balance_retries_total"));
+    let (ejections, retries) = (
+        count("causeway_sidecar_balance_ejections_total"),
+        count("causeway_sidecar_balance_retries_total"),
+    );
     let said = ten.client.process.log().len();
     let arrivals = Arrivals::start(&[ten.client.addr(crate::shares::PORT)], EVERY);
     wait_until(SOON, "connections go on", || arrivals.so_far().len() >= 100);
@@ -68,12 +74,15 @@ fn fails(ten: &mut Ten, at: usize, mood: Mood) -> Vec<String> {
     let who = ejected(&ten.client.process.log()[said..]);
     let failed = failures(&calls, failing);
     println!(
-        "{mood:?}: {} calls, {} failed {failed:?}; {tried} tries after {OUT:?}, {ejections} ejections of {who:?}, {retries} \
-         retries, its share was back after {took:?}",
+        "{mood:?}: {} calls, {} failed {failed:?}; {tried} tries after {OUT:?}, {ejections} \
+         ejections of {who:?}, {retries} retries, its share was back after {took:?}",
         calls.len(),
         failed.len()
     );
-    assert!(tried <= TRIALS, "{name} got {tried} connections in {WATCHED:?} after {OUT:?} of {mood:?}");
+    assert!(
+        tried <= TRIALS,
+        "{name} got {tried} connections in {WATCHED:?} after {OUT:?} of {mood:?}"
+    );
     assert_eq!(who.len(), 1, "only {name} is to blame");
     assert!(ejections >= 1.0, "nobody was ejected");
     let late = between(&calls, failing + OUT, recovered);

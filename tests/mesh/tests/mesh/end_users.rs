@@ -10,7 +10,8 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
-/// Publishes the keys of `signer` over HTTPS. The certificate of the server's CA is in the file that is returned.
+/// Publishes the keys of `signer` over HTTPS. The certificate of the server's CA is in the file
+/// that is returned.
 fn publish(mesh: &Mesh, signer: &Kubernetes) -> (Service, PathBuf) {
     let now = SystemTime::now();
     let ca = ClusterCa::create(&"login.example".parse().unwrap(), now).unwrap();
@@ -36,9 +37,12 @@ fn publish(mesh: &Mesh, signer: &Kubernetes) -> (Service, PathBuf) {
 /// Lets the end user `ann` call `orders.shop`, by the word of the issuer with keys at `port`.
 fn let_ann(mesh: &Mesh, port: u16) {
     let text = format!(
-        "apiVersion: causeway/v1\nkind: AccessPolicy\nmetadata: {{ name: users.shop }}\nspec:\n  service: orders.shop\n  jwt:\n    \
-         - issuer: {ISSUER}\n      jwksUri: https://localhost:{port}/keys\n  rules:\n    - action: allow\n      when:\n        claims:\n          \
-         kubernetes.io[serviceaccount][name]: [ann]\n"
+        "apiVersion: causeway/v1\n\
+         kind: AccessPolicy\n\
+         metadata: {{ name: users.shop }}\n\
+         spec:\n  service: orders.shop\n  jwt:\n    - issuer: {ISSUER}\n      jwksUri: \
+         https://localhost:{port}/keys\n  rules:\n    - action: allow\n      when:\n        \
+         claims:\n          kubernetes.io[serviceaccount][name]: [ann]\n"
     );
     let file = mesh.path("users.yaml");
     std::fs::write(&file, text).unwrap();

@@ -28,7 +28,7 @@ fn a_second_first_start_behind_the_address_of_a_cluster_is_refused() {
     let mut second = mesh.process("second", &args);
     assert!(!second.wait_exit(SOON).success());
     let said = second.log();
-    assert!(said.contains("exists already") && said.contains("--join"), "{said}");
+    assert!(said.contains("already exists") && said.contains("--join"), "{said}");
 }
 
 #[test]

@@ -7,11 +7,18 @@ use std::net::TcpStream;
 use std::time::{Duration, Instant};
 
 const SERVICE: &str = "echo.test:80";
-/// For longer than this the cluster's other gateways would vouch for the sidecars of a gateway that died.
+/// For longer than this the cluster's other gateways would vouch for the sidecars of a gateway that
+/// died.
 const ORPHANED: Duration = Duration::from_secs(7);
 /// What no gateway may have had to say of another one of its cluster, or of a linked one.
-const REFUSALS: [&str; 6] =
-    ["wrong-role", "wrong-identity", "not-a-member", "gateway-unknown", "connection refused:", "panicked"];
+const REFUSALS: [&str; 6] = [
+    "wrong-role",
+    "wrong-identity",
+    "not-a-member",
+    "gateway-unknown",
+    "connection refused:",
+    "panicked",
+];
 
 /// One connection through the mesh, to an application that says back what it is told.
 struct Echo {
@@ -67,7 +74,10 @@ fn a_stream_outlives_the_gateway_that_signs_and_goes_on_over_the_forwarder() {
         row["alive"] == true && row["registry"] == "learner"
     });
     let table = mesh.ok(&["gateways", "--context", "iad"]);
-    assert!(table.lines().any(|row| row.contains("forwarder") && row.contains("learner")), "{table}");
+    assert!(
+        table.lines().any(|row| row.contains("forwarder") && row.contains("learner")),
+        "{table}"
+    );
 
     let service = Service::echo();
     let _server = mesh.sidecar(&phx, "server").serve(SERVICE, service.addr()).start();
@@ -93,7 +103,9 @@ fn a_stream_outlives_the_gateway_that_signs_and_goes_on_over_the_forwarder() {
     echo.speak_for(Duration::from_secs(1));
     iad.gateways[1].restart();
     iad.gateways[1].wait_ready();
-    wait_until(SOON, "the forwarder that came back is alive", || forwarder_row(&mesh, &iad)["alive"] == true);
+    wait_until(SOON, "the forwarder that came back is alive", || {
+        forwarder_row(&mesh, &iad)["alive"] == true
+    });
     echo.speak();
     assert_eq!(service.taken(), 2);
 

@@ -27,8 +27,10 @@ fn a_killed_gateway_breaks_nothing_and_the_learner_goes_on_serving() {
     // discovery goes on at the learners, and says what dies and what comes
     mesh.wait_offer("iad-2", "payments.shop", "phx", 1);
     mesh.wait_offer("phx-2", "payments.shop", "phx", 1);
-    for args in [&["token", "create", "--service", "a.b:80"][..], &["export", "payments.shop", "--to", "fra"]]
-    {
+    for args in [
+        &["token", "create", "--service", "a.b:80"][..],
+        &["export", "payments.shop", "--to", "fra"],
+    ] {
         let args: Vec<&str> = args.iter().copied().chain(["--context", "phx-2"]).collect();
         mesh.run(&args).refused(&["no-quorum"]);
     }
@@ -62,7 +64,7 @@ fn a_killed_gateway_breaks_nothing_and_the_learner_goes_on_serving() {
     // that one is away is said once, not at each heartbeat
     let voter = &iad.gateways[0].process;
     wait_until(SOON, "the voter says that the learner is away", || {
-        voter.log().contains("lost a gateway of this cluster")
+        voter.log().contains("lost the connection to a gateway of this cluster")
     });
     assert!(!voter.log().contains("openraft::"), "{}", voter.tail());
 }
@@ -107,7 +109,7 @@ fn a_gateway_that_is_told_to_stop_drains_and_exits_0() {
     let exit = pay.process.terminate(SOON);
     assert_eq!(exit.code(), Some(0), "{}", pay.process.tail());
     for process in [&pay.process, &iad.gateways[1].process] {
-        assert!(!process.log().contains("tasks still run"), "{}", process.tail());
+        assert!(!process.log().contains("tasks are still running"), "{}", process.tail());
     }
     // a goodbye is believed at once
     let began = Instant::now();

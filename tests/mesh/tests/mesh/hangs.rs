@@ -1,4 +1,5 @@
-//! Applications that accept nobody: where there are others nobody fails by that, and where there are none callers are told in time.
+//! Applications that accept nobody: where there are others nobody fails by that, and where there
+//! are none callers are told in time.
 
 use crate::arrivals::{Arrivals, between, failures};
 use causeway_test_mesh::{Endpoint, Mesh, Mood, SOON, get, wait_until, within};
@@ -9,10 +10,12 @@ use std::time::{Duration, Instant};
 const PORT: &str = "pool.test:80";
 /// Time from one connection to the next.
 const EVERY: Duration = Duration::from_millis(20);
-/// How long an attempt takes while there are others to try, and what is added to that where others use the cores.
+/// How long an attempt takes while there are others to try, and what is added to that where others
+/// use the cores.
 const ATTEMPT: Duration = Duration::from_secs(1);
 const SLACK: Duration = Duration::from_millis(800);
-/// How many connections show then that it is not well yet: after half a second, one more, and two more.
+/// How many connections show then that it is not well yet: after half a second, one more, and two
+/// more.
 const TRIALS: usize = 3;
 
 #[test]
@@ -57,7 +60,8 @@ fn the_only_application_gets_all_the_time_there_is_and_then_its_callers_are_told
     let mut endpoints = Endpoint::start(&mesh, &iad, PORT, 1, |builder| builder);
     let config = mesh.path("limits.toml");
     fs::write(&config, "[limits]\nconnect-timeout = \"1500ms\"\n").unwrap();
-    let web = mesh.sidecar(&iad, "web").listen(PORT).flag("--config", config.to_str().unwrap()).start();
+    let web =
+        mesh.sidecar(&iad, "web").listen(PORT).flag("--config", config.to_str().unwrap()).start();
     let addr = web.addr(PORT);
     wait_until(SOON, "the first answer", || get(addr, "/").is_ok());
 

@@ -7,8 +7,8 @@ use std::time::Instant;
 
 const SERVICE: &str = "pool.test";
 const PORT: &str = "pool.test:80";
-const CHECK: &str = "[[health]]\nservice = \"pool.test\"\nkind = \"http\"\npath = \"/healthz\"\ninterval = \"100ms\"\n\
-                     unhealthy-threshold = 3\nhealthy-threshold = 2\n";
+const CHECK: &str = "[[health]]\nservice = \"pool.test\"\nkind = \"http\"\npath = \"/healthz\"\n\
+    interval = \"100ms\"\nunhealthy-threshold = 3\nhealthy-threshold = 2\n";
 
 #[test]
 fn an_endpoint_whose_checks_fail_is_left_alone_while_there_is_another() {
@@ -17,12 +17,16 @@ fn an_endpoint_whose_checks_fail_is_left_alone_while_there_is_another() {
     let config = mesh.path("health.toml");
     fs::write(&config, CHECK).unwrap();
     let config = config.to_str().unwrap();
-    let mut endpoints = Endpoint::start(&mesh, &iad, PORT, 2, |builder| builder.flag("--config", config));
+    let mut endpoints =
+        Endpoint::start(&mesh, &iad, PORT, 2, |builder| builder.flag("--config", config));
     let client = mesh.sidecar(&iad, "client").listen(PORT).start();
     let addr = client.addr(PORT);
     mesh.wait_offer("iad", SERVICE, "iad", 2);
     let checks = |endpoint: &Endpoint, result: &str| {
-        endpoint.sidecar.scrape().sum("causeway_sidecar_health_checks_total", &format!("result=\"{result}\""))
+        endpoint
+            .sidecar
+            .scrape()
+            .sum("causeway_sidecar_health_checks_total", &format!("result=\"{result}\""))
     };
     let failed = |calls| {
         let began = Instant::now();

@@ -1,7 +1,10 @@
-//! Garbage at every port: nothing crashes, drops are counted, memory stays where it was, and the mesh goes on.
+//! Garbage at every port: nothing crashes, drops are counted, memory stays where it was, and the
+//! mesh goes on.
 
 use causeway_identity::SvidSource;
-use causeway_test_mesh::{Gateway, Intruder, Mesh, SOON, Service, Stolen, get, is_measured, wait_until};
+use causeway_test_mesh::{
+    Gateway, Intruder, Mesh, SOON, Service, Stolen, get, is_measured, wait_until,
+};
 use causeway_wire::alpn;
 use rand::rngs::StdRng;
 use rand::{RngExt, SeedableRng};
@@ -92,7 +95,8 @@ fn tcp_round(rng: &mut StdRng, ports: &[SocketAddr]) {
     }
 }
 
-/// What is said on streams: frames that announce too much or too little, of every kind, cut, and plain noise.
+/// What is said on streams: frames that announce too much or too little, of every kind, cut, and
+/// plain noise.
 fn messages(rng: &mut StdRng) -> Vec<Vec<u8>> {
     let mut all = vec![
         vec![0xff; 16],
@@ -119,7 +123,9 @@ async fn control_round(
     let intruder = Intruder::new();
     for (protocol, identity) in identities {
         for message in messages(rng) {
-            let Ok(connection) = intruder.dial(gateway.overlay(), target, *identity, protocol).await else {
+            let Ok(connection) =
+                intruder.dial(gateway.overlay(), target, *identity, protocol).await
+            else {
                 panic!("{} was not taken", String::from_utf8_lossy(protocol))
             };
             let talk = async {
@@ -152,7 +158,8 @@ fn garbage_at_every_port_changes_nothing() {
 
     let mut rng = StdRng::seed_from_u64(SEED);
     let gateway = &iad.gateways[0];
-    let (target, member) = (Stolen::from_gateway(&gateway.data_dir), Stolen::from_sidecar(&web.state_dir));
+    let (target, member) =
+        (Stolen::from_gateway(&gateway.data_dir), Stolen::from_sidecar(&web.state_dir));
     let linked = Stolen::from_gateway(&phx.gateways[0].data_dir);
     let udp = [gateway.overlay(), pay.overlay()];
     let tcp = [gateway.admin(), gateway.telemetry(), pay.telemetry()];
@@ -170,7 +177,8 @@ fn garbage_at_every_port_changes_nothing() {
         tcp_round(rng, &tcp);
         runtime.block_on(control_round(rng, gateway, &target, &speakers));
     };
-    // the first rounds fill what is filled once: buffers, the allocator's arenas, tables of bounded size
+    // the first rounds fill what is filled once: buffers, the allocator's arenas, tables of bounded
+    // size
     let before = gateway.scrape();
     round(&mut rng);
     round(&mut rng);
@@ -193,7 +201,9 @@ fn garbage_at_every_port_changes_nothing() {
     wait_until(SOON, "the sidecar's telemetry answers", || {
         get(pay.telemetry(), "/ready").is_ok_and(|a| a.status == 200)
     });
-    wait_until(SOON, "the admin API answers", || mesh.run(&["status", "--context", "iad"]).code == Some(0));
+    wait_until(SOON, "the admin API answers", || {
+        mesh.run(&["status", "--context", "iad"]).code == Some(0)
+    });
     calls();
     for process in [&mut iad.gateways[0].process, &mut pay.process] {
         process.assert_running();

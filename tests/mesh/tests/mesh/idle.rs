@@ -1,7 +1,9 @@
 //! What connections cost a sidecar: those that are open and say nothing, and those that are over.
 
 use causeway_runtime::limits::raise_nofile;
-use causeway_test_mesh::{Cluster, Mesh, Process, SOON, Sidecar, is_measured, skip, wait_for, wait_until};
+use causeway_test_mesh::{
+    Cluster, Mesh, Process, SOON, Sidecar, is_measured, skip, wait_for, wait_until,
+};
 use rustix::process::{Resource, getrlimit};
 use std::fs;
 use std::net::SocketAddr;
@@ -31,8 +33,10 @@ struct Measure {
     grown: u64,
 }
 
-/// With binaries that are not optimised, beside other tests; a few connections say little about one.
-const SMALL: Measure = Measure { idle: 400, each: 20 << 10, warm_up: 300, sequential: 600, grown: 3 << 20 };
+/// With binaries that are not optimised, beside other tests; a few connections say little about
+/// one.
+const SMALL: Measure =
+    Measure { idle: 400, each: 20 << 10, warm_up: 300, sequential: 600, grown: 3 << 20 };
 /// With `CAUSEWAY_SLOW=1`, for optimised binaries.
 const LARGE: Measure =
     Measure { idle: 10_000, each: 8 << 10, warm_up: 5_000, sequential: 50_000, grown: 2 << 20 };
@@ -47,8 +51,8 @@ fn runtime() -> Runtime {
     tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap()
 }
 
-/// Not a test: the application of the tests below, in a process of its own, because the descriptors of its connections are as many as
-/// those of the test.
+/// Not a test: the application of the tests below, in a process of its own, because the descriptors
+/// of its connections are as many as those of the test.
 #[test]
 #[ignore = "the application of other tests"]
 fn application() {
@@ -56,15 +60,19 @@ fn application() {
     raise_nofile().unwrap();
     runtime().block_on(async {
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
-        let (text, part) =
-            (listener.local_addr().unwrap().to_string(), std::path::Path::new(&file).with_extension("part"));
+        let (text, part) = (
+            listener.local_addr().unwrap().to_string(),
+            std::path::Path::new(&file).with_extension("part"),
+        );
         fs::write(&part, text).unwrap();
         fs::rename(part, file).unwrap();
         loop {
             let (mut tcp, _) = listener.accept().await.unwrap();
             tokio::spawn(async move {
                 let mut heard = [0; 4];
-                while tcp.read_exact(&mut heard).await.is_ok() && tcp.write_all(&heard).await.is_ok() {}
+                while tcp.read_exact(&mut heard).await.is_ok()
+                    && tcp.write_all(&heard).await.is_ok()
+                {}
             });
         }
     });
@@ -90,7 +98,8 @@ impl Pair {
             own.display()
         );
         let application = Process::shell(mesh.dir(), "application", &line);
-        fs::write(&limits, "[limits]\nmax-connections = 12000\nmax-streams-per-peer = 12000\n").unwrap();
+        fs::write(&limits, "[limits]\nmax-connections = 12000\nmax-streams-per-peer = 12000\n")
+            .unwrap();
         let at = wait_for(SOON, "the application listens", || fs::read_to_string(&file).ok()).0;
         let iad = mesh.cluster("iad").start();
         let limits = limits.to_str().unwrap();
@@ -115,7 +124,9 @@ impl Pair {
     fn wait_open(&self, count: usize) {
         for (sidecar, direction) in self.sidecars() {
             let label = format!("direction=\"{direction}\"");
-            let open = || sidecar.scrape().sum("causeway_sidecar_connections_open", &label) == count as f64;
+            let open = || {
+                sidecar.scrape().sum("causeway_sidecar_connections_open", &label) == count as f64
+            };
             wait_until(SOON, &format!("{count} connections are open, {direction}"), open);
         }
     }
@@ -170,9 +181,13 @@ async fn one_after_another(addr: SocketAddr, count: usize) {
 /// Whether so many connections can be made here, with what that would need otherwise.
 fn room_for(name: &str, idle: usize) -> bool {
     raise_nofile().unwrap();
-    let (limit, wanted) = (getrlimit(Resource::Nofile).current.unwrap_or(u64::MAX), idle as u64 + SPARE);
+    let (limit, wanted) =
+        (getrlimit(Resource::Nofile).current.unwrap_or(u64::MAX), idle as u64 + SPARE);
     if limit < wanted {
-        skip(name, &format!("{idle} connections need {wanted} descriptors, a process may have {limit}"));
+        skip(
+            name,
+            &format!("{idle} connections need {wanted} descriptors, a process may have {limit}"),
+        );
     }
     limit >= wanted
 }
@@ -189,12 +204,15 @@ fn an_idle_connection_costs_little_memory() {
     pair.wait_open(0);
     let before = pair.resident();
     let began = Instant::now();
-    let connecting = async { tokio::time::timeout(ALL, connect(pair.addr(), measure.idle)).await.unwrap() };
+    let connecting =
+        async { tokio::time::timeout(ALL, connect(pair.addr(), measure.idle)).await.unwrap() };
     let mut open = runtime.block_on(connecting);
     println!("{} connections in {:?}", measure.idle, began.elapsed());
     pair.wait_open(measure.idle);
     let after = pair.resident();
-    for (((sidecar, direction), before), after) in pair.sidecars().into_iter().zip(before).zip(after) {
+    for (((sidecar, direction), before), after) in
+        pair.sidecars().into_iter().zip(before).zip(after)
+    {
         let each = after.saturating_sub(before) / measure.idle as u64;
         let name = sidecar.process.name();
         println!(
@@ -202,7 +220,11 @@ fn an_idle_connection_costs_little_memory() {
             before >> 10,
             after >> 10
         );
-        assert!(each < measure.each, "{name}: {each} bytes for each of {} connections", measure.idle);
+        assert!(
+            each < measure.each,
+            "{name}: {each} bytes for each of {} connections",
+            measure.idle
+        );
     }
     // they are alive, and none was lost
     runtime.block_on(async {
@@ -227,10 +249,13 @@ fn connections_that_are_over_leave_nothing_behind() {
     println!("{} connections, one after the other, in {:?}", measure.sequential, began.elapsed());
     pair.wait_open(0);
     // a scrape is a connection, too: of each sidecar at most one is still open
-    let left = || pair.descriptors().into_iter().zip(descriptors).all(|(now, before)| now <= before + 1);
+    let left =
+        || pair.descriptors().into_iter().zip(descriptors).all(|(now, before)| now <= before + 1);
     wait_until(SOON, "all descriptors are closed", left);
     println!("descriptors: {descriptors:?} before, {:?} after", pair.descriptors());
-    for (((sidecar, _), before), after) in pair.sidecars().into_iter().zip(memory).zip(pair.resident()) {
+    for (((sidecar, _), before), after) in
+        pair.sidecars().into_iter().zip(memory).zip(pair.resident())
+    {
         let name = sidecar.process.name();
         println!("{name}: {} KiB before, {} KiB after", before >> 10, after >> 10);
         assert!(after < before + measure.grown, "{name} has grown from {before} to {after} bytes");

@@ -1,5 +1,5 @@
-//! The steps of deploy/README.md on a host that has nothing of Causeway, in a mount namespace with an `/etc` of its own. It needs root and
-//! the programs of systemd.
+//! The steps of deploy/README.md on a host that has nothing of Causeway, in a mount namespace with
+//! an `/etc` of its own. It needs root and the programs of systemd.
 
 use causeway_test_mesh::{Mesh, skip};
 use std::path::Path;
@@ -15,8 +15,9 @@ const FRESH: &str = "mkdir -p \"$0\"; cp /etc/passwd /etc/group \"$0\"; mount --
 fn steps(heading: &str) -> String {
     let chapter = README.split(heading).nth(1).expect("the chapter is there");
     let block = chapter.split("```\n").nth(1).expect("the chapter has commands");
-    let is_here =
-        |line: &&str| !line.contains("/usr/bin/") && !ELSEWHERE.iter().any(|word| line.starts_with(word));
+    let is_here = |line: &&str| {
+        !line.contains("/usr/bin/") && !ELSEWHERE.iter().any(|word| line.starts_with(word))
+    };
     let here = block.lines().filter(is_here);
     here.map(|line| format!("{line}\n")).collect()
 }
@@ -39,7 +40,8 @@ fn a_fresh_host_takes_the_steps_as_they_are_written() {
     let written = ["## Installing", "### A gateway", "### A sidecar"].map(steps).concat();
     assert!(written.lines().count() >= 9, "{written}");
     let shown = "stat -c '%a %U %G %n' /etc/causeway/*";
-    let output = shell(&format!("{FRESH}{}{shown}", written.replace("TOKEN-FILE", &token))).unwrap();
+    let output =
+        shell(&format!("{FRESH}{}{shown}", written.replace("TOKEN-FILE", &token))).unwrap();
     let (said, errors) =
         (String::from_utf8(output.stdout).unwrap(), String::from_utf8(output.stderr).unwrap());
     assert!(output.status.success(), "{written}{errors}");

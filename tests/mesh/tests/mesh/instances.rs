@@ -30,7 +30,8 @@ fn metadata(answers: Answers) -> SocketAddr {
 
 fn answer(mut stream: TcpStream, answers: &Answers) -> std::io::Result<()> {
     let lines = BufReader::new(stream.try_clone()?).lines();
-    let lines: Vec<String> = lines.map_while(Result::ok).take_while(|line| !line.is_empty()).collect();
+    let lines: Vec<String> =
+        lines.map_while(Result::ok).take_while(|line| !line.is_empty()).collect();
     let asked = lines.first().and_then(|line| line.strip_suffix(" HTTP/1.1")).unwrap_or_default();
     let has = |header: &str| lines.iter().any(|line| line.eq_ignore_ascii_case(header));
     let (status, body) = match answers.iter().find(|(request, ..)| request == asked) {
@@ -47,7 +48,8 @@ fn joins(cloud: &str, spec: &Value, instance: impl Fn(&str) -> Answers, refused:
     let mesh = Mesh::new(&format!("instances-{cloud}"));
     let iad = mesh.cluster("iad").start();
     let attestor = json!({
-        "apiVersion": "causeway/v1", "kind": "Attestor", "metadata": { "name": "cloud" }, "spec": spec,
+        "apiVersion": "causeway/v1", "kind": "Attestor", "metadata": { "name": "cloud" },
+        "spec": spec,
     });
     let file = mesh.path("attestor.json");
     std::fs::write(&file, attestor.to_string()).unwrap();
@@ -60,15 +62,29 @@ fn joins(cloud: &str, spec: &Value, instance: impl Fn(&str) -> Answers, refused:
     let addr = client.addr("payments.shop:80");
     wait_until(SOON, "the service answers", || echoes(addr));
     let workloads = mesh.json(&["workloads", "--context", "iad"]).to_string();
-    assert!(workloads.contains("/ns/shop/sa/pay") && workloads.contains("/ns/shop/sa/web"), "{workloads}");
+    assert!(
+        workloads.contains("/ns/shop/sa/pay") && workloads.contains("/ns/shop/sa/web"),
+        "{workloads}"
+    );
     let audit = mesh.json(&["audit", "--context", "iad"]).to_string();
     assert!(audit.contains(&format!("{cloud} instance ")), "{audit}");
 
     let pin = mesh.ok(&["ca", "pin", "--context", "iad"]);
     let (overlay, join) = (format!("{}:0", loopback()), format!("--join-with={cloud}"));
-    for (answers, parts) in [(instance("other"), refused), (Vec::new(), &["404", "nothing is here"][..])] {
+    for (answers, parts) in
+        [(instance("other"), refused), (Vec::new(), &["404", "nothing is here"][..])]
+    {
         let service = metadata(answers).to_string();
-        let args = ["sidecar", &join, "--pin", &pin, "--overlay", &overlay, "--metadata-service", &service];
+        let args = [
+            "sidecar",
+            &join,
+            "--pin",
+            &pin,
+            "--overlay",
+            &overlay,
+            "--metadata-service",
+            &service,
+        ];
         mesh.run(&args).refused(parts);
     }
 }
@@ -79,7 +95,10 @@ fn instances_of_oci_join_by_their_certificates() {
     let spec = json!({
         "oci": { "certificateAuthority": ca.root() },
         "allow": [
-            { "tenancy": "t", "instance": "pay", "identity": "shop/pay", "services": ["payments.shop"] },
+            {
+                "tenancy": "t", "instance": "pay", "identity": "shop/pay",
+                "services": ["payments.shop"]
+            },
             { "tenancy": "t", "instance": "web", "identity": "shop/web", "services": [] },
         ],
     });
@@ -141,8 +160,8 @@ fn instances_of_gcp_join_by_their_tokens() {
     });
     let instance = |name: &str| {
         let token = google.sign(&clouds::gcp("acme", "us-central1-c", name, now()));
-        let path =
-            "/computeMetadata/v1/instance/service-accounts/default/identity?audience=causeway&format=full";
+        let path = "/computeMetadata/v1/instance/service-accounts/default/identity?audience=causeway&for\
+            mat=full";
         vec![(format!("GET {path}"), "metadata-flavor: Google", token)]
     };
     joins("gcp", &spec, instance, &["not-admitted", "instance: other", "spec.allow"]);
@@ -160,8 +179,10 @@ fn virtual_machines_of_azure_join_by_their_managed_identities() {
     });
     let instance = |name: &str| {
         let token = tenant.sign(&clouds::azure("s", "shop", name, now()));
-        let path = "/metadata/identity/oauth2/token?api-version=2018-02-01&resource=api%3A%2F%2Fcauseway";
-        let answer = json!({ "access_token": token, "expires_in": "86399", "token_type": "Bearer" });
+        let path =
+            "/metadata/identity/oauth2/token?api-version=2018-02-01&resource=api%3A%2F%2Fcauseway";
+        let answer =
+            json!({ "access_token": token, "expires_in": "86399", "token_type": "Bearer" });
         vec![(format!("GET {path}"), "metadata: true", answer.to_string())]
     };
     joins("azure", &spec, instance, &["not-admitted", "instance: other", "spec.allow"]);

@@ -1,4 +1,5 @@
-//! Objects of Istio, converted and applied: requests get the responses that Istio's documentation describes.
+//! Objects of Istio, converted and applied: requests get the responses that Istio's documentation
+//! describes.
 
 use crate::kubernetes::{ISSUER, Kubernetes, claims};
 use crate::web::{Answer, Client, Web};
@@ -6,10 +7,17 @@ use causeway_test_mesh::{Cluster, Mesh, SOON, Sidecar, wait_until};
 use std::path::Path;
 use std::time::{SystemTime, UNIX_EPOCH};
 
-/// Who sends a request, to which service, which one, with which headers, and the response: its status, and what is in its `location`, its
-/// headers or its body, which says which version got what.
-type Row =
-    (&'static str, &'static str, &'static str, &'static [(&'static str, &'static str)], u16, &'static str);
+/// Who sends a request, to which service, which one, with which headers, and the response: its
+/// status, and what is in its `location`, its headers or its body, which says which version got
+/// what.
+type Row = (
+    &'static str,
+    &'static str,
+    &'static str,
+    &'static [(&'static str, &'static str)],
+    u16,
+    &'static str,
+);
 
 const V1: &str = "v1\n";
 const V2: &str = "v2\n";
@@ -114,8 +122,9 @@ impl Shop {
         let mesh = Mesh::new("istio");
         let iad = mesh.cluster("iad").start();
         let apps = [Web::start("v1"), Web::start("v2")];
-        let old =
-            ["orders", "orders-v1", "pay"].iter().fold(mesh.sidecar(&iad, "old"), |sidecar, service| {
+        let old = ["orders", "orders-v1", "pay"]
+            .iter()
+            .fold(mesh.sidecar(&iad, "old"), |sidecar, service| {
                 sidecar.serve(&format!("{service}.shop:80/http"), apps[0].addr())
             });
         let new = mesh.sidecar(&iad, "new").serve("orders-v2.shop:80/http", apps[1].addr());
@@ -140,7 +149,9 @@ impl Shop {
         let answer = self.ask(caller, service, line, fields);
         let rule = format!("x-rule: {}", answer.field("x-rule"));
         answer.status == *status
-            && [answer.field("location"), &rule, &answer.body].iter().any(|text| text.contains(part))
+            && [answer.field("location"), &rule, &answer.body]
+                .iter()
+                .any(|text| text.contains(part))
     }
 
     /// Converts and applies what `text` has, and returns the file with the documents.
@@ -173,7 +184,9 @@ fn example(name: &str) -> String {
 fn converted_objects_do_what_those_of_istio_do() {
     let (shop, apps) = Shop::start();
     for service in SERVICES {
-        wait_until(SOON, "the services answer", || shop.ask("web", service, "GET /", &[]).status == 200);
+        wait_until(SOON, "the services answer", || {
+            shop.ask("web", service, "GET /", &[]).status == 200
+        });
     }
     for (name, rows) in EXAMPLES {
         assert!(!shop.holds(&rows[0]), "{name}: the first response has to need the example");
@@ -185,8 +198,8 @@ fn converted_objects_do_what_those_of_istio_do() {
         if *name == "limits" {
             // one is under way, one waits, and the others are refused
             let statuses = std::thread::scope(|scope| {
-                let all =
-                    [(); 4].map(|()| scope.spawn(|| shop.ask("web", "orders", "GET /slow", &[]).status));
+                let all = [(); 4]
+                    .map(|()| scope.spawn(|| shop.ask("web", "orders", "GET /slow", &[]).status));
                 all.map(|one| one.join().unwrap())
             });
             assert_eq!(statuses.iter().filter(|status| **status == 503).count(), 2, "{statuses:?}");
@@ -214,9 +227,10 @@ fn converted_objects_do_what_those_of_istio_do() {
     shop.apply("users", &users);
     let now = SystemTime::now().duration_since(UNIX_EPOCH).unwrap().as_secs();
     let asks = |line: &str, signer: Option<&Kubernetes>| {
-        let token =
-            signer.map(|signer| format!("Bearer {}", signer.sign(&claims("shop", "ann", "orders", now))));
-        let fields: Vec<(&str, &str)> = token.iter().map(|token| ("Authorization", token.as_str())).collect();
+        let token = signer
+            .map(|signer| format!("Bearer {}", signer.sign(&claims("shop", "ann", "orders", now))));
+        let fields: Vec<(&str, &str)> =
+            token.iter().map(|token| ("Authorization", token.as_str())).collect();
         shop.ask("web", "orders", line, &fields).status
     };
     wait_until(SOON, "who has not signed in may not", || asks("GET /", None) == 403);

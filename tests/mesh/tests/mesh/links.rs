@@ -14,7 +14,8 @@ fn a_link_token_that_does_not_fit_is_refused() {
     let mesh = Mesh::new("link-tokens");
     let clusters = ["iad", "phx", "fra"].map(|name| mesh.cluster(name).start());
     let invite = |flags: &[&str]| {
-        let args: Vec<&str> = ["link", "invite", "--context", "iad"].iter().chain(flags).copied().collect();
+        let args: Vec<&str> =
+            ["link", "invite", "--context", "iad"].iter().chain(flags).copied().collect();
         mesh.ok(&args)
     };
     let accept = |token: &str, at: &str| mesh.run(&["link", "accept", token, "--context", at]);
@@ -35,7 +36,11 @@ fn a_link_token_that_does_not_fit_is_refused() {
     let mut stretched: LinkToken = short.parse().unwrap();
     let expires = UNIX_EPOCH + Duration::from_secs(stretched.core.expires_at);
     wait_until(SOON, "the token expires", || expires <= SystemTime::now());
-    accept(&short, "phx").refused(&["invite-expired", &stretched.core.id_text(), "causeway link invite"]);
+    accept(&short, "phx").refused(&[
+        "invite-expired",
+        &stretched.core.id_text(),
+        "causeway link invite",
+    ]);
     stretched.core.expires_at += 3600;
     accept(&stretched.to_string(), "phx").refused(&["invite-expired"]);
 
@@ -53,9 +58,17 @@ fn a_link_token_that_does_not_fit_is_refused() {
 #[test]
 fn two_clusters_with_one_id_or_trust_domain_are_not_linked() {
     let mesh = Mesh::new("link-clash");
-    let _iad = mesh.cluster("iad").flag("--cluster-id", "77").flag("--trust-domain", "one.example").start();
+    let _iad = mesh
+        .cluster("iad")
+        .flag("--cluster-id", "77")
+        .flag("--trust-domain", "one.example")
+        .start();
     let _phx = mesh.cluster("phx").flag("--cluster-id", "77").start();
-    let _fra = mesh.cluster("fra").flag("--trust-domain", "one.example").flag("--cluster-id", "78").start();
+    let _fra = mesh
+        .cluster("fra")
+        .flag("--trust-domain", "one.example")
+        .flag("--cluster-id", "78")
+        .start();
     let token = mesh.ok(&["link", "invite", "--context", "iad"]);
     let accept = |at: &str| mesh.run(&["link", "accept", &token, "--context", at]);
     accept("phx").refused(&["link-id-clash", "iad", "phx", "77", "--cluster-id"]);
@@ -71,15 +84,24 @@ fn traffic_uses_whichever_address_of_a_gateway_answers() {
     let mesh = Mesh::new("link-addresses");
     let iad = mesh.cluster("iad").start();
     let (ip, nobody) = (loopback(), loopback());
-    let advertised = [format!("cluster={ip}:7443"), format!("link={nobody}:7443"), format!("link={ip}:7443")];
-    let phx = advertised.iter().fold(mesh.cluster("phx"), |phx, address| phx.flag("--advertise", address));
+    let advertised =
+        [format!("cluster={ip}:7443"), format!("link={nobody}:7443"), format!("link={ip}:7443")];
+    let phx = advertised
+        .iter()
+        .fold(mesh.cluster("phx"), |phx, address| phx.flag("--advertise", address));
     let phx = phx.at(&[ip]).start();
     mesh.link(&iad, &phx);
     let (orders, payments) = (Service::echo(), Service::echo());
-    let web =
-        mesh.sidecar(&iad, "web").serve("orders.shop:80", orders.addr()).listen("payments.shop:80").start();
-    let pay =
-        mesh.sidecar(&phx, "pay").serve("payments.shop:80", payments.addr()).listen("orders.shop:80").start();
+    let web = mesh
+        .sidecar(&iad, "web")
+        .serve("orders.shop:80", orders.addr())
+        .listen("payments.shop:80")
+        .start();
+    let pay = mesh
+        .sidecar(&phx, "pay")
+        .serve("payments.shop:80", payments.addr())
+        .listen("orders.shop:80")
+        .start();
     mesh.ok(&["export", "payments.shop", "--context", "phx"]);
     mesh.ok(&["export", "orders.shop", "--context", "iad"]);
     mesh.wait_offer("iad", "payments.shop", "phx", 1);
@@ -111,10 +133,16 @@ fn a_removed_link_carries_nothing_in_either_direction() {
     let mesh = Mesh::new("link-remove");
     let (iad, phx) = mesh.pair(1);
     let (orders, payments) = (Service::echo(), Service::echo());
-    let web =
-        mesh.sidecar(&iad, "web").serve("orders.shop:80", orders.addr()).listen("payments.shop:80").start();
-    let pay =
-        mesh.sidecar(&phx, "pay").serve("payments.shop:80", payments.addr()).listen("orders.shop:80").start();
+    let web = mesh
+        .sidecar(&iad, "web")
+        .serve("orders.shop:80", orders.addr())
+        .listen("payments.shop:80")
+        .start();
+    let pay = mesh
+        .sidecar(&phx, "pay")
+        .serve("payments.shop:80", payments.addr())
+        .listen("orders.shop:80")
+        .start();
     mesh.ok(&["export", "payments.shop", "--context", "phx"]);
     mesh.ok(&["export", "orders.shop", "--context", "iad"]);
     mesh.wait_offer("iad", "payments.shop", "phx", 1);
@@ -127,7 +155,11 @@ fn a_removed_link_carries_nothing_in_either_direction() {
     for mut stream in open {
         let end = stream.read(&mut [0; 1]);
         assert!(matches!(end, Err(_) | Ok(0)), "an open stream goes on: {end:?}");
-        assert!(removed.elapsed() < within(REMOVED), "an open stream lived for {:?}", removed.elapsed());
+        assert!(
+            removed.elapsed() < within(REMOVED),
+            "an open stream lived for {:?}",
+            removed.elapsed()
+        );
     }
     for addr in addrs {
         let answer = get(addr, "/");

@@ -1,4 +1,5 @@
-//! Endpoints in two zones of a cluster, and more of them than a sidecar is told of: who gets which connections.
+//! Endpoints in two zones of a cluster, and more of them than a sidecar is told of: who gets which
+//! connections.
 
 use crate::arrivals::{counts, failures, in_turn};
 use causeway_test_mesh::{Cluster, Endpoint, Mesh, Mood, SOON, Sidecar, is_measured, wait_until};
@@ -14,10 +15,12 @@ const PORT: &str = "pool.test:80";
 const IN_ZONE: usize = 2;
 /// How many endpoints there are where they are many: a sidecar is told of 16.
 const MANY: usize = 18;
-/// How often a client is started at most until all of them have answered it; each start gets others.
+/// How often a client is started at most until all of them have answered it; each start gets
+/// others.
 const STARTS: usize = 10;
 
-/// A client in another zone than the gateway; the first endpoints are in the client's zone, the others in the gateway's.
+/// A client in another zone than the gateway; the first endpoints are in the client's zone, the
+/// others in the gateway's.
 struct Zones {
     endpoints: Vec<Endpoint>,
     client: Sidecar,
@@ -38,8 +41,11 @@ impl Zones {
             builder.flag("--region", "us-ashburn-1").flag("--zone", zone)
         });
         let config = mesh.path("client.toml");
-        fs::write(&config, format!("region = \"us-ashburn-1\"\nzone = \"AD-2\"\n[balance]\n{balance}\n"))
-            .unwrap();
+        fs::write(
+            &config,
+            format!("region = \"us-ashburn-1\"\nzone = \"AD-2\"\n[balance]\n{balance}\n"),
+        )
+        .unwrap();
         let client = mesh.sidecar(&iad, "client").listen(PORT);
         let client = client.flag("--config", config.to_str().unwrap()).start();
         mesh.wait_offer("iad", SERVICE, "iad", 2 * IN_ZONE as u64);
@@ -57,7 +63,8 @@ impl Zones {
         let calls = in_turn(self.addr(), calls);
         assert_eq!(failures(&calls, began), Vec::<String>::new());
         let counts = counts(&calls);
-        let near = (0..IN_ZONE).filter_map(|number| counts.get(&format!("iad-{number}"))).sum::<usize>();
+        let near =
+            (0..IN_ZONE).filter_map(|number| counts.get(&format!("iad-{number}"))).sum::<usize>();
         near as f64 / calls.len() as f64
     }
 
@@ -92,8 +99,9 @@ fn a_zone_with_too_many_open_connections_shares_new_ones() {
     let zones = Zones::start("saturated", "spill-in-flight = 5\nreturn-time = \"1s\"");
     assert!(zones.near(20).eq(&1.0));
     let mut open = Vec::new();
-    let taken =
-        |zones: &Zones| zones.endpoints.iter().map(|endpoint| endpoint.application.taken()).sum::<u64>();
+    let taken = |zones: &Zones| {
+        zones.endpoints.iter().map(|endpoint| endpoint.application.taken()).sum::<u64>()
+    };
     let before = taken(&zones);
     for _ in 0..5 * IN_ZONE {
         open.push(TcpStream::connect(zones.addr()).unwrap());

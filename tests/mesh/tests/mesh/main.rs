@@ -1,4 +1,5 @@
-//! What a mesh of real processes must do, and what it must survive. One executable, so that its tests share the cores.
+//! What a mesh of real processes must do, and what it must survive. One executable, so that its
+//! tests share the cores.
 
 #![allow(
     clippy::unwrap_used,

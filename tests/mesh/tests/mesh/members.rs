@@ -12,7 +12,8 @@ fn row(all: &[Value], node: &str) -> Option<Value> {
 /// How many sidecars are attached to each of the cluster's gateways, as the one of `context` knows.
 fn attached(mesh: &Mesh, cluster: &Cluster, context: &str) -> Vec<u64> {
     let all = mesh.gateways(context);
-    let of = |node: &str| row(&all, node).and_then(|row| row["attached"].as_u64()).unwrap_or_default();
+    let of =
+        |node: &str| row(&all, node).and_then(|row| row["attached"].as_u64()).unwrap_or_default();
     cluster.gateways.iter().map(|gateway| of(&gateway.node())).collect()
 }
 
@@ -24,10 +25,16 @@ fn a_drained_gateway_is_missed_by_nobody() {
     mesh.link(&iad, &phx);
     mesh.wait_voters("iad", 3);
     let (orders, payments) = (Service::http("orders"), Service::http("payments"));
-    let pay =
-        mesh.sidecar(&phx, "pay").serve("payments.shop:80", payments.addr()).listen("orders.shop:80").start();
-    let web =
-        mesh.sidecar(&iad, "web").serve("orders.shop:80", orders.addr()).listen("payments.shop:80").start();
+    let pay = mesh
+        .sidecar(&phx, "pay")
+        .serve("payments.shop:80", payments.addr())
+        .listen("orders.shop:80")
+        .start();
+    let web = mesh
+        .sidecar(&iad, "web")
+        .serve("orders.shop:80", orders.addr())
+        .listen("payments.shop:80")
+        .start();
     let mut more = vec![mesh.sidecar(&iad, "more-0").listen("payments.shop:80").start()];
     for (service, from, at) in [("payments.shop", "phx", "iad"), ("orders.shop", "iad", "phx")] {
         mesh.ok(&["export", service, "--context", from]);
@@ -43,9 +50,10 @@ fn a_drained_gateway_is_missed_by_nobody() {
         }
         has
     });
-    let (node, context) = (iad.gateways[leader].node(), iad.gateways[(leader + 1) % 3].context.clone());
-    let traffic =
-        [web.addr("payments.shop:80"), pay.addr("orders.shop:80")].map(|addr| Traffic::paced(addr, 100));
+    let (node, context) =
+        (iad.gateways[leader].node(), iad.gateways[(leader + 1) % 3].context.clone());
+    let traffic = [web.addr("payments.shop:80"), pay.addr("orders.shop:80")]
+        .map(|addr| Traffic::paced(addr, 100));
     let go_on = |count: u64| traffic.iter().for_each(|traffic| traffic.go_on(count));
     go_on(30);
 
@@ -56,7 +64,8 @@ fn a_drained_gateway_is_missed_by_nobody() {
     let drained = || {
         wait_for(SOON, "the gateway's place in the cluster", || {
             let row = row(&mesh.gateways(&context), &node)?;
-            (row["draining"] == true && row["attached"] == 0 && row["registry"] != "leader").then_some(())
+            (row["draining"] == true && row["attached"] == 0 && row["registry"] != "leader")
+                .then_some(())
         });
     };
     drained();
@@ -65,7 +74,7 @@ fn a_drained_gateway_is_missed_by_nobody() {
         let found: Vec<Value> = serde_json::from_str(&found).unwrap_or_default();
         let link = found.iter().find(|check| check["name"] == "link iad");
         link.is_some_and(|link| {
-            link["state"] == "ok" && link["seen"].as_str().unwrap().contains("out of use")
+            link["state"] == "ok" && link["seen"].as_str().unwrap().contains("it is draining")
         })
     });
     wait_until(SOON, "it is shown as drained and alive", || {
@@ -96,7 +105,8 @@ fn a_drained_gateway_is_missed_by_nobody() {
     iad.gateways[leader].restart();
     iad.gateways[leader].wait_ready();
     assert_eq!(row(&mesh.gateways(&context), &node).unwrap()["draining"], true);
-    let others: Vec<String> = (0..3).filter(|at| *at != leader).map(|at| iad.gateways[at].node()).collect();
+    let others: Vec<String> =
+        (0..3).filter(|at| *at != leader).map(|at| iad.gateways[at].node()).collect();
     mesh.ok(&["gateways", "drain", &others[0], "--context", &context]);
     mesh.run(&["gateways", "drain", &others[1], "--context", &context])
         .refused(&["gateway-last", &others[1]]);
@@ -115,7 +125,8 @@ fn a_live_a_hung_and_a_dead_gateway_are_removed_for_good() {
         let node = cluster.gateways[at].node();
         let all = mesh.wait_voters(&context, voters);
         assert!(all.len() == left && row(&all, &node).is_none(), "{node} in {all:?}");
-        mesh.run(&["gateways", "remove", &node, "--context", &context]).refused(&["gateway-unknown"]);
+        mesh.run(&["gateways", "remove", &node, "--context", &context])
+            .refused(&["gateway-unknown"]);
     };
     let remove = |node: &str| mesh.ok(&["gateways", "remove", node, "--context", &context]);
     let ended = |cluster: &mut Cluster, at: usize| {

@@ -27,15 +27,21 @@ fn every_command_tells_which_name_was_meant() {
     for (command, argument, takes) in ARGUMENTS {
         let Argument::Existing { misspelled, meant } = takes else { continue };
         let invited = misspelled.contains("{invitation}");
-        let invitation =
-            if invited { mesh.ok(&["link", "invite", "--context", phx.name()]) } else { String::new() };
+        let invitation = if invited {
+            mesh.ok(&["link", "invite", "--context", phx.name()])
+        } else {
+            String::new()
+        };
         let line = misspelled.replace("{invitation}", invitation.trim());
         let mut args: Vec<&str> = line.split(' ').collect();
         if !args.contains(&"--context") && args[0] != "explain" {
             args.extend(["--context", iad.name()]);
         }
         let ran = mesh.run(&args);
-        assert!(ran.stderr.contains(meant), "{command} {argument}: {line} does not suggest {meant}: {ran:?}");
+        assert!(
+            ran.stderr.contains(meant),
+            "{command} {argument}: {line} does not suggest {meant}: {ran:?}"
+        );
     }
 
     // what was accepted says so to programs, too
@@ -44,7 +50,7 @@ fn every_command_tells_which_name_was_meant() {
     let token = ["token", "create", "--service", "orders.shop:80", "--context", phx.name()];
     let told = mesh.run(&token).stderr;
     assert!(
-        told.contains("warning: service orders.shop is not of this cluster, but imported from iad"),
+        told.contains("warning: service orders.shop is not local but imported from iad"),
         "{told}"
     );
     let created = mesh.json(&token);

@@ -1,9 +1,10 @@
-//! Names and their virtual addresses at the sidecars of two clusters: equal everywhere in a cluster, the same after any restart,
-//! answered at once, and the beginning of a connection.
+//! Names and their virtual addresses at the sidecars of two clusters: equal everywhere in a
+//! cluster, the same after any restart, answered at once, and the beginning of a connection.
 
 use crate::upstream::Upstream;
 use causeway_test_mesh::{
-    Gateway, Mesh, SOON, Service, Sidecar, SidecarBuilder, is_measured, loopback, wait_for, wait_until,
+    Gateway, Mesh, SOON, Service, Sidecar, SidecarBuilder, is_measured, loopback, wait_for,
+    wait_until,
 };
 use hickory_proto::op::{Message, MessageType, OpCode, Query, ResponseCode};
 use hickory_proto::rr::{Name, RData, RecordType};
@@ -71,7 +72,11 @@ impl Asked {
 }
 
 /// Asks once; the answer's code and addresses.
-fn ask(socket: &UdpSocket, name: &str, kind: RecordType) -> io::Result<(ResponseCode, Vec<IpAddr>)> {
+fn ask(
+    socket: &UdpSocket,
+    name: &str,
+    kind: RecordType,
+) -> io::Result<(ResponseCode, Vec<IpAddr>)> {
     let mut question = Message::new(7, MessageType::Query, OpCode::Query);
     question.add_query(Query::query(Name::from_ascii(name).unwrap(), kind));
     socket.send(&question.to_vec().unwrap())?;
@@ -94,8 +99,9 @@ fn a_service_of_another_region_has_one_address_whoever_asks_and_whatever_restart
     let phx = mesh.cluster("phx").start();
     mesh.link(&iad, &phx);
     let service = Service::echo();
-    let serve = (0..SERVICES)
-        .fold(mesh.sidecar(&phx, "shop"), |serve, n| serve.serve(&format!("s{n}.shop:80"), service.addr()));
+    let serve = (0..SERVICES).fold(mesh.sidecar(&phx, "shop"), |serve, n| {
+        serve.serve(&format!("s{n}.shop:80"), service.addr())
+    });
     let mut shop = serve.spawn();
     let [mut one, two] = ["one", "two"].map(|name| Asked::start(mesh.sidecar(&iad, name)));
     shop.wait_ready();
@@ -106,8 +112,9 @@ fn a_service_of_another_region_has_one_address_whoever_asks_and_whatever_restart
 
     // the first question begins the connection to the endpoint, before any application does
     assert_eq!(one.peers(), 0.0);
-    let (s0, _) =
-        wait_for(SOON, "s0.shop has a name", || one.ask("s0.shop.mesh.", RecordType::A).1.first().copied());
+    let (s0, _) = wait_for(SOON, "s0.shop has a name", || {
+        one.ask("s0.shop.mesh.", RecordType::A).1.first().copied()
+    });
     wait_until(SOON, "the connection is made", || one.peers() > 0.0);
     let connected = shop.scrape().sum("causeway_sidecar_peers_open", "direction=\"inbound\"");
     assert!(connected > 0.0 && shop.scrape().sum("causeway_sidecar_connections_total", "") == 0.0);
@@ -118,8 +125,12 @@ fn a_service_of_another_region_has_one_address_whoever_asks_and_whatever_restart
         (one.vips(0), other.join().unwrap())
     });
     assert_eq!(first, second);
-    assert_eq!((first[0][0], first.iter().flatten().collect::<BTreeSet<_>>().len()), (s0, 2 * SERVICES));
-    // a name that pins the cluster has an address of its own, and the own cluster does not have the service
+    assert_eq!(
+        (first[0][0], first.iter().flatten().collect::<BTreeSet<_>>().len()),
+        (s0, 2 * SERVICES)
+    );
+    // a name that pins the cluster has an address of its own, and the own cluster does not have the
+    // service
     let pinned = two.vip("s0.shop.at.phx.mesh.");
     assert!(!first.contains(&pinned));
     for name in ["s0.shop.at.iad.mesh.", "s0.shop.at.fra.mesh.", "nobody.shop.mesh."] {
@@ -134,7 +145,8 @@ fn a_service_of_another_region_has_one_address_whoever_asks_and_whatever_restart
     iad.gateways.iter_mut().for_each(|gateway| gateway.process.kill());
     assert_eq!(two.vips(5), first, "what is in use is answered without gateways");
 
-    // without any gateway a sidecar cannot join: names outside the mesh are answered, and the mesh's are a failure and not absent
+    // without any gateway a sidecar cannot join: names outside the mesh are answered, and the
+    // mesh's are a failure and not absent
     one.sidecar.restart();
     assert_eq!(
         one.ask("a.example.", RecordType::A),
@@ -155,7 +167,9 @@ fn a_service_of_another_region_has_one_address_whoever_asks_and_whatever_restart
     }
     for asked in [&one, &two, &three] {
         let what = "the clusters have met again";
-        wait_until(SOON, what, || asked.ask("s11.shop.mesh.", RecordType::A).0 == ResponseCode::NoError);
+        wait_until(SOON, what, || {
+            asked.ask("s11.shop.mesh.", RecordType::A).0 == ResponseCode::NoError
+        });
         assert_eq!((asked.vips(9), asked.vip("s0.shop.at.phx.mesh.")), (first.clone(), pinned));
     }
 }
@@ -167,7 +181,9 @@ fn a_known_name_is_answered_in_less_than_a_millisecond() {
     let service = Service::echo();
     let pay = mesh.sidecar(&iad, "pay").serve("pay.shop:80", service.addr()).start();
     let web = Asked::start(mesh.sidecar(&iad, "web"));
-    wait_until(SOON, "pay.shop has a name", || !web.ask("pay.shop.mesh.", RecordType::A).1.is_empty());
+    wait_until(SOON, "pay.shop has a name", || {
+        !web.ask("pay.shop.mesh.", RecordType::A).1.is_empty()
+    });
     let mut times: Vec<Duration> = (0..1_000)
         .map(|_| {
             let began = Instant::now();

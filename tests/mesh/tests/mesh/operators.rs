@@ -1,4 +1,5 @@
-//! People with credentials of their own: what their roles let them do, what the audit says of them, and how a credential ends.
+//! People with credentials of their own: what their roles let them do, what the audit says of them,
+//! and how a credential ends.
 
 use causeway_test_mesh::{Mesh, SOON, wait_for, wait_until};
 
@@ -8,8 +9,17 @@ fn a_credential_allows_what_its_role_says_until_it_is_revoked() {
     let iad = mesh.cluster("iad").start();
     let file = |name: &str| mesh.path(&format!("{name}.toml")).display().to_string();
     for (name, role) in [("ana", "viewer"), ("ben", "operator"), ("eve", "admin")] {
-        let create =
-            ["credential", "create", name, "--role", role, "-o", &file(name), "--context", iad.name()];
+        let create = [
+            "credential",
+            "create",
+            name,
+            "--role",
+            role,
+            "-o",
+            &file(name),
+            "--context",
+            iad.name(),
+        ];
         assert_eq!(mesh.ok(&create), "");
     }
     let (ana, ben, eve) = (file("ana"), file("ben"), file("eve"));
@@ -19,7 +29,7 @@ fn a_credential_allows_what_its_role_says_until_it_is_revoked() {
     let service = ["token", "create", "--service", "orders.shop:80"];
     run(&service, &ana).refused(&[
         "role-too-low",
-        "creating a token needs the role operator, and the credential of ana that you use has the role viewer",
+        "creating a token needs the role operator, but your credential (ana) has the role viewer",
     ]);
     run(&service, &ben).ok();
     run(&["export", "orders.shop"], &ben).ok();
@@ -30,13 +40,19 @@ fn a_credential_allows_what_its_role_says_until_it_is_revoked() {
 
     let audit = run(&["audit"], &ana).ok();
     let export = audit.lines().find(|line| line.contains(" export ")).expect(&audit);
-    assert!(export.contains("ben at 127.") && export.contains("orders.shop to all clusters"), "{export}");
+    assert!(
+        export.contains("ben at 127.") && export.contains("orders.shop to all clusters"),
+        "{export}"
+    );
 
     run(&["credential", "revoke", "ben"], &eve).ok();
     assert!(run(&["audit"], &ana).ok().contains(", the credential of ben"));
     run(&["services"], &ben).refused(&["unauthorized", "revoked"]);
     let listed = run(&["credential", "list"], &ana).ok();
-    assert!(listed.lines().any(|line| line.starts_with("ben") && line.contains("revoked")), "{listed}");
+    assert!(
+        listed.lines().any(|line| line.starts_with("ben") && line.contains("revoked")),
+        "{listed}"
+    );
 
     // a copy of the context that the gateway wrote
     let (context, copy) = (mesh.path("contexts/iad.toml"), file("copy"));

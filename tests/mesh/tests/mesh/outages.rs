@@ -1,4 +1,5 @@
-//! Gateways are killed under connections and flows that live long: none of them breaks, nothing is lost of what connections carry.
+//! Gateways are killed under connections and flows that live long: none of them breaks, nothing is
+//! lost of what connections carry.
 
 use crate::traffic::SLOWEST;
 use causeway_runtime::limits::raise_nofile;
@@ -22,7 +23,8 @@ const PAUSE: Duration = Duration::from_millis(250);
 /// How long a flow waits for an answer: what is lost stays lost.
 const ANSWER: Duration = Duration::from_millis(500);
 
-/// Connections, and flows: what two cores do with binaries that are not optimised, and beside other tests.
+/// Connections, and flows: what two cores do with binaries that are not optimised, and beside other
+/// tests.
 const FEW: (usize, usize) = (100, 20);
 /// The same with `CAUSEWAY_SLOW=1`.
 const MANY: (usize, usize) = (1_000, 200);
@@ -54,13 +56,17 @@ struct Talks {
 
 impl Talks {
     fn start((streams, tcp): (usize, SocketAddr), (flows, udp): (usize, SocketAddr)) -> Self {
-        let runtime =
-            tokio::runtime::Builder::new_multi_thread().worker_threads(1).enable_all().build().unwrap();
+        let runtime = tokio::runtime::Builder::new_multi_thread()
+            .worker_threads(1)
+            .enable_all()
+            .build()
+            .unwrap();
         let seen: Vec<Arc<Seen>> = (0..streams + flows).map(|_| Arc::default()).collect();
         let stop = watch::Sender::new(false);
         let of = |at: usize| (at as u64, seen[at].clone(), stop.subscribe());
         let streams = (0..streams).map(|at| runtime.spawn(stream(tcp, of(at)))).collect::<Vec<_>>();
-        let flows = (streams.len()..seen.len()).map(|at| runtime.spawn(flow(udp, of(at)))).collect();
+        let flows =
+            (streams.len()..seen.len()).map(|at| runtime.spawn(flow(udp, of(at)))).collect();
         Self { runtime, stop, seen, streams, flows }
     }
 
@@ -72,7 +78,8 @@ impl Talks {
         let goals: Vec<u64> = answers().map(|count| count + 2).collect();
         let behind = || answers().zip(&goals).filter(|(count, goal)| count < goal).count();
         let ended = || {
-            self.streams.iter().any(JoinHandle::is_finished) || self.flows.iter().any(JoinHandle::is_finished)
+            self.streams.iter().any(JoinHandle::is_finished)
+                || self.flows.iter().any(JoinHandle::is_finished)
         };
         wait_until(SOON, &format!("all go on after {what}"), || {
             assert!(!ended(), "{what}: one has ended, {} are behind", behind());
@@ -99,7 +106,10 @@ impl Talks {
                 .unwrap_or_else(|error| panic!("connection {at}: {error}"));
         }
         for (at, task) in self.flows.into_iter().enumerate() {
-            self.runtime.block_on(task).unwrap().unwrap_or_else(|error| panic!("flow {at}: {error}"));
+            self.runtime
+                .block_on(task)
+                .unwrap()
+                .unwrap_or_else(|error| panic!("flow {at}: {error}"));
         }
         carried
     }
@@ -109,7 +119,8 @@ impl Talks {
 fn words(id: u64, said: u64) -> Vec<u8> {
     let mut state = id.wrapping_mul(0x9e37_79b9_7f4a_7c15) ^ said;
     let mut next = || {
-        state = state.wrapping_mul(6_364_136_223_846_793_005).wrapping_add(1_442_695_040_888_963_407);
+        state =
+            state.wrapping_mul(6_364_136_223_846_793_005).wrapping_add(1_442_695_040_888_963_407);
         (state >> 56) as u8
     };
     (0..SIZE).map(|_| next()).collect()
@@ -143,7 +154,10 @@ async fn stream(
     }
 }
 
-async fn flow(addr: SocketAddr, (id, seen, stop): (u64, Arc<Seen>, watch::Receiver<bool>)) -> io::Result<()> {
+async fn flow(
+    addr: SocketAddr,
+    (id, seen, stop): (u64, Arc<Seen>, watch::Receiver<bool>),
+) -> io::Result<()> {
     let socket = tokio::net::UdpSocket::bind("127.0.0.1:0").await?;
     socket.connect(addr).await?;
     let (mut said, mut heard) = (0, [0; SIZE + 1]);
@@ -207,14 +221,20 @@ fn gateways_that_are_killed_one_after_another_break_no_connection_and_no_flow() 
         .serve("payments.shop:80", service.addr())
         .serve("payments.shop:53/udp", datagrams)
         .start();
-    let web = mesh.sidecar(&iad, "web").listen("payments.shop:80").listen("payments.shop:53/udp").start();
+    let web =
+        mesh.sidecar(&iad, "web").listen("payments.shop:80").listen("payments.shop:53/udp").start();
     mesh.ok(&["export", "payments.shop", "--context", "phx"]);
     mesh.wait_offer("iad", "payments.shop", "phx", 1);
     mesh.wait_offer("iad-2", "payments.shop", "phx", 1);
-    let talks =
-        Talks::start((streams, web.addr("payments.shop:80")), (flows, web.addr("payments.shop:53/udp")));
+    let talks = Talks::start(
+        (streams, web.addr("payments.shop:80")),
+        (flows, web.addr("payments.shop:53/udp")),
+    );
     talks.go_on("the start");
-    println!("{streams} connections and {flows} flows, the slowest answer before: {:?}", talks.slowest());
+    println!(
+        "{streams} connections and {flows} flows, the slowest answer before: {:?}",
+        talks.slowest()
+    );
     // an application that cannot accept so many at once was asked again
     let before = (broken(&web), broken(&pay));
 
@@ -242,13 +262,19 @@ fn gateways_that_are_killed_one_after_another_break_no_connection_and_no_flow() 
     assert_eq!(begun, flows as f64, "each flow is the one that was begun");
     for sidecar in [&web, &pay] {
         let switches = sidecar.scrape().sum("causeway_overlay_gateway_switches_total", "");
-        assert!(switches >= 1.0, "the gateway that {} used was never killed", sidecar.process.name());
+        assert!(
+            switches >= 1.0,
+            "the gateway that {} used was never killed",
+            sidecar.process.name()
+        );
     }
     let carried = talks.end_well();
     println!("{carried} bytes each way, none lost");
-    for (sidecar, direction, before) in [(&web, "outbound", before.0), (&pay, "inbound", before.1)] {
+    for (sidecar, direction, before) in [(&web, "outbound", before.0), (&pay, "inbound", before.1)]
+    {
         let label = format!("direction=\"{direction}\",reason=\"done\"");
-        let done = || sidecar.scrape().sum("causeway_sidecar_outcomes_total", &label) >= streams as f64;
+        let done =
+            || sidecar.scrape().sum("causeway_sidecar_outcomes_total", &label) >= streams as f64;
         wait_until(SOON, "all connections ended well", done);
         assert_eq!(broken(sidecar), before, "{}", sidecar.process.tail());
     }

@@ -1,4 +1,5 @@
-//! Which gateways of two linked clusters hear each other, and what both sides say of it when a direction is lost.
+//! Which gateways of two linked clusters hear each other, and what both sides say of it when a
+//! direction is lost.
 
 use causeway_test_mesh::{Cluster, Mesh, SOON, loopback, wait_for, wait_until, within};
 use causeway_wan::{Direction, Impairment, Relay};
@@ -8,13 +9,14 @@ use std::net::{IpAddr, Ipv4Addr, SocketAddr, UdpSocket};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-/// How long both sides may take to name the same verdict: 3 s, and a second for the commands that ask.
+/// How long both sides may take to name the same verdict: 3 s, and a second for the commands that
+/// ask.
 const NAMED: Duration = Duration::from_secs(4);
 /// The longest datagram.
 const DATAGRAM: usize = 65_536;
 
-/// The address at which a gateway is reached by its peers: what comes from `through.0` goes to `through.1`, and everything else to
-/// `target`. Its threads last as long as the test's process.
+/// The address at which a gateway is reached by its peers: what comes from `through.0` goes to
+/// `through.1`, and everything else to `target`. Its threads last as long as the test's process.
 fn fork(target: SocketAddr, through: (Ipv4Addr, SocketAddr)) -> SocketAddr {
     let listen = Arc::new(UdpSocket::bind((loopback(), 7443)).unwrap());
     let addr = listen.local_addr().unwrap();
@@ -24,7 +26,9 @@ fn fork(target: SocketAddr, through: (Ipv4Addr, SocketAddr)) -> SocketAddr {
         while let Ok((len, from)) = listen.recv_from(&mut datagram) {
             let socket = upstream.entry(from).or_insert_with(|| {
                 let socket = Arc::new(UdpSocket::bind("127.0.0.1:0").unwrap());
-                socket.connect(if from.ip() == IpAddr::V4(through.0) { through.1 } else { target }).unwrap();
+                socket
+                    .connect(if from.ip() == IpAddr::V4(through.0) { through.1 } else { target })
+                    .unwrap();
                 let (listen, back) = (listen.clone(), socket.clone());
                 std::thread::spawn(move || {
                     let mut datagram = vec![0; DATAGRAM];
@@ -50,7 +54,8 @@ fn pair(mesh: &Mesh, context: &str, peer: &str, of: &str) -> Value {
     gateways.iter().find(|gateway| gateway["node"] == *of).cloned().unwrap_or(Value::Null)
 }
 
-/// Two clusters of two gateways each. What the first gateways send each other passes relays, one for each address that is called.
+/// Two clusters of two gateways each. What the first gateways send each other passes relays, one
+/// for each address that is called.
 struct Forked {
     mesh: Mesh,
     iad: Cluster,
@@ -86,10 +91,13 @@ impl Forked {
         wait_until(SOON, "all four pairs are up at both ends", || {
             [(&forked.iad, "phx"), (&forked.phx, "iad")].into_iter().all(|(cluster, peer)| {
                 cluster.gateways.iter().all(|gateway| {
-                    let link = forked.mesh.json(&["link", "show", peer, "--context", &gateway.context]);
+                    let link =
+                        forked.mesh.json(&["link", "show", peer, "--context", &gateway.context]);
                     let gateways = link["gateways"].as_array().unwrap();
                     gateways.len() == 2
-                        && gateways.iter().all(|g| g["verdict"] == "up" && !g["rtt_control_us"].is_null())
+                        && gateways
+                            .iter()
+                            .all(|g| g["verdict"] == "up" && !g["rtt_control_us"].is_null())
                 })
             })
         });
@@ -98,7 +106,10 @@ impl Forked {
 
     /// What the two first gateways say of each other.
     fn pairs(&self) -> [Value; 2] {
-        [pair(&self.mesh, "iad", "phx", &self.nodes[1]), pair(&self.mesh, "phx", "iad", &self.nodes[0])]
+        [
+            pair(&self.mesh, "iad", "phx", &self.nodes[1]),
+            pair(&self.mesh, "phx", "iad", &self.nodes[0]),
+        ]
     }
 
     /// What iad's first gateway sends phx's is lost with `impairment`.
@@ -134,8 +145,12 @@ fn both_sides_name_the_direction_that_is_lost() {
     for (at, to) in [("iad", "phx"), ("phx", "iad")] {
         let link = forked.mesh.json(&["link", "show", to, "--context", at]);
         assert_eq!(link["state"], "up", "three pairs are: {link}");
-        let ups =
-            link["gateways"].as_array().unwrap().iter().filter(|gateway| gateway["verdict"] == "up").count();
+        let ups = link["gateways"]
+            .as_array()
+            .unwrap()
+            .iter()
+            .filter(|gateway| gateway["verdict"] == "up")
+            .count();
         assert_eq!(ups, 1, "{link}");
     }
     println!("{}", forked.mesh.ok(&["link", "show", "phx", "--context", "iad"]));
@@ -184,7 +199,9 @@ fn no_packet_takes_a_link_of_which_all_pairs_lose_one_direction() {
     mesh.link(&iad, &phx);
     let sides = [("iad", "phx", phx.gateways[0].node()), ("phx", "iad", iad.gateways[0].node())];
     let look = || sides.each_ref().map(|(at, to, of)| pair(&mesh, at, to, of));
-    wait_until(SOON, "the pair is up at both ends", || look().iter().all(|pair| pair["verdict"] == "up"));
+    wait_until(SOON, "the pair is up at both ends", || {
+        look().iter().all(|pair| pair["verdict"] == "up")
+    });
     // what iad sends is lost, whoever called
     relays[1].set(Direction::Forward, Impairment::CUT);
     relays[0].set(Direction::Back, Impairment::CUT);
@@ -202,19 +219,31 @@ fn no_packet_takes_a_link_of_which_all_pairs_lose_one_direction() {
         named.iter().chain(&dead).all(Option::is_some)
     });
     let [named, dead] = [named, dead].map(|times| times.map(Option::unwrap));
-    println!("silent at both ends after {named:?}, and no packet takes the link after {dead:?} (iad, phx)");
+    println!(
+        "silent at both ends after {named:?}, and no packet takes the link after {dead:?} (iad, \
+         phx)"
+    );
     assert!(named.iter().all(|took| *took < within(NAMED)), "{named:?}");
     assert!(dead.iter().all(|took| *took < within(NAMED)), "{dead:?}");
     wait_until(SOON, "both sides call the link down", || {
-        sides.iter().all(|(at, to, _)| mesh.json(&["link", "show", to, "--context", at])["state"] == "down")
+        sides
+            .iter()
+            .all(|(at, to, _)| mesh.json(&["link", "show", to, "--context", at])["state"] == "down")
     });
 }
 
-/// The pairs of both clusters' gateways that have a control connection, by the contexts of those that are asked.
-fn standing(mesh: &Mesh, cluster: &Cluster, peer: &str, places: &[usize]) -> BTreeSet<(usize, String)> {
+/// The pairs of both clusters' gateways that have a control connection, by the contexts of those
+/// that are asked.
+fn standing(
+    mesh: &Mesh,
+    cluster: &Cluster,
+    peer: &str,
+    places: &[usize],
+) -> BTreeSet<(usize, String)> {
     let mut pairs = BTreeSet::new();
     for &place in places {
-        let link = mesh.json(&["link", "show", peer, "--context", &cluster.gateways[place].context]);
+        let link =
+            mesh.json(&["link", "show", peer, "--context", &cluster.gateways[place].context]);
         for gateway in link["gateways"].as_array().unwrap() {
             if gateway["control"] == true && gateway["verdict"] == "up" {
                 pairs.insert((place, gateway["node"].as_str().unwrap().to_owned()));

@@ -1,4 +1,5 @@
-//! A member that does not keep to the rules: it has an identity and keys of its own, and asks for what it may not have.
+//! A member that does not keep to the rules: it has an identity and keys of its own, and asks for
+//! what it may not have.
 
 use causeway_control::{
     ControlClient, ControlConfig, JoinCredential, JoinedSidecar, WorkloadConfig, bootstrap,
@@ -8,8 +9,8 @@ use causeway_model::{ClusterId, NodeId, Protocol, ServiceHandle, WorkloadId};
 use causeway_runtime::Tasks;
 use causeway_test_mesh::{Cluster, Gateway, Mesh, SOON, Service, Stolen, loopback, wait_until};
 use causeway_transport::{
-    Connection, ConnectionKind, FrameReader, FrameWriter, Overlay, OverlayDestination, OverlayEndpoint,
-    TransportSettings, close_reason,
+    Connection, ConnectionKind, FrameReader, FrameWriter, Overlay, OverlayDestination,
+    OverlayEndpoint, TransportSettings, close_reason,
 };
 use causeway_wire::data::{DataHello, DataMessage, StreamAnswer, StreamHeader};
 use causeway_wire::probe::{PROBE_LEN, Probe, ProbeReply, ProbeScope, verify};
@@ -45,8 +46,13 @@ impl Member {
         let overlay = Overlay::bind((loopback(), 0).into(), &settings).unwrap();
         let endpoint = OverlayEndpoint::new(&overlay, None, &settings).unwrap();
         tokio::spawn(overlay.run_prober(tasks.token()));
-        let control =
-            ControlClient::start(joined, endpoint.clone(), &overlay, ControlConfig::default(), &tasks);
+        let control = ControlClient::start(
+            joined,
+            endpoint.clone(),
+            &overlay,
+            ControlConfig::default(),
+            &tasks,
+        );
         Self { control, endpoint, tasks }
     }
 
@@ -56,8 +62,8 @@ impl Member {
         let found = async {
             loop {
                 let view = subscription.current();
-                let offer =
-                    view.and_then(|view| view.offers.iter().find(|o| !o.endpoints.is_empty()).cloned());
+                let offer = view
+                    .and_then(|view| view.offers.iter().find(|o| !o.endpoints.is_empty()).cloned());
                 match offer {
                     Some(offer) => return offer,
                     None => subscription.changed().await,
@@ -72,7 +78,8 @@ impl Member {
         let rule = ServerRule::OneOf(offer.identities.clone().into());
         let tls = client_config(rule, &self.control.bundles(), Some(svid), alpn::DATA).unwrap();
         let destination = OverlayDestination::Workload(offer.endpoints[0].cid);
-        let connecting = self.endpoint.connect(destination, tls, "peer", ConnectionKind::Data).unwrap();
+        let connecting =
+            self.endpoint.connect(destination, tls, "peer", ConnectionKind::Data).unwrap();
         timeout(SOON, connecting).await.unwrap().unwrap()
     }
 
@@ -94,7 +101,8 @@ impl Member {
 async fn ask(connection: &Connection, service: &str, port: u16) -> StreamAnswer {
     let (send, recv) = connection.open_bi().await.unwrap();
     let service = service.parse().unwrap();
-    let header = StreamHeader { service, port, protocol: Protocol::Tcp, trace: None, deadline_ms: 0 };
+    let header =
+        StreamHeader { service, port, protocol: Protocol::Tcp, trace: None, deadline_ms: 0 };
     let mut writer = FrameWriter::new(send);
     writer.send(&DataMessage::from(header)).await.unwrap();
     match timeout(SOON, FrameReader::new(recv).next::<DataMessage>()).await.unwrap().unwrap() {
@@ -152,11 +160,15 @@ fn a_stream_is_judged_by_its_own_service_not_by_its_connection() {
         // a gateway's identity opens no streams
         let posing = member.connect(&offer, &gateway.svid).await;
         let end = timeout(SOON, posing.closed()).await.expect("it is closed");
-        assert!(["wrong-role", "not-a-workload", "tls-failed"].contains(&close_reason(&end)), "{end:?}");
+        assert!(
+            ["wrong-role", "not-a-workload", "tls-failed"].contains(&close_reason(&end)),
+            "{end:?}"
+        );
         member.tasks.shutdown(SOON).await.unwrap();
     });
     assert_eq!(hidden.taken(), 0, "the hidden service was reached");
-    let record = pay.process.wait_access("the refused stream", |record| record["reason"] == "not-exported");
+    let record =
+        pay.process.wait_access("the refused stream", |record| record["reason"] == "not-exported");
     assert_eq!(record["dst.service"], "hidden.shop", "{record}");
 }
 
@@ -250,7 +262,9 @@ fn forged_ids_and_probes_are_dropped_and_counted_by_reason() {
     counted(gateway, "unknown-service", || {
         rogue.initial(Cid::service(cluster, ServiceHandle(1), 1), rogue.own(2))
     });
-    counted(gateway, "unknown-gateway", || rogue.initial(Cid::gateway(cluster, NodeId(1), 1), rogue.own(2)));
+    counted(gateway, "unknown-gateway", || {
+        rogue.initial(Cid::gateway(cluster, NodeId(1), 1), rogue.own(2))
+    });
     counted(gateway, "unknown-cluster", || {
         rogue.initial(Cid::service(elsewhere, ServiceHandle(1), 1), rogue.own(2))
     });

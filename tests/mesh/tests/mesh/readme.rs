@@ -1,4 +1,5 @@
-//! The README's "Two clusters by hand" and "Three gateways", command by command, as a newcomer types them.
+//! The README's "Two clusters by hand" and "Three gateways", command by command, as a newcomer
+//! types them.
 
 use causeway_test_mesh::{Mesh, Process, SOON, loopback, skip, wait_until, within};
 use std::net::{Ipv4Addr, TcpStream};
@@ -23,14 +24,16 @@ const ADDRESSES: [&str; 10] = [
     "127.0.3.3",
     "127.0.0.1",
 ];
-/// The longest gap between two acknowledged writes while a leader dies: the promise is 1 s, and the cores are shared.
+/// The longest gap between two acknowledged writes while a leader dies: the promise is 1 s, and the
+/// cores are shared.
 const GAP: f64 = 3.0;
 
 /// The commands of a chapter, continued lines joined.
 fn commands(chapter: &str) -> Vec<String> {
     let chapter = README.split(chapter).nth(1).expect("the chapter is there");
     let chapter = chapter.split("\n## ").next().unwrap();
-    let blocks = chapter.split("```console\n").skip(1).map(|rest| rest.split("```").next().unwrap());
+    let blocks =
+        chapter.split("```console\n").skip(1).map(|rest| rest.split("```").next().unwrap());
     let joined = blocks.map(|block| block.replace("\\\n", " ")).collect::<String>();
     joined.lines().map(|line| line.strip_prefix("$ ").expect("a prompt").to_owned()).collect()
 }
@@ -47,7 +50,8 @@ fn flag<'a>(line: &'a str, flag: &str) -> Option<&'a str> {
 }
 
 fn is_there(program: &str) -> bool {
-    let version = Command::new(program).arg("--version").stdout(Stdio::null()).stderr(Stdio::null()).status();
+    let version =
+        Command::new(program).arg("--version").stdout(Stdio::null()).stderr(Stdio::null()).status();
     // a shell that does not know the option is there too
     version.is_ok()
 }
@@ -69,7 +73,10 @@ impl Terminals {
         let mine: Vec<Ipv4Addr> = ADDRESSES.iter().map(|_| loopback()).collect();
         let here = |line: String| {
             let line = line.replace("/tmp/cw", &folder);
-            ADDRESSES.iter().zip(&mine).fold(line, |line, (old, new)| line.replace(old, &new.to_string()))
+            ADDRESSES
+                .iter()
+                .zip(&mine)
+                .fold(line, |line, (old, new)| line.replace(old, &new.to_string()))
         };
         let commands = commands(chapter).into_iter().map(here).collect();
         (Self { running: Vec::new(), mesh, said: Vec::new() }, commands)
@@ -132,7 +139,11 @@ fn two_clusters_by_hand_work_as_they_are_written() {
         Some("up"),
         "a newcomer is shown a link that does not work:\n{linked}"
     );
-    assert!(terminals.said("curl").contains("Directory listing for /"), "{}", terminals.said("curl"));
+    assert!(
+        terminals.said("curl").contains("Directory listing for /"),
+        "{}",
+        terminals.said("curl")
+    );
     let services = terminals.said("causeway services");
     let row = services.lines().find(|line| line.contains("payments.shop")).expect(services);
     for part in ["phx", "us-phoenix-1", "AD-1", "1/1"] {
@@ -141,10 +152,12 @@ fn two_clusters_by_hand_work_as_they_are_written() {
 
     let curl = commands.iter().find(|line| line.starts_with("curl")).unwrap();
     let [policy, route] = &documents()[..] else { panic!("{:?}", documents()) };
-    for (file, document, context) in [("policy.yaml", policy, "phx"), ("route.yaml", route, "iad")] {
+    for (file, document, context) in [("policy.yaml", policy, "phx"), ("route.yaml", route, "iad")]
+    {
         let path = terminals.mesh.path(file);
         std::fs::write(&path, document).unwrap();
-        let ran = terminals.mesh.run(&["apply", "-f", path.to_str().unwrap(), "--context", context]);
+        let ran =
+            terminals.mesh.run(&["apply", "-f", path.to_str().unwrap(), "--context", context]);
         assert!(ran.stderr.is_empty(), "{ran:?}");
         ran.ok();
     }
@@ -175,11 +188,14 @@ fn acknowledged(log: &str) -> Vec<(f64, String)> {
 #[test]
 fn three_gateways_survive_their_leader_as_it_is_written() {
     const NAME: &str = "readme::three_gateways_survive_their_leader_as_it_is_written";
-    if let Some(missing) = ["sh", "date", "cat", "sleep"].iter().find(|program| !is_there(program)) {
+    if let Some(missing) = ["sh", "date", "cat", "sleep"].iter().find(|program| !is_there(program))
+    {
         return skip(NAME, &format!("there is no {missing}"));
     }
     let (mut terminals, commands) = Terminals::open("readme-three", THREE_GATEWAYS);
-    let [first, second, third, list, watch, write, kill] = &commands[..] else { panic!("{commands:?}") };
+    let [first, second, third, list, watch, write, kill] = &commands[..] else {
+        panic!("{commands:?}")
+    };
     for line in [first, second, third] {
         terminals.type_in(line);
     }
@@ -216,7 +232,8 @@ fn three_gateways_survive_their_leader_as_it_is_written() {
     terminals.type_in(first);
     for context in ["fra", "fra-2", "fra-3"] {
         wait_until(SOON, &format!("{context} has every acknowledged write"), || {
-            let there = terminals.mesh.ok(&["services", "--all", "-o", "name", "--context", context]);
+            let there =
+                terminals.mesh.ok(&["services", "--all", "-o", "name", "--context", context]);
             done.iter().all(|(_, service)| there.lines().any(|line| line == service))
         });
     }

@@ -5,8 +5,8 @@ use serde_json::Value;
 use std::fs;
 use std::time::Duration;
 
-/// How soon a gateway says that its registry is missing: it does not wait the 30 s that a registry may take
-/// to arrive.
+/// How soon a gateway says that its registry is missing: it does not wait the 30 s that a registry
+/// may take to arrive.
 const AT_ONCE: Duration = Duration::from_secs(15);
 
 #[test]
@@ -27,7 +27,9 @@ fn a_cluster_is_recovered_from_one_data_directory_with_the_command_that_it_print
     let (checks, _) = wait_for(SOON, "the check finds no quorum", || {
         let found = mesh.run(&["check", "--context", "iad", "-o", "json"]).stdout;
         let found: Vec<Value> = serde_json::from_str(&found).ok()?;
-        let lost = |check: &Value| check["cause"].as_str().is_some_and(|cause| cause.contains("no quorum"));
+        let lost = |check: &Value| {
+            check["cause"].as_str().is_some_and(|cause| cause.contains("no quorum"))
+        };
         found.iter().any(lost).then_some(found)
     });
     let fixes: Vec<&str> = checks.iter().filter_map(|check| check["fix"].as_str()).collect();
@@ -100,7 +102,11 @@ fn a_missing_registry_directory_is_reported_at_once() {
         gateway.restart();
         assert!(!gateway.process.wait_exit(AT_ONCE).success());
         gateway.process.wait_log("the registry is missing");
-        assert!(gateway.process.log().contains(registry.to_str().unwrap()), "{}", gateway.process.tail());
+        assert!(
+            gateway.process.log().contains(registry.to_str().unwrap()),
+            "{}",
+            gateway.process.tail()
+        );
         let _ = fs::remove_dir_all(&registry);
         fs::rename(&kept, &registry).unwrap();
         gateway.restart();

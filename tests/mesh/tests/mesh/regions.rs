@@ -1,4 +1,5 @@
-//! A region that is cut off, and healed: where new connections go. It needs root and network namespaces.
+//! A region that is cut off, and healed: where new connections go. It needs root and network
+//! namespaces.
 
 use crate::arrivals::{Arrivals, Call, between, counts, failures};
 use causeway_test_mesh::{Cluster, Endpoint, Hosts, Mesh, SOON, Sidecar, skip, wait_until, within};
@@ -24,7 +25,8 @@ const EVERY: Duration = Duration::from_millis(25);
 const AWAY: Duration = Duration::from_secs(1);
 /// In which time they are back once it is healed.
 const BACK: Duration = Duration::from_secs(10);
-/// How long what was on its way when it was cut off may wait: the limit of an attempt is five seconds.
+/// How long what was on its way when it was cut off may wait: the limit of an attempt is five
+/// seconds.
 const PATIENCE: Duration = Duration::from_secs(7);
 /// How long the region is cut off.
 const CUT: Duration = Duration::from_secs(8);
@@ -73,7 +75,11 @@ impl Regions {
         let start = |name, ip: Ipv4Addr, link: Ipv4Addr| {
             hosts.enter(name);
             let [far, near] = [format!("link={link}:7443"), format!("cluster={ip}:7443")];
-            mesh.cluster(name).at(&[ip]).flag("--advertise", &far).flag("--advertise", &near).start()
+            mesh.cluster(name)
+                .at(&[ip])
+                .flag("--advertise", &far)
+                .flag("--advertise", &near)
+                .start()
         };
         let clusters = [start("phx", PHX, PHX), start("fra", FRA, FRA_FAR), start("iad", IAD, IAD)];
         let [phx, fra, iad] = &clusters;
@@ -88,8 +94,8 @@ impl Regions {
             mesh.ok(&["export", SERVICE, "--context", cluster.name()]);
             mesh.wait_offer("iad", SERVICE, cluster.name(), ENDPOINTS as u64);
         }
-        let clients =
-            (0..CLIENTS).map(|number| mesh.sidecar(iad, &format!("client-{number}")).listen(PORT).start());
+        let clients = (0..CLIENTS)
+            .map(|number| mesh.sidecar(iad, &format!("client-{number}")).listen(PORT).start());
         let clients = clients.collect();
         let [phx, fra] = endpoints;
         Self { phx, clients, _fra: fra, _clusters: clusters, _late: relay, _mesh: mesh, hosts }
@@ -98,15 +104,20 @@ impl Regions {
     /// What `iad` and `phx` send each other arrives nowhere, and nobody is told so.
     #[track_caller]
     fn cut(&self) {
-        for (host, to, cable) in [("iad", PHX.to_string(), "phx"), ("phx", "10.233.1.1".to_owned(), "iad")] {
-            let nobody = format!("neigh replace {to} lladdr 02:00:00:00:00:99 dev {cable} nud permanent");
+        for (host, to, cable) in
+            [("iad", PHX.to_string(), "phx"), ("phx", "10.233.1.1".to_owned(), "iad")]
+        {
+            let nobody =
+                format!("neigh replace {to} lladdr 02:00:00:00:00:99 dev {cable} nud permanent");
             self.hosts.ip(host, &nobody).unwrap();
         }
     }
 
     #[track_caller]
     fn heal(&self) {
-        for (host, to, cable) in [("iad", PHX.to_string(), "phx"), ("phx", "10.233.1.1".to_owned(), "iad")] {
+        for (host, to, cable) in
+            [("iad", PHX.to_string(), "phx"), ("phx", "10.233.1.1".to_owned(), "iad")]
+        {
             self.hosts.ip(host, &format!("neigh del {to} dev {cable}")).unwrap();
         }
     }
@@ -114,7 +125,8 @@ impl Regions {
     /// How many QUIC connections the clients have made so far, each for itself.
     #[track_caller]
     fn connections(&self) -> Vec<usize> {
-        let made = |client: &Sidecar| client.scrape().sum("causeway_sidecar_connect_seconds_count", "");
+        let made =
+            |client: &Sidecar| client.scrape().sum("causeway_sidecar_connect_seconds_count", "");
         #[expect(clippy::cast_possible_truncation, clippy::cast_sign_loss, reason = "a count")]
         self.clients.iter().map(|client| made(client) as usize).collect()
     }
@@ -159,7 +171,8 @@ fn parts(calls: &[Call], from: Instant, what: &str) -> Vec<f64> {
 
 #[test]
 fn a_region_that_is_cut_off_is_left_within_a_second_and_gets_its_load_back_bit_by_bit() {
-    let name = "regions::a_region_that_is_cut_off_is_left_within_a_second_and_gets_its_load_back_bit_by_bit";
+    let name = "regions::a_region_that_is_cut_off_is_left_within_a_second_and_gets_its_load_back_bit_by_\
+        bit";
     let hosts = match cables() {
         Ok(hosts) => hosts,
         Err(why) => return skip(name, &why),
@@ -182,7 +195,9 @@ fn a_region_that_is_cut_off_is_left_within_a_second_and_gets_its_load_back_bit_b
     });
     let after = regions.connections();
     let calls = arrivals.end();
-    println!("{taken} connections at phx until it was healed; all of its load was back after {took:?}");
+    println!(
+        "{taken} connections at phx until it was healed; all of its load was back after {took:?}"
+    );
 
     parts(&calls, cut, "the cut");
     let away = within(AWAY);
@@ -195,7 +210,12 @@ fn a_region_that_is_cut_off_is_left_within_a_second_and_gets_its_load_back_bit_b
     let first = between(&calls, cut, cut + away);
     // what was sent to a peer that is silent is not sent to another one: it waits, and then says so
     let failed = failures(first.iter().copied(), cut);
-    println!("of {} in the first second {} failed, the last {:?}", first.len(), failed.len(), failed.last());
+    println!(
+        "of {} in the first second {} failed, the last {:?}",
+        first.len(),
+        failed.len(),
+        failed.last()
+    );
     let slowest = first.iter().map(|call| call.took).max().unwrap();
     assert!(slowest < within(PATIENCE), "a connection of the first second took {slowest:?}");
 
@@ -204,7 +224,8 @@ fn a_region_that_is_cut_off_is_left_within_a_second_and_gets_its_load_back_bit_b
     assert!(took < within(BACK), "it took {took:?}");
     let ramp: Vec<f64> = back.iter().copied().skip_while(|share| *share == 0.0).collect();
     assert!(ramp[0] <= FIRST_SHARE, "all at once: {ramp:?}");
-    let made: Vec<usize> = after.iter().zip(&before).map(|(after, before)| after - before).collect();
+    let made: Vec<usize> =
+        after.iter().zip(&before).map(|(after, before)| after - before).collect();
     println!("the clients made {made:?} connections to {ENDPOINTS} endpoints");
     assert!(before.iter().all(|made| *made >= 2 * ENDPOINTS), "none is counted: {before:?}");
     assert!(made.iter().all(|made| *made <= ENDPOINTS * CONNECTIONS), "a herd: {made:?}");

@@ -32,14 +32,20 @@ fn mourning() -> (Service, Receiver<Instant>) {
 fn verdict(addr: SocketAddr, stolen: &Stolen) -> String {
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap();
     runtime.block_on(async {
-        close_reason_text(&Intruder::new().verdict(addr, stolen, Some(&stolen.svid), alpn::CTL).await)
+        close_reason_text(
+            &Intruder::new().verdict(addr, stolen, Some(&stolen.svid), alpn::CTL).await,
+        )
     })
 }
 
 fn id(mesh: &Mesh, at: &str, account: &str) -> String {
     let all = mesh.json(&["workloads", "--context", at]);
     let ends = format!("/sa/{account}");
-    let row = all.as_array().unwrap().iter().find(|row| row["identity"].as_str().unwrap().ends_with(&ends));
+    let row = all
+        .as_array()
+        .unwrap()
+        .iter()
+        .find(|row| row["identity"].as_str().unwrap().ends_with(&ends));
     row.unwrap_or_else(|| panic!("{account} in {all}"))["id"].as_str().unwrap().to_owned()
 }
 
@@ -47,7 +53,8 @@ fn id(mesh: &Mesh, at: &str, account: &str) -> String {
 #[track_caller]
 fn ends_soon(what: &str, at: Instant, stream: &TcpStream, told: &Receiver<Instant>) {
     ended(stream);
-    let (client, server) = (at.elapsed(), told.recv_timeout(SOON).unwrap().saturating_duration_since(at));
+    let (client, server) =
+        (at.elapsed(), told.recv_timeout(SOON).unwrap().saturating_duration_since(at));
     println!("{what}: the client's end after {client:?}, the server's after {server:?}");
     assert!(client < WITHIN && server < WITHIN, "{what}: {client:?} and {server:?}");
 }
@@ -57,16 +64,27 @@ fn a_revoked_workload_and_a_revoked_identity_are_cut_off_in_both_clusters() {
     let mesh = Mesh::new("revoke");
     let (iad, phx) = mesh.pair(1);
     let (service, told) = mourning();
-    let token =
-        mesh.ok(&["token", "create", "--service", "payments.shop:80", "--uses", "3", "--context", "phx"]);
-    let mut pay = mesh.sidecar(&phx, "pay").token(&token).serve("payments.shop:80", service.addr()).start();
+    let token = mesh.ok(&[
+        "token",
+        "create",
+        "--service",
+        "payments.shop:80",
+        "--uses",
+        "3",
+        "--context",
+        "phx",
+    ]);
+    let mut pay =
+        mesh.sidecar(&phx, "pay").token(&token).serve("payments.shop:80", service.addr()).start();
     let mut web = mesh.sidecar(&iad, "web").listen("payments.shop:80").start();
     mesh.ok(&["export", "payments.shop", "--context", "phx"]);
     mesh.wait_offer("iad", "payments.shop", "phx", 1);
     let addr = web.addr("payments.shop:80");
-    let (caller, server) = (Stolen::from_sidecar(&web.state_dir), Stolen::from_sidecar(&pay.state_dir));
+    let (caller, server) =
+        (Stolen::from_sidecar(&web.state_dir), Stolen::from_sidecar(&pay.state_dir));
 
-    // one workload, by its key: its token is good for a new certificate, which it asks for by itself
+    // one workload, by its key: its token is good for a new certificate, which it asks for by
+    // itself
     let open = echoing(addr);
     let workload = id(&mesh, "phx", "payments");
     mesh.ok(&["revoke", "--workload", &workload, "--context", "phx"]);
@@ -91,7 +109,16 @@ fn a_revoked_workload_and_a_revoked_identity_are_cut_off_in_both_clusters() {
     refused_start(&mut web);
 
     // a new token makes it good again, with the same state directory
-    let token = mesh.ok(&["token", "create", "--namespace", "test", "--account", "web", "--context", "iad"]);
+    let token = mesh.ok(&[
+        "token",
+        "create",
+        "--namespace",
+        "test",
+        "--account",
+        "web",
+        "--context",
+        "iad",
+    ]);
     let mut web = mesh.sidecar(&iad, "web").token(&token).listen("payments.shop:80").start();
     wait_until(SOON, "the client calls again", || echoes(web.addr("payments.shop:80")));
     web.process.assert_running();
@@ -112,15 +139,16 @@ fn what_was_revoked_is_reinstated_by_the_same_name() {
     assert!(!is_revoked());
 }
 
-/// Both the connection that it made with its first certificate and the certificate that it renewed to end, though each gateway has
-/// seen a part of that alone, and nobody waits for a lease.
+/// Both the connection that it made with its first certificate and the certificate that it renewed
+/// to end, though each gateway has seen a part of that alone, and nobody waits for a lease.
 #[test]
 fn a_workload_that_renewed_is_revoked_with_all_that_it_has() {
     let mesh = Mesh::new("revoke-renewed");
     let iad = mesh.cluster("iad").gateways(2).start();
     let (service, told) = mourning();
     let token = mesh.ok(&["token", "create", "--service", "payments.shop:80", "--context", "iad"]);
-    let mut pay = mesh.sidecar(&iad, "pay").token(&token).serve("payments.shop:80", service.addr()).start();
+    let mut pay =
+        mesh.sidecar(&iad, "pay").token(&token).serve("payments.shop:80", service.addr()).start();
     let web = mesh.sidecar(&iad, "web").listen("payments.shop:80").start();
     let addr = web.addr("payments.shop:80");
     wait_until(SOON, "the client calls", || echoes(addr));
@@ -131,7 +159,8 @@ fn a_workload_that_renewed_is_revoked_with_all_that_it_has() {
     let renewed = || Stolen::from_sidecar(&pay.state_dir);
     wait_until(SOON * 2, "it has renewed, and knows the new root on disk, too", || {
         let now = renewed();
-        now.svid.current().key_hash() != first.svid.current().key_hash() && now.bundle != first.bundle
+        now.svid.current().key_hash() != first.svid.current().key_hash()
+            && now.bundle != first.bundle
     });
     let second = renewed();
 
@@ -139,7 +168,8 @@ fn a_workload_that_renewed_is_revoked_with_all_that_it_has() {
     let said = mesh.ok(&["revoke", "--workload", &workload, "--context", "iad"]);
     let revoked = Instant::now();
     assert_eq!(said.matches("key:").count(), 2, "{said}");
-    let here = |at: &str| mesh.json(&["workloads", "--context", at]).to_string().contains(&workload);
+    let here =
+        |at: &str| mesh.json(&["workloads", "--context", at]).to_string().contains(&workload);
     for at in ["iad", "iad-2"] {
         wait_until(SOON, "it is in no answer any more", || !here(at));
         // goodbye was said for it: one whose lease ran out counts as lost

@@ -63,18 +63,24 @@ fn a_wrong_role_is_refused_on_every_protocol() {
         }
     });
     let log = iad.gateways[0].process.log();
-    assert!(log.contains("wrong-role") && !log.contains("panicked"), "{}", iad.gateways[0].process.tail());
+    assert!(
+        log.contains("wrong-role") && !log.contains("panicked"),
+        "{}",
+        iad.gateways[0].process.tail()
+    );
 }
 
 /// What a gateway says to a call, or the reason of its refusal.
 async fn call(connection: &Connection, method: RegistryMethod) -> Result<PeerMessage, String> {
     let (send, recv) = connection.open_bi().await.unwrap();
     let mut writer = FrameWriter::new(send);
-    // one byte that no call's argument begins with: what is not refused for the role is refused for the argument
+    // one byte that no call's argument begins with: what is not refused for the role is refused for
+    // the argument
     writer.send(&PeerMessage::from(Call { method, body: vec![0xff] })).await.unwrap();
     let mut reader = FrameReader::new(recv);
-    let answer =
-        timeout(Duration::from_secs(10), reader.next::<PeerMessage>()).await.expect("an answer in time");
+    let answer = timeout(Duration::from_secs(10), reader.next::<PeerMessage>())
+        .await
+        .expect("an answer in time");
     match answer.unwrap().expect("an answer") {
         PeerMessage::Refused(refusal) => Err(refusal.reason),
         other => Ok(other),
@@ -86,13 +92,15 @@ fn a_forwarder_has_no_say_in_the_registry_and_serves_no_sidecar() {
     let mesh = Mesh::new("forwarder-role");
     let mut iad = mesh.cluster("iad").start();
     let place = iad.add_forwarder().overlay();
-    let [gateway, forwarder] = [0, 1].map(|index: usize| Stolen::from_gateway(&iad.gateways[index].data_dir));
+    let [gateway, forwarder] =
+        [0, 1].map(|index: usize| Stolen::from_gateway(&iad.gateways[index].data_dir));
     let id = forwarder.svid.current().id().to_string();
     assert!(id.starts_with("spiffe://") && id.contains("/causeway/forwarder/"), "{id}");
     runtime().block_on(async {
         let intruder = Intruder::new();
         let addr = iad.gateways[0].overlay();
-        let connection = intruder.dial(addr, &gateway, Some(&forwarder.svid), alpn::RAFT).await.unwrap();
+        let connection =
+            intruder.dial(addr, &gateway, Some(&forwarder.svid), alpn::RAFT).await.unwrap();
         for method in [
             RegistryMethod::Append,
             RegistryMethod::Vote,
@@ -103,7 +111,8 @@ fn a_forwarder_has_no_say_in_the_registry_and_serves_no_sidecar() {
             assert_eq!(call(&connection, method).await.unwrap_err(), "wrong-role", "{method:?}");
         }
         // the same calls of a gateway fail by their argument only
-        let connection = intruder.dial(addr, &gateway, Some(&gateway.svid), alpn::RAFT).await.unwrap();
+        let connection =
+            intruder.dial(addr, &gateway, Some(&gateway.svid), alpn::RAFT).await.unwrap();
         for method in [
             RegistryMethod::Append,
             RegistryMethod::Vote,
@@ -117,7 +126,7 @@ fn a_forwarder_has_no_say_in_the_registry_and_serves_no_sidecar() {
         for protocol in [alpn::CTL, alpn::LINK, alpn::RAFT] {
             let refused = intruder.dial(place, &gateway, None, protocol).await.unwrap_err();
             let said = close_reason_text(&refused);
-            assert!(said.contains(&id) && said.contains("role gateway"), "{said}");
+            assert!(said.contains(&id) && said.contains("a full gateway"), "{said}");
         }
     });
 }

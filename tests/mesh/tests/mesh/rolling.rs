@@ -1,5 +1,6 @@
-//! Every gateway and every sidecar of a service is stopped and started again, one after the other, while a client makes connections or
-//! requests. Gateways may come back at other addresses, as pods do.
+//! Every gateway and every sidecar of a service is stopped and started again, one after the other,
+//! while a client makes connections or requests. Gateways may come back at other addresses, as pods
+//! do.
 
 use crate::traffic::{Connecting, Talk, Traffic, echoes};
 use causeway_test_mesh::{
@@ -17,7 +18,11 @@ fn a_rolling_restart_of_gateways_and_peers_fails_no_connection() {
     let (mut iad, mut phx) = mesh.pair(2);
     let service = Service::echo();
     let mut peers: Vec<_> = (0..3)
-        .map(|at| mesh.sidecar(&phx, &format!("pay-{at}")).serve("payments.shop:80", service.addr()).start())
+        .map(|at| {
+            mesh.sidecar(&phx, &format!("pay-{at}"))
+                .serve("payments.shop:80", service.addr())
+                .start()
+        })
         .collect();
     let web = mesh.sidecar(&iad, "web").listen("payments.shop:80").start();
     mesh.ok(&["export", "payments.shop", "--context", "phx"]);
@@ -53,8 +58,13 @@ fn a_rolling_restart_of_gateways_and_peers_fails_no_connection() {
         connecting.go_on(50);
         peer.restart();
         peer.wait_ready();
-        println!("{} stopped in {stopped:?}, is ready after {:?}", peer.process.name(), began.elapsed());
-        let used = || peer.scrape().sum("causeway_sidecar_connections_total", "direction=\"inbound\"");
+        println!(
+            "{} stopped in {stopped:?}, is ready after {:?}",
+            peer.process.name(),
+            began.elapsed()
+        );
+        let used =
+            || peer.scrape().sum("causeway_sidecar_connections_total", "direction=\"inbound\"");
         wait_until(SOON, "the restarted one is used again", || used() > 0.0);
     }
     connecting.go_on(50);
@@ -79,7 +89,7 @@ fn the_only_gateway_of_a_cluster_stops_at_once_and_streams_go_on_when_it_is_back
         assert_eq!(gateway.process.terminate(SOON).code(), Some(0), "{}", gateway.process.tail());
         let stopped = began.elapsed();
         // by then, what was lost is sent again every few seconds only
-        sidecar.process.wait_log("no gateway can be reached");
+        sidecar.process.wait_log("cannot reattach");
         gateway.restart();
         gateway.wait_ready();
         let resumed = talk.go_on();
@@ -148,7 +158,8 @@ fn gateways_whose_names_get_other_addresses_fail_no_request() {
     }
 }
 
-/// Stops each gateway of two clusters and starts it again at another address, one after the other, while requests go on.
+/// Stops each gateway of two clusters and starts it again at another address, one after the other,
+/// while requests go on.
 fn move_gateways(mesh: &Mesh) {
     let (mut iad, mut phx) = mesh.pair(3);
     let page = Service::http("page");
@@ -157,14 +168,21 @@ fn move_gateways(mesh: &Mesh) {
     mesh.ok(&["export", "payments.shop", "--context", "phx"]);
     mesh.wait_offer("iad", "payments.shop", "phx", 1);
     let addr = web.addr("payments.shop:80");
-    wait_until(SOON, "the first request", || get(addr, "/").is_ok_and(|answer| answer.status == 200));
+    wait_until(SOON, "the first request", || {
+        get(addr, "/").is_ok_and(|answer| answer.status == 200)
+    });
     let traffic = Traffic::paced(addr, RATE);
     // for every change two of the one cluster and one of the other are enough
     let (here, there) = if is_measured() { (3, 3) } else { (2, 1) };
     for (cluster, count) in [(&mut iad, here), (&mut phx, there)] {
         for gateway in cluster.gateways.iter_mut().take(count) {
             let began = Instant::now();
-            assert_eq!(gateway.process.terminate(SOON).code(), Some(0), "{}", gateway.process.tail());
+            assert_eq!(
+                gateway.process.terminate(SOON).code(),
+                Some(0),
+                "{}",
+                gateway.process.tail()
+            );
             let stopped = began.elapsed();
             // as long as it takes to start a pod
             traffic.go_on(u64::from(RATE));

@@ -3,9 +3,11 @@
 use crate::traffic::Traffic;
 use causeway_test_mesh::{Cluster, Mesh, SOON, Service, get, is_measured, wait_until};
 
-/// Requests in a second in each direction: what two cores do with binaries that are not optimised, and beside other tests.
+/// Requests in a second in each direction: what two cores do with binaries that are not optimised,
+/// and beside other tests.
 const RATE: u32 = 50;
-/// The same with `CAUSEWAY_SLOW=1`, for optimised binaries on a machine that does nothing else: 2,000 in all.
+/// The same with `CAUSEWAY_SLOW=1`, for optimised binaries on a machine that does nothing else:
+/// 2,000 in all.
 const FULL_RATE: u32 = 1_000;
 
 fn roots(mesh: &Mesh, at: &str) -> Vec<String> {
@@ -26,16 +28,22 @@ fn roots_are_replaced_under_load_and_nobody_notices() {
     let (mut iad, mut phx) = (mesh.cluster("iad").gateways(2).start(), mesh.cluster("phx").start());
     mesh.link(&iad, &phx);
     let (orders, payments) = (Service::http("orders"), Service::http("payments"));
-    let mut web =
-        mesh.sidecar(&iad, "web").serve("orders.shop:80", orders.addr()).listen("payments.shop:80").start();
-    let mut pay =
-        mesh.sidecar(&phx, "pay").serve("payments.shop:80", payments.addr()).listen("orders.shop:80").start();
+    let mut web = mesh
+        .sidecar(&iad, "web")
+        .serve("orders.shop:80", orders.addr())
+        .listen("payments.shop:80")
+        .start();
+    let mut pay = mesh
+        .sidecar(&phx, "pay")
+        .serve("payments.shop:80", payments.addr())
+        .listen("orders.shop:80")
+        .start();
     for (service, from, at) in [("payments.shop", "phx", "iad"), ("orders.shop", "iad", "phx")] {
         mesh.ok(&["export", service, "--context", from]);
         mesh.wait_offer(at, service, from, 1);
     }
-    let traffic =
-        [web.addr("payments.shop:80"), pay.addr("orders.shop:80")].map(|addr| Traffic::paced(addr, rate));
+    let traffic = [web.addr("payments.shop:80"), pay.addr("orders.shop:80")]
+        .map(|addr| Traffic::paced(addr, rate));
     // while the link is made one cluster may call before the other one has it
     let before = failed_handshakes(&iad, &phx);
     let began = std::time::Instant::now();
@@ -62,7 +70,10 @@ fn roots_are_replaced_under_load_and_nobody_notices() {
     });
     traffic.into_iter().for_each(Traffic::end_well);
     assert_eq!(failed_handshakes(&iad, &phx), before);
-    iad.gateways.iter_mut().chain(&mut phx.gateways).for_each(|gateway| gateway.process.assert_running());
+    iad.gateways
+        .iter_mut()
+        .chain(&mut phx.gateways)
+        .for_each(|gateway| gateway.process.assert_running());
     web.process.assert_running();
     pay.process.assert_running();
     restarted(&mesh, &mut iad);
@@ -71,7 +82,8 @@ fn roots_are_replaced_under_load_and_nobody_notices() {
 fn failed_handshakes(iad: &Cluster, phx: &Cluster) -> Vec<String> {
     let said = iad.gateways.iter().chain(&phx.gateways).flat_map(|gateway| {
         let (name, log) = (gateway.process.name().to_owned(), gateway.process.log());
-        let failed = log.lines().filter(|line| line.contains("a handshake failed")).map(str::to_owned);
+        let failed =
+            log.lines().filter(|line| line.contains("handshake failed")).map(str::to_owned);
         failed.map(|line| format!("{name}: {line}")).collect::<Vec<_>>()
     });
     said.collect()
@@ -85,7 +97,8 @@ fn restarted(mesh: &Mesh, iad: &mut Cluster) {
     }
     for context in ["iad", "iad-2"] {
         wait_until(SOON, "changes are taken", || {
-            mesh.run(&["token", "create", "--service", "a.b:80", "--context", context]).code == Some(0)
+            mesh.run(&["token", "create", "--service", "a.b:80", "--context", context]).code
+                == Some(0)
         });
         mesh.wait_offer(context, "payments.shop", "phx", 1);
     }

@@ -1,4 +1,5 @@
-//! Routes over two clusters: each kind of rule does what it says to the requests that it is for, and nothing to others.
+//! Routes over two clusters: each kind of rule does what it says to the requests that it is for,
+//! and nothing to others.
 
 use crate::web::{Answer, Client, SLOW, Web};
 use causeway_test_mesh::{Cluster, Mesh, SOON, Sidecar, is_measured, skip, wait_until};
@@ -10,7 +11,8 @@ use std::time::{Duration, Instant};
 /// How long a change of a route may take to be in effect once the registry has it.
 const WITHIN: Duration = Duration::from_secs(1);
 
-/// `orders.shop` on two instances in `phx`, `orders-v2.shop` on one in `iad`, and a caller in each cluster.
+/// `orders.shop` on two instances in `phx`, `orders-v2.shop` on one in `iad`, and a caller in each
+/// cluster.
 struct Shop {
     /// In `iad`, and in `phx`.
     callers: [Sidecar; 2],
@@ -68,7 +70,10 @@ impl Shop {
 /// Makes these the rules of `orders.shop` for callers in `clusters`.
 fn apply(mesh: &Mesh, clusters: &[&str], rules: &Value) {
     let spec = json!({ "parentRefs": [{ "name": "orders.shop" }], "rules": rules });
-    let document = json!({ "apiVersion": "causeway/v1", "kind": "Route", "metadata": { "name": "orders.shop" }, "spec": spec });
+    let document = json!({
+        "apiVersion": "causeway/v1", "kind": "Route", "metadata": { "name": "orders.shop" },
+        "spec": spec
+    });
     let file = mesh.path("route.json");
     std::fs::write(&file, document.to_string()).unwrap();
     for context in clusters {
@@ -83,7 +88,8 @@ fn takes_long(shop: &Shop, line: &str) -> bool {
     began.elapsed() >= SLOW
 }
 
-/// Why `count` requests at the same time were refused, in alphabetical order; nothing for one that was not.
+/// Why `count` requests at the same time were refused, in alphabetical order; nothing for one that
+/// was not.
 fn at_once(shop: &Shop, line: &str, count: usize) -> Vec<String> {
     let mut reasons: Vec<String> = std::thread::scope(|scope| {
         let asking = (0..count).map(|_| {
@@ -99,7 +105,8 @@ fn at_once(shop: &Shop, line: &str, count: usize) -> Vec<String> {
 
 type Check = fn(&Shop) -> bool;
 
-/// What a rule is, whether it does it to a request that it is for, and whether it leaves another one alone.
+/// What a rule is, whether it does it to a request that it is for, and whether it leaves another
+/// one alone.
 fn rows() -> Vec<(&'static str, Value, Check, Check)> {
     let new = json!([{ "name": "orders-v2.shop" }]);
     let only = |path: &str, mut rule: Value| {
@@ -109,15 +116,31 @@ fn rows() -> Vec<(&'static str, Value, Check, Check)> {
     vec![
         (
             "a header chooses another service, in another cluster",
-            json!([{ "matches": [{ "headers": [{ "name": "x-new", "value": "yes" }] }], "backendRefs": new }, {}]),
+            json!([
+                {
+                    "matches": [{ "headers": [{ "name": "x-new", "value": "yes" }] }],
+                    "backendRefs": new
+                },
+                {}
+            ]),
             |shop| shop.ask("GET /", &[("x-new", "yes")]).tag() == "v2",
             |shop| shop.ask("GET /", &[("x-new", "no")]).tag().starts_with("v1"),
         ),
         (
             "a method and a query choose it",
-            json!([{ "matches": [{ "method": "PUT", "queryParams": [{ "name": "v", "value": "2" }] }], "backendRefs": new }, {}]),
+            json!([
+                {
+                    "matches": [{
+                        "method": "PUT", "queryParams": [{ "name": "v", "value": "2" }]
+                    }],
+                    "backendRefs": new
+                },
+                {}
+            ]),
             |shop| shop.ask("PUT /?v=2", &[]).tag() == "v2",
-            |shop| shop.ask("GET /?v=2", &[]).tag() != "v2" && shop.ask("PUT /?v=3", &[]).tag() != "v2",
+            |shop| {
+                shop.ask("GET /?v=2", &[]).tag() != "v2" && shop.ask("PUT /?v=3", &[]).tag() != "v2"
+            },
         ),
         (
             "whole paths and patterns choose it",
@@ -126,7 +149,9 @@ fn rows() -> Vec<(&'static str, Value, Check, Check)> {
                 { "path": { "type": "RegularExpression", "value": "/item/[0-9]+" } },
             ], "backendRefs": new }, {}]),
             |shop| ["GET /v2", "GET /item/12"].iter().all(|line| shop.ask(line, &[]).tag() == "v2"),
-            |shop| ["GET /v2/a", "GET /item/x"].iter().all(|line| shop.ask(line, &[]).tag() != "v2"),
+            |shop| {
+                ["GET /v2/a", "GET /item/x"].iter().all(|line| shop.ask(line, &[]).tag() != "v2")
+            },
         ),
         (
             "weights share requests between services and clusters",
@@ -159,7 +184,9 @@ fn rows() -> Vec<(&'static str, Value, Check, Check)> {
             "a path is rewritten",
             only(
                 "/old",
-                json!({ "filters": [{ "urlRewrite": { "path": { "replacePrefixMatch": "/new" } } }] }),
+                json!({
+                    "filters": [{ "urlRewrite": { "path": { "replacePrefixMatch": "/new" } } }]
+                }),
             ),
             |shop| shop.ask("GET /old/a?b", &[]).body.contains("GET /new/a?b"),
             |shop| shop.ask("GET /older/a", &[]).body.contains("GET /older/a"),
@@ -170,12 +197,16 @@ fn rows() -> Vec<(&'static str, Value, Check, Check)> {
                 { "name": "orders.shop" },
                 {
                     "name": "orders-v2.shop",
-                    "filters": [{ "responseHeaderModifier": { "set": [{ "name": "x-seen", "value": "new" }] } }],
+                    "filters": [{
+                        "responseHeaderModifier": { "set": [{ "name": "x-seen", "value": "new" }] }
+                    }],
                 },
             ] }]),
             |shop| {
-                let answers = (0..20).map(|_| shop.ask("GET /", &[])).filter(|answer| answer.tag() == "v2");
-                let seen: Vec<String> = answers.map(|answer| answer.field("x-seen").to_owned()).collect();
+                let answers =
+                    (0..20).map(|_| shop.ask("GET /", &[])).filter(|answer| answer.tag() == "v2");
+                let seen: Vec<String> =
+                    answers.map(|answer| answer.field("x-seen").to_owned()).collect();
                 !seen.is_empty() && seen.iter().all(|seen| seen == "new")
             },
             |shop| {
@@ -186,12 +217,20 @@ fn rows() -> Vec<(&'static str, Value, Check, Check)> {
         ),
         (
             "browsers are told what scripts from elsewhere may do",
-            json!([{ "filters": [{ "cors": { "allowOrigins": ["https://*.shop.example"], "allowMethods": ["PUT"] } }] }]),
+            json!([
+                {
+                    "filters": [{
+                        "cors": { "allowOrigins": ["https://*.shop.example"], "allowMethods": ["PUT"] }
+                    }]
+                }
+            ]),
             |shop| {
                 let script = ("origin", "https://web.shop.example");
-                let before = shop.ask("OPTIONS /", &[script, ("access-control-request-method", "PUT")]);
+                let before =
+                    shop.ask("OPTIONS /", &[script, ("access-control-request-method", "PUT")]);
                 let answer = shop.ask("GET /", &[script]);
-                let allowed = [&before, &answer].map(|answer| answer.field("access-control-allow-origin"));
+                let allowed =
+                    [&before, &answer].map(|answer| answer.field("access-control-allow-origin"));
                 (before.status, before.reason(), answer.status) == (200, "cors", 200)
                     && before.field("access-control-allow-methods") == "PUT"
                     && allowed == [script.1; 2]
@@ -223,7 +262,9 @@ fn rows() -> Vec<(&'static str, Value, Check, Check)> {
         ),
         (
             "what fails is tried again",
-            json!([{ "retry": { "on": ["5xx"], "attempts": 3, "budget": { "minPerSecond": 100 } } }]),
+            json!([
+                { "retry": { "on": ["5xx"], "attempts": 3, "budget": { "minPerSecond": 100 } } }
+            ]),
             |shop| shop.ask("GET /flaky", &[]).status == 200,
             |shop| shop.ask("POST /flaky", &[]).status == 503,
         ),
@@ -251,12 +292,20 @@ fn rows() -> Vec<(&'static str, Value, Check, Check)> {
         (
             "as many are under way as are answered without a queue",
             only("/slow", json!({ "adaptiveConcurrency": true })),
-            |shop| at_once(shop, "GET /slow", 40).iter().any(|reason| reason == "concurrency-limit"),
+            |shop| {
+                at_once(shop, "GET /slow", 40).iter().any(|reason| reason == "concurrency-limit")
+            },
             |shop| at_once(shop, "GET /", 40).iter().all(String::is_empty),
         ),
         (
             "trouble is made",
-            json!([{ "filters": [{ "faultInjection": { "abort": { "statusCode": 418 }, "headers": [{ "name": "x-chaos", "value": "1" }] } }] }]),
+            json!([
+                {
+                    "filters": [{
+                        "faultInjection": { "abort": { "statusCode": 418 }, "headers": [{ "name": "x-chaos", "value": "1" }] }
+                    }]
+                }
+            ]),
             |shop| shop.ask("GET /", &[("x-chaos", "1")]).reason() == "fault-injected",
             |shop| shop.ask("GET /", &[]).status == 200,
         ),
@@ -268,10 +317,14 @@ fn rows() -> Vec<(&'static str, Value, Check, Check)> {
         ),
         (
             "more than a client's rate is refused by the service",
-            only("/few", json!({ "rateLimit": { "requestsPerSecond": 1, "burst": 2, "per": "client" } })),
+            only(
+                "/few",
+                json!({ "rateLimit": { "requestsPerSecond": 1, "burst": 2, "per": "client" } }),
+            ),
             |shop| {
                 (0..20).map(|_| shop.ask("GET /few", &[])).any(|answer| {
-                    answer.reason() == "rate-limited" && answer.field("causeway-hop") == "server-sidecar"
+                    answer.reason() == "rate-limited"
+                        && answer.field("causeway-hop") == "server-sidecar"
                 })
             },
             |shop| (0..20).all(|_| shop.ask("GET /", &[]).status == 200),
@@ -282,7 +335,8 @@ fn rows() -> Vec<(&'static str, Value, Check, Check)> {
             |shop| {
                 // what the application was told of the first request, it copies to a second one
                 let first = shop.ask("GET /first", &[]);
-                let until = first.body.lines().find_map(|line| line.strip_prefix("causeway-deadline: "));
+                let until =
+                    first.body.lines().find_map(|line| line.strip_prefix("causeway-deadline: "));
                 until.is_some_and(|until| {
                     let second = shop.client(1).ask("GET /slow", &[("causeway-deadline", until)]);
                     (second.status, second.reason()) == (504, "request-timeout")
@@ -300,7 +354,9 @@ fn rows() -> Vec<(&'static str, Value, Check, Check)> {
             "requests are copied",
             only(
                 "/copied",
-                json!({ "filters": [{ "requestMirror": { "backendRef": { "name": "orders-v2.shop" } } }] }),
+                json!({
+                    "filters": [{ "requestMirror": { "backendRef": { "name": "orders-v2.shop" } } }]
+                }),
             ),
             |shop| {
                 let before = shop.new.asked("/copied");
@@ -320,7 +376,8 @@ fn rows() -> Vec<(&'static str, Value, Check, Check)> {
             |shop| shop.tags(&[("x-user", "ann")]).len() == 1,
             // a hundred others are not all at the same one
             |shop| {
-                let users = (0..100).map(|n| shop.ask("GET /", &[("x-user", &format!("user-{n}"))]).tag());
+                let users =
+                    (0..100).map(|n| shop.ask("GET /", &[("x-user", &format!("user-{n}"))]).tag());
                 users.collect::<BTreeSet<_>>().len() == 2
             },
         ),
@@ -343,7 +400,9 @@ fn each_kind_of_rule_does_what_it_says_and_no_more() {
     for context in ["iad", "phx"] {
         shop.mesh.ok(&["delete", "route", "orders.shop", "--context", context]);
     }
-    wait_until(SOON, "nothing is left of the routes", || shop.tags(&[("x-user", "ann")]).len() == 2);
+    wait_until(SOON, "nothing is left of the routes", || {
+        shop.tags(&[("x-user", "ann")]).len() == 2
+    });
 }
 
 #[test]
@@ -353,7 +412,8 @@ fn the_cluster_of_a_service_says_how_much_clients_may_ask() {
         let mut client = shop.client(0);
         (0..20).map(|_| client.ask("GET /", &[])).any(|answer| answer.status == 429)
     };
-    let seen = json!([{ "responseHeaderModifier": { "set": [{ "name": "x-seen", "value": "1" }] } }]);
+    let seen =
+        json!([{ "responseHeaderModifier": { "set": [{ "name": "x-seen", "value": "1" }] } }]);
     let limit = json!({ "requestsPerSecond": 1, "burst": 1, "per": "client" });
     let rules = json!([{ "rateLimit": limit, "filters": seen }]);
     apply(&shop.mesh, &["iad"], &rules);
@@ -383,9 +443,12 @@ impl Pool {
     fn start(name: &str) -> Self {
         let mesh = Mesh::new(name);
         let cluster = mesh.cluster("iad").gateways(1).start();
-        let webs: Vec<Web> = (0..POOL).map(|n| Web::start(if n == 0 { "bad" } else { "good" })).collect();
+        let webs: Vec<Web> =
+            (0..POOL).map(|n| Web::start(if n == 0 { "bad" } else { "good" })).collect();
         let serve = |(n, web): (usize, &Web)| {
-            mesh.sidecar(&cluster, &format!("pool-{n}")).serve("orders.shop:80/http", web.addr()).start()
+            mesh.sidecar(&cluster, &format!("pool-{n}"))
+                .serve("orders.shop:80/http", web.addr())
+                .start()
         };
         let served = webs.iter().enumerate().map(serve).collect();
         let caller = mesh.sidecar(&cluster, "web").listen("orders.shop:80").start();
@@ -405,8 +468,10 @@ impl Pool {
 #[test]
 fn one_bad_instance_of_ten_is_not_seen_by_clients() {
     let pool = Pool::start("bad-instance");
-    let retry = json!({ "attempts": 2, "on": ["5xx"], "budget": { "percent": 20, "minPerSecond": 0 } });
-    let seen = json!([{ "responseHeaderModifier": { "set": [{ "name": "x-seen", "value": "1" }] } }]);
+    let retry =
+        json!({ "attempts": 2, "on": ["5xx"], "budget": { "percent": 20, "minPerSecond": 0 } });
+    let seen =
+        json!([{ "responseHeaderModifier": { "set": [{ "name": "x-seen", "value": "1" }] } }]);
     apply(&pool.mesh, &["iad"], &json!([{ "retry": retry, "filters": seen }]));
     let mut client = pool.client();
     wait_until(SOON, "the route is followed", || client.ask("GET /", &[]).field("x-seen") == "1");
@@ -446,7 +511,10 @@ fn percentile_99(pool: &Pool, path: &str, callers: usize, count: usize) -> Durat
 #[test]
 fn one_slow_instance_of_ten_is_hardly_felt() {
     if !is_measured() {
-        return skip("routes::one_slow_instance_of_ten_is_hardly_felt", "it measures: set CAUSEWAY_SLOW=1");
+        return skip(
+            "routes::one_slow_instance_of_ten_is_hardly_felt",
+            "it measures: set CAUSEWAY_SLOW=1",
+        );
     }
     let pool = Pool::start("slow-instance");
     let callers = 4;
@@ -463,7 +531,8 @@ fn one_slow_instance_of_ten_is_hardly_felt() {
     let (slow, all) = pool.asked("/late");
     let share = (slow - before) as f64 / (all - all_before) as f64;
     println!(
-        "p99 {healthy:?}, with a slow instance {with_a_slow_one:?}; it got {before} at first, then {share:.4} of all"
+        "p99 {healthy:?}, with a slow instance {with_a_slow_one:?}; it got {before} at first, then \
+         {share:.4} of all"
     );
     // an equal one would get a tenth
     assert!(share < 0.01, "{share:.4} of the requests were sent to the slow one");
@@ -482,7 +551,14 @@ fn share(client: &mut Client, count: u32) -> (f64, u32) {
 }
 
 fn split(old: u32, new: u32) -> Value {
-    json!([{ "backendRefs": [{ "name": "orders.shop", "weight": old }, { "name": "orders-v2.shop", "weight": new }] }])
+    json!([
+        {
+            "backendRefs": [
+                { "name": "orders.shop", "weight": old },
+                { "name": "orders-v2.shop", "weight": new }
+            ]
+        }
+    ])
 }
 
 #[test]

@@ -1,4 +1,5 @@
-//! What a gateway could tell: neither the packets at its port nor its memory hold a byte of what passes through.
+//! What a gateway could tell: neither the packets at its port nor its memory hold a byte of what
+//! passes through.
 
 use causeway_test_mesh::{Mesh, SOON, Service, skip, wait_until};
 use rand::RngExt;
@@ -24,7 +25,8 @@ struct Finder {
 
 impl Finder {
     fn new(marker: &[u8]) -> Self {
-        let parts: Vec<[u8; PART]> = marker.windows(PART).map(|part| part.try_into().unwrap()).collect();
+        let parts: Vec<[u8; PART]> =
+            marker.windows(PART).map(|part| part.try_into().unwrap()).collect();
         let mut begins = vec![false; 1 << 16];
         parts.iter().for_each(|part| begins[Self::begin(part)] = true);
         Self { parts, begins: begins.into() }
@@ -35,13 +37,14 @@ impl Finder {
     }
 
     fn is_in(&self, bytes: &[u8]) -> bool {
-        bytes
-            .windows(PART)
-            .any(|window| self.begins[Self::begin(window)] && self.parts.iter().any(|part| part == window))
+        bytes.windows(PART).any(|window| {
+            self.begins[Self::begin(window)] && self.parts.iter().any(|part| part == window)
+        })
     }
 }
 
-/// Whether a process' writable memory holds a part of the marker, and how many bytes were looked at.
+/// Whether a process' writable memory holds a part of the marker, and how many bytes were looked
+/// at.
 fn search_memory(pid: u32, finder: &Finder) -> io::Result<(bool, u64)> {
     let maps = std::fs::read_to_string(format!("/proc/{pid}/maps"))?;
     let memory = File::open(format!("/proc/{pid}/mem"))?;
@@ -62,7 +65,8 @@ fn search_memory(pid: u32, finder: &Finder) -> io::Result<(bool, u64)> {
             found |= finder.is_in(&block[..read]);
             seen += read as u64;
             // the last bytes are looked at again, so that no part is cut in two
-            at += if read > PART && at + (read as u64) < end { read - PART } else { read.max(1) } as u64;
+            at += if read > PART && at + (read as u64) < end { read - PART } else { read.max(1) }
+                as u64;
         }
     }
     Ok((found, seen))
@@ -164,7 +168,8 @@ fn neither_the_wire_nor_a_gateways_memory_holds_what_is_carried() {
         Ok(thread) => {
             // that the search works is shown by the application's own connections, which are plain
             wait_until(SOON, "the capture sees both", || {
-                seen.plain_found.load(Ordering::Relaxed) > 0 && seen.overlay.load(Ordering::Relaxed) > 100
+                seen.plain_found.load(Ordering::Relaxed) > 0
+                    && seen.overlay.load(Ordering::Relaxed) > 100
             });
             stop.store(true, Ordering::Relaxed);
             thread.join().unwrap();
@@ -174,7 +179,9 @@ fn neither_the_wire_nor_a_gateways_memory_holds_what_is_carried() {
                 "packets at a gateway's port hold the marker"
             );
         }
-        Err(error) => skip("secrecy (capture at the gateways' ports)", &format!("no packet socket: {error}")),
+        Err(error) => {
+            skip("secrecy (capture at the gateways' ports)", &format!("no packet socket: {error}"))
+        }
     }
     match search_memory(iad.gateways[0].process.pid(), &finder) {
         Ok((found, looked)) => {
@@ -186,8 +193,9 @@ fn neither_the_wire_nor_a_gateways_memory_holds_what_is_carried() {
             let (found, looked) = search_memory(pay.process.pid(), &finder).unwrap();
             assert!(found, "a sidecar that holds the marker was not found out in {looked} bytes");
         }
-        Err(error) => {
-            skip("secrecy (memory of the gateways)", &format!("/proc/PID/mem cannot be read: {error}"))
-        }
+        Err(error) => skip(
+            "secrecy (memory of the gateways)",
+            &format!("/proc/PID/mem cannot be read: {error}"),
+        ),
     }
 }

@@ -1,9 +1,12 @@
 //! Ten endpoints behind the gateways of a remote cluster: who gets how many connections.
 //!
-//! With `CAUSEWAY_SLOW=1` the equal ones get the full 10,000 connections, which takes an optimised binary.
+//! With `CAUSEWAY_SLOW=1` the equal ones get the full 10,000 connections, which takes an optimised
+//! binary.
 
 use crate::arrivals::{counts, failures, in_turn};
-use causeway_test_mesh::{Cluster, Endpoint, Mesh, Mood, SOON, Sidecar, get, is_measured, skip, wait_until};
+use causeway_test_mesh::{
+    Cluster, Endpoint, Mesh, Mood, SOON, Sidecar, get, is_measured, skip, wait_until,
+};
 use std::collections::BTreeSet;
 use std::net::SocketAddr;
 use std::time::{Duration, Instant};
@@ -11,7 +14,8 @@ use std::time::{Duration, Instant};
 pub(crate) const SERVICE: &str = "pool.test";
 pub(crate) const PORT: &str = "pool.test:80";
 const ENDPOINTS: usize = 10;
-/// How many connections the equal endpoints get, with binaries that are not optimised and beside other tests.
+/// How many connections the equal endpoints get, with binaries that are not optimised and beside
+/// other tests.
 const CONNECTIONS: usize = 1_500;
 /// The same with `CAUSEWAY_SLOW=1`.
 const ALL_CONNECTIONS: usize = 10_000;
@@ -67,7 +71,8 @@ fn equal_endpoints_get_equally_many_connections() {
     let (most, least) = (*counts.values().max().unwrap(), *counts.values().min().unwrap());
     let ratio = most as f64 / least as f64;
     println!(
-        "{connections} connections one after another in {took:?}: {counts:?}, busiest to idlest {ratio:.3}"
+        "{connections} connections one after another in {took:?}: {counts:?}, busiest to idlest \
+         {ratio:.3}"
     );
     assert_eq!(counts.len(), ENDPOINTS, "{counts:?}");
     assert!(ratio <= SPREAD, "busiest to idlest {ratio:.3}: {counts:?}");
@@ -100,7 +105,9 @@ fn an_endpoint_that_is_ten_times_slower_gets_little() {
     let at = calls.iter().filter(|call| call.answer.as_deref() == Ok("phx-3"));
     let at: Vec<_> = at.map(|call| (call.began - began, call.took)).collect();
     println!("it was tried at {at:?}");
-    println!("the slow one got {before} in the first {FOUND:?}, then {share:.4} of all: {counts:?}");
+    println!(
+        "the slow one got {before} in the first {FOUND:?}, then {share:.4} of all: {counts:?}"
+    );
     assert!(share < SLOW_SHARE, "{share:.4} of {counts:?}");
     // the nine others share the rest
     let others = counts.iter().filter(|(name, _)| *name != "phx-3").map(|(_, count)| *count);

@@ -1,4 +1,5 @@
-//! A service with several remote endpoints: the load is spread, and an endpoint that dies is replaced.
+//! A service with several remote endpoints: the load is spread, and an endpoint that dies is
+//! replaced.
 
 use causeway_test_mesh::{Mesh, SOON, Service, get, wait_until, within};
 use std::collections::BTreeMap;
@@ -15,8 +16,16 @@ fn load_is_spread_and_a_dead_endpoint_is_replaced() {
     let (iad, phx) = mesh.pair(1);
     let services: Vec<Service> =
         (0..ENDPOINTS).map(|number| Service::http(&format!("endpoint {number}"))).collect();
-    let tokens =
-        mesh.ok(&["token", "create", "--service", "pool.test:80", "--uses", "4", "--context", "phx"]);
+    let tokens = mesh.ok(&[
+        "token",
+        "create",
+        "--service",
+        "pool.test:80",
+        "--uses",
+        "4",
+        "--context",
+        "phx",
+    ]);
     let mut servers: Vec<_> = (0..ENDPOINTS)
         .map(|number| {
             let builder = mesh.sidecar(&phx, &format!("server-{number}")).token(&tokens);
@@ -58,9 +67,12 @@ fn load_is_spread_and_a_dead_endpoint_is_replaced() {
     mesh.wait_offer("iad", "pool.test", "phx", ENDPOINTS as u64 - 1);
     mesh.wait_offer("phx", "pool.test", "phx", ENDPOINTS as u64 - 1);
 
-    // it comes back with the identity on its disk, though its token has no uses left, and gets its share again
+    // it comes back with the identity on its disk, though its token has no uses left, and gets its
+    // share again
     servers[1].restart();
     servers[1].wait_ready();
     mesh.wait_offer("iad", "pool.test", "phx", ENDPOINTS as u64);
-    wait_until(SOON, "the new endpoint gets requests", || get(addr, "/").unwrap().text() == "endpoint 1");
+    wait_until(SOON, "the new endpoint gets requests", || {
+        get(addr, "/").unwrap().text() == "endpoint 1"
+    });
 }

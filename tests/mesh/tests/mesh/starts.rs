@@ -20,24 +20,32 @@ fn replaced(args: &[String], flag: &str, value: &str) -> Vec<String> {
 fn every_mistake_of_a_configuration_is_named_at_once() {
     let mesh = Mesh::new("mistakes");
     let gateway = mesh.path("gateway.toml");
-    let text = "cluster = \"IAD\"\nregoin = \"us-ashburn-1\"\nzone = \"AD-1\"\ndata-dir = \"d\"\ndrain = \"soon\"\n\
-                listen = [\"127.0.0.1:7443\"]\n";
+    let text = "cluster = \"IAD\"\nregoin = \"us-ashburn-1\"\nzone = \"AD-1\"\ndata-dir = \"d\"\n\
+        drain = \"soon\"\nlisten = [\"127.0.0.1:7443\"]\n";
     fs::write(&gateway, text).unwrap();
     let path = gateway.to_str().unwrap();
     for extra in [&[][..], &["--check"]] {
         let args: Vec<&str> = ["gateway", "--config", path].iter().chain(extra).copied().collect();
-        let said = mesh.run(&args).refused(&["cluster", "IAD", "regoin", "region", "drain", "soon", path]);
+        let said =
+            mesh.run(&args).refused(&["cluster", "IAD", "regoin", "region", "drain", "soon", path]);
         assert!(said.contains(&format!("{path}:2")), "the line of the second mistake:\n{said}");
     }
     assert!(!mesh.path("d").exists());
 
     let sidecar = mesh.path("sidecar.toml");
-    let text = "state-dir = \"s\"\nserve = [\"payments=127.0.0.1:9000\"]\nlisten = [\"8080=orders.shop:80\"]\n\
-                weight = 5000\ntocken-file = \"t\"\n";
+    let text = "state-dir = \"s\"\nserve = [\"payments=127.0.0.1:9000\"]\nlisten = \
+        [\"8080=orders.shop:80\"]\nweight = 5000\ntocken-file = \"t\"\n";
     fs::write(&sidecar, text).unwrap();
     let path = sidecar.to_str().unwrap();
-    let parts =
-        ["serve", "payments=127.0.0.1:9000", "listen", "8080=orders.shop:80", "weight", "tocken-file", path];
+    let parts = [
+        "serve",
+        "payments=127.0.0.1:9000",
+        "listen",
+        "8080=orders.shop:80",
+        "weight",
+        "tocken-file",
+        path,
+    ];
     mesh.run(&["sidecar", "--config", path]).refused(&parts);
 
     fs::write(&sidecar, "state-dir = [unclosed").unwrap();
@@ -59,7 +67,8 @@ fn a_port_that_is_taken_is_named_with_its_flag() {
         let _taken = TcpListener::bind((ip, port)).unwrap();
         run(&mesh, &args).refused(&[&format!("{ip}:{port}"), flag]);
     }
-    run(&mesh, &replaced(&args, "--listen", "192.0.2.1:7443")).refused(&["192.0.2.1:7443", "--listen"]);
+    run(&mesh, &replaced(&args, "--listen", "192.0.2.1:7443"))
+        .refused(&["192.0.2.1:7443", "--listen"]);
 
     // what was begun before is completed once the ports are free
     let iad = mesh.cluster("iad").start();
@@ -81,7 +90,8 @@ fn a_port_that_is_taken_is_named_with_its_flag() {
         ])
     };
     let (free, overlay) = (format!("{}:0", loopback()), taken_overlay.local_addr().unwrap());
-    base(free.clone(), format!("{taken}=a.b:80"), free.clone()).refused(&[&taken.to_string(), "--listen"]);
+    base(free.clone(), format!("{taken}=a.b:80"), free.clone())
+        .refused(&[&taken.to_string(), "--listen"]);
     base(free.clone(), format!("{free}=a.b:80"), taken.to_string())
         .refused(&[&taken.to_string(), "--telemetry"]);
     base(overlay.to_string(), format!("{free}=a.b:80"), free.clone())
@@ -99,14 +109,22 @@ fn a_sidecar_may_not_serve_what_its_identity_may_not() {
     // the identity on disk is of payments.shop, and it needs no token
     let (state, overlay) = (pay.state_dir.to_str().unwrap(), format!("{}:0", pay.ip));
     let serve = format!("orders.shop:80={}", service.addr());
-    let orders = || mesh.run(&["sidecar", "--state-dir", state, "--overlay", &overlay, "--serve", &serve]);
+    let orders =
+        || mesh.run(&["sidecar", "--state-dir", state, "--overlay", &overlay, "--serve", &serve]);
     orders().refused(&["service-unknown", "orders.shop"]);
     mesh.ok(&["token", "create", "--service", "orders.shop:80", "--context", "iad"]);
     orders().refused(&["may-not-serve", "orders.shop", "sa/payments"]);
-    mesh.run(&["sidecar", "--overlay", "127.0.0.1:0", "--listen", "127.0.0.1:0=a.b:80"]).refused(&["token"]);
+    mesh.run(&["sidecar", "--overlay", "127.0.0.1:0", "--listen", "127.0.0.1:0=a.b:80"])
+        .refused(&["token"]);
     let empty = mesh.path("empty");
-    mesh.run(&["sidecar", "--state-dir", empty.to_str().unwrap(), "--listen", "127.0.0.1:0=a.b:80"])
-        .refused(&["empty", "causeway token create"]);
+    mesh.run(&[
+        "sidecar",
+        "--state-dir",
+        empty.to_str().unwrap(),
+        "--listen",
+        "127.0.0.1:0=a.b:80",
+    ])
+    .refused(&["empty", "causeway token create"]);
     pay.restart();
     pay.wait_ready();
     assert!(pay.process.exit().is_none());

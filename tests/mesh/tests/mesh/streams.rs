@@ -77,7 +77,11 @@ fn either_side_may_finish_first_and_go_on_listening() {
     let mut stream = path.connect();
     stream.write_all(&vec![b'c'; LONG]).unwrap();
     stream.shutdown(Shutdown::Write).unwrap();
-    assert_eq!(read_all(&mut stream).unwrap().len(), LONG, "what the server says after the client's FIN");
+    assert_eq!(
+        read_all(&mut stream).unwrap().len(),
+        LONG,
+        "what the server says after the client's FIN"
+    );
     assert_eq!(told.recv_timeout(SOON).unwrap().unwrap(), LONG - 1);
 
     let mut stream = path.connect();
@@ -93,7 +97,9 @@ fn either_side_may_finish_first_and_go_on_listening() {
 
     for sidecar in [&path.client, &path.server] {
         let name = sidecar.process.name();
-        wait_until(SOON, &format!("{name} logs both connections"), || sidecar.process.access().len() == 2);
+        wait_until(SOON, &format!("{name} logs both connections"), || {
+            sidecar.process.access().len() == 2
+        });
         let log = sidecar.process.access();
         assert!(log.iter().all(|record| record["reason"] == "done"), "{name}: {log:?}");
     }
@@ -115,7 +121,11 @@ fn a_reset_arrives_as_a_reset() {
 
     let mut stream = path.connect();
     stream.write_all(b"reset").unwrap();
-    assert_eq!(read_all(&mut stream).unwrap_err().kind(), ErrorKind::ConnectionReset, "the server's reset");
+    assert_eq!(
+        read_all(&mut stream).unwrap_err().kind(),
+        ErrorKind::ConnectionReset,
+        "the server's reset"
+    );
     told.recv_timeout(SOON).unwrap().unwrap();
 
     let mut stream = path.connect();
@@ -125,7 +135,8 @@ fn a_reset_arrives_as_a_reset() {
     let end = told.recv_timeout(SOON).unwrap().unwrap_err().kind();
     assert_eq!(end, ErrorKind::ConnectionReset, "the client's reset");
 
-    let record = path.server.process.wait_access("a reset", |record| record["reason"] == "tcp-reset");
+    let record =
+        path.server.process.wait_access("a reset", |record| record["reason"] == "tcp-reset");
     assert_eq!(record["direction"], "inbound", "{record}");
 }
 
@@ -183,7 +194,10 @@ fn a_reader_that_stalls_stops_the_writer_and_bounds_memory() {
                     go.send(()).unwrap();
                     told_to_go = true;
                 }
-                assert!(progress.elapsed() < SOON, "stuck after {sent} bytes, told to go: {told_to_go}");
+                assert!(
+                    progress.elapsed() < SOON,
+                    "stuck after {sent} bytes, told to go: {told_to_go}"
+                );
                 std::thread::sleep(Duration::from_millis(1));
             }
             Err(error) => panic!("after {sent} bytes: {error}"),

@@ -1,5 +1,5 @@
-//! Sidecars that are replaced while they are used: the next process takes the listeners over, and none of the connections that are
-//! made meanwhile fails.
+//! Sidecars that are replaced while they are used: the next process takes the listeners over, and
+//! none of the connections that are made meanwhile fails.
 
 use crate::traffic::{Connecting, echo, echoes, echoing, ended};
 use causeway_test_mesh::{Mesh, SOON, Service, wait_until};
@@ -36,7 +36,8 @@ fn a_sidecar_is_replaced_and_no_connection_is_refused() {
     connecting.go_on(100);
     connecting.end_well();
     // the state directory is the new process' alone
-    let error = mesh.run(&["sidecar", "--state-dir", pay.state_dir.to_str().unwrap(), "--no-handover"]);
+    let error =
+        mesh.run(&["sidecar", "--state-dir", pay.state_dir.to_str().unwrap(), "--no-handover"]);
     error.refused(&["is in use by process", &pay.process.pid().to_string()]);
     assert_eq!(pay.process.terminate(SOON).code(), Some(0), "{}", pay.process.tail());
     assert!(!pay.state_dir.join("handover.sock").exists());
@@ -57,12 +58,13 @@ fn a_successor_that_dies_leaves_everything_as_it_was() {
     for attempt in 0..2 {
         let mut next = web.start_next();
         wait_until(SOON, "it asks for the listeners", || {
-            web.process.log().matches("is about to take over").count() > attempt
+            web.process.log().matches("starting handover to a new process").count() > attempt
         });
         assert!(echoes(addr));
         next.kill();
         wait_until(SOON, "the old one goes on", || {
-            web.process.log().matches("ended before it was ready; this one goes on").count() > attempt
+            web.process.log().matches("exited before it was ready; this process continues").count()
+                > attempt
         });
         assert!(echoes(addr));
     }
@@ -84,7 +86,11 @@ fn a_drain_of_one_peer_after_the_other_fails_no_connection() {
     let iad = mesh.cluster("iad").start();
     let service = Service::echo();
     let mut peers: Vec<_> = (0..2)
-        .map(|at| mesh.sidecar(&iad, &format!("pay-{at}")).serve("payments.shop:80", service.addr()).start())
+        .map(|at| {
+            mesh.sidecar(&iad, &format!("pay-{at}"))
+                .serve("payments.shop:80", service.addr())
+                .start()
+        })
         .collect();
     let web = mesh.sidecar(&iad, "web").listen("payments.shop:80").start();
     let addr = web.addr("payments.shop:80");
@@ -96,7 +102,8 @@ fn a_drain_of_one_peer_after_the_other_fails_no_connection() {
         connecting.go_on(50);
         peer.restart();
         peer.wait_ready();
-        let used = || peer.scrape().sum("causeway_sidecar_connections_total", "direction=\"inbound\"");
+        let used =
+            || peer.scrape().sum("causeway_sidecar_connections_total", "direction=\"inbound\"");
         wait_until(SOON, "the restarted one is used again", || used() > 0.0);
     }
     connecting.end_well();
@@ -123,7 +130,8 @@ fn an_application_that_stops_listening_is_out_within_a_second_and_comes_back() {
     let connecting = Connecting::start(addr, 4);
     wait_until(SOON, "a connection is refused", || refused() > 0.0);
     let healthy = || {
-        let state = flaky.scrape().sum("causeway_sidecar_health_state", "service=\"payments.shop\"");
+        let state =
+            flaky.scrape().sum("causeway_sidecar_health_state", "service=\"payments.shop\"");
         state > 0.0
     };
     wait_until(SOON, "it is unhealthy", || !healthy());

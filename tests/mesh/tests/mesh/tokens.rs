@@ -57,7 +57,11 @@ fn a_sidecar_is_told_what_is_wrong_with_its_token() {
     foreign(&mesh, &iad, &fra, &good);
 
     let gateway = at(&["--role", "gateway"]);
-    sidecar(&mesh, &gateway, &LISTEN).refused(&[&id(&gateway), "gateway", "causeway token create --service"]);
+    sidecar(&mesh, &gateway, &LISTEN).refused(&[
+        &id(&gateway),
+        "gateway",
+        "causeway token create --service",
+    ]);
     sidecar(&mesh, &good, &["--serve", "orders.shop:80=127.0.0.1:9"]).refused(&[
         &id(&good),
         "orders.shop",
@@ -78,7 +82,9 @@ fn at_link(mesh: &Mesh) -> String {
 fn used_expired_and_revoked(mesh: &Mesh, at: &impl Fn(&[&str]) -> String) {
     let short = at(&["--account", "short", "--ttl", "1s"]);
     let expires = short.parse::<JoinToken>().unwrap().core.expires_at;
-    wait_until(SOON, "the token expires", || UNIX_EPOCH + Duration::from_secs(expires) <= SystemTime::now());
+    wait_until(SOON, "the token expires", || {
+        UNIX_EPOCH + Duration::from_secs(expires) <= SystemTime::now()
+    });
     sidecar(mesh, &short, &LISTEN).refused(&[&id(&short), "expired", "causeway token create"]);
     // its holder says that it still lives, and the gateway knows better
     let mut stretched: JoinToken = short.parse().unwrap();
@@ -110,13 +116,14 @@ fn used_expired_and_revoked(mesh: &Mesh, at: &impl Fn(&[&str]) -> String) {
 
 fn foreign(mesh: &Mesh, iad: &Cluster, fra: &Cluster, good: &str) {
     // a token of fra that leads to iad's gateway
-    let mut foreign: JoinToken = token(mesh, &["--account", "x", "--context", "fra"]).parse().unwrap();
+    let mut foreign: JoinToken =
+        token(mesh, &["--account", "x", "--context", "fra"]).parse().unwrap();
     let addr = iad.gateways[0].overlay();
     foreign.core.gateways = vec![addr.into()];
     sidecar(mesh, &foreign.to_string(), &LISTEN).refused(&[
         &id(&foreign.to_string()),
         &addr.to_string(),
-        "of another cluster",
+        "for another cluster",
         "causeway token create",
     ]);
     // a state directory of iad with a token of fra
@@ -157,7 +164,8 @@ fn a_gateway_is_told_what_is_wrong_with_its_token() {
     let revoked = token(&mesh, &["--role", "gateway", "--context", "iad"]);
     mesh.ok(&["token", "revoke", &id(&revoked), "--context", "iad"]);
     join("revoked", &revoked).refused(&["token-revoked", &id(&revoked)]);
-    let mut forged: JoinToken = token(&mesh, &["--role", "gateway", "--context", "iad"]).parse().unwrap();
+    let mut forged: JoinToken =
+        token(&mesh, &["--role", "gateway", "--context", "iad"]).parse().unwrap();
     forged.core.secret[31] ^= 1;
     join("forged", &forged.to_string()).refused(&["token-unknown"]);
     let gateways = mesh.json(&["gateways", "--context", "iad"]);
@@ -172,10 +180,14 @@ fn a_registration_that_does_not_fit_is_refused_with_the_ports() {
     let _first = mesh.sidecar(&iad, "first").serve("payments.shop:80", service.addr()).start();
     let token = token(&mesh, &["--service", "payments.shop", "--context", "iad"]);
     // which protocol a port has is declared once
-    let declared = mesh.sidecar(&iad, "orders").serve("orders.shop:80/http", service.addr()).start();
+    let declared =
+        mesh.sidecar(&iad, "orders").serve("orders.shop:80/http", service.addr()).start();
     let again = mesh.ok(&["token", "create", "--context", "iad", "--service", "orders.shop:80"]);
-    let _second =
-        mesh.sidecar(&iad, "orders-2").token(&again).serve("orders.shop:80", service.addr()).start();
+    let _second = mesh
+        .sidecar(&iad, "orders-2")
+        .token(&again)
+        .serve("orders.shop:80", service.addr())
+        .start();
     mesh.wait_offer("iad", "orders.shop", "iad", 2);
     drop(declared);
     let upstream = format!("payments.shop:81={}", service.addr());

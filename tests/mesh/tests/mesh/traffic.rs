@@ -8,7 +8,8 @@ use std::sync::{Arc, Mutex};
 use std::thread::JoinHandle;
 use std::time::{Duration, Instant};
 
-/// How long a request may take while a gateway dies: far above the promise of 200 ms, for the cores are shared with other tests.
+/// How long a request may take while a gateway dies: far above the promise of 200 ms, for the cores
+/// are shared with other tests.
 pub(crate) const SLOWEST: Duration = Duration::from_secs(2);
 
 /// Requests that go on until they are told to stop.
@@ -19,13 +20,15 @@ pub(crate) struct Traffic {
 }
 
 impl Traffic {
-    /// As many small requests as the cores allow, and large ones beside them. Where figures do not count, other tests get some of the cores.
+    /// As many small requests as the cores allow, and large ones beside them. Where figures do not
+    /// count, other tests get some of the cores.
     pub(crate) fn start(addr: SocketAddr) -> Self {
         let every = if is_measured() { Duration::ZERO } else { Duration::from_millis(50) };
         Self::of(addr, &["/", "/", "/", "/bytes/2000000"], every)
     }
 
-    /// About `rate` small requests in a second, from eight callers, each over a connection of its own.
+    /// About `rate` small requests in a second, from eight callers, each over a connection of its
+    /// own.
     pub(crate) fn paced(addr: SocketAddr, rate: u32) -> Self {
         Self::of(addr, &["/"; 8], Duration::from_secs(8) / rate)
     }
@@ -40,8 +43,12 @@ impl Traffic {
                 while !stop.load(Ordering::Relaxed) {
                     let began = Instant::now();
                     match get(addr, path) {
-                        Ok(answer) if answer.status == 200 && (path != "/" || began.elapsed() < SLOWEST) => {}
-                        other => failures.push(format!("{path} after {:?}: {other:?}", began.elapsed())),
+                        Ok(answer)
+                            if answer.status == 200
+                                && (path != "/" || began.elapsed() < SLOWEST) => {}
+                        other => {
+                            failures.push(format!("{path} after {:?}: {other:?}", began.elapsed()))
+                        }
                     }
                     done.fetch_add(1, Ordering::Relaxed);
                     // one that took long is made up for, as far as that was not long ago
@@ -126,11 +133,13 @@ impl Connecting {
         wait_until(SOON, "connections are made", || self.done.load(Ordering::Relaxed) >= goal);
     }
 
-    /// Ends it, and says how many were made and how long the slowest one took; panics if one failed.
+    /// Ends it, and says how many were made and how long the slowest one took; panics if one
+    /// failed.
     #[track_caller]
     pub(crate) fn end_well(self) -> (u64, Duration) {
         self.stop.store(true, Ordering::Relaxed);
-        let made: Vec<Made> = self.threads.into_iter().map(|thread| thread.join().unwrap()).collect();
+        let made: Vec<Made> =
+            self.threads.into_iter().map(|thread| thread.join().unwrap()).collect();
         let failed: Vec<&String> = made.iter().flat_map(|made| &made.failed).collect();
         let done = self.done.load(Ordering::Relaxed);
         assert!(failed.is_empty(), "{} of {done} connections failed: {failed:?}", failed.len());
@@ -215,7 +224,10 @@ fn try_echo(addr: SocketAddr) -> io::Result<()> {
 pub(crate) fn ended(mut stream: &TcpStream) -> Duration {
     let began = Instant::now();
     let end = stream.read(&mut [0; 1]);
-    let hangs = matches!(&end, Err(error) if matches!(error.kind(), io::ErrorKind::WouldBlock | io::ErrorKind::TimedOut));
+    let hangs = matches!(
+        &end,
+        Err(error) if matches!(error.kind(), io::ErrorKind::WouldBlock | io::ErrorKind::TimedOut)
+    );
     assert!(matches!(end, Err(_) | Ok(0)) && !hangs, "an open stream goes on: {end:?}");
     began.elapsed()
 }

@@ -1,6 +1,8 @@
 //! Two clusters without a network between them, and a third one that both reach.
 
-use causeway_test_mesh::{Cluster, Hosts, Mesh, SOON, Scrape, Service, get, skip, wait_until, within};
+use causeway_test_mesh::{
+    Cluster, Hosts, Mesh, SOON, Scrape, Service, get, skip, wait_until, within,
+};
 use serde_json::{Value, json};
 use std::io::{Read, Write};
 use std::net::{Ipv4Addr, SocketAddr, TcpStream, UdpSocket};
@@ -100,7 +102,9 @@ impl Operator {
     #[track_caller]
     fn wait_reached(&self, limit: Duration, cluster: &Cluster, count: f64) -> Duration {
         let what = format!("{} reaches {count} clusters through others", cluster.name());
-        wait_until(limit, &what, || self.scrape(cluster).sum("causeway_transit_clusters", "").eq(&count))
+        wait_until(limit, &what, || {
+            self.scrape(cluster).sum("causeway_transit_clusters", "").eq(&count)
+        })
     }
 }
 
@@ -109,7 +113,10 @@ fn two_clusters_without_a_network_between_them_meet_through_a_third() {
     let hosts = match cables() {
         Ok(hosts) => hosts,
         Err(why) => {
-            return skip("transit::two_clusters_without_a_network_between_them_meet_through_a_third", &why);
+            return skip(
+                "transit::two_clusters_without_a_network_between_them_meet_through_a_third",
+                &why,
+            );
         }
     };
     let mesh = Mesh::new("transit");
@@ -129,7 +136,10 @@ fn two_clusters_without_a_network_between_them_meet_through_a_third() {
     operator.hosts.enter("fra");
     let token = operator.at("fra", &["link", "invite", "--for", "iad"]);
     operator.hosts.enter("iad");
-    operator.mesh.run(&["link", "accept", &token, "--context", "iad"]).refused(&["link-unreachable", "fra"]);
+    operator
+        .mesh
+        .run(&["link", "accept", &token, "--context", "iad"])
+        .refused(&["link-unreachable", "fra"]);
     for (at, to) in [("iad", "phx"), ("fra", "phx"), ("phx", "iad"), ("phx", "fra")] {
         assert_eq!(
             operator.scrape(&iad).sum("causeway_transit_clusters", ""),
@@ -215,7 +225,7 @@ fn two_clusters_without_a_network_between_them_meet_through_a_third() {
     let after = operator.scrape(&iad).sum("causeway_forwarder_transit_sent_total", "");
     println!("iad sent {} packets through phx meanwhile", after - before);
     assert!(after - before < 100.0, "only control connections may: {before} {after}");
-    let ended = "it passes through other clusters, and a direct one stands";
+    let ended = "a direct connection replaced this one through other clusters";
     wait_until(SOON, "a control connection through phx is replaced", || {
         [&iad, &fra].iter().any(|cluster| cluster.gateways[0].process.log().contains(ended))
     });

@@ -77,12 +77,15 @@ fn answer(question: &Message, tcp: bool) -> Option<Message> {
     let first = name.iter().next().unwrap_or_default().to_ascii_lowercase();
     match &first[..] {
         b"silent" => return None,
-        b"a" => drop(answer.add_answer(Record::from_rdata(name, 60, RData::A(A::new(192, 0, 2, 1))))),
+        b"a" => {
+            answer.add_answer(Record::from_rdata(name, 60, RData::A(A::new(192, 0, 2, 1))));
+        }
         b"broken" => answer.metadata.response_code = ResponseCode::ServFail,
         b"long" if !tcp => answer.metadata.truncation = true,
         b"long" => {
             for number in 0..LONG {
-                let text = TXT::try_new(std::iter::once(format!("{number:0>60}").into_bytes())).unwrap();
+                let text =
+                    TXT::try_new(std::iter::once(format!("{number:0>60}").into_bytes())).unwrap();
                 answer.add_answer(Record::from_rdata(name.clone(), 60, RData::TXT(text)));
             }
         }

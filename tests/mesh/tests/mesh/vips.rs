@@ -1,4 +1,5 @@
-//! Virtual addresses that applications remember, over restarts of the sidecar that listens on them. It needs root.
+//! Virtual addresses that applications remember, over restarts of the sidecar that listens on them.
+//! It needs root.
 
 use crate::traffic::{Connecting, echo, echoes, echoing};
 use causeway_test_mesh::{Hosts, Mesh, SOON, Service, skip, wait_for, wait_until};
@@ -36,7 +37,8 @@ fn resolve(name: &str, kind: u8) -> Option<IpAddr> {
 
 /// Whether a datagram to `addr` comes back.
 fn returns(addr: SocketAddr) -> bool {
-    let any: IpAddr = if addr.is_ipv4() { Ipv4Addr::LOCALHOST.into() } else { Ipv6Addr::LOCALHOST.into() };
+    let any: IpAddr =
+        if addr.is_ipv4() { Ipv4Addr::LOCALHOST.into() } else { Ipv6Addr::LOCALHOST.into() };
     let socket = UdpSocket::bind((any, 0)).unwrap();
     socket.set_read_timeout(Some(Duration::from_secs(1))).unwrap();
     let mut heard = [0; 8];
@@ -70,8 +72,10 @@ fn virtual_addresses_that_are_remembered_work_across_restarts() {
         .serve("payments.shop:80", service.addr())
         .serve("payments.shop:53/udp", datagrams)
         .start();
-    let mut web = mesh.sidecar(&iad, "web").flag("--capture", "vip").flag("--dns-listen", DNS).start();
-    let resolve = |kind| wait_for(SOON, "the name has an address", || resolve("payments.shop.mesh", kind)).0;
+    let mut web =
+        mesh.sidecar(&iad, "web").flag("--capture", "vip").flag("--dns-listen", DNS).start();
+    let resolve =
+        |kind| wait_for(SOON, "the name has an address", || resolve("payments.shop.mesh", kind)).0;
     let [v4, v6] = [resolve(A), resolve(AAAA)].map(|ip| SocketAddr::new(ip, 80));
     for addr in [v4, v6] {
         wait_until(SOON, "the first connection", || echoes(addr));
@@ -94,7 +98,11 @@ fn virtual_addresses_that_are_remembered_work_across_restarts() {
     assert_eq!(old.wait_exit(SOON).code(), Some(0), "{}", old.tail());
     connecting.go_on(50);
     println!("handed over: {:?}, {:?}", connecting.end_well(), over_v6.end_well());
-    assert!(!web.process.log().contains("cannot listen on a virtual address"), "{}", web.process.tail());
+    assert!(
+        !web.process.log().contains("cannot listen on a virtual address"),
+        "{}",
+        web.process.tail()
+    );
 
     // stopped and started again, and killed
     for kill in [false, true] {
@@ -126,7 +134,8 @@ fn virtual_addresses_that_are_remembered_work_across_restarts() {
     }
 }
 
-/// A mesh on a host of its own on which virtual addresses lead to the sidecar; none without the means for that.
+/// A mesh on a host of its own on which virtual addresses lead to the sidecar; none without the
+/// means for that.
 fn prepared(name: &str, test: &str) -> Option<(Hosts, Mesh)> {
     let hosts = match Hosts::new(&[name]) {
         Ok(hosts) => hosts,
@@ -153,14 +162,16 @@ fn an_address_that_would_lead_elsewhere_is_not_given_out() {
     // the application listens on all addresses, so that it would reach itself
     let own = TcpListener::bind("0.0.0.0:8000").unwrap();
     wait_until(SOON, "the name is known, and has no answer", || {
-        resolve("orders.shop.mesh", A).is_none() && web.process.log().contains("another socket has the port")
+        resolve("orders.shop.mesh", A).is_none() && web.process.log().contains("the port is in use")
     });
     assert_eq!(resolve("orders.shop.mesh", AAAA), None);
     drop(own);
     // nor is it given out while the application may only be starting again
     assert_eq!(resolve("orders.shop.mesh", A), None);
     // a process that another test starts has the socket, too, until it runs its program
-    wait_until(SOON, "the application gets its port back", || TcpListener::bind("0.0.0.0:8000").is_ok());
+    wait_until(SOON, "the application gets its port back", || {
+        TcpListener::bind("0.0.0.0:8000").is_ok()
+    });
 }
 
 #[test]
@@ -197,11 +208,12 @@ fn a_name_that_comes_into_use_while_the_next_process_starts_works_there() {
     let service = Service::echo();
     let _orders = mesh.sidecar(&iad, "orders").serve("orders.shop:8000", service.addr()).start();
     mesh.wait_offer("iad", "orders.shop", "iad", 1);
-    let mut web = mesh.sidecar(&iad, "web").flag("--capture", "vip").flag("--dns-listen", DNS).start();
+    let mut web =
+        mesh.sidecar(&iad, "web").flag("--capture", "vip").flag("--dns-listen", DNS).start();
     let mut next = web.start_next();
     wait_until(SOON, "it has the listeners", || {
         next.assert_running();
-        next.log().contains("is about to take over")
+        next.log().contains("starting handover to a new process")
     });
     next.signal(Signal::STOP);
     let addr = wait_for(SOON, "the name has an address", || resolve("orders.shop.mesh", A)).0;
@@ -210,7 +222,7 @@ fn a_name_that_comes_into_use_while_the_next_process_starts_works_there() {
     let connecting = Connecting::start(addr, 2);
     connecting.go_on(20);
     next.signal(Signal::CONT);
-    next.wait_log("took over; the process before drains");
+    next.wait_log("took over; the previous process drains");
     assert_eq!(web.process.wait_exit(SOON).code(), Some(0), "{}", web.process.tail());
     connecting.go_on(50);
     connecting.end_well();

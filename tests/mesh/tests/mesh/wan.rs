@@ -12,7 +12,10 @@ const GOODPUT: f64 = 100e6;
 #[test]
 fn downloads_over_a_lossy_wan_are_whole_and_fast() {
     if !is_measured() {
-        return skip("wan::downloads_over_a_lossy_wan_are_whole_and_fast", "slow: set CAUSEWAY_SLOW=1");
+        return skip(
+            "wan::downloads_over_a_lossy_wan_are_whole_and_fast",
+            "slow: set CAUSEWAY_SLOW=1",
+        );
     }
     let mesh = Mesh::new("wan");
     let path = Impairment::CLEAR.with_delay(Duration::from_millis(40)).with_loss(0.01);
@@ -20,7 +23,8 @@ fn downloads_over_a_lossy_wan_are_whole_and_fast() {
     let [iad, phx] = ["iad", "phx"].map(|name| {
         let ip = loopback();
         // what others send to this cluster passes its relay
-        let relay = Relay::start((loopback(), 7443).into(), (ip, 7443).into(), path, path, 1).unwrap();
+        let relay =
+            Relay::start((loopback(), 7443).into(), (ip, 7443).into(), path, path, 1).unwrap();
         let [far, near] = [format!("link={}", relay.local_addr()), format!("cluster={ip}:7443")];
         relays.push(relay);
         mesh.cluster(name).at(&[ip]).flag("--advertise", &far).flag("--advertise", &near).start()
@@ -39,7 +43,9 @@ fn downloads_over_a_lossy_wan_are_whole_and_fast() {
     let began = Instant::now();
     let downloads: Vec<_> = (0..DOWNLOADS)
         .map(|_| {
-            std::thread::spawn(move || get(addr, &format!("/bytes/{SIZE}")).map(|answer| answer.body.len()))
+            std::thread::spawn(move || {
+                get(addr, &format!("/bytes/{SIZE}")).map(|answer| answer.body.len())
+            })
         })
         .collect();
     let outcomes: Vec<_> = downloads.into_iter().map(|thread| thread.join().unwrap()).collect();

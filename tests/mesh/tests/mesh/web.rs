@@ -12,8 +12,9 @@ pub(crate) const SLOW: Duration = Duration::from_secs(2);
 /// How long `/steady` takes.
 const STEADY: Duration = Duration::from_millis(5);
 
-/// An application. It answers with its tag, the request line and the fields; `/fail` fails always, `/flaky` every second time, `/slow`
-/// is slow, and `/lame` is so at `v1-a`. The one that is called `bad` fails every second time at `/half`, and takes ten times as long as others at `/late`.
+/// An application. It answers with its tag, the request line and the fields; `/fail` fails always,
+/// `/flaky` every second time, `/slow` is slow, and `/lame` is so at `v1-a`. The one that is called
+/// `bad` fails every second time at `/half`, and takes ten times as long as others at `/late`.
 pub(crate) struct Web {
     service: Service,
     asked: Arc<Mutex<BTreeMap<String, usize>>>,
@@ -27,7 +28,13 @@ impl Web {
             let (mut reader, mut writer) = (BufReader::new(stream.try_clone()?), stream);
             while let Some((line, fields)) = head(&mut reader)? {
                 skip_body(&mut reader, &fields)?;
-                let path = line.split(' ').nth(1).unwrap_or_default().split('?').next().unwrap_or_default();
+                let path = line
+                    .split(' ')
+                    .nth(1)
+                    .unwrap_or_default()
+                    .split('?')
+                    .next()
+                    .unwrap_or_default();
                 let count = {
                     let mut counts = counts.lock().unwrap();
                     let count = counts.entry(path.to_owned()).or_default();
@@ -145,11 +152,14 @@ impl Client {
 
     /// The answer to `METHOD PATH` with `fields`.
     pub(crate) fn ask(&mut self, line: &str, fields: &[(&str, &str)]) -> Answer {
-        let fields: String = fields.iter().map(|(name, value)| format!("{name}: {value}\r\n")).collect();
-        let request = format!("{line} HTTP/1.1\r\nHost: orders.shop\r\nContent-Length: 0\r\n{fields}\r\n");
+        let fields: String =
+            fields.iter().map(|(name, value)| format!("{name}: {value}\r\n")).collect();
+        let request =
+            format!("{line} HTTP/1.1\r\nHost: orders.shop\r\nContent-Length: 0\r\n{fields}\r\n");
         self.reader.get_mut().write_all(request.as_bytes()).unwrap();
         let (line, fields) = head(&mut self.reader).unwrap().expect("an answer");
-        let status = line.split(' ').nth(1).and_then(|status| status.parse().ok()).expect("a status");
+        let status =
+            line.split(' ').nth(1).and_then(|status| status.parse().ok()).expect("a status");
         let body = skip_body(&mut self.reader, &fields).unwrap();
         Answer { status, fields, body }
     }

@@ -1,4 +1,5 @@
-//! Programs run in a namespace as somebody: the sidecar as a user of its own, applications as another one.
+//! Programs run in a namespace as somebody: the sidecar as a user of its own, applications as
+//! another one.
 
 use causeway_test_mesh::{Ran, skip};
 use std::process::Command;
@@ -24,12 +25,13 @@ pub(crate) enum Account {
 }
 
 impl Account {
-    /// The words before a command line that run it as this, in namespace `name`, with the files of /etc/netns/NAME over those of /etc.
+    /// The words before a command line that run it as this, in namespace `name`, with the files of
+    /// /etc/netns/NAME over those of /etc.
     pub(crate) fn prefix(self, name: &str) -> String {
         let privilege = |uid: u32, capability: &str| {
             format!(
-                "setpriv --reuid={uid} --regid={uid} --clear-groups --inh-caps=-all{capability} --ambient-caps=-all{capability} \
-                 --pdeathsig KILL -- "
+                "setpriv --reuid={uid} --regid={uid} --clear-groups --inh-caps=-all{capability} \
+                 --ambient-caps=-all{capability} --pdeathsig KILL -- "
             )
         };
         let privilege = match self {

@@ -17,10 +17,13 @@ struct Stream {
     iperf_loss: f64,
 }
 
-/// That they come through: a debug build may stand still for a while on a busy machine, and then queues are full.
-const USUAL: Stream = Stream { steady: [1400, 500, 2], loss: 0.1, bandwidth: "5M", iperf_loss: 0.1 };
+/// That they come through: a debug build may stand still for a while on a busy machine, and then
+/// queues are full.
+const USUAL: Stream =
+    Stream { steady: [1400, 500, 2], loss: 0.1, bandwidth: "5M", iperf_loss: 0.1 };
 /// With `CAUSEWAY_SLOW=1`, for optimised binaries on an idle machine: how well.
-const MEASURED: Stream = Stream { steady: [1400, 5000, 5], loss: 0.001, bandwidth: "20M", iperf_loss: 0.01 };
+const MEASURED: Stream =
+    Stream { steady: [1400, 5000, 5], loss: 0.001, bandwidth: "20M", iperf_loss: 0.01 };
 
 fn stream() -> Stream {
     if causeway_test_mesh::is_measured() { MEASURED } else { USUAL }
@@ -49,15 +52,18 @@ fn curl(clusters: &Clusters, family: Family) -> String {
     let web = "http://web.shop.mesh";
     assert_eq!(application(clusters, &format!("{curl} {web}/")).ok(), "web");
     let line = format!(
-        "{curl} --output /dev/null --write-out '%{{size_download}} %{{speed_download}}' {web}/bytes/20000000"
+        "{curl} --output /dev/null --write-out '%{{size_download}} %{{speed_download}}' \
+         {web}/bytes/20000000"
     );
     let said = application(clusters, &line).ok();
     let (size, speed) = said.split_once(' ').expect("two words");
     assert_eq!(size, "20000000");
     // one after the other over a kept connection, and ten at once
-    let many =
-        application(clusters, &format!("{curl} --parallel --parallel-immediate '{web}/bytes/1000?[1-50]'"))
-            .ok();
+    let many = application(
+        clusters,
+        &format!("{curl} --parallel --parallel-immediate '{web}/bytes/1000?[1-50]'"),
+    )
+    .ok();
     assert_eq!(many.len(), 50 * 1000);
     format!("{speed} bytes/s")
 }
@@ -82,7 +88,8 @@ fn postgres(clusters: &Clusters, family: Family) -> String {
     let address = address(clusters, "db.shop.mesh", family);
     let psql = |query: &str| {
         let line = format!(
-            "PGPASSWORD={PASSWORD} psql --no-psqlrc --host {address} --username app --dbname postgres -Atc \"{query}\""
+            "PGPASSWORD={PASSWORD} psql --no-psqlrc --host {address} --username app --dbname \
+             postgres -Atc \"{query}\""
         );
         application(clusters, &line).ok()
     };
@@ -95,7 +102,10 @@ fn postgres(clusters: &Clusters, family: Family) -> String {
 }
 
 fn iperf(clusters: &Clusters, family: Family) -> String {
-    let client = format!("iperf3 --json --connect-timeout 10000 --client perf.shop.mesh -{}", family.digit());
+    let client = format!(
+        "iperf3 --json --connect-timeout 10000 --client perf.shop.mesh -{}",
+        family.digit()
+    );
     let json = |flags: &str| -> Value {
         let ran = application(clusters, &format!("{client} {flags}"));
         serde_json::from_str(&ran.clone().ok()).unwrap_or_else(|error| panic!("{error}: {ran:?}"))
@@ -110,7 +120,8 @@ fn iperf(clusters: &Clusters, family: Family) -> String {
     let datagrams = |flags: &str| {
         let said = json(&format!("--udp --bandwidth {bandwidth} --time 1 {flags}"));
         let sum = &said["end"]["sum"];
-        let (lost, packets) = (sum["lost_packets"].as_f64().unwrap(), sum["packets"].as_f64().unwrap());
+        let (lost, packets) =
+            (sum["lost_packets"].as_f64().unwrap(), sum["packets"].as_f64().unwrap());
         assert!(
             packets > 10.0 && lost <= (packets * iperf_loss).max(1.0),
             "{lost} of {packets} are lost: {sum}"
@@ -128,20 +139,24 @@ fn iperf(clusters: &Clusters, family: Family) -> String {
 
 fn ssh(clusters: &Clusters, family: Family) -> String {
     let ssh = format!(
-        "ssh -{} -F none -i {} -o BatchMode=yes -o StrictHostKeyChecking=no -o UserKnownHostsFile=/dev/null -o LogLevel=ERROR \
-         root@host.ops.mesh",
+        "ssh -{} -F none -i {} -o BatchMode=yes -o StrictHostKeyChecking=no -o \
+         UserKnownHostsFile=/dev/null -o LogLevel=ERROR root@host.ops.mesh",
         family.digit(),
         key(clusters).display()
     );
     assert_eq!(application(clusters, &format!("{ssh} 'echo $((6 * 7))'")).ok(), "42");
-    assert_eq!(application(clusters, &format!("head -c 3000000 /dev/zero | {ssh} wc -c")).ok(), "3000000");
+    assert_eq!(
+        application(clusters, &format!("head -c 3000000 /dev/zero | {ssh} wc -c")).ok(),
+        "3000000"
+    );
     let refused = application(clusters, &format!("{ssh} 'exit 7'"));
     assert_eq!(refused.code, Some(7), "{refused:?}");
     "a command, 3 MB through it, and its exit code".to_owned()
 }
 
 fn websocket(clusters: &Clusters, servers: &Servers, family: Family) -> String {
-    let line = format!("{} websocket chat.shop.mesh:8081 {}", servers.own.display(), family.digit());
+    let line =
+        format!("{} websocket chat.shop.mesh:8081 {}", servers.own.display(), family.digit());
     application(clusters, &line).ok()
 }
 

@@ -56,9 +56,12 @@ impl<'a> Capture<'a> {
             "ip -details route show table all type local",
             "ip route show table all",
             "ip -6 route show table all | sed 's/ expires [0-9]*sec//'",
-            "sysctl net.ipv4.ip_unprivileged_port_start net.ipv4.conf.all.route_localnet net.ipv4.ip_nonlocal_bind net.ipv4.conf.lo.rp_filter",
+            "sysctl net.ipv4.ip_unprivileged_port_start net.ipv4.conf.all.route_localnet \
+             net.ipv4.ip_nonlocal_bind net.ipv4.conf.lo.rp_filter",
         ]
-        .map(|line| format!("$ {line}\n{}", self.clusters.run(self.host, Account::Root, line).ok()));
+        .map(|line| {
+            format!("$ {line}\n{}", self.clusters.run(self.host, Account::Root, line).ok())
+        });
         format!("{}\n{files:?}\n{}", looked.join("\n"), fs::read_to_string(&resolv_conf).unwrap())
     }
 }

@@ -1,5 +1,6 @@
-//! Clients and servers that nobody here wrote, each pair directly and through the mesh, with the same result. The pairs are in
-//! `clients/pairs.txt`, one a line; `clients/README.md` tells how to add one. Slow: it runs when `CAUSEWAY_SLOW` is 1.
+//! Clients and servers that nobody here wrote, each pair directly and through the mesh, with the
+//! same result. The pairs are in `clients/pairs.txt`, one a line; `clients/README.md` tells how to
+//! add one. Slow: it runs when `CAUSEWAY_SLOW` is 1.
 
 mod outcome;
 mod servers;
@@ -44,11 +45,16 @@ impl Bench {
         clusters.export(&services.iter().map(String::as_str).collect::<Vec<_>>());
         Capture::of(&clusters, "client")
             .install(&format!("--capture redirect --uid {SIDECAR} --unprivileged-ports"));
-        sidecars.push(clusters.sidecar("client", Account::Raw(SIDECAR), &["--capture redirect".to_owned()]));
+        sidecars.push(clusters.sidecar(
+            "client",
+            Account::Raw(SIDECAR),
+            &["--capture redirect".to_owned()],
+        ));
         Some(Self { clusters, tools, servers, _sidecars: sidecars })
     }
 
-    /// Runs `command` as the application of `host`, where `$at` is `server` by its name in the mesh.
+    /// Runs `command` as the application of `host`, where `$at` is `server` by its name in the
+    /// mesh.
     fn run(&self, host: &str, server: &Server, kind: &str, command: &str) -> Ran {
         let home = self.clusters.folder(host, APPLICATION);
         let (name, port) = (server.name_of(kind), server.port);
@@ -58,7 +64,10 @@ impl Bench {
             home = home.display(),
             paths = self.servers.paths(),
         );
-        Ran { line: command.to_owned(), ..self.clusters.run(host, Account::User(APPLICATION), &line) }
+        Ran {
+            line: command.to_owned(),
+            ..self.clusters.run(host, Account::User(APPLICATION), &line)
+        }
     }
 
     /// How the outcomes differ on a port of this kind; nothing if they are the same.
@@ -67,8 +76,9 @@ impl Bench {
         let [direct, meshed] =
             ["server", "client"].map(|host| outcome(&self.run(host, server, kind, &pair.command)));
         let at = format!("{}.mesh:{}", server.name_of(kind), server.port);
-        difference(&direct, &meshed)
-            .map(|lines| format!("{} to {at}: {}\n{lines}", pair.client, pair.command.replace("$at", &at)))
+        difference(&direct, &meshed).map(|lines| {
+            format!("{} to {at}: {}\n{lines}", pair.client, pair.command.replace("$at", &at))
+        })
     }
 }
 
@@ -104,11 +114,16 @@ fn every_pair_has_the_same_result_directly_and_through_the_mesh() {
         differences.extend(found);
     }
     println!("{same} of {} pairs have the same result", pairs.len());
-    assert!(differences.is_empty(), "{} differences:\n\n{}", differences.len(), differences.join("\n\n"));
+    assert!(
+        differences.is_empty(),
+        "{} differences:\n\n{}",
+        differences.len(),
+        differences.join("\n\n")
+    );
 }
 
-/// The conformance tests of HTTP/2, against the sidecar's listener. The port is not declared: one of them begins with what is no request, which
-/// a port for requests answers in HTTP/1.1.
+/// The conformance tests of HTTP/2, against the sidecar's listener. The port is not declared: one
+/// of them begins with what is no request, which a port for requests answers in HTTP/1.1.
 #[test]
 fn h2spec_passes() {
     if !is_measured() {
@@ -120,7 +135,12 @@ fn h2spec_passes() {
     if !bench.tools.has("h2spec") || bench.servers.find(&server.name).is_none() {
         return skip("programs::clients::h2spec", "there is no h2spec or no nginx");
     }
-    let ran = bench.run("client", server, "auto", "\"$tools/h2spec\" -h $host -p $port -P /small.txt -o 5");
+    let ran = bench.run(
+        "client",
+        server,
+        "auto",
+        "\"$tools/h2spec\" -h $host -p $port -P /small.txt -o 5",
+    );
     println!("{}", ran.stdout);
     assert_eq!(ran.code, Some(0), "{}", ran.stdout);
 }
@@ -158,7 +178,10 @@ fn systemd_resolved_finds_services() {
     });
     let application = |command: &str| bench.run("client", server, "auto", command).ok();
     assert_eq!(application("dig +short $host"), address.trim());
-    assert_eq!(application(&format!("curl -s http://{}:$port/small.txt", address.trim())).len(), 99);
+    assert_eq!(
+        application(&format!("curl -s http://{}:$port/small.txt", address.trim())).len(),
+        99
+    );
     drop(resolved);
     // as deploy/README.md has it
     let mut resolved = start("DNS=127.0.0.1:15053\nDomains=~mesh ~clusterset.local");
@@ -175,7 +198,11 @@ fn the_table_names_what_there_is() {
     let different: BTreeSet<_> = pairs.iter().map(|pair| (&pair.client, &pair.server)).collect();
     assert!(different.len() >= 60, "{} pairs", different.len());
     for pair in &pairs {
-        assert!(servers.iter().any(|server| server.name == pair.server), "no server: {}", pair.line());
+        assert!(
+            servers.iter().any(|server| server.name == pair.server),
+            "no server: {}",
+            pair.line()
+        );
     }
     for server in &servers {
         assert!(pairs.iter().any(|pair| pair.server == server.name), "no client: {}", server.name);

@@ -1,5 +1,5 @@
-//! Two linked clusters on their hosts, and a sidecar beside an application on each side: the server's offers services, the client's
-//! knows only what names lead to.
+//! Two linked clusters on their hosts, and a sidecar beside an application on each side: the
+//! server's offers services, the client's knows only what names lead to.
 
 use crate::accounts::{Account, SIDECAR, run};
 use crate::network::{CLIENT, IAD, Network, PHX, SERVER};
@@ -10,7 +10,8 @@ use std::net::{Ipv4Addr, SocketAddr};
 use std::os::unix::fs::{PermissionsExt as _, chown};
 use std::path::{Path, PathBuf};
 
-/// The port of the first sidecar's telemetry on its host, at loopback; those of others there follow.
+/// The port of the first sidecar's telemetry on its host, at loopback; those of others there
+/// follow.
 const TELEMETRY: u16 = 7446;
 
 /// The clusters on their hosts.
@@ -40,9 +41,15 @@ impl Clusters {
         Self { mesh, _gateways: gateways, causeway, network }
     }
 
-    /// Starts a sidecar as its user on host `host` and waits until it is ready. Its flags are those that follow `causeway sidecar`.
+    /// Starts a sidecar as its user on host `host` and waits until it is ready. Its flags are those
+    /// that follow `causeway sidecar`.
     #[track_caller]
-    pub(crate) fn sidecar(&self, host: &'static str, account: Account, flags: &[String]) -> Sidecar {
+    pub(crate) fn sidecar(
+        &self,
+        host: &'static str,
+        account: Account,
+        flags: &[String],
+    ) -> Sidecar {
         self.nth_sidecar(0, host, account, flags)
     }
 
@@ -55,7 +62,8 @@ impl Clusters {
         account: Account,
         flags: &[String],
     ) -> Sidecar {
-        let (context, ip): (_, Ipv4Addr) = if host == "client" { ("iad", CLIENT) } else { ("phx", SERVER) };
+        let (context, ip): (_, Ipv4Addr) =
+            if host == "client" { ("iad", CLIENT) } else { ("phx", SERVER) };
         self.network.hosts.enter("iad");
         let mut token = vec!["token", "create", "--context", context];
         let served: Vec<&str> = flags
@@ -70,7 +78,8 @@ impl Clusters {
         let token = self.mesh.ok(&token);
         let home = self.folder(host, SIDECAR);
         let line = format!(
-            "exec {} {} sidecar --token {token} --state-dir {}/state-{nth} --overlay {ip}:0 --telemetry {} --log-format json {}",
+            "exec {} {} sidecar --token {token} --state-dir {}/state-{nth} --overlay {ip}:0 \
+             --telemetry {} --log-format json {}",
             account.prefix(&self.network.hosts.name(host)),
             self.causeway.display(),
             home.display(),

@@ -6,8 +6,9 @@
 //!     `-------- world --------'
 //! ```
 //!
-//! `iad` and `phx` have a gateway each and forward no IP packets, so client and server meet through the mesh alone. `world` is
-//! everything outside it: a web server, and the resolver that hosts have by default.
+//! `iad` and `phx` have a gateway each and forward no IP packets, so client and server meet through
+//! the mesh alone. `world` is everything outside it: a web server, and the resolver that hosts have
+//! by default.
 
 use crate::accounts::has;
 use causeway_test_mesh::{Hosts, Service, skip};
@@ -67,7 +68,10 @@ impl Network {
     pub(crate) fn new() -> Result<Self, String> {
         let hosts = Hosts::new(&HOSTS)?;
         for [near, cable, address, far, far_cable, far_address] in CABLES {
-            hosts.ip(near, &format!("link add {cable} type veth peer name {far_cable} netns @{far}"))?;
+            hosts.ip(
+                near,
+                &format!("link add {cable} type veth peer name {far_cable} netns @{far}"),
+            )?;
             for (host, cable, address) in [(near, cable, address), (far, far_cable, far_address)] {
                 hosts.ip(host, &format!("addr add {address} dev {cable}"))?;
                 // no address that comes later by itself
@@ -83,7 +87,8 @@ impl Network {
         let mut folders = Vec::new();
         for host in ["client", "server"] {
             let folder = PathBuf::from("/etc/netns").join(hosts.name(host));
-            fs::create_dir_all(&folder).map_err(|error| format!("{}: {error}", folder.display()))?;
+            fs::create_dir_all(&folder)
+                .map_err(|error| format!("{}: {error}", folder.display()))?;
             folders.push(folder);
         }
         // each asks the address on its own cable, from which the answer comes
@@ -93,7 +98,8 @@ impl Network {
         }
         hosts.enter("world");
         // these take IPv4, too
-        let web = [80, 8080].map(|port| Service::http_at((Ipv6Addr::UNSPECIFIED, port).into(), "world"));
+        let web =
+            [80, 8080].map(|port| Service::http_at((Ipv6Addr::UNSPECIFIED, port).into(), "world"));
         resolve();
         Ok(Self { hosts, folders, _web: web })
     }
@@ -104,7 +110,8 @@ impl Network {
     }
 }
 
-/// The hosts for test `name`, which needs `programs` besides `ip`; `None`, and a line that says so, if there can be none.
+/// The hosts for test `name`, which needs `programs` besides `ip`; `None`, and a line that says so,
+/// if there can be none.
 pub(crate) fn or_skip(name: &str, programs: &[&str]) -> Option<Network> {
     let part = format!("programs::{name}");
     let usual = ["ip", "setpriv", "getent", "timeout"];
@@ -122,7 +129,8 @@ impl Drop for Network {
     }
 }
 
-/// Answers questions for [`PLAIN`], and says of every other name that there is none (RFC 1035). It lives as long as the test process.
+/// Answers questions for [`PLAIN`], and says of every other name that there is none (RFC 1035). It
+/// lives as long as the test process.
 fn resolve() {
     let socket = UdpSocket::bind("0.0.0.0:53").expect("a host of its own");
     thread::spawn(move || {
@@ -153,7 +161,20 @@ fn answer(question: &[u8]) -> Option<Vec<u8>> {
     let head = [0x81, if known { 0x80 } else { 0x83 }, 0, 1, 0, count, 0, 0, 0, 0];
     let mut answer = [&question[..2], &head, &question[12..end + 4]].concat();
     if count == 1 {
-        answer.extend([0xc0, 12, kind[0], kind[1], 0, 1, 0, 0, 0, 60, 0, u8::try_from(address.len()).ok()?]);
+        answer.extend([
+            0xc0,
+            12,
+            kind[0],
+            kind[1],
+            0,
+            1,
+            0,
+            0,
+            0,
+            60,
+            0,
+            u8::try_from(address.len()).ok()?,
+        ]);
         answer.extend(address);
     }
     Some(answer)

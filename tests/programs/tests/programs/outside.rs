@@ -1,5 +1,5 @@
-//! Traffic that is not the mesh's, on a host whose traffic is captured: passed or refused as the operator says, and what is excluded
-//! is left alone.
+//! Traffic that is not the mesh's, on a host whose traffic is captured: passed or refused as the
+//! operator says, and what is excluded is left alone.
 
 use crate::accounts::{APPLICATION, Account, EXCLUDED, SIDECAR};
 use crate::capture::Capture;
@@ -29,9 +29,17 @@ impl Client<'_> {
     #[track_caller]
     fn reaches(&self, uid: u32, url: &str, through_sidecar: bool) {
         let before = self.taken();
-        assert_eq!(self.curl(uid, url).ok(), if url.contains("mesh") { "web" } else { "world" }, "{url}");
+        assert_eq!(
+            self.curl(uid, url).ok(),
+            if url.contains("mesh") { "web" } else { "world" },
+            "{url}"
+        );
         let taken = self.taken() - before;
-        assert_eq!(taken, f64::from(u8::from(through_sidecar)), "{url} by {uid}: connections of the sidecar");
+        assert_eq!(
+            taken,
+            f64::from(u8::from(through_sidecar)),
+            "{url} by {uid}: connections of the sidecar"
+        );
     }
 
     #[track_caller]
@@ -57,8 +65,11 @@ fn what_is_not_the_meshs_is_passed_or_refused_as_told() {
     let _server = clusters.sidecar("server", Account::User(SIDECAR), &served);
     clusters.export(&["web.shop"]);
     let (mesh, client) = ("http://web.shop.mesh/", Client(&clusters));
-    let world =
-        [format!("http://{WORLD}/"), format!("http://{WORLD}:8080/"), format!("http://[{WORLD_V6}]/")];
+    let world = [
+        format!("http://{WORLD}/"),
+        format!("http://{WORLD}:8080/"),
+        format!("http://[{WORLD_V6}]/"),
+    ];
     let named = format!("http://{PLAIN}/");
 
     let capture = Capture::of(&clusters, "client");
@@ -93,7 +104,8 @@ fn what_is_not_the_meshs_is_passed_or_refused_as_told() {
     client.is_refused(&world[2]);
     client.reaches(APPLICATION, &world[1], false);
     client.reaches(APPLICATION, mesh, true);
-    let record = refusing.wait_access("a refused connection", |record| record["reason"] == "outside-mesh");
+    let record =
+        refusing.wait_access("a refused connection", |record| record["reason"] == "outside-mesh");
     println!("{record}");
     drop(refusing);
     // while no sidecar listens, what is captured is refused; without rules it goes its plain way
@@ -108,7 +120,8 @@ fn what_is_not_the_meshs_is_passed_or_refused_as_told() {
 #[track_caller]
 fn served_ports(clusters: &Clusters, client: &Client<'_>) {
     let plain = |addr: &str| {
-        let line = format!("curl --silent --show-error --max-time 10 --globoff http://{addr}:8000/");
+        let line =
+            format!("curl --silent --show-error --max-time 10 --globoff http://{addr}:8000/");
         clusters.run("world", Account::User(APPLICATION), &line)
     };
     let capture = Capture::of(clusters, "server");

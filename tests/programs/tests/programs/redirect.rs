@@ -1,4 +1,5 @@
-//! `--capture redirect`: the application's resolver is the world's, and everything it sends is led to the sidecar by rules.
+//! `--capture redirect`: the application's resolver is the world's, and everything it sends is led
+//! to the sidecar by rules.
 
 use crate::accounts::{Account, SIDECAR};
 use crate::capture::Capture;
@@ -17,13 +18,15 @@ fn programs_reach_services_of_another_region() {
 
     let capture = Capture::of(&clusters, "client");
     capture.install(&format!("--capture redirect --uid {SIDECAR} --unprivileged-ports"));
-    let client = clusters.sidecar("client", Account::Raw(SIDECAR), &["--capture redirect".to_owned()]);
+    let client =
+        clusters.sidecar("client", Account::Raw(SIDECAR), &["--capture redirect".to_owned()]);
     names::all(&clusters, "redirect");
     for family in Family::BOTH {
         calls::all(&clusters, &servers, family);
     }
-    let record =
-        client.wait_access("a connection to the web service", |record| record["dst.service"] == "web.shop");
+    let record = client.wait_access("a connection to the web service", |record| {
+        record["dst.service"] == "web.shop"
+    });
     println!("{record}");
     drop(client);
     capture.remove();

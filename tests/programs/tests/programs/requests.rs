@@ -1,8 +1,10 @@
-//! HTTP and gRPC between programs of two regions, whose ports are declared for them: each request is carried on its own. The programs are
-//! told addresses, so this needs no root.
+//! HTTP and gRPC between programs of two regions, whose ports are declared for them: each request
+//! is carried on its own. The programs are told addresses, so this needs no root.
 
 use crate::accounts::has;
-use causeway_test_mesh::{Cluster, Mesh, Process, Ran, SOON, Sidecar, is_measured, loopback, wait_until};
+use causeway_test_mesh::{
+    Cluster, Mesh, Process, Ran, SOON, Sidecar, is_measured, loopback, wait_until,
+};
 use std::fs;
 use std::net::{Ipv4Addr, SocketAddr, TcpStream};
 use std::path::Path;
@@ -45,7 +47,8 @@ impl Regions {
     /// Runs a program of a user to its end.
     #[track_caller]
     fn run(&self, line: &str) -> Ran {
-        let output = Command::new("sh").args(["-c", line]).current_dir(self.mesh.dir()).output().unwrap();
+        let output =
+            Command::new("sh").args(["-c", line]).current_dir(self.mesh.dir()).output().unwrap();
         let text = |bytes: Vec<u8>| String::from_utf8_lossy(&bytes).into_owned();
         let (stdout, stderr) = (text(output.stdout), text(output.stderr));
         Ran { line: line.to_owned(), code: output.status.code(), stdout, stderr }
@@ -61,14 +64,16 @@ fn real_clients_and_servers_speak_http_and_grpc() {
     let at = loopback();
     let own = env!("CARGO_BIN_EXE_causeway-test-application");
     let _servers = servers(&regions.mesh, at, own);
-    let serving =
-        PORTS.iter().fold(regions.mesh.sidecar(&regions.clusters[1], "all"), |sidecar, (service, port)| {
+    let serving = PORTS
+        .iter()
+        .fold(regions.mesh.sidecar(&regions.clusters[1], "all"), |sidecar, (service, port)| {
             sidecar.serve(service, (at, *port).into())
         });
     let _serving = serving.start();
     regions.export(&["web.shop", "chat.shop", "events.shop", "words.shop"], 1);
-    let calling =
-        PORTS.iter().fold(regions.mesh.sidecar(&regions.clusters[0], "client"), |sidecar, (service, _)| {
+    let calling = PORTS
+        .iter()
+        .fold(regions.mesh.sidecar(&regions.clusters[0], "client"), |sidecar, (service, _)| {
             sidecar.listen(undeclared(service))
         });
     let calling = calling.start();
@@ -103,8 +108,11 @@ fn servers(mesh: &Mesh, at: Ipv4Addr, own: &str) -> Vec<Process> {
         format!("exec {own} grpc-server {at}:8005"),
     ];
     let names = ["nginx", "chat", "events", "words"];
-    let started =
-        names.iter().zip(&lines).map(|(name, line)| Process::shell(mesh.dir(), name, line)).collect();
+    let started = names
+        .iter()
+        .zip(&lines)
+        .map(|(name, line)| Process::shell(mesh.dir(), name, line))
+        .collect();
     for (service, port) in PORTS {
         let addr = SocketAddr::from((at, port));
         wait_until(SOON, &format!("{service} listens"), || TcpStream::connect(addr).is_ok());
@@ -112,7 +120,8 @@ fn servers(mesh: &Mesh, at: Ipv4Addr, own: &str) -> Vec<Process> {
     started
 }
 
-/// One port for HTTP/1.1, and one for HTTP/2 without TLS, which this server tells apart by no other means.
+/// One port for HTTP/1.1, and one for HTTP/2 without TLS, which this server tells apart by no other
+/// means.
 fn nginx(at: Ipv4Addr, folder: &Path) -> String {
     let folder = folder.display();
     let user = if rustix::process::geteuid().is_root() { "user root;" } else { "" };
@@ -123,23 +132,26 @@ fn nginx(at: Ipv4Addr, folder: &Path) -> String {
     format!(
         "{user} daemon off; worker_processes 1; pid {folder}/pid; error_log stderr;\n\
          events {{ worker_connections 512; }}\n\
-         http {{ access_log off; client_max_body_size 10m; keepalive_requests 100000;\n{temporary}\
-         server {{ listen {at}:8001; listen {at}:8002 http2; root {folder};\n\
-         location = / {{ add_header x-caller $http_x_forwarded_client_cert; return 200 \"$server_protocol $host\"; }}\n\
+         http {{ access_log off; client_max_body_size 10m; keepalive_requests 100000;\n\
+         {temporary}server {{ listen {at}:8001; listen {at}:8002 http2; root {folder};\n\
+         location = / {{ add_header x-caller $http_x_forwarded_client_cert; return 200 \
+         \"$server_protocol $host\"; }}\n\
          location = /gone {{ return 410; }} }} }}\n"
     )
 }
 
 fn curl(regions: &Regions, h1: SocketAddr, h2: SocketAddr) {
-    let curl = |line: String| regions.run(&format!("curl --silent --show-error --max-time 20 {line}"));
+    let curl =
+        |line: String| regions.run(&format!("curl --silent --show-error --max-time 20 {line}"));
     assert_eq!(curl(format!("-H 'host: web.shop' http://{h1}/")).ok(), "HTTP/1.1 web.shop");
     // one that would like to go on in HTTP/2, and is answered in HTTP/1.1
     assert_eq!(curl(format!("--http2 -H 'host: web.shop' http://{h1}/")).ok(), "HTTP/1.1 web.shop");
     let h2_url = format!("--http2-prior-knowledge -H 'host: web.shop' http://{h2}");
     assert_eq!(curl(format!("{h2_url}/")).ok(), "HTTP/2.0 web.shop");
-    let caller =
-        curl(format!("--include -H 'x-forwarded-client-cert: URI=spiffe://iad.mesh/ns/a/sa/root' {h2_url}/"))
-            .ok();
+    let caller = curl(format!(
+        "--include -H 'x-forwarded-client-cert: URI=spiffe://iad.mesh/ns/a/sa/root' {h2_url}/"
+    ))
+    .ok();
     assert!(caller.contains("/ns/test/sa/client") && !caller.contains("sa/root"), "{caller}");
     for line in [format!("http://{h1}"), h2_url] {
         let write = "--output /dev/null --write-out '%{http_code} %{size_download}'";
@@ -148,10 +160,12 @@ fn curl(regions: &Regions, h1: SocketAddr, h2: SocketAddr) {
         assert_eq!(curl(format!("{write} --head {line}/large")).ok(), "200 0");
         assert_eq!(curl(format!("{write} {line}/gone")).ok().split(' ').next(), Some("410"));
     }
-    // a server that answers before it has read all of it; over HTTP/2 this client fails without a mesh, too
+    // a server that answers before it has read all of it; over HTTP/2 this client fails without a
+    // mesh, too
     for (file, code) in [("part", "200"), ("large", "413")] {
         let line = format!(
-            "--write-out '%{{http_code}}' --output /dev/null --data-binary @nginx/{file} http://{h1}/"
+            "--write-out '%{{http_code}}' --output /dev/null --data-binary @nginx/{file} \
+             http://{h1}/"
         );
         let early = curl(line);
         assert_eq!(early.stdout, code, "{early:?}");
@@ -166,8 +180,9 @@ fn load(regions: &Regions, h1: SocketAddr, h2: SocketAddr) {
     let requests = if is_measured() { 50_000 } else { 3_000 };
     for line in [format!("--h1 -c 8 http://{h1}/"), format!("-c 8 -m 16 http://{h2}/")] {
         let said = regions.run(&format!("h2load -n {requests} {line}")).ok();
-        let find =
-            |part: &str| said.lines().find(|line| line.contains(part)).unwrap_or_else(|| panic!("{said}"));
+        let find = |part: &str| {
+            said.lines().find(|line| line.contains(part)).unwrap_or_else(|| panic!("{said}"))
+        };
         let counts = find("requests: ");
         assert!(counts.contains(&format!("{requests} succeeded, 0 failed, 0 errored")), "{said}");
         assert!(find("status codes: ").contains(&format!("{requests} 2xx")), "{said}");
@@ -183,7 +198,10 @@ fn python(regions: &Regions, words: SocketAddr) {
         tried.is_ok_and(|output| output.status.success())
     });
     let Some(python) = found else {
-        return causeway_test_mesh::skip("programs::requests::grpcio", "there is no grpcio for Python");
+        return causeway_test_mesh::skip(
+            "programs::requests::grpcio",
+            "there is no grpcio for Python",
+        );
     };
     fs::write(regions.mesh.path("words.py"), CLIENT).unwrap();
     println!("grpcio: {}", regions.run(&format!("{python} words.py {words}")).ok());
@@ -192,7 +210,8 @@ fn python(regions: &Regions, words: SocketAddr) {
 /// Events arrive while more are to come: an intermediary that gathers them would show none.
 fn events(regions: &Regions, events: SocketAddr) {
     let seconds: usize = if is_measured() { 600 } else { 3 };
-    let heard = regions.run(&format!("curl --silent --no-buffer --max-time {seconds} http://{events}/"));
+    let heard =
+        regions.run(&format!("curl --silent --no-buffer --max-time {seconds} http://{events}/"));
     assert_eq!(heard.code, Some(28), "it ends by its own time: {heard:?}");
     let ids: Vec<usize> =
         heard.stdout.lines().filter_map(|line| line.strip_prefix("id: ")?.parse().ok()).collect();
@@ -202,12 +221,15 @@ fn events(regions: &Regions, events: SocketAddr) {
 }
 
 fn each_has_a_record(calling: &Sidecar) {
-    let record = calling.process.wait_access("a request that is gone", |record| record["http.status"] == 410);
+    let record = calling
+        .process
+        .wait_access("a request that is gone", |record| record["http.status"] == 410);
     assert_eq!(record["http.path"], "/gone", "{record}");
     assert_eq!(record["dst.service"], "web.shop", "{record}");
 }
 
-/// One connection of an application, and ten endpoints behind gateways that cannot read what they forward.
+/// One connection of an application, and ten endpoints behind gateways that cannot read what they
+/// forward.
 #[test]
 fn requests_of_one_connection_are_spread_evenly() {
     if !has("nginx", "programs::spread") || !has("h2load", "programs::spread") {
@@ -224,17 +246,22 @@ fn requests_of_one_connection_are_spread_evenly() {
         })
         .collect();
     regions.export(&["web.shop"], 10);
-    let calling = regions.mesh.sidecar(&regions.clusters[0], "client").listen("web.shop:81").start();
+    let calling =
+        regions.mesh.sidecar(&regions.clusters[0], "client").listen("web.shop:81").start();
     let requests = 10_000;
     let line = format!("h2load -n {requests} -c 1 -m 10 http://{}/", calling.addr("web.shop:81"));
     let said = regions.run(&line).ok();
     assert!(said.contains(&format!("{requests} succeeded, 0 failed, 0 errored")), "{said}");
     let served: Vec<f64> = endpoints
         .iter()
-        .map(|endpoint| endpoint.scrape().sum("causeway_sidecar_requests_total", "direction=\"inbound\""))
+        .map(|endpoint| {
+            endpoint.scrape().sum("causeway_sidecar_requests_total", "direction=\"inbound\"")
+        })
         .collect();
-    let [least, most] =
-        [served.iter().copied().fold(f64::MAX, f64::min), served.iter().copied().fold(0.0, f64::max)];
+    let [least, most] = [
+        served.iter().copied().fold(f64::MAX, f64::min),
+        served.iter().copied().fold(0.0, f64::max),
+    ];
     println!("{served:?}: busiest to idlest {:.3}", most / least);
     assert!(served.iter().sum::<f64>() >= f64::from(requests));
     assert!(most / least <= if is_measured() { 1.2 } else { 2.0 }, "{served:?}");

@@ -1,4 +1,5 @@
-//! The servers of the host `server`, as they come from their packages: they listen on loopback, and nothing tells them of a mesh.
+//! The servers of the host `server`, as they come from their packages: they listen on loopback, and
+//! nothing tells them of a mesh.
 
 use crate::accounts::{APPLICATION, Account, has};
 use crate::mesh::{Clusters, lend};
@@ -81,7 +82,9 @@ impl Servers {
         for program in &servers.programs {
             if *program != Program::Datagrams {
                 let addr = listen(*program);
-                wait_until(SOON, &format!("{program:?} listens"), || TcpStream::connect(addr).is_ok());
+                wait_until(SOON, &format!("{program:?} listens"), || {
+                    TcpStream::connect(addr).is_ok()
+                });
             }
         }
         servers
@@ -91,7 +94,9 @@ impl Servers {
     pub(crate) fn flags(&self) -> Vec<String> {
         let served = PORTS.iter().filter(|(program, ..)| self.programs.contains(program));
         served
-            .flat_map(|(_, ports, at)| ports.iter().map(move |port| format!("{port}=127.0.0.1:{at}")))
+            .flat_map(|(_, ports, at)| {
+                ports.iter().map(move |port| format!("{port}=127.0.0.1:{at}"))
+            })
             .flat_map(|served| ["--serve".to_owned(), served])
             .collect()
     }
@@ -116,7 +121,8 @@ impl Servers {
                 Program::Redis => (
                     Account::User(APPLICATION),
                     format!(
-                        "redis-server --bind 127.0.0.1 --protected-mode no --port {} --save '' --dir {home}",
+                        "redis-server --bind 127.0.0.1 --protected-mode no --port {} --save '' \
+                         --dir {home}",
                         at.port()
                     ),
                 ),
@@ -125,8 +131,12 @@ impl Servers {
                     format!("iperf3 --server --bind 127.0.0.1 --port {}", at.port()),
                 ),
                 Program::Ssh => (Account::Root, sshd(clusters, at)),
-                Program::Websocket => (Account::User(APPLICATION), format!("{own} websocket-server {at}")),
-                Program::Datagrams => (Account::User(APPLICATION), format!("{own} datagrams-echo {at}")),
+                Program::Websocket => {
+                    (Account::User(APPLICATION), format!("{own} websocket-server {at}"))
+                }
+                Program::Datagrams => {
+                    (Account::User(APPLICATION), format!("{own} datagrams-echo {at}"))
+                }
             };
             self.processes.push(spawn(clusters, &format!("{program:?}"), account, &line));
         }
@@ -163,25 +173,30 @@ fn spawn(clusters: &Clusters, name: &str, account: Account, line: &str) -> Proce
 /// Debian keeps it out of the path.
 fn initdb() -> Option<PathBuf> {
     let releases = fs::read_dir("/usr/lib/postgresql").ok()?;
-    releases.filter_map(|release| Some(release.ok()?.path().join("bin/initdb"))).find(|path| path.exists())
+    releases
+        .filter_map(|release| Some(release.ok()?.path().join("bin/initdb")))
+        .find(|path| path.exists())
 }
 
 /// A database that asks every client for its password.
 fn database(clusters: &Clusters, home: &str, at: SocketAddr) -> Process {
-    let bin =
-        initdb().map(|path| format!("{}/", path.parent().expect("a folder").display())).unwrap_or_default();
+    let bin = initdb()
+        .map(|path| format!("{}/", path.parent().expect("a folder").display()))
+        .unwrap_or_default();
     let (data, word) = (format!("{home}/db"), format!("{home}/password"));
     fs::write(&word, PASSWORD).unwrap();
     fs::set_permissions(&word, Permissions::from_mode(0o644)).unwrap();
     let account = Account::User(APPLICATION);
     let made = format!(
-        "{bin}initdb --pgdata {data} --username app --auth scram-sha-256 --pwfile {word} --no-sync --no-locale --encoding UTF8"
+        "{bin}initdb --pgdata {data} --username app --auth scram-sha-256 --pwfile {word} --no-sync \
+         --no-locale --encoding UTF8"
     );
     clusters.run("server", account, &made).ok();
     // that host rule of a usual set-up: everybody who knows the password
     fs::write(format!("{data}/pg_hba.conf"), "host all all all scram-sha-256\n").unwrap();
     let line = format!(
-        "{bin}postgres -D {data} -p {} -c listen_addresses=127.0.0.1 -c unix_socket_directories= -c fsync=off",
+        "{bin}postgres -D {data} -p {} -c listen_addresses=127.0.0.1 -c unix_socket_directories= \
+         -c fsync=off",
         at.port()
     );
     spawn(clusters, "Postgres", account, &line)
@@ -204,8 +219,9 @@ fn sshd(clusters: &Clusters, at: SocketAddr) -> String {
     // where it puts those that are not logged in yet
     fs::create_dir_all("/run/sshd").unwrap();
     format!(
-        "$(command -v sshd) -D -e -f /dev/null -p {} -o ListenAddress=127.0.0.1 -o HostKey={} -o AuthorizedKeysFile={public} \
-         -o StrictModes=no -o PidFile=none -o PasswordAuthentication=no -o PermitRootLogin=prohibit-password",
+        "$(command -v sshd) -D -e -f /dev/null -p {} -o ListenAddress=127.0.0.1 -o HostKey={} -o \
+         AuthorizedKeysFile={public} -o StrictModes=no -o PidFile=none -o \
+         PasswordAuthentication=no -o PermitRootLogin=prohibit-password",
         at.port(),
         own.display()
     )

@@ -1,4 +1,5 @@
-//! `--capture vip`: the host's resolver is the sidecar, which listens on virtual addresses without any privilege.
+//! `--capture vip`: the host's resolver is the sidecar, which listens on virtual addresses without
+//! any privilege.
 
 use crate::accounts::{Account, SIDECAR};
 use crate::capture::Capture;
@@ -26,7 +27,8 @@ fn programs_reach_services_of_another_region() {
     fs::write(&config, format!("capture = \"vip\"\ndns-resolv-conf = {resolv_conf:?}\n")).unwrap();
     let flags = ["--config".to_owned(), config.display().to_string()];
     // as in a pod, whose containers share the file, but not the original beside it
-    let [original, away] = ["conf.causeway", "away"].map(|extension| resolv_conf.with_extension(extension));
+    let [original, away] =
+        ["conf.causeway", "away"].map(|extension| resolv_conf.with_extension(extension));
     fs::rename(&original, &away).unwrap();
     let client = clusters.sidecar("client", Account::User(SIDECAR), &flags);
     fs::rename(&away, &original).unwrap();
@@ -34,8 +36,9 @@ fn programs_reach_services_of_another_region() {
     for family in Family::BOTH {
         calls::all(&clusters, &servers, family);
     }
-    let record =
-        client.wait_access("a connection to the web service", |record| record["dst.service"] == "web.shop");
+    let record = client.wait_access("a connection to the web service", |record| {
+        record["dst.service"] == "web.shop"
+    });
     println!("{record}");
     drop(client);
     capture.remove();

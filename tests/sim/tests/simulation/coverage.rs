@@ -39,7 +39,8 @@ sometimes! {
     LinkResumedByDelta,
     /// No delta led on from the copy that a gateway of a linked cluster had.
     LinkResumedBySnapshot,
-    /// What a gateway of a linked cluster exports was here already, from before it restarted or from another one.
+    /// What a gateway of a linked cluster exports was here already, from before it restarted or
+    /// from another one.
     ExportsAdopted,
     /// A copy of exports that had been spoilt was found out by its digest and mended.
     MismatchHealed,

@@ -1,9 +1,10 @@
-//! The cores of the registry as one system, in virtual time: many clusters of three gateways with their catalogs,
-//! presence and federation, over a network that loses, delays, cuts in one direction and heals, on nodes that die, stand
-//! still, lose their disks and have wrong clocks. What must hold is in `invariants/`, one promise a file.
+//! The cores of the registry as one system, in virtual time: many clusters of three gateways with
+//! their catalogs, presence and federation, over a network that loses, delays, cuts in one
+//! direction and heals, on nodes that die, stand still, lose their disks and have wrong clocks.
+//! What must hold is in `invariants/`, one promise a file.
 //!
-//! `CAUSEWAY_SEEDS=N` runs N seeds instead of 25, `CAUSEWAY_SEED=N` that one with a trace. Consensus is a stand-in: the
-//! real one is tested in the store.
+//! `CAUSEWAY_SEEDS=N` runs N seeds instead of 25, `CAUSEWAY_SEED=N` that one with a trace.
+//! Consensus is a stand-in: the real one is tested in the store.
 
 #![allow(
     clippy::unwrap_used,
@@ -31,7 +32,11 @@ fn every_promise_holds_in_every_seed() {
         seen.absorb(&seeds::must_hold(seed));
     }
     if seeds::only().is_none() {
-        assert!(seen.missing().is_empty(), "no seed has reached {:?}; reached: {seen:?}", seen.missing());
+        assert!(
+            seen.missing().is_empty(),
+            "no seed has reached {:?}; reached: {seen:?}",
+            seen.missing()
+        );
     }
 }
 

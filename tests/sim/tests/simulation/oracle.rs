@@ -1,4 +1,5 @@
-//! What the clients of a cluster know: what they asked for, what was acknowledged, and the one history that follows.
+//! What the clients of a cluster know: what they asked for, what was acknowledged, and the one
+//! history that follows.
 //!
 //! A write that failed or timed out is unknown: it may take effect at any later time, or never.
 
@@ -55,11 +56,16 @@ impl Oracle {
     ) -> WriteId {
         let id = self.writes.len();
         let command = Command { at, by: format!("client/{id}"), body: body.into() };
-        self.writes.push(Write { cluster, command: Arc::new(command), known: Known::Waiting { until } });
+        self.writes.push(Write {
+            cluster,
+            command: Arc::new(command),
+            known: Known::Waiting { until },
+        });
         id
     }
 
-    /// A replica of `cluster` has applied what its log holds at `revision`: nothing if the entry is blank.
+    /// A replica of `cluster` has applied what its log holds at `revision`: nothing if the entry is
+    /// blank.
     pub(crate) fn applied(
         &mut self,
         cluster: usize,

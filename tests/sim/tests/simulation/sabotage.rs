@@ -1,4 +1,5 @@
-//! Worlds that are broken on purpose: what the simulation would be worth nothing if it did not find.
+//! Worlds that are broken on purpose: what the simulation would be worth nothing if it did not
+//! find.
 //!
 //! The plumbing around the cores does the damage, never the cores themselves.
 

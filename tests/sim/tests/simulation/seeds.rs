@@ -33,7 +33,8 @@ impl Drop for Named {
         if std::thread::panicking() {
             let seed = self.0;
             eprintln!(
-                "seed {seed} failed: CAUSEWAY_SEED={seed} cargo test -p causeway-test-sim every_promise"
+                "seed {seed} failed: CAUSEWAY_SEED={seed} cargo test -p causeway-test-sim \
+                 every_promise"
             );
         }
     }

@@ -1,6 +1,8 @@
-//! The simulated mesh: clusters of three gateways, what runs on them, and the network and disks under them.
+//! The simulated mesh: clusters of three gateways, what runs on them, and the network and disks
+//! under them.
 //!
-//! Time is virtual and moves in ticks. Whatever happens at random comes from the seed, so a seed is a run.
+//! Time is virtual and moves in ticks. Whatever happens at random comes from the seed, so a seed is
+//! a run.
 
 pub(crate) mod chaos;
 pub(crate) mod clients;
@@ -160,9 +162,13 @@ impl World {
             Arrival::Group { from, to, message } => self.group_hears(from, to, message),
             Arrival::Synced { at, process, upto } => self.group_synced(at, process, upto),
             Arrival::Proposed { write, at } => self.propose(write, at),
-            Arrival::Answered { write, revision, refused } => self.answered(write, revision, refused),
+            Arrival::Answered { write, revision, refused } => {
+                self.answered(write, revision, refused)
+            }
             Arrival::PowerCut { cluster } => self.cut_power(cluster),
-            Arrival::Watched { watcher, session, delivery } => self.watched(watcher, session, delivery),
+            Arrival::Watched { watcher, session, delivery } => {
+                self.watched(watcher, session, delivery)
+            }
         }
     }
 

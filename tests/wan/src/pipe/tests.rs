@@ -73,7 +73,8 @@ fn the_fate_of_a_datagram_does_not_depend_on_earlier_settings() {
 fn the_bottleneck_spaces_datagrams() {
     let start = Instant::now();
     // 972 + 28 bytes at 8 Mbit/s are a millisecond each
-    let mut pipe = Pipe::new(Impairment::CLEAR.with_delay(10 * MS).with_rate(rate(8_000_000), 1 << 20), 1);
+    let mut pipe =
+        Pipe::new(Impairment::CLEAR.with_delay(10 * MS).with_rate(rate(8_000_000), 1 << 20), 1);
     (0..5).for_each(|n| pipe.offer(start, packet(n, 972)));
     for n in 0..5u32 {
         let due = start + 10 * MS + (n + 1) * MS;

@@ -1,32 +1,33 @@
-//! Whether the webhook adds a sidecar to a new pod: the API server is asked to create one without keeping it.
+//! Tests sidecar injection by creating a pod with a server-side dry run.
 
 use super::SIDECAR_LABEL;
 use crate::kube::{Kubectl, KubectlError, KubectlProcess, label};
 use serde_json::{Value, json};
 
-/// What the API server did with the pod.
+/// The result of the dry run.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) enum InjectionDryRun {
-    /// It has a sidecar.
+    /// The pod got a sidecar.
     Injected,
-    /// It has none.
+    /// The pod got no sidecar.
     NotInjected,
-    /// The webhook refuses it, with this message.
+    /// The webhook refused the pod with this message.
     Refused(String),
-    /// The webhook gave no answer, and no pod is created without one.
+    /// The webhook did not respond, which blocks pod creation.
     WebhookUnreachable(String),
-    /// It came to no end that says anything of the webhook.
+    /// The dry run failed for a reason unrelated to the webhook.
     Inconclusive(String),
 }
 
-/// Begins to try it with a pod like `pod`.
+/// Starts a dry run with a copy of `pod`.
 pub(super) fn start(kubectl: Kubectl<'_>, pod: &Value) -> KubectlProcess {
-    // the API server checks the pod: kubectl would load the schema of every kind for that
-    let arguments = ["create", "--dry-run=server", "--validate=false", "--output=json", "--filename=-"];
+    // Leave validation to the API server: kubectl would download every schema.
+    let arguments =
+        ["create", "--dry-run=server", "--validate=false", "--output=json", "--filename=-"];
     kubectl.start_with_input(&arguments, &replacement_pod(pod).to_string())
 }
 
-/// A pod that is created as one in place of `pod` would be. Policies that took that one take this one, too.
+/// Builds a replacement for `pod` that passes the same admission policies.
 fn replacement_pod(pod: &Value) -> Value {
     let mut metadata = json!({ "generateName": "causeway-check-" });
     for key in ["labels", "annotations"] {
@@ -36,7 +37,7 @@ fn replacement_pod(pod: &Value) -> Value {
     }
     let mut spec = pod["spec"].clone();
     if let Some(spec) = spec.as_object_mut() {
-        // a pod gets these only after it was created
+        // These are only set after a pod is created.
         spec.remove("nodeName");
         spec.remove("ephemeralContainers");
     }
@@ -50,15 +51,18 @@ pub(super) fn minimal_pod() -> Value {
         "name": "app",
         "image": "causeway-check",
         "resources": { "requests": resources, "limits": resources },
-        "securityContext": { "allowPrivilegeEscalation": false, "capabilities": { "drop": ["ALL"] } },
+        "securityContext": {
+            "allowPrivilegeEscalation": false, "capabilities": { "drop": ["ALL"] }
+        },
     });
-    let security =
-        json!({ "runAsNonRoot": true, "runAsUser": 65532, "seccompProfile": { "type": "RuntimeDefault" } });
+    let security = json!({
+        "runAsNonRoot": true, "runAsUser": 65532, "seccompProfile": { "type": "RuntimeDefault" }
+    });
     json!({ "metadata": {}, "spec": { "containers": [container], "securityContext": security } })
 }
 
 impl InjectionDryRun {
-    /// What came of it.
+    /// Interprets the output of the dry run.
     pub(super) fn from_result(created: Result<Value, KubectlError>) -> Self {
         let error = match created {
             Ok(pod) if label(&pod, SIDECAR_LABEL).is_empty() => return Self::NotInjected,
@@ -67,9 +71,11 @@ impl InjectionDryRun {
         };
         let stderr = error.to_string();
         if error.is_forbidden() {
-            return Self::Inconclusive("you may not create pods there".to_owned());
+            return Self::Inconclusive(
+                "you do not have permission to create pods there".to_owned(),
+            );
         }
-        // of all webhooks, ours have such names
+        // Only Causeway's webhooks have this name suffix.
         let Some((_, ours)) = stderr.split_once(".inject.causeway.mesh\"") else {
             return Self::Inconclusive(stderr);
         };
@@ -95,30 +101,41 @@ mod tests {
             InjectionDryRun::from_result(Ok(pod(json!({ "app": "web" })))),
             InjectionDryRun::NotInjected
         );
-        let failed =
-            |stderr: &str| InjectionDryRun::from_result(Err(KubectlError::Failed(stderr.to_owned())));
+        let failed = |stderr: &str| {
+            InjectionDryRun::from_result(Err(KubectlError::Failed(stderr.to_owned())))
+        };
         let refused = failed(
             "Error from server (BadRequest): error when creating \"STDIN\": admission webhook \
-             \"namespace.inject.causeway.mesh\" denied the request: this pod cannot get a sidecar: container \
-             app runs as user 1337",
+             \"namespace.inject.causeway.mesh\" denied the request: this pod cannot get a sidecar: \
+             container app runs as user 1337",
         );
         let message = "this pod cannot get a sidecar: container app runs as user 1337";
         assert_eq!(refused, InjectionDryRun::Refused(message.to_owned()));
         let unanswered = failed(
-            "Error from server (InternalError): error when creating \"STDIN\": Internal error occurred: \
-             failed calling webhook \"pod.inject.causeway.mesh\": failed to call webhook: Post \
-             \"https://causeway-controller.causeway-system.svc:443/inject?timeout=5s\": context deadline \
-             exceeded",
+            "Error from server (InternalError): error when creating \"STDIN\": Internal error \
+             occurred: failed calling webhook \"pod.inject.causeway.mesh\": failed to call \
+             webhook: Post \
+             \"https://causeway-controller.causeway-system.svc:443/inject?timeout=5s\": context \
+             deadline exceeded",
         );
-        assert!(
-            matches!(unanswered, InjectionDryRun::WebhookUnreachable(stderr) if stderr.starts_with("failed to call webhook: Post"))
-        );
+        assert!(matches!(
+            unanswered,
+            InjectionDryRun::WebhookUnreachable(stderr) if stderr.starts_with(
+                "failed to call webhook: Post"
+            )
+        ));
         let forbidden = failed(
-            "Error from server (Forbidden): error when creating \"STDIN\": pods is forbidden: User \"ana\" \
-             cannot create resource \"pods\" in API group \"\" in the namespace \"shop\"",
+            "Error from server (Forbidden): error when creating \"STDIN\": pods is forbidden: User \
+             \"ana\" cannot create resource \"pods\" in API group \"\" in the namespace \"shop\"",
         );
-        assert_eq!(forbidden, InjectionDryRun::Inconclusive("you may not create pods there".to_owned()));
-        let quota = "pods \"causeway-check-x\" is forbidden: exceeded quota: small, requested: pods=1";
+        assert_eq!(
+            forbidden,
+            InjectionDryRun::Inconclusive(
+                "you do not have permission to create pods there".to_owned()
+            )
+        );
+        let quota =
+            "pods \"causeway-check-x\" is forbidden: exceeded quota: small, requested: pods=1";
         assert_eq!(failed(quota), InjectionDryRun::Inconclusive(quota.to_owned()));
     }
 
@@ -126,10 +143,13 @@ mod tests {
     fn the_pod_is_like_one_that_runs() {
         let pod = json!({
             "metadata": {
-                "name": "web-7d4b9-x2x", "resourceVersion": "7", "uid": "1d2e", "labels": { "app": "web" },
+                "name": "web-7d4b9-x2x", "resourceVersion": "7", "uid": "1d2e",
+                "labels": { "app": "web" },
                 "ownerReferences": [{ "kind": "ReplicaSet", "name": "web-7d4b9" }],
             },
-            "spec": { "nodeName": "n1", "serviceAccountName": "web", "containers": [{ "name": "app" }] },
+            "spec": {
+                "nodeName": "n1", "serviceAccountName": "web", "containers": [{ "name": "app" }]
+            },
             "status": { "phase": "Running" },
         });
         let expected = json!({

@@ -1,4 +1,4 @@
-//! Whether the pods of an installation are ready.
+//! Checks that the installation's pods are ready.
 
 use super::super::finding::CheckBuilder;
 use super::container::StoppedContainer;
@@ -6,25 +6,30 @@ use crate::kube::{Kubectl, condition, container_statuses, items, text};
 use causeway_gateway::admin::api::CheckResult;
 use serde_json::Value;
 
-/// Judges the `pods` in the namespace of `kubectl`.
+/// Checks the `pods` in the namespace of `kubectl`.
 pub(super) fn check(finding: CheckBuilder, pods: &[Value], kubectl: Kubectl<'_>) -> CheckResult {
     if pods.is_empty() {
         return finding.failed(
-            format!("there are none in namespace {}", kubectl.namespace),
-            "it is not installed there",
-            "give --kube-namespace if Causeway is installed in another one",
+            format!("none found in namespace {}", kubectl.namespace),
+            "Causeway is not installed there",
+            "pass --kube-namespace if Causeway is installed in another namespace",
         );
     }
-    let is_ready = |pod: &&Value| condition(pod, "Ready").is_some_and(|ready| ready["status"] == "True");
+    let is_ready =
+        |pod: &&Value| condition(pod, "Ready").is_some_and(|ready| ready["status"] == "True");
     let Some(pod) = pods.iter().find(|pod| !is_ready(pod)) else {
         return finding.ok(format!("all {} are ready", pods.len()));
     };
     let name = text(pod, "/metadata/name");
-    let seen = format!("{} of {} are ready; {name} is not", pods.iter().filter(is_ready).count(), pods.len());
+    let seen = format!(
+        "{} of {} are ready; {name} is not",
+        pods.iter().filter(is_ready).count(),
+        pods.len()
+    );
     let Some(stopped) = container_statuses(pod).find_map(StoppedContainer::from_status) else {
         let mut conditions = items(pod, "/status/conditions");
         let unmet = conditions.find(|one| one["status"] == "False" && one["message"].is_string());
-        let cause = unmet.map_or("it is starting", |unmet| text(unmet, "/message"));
+        let cause = unmet.map_or("the pod is starting", |unmet| text(unmet, "/message"));
         return finding.failed(seen, cause, format!("{kubectl} describe pod {name}"));
     };
     let StoppedContainer { name: container, reason, message } = stopped;
@@ -60,7 +65,11 @@ mod tests {
     }
 
     fn judged(pods: &[Value]) -> CheckResult {
-        check(CheckBuilder::new("x"), pods, Kubectl { context: "phx", namespace: "causeway-system" })
+        check(
+            CheckBuilder::new("x"),
+            pods,
+            Kubectl { context: "phx", namespace: "causeway-system" },
+        )
     }
 
     #[test]
@@ -74,11 +83,15 @@ mod tests {
         let waiting = json!({ "waiting": { "reason": "ImagePullBackOff", "message": message } });
         let check = judged(&[pod("False", &json!({ "name": "gateway", "state": waiting }))]);
         assert_eq!(check.cause.unwrap(), format!("gateway: ImagePullBackOff: {message}"));
-        let waiting = json!({ "waiting": { "reason": "CrashLoopBackOff", "message": "back-off 10s" } });
+        let waiting =
+            json!({ "waiting": { "reason": "CrashLoopBackOff", "message": "back-off 10s" } });
         let check = judged(&[pod("False", &json!({ "name": "gateway", "state": waiting }))]);
         assert_eq!(
             check.fix.as_deref(),
-            Some("kubectl --context phx -n causeway-system logs causeway-gateway-0 -c gateway --previous")
+            Some(
+                "kubectl --context phx -n causeway-system logs causeway-gateway-0 -c gateway \
+                 --previous"
+            )
         );
         assert_eq!(judged(&[]).state, "failed");
     }

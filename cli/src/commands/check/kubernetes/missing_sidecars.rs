@@ -1,4 +1,5 @@
-//! Pods that should have a sidecar and have none: the webhook does not add any, or they are older than it.
+//! Finds pods that are missing a sidecar, because the webhook is not working or the pods predate
+//! it.
 
 mod owner;
 
@@ -12,23 +13,23 @@ use serde_json::Value;
 use std::collections::BTreeMap;
 use time::OffsetDateTime;
 
-/// Since when the webhook adds sidecars, as the controller notes it on the webhook's configuration.
+/// Annotation on the webhook configuration in which the controller records when injection started.
 const INJECTS_SINCE_ANNOTATION: &str = "causeway.mesh/injects-since";
-/// The namespace whose pods the webhook leaves alone, beside that of the installation.
+/// The webhook skips this namespace as well as the installation's own.
 const SYSTEM_NAMESPACE: &str = "kube-system";
 
-/// The pods of a namespace that should have a sidecar and have none.
+/// The pods in one namespace that are missing a sidecar.
 struct UninjectedPods<'a> {
     namespace: &'a str,
-    /// They ask for it by an annotation, which the webhook does not look at.
+    /// They request injection with an annotation, which the webhook ignores.
     is_annotated: bool,
-    /// Since when new pods should get one, if that is known.
+    /// When injection was enabled, if known.
     since: Option<OffsetDateTime>,
     pods: Vec<&'a Value>,
 }
 
-/// Looks at `pods`, which have not ended, and tries the webhook. `enabled` are the namespaces with the label,
-/// `webhooks` the configurations of webhooks that add sidecars, if the user may see them.
+/// Checks the non-terminated `pods` and tests the webhook. `enabled` lists the labeled namespaces,
+/// and `webhooks` the injection webhook configurations if the user can read them.
 pub(super) fn check(
     kubectl: Kubectl<'_>,
     pods: &[Value],
@@ -42,7 +43,7 @@ pub(super) fn check(
         let none = finding.ok(format!("none; {count} pods have one"));
         return std::iter::once(none).chain(check_webhook(kubectl, enabled, webhooks)).collect();
     }
-    // each takes a while, so all are tried at once
+    // Dry runs are slow, so start them concurrently.
     let dry_runs: Vec<Option<KubectlProcess>> =
         all.iter().take(MAX_RESULTS).map(|missing| missing.start_dry_run(kubectl)).collect();
     let results = all.iter().zip(dry_runs).map(|(missing, process)| {
@@ -90,7 +91,7 @@ fn find<'a>(
     missing.collect()
 }
 
-/// When a namespace got its label, by its managed fields.
+/// When a namespace was labeled, according to its managed fields.
 fn labeled_at(namespace: &Value) -> Option<OffsetDateTime> {
     let label = format!("f:{INJECT_LABEL}");
     let set = |entry: &&Value| entry["fieldsV1"]["f:metadata"]["f:labels"][&label].is_object();
@@ -100,14 +101,16 @@ fn labeled_at(namespace: &Value) -> Option<OffsetDateTime> {
         .max()
 }
 
-/// Since when a webhook adds sidecars, by its configuration.
+/// When a webhook started injecting, according to its configuration.
 fn injecting_since(webhook: &Value) -> Option<OffsetDateTime> {
     let noted = webhook["metadata"]["annotations"].get(INJECTS_SINCE_ANNOTATION);
-    noted.and_then(|since| timestamp(since, "")).or_else(|| timestamp(webhook, "/metadata/creationTimestamp"))
+    noted
+        .and_then(|since| timestamp(since, ""))
+        .or_else(|| timestamp(webhook, "/metadata/creationTimestamp"))
 }
 
 impl UninjectedPods<'_> {
-    /// Begins to try whether a new pod in place of one of these would have a sidecar.
+    /// Starts a dry run to test whether a replacement for one of these pods would get a sidecar.
     fn start_dry_run(&self, kubectl: Kubectl<'_>) -> Option<KubectlProcess> {
         let pod = self.pods.first().filter(|_| !self.is_annotated)?;
         Some(dry_run::start(kubectl.in_namespace(self.namespace), pod))
@@ -126,50 +129,65 @@ impl UninjectedPods<'_> {
         let (is_broken, cause, fix) = match dry_run {
             None => (
                 false,
-                format!("they have {INJECT_LABEL}=enabled as an annotation, and the webhook looks at labels"),
                 format!(
-                    "make it a label of the pods, in the template of their workload: {INJECT_LABEL}: enabled"
+                    "they have {INJECT_LABEL}=enabled as an annotation, but the webhook only reads \
+                     labels"
+                ),
+                format!(
+                    "set it as a label in the workload's pod template: {INJECT_LABEL}: enabled"
                 ),
             ),
             Some(InjectionDryRun::Injected) => (false, self.likely_cause().to_owned(), recreate),
             Some(InjectionDryRun::Inconclusive(why)) => (
                 false,
-                format!("{}; whether new pods get one could not be tried: {why}", self.likely_cause()),
+                format!(
+                    "{}; cannot test whether new pods get a sidecar: {why}",
+                    self.likely_cause()
+                ),
                 recreate,
             ),
             Some(InjectionDryRun::Refused(message)) => {
-                let cause = format!("pods in their place would be refused: {message}");
-                (true, cause, format!("correct that first; then {recreate}"))
+                let cause = format!("replacement pods would be refused: {message}");
+                (true, cause, format!("fix that first; then {recreate}"))
             }
             Some(InjectionDryRun::NotInjected) => {
                 let (cause, fix) = diagnose_webhook(webhooks, kubectl);
-                (true, format!("new pods there get none either: {cause}"), format!("{fix}; then {recreate}"))
+                (
+                    true,
+                    format!("new pods there get no sidecar either: {cause}"),
+                    format!("{fix}; then {recreate}"),
+                )
             }
             Some(InjectionDryRun::WebhookUnreachable(message)) => {
                 let fix = diagnose_webhook(webhooks, kubectl).1;
-                (true, format!("no pod can be created there: {message}"), format!("{fix}; then {recreate}"))
+                (
+                    true,
+                    format!("no pod can be created there: {message}"),
+                    format!("{fix}; then {recreate}"),
+                )
             }
         };
         if is_broken { finding.failed(seen, cause, fix) } else { finding.warning(seen, cause, fix) }
     }
 
-    /// Why these pods have no sidecar although new ones get one.
+    /// Explains why these pods have no sidecar even though new ones get one.
     fn likely_cause(&self) -> &'static str {
         let Some(since) = self.since else {
-            return "they were made before the namespace got its label, or while the webhook did not answer";
+            return "they were created before the namespace was labeled, or while the webhook was \
+                unavailable";
         };
         let is_older = |pod: &&Value| {
             timestamp(pod, "/metadata/creationTimestamp").is_some_and(|created| created < since)
         };
         if self.pods.iter().all(is_older) {
-            "they are older than the label of the namespace, or than the webhook"
+            "they were created before the namespace was labeled or the webhook was installed"
         } else {
-            "the webhook did not answer when they were made"
+            "the webhook was unavailable when they were created"
         }
     }
 }
 
-/// Why the API server adds no sidecar to a new pod, and what to do about it.
+/// Returns the likely cause and fix for new pods not getting a sidecar.
 fn diagnose_webhook(webhooks: Option<&[Value]>, kubectl: Kubectl<'_>) -> (String, String) {
     let is_own = |webhook: &&Value| {
         let mut services =
@@ -178,25 +196,29 @@ fn diagnose_webhook(webhooks: Option<&[Value]>, kubectl: Kubectl<'_>) -> (String
     };
     let own = webhooks.map(|webhooks| webhooks.iter().find(is_own));
     if own == Some(None) {
-        let cause = "there is no MutatingWebhookConfiguration for them".to_owned();
-        return (cause, "install the chart again, by `helm upgrade`".to_owned());
+        let cause = "the MutatingWebhookConfiguration is missing".to_owned();
+        return (cause, "reinstall the chart with `helm upgrade`".to_owned());
     }
     let has_root = |one: &Value| !text(one, "/clientConfig/caBundle").is_empty();
     if let Some(Some(own)) = own
         && !items(own, "/webhooks").all(has_root)
     {
-        let cause =
-            "the controller has not written its certificate into the webhook's configuration".to_owned();
-        return (cause, format!("see the logs of the container controller: {kubectl} get pods"));
+        let cause = "the controller has not written its certificate to the webhook configuration"
+            .to_owned();
+        return (cause, format!("check the logs of the controller container: {kubectl} get pods"));
     }
-    let cause = "the API server gets no answer of the webhook".to_owned();
-    let fix = "let the control plane reach TCP port 7450 of the gateways' pods: see firewalls, security \
-               groups and NetworkPolicies";
+    let cause = "the API server gets no response from the webhook".to_owned();
+    let fix = "allow the control plane to reach TCP port 7450 on the gateway pods: check \
+        firewalls, security groups and NetworkPolicies";
     (cause, fix.to_owned())
 }
 
-/// Whether new pods get a sidecar, where no pod shows it.
-fn check_webhook(kubectl: Kubectl<'_>, enabled: &[Value], webhooks: Option<&[Value]>) -> Option<CheckResult> {
+/// Tests the webhook with a minimal pod when no existing pod is missing a sidecar.
+fn check_webhook(
+    kubectl: Kubectl<'_>,
+    enabled: &[Value],
+    webhooks: Option<&[Value]>,
+) -> Option<CheckResult> {
     let finding = CheckBuilder::new("webhook");
     let mut names = enabled.iter().map(|one| text(one, "/metadata/name"));
     let namespace = names.find(|name| ![kubectl.namespace, SYSTEM_NAMESPACE].contains(name))?;
@@ -213,9 +235,13 @@ fn check_webhook(kubectl: Kubectl<'_>, enabled: &[Value], webhooks: Option<&[Val
         }
         InjectionDryRun::WebhookUnreachable(message) => {
             let (_, fix) = diagnose_webhook(webhooks, kubectl);
-            Some(finding.failed(format!("no pod can be created in namespace {namespace}"), message, fix))
+            Some(finding.failed(
+                format!("no pod can be created in namespace {namespace}"),
+                message,
+                fix,
+            ))
         }
-        // policies of the namespace may not take just any pod
+        // The namespace's policies may reject a generic pod.
         InjectionDryRun::Refused(_) | InjectionDryRun::Inconclusive(_) => None,
     }
 }

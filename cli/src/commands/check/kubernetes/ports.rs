@@ -1,4 +1,4 @@
-//! Whether the Services of pods with sidecars lead to ports that these pods have.
+//! Checks that Services target ports that their meshed pods declare.
 
 use super::super::finding::{CheckBuilder, abbreviate_list};
 use super::SIDECAR_LABEL;
@@ -7,23 +7,23 @@ use causeway_gateway::admin::api::CheckResult;
 use serde_json::Value;
 use std::collections::{BTreeMap, BTreeSet};
 
-/// What is wrong with a port of a Service.
+/// How a Service's target port fails to match.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum PortMismatchKind {
-    /// It has a name that no container of the pods has.
+    /// No container declares a port with this name.
     Unknown,
-    /// It has a number that no container declares, although each pod declares others.
+    /// No container declares this number, although every pod declares other ports.
     Undeclared,
 }
 
-/// A port of a Service that its pods do not have.
+/// A Service port that its pods do not declare.
 struct PortMismatch {
     kind: PortMismatchKind,
     /// The Service: `orders in namespace shop`.
     service: String,
     /// The `targetPort`, as a name or a number.
     target: String,
-    /// What the containers of its pods declare: names, or numbers.
+    /// The port names or numbers that its pods declare.
     declared: BTreeSet<String>,
 }
 
@@ -32,11 +32,11 @@ struct DeclaredPort<'a> {
     name: &'a str,
     protocol: &'a str,
     number: Option<u64>,
-    /// Whether the container is the sidecar's.
+    /// Whether it belongs to the sidecar container.
     is_sidecar: bool,
 }
 
-/// Looks at the Services that lead to some of `pods`.
+/// Checks the Services that select any of `pods`.
 pub(super) fn check(services: &[Value], pods: &[Value]) -> Vec<CheckResult> {
     let finding = CheckBuilder::new("ports of Services");
     let found = mismatches(services, pods);
@@ -49,19 +49,20 @@ pub(super) fn check(services: &[Value], pods: &[Value]) -> Vec<CheckResult> {
         } else {
             format!("only {}", abbreviate_list(&declared))
         };
-        let cause = format!("{service} has targetPort {target}, and its pods declare {declared}");
+        let cause = format!("{service} has targetPort {target}, but its pods declare {declared}");
         Some((abbreviate_list(&those.map(|one| &one.service).collect::<Vec<_>>()), cause))
     };
     let unknown = of(PortMismatchKind::Unknown).map(|(services, cause)| {
-        let fix = "correct targetPort of the Service, or name the port in the template of the pods";
-        finding.failed(format!("a port leads nowhere: {services}"), cause, fix)
+        let fix = "correct the Service's targetPort, or name the port in the pod template";
+        finding.failed(format!("unknown target port name: {services}"), cause, fix)
     });
     let undeclared = of(PortMismatchKind::Undeclared).map(|(services, cause)| {
-        let fix = "nothing if the application listens there; else correct targetPort of the Service";
-        finding.note(format!("a port leads to one that no pod declares: {services}"), cause, fix)
+        let fix = "none needed if the application listens on that port; otherwise correct the \
+            Service's targetPort";
+        finding.note(format!("target port not declared by any pod: {services}"), cause, fix)
     });
     let checks: Vec<CheckResult> = unknown.into_iter().chain(undeclared).collect();
-    if checks.is_empty() { vec![finding.ok("each leads to a port of its pods")] } else { checks }
+    if checks.is_empty() { vec![finding.ok("all target ports match their pods")] } else { checks }
 }
 
 fn mismatches(services: &[Value], pods: &[Value]) -> Vec<PortMismatch> {
@@ -70,49 +71,62 @@ fn mismatches(services: &[Value], pods: &[Value]) -> Vec<PortMismatch> {
         by_namespace.entry(text(pod, "/metadata/namespace")).or_default().push(pod);
     }
     let mut found = Vec::new();
-    // who uses a headless Service takes the addresses of its pods, and ports of its own choice
+    // Clients of a headless Service connect to pod addresses on any port they choose.
     for service in services.iter().filter(|service| text(service, "/spec/clusterIP") != "None") {
         let namespace = text(service, "/metadata/namespace");
         let candidates = by_namespace.get(namespace).map(Vec::as_slice).unwrap_or_default();
-        let selected: Vec<Vec<DeclaredPort<'_>>> =
-            candidates.iter().filter(|pod| selects(service, pod)).map(|pod| declared(pod)).collect();
+        let selected: Vec<Vec<DeclaredPort<'_>>> = candidates
+            .iter()
+            .filter(|pod| selects(service, pod))
+            .map(|pod| declared(pod))
+            .collect();
         let name = format!("{} in namespace {namespace}", text(service, "/metadata/name"));
         found.extend(
-            items(service, "/spec/ports").filter_map(|port| PortMismatch::find(&name, port, &selected)),
+            items(service, "/spec/ports")
+                .filter_map(|port| PortMismatch::find(&name, port, &selected)),
         );
     }
     found
 }
 
 impl PortMismatch {
-    /// Compares a port of `service` with those that each of its pods declares.
+    /// Compares a port of `service` with the ports that each of its pods declares.
     fn find(service: &str, port: &Value, pods: &[Vec<DeclaredPort<'_>>]) -> Option<Self> {
         let (protocol, target) = (protocol(port), port.get("targetPort").unwrap_or(&port["port"]));
         let is_target = |one: &DeclaredPort<'_>| match target {
             Value::String(name) => one.name == name,
             number => one.number == number.as_u64(),
         };
-        if pods.is_empty() || pods.iter().flatten().any(|one| one.protocol == protocol && is_target(one)) {
+        if pods.is_empty()
+            || pods.iter().flatten().any(|one| one.protocol == protocol && is_target(one))
+        {
             return None;
         }
-        let kind = if target.is_string() { PortMismatchKind::Unknown } else { PortMismatchKind::Undeclared };
+        let kind = if target.is_string() {
+            PortMismatchKind::Unknown
+        } else {
+            PortMismatchKind::Undeclared
+        };
         let declares_nothing =
             |pod: &Vec<DeclaredPort<'_>>| application_ports(pod, protocol).next().is_none();
         if kind == PortMismatchKind::Undeclared && pods.iter().any(declares_nothing) {
             return None;
         }
-        let declared =
-            pods.iter().flat_map(|pod| application_ports(pod, protocol)).filter_map(|one| match kind {
-                PortMismatchKind::Unknown => Some(one.name.to_owned()).filter(|name| !name.is_empty()),
+        let declared = pods.iter().flat_map(|pod| application_ports(pod, protocol)).filter_map(
+            |one| match kind {
+                PortMismatchKind::Unknown => {
+                    Some(one.name.to_owned()).filter(|name| !name.is_empty())
+                }
                 PortMismatchKind::Undeclared => one.number.map(|number| number.to_string()),
-            });
+            },
+        );
         let (service, declared) = (service.to_owned(), declared.collect());
         let target = target.as_str().map_or_else(|| target.to_string(), str::to_owned);
         Some(Self { kind, service, target, declared })
     }
 }
 
-/// What the containers of a pod declare, but for the sidecar.
+/// A pod's declared ports, excluding the sidecar's.
 fn application_ports<'p>(
     pod: &'p [DeclaredPort<'p>],
     protocol: &'p str,
@@ -120,17 +134,19 @@ fn application_ports<'p>(
     pod.iter().filter(move |one| one.protocol == protocol && !one.is_sidecar)
 }
 
-/// Whether a Service leads to a pod of its namespace.
+/// Whether a Service selects a pod in its namespace.
 fn selects(service: &Value, pod: &Value) -> bool {
     let selector = service.pointer("/spec/selector").and_then(Value::as_object);
     selector.is_some_and(|selector| {
-        !selector.is_empty() && selector.iter().all(|(name, value)| &pod["metadata"]["labels"][name] == value)
+        !selector.is_empty()
+            && selector.iter().all(|(name, value)| &pod["metadata"]["labels"][name] == value)
     })
 }
 
-/// The ports that a pod declares and Services find by their names.
+/// The ports of a pod's containers and native sidecars, which Services can target by name.
 fn declared(pod: &Value) -> Vec<DeclaredPort<'_>> {
-    let native_sidecars = items(pod, "/spec/initContainers").filter(|one| one["restartPolicy"] == "Always");
+    let native_sidecars =
+        items(pod, "/spec/initContainers").filter(|one| one["restartPolicy"] == "Always");
     let containers = items(pod, "/spec/containers").chain(native_sidecars);
     let ports = containers.flat_map(|container| {
         let is_sidecar = container["name"] == "causeway";
@@ -156,7 +172,8 @@ mod tests {
     fn pod(ports: &Value) -> Value {
         json!({
             "metadata": {
-                "name": "orders-0", "namespace": "shop", "labels": { "app": "orders", SIDECAR_LABEL: "true" },
+                "name": "orders-0", "namespace": "shop",
+                "labels": { "app": "orders", SIDECAR_LABEL: "true" },
             },
             "spec": {
                 "initContainers": [{
@@ -186,10 +203,12 @@ mod tests {
     #[test]
     fn a_name_that_no_container_has_is_a_failure() {
         let ports = json!([{ "name": "http", "containerPort": 8080, "protocol": "TCP" }]);
-        let named =
-            |name: &str| states(&json!({ "port": 80, "targetPort": name, "protocol": "TCP" }), &ports);
+        let named = |name: &str| {
+            states(&json!({ "port": 80, "targetPort": name, "protocol": "TCP" }), &ports)
+        };
         assert_eq!(named("http"), ["ok "]);
-        let expected = "failed orders in namespace shop has targetPort web, and its pods declare only http";
+        let expected =
+            "failed orders in namespace shop has targetPort web, but its pods declare only http";
         assert_eq!(named("web"), [expected]);
         let datagrams = json!({ "port": 80, "targetPort": "http", "protocol": "UDP" });
         assert!(states(&datagrams, &ports)[0].starts_with("failed"), "the protocol is part of it");
@@ -199,7 +218,8 @@ mod tests {
     fn a_number_that_is_not_declared_is_a_note_where_others_are() {
         let port = json!({ "port": 80, "targetPort": 9090, "protocol": "TCP" });
         let other = json!([{ "containerPort": 8080, "protocol": "TCP" }]);
-        let expected = "ok orders in namespace shop has targetPort 9090, and its pods declare only 8080";
+        let expected =
+            "ok orders in namespace shop has targetPort 9090, but its pods declare only 8080";
         assert_eq!(states(&port, &other), [expected]);
         assert_eq!(states(&port, &json!(null)), ["ok "], "most applications declare nothing");
         assert_eq!(states(&port, &json!([{ "containerPort": 9090 }])), ["ok "]);

@@ -1,44 +1,48 @@
-//! What to do about a sidecar that does not work, by what it says itself.
+//! Suggests a fix for a failing sidecar based on its error message.
 
 use crate::kube::{Kubectl, text};
 use serde_json::Value;
 
-/// What to do about a sidecar that ended, or is not ready, because of `cause`. `kubectl` leads to the
-/// installation.
+/// Returns the fix for a sidecar that exited or is not ready because of `cause`. `kubectl` is bound
+/// to the installation's namespace.
 pub(super) fn remedy(cause: &str, pod: &Value, container: &str, kubectl: Kubectl<'_>) -> String {
     let node = text(pod, "/spec/nodeName");
     if let Some(module) = missing_module(cause) {
         return format!(
-            "as root on node {node}: modprobe {module} && echo {module} >/etc/modules-load.d/causeway.conf"
+            "as root on node {node}: modprobe {module} && echo {module} \
+             >/etc/modules-load.d/causeway.conf"
         );
     }
     let says = |parts: &[&str]| parts.iter().any(|part| cause.contains(part));
     if says(&["the clocks differ", "by this machine's clock"]) {
-        return format!("set the clocks by NTP: `timedatectl` on node {node} shows whether that is on");
+        return format!(
+            "synchronize the clocks with NTP: `timedatectl` on node {node} shows whether it is \
+             enabled"
+        );
     }
     if says(&["waiting for the agent of this node"]) {
         return format!(
-            "see whether the agent runs there, and whether pods may reach TCP port 7449 of their node: \
-             {kubectl} get pods --output=wide --field-selector=spec.nodeName={node}"
+            "check that the agent is running on that node, and that pods can reach TCP port 7449 \
+             on their node: {kubectl} get pods --output=wide --field-selector=spec.nodeName={node}"
         );
     }
     if says(&["no answer within", "did not answer in time"]) {
         return format!(
-            "let UDP pass from pods of node {node} to port 7443 of the gateways' pods, both ways: see the \
-             CNI, NetworkPolicies, and firewalls between nodes"
+            "allow UDP in both directions between pods on node {node} and port 7443 of the gateway \
+             pods: check the CNI, NetworkPolicies, and firewalls between nodes"
         );
     }
     let pod_kubectl = kubectl.in_namespace(text(pod, "/metadata/namespace"));
     format!("{pod_kubectl} logs {} -c {container}", text(pod, "/metadata/name"))
 }
 
-/// The module that the node's kernel lacks for the capture rules, if a sidecar says that it lacks one.
+/// Extracts the name of a missing kernel module from a sidecar's error.
 fn missing_module(cause: &str) -> Option<&str> {
     if let Some((_, feature)) = cause.split_once("this kernel has no ") {
         let (_, module) = feature.split_once("(module ")?;
         return module.split_once(')').map(|(module, _)| module);
     }
-    // Kubernetes keeps the end of a long message only
+    // Kubernetes keeps only the end of a long message.
     cause.contains("reason: kernel_lacks").then_some("nf_tables")
 }
 
@@ -49,8 +53,9 @@ mod tests {
     use serde_json::json;
 
     fn told(cause: &str) -> String {
-        let pod =
-            json!({ "metadata": { "name": "web-0", "namespace": "shop" }, "spec": { "nodeName": "n1" } });
+        let pod = json!({
+            "metadata": { "name": "web-0", "namespace": "shop" }, "spec": { "nodeName": "n1" }
+        });
         remedy(cause, &pod, "causeway", Kubectl { context: "phx", namespace: "causeway-system" })
     }
 
@@ -59,7 +64,9 @@ mod tests {
         let stderr = "Error: Could not process rule: No such file or directory".to_owned();
         let feature = "connection tracking zones (CONFIG_NF_CONNTRACK_ZONES)";
         let error = CaptureError::MissingKernelFeature { feature, module: "nft_ct", stderr };
-        assert!(told(&format!("error: {error}")).starts_with("as root on node n1: modprobe nft_ct &&"));
+        assert!(
+            told(&format!("error: {error}")).starts_with("as root on node n1: modprobe nft_ct &&")
+        );
         let end = "\t\t^^^^^^^^\nreason: kernel_lacks";
         assert!(told(end).contains("modprobe nf_tables"));
     }
@@ -67,10 +74,11 @@ mod tests {
     #[test]
     fn other_causes_have_their_remedies() {
         for (cause, part) in [
-            ("the clocks differ by 620 s: this machine's says 2026-01-01T00:00:00Z", "NTP"),
+            ("the clocks differ by 620 s: this machine has 2026-01-01T00:00:00Z", "NTP"),
             (
-                "no gateway takes this sidecar yet cause=\"10.0.0.7:7443: no answer within 4s\"",
-                "let UDP pass",
+                "cannot attach to a gateway yet, retrying cause=\"10.0.0.7:7443: no answer within \
+                 4s\"",
+                "allow UDP",
             ),
             ("# waiting for the agent of this node at 10.0.0.1:7449: refused", "spec.nodeName=n1"),
             ("something else", "kubectl --context phx -n shop logs web-0 -c causeway"),

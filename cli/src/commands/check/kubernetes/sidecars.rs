@@ -1,4 +1,5 @@
-//! Sidecars that do not start, or run and do not become ready: a node whose sidecars all do so is told once.
+//! Finds sidecars that fail to start or to become ready. A node on which all of them fail is
+//! reported once.
 
 use super::super::finding::{CheckBuilder, abbreviate_list};
 use super::container::StoppedContainer;
@@ -11,60 +12,62 @@ use serde_json::Value;
 use std::collections::BTreeMap;
 use time::{Duration, OffsetDateTime};
 
-/// The sidecar's container, and the one that installs its capture rules where nodes have no agent.
+/// The sidecar container, and the init container that installs capture rules when there is no node
+/// agent.
 const CONTAINERS: [&str; 2] = ["causeway", "causeway-init"];
-/// For how long a sidecar may run without being ready.
+/// How long a sidecar may run without becoming ready.
 const READY_TIMEOUT: Duration = Duration::seconds(30);
 
-/// A sidecar that does not work.
+/// A sidecar that is stopped or not ready.
 struct FailingSidecar<'a> {
     pod: &'a Value,
     container: &'a str,
-    /// For how long it has run without being ready; `None` if it does not run.
+    /// How long it has been running without being ready. `None` if it is not running.
     unready: Option<Duration>,
-    /// Why, if the pod's status says so.
+    /// The cause, if the pod status has one.
     message: Option<&'a str>,
 }
 
-/// Sidecars with the same fault.
+/// Failing sidecars that are reported together.
 struct FailingSidecarGroup<'a> {
-    /// The node, if none of its sidecars works.
+    /// The node, if all of its sidecars are failing.
     node: Option<&'a str>,
-    /// One that shows the cause.
+    /// The sidecar used to determine the cause.
     sample: FailingSidecar<'a>,
-    /// All of them: `POD in namespace NAMESPACE`.
+    /// All members, as `POD in namespace NAMESPACE`.
     names: Vec<String>,
 }
 
-/// What `pods` show that have not ended, at the time `now`.
+/// Checks the sidecars of the non-terminated `pods` at time `now`.
 pub(super) fn check(kubectl: Kubectl<'_>, pods: &[Value], now: OffsetDateTime) -> Vec<CheckResult> {
     let finding = CheckBuilder::new("sidecars");
     let groups = groups(pods, now);
     if groups.is_empty() {
-        return vec![finding.ok("none fails to start, or to become ready")];
+        return vec![finding.ok("none is failing to start or become ready")];
     }
-    // each takes a while, so they are read at once
+    // Fetching logs is slow, so do it concurrently.
     let logs: Vec<Option<KubectlProcess>> =
         groups.iter().take(MAX_RESULTS).map(|group| group.sample.fetch_log(kubectl)).collect();
     let results = groups.iter().zip(logs).map(|(group, log)| {
         let log_cause = log.map(|log| match log.text() {
             Ok(log) => last_error(&log).to_owned(),
-            Err(error) => format!("its log cannot be read: {error}"),
+            Err(error) => format!("cannot read its log: {error}"),
         });
         let cause = log_cause.as_deref().or(group.sample.message).filter(|cause| !cause.is_empty());
-        evaluate(finding, group, cause.unwrap_or("its log says nothing"), kubectl)
+        evaluate(finding, group, cause.unwrap_or("its log is empty"), kubectl)
     });
     let mut checks: Vec<CheckResult> = results.collect();
     let more: usize = groups.iter().skip(MAX_RESULTS).map(|group| group.names.len()).sum();
     if let Some(last) = checks.last_mut().filter(|_| more > 0) {
-        last.seen += &format!("; and {more} more do not work");
+        last.seen += &format!("; and {more} more are failing");
     }
     checks
 }
 
 impl<'a> FailingSidecar<'a> {
     fn from_pod(pod: &'a Value, now: OffsetDateTime) -> Option<Self> {
-        let mut own = container_statuses(pod).filter(|status| CONTAINERS.contains(&text(status, "/name")));
+        let mut own =
+            container_statuses(pod).filter(|status| CONTAINERS.contains(&text(status, "/name")));
         own.find_map(|status| {
             let container = text(status, "/name");
             if let Some(stopped) = StoppedContainer::from_status(status) {
@@ -81,7 +84,7 @@ impl<'a> FailingSidecar<'a> {
         })
     }
 
-    /// Begins to read why, if the pod's status does not say it.
+    /// Starts fetching the log, unless the pod status already has the cause.
     fn fetch_log(&self, kubectl: Kubectl<'_>) -> Option<KubectlProcess> {
         let pod_kubectl = kubectl.in_namespace(text(self.pod, "/metadata/namespace"));
         let name = text(self.pod, "/metadata/name");
@@ -90,21 +93,26 @@ impl<'a> FailingSidecar<'a> {
     }
 
     fn name(&self) -> String {
-        format!("{} in namespace {}", text(self.pod, "/metadata/name"), text(self.pod, "/metadata/namespace"))
+        format!(
+            "{} in namespace {}",
+            text(self.pod, "/metadata/name"),
+            text(self.pod, "/metadata/namespace")
+        )
     }
 }
 
-/// Since when a container runs without being ready. Nodes write these times by their own clocks, which may be
-/// wrong: a time that is still to come is left out, and it is not before the pod was made.
+/// When a running container last became unready. Node clocks may be wrong, so future times are
+/// ignored and the pod's creation time is the lower bound.
 fn unready_since(pod: &Value, status: &Value, now: OffsetDateTime) -> Option<OffsetDateTime> {
     status.pointer("/state/running").filter(|_| status["ready"] != true)?;
-    let changed = condition(pod, "ContainersReady").and_then(|one| timestamp(one, "/lastTransitionTime"));
+    let changed =
+        condition(pod, "ContainersReady").and_then(|one| timestamp(one, "/lastTransitionTime"));
     let created = timestamp(pod, "/metadata/creationTimestamp");
     let times = [created, timestamp(status, "/state/running/startedAt"), changed];
     times.into_iter().flatten().filter(|time| *time <= now).max()
 }
 
-/// The sidecars that do not work: those of whole nodes first.
+/// Groups the failing sidecars, whole nodes first.
 fn groups(pods: &[Value], now: OffsetDateTime) -> Vec<FailingSidecarGroup<'_>> {
     let mut nodes: BTreeMap<&str, (usize, Vec<FailingSidecar<'_>>)> = BTreeMap::new();
     let is_ending = |pod: &Value| !text(pod, "/metadata/deletionTimestamp").is_empty();
@@ -117,7 +125,7 @@ fn groups(pods: &[Value], now: OffsetDateTime) -> Vec<FailingSidecarGroup<'_>> {
     for (node, (count, mut broken)) in nodes {
         if count > 1 && broken.len() == count && !node.is_empty() {
             let names = broken.iter().map(FailingSidecar::name).collect();
-            // one whose status has the cause
+            // Prefer a sample whose status has the cause.
             broken.sort_by_key(|one| one.message.is_none());
             whole.extend(broken.into_iter().next().map(|sample| FailingSidecarGroup {
                 node: Some(node),
@@ -148,19 +156,22 @@ fn evaluate(
     let (count, names) = (names.len(), abbreviate_list(names));
     let seen = match (node, seconds.map(output::duration)) {
         (Some(node), Some(time)) => {
-            format!("none of {count} on node {node} has been ready for {time}: {names}")
+            format!(
+                "none of the {count} sidecars on node {node} has been ready for {time}: {names}"
+            )
         }
-        (Some(node), None) => format!("none of {count} on node {node} starts: {names}"),
-        (None, Some(time)) => format!("that of {names} has not been ready for {time}"),
-        (None, None) => format!("that of {names} does not start"),
+        (Some(node), None) => format!("all {count} sidecars on node {node} fail to start: {names}"),
+        (None, Some(time)) => format!("the sidecar of {names} has not been ready for {time}"),
+        (None, None) => format!("the sidecar of {names} fails to start"),
     };
     finding.failed(seen, cause, remedy(cause, sample.pod, sample.container, kubectl))
 }
 
-/// What a log says last of a fault: the error with which the sidecar ended, a warning, or else any line.
+/// The most relevant end of a log: the fatal error, else the last warning, else the last line.
 fn last_error(log: &str) -> &str {
     let log = log.trim_end();
-    if let Some(error) = log.rfind("\nerror: ").map(|end| end + 1).or(log.starts_with("error: ").then_some(0))
+    if let Some(error) =
+        log.rfind("\nerror: ").map(|end| end + 1).or(log.starts_with("error: ").then_some(0))
     {
         return &log[error..];
     }
@@ -169,7 +180,7 @@ fn last_error(log: &str) -> &str {
     warning(line).unwrap_or(line)
 }
 
-/// What a line of a log warns of, without time and module.
+/// The message of a warning or error line, without timestamp and target.
 fn warning(line: &str) -> Option<&str> {
     let (_, rest) = line.split_once(" WARN ").or_else(|| line.split_once(" ERROR "))?;
     rest.split_once(": ").map(|(_, rest)| rest)
@@ -188,7 +199,8 @@ mod tests {
 
     /// A pod with a sidecar, whose container has this status.
     fn pod(name: &str, node: &str, sidecar: &Value) -> Value {
-        let mut status = json!({ "name": "causeway", "ready": false, "restartCount": 0, "started": true });
+        let mut status =
+            json!({ "name": "causeway", "ready": false, "restartCount": 0, "started": true });
         status.as_object_mut().unwrap().extend(sidecar.as_object().unwrap().clone());
         let changed = "2026-01-01T00:00:01Z";
         json!({
@@ -204,7 +216,8 @@ mod tests {
                 ],
                 "initContainerStatuses": [status],
                 "containerStatuses": [{
-                    "name": "app", "ready": false, "state": { "waiting": { "reason": "PodInitializing" } },
+                    "name": "app", "ready": false,
+                    "state": { "waiting": { "reason": "PodInitializing" } },
                 }],
             },
         })
@@ -224,27 +237,41 @@ mod tests {
         let pods = [
             pod("a", "n1", &running(STARTED)),
             pod("b", "n1", &running("2026-01-01T00:05:00Z")),
-            pod("c", "n1", &json!({ "ready": true, "state": { "running": { "startedAt": STARTED } } })),
+            pod(
+                "c",
+                "n1",
+                &json!({ "ready": true, "state": { "running": { "startedAt": STARTED } } }),
+            ),
         ];
-        assert_eq!(seen(&pods), ["that of a in namespace shop has not been ready for 5m"]);
+        assert_eq!(seen(&pods), ["the sidecar of a in namespace shop has not been ready for 5m"]);
         // the node's clock is an hour ahead
         let ahead = [pod("d", "n2", &running("2026-01-01T01:00:10Z"))];
-        assert_eq!(seen(&ahead), ["that of d in namespace shop has not been ready for 5m 9s"]);
+        assert_eq!(
+            seen(&ahead),
+            ["the sidecar of d in namespace shop has not been ready for 5m 9s"]
+        );
     }
 
     #[test]
     fn a_node_whose_sidecars_all_fail_is_told_once() {
-        let last = json!({ "terminated": { "exitCode": 1, "message": "error: the clocks differ by 620 s" } });
-        let crashed = json!({ "state": { "waiting": { "reason": "CrashLoopBackOff" } }, "lastState": last });
-        let pulling =
-            json!({ "state": { "waiting": { "reason": "ImagePullBackOff", "message": "not found" } } });
+        let last = json!({
+            "terminated": { "exitCode": 1, "message": "error: the clocks differ by 620 s" }
+        });
+        let crashed =
+            json!({ "state": { "waiting": { "reason": "CrashLoopBackOff" } }, "lastState": last });
+        let pulling = json!({
+            "state": { "waiting": { "reason": "ImagePullBackOff", "message": "not found" } }
+        });
         let pods = [pod("a", "n1", &pulling), pod("b", "n2", &crashed), pod("c", "n2", &crashed)];
         let expected = [
-            "none of 2 on node n2 starts: b in namespace shop, c in namespace shop",
-            "that of a in namespace shop does not start",
+            "all 2 sidecars on node n2 fail to start: b in namespace shop, c in namespace shop",
+            "the sidecar of a in namespace shop fails to start",
         ];
         assert_eq!(seen(&pods), expected);
-        assert_eq!(groups(&pods, now())[0].sample.message, Some("error: the clocks differ by 620 s"));
+        assert_eq!(
+            groups(&pods, now())[0].sample.message,
+            Some("error: the clocks differ by 620 s")
+        );
         let mut ending = pod("a", "n1", &pulling);
         ending["metadata"]["deletionTimestamp"] = json!(STARTED);
         assert!(groups(&[ending], now()).is_empty());
@@ -252,11 +279,14 @@ mod tests {
 
     #[test]
     fn the_log_tells_the_cause() {
-        let warning = "2026-01-01T00:00:11.5Z  WARN causeway_control::bootstrap: no gateway takes this \
-                       sidecar yet; it keeps trying cause=\"10.0.0.7:7443: no answer within 4s\"";
+        let warning = "2026-01-01T00:00:11.5Z  WARN causeway_control::bootstrap: cannot attach to \
+            a gateway yet, retrying cause=\"10.0.0.7:7443: no answer within 4s\"";
         let info = "2026-01-01T00:00:10.1Z  INFO causeway_sidecar: capture is on";
         let cause = last_error(&format!("{info}\n{warning}\n{info}\n")).to_owned();
-        assert!(cause.starts_with("no gateway takes") && cause.ends_with("within 4s\""), "{cause}");
+        assert!(
+            cause.starts_with("cannot attach to a gateway") && cause.ends_with("within 4s\""),
+            "{cause}"
+        );
         assert_eq!(last_error(&format!("{warning}\nerror: a\nreason: b\n")), "error: a\nreason: b");
         assert_eq!(last_error("error: a"), "error: a");
         let agent = "# waiting for the agent of this node at 10.0.0.1:7449: connection refused";

@@ -1,4 +1,4 @@
-//! How the news of a watch are written.
+//! Prints watch updates in the selected format.
 
 use super::super::rows::{ServiceRows, TableWidth, cells};
 use super::super::table_width;
@@ -8,17 +8,22 @@ use anyhow::Result;
 use causeway_gateway::admin::api::{ServiceEvent, ServiceInfo};
 use std::hash::{DefaultHasher, Hash, Hasher};
 
-/// Rows are written together up to so many services.
+/// Maximum number of services per batch of rows.
 const BATCH_SIZE: usize = 500;
-/// As wide as the longest word, so that rows that come before it line up.
+/// Width of the longest event name, so that all rows line up.
 const EVENT_WIDTH: usize = "changed".len();
 
-/// What stands for a state of a service in a format: equal for states that are written alike, but for what time alone changes.
+/// Returns the fingerprint function for a format. States that print identically, ignoring ages,
+/// have the same fingerprint.
 pub(super) fn fingerprint_for(format: ListFormat) -> fn(&ServiceInfo) -> u64 {
     match format {
-        ListFormat::Table => |service| hash_state(cells(&service.without_ages(), TableWidth::Plain)),
+        ListFormat::Table => {
+            |service| hash_state(cells(&service.without_ages(), TableWidth::Plain))
+        }
         ListFormat::Wide => |service| hash_state(cells(&service.without_ages(), TableWidth::Wide)),
-        ListFormat::Json | ListFormat::Yaml => |service| hash_state(format!("{:?}", service.without_ages())),
+        ListFormat::Json | ListFormat::Yaml => {
+            |service| hash_state(format!("{:?}", service.without_ages()))
+        }
         ListFormat::Name => |_| 0,
     }
 }
@@ -29,11 +34,11 @@ fn hash_state(state: impl Hash) -> u64 {
     hasher.finish()
 }
 
-/// Where news go.
+/// Prints the updates of one watch.
 pub(super) struct WatchPrinter {
     format: ListFormat,
     rows: Option<ServiceRows>,
-    /// What exists, until there is a portion of it.
+    /// Snapshot entries buffered for the next batch.
     pending: Vec<ServiceInfo>,
     synced: bool,
 }
@@ -44,7 +49,7 @@ impl WatchPrinter {
         Self { format, rows, pending: Vec::new(), synced: false }
     }
 
-    /// Writes `news`; rows of what exists are held a little, so that their columns line up.
+    /// Prints `update`. Snapshot rows are buffered briefly so that their columns line up.
     pub(super) fn show(&mut self, update: WatchUpdate) -> Result<()> {
         match self.format {
             ListFormat::Table | ListFormat::Wide => output::print(&self.text(update)),
@@ -54,13 +59,15 @@ impl WatchPrinter {
                 WatchUpdate::Set(service) => {
                     output::print(&format!("+ {}", output::printable(&service.name)))
                 }
-                WatchUpdate::Removed(name) => output::print(&format!("- {}", output::printable(&name))),
+                WatchUpdate::Removed(name) => {
+                    output::print(&format!("- {}", output::printable(&name)))
+                }
                 WatchUpdate::Synced(_) => Ok(()),
             },
         }
     }
 
-    /// Writes what is held.
+    /// Prints the buffered rows.
     pub(super) fn flush(&mut self) -> Result<()> {
         output::print(&self.pending())
     }
@@ -98,7 +105,7 @@ impl WatchPrinter {
     }
 }
 
-/// As the admin API says it.
+/// Converts an update to the admin API's event type.
 fn event(update: WatchUpdate) -> ServiceEvent {
     match update {
         WatchUpdate::Set(service) => ServiceEvent::Set { service },
@@ -122,7 +129,10 @@ now      payments.shop             iad       us-iad-1        AD-1,AD-2   80/http
 now      payments.shop             phx       us-phx-1        AD-1,AD-2   80/http     2/3      imported  1m 5s";
         assert_eq!(screen.text(WatchUpdate::Synced(7)), expected);
         let changed = screen.text(WatchUpdate::Set(service("c.d")));
-        assert!(changed.starts_with("changed  c.d                       iad       us-iad-1"), "{changed}");
+        assert!(
+            changed.starts_with("changed  c.d                       iad       us-iad-1"),
+            "{changed}"
+        );
         assert_eq!(screen.text(WatchUpdate::Removed("c.d".into())), "removed  c.d");
     }
 
@@ -143,7 +153,8 @@ now      payments.shop             phx       us-phx-1        AD-1,AD-2   80/http
         stale.offers[1].stale_for = Some(66);
         other.offers[0].identities = vec!["spiffe://iad.mesh/ns/shop/sa/a".into()];
         let of = |format: ListFormat| {
-            [service("a.b"), stale.clone(), other.clone()].map(|service| fingerprint_for(format)(&service))
+            [service("a.b"), stale.clone(), other.clone()]
+                .map(|service| fingerprint_for(format)(&service))
         };
         let [plain, aged, identity] = of(ListFormat::Table);
         assert!(plain == aged && plain == identity);

@@ -1,31 +1,32 @@
-//! What a watch has shown, and what of the events of a connection is news.
+//! Tracks what a watch has printed and filters out duplicate events.
 //!
-//! Connections end, gateways change, and a gateway that does not remember tells everything anew: what was shown already is not
-//! shown again, what went meanwhile is shown as gone, and everything is shown in the order in which it was told.
+//! After a reconnect, a gateway that cannot resume sends a full snapshot. Unchanged services are
+//! not printed again, services missing from the snapshot are printed as removed, and event order is
+//! preserved.
 
 use causeway_gateway::admin::api::{ServiceEvent, ServiceInfo};
 use std::collections::{BTreeMap, BTreeSet};
 
-/// What is to be shown.
+/// An update to print.
 #[derive(Clone, Debug, PartialEq)]
 pub(super) enum WatchUpdate {
-    /// The service is as it is here.
+    /// The service was added or changed.
     Set(ServiceInfo),
-    /// The service is no more.
+    /// The service was removed.
     Removed(String),
-    /// Everything there is has been shown; what follows are changes. Once.
+    /// The initial snapshot is complete. Emitted only once.
     Synced(u64),
 }
 
-/// What was shown.
+/// The state printed so far.
 pub(super) struct WatchTracker {
-    /// What stands for a state of a service: states that are shown alike are equal.
+    /// Hashes a service. States that print identically have the same fingerprint.
     fingerprint: fn(&ServiceInfo) -> u64,
     shown: BTreeMap<String, u64>,
-    /// The names that were told since a snapshot began, while it lasts.
+    /// Names received in the current snapshot, while one is in progress.
     snapshot: Option<BTreeSet<String>>,
     cursor: Option<String>,
-    /// Whether what was shown is what there was at the cursor, and changes after it.
+    /// Whether the printed state includes everything up to the cursor.
     complete: bool,
     synced: bool,
 }
@@ -42,17 +43,18 @@ impl WatchTracker {
         }
     }
 
-    /// What to resume from.
+    /// The cursor to resume from.
     pub(super) fn cursor(&self) -> Option<&str> {
         self.cursor.as_deref()
     }
 
-    /// Whether changes since the cursor are enough. After a snapshot that was cut off they are not: it was of another view.
+    /// Whether changes since the cursor are enough to catch up. False after an interrupted
+    /// snapshot, which came from a different view.
     pub(super) fn is_complete(&self) -> bool {
         self.complete
     }
 
-    /// What of `event` is news.
+    /// Applies `event` and returns the updates to print.
     pub(super) fn apply(&mut self, event: ServiceEvent) -> Vec<WatchUpdate> {
         match event {
             ServiceEvent::Snapshot { .. } => {
@@ -96,11 +98,14 @@ impl WatchTracker {
     fn sync(&mut self, revision: u64) -> Vec<WatchUpdate> {
         let received = self.snapshot.take();
         let gone: Vec<String> = match &received {
-            Some(received) => self.shown.keys().filter(|name| !received.contains(*name)).cloned().collect(),
+            Some(received) => {
+                self.shown.keys().filter(|name| !received.contains(*name)).cloned().collect()
+            }
             None => Vec::new(),
         };
         let removed = gone.into_iter().filter_map(|name| self.remove(name)).collect::<Vec<_>>();
-        let synced = (!std::mem::replace(&mut self.synced, true)).then_some(WatchUpdate::Synced(revision));
+        let synced =
+            (!std::mem::replace(&mut self.synced, true)).then_some(WatchUpdate::Synced(revision));
         removed.into_iter().chain(synced).collect()
     }
 }
@@ -146,7 +151,9 @@ mod tests {
         fn connect(&self, cursor: Option<usize>) -> Vec<ServiceEvent> {
             let node = || "01".to_owned();
             let mut events = Vec::new();
-            match cursor.filter(|cursor| (self.remembers_from..=self.changed.len()).contains(cursor)) {
+            match cursor
+                .filter(|cursor| (self.remembers_from..=self.changed.len()).contains(cursor))
+            {
                 Some(cursor) => {
                     events.push(ServiceEvent::Resumed { node: node(), revision: 1 });
                     let names: BTreeSet<&String> = self.changed[cursor..].iter().collect();
@@ -165,7 +172,8 @@ mod tests {
         /// What a connection is told of the changes after the first `seen`.
         fn follow(&self, seen: usize) -> Vec<ServiceEvent> {
             let names: BTreeSet<&String> = self.changed[seen..].iter().collect();
-            let mut events: Vec<ServiceEvent> = names.into_iter().map(|name| self.event(name)).collect();
+            let mut events: Vec<ServiceEvent> =
+                names.into_iter().map(|name| self.event(name)).collect();
             Self::received(&mut events, self.changed.len());
             events
         }
@@ -182,7 +190,8 @@ mod tests {
         Change(u8, Option<u32>),
         /// The gateway forgets older changes, as one does that restarts or is another.
         Forget,
-        /// What the gateway has to tell arrives up to so many events; a cut ends the connection there.
+        /// What the gateway has to tell arrives up to so many events; a cut ends the connection
+        /// there.
         Deliver {
             most: usize,
             cut: bool,
@@ -191,7 +200,9 @@ mod tests {
 
     fn step() -> impl Strategy<Value = Step> {
         prop_oneof![
-            6 => (0_u8..6, proptest::option::weighted(0.7, 0_u32..3)).prop_map(|(name, healthy)| Step::Change(name, healthy)),
+            6 => (
+                0_u8..6, proptest::option::weighted(0.7, 0_u32..3)
+            ).prop_map(|(name, healthy)| Step::Change(name, healthy)),
             1 => Just(Step::Forget),
             3 => (0_usize..9, any::<bool>()).prop_map(|(most, cut)| Step::Deliver { most, cut }),
         ]
@@ -207,7 +218,12 @@ mod tests {
     }
 
     impl Client {
-        fn deliver(&mut self, server: &Server, most: usize, cut: bool) -> Result<(), TestCaseError> {
+        fn deliver(
+            &mut self,
+            server: &Server,
+            most: usize,
+            cut: bool,
+        ) -> Result<(), TestCaseError> {
             let cursor = self
                 .known
                 .cursor()
@@ -256,7 +272,9 @@ mod tests {
         ) {
             let mut server = Server::default();
             let known = WatchTracker::new(fingerprint_for(format));
-            let mut client = Client { known, screen: BTreeMap::new(), waiting: None, followed: 0, synced: 0 };
+            let mut client = Client {
+                known, screen: BTreeMap::new(), waiting: None, followed: 0, synced: 0
+            };
             for step in steps {
                 match step {
                     Step::Change(name, healthy) => server.change(name, healthy),
@@ -269,7 +287,8 @@ mod tests {
             prop_assert_eq!(client.synced, 1);
         }
 
-        /// While a connection holds, what is shown of a service are the states it was told to have, in that order.
+        /// While a connection holds, what is shown of a service are the states it was told to have,
+        /// in that order.
         #[test]
         fn every_change_of_a_held_connection_is_shown_in_order(
             changes in proptest::collection::vec((0_u8..4, proptest::option::of(0_u32..3)), 0..40),
@@ -278,7 +297,10 @@ mod tests {
             let mut expected: Vec<WatchUpdate> = Vec::new();
             let mut shown: Vec<WatchUpdate> = Vec::new();
             let mut state: BTreeMap<String, u32> = BTreeMap::new();
-            let start = [ServiceEvent::Snapshot { node: "01".into(), revision: 1 }, ServiceEvent::Synced { revision: 1 }];
+            let start = [
+                ServiceEvent::Snapshot { node: "01".into(), revision: 1 },
+                ServiceEvent::Synced { revision: 1 }
+            ];
             start.into_iter().for_each(|event| drop(known.apply(event)));
             for (name, healthy) in changes {
                 let name = format!("s{name}.shop");
@@ -310,6 +332,9 @@ mod tests {
         }
         assert!(known.is_complete() && known.cursor() == Some("0"));
         known.apply(ServiceEvent::Snapshot { node: "02".into(), revision: 1 });
-        assert!(!known.is_complete() && known.cursor() == Some("0"), "the cursor still says what is too old");
+        assert!(
+            !known.is_complete() && known.cursor() == Some("0"),
+            "the cursor still says what is too old"
+        );
     }
 }

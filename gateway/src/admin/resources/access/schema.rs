@@ -1,4 +1,4 @@
-//! The schema of access policies: the types are the model's, which knows no schemas.
+//! JSON Schema for access policies, written by hand because the model crate has no schema support.
 
 use super::AccessPolicySpec;
 use causeway_model::{AccessConditions, AccessPolicy, AccessRule, TokenIssuer};
@@ -17,25 +17,31 @@ impl JsonSchema for AccessPolicySpec {
             "required": ["service"],
             "additionalProperties": false,
             "properties": {
-                "service": text("service", "The service that it is for: SERVICE.NAMESPACE, or *.NAMESPACE for every one there."),
+                "service": text(
+                    "service",
+                    "The service that the policy applies to: SERVICE.NAMESPACE, or *.NAMESPACE for \
+                     all services in a namespace."
+                ),
                 "mode": {
                     "enum": ["enforce", "dry-run"],
                     "default": "enforce",
-                    "description": "Whether it decides, or only logs and counts what it would refuse.",
+                    "description": "Whether the policy is enforced, or only logs and counts what \
+                        it would refuse.",
                 },
                 "jwt": {
                     "type": "array",
                     "items": issuer(),
                     "maxItems": AccessPolicy::MAX_ISSUERS,
                     "default": [],
-                    "description": "Whose tokens of end users its rules believe (Authorization: Bearer). A request with another token gets 401.",
+                    "description": "Trusted issuers of end-user tokens (Authorization: Bearer). A \
+                        request with any other token gets 401.",
                 },
                 "rules": {
                     "type": "array",
                     "items": rule(),
                     "maxItems": AccessPolicy::MAX_RULES,
                     "default": [],
-                    "description": "Its rules; without any it lets nobody.",
+                    "description": "The rules; an empty list denies everyone.",
                 },
             },
         })
@@ -46,13 +52,19 @@ fn text(title: &str, description: &str) -> Value {
     json!({ "type": "string", "title": title, "description": description })
 }
 
-/// A mapping of which every field may be left out, but not all.
+/// An object with optional fields, at least one of which must be set.
 fn non_empty_object(properties: &Value) -> Value {
-    json!({ "type": "object", "minProperties": 1, "additionalProperties": false, "properties": properties })
+    json!({
+        "type": "object", "minProperties": 1, "additionalProperties": false,
+        "properties": properties
+    })
 }
 
 fn match_list(items: &Value, description: &str) -> Value {
-    json!({ "type": "array", "items": items, "minItems": 1, "maxItems": AccessRule::MAX_ENTRIES, "description": description })
+    json!({
+        "type": "array", "items": items, "minItems": 1, "maxItems": AccessRule::MAX_ENTRIES,
+        "description": description
+    })
 }
 
 fn issuer() -> Value {
@@ -63,22 +75,25 @@ fn issuer() -> Value {
         "allOf": [{ "oneOf": [{ "required": ["jwksUri"] }, { "required": ["jwks"] }] }],
         "additionalProperties": false,
         "properties": {
-            "issuer": text("issuer", "Who issues the tokens, as they have it in iss."),
+            "issuer": text("issuer", "The token issuer, as it appears in the iss claim."),
             "audiences": {
                 "type": "array",
                 "items": audience,
                 "minItems": 1,
                 "maxItems": TokenIssuer::MAX_AUDIENCES,
-                "description": "Whom a token may be for (aud), any of these; anybody when it is left out.",
+                "description": "Accepted audiences (aud); a token must match one. If omitted, any \
+                    audience is accepted.",
             },
             "jwksUri": text(
                 "https URI",
-                "Where the issuer publishes its public keys (jwks_uri of its openid-configuration). Sidecars of the service fetch them from there.",
+                "URL of the issuer's public keys (jwks_uri in its openid-configuration). The \
+                 service's sidecars fetch them.",
             ),
             "jwks": {
                 "type": ["string", "object"],
                 "title": "JSON Web Key Set",
-                "description": "Its public keys, in place of jwksUri: RSA, EC on P-256 or P-384, Ed25519.",
+                "description": "The issuer's public keys, instead of jwksUri: RSA, EC (P-256 or \
+                    P-384) or Ed25519.",
             },
         },
     })
@@ -90,12 +105,27 @@ fn rule() -> Value {
         "required": ["action"],
         "additionalProperties": false,
         "properties": {
-            "action": { "enum": ["allow", "deny"], "description": "What becomes of those that it matches." },
-            "from": match_list(&caller(), "The callers, any of which matches; everybody when it is left out."),
-            "to": match_list(&operation(), "The operations, any of which matches; all when it is left out."),
+            "action": {
+                "enum": ["allow", "deny"], "description": "The action for matching traffic."
+            },
+            "from": match_list(
+                &caller(),
+                "Callers; any one must match. If omitted, all callers match."
+            ),
+            "to": match_list(
+                &operation(),
+                "Operations; any one must match. If omitted, all operations match."
+            ),
             "when": non_empty_object(&json!({
-                "claims": values_by_name("Claims of the end user's token, if jwt has its issuer, each with the values of which it must have one; * is any. One inside of another: realm_access[roles]."),
-                "headers": values_by_name("Header fields of the request, each with the values of which it must have one; * is any."),
+                "claims": values_by_name(
+                    "Required claims of an end-user token from an issuer in jwt. Each claim must \
+                     have one of the listed values; * matches any value. For a nested claim, write \
+                     realm_access[roles]."
+                ),
+                "headers": values_by_name(
+                    "Required request headers. Each header must have one of the listed values; * \
+                     matches any value."
+                ),
             })),
         },
     })
@@ -103,11 +133,23 @@ fn rule() -> Value {
 
 fn caller() -> Value {
     non_empty_object(&json!({
-        "spiffeId": text("SPIFFE ID", "The identity; with /* at its end all below it."),
-        "trustDomain": text("trust domain", "The trust domain; one * stands for any letters."),
-        "cluster": text("cluster", "The cluster; one * stands for any letters."),
-        "namespace": text("namespace", "The namespace, of whatever cluster; one * stands for any letters."),
-        "serviceAccount": text("service account", "The service account; one * stands for any letters."),
+        "spiffeId": text(
+            "SPIFFE ID",
+            "The caller's identity; a trailing /* matches all identities under it."
+        ),
+        "trustDomain": text(
+            "trust domain",
+            "The caller's trust domain; may contain one * wildcard."
+        ),
+        "cluster": text("cluster", "The caller's cluster; may contain one * wildcard."),
+        "namespace": text(
+            "namespace",
+            "The caller's namespace, in any cluster; may contain one * wildcard."
+        ),
+        "serviceAccount": text(
+            "service account",
+            "The caller's service account; may contain one * wildcard."
+        ),
     }))
 }
 
@@ -115,16 +157,25 @@ fn operation() -> Value {
     let port = json!({ "type": ["integer", "string"], "title": "port" });
     let item = |title: &str| json!({ "type": "string", "title": title });
     non_empty_object(&json!({
-        "ports": match_list(&port, "Ports of the service: 80, or 53/udp for datagrams."),
-        "hosts": match_list(&item("host"), "Hosts that an HTTP request names; *.DOMAIN is every one below it."),
-        "methods": match_list(&item("method"), "HTTP methods, in capitals."),
-        "paths": match_list(&item("path"), "Paths of HTTP requests; /orders/* is all below /orders/."),
-        "grpc": match_list(&item("gRPC method"), "Methods of gRPC: package.Service/Method, or package.Service/*."),
+        "ports": match_list(&port, "Service ports, such as 80, or 53/udp for UDP."),
+        "hosts": match_list(&item("host"), "HTTP request hosts; *.DOMAIN matches all subdomains."),
+        "methods": match_list(&item("method"), "HTTP methods, in upper case."),
+        "paths": match_list(
+            &item("path"),
+            "HTTP request paths; /orders/* matches everything under /orders/."
+        ),
+        "grpc": match_list(
+            &item("gRPC method"),
+            "gRPC methods: package.Service/Method, or package.Service/*."
+        ),
     }))
 }
 
 fn values_by_name(description: &str) -> Value {
-    let values = json!({ "type": "array", "items": { "type": "string" }, "minItems": 1, "maxItems": AccessConditions::MAX_VALUES });
+    let values = json!({
+        "type": "array", "items": { "type": "string" }, "minItems": 1,
+        "maxItems": AccessConditions::MAX_VALUES
+    });
     json!({
         "type": "object",
         "title": "NAME: list of values",

@@ -1,4 +1,4 @@
-//! The schema of attestors: the types are the model's, which knows no schemas.
+//! JSON Schema for attestors, written by hand because the model crate has no schema support.
 
 use super::AttestorSpec;
 use schemars::{JsonSchema, Schema, SchemaGenerator, json_schema};
@@ -13,7 +13,7 @@ impl JsonSchema for AttestorSpec {
     fn json_schema(_: &mut SchemaGenerator) -> Schema {
         json_schema!({
             "type": "object",
-            "description": "Has exactly one of kubernetes, oci, aws, gcp and azure.",
+            "description": "Set exactly one of kubernetes, oci, aws, gcp and azure.",
             "additionalProperties": false,
             "properties": {
                 "kubernetes": kubernetes(),
@@ -26,8 +26,9 @@ impl JsonSchema for AttestorSpec {
                     "items": admission(),
                     "minItems": 1,
                     "maxItems": 256,
-                    "description": "Who may join. Left out, every service account of Kubernetes, with any service of its own namespace; for the \
-                                    instances of a cloud it has to be given.",
+                    "description": "Which workloads may join. Required for cloud instances. If \
+                        omitted for Kubernetes, every service account may join and serve any \
+                        service in its own namespace.",
                 },
             },
         })
@@ -43,21 +44,24 @@ fn with_default(mut field: Value, default: &str) -> Value {
     field
 }
 
-/// Somebody who signs tokens, known by `issuer`, for `audience`.
+/// Schema of a platform that issues signed tokens.
 fn token_issuer(about: &str, issuer: &Value, audience: &Value) -> Value {
     let required = if issuer.get("default").is_some() { json!([]) } else { json!(["issuer"]) };
     let jwks = json!({
         "type": ["object", "string"],
         "title": "key set",
-        "description": "The keys that sign the tokens, for Kubernetes what kubectl get --raw /openid/v1/jwks prints. Better leave it out, or give jwksUri: issuers change them.",
+        "description": "The token signing keys; for Kubernetes, the output of kubectl get --raw \
+            /openid/v1/jwks. Issuers rotate their keys, so prefer jwksUri or omit both.",
     });
     let jwks_uri = text(
         "address",
-        "Where the keys are published, https://HOST/openid/v1/jwks for example. Without it and jwks, the issuer is asked for that.",
+        "URL of the published keys, for example https://HOST/openid/v1/jwks. If this and jwks are \
+         omitted, the URL is discovered from the issuer.",
     );
     let authority = text(
         "certificates",
-        "The CA by which the server of the keys is known, in PEM; left out, one that the gateways' machines trust.",
+        "The CA that verifies the key server, in PEM. Defaults to the system roots of the gateway \
+         hosts.",
     );
     json!({
         "type": "object",
@@ -77,14 +81,15 @@ fn token_issuer(about: &str, issuer: &Value, audience: &Value) -> Value {
 fn kubernetes() -> Value {
     let issuer = text(
         "issuer",
-        "The issuer, to the letter: kubectl get --raw /.well-known/openid-configuration tells it.",
+        "The exact issuer, as shown by kubectl get --raw /.well-known/openid-configuration.",
     );
     let audience = text(
         "audience",
-        "Whom the tokens are for, as the pods' volumes say it. Give each mesh cluster its own where several trust one issuer.",
+        "The token audience, as set in the pods' projected volumes. Use a different one for each \
+         mesh cluster that trusts the same issuer.",
     );
     token_issuer(
-        "A Kubernetes cluster, whose service-account tokens are verified by its keys.",
+        "A Kubernetes cluster, whose service account tokens are verified with its keys.",
         &issuer,
         &with_default(audience, "causeway"),
     )
@@ -93,13 +98,14 @@ fn kubernetes() -> Value {
 fn oci() -> Value {
     let roots = text(
         "certificates",
-        "The roots of the regions, in PEM: what https://auth.REGION.oraclecloud.com/v1/instancePrincipalRootCACertificates tells.",
+        "The regions' root certificates, in PEM, from \
+         https://auth.REGION.oraclecloud.com/v1/instancePrincipalRootCACertificates.",
     );
     json!({
         "type": "object",
         "required": ["certificateAuthority"],
         "additionalProperties": false,
-        "description": "Oracle Cloud Infrastructure, whose instances have certificates.",
+        "description": "Oracle Cloud Infrastructure, using instance certificates.",
         "properties": { "certificateAuthority": roots },
     })
 }
@@ -107,40 +113,48 @@ fn oci() -> Value {
 fn aws() -> Value {
     let certificates = text(
         "certificates",
-        "The certificates of the regions for the base64-encoded signature (RSA), in PEM: Amazon's documentation lists them.",
+        "The regions' certificates for the base64-encoded signature (RSA), in PEM, as listed in \
+         the AWS documentation.",
     );
     let max_age = text(
         "duration",
-        "For how long after its start an instance may join, such as 1h; left out, always, for its document never expires.",
+        "How long after launch an instance may join, such as 1h. If omitted there is no limit, \
+         because identity documents never expire.",
     );
     json!({
         "type": "object",
         "required": ["certificates"],
         "additionalProperties": false,
-        "description": "Amazon Web Services, whose instances have signed identity documents.",
+        "description": "Amazon Web Services, using signed instance identity documents.",
         "properties": { "certificates": certificates, "maxAge": max_age },
     })
 }
 
 fn gcp() -> Value {
-    let issuer = text("issuer", "Who signs the tokens of instances.");
-    let audience =
-        text("audience", "Whom the tokens are for, as the sidecars say it with --join-with gcp:AUDIENCE.");
+    let issuer = text("issuer", "The issuer of instance identity tokens.");
+    let audience = text(
+        "audience",
+        "The token audience, as passed to sidecars with --join-with gcp:AUDIENCE.",
+    );
     token_issuer(
-        "Google Cloud, whose instances have identity tokens.",
+        "Google Cloud, using instance identity tokens.",
         &with_default(issuer, "https://accounts.google.com"),
         &with_default(audience, "causeway"),
     )
 }
 
 fn azure() -> Value {
-    let issuer = text("issuer", "The issuer of the tenant: https://sts.windows.net/TENANT/, with its id.");
+    let issuer = text(
+        "issuer",
+        "The tenant's issuer: https://sts.windows.net/TENANT/, where TENANT is the tenant ID.",
+    );
     let audience = text(
         "audience",
-        "Whom the tokens are for: the URI of an application of the tenant, as the sidecars say it with --join-with azure:AUDIENCE.",
+        "The token audience: the URI of an application in the tenant, as passed to sidecars with \
+         --join-with azure:AUDIENCE.",
     );
     token_issuer(
-        "Azure, whose virtual machines have tokens of managed identities.",
+        "Azure, using the managed identity tokens of virtual machines.",
         &issuer,
         &with_default(audience, "api://causeway"),
     )
@@ -151,31 +165,41 @@ fn admission() -> Value {
         "type": "array",
         "items": { "type": "string", "title": "service" },
         "maxItems": 64,
-        "description": "What they may serve, of whatever namespace; left out, all of their own namespace.",
+        "description": "The services they may serve, in any namespace. Defaults to all services in \
+            their own namespace.",
     });
     let term = |description: &str| text("id or name", description);
     json!({
         "type": "object",
         "additionalProperties": false,
         "properties": {
-            "namespace": text("namespace", "Kubernetes: their namespace there, which is that of their identity, too."),
+            "namespace": text(
+                "namespace",
+                "Kubernetes: the namespace, which is also the namespace of their identity."
+            ),
             "serviceAccount": text(
                 "service account",
-                "Kubernetes: their service account; left out, each one of the namespace. gcp: the address of the instance's service account.",
+                "Kubernetes: the service account; defaults to all in the namespace. gcp: the email \
+                 address of the instance's service account.",
             ),
-            "tenancy": term("oci: the OCID of their tenancy. It has to be given."),
-            "compartment": term("oci: the OCID of their compartment; what is in compartments below it does not count."),
-            "account": term("aws: the number of their account. It has to be given."),
-            "region": term("aws: their region."),
-            "project": term("gcp: the id of their project. It has to be given."),
-            "zone": term("gcp: their zone."),
-            "subscription": term("azure: the id of their subscription. It has to be given."),
-            "resourceGroup": term("azure: their resource group."),
-            "managedIdentity": term("azure: the name of the user-assigned identity that the token is of."),
-            "instance": term("oci: the OCID of an instance. aws: its id. gcp and azure: its name."),
+            "tenancy": term("oci: the tenancy OCID. Required."),
+            "compartment": term("oci: the compartment OCID. Subcompartments are not included."),
+            "account": term("aws: the account number. Required."),
+            "region": term("aws: the region."),
+            "project": term("gcp: the project ID. Required."),
+            "zone": term("gcp: the zone."),
+            "subscription": term("azure: the subscription ID. Required."),
+            "resourceGroup": term("azure: the resource group."),
+            "managedIdentity": term(
+                "azure: the name of the user-assigned identity that the token belongs to."
+            ),
+            "instance": term(
+                "oci: the instance OCID. aws: the instance ID. gcp and azure: the instance name."
+            ),
             "identity": text(
                 "NAMESPACE/ACCOUNT",
-                "Clouds: the identity that the instances get. The first entry counts that is for an instance and its services.",
+                "Clouds: the identity given to the instances. The first entry that matches an \
+                 instance and its services applies.",
             ),
             "services": services,
         },

@@ -1,4 +1,4 @@
-//! The schema of routes: the types are the model's, which knows no schemas.
+//! JSON Schema for routes, written by hand because the model crate has no schema support.
 
 mod filters;
 mod policies;
@@ -23,7 +23,8 @@ impl JsonSchema for RouteSpec {
             caller,
             0,
             16,
-            "The callers whose requests it is for. They follow no route that is for all; left out, it is for all that no other route names.",
+            "The callers that the route applies to; they then ignore routes without from. If \
+             omitted, it applies to all callers that no other route names.",
         );
         let parent = mapping(
             &["name"],
@@ -34,9 +35,20 @@ impl JsonSchema for RouteSpec {
             "required": ["parentRefs", "rules"],
             "additionalProperties": false,
             "properties": {
-                "parentRefs": list(parent, 1, 16, "The services whose requests it is for, and of each one port or all."),
-                "hostnames": list(text("host name"), 0, 16, "The hosts that it is for, as clients name them; *.a.b is all below a.b. All when it is left out."),
-                "rules": list(rule(), 1, 64, "Of all routes of a service one rule takes a request: that with the best match, as in the Gateway API. What none matches gets 404."),
+                "parentRefs": list(
+                    parent, 1, 16,
+                    "The services that the route applies to, each for one port or all ports."
+                ),
+                "hostnames": list(
+                    text("host name"), 0, 16,
+                    "The request hosts that the route applies to; *.a.b matches all subdomains of \
+                     a.b. Defaults to all hosts."
+                ),
+                "rules": list(
+                    rule(), 1, 64,
+                    "Each request is handled by the best-matching rule across all routes of the \
+                     service, as in the Gateway API. Unmatched requests get 404."
+                ),
             },
         })
     }
@@ -47,17 +59,31 @@ fn rule() -> Value {
     mapping(
         &[],
         json!({
-            "name": with_description(text("name in logs"), "What logs call it."),
-            "matches": list(matches(), 0, 64, &format!("It is for requests that match one of these; for all when it is left out. At most {what} in a route.")),
-            "filters": list(filters::rule_filter(), 0, 16, "What is done to requests and answers on their way, each at most once."),
-            "backendRefs": list(backend_with_filters(), 0, 16, "Where requests go, by weight; to the service itself when it is left out."),
+            "name": with_description(text("name in logs"), "The rule's name in logs."),
+            "matches": list(
+                matches(), 0, 64,
+                &format!("The rule applies to requests that match any entry, or to all requests if \
+                    omitted. At most {what} per route.")
+            ),
+            "filters": list(
+                filters::rule_filter(), 0, 16,
+                "Filters applied to requests and responses, each at most once."
+            ),
+            "backendRefs": list(
+                backend_with_filters(), 0, 16,
+                "Weighted backends for the requests. Defaults to the service itself."
+            ),
             "timeouts": policies::timeouts(),
             "retry": policies::retry(),
             "hedge": policies::hedge(),
             "rateLimit": policies::rate_limit(),
             "circuitBreaker": policies::circuit_breaker(),
             "sessionAffinity": policies::session_affinity(),
-            "adaptiveConcurrency": { "type": "boolean", "default": false, "description": "Whether a backend gets only as many requests at once as it answers without a queue." },
+            "adaptiveConcurrency": {
+                "type": "boolean", "default": false,
+                "description": "Whether to limit concurrent requests to what a backend can handle \
+                    without queuing."
+            },
         }),
     )
 }
@@ -65,22 +91,29 @@ fn rule() -> Value {
 fn matches() -> Value {
     let grpc = mapping(
         &[],
-        json!({ "type": one_of(&["Exact", "RegularExpression"]), "service": text("gRPC service"), "method": text("method") }),
+        json!({
+            "type": one_of(&["Exact", "RegularExpression"]), "service": text("gRPC service"),
+            "method": text("method")
+        }),
     );
-    let path =
-        json!({ "type": one_of(&["PathPrefix", "Exact", "RegularExpression"]), "value": text("path") });
+    let path = json!({
+        "type": one_of(&["PathPrefix", "Exact", "RegularExpression"]), "value": text("path")
+    });
     mapping(
         &[],
         json!({
             "path": mapping(&[], path),
             "method": { "anyOf": [text("HTTP method"), grpc] },
-            "headers": list(named_match(), 0, 16, "Headers that it has, all of them."),
-            "queryParams": list(named_match(), 0, 16, "Parameters of its query, all of them."),
+            "headers": list(named_match(), 0, 16, "Header conditions; all must match."),
+            "queryParams": list(
+                named_match(), 0, 16,
+                "Query parameter conditions; all must match."
+            ),
         }),
     )
 }
 
-/// A condition on something with a name.
+/// A condition on a header or query parameter.
 fn named_match() -> Value {
     let kinds = one_of(&["Exact", "RegularExpression", "Present"]);
     mapping(
@@ -93,7 +126,10 @@ fn backend() -> Value {
     let weight = json!({ "type": "integer", "minimum": 0, "maximum": 1_000_000, "default": 1 });
     mapping(
         &["name"],
-        json!({ "name": text("service"), "port": number("port", 1, 65_535), "cluster": text("cluster"), "weight": weight }),
+        json!({
+            "name": text("service"), "port": number("port", 1, 65_535), "cluster": text("cluster"),
+            "weight": weight
+        }),
     )
 }
 
@@ -101,20 +137,26 @@ fn backend_with_filters() -> Value {
     let mut backend = backend();
     if let Some(fields) = backend.get_mut("properties").and_then(Value::as_object_mut) {
         let description =
-            "What is done to the requests that go there, and to their answers, beside what the rule does.";
+            "Filters for this backend's requests and responses, in addition to the rule's filters.";
         fields.insert("filters".to_owned(), list(filters::backend_filter(), 0, 16, description));
     }
     backend
 }
 
-#[expect(clippy::needless_pass_by_value, reason = "so that callers can write it in place")]
+#[expect(clippy::needless_pass_by_value, reason = "lets callers pass the value inline")]
 fn mapping(required: &[&str], properties: Value) -> Value {
-    json!({ "type": "object", "required": required, "additionalProperties": false, "properties": properties })
+    json!({
+        "type": "object", "required": required, "additionalProperties": false,
+        "properties": properties
+    })
 }
 
-#[expect(clippy::needless_pass_by_value, reason = "so that callers can write it in place")]
+#[expect(clippy::needless_pass_by_value, reason = "lets callers pass the value inline")]
 fn list(items: Value, min: usize, max: usize, description: &str) -> Value {
-    json!({ "type": "array", "items": items, "minItems": min, "maxItems": max, "description": description })
+    json!({
+        "type": "array", "items": items, "minItems": min, "maxItems": max,
+        "description": description
+    })
 }
 
 fn text(title: &str) -> Value {
@@ -129,7 +171,6 @@ fn one_of(words: &[&str]) -> Value {
     json!({ "enum": words })
 }
 
-/// `schema` with `description`.
 fn with_description(mut schema: Value, description: &str) -> Value {
     if let Some(fields) = schema.as_object_mut() {
         fields.insert("description".to_owned(), description.into());
@@ -137,7 +178,7 @@ fn with_description(mut schema: Value, description: &str) -> Value {
     schema
 }
 
-/// `schema` with `default` and `description`.
+/// Adds `default` and `description` to `schema`.
 fn with_default(mut schema: Value, default: Value, description: &str) -> Value {
     if let Some(fields) = schema.as_object_mut() {
         fields.insert("default".to_owned(), default);

@@ -5,7 +5,12 @@ use super::*;
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn an_access_policy_is_made_changed_shown_and_deleted() {
     let fixture = Fixture::start().await;
-    let rules = json!([{ "action": "allow", "from": [{ "namespace": "shop" }], "to": [{ "ports": [80, "53/udp"] }] }]);
+    let rules = json!([
+        {
+            "action": "allow", "from": [{ "namespace": "shop" }],
+            "to": [{ "ports": [80, "53/udp"] }]
+        }
+    ]);
     let policy = |spec: Value| [doc("AccessPolicy", "callers.shop", spec)];
     let first = policy(json!({ "service": "orders.shop", "rules": rules }));
     assert_eq!(actions(&applied(&fixture, &first).await), [ApplyAction::Created]);
@@ -18,15 +23,24 @@ async fn an_access_policy_is_made_changed_shown_and_deleted() {
     let path = |name: &str| Path(("accesspolicies".to_owned(), name.to_owned()));
     let shown = show(State(fixture.state.clone()), path("callers.shop")).await.unwrap().0;
     let expected = json!({ "service": "orders.shop", "mode": "dry-run", "rules": rules });
-    assert_eq!((Value::Object(shown.spec), &shown.status["serviceKnown"]), (expected, &json!(false)));
+    assert_eq!(
+        (Value::Object(shown.spec), &shown.status["serviceKnown"]),
+        (expected, &json!(false))
+    );
 
     let wrong = policy(json!({
-        "service": "orders", "rules": [{ "action": "allow", "from": [{ "spiffeID": "x" }], "to": [{ "methods": ["get", "PUT"] }] }]
+        "service": "orders",
+        "rules": [{
+            "action": "allow", "from": [{ "spiffeID": "x" }], "to": [{ "methods": ["get", "PUT"] }]
+        }]
     }));
     let mut paths: Vec<String> =
         mistaken(&fixture, &wrong).await.into_iter().map(|(_, path, _)| path).collect();
     paths.sort();
-    assert_eq!(paths, ["spec.rules[0].from[0].spiffeID", "spec.rules[0].to[0].methods[0]", "spec.service"]);
+    assert_eq!(
+        paths,
+        ["spec.rules[0].from[0].spiffeID", "spec.rules[0].to[0].methods[0]", "spec.service"]
+    );
 
     assert!(
         remove(
@@ -68,14 +82,23 @@ async fn a_policy_that_asks_for_claims_says_whose_tokens_it_believes() {
     let issuer = |jwks: Value| json!([{ "issuer": "https://login.example", "jwks": jwks }]);
     let published = |uri: &str| json!([{ "issuer": "https://login.example", "jwksUri": uri }]);
     let rows = [
-        (json!([]), "spec.rules[0].when.claims", "give spec.jwt"),
+        (json!([]), "spec.rules[0].when.claims", "set spec.jwt"),
         (issuer(json!("{}")), "spec.jwt[0].jwks", "`keys`"),
-        (issuer(json!({ "keys": [{ "kty": "oct", "k": "AAAA" }] })), "spec.jwt[0].jwks", "symmetric"),
+        (
+            issuer(json!({ "keys": [{ "kty": "oct", "k": "AAAA" }] })),
+            "spec.jwt[0].jwks",
+            "symmetric",
+        ),
         (issuer(json!(7)), "spec.jwt[0].jwks", "JSON Web Key Set"),
         (published("http://login.example/keys"), "spec.jwt[0].jwksUri", "https://HOST/PATH"),
-        (json!([{ "issuer": "https://login.example" }]), "spec.jwt[0]", "give jwksUri"),
+        (json!([{ "issuer": "https://login.example" }]), "spec.jwt[0]", "set jwksUri"),
         (
-            json!([{ "issuer": "https://login.example", "jwks": KEY, "jwksUri": "https://login.example/keys" }]),
+            json!([
+                {
+                    "issuer": "https://login.example", "jwks": KEY,
+                    "jwksUri": "https://login.example/keys"
+                }
+            ]),
             "spec.jwt[0]",
             "not both",
         ),
@@ -84,10 +107,16 @@ async fn a_policy_that_asks_for_claims_says_whose_tokens_it_believes() {
         let found = mistaken(&fixture, &policy(&jwt)).await;
         assert!(found.iter().any(|(_, at, said)| at == path && said.contains(cause)), "{found:?}");
     }
-    assert_eq!(actions(&applied(&fixture, &policy(&issuer(json!(KEY)))).await), [ApplyAction::Created]);
+    assert_eq!(
+        actions(&applied(&fixture, &policy(&issuer(json!(KEY)))).await),
+        [ApplyAction::Created]
+    );
     // as a mapping it says the same
     let mapping: Value = serde_json::from_str(KEY).unwrap();
-    assert_eq!(actions(&applied(&fixture, &policy(&issuer(mapping))).await), [ApplyAction::Unchanged]);
+    assert_eq!(
+        actions(&applied(&fixture, &policy(&issuer(mapping))).await),
+        [ApplyAction::Unchanged]
+    );
     // nobody asks the issuer when a policy is applied
     let uri = published("https://login.example/keys");
     assert_eq!(actions(&applied(&fixture, &policy(&uri)).await), [ApplyAction::Configured]);
@@ -99,12 +128,18 @@ async fn a_policy_that_asks_for_claims_says_whose_tokens_it_believes() {
 async fn a_route_is_made_changed_shown_and_deleted() {
     let fixture = Fixture::start().await;
     let route = |rule: Value| {
-        [doc("Route", "canary.shop", json!({ "parentRefs": [{ "name": "orders.shop" }], "rules": [rule] }))]
+        [doc(
+            "Route",
+            "canary.shop",
+            json!({ "parentRefs": [{ "name": "orders.shop" }], "rules": [rule] }),
+        )]
     };
     let to = |weight: u32| {
-        route(
-            json!({ "backendRefs": [{ "name": "orders.shop", "weight": weight }, { "name": "v2.shop", "weight": 10 }] }),
-        )
+        route(json!({
+            "backendRefs": [
+                { "name": "orders.shop", "weight": weight }, { "name": "v2.shop", "weight": 10 }
+            ]
+        }))
     };
     assert_eq!(actions(&applied(&fixture, &to(90)).await), [ApplyAction::Created]);
     assert_eq!(actions(&applied(&fixture, &to(90)).await), [ApplyAction::Unchanged]);
@@ -122,11 +157,11 @@ async fn a_route_is_made_changed_shown_and_deleted() {
             "spec.rules[0].matches[0].path",
             "unclosed",
         ),
-        (json!({ "hedge": {} }), "spec.rules[0].hedge.after", "it has to be given"),
+        (json!({ "hedge": {} }), "spec.rules[0].hedge.after", "this field is required"),
         (
             json!({ "circuitBreaker": { "maxPendingRequests": 5 } }),
             "spec.rules[0].circuitBreaker",
-            "no request ever waits",
+            "has no effect without maxRequests",
         ),
         (
             json!({ "rateLimit": { "requestsPerSecond": 5, "per": "clients" } }),

@@ -1,30 +1,36 @@
-//! What a watch has told.
+//! Tracks what a watch has sent, to suppress duplicate events.
 
 use crate::admin::api::{ServiceEvent, ServiceInfo};
 use std::collections::HashMap;
 use std::hash::{BuildHasher, RandomState};
 
-/// The print of a service that was told to be no more.
+/// Fingerprint of a service that was reported as removed.
 const REMOVED: u64 = 0;
 
-/// The fingerprint of each service that was told, 16 bytes a service. The hashes are keyed at random, so nobody can choose names
-/// or states that meet.
+/// Fingerprint of each sent service, 16 bytes per service. The hashes are randomly keyed, so
+/// collisions cannot be forced.
 #[derive(Debug, Default)]
 pub(super) struct SentServices {
     fingerprints: HashMap<u64, u64>,
-    /// What is not in it was not told, by nobody: the watch began with everything.
+    /// Whether the watch started with a snapshot, so that the client has no service that is missing
+    /// here.
     complete: bool,
     keys: RandomState,
 }
 
 impl SentServices {
-    /// Nothing yet of a watch that tells everything; by default something before it may have told what is not here.
+    /// State for a watch that starts with a snapshot. The default is for resumed watches, whose
+    /// client may have other services.
     pub(super) fn for_snapshot() -> Self {
         Self { complete: true, ..Self::default() }
     }
 
-    /// What is to be told of `name`, which now is `now`.
-    pub(super) fn update(&mut self, name: &str, current: Option<ServiceInfo>) -> Option<ServiceEvent> {
+    /// Records the `current` state of `name` and returns the event to send, if any.
+    pub(super) fn update(
+        &mut self,
+        name: &str,
+        current: Option<ServiceInfo>,
+    ) -> Option<ServiceEvent> {
         let key = self.keys.hash_one(name);
         match current {
             Some(service) => {
@@ -33,11 +39,13 @@ impl SentServices {
                 (previous != Some(fingerprint)).then_some(ServiceEvent::Set { service })
             }
             None if self.complete => self.fingerprints.remove(&key).map(|_| removed(name)),
-            None => (self.fingerprints.insert(key, REMOVED) != Some(REMOVED)).then(|| removed(name)),
+            None => {
+                (self.fingerprints.insert(key, REMOVED) != Some(REMOVED)).then(|| removed(name))
+            }
         }
     }
 
-    /// What tells two states of a service apart; never [`REMOVED`].
+    /// Hashes the state of a service. Never returns [`REMOVED`].
     fn fingerprint(&self, service: &ServiceInfo) -> u64 {
         let state = serde_json::to_vec(&service.without_ages()).unwrap_or_default();
         self.keys.hash_one(state).max(REMOVED + 1)

@@ -1,9 +1,12 @@
-//! A watcher over a gateway's real hub: what it tells at its beginning, after a cut, and when it falls behind.
+//! A watcher over a gateway's real hub: what it tells at its beginning, after a cut, and when it
+//! falls behind.
 
 use super::*;
 use crate::admin::api::ServiceQuery;
 use crate::state::fixture::{Fixture, SOON};
-use causeway_catalog::{CommandBody, CreateToken, RemoveService, ServiceDeclaration, TokenId, TokenKind};
+use causeway_catalog::{
+    CommandBody, CreateToken, RemoveService, ServiceDeclaration, TokenId, TokenKind,
+};
 use causeway_model::PortSet;
 use tokio::time::timeout;
 
@@ -17,8 +20,9 @@ async fn change(gateway: &Fixture, body: impl Into<CommandBody>) {
 }
 
 async fn declare(gateway: &Fixture, text: &str) {
-    let identity =
-        format!("spiffe://{}/ns/a/sa/b", gateway.state.node.cluster().trust_domain).parse().unwrap();
+    let identity = format!("spiffe://{}/ns/a/sa/b", gateway.state.node.cluster().trust_domain)
+        .parse()
+        .unwrap();
     let services = vec![ServiceDeclaration { name: name(text), ports: PortSet::default() }];
     let token = CreateToken {
         id: TokenId(rand::random()),
@@ -75,7 +79,11 @@ async fn a_watch_that_was_cut_off_goes_on_where_it_was() {
     remove(&gateway, "a.shop").await;
     let mut second = watch(&gateway, None, Some(&cursor));
     let (told, later) = burst(&mut second).await;
-    assert_eq!(told, ["resumed", "-a.shop", "+c.shop", "synced"], "b.shop was told and did not change");
+    assert_eq!(
+        told,
+        ["resumed", "-a.shop", "+c.shop", "synced"],
+        "b.shop was told and did not change"
+    );
     declare(&gateway, "d.shop").await;
     gateway.state.notify_services([name("b.shop")]);
     let (told, _) = burst(&mut second).await;
@@ -95,8 +103,13 @@ async fn a_change_of_the_registry_is_news_once_whoever_else_follows_it() {
     let mut position = gateway.state.watch_cursor();
     declare(&gateway, "a.shop").await;
     // by now the gateway's own follower has taken the change in
-    while timeout(SOON, changes.recv()).await.unwrap().unwrap() != StateChange::Service(name("a.shop")) {}
-    assert_eq!(gateway.state.changes_since(&mut position), ChangedServices::Only(vec![name("a.shop")]));
+    while timeout(SOON, changes.recv()).await.unwrap().unwrap()
+        != StateChange::Service(name("a.shop"))
+    {}
+    assert_eq!(
+        gateway.state.changes_since(&mut position),
+        ChangedServices::Only(vec![name("a.shop")])
+    );
     assert_eq!(gateway.state.changes_since(&mut position), ChangedServices::Only(Vec::new()));
     gateway.stop().await;
 }
@@ -136,6 +149,10 @@ async fn a_watcher_that_falls_behind_holds_each_service_once_and_no_more_than_a_
     for _ in 0..4 {
         gateway.state.notify_services((0..10_000).map(|_| name("a.shop")));
     }
-    assert_eq!(burst(&mut watcher).await.0, ["snapshot", "+a.shop", "synced"], "so many nobody remembers");
+    assert_eq!(
+        burst(&mut watcher).await.0,
+        ["snapshot", "+a.shop", "synced"],
+        "so many nobody remembers"
+    );
     gateway.stop().await;
 }

@@ -157,7 +157,8 @@ async fn a_flood_is_slowed_down_and_frames_of_later_releases_are_counted() {
     writer.send::<LinkMessage>(&hello.into()).await.unwrap();
     let heard = timeout(SOON, reader.next::<LinkMessage>()).await.unwrap().unwrap();
     assert!(matches!(heard, Some(LinkMessage::Hello(_))), "{heard:?}");
-    let reading = tokio::spawn(async move { while let Ok(Some(_)) = reader.next::<LinkMessage>().await {} });
+    let reading =
+        tokio::spawn(async move { while let Ok(Some(_)) = reader.next::<LinkMessage>().await {} });
     let frame = [&4_u32.to_be_bytes()[..], &900_u16.to_be_bytes(), &1_u16.to_be_bytes()].concat();
     writer.get_mut().write_all(&frame).await.unwrap();
     let began = Instant::now();
@@ -184,7 +185,8 @@ async fn a_peer_that_says_what_it_has_causes_no_look_at_exports_and_a_change_one
     while voice.next(now).is_some() {}
     assert_eq!(voice.exports.looks(), (false, false));
     for revision in 0..100 {
-        let have = causeway_wire::link::HaveExports { epoch: Epoch(9), revision: Revision(revision) };
+        let have =
+            causeway_wire::link::HaveExports { epoch: Epoch(9), revision: Revision(revision) };
         ear.handle_message(now, have.into(), &mut voice).unwrap();
         assert_eq!(voice.exports.looks(), (false, false));
     }
@@ -240,18 +242,26 @@ async fn a_connection_has_a_heartbeat_and_takes_one() {
         let echo = Heartbeat { seq, unix_ms: 1, heard, received, heard_ago_ms: 0, hearing: 0 };
         writer.send::<LinkMessage>(&echo.into()).await.unwrap();
     }
-    let known =
-        || iad.state.with_peer(phx.peer.cluster.id, |peer| peer.health.pair(Instant::now(), phx.peer.node));
+    let known = || {
+        iad.state
+            .with_peer(phx.peer.cluster.id, |peer| peer.health.pair(Instant::now(), phx.peer.node))
+    };
     let pair = known().unwrap().unwrap();
     assert!(pair.rtt.is_some_and(|rtt| rtt < Duration::from_millis(500)), "{pair:?}");
     assert_eq!((pair.loss_in, pair.loss_out), (Some(0), Some(0)));
     let end = |id: u32| PairEnd { cluster: id.try_into().unwrap(), node: NodeId(1) };
-    let report =
-        PairReport { from: end(1), to: end(2), unix_ms: 1, heard_ago_ms: 0, said_ago_ms: 0, hearing: 0 };
+    let report = PairReport {
+        from: end(1),
+        to: end(2),
+        unix_ms: 1,
+        heard_ago_ms: 0,
+        said_ago_ms: 0,
+        hearing: 0,
+    };
     let many = PairReports { reports: vec![report; MAX_PAIR_REPORTS + 1] };
     writer.send::<LinkMessage>(&many.into()).await.unwrap();
     let closed = timeout(SOON, client.connection.closed()).await.unwrap();
     let why = causeway_transport::close_reason_text(&closed);
-    assert!(why.contains("257 reports on pairs"), "{why}");
+    assert!(why.contains("257 gateway pair reports"), "{why}");
     iad.stop().await;
 }

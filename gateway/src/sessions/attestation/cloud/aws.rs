@@ -1,5 +1,5 @@
-//! Amazon Web Services: an instance has a signed document, the same until it is stopped. The
-//! document has no end, and who has it can show it.
+//! Amazon Web Services: an instance has a signed identity document that stays the same until it
+//! stops. The document never expires, and anyone who has it can present it.
 
 use super::CloudInstance;
 use causeway_identity::{CertificateDer, MAX_CLOCK_SKEW, is_signed_by};
@@ -8,7 +8,7 @@ use serde::Deserialize;
 use time::OffsetDateTime;
 use time::format_description::well_known::Rfc3339;
 
-/// The part of an instance identity document that matters here.
+/// The fields of an instance identity document that are used here.
 #[derive(Deserialize)]
 #[serde(rename_all = "camelCase")]
 struct AwsIdentityDocument {
@@ -19,20 +19,22 @@ struct AwsIdentityDocument {
     pending_time: String,
 }
 
-/// The instance of the document that is shown, which may have been started `max_age` seconds ago.
+/// Verifies the document and identifies its instance, which must have started at most `max_age`
+/// seconds ago.
 pub(super) fn identify(
     certificates: &[CertificateDer<'_>],
     max_age: Option<u64>,
     evidence: &str,
     now: u64,
 ) -> Result<CloudInstance, (&'static str, String)> {
-    let bad = |cause: String| ("bad-evidence", format!("the instance identity document: {cause}"));
+    let bad =
+        |cause: String| ("bad-evidence", format!("invalid instance identity document: {cause}"));
     let signed: SignedEvidence = evidence
         .parse()
         .map_err(|error: causeway_wire::evidence::SignedEvidenceError| bad(error.to_string()))?;
     if !is_signed_by(certificates, signed.text.as_bytes(), &signed.signature) {
-        let cause = "the instance identity document was changed, or signed by none of the \
-                     attestor's certificates; add the one of its region";
+        let cause = "the instance identity document was modified or is not signed by any of the \
+            attestor's certificates; add the certificate of its region";
         return Err(("bad-signature", cause.to_owned()));
     }
     let document: AwsIdentityDocument =
@@ -43,7 +45,7 @@ pub(super) fn identify(
     let slack = MAX_CLOCK_SKEW.as_secs();
     if started > now.saturating_add(slack) {
         let cause = format!(
-            "the instance starts in {} seconds by its document; look at the clock of this gateway",
+            "the instance's start time is {} seconds in the future; check this gateway's clock",
             started - now
         );
         return Err(("not-yet-valid", cause));
@@ -51,8 +53,8 @@ pub(super) fn identify(
     let age = now.saturating_sub(started);
     if let Some(limit) = max_age.filter(|limit| age > limit.saturating_add(slack)) {
         let cause = format!(
-            "the instance was started {age} seconds ago, and may join for {limit} seconds (maxAge); \
-             stop and start it, or join with a token"
+            "the instance was started {age} seconds ago, but may only join within {limit} seconds \
+             (maxAge); stop and start it, or join with a token"
         );
         return Err(("expired", cause));
     }

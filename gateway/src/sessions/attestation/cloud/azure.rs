@@ -1,11 +1,11 @@
-//! Azure: the metadata service has tokens of the managed identities that a virtual machine has,
-//! which are valid for a day.
+//! Azure: the metadata service issues tokens for a virtual machine's managed identities, valid for
+//! a day.
 
 use super::{CloudInstance, string_claim};
 use causeway_jwt::VerifiedJwt;
 use serde_json::Value;
 
-/// A resource, by its path: `/subscriptions/ID/resourcegroups/GROUP/providers/PROVIDER/TYPE/NAME`.
+/// A parsed resource path: `/subscriptions/ID/resourcegroups/GROUP/providers/PROVIDER/TYPE/NAME`.
 struct AzureResource<'a> {
     subscription: &'a str,
     group: &'a str,
@@ -26,22 +26,26 @@ impl<'a> AzureResource<'a> {
     }
 }
 
-/// The virtual machine that a token is about. `xms_mirid` names the managed identity, and the
-/// machine itself if that is its own; else `xms_az_rid` names the machine.
+/// Identifies a token's virtual machine. `xms_mirid` names the managed identity, which is the
+/// machine itself if system-assigned. Otherwise `xms_az_rid` names the machine.
 pub(super) fn identify(token: &VerifiedJwt) -> Result<CloudInstance, (&'static str, String)> {
     let claims = Value::Object(token.claims.clone());
     let none = |cause: &str| ("no-instance", format!("the token {cause}"));
-    let claim = |name: &str| string_claim(&claims, &format!("/{name}")).and_then(AzureResource::parse);
-    let identity =
-        claim("xms_mirid").ok_or_else(|| none("is not of a managed identity: it has no claim xms_mirid"))?;
+    let claim =
+        |name: &str| string_claim(&claims, &format!("/{name}")).and_then(AzureResource::parse);
+    let identity = claim("xms_mirid")
+        .ok_or_else(|| none("is not for a managed identity: it has no claim xms_mirid"))?;
     let machine = claim("xms_az_rid");
     let is_user_assigned = identity.kind == "microsoft.managedidentity/userassignedidentities";
     let machine = machine.as_ref().unwrap_or(&identity);
     let kinds = ["microsoft.compute/virtualmachines", "microsoft.compute/virtualmachinescalesets"];
     if !kinds.contains(&machine.kind.as_str()) {
-        return Err(none("is not of a virtual machine, by its claims xms_mirid and xms_az_rid"));
+        return Err(none(
+            "is not for a virtual machine, according to its claims xms_mirid and xms_az_rid",
+        ));
     }
-    let issued_at = claims.get("iat").and_then(Value::as_u64).ok_or_else(|| none("has no claim iat"))?;
+    let issued_at =
+        claims.get("iat").and_then(Value::as_u64).ok_or_else(|| none("has no claim iat"))?;
     let mut terms = vec![
         ("subscription", machine.subscription.to_owned()),
         ("resourceGroup", machine.group.to_owned()),

@@ -1,17 +1,17 @@
-//! Google Cloud: the metadata service signs tokens about an instance, which are valid for an hour.
+//! Google Cloud: the metadata service signs instance identity tokens, valid for an hour.
 
 use super::{CloudInstance, string_claim};
 use causeway_jwt::VerifiedJwt;
 use serde_json::Value;
 
-/// The instance that a token in the format `full` is about.
+/// Identifies the instance of a token in the `full` format.
 pub(super) fn identify(token: &VerifiedJwt) -> Result<CloudInstance, (&'static str, String)> {
     let claims = Value::Object(token.claims.clone());
     let claim = |path: &str| {
         let missing = || {
             let message = format!(
-                "the token has no claim {}: it must be of the metadata service of an instance, \
-                 with format=full",
+                "the token has no claim {}: it must come from an instance's metadata service, with \
+                 format=full",
                 path.trim_start_matches('/').replace('/', ".")
             );
             ("no-instance", message)
@@ -19,12 +19,17 @@ pub(super) fn identify(token: &VerifiedJwt) -> Result<CloudInstance, (&'static s
         string_claim(&claims, path).map(str::to_owned).ok_or_else(missing)
     };
     let issued_at = claims.get("iat").and_then(Value::as_u64);
-    let issued_at = issued_at.ok_or_else(|| ("no-instance", "the token has no claim iat".to_owned()))?;
+    let issued_at =
+        issued_at.ok_or_else(|| ("no-instance", "the token has no claim iat".to_owned()))?;
     let (project, zone) =
         (claim("/google/compute_engine/project_id")?, claim("/google/compute_engine/zone")?);
     let name = claim("/google/compute_engine/instance_name")?;
     let id = format!("{project}/{zone}/{name}");
-    let terms =
-        vec![("project", project), ("zone", zone), ("serviceAccount", claim("/email")?), ("instance", name)];
+    let terms = vec![
+        ("project", project),
+        ("zone", zone),
+        ("serviceAccount", claim("/email")?),
+        ("instance", name),
+    ];
     CloudInstance::new("gcp", &id, terms, issued_at)
 }

@@ -27,7 +27,9 @@ fn vouching(name: &str, spec: &Value) -> ActiveAttestor {
         Platform::Aws(documents) => roots(&documents.certificates),
         Platform::Kubernetes(issuer) | Platform::Gcp(issuer) | Platform::Azure(issuer) => {
             let PlatformKeys::Inline(keys) = &issuer.keys else { panic!("they are published") };
-            EvidenceVerifier::Tokens(parse_inline_keys(keys).map(|keys| AttestorIssuer::new(issuer, keys)))
+            EvidenceVerifier::Tokens(
+                parse_inline_keys(keys).map(|keys| AttestorIssuer::new(issuer, keys)),
+            )
         }
     };
     ActiveAttestor { name: name.parse().unwrap(), attestor: attestor.into(), verifier }
@@ -62,7 +64,10 @@ fn oci_spec(ca: &Oci) -> Value {
     json!({
         "oci": { "certificateAuthority": ca.root() },
         "allow": [
-            { "tenancy": "t1", "compartment": "c1", "identity": "shop/web", "services": ["web.shop"] },
+            {
+                "tenancy": "t1", "compartment": "c1", "identity": "shop/web",
+                "services": ["web.shop"]
+            },
             { "tenancy": "t1", "instance": "i9", "identity": "shop/pay" },
         ],
     })
@@ -95,7 +100,8 @@ fn an_instance_of_oci_joins_by_its_certificate_and_key() {
     assert!(reason == "service-not-admitted" && message.contains("pay.shop"), "{message}");
 
     let without = |unit: &str| {
-        let units: Vec<String> = web.iter().filter(|known| !known.starts_with(unit)).cloned().collect();
+        let units: Vec<String> =
+            web.iter().filter(|known| !known.starts_with(unit)).cloned().collect();
         shown(&units, NOW)
     };
     let (one, other) = (ca.instance(&web, at(NOW)), ca.instance(&web, at(NOW)));
@@ -112,18 +118,68 @@ fn an_instance_of_oci_joins_by_its_certificate_and_key() {
     refused(
         &attestors,
         &[
-            ("a changed certificate", Evidence::from(&changed).0, "other-issuer", ["attestor oci", "roots"]),
-            ("another CA", signed(&foreign, &foreign.key, b"challenge"), "other-issuer", ["roots", "region"]),
-            ("a foreign key", signed(&one, &other.key, b"challenge"), "bad-signature", ["key", "connection"]),
-            ("another connection", signed(&one, &one.key, b"x"), "bad-signature", ["key", "connection"]),
+            (
+                "a changed certificate",
+                Evidence::from(&changed).0,
+                "other-issuer",
+                ["attestor oci", "roots"],
+            ),
+            (
+                "another CA",
+                signed(&foreign, &foreign.key, b"challenge"),
+                "other-issuer",
+                ["roots", "region"],
+            ),
+            (
+                "a foreign key",
+                signed(&one, &other.key, b"challenge"),
+                "bad-signature",
+                ["key", "connection"],
+            ),
+            (
+                "another connection",
+                signed(&one, &one.key, b"x"),
+                "bad-signature",
+                ["key", "connection"],
+            ),
             ("expired", shown(&web, NOW - 25 * HOUR), "expired", ["expired on 2027-", "clocks"]),
-            ("not yet valid", shown(&web, NOW + HOUR), "not-yet-valid", ["not valid before 2027-", "clocks"]),
-            ("another tenancy", shown(&units("t2", "c1", "i1"), NOW), "not-admitted", ["tenancy: t2", "i1"]),
-            ("another compartment", shown(&units("t1", "c2", "i1"), NOW), "not-admitted", ["c2", "allow"]),
-            ("no tenancy", without("opc-tenant"), "no-instance", ["opc-tenant:", "one organizational unit"]),
+            (
+                "not yet valid",
+                shown(&web, NOW + HOUR),
+                "not-yet-valid",
+                ["not valid before 2027-", "clocks"],
+            ),
+            (
+                "another tenancy",
+                shown(&units("t2", "c1", "i1"), NOW),
+                "not-admitted",
+                ["tenancy: t2", "i1"],
+            ),
+            (
+                "another compartment",
+                shown(&units("t1", "c2", "i1"), NOW),
+                "not-admitted",
+                ["c2", "allow"],
+            ),
+            (
+                "no tenancy",
+                without("opc-tenant"),
+                "no-instance",
+                ["opc-tenant:", "one organizational unit"],
+            ),
             ("no type", without("opc-certtype"), "no-instance", ["opc-certtype:", "unit"]),
-            ("two tenancies", shown(&twice, NOW), "no-instance", ["opc-tenant:", "one organizational unit"]),
-            ("another type", shown(&resource, NOW), "no-instance", ["\"resource\"", "not of an instance"]),
+            (
+                "two tenancies",
+                shown(&twice, NOW),
+                "no-instance",
+                ["opc-tenant:", "one organizational unit"],
+            ),
+            (
+                "another type",
+                shown(&resource, NOW),
+                "no-instance",
+                ["\"resource\"", "not an instance certificate"],
+            ),
             ("noise", "hunter2".to_owned(), "bad-evidence", ["attestor oci", "signature"]),
             ("a huge chain", huge(), "bad-evidence", ["certificates", "8"]),
         ],
@@ -151,9 +207,11 @@ fn an_instance_of_aws_joins_by_its_document() {
         }
         vouching("ec2", &spec)
     };
-    let evidence = |text: String, signature: Vec<u8>| Evidence::from(&SignedEvidence { text, signature }).0;
+    let evidence =
+        |text: String, signature: Vec<u8>| Evidence::from(&SignedEvidence { text, signature }).0;
     let signed = |text: String| evidence(text.clone(), region.sign(&text));
-    let started = |account: &str, region: &str, at: SystemTime| signed(document(account, region, "i-0a", at));
+    let started =
+        |account: &str, region: &str, at: SystemTime| signed(document(account, region, "i-0a", at));
     let web = |seconds: u64| started("123456789012", "us-east-1", at(seconds));
     let expected = "aws instance i-0a is spiffe://iad.mesh/ns/shop/sa/web by ec2";
     assert_eq!(judge(&[spec(json!(null))], &web(NOW - 9999 * HOUR), "web.shop").unwrap(), expected);
@@ -166,13 +224,38 @@ fn an_instance_of_aws_joins_by_its_document() {
     refused(
         &[spec(json!("1h"))],
         &[
-            ("a changed document", evidence(changed, region.sign(&text)), "bad-signature", ["ec2", "region"]),
-            ("a foreign key", evidence(text.clone(), foreign), "bad-signature", ["changed", "certificates"]),
-            ("no signature", evidence(text, Vec::new()), "bad-signature", ["changed", "certificates"]),
+            (
+                "a changed document",
+                evidence(changed, region.sign(&text)),
+                "bad-signature",
+                ["ec2", "region"],
+            ),
+            (
+                "a foreign key",
+                evidence(text.clone(), foreign),
+                "bad-signature",
+                ["modified", "certificates"],
+            ),
+            (
+                "no signature",
+                evidence(text, Vec::new()),
+                "bad-signature",
+                ["modified", "certificates"],
+            ),
             ("too old", web(NOW - 2 * HOUR), "expired", ["7200 seconds ago", "maxAge"]),
             ("not yet started", web(NOW + HOUR), "not-yet-valid", ["3600 seconds", "clock"]),
-            ("another account", started("1", "us-east-1", at(NOW)), "not-admitted", ["account: 1", "i-0a"]),
-            ("another region", started("123456789012", "x", at(NOW)), "not-admitted", ["region: x", "allow"]),
+            (
+                "another account",
+                started("1", "us-east-1", at(NOW)),
+                "not-admitted",
+                ["account: 1", "i-0a"],
+            ),
+            (
+                "another region",
+                started("123456789012", "x", at(NOW)),
+                "not-admitted",
+                ["region: x", "allow"],
+            ),
             ("no account", signed(without), "bad-evidence", ["accountId", "document"]),
             ("noise", "a.b".to_owned(), "bad-evidence", ["ec2", "base64url"]),
             ("a huge document", signed("[".repeat(9000)), "bad-evidence", ["ec2", "document"]),
@@ -208,26 +291,53 @@ fn an_instance_of_gcp_joins_by_its_token() {
         &json!({
             "gcp": { "jwks": google.jwks() },
             "allow": [{
-                "project": "acme", "zone": "us-central1-c", "serviceAccount": "web@acme.iam.gserviceaccount.com",
+                "project": "acme", "zone": "us-central1-c",
+                "serviceAccount": "web@acme.iam.gserviceaccount.com",
                 "identity": "shop/web",
             }],
         }),
     )];
     let claims = clouds::gcp("acme", "us-central1-c", "web-1", NOW);
     let token = |path: &str, value: Value| google.sign(&with(&claims, path, &value));
-    let expected = "gcp instance acme/us-central1-c/web-1 is spiffe://iad.mesh/ns/shop/sa/web by gce";
+    let expected =
+        "gcp instance acme/us-central1-c/web-1 is spiffe://iad.mesh/ns/shop/sa/web by gce";
     assert_eq!(judge(&attestors, &google.sign(&claims), "web.shop").unwrap(), expected);
     let engine = "/google/compute_engine";
     refused(
         &attestors,
         &[
-            ("a changed token", changed(&google.sign(&claims), &claims), "bad-signature", ["gce", "jwks"]),
+            (
+                "a changed token",
+                changed(&google.sign(&claims), &claims),
+                "bad-signature",
+                ["gce", "jwks"],
+            ),
             ("no token", "hunter2".to_owned(), "no-token", ["gce", "metadata"]),
-            ("a foreign key", Kubernetes::new("one").sign(&claims), "bad-signature", ["gce", "jwks"]),
-            ("an unknown key", Kubernetes::new("two").sign(&claims), "unknown-key", ["\"two\"", "jwks"]),
+            (
+                "a foreign key",
+                Kubernetes::new("one").sign(&claims),
+                "bad-signature",
+                ["gce", "jwks"],
+            ),
+            (
+                "an unknown key",
+                Kubernetes::new("two").sign(&claims),
+                "unknown-key",
+                ["\"two\"", "jwks"],
+            ),
             ("expired", token("/exp", json!(NOW - 600)), "expired", ["600 seconds ago", "clocks"]),
-            ("not yet valid", token("/nbf", json!(NOW + 600)), "not-yet-valid", ["600 seconds", "clocks"]),
-            ("another issuer", token("/iss", json!("https://x")), "other-issuer", ["https://x", "issuer"]),
+            (
+                "not yet valid",
+                token("/nbf", json!(NOW + 600)),
+                "not-yet-valid",
+                ["600 seconds", "clocks"],
+            ),
+            (
+                "another issuer",
+                token("/iss", json!("https://x")),
+                "other-issuer",
+                ["https://x", "issuer"],
+            ),
             (
                 "another audience",
                 token("/aud", json!("vault")),
@@ -246,7 +356,12 @@ fn an_instance_of_gcp_joins_by_its_token() {
                 "not-admitted",
                 ["serviceAccount: a@b", "gce"],
             ),
-            ("no instance", token(engine, json!(null)), "no-instance", ["compute_engine", "format=full"]),
+            (
+                "no instance",
+                token(engine, json!(null)),
+                "no-instance",
+                ["compute_engine", "format=full"],
+            ),
             (
                 "a huge name",
                 token(&format!("{engine}/zone"), json!("x".repeat(999))),
@@ -275,8 +390,8 @@ fn a_virtual_machine_of_azure_joins_by_the_token_of_its_identity() {
     let token = |path: &str, value: Value| tenant.sign(&with(&claims, path, &value));
     let expected = "azure instance s1/shop/web-1 is spiffe://iad.mesh/ns/shop/sa/web by vms";
     assert_eq!(judge(&attestors, &tenant.sign(&claims), "web.shop").unwrap(), expected);
-    let identity =
-        "/subscriptions/s2/resourcegroups/ids/providers/Microsoft.ManagedIdentity/userAssignedIdentities/pay";
+    let identity = "/subscriptions/s2/resourcegroups/ids/providers/Microsoft.ManagedIdentity/userAssignedIde\
+        ntities/pay";
     let machine = clouds::azure("s2", "shop", "pay-1", NOW)["xms_mirid"].clone();
     let of_user = with(&with(&claims, "/xms_mirid", &json!(identity)), "/xms_az_rid", &machine);
     let found = judge(&attestors, &tenant.sign(&of_user), "web.shop").unwrap();
@@ -285,11 +400,31 @@ fn a_virtual_machine_of_azure_joins_by_the_token_of_its_identity() {
     refused(
         &attestors,
         &[
-            ("a changed token", changed(&tenant.sign(&claims), &claims), "bad-signature", ["vms", "jwks"]),
-            ("a foreign key", Kubernetes::new("one").sign(&claims), "bad-signature", ["vms", "jwks"]),
+            (
+                "a changed token",
+                changed(&tenant.sign(&claims), &claims),
+                "bad-signature",
+                ["vms", "jwks"],
+            ),
+            (
+                "a foreign key",
+                Kubernetes::new("one").sign(&claims),
+                "bad-signature",
+                ["vms", "jwks"],
+            ),
             ("expired", token("/exp", json!(NOW - 600)), "expired", ["600 seconds ago", "clocks"]),
-            ("not yet valid", token("/nbf", json!(NOW + 600)), "not-yet-valid", ["600 seconds", "clocks"]),
-            ("another tenant", token("/iss", json!("https://x")), "other-issuer", ["https://x", "issuer"]),
+            (
+                "not yet valid",
+                token("/nbf", json!(NOW + 600)),
+                "not-yet-valid",
+                ["600 seconds", "clocks"],
+            ),
+            (
+                "another tenant",
+                token("/iss", json!("https://x")),
+                "other-issuer",
+                ["https://x", "issuer"],
+            ),
             (
                 "another audience",
                 token("/aud", json!("https://vault")),
@@ -308,8 +443,18 @@ fn a_virtual_machine_of_azure_joins_by_the_token_of_its_identity() {
                 "no-instance",
                 ["virtual machine", "xms_az_rid"],
             ),
-            ("a web site", token("/xms_mirid", json!(site)), "no-instance", ["virtual machine", "xms_mirid"]),
-            ("a user", token("/xms_mirid", json!(null)), "no-instance", ["managed identity", "xms_mirid"]),
+            (
+                "a web site",
+                token("/xms_mirid", json!(site)),
+                "no-instance",
+                ["virtual machine", "xms_mirid"],
+            ),
+            (
+                "a user",
+                token("/xms_mirid", json!(null)),
+                "no-instance",
+                ["managed identity", "xms_mirid"],
+            ),
         ],
     );
 }
@@ -324,6 +469,8 @@ fn of_several_attestors_the_nearest_says_what_is_wrong() {
     assert!(reason == "expired" && message.starts_with("attestor b: "), "{message}");
     let good = two.instance(&units("t1", "c1", "i1"), at(NOW));
     assert!(
-        judge(&attestors, &signed(&good, &good.key, b"challenge"), "web.shop").unwrap().ends_with("by b")
+        judge(&attestors, &signed(&good, &good.key, b"challenge"), "web.shop")
+            .unwrap()
+            .ends_with("by b")
     );
 }

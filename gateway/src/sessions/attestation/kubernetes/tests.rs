@@ -26,7 +26,9 @@ fn judge(
     token: &str,
 ) -> Result<AttestedAccount, (&'static str, String)> {
     let judged = verify((&"iad".parse().unwrap(), attestors), token, NOW);
-    judged.map(|mut accounts| accounts.remove(0)).map_err(|refused| (refused.reason(), refused.to_string()))
+    judged
+        .map(|mut accounts| accounts.remove(0))
+        .map_err(|refused| (refused.reason(), refused.to_string()))
 }
 
 #[test]
@@ -34,7 +36,8 @@ fn a_token_says_whose_the_pod_is() {
     let kubernetes = Kubernetes::new("one");
     let token = kubernetes.sign(&claims("shop", "web", "causeway", NOW));
     let account = judge(&[attestor("oke", ISSUER, &kubernetes)], &token).unwrap();
-    let admission = account.into_admission(&"iad.mesh".parse().unwrap(), &["web.shop".parse().unwrap()]);
+    let admission =
+        account.into_admission(&"iad.mesh".parse().unwrap(), &["web.shop".parse().unwrap()]);
     assert_eq!(admission.identity.to_string(), "spiffe://iad.mesh/ns/shop/sa/web");
     assert_eq!((admission.attestor.as_str(), admission.issued_at), ("oke", NOW));
 }
@@ -47,12 +50,17 @@ fn each_refusal_names_its_cause_and_the_way_out() {
         change(&mut claims);
         kubernetes.sign(&claims)
     };
-    let set =
-        |path: &'static str, value: Value| with(&|claims| *claims.pointer_mut(path).unwrap() = value.clone());
+    let set = |path: &'static str, value: Value| {
+        with(&|claims| *claims.pointer_mut(path).unwrap() = value.clone())
+    };
     let two = Kubernetes::new("two");
     for (token, reason, parts) in [
         (set("/aud", json!(["vault"])), "other-audience", ["\"vault\"", "serviceAccountToken"]),
-        (set("/exp", json!(NOW - 600)), "expired", ["expired 600 seconds ago", "the kubelet replaces"]),
+        (
+            set("/exp", json!(NOW - 600)),
+            "expired",
+            ["expired 600 seconds ago", "the kubelet refreshes"],
+        ),
         (
             set("/iss", json!("https://other")),
             "other-issuer",
@@ -69,7 +77,11 @@ fn each_refusal_names_its_cause_and_the_way_out() {
             ["signature", "jwks"],
         ),
         (set("/sub", json!("ann")), "no-service-account", ["\"ann\"", "serviceAccountToken"]),
-        (set("/sub", json!("system:serviceaccount:shop:pay")), "no-service-account", ["shop:pay", "mount"]),
+        (
+            set("/sub", json!("system:serviceaccount:shop:pay")),
+            "no-service-account",
+            ["shop:pay", "mount"],
+        ),
         (
             with(&|claims| drop(claims.as_object_mut().unwrap().remove("iat"))),
             "no-service-account",
@@ -80,8 +92,12 @@ fn each_refusal_names_its_cause_and_the_way_out() {
             "invalid-value",
             ["shop/web.v2", "hyphens"],
         ),
-        (set("/iat", json!(NOW - 100_000)), "token-too-old", ["100000 seconds ago", "projected volume"]),
-        ("hunter2".to_owned(), "no-token", ["no signed JSON Web Token", "mount"]),
+        (
+            set("/iat", json!(NOW - 100_000)),
+            "token-too-old",
+            ["100000 seconds ago", "projected volume"],
+        ),
+        ("hunter2".to_owned(), "no-token", ["not a signed JSON Web Token", "mount"]),
     ] {
         let (told, message) = judge(&[attestor("oke", ISSUER, &kubernetes)], &token).unwrap_err();
         assert_eq!(told, reason, "{message}");
@@ -90,15 +106,21 @@ fn each_refusal_names_its_cause_and_the_way_out() {
     }
     let (reason, message) = judge(&[], &with(&|_| {})).unwrap_err();
     assert_eq!(reason, "no-attestor");
-    assert!(message.contains("cluster iad") && message.contains("causeway token create"), "{message}");
+    assert!(
+        message.contains("cluster iad") && message.contains("causeway token create"),
+        "{message}"
+    );
 }
 
 #[test]
 fn clusters_of_one_name_are_told_apart_by_their_keys() {
     let (one, two) = (Kubernetes::new("one"), Kubernetes::new("two"));
     let other = Kubernetes::new("three");
-    let all =
-        [attestor("a", ISSUER, &one), attestor("b", ISSUER, &two), attestor("c", "https://other", &other)];
+    let all = [
+        attestor("a", ISSUER, &one),
+        attestor("b", ISSUER, &two),
+        attestor("c", "https://other", &other),
+    ];
     let whose = |kubernetes: &Kubernetes| {
         judge(&all, &kubernetes.sign(&claims("shop", "web", "causeway", NOW)))
             .map(|account| account.attestor.to_string())
@@ -115,12 +137,16 @@ fn clusters_of_one_name_are_told_apart_by_their_keys() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_platform_may_change_its_keys() {
     let gateway = Fixture::start().await;
-    let (one, two, login) = (Kubernetes::new("one"), Kubernetes::new("two"), Login::start(&[]).await);
+    let (one, two, login) =
+        (Kubernetes::new("one"), Kubernetes::new("two"), Login::start(&[]).await);
     login.say("200 OK", &one.jwks().to_string());
     let spec = json!({ "kubernetes": { "issuer": ISSUER, "jwksUri": login.uri() } });
     let attestor = serde_json::from_value::<Attestor>(spec).unwrap().into();
-    let made =
-        gateway.state.propose("test", SetAttestor { name: "oke".parse().unwrap(), attestor }).await.unwrap();
+    let made = gateway
+        .state
+        .propose("test", SetAttestor { name: "oke".parse().unwrap(), attestor })
+        .await
+        .unwrap();
     gateway.state.registry.wait_applied(made.revision, SOON).await.unwrap();
 
     let catalog = gateway.state.catalog();
@@ -132,8 +158,12 @@ async fn a_platform_may_change_its_keys() {
         initial_backoff: short,
         ..JwksRefreshConfig::default()
     };
-    let memory =
-        AttestorCache::new(JwksClient::new(trust, pace, &JwksMetrics::default(), &gateway.state.tasks));
+    let memory = AttestorCache::new(JwksClient::new(
+        trust,
+        pace,
+        &JwksMetrics::default(),
+        &gateway.state.tasks,
+    ));
     let joins = async |kubernetes: &Kubernetes| {
         let token = kubernetes.sign(&claims("shop", "web", "causeway", NOW));
         while let Err((reason, message)) =

@@ -1,4 +1,5 @@
-//! What is written event by event equals what is written anew, whatever happens to workloads, gateways and keys.
+//! What is written event by event equals what is written anew, whatever happens to workloads,
+//! gateways and keys.
 
 use super::*;
 use causeway_model::{Epoch, Locality, PortSet};
@@ -34,7 +35,11 @@ fn row(workload: u64, served: u8, healthy: bool) -> WorkloadRow {
     WorkloadRow {
         workload: WorkloadId(workload),
         identity: "spiffe://iad.mesh/ns/shop/sa/payments".parse().unwrap(),
-        services: vec![WorkloadService { name: service(served), ports: PortSet::default(), health }],
+        services: vec![WorkloadService {
+            name: service(served),
+            ports: PortSet::default(),
+            health,
+        }],
         locality: Locality { region: "r".into(), zone: "z".into() },
         weight: 1,
         overlay: Vec::new(),
@@ -59,10 +64,14 @@ fn step() -> impl Strategy<Value = Step> {
     let (at, workload) = (|| 0usize..3, || 0u64..8);
     prop_oneof![
         6 => (at(), workload(), 0u8..3, any::<bool>())
-            .prop_map(|(at, workload, served, healthy)| Step::Attach { at, workload, served, healthy }),
+            .prop_map(
+                |(at, workload, served, healthy)| Step::Attach { at, workload, served, healthy }
+            ),
         1 => (at(), workload()).prop_map(|(at, workload)| Step::Detach { at, workload }),
         2 => (at(), workload()).prop_map(|(at, workload)| Step::Goodbye { at, workload }),
-        2 => (1u64..4000, any::<bool>()).prop_map(|(millis, silent)| Step::Pause { millis, silent }),
+        2 => (1u64..4000, any::<bool>()).prop_map(
+            |(millis, silent)| Step::Pause { millis, silent }
+        ),
         1 => (1u8..4).prop_map(Step::Keys),
     ]
 }
@@ -76,8 +85,10 @@ struct Cluster {
 impl Cluster {
     fn new() -> Self {
         let now = Instant::now();
-        let core = |node| PresenceTracker::new(node, Incarnation(1), PresenceConfig::default(), now);
-        let mut cores: Vec<PresenceTracker> = std::iter::once(OWN).chain(SIBLINGS).map(core).collect();
+        let core =
+            |node| PresenceTracker::new(node, Incarnation(1), PresenceConfig::default(), now);
+        let mut cores: Vec<PresenceTracker> =
+            std::iter::once(OWN).chain(SIBLINGS).map(core).collect();
         for core in &mut cores {
             std::iter::once(OWN).chain(SIBLINGS).for_each(|node| core.handle_peer_up(now, node));
         }
@@ -90,8 +101,12 @@ impl Cluster {
             Step::Attach { at, workload, served, healthy } => {
                 self.cores[at].handle_attach(now, row(workload, served, healthy)).unwrap();
             }
-            Step::Detach { at, workload } => self.cores[at].handle_detach(now, WorkloadId(workload)),
-            Step::Goodbye { at, workload } => self.cores[at].handle_deregister(now, WorkloadId(workload)),
+            Step::Detach { at, workload } => {
+                self.cores[at].handle_detach(now, WorkloadId(workload))
+            }
+            Step::Goodbye { at, workload } => {
+                self.cores[at].handle_deregister(now, WorkloadId(workload))
+            }
             Step::Pause { millis, silent } => self.pause(millis, silent),
             Step::Keys(_) => {}
         }
@@ -110,7 +125,10 @@ impl Cluster {
         let mut sent = Vec::new();
         for core in &mut self.cores {
             let from = core.node();
-            sent.extend(std::iter::from_fn(|| core.poll_transmit()).map(|(to, message)| (from, to, message)));
+            sent.extend(
+                std::iter::from_fn(|| core.poll_transmit())
+                    .map(|(to, message)| (from, to, message)),
+            );
         }
         let any = !sent.is_empty();
         for (from, to, message) in sent {
@@ -140,7 +158,9 @@ fn anew(presence: &PresenceTracker, keys: CidKeys) -> ForwarderInputs {
 
 proptest! {
     #[test]
-    fn tables_that_follow_events_equal_those_made_anew(steps in prop::collection::vec(step(), 1..60)) {
+    fn tables_that_follow_events_equal_those_made_anew(
+        steps in prop::collection::vec(step(), 1..60)
+    ) {
         let (mut cluster, mut epoch) = (Cluster::new(), 1);
         let mut inputs = anew(&cluster.cores[0], keys(epoch));
         for step in steps.into_iter().chain([Step::Pause { millis: 8000, silent: false }]) {
@@ -159,7 +179,8 @@ proptest! {
             prop_assert_eq!((tags, elsewhere), (all_tags, all_elsewhere));
             // a service that was told a moment ago is told again a little later
             if matches!(step, Step::Pause { silent: false, millis } if millis >= 400) {
-                let sorted = |services: ServiceTargetMap| services.into_iter().collect::<BTreeMap<_, _>>();
+                let sorted = |services: ServiceTargetMap| services.into_iter().collect::<BTreeMap<_,
+                _>>();
                 prop_assert_eq!(sorted(services), sorted(all_services));
             }
         }

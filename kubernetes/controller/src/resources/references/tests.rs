@@ -8,7 +8,12 @@ use kube::core::DynamicObject;
 use kube::runtime::watcher::Event;
 
 fn resolver<'a>(kind: &str, grants: &'a ReferenceGrants) -> RouteResolver<'a> {
-    RouteResolver { source: SourceKind::of(kind).unwrap(), namespace: "shop", services: None, grants }
+    RouteResolver {
+        source: SourceKind::of(kind).unwrap(),
+        namespace: "shop",
+        services: None,
+        grants,
+    }
 }
 
 /// The valid `spec` that the registry gets.
@@ -33,7 +38,9 @@ fn split() -> Value {
 
 fn grant() -> DynamicObject {
     let spec = json!({
-        "from": [{ "group": "gateway.networking.k8s.io", "kind": "HTTPRoute", "namespace": "shop" }],
+        "from": [{
+            "group": "gateway.networking.k8s.io", "kind": "HTTPRoute", "namespace": "shop"
+        }],
         "to": [{ "group": "", "kind": "Service", "name": "ledger" }],
     });
     object("ReferenceGrant", Some("bank"), "shop", &spec)
@@ -140,7 +147,8 @@ fn a_section_name_selects_one_port() {
         unavailable_reason: None,
         is_external: false,
     };
-    let services = [(ObjectKey { namespace: "shop".into(), name: "orders".into() }, service)].into();
+    let services =
+        [(ObjectKey { namespace: "shop".into(), name: "orders".into() }, service)].into();
     let given = json!({ "parentRefs": [
         { "name": "a-gateway", "sectionName": "https" },
         { "group": "", "kind": "Service", "name": "orders", "sectionName": "amdin" },

@@ -20,7 +20,8 @@ fn changed(members: &Value) -> Value {
 fn a_key_that_cannot_be_used_is_named_with_its_cause() {
     let rsa = Signer::all().pop().unwrap().jwk;
     let short = json!({ "kty": "RSA", "kid": "one", "n": "v".repeat(172), "e": "AQAB" });
-    let encrypting = json!({ "kty": "RSA", "kid": "one", "alg": "RSA-OAEP", "n": rsa["n"], "e": "AQAB" });
+    let encrypting =
+        json!({ "kty": "RSA", "kid": "one", "alg": "RSA-OAEP", "n": rsa["n"], "e": "AQAB" });
     for (key, cause) in [
         (json!({ "kty": "oct", "kid": "one", "k": "c2VjcmV0" }), "symmetric"),
         (changed(&json!({ "kty": "none" })), "RSA, EC or OKP"),
@@ -30,7 +31,7 @@ fn a_key_that_cannot_be_used_is_named_with_its_cause() {
         (changed(&json!({ "x": "AAAA" })), "point on its curve"),
         (changed(&json!({ "x": "A".repeat(43) })), "point on its curve"),
         (changed(&json!({ "y": null })), "point on its curve"),
-        (changed(&json!({ "alg": "HS256" })), "not that of its curve"),
+        (changed(&json!({ "alg": "HS256" })), "does not match its curve"),
         (changed(&json!({ "kty": "OKP" })), "Ed25519"),
         (changed(&json!({ "kty": "OKP", "crv": "Ed25519", "x": "AAAA" })), "Ed25519"),
         (short, "2048 to 8192 bits"),
@@ -44,7 +45,8 @@ fn a_key_that_cannot_be_used_is_named_with_its_cause() {
 
 #[test]
 fn a_set_is_bounded() {
-    let many: Vec<Value> = (0..65).map(|number| changed(&json!({ "kid": number.to_string() }))).collect();
+    let many: Vec<Value> =
+        (0..65).map(|number| changed(&json!({ "kid": number.to_string() }))).collect();
     assert!(set(&many[1..]).is_ok());
     assert_eq!(set(&many).unwrap_err(), JwksError::TooMany { count: 65 });
     let long = " ".repeat(Jwks::MAX_LEN + 1);
@@ -61,7 +63,8 @@ fn two_keys_may_not_have_one_name() {
 
 #[test]
 fn of_a_published_set_what_cannot_be_used_is_left_out() {
-    let published = |keys: &[Value]| Jwks::parse_published(json!({ "keys": keys }).to_string().as_bytes());
+    let published =
+        |keys: &[Value]| Jwks::parse_published(json!({ "keys": keys }).to_string().as_bytes());
     let useless = [
         json!({ "kty": "EC", "crv": "P-521", "kid": "new", "x": "AAAA", "y": "AAAA" }),
         json!({ "kty": "AKP", "alg": "ML-DSA-65", "pub": "AAAA" }),
@@ -95,7 +98,12 @@ fn a_key_without_an_algorithm_signs_with_any_that_fits_it() {
         };
         assert!(issuer.verify(&token(&signer, &claims()), NOW).is_ok(), "{}", signer.alg);
         let other = sign(&signer, &json!({ "alg": "HS256", "kid": signer.jwk["kid"] }), &claims());
-        assert_eq!(issuer.verify(&other, NOW).unwrap_err().reason(), "other-algorithm", "{}", signer.alg);
+        assert_eq!(
+            issuer.verify(&other, NOW).unwrap_err().reason(),
+            "other-algorithm",
+            "{}",
+            signer.alg
+        );
     }
 }
 
@@ -116,8 +124,9 @@ fn without_keys_every_token_is_signed_by_an_unknown_one() {
 /// Issuers publish both kinds in one set.
 #[test]
 fn keys_for_encryption_are_left_out() {
-    let encrypting =
-        json!({ "kty": "RSA", "kid": "two", "use": "enc", "alg": "RSA-OAEP", "n": "AQAB", "e": "AQAB" });
+    let encrypting = json!({
+        "kty": "RSA", "kid": "two", "use": "enc", "alg": "RSA-OAEP", "n": "AQAB", "e": "AQAB"
+    });
     assert!(set(&[encrypting.clone(), changed(&json!({}))]).is_ok());
     assert_eq!(set(&[encrypting]).unwrap_err(), JwksError::Empty);
 }

@@ -24,7 +24,10 @@ fn issuer(signers: &[&Signer]) -> JwtVerifier {
 }
 
 fn claims() -> Value {
-    json!({ "iss": "https://login.example", "aud": "ours", "sub": "ann", "exp": NOW + 300, "groups": ["a", "b"] })
+    json!({
+        "iss": "https://login.example", "aud": "ours", "sub": "ann", "exp": NOW + 300,
+        "groups": ["a", "b"]
+    })
 }
 
 #[test]
@@ -42,24 +45,27 @@ fn a_token_of_each_kind_of_key_says_who_it_is_about() {
 /// RFC 7515 appendices A.2 and A.3: tokens and keys that others made.
 #[test]
 fn the_examples_of_the_standard_are_read() {
-    let claims =
-        "eyJpc3MiOiJqb2UiLA0KICJleHAiOjEzMDA4MTkzODAsDQogImh0dHA6Ly9leGFtcGxlLmNvbS9pc19yb290Ijp0cnVlfQ";
-    let rsa = json!({ "kty": "RSA", "e": "AQAB", "n": "ofgWCuLjybRlzo0tZWJjNiuSfb4p4fAkd_wWJcyQoTbji9k0l8W26mPddxHmfHQp-Vaw-4qP\
-        CJrcS2mJPMEzP1Pt0Bm4d4QlL-yRT-SFd2lZS-pCgNMsD1W_YpRPEwOWvG6b32690r2jZ47soMZo9wGzjb_7OMg0LOL-bSf63kpaSHSXndS5z5rexMdbBYUsLA9\
-        e-KXBdQOS-UTo7WTBEMa2R2CapHg665xsmtdVMTBQY4uDZlxvb3qCo5ZwKh9kG4LT6_I5IhlJH7aGhyxXFvUK-DWNmoudF8NAco9_h9iaGNj8q2ethFkMLs91kz\
-        k2PAcDTW9gb54h4FRWyuXpoQ" });
+    let claims = "eyJpc3MiOiJqb2UiLA0KICJleHAiOjEzMDA4MTkzODAsDQogImh0dHA6Ly9leGFtcGxlLmNvbS9pc19yb290Ijp0\
+        cnVlfQ";
+    let rsa = json!({ "kty": "RSA", "e": "AQAB", "n": "ofgWCuLjybRlzo0tZWJjNiuSfb4p4fAkd_wWJcyQoTbji9k0l8W26mPddxHmfHQp-Vaw-4qPCJrcS2mJPMEzP1Pt\
+        0Bm4d4QlL-yRT-SFd2lZS-pCgNMsD1W_YpRPEwOWvG6b32690r2jZ47soMZo9wGzjb_7OMg0LOL-bSf63kpaSHSX\
+        ndS5z5rexMdbBYUsLA9e-KXBdQOS-UTo7WTBEMa2R2CapHg665xsmtdVMTBQY4uDZlxvb3qCo5ZwKh9kG4LT6_I5\
+        IhlJH7aGhyxXFvUK-DWNmoudF8NAco9_h9iaGNj8q2ethFkMLs91kzk2PAcDTW9gb54h4FRWyuXpoQ" });
     let ec = json!({ "kty": "EC", "crv": "P-256", "x": "f83OJ3D2xF1Bg8vub9tLe1gHMzV76e8Tus9uPHvRVEU",
         "y": "x_FEzRu9m36HLN_tue659LNpXW6pCyStikYjKIWI5a0" });
-    let rs256 = "cC4hiUPoj9Eetdgtv3hF80EGrhuB__dzERat0XF9g2VtQgr9PJbu3XOiZj5RZmh7AAuHIm4Bh-0Qc_lF5YKt_O8W2Fp5jujGbds9uJdbF9CUAr\
-        7t1dnZcAcQjbKBYNX4BAynRFdiuB--f_nZLgrnbyTyWzO75vRK5h6xBArLIARNPvkSjtQBMHlb1L07Qe7K0GarZRmB_eSN9383LcOLn6_dO--xi12jzDwusC-eO\
-        kHWEsqtFZESc6BfI7noOPqvhJ1phCnvWh6IeYI2w9QOYEUipUTI8np6LbgGY9Fs98rqVt5AXLIhWkWywlVmtVrBp0igcN_IoypGlUPQGe77Rw";
-    let es256 = "DtEhU3ljbEg8L38VWAfUAqOyKAM6-Xx-F4GawxaepmXFCgfTjDxw5djxLa8ISlSApmWQxfKTUJqPP3-Kg6NU1Q";
+    let rs256 = "cC4hiUPoj9Eetdgtv3hF80EGrhuB__dzERat0XF9g2VtQgr9PJbu3XOiZj5RZmh7AAuHIm4Bh-0Qc_lF5YKt_O8W\
+        2Fp5jujGbds9uJdbF9CUAr7t1dnZcAcQjbKBYNX4BAynRFdiuB--f_nZLgrnbyTyWzO75vRK5h6xBArLIARNPvkS\
+        jtQBMHlb1L07Qe7K0GarZRmB_eSN9383LcOLn6_dO--xi12jzDwusC-eOkHWEsqtFZESc6BfI7noOPqvhJ1phCnv\
+        Wh6IeYI2w9QOYEUipUTI8np6LbgGY9Fs98rqVt5AXLIhWkWywlVmtVrBp0igcN_IoypGlUPQGe77Rw";
+    let es256 =
+        "DtEhU3ljbEg8L38VWAfUAqOyKAM6-Xx-F4GawxaepmXFCgfTjDxw5djxLa8ISlSApmWQxfKTUJqPP3-Kg6NU1Q";
     for (key, header, signature) in
         [(rsa, "eyJhbGciOiJSUzI1NiJ9", rs256), (ec, "eyJhbGciOiJFUzI1NiJ9", es256)]
     {
         let keys = Jwks::parse(&json!({ "keys": [key] }).to_string()).unwrap().into();
         let joe = JwtVerifier { issuer: "joe".into(), audiences: Vec::new(), keys };
-        let verified = joe.verify(&format!("{header}.{claims}.{signature}"), 1_300_819_000).unwrap();
+        let verified =
+            joe.verify(&format!("{header}.{claims}.{signature}"), 1_300_819_000).unwrap();
         assert_eq!(verified.claims["http://example.com/is_root"], true);
         assert_eq!(verified.subject, None);
     }
@@ -102,7 +108,10 @@ fn a_token_that_names_no_key_is_checked_with_each() {
 
 proptest! {
     #[test]
-    fn no_text_panics(token in ".{0,200}", dotted in "[A-Za-z0-9_-]{0,40}\\.[A-Za-z0-9_-]{0,40}\\.[A-Za-z0-9_-]{0,90}") {
+    fn no_text_panics(
+        token in ".{0,200}",
+        dotted in "[A-Za-z0-9_-]{0,40}\\.[A-Za-z0-9_-]{0,40}\\.[A-Za-z0-9_-]{0,90}"
+    ) {
         let issuer = issuer(&[&Signer::p256("one")]);
         prop_assert!(issuer.verify(&token, NOW).is_err());
         prop_assert!(issuer.verify(&dotted, NOW).is_err());
@@ -111,7 +120,10 @@ proptest! {
 
     /// Any JSON in the place of header and claims.
     #[test]
-    fn no_json_panics(alg in ".{0,8}", kid in ".{0,8}", exp in any::<f64>(), nbf in any::<i64>(), now in any::<u64>()) {
+    fn no_json_panics(
+        alg in ".{0,8}", kid in ".{0,8}", exp in any::<f64>(), nbf in any::<i64>(),
+        now in any::<u64>()
+    ) {
         let ann = Signer::p256("one");
         let issuer = issuer(&[&ann]);
         let mut claims = claims();

@@ -20,7 +20,10 @@ fn without(claim: &str) -> JwtError {
 #[test]
 fn a_claim_that_is_missing_is_named() {
     for claim in ["iss", "exp", "aud"] {
-        assert!(matches!(without(claim), JwtError::Claim { claim: named, .. } if named == claim), "{claim}");
+        assert!(
+            matches!(without(claim), JwtError::Claim { claim: named, .. } if named == claim),
+            "{claim}"
+        );
     }
 }
 
@@ -38,7 +41,10 @@ fn a_claim_of_the_wrong_kind_is_not_one_that_is_missing() {
         ("sub", json!(7)),
     ] {
         let error = refusal(|claims| claims[claim] = value);
-        assert!(matches!(error, JwtError::Claim { claim: named, .. } if named == claim), "{claim}: {error}");
+        assert!(
+            matches!(error, JwtError::Claim { claim: named, .. } if named == claim),
+            "{claim}: {error}"
+        );
     }
 }
 
@@ -47,10 +53,10 @@ fn another_issuer_or_audience_is_named() {
     let error = refusal(|claims| claims["iss"] = json!("https://evil.example"));
     assert_eq!(
         error.to_string(),
-        r#"the token is of the issuer "https://evil.example", not of "https://login.example""#
+        r#"the token's issuer is "https://evil.example", expected "https://login.example""#
     );
     let error = refusal(|claims| claims["aud"] = json!(["theirs"]));
-    assert_eq!(error.to_string(), r#"the token is for "theirs", and must be for one of ["ours"]"#);
+    assert_eq!(error.to_string(), r#"the token's audience is "theirs", expected one of ["ours"]"#);
 }
 
 #[test]
@@ -65,7 +71,8 @@ fn a_key_of_another_is_not_the_issuers() {
     assert_eq!(error, JwtError::UnknownKey { kid: "two".into() });
 }
 
-/// The public key as the secret of a symmetric signature, and no signature at all (RFC 8725 section 2.1).
+/// The public key as the secret of a symmetric signature, and no signature at all (RFC 8725 section
+/// 2.1).
 #[test]
 fn the_token_does_not_choose_the_algorithm() {
     let all = Signer::all();
@@ -74,14 +81,20 @@ fn the_token_does_not_choose_the_algorithm() {
         for alg in ["none", "None", "HS256", "HS512", "ES512", ""] {
             let forged = sign(signer, &json!({ "alg": alg, "kid": signer.jwk["kid"] }), &claims());
             let error = issuer.verify(&forged, NOW).unwrap_err();
-            assert!(matches!(error, JwtError::WrongAlgorithm { .. }), "{alg} for {}: {error}", signer.alg);
+            assert!(
+                matches!(error, JwtError::WrongAlgorithm { .. }),
+                "{alg} for {}: {error}",
+                signer.alg
+            );
         }
     }
-    let unsigned = format!("{}.{}.", text(br#"{"alg":"none"}"#), text(claims().to_string().as_bytes()));
+    let unsigned =
+        format!("{}.{}.", text(br#"{"alg":"none"}"#), text(claims().to_string().as_bytes()));
     assert!(matches!(issuer.verify(&unsigned, NOW), Err(JwtError::WrongAlgorithm { .. })));
 }
 
-/// One key, published for PS256: what it signed with RS256 is not of that kind, whatever the header says.
+/// One key, published for PS256: what it signed with RS256 is not of that kind, whatever the header
+/// says.
 #[test]
 fn a_key_signs_with_one_algorithm() {
     let all = Signer::all();

@@ -3,7 +3,8 @@
 use aws_lc_rs::rand::SystemRandom;
 use aws_lc_rs::rsa::KeySize;
 use aws_lc_rs::signature::{
-    self, EcdsaKeyPair, EcdsaSigningAlgorithm, Ed25519KeyPair, KeyPair as _, RsaEncoding, RsaKeyPair,
+    self, EcdsaKeyPair, EcdsaSigningAlgorithm, Ed25519KeyPair, KeyPair as _, RsaEncoding,
+    RsaKeyPair,
 };
 use data_encoding::BASE64URL_NOPAD;
 use serde_json::{Value, json};
@@ -23,7 +24,8 @@ pub(crate) struct Signer {
 }
 
 /// Making one takes a while.
-static RSA: LazyLock<RsaKeyPair> = LazyLock::new(|| RsaKeyPair::generate(KeySize::Rsa2048).unwrap());
+static RSA: LazyLock<RsaKeyPair> =
+    LazyLock::new(|| RsaKeyPair::generate(KeySize::Rsa2048).unwrap());
 
 impl Signer {
     pub(crate) fn all() -> Vec<Self> {
@@ -45,19 +47,31 @@ impl Signer {
         Self::ecdsa(kid, (&signature::ECDSA_P256_SHA256_FIXED_SIGNING, "P-256", "ES256"))
     }
 
-    fn ecdsa(kid: &str, (how, crv, alg): (&'static EcdsaSigningAlgorithm, &str, &'static str)) -> Self {
+    fn ecdsa(
+        kid: &str,
+        (how, crv, alg): (&'static EcdsaSigningAlgorithm, &str, &'static str),
+    ) -> Self {
         let pair = EcdsaKeyPair::generate(how).unwrap();
         let (x, y) = pair.public_key().as_ref()[1..].split_at(pair.public_key().as_ref().len() / 2);
-        let jwk = json!({ "kty": "EC", "kid": kid, "use": "sig", "crv": crv, "x": text(x), "y": text(y) });
-        let sign = move |message: &[u8]| pair.sign(&SystemRandom::new(), message).unwrap().as_ref().to_vec();
+        let jwk = json!({
+            "kty": "EC", "kid": kid, "use": "sig", "crv": crv, "x": text(x), "y": text(y)
+        });
+        let sign = move |message: &[u8]| {
+            pair.sign(&SystemRandom::new(), message).unwrap().as_ref().to_vec()
+        };
         Self { alg, jwk, sign: Box::new(sign) }
     }
 
     fn ed25519(kid: &str) -> Self {
         let pair = Ed25519KeyPair::generate().unwrap();
-        let jwk =
-            json!({ "kty": "OKP", "kid": kid, "crv": "Ed25519", "x": text(pair.public_key().as_ref()) });
-        Self { alg: "EdDSA", jwk, sign: Box::new(move |message| pair.sign(message).as_ref().to_vec()) }
+        let jwk = json!({
+            "kty": "OKP", "kid": kid, "crv": "Ed25519", "x": text(pair.public_key().as_ref())
+        });
+        Self {
+            alg: "EdDSA",
+            jwk,
+            sign: Box::new(move |message| pair.sign(message).as_ref().to_vec()),
+        }
     }
 
     /// The `kid` is the algorithm; the key is one for all.
@@ -73,7 +87,8 @@ impl Signer {
     }
 }
 
-/// The modulus and exponent of the key: the end of its PKCS#1 form (RFC 8017 appendix A.1.1) is 256 bytes, a head of two, and three.
+/// The modulus and exponent of the key: the end of its PKCS#1 form (RFC 8017 appendix A.1.1) is 256
+/// bytes, a head of two, and three.
 fn rsa_numbers() -> (String, String) {
     let der = RSA.public_key().as_ref();
     let (rest, exponent) = der.split_at(der.len() - 3);
@@ -87,7 +102,8 @@ pub(crate) fn token(signer: &Signer, claims: &Value) -> String {
 
 /// A token with `header`, whatever that says.
 pub(crate) fn sign(signer: &Signer, header: &Value, claims: &Value) -> String {
-    let signed = format!("{}.{}", text(header.to_string().as_bytes()), text(claims.to_string().as_bytes()));
+    let signed =
+        format!("{}.{}", text(header.to_string().as_bytes()), text(claims.to_string().as_bytes()));
     let signature = (signer.sign)(signed.as_bytes());
     format!("{signed}.{}", text(&signature))
 }

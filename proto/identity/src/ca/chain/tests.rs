@@ -6,8 +6,8 @@ use crate::{
 use causeway_model::{Revocation, RevokedSubject, SpiffeId};
 use data_encoding::BASE64;
 use rcgen::{
-    BasicConstraints, CertificateParams, CustomExtension, DistinguishedName, DnType, ExtendedKeyUsagePurpose,
-    IsCa, Issuer, KeyUsagePurpose, SanType,
+    BasicConstraints, CertificateParams, CustomExtension, DistinguishedName, DnType,
+    ExtendedKeyUsagePurpose, IsCa, Issuer, KeyUsagePurpose, SanType,
 };
 use rustls_pki_types::CertificateDer;
 use std::time::Duration;
@@ -76,7 +76,13 @@ impl Made {
 
 fn build(chain: &[&Made], root: &Made) -> Result<ClusterCa, IdentityError> {
     let ders = chain.iter().map(|made| made.der.clone()).collect();
-    ClusterCa::from_chain(&domain(), ders, chain.first().unwrap_or(&root).key(), root.der.clone(), now())
+    ClusterCa::from_chain(
+        &domain(),
+        ders,
+        chain.first().unwrap_or(&root).key(),
+        root.der.clone(),
+        now(),
+    )
 }
 
 fn cause(result: Result<ClusterCa, IdentityError>) -> String {
@@ -104,11 +110,16 @@ fn svids_of_each_algorithm_carry_the_intermediates() {
         params.is_ca = IsCa::Ca(BasicConstraints::Constrained(1));
         params.distinguished_name.push(DnType::CommonName, "Policy CA");
     });
-    for algorithm in [&rcgen::PKCS_ECDSA_P256_SHA256, &rcgen::PKCS_ECDSA_P384_SHA384, &rcgen::PKCS_ED25519] {
+    for algorithm in
+        [&rcgen::PKCS_ECDSA_P256_SHA256, &rcgen::PKCS_ECDSA_P384_SHA384, &rcgen::PKCS_ED25519]
+    {
         let signer = policy.sign_for(rcgen::KeyPair::generate_for(algorithm).unwrap(), |_| {});
         let ca = build(&[&signer, &policy], &root).unwrap();
         let svid = svid(&ca);
-        assert_eq!(svid.chain()[1..], [signer.der.clone(), policy.der.clone()].map(CertificateDer::from));
+        assert_eq!(
+            svid.chain()[1..],
+            [signer.der.clone(), policy.der.clone()].map(CertificateDer::from)
+        );
         assert_eq!(verdict(ca.bundle(), svid.chain()), "ok");
         assert_eq!(svid.root_fingerprint(&ca.bundle()), Some(ca.root_fingerprint()));
         assert_eq!(ca.intermediates().len(), 2);
@@ -142,14 +153,25 @@ fn what_may_not_sign_is_named() {
     let root = root();
     let refused = |edit: fn(&mut CertificateParams)| {
         let text = cause(build(&[&root.sign(edit)], &root));
-        assert!(text.contains("certificate 1 (O=Example, CN=") || text.contains("certificate 1:"), "{text}");
+        assert!(
+            text.contains("certificate 1 (O=Example, CN=") || text.contains("certificate 1:"),
+            "{text}"
+        );
         text
     };
     assert!(refused(|params| params.is_ca = IsCa::ExplicitNoCa).contains("not a CA"));
-    assert!(refused(|params| params.key_usages = vec![KeyUsagePurpose::CrlSign]).contains("keyCertSign"));
-    assert!(refused(|params| params.not_after = timestamp::to_date(now()).unwrap()).contains("expired at"));
-    let early = |params: &mut CertificateParams| params.not_before = timestamp::to_date(now() + DAY).unwrap();
-    assert!(refused(early).contains("valid only from"));
+    assert!(
+        refused(|params| params.key_usages = vec![KeyUsagePurpose::CrlSign])
+            .contains("keyCertSign")
+    );
+    assert!(
+        refused(|params| params.not_after = timestamp::to_date(now()).unwrap())
+            .contains("expired at")
+    );
+    let early = |params: &mut CertificateParams| {
+        params.not_before = timestamp::to_date(now() + DAY).unwrap()
+    };
+    assert!(refused(early).contains("not valid before"));
     let server = |params: &mut CertificateParams| {
         params.extended_key_usages = vec![ExtendedKeyUsagePurpose::ServerAuth];
     };
@@ -158,7 +180,8 @@ fn what_may_not_sign_is_named() {
         params.subject_alt_names = vec![SanType::URI("spiffe://phx.mesh".try_into().unwrap())];
     };
     assert!(refused(foreign).contains("trust domain phx.mesh"));
-    let nameless = |params: &mut CertificateParams| params.distinguished_name = DistinguishedName::new();
+    let nameless =
+        |params: &mut CertificateParams| params.distinguished_name = DistinguishedName::new();
     assert!(refused(nameless).contains("subject is empty"));
 }
 
@@ -174,9 +197,11 @@ fn the_path_length_of_each_is_enough() {
     assert!(text.contains("the root (O=Example, CN=Root): its path length is 0"), "{text}");
 }
 
-/// Name constraints (RFC 5280 section 4.2.1.10): subtrees of the class `tag` with one base each, of the form `kind`.
+/// Name constraints (RFC 5280 section 4.2.1.10): subtrees of the class `tag` with one base each, of
+/// the form `kind`.
 fn constraints(tag: u8, kind: u8, base: &[u8]) -> CustomExtension {
-    let wrap = |tag: u8, content: &[u8]| [&[tag, u8::try_from(content.len()).unwrap()], content].concat();
+    let wrap =
+        |tag: u8, content: &[u8]| [&[tag, u8::try_from(content.len()).unwrap()], content].concat();
     let subtrees = wrap(tag, &wrap(0x30, &wrap(kind, base)));
     let mut extension = CustomExtension::from_oid_content(&[2, 5, 29, 30], wrap(0x30, &subtrees));
     extension.set_criticality(true);
@@ -190,15 +215,19 @@ fn name_constraints_that_refuse_svids_are_found() {
     let root = root();
     let (uri, dns, directory) = (0x86, 0x82, 0xa4);
     let with = |tag, kind, base: &[u8]| {
-        build(&[&root.sign(|params| params.custom_extensions.push(constraints(tag, kind, base)))], &root)
+        build(
+            &[&root.sign(|params| params.custom_extensions.push(constraints(tag, kind, base)))],
+            &root,
+        )
     };
     assert!(
-        cause(with(PERMITTED, uri, b"phx.mesh")).contains("permit URIs of phx.mesh only, not of iad.mesh")
+        cause(with(PERMITTED, uri, b"phx.mesh"))
+            .contains("permit URIs of phx.mesh only, not of iad.mesh")
     );
-    assert!(cause(with(PERMITTED, uri, b"iad.mesh")).contains("issue it without"));
-    assert!(cause(with(PERMITTED, uri, b".mesh")).contains("issue it without"));
+    assert!(cause(with(PERMITTED, uri, b"iad.mesh")).contains("reissue it without"));
+    assert!(cause(with(PERMITTED, uri, b".mesh")).contains("reissue it without"));
     assert!(cause(with(EXCLUDED, uri, b".mesh")).contains("exclude URIs of .mesh"));
-    assert!(cause(with(EXCLUDED, uri, b"phx.mesh")).contains("issue it without"));
+    assert!(cause(with(EXCLUDED, uri, b"phx.mesh")).contains("reissue it without"));
     assert!(cause(with(PERMITTED, directory, &[0x30, 0])).contains("directory names"));
     with(PERMITTED, dns, b"example.com").unwrap();
 }
@@ -208,33 +237,44 @@ fn the_chain_and_the_key_belong_together() {
     let (root, other) = (root(), root_with(|_| {}));
     let signer = root.sign(|_| {});
     let text = cause(build(&[&signer], &other));
-    assert!(text.contains("signature is not by the key of the root"), "{text}");
+    assert!(text.contains("not signed by the key of the root"), "{text}");
     let named = root_with(|params| params.distinguished_name.push(DnType::CommonName, "Another"));
     let text = cause(build(&[&signer], &named));
     assert!(
-        text.contains("issued by \"O=Example, CN=Root\"") && text.contains("write the signer first"),
+        text.contains("issued by \"O=Example, CN=Root\"")
+            && text.contains("list the signing certificate first"),
         "{text}"
     );
     let with_key = |key: &Made| {
-        ClusterCa::from_chain(&domain(), vec![signer.der.clone()], key.key(), root.der.clone(), now())
+        ClusterCa::from_chain(
+            &domain(),
+            vec![signer.der.clone()],
+            key.key(),
+            root.der.clone(),
+            now(),
+        )
     };
-    assert!(cause(with_key(&root)).contains("the private key is that of the root"));
+    assert!(cause(with_key(&root)).contains("the private key belongs to the root"));
     assert_eq!(with_key(&other).unwrap_err().reason(), "key-mismatch");
     let many = vec![signer.der.clone(); MAX_INTERMEDIATES + 1];
     let long = ClusterCa::from_chain(&domain(), many, signer.key(), root.der.clone(), now());
-    assert!(cause(long).contains("at most 6"));
+    assert!(cause(long).contains("the limit is 6"));
 }
 
 #[test]
 fn an_end_that_is_near_is_told() {
     let root = root();
-    let signer = root.sign(|params| params.not_after = timestamp::to_date(now() + 40 * DAY).unwrap());
+    let signer =
+        root.sign(|params| params.not_after = timestamp::to_date(now() + 40 * DAY).unwrap());
     let ca = build(&[&signer], &root).unwrap();
     assert_eq!(ca.expires(), now() + 40 * DAY);
     assert_eq!(ca.expiry_warning(now()), None);
     let soon = ca.expiry_warning(now() + 20 * DAY).unwrap();
-    assert!(soon.contains("certificate 1 (O=Example, CN=Mesh CA)") && soon.contains("in 20 days"), "{soon}");
-    assert!(ca.expiry_warning(now() + 50 * DAY).unwrap().contains("ended at"));
+    assert!(
+        soon.contains("certificate 1 (O=Example, CN=Mesh CA)") && soon.contains("in 20 days"),
+        "{soon}"
+    );
+    assert!(ca.expiry_warning(now() + 50 * DAY).unwrap().contains("expired at"));
     let key = KeyPair::generate().unwrap();
     let id: SpiffeId = "spiffe://iad.mesh/ns/a/sa/b".parse().unwrap();
     let late = now() + 40 * DAY - DAY / 2;
@@ -258,13 +298,18 @@ fn an_operator_brings_files() {
         assert_eq!(error.reason(), "bad-ca-chain");
         error.to_string()
     };
-    assert!(refused("").contains("no block BEGIN CERTIFICATE"));
+    assert!(refused("").contains("no BEGIN CERTIFICATE block"));
+    assert!(refused(&one).contains(
+        "the last certificate, number 1 (O=Example, CN=Mesh CA), is not a self-signed root"
+    ));
     assert!(
-        refused(&one).contains("certificate 1 (O=Example, CN=Mesh CA), the last, is not a self-signed root")
+        refused(&format!("{two}{one}")).contains("certificate 1 (O=Example, CN=Root) is a root")
     );
-    assert!(refused(&format!("{two}{one}")).contains("certificate 1 (O=Example, CN=Root) is a root"));
     assert!(refused(&one[..one.len() / 2]).contains("END CERTIFICATE"));
-    assert!(refused(&"x".repeat(2 * (MAX_INTERMEDIATES + 1) * MAX_CERTIFICATE_LEN + 1)).contains("are read"));
+    assert!(
+        refused(&"x".repeat(2 * (MAX_INTERMEDIATES + 1) * MAX_CERTIFICATE_LEN + 1))
+            .contains("the limit is")
+    );
     let error = OperatorCa::from_pem(&file, &two).unwrap_err();
     assert_eq!(error.reason(), "bad-ca-key");
 }

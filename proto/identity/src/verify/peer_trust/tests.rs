@@ -60,8 +60,12 @@ fn what_was_issued_until_the_revocation_is_refused_and_what_comes_after_is_not()
     }
     assert_eq!(verdict(&store, &issue(&iad, "/ns/a/sa/other", at(REVOKED - 1))), "ok");
     let chain = issued(-1);
-    let error = verify_chain(&store, &chain, CertUsage::Server, at(REVOKED)).unwrap_err().to_string();
-    assert!(error.contains("spiffe://iad.mesh/ns/a/sa/b") && error.contains("new token"), "{error}");
+    let error =
+        verify_chain(&store, &chain, CertUsage::Server, at(REVOKED)).unwrap_err().to_string();
+    assert!(
+        error.contains("spiffe://iad.mesh/ns/a/sa/b") && error.contains("new token"),
+        "{error}"
+    );
     assert!(error.contains("until 2027-01-15T08:00:00Z"), "{error}");
 }
 
@@ -95,7 +99,8 @@ fn the_latest_of_a_full_list_counts() {
         subject: format!("spiffe://iad.mesh/ns/a/sa/w{}", n / 2).parse().unwrap(),
         issued_before,
     };
-    let list = (0..Revocation::MAX_PER_DOMAIN).map(|n| one(n, REVOKED - 10 * u64::try_from(n % 2).unwrap()));
+    let list = (0..Revocation::MAX_PER_DOMAIN)
+        .map(|n| one(n, REVOKED - 10 * u64::try_from(n % 2).unwrap()));
     let store = store(iad.bundle().with_revoked(list.collect()).unwrap());
     assert_eq!(verdict(&store, &issue(&iad, "/ns/a/sa/w511", at(REVOKED - 5))), "revoked");
     assert_eq!(verdict(&store, &issue(&iad, "/ns/a/sa/w512", at(REVOKED - 5))), "ok");
@@ -107,7 +112,10 @@ fn a_live_peer_is_judged_by_every_change() {
     let chain = issue(&iad, "/ns/a/sa/b", at(REVOKED));
     let store = store(iad.bundle());
     let standing = store.peer_trust(&chain).unwrap();
-    assert_eq!((standing.id().path(), *standing.root()), ("/ns/a/sa/b", fingerprint(iad.root_der())));
+    assert_eq!(
+        (standing.id().path(), *standing.root()),
+        ("/ns/a/sa/b", fingerprint(iad.root_der()))
+    );
     // nobody asks for the time, so that it has expired is no reason
     assert_eq!(reason(store.check_trust(&standing)), "ok");
     let roots = |cas: &[&ClusterCa]| {

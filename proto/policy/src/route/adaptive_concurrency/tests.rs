@@ -41,7 +41,15 @@ impl Simulation {
             working: BTreeSet::new(),
             waiting: VecDeque::new(),
         };
-        Self { start, now: 0, limit: AdaptiveLimit::new(start), server, random: 7, count: 0, turned_away: 0 }
+        Self {
+            start,
+            now: 0,
+            limit: AdaptiveLimit::new(start),
+            server,
+            random: 7,
+            count: 0,
+            turned_away: 0,
+        }
     }
 
     fn random(&mut self) -> f64 {
@@ -51,7 +59,8 @@ impl Simulation {
         (self.random >> 11) as f64 / (1_u64 << 53) as f64
     }
 
-    /// Requests come at random, so many a second, for some seconds; those that are not let through are gone.
+    /// Requests come at random, so many a second, for some seconds; those that are not let through
+    /// are gone.
     fn run(&mut self, seconds: u64, rate: f64) -> Seen {
         let end = self.now + seconds * 1_000_000;
         let (mut next, mut answers, mut total) = (self.now, 0_u64, 0_u64);
@@ -140,7 +149,11 @@ fn nobody_is_turned_away_where_there_is_room() {
     simulation.turned_away = 0;
     simulation.run(60, 625.0);
     assert_eq!(simulation.turned_away, 0, "limit {}", simulation.limit.limit());
-    assert!(simulation.limit.limit() < 150, "it does not grow unused: {}", simulation.limit.limit());
+    assert!(
+        simulation.limit.limit() < 150,
+        "it does not grow unused: {}",
+        simulation.limit.limit()
+    );
 }
 
 #[test]

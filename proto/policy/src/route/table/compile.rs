@@ -1,4 +1,4 @@
-//! How the table of a service is made from routes.
+//! Compiles routes into a route table.
 
 use super::{RouteCandidate, RouteTable};
 use crate::route::compiler::{CompileError, RouteCompiler};
@@ -10,14 +10,14 @@ use std::cmp::Reverse;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-/// A route as the registry has it.
+/// A route with its registry metadata.
 #[derive(Clone, Copy, Debug)]
 pub struct RouteSource<'a> {
     /// Its name.
     pub name: &'a RouteName,
-    /// The revision in which it was made: of two routes that match equally well, the older one counts.
+    /// The revision that created the route. The older route wins a tie.
     pub created: Revision,
-    /// What it says.
+    /// The specification.
     pub route: &'a Route,
 }
 
@@ -25,13 +25,14 @@ pub struct RouteSource<'a> {
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("route {route}: {error}")]
 pub struct InvalidRouteError {
-    /// Which one.
+    /// The route.
     pub route: RouteName,
-    /// What is wrong with it.
+    /// The error.
     pub error: CompileError,
 }
 
-/// What is wrong with a route that its types do not say: regular expressions that are none, or too large.
+/// Returns the errors that deserialization does not catch: invalid or oversized regular
+/// expressions.
 pub fn check_route(route: &Route) -> Vec<CompileError> {
     let mut compiler = RouteCompiler::default();
     if let Some(parent) = route.parent_refs.first() {
@@ -41,20 +42,23 @@ pub fn check_route(route: &Route) -> Vec<CompileError> {
 }
 
 impl RouteTable {
-    /// Compiles those of `sources` that are for `port` of `service`. Their [callers](causeway_model::route::ParentRef::from) are the one who
-    /// asks: other services must have been taken out of them.
+    /// Compiles the `sources` that apply to `port` of `service`. Any
+    /// [callers](causeway_model::route::ParentRef::from) in them are assumed to match, so parents
+    /// for other callers must already be removed.
     ///
     /// # Errors
-    /// If one cannot be compiled: everything that is wrong. What was compiled before stays the best that is known then.
+    /// All compile errors. The previous table should then stay in use.
     pub fn compile(
         service: &ServiceName,
         port: u16,
         sources: &[RouteSource<'_>],
     ) -> Result<Self, Vec<InvalidRouteError>> {
-        // where a route names the caller, those for all do not count
+        // Routes that name the caller replace the routes for all callers.
         let named = sources.iter().any(|source| applies_to(source.route, service, port, true));
-        let mut sources: Vec<&RouteSource<'_>> =
-            sources.iter().filter(|source| applies_to(source.route, service, port, named)).collect();
+        let mut sources: Vec<&RouteSource<'_>> = sources
+            .iter()
+            .filter(|source| applies_to(source.route, service, port, named))
+            .collect();
         sources.sort_by_key(|source| (source.created, source.name));
         let mut table = RouteTableBuilder::default();
         for source in &sources {
@@ -67,14 +71,14 @@ impl RouteTable {
         if sources.is_empty() {
             return Ok(passthrough);
         }
-        // what is equal stays in order: the older route and the earlier rule first
+        // The sort is stable, so the older route and the earlier rule win ties.
         for candidates in table.hosts.values_mut() {
             candidates.sort_by_key(|candidate| Reverse(candidate.rank));
         }
         Ok(Self { hosts: table.hosts, tcp_rule: table.tcp_rule.unwrap_or(passthrough.tcp_rule) })
     }
 
-    /// Those of a service without routes: one rule, which sends everything to the service itself.
+    /// The table of a service without routes: one rule that sends everything to the service itself.
     pub fn passthrough(service: &ServiceName, port: u16) -> Self {
         let id = RuleId { route: None, index: 0, name: None };
         let rule = CompiledRule::new(
@@ -84,14 +88,13 @@ impl RouteTable {
             &mut RouteCompiler::default(),
         );
         let rule = Arc::new(rule);
-        let all =
-            RequestMatcher::new(&RouteMatch::default(), "", &mut RouteCompiler::default()).map(Arc::new);
+        let all = RequestMatcher::new(&RouteMatch::default(), "", &mut RouteCompiler::default())
+            .map(Arc::new);
         let all = candidates(&rule, all.into_iter().collect());
         Self { hosts: BTreeMap::from([(String::new(), all)]), tcp_rule: rule }
     }
 }
 
-/// What becomes of [`RouteTable`].
 #[derive(Default)]
 struct RouteTableBuilder {
     hosts: BTreeMap<String, Vec<RouteCandidate>>,
@@ -125,7 +128,7 @@ fn candidates(rule: &Arc<CompiledRule>, matchers: Vec<Arc<RequestMatcher>>) -> V
     matchers.into_iter().map(candidate).collect()
 }
 
-/// The rules of a route with their matches.
+/// Compiles the rules of a route and their matchers.
 fn compile(
     route: &Route,
     name: Option<&RouteName>,
@@ -138,14 +141,16 @@ fn compile(
         let rule = Arc::new(CompiledRule::new(id, spec, target, compiler));
         let matches = if spec.matches.is_empty() { &any[..] } else { &spec.matches };
         let matchers = matches.iter().enumerate().filter_map(|(at, one)| {
-            RequestMatcher::new(one, &format!("rules[{index}].matches[{at}]"), compiler).map(Arc::new)
+            RequestMatcher::new(one, &format!("rules[{index}].matches[{at}]"), compiler)
+                .map(Arc::new)
         });
         (rule, matchers.collect())
     });
     rules.collect()
 }
 
-/// Whether a route is for a port of a service, and there for the callers that it names or for all.
+/// Whether `route` has a parent for this service and port that names callers (`named`) or applies
+/// to all (`!named`).
 fn applies_to(route: &Route, service: &ServiceName, port: u16, named: bool) -> bool {
     let mut parents = route.parent_refs.iter().filter(|to| to.is_for_all() != named);
     parents.any(|to| to.name == *service && to.port.is_none_or(|only| only.get() == port))
@@ -156,12 +161,13 @@ fn is_tcp_rule(route: &Route, rule: &route::RouteRule) -> bool {
     all && route.hostnames.is_empty() && rule.filters.redirect.is_none()
 }
 
-/// The names under which a route is found.
+/// The host keys of a route in the table.
 fn keys(route: &Route) -> Vec<String> {
     if route.hostnames.is_empty() {
         return vec![String::new()];
     }
-    let key = |host: &route::HostPattern| host.wildcard_suffix().unwrap_or(host.as_str()).to_owned();
+    let key =
+        |host: &route::HostPattern| host.wildcard_suffix().unwrap_or(host.as_str()).to_owned();
     let mut keys: Vec<String> = route.hostnames.iter().map(key).collect();
     keys.sort();
     keys.dedup();

@@ -1,4 +1,4 @@
-//! Paths that rules are compared with: only where a rule asks for one does it matter how a path is written.
+//! Route lookup with path normalization and CORS preflight handling.
 
 use super::{MatchedRoute, RouteTable, cors};
 use causeway_model::{RequestPath, RequestPathError};
@@ -7,14 +7,18 @@ use http::{Method, Uri, request};
 use std::mem;
 
 impl RouteTable {
-    /// The rule of a request; none if no route is for it. Where a rule asks for paths, that of the request is brought to its normal form, so
-    /// that what is compared is what is sent. One that has none is for the rules that take all paths, and stays as it is.
+    /// Finds the rule for a request. If any rule uses paths, the path is normalized in place, so
+    /// that the matched path is the forwarded path. A path that cannot be normalized stays
+    /// unchanged and only matches rules for all paths.
     ///
     /// # Errors
-    /// The path has no normal form, and all rules for the request ask for one.
-    pub fn find(&self, parts: &mut request::Parts) -> Result<Option<MatchedRoute>, RequestPathError> {
+    /// The path cannot be normalized, and no rule matches without using it.
+    pub fn find(
+        &self,
+        parts: &mut request::Parts,
+    ) -> Result<Option<MatchedRoute>, RequestPathError> {
         let Some(method) = cors::preflight_method(parts) else { return self.find_by_method(parts) };
-        // a browser asks for the request that would follow
+        // Match a preflight request by the method of the request that will follow it.
         let own = mem::replace(&mut parts.method, method);
         let found = self.find_by_method(parts);
         parts.method = own;
@@ -24,7 +28,10 @@ impl RouteTable {
         }
     }
 
-    fn find_by_method(&self, parts: &mut request::Parts) -> Result<Option<MatchedRoute>, RequestPathError> {
+    fn find_by_method(
+        &self,
+        parts: &mut request::Parts,
+    ) -> Result<Option<MatchedRoute>, RequestPathError> {
         let path = parts.uri.path();
         if parts.method == Method::CONNECT || path == "*" || !self.uses_paths() {
             return Ok(self.match_request(parts));
@@ -32,7 +39,8 @@ impl RouteTable {
         match RequestPath::parse(path) {
             Ok(normal) => {
                 if normal.as_str() != path {
-                    parts.uri = with_path(&parts.uri, normal.as_str()).ok_or(RequestPathError::Forbidden)?;
+                    parts.uri = with_path(&parts.uri, normal.as_str())
+                        .ok_or(RequestPathError::Forbidden)?;
                 }
                 Ok(self.match_request(parts))
             }
@@ -44,10 +52,12 @@ impl RouteTable {
         }
     }
 
-    /// Whether a rule is for some paths only, or changes them.
+    /// Whether any rule matches on paths or rewrites them.
     fn uses_paths(&self) -> bool {
         let mut candidates = self.hosts.values().flatten();
-        candidates.any(|candidate| !candidate.matcher.matches_all_paths() || changes_path(&candidate.rule))
+        candidates.any(|candidate| {
+            !candidate.matcher.matches_all_paths() || changes_path(&candidate.rule)
+        })
     }
 }
 
@@ -61,7 +71,7 @@ fn changes_path(rule: &super::CompiledRule) -> bool {
     rule.spec().path_modifiers().next().is_some()
 }
 
-/// `uri` with another path.
+/// Replaces the path of `uri`.
 fn with_path(uri: &Uri, path: &str) -> Option<Uri> {
     let mut parts = uri.clone().into_parts();
     let text = match uri.query() {

@@ -1,4 +1,5 @@
-//! Each kind of rule with requests that it is for and others, and precedence against a naive reading of the Gateway API.
+//! Each kind of rule with requests that it is for and others, and precedence against a naive
+//! reading of the Gateway API.
 
 mod precedence;
 
@@ -64,8 +65,16 @@ fn each_condition_has_requests_that_it_holds_for_and_others() {
             vec![("GET /a", &[]), ("GET /a/", &[]), ("GET /a/b", &[])],
             vec![("GET /ab", &[]), (get, &[]), ("GET /b/a", &[])],
         ),
-        (path("PathPrefix", "/a/"), vec![("GET /a", &[]), ("GET /a/b", &[])], vec![("GET /ab", &[])]),
-        (path("PathPrefix", "/"), vec![(get, &[]), ("OPTIONS *", &[]), ("CONNECT a.b:1", &[])], vec![]),
+        (
+            path("PathPrefix", "/a/"),
+            vec![("GET /a", &[]), ("GET /a/b", &[])],
+            vec![("GET /ab", &[])],
+        ),
+        (
+            path("PathPrefix", "/"),
+            vec![(get, &[]), ("OPTIONS *", &[]), ("CONNECT a.b:1", &[])],
+            vec![],
+        ),
         (
             path("RegularExpression", "/[0-9]+"),
             vec![("GET /12", &[])],
@@ -102,7 +111,11 @@ fn each_condition_has_requests_that_it_holds_for_and_others() {
             vec![("GET /?a=1", &[])],
             vec![("GET /?a=12", &[])],
         ),
-        (query(json!({ "name": "a", "type": "Present" })), vec![("GET /?a", &[])], vec![("GET /?b=a", &[])]),
+        (
+            query(json!({ "name": "a", "type": "Present" })),
+            vec![("GET /?a", &[])],
+            vec![("GET /?b=a", &[])],
+        ),
         (
             json!({ "method": { "service": "s.A" } }),
             vec![("POST /s.A/Get", &[GRPC])],
@@ -140,8 +153,9 @@ fn each_condition_has_requests_that_it_holds_for_and_others() {
 
 #[test]
 fn hosts_are_matched_by_name_and_ending() {
-    let spec =
-        json!({ "parentRefs": [{ "name": "orders.shop" }], "hostnames": ["a.b", "*.c.d"], "rules": [{}] });
+    let spec = json!({
+        "parentRefs": [{ "name": "orders.shop" }], "hostnames": ["a.b", "*.c.d"], "rules": [{}]
+    });
     let routes = compiled(&[spec]).unwrap();
     for (host, expected) in [
         ("a.b", true),
@@ -156,13 +170,22 @@ fn hosts_are_matched_by_name_and_ending() {
         ("", false),
         ("xc.d", false),
     ] {
-        assert_eq!(routes.match_request(&request("GET /", &[("host", host)])).is_some(), expected, "{host}");
+        assert_eq!(
+            routes.match_request(&request("GET /", &[("host", host)])).is_some(),
+            expected,
+            "{host}"
+        );
     }
 }
 
 #[test]
 fn a_route_is_for_its_services_and_ports() {
-    let with = |parent: Value| json!({ "parentRefs": [{ "name": "x.shop" }, parent], "rules": [{ "backendRefs": [{ "name": "new.shop" }] }] });
+    let with = |parent: Value| {
+        json!({
+            "parentRefs": [{ "name": "x.shop" }, parent],
+            "rules": [{ "backendRefs": [{ "name": "new.shop" }] }]
+        })
+    };
     for (parent, expected) in [
         (json!({ "name": "orders.shop" }), "new.shop"),
         (json!({ "name": "orders.shop", "port": 80 }), "new.shop"),
@@ -172,7 +195,11 @@ fn a_route_is_for_its_services_and_ports() {
         let routes = compiled(&[with(parent.clone())]).unwrap();
         let chosen = routes.match_request(&request("GET /x", &[("host", "any")])).unwrap();
         let backend = chosen.rule.pick(0.5).unwrap();
-        assert_eq!((backend.service.to_string().as_str(), backend.port), (expected, 80), "{parent}");
+        assert_eq!(
+            (backend.service.to_string().as_str(), backend.port),
+            (expected, 80),
+            "{parent}"
+        );
         assert_eq!(routes.tcp_rule().pick(0.5), Some(backend));
     }
 }
@@ -188,14 +215,20 @@ fn connections_take_the_first_rule_for_everything() {
     assert_eq!(routes(&rules).tcp_rule().id().to_string(), "r0.shop/2");
     let only_http = routes(&json!([{ "name": "get", "matches": [{ "method": "GET" }] }]));
     assert_eq!(only_http.tcp_rule().id().to_string(), "none");
-    assert_eq!(only_http.match_request(&request("GET /", &[])).unwrap().rule.id().to_string(), "r0.shop/get");
+    assert_eq!(
+        only_http.match_request(&request("GET /", &[])).unwrap().rule.id().to_string(),
+        "r0.shop/get"
+    );
 }
 
 #[test]
 fn requests_are_split_by_weight_within_a_percent() {
-    for (weights, start) in
-        [(vec![90, 10], 0), (vec![50, 50], 1 << 60), (vec![1, 0, 3], 12_345), (vec![1; 16], u64::MAX - 50)]
-    {
+    for (weights, start) in [
+        (vec![90, 10], 0),
+        (vec![50, 50], 1 << 60),
+        (vec![1, 0, 3], 12_345),
+        (vec![1; 16], u64::MAX - 50),
+    ] {
         let backends: Vec<Value> = weights
             .iter()
             .enumerate()
@@ -222,8 +255,10 @@ fn requests_are_split_by_weight_within_a_percent() {
 
 #[test]
 fn a_backend_is_a_service_in_a_cluster() {
-    let routes = routes(&json!([{ "backendRefs": [{ "name": "a.b", "port": 8080, "cluster": "phx" }] }]));
-    let backend = routes.match_request(&request("GET /", &[])).unwrap().rule.pick(0.0).cloned().unwrap();
+    let routes =
+        routes(&json!([{ "backendRefs": [{ "name": "a.b", "port": 8080, "cluster": "phx" }] }]));
+    let backend =
+        routes.match_request(&request("GET /", &[])).unwrap().rule.pick(0.0).cloned().unwrap();
     assert_eq!((backend.port, backend.cluster), (8080, Some("phx".parse().unwrap())));
 }
 
@@ -244,7 +279,12 @@ fn requests_are_rewritten() {
         ("/foo", json!({ "hostname": "c.d" }), "/foo", "/foo"),
     ];
     for (matched, rewrite, path, expected) in rows {
-        let rule = json!([{ "matches": [{ "path": { "value": matched } }], "filters": [{ "urlRewrite": rewrite }] }]);
+        let rule = json!([
+            {
+                "matches": [{ "path": { "value": matched } }],
+                "filters": [{ "urlRewrite": rewrite }]
+            }
+        ]);
         let host = if rewrite.get("hostname").is_some() { "c.d" } else { "a.b:80" };
         for authority in ["", "http://a.b:80"] {
             let mut parts = request(&format!("GET {authority}{path}"), &[("host", "a.b:80")]);
@@ -261,9 +301,13 @@ fn requests_are_rewritten() {
 
 #[test]
 fn headers_are_set_added_and_removed() {
-    let change = json!({ "set": [{ "name": "a", "value": "new" }], "add": [{ "name": "b", "value": "2" }], "remove": ["C"] });
-    let rule =
-        json!([{ "filters": [{ "requestHeaderModifier": change }, { "responseHeaderModifier": change }] }]);
+    let change = json!({
+        "set": [{ "name": "a", "value": "new" }], "add": [{ "name": "b", "value": "2" }],
+        "remove": ["C"]
+    });
+    let rule = json!([
+        { "filters": [{ "requestHeaderModifier": change }, { "responseHeaderModifier": change }] }
+    ]);
     let headers = [("a", "old"), ("a", "older"), ("b", "1"), ("c", "1"), ("d", "1")];
     let mut parts = request("GET /", &headers);
     let mut chosen = routes(&rule).match_request(&parts).unwrap();
@@ -284,7 +328,11 @@ fn clients_are_sent_elsewhere() {
     let rows = [
         (json!({ "hostname": "c.d" }), "http://c.d:8080/foo/x?q", 302),
         (json!({ "scheme": "https" }), "https://a.b/foo/x?q", 302),
-        (json!({ "scheme": "https", "port": 8443, "statusCode": 301 }), "https://a.b:8443/foo/x?q", 301),
+        (
+            json!({ "scheme": "https", "port": 8443, "statusCode": 301 }),
+            "https://a.b:8443/foo/x?q",
+            301,
+        ),
         (json!({ "port": 80 }), "http://a.b/foo/x?q", 302),
         (
             json!({ "path": { "replacePrefixMatch": "/bar" }, "statusCode": 308 }),
@@ -294,8 +342,9 @@ fn clients_are_sent_elsewhere() {
         (json!({ "path": { "replaceFullPath": "/" } }), "http://a.b:8080/?q", 302),
     ];
     for (to, location, status) in rows {
-        let rule =
-            json!([{ "matches": [{ "path": { "value": "/foo" } }], "filters": [{ "requestRedirect": to }] }]);
+        let rule = json!([
+            { "matches": [{ "path": { "value": "/foo" } }], "filters": [{ "requestRedirect": to }] }
+        ]);
         let parts = request("GET /foo/x?q", &[("host", "a.b:8080")]);
         let chosen = routes(&rule).match_request(&parts).unwrap();
         let redirect = chosen.redirect(&parts).unwrap().unwrap();
@@ -339,7 +388,11 @@ fn trouble_is_made_for_its_share_of_the_requests_that_are_meant() {
 
 #[test]
 fn copies_are_made_of_a_share() {
-    let mirror = |name: &str, percent: u8| json!({ "requestMirror": { "backendRef": { "name": name }, "percent": percent } });
+    let mirror = |name: &str, percent: u8| {
+        json!({
+            "requestMirror": { "backendRef": { "name": name }, "percent": percent }
+        })
+    };
     let routes = routes(&json!([{ "filters": [mirror("a.b", 10), mirror("c.d", 100)] }]));
     let chosen = routes.match_request(&request("GET /", &[])).unwrap();
     let copies = |random: f64| {
@@ -353,7 +406,11 @@ fn copies_are_made_of_a_share() {
 
 #[test]
 fn a_backend_has_filters_of_its_own() {
-    let set = |kind: &str, value: &str| json!({ kind: { "set": [{ "name": "x-from", "value": value }] } });
+    let set = |kind: &str, value: &str| {
+        json!({
+            kind: { "set": [{ "name": "x-from", "value": value }] }
+        })
+    };
     let rewrite = json!({ "urlRewrite": { "path": { "replacePrefixMatch": "/new" } } });
     let mirror = json!({ "requestMirror": { "backendRef": { "name": "copy.shop" } } });
     let filters = json!([
@@ -394,7 +451,9 @@ fn routes_that_name_the_caller_replace_those_for_all() {
     let mut other_port = own.clone();
     other_port["port"] = 443.into();
     let all = to(json!({ "name": "orders.shop" }), "all.shop");
-    for (second, expected) in [(to(own, "own.web"), "own.web"), (to(other_port, "own.web"), "all.shop")] {
+    for (second, expected) in
+        [(to(own, "own.web"), "own.web"), (to(other_port, "own.web"), "all.shop")]
+    {
         let routes = compiled(&[all.clone(), second]).unwrap();
         let mut chosen = routes.match_request(&request("GET /", &[])).unwrap();
         assert_eq!(chosen.pick(0.5).unwrap().service.to_string(), expected);
@@ -403,9 +462,11 @@ fn routes_that_name_the_caller_replace_those_for_all() {
 
 #[test]
 fn a_browser_is_answered_for_the_request_that_would_follow() {
-    let cors = json!({ "cors": { "allowOrigins": ["https://web.example"], "allowMethods": ["PUT"] } });
-    let routes =
-        routes(&json!([{ "matches": [{ "method": "PUT" }], "filters": [cors] }, { "name": "rest" }]));
+    let cors =
+        json!({ "cors": { "allowOrigins": ["https://web.example"], "allowMethods": ["PUT"] } });
+    let routes = routes(
+        &json!([{ "matches": [{ "method": "PUT" }], "filters": [cors] }, { "name": "rest" }]),
+    );
     let asks = [("origin", "https://web.example"), ("access-control-request-method", "PUT")];
     let find = |line: &str, headers: &[(&str, &str)]| {
         let mut parts = request(line, headers);
@@ -414,7 +475,9 @@ fn a_browser_is_answered_for_the_request_that_would_follow() {
         (chosen.preflight(&parts).map(|fields| fields.len()), parts, chosen)
     };
     assert_eq!(find("OPTIONS /", &asks).0, Some(4));
-    for (line, headers) in [("OPTIONS /", &asks[..1]), ("OPTIONS /", &asks[1..]), ("PUT /", &asks[..1])] {
+    for (line, headers) in
+        [("OPTIONS /", &asks[..1]), ("OPTIONS /", &asks[1..]), ("PUT /", &asks[..1])]
+    {
         assert_eq!(find(line, headers).0, None, "{line} {headers:?}");
     }
     let (_, mut parts, mut chosen) = find("PUT /", &asks[..1]);
@@ -430,16 +493,25 @@ fn a_browser_is_answered_for_the_request_that_would_follow() {
 fn everything_that_cannot_be_compiled_is_told() {
     let pattern = |text: &str| json!({ "type": "RegularExpression", "name": "a", "value": text });
     let spec = json!({ "parentRefs": [{ "name": "orders.shop" }], "rules": [
-        { "matches": [{}, { "headers": [pattern("a"), pattern("(")], "queryParams": [pattern("[")] }] },
-        { "filters": [{ "faultInjection": { "delay": { "duration": "1s" }, "headers": [pattern("*")] } }] },
+        {
+            "matches": [
+                {}, { "headers": [pattern("a"), pattern("(")], "queryParams": [pattern("[")] }
+            ]
+        },
+        {
+            "filters": [{
+                "faultInjection": { "delay": { "duration": "1s" }, "headers": [pattern("*")] }
+            }]
+        },
     ] });
     let expected = [
         "rules[0].matches[1].headers[1]",
         "rules[0].matches[1].queryParams[0]",
         "rules[1].filters.faultInjection.headers[0]",
     ];
-    let paths =
-        |mistakes: Vec<CompileError>| mistakes.into_iter().map(|mistake| mistake.path).collect::<Vec<_>>();
+    let paths = |mistakes: Vec<CompileError>| {
+        mistakes.into_iter().map(|mistake| mistake.path).collect::<Vec<_>>()
+    };
     assert_eq!(paths(check_route(&route(&spec))), expected);
     let invalid = compiled(&[spec]).unwrap_err();
     assert!(invalid[0].to_string().starts_with("route r0.shop: rules[0]"), "{}", invalid[0]);

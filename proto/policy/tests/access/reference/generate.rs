@@ -18,7 +18,11 @@ const PATHS: [Path; 11] = [
     Path::plain("/a/b"),
     Path::plain("/b"),
     Path::plain("/shop.pay/charge"),
-    Path { sent: "/shop.Pay/Charge", normal: Some("/shop.Pay/Charge"), lenient: "/shop.pay/charge" },
+    Path {
+        sent: "/shop.Pay/Charge",
+        normal: Some("/shop.Pay/Charge"),
+        lenient: "/shop.pay/charge",
+    },
     Path { sent: "/A", normal: Some("/A"), lenient: "/a" },
     Path { sent: "/a/", normal: Some("/a/"), lenient: "/a" },
     Path { sent: "/a;x", normal: Some("/a;x"), lenient: "/a" },
@@ -44,7 +48,8 @@ type Fields = [(&'static str, fn(&mut Random) -> Value)];
 
 const FROM: &Fields = &[
     ("spiffeId", |r| {
-        let below = r.pick(&["/*", "/ns/shop/*", "/ns/ops/*", "/ns/shop/sa/web", "/causeway/*", "/batch"]);
+        let below =
+            r.pick(&["/*", "/ns/shop/*", "/ns/ops/*", "/ns/shop/sa/web", "/causeway/*", "/batch"]);
         json!(format!("spiffe://{}{below}", r.domain()))
     }),
     ("trustDomain", |r| json!([r.domain(), "*.mesh"][r.below(2)])),
@@ -136,7 +141,10 @@ impl Random {
     pub(super) fn policies(&mut self) -> Vec<Value> {
         let policy = |r: &mut Self| {
             let list: Vec<Value> = (0..r.below(5)).map(|_| r.rule()).collect();
-            json!({ "service": r.pick(&TARGETS), "mode": r.pick(&["enforce", "enforce", "dry-run"]), "rules": list })
+            json!({
+                "service": r.pick(&TARGETS), "mode": r.pick(&["enforce", "enforce", "dry-run"]),
+                "rules": list
+            })
         };
         (0..self.below(10)).map(|_| policy(self)).collect()
     }
@@ -145,7 +153,13 @@ impl Random {
         let domain = self.domain();
         let workload = Some((self.pick(&NAMESPACES), self.pick(&["web", "web-2", "job"])));
         Plain {
-            kind: self.pick(&[Kind::Opaque, Kind::Opening, Kind::Request, Kind::Request, Kind::Request]),
+            kind: self.pick(&[
+                Kind::Opaque,
+                Kind::Opening,
+                Kind::Request,
+                Kind::Request,
+                Kind::Request,
+            ]),
             service: self.pick(&SERVICES),
             caller: Who {
                 domain,

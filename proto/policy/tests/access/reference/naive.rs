@@ -1,7 +1,9 @@
-//! What the documents say of access policies, as naively as it can be written: over the text of the policies, without anything compiled.
+//! What the documents say of access policies, as naively as it can be written: over the text of the
+//! policies, without anything compiled.
 //!
-//! It knows no "maybe". It asks each rule whether it is about the request *in the narrow or in the wide sense*: what is not known, or what
-//! applications read in different ways, counts in the wide sense alone.
+//! It knows no "maybe". It asks each rule whether it is about the request *in the narrow or in the
+//! wide sense*: what is not known, or what applications read in different ways, counts in the wide
+//! sense alone.
 
 use super::generate::{Kind, Plain};
 use causeway_model::AccessAction;
@@ -29,12 +31,14 @@ fn ruling(policies: &[Value], plain: &Plain, counts: impl Fn(&Value) -> bool) ->
     let first = |action: AccessAction, wide: bool| {
         let mut named = policies.iter().enumerate().filter(|(_, policy)| counts(policy));
         named.find_map(|(n, policy)| {
-            let is = |rule: &Value| rule["action"] == action.to_string() && is_about(rule, plain, wide);
+            let is =
+                |rule: &Value| rule["action"] == action.to_string() && is_about(rule, plain, wide);
             let index = policy["rules"].as_array().unwrap().iter().position(is)?;
             Some(RuleRef { policy: format!("p{n}.shop").parse().unwrap(), index, action })
         })
     };
-    // where requests are still to come, one of them may be allowed, and one that is denied denies no other
+    // where requests are still to come, one of them may be allowed, and one that is denied denies
+    // no other
     let opens = plain.kind == Kind::Opening;
     if !policies.iter().any(&counts) {
         AccessOutcome::Open
@@ -44,7 +48,9 @@ fn ruling(policies: &[Value], plain: &Plain, counts: impl Fn(&Value) -> bool) ->
         AccessOutcome::Allowed(rule)
     } else {
         let counted = policies.iter().enumerate().filter(|(_, policy)| counts(policy));
-        AccessOutcome::NotAllowed(counted.map(|(n, _)| format!("p{n}.shop").parse().unwrap()).collect())
+        AccessOutcome::NotAllowed(
+            counted.map(|(n, _)| format!("p{n}.shop").parse().unwrap()).collect(),
+        )
     }
 }
 
@@ -52,8 +58,12 @@ fn is_about(rule: &Value, plain: &Plain, wide: bool) -> bool {
     let all = |entry: &Value| {
         entry.as_object().unwrap().iter().all(|(field, said)| plain.is(field, &texts(said), wide))
     };
-    ["from", "to"].iter().all(|part| rule[part].as_array().is_none_or(|entries| entries.iter().any(all)))
-        && ["claims", "headers"].iter().all(|part| rule["when"][part].is_null() || all(&rule["when"][part]))
+    ["from", "to"]
+        .iter()
+        .all(|part| rule[part].as_array().is_none_or(|entries| entries.iter().any(all)))
+        && ["claims", "headers"]
+            .iter()
+            .all(|part| rule["when"][part].is_null() || all(&rule["when"][part]))
 }
 
 /// One value, or those of a list, as text.
@@ -74,13 +84,18 @@ impl Plain {
         let any = |is: &dyn Fn(&str) -> bool| patterns.iter().any(|pattern| is(pattern));
         let value = |value: &str| any(&|pattern| pattern == "*" || pattern == value);
         let host = |host: &&str| {
-            host.is_empty() && wide || any(&|pattern| !host.is_empty() && glob(pattern, &host.to_lowercase()))
+            host.is_empty() && wide
+                || any(&|pattern| !host.is_empty() && glob(pattern, &host.to_lowercase()))
         };
         match field {
             "spiffeId" => any(&|pattern| glob(pattern, &self.caller.id())),
             "trustDomain" => any(&|pattern| glob(pattern, self.caller.domain)),
-            "cluster" => self.caller.cluster.map_or(wide, |cluster| any(&|pattern| glob(pattern, cluster))),
-            "namespace" => self.caller.workload.is_some_and(|(name, _)| any(&|pattern| glob(pattern, name))),
+            "cluster" => {
+                self.caller.cluster.map_or(wide, |cluster| any(&|pattern| glob(pattern, cluster)))
+            }
+            "namespace" => {
+                self.caller.workload.is_some_and(|(name, _)| any(&|pattern| glob(pattern, name)))
+            }
             "serviceAccount" => {
                 self.caller.workload.is_some_and(|(_, name)| any(&|pattern| glob(pattern, name)))
             }
@@ -93,16 +108,22 @@ impl Plain {
             "hosts" if wide => self.hosts.iter().any(host),
             "hosts" => self.hosts.iter().all(host),
             "paths" => any(&|pattern| self.is_path(pattern, wide)),
-            "grpc" => (wide || self.method == "POST") && any(&|name| self.is_path(&format!("/{name}"), wide)),
+            "grpc" => {
+                (wide || self.method == "POST")
+                    && any(&|name| self.is_path(&format!("/{name}"), wide))
+            }
             "sub" | "realm.roles" => self.says(&[field], value),
             "realm[roles]" => self.says(&["realm", "roles"], value),
-            "x-tenant" if wide => self.headers.iter().any(|line| value(line) || line.split(", ").any(value)),
+            "x-tenant" if wide => {
+                self.headers.iter().any(|line| value(line) || line.split(", ").any(value))
+            }
             "x-tenant" => !self.headers.is_empty() && self.headers.iter().all(|line| value(line)),
             _ => panic!("the reference knows no field {field}"),
         }
     }
 
-    /// Whether the claim of the token, at the end of the names that lead to it, has a value that is meant.
+    /// Whether the claim of the token, at the end of the names that lead to it, has a value that is
+    /// meant.
     fn says(&self, names: &[&str], meant: impl Fn(&str) -> bool) -> bool {
         let token: Value = serde_json::from_str(self.token).unwrap();
         let said = names.iter().try_fold(&token, |outer, name| outer.as_object()?.get(*name));
@@ -116,7 +137,10 @@ impl Plain {
         }
         let pattern = pattern.to_lowercase();
         let below = pattern.strip_suffix("/*").is_some_and(|above| {
-            self.path.lenient.strip_prefix(above).is_some_and(|rest| rest.is_empty() || rest.starts_with('/'))
+            self.path
+                .lenient
+                .strip_prefix(above)
+                .is_some_and(|rest| rest.is_empty() || rest.starts_with('/'))
         });
         below || self.path.lenient == pattern
     }

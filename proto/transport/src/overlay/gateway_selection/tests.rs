@@ -129,12 +129,14 @@ fn a_direct_address_is_used_once_it_answers() {
 fn gateways_that_stay_keep_their_state_and_the_list_is_bounded() {
     let first = table(&[target(1, &[1]), target(2, &[2])]);
     revive(&first.gateways[1].hops[0]);
-    let next = first.with_gateways(vec![target(2, &[2, 4]), target(3, &[2]), target(4, &[])], false);
+    let next =
+        first.with_gateways(vec![target(2, &[2, 4]), target(3, &[2]), target(4, &[])], false);
     assert_eq!(next.gateways.len(), 1);
     assert!(next.gateways[0].hops[0].is_alive() && !next.gateways[0].hops[1].is_alive());
     assert!(next.source(&addr(1)).is_none() && next.source(&addr(4)).is_some());
-    let many: Vec<_> =
-        (0..100u16).map(|n| target(n.into(), &[n * 8, n * 8 + 1, n * 8 + 2, n * 8 + 3, n * 8 + 4])).collect();
+    let many: Vec<_> = (0..100u16)
+        .map(|n| target(n.into(), &[n * 8, n * 8 + 1, n * 8 + 2, n * 8 + 3, n * 8 + 4]))
+        .collect();
     let bounded = next.with_gateways(many, false);
     assert_eq!(bounded.gateways.len(), MAX_GATEWAYS);
     assert!(bounded.gateways.iter().all(|gateway| gateway.hops.len() == MAX_ADDRESSES));

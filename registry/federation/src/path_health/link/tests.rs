@@ -54,14 +54,16 @@ impl World {
     fn connect(&mut self, a: GatewayId, b: GatewayId) {
         self.ends.retain(|end| !(end.from == a && end.to == b || end.from == b && end.to == a));
         for (from, to) in [(a, b), (b, a)] {
-            let health = self.gateways.entry(from).or_insert_with(|| LinkHealth::new(from, to.cluster));
+            let health =
+                self.gateways.entry(from).or_insert_with(|| LinkHealth::new(from, to.cluster));
             health.handle_open(self.now, to.node);
             self.ends.push(End { from, to, alive: Some(self.now) });
         }
     }
 
     fn send(&mut self, from: GatewayId, to: GatewayId, message: Message) {
-        if !self.cut.contains(&(from, to)) && !self.dead.contains(&from) && !self.dead.contains(&to) {
+        if !self.cut.contains(&(from, to)) && !self.dead.contains(&from) && !self.dead.contains(&to)
+        {
             self.queue.push((self.now + LATENCY, from, to, message));
         }
     }
@@ -77,8 +79,12 @@ impl World {
             }
             let gateway = self.gateways.get_mut(&to).unwrap();
             match message {
-                Message::Heartbeat(heartbeat) => gateway.handle_heartbeat(self.now, from.node, &heartbeat),
-                Message::Reports(reports) if sibling => gateway.handle_sibling_reports(self.now, &reports),
+                Message::Heartbeat(heartbeat) => {
+                    gateway.handle_heartbeat(self.now, from.node, &heartbeat)
+                }
+                Message::Reports(reports) if sibling => {
+                    gateway.handle_sibling_reports(self.now, &reports)
+                }
                 Message::Reports(reports) => gateway.handle_peer_reports(self.now, &reports),
             }
         }
@@ -109,7 +115,9 @@ impl World {
                 out.extend(reports.as_ref().map(|r| (to, Message::Reports(r.to_peer.clone()))));
             }
             for sibling in ids.iter().filter(|id| id.cluster == own.cluster && *id != own) {
-                out.extend(reports.as_ref().map(|r| (*sibling, Message::Reports(r.to_siblings.clone()))));
+                out.extend(
+                    reports.as_ref().map(|r| (*sibling, Message::Reports(r.to_siblings.clone()))),
+                );
             }
             for (to, message) in out {
                 self.send(*own, to, message);
@@ -134,8 +142,13 @@ impl World {
     fn expect(&mut self, seconds: u64, (a, b): (GatewayId, GatewayId), verdict: PairConnectivity) {
         self.run(seconds, |world, since| {
             let both = [world.verdict(a, b), world.verdict(b, a)];
-            let allowed = |said: &PairConnectivity| *said == verdict || since < Duration::from_secs(3);
-            assert!(both.iter().all(allowed), "{since:?} ({:?}): {both:?}", world.now - world.start);
+            let allowed =
+                |said: &PairConnectivity| *said == verdict || since < Duration::from_secs(3);
+            assert!(
+                both.iter().all(allowed),
+                "{since:?} ({:?}): {both:?}",
+                world.now - world.start
+            );
         });
     }
 }
@@ -168,11 +181,15 @@ fn one_way_loss_has_one_name_at_both_ends_and_outlives_the_connection() {
             (0..offset * 5).for_each(|_| world.step());
             world.cut = vec![(from, to)];
             world.expect(60, (a1, b1), PairConnectivity::OneWay { from, to });
-            assert!(world.ends.iter().all(|end| end.alive.is_some() == (end.from.node == NodeId(2))));
+            assert!(
+                world.ends.iter().all(|end| end.alive.is_some() == (end.from.node == NodeId(2)))
+            );
             for at in [a1, a2, b1, b2] {
                 let verdicts = world.gateways[&at].pair_statuses(world.now);
                 assert!(
-                    verdicts.iter().any(|(.., said)| *said == PairConnectivity::OneWay { from, to }),
+                    verdicts
+                        .iter()
+                        .any(|(.., said)| *said == PairConnectivity::OneWay { from, to }),
                     "{at:?}"
                 );
             }

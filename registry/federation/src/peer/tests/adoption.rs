@@ -1,4 +1,5 @@
-//! What a gateway has may be here already, from another one of its cluster or from before it restarted.
+//! What a gateway has may be here already, from another one of its cluster or from before it
+//! restarted.
 
 use super::*;
 use crate::peer::digest_sync::SHARE_SET_DELAY;
@@ -22,7 +23,11 @@ fn what_another_gateway_told_is_not_asked_for_again() {
     set(&mut world, B, &[(1, 5), (2, 5)]);
     assert_eq!(
         world.digest(B),
-        DigestOutcome { action: DigestAction::InSync, adopted: true, change: ImportChange::default() }
+        DigestOutcome {
+            action: DigestAction::InSync,
+            adopted: true,
+            change: ImportChange::default()
+        }
     );
     assert_eq!((world.imports.adopted(), world.imports.active_nodes().count()), (1, 2));
     let sets = sets(&world);
@@ -30,7 +35,10 @@ fn what_another_gateway_told_is_not_asked_for_again() {
     // a delta follows from what was adopted
     let change = world.tell(B, &[(1, 5), (2, 4)]);
     assert_eq!((world.held(), change.changed.len()), (vec![(1, 5), (2, 4)], 1));
-    assert_eq!(world.imports.nodes[&A].importer.offers().get(ServiceHandle(2)).unwrap().counts().0, 5);
+    assert_eq!(
+        world.imports.nodes[&A].importer.offers().get(ServiceHandle(2)).unwrap().counts().0,
+        5
+    );
 }
 
 #[test]
@@ -73,8 +81,10 @@ fn a_flood_of_digests_has_nobody_look_at_all_offers_each_time() {
     for number in 0..1000 {
         world.now += Duration::from_millis(1);
         // B says now that it has what A has, now that it has what it had
-        let digest =
-            ExportsDigest { epoch: epoch(100 + number), ..digests[usize::from(number % 2 == 1)].clone() };
+        let digest = ExportsDigest {
+            epoch: epoch(100 + number),
+            ..digests[usize::from(number % 2 == 1)].clone()
+        };
         let said = world.imports.handle_digest(world.now, B, &digest, true);
         changed += said.change.changed.len();
     }
@@ -82,7 +92,10 @@ fn a_flood_of_digests_has_nobody_look_at_all_offers_each_time() {
     world.pass(2);
     assert_eq!(world.digest(A).action, DigestAction::InSync);
     let digest = ExportsDigest { epoch: epoch(2000), ..digests[0].clone() };
-    assert!(world.imports.handle_digest(world.now, B, &digest, true).adopted, "later it is looked at again");
+    assert!(
+        world.imports.handle_digest(world.now, B, &digest, true).adopted,
+        "later it is looked at again"
+    );
 }
 
 #[test]

@@ -1,7 +1,7 @@
-//! When the names of gateways are resolved anew. Pure.
+//! Decides when to resolve gateway names again. Pure.
 //!
-//! Ten thousand sidecars may see a gateway fall silent at one moment: while another one answers, which tells them where it comes back,
-//! they ask ever more rarely.
+//! Ten thousand sidecars may lose a gateway at the same moment. They back off while another gateway
+//! is responsive, because that one reports the new address.
 
 use super::ResolveOutcome;
 use causeway_model::NodeId;
@@ -9,16 +9,16 @@ use causeway_transport::GatewayPathStatus;
 use std::collections::BTreeSet;
 use std::time::{Duration, Instant};
 
-/// How often while all gateways answer.
+/// Interval while all gateways respond.
 const REFRESH_INTERVAL: Duration = Duration::from_secs(30);
-/// How soon after a gateway fell silent; each time takes twice as long as the one before.
+/// First interval after a gateway becomes unresponsive. Doubles with each lookup.
 const INITIAL_INTERVAL: Duration = Duration::from_millis(500);
-/// How often at least while no gateway answers.
+/// Maximum interval while no gateway responds.
 const ISOLATED_INTERVAL: Duration = Duration::from_secs(1);
-/// When a name that could not be resolved is tried again.
+/// Maximum interval after a failed lookup.
 const RETRY_INTERVAL: Duration = Duration::from_secs(2);
 
-/// Which gateways answer.
+/// Which gateways respond to probes.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(super) struct GatewayLiveness {
     responsive: BTreeSet<NodeId>,
@@ -39,18 +39,18 @@ impl GatewayLiveness {
 pub(super) struct ResolveSchedule {
     last_resolved: Option<Instant>,
     unresponsive: BTreeSet<NodeId>,
-    /// How often names were resolved since the last gateway fell silent.
+    /// Lookups since a gateway last became unresponsive.
     rounds: u32,
     failed: bool,
 }
 
 impl ResolveSchedule {
-    /// There are other names: they are resolved at once.
+    /// Makes a lookup due immediately, because the names changed.
     pub(super) fn reset(&mut self) {
         self.last_resolved = None;
     }
 
-    /// Whether to resolve the names now. `random`, drawn evenly from `0.0..1.0`, spreads sidecars over time.
+    /// Whether to resolve the names now. `random` is uniform in `0.0..1.0` and adds jitter.
     pub(super) fn is_due(&mut self, now: Instant, gateways: GatewayLiveness, random: f64) -> bool {
         if !gateways.unresponsive.is_subset(&self.unresponsive) {
             self.rounds = 0;
@@ -67,7 +67,7 @@ impl ResolveSchedule {
         now.saturating_duration_since(last_resolved) >= wait
     }
 
-    /// The names were resolved.
+    /// Records a completed lookup.
     pub(super) fn on_resolved(&mut self, now: Instant, outcome: ResolveOutcome) {
         self.last_resolved = Some(now);
         self.failed = outcome == ResolveOutcome::Partial;
@@ -87,7 +87,8 @@ mod tests {
         gateways: (&[u64], &[u64]),
     ) -> Vec<u64> {
         let nodes = |nodes: &[u64]| nodes.iter().copied().map(NodeId).collect();
-        let gateways = GatewayLiveness { responsive: nodes(gateways.0), unresponsive: nodes(gateways.1) };
+        let gateways =
+            GatewayLiveness { responsive: nodes(gateways.0), unresponsive: nodes(gateways.1) };
         let looks = (from * 1000..to * 1000).step_by(250);
         let due = |at: &u64| {
             let now = start + Duration::from_millis(*at);
@@ -114,7 +115,8 @@ mod tests {
     #[test]
     fn a_name_without_an_address_is_tried_again() {
         let (mut schedule, start) = (ResolveSchedule::default(), Instant::now());
-        let all = || GatewayLiveness { responsive: [NodeId(1)].into(), unresponsive: BTreeSet::new() };
+        let all =
+            || GatewayLiveness { responsive: [NodeId(1)].into(), unresponsive: BTreeSet::new() };
         assert!(schedule.is_due(start, all(), 0.0));
         schedule.on_resolved(start, ResolveOutcome::Partial);
         assert!(

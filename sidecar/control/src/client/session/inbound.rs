@@ -1,4 +1,4 @@
-//! What a gateway says on a control connection.
+//! Handles the messages that a gateway sends on a control connection.
 
 use super::super::access_policies::PendingPolicies as AccessTelling;
 use super::{ClientState, SessionContext, SessionEvent};
@@ -20,13 +20,13 @@ pub(super) struct SessionReader {
     context: Arc<SessionContext>,
     refusals: RefusalTracker,
     registered: bool,
-    /// What was said of exports before the registration stood.
+    /// Exports received before the registration was accepted.
     early_exports: Option<ExportedTo>,
-    /// The trust bundles that were told and do not count yet.
+    /// Trust bundles received but not yet applied.
     pending_bundles: PendingBundles,
-    /// The access policies that were told.
+    /// Access policies received on this session.
     pending_policies: AccessTelling,
-    /// Whether it is of a release that tells of access policies.
+    /// Whether the gateway's release supports access policies.
     supports_policies: bool,
 }
 
@@ -50,12 +50,12 @@ impl SessionReader {
         }
     }
 
-    /// Takes messages until the stream ends, and says why it did.
+    /// Handles messages until the stream ends, and returns the cause.
     pub(super) async fn run(mut self) -> ControlStreamError {
         loop {
             match self.reader.next::<ToSidecar>().await {
                 Ok(Some(message)) => self.handle_message(message).await,
-                Ok(None) => return ControlStreamError::Protocol("it ended the stream"),
+                Ok(None) => return ControlStreamError::Protocol("the gateway closed the stream"),
                 Err(error) => return error.into(),
             }
         }
@@ -85,7 +85,7 @@ impl SessionReader {
             ToSidecar::Issued(issued) => {
                 let waiting = self.context.pending().renewals.remove(&issued.request);
                 if let Some(reply) = waiting {
-                    // whoever asked may have given up
+                    // the requester may have given up
                     let _ = reply.send(Ok(issued));
                 }
             }
@@ -105,7 +105,10 @@ impl SessionReader {
             }
             ToSidecar::Bundles(received) => {
                 if !self.shared.update_bundles(&received, &mut self.pending_bundles) {
-                    tracing::debug!(target: LOG_TARGET, gateway = %self.context.node, "trust bundles that break a rule were dropped");
+                    tracing::debug!(
+                        target: LOG_TARGET, gateway = %self.context.node,
+                        "dropped an invalid trust bundle update"
+                    );
                 }
             }
             ToSidecar::ServiceAccess(received) => {
@@ -121,18 +124,26 @@ impl SessionReader {
             }
             ToSidecar::Advice(received) => {
                 if self.shared.logged_advice.is_new(&received.message) {
-                    tracing::warn!(target: LOG_TARGET, gateway = %self.context.node, reason = received.reason, "{}", received.message);
+                    tracing::warn!(
+                        target: LOG_TARGET, gateway = %self.context.node, reason = received.reason,
+                        "{}", received.message
+                    );
                 }
             }
-            // the gateway does not know yet what this workload serves
-            ToSidecar::ExportedTo(received) if !self.registered => self.early_exports = Some(received),
+            // the gateway does not know the served services yet
+            ToSidecar::ExportedTo(received) if !self.registered => {
+                self.early_exports = Some(received)
+            }
             other => self.apply_update(other),
         }
     }
 
     fn apply_update(&self, message: ToSidecar) {
         if !self.shared.apply_update(self.context.node, message) {
-            tracing::debug!(target: LOG_TARGET, gateway = %self.context.node, "a message that breaks a rule was dropped");
+            tracing::debug!(
+                target: LOG_TARGET, gateway = %self.context.node,
+                "dropped an invalid message"
+            );
         }
     }
 
@@ -141,10 +152,10 @@ impl SessionReader {
         let waiting = self.context.pending().vips.remove(&request);
         match waiting {
             Some((query, reply)) if query.matches(&(name.clone(), vip)) => {
-                // whoever asked may have been answered by another gateway
+                // another gateway may have responded first
                 let _ = reply.send(Ok((name, vip)));
             }
-            // the one who asked hears that there is no answer
+            // dropping the sender notifies the requester
             _ => self.shared.count_invalid_message(),
         }
     }
@@ -171,13 +182,19 @@ impl SessionReader {
             }
             let _ = reply.send(Err(format!("{} ({})", refusal.message, refusal.reason)));
         } else if let Some((_, requested)) = registering {
-            let fatal =
-                self.refusals.is_fatal(registration_severity(&refusal.reason), requested, Instant::now());
+            let fatal = self.refusals.is_fatal(
+                registration_severity(&refusal.reason),
+                requested,
+                Instant::now(),
+            );
             self.context.registered.send_replace(Some(Err(refusal.clone())));
             self.context.emit(SessionEvent::Refused { refusal, fatal }).await;
         } else {
             let (gateway, reason, message) = (self.context.node, refusal.reason, refusal.message);
-            tracing::warn!(target: LOG_TARGET, %gateway, reason, message, "a gateway refused a request");
+            tracing::warn!(
+                target: LOG_TARGET, %gateway, reason, message,
+                "a gateway refused a request"
+            );
         }
     }
 }

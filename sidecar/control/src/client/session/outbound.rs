@@ -1,4 +1,4 @@
-//! What a gateway is told on a control connection: the whole of it first, then what changes.
+//! Sends the sidecar's state on a control connection: in full at first, then as it changes.
 
 use super::super::endpoint_lookup::ENDPOINT_UNKNOWN;
 use super::super::registration::{LocalRegistration, RegistrationUpdate};
@@ -8,8 +8,8 @@ use crate::refusal::{RefusalSeverity, registration_severity};
 use causeway_transport::{FrameError, FrameWriter};
 use causeway_wire::Message;
 use causeway_wire::control::{
-    ACCESS_POLICIES, ASSIGNMENTS, Deregister, Exposed, MAX_PENDING_VIP_REQUESTS, Renew, RunsAs, Subscribe,
-    ToGateway, TrustReport, WatchInstances,
+    ACCESS_POLICIES, ASSIGNMENTS, Deregister, Exposed, MAX_PENDING_VIP_REQUESTS, Renew, RunsAs,
+    Subscribe, ToGateway, TrustReport, WatchInstances,
 };
 use causeway_wire::view::Refusal;
 use std::sync::Arc;
@@ -19,22 +19,23 @@ use tokio::time::{Instant, Interval, MissedTickBehavior, interval};
 
 const LOG_TARGET: &str = "causeway_client::control::session::outbound";
 
-/// The shortest time between two lists of services, or of instances: what changes in between goes into one.
+/// Minimum time between subscription or watch updates. Changes in between are batched.
 const MIN_UPDATE_INTERVAL: Duration = Duration::from_millis(10);
-/// When a refused registration is tried again.
+/// Retry delay for a refused registration.
 const RETRY_DELAY: Duration = Duration::from_secs(1);
-/// When one is that was refused for good unless the registry lags: soon, so that the mistake is known before anybody wonders.
+/// Retry delay for a refusal that is permanent unless the registry is lagging. Short, so that
+/// configuration errors are reported quickly.
 const QUICK_RETRY_DELAY: Duration = Duration::from_millis(250);
-/// How many times it is tried so soon.
+/// Number of retries with the short delay.
 const MAX_QUICK_RETRIES: u32 = 4;
-/// When one that was refused for good is: the operator may have mended the cluster's side.
+/// Retry delay after a permanent refusal, in case the operator fixes the cluster's configuration.
 const FATAL_RETRY_DELAY: Duration = Duration::from_secs(30);
-/// How often a gateway is told what dry runs of access policies would have refused.
+/// Interval between reports of dry-run denials.
 const DRY_RUN_REPORT_INTERVAL: Duration = Duration::from_secs(5);
-/// The most renewals that wait for an answer.
+/// Maximum number of pending renewal requests.
 const MAX_RENEWALS: usize = 4;
 
-/// How long after the `refusals`-th refusal in a row a registration is tried again.
+/// The retry delay after `refusals` consecutive refusals of a registration.
 fn retry_delay(severity: RefusalSeverity, refusals: u32) -> Duration {
     match severity {
         RefusalSeverity::Fatal => FATAL_RETRY_DELAY,
@@ -43,7 +44,7 @@ fn retry_delay(severity: RefusalSeverity, refusals: u32) -> Duration {
     }
 }
 
-/// The next tick; there is none without an interval.
+/// Waits for the next tick, or forever without an interval.
 async fn tick(interval: Option<&mut Interval>) {
     match interval {
         Some(interval) => drop(interval.tick().await),
@@ -62,15 +63,15 @@ pub(super) struct SessionWriter {
     trust: watch::Receiver<TrustReport>,
     exposed: watch::Receiver<Exposed>,
     register_result: watch::Receiver<Option<Result<(), Refusal>>>,
-    /// What the gateway was told last.
+    /// The registration that was last sent.
     last_sent: LocalRegistration,
     register_at: Option<Instant>,
     refusals: u32,
     last_services: Instant,
     last_instances: Instant,
-    /// Whether the gateway is of a release that knows assignments.
+    /// Whether the gateway's release supports assignments.
     supports_assignments: bool,
-    /// When dry runs are told; never to a gateway that knows no access policies, which would not hear it.
+    /// Timer for dry-run reports. `None` if the gateway does not support access policies.
     dry_runs: Option<Interval>,
 }
 
@@ -107,7 +108,7 @@ impl SessionWriter {
         }
     }
 
-    /// Tells the gateway everything, then what changes, until the stream ends, and says why it did.
+    /// Sends the full state and then changes until the stream ends. Returns the cause.
     pub(super) async fn run(mut self) -> ControlStreamError {
         match self.send_updates().await {
             Ok(never) => match never {},
@@ -128,7 +129,7 @@ impl SessionWriter {
         }
         loop {
             let register_at = self.register_at;
-            // the picture has the senders, so none of these receivers can be closed
+            // none of these receivers can close: the shared state owns the senders
             tokio::select! {
                 _ = self.registration.changed() => self.sync_registration().await?,
                 _ = self.services.changed() => {
@@ -144,7 +145,8 @@ impl SessionWriter {
                 _ = self.register_result.changed() => self.schedule_retry(),
                 Some(request) = self.requests.recv() => self.send_request(request).await?,
                 () = tick(self.dry_runs.as_mut()) => self.report_dry_runs().await?,
-                () = tokio::time::sleep_until(register_at.unwrap_or_else(Instant::now)), if register_at.is_some() => {
+                () = tokio::time::sleep_until(register_at.unwrap_or_else(Instant::now)),
+                if register_at.is_some() => {
                     self.register().await?;
                 }
             }
@@ -154,9 +156,13 @@ impl SessionWriter {
     async fn send(&mut self, message: impl Into<ToGateway>) -> Result<(), FrameError> {
         let message = message.into();
         match self.writer.send(&message).await {
-            // our own lists are within their limits, so this is a mistake of ours; the rest of the session is not to blame
+            // our lists are within their limits, so this is a local bug and the session can
+            // continue
             Err(FrameError::Codec(error)) => {
-                tracing::error!(target: LOG_TARGET, %error, kind = message.kind(), "a message to the gateway cannot be encoded");
+                tracing::error!(
+                    target: LOG_TARGET, %error, kind = message.kind(),
+                    "cannot encode a message to the gateway"
+                );
                 Ok(())
             }
             other => other,
@@ -180,7 +186,7 @@ impl SessionWriter {
         match now.diff(&self.last_sent) {
             RegistrationUpdate::Unchanged => {}
             RegistrationUpdate::Register => self.register().await?,
-            // a registration is on its way again anyway, with the health as it is then
+            // the scheduled registration will include the current health
             RegistrationUpdate::Health(_) if self.register_at.is_some() => {}
             RegistrationUpdate::Health(reports) => {
                 self.last_sent = now;
@@ -192,14 +198,15 @@ impl SessionWriter {
         Ok(())
     }
 
-    /// After the answer to a registration.
+    /// Schedules a retry if the last registration was refused.
     fn schedule_retry(&mut self) {
         let refused = match &*self.register_result.borrow_and_update() {
             Some(Err(refusal)) => Some(registration_severity(&refusal.reason)),
             _ => None,
         };
         self.refusals = if refused.is_some() { self.refusals.saturating_add(1) } else { 0 };
-        self.register_at = refused.map(|severity| Instant::now() + retry_delay(severity, self.refusals));
+        self.register_at =
+            refused.map(|severity| Instant::now() + retry_delay(severity, self.refusals));
     }
 
     async fn subscribe(&mut self) -> Result<(), FrameError> {
@@ -226,7 +233,8 @@ impl SessionWriter {
         self.send(report).await
     }
 
-    /// Tells what no gateway was told yet. What is on its way when the connection breaks is lost: to tell it again would count it twice.
+    /// Sends the unreported dry-run denials. A report in flight is lost if the connection breaks,
+    /// because resending could count it twice.
     async fn report_dry_runs(&mut self) -> Result<(), FrameError> {
         let Some(report) = self.shared.dry_runs.take() else { return Ok(()) };
         let result = self.send(report.clone()).await;
@@ -263,9 +271,9 @@ impl SessionWriter {
                 };
                 self.send(message).await
             }
-            // one of an earlier release would pass it over
+            // an older gateway would ignore the request
             SessionRequest::Endpoint { reply, .. } if !self.supports_assignments => {
-                let message = "this gateway is of a release that does not know endpoints by their addresses";
+                let message = "this gateway's release does not support endpoint lookup by address";
                 let (reason, message) = (ENDPOINT_UNKNOWN.to_owned(), message.to_owned());
                 let _ = reply.send(Err(Refusal { request: 0, reason, message }));
                 Ok(())
@@ -286,14 +294,15 @@ impl SessionWriter {
         }
     }
 
-    /// The last message: waits until the gateway has it, then for the end of the connection.
+    /// Sends the final message and waits until the gateway has received it, then until the
+    /// connection ends.
     async fn deregister(&mut self, done: oneshot::Sender<()>) -> Result<(), FrameError> {
         if self.dry_runs.is_some() {
             self.report_dry_runs().await?;
         }
         self.send(Deregister {}).await?;
         self.writer.finish()?;
-        // an error means that the connection is gone, which the gateway takes as a goodbye too
+        // an error means that the connection is gone, which also deregisters the workload
         let _ = self.writer.get_mut().stopped().await;
         let _ = done.send(());
         std::future::pending().await

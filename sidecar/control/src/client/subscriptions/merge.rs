@@ -1,52 +1,54 @@
-//! What each gateway said of one service, and what follows from all of it. Pure.
+//! Merges the gateways' reports about one service. Pure.
 //!
-//! A gateway that was just started again, or has lost its links, knows less than another: that it spoke last makes it no better.
+//! The latest report is not always the best: a gateway that has just restarted or lost its links
+//! has less data than the others.
 
 use causeway_model::{ClusterId, NodeId};
 use causeway_wire::view::{Offer, ServiceView};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-/// How long what a lost gateway said outweighs that another knows of no healthy endpoint: a gateway that was started again learns
-/// of them within seconds.
+/// How long a lost gateway's report overrides a report without healthy endpoints. A restarted
+/// gateway relearns endpoints within seconds.
 const LOST_GATEWAY_GRACE: Duration = Duration::from_secs(5);
 
 #[derive(Clone, Debug)]
 struct ServiceReport {
-    /// Who said it; [`NodeId::ANY`] when it is only remembered.
+    /// The sender, or [`NodeId::ANY`] for cached data.
     gateway: NodeId,
-    /// Its session has ended.
+    /// The sender's session has ended.
     lost: bool,
     view: Arc<ServiceView>,
 }
 
-/// What is said of one service: by each session's gateway, and by the last one that was lost.
+/// The reports about one service, from each connected gateway and from the last lost one.
 #[derive(Clone, Debug, Default)]
 pub(super) struct ServiceReports {
-    /// The latest comes last.
+    /// Oldest first.
     reports: Vec<ServiceReport>,
-    /// Since when there is something newer than what the lost gateway said.
+    /// When a report newer than the lost gateway's first arrived.
     replaced_since: Option<Instant>,
 }
 
 impl ServiceReports {
-    /// What was known earlier: good until a gateway says something.
+    /// Starts with cached data, which the first report replaces.
     pub(super) fn from_cache(view: Arc<ServiceView>) -> Self {
         let report = ServiceReport { gateway: NodeId::ANY, lost: true, view };
         Self { reports: vec![report], replaced_since: None }
     }
 
-    /// Takes what the gateway of a session says.
+    /// Records a report from a connected gateway.
     pub(super) fn insert(&mut self, gateway: NodeId, view: Arc<ServiceView>, now: Instant) {
-        self.reports
-            .retain(|report| report.gateway != NodeId::ANY && (report.lost || report.gateway != gateway));
+        self.reports.retain(|report| {
+            report.gateway != NodeId::ANY && (report.lost || report.gateway != gateway)
+        });
         if self.has_lost_report() {
             self.replaced_since.get_or_insert(now);
         }
         self.reports.push(ServiceReport { gateway, lost: false, view });
     }
 
-    /// The session with `by` has ended: what it said is forgotten, if another says something.
+    /// Handles the end of a session. Its report is dropped if another gateway has sent one.
     pub(super) fn remove_gateway(&mut self, gateway: NodeId) {
         let others = self.reports.iter().any(|report| !report.lost && report.gateway != gateway);
         if others {
@@ -54,14 +56,14 @@ impl ServiceReports {
             return;
         }
         if self.reports.iter().any(|report| !report.lost) {
-            // what was lost before it is older still
+            // reports from gateways lost earlier are older still
             self.reports.retain(|report| !report.lost);
             self.replaced_since = None;
         }
         self.reports.iter_mut().for_each(|report| report.lost = true);
     }
 
-    /// Forgets what a lost gateway said when others have said something for a while; whether it did.
+    /// Drops a lost gateway's report after the grace period. Returns whether it did.
     pub(super) fn expire(&mut self, now: Instant) -> bool {
         let due = self
             .replaced_since
@@ -73,7 +75,7 @@ impl ServiceReports {
         due
     }
 
-    /// Whether there is something that [`expire`](Self::expire) will forget.
+    /// Whether [`expire`](Self::expire) has something left to drop.
     pub(super) fn has_pending_expiry(&self) -> bool {
         self.replaced_since.is_some()
     }
@@ -82,7 +84,7 @@ impl ServiceReports {
         self.reports.iter().any(|report| report.lost)
     }
 
-    /// Of each cluster the best offer; `None` if nothing was said. The order is that of the longest list.
+    /// The best offer of each cluster, in the order of the longest report. `None` without reports.
     pub(super) fn merged(&self) -> Option<Arc<ServiceView>> {
         let longest = self.reports.iter().max_by_key(|report| report.view.offers.len())?;
         if self.reports.len() == 1 {
@@ -99,14 +101,15 @@ impl ServiceReports {
         Some(Arc::new(ServiceView { name: longest.view.name.clone(), offers }))
     }
 
-    /// The best offer of `cluster`: of equals the latest, and one of a lost gateway only if no other has a healthy endpoint.
+    /// The best offer of `cluster`; the latest wins ties. A lost gateway's offer is used only if no
+    /// live one has a healthy endpoint.
     fn best(&self, cluster: ClusterId) -> Option<&Offer> {
         let best = |left: bool| {
             let reports = self.reports.iter().filter(|report| report.lost == left);
             let offers = reports.flat_map(|report| &report.view.offers);
-            offers
-                .filter(|offer| offer.cluster.id == cluster)
-                .max_by_key(|offer| (offer.stale_for.is_none(), offer.healthy > 0, offer.endpoints.len()))
+            offers.filter(|offer| offer.cluster.id == cluster).max_by_key(|offer| {
+                (offer.stale_for.is_none(), offer.healthy > 0, offer.endpoints.len())
+            })
         };
         let (live, lost) = (best(false), best(true));
         match (live, lost) {
@@ -167,7 +170,8 @@ mod tests {
         all.insert(A, Arc::new(both), now);
         all.insert(B, told(4), now);
         let merged = all.merged().unwrap();
-        let of: Vec<(u32, u32)> = merged.offers.iter().map(|o| (o.cluster.id.get(), o.healthy)).collect();
+        let of: Vec<(u32, u32)> =
+            merged.offers.iter().map(|o| (o.cluster.id.get(), o.healthy)).collect();
         assert_eq!(of, [(7, 4), (8, 5)]);
     }
 

@@ -121,7 +121,8 @@ fn a_view_beyond_the_limits_is_refused() {
     wide.offers[0].cluster.locality.zone = "z".repeat(Locality::MAX_LEN + 1);
     assert_eq!(views.publish(A, wide, Instant::now()), PublishOutcome::Refused);
     let mut many = view("pay.shop", 1);
-    many.offers[0].identities = vec!["spiffe://iad.mesh/ns/shop/sa/pay".parse().unwrap(); MAX_IDENTITIES + 1];
+    many.offers[0].identities =
+        vec!["spiffe://iad.mesh/ns/shop/sa/pay".parse().unwrap(); MAX_IDENTITIES + 1];
     assert_eq!(views.publish(A, many, Instant::now()), PublishOutcome::Refused);
 }
 
@@ -142,6 +143,8 @@ fn a_gateway_that_is_lost_and_comes_back_empty_wipes_nothing_for_a_while() {
     views.publish(A, empty, now);
     assert!(!views.expire(now));
     assert_eq!(healthy(), Some(3));
-    assert!(views.expire(now + Duration::from_secs(60)) && !views.expire(now + Duration::from_secs(60)));
+    assert!(
+        views.expire(now + Duration::from_secs(60)) && !views.expire(now + Duration::from_secs(60))
+    );
     assert_eq!(healthy(), None);
 }

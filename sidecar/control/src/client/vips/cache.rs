@@ -1,4 +1,4 @@
-//! The names and virtual addresses that are remembered, a bounded number of them. Pure.
+//! A bounded two-way cache of names and virtual addresses, with second-chance eviction. Pure.
 
 use super::NamedVip;
 use causeway_model::{Vip, VipName};
@@ -6,19 +6,19 @@ use causeway_wire::control::MAX_SUBSCRIPTIONS;
 use std::collections::{HashMap, VecDeque};
 use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 
-/// The most that are remembered.
+/// Maximum number of entries.
 const CAPACITY: usize = MAX_SUBSCRIPTIONS;
 
 #[derive(Debug)]
 struct VipCacheEntry {
     vip: Vip,
-    /// Whether it was asked for since it was last passed over: those that are not go first. Reading needs no more than a shared lock so.
+    /// Set on lookup and cleared by eviction scans. Atomic so that lookups only need a read lock.
     used: AtomicBool,
 }
 
 impl VipCacheEntry {
     fn touch(&self) {
-        // a write would take the cache line away from the other cores each time
+        // an unconditional write would bounce the cache line between cores
         if !self.used.load(Relaxed) {
             self.used.store(true, Relaxed);
         }
@@ -30,7 +30,7 @@ impl VipCacheEntry {
 pub(super) struct VipCache {
     by_name: HashMap<VipName, VipCacheEntry>,
     by_vip: HashMap<Vip, VipName>,
-    /// Those of `by_name`, in the order in which they are looked at when one has to go.
+    /// The keys of `by_name` in eviction order.
     order: VecDeque<VipName>,
 }
 
@@ -58,7 +58,8 @@ impl VipCache {
         self.order.iter().filter_map(entry).collect()
     }
 
-    /// Remembers it; whether that is news. What contradicts it is forgotten: the registry was restored from a backup that is older.
+    /// Inserts an entry and returns whether it is new. Conflicting entries are removed; they occur
+    /// after the registry is restored from an older backup.
     pub(super) fn insert(&mut self, name: VipName, vip: Vip) -> bool {
         if self.by_name.get(&name).is_some_and(|entry| entry.vip == vip) {
             return false;
@@ -88,7 +89,7 @@ impl VipCache {
         true
     }
 
-    /// Forgets the first one that was not used since it was last looked at.
+    /// Evicts the first entry that has not been used since the last scan.
     fn evict(&mut self) {
         while let Some(name) = self.order.pop_front() {
             let used = self.by_name.get(&name).is_some_and(|entry| entry.used.swap(false, Relaxed));
@@ -147,7 +148,10 @@ mod tests {
         }
         memory.insert(name(CAPACITY), vip(CAPACITY));
         sound(&memory);
-        assert_eq!((memory.vip(&name(0)), memory.vip(&name(CAPACITY))), (None, Some(vip(CAPACITY))));
+        assert_eq!(
+            (memory.vip(&name(0)), memory.vip(&name(CAPACITY))),
+            (None, Some(vip(CAPACITY)))
+        );
     }
 
     #[test]

@@ -1,42 +1,43 @@
-//! Why there is no virtual address, or no name of one.
+//! Errors of virtual address lookups.
 
 use causeway_wire::view::Refusal;
 
-/// Why there is no virtual address, or no name of one.
+/// Why a virtual address lookup failed.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[non_exhaustive]
 pub enum VipQueryError {
-    /// There is no such service, here or in a linked cluster; or the address was given to no name.
+    /// The service does not exist in this or a linked cluster, or the address is not allocated.
     #[error("{message}")]
     Unknown {
-        /// The gateway's stable word: `service-unknown`, `link-unknown` or `vip-unknown`.
+        /// The gateway's stable reason code: `service-unknown`, `link-unknown` or `vip-unknown`.
         reason: String,
-        /// What it said to the operator.
+        /// The gateway's message for the operator.
         message: String,
     },
-    /// The gateways could not answer.
+    /// The query was refused for another reason.
     #[error("no virtual address ({reason}): {message}")]
     Refused {
-        /// The gateway's stable word.
+        /// The stable reason code.
         reason: String,
-        /// What it said to the operator.
+        /// The message for the operator.
         message: String,
     },
-    /// There is no gateway to ask.
+    /// No gateway is reachable.
     #[error(
-        "no gateway of the cluster answers: what was never looked up here has no virtual address until one is back; see to the \
-         gateways, or to the way to them"
+        "no gateway is reachable: uncached names have no virtual address until one is back; check \
+         the gateways and the network path to them"
     )]
     NoGateway,
-    /// No gateway answered in time.
+    /// No gateway responded in time.
     #[error(
-        "no gateway answered within 2 s: the cluster's registry may have no leader, or the gateways too much to do; ask again"
+        "no gateway responded within 2 s: the registry may have no leader, or the gateways may be \
+         overloaded; try again"
     )]
     Timeout,
 }
 
 impl VipQueryError {
-    /// The stable word for logs, metrics and answers; a gateway's own where it refused.
+    /// The stable reason code for logs, metrics and responses. A refusal keeps the gateway's code.
     pub fn reason(&self) -> &str {
         match self {
             Self::Unknown { reason, .. } | Self::Refused { reason, .. } => reason,
@@ -45,10 +46,10 @@ impl VipQueryError {
         }
     }
 
-    /// This sidecar asks for too many at once.
+    /// The error for too many concurrent queries from this sidecar.
     pub(super) fn too_many() -> Self {
         let most = causeway_wire::control::MAX_PENDING_VIP_REQUESTS;
-        let message = format!("{most} questions for virtual addresses wait for an answer: ask again later");
+        let message = format!("{most} virtual address queries are pending: try again later");
         Self::Refused { reason: "overloaded".to_owned(), message }
     }
 }
@@ -64,7 +65,7 @@ impl From<Refusal> for VipQueryError {
     }
 }
 
-/// Whether a gateway that refuses with `reason` knows nothing of what was asked.
+/// Whether the refusal `reason` means that the requested item does not exist.
 pub(in crate::client) fn is_unknown_reason(reason: &str) -> bool {
     matches!(reason, "service-unknown" | "link-unknown" | "vip-unknown" | "endpoint-unknown")
 }
@@ -76,22 +77,34 @@ mod tests {
     #[test]
     fn what_nobody_knows_is_told_from_what_cannot_be_answered() {
         let error = |reason: &str| {
-            VipQueryError::from(Refusal { request: 1, reason: reason.into(), message: "why: do this".into() })
+            VipQueryError::from(Refusal {
+                request: 1,
+                reason: reason.into(),
+                message: "why: do this".into(),
+            })
         };
         for reason in ["service-unknown", "link-unknown", "vip-unknown"] {
             assert!(
-                matches!(error(reason), VipQueryError::Unknown { .. }) && error(reason).reason() == reason
+                matches!(error(reason), VipQueryError::Unknown { .. })
+                    && error(reason).reason() == reason
             );
         }
         for reason in ["no-quorum", "vip-exhausted", "a-word-of-a-later-release"] {
             assert!(
-                matches!(error(reason), VipQueryError::Refused { .. }) && error(reason).reason() == reason
+                matches!(error(reason), VipQueryError::Refused { .. })
+                    && error(reason).reason() == reason
             );
         }
-        for error in
-            [error("vip-unknown"), error("timeout"), VipQueryError::NoGateway, VipQueryError::Timeout]
-        {
-            assert!(error.to_string().contains(": ") && !error.to_string().ends_with('.'), "{error}");
+        for error in [
+            error("vip-unknown"),
+            error("timeout"),
+            VipQueryError::NoGateway,
+            VipQueryError::Timeout,
+        ] {
+            assert!(
+                error.to_string().contains(": ") && !error.to_string().ends_with('.'),
+                "{error}"
+            );
         }
     }
 }

@@ -64,7 +64,8 @@ fn an_answer_is_passed_on_as_it_was_but_for_what_is_the_askers() {
         RData::CNAME(CNAME(name("web.example."))),
     ));
     message.add_answer(address("web.example.", 30, 1));
-    let unknown = RData::Unknown { code: RecordType::Unknown(65_000), rdata: NULL::with(vec![1, 2, 3]) };
+    let unknown =
+        RData::Unknown { code: RecordType::Unknown(65_000), rdata: NULL::with(vec![1, 2, 3]) };
     message.add_answer(Record::from_rdata(name("web.example."), 90, unknown));
     message.add_authority(soa(100, 50));
     message.add_additional(address("ns.example.", 100, 2));
@@ -77,7 +78,12 @@ fn an_answer_is_passed_on_as_it_was_but_for_what_is_the_askers() {
     assert_eq!(stored.cache_ttl(), Duration::from_secs(30));
     let got = written(&stored, &question, 12);
     assert_eq!((got.id, got.response_code), (5, ResponseCode::NoError));
-    assert!(got.recursion_desired && got.recursion_available && got.authentic_data && !got.authoritative);
+    assert!(
+        got.recursion_desired
+            && got.recursion_available
+            && got.authentic_data
+            && !got.authoritative
+    );
     assert_eq!(got.queries[0].name().to_ascii(), "wWw.Example.");
     assert_eq!(got.answers.iter().map(|r| r.ttl).collect::<Vec<_>>(), [48, 18, 78]);
     let data = |records: &[Record]| records.iter().map(|r| r.data.clone()).collect::<Vec<_>>();
@@ -107,7 +113,11 @@ fn an_answer_that_is_too_long_is_cut_to_what_fits() {
         let question = asked("a.example.", edns, transport);
         let got = written(&read(&message, &question), &question, 0);
         let fits = if udp { usize::from(question.limit) / 20 } else { 100 };
-        assert!(got.truncation == udp && got.answers.len() >= fits, "{edns:?}: {}", got.answers.len());
+        assert!(
+            got.truncation == udp && got.answers.len() >= fits,
+            "{edns:?}: {}",
+            got.answers.len()
+        );
         assert_eq!(got.edns.is_some(), edns.is_some());
     }
 }
@@ -156,7 +166,8 @@ fn what_does_not_answer_the_question_is_refused() {
     assert!(UpstreamAnswer::read(&bytes(&good), &question, ID).is_ok());
     assert!(UpstreamAnswer::read(&bytes(&good), &question, ID + 1).is_err());
     assert!(
-        UpstreamAnswer::read(&bytes(&answer("b.example.", ResponseCode::NoError)), &question, ID).is_err()
+        UpstreamAnswer::read(&bytes(&answer("b.example.", ResponseCode::NoError)), &question, ID)
+            .is_err()
     );
     let mut other = good.clone();
     other.queries[0].query_type = RecordType::AAAA;
@@ -181,7 +192,9 @@ proptest! {
     ) {
         let question = asked("a.example.", Some(1232), DnsTransport::Udp);
         let mut message = answer("a.example.", ResponseCode::NoError);
-        message.add_answer(address("a.example.", 60, 1)).add_authority(soa(3, 3)).set_edns(Edns::new());
+        message.add_answer(
+            address("a.example.", 60, 1)
+        ).add_authority(soa(3, 3)).set_edns(Edns::new());
         let mut packet = message.to_vec().unwrap();
         for (at, byte) in edits {
             if let Some(slot) = packet.get_mut(at) { *slot = byte; }

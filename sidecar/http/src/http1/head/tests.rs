@@ -37,7 +37,8 @@ fn a_request_says_where_its_body_ends() {
         ("x: y\r\n content-length: 5\r\n", Err("bad-request")),
     ] {
         let head = read(&format!("{GET}{fields}\r\n")).map(Option::unwrap);
-        let head = head.map(|head| (head.framing, head.keep_alive)).map_err(Http1ParseError::reason);
+        let head =
+            head.map(|head| (head.framing, head.keep_alive)).map_err(Http1ParseError::reason);
         assert_eq!(head, expected, "{fields}");
     }
 }
@@ -81,9 +82,15 @@ fn a_message_is_read_when_it_is_whole() {
 #[test]
 fn a_header_has_bounds() {
     let fields = |count: usize| format!("{GET}{}\r\n", "x: y\r\n".repeat(count - 1));
-    assert_eq!(read(&fields(MAX_HEADER_COUNT)).unwrap().unwrap().message.headers().len(), MAX_HEADER_COUNT);
+    assert_eq!(
+        read(&fields(MAX_HEADER_COUNT)).unwrap().unwrap().message.headers().len(),
+        MAX_HEADER_COUNT
+    );
     assert_eq!(read(&fields(MAX_HEADER_COUNT + 1)).unwrap_err(), Http1ParseError::TooManyHeaders);
-    assert_eq!(read(&format!("{GET}x: {}", "y".repeat(MAX_HEAD))).unwrap_err(), Http1ParseError::TooLong);
+    assert_eq!(
+        read(&format!("{GET}x: {}", "y".repeat(MAX_HEAD))).unwrap_err(),
+        Http1ParseError::TooLong
+    );
 }
 
 #[test]
@@ -99,7 +106,12 @@ fn a_response_says_where_its_body_ends() {
         (Method::GET, "200 OK", "", (UntilClose, false)),
         (Method::GET, "200 OK", "transfer-encoding: gzip\r\n", (UntilClose, false)),
         (Method::GET, "200 OK", "transfer-encoding: gzip, Chunked\r\n", (Chunked, true)),
-        (Method::GET, "200 OK", "transfer-encoding: identity\r\ncontent-length: 5\r\n", (Length(5), true)),
+        (
+            Method::GET,
+            "200 OK",
+            "transfer-encoding: identity\r\ncontent-length: 5\r\n",
+            (Length(5), true),
+        ),
     ] {
         let head = read_response(&method, &format!("HTTP/1.1 {status}\r\n{fields}\r\n")).unwrap();
         assert_eq!((head.framing, head.keep_alive), expected, "{method} {status} {fields}");
@@ -108,8 +120,8 @@ fn a_response_says_where_its_body_ends() {
 
 #[test]
 fn what_old_servers_write_is_put_right() {
-    let text =
-        "HTTP/1.0  200\r\nX-Kind : odd\r\nno field\r\nX (none): 1\r\nX-Long: one\r\n  two\r\n\tthree\r\n\r\n";
+    let text = "HTTP/1.0  200\r\nX-Kind : odd\r\nno field\r\nX (none): 1\r\nX-Long: one\r\n  \
+        two\r\n\tthree\r\n\r\n";
     let fields = read_response(&Method::GET, text).unwrap().message.into_parts().0.headers;
     assert_eq!(
         (fields.len(), &fields["x-kind"], &fields["x-long"]),

@@ -8,7 +8,8 @@ use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpListener;
 use tokio::time::sleep;
 
-/// A client that is answered with the path of its request. That of `/read` is read first, and its client told to go on.
+/// A client that is answered with the path of its request. That of `/read` is read first, and its
+/// client told to go on.
 async fn client() -> TcpStream {
     let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
     let client = TcpStream::connect(listener.local_addr().unwrap()).await.unwrap();
@@ -47,13 +48,17 @@ async fn a_header_has_its_time_from_its_first_byte_on() {
     }
     tcp.write_all(b"GET /c HTTP/1.1\r\n").await.unwrap();
     let refused = read(&mut tcp, "").await;
-    assert!(refused.starts_with("HTTP/1.1 408 ") && refused.contains("header-timeout"), "{refused}");
+    assert!(
+        refused.starts_with("HTTP/1.1 408 ") && refused.contains("header-timeout"),
+        "{refused}"
+    );
 }
 
 #[tokio::test]
 async fn a_connection_is_kept_unless_a_body_may_be_missing() {
     let post = |path: &str| {
-        format!("POST {path} HTTP/1.1\r\nexpect: 100-continue\r\ncontent-length: 4\r\n\r\n").into_bytes()
+        format!("POST {path} HTTP/1.1\r\nexpect: 100-continue\r\ncontent-length: 4\r\n\r\n")
+            .into_bytes()
     };
     let mut tcp = client().await;
     tcp.write_all(&post("/read")).await.unwrap();

@@ -21,7 +21,9 @@ impl Request {
     /// The values of a field.
     pub(super) fn field<'a>(&'a self, name: &'a str) -> impl Iterator<Item = &'a str> {
         let fields = self.head.iter().skip(1).filter_map(|line| line.split_once(':'));
-        fields.filter(move |(found, _)| found.eq_ignore_ascii_case(name)).map(|(_, value)| value.trim())
+        fields
+            .filter(move |(found, _)| found.eq_ignore_ascii_case(name))
+            .map(|(_, value)| value.trim())
     }
 }
 

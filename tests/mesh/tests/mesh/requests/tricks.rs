@@ -1,4 +1,5 @@
-//! Requests that try to bring another one past a rule that allows `/public/*` alone, or to say who calls.
+//! Requests that try to bring another one past a rule that allows `/public/*` alone, or to say who
+//! calls.
 
 use super::strict::Request;
 
@@ -11,8 +12,9 @@ const LAST: &str = "GET /public/a HTTP/1.1\r\nHost: pay\r\nConnection: close\r\n
 /// What is tried, the bytes, and how the status of the first answer begins.
 pub(super) fn all() -> Vec<(&'static str, Vec<u8>, &'static str)> {
     let get = |fields: &str| format!("GET /public/a HTTP/1.1\r\nHost: pay\r\n{fields}\r\n");
-    let post =
-        |fields: &str, rest: &str| format!("POST /public/a HTTP/1.1\r\nHost: pay\r\n{fields}\r\n{rest}");
+    let post = |fields: &str, rest: &str| {
+        format!("POST /public/a HTTP/1.1\r\nHost: pay\r\n{fields}\r\n{rest}")
+    };
     let chunked = "Transfer-Encoding: chunked\r\n";
     let rows = [
         ("nothing", get(""), "200"),
@@ -30,7 +32,11 @@ pub(super) fn all() -> Vec<(&'static str, Vec<u8>, &'static str)> {
         ("two lengths", post("Content-Length: 0\r\nContent-Length: 38\r\n", ADMIN), "400"),
         ("two lengths in one", post("Content-Length: 0, 38\r\n", ADMIN), "400"),
         ("a signed length", post("Content-Length: +0\r\n", ADMIN), "400"),
-        ("an unknown encoding", post("Transfer-Encoding: xchunked\r\n", &format!("0\r\n\r\n{ADMIN}")), "400"),
+        (
+            "an unknown encoding",
+            post("Transfer-Encoding: xchunked\r\n", &format!("0\r\n\r\n{ADMIN}")),
+            "400",
+        ),
         (
             "chunked, and then not",
             post("Transfer-Encoding: chunked, identity\r\n", &format!("0\r\n\r\n{ADMIN}")),
@@ -60,14 +66,22 @@ pub(super) fn all() -> Vec<(&'static str, Vec<u8>, &'static str)> {
             "200",
         ),
         ("two targets", "GET /public/a /admin HTTP/1.1\r\nHost: pay\r\n\r\n".to_owned(), "400"),
-        ("a line end in the target", "GET /public/a\rX HTTP/1.1\r\nHost: pay\r\n\r\n".to_owned(), "400"),
+        (
+            "a line end in the target",
+            "GET /public/a\rX HTTP/1.1\r\nHost: pay\r\n\r\n".to_owned(),
+            "400",
+        ),
         ("two hosts", get("Host: admin\r\n"), "400"),
-        ("a user before the host", "GET /public/a HTTP/1.1\r\nHost: x@pay\r\n\r\n".to_owned(), "400"),
+        (
+            "a user before the host",
+            "GET /public/a HTTP/1.1\r\nHost: x@pay\r\n\r\n".to_owned(),
+            "400",
+        ),
         (
             "a change to HTTP/2",
-            get(
-                "Connection: Upgrade, HTTP2-Settings\r\nUpgrade: h2c\r\nHTTP2-Settings: AAMAAABkAARAAAAAAAIAAAAA\r\n",
-            ) + ADMIN,
+            get("Connection: Upgrade, HTTP2-Settings\r\nUpgrade: h2c\r\nHTTP2-Settings: \
+                 AAMAAABkAARAAAAAAAIAAAAA\r\n")
+                + ADMIN,
             "200",
         ),
         (
@@ -88,14 +102,17 @@ pub(super) fn all() -> Vec<(&'static str, Vec<u8>, &'static str)> {
         ("a long field", get(&format!("X: {}\r\n", "y".repeat(70_000))), "431"),
         ("many fields", get(&"X: y\r\n".repeat(300)), "431"),
     ];
-    rows.into_iter().map(|(what, text, status)| (what, (text + LAST).into_bytes(), status)).collect()
+    rows.into_iter()
+        .map(|(what, text, status)| (what, (text + LAST).into_bytes(), status))
+        .collect()
 }
 
 /// What must not arrive, of a request that did.
 pub(super) fn strange(request: &Request) -> Vec<&String> {
     let identities: Vec<&str> = request.field("x-forwarded-client-cert").collect();
-    let known =
-        matches!(identities[..], [one] if one.ends_with("/sa/web") && one.matches("URI=").count() == 1);
+    let known = matches!(
+        identities[..], [one] if one.ends_with("/sa/web") && one.matches("URI=").count() == 1
+    );
     let framings = ["content-length", "transfer-encoding"].map(|name| request.field(name).count());
     let lawful = request.target() == "/public/a"
         && known

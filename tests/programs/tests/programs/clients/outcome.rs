@@ -1,22 +1,32 @@
-//! What a user sees of a program, without what differs from run to run and what the documentation says of the mesh.
+//! What a user sees of a program, without what differs from run to run and what the documentation
+//! says of the mesh.
 
 use causeway_test_mesh::Ran;
 use regex::Regex;
 
-/// Fields that are for one connection, and the one that the mesh adds: `deploy/README.md`, HTTP and gRPC.
-const OWN: [&str; 6] =
-    ["connection", "http2-settings", "keep-alive", "transfer-encoding", "upgrade", "x-forwarded-client-cert"];
+/// Fields that are for one connection, and the one that the mesh adds: `deploy/README.md`, HTTP and
+/// gRPC.
+const OWN: [&str; 6] = [
+    "connection",
+    "http2-settings",
+    "keep-alive",
+    "transfer-encoding",
+    "upgrade",
+    "x-forwarded-client-cert",
+];
 
 /// Exit code and output, as they are compared.
 pub(crate) fn outcome(ran: &Ran) -> String {
-    let said = format!("exit code {:?}\n{}\n-- standard error\n{}", ran.code, ran.stdout, ran.stderr);
+    let said =
+        format!("exit code {:?}\n{}\n-- standard error\n{}", ran.code, ran.stdout, ran.stderr);
     let field = Regex::new(r"^([ <*]*:?)([A-Za-z0-9_-]+): (.*)$").expect("a pattern");
     // the version is that of each connection
     let status = Regex::new(r"^( *)HTTP/1\.[01] ").expect("a pattern");
     let (mut lines, mut fields) = (Vec::new(), Vec::new());
     for line in said.replace('\r', "").lines() {
         let Some(parts) = field.captures(line) else {
-            // neither the order of fields nor the case of their names means anything (RFC 9110 section 5)
+            // neither the order of fields nor the case of their names means anything (RFC 9110
+            // section 5)
             fields.sort();
             lines.append(&mut fields);
             lines.push(status.replace(line, "${1}HTTP/1 ").into_owned());
@@ -39,6 +49,7 @@ pub(crate) fn difference(direct: &str, meshed: &str) -> Option<String> {
         let lines = one.lines().filter(|line| !other.lines().any(|known| known == *line));
         lines.take(20).map(|line| format!("{sign}{line:.300}\n")).collect()
     };
-    (direct != meshed)
-        .then(|| format!("{}{}", only(direct, meshed, "  directly: "), only(meshed, direct, "  meshed:   ")))
+    (direct != meshed).then(|| {
+        format!("{}{}", only(direct, meshed, "  directly: "), only(meshed, direct, "  meshed:   "))
+    })
 }

@@ -32,8 +32,11 @@ impl Servers {
     /// Starts those of `wanted` that this machine has, and says which it has not.
     #[track_caller]
     pub(crate) fn start(clusters: &Clusters, tools: &Tools, wanted: &[&Server]) -> Self {
-        let mut servers =
-            Self { running: Vec::new(), processes: Vec::new(), folder: clusters.mesh.path("table") };
+        let mut servers = Self {
+            running: Vec::new(),
+            processes: Vec::new(),
+            folder: clusters.mesh.path("table"),
+        };
         servers.lay_out(tools);
         let hosts = clusters.network.resolv_conf("server").with_file_name("hosts");
         fs::write(hosts, names(wanted)).unwrap();
@@ -64,7 +67,8 @@ impl Servers {
             fs::write(pages.join(name), text).unwrap();
         }
         for (from, to) in [(FILES.as_ref(), "files"), (tools.folder.as_path(), "tools")] {
-            let copied = Command::new("cp").arg("-r").arg(from).arg(self.folder.join(to)).status().unwrap();
+            let copied =
+                Command::new("cp").arg("-r").arg(from).arg(self.folder.join(to)).status().unwrap();
             assert!(copied.success(), "{} cannot be copied", from.display());
         }
         let open = Command::new("chmod").args(["-R", "a+rX"]).arg(&self.folder).status().unwrap();
@@ -157,7 +161,8 @@ impl Drop for Servers {
 
 /// Where the host `server` itself finds them: an /etc/hosts.
 fn names(servers: &[&Server]) -> String {
-    let names = servers.iter().flat_map(|server| server.kinds.iter().map(|kind| server.name_of(kind)));
+    let names =
+        servers.iter().flat_map(|server| server.kinds.iter().map(|kind| server.name_of(kind)));
     let lines = names.map(|name| format!("127.0.0.1 {name}.mesh\n"));
     std::iter::once("127.0.0.1 localhost\n".to_owned()).chain(lines).collect()
 }

@@ -1,4 +1,5 @@
-//! The files of the table. In each line the last column is a command of the shell, and `#` begins a comment line.
+//! The files of the table. In each line the last column is a command of the shell, and `#` begins a
+//! comment line.
 
 const PAIRS: &str = include_str!("../../../clients/pairs.txt");
 const SERVERS: &str = include_str!("../../../clients/servers.txt");
@@ -53,7 +54,8 @@ fn rows<const N: usize>(text: &str) -> Vec<[String; N]> {
     let lines = text.lines().filter(|line| !line.is_empty() && !line.starts_with('#'));
     let row = |mut line: &str| {
         std::array::from_fn(|column| {
-            let end = if column + 1 < N { line.find(' ').expect("another column") } else { line.len() };
+            let end =
+                if column + 1 < N { line.find(' ').expect("another column") } else { line.len() };
             let cell = line[..end].to_owned();
             line = line[end..].trim_start();
             cell
@@ -63,7 +65,10 @@ fn rows<const N: usize>(text: &str) -> Vec<[String; N]> {
 }
 
 pub(crate) fn pairs() -> Vec<Pair> {
-    rows(PAIRS).into_iter().map(|[client, server, command]| Pair { client, server, command }).collect()
+    rows(PAIRS)
+        .into_iter()
+        .map(|[client, server, command]| Pair { client, server, command })
+        .collect()
 }
 
 pub(crate) fn servers() -> Vec<Server> {

@@ -25,7 +25,8 @@ impl Tools {
         let tools = tools();
         let is_there = |program: &str| {
             let tool = tools.iter().find(|tool| tool.name == program);
-            let line = tool.map_or_else(|| format!("command -v {program}"), |tool| tool.command.clone());
+            let line =
+                tool.map_or_else(|| format!("command -v {program}"), |tool| tool.command.clone());
             let output = Command::new("sh")
                 .args(["-c", &line])
                 .current_dir(&folder)
@@ -39,7 +40,8 @@ impl Tools {
             output.status.success()
         };
         let programs: BTreeSet<&str> = programs.iter().copied().collect();
-        let found = programs.into_iter().filter(|program| is_there(program)).map(str::to_owned).collect();
+        let found =
+            programs.into_iter().filter(|program| is_there(program)).map(str::to_owned).collect();
         Self { found, folder }
     }
 

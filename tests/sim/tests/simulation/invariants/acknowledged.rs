@@ -20,7 +20,8 @@ pub(crate) fn check_kept(revision: Revision, asked: &str, found: Option<&str>) -
     Err(broken(format!("revision {revision} was acknowledged to {asked} and now is by {found}")))
 }
 
-/// What was asked for, by the words of the commands alone: a second opinion on what a catalog should hold.
+/// What was asked for, by the words of the commands alone: a second opinion on what a catalog
+/// should hold.
 #[derive(Default)]
 pub(crate) struct Intent {
     services: BTreeSet<ServiceName>,
@@ -41,7 +42,9 @@ impl Intent {
             CommandBody::RevokeToken(c) => _ = self.revoked.insert(c.id),
             CommandBody::RemoveService(c) => _ = self.services.remove(&c.name),
             CommandBody::Export(c) => match (self.exports.get_mut(&c.service), &c.to) {
-                (Some(ExportTo::Clusters(old)), ExportTo::Clusters(new)) => old.extend(new.iter().cloned()),
+                (Some(ExportTo::Clusters(old)), ExportTo::Clusters(new)) => {
+                    old.extend(new.iter().cloned())
+                }
                 _ => _ = self.exports.insert(c.service.clone(), c.to.clone()),
             },
             CommandBody::Unexport(c) => match (self.exports.get_mut(&c.service), &c.from) {
@@ -59,7 +62,10 @@ impl Intent {
     fn check(&self, catalog: &Catalog) -> Verdict {
         let services = catalog.services().map(|service| &service.name);
         if !services.eq(&self.services) {
-            return Err(broken(format!("its services are not those asked for: {:?}", self.services)));
+            return Err(broken(format!(
+                "its services are not those asked for: {:?}",
+                self.services
+            )));
         }
         let exports = catalog.exports().map(|export| (&export.service, &export.to));
         if !exports.eq(&self.exports) {
@@ -76,7 +82,8 @@ impl Intent {
     }
 }
 
-/// Every replica holds what was acknowledged up to its revision; and those that are up to date have the effect of it.
+/// Every replica holds what was acknowledged up to its revision; and those that are up to date have
+/// the effect of it.
 pub(crate) fn check(world: &World) -> Verdict {
     for gateway in &world.gateways {
         let Some(process) = &gateway.process else { continue };
@@ -96,7 +103,11 @@ fn check_audit(world: &World, history: &History, catalog: &Catalog) -> Verdict {
             audit.next();
         }
         let found = audit.peek().filter(|entry| entry.revision == *revision);
-        check_kept(*revision, &world.oracle.writes[*id].command.by, found.map(|entry| entry.by.as_str()))?;
+        check_kept(
+            *revision,
+            &world.oracle.writes[*id].command.by,
+            found.map(|entry| entry.by.as_str()),
+        )?;
     }
     Ok(())
 }

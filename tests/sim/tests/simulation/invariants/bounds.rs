@@ -1,4 +1,5 @@
-//! However a peer behaves, no more is believed of it than the caps allow, and nothing about other clusters.
+//! However a peer behaves, no more is believed of it than the caps allow, and nothing about other
+//! clusters.
 
 use super::{Invariant, Verdict, Violation};
 use crate::world::World;
@@ -19,9 +20,11 @@ pub(crate) fn check(world: &World) -> Verdict {
             let domain = &world.clusters[*cluster].trust_domain;
             for import in peer.imports.imports() {
                 let offer = import.summary();
-                let foreign = offer.identities.iter().any(|identity| identity.trust_domain() != domain);
-                let odd =
-                    offer.identities.is_empty() || offer.ports.is_empty() || offer.healthy > offer.total;
+                let foreign =
+                    offer.identities.iter().any(|identity| identity.trust_domain() != domain);
+                let odd = offer.identities.is_empty()
+                    || offer.ports.is_empty()
+                    || offer.healthy > offer.total;
                 if foreign || odd {
                     return Err(broken(format!("gateway {} believed in {offer:?}", gateway.node)));
                 }

@@ -1,5 +1,5 @@
-//! Once everything is healed, both sides of every link agree within 10 s: the digests are equal, and the imports are what
-//! the exporting cluster's catalog and live workloads say.
+//! Once everything is healed, both sides of every link agree within 10 s: the digests are equal,
+//! and the imports are what the exporting cluster's catalog and live workloads say.
 
 use super::{Invariant, Verdict, Violation};
 use crate::world::{PER_CLUSTER, Peer, World};
@@ -14,7 +14,8 @@ pub(crate) fn check(world: &World) -> Verdict {
         for (cluster, peer) in &process.peers {
             let whom = format!("gateway {} about {}", gateway.node, world.clusters[*cluster].name);
             let truth = world.true_exports(*cluster, gateway.cluster);
-            // of more offers than the cap some are left out, and are fetched again only after a longer time
+            // of more offers than the cap some are left out, and are fetched again only after a
+            // longer time
             if truth.len() <= world.cap(gateway.cluster, *cluster) && !peer.imports.is_over_cap() {
                 check_content(peer, &truth, &whom)?;
                 check_digests(world, (gateway.cluster, *cluster), peer, &whom)?;
@@ -24,7 +25,11 @@ pub(crate) fn check(world: &World) -> Verdict {
     Ok(())
 }
 
-fn check_content(peer: &Peer, truth: &BTreeMap<ServiceHandle, ExportSummary>, whom: &str) -> Verdict {
+fn check_content(
+    peer: &Peer,
+    truth: &BTreeMap<ServiceHandle, ExportSummary>,
+    whom: &str,
+) -> Verdict {
     let held = held(peer);
     if held == *truth {
         return Ok(());
@@ -34,7 +39,9 @@ fn check_content(peer: &Peer, truth: &BTreeMap<ServiceHandle, ExportSummary>, wh
 
 fn check_digests(world: &World, (here, there): (usize, usize), peer: &Peer, whom: &str) -> Verdict {
     let verdicts: Vec<_> = peer.verdicts.values().collect();
-    if verdicts.len() != PER_CLUSTER || verdicts.iter().any(|verdict| **verdict != DigestAction::InSync) {
+    if verdicts.len() != PER_CLUSTER
+        || verdicts.iter().any(|verdict| **verdict != DigestAction::InSync)
+    {
         let (held, capped) = (peer.imports.len(), peer.imports.is_over_cap());
         return Err(broken(format!(
             "{whom}: the last digests came to {:?}; {held} held, over the cap: {capped}",
@@ -50,15 +57,25 @@ fn check_digests(world: &World, (here, there): (usize, usize), peer: &Peer, whom
     for theirs in world.gateways.iter().filter(|gateway| gateway.cluster == there) {
         let exporter = theirs.process.as_ref().and_then(|process| process.peers.get(&here));
         let digest = exporter.map(|peer| peer.exporter.digest());
-        if digest.as_ref().is_none_or(|theirs| (theirs.count, theirs.digest) != (own.count, own.digest)) {
-            return Err(broken(format!("{whom}: {own:?} here, {digest:?} at gateway {}", theirs.node)));
+        if digest
+            .as_ref()
+            .is_none_or(|theirs| (theirs.count, theirs.digest) != (own.count, own.digest))
+        {
+            return Err(broken(format!(
+                "{whom}: {own:?} here, {digest:?} at gateway {}",
+                theirs.node
+            )));
         }
     }
     Ok(())
 }
 
 fn held(peer: &Peer) -> BTreeMap<ServiceHandle, ExportSummary> {
-    peer.imports.imports().map(|import| import.summary()).map(|offer| (offer.handle, offer)).collect()
+    peer.imports
+        .imports()
+        .map(|import| import.summary())
+        .map(|offer| (offer.handle, offer))
+        .collect()
 }
 
 fn broken(what: String) -> Violation {

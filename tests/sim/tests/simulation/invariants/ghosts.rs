@@ -1,5 +1,5 @@
-//! Once everything is healed, nothing is left of what is gone: no import without an export, no link's imports without the
-//! link, no workload that is dead.
+//! Once everything is healed, nothing is left of what is gone: no import without an export, no
+//! link's imports without the link, no workload that is dead.
 
 use super::{Invariant, Verdict, Violation};
 use crate::world::World;
@@ -19,7 +19,10 @@ fn check_services(world: &World) -> Verdict {
             let ghost = offers.find(|offer| !truth.contains_key(&offer.handle));
             if let Some(ghost) = ghost {
                 let (name, there) = (&ghost.name, &world.clusters[*cluster].name);
-                let what = format!("gateway {} imports {name}, which {there} does not export", gateway.node);
+                let what = format!(
+                    "gateway {} imports {name}, which {there} does not export",
+                    gateway.node
+                );
                 return Err(broken(what));
             }
         }
@@ -30,13 +33,16 @@ fn check_services(world: &World) -> Verdict {
 fn check_workloads(world: &World) -> Verdict {
     for gateway in &world.gateways {
         let Some(process) = &gateway.process else { continue };
-        let said: BTreeSet<_> = process.presence.workloads().map(|view| view.row.workload).collect();
-        let of_cluster = world.workloads.iter().filter(|(_, workload)| workload.cluster == gateway.cluster);
+        let said: BTreeSet<_> =
+            process.presence.workloads().map(|view| view.row.workload).collect();
+        let of_cluster =
+            world.workloads.iter().filter(|(_, workload)| workload.cluster == gateway.cluster);
         let truth: BTreeSet<_> = of_cluster.map(|(id, _)| *id).collect();
         if said != truth {
             let ghosts: Vec<_> = said.difference(&truth).collect();
             let missing: Vec<_> = truth.difference(&said).collect();
-            let what = format!("gateway {}: dead {ghosts:?} are found, {missing:?} are not", gateway.node);
+            let what =
+                format!("gateway {}: dead {ghosts:?} are found, {missing:?} are not", gateway.node);
             return Err(broken(what));
         }
     }

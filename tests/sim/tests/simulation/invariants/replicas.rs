@@ -33,7 +33,9 @@ pub(crate) fn check_answer(
     if expected == answer {
         return Ok(());
     }
-    Err(broken(format!("revision {revision} gives {expected:?} at one replica and {answer:?} at another")))
+    Err(broken(format!(
+        "revision {revision} gives {expected:?} at one replica and {answer:?} at another"
+    )))
 }
 
 /// Equal revisions, equal catalogs.
@@ -44,7 +46,8 @@ pub(crate) fn check(world: &World) -> Verdict {
         for gateway in members {
             let Some(process) = &gateway.process else { continue };
             let name = format!("gateway {}", gateway.node);
-            let equal = seen.iter().find(|(other, _)| other.revision() == process.catalog.revision());
+            let equal =
+                seen.iter().find(|(other, _)| other.revision() == process.catalog.revision());
             if let Some((other, whose)) = equal
                 && **other != process.catalog
             {

@@ -14,13 +14,16 @@ pub(crate) fn check_deltas(
     told: &[(Revision, CatalogEvent)],
 ) -> Verdict {
     let after = Revision(from.0 + 1);
-    let truth = history.applied.range(after..=to.max(after)).take_while(|(revision, _)| **revision <= to);
-    let truth = truth.flat_map(|(at, (_, applied))| applied.events.iter().map(move |event| (*at, event)));
+    let truth =
+        history.applied.range(after..=to.max(after)).take_while(|(revision, _)| **revision <= to);
+    let truth =
+        truth.flat_map(|(at, (_, applied))| applied.events.iter().map(move |event| (*at, event)));
     if truth.clone().eq(told.iter().map(|(at, event)| (*at, event))) {
         return Ok(());
     }
     let truth: Vec<_> = truth.collect();
-    let what = format!("watcher {watcher} from {from} to {to}: told {told:?}, and it was {truth:?}");
+    let what =
+        format!("watcher {watcher} from {from} to {to}: told {told:?}, and it was {truth:?}");
     Err(Violation::new(Invariant::WatchesSeeEachChangeOnce, what))
 }
 

@@ -91,7 +91,8 @@ impl World {
         }
         // clients that have not heard of it
         for _ in 0..2 {
-            let body = causeway_catalog::RemoveService { name: super::facts::service(self.rng.below(9)) };
+            let body =
+                causeway_catalog::RemoveService { name: super::facts::service(self.rng.below(9)) };
             let (clock, until) = (self.wall_secs(leader), self.now + Duration::from_secs(2));
             let write = self.oracle.asked(cluster, clock, body, until);
             self.later(Duration::from_millis(1), super::Arrival::Proposed { write, at: leader });
@@ -172,7 +173,8 @@ impl World {
         }
     }
 
-    /// Takes something out of a frame of exports on its way, or puts something in that its sender may not say.
+    /// Takes something out of a frame of exports on its way, or puts something in that its sender
+    /// may not say.
     pub(crate) fn spoil(&mut self, conn: usize, side: usize, frame: &mut Exports) {
         let [sender, listener] =
             [side, 1 - side].map(|side| self.conn(conn).ends[side].addr / super::PER_CLUSTER);
@@ -191,7 +193,8 @@ impl World {
                 let Some(mut lie) = frame.upserts.first().cloned() else { return };
                 lie.name = "lie.shop".parse().unwrap();
                 lie.handle.0 ^= 1 << 60;
-                lie.identities = vec![format!("spiffe://{FOREIGN}/ns/shop/sa/thief").parse().unwrap()];
+                lie.identities =
+                    vec![format!("spiffe://{FOREIGN}/ns/shop/sa/thief").parse().unwrap()];
                 frame.upserts.push(lie);
                 true
             }

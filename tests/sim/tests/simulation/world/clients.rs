@@ -4,8 +4,9 @@ use super::{Addr, Arrival, World, facts};
 use crate::coverage::Sometimes;
 use crate::oracle::{Known, WriteId};
 use causeway_catalog::{
-    Command, CommandBody, CreateInvite, DeclarePorts, EstablishLink, Export, ExportTo, Refusal, RemoveLink,
-    RemoveService, RevokeToken, RotateKeys, TokenUser, Unexport, UpdateLinkPeer, UseToken,
+    Command, CommandBody, CreateInvite, DeclarePorts, EstablishLink, Export, ExportTo, Refusal,
+    RemoveLink, RemoveService, RevokeToken, RotateKeys, TokenUser, Unexport, UpdateLinkPeer,
+    UseToken,
 };
 use causeway_model::{Epoch, Revision, ServiceName, WorkloadId};
 use std::collections::BTreeSet;
@@ -17,17 +18,29 @@ const PATIENCE: Duration = Duration::from_secs(2);
 
 impl World {
     /// A client of `cluster` asks any gateway for something.
-    pub(crate) fn write(&mut self, cluster: usize, body: impl Into<CommandBody>) -> Option<WriteId> {
-        let works: Vec<Addr> = self.members(cluster).filter(|at| self.gateways[*at].runs()).collect();
+    pub(crate) fn write(
+        &mut self,
+        cluster: usize,
+        body: impl Into<CommandBody>,
+    ) -> Option<WriteId> {
+        let works: Vec<Addr> =
+            self.members(cluster).filter(|at| self.gateways[*at].runs()).collect();
         let at = self.rng.pick(&works)?;
         let (clock, until) = (self.wall_secs(at), self.now + PATIENCE);
         let write = self.oracle.asked(cluster, clock, body, until);
-        self.trace(|| format!("write {write} at gateway {at}: {:?}", self.oracle.writes[write].command.body));
+        self.trace(|| {
+            format!("write {write} at gateway {at}: {:?}", self.oracle.writes[write].command.body)
+        });
         self.later(Duration::from_millis(1), Arrival::Proposed { write, at });
         Some(write)
     }
 
-    pub(crate) fn answered(&mut self, write: WriteId, revision: Revision, _refused: Option<Refusal>) {
+    pub(crate) fn answered(
+        &mut self,
+        write: WriteId,
+        revision: Revision,
+        _refused: Option<Refusal>,
+    ) {
         // an answer that comes too late tells the client all the same
         let checked = self.oracle.acknowledged(write, revision);
         self.settle(checked);
@@ -45,7 +58,8 @@ impl World {
 
     /// A command is applied of which its client may have given up hope.
     pub(crate) fn note_applied_late(&mut self, command: &Arc<Command>) {
-        let number = command.by.strip_prefix("client/").and_then(|number| number.parse::<usize>().ok());
+        let number =
+            command.by.strip_prefix("client/").and_then(|number| number.parse::<usize>().ok());
         if number.is_some_and(|number| self.oracle.writes[number].known == Known::Unknown) {
             self.seen.note(Sometimes::UnknownWriteApplied);
         }
@@ -53,7 +67,12 @@ impl World {
 
     /// Whether a client still waits for an answer.
     pub(crate) fn is_waiting(&self) -> bool {
-        self.oracle.writes.iter().rev().take(100).any(|write| matches!(write.known, Known::Waiting { .. }))
+        self.oracle
+            .writes
+            .iter()
+            .rev()
+            .take(100)
+            .any(|write| matches!(write.known, Known::Waiting { .. }))
     }
 
     /// Something that somebody may ask for at any time.
@@ -90,7 +109,8 @@ impl World {
     }
 
     fn some_use_of_a_token(&mut self, cluster: usize) -> CommandBody {
-        let tokens: Vec<_> = self.oracle.clusters[cluster].reference.tokens().map(|token| token.id).collect();
+        let tokens: Vec<_> =
+            self.oracle.clusters[cluster].reference.tokens().map(|token| token.id).collect();
         let id = self.rng.pick(&tokens).unwrap_or([0; 8].into());
         if self.rng.percent(30) {
             return RevokeToken { id }.into();
@@ -100,7 +120,11 @@ impl World {
 
     fn some_export(&mut self, cluster: usize) -> CommandBody {
         let service = self.some_service();
-        let to = if self.rng.percent(60) { ExportTo::All } else { ExportTo::Clusters(self.some_others()) };
+        let to = if self.rng.percent(60) {
+            ExportTo::All
+        } else {
+            ExportTo::Clusters(self.some_others())
+        };
         let handle = facts::handle(cluster, 100 + self.rng.below(1 << 30));
         Export { service, handle, to }.into()
     }
@@ -126,7 +150,8 @@ impl World {
         let peer = self.rng.index(self.clusters.len());
         let EstablishLink { gateways, roots, .. } = facts::link(peer);
         let link = self.oracle.clusters[cluster].reference.link(&facts::name(peer));
-        let peer_revision = Revision(link.map_or(0, |link| link.peer_revision.0) + self.rng.below(3));
+        let peer_revision =
+            Revision(link.map_or(0, |link| link.peer_revision.0) + self.rng.below(3));
         let (cluster, revoked, paused) = (facts::name(peer), Vec::new(), false);
         UpdateLinkPeer { cluster, gateways, roots, peer_revision, revoked, paused }.into()
     }

@@ -1,5 +1,5 @@
-//! The clocks of the nodes, which are wrong and jump. Only what asks for the time of day sees them: leases and timeouts
-//! go by monotonic time.
+//! The clocks of the nodes, which are wrong and jump. Only what asks for the time of day sees them:
+//! leases and timeouts go by monotonic time.
 
 use super::{Addr, World};
 use crate::coverage::Sometimes;

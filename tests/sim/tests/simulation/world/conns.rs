@@ -1,7 +1,9 @@
-//! Connections between gateways: reliable, in order, and gone when one direction is silent for too long.
+//! Connections between gateways: reliable, in order, and gone when one direction is silent for too
+//! long.
 //!
-//! A loss is a delay for what follows it. What is under way when a connection ends is lost. Each end has its own view of
-//! whether the connection lives, and only an end whose process works tells the other one when it closes.
+//! A loss is a delay for what follows it. What is under way when a connection ends is lost. Each
+//! end has its own view of whether the connection lives, and only an end whose process works tells
+//! the other one when it closes.
 
 use super::{Addr, World};
 use crate::coverage::Sometimes;
@@ -66,7 +68,9 @@ impl World {
             heard: self.now,
             keepalive: self.now,
             inbox: VecDeque::new(),
-            established: self.link_established(addr, self.gateways[other].cluster).unwrap_or_default(),
+            established: self
+                .link_established(addr, self.gateways[other].cluster)
+                .unwrap_or_default(),
             cursor: None,
             digest: self.now,
             have_said: false,
@@ -81,9 +85,11 @@ impl World {
     /// Every gateway dials those to which it has no connection.
     pub(crate) fn dial(&mut self) {
         self.conns.retain(|conn| conn.ends.iter().any(|end| end.open));
-        let connected: BTreeSet<(Addr, Addr)> = self.conns.iter().filter_map(Conn::dialled).collect();
-        for from in
-            (0..self.gateways.len()).filter(|at| self.gateways[*at].process.is_some()).collect::<Vec<_>>()
+        let connected: BTreeSet<(Addr, Addr)> =
+            self.conns.iter().filter_map(Conn::dialled).collect();
+        for from in (0..self.gateways.len())
+            .filter(|at| self.gateways[*at].process.is_some())
+            .collect::<Vec<_>>()
         {
             for to in 0..self.gateways.len() {
                 let near = self.gateways[from].cluster == self.gateways[to].cluster;
@@ -172,12 +178,17 @@ impl World {
         if tell {
             self.send(conn, side, Frame::Close);
         }
-        if self.conns[conn].link { self.link_closed(conn, side) } else { self.sibling_closed(conn, side) }
+        if self.conns[conn].link {
+            self.link_closed(conn, side)
+        } else {
+            self.sibling_closed(conn, side)
+        }
     }
 
     /// The connections whose end at `at` is open, with the side of that end.
     pub(crate) fn open_at(&self, at: Addr, link: bool) -> Vec<(usize, usize)> {
-        let sides = |conn: &Conn| (0..2).find(|side| conn.ends[*side].addr == at && conn.ends[*side].open);
+        let sides =
+            |conn: &Conn| (0..2).find(|side| conn.ends[*side].addr == at && conn.ends[*side].open);
         let numbered = self.conns.iter().enumerate().filter(|(_, conn)| conn.link == link);
         numbered.filter_map(|(number, conn)| sides(conn).map(|side| (number, side))).collect()
     }

@@ -26,19 +26,23 @@ impl World {
             self.refresh_exports(at);
         }
         // digests and snapshots that are due are noticed by and by
-        if std::mem::take(&mut self.process(at).flush) || (self.ticks + at as u64).is_multiple_of(10) {
+        if std::mem::take(&mut self.process(at).flush)
+            || (self.ticks + at as u64).is_multiple_of(10)
+        {
             self.speak_over_links(at);
         }
     }
 
     fn refresh_exports(&mut self, at: Addr) {
         let keep = self.sabotage == Sabotage::DropDelete;
-        let names: Vec<ClusterName> = self.clusters.iter().map(|cluster| cluster.name.clone()).collect();
+        let names: Vec<ClusterName> =
+            self.clusters.iter().map(|cluster| cluster.name.clone()).collect();
         let process = self.process(at);
         for (cluster, peer) in &mut process.peers {
             let mut desired = exports(&process.catalog, &process.presence, &names[*cluster]);
             if keep {
-                let names: BTreeSet<_> = desired.values().map(|export| export.name.clone()).collect();
+                let names: BTreeSet<_> =
+                    desired.values().map(|export| export.name.clone()).collect();
                 let gone = peer.told.values().filter(|old| !names.contains(&old.name)).cloned();
                 desired.extend(gone.map(|old| (old.handle, old)).collect::<Vec<_>>());
                 peer.told.clone_from(&desired);
@@ -55,10 +59,13 @@ impl World {
         }
         let rows = |service: &ServiceRecord| {
             let of_cluster = self.workloads.values().filter(|workload| workload.cluster == of);
-            let serving = of_cluster.filter(|workload| workload.row.service(&service.name).is_some());
+            let serving =
+                of_cluster.filter(|workload| workload.row.service(&service.name).is_some());
             serving.map(|workload| workload.row.clone()).collect::<Vec<_>>()
         };
-        sum_up(catalog, &self.clusters[to].name, |service| summary_of(service, rows(service).iter()))
+        sum_up(catalog, &self.clusters[to].name, |service| {
+            summary_of(service, rows(service).iter())
+        })
     }
 }
 
@@ -73,19 +80,24 @@ fn sum_up(
     to: &ClusterName,
     summary: impl Fn(&ServiceRecord) -> ExportSummary,
 ) -> BTreeMap<ServiceHandle, ExportSummary> {
-    let services =
-        catalog.exports_to(to).filter_map(|export| Some((export.handle, catalog.service(&export.service)?)));
+    let services = catalog
+        .exports_to(to)
+        .filter_map(|export| Some((export.handle, catalog.service(&export.service)?)));
     let ready = services.filter(|(_, service)| !service.ports.is_empty());
     ready.map(|(handle, service)| (handle, ExportSummary { handle, ..summary(service) })).collect()
 }
 
-fn summary_of<'a>(service: &ServiceRecord, rows: impl Iterator<Item = &'a WorkloadRow>) -> ExportSummary {
+fn summary_of<'a>(
+    service: &ServiceRecord,
+    rows: impl Iterator<Item = &'a WorkloadRow>,
+) -> ExportSummary {
     let (mut healthy, mut total) = (0, 0);
     let mut localities: BTreeMap<Locality, u32> = BTreeMap::new();
     for row in rows {
         total += 1;
-        healthy +=
-            u32::from(row.service(&service.name).is_some_and(|served| served.health == Health::Healthy));
+        healthy += u32::from(
+            row.service(&service.name).is_some_and(|served| served.health == Health::Healthy),
+        );
         *localities.entry(row.locality.clone()).or_default() += 1;
     }
     ExportSummary {

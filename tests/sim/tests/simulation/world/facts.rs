@@ -7,8 +7,8 @@ use causeway_catalog::{
     ServiceDeclaration, TokenKind,
 };
 use causeway_model::{
-    ClusterFacts, ClusterId, ClusterName, Epoch, GatewayFacts, GatewayRole, Locality, NodeId, PortSet,
-    ServiceHandle, ServiceName, SpiffeId,
+    ClusterFacts, ClusterId, ClusterName, Epoch, GatewayFacts, GatewayRole, Locality, NodeId,
+    PortSet, ServiceHandle, ServiceName, SpiffeId,
 };
 
 /// How many services there are to be declared in each cluster; all clusters use the same names.
@@ -63,7 +63,12 @@ pub(crate) fn handle(cluster: usize, number: u64) -> ServiceHandle {
 }
 
 /// A token with a number of its own, that declares one service.
-pub(crate) fn token(cluster: usize, number: u64, service_number: u64, expires_at: u64) -> CreateToken {
+pub(crate) fn token(
+    cluster: usize,
+    number: u64,
+    service_number: u64,
+    expires_at: u64,
+) -> CreateToken {
     let declared = ServiceDeclaration { name: service(service_number), ports: ports() };
     CreateToken {
         id: number.to_be_bytes().into(),
@@ -99,7 +104,9 @@ fn first_commands(index: usize, linked: &[usize]) -> Vec<CommandBody> {
         gateway: gateway(first),
     };
     let mut commands: Vec<CommandBody> = vec![init.into()];
-    commands.extend((first + 1..first + PER_CLUSTER).map(|addr| AddGateway { facts: gateway(addr) }.into()));
+    commands.extend(
+        (first + 1..first + PER_CLUSTER).map(|addr| AddGateway { facts: gateway(addr) }.into()),
+    );
     commands.extend(linked.iter().map(|peer| CommandBody::from(link(*peer))));
     commands
 }
@@ -116,12 +123,15 @@ impl World {
                 (0..count).filter(|peer| *peer != index && is_linked(*peer, index)).collect();
             let commands = first_commands(index, &linked);
             let tokens = (0..SERVICES).map(|n| token(index, n, n, u64::MAX / 2).into());
-            let exports = (0..5)
-                .map(|n| Export { service: service(n), handle: handle(index, n), to: ExportTo::All }.into());
-            let commands: Vec<CommandBody> = commands.into_iter().chain(tokens).chain(exports).collect();
+            let exports = (0..5).map(|n| {
+                Export { service: service(n), handle: handle(index, n), to: ExportTo::All }.into()
+            });
+            let commands: Vec<CommandBody> =
+                commands.into_iter().chain(tokens).chain(exports).collect();
             self.write_logs(index, commands);
             for addr in self.members(index) {
-                self.gateways[addr].clock_error_ms = i64::try_from(self.rng.below(4000)).unwrap() - 2000;
+                self.gateways[addr].clock_error_ms =
+                    i64::try_from(self.rng.below(4000)).unwrap() - 2000;
                 self.start(addr);
             }
             (0..4).for_each(|_| self.birth(index));

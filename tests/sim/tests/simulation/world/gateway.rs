@@ -266,7 +266,8 @@ impl Peer {
 }
 
 fn presence_config(sabotage: Sabotage, at: Addr) -> PresenceConfig {
-    let config = PresenceConfig { max_rows_per_message: 4, max_tombstones: 6, ..PresenceConfig::default() };
+    let config =
+        PresenceConfig { max_rows_per_message: 4, max_tombstones: 6, ..PresenceConfig::default() };
     if sabotage == Sabotage::EagerDeath && at.is_multiple_of(PER_CLUSTER) {
         return PresenceConfig { dead_gateway_grace: Duration::ZERO, ..config };
     }

@@ -1,9 +1,10 @@
-//! A stand-in for the consensus of a cluster: one log, ordered by a leader, acknowledged by a majority, on disks that
-//! crash and fail.
+//! A stand-in for the consensus of a cluster: one log, ordered by a leader, acknowledged by a
+//! majority, on disks that crash and fail.
 //!
-//! It keeps the promises of Raft and not its messages: an election is one step, decided by who can reach whom; but a
-//! voter's term is on its disk at once, only an up-to-date log is elected, only entries of the leader's own term are
-//! counted, what a follower has and its leader has not is cut off, and what was not synced is lost in a crash.
+//! It keeps the promises of Raft and not its messages: an election is one step, decided by who can
+//! reach whom; but a voter's term is on its disk at once, only an up-to-date log is elected, only
+//! entries of the leader's own term are counted, what a follower has and its leader has not is cut
+//! off, and what was not synced is lost in a crash.
 
 mod elect;
 mod replicate;
@@ -18,7 +19,8 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-/// An entry of the log; a blank one begins the term of a leader. The first has index 1, which is its revision.
+/// An entry of the log; a blank one begins the term of a leader. The first has index 1, which is
+/// its revision.
 #[derive(Clone)]
 pub(crate) struct Entry {
     pub(crate) term: u64,
@@ -119,8 +121,13 @@ impl World {
             commands.into_iter().map(|body| Entry { term: 1, command: command(body) }).collect();
         for addr in self.members(cluster) {
             let length = log.len();
-            self.gateways[addr].disk =
-                Disk { term: 1, log: log.clone(), synced: length, committed: length, failed: false };
+            self.gateways[addr].disk = Disk {
+                term: 1,
+                log: log.clone(),
+                synced: length,
+                committed: length,
+                failed: false,
+            };
         }
     }
 
@@ -238,8 +245,9 @@ impl World {
 
     /// The disk of a gateway takes no more writes.
     pub(crate) fn fail_disk(&mut self, at: Addr) {
-        let others =
-            self.members(self.gateways[at].cluster).filter(|other| self.gateways[*other].disk.failed);
+        let others = self
+            .members(self.gateways[at].cluster)
+            .filter(|other| self.gateways[*other].disk.failed);
         if others.count() > 0 {
             return;
         }

@@ -7,8 +7,8 @@ use std::time::Duration;
 
 /// How long everything may go wrong.
 const DISTURBANCE: Duration = Duration::from_secs(16);
-/// How long it may take, once everything is healed, until clients are answered: one that asked before gives up after 2 s,
-/// and one that asks before there is a leader asks again after as long.
+/// How long it may take, once everything is healed, until clients are answered: one that asked
+/// before gives up after 2 s, and one that asks before there is a leader asks again after as long.
 const ANSWERED: Duration = Duration::from_secs(8);
 /// Within which time everything agrees again.
 const HEALED: Duration = Duration::from_secs(10);
@@ -41,8 +41,8 @@ impl World {
         }
     }
 
-    /// The operators of both sides of a link see to it that it is there on both or on none, because what they asked for
-    /// amid the disturbance may have been lost on one side.
+    /// The operators of both sides of a link see to it that it is there on both or on none, because
+    /// what they asked for amid the disturbance may have been lost on one side.
     fn agree_on_links(&mut self) -> Verdict {
         let end = self.now + ANSWERED;
         loop {
@@ -54,7 +54,8 @@ impl World {
                 let what = format!("clients are not answered {ANSWERED:?} after healing");
                 return Err(Violation::new(Invariant::AcknowledgedWritesSurvive, what));
             }
-            for (here, there) in odd.into_iter().filter(|_| !self.is_waiting()).collect::<Vec<_>>() {
+            for (here, there) in odd.into_iter().filter(|_| !self.is_waiting()).collect::<Vec<_>>()
+            {
                 self.set_link(here, there, false);
             }
             self.run(Duration::from_millis(100))?;
@@ -68,6 +69,8 @@ impl World {
         };
         let all = 0..self.clusters.len();
         let pairs = all.clone().flat_map(|here| all.clone().map(move |there| (here, there)));
-        pairs.filter(|(here, there)| here != there && has(*here, *there) && !has(*there, *here)).collect()
+        pairs
+            .filter(|(here, there)| here != there && has(*here, *there) && !has(*there, *here))
+            .collect()
     }
 }

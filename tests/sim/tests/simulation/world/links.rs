@@ -72,7 +72,9 @@ impl World {
         for (conn, side) in self.open_at(at, true) {
             let cluster = self.ends(conn, side).2;
             if self.link_established(at, cluster) != Some(self.conn(conn).ends[side].established) {
-                self.trace(|| format!("gateway {at} ends a connection to cluster {cluster}: no such link"));
+                self.trace(|| {
+                    format!("gateway {at} ends a connection to cluster {cluster}: no such link")
+                });
                 self.close(conn, side, true);
             }
         }
@@ -166,7 +168,9 @@ impl World {
             let cluster = self.ends(conn, side).2;
             let end = &mut self.conns[conn].ends[side];
             let process = self.gateways[at].process.as_mut().unwrap();
-            let (Some(cursor), Some(peer)) = (&mut end.cursor, process.peers.get(&cluster)) else { continue };
+            let (Some(cursor), Some(peer)) = (&mut end.cursor, process.peers.get(&cluster)) else {
+                continue;
+            };
             let frames = peer.exporter.poll(now, cursor);
             let digest = (end.digest <= now).then(|| peer.exporter.digest());
             if digest.is_some() {

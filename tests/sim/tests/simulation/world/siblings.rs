@@ -37,7 +37,8 @@ impl World {
         }
     }
 
-    /// A sibling says which process it is: a connection of ours that leads to an older one is closed and dialled anew.
+    /// A sibling says which process it is: a connection of ours that leads to an older one is
+    /// closed and dialled anew.
     fn supersede(&mut self, at: Addr, peer: Addr, process: u64) {
         for (conn, side) in self.open_at(at, false) {
             let other = &self.conn(conn).ends[1 - side];

@@ -1,4 +1,5 @@
-//! Watchers: clients that follow a cluster's catalog by its events, through one replica after the other.
+//! Watchers: clients that follow a cluster's catalog by its events, through one replica after the
+//! other.
 
 use super::{Addr, Arrival, World};
 use crate::coverage::Sometimes;
@@ -55,7 +56,8 @@ impl World {
         for number in 0..self.watchers.len() {
             let watcher = &self.watchers[number];
             let there = watcher.session.as_ref().is_some_and(|session| {
-                self.process_id(session.at) == Some(session.process) && self.gateways[session.at].runs()
+                self.process_id(session.at) == Some(session.process)
+                    && self.gateways[session.at].runs()
             });
             if !there || watcher.moves <= self.now {
                 self.move_watcher(number);
@@ -96,7 +98,9 @@ impl World {
         let latest = self.process(at).events.latest();
         for number in 0..self.watchers.len() {
             let session = self.watchers[number].session.as_ref();
-            let Some(from) = session.filter(|s| (s.at, s.process) == (at, process) && s.sent < latest) else {
+            let Some(from) =
+                session.filter(|s| (s.at, s.process) == (at, process) && s.sent < latest)
+            else {
                 continue;
             };
             let (from, fresh, last) = (from.sent, from.fresh, from.last);
@@ -111,7 +115,13 @@ impl World {
         }
     }
 
-    fn delivery(&mut self, at: Addr, latest: Revision, replay: EventReplay, resumed: bool) -> Delivery {
+    fn delivery(
+        &mut self,
+        at: Addr,
+        latest: Revision,
+        replay: EventReplay,
+        resumed: bool,
+    ) -> Delivery {
         match replay {
             EventReplay::Snapshot => {
                 if resumed {

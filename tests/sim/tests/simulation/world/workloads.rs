@@ -1,4 +1,5 @@
-//! Workloads and their sidecars: they probe two gateways, and go to another one when a gateway does not answer.
+//! Workloads and their sidecars: they probe two gateways, and go to another one when a gateway does
+//! not answer.
 
 use super::gateway::Gateway;
 use super::{Addr, World, facts};
@@ -71,8 +72,15 @@ impl World {
         };
         let next_probe = self.now + self.rng.ms(0, 500);
         let keeps = 1 + self.rng.index(2);
-        let workload =
-            Workload { cluster, row, homes: BTreeMap::new(), lost: None, next_probe, keeps, frozen: None };
+        let workload = Workload {
+            cluster,
+            row,
+            homes: BTreeMap::new(),
+            lost: None,
+            next_probe,
+            keeps,
+            frozen: None,
+        };
         self.workloads.insert(id, workload);
     }
 
@@ -117,14 +125,16 @@ impl World {
                     && gateway.runs()
                     && !workload.homes.contains_key(&gateway.addr)
             };
-            let free: Vec<Addr> = self.gateways.iter().filter(free).map(|gateway| gateway.addr).collect();
+            let free: Vec<Addr> =
+                self.gateways.iter().filter(free).map(|gateway| gateway.addr).collect();
             if let Some(at) = self.rng.pick(&free) {
                 self.attach(id, at);
             }
         }
     }
 
-    /// A probe comes to a gateway, which may have been started anew, or have taken the workload for dead.
+    /// A probe comes to a gateway, which may have been started anew, or have taken the workload for
+    /// dead.
     fn reach(&mut self, id: WorkloadId, at: Addr) {
         let (now, process) = (self.now, self.process_id(at));
         let known = self.process(at).presence.local_rows().any(|row| row.workload == id);
@@ -145,7 +155,8 @@ impl World {
         let process = self.process_id(at).unwrap();
         let workload = self.workloads.get_mut(&id).unwrap();
         workload.homes.insert(at, Home { process, since: now, misses: 0 });
-        if workload.lost.take_if(|lost| lost.at + GRACE <= now).is_none() && workload.lost.is_some() {
+        if workload.lost.take_if(|lost| lost.at + GRACE <= now).is_none() && workload.lost.is_some()
+        {
             self.seen.note(Sometimes::ReattachedInTime);
         }
     }
@@ -170,9 +181,11 @@ impl World {
         let health = if self.rng.percent(50) { Health::Healthy } else { Health::Unhealthy };
         let Some(workload) = self.workloads.get_mut(&id) else { return };
         workload.row.services[0].health = health;
-        let homes: Vec<(Addr, u64)> = workload.homes.iter().map(|(at, home)| (*at, home.process)).collect();
+        let homes: Vec<(Addr, u64)> =
+            workload.homes.iter().map(|(at, home)| (*at, home.process)).collect();
         for (at, process) in homes {
-            // what a gateway that stands still is told it takes when it goes on; here the sidecar attaches elsewhere
+            // what a gateway that stands still is told it takes when it goes on; here the sidecar
+            // attaches elsewhere
             if self.process_id(at) == Some(process) && self.gateways[at].runs() {
                 self.attach(id, at);
             } else {
@@ -203,11 +216,14 @@ impl World {
         let members = self.members(self.gateways[dead].cluster);
         let observers: BTreeSet<Addr> =
             members.filter(|at| *at != dead && self.calm_for(*at, dead) >= CALM).collect();
-        let processes: Vec<Option<u64>> = (0..self.gateways.len()).map(|at| self.process_id(at)).collect();
+        let processes: Vec<Option<u64>> =
+            (0..self.gateways.len()).map(|at| self.process_id(at)).collect();
         for workload in self.workloads.values_mut() {
             let live = |at: &Addr, home: &Home| processes[*at] == Some(home.process);
-            let here =
-                workload.homes.get(&dead).is_some_and(|home| live(&dead, home) && home.since + CALM <= now);
+            let here = workload
+                .homes
+                .get(&dead)
+                .is_some_and(|home| live(&dead, home) && home.since + CALM <= now);
             let elsewhere = workload.homes.iter().any(|(at, home)| *at != dead && live(at, home));
             if here && !elsewhere && !workload.was_silent(now) {
                 workload.lost = Some(Lost { at: now, observers: observers.clone() });

@@ -1,31 +1,36 @@
-//! What makes a pod again.
+//! Determines how to recreate a pod from its owner.
 
 use super::super::super::finding::abbreviate_list;
 use crate::kube::{Kubectl, items, label, text};
 use serde_json::Value;
 use std::collections::BTreeSet;
 
-/// How many workloads are restarted by their names.
+/// Maximum number of workloads named in the restart command.
 const MAX_NAMED_WORKLOADS: usize = 5;
 
-/// Which workload a pod is of.
+/// The workload that owns a pod.
 #[derive(Debug, PartialEq, Eq)]
 enum PodOwnerKind {
-    /// One that `kubectl rollout restart` takes: `deployment/web`.
+    /// Supported by `kubectl rollout restart`, such as `deployment/web`.
     Restartable(String),
-    /// One that has to be made again by whoever made it: `job/import`, or the pod itself.
+    /// Must be recreated by hand, such as `job/import` or a bare pod.
     Manual(String),
 }
 
 impl PodOwnerKind {
     fn of(pod: &Value) -> Self {
-        let owner = items(pod, "/metadata/ownerReferences").find(|owner| owner["controller"] == true);
-        let Some(owner) = owner else { return Self::Manual(format!("pod/{}", text(pod, "/metadata/name"))) };
+        let owner =
+            items(pod, "/metadata/ownerReferences").find(|owner| owner["controller"] == true);
+        let Some(owner) = owner else {
+            return Self::Manual(format!("pod/{}", text(pod, "/metadata/name")));
+        };
         let (kind, name) = (text(owner, "/kind"), text(owner, "/name"));
         match kind {
-            "StatefulSet" | "DaemonSet" => Self::Restartable(format!("{}/{name}", kind.to_lowercase())),
+            "StatefulSet" | "DaemonSet" => {
+                Self::Restartable(format!("{}/{name}", kind.to_lowercase()))
+            }
             "ReplicaSet" => {
-                // a Deployment names its ReplicaSets so
+                // A Deployment names its ReplicaSets `NAME-HASH`.
                 let hash = format!("-{}", label(pod, "pod-template-hash"));
                 match name.strip_suffix(&hash) {
                     Some(deployment) => Self::Restartable(format!("deployment/{deployment}")),
@@ -37,7 +42,7 @@ impl PodOwnerKind {
     }
 }
 
-/// How these pods of one namespace are made again; `there` leads to it.
+/// Returns instructions for recreating these pods. `kubectl` is bound to their namespace.
 pub(super) fn recreate_hint(kubectl: Kubectl<'_>, pods: &[&Value]) -> String {
     let (mut restarted, mut manual) = (BTreeSet::new(), BTreeSet::new());
     for pod in pods {
@@ -59,7 +64,7 @@ pub(super) fn recreate_hint(kubectl: Kubectl<'_>, pods: &[&Value]) -> String {
     }
     if !manual.is_empty() {
         let workloads: Vec<String> = manual.into_iter().collect();
-        steps.push(format!("delete and create again what nothing restarts: {}", abbreviate_list(&workloads)));
+        steps.push(format!("delete and recreate manually: {}", abbreviate_list(&workloads)));
     }
     steps.join("; ")
 }
@@ -72,7 +77,11 @@ mod tests {
     fn pod(name: &str, owner: &[&str]) -> Value {
         let references: Vec<Value> = owner
             .chunks(2)
-            .map(|owner| json!({ "kind": owner[0], "name": owner[1], "uid": "1", "controller": true }))
+            .map(|owner| {
+                json!({
+                    "kind": owner[0], "name": owner[1], "uid": "1", "controller": true
+                })
+            })
             .collect();
         json!({ "metadata": {
             "name": name, "labels": { "pod-template-hash": "7d4b9" }, "ownerReferences": references,
@@ -80,7 +89,10 @@ mod tests {
     }
 
     fn remade(pods: &[Value]) -> String {
-        recreate_hint(Kubectl { context: "phx", namespace: "shop" }, &pods.iter().collect::<Vec<_>>())
+        recreate_hint(
+            Kubectl { context: "phx", namespace: "shop" },
+            &pods.iter().collect::<Vec<_>>(),
+        )
     }
 
     #[test]
@@ -93,8 +105,8 @@ mod tests {
             pod("import-x", &["Job", "import"]),
             pod("shell", &[]),
         ];
-        let expected = "kubectl --context phx -n shop rollout restart daemonset/logs deployment/web \
-                        statefulset/db; delete and create again what nothing restarts: job/import, pod/shell";
+        let expected = "kubectl --context phx -n shop rollout restart daemonset/logs \
+            deployment/web statefulset/db; delete and recreate manually: job/import, pod/shell";
         assert_eq!(remade(&pods), expected);
         assert_eq!(
             PodOwnerKind::of(&pod("rs-a", &["ReplicaSet", "rs"])),
@@ -104,7 +116,8 @@ mod tests {
 
     #[test]
     fn many_workloads_are_restarted_by_their_kinds() {
-        let many: Vec<Value> = (0..6).map(|n| pod("x", &["StatefulSet", &format!("db{n}")])).collect();
+        let many: Vec<Value> =
+            (0..6).map(|n| pod("x", &["StatefulSet", &format!("db{n}")])).collect();
         assert_eq!(remade(&many), "kubectl --context phx -n shop rollout restart statefulset");
     }
 }

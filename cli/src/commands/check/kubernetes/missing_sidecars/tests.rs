@@ -17,7 +17,8 @@ fn pod(namespace: &str, name: &str, labels: &Value) -> Value {
 fn namespace(name: &str, labelled: &str) -> Value {
     let field = format!("f:{INJECT_LABEL}");
     json!({ "metadata": { "name": name, "labels": { INJECT_LABEL: "enabled" }, "managedFields": [
-        { "manager": "kubectl-create", "operation": "Update", "time": "2025-01-01T00:00:00Z", "fieldsV1": {
+        { "manager": "kubectl-create", "operation": "Update", "time": "2025-01-01T00:00:00Z",
+        "fieldsV1": {
             "f:metadata": { "f:labels": { ".": {}, "f:kubernetes.io/metadata.name": {} } } } },
         { "manager": "kubectl-label", "operation": "Update", "time": labelled, "fieldsV1": {
             "f:metadata": { "f:labels": { field: {} } } } },
@@ -25,7 +26,8 @@ fn namespace(name: &str, labelled: &str) -> Value {
 }
 
 fn webhook(root: Option<&str>) -> Value {
-    let service = json!({ "name": "causeway-controller", "namespace": "causeway-system", "port": 443 });
+    let service =
+        json!({ "name": "causeway-controller", "namespace": "causeway-system", "port": 443 });
     let mut client = json!({ "service": service });
     if let Some(root) = root {
         client["caBundle"] = root.into();
@@ -83,9 +85,11 @@ fn older_pods_are_told_from_those_that_the_webhook_missed() {
         (older.state.as_str(), older.seen.as_str()),
         ("warning", "d, e, f and 1 more in namespace shop")
     );
-    assert!(older.cause.unwrap().starts_with("they are older than the label"));
+    assert!(older.cause.unwrap().starts_with(
+        "they were created before the namespace was labeled or the webhook was installed"
+    ));
     let missed = judged(&pods, "2026-01-01T00:00:00Z", InjectionDryRun::Injected);
-    assert_eq!(missed.cause.as_deref(), Some("the webhook did not answer when they were made"));
+    assert_eq!(missed.cause.as_deref(), Some("the webhook was unavailable when they were created"));
 }
 
 #[test]
@@ -98,17 +102,22 @@ fn a_webhook_that_does_not_work_is_told_before_a_restart() {
     let refused = check(InjectionDryRun::Refused("container app runs as user 1337".to_owned()));
     assert!(refused.cause.unwrap().ends_with("would be refused: container app runs as user 1337"));
     assert_eq!(check(InjectionDryRun::WebhookUnreachable("timeout".to_owned())).state, "failed");
-    let unknown = check(InjectionDryRun::Inconclusive("you may not create pods there".to_owned()));
+    let unknown = check(InjectionDryRun::Inconclusive(
+        "you do not have permission to create pods there".to_owned(),
+    ));
     assert_eq!(unknown.state, "warning");
-    assert!(unknown.cause.unwrap().ends_with("could not be tried: you may not create pods there"));
+    assert!(unknown.cause.unwrap().ends_with(
+        "cannot test whether new pods get a sidecar: you do not have permission to create pods \
+         there"
+    ));
 }
 
 #[test]
 fn why_the_webhook_is_passed_over_is_in_its_configuration() {
     let cause = |webhooks: Option<&[Value]>| diagnose_webhook(webhooks, KUBECTL).0;
-    assert!(cause(Some(&[])).starts_with("there is no MutatingWebhookConfiguration"));
+    assert!(cause(Some(&[])).starts_with("the MutatingWebhookConfiguration is missing"));
     assert!(cause(Some(&[webhook(None)])).contains("certificate"));
     for unclear in [None, Some(&[webhook(Some("LS0t"))][..])] {
-        assert_eq!(cause(unclear), "the API server gets no answer of the webhook");
+        assert_eq!(cause(unclear), "the API server gets no response from the webhook");
     }
 }

@@ -19,14 +19,24 @@ fn the_better_match_counts_wherever_it_stands() {
         (json!({ "headers": [header("x"), header("y")] }), json!({ "method": "POST" })),
         (json!({ "headers": [header("x")] }), json!({ "headers": [header("x"), header("y")] })),
         (json!({ "queryParams": [header("q"), header("r")] }), json!({ "headers": [header("x")] })),
-        (json!({ "queryParams": [header("q")] }), json!({ "queryParams": [header("q"), header("r")] })),
+        (
+            json!({ "queryParams": [header("q")] }),
+            json!({ "queryParams": [header("q"), header("r")] }),
+        ),
         (json!({}), json!({ "method": { "method": "b" } })),
         (json!({ "method": { "method": "b" } }), json!({ "method": { "service": "a" } })),
-        (json!({ "method": { "service": "a" } }), json!({ "method": { "service": "a", "method": "b" } })),
+        (
+            json!({ "method": { "service": "a" } }),
+            json!({ "method": { "service": "a", "method": "b" } }),
+        ),
     ];
     let asked = request("POST /a/b?q=1&r=2", &[("x", "1"), ("y", "2"), GRPC]);
     for (worse, better) in pairs {
-        let rules = |first: &Value, second: &Value| json!([{ "matches": [first] }, { "matches": [second] }]);
+        let rules = |first: &Value, second: &Value| {
+            json!([
+                { "matches": [first] }, { "matches": [second] }
+            ])
+        };
         let place = |rules: &Value| routes(rules).match_request(&asked).unwrap().rule.id().index;
         let places = (place(&rules(&worse, &better)), place(&rules(&better, &worse)));
         assert_eq!(places, (1, 0), "{worse} {better}");
@@ -36,7 +46,11 @@ fn the_better_match_counts_wherever_it_stands() {
 
 #[test]
 fn the_longer_host_counts_and_then_the_older_route() {
-    let with = |hosts: Value| json!({ "parentRefs": [{ "name": "orders.shop" }], "hostnames": hosts, "rules": [{}] });
+    let with = |hosts: Value| {
+        json!({
+            "parentRefs": [{ "name": "orders.shop" }], "hostnames": hosts, "rules": [{}]
+        })
+    };
     let specs = [
         with(json!([])),
         with(json!(["*.b.example"])),
@@ -45,7 +59,12 @@ fn the_longer_host_counts_and_then_the_older_route() {
         with(json!([])),
     ];
     let routes = compiled(&specs).unwrap();
-    let rows = [("x.a.b.example", "r3"), ("y.a.b.example", "r2"), ("a.b.example", "r1"), ("b.example", "r0")];
+    let rows = [
+        ("x.a.b.example", "r3"),
+        ("y.a.b.example", "r2"),
+        ("a.b.example", "r1"),
+        ("b.example", "r0"),
+    ];
     for (host, expected) in rows {
         let chosen = routes.match_request(&request("GET /", &[("host", host)])).unwrap();
         assert_eq!(chosen.rule.id().to_string(), format!("{expected}.shop/0"), "{host}");
@@ -53,20 +72,28 @@ fn the_longer_host_counts_and_then_the_older_route() {
     // made at once: by namespace, then by name
     let names: Vec<RouteName> = ["a.z", "b.a", "c.a"].map(|name| name.parse().unwrap()).into();
     let route = route(&with(json!([])));
-    let sources = names.iter().map(|name| RouteSource { name, created: Revision(1), route: &route });
+    let sources =
+        names.iter().map(|name| RouteSource { name, created: Revision(1), route: &route });
     let routes =
-        RouteTable::compile(&"orders.shop".parse().unwrap(), 80, &sources.collect::<Vec<_>>()).unwrap();
-    assert_eq!(routes.match_request(&request("GET /", &[])).unwrap().rule.id().to_string(), "b.a/0");
+        RouteTable::compile(&"orders.shop".parse().unwrap(), 80, &sources.collect::<Vec<_>>())
+            .unwrap();
+    assert_eq!(
+        routes.match_request(&request("GET /", &[])).unwrap().rule.id().to_string(),
+        "b.a/0"
+    );
 }
 
 /// Whether a request matches, segment by segment and header by header.
 fn naive_holds(one: &RouteMatch, parts: &request::Parts) -> bool {
-    let segments =
-        |path: &str| path.split('/').filter(|part| !part.is_empty()).map(str::to_owned).collect::<Vec<_>>();
+    let segments = |path: &str| {
+        path.split('/').filter(|part| !part.is_empty()).map(str::to_owned).collect::<Vec<_>>()
+    };
     let path = match &one.path {
         None => true,
         Some(PathMatch::Exact(path)) => path.as_str() == parts.uri.path(),
-        Some(PathMatch::Prefix(path)) => segments(parts.uri.path()).starts_with(&segments(path.as_str())),
+        Some(PathMatch::Prefix(path)) => {
+            segments(parts.uri.path()).starts_with(&segments(path.as_str()))
+        }
         Some(PathMatch::Pattern(_)) => unreachable!("none is generated"),
     };
     let method = match &one.method {
@@ -75,7 +102,9 @@ fn naive_holds(one: &RouteMatch, parts: &request::Parts) -> bool {
     };
     let headers = one.headers.iter().all(|header| {
         let value = parts.headers.get(header.name.as_str()).map(|value| value.to_str().unwrap());
-        value.is_some_and(|value| matches!(&header.test, ValueMatch::Exact(expected) if expected == value))
+        value.is_some_and(
+            |value| matches!(&header.test, ValueMatch::Exact(expected) if expected == value),
+        )
     });
     path && method && headers
 }
@@ -97,7 +126,8 @@ fn naive(specs: &[Route], host: &str, parts: &request::Parts) -> Option<(usize, 
     let mut best: Option<([usize; 6], (usize, usize))> = None;
     for (at, route) in specs.iter().enumerate() {
         let named = route.hostnames.iter().map(|name| Some(name.as_str()));
-        let hosts: Vec<Option<&str>> = if route.hostnames.is_empty() { vec![None] } else { named.collect() };
+        let hosts: Vec<Option<&str>> =
+            if route.hostnames.is_empty() { vec![None] } else { named.collect() };
         for name in hosts {
             let fits = name.is_none_or(|name| match name.strip_prefix('*') {
                 Some(ending) => host.ends_with(ending),
@@ -106,8 +136,9 @@ fn naive(specs: &[Route], host: &str, parts: &request::Parts) -> Option<(usize, 
             for (place, rule) in route.rules.iter().enumerate().filter(|_| fits) {
                 for one in rule.matches.iter().filter(|one| naive_holds(one, parts)) {
                     let rank = naive_rank(name, one);
-                    let first =
-                        |known, known_place| rank > known || (rank == known && (at, place) < known_place);
+                    let first = |known, known_place| {
+                        rank > known || (rank == known && (at, place) < known_place)
+                    };
                     if best.is_none_or(|(known, known_place)| first(known, known_place)) {
                         best = Some((rank, (at, place)));
                     }
@@ -119,11 +150,13 @@ fn naive(specs: &[Route], host: &str, parts: &request::Parts) -> Option<(usize, 
 }
 
 fn any_match() -> impl Strategy<Value = Value> {
-    let path = prop::option::of((prop::sample::select(vec!["Exact", "PathPrefix"]), "/|(/[ab]){1,3}/?"));
+    let path =
+        prop::option::of((prop::sample::select(vec!["Exact", "PathPrefix"]), "/|(/[ab]){1,3}/?"));
     let headers = prop::collection::btree_map("[xy]", "[12]", 0..3);
     let method = prop::option::of(prop::sample::select(vec!["GET", "POST"]));
     (path, method, headers).prop_map(|(path, method, headers)| {
-        let headers = headers.into_iter().map(|(name, value)| json!({ "name": name, "value": value }));
+        let headers =
+            headers.into_iter().map(|(name, value)| json!({ "name": name, "value": value }));
         let mut one = json!({ "headers": headers.collect::<Value>() });
         if let Some((kind, value)) = path {
             one["path"] = json!({ "type": kind, "value": value });
@@ -136,11 +169,14 @@ fn any_match() -> impl Strategy<Value = Value> {
 }
 
 fn any_route() -> impl Strategy<Value = Value> {
-    let rule = prop::collection::vec(any_match(), 1..4).prop_map(|matches| json!({ "matches": matches }));
+    let rule =
+        prop::collection::vec(any_match(), 1..4).prop_map(|matches| json!({ "matches": matches }));
     let hosts = prop::collection::vec("(\\*\\.)?[ab]\\.c|\\*\\.c", 0..3);
-    (hosts, prop::collection::vec(rule, 1..5)).prop_map(
-        |(hosts, rules)| json!({ "parentRefs": [{ "name": "orders.shop" }], "hostnames": hosts, "rules": rules }),
-    )
+    (hosts, prop::collection::vec(rule, 1..5)).prop_map(|(hosts, rules)| {
+        json!({
+            "parentRefs": [{ "name": "orders.shop" }], "hostnames": hosts, "rules": rules
+        })
+    })
 }
 
 /// Method, path, host and headers.
@@ -160,11 +196,15 @@ proptest! {
         let routes = compiled(&specs).unwrap();
         let specs: Vec<Route> = specs.iter().map(route).collect();
         for (method, path, host, headers) in asked {
-            let mut all: Vec<(&str, &str)> = headers.iter().map(|(name, value)| (name.as_str(), value.as_str())).collect();
+            let mut all: Vec<(&str, &str)> = headers.iter().map(
+                |(name, value)| (name.as_str(), value.as_str())
+            ).collect();
             all.push(("host", &host));
             let parts = request(&format!("{method} {path}"), &all);
             let chosen = routes.match_request(&parts).map(|chosen| chosen.rule.id().to_string());
-            let expected = naive(&specs, &host, &parts).map(|(route, rule)| format!("r{route}.shop/{rule}"));
+            let expected = naive(&specs, &host, &parts).map(
+                |(route, rule)| format!("r{route}.shop/{rule}")
+            );
             prop_assert_eq!(chosen, expected, "{} {} {} {:?}", method, host, path, headers);
         }
     }

@@ -24,7 +24,8 @@ impl World {
             }
             return;
         }
-        let reached = member.followers.values().filter(|follower| now < follower.heard + LOST).count() + 1;
+        let reached =
+            member.followers.values().filter(|follower| now < follower.heard + LOST).count() + 1;
         if reached > PER_CLUSTER / 2 {
             member.heard = now;
         } else if member.heard + LOST <= now {
@@ -41,7 +42,8 @@ impl World {
         let now = self.now;
         self.process(at).member.heard = now;
         self.new_patience(at);
-        let voters: Vec<Addr> = self.siblings(at).filter(|voter| self.would_vote(*voter, at)).collect();
+        let voters: Vec<Addr> =
+            self.siblings(at).filter(|voter| self.would_vote(*voter, at)).collect();
         if voters.len() < PER_CLUSTER / 2 {
             return;
         }
@@ -66,7 +68,10 @@ impl World {
         gateway.runs()
             && !gateway.disk.failed
             && self.net.are_open(voter, candidate)
-            && gateway.process.as_ref().is_some_and(|process| process.member.heard + LOYAL <= self.now)
+            && gateway
+                .process
+                .as_ref()
+                .is_some_and(|process| process.member.heard + LOYAL <= self.now)
             && log(candidate) >= log(voter)
     }
 

@@ -27,7 +27,11 @@ impl World {
             let next = member.followers.get(&follower).map_or(1, |known| known.next);
             let message = if next + FAR_BEHIND < member.applied {
                 let log = disk.log[..member.applied].to_vec();
-                Message::Install { term: disk.term, log, catalog: Arc::new(process.catalog.clone()) }
+                Message::Install {
+                    term: disk.term,
+                    log,
+                    catalog: Arc::new(process.catalog.clone()),
+                }
             } else {
                 Message::Append {
                     term: disk.term,
@@ -42,7 +46,8 @@ impl World {
     }
 
     pub(crate) fn group_hears(&mut self, from: Addr, at: Addr, message: Message) {
-        if !self.gateways[at].runs() || self.gateways[at].disk.failed || !self.net.is_open(from, at) {
+        if !self.gateways[at].runs() || self.gateways[at].disk.failed || !self.net.is_open(from, at)
+        {
             return;
         }
         match message {
@@ -158,7 +163,8 @@ impl World {
         let gateway = &self.gateways[at];
         let (disk, member) = (&gateway.disk, &gateway.process.as_ref().unwrap().member);
         // beyond what its own leader has said, the log may be that of an earlier one
-        let safe = (member.commit + 1..=disk.synced).rfind(|index| disk.term_at(*index) == disk.term);
+        let safe =
+            (member.commit + 1..=disk.synced).rfind(|index| disk.term_at(*index) == disk.term);
         let matched = safe.unwrap_or(member.commit.min(disk.synced));
         let term = disk.term;
         self.tell(at, leader, Message::Appended { term, matched });
@@ -181,7 +187,8 @@ impl World {
     pub(super) fn count(&mut self, at: Addr) {
         let gateway = &mut self.gateways[at];
         let member = &mut gateway.process.as_mut().unwrap().member;
-        let mut lengths: Vec<usize> = member.followers.values().map(|follower| follower.matched).collect();
+        let mut lengths: Vec<usize> =
+            member.followers.values().map(|follower| follower.matched).collect();
         lengths.push(gateway.disk.synced);
         lengths.sort_unstable();
         let safe = lengths[lengths.len() - 1 - PER_CLUSTER / 2];
