@@ -38,7 +38,8 @@ impl Unit {
             let whole = std::mem::take(&mut pending) + line;
             if let Some(name) = whole.strip_prefix('[').and_then(|rest| rest.strip_suffix(']')) {
                 section = name.to_owned();
-            } else if let Some((key, value)) = whole.split_once('=').filter(|_| !section.is_empty()) {
+            } else if let Some((key, value)) = whole.split_once('=').filter(|_| !section.is_empty())
+            {
                 let key = (section.clone(), key.trim().to_owned());
                 unit.settings.entry(key).or_default().push(value.trim().to_owned());
             } else {
@@ -60,9 +61,10 @@ mod tests {
 
     #[test]
     fn sections_settings_comments_and_continued_lines() {
-        let unit =
-            Unit::parse("# why\n[Service]\nExecStart=/bin/a \\\n  b\nKey=\nKey = 2\n\n[Install]\nKey=3\n")
-                .unwrap();
+        let unit = Unit::parse(
+            "# why\n[Service]\nExecStart=/bin/a \\\n  b\nKey=\nKey = 2\n\n[Install]\nKey=3\n",
+        )
+        .unwrap();
         assert_eq!(unit.values("Service", "ExecStart"), ["/bin/a b"]);
         assert_eq!(unit.values("Service", "Key"), ["", "2"]);
         assert_eq!(unit.values("Install", "Key"), ["3"]);

@@ -38,7 +38,8 @@ pub enum ManifestError {
 pub struct Edge {
     /// The package depended on, by its real name when the manifest renames it.
     pub package: String,
-    /// The section that names it: `dependencies`, `dev-dependencies`, `build-dependencies`, for any target.
+    /// The section that names it: `dependencies`, `dev-dependencies`, `build-dependencies`, for any
+    /// target.
     pub section: String,
 }
 
@@ -63,7 +64,8 @@ pub struct Workspace {
 const SECTIONS: [&str; 3] = ["dependencies", "dev-dependencies", "build-dependencies"];
 
 impl Workspace {
-    /// Reads the workspace whose root manifest lies in `root`. Members are listed by name there; patterns are refused.
+    /// Reads the workspace whose root manifest lies in `root`. Members are listed by name there;
+    /// patterns are refused.
     ///
     /// # Errors
     /// If a manifest is missing, is not TOML, or has a shape that this reader does not know.
@@ -71,11 +73,16 @@ impl Workspace {
         let path = root.join("Cargo.toml");
         let table = read_table(&path)?;
         let shape = |what: &str| ManifestError::Shape { path: path.clone(), what: what.to_owned() };
-        let workspace =
-            table.get("workspace").and_then(Value::as_table).ok_or_else(|| shape("no [workspace]"))?;
-        let inherited = workspace.get("dependencies").and_then(Value::as_table).cloned().unwrap_or_default();
-        let members =
-            workspace.get("members").and_then(Value::as_array).ok_or_else(|| shape("no members"))?;
+        let workspace = table
+            .get("workspace")
+            .and_then(Value::as_table)
+            .ok_or_else(|| shape("no [workspace]"))?;
+        let inherited =
+            workspace.get("dependencies").and_then(Value::as_table).cloned().unwrap_or_default();
+        let members = workspace
+            .get("members")
+            .and_then(Value::as_array)
+            .ok_or_else(|| shape("no members"))?;
         let members = members.iter().map(|member| {
             let folder = member.as_str().ok_or_else(|| shape("a member is not a string"))?;
             if folder.contains('*') {
@@ -91,18 +98,25 @@ impl Manifest {
     fn read(root: &Path, folder: &str, inherited: &Table) -> Result<Self, ManifestError> {
         let path = root.join(folder).join("Cargo.toml");
         let table = read_table(&path)?;
-        let package = table.get("package").and_then(|package| package.get("name")).and_then(Value::as_str);
-        let package = package.ok_or_else(|| ManifestError::Shape { path, what: "no package.name".into() })?;
+        let package =
+            table.get("package").and_then(|package| package.get("name")).and_then(Value::as_str);
+        let package =
+            package.ok_or_else(|| ManifestError::Shape { path, what: "no package.name".into() })?;
         let mut edges = edges_of(&table, inherited);
-        for target in table.get("target").and_then(Value::as_table).into_iter().flat_map(Table::values) {
-            edges.extend(target.as_table().map(|target| edges_of(target, inherited)).unwrap_or_default());
+        for target in
+            table.get("target").and_then(Value::as_table).into_iter().flat_map(Table::values)
+        {
+            edges.extend(
+                target.as_table().map(|target| edges_of(target, inherited)).unwrap_or_default(),
+            );
         }
         Ok(Self { package: package.to_owned(), folder: folder.to_owned(), edges })
     }
 }
 
 fn edges_of(table: &Table, inherited: &Table) -> Vec<Edge> {
-    let named = SECTIONS.into_iter().filter_map(|section| Some((section, table.get(section)?.as_table()?)));
+    let named =
+        SECTIONS.into_iter().filter_map(|section| Some((section, table.get(section)?.as_table()?)));
     named
         .flat_map(|(section, entries)| {
             entries.iter().map(move |(key, entry)| Edge {
@@ -113,15 +127,16 @@ fn edges_of(table: &Table, inherited: &Table) -> Vec<Edge> {
         .collect()
 }
 
-/// The package behind the key of an entry, which may be renamed here or in `[workspace.dependencies]`.
+/// The package behind the key of an entry, which may be renamed here or in
+/// `[workspace.dependencies]`.
 fn real_name<'a>(key: &'a str, entry: &'a Value, inherited: &'a Table) -> &'a str {
     let renamed = |value: &'a Value| value.get("package").and_then(Value::as_str);
     renamed(entry).or_else(|| inherited.get(key).and_then(renamed)).unwrap_or(key)
 }
 
 fn read_table(path: &Path) -> Result<Table, ManifestError> {
-    let text =
-        fs::read_to_string(path).map_err(|source| ManifestError::Read { path: path.to_owned(), source })?;
+    let text = fs::read_to_string(path)
+        .map_err(|source| ManifestError::Read { path: path.to_owned(), source })?;
     text.parse::<Table>()
         .map_err(|source| ManifestError::Parse { path: path.to_owned(), source: Box::new(source) })
 }
@@ -140,7 +155,8 @@ mod tests {
 
     #[test]
     fn every_way_to_name_a_dependency_is_read() {
-        let root = "[workspace]\nmembers = ['a']\n[workspace.dependencies]\nshort = { package = 'long', version = '1' }\n";
+        let root = "[workspace]\nmembers = ['a']\n[workspace.dependencies]\nshort = \
+            { package = 'long', version = '1' }\n";
         let member = r#"
             [package]
             name = "a"
@@ -156,8 +172,11 @@ mod tests {
             targeted = "1"
         "#;
         let workspace = written(root, member).unwrap();
-        let mut edges: Vec<(&str, &str)> =
-            workspace.members[0].edges.iter().map(|e| (e.package.as_str(), e.section.as_str())).collect();
+        let mut edges: Vec<(&str, &str)> = workspace.members[0]
+            .edges
+            .iter()
+            .map(|e| (e.package.as_str(), e.section.as_str()))
+            .collect();
         edges.sort_unstable();
         let expected = [
             ("behind", "dependencies"),
@@ -173,12 +192,21 @@ mod tests {
     #[test]
     fn what_is_not_understood_is_an_error() {
         let member = "[package]\nname = 'a'\n";
-        assert!(matches!(written("[workspace]\nmembers = ['*']", member), Err(ManifestError::Shape { .. })));
-        assert!(matches!(written("[workspace]\nmembers = ['b']", member), Err(ManifestError::Read { .. })));
+        assert!(matches!(
+            written("[workspace]\nmembers = ['*']", member),
+            Err(ManifestError::Shape { .. })
+        ));
+        assert!(matches!(
+            written("[workspace]\nmembers = ['b']", member),
+            Err(ManifestError::Read { .. })
+        ));
         assert!(matches!(
             written("[workspace]\nmembers = ['a']", "name ="),
             Err(ManifestError::Parse { .. })
         ));
-        assert!(matches!(written("[workspace]\nmembers = ['a']", "[lib]"), Err(ManifestError::Shape { .. })));
+        assert!(matches!(
+            written("[workspace]\nmembers = ['a']", "[lib]"),
+            Err(ManifestError::Shape { .. })
+        ));
     }
 }

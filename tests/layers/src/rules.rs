@@ -55,7 +55,8 @@ impl Crate {
 
     /// Whether this crate may depend on `other`.
     fn may_use(&self, other: &Self) -> bool {
-        let inside = |prefixes: &[&str]| prefixes.iter().any(|prefix| other.folder.starts_with(prefix));
+        let inside =
+            |prefixes: &[&str]| prefixes.iter().any(|prefix| other.folder.starts_with(prefix));
         inside(self.may_use) || (other.layer < self.below && !inside(self.never))
     }
 }
@@ -97,7 +98,8 @@ pub const EXCLUSIVE: &[(&str, &str)] = &[
     ("bincode", "causeway-wire"),
 ];
 
-/// Libraries that a pure crate may not use, not even in its tests: runtimes, sockets, files, clocks, randomness.
+/// Libraries that a pure crate may not use, not even in its tests: runtimes, sockets, files,
+/// clocks, randomness.
 pub const IMPURE: &[&str] = &[
     "async-io",
     "async-std",
@@ -167,7 +169,11 @@ impl fmt::Display for Violation {
                 write!(f, "{package} in {folder} is not in the layer table: give it a row")
             }
             Self::Missing(row) => {
-                write!(f, "{} is not a member in {}: mend its folder or its row", row.package, row.folder)
+                write!(
+                    f,
+                    "{} is not a member in {}: mend its folder or its row",
+                    row.package, row.folder
+                )
             }
             Self::Edge { package, edge, rule } => {
                 write!(f, "{package} names {} in its {}, but {rule}", edge.package, edge.section)
@@ -186,12 +192,18 @@ pub fn violations(workspace: &Workspace) -> Vec<Violation> {
     for member in &workspace.members {
         let row = CRATES.iter().find(|row| is(member, row));
         if row.is_none() && !is_test(member) {
-            found
-                .push(Violation::Unlisted { package: member.package.clone(), folder: member.folder.clone() });
+            found.push(Violation::Unlisted {
+                package: member.package.clone(),
+                folder: member.folder.clone(),
+            });
         }
         for edge in &member.edges {
             if let Some(rule) = broken_rule(workspace, member, row, edge) {
-                found.push(Violation::Edge { package: member.package.clone(), edge: edge.clone(), rule });
+                found.push(Violation::Edge {
+                    package: member.package.clone(),
+                    edge: edge.clone(),
+                    rule,
+                });
             }
         }
     }
@@ -207,7 +219,12 @@ fn is_test(member: &Manifest) -> bool {
 }
 
 /// The rule that an edge breaks, in words.
-fn broken_rule(workspace: &Workspace, from: &Manifest, row: Option<&Crate>, edge: &Edge) -> Option<String> {
+fn broken_rule(
+    workspace: &Workspace,
+    from: &Manifest,
+    row: Option<&Crate>,
+    edge: &Edge,
+) -> Option<String> {
     if let Some((library, owner)) = EXCLUSIVE.iter().find(|(library, _)| *library == edge.package)
         && *owner != from.package
     {
@@ -224,7 +241,10 @@ fn broken_rule(workspace: &Workspace, from: &Manifest, row: Option<&Crate>, edge
     }
     let to = CRATES.iter().find(|row| is(to, row))?;
     (!row.may_use(to)).then(|| {
-        format!("{} (layer {}) may not use {} (layer {})", row.folder, row.layer, to.folder, to.layer)
+        format!(
+            "{} (layer {}) may not use {} (layer {})",
+            row.folder, row.layer, to.folder, to.layer
+        )
     })
 }
 

@@ -17,8 +17,9 @@ pub const IMPURE_CALLS: &[&str] = &[
     "std::thread",
 ];
 
-/// The lines of the Rust sources under `folder` that use one of [`IMPURE_CALLS`], as `path:line: text`. Comments do not
-/// count, nor does a file `tests.rs`, nor what follows `#[cfg(test)]` at the start of a line.
+/// The lines of the Rust sources under `folder` that use one of [`IMPURE_CALLS`], as `path:line:
+/// text`. Comments do not count, nor does a file `tests.rs`, nor what follows `#[cfg(test)]` at the
+/// start of a line.
 ///
 /// # Errors
 /// If a file or folder cannot be read.
@@ -26,7 +27,8 @@ pub fn impure_calls(folder: &Path) -> io::Result<Vec<String>> {
     let mut found = Vec::new();
     for path in rust_files(folder)? {
         let text = fs::read_to_string(&path)?;
-        let code = text.lines().enumerate().take_while(|(_, line)| !line.starts_with("#[cfg(test)]"));
+        let code =
+            text.lines().enumerate().take_while(|(_, line)| !line.starts_with("#[cfg(test)]"));
         for (number, line) in code {
             let line = line.split("//").next().unwrap_or_default();
             if IMPURE_CALLS.iter().any(|call| line.contains(call)) {
@@ -62,7 +64,8 @@ mod tests {
     #[test]
     fn a_clock_is_found_in_code_and_not_in_comments_or_tests() {
         let folder = tempfile::tempdir().unwrap();
-        let source = "//! never Instant::now\nfn f() {\n    let t = Instant::now(); // why\n}\n#[cfg(test)]\nuse std::fs;\n";
+        let source = "//! never Instant::now\nfn f() {\n    let t = Instant::now(); // why\n}\n\
+            #[cfg(test)]\nuse std::fs;\n";
         fs::create_dir(folder.path().join("deep")).unwrap();
         fs::write(folder.path().join("deep/core.rs"), source).unwrap();
         fs::write(folder.path().join("tests.rs"), "use std::fs;").unwrap();

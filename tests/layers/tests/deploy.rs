@@ -53,11 +53,16 @@ fn every_example_is_toml() {
             continue;
         }
         let text = fs::read_to_string(&path).unwrap();
-        let table = text.parse::<toml::Table>().unwrap_or_else(|error| panic!("{}: {error}", path.display()));
+        let table = text
+            .parse::<toml::Table>()
+            .unwrap_or_else(|error| panic!("{}: {error}", path.display()));
         assert!(!table.is_empty(), "{} says nothing", path.display());
         names.push(path.file_name().unwrap().to_string_lossy().into_owned());
     }
-    assert!(["gateway.toml", "sidecar.toml"].iter().all(|name| names.iter().any(|n| n == name)), "{names:?}");
+    assert!(
+        ["gateway.toml", "sidecar.toml"].iter().all(|name| names.iter().any(|n| n == name)),
+        "{names:?}"
+    );
 }
 
 #[test]
@@ -69,7 +74,9 @@ fn units_are_hardened() {
         }
         let calls = unit.values("Service", "SystemCallFilter");
         assert_eq!(calls.first().map(String::as_str), Some("@system-service"), "{name}");
-        for key in ["StateDirectory", "RuntimeDirectory", "LimitNOFILE", "TimeoutStopSec", "ExecStart"] {
+        for key in
+            ["StateDirectory", "RuntimeDirectory", "LimitNOFILE", "TimeoutStopSec", "ExecStart"]
+        {
             assert_eq!(unit.values("Service", key).len(), 1, "{key} of {name}");
         }
     }
@@ -85,12 +92,16 @@ fn users_and_groups_exist_and_are_not_root() {
         assert_eq!((user.len(), group.len()), (1, 1), "{name} names its user and its group");
         let dynamic = unit.values("Service", "DynamicUser") == ["yes"];
         for value in group.iter().chain(user.iter().filter(|_| !dynamic)) {
-            assert!(value != "root" && made.contains(value), "{value} of {name} is not in sysusers.d");
+            assert!(
+                value != "root" && made.contains(value),
+                "{value} of {name} is not in sysusers.d"
+            );
         }
     }
 }
 
-/// systemd makes no user whose name is a group's, none with more than 31 characters, and only one for units that name the same.
+/// systemd makes no user whose name is a group's, none with more than 31 characters, and only one
+/// for units that name the same.
 #[test]
 fn dynamic_users_can_be_made_and_are_one_for_each_instance() {
     let made = made();
@@ -100,7 +111,11 @@ fn dynamic_users_can_be_made_and_are_one_for_each_instance() {
             continue;
         }
         let user = unit.values("Service", "User").concat();
-        assert_eq!(name.contains('@'), user.contains("%i"), "instances of {name} share the user {user}");
+        assert_eq!(
+            name.contains('@'),
+            user.contains("%i"),
+            "instances of {name} share the user {user}"
+        );
         for instance in ["web", "sidecar", "gateway", "at-most-19-letters-"] {
             let user = user.replace("%i", instance);
             assert!(!user.is_empty() && user.len() <= 31, "{user} is too long a name");
@@ -128,7 +143,8 @@ fn the_drain_of_the_examples_fits_into_the_stop_timeout() {
     }
 }
 
-/// systemd's own opinion, where it is installed. It wants to see the binary, so one that exists stands in for it.
+/// systemd's own opinion, where it is installed. It wants to see the binary, so one that exists
+/// stands in for it.
 #[test]
 fn systemd_finds_nothing_to_say() {
     let folder = tempfile::tempdir().unwrap();
@@ -137,11 +153,15 @@ fn systemd_finds_nothing_to_say() {
         assert!(text.contains("/usr/bin/causeway "), "{name} starts another binary");
         let path = folder.path().join(name.replace("@.", "@web."));
         fs::write(&path, text.replace("/usr/bin/causeway ", "/bin/true ")).unwrap();
-        let Ok(output) = Command::new("systemd-analyze").args(["verify", "--man=no"]).arg(&path).output()
+        let Ok(output) =
+            Command::new("systemd-analyze").args(["verify", "--man=no"]).arg(&path).output()
         else {
             return;
         };
         let said = String::from_utf8_lossy(&output.stderr).into_owned();
-        assert!(output.status.success() && !said.contains(name.split(['@', '.']).next().unwrap()), "{said}");
+        assert!(
+            output.status.success() && !said.contains(name.split(['@', '.']).next().unwrap()),
+            "{said}"
+        );
     }
 }

@@ -27,15 +27,19 @@ fn pure_crates_read_no_clock_and_do_no_io() {
 #[test]
 fn every_member_takes_the_lints_of_the_workspace() {
     for member in Workspace::read(&root()).unwrap().members {
-        let manifest = std::fs::read_to_string(root().join(&member.folder).join("Cargo.toml")).unwrap();
+        let manifest =
+            std::fs::read_to_string(root().join(&member.folder).join("Cargo.toml")).unwrap();
         let manifest: toml::Table = manifest.parse().unwrap();
-        let taken =
-            manifest.get("lints").and_then(|lints| lints.get("workspace")).and_then(toml::Value::as_bool);
+        let taken = manifest
+            .get("lints")
+            .and_then(|lints| lints.get("workspace"))
+            .and_then(toml::Value::as_bool);
         assert_eq!(taken, Some(true), "{} needs [lints] workspace = true", member.package);
     }
 }
 
-/// Most crates have no examples in their documentation, and are spared the time that looking for them takes.
+/// Most crates have no examples in their documentation, and are spared the time that looking for
+/// them takes.
 #[test]
 fn examples_in_documentation_are_tested() {
     for member in Workspace::read(&root()).unwrap().members {
@@ -49,8 +53,9 @@ fn examples_in_documentation_are_tested() {
         }
         for file in rust_files(&folder.join("src")).unwrap() {
             let text = std::fs::read_to_string(&file).unwrap();
-            let fences =
-                text.lines().filter_map(|line| line.trim_start().strip_prefix("//")?.split_once("```"));
+            let fences = text
+                .lines()
+                .filter_map(|line| line.trim_start().strip_prefix("//")?.split_once("```"));
             let opening = fences.step_by(2).find(|(_, language)| *language != "text");
             assert!(
                 opening.is_none(),

@@ -9,7 +9,8 @@ fn edge(package: &str, section: &str) -> Edge {
 /// The whole table without edges, and `extra` edges for one package.
 fn workspace(package: &str, extra: &[(&str, &str)]) -> Workspace {
     let members = CRATES.iter().map(|row| (row.package, row.folder));
-    let members = members.chain([("causeway-test-mesh", "tests/mesh"), ("causeway-wan", "tests/wan")]);
+    let members =
+        members.chain([("causeway-test-mesh", "tests/mesh"), ("causeway-wan", "tests/wan")]);
     let edges = |name: &str| -> Vec<Edge> {
         if name == package {
             extra.iter().map(|(to, section)| edge(to, section)).collect()
@@ -114,11 +115,19 @@ fn libraries_have_one_owner_and_the_tests_are_no_exception() {
 
 #[test]
 fn pure_crates_stay_pure() {
-    for package in
-        ["causeway-model", "causeway-wire", "causeway-policy", "causeway-catalog", "causeway-presence"]
-    {
+    for package in [
+        "causeway-model",
+        "causeway-wire",
+        "causeway-policy",
+        "causeway-catalog",
+        "causeway-presence",
+    ] {
         for library in ["tokio", "quinn", "rand", "getrandom", "socket2", "rustix", "libc"] {
-            assert_eq!(faults(package, &[(library, "dependencies")]).len(), 1, "{package} -> {library}");
+            assert_eq!(
+                faults(package, &[(library, "dependencies")]).len(),
+                1,
+                "{package} -> {library}"
+            );
         }
     }
 }

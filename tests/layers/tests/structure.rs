@@ -1,0 +1,138 @@
+//! Checks the sources of this workspace for import cycles, ambiguous names, long lines, unclear
+//! signatures and lost log targets.
+
+use causeway_test_layers::{
+    CRATES, LogFields, ModuleTree, Workspace, add_log_fields, import_cycles, parse, type_name,
+    unclear_signatures,
+};
+use std::collections::{BTreeMap, BTreeSet};
+use std::fs;
+use std::path::{Path, PathBuf};
+
+const MAX_COLUMNS: usize = 100;
+const MAX_FILE_LINES: usize = 800;
+/// Names that mean the same in every module, and are read together with the module's name.
+const GENERIC_TYPE_NAMES: &[&str] =
+    &["Args", "Command", "Config", "Error", "Inner", "Metrics", "Result"];
+
+fn root() -> PathBuf {
+    let manifest = std::env::var_os("CARGO_MANIFEST_DIR");
+    let manifest = manifest.map_or_else(|| env!("CARGO_MANIFEST_DIR").into(), PathBuf::from);
+    manifest.ancestors().nth(2).unwrap_or(&manifest).to_owned()
+}
+
+fn relative(file: &Path) -> String {
+    file.strip_prefix(root()).unwrap_or(file).display().to_string()
+}
+
+/// The module trees of all production crates, each with its package name.
+#[cfg(test)]
+fn production() -> Vec<(String, ModuleTree)> {
+    let mut trees = Vec::new();
+    for member in Workspace::read(&root()).unwrap().members {
+        if !member.folder.starts_with("tests/") {
+            let of_crate = ModuleTree::of_crate(&root().join(&member.folder)).unwrap();
+            trees.extend(of_crate.into_iter().map(|tree| (member.package.clone(), tree)));
+        }
+    }
+    assert!(trees.len() >= CRATES.len(), "the sources were not read");
+    trees
+}
+
+/// All Rust sources below `directory`, tests included.
+#[cfg(test)]
+fn all_sources(directory: &Path) -> Vec<PathBuf> {
+    let mut files = Vec::new();
+    for entry in fs::read_dir(directory).unwrap() {
+        let path = entry.unwrap().path();
+        let name = path.file_name().unwrap().to_string_lossy();
+        if path.is_dir() && name != "target" && !name.starts_with('.') {
+            files.extend(all_sources(&path));
+        } else if name.ends_with(".rs") {
+            files.push(path);
+        }
+    }
+    files.sort();
+    files
+}
+
+#[track_caller]
+fn assert_none(found: &[String], remedy: &str) {
+    assert!(found.is_empty(), "{remedy}:\n{}\n", found.join("\n"));
+}
+
+#[test]
+fn modules_have_no_import_cycles() {
+    let mut found = Vec::new();
+    for (package, tree) in production() {
+        found.extend(import_cycles(&tree).iter().map(|cycle| format!("{package}: {cycle}")));
+    }
+    assert_none(&found, "move the shared items into a module that imports neither side");
+}
+
+#[test]
+fn only_generic_type_names_are_repeated() {
+    let mut files_by_name: BTreeMap<String, Vec<String>> = BTreeMap::new();
+    for module in production().iter().flat_map(|(_, tree)| tree.0.values()) {
+        for name in module.items.iter().filter_map(type_name) {
+            files_by_name.entry(name).or_default().push(relative(&module.file));
+        }
+    }
+    let total = files_by_name.len();
+    files_by_name.retain(|_, files| files.len() > 1);
+    println!(
+        "{} of {total} type names are repeated: {:?}",
+        files_by_name.len(),
+        files_by_name.keys()
+    );
+    files_by_name.retain(|name, _| !GENERIC_TYPE_NAMES.contains(&name.as_str()));
+    let describe = |(name, files): (String, Vec<String>)| format!("{name}: {}", files.join(" "));
+    let found: Vec<String> = files_by_name.into_iter().map(describe).collect();
+    assert_none(&found, "give each of these types a name of its own");
+}
+
+#[test]
+fn lines_and_files_are_short() {
+    let mut found = Vec::new();
+    for file in all_sources(&root()) {
+        let text = fs::read_to_string(&file).unwrap();
+        let wide = (1..).zip(text.lines()).filter(|(_, line)| line.chars().count() > MAX_COLUMNS);
+        found.extend(wide.map(|(number, _)| format!("{}:{number}: too wide", relative(&file))));
+        if text.lines().count() > MAX_FILE_LINES {
+            found.push(format!("{}: more than {MAX_FILE_LINES} lines", relative(&file)));
+        }
+    }
+    assert_none(&found, "wrap lines at 100 columns and split long files");
+}
+
+#[test]
+fn no_function_takes_long_tuples_or_several_bools() {
+    let mut found = Vec::new();
+    for file in all_sources(&root()) {
+        let unclear = unclear_signatures(&parse(&file).unwrap());
+        found.extend(unclear.iter().map(|text| format!("{}: {text}", relative(&file))));
+    }
+    assert_none(&found, "use a struct with named fields, or an enum");
+}
+
+/// `log-targets.txt` has one line for each target: its name, then its fields.
+#[test]
+fn log_targets_and_fields_are_stable() {
+    let mut emitted = LogFields::new();
+    for (package, tree) in production() {
+        add_log_fields(&mut emitted, &package, &tree);
+    }
+    let line = |(target, fields): (String, BTreeSet<String>)| {
+        fields.iter().fold(target, |line, field| format!("{line} {field}"))
+    };
+    let emitted: BTreeSet<String> = emitted.into_iter().map(line).collect();
+    let listed = fs::read_to_string(root().join("tests/layers/log-targets.txt")).unwrap();
+    let listed: BTreeSet<String> = listed.lines().map(str::to_owned).collect();
+    let lost = listed.difference(&emitted).map(|line| format!("- {line}"));
+    let added = emitted.difference(&listed).map(|line| format!("+ {line}"));
+    assert_none(
+        &lost.chain(added).collect::<Vec<_>>(),
+        "log filters and queries depend on these names. Keep the target of moved code with \
+         `target: LOG_TARGET`, and add new names to tests/layers/log-targets.txt",
+    );
+}
