@@ -1,7 +1,7 @@
 //! Admin API client: HTTPS with the cluster's own root, a bearer credential, and errors that
 //! suggest a fix.
 //!
-//! Request and response types are in `causeway_gateway::admin::api`.
+//! Request and response types are in `causeway_api`.
 
 mod request;
 mod roots;
@@ -19,7 +19,7 @@ pub(crate) use watch::{WatchStream, watch_ended};
 use crate::context::{AdminContext, ClusterArgs};
 use crate::failure::CliError;
 use anyhow::Result;
-use causeway_gateway::admin::api::ApiProblem;
+use causeway_api::ApiProblem;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 use std::sync::atomic::AtomicUsize;

@@ -5,7 +5,7 @@
 use crate::failure::CliError;
 use crate::kube::{self, KubeClusterArgs, PortForward};
 use anyhow::{Context, Result};
-use causeway_gateway::context::{ContextFile, context_dir, context_names, context_path};
+use causeway_api::context::{ContextFile, context_dir, context_names, context_path};
 use causeway_runtime::files::read_limited;
 use std::ffi::OsString;
 use std::path::{Path, PathBuf};

@@ -16,7 +16,7 @@ pub(crate) use port_forward::PortForward;
 
 use crate::context::AdminContext;
 use anyhow::Result;
-use causeway_gateway::context::ContextFile;
+use causeway_api::context::ContextFile;
 use std::path::PathBuf;
 use std::sync::Arc;
 

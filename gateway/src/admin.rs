@@ -1,12 +1,11 @@
 //! The admin API: HTTPS and JSON for the command line, dashboards and GitOps.
 //!
-//! This module defines the routes. Request and response types are in [`api`], and each topic has
-//! its own handler file. Handlers change desired state through the registry and read everything
-//! else from the gateway state. `authorize.rs` checks each request's credential; the caller
-//! provides TLS.
+//! This module defines the routes. Request and response types are in [`causeway_api`], and each
+//! topic has its own handler file. Handlers change desired state through the registry and read
+//! everything else from the gateway state. `authorize.rs` checks each request's credential; the
+//! caller provides TLS.
 
 mod access;
-pub mod api;
 mod assignments;
 mod audit;
 mod authorize;
@@ -17,11 +16,8 @@ mod descriptions;
 mod error;
 mod exports;
 mod extract;
-pub(crate) mod findings;
 mod gateway_names;
 mod gateways;
-#[cfg(test)]
-mod golden;
 mod links;
 #[cfg(test)]
 mod live;
@@ -53,7 +49,7 @@ use name_check::NameChecker;
 use std::time::Duration;
 
 pub(crate) use authorize::shared_credential;
-pub use findings::pluralize;
+pub use resources::{check as check_documents, kinds};
 
 /// Default limit for request bodies.
 const MAX_BODY_BYTES: usize = 64 * 1024;
@@ -124,7 +120,7 @@ pub(crate) fn router(state: GatewayState, peers: ClusterPeers, credential: Strin
     with_common_layers(routes, authorize::authenticator(state, credential))
 }
 
-/// Adds authorization, the body size limit, and [`api::ApiProblem`] responses for unknown paths and
+/// Adds authorization, the body size limit, and `ApiProblem` responses for unknown paths and
 /// methods.
 fn with_common_layers(routes: Router, identify: AdminAuthenticator) -> Router {
     routes

@@ -7,6 +7,8 @@ mod inspect;
 
 pub use inspect::inspect;
 
+use causeway_api::CheckResult;
+use causeway_api::check::{failed, ok, warning};
 use causeway_runtime::files::open_no_follow;
 use causeway_runtime::{DiskError, Readiness};
 use std::fs::{File, OpenOptions};
@@ -26,6 +28,10 @@ const PROBE_FILE: &str = ".write-test";
 const PROBE_BYTES: usize = 64 * 1024;
 /// Name of this check in the readiness report.
 const READINESS_KEY: &str = "disk";
+/// Free space below this, or below 5% of the disk, is a warning.
+const LOW_SPACE_BYTES: u64 = 256 << 20;
+/// Below this, the registry may fail to write its next snapshot.
+const CRITICAL_SPACE_BYTES: u64 = 32 << 20;
 
 /// Writes, syncs and removes a file in `dir`, and returns how long that took. Blocks.
 ///
@@ -69,6 +75,30 @@ impl DiskSpace {
         let bytes = |blocks: u64| blocks.saturating_mul(stat.f_frsize);
         Ok(Self { free: bytes(stat.f_bavail), total: bytes(stat.f_blocks) })
     }
+}
+
+/// Checks the free space on the disk that holds `dir`.
+pub(crate) fn disk_space(dir: &Path, available: DiskSpace) -> CheckResult {
+    const NAME: &str = "disk space";
+    let seen = format!(
+        "{} MiB of {} MiB free at {}",
+        available.free >> 20,
+        available.total >> 20,
+        dir.display()
+    );
+    let fix = "free up space or enlarge the file system; `du -x` shows what fills it; the registry \
+        itself needs a few times the size of a backup";
+    if available.free < CRITICAL_SPACE_BYTES {
+        let cause =
+            "the disk is full or almost full: a gateway exits when its registry cannot write";
+        return failed(NAME, seen, cause, fix);
+    }
+    if available.free < LOW_SPACE_BYTES || available.free < available.total / 20 {
+        let cause = "the disk is nearly full: once it is full, this gateway stops participating in \
+            the registry and exits";
+        return warning(NAME, seen, cause, fix);
+    }
+    ok(NAME, seen)
 }
 
 /// Results of the disk probes.
@@ -315,5 +345,24 @@ mod tests {
         );
         stop.cancel();
         kept.await.unwrap();
+    }
+
+    #[test]
+    fn low_disk_space_is_reported_in_time() {
+        let state = |free_mib: u64, total_mib: u64| {
+            disk_space(
+                Path::new("/data"),
+                DiskSpace { free: free_mib << 20, total: total_mib << 20 },
+            )
+            .state
+        };
+        assert_eq!(state(10_000, 100_000), "ok");
+        assert_eq!(state(4_999, 100_000), "warning", "less than a twentieth");
+        assert_eq!(state(255, 1_000), "warning");
+        assert_eq!(state(31, 1_000), "failed");
+        assert_eq!(
+            disk_space(Path::new("/data"), DiskSpace { free: 300 << 20, total: 1 << 30 }).seen,
+            "300 MiB of 1024 MiB free at /data"
+        );
     }
 }

@@ -3,7 +3,7 @@
 //! No I/O: ids, secrets and the time are arguments. The admin API proposes the command, and
 //! `sessions` verifies presented tokens.
 
-use crate::admin::api::{CreateTokenRequest as Request, MAX_TOKEN_USES};
+use causeway_api::{CreateTokenRequest as Request, MAX_TOKEN_USES};
 use causeway_catalog::{CreateToken, ServiceDeclaration, TokenKind, Verifier};
 use causeway_model::{
     ClusterFacts, GatewayFacts, GatewayRole, HostPort, Label, NodeId, ParseError, PortSet,

@@ -9,7 +9,6 @@ pub mod admin;
 mod ca_rotation;
 mod cluster_peers;
 pub mod config;
-pub mod context;
 pub mod disk;
 mod dry_runs;
 mod instance_watch;

@@ -6,9 +6,11 @@ mod admin_addresses;
 use crate::admin;
 use crate::cluster_peers::ClusterPeers;
 use crate::config::GatewayConfig;
-use crate::context::{ContextError, ContextFile, MAX_FALLBACK_ADDRS, context_dir, context_path};
 use crate::state::GatewayState;
 use admin_addresses::AdminAddresses;
+use causeway_api::context::{
+    ContextError, ContextFile, MAX_FALLBACK_ADDRS, context_dir, context_path,
+};
 use causeway_identity::{KeyPair, certificate_pem, web_server_config};
 use causeway_model::{GatewayRole, HostPort, Revision};
 use causeway_runtime::{bind_tcp, serve_https};

@@ -1,7 +1,7 @@
 //! Warnings in API responses: input that was accepted but is probably a mistake.
 
 use crate::output;
-use causeway_gateway::admin::api::ApiWarning;
+use causeway_api::ApiWarning;
 use serde::Deserialize;
 use std::collections::BTreeSet;
 

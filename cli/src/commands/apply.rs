@@ -6,7 +6,7 @@ use crate::api::AdminClient;
 use crate::context::ClusterArgs;
 use crate::output::{self, OutputArgs, OutputFormat};
 use anyhow::Result;
-use causeway_gateway::admin::api::{AppliedDocument, ApplyAction, ApplyProgress, ApplyResponse};
+use causeway_api::{AppliedDocument, ApplyAction, ApplyProgress, ApplyResponse};
 
 const AFTER_HELP: &str = "All documents are validated before anything changes, and all errors are \
     reported together with file and line. Services are applied first, then exports, then links. \

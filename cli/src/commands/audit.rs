@@ -5,7 +5,7 @@ use crate::context::ClusterArgs;
 use crate::output::{OutputArgs, TextTable, instant};
 use crate::value_parsers::integer_in;
 use anyhow::Result;
-use causeway_gateway::admin::api::AuditEntryInfo;
+use causeway_api::AuditEntryInfo;
 
 const AFTER_HELP: &str = "The registry keeps its last 1,000 changes, including refused ones, with \
     the requester: a credential's name and address, a workload, or a gateway. The newest are \

@@ -5,7 +5,7 @@ use crate::context::ClusterArgs;
 use crate::failure::CliError;
 use crate::output::{self, instant};
 use anyhow::{Context, Result};
-use causeway_gateway::admin::pluralize;
+use causeway_api::text::pluralize;
 use causeway_gateway::restore::{RestoreError, restore};
 use std::io::{Read, Write};
 use std::os::unix::fs::OpenOptionsExt;

@@ -5,7 +5,7 @@ use crate::context::ClusterArgs;
 use crate::failure::CliError;
 use crate::output::{self, OutputArgs, TextTable, instant, yes_no};
 use anyhow::{Context, Result};
-use causeway_gateway::admin::api::{CaInfo, RotateRequest, RotateResponse};
+use causeway_api::{CaInfo, RotateRequest, RotateResponse};
 use causeway_runtime::ConfigDuration;
 use std::path::PathBuf;
 use std::time::{Duration, Instant};
@@ -252,7 +252,7 @@ impl CaDropArgs {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use causeway_gateway::admin::api::CaRootInfo;
+    use causeway_api::CaRootInfo;
 
     #[test]
     fn a_rotation_is_shown_with_what_it_waits_for() {

@@ -13,7 +13,7 @@ use crate::api::AdminClient;
 use crate::context::{AdminContext, ClusterArgs};
 use crate::output::{self, OutputArgs, TextTable};
 use anyhow::Result;
-use causeway_gateway::admin::api::CheckResult;
+use causeway_api::CheckResult;
 use finding::CheckBuilder;
 use std::path::PathBuf;
 use std::process::ExitCode;

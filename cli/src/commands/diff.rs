@@ -7,9 +7,7 @@ use crate::context::ClusterArgs;
 use crate::error_report::report;
 use crate::output::{self, OutputClosed};
 use anyhow::{Context, Result};
-use causeway_gateway::admin::api::{
-    API_VERSION, AppliedDocument, ApplyAction, ResourceDocument, ResourceMetadata,
-};
+use causeway_api::{API_VERSION, AppliedDocument, ApplyAction, ResourceDocument, ResourceMetadata};
 use serde_json::{Map, Value};
 use similar::TextDiff;
 use std::process::ExitCode;
@@ -103,7 +101,7 @@ fn to_yaml(document: &AppliedDocument, spec: Option<&Value>) -> Result<String> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use causeway_gateway::admin::api::ApplyProgress;
+    use causeway_api::ApplyProgress;
     use serde_json::json;
 
     fn planned(before: Option<Value>) -> AppliedDocument {

@@ -9,7 +9,7 @@ mod yaml_tree;
 pub(super) use files::FileArgs;
 pub(super) use send::{apply, check};
 
-use causeway_gateway::admin::api::ResourceDocument;
+use causeway_api::ResourceDocument;
 use serde_json::Value;
 use yaml_tree::YamlNode;
 

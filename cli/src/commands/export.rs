@@ -5,7 +5,7 @@ use crate::api::{AdminClient, AdminRequest};
 use crate::context::ClusterArgs;
 use crate::output::{self, OutputArgs, TextTable, list};
 use anyhow::Result;
-use causeway_gateway::admin::api::{ExportInfo as Exported, ExportRequest};
+use causeway_api::{ExportInfo as Exported, ExportRequest};
 use causeway_model::{ClusterName, ServiceName};
 
 const EXPORT_HELP: &str = "This replaces any earlier export of the same service. It also applies \

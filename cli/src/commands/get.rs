@@ -6,7 +6,8 @@ use crate::api::{AdminClient, AdminRequest};
 use crate::context::ClusterArgs;
 use crate::output::{self, TextTable};
 use anyhow::{Context, Result};
-use causeway_gateway::admin::api::{ResourceDocument, ResourcePage, kinds};
+use causeway_api::{ResourceDocument, ResourcePage};
+use causeway_gateway::admin::kinds;
 use clap::ValueEnum;
 use serde_json::Value;
 use std::collections::BTreeSet;
@@ -231,7 +232,7 @@ fn cell(value: &Value) -> String {
 mod tests {
     use super::super::documents::FileArgs;
     use super::*;
-    use causeway_gateway::admin::api::ResourceMetadata;
+    use causeway_api::ResourceMetadata;
     use serde_json::json;
 
     #[expect(clippy::needless_pass_by_value, reason = "so that callers can write it in place")]

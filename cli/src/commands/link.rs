@@ -9,11 +9,10 @@ use crate::context::ClusterArgs;
 use crate::failure::CliError;
 use crate::output::{self, OutputArgs, TextTable, instant, list, relative, rtt, seconds, yes_no};
 use anyhow::{Context, Result};
-use causeway_gateway::admin::api::{
-    self, AcceptInviteRequest, CreatedToken, InviteRequest, LinkInfo, LinkPolicyRequest,
-    StalePolicyInfo,
+use causeway_api::text::pluralize;
+use causeway_api::{
+    AcceptInviteRequest, CreatedToken, InviteRequest, LinkInfo, LinkPolicyRequest, StalePolicyInfo,
 };
-use causeway_gateway::admin::pluralize;
 use causeway_model::{ClusterName, Label};
 use causeway_runtime::ConfigDuration;
 use causeway_wire::join_token::{LinkToken, MAX_TOKEN};
@@ -356,8 +355,10 @@ pub(crate) struct LinkResumeArgs {
 }
 
 fn set_paused(target: &ClusterArgs, cluster: &ClusterName, paused: bool) -> Result<()> {
-    let request =
-        AdminRequest::put(&format!("/v1/links/{cluster}/pause"), &api::PauseRequest { paused })?;
+    let request = AdminRequest::put(
+        &format!("/v1/links/{cluster}/pause"),
+        &causeway_api::PauseRequest { paused },
+    )?;
     let link: LinkInfo = AdminClient::for_target(target)?.send(&request)?;
     output::print(&format!(
         "the link to {} is {}",
@@ -478,7 +479,7 @@ impl LinkRemoveArgs {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use causeway_gateway::admin::api::LinkGatewayInfo;
+    use causeway_api::LinkGatewayInfo;
 
     fn link() -> LinkInfo {
         let gateway = |node: &str, ports, rtt_us: Option<u32>| LinkGatewayInfo {

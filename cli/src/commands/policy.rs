@@ -7,9 +7,7 @@ use crate::api::AdminClient;
 use crate::context::ClusterArgs;
 use crate::output::{OutputArgs, TextTable};
 use anyhow::Result;
-use causeway_gateway::admin::api::{
-    AccessTestDecision, AccessTestRequest, AccessTestResponse, HttpTestRequest,
-};
+use causeway_api::{AccessTestDecision, AccessTestRequest, AccessTestResponse, HttpTestRequest};
 use std::collections::BTreeMap;
 use std::process::ExitCode;
 

@@ -4,7 +4,7 @@ use crate::api::AdminClient;
 use crate::context::ClusterArgs;
 use crate::output::{OutputArgs, TextTable, seconds};
 use anyhow::Result;
-use causeway_gateway::admin::api::ServiceInfo;
+use causeway_api::ServiceInfo;
 use causeway_model::ServiceName;
 
 const AFTER_HELP: &str = "All local endpoints are listed. For another cluster, only the endpoints \
@@ -72,7 +72,7 @@ fn table(service: &ServiceInfo) -> String {
 mod tests {
     use super::super::services::tests::service;
     use super::*;
-    use causeway_gateway::admin::api::EndpointInfo;
+    use causeway_api::EndpointInfo;
 
     #[test]
     fn endpoints_are_listed_and_offers_without_any() {

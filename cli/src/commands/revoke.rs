@@ -5,7 +5,7 @@ use crate::api::{AdminClient, AdminRequest};
 use crate::context::ClusterArgs;
 use crate::output::{self, OutputArgs, TextTable, instant};
 use anyhow::Result;
-use causeway_gateway::admin::api::{self, RevocationInfo};
+use causeway_api::{self as api, RevocationInfo};
 
 const REVOKE_HELP: &str = "All certificates issued to the subject so far are refused in this \
     cluster and all linked clusters, and connections that use them close within 5 s. The \

@@ -13,7 +13,7 @@ use crate::context::ClusterArgs;
 use crate::output::{ListFormat, ListOutputArgs};
 use crate::value_parsers::integer_in;
 use anyhow::Result;
-use causeway_gateway::admin::api::ServiceOrder;
+use causeway_api::ServiceOrder;
 use causeway_model::{ClusterName, Label, ServiceName, ServicePort};
 use causeway_runtime::ConfigDuration;
 use clap::ValueEnum;
@@ -231,7 +231,7 @@ fn table_width(format: ListFormat) -> Option<rows::TableWidth> {
 #[cfg(test)]
 pub(super) mod tests {
     use super::*;
-    use causeway_gateway::admin::api::{OfferInfo, ServiceInfo};
+    use causeway_api::{OfferInfo, ServiceInfo};
     use clap::Parser;
 
     pub(crate) fn offer(cluster: &str, origin: &str) -> OfferInfo {

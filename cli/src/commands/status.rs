@@ -4,7 +4,7 @@ use crate::api::AdminClient;
 use crate::context::ClusterArgs;
 use crate::output::{OutputArgs, TextTable, list, relative, seconds, yes_no};
 use anyhow::Result;
-use causeway_gateway::admin::api::{LinkSummary, PacketTotals, StatusResponse};
+use causeway_api::{LinkSummary, PacketTotals, StatusResponse};
 use std::time::SystemTime;
 
 const AFTER_HELP: &str = "To diagnose problems, use `causeway check`.\n\nExamples:\n  causeway \
@@ -117,7 +117,7 @@ fn dropped(packets: &PacketTotals) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use causeway_gateway::admin::api::RegistryInfo;
+    use causeway_api::RegistryInfo;
     use std::time::{Duration, UNIX_EPOCH};
 
     #[test]

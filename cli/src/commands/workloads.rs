@@ -3,7 +3,7 @@
 use super::listing::ListingArgs;
 use crate::output::{TextTable, list};
 use anyhow::Result;
-use causeway_gateway::admin::api::WorkloadInfo;
+use causeway_api::WorkloadInfo;
 
 const AFTER_HELP: &str = "A workload is one running instance of an application, and gets a new id \
     at every start. HEALTH is the worst health among its services. GATEWAYS are the gateways that \

@@ -8,7 +8,7 @@ use super::topology::{self, DemoCluster, DemoGateway, DemoSidecar};
 use super::wait::{self, UnmetCondition};
 use super::{http_client, ports};
 use anyhow::{Context, Result};
-use causeway_gateway::admin::pluralize;
+use causeway_api::text::pluralize;
 use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;

@@ -2,7 +2,7 @@
 
 use super::child::DemoEnvironment;
 use anyhow::{Context, Result, bail};
-use causeway_gateway::admin::api::{OfferInfo, ServiceInfo, ServicePage, WorkloadInfo};
+use causeway_api::{OfferInfo, ServiceInfo, ServicePage, WorkloadInfo};
 use serde::de::DeserializeOwned;
 use std::process::Stdio;
 use std::time::{Duration, Instant};

@@ -4,7 +4,7 @@ use super::kubectl::Kubectl;
 use super::object::{items, text};
 use crate::failure::CliError;
 use anyhow::{Context, Result};
-use causeway_gateway::context::ContextFile;
+use causeway_api::context::ContextFile;
 use serde_json::Value;
 use std::path::Path;
 

@@ -6,9 +6,6 @@ mod report;
 
 pub(super) use report::report;
 
-use super::api::{
-    AccessRuleRef, AccessTestDecision, AccessTestRequest, AccessTestResponse, HttpTestRequest,
-};
 use super::certificate_authority::parse_identity;
 use super::error::ApiError;
 use super::extract::{JsonBody, parse_field};
@@ -18,6 +15,9 @@ use axum::Json;
 use axum::extract::State;
 use axum::http::header::HOST;
 use axum::http::{HeaderMap, HeaderName, HeaderValue, Method, Uri};
+use causeway_api::{
+    AccessRuleRef, AccessTestDecision, AccessTestRequest, AccessTestResponse, HttpTestRequest,
+};
 use causeway_model::{AccessPolicy, AccessPort, ClaimName, PolicyName, PortKey, ServiceName};
 use causeway_policy::{
     AccessOutcome, AccessRequest, Caller, Claims, InboundDecision, InboundPolicy, Operation,

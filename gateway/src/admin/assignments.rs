@@ -1,12 +1,12 @@
 //! `/v1/assignments`: a platform controller assigns services to workloads.
 
-use super::api::{self, AssignmentsRequest};
 use super::error::ApiError;
 use super::extract::{JsonBody, parse_field};
 use crate::state::{GatewayState, StateChange};
 use axum::Json;
 use axum::extract::State;
 use axum::http::StatusCode;
+use causeway_api::{self as api, AssignmentsRequest};
 use causeway_model::{Health, PortSet};
 use causeway_wire::control::{
     Assigned, AssignedListener, AssignedPort, AssignedService, MAX_INSTANCE, MAX_LISTENERS,

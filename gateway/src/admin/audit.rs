@@ -3,12 +3,12 @@
 
 mod credential_names;
 
-use super::api::{AuditEntryInfo, AuditQuery};
 use super::error::ApiError;
 use super::extract::QueryParams;
 use crate::state::GatewayState;
 use axum::Json;
 use axum::extract::State;
+use causeway_api::{AuditEntryInfo, AuditQuery};
 use causeway_catalog::{MAX_AUDIT_ENTRIES, Refusal};
 use credential_names::CredentialNames;
 

@@ -1,8 +1,5 @@
 //! `/v1/ca` and `/v1/revocations`: root rotation and certificate revocation.
 
-use super::api::{
-    ApiWarning, CaInfo, CaRootInfo, RevocationInfo, RevokeRequest, RotateRequest, RotateResponse,
-};
 use super::error::ApiError;
 use super::extract::{AuditActor, JsonBody, PathParam, QueryParams, parse_field};
 use super::name_check::{NameChecker, NameKind};
@@ -12,6 +9,9 @@ use crate::join_tokens::addresses;
 use crate::state::{GatewayState, root_id};
 use axum::Json;
 use axum::extract::State;
+use causeway_api::{
+    ApiWarning, CaInfo, CaRootInfo, RevocationInfo, RevokeRequest, RotateRequest, RotateResponse,
+};
 use causeway_catalog::{ActivateRoot, CaState, DropRoot, Refusal, Reinstate, RevocationRecord};
 use causeway_identity::{
     CertificateDer, OperatorCa, SVID_TTL, certificate_pem, fingerprint, not_after,

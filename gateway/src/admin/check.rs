@@ -20,14 +20,15 @@ mod siblings;
 mod trust;
 mod unknown_names;
 
-use super::api::CheckResult;
-use super::findings::{failed, format_rough_duration, join_limited, ok, pluralize, warning};
 use super::gateway_names;
 use super::status::unix_secs;
 use crate::state::GatewayState;
 use crate::{ca_rotation, links};
 use axum::Json;
 use axum::extract::State;
+use causeway_api::CheckResult;
+use causeway_api::check::{failed, ok, warning};
+use causeway_api::text::{format_rough_duration, join_limited, pluralize};
 use causeway_catalog::{Catalog, DrainGateway, LinkRecord};
 use causeway_federation::path_health::{GatewayId, PairConnectivity};
 use causeway_identity::{CertificateDer, not_after};

@@ -4,7 +4,6 @@
 //! The registry stores a credential as a token that cannot be used to join
 //! ([`TokenKind::Operator`]). `admin/authorize.rs` verifies credentials.
 
-use super::api::{CreateCredentialRequest, CreatedCredential, CredentialInfo};
 use super::authorize::{AdminPrincipal, format_credential, secret_hash};
 use super::error::ApiError;
 use super::extract::{AuditActor, JsonBody, PathParam, parse_field, seconds};
@@ -14,6 +13,7 @@ use crate::state::GatewayState;
 use axum::extract::State;
 use axum::http::StatusCode;
 use axum::{Extension, Json};
+use causeway_api::{CreateCredentialRequest, CreatedCredential, CredentialInfo};
 use causeway_catalog::{
     Catalog, CreateToken, OperatorRole, RevokeToken, TokenId, TokenKind, TokenRecord,
 };

@@ -1,12 +1,12 @@
 //! `/v1/descriptions`: platform descriptions of exported services.
 
-use super::api::{DescriptionsRequest, PeerDescriptions};
 use super::error::ApiError;
 use super::extract::{JsonBody, parse_field};
 use crate::state::descriptions::DescriptionMap;
 use crate::state::{GatewayState, StateChange};
 use axum::Json;
 use axum::extract::State;
+use causeway_api::{DescriptionsRequest, PeerDescriptions};
 use causeway_wire::link::MAX_DESCRIPTION;
 use serde_json::{Value, json};
 

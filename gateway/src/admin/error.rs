@@ -3,13 +3,13 @@
 //! The `reason` codes come from the component that refused the request. This file maps them to HTTP
 //! statuses.
 
-use super::api::ApiProblem;
 use super::name_check::NameKind;
 use crate::join_tokens::TokenRequestError;
 use crate::links::LinkError;
 use axum::Json;
 use axum::http::StatusCode;
 use axum::response::{IntoResponse, Response};
+use causeway_api::ApiProblem;
 use causeway_catalog::Refusal;
 use causeway_store::ProposeError;
 use causeway_wire::join_token::TokenError;

@@ -1,6 +1,5 @@
 //! `/v1/exports`: services offered to linked clusters.
 
-use super::api::{ExportInfo, ExportRequest};
 use super::error::ApiError;
 use super::extract::{
     AuditActor, JsonBody, PathParam, QueryParams, parse_field, parse_optional_field,
@@ -10,6 +9,7 @@ use super::propose_change;
 use crate::state::GatewayState;
 use axum::Json;
 use axum::extract::State;
+use causeway_api::{ExportInfo, ExportRequest};
 use causeway_catalog::{Catalog, CommandOutcome, ExportRecord, Unexport};
 use causeway_model::{ClusterName, ServiceHandle, ServiceName};
 use serde::Deserialize;

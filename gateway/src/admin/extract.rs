@@ -1,4 +1,4 @@
-//! Request extractors that reject bad input with a descriptive [`super::api::ApiProblem`].
+//! Request extractors that reject bad input with a descriptive [`causeway_api::ApiProblem`].
 
 use super::authorize::AdminPrincipal;
 use super::credentials::SHARED_NAME;

@@ -1,6 +1,6 @@
 //! Adds gateway display names next to the node IDs in check results.
 
-use super::api::CheckResult;
+use causeway_api::CheckResult;
 use causeway_catalog::Catalog;
 
 /// Rewrites each `gateway NODE` in `text` as `gateway NAME (NODE)`.

@@ -1,12 +1,12 @@
 //! `/v1/gateways`: lists, drains and removes the cluster's gateways.
 
-use super::api::{AdvertiseRequest, DrainRequest, GatewayDetail};
 use super::error::ApiError;
 use super::extract::{AuditActor, JsonBody, PathParam, parse_field};
 use super::propose_change;
 use crate::state::GatewayState;
 use axum::Json;
 use axum::extract::State;
+use causeway_api::{AdvertiseRequest, DrainRequest, GatewayDetail};
 use causeway_catalog::{Catalog, DrainGateway, Refusal, RemoveGateway};
 use causeway_forwarder::PathStatus;
 use causeway_identity::GATEWAY_SVID_TTL;

@@ -2,10 +2,6 @@
 //!
 //! [`crate::links`] establishes links. This file has the handlers and the conversion to API types.
 
-use super::api::{
-    AcceptInviteRequest, ApiWarning, CreatedToken, InviteRequest, LinkGatewayInfo, LinkInfo,
-    LinkPolicyRequest, LinkSummary, PauseRequest, StalePolicyInfo,
-};
 use super::error::ApiError;
 use super::extract::{AuditActor, JsonBody, PathParam, parse_field, parse_optional_field, seconds};
 use super::name_check::{NameChecker, NameKind};
@@ -15,6 +11,10 @@ use crate::links::{self as linking, PairStats};
 use crate::state::{GatewayState, LinkedCluster};
 use axum::Json;
 use axum::extract::State;
+use causeway_api::{
+    AcceptInviteRequest, ApiWarning, CreatedToken, InviteRequest, LinkGatewayInfo, LinkInfo,
+    LinkPolicyRequest, LinkSummary, PauseRequest, StalePolicyInfo,
+};
 use causeway_catalog::{ChangeIf, MergeRule, PauseLink, RemoveLink, SetLinkPolicy, StalePolicy};
 use causeway_federation::OfferConflict;
 use causeway_forwarder::PathStatus;

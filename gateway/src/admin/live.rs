@@ -1,12 +1,12 @@
 //! Tests the handlers against real gateway state, without other gateways or sidecars.
 
-use super::api::{
-    ApiProblem, CheckResult, CreatedToken, ExportInfo, GatewayDetail, LinkInfo, ServiceEvent,
-    ServiceInfo, ServicePage, StatusResponse, TokenInfo,
-};
 use super::router;
 use super::tests::{Answer, ask};
 use crate::state;
+use causeway_api::{
+    ApiProblem, CheckResult, CreatedToken, ExportInfo, GatewayDetail, LinkInfo, ServiceEvent,
+    ServiceInfo, ServicePage, StatusResponse, TokenInfo,
+};
 use causeway_wire::join_token::JoinToken;
 use serde::de::DeserializeOwned;
 use std::net::SocketAddr;
@@ -84,7 +84,7 @@ async fn an_operator_looks_around() {
         (1, "leader", None)
     );
     assert!(gateway.get::<Vec<LinkInfo>>("/v1/links").await.is_empty());
-    assert!(gateway.get::<Vec<super::api::WorkloadInfo>>("/v1/workloads").await.is_empty());
+    assert!(gateway.get::<Vec<causeway_api::WorkloadInfo>>("/v1/workloads").await.is_empty());
     let checks: Vec<CheckResult> = gateway.get("/v1/check").await;
     let failed: Vec<&CheckResult> = checks.iter().filter(|check| check.state == "failed").collect();
     assert!(failed.is_empty() && checks.iter().any(|check| check.name == "registry"), "{failed:?}");
@@ -295,7 +295,7 @@ async fn a_role_counts_for_what_a_request_changes_and_not_only_for_its_path() {
     let mut bearers = Vec::new();
     for role in ["viewer", "operator"] {
         let body = format!(r#"{{"name":"{role}-1","role":"{role}"}}"#);
-        let made: super::api::CreatedCredential = gateway.ok("POST /v1/credentials", &body).await;
+        let made: causeway_api::CreatedCredential = gateway.ok("POST /v1/credentials", &body).await;
         assert_eq!(
             gateway.refused("POST /v1/credentials", &body).await,
             (409, "credential-exists".into())

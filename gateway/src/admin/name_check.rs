@@ -10,8 +10,8 @@ mod known;
 #[cfg(test)]
 mod tests;
 
-use super::api::ApiWarning;
 use crate::state::GatewayState;
+use causeway_api::ApiWarning;
 use closest::{closest, is_typo};
 use fields::{FIELDS, NameField};
 use known::{KnownNames, wildcard_matches};

@@ -24,10 +24,6 @@ mod validation;
 #[cfg(test)]
 pub(super) mod tests;
 
-use super::api::{
-    ApiWarning, ApplyAction, ApplyProblem, ApplyRequest, ApplyResponse, DocumentError, KindInfo,
-    MAX_DOCUMENTS, ResourceDocument, ResourcePage, ResourceQuery,
-};
 use super::authorize::AdminPrincipal;
 use super::error::ApiError;
 use super::extract::{AuditActor, PathParam, QueryParams, simplify_type_names};
@@ -40,6 +36,10 @@ use axum::extract::{Path, State};
 use axum::http::StatusCode;
 use axum::response::{IntoResponse, Response};
 use axum::{Extension, Json};
+use causeway_api::{
+    ApiWarning, ApplyAction, ApplyProblem, ApplyRequest, ApplyResponse, DocumentError, KindInfo,
+    MAX_DOCUMENTS, ResourceDocument, ResourcePage, ResourceQuery,
+};
 use causeway_catalog::OperatorRole;
 use kind::{DynResourceKind, KindAdapter};
 use plan::{DocumentPlan, PlanContext};

@@ -13,7 +13,6 @@ mod scan;
 mod view;
 mod watch;
 
-use super::api::{ApiWarning, ServiceDetail, ServiceInfo, ServicePage, ServiceQuery};
 use super::error::ApiError;
 use super::extract::{PathParam, QueryParams, parse_field, parse_optional_field};
 use super::name_check::{NameChecker, NameKind};
@@ -22,6 +21,7 @@ use axum::Json;
 use axum::extract::State;
 use axum::http::StatusCode;
 use axum::response::{IntoResponse, Response};
+use causeway_api::{ApiWarning, ServiceDetail, ServiceInfo, ServicePage, ServiceQuery};
 use causeway_catalog::Refusal;
 use causeway_model::ServiceName;
 use filter::ServiceFilter;
@@ -55,7 +55,7 @@ pub(super) async fn list(
     let pages = [
         ("limit", query.limit.is_some()),
         ("after", query.after.is_some()),
-        ("sort", query.sort != super::api::ServiceOrder::Name),
+        ("sort", query.sort != causeway_api::ServiceOrder::Name),
     ];
     if let Some((field, _)) = pages.into_iter().find(|(_, given)| *given) {
         return Err(ApiError::invalid(

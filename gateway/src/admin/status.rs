@@ -1,10 +1,10 @@
 //! `/v1/status`: summary of this gateway and its registry.
 
-use super::api::{PacketTotals, RegistryInfo, StatusResponse};
 use super::links::link_summary;
 use crate::state::GatewayState;
 use axum::Json;
 use axum::extract::State;
+use causeway_api::{PacketTotals, RegistryInfo, StatusResponse};
 use causeway_catalog::Catalog;
 use causeway_forwarder::{DropReason, ForwarderTotals};
 use causeway_store::RegistryStatus;

@@ -1,13 +1,13 @@
 //! The guard of the router, with stub handlers: who gets in, and that whatever fails is a problem
 //! in JSON.
 
-use super::api::{ApiProblem, CreateTokenRequest, ServiceQuery};
 use super::authorize::{AdminPrincipal, bearer_token, credentials_match};
 use super::extract::{AuditActor, JsonBody, PathParam, QueryParams};
 use super::*;
 use axum::Json;
 use axum::http::header::AUTHORIZATION;
 use axum::http::{HeaderMap, HeaderValue};
+use causeway_api::{ApiProblem, CreateTokenRequest, ServiceQuery};
 use std::net::SocketAddr;
 use std::sync::Arc;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};

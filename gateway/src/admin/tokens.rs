@@ -1,6 +1,5 @@
 //! `/v1/tokens`: join tokens and link invites, as one list.
 
-use super::api::{ApiWarning, CreateTokenRequest, CreatedToken, TokenInfo};
 use super::authorize::AdminPrincipal;
 use super::error::ApiError;
 use super::extract::{AuditActor, JsonBody, PathParam, parse_field};
@@ -11,6 +10,7 @@ use crate::protocol_mismatch;
 use crate::state::GatewayState;
 use axum::extract::State;
 use axum::{Extension, Json};
+use causeway_api::{ApiWarning, CreateTokenRequest, CreatedToken, TokenInfo};
 use causeway_catalog::{
     Catalog, InviteId, InviteRecord, OperatorRole, Refusal, RevokeInvite, RevokeToken,
     ServiceDeclaration, TokenId, TokenKind,

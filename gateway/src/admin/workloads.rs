@@ -1,9 +1,9 @@
 //! `/v1/workloads`: the cluster's live workloads.
 
-use super::api::WorkloadInfo;
 use crate::state::GatewayState;
 use axum::Json;
 use axum::extract::State;
+use causeway_api::WorkloadInfo;
 use causeway_model::{Health, NodeId};
 use causeway_presence::WorkloadRow;
 use std::sync::Arc;

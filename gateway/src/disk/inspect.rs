@@ -1,9 +1,9 @@
 //! Read-only checks of the data directory of a stopped or unresponsive gateway.
 
-use super::DiskSpace;
-use crate::admin::api::CheckResult;
-use crate::admin::findings::{disk_space, failed, ok, warning};
+use super::{DiskSpace, disk_space};
 use crate::node::NodeFile;
+use causeway_api::CheckResult;
+use causeway_api::check::{failed, ok, warning};
 use causeway_identity::{SealKey, Svid};
 use causeway_model::{GatewayRole, NodeId};
 use causeway_runtime::DiskError;

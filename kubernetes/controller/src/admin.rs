@@ -2,8 +2,8 @@
 //! writes.
 
 use bytes::Bytes;
-use causeway_gateway::admin::api::ApiProblem;
-use causeway_gateway::context::ContextFile;
+use causeway_api::ApiProblem;
+use causeway_api::context::ContextFile;
 use http::header::{AUTHORIZATION, CONTENT_TYPE, HOST};
 use http::{HeaderValue, Method, Request, StatusCode};
 use http_body_util::BodyExt;

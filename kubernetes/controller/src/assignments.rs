@@ -4,7 +4,7 @@ use crate::admin::{GatewayAdminApi, GatewayAdminError};
 use crate::clusterset::{ExportMetadata, ExportedServices};
 use crate::pods::{DeclaredServices, ObjectKey, PodServices, SERVICE_NAME};
 use crate::resources::{EXPORT, SERVICE_EXPORT, SourceKind};
-use causeway_gateway::admin::api::{AssignmentsRequest, DescriptionsRequest, WorkloadInfo};
+use causeway_api::{AssignmentsRequest, DescriptionsRequest, WorkloadInfo};
 use causeway_runtime::ReadyGuard;
 use futures_util::{Stream, StreamExt};
 use http::Method;

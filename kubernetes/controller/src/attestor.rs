@@ -4,7 +4,7 @@
 use crate::admin::GatewayAdminApi;
 use crate::leader::{LeaderContext, Reconcile};
 use anyhow::{Context, Result};
-use causeway_gateway::admin::api::{API_VERSION, ApplyResponse};
+use causeway_api::{API_VERSION, ApplyResponse};
 use http::{Method, Request};
 use kube::Client;
 use serde_json::{Value, json};

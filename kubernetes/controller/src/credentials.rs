@@ -5,10 +5,8 @@ use crate::admin::GatewayAdminApi;
 use crate::leader::{LeaderContext, Reconcile};
 use crate::secrets::SecretStore;
 use anyhow::Result;
-use causeway_gateway::admin::api::{
-    CaInfo, CreateCredentialRequest, CreatedCredential, CredentialInfo,
-};
-use causeway_gateway::context::ContextFile;
+use causeway_api::context::ContextFile;
+use causeway_api::{CaInfo, CreateCredentialRequest, CreatedCredential, CredentialInfo};
 use http::Method;
 
 /// The roles, each with a Secret `PREFIX-ROLE`.

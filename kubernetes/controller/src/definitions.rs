@@ -4,7 +4,8 @@
 //! the file: `UPDATE_GOLDEN=1 cargo test -p causeway-controller definitions`.
 
 use crate::resources::SourceKind;
-use causeway_gateway::admin::api::{KindInfo, kinds};
+use causeway_api::KindInfo;
+use causeway_gateway::admin::kinds;
 use serde_json::{Map, Value, json};
 
 /// The printer columns for `kubectl get`.

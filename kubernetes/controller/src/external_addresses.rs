@@ -3,7 +3,7 @@
 use crate::admin::{GatewayAdminApi, GatewayAdminError};
 use crate::install_scope::InstallScope;
 use anyhow::{Context, Result};
-use causeway_gateway::admin::api::AdvertiseRequest;
+use causeway_api::AdvertiseRequest;
 use http::Method;
 use k8s_openapi::api::core::v1::{Node, Service};
 use kube::{Api, Client};

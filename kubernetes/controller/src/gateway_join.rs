@@ -2,7 +2,7 @@
 
 use crate::admin::{GatewayAdminApi, GatewayAdminError};
 use crate::install_scope::InstallScope;
-use causeway_gateway::admin::api::{CreateTokenRequest, CreatedToken};
+use causeway_api::{CreateTokenRequest, CreatedToken};
 use http::{Method, StatusCode};
 use k8s_openapi::api::authentication::v1::{TokenReview, TokenReviewSpec};
 use kube::api::PostParams;

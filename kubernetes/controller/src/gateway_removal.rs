@@ -5,7 +5,7 @@ use crate::admin::GatewayAdminApi;
 use crate::install_scope::InstallScope;
 use crate::leader::{LeaderContext, Reconcile};
 use anyhow::Result;
-use causeway_gateway::admin::api::GatewayDetail;
+use causeway_api::GatewayDetail;
 use http::Method;
 use k8s_openapi::api::core::v1::Pod;
 use kube::api::ListParams;

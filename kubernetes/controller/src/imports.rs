@@ -16,7 +16,7 @@ use crate::events::EventRecorder;
 use crate::install_scope::{FIELD_MANAGER, InstallScope};
 use crate::leader::{LeaderContext, Reconcile};
 use anyhow::Result;
-use causeway_gateway::admin::api::{PeerDescriptions, ServicePage, StatusResponse};
+use causeway_api::{PeerDescriptions, ServicePage, StatusResponse};
 use k8s_openapi::api::core::v1::{Namespace, Pod, Service};
 use k8s_openapi::api::discovery::v1::EndpointSlice;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::OwnerReference;

@@ -10,7 +10,7 @@ use crate::{
     resources,
 };
 use anyhow::Result;
-use causeway_gateway::admin::api::StatusResponse;
+use causeway_api::StatusResponse;
 use kube::Client;
 use std::time::Duration;
 use tokio::sync::watch;

@@ -5,7 +5,7 @@ use crate::admin::GatewayAdminApi;
 use crate::install_scope::{FIELD_MANAGER, InstallScope};
 use crate::leader::{LeaderContext, Reconcile};
 use anyhow::{Context, Result};
-use causeway_gateway::admin::api::CaInfo;
+use causeway_api::CaInfo;
 use k8s_openapi::api::core::v1::ConfigMap;
 use kube::Client;
 use kube::api::{Patch, PatchParams};

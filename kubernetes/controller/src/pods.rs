@@ -12,9 +12,7 @@ pub(crate) use declared::DeclaredServices;
 
 use crate::clusterset::{ExportMetadata, ExportedServices};
 use crate::imports;
-use causeway_gateway::admin::api::{
-    AssignmentsRequest, ListenerAssignment, PortAssignment, ServiceAssignment,
-};
+use causeway_api::{AssignmentsRequest, ListenerAssignment, PortAssignment, ServiceAssignment};
 use causeway_wire::control::{MAX_LISTENERS, MAX_SERVED};
 use k8s_openapi::api::core::v1::Service;
 use k8s_openapi::api::discovery::v1::EndpointSlice;

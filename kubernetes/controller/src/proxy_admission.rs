@@ -5,7 +5,7 @@ use crate::attestor::{POD_ATTESTOR, PROXY_ATTESTOR};
 use crate::install_scope::InstallScope;
 use crate::leader::LeaderContext;
 use anyhow::Result;
-use causeway_gateway::admin::api::{API_VERSION, ApplyResponse, ResourceDocument};
+use causeway_api::{API_VERSION, ApplyResponse, ResourceDocument};
 use http::Method;
 use serde_json::{Value, json};
 use std::collections::BTreeSet;

@@ -2,7 +2,7 @@
 //! waits for that, so it never takes down two voters at once.
 
 use crate::admin::GatewayAdminApi;
-use causeway_gateway::admin::api::GatewayDetail;
+use causeway_api::GatewayDetail;
 use causeway_runtime::ReadyGuard;
 use std::time::Duration;
 use tokio::time::{Instant, sleep};

@@ -5,7 +5,7 @@ use crate::admin::GatewayAdminApi;
 use crate::leader::{LeaderContext, Reconcile};
 use crate::secrets::SecretStore;
 use anyhow::{Result, ensure};
-use causeway_gateway::admin::api::StatusResponse;
+use causeway_api::StatusResponse;
 use http::Method;
 
 /// The Secret, and the key that holds the backup.

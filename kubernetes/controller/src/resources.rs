@@ -32,7 +32,7 @@ use crate::leader::LeaderContext;
 use crate::pods::ObjectKey;
 use crate::proxy_admission::ProxyAdmission;
 use anyhow::Result;
-use causeway_gateway::admin::api::LinkInfo;
+use causeway_api::LinkInfo;
 use conditions::{ObjectOutcome, status};
 use futures_util::StreamExt;
 use futures_util::stream::select_all;

@@ -12,7 +12,7 @@ use axum::http::header::AUTHORIZATION;
 use axum::http::{HeaderMap, StatusCode};
 use axum::routing::post;
 use axum::{Json, Router};
-use causeway_gateway::admin::api::CaInfo;
+use causeway_api::CaInfo;
 use causeway_inject::{CaptureInstaller, InjectionSettings, PinSource};
 use causeway_runtime::ReadyGuard;
 use kube::Client;

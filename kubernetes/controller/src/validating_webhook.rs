@@ -6,7 +6,8 @@
 use crate::admin::{GatewayAdminApi, GatewayAdminError};
 use crate::injection_webhook::{AdmissionReview, review_response};
 use crate::resources::{SourceKind, document, document_id, rejected, spec};
-use causeway_gateway::admin::api::{ApplyProblem, ApplyResponse, DocumentError, check_documents};
+use causeway_api::{ApplyProblem, ApplyResponse, DocumentError};
+use causeway_gateway::admin::check_documents;
 use http::Method;
 use kube::core::DynamicObject;
 use serde_json::{Value, json};

@@ -73,6 +73,7 @@ pub const CRATES: &[Crate] = &[
     row("causeway-presence", "registry/presence", 2).using(MODEL_POLICY).pure(),
     row("causeway-transport", "proto/transport", 2).below(2),
     row("causeway-jwks", "proto/identity/jwks", 2).below(2),
+    row("causeway-api", "gateway/api", 2).below(1),
     row("causeway-store", "registry/store", 3).below(3),
     row("causeway-federation", "registry/federation", 3).below(3),
     row("causeway-control", "sidecar/control", 3).below(3),

@@ -4,7 +4,7 @@ use super::finding::CheckBuilder;
 use crate::api::{AdminClient, AdminRequest};
 use crate::output;
 use anyhow::Result;
-use causeway_gateway::admin::api::{CheckResult, StatusResponse};
+use causeway_api::{CheckResult, StatusResponse};
 use std::time::{Duration, Instant, SystemTime};
 use time::OffsetDateTime;
 use time::format_description::well_known::Rfc2822;

@@ -1,7 +1,7 @@
 //! Builder for check results.
 
 use crate::failure::CliError;
-use causeway_gateway::admin::api::CheckResult;
+use causeway_api::CheckResult;
 
 /// Number of names listed before the rest are only counted.
 const MAX_LISTED_NAMES: usize = 3;

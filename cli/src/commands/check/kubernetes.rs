@@ -10,7 +10,7 @@ mod sidecars;
 
 use super::finding::CheckBuilder;
 use crate::kube::{INSTALLATION_SELECTOR, Kubectl, KubectlError};
-use causeway_gateway::admin::api::CheckResult;
+use causeway_api::CheckResult;
 use serde_json::Value;
 use time::OffsetDateTime;
 

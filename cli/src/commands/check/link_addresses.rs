@@ -5,7 +5,7 @@ use super::finding::{CheckBuilder, abbreviate_list};
 use super::udp::{HandshakeResult, handshake_target, probe_all};
 use crate::api::AdminClient;
 use anyhow::{Context, Result};
-use causeway_gateway::admin::api::{CheckResult, GatewayDetail, StatusResponse};
+use causeway_api::{CheckResult, GatewayDetail, StatusResponse};
 use causeway_model::NodeId;
 use std::net::{SocketAddr, ToSocketAddrs};
 

@@ -2,7 +2,7 @@
 
 use super::finding::CheckBuilder;
 use crate::context::AdminContext;
-use causeway_gateway::admin::api::CheckResult;
+use causeway_api::CheckResult;
 use std::os::unix::fs::PermissionsExt;
 
 /// Socket buffer size in bytes that a busy gateway or sidecar needs to avoid drops during bursts.
@@ -74,7 +74,7 @@ fn check_buffer(finding: CheckBuilder, key: &str, value: &Result<String, String>
 #[cfg(test)]
 mod tests {
     use super::*;
-    use causeway_gateway::context::ContextFile;
+    use causeway_api::context::ContextFile;
 
     fn access(mode: u32) -> (tempfile::TempDir, AdminContext) {
         let dir = tempfile::tempdir().unwrap();

@@ -6,7 +6,7 @@ use crate::api::roots;
 use crate::context::AdminContext;
 use crate::output;
 use anyhow::{Context, Result, anyhow};
-use causeway_gateway::admin::api::{CheckResult, StatusResponse};
+use causeway_api::{CheckResult, StatusResponse};
 use causeway_identity::{BundleStore, ServerRule, TrustBundle, client_config, not_after};
 use causeway_model::{ClusterId, NodeId, TrustDomain};
 use causeway_transport::{

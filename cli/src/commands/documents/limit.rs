@@ -3,7 +3,7 @@
 
 use crate::failure::CliError;
 use anyhow::Result;
-use causeway_gateway::admin::api::MAX_DOCUMENTS;
+use causeway_api::MAX_DOCUMENTS;
 
 /// Fails if `count` exceeds the gateway's limit.
 pub(super) fn check(count: usize) -> Result<()> {

@@ -5,10 +5,11 @@ use crate::api::{AdminClient, AdminRequest};
 use crate::failure::CliError;
 use crate::output;
 use anyhow::Result;
-use causeway_gateway::admin::api::{
+use causeway_api::{
     AppliedDocument, ApplyAction, ApplyProblem, ApplyProgress, ApplyRequest, ApplyResponse,
-    DocumentError, check_documents,
+    DocumentError,
 };
+use causeway_gateway::admin::check_documents;
 use serde_json::Value;
 use std::time::Duration;
 
@@ -135,7 +136,7 @@ fn describe(documents: &[SourceDocument], mistake: &DocumentError) -> String {
 mod tests {
     use super::super::yaml_tree::read;
     use super::*;
-    use causeway_gateway::admin::api::ApiWarning;
+    use causeway_api::ApiWarning;
 
     fn found(text: &str) -> Vec<SourceDocument> {
         let nodes = read(text).unwrap();

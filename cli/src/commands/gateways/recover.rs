@@ -3,7 +3,7 @@
 use crate::failure::CliError;
 use crate::output;
 use anyhow::Result;
-use causeway_gateway::admin::pluralize;
+use causeway_api::text::pluralize;
 use causeway_gateway::restore::recover;
 use std::path::PathBuf;
 

@@ -6,9 +6,7 @@ use crate::api::{AdminClient, AdminRequest};
 use crate::context::{ClusterArgs, ClusterSelector};
 use crate::output::{self, OutputArgs};
 use anyhow::{Context, Result};
-use causeway_gateway::admin::api::{
-    AcceptInviteRequest, CreatedToken, InviteRequest, LinkInfo, StatusResponse,
-};
+use causeway_api::{AcceptInviteRequest, CreatedToken, InviteRequest, LinkInfo, StatusResponse};
 
 /// Lifetime of the invitation, which is used immediately.
 const INVITE_TTL_SECONDS: u64 = 300;

@@ -4,7 +4,7 @@ use crate::api::AdminClient;
 use crate::context::ClusterArgs;
 use crate::output::{self, OutputArgs, TextTable, instant, list};
 use anyhow::Result;
-use causeway_gateway::admin::api::{AccessReport, DryRunRefusalInfo};
+use causeway_api::{AccessReport, DryRunRefusalInfo};
 
 const AFTER_HELP: &str = "Every 5 s, sidecars report to their gateways which clients the policies \
     with `mode: dry-run` would have refused. This command collects the counts from all gateways of \
@@ -83,7 +83,7 @@ fn notes(report: &AccessReport) -> Vec<String> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use causeway_gateway::admin::api::DryRunPolicyInfo;
+    use causeway_api::DryRunPolicyInfo;
 
     fn report(policies: &[u64], refusals: Vec<DryRunRefusalInfo>) -> AccessReport {
         let policy =

@@ -6,7 +6,7 @@ use crate::api::{AdminClient, AdminRequest};
 use crate::failure::CliError;
 use crate::output::{self, ListFormat, OutputArgs};
 use anyhow::Result;
-use causeway_gateway::admin::api::{ServiceInfo, ServiceOrder, ServicePage};
+use causeway_api::{ServiceInfo, ServiceOrder, ServicePage};
 use causeway_model::ServiceName;
 use std::collections::BTreeMap;
 

@@ -1,7 +1,7 @@
 //! Renders services as a table that can be printed in batches.
 
 use crate::output::{TextTable, list, seconds};
-use causeway_gateway::admin::api::{OfferInfo, ServiceInfo};
+use causeway_api::{OfferInfo, ServiceInfo};
 
 /// Which set of columns to show.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

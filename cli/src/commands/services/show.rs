@@ -4,7 +4,7 @@ use crate::api::AdminClient;
 use crate::context::ClusterArgs;
 use crate::output::{OutputArgs, TextTable, instant, list, rtt, seconds, yes_no};
 use anyhow::Result;
-use causeway_gateway::admin::api::{OfferDetail, ServiceDetail};
+use causeway_api::{OfferDetail, ServiceDetail};
 use causeway_model::ServiceName;
 
 const AFTER_HELP: &str = "Virtual addresses (vip) appear once a sidecar has requested them. Each \
@@ -132,9 +132,7 @@ fn endpoints(detail: &OfferDetail) -> Option<String> {
 mod tests {
     use super::super::tests::offer as an_offer;
     use super::*;
-    use causeway_gateway::admin::api::{
-        EndpointInfo, ExcludedOffer, PathGateway, ServiceLink, ServiceVip,
-    };
+    use causeway_api::{EndpointInfo, ExcludedOffer, PathGateway, ServiceLink, ServiceVip};
 
     #[test]
     fn everything_is_shown_once() {

@@ -8,7 +8,7 @@ use crate::api::{AdminClient, AdminRequest, WatchStream, watch_ended};
 use crate::failure::CliError;
 use crate::output::{self, ListFormat, OutputClosed};
 use anyhow::{Error, Result};
-use causeway_gateway::admin::api::ServiceEvent;
+use causeway_api::ServiceEvent;
 use printer::WatchPrinter;
 use std::time::{Duration, Instant};
 use tracker::WatchTracker;

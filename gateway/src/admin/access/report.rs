@@ -1,11 +1,11 @@
 //! `/v1/access/report`: what dry-run access policies would have refused, aggregated from the
 //! sidecar reports of every gateway in the cluster.
 
-use crate::admin::api::{AccessReport, DryRunPolicyInfo, DryRunRefusalInfo};
 use crate::cluster_peers::ClusterPeers;
 use crate::state::GatewayState;
 use axum::Json;
 use axum::extract::State;
+use causeway_api::{AccessReport, DryRunPolicyInfo, DryRunRefusalInfo};
 use causeway_catalog::Catalog;
 use causeway_model::{AccessMode, GatewayFacts, GatewayRole, NodeId};
 use causeway_policy::DryRunCounter;

@@ -2,8 +2,8 @@
 //! because a second replica was started without `--join`.
 
 use super::failed;
-use crate::admin::api::CheckResult;
 use crate::node::AddressOccupant;
+use causeway_api::CheckResult;
 use causeway_model::ClusterFacts;
 
 /// Reports that `occupant` responds at the advertised address of this gateway, which belongs to

@@ -1,8 +1,8 @@
 //! Checks for attestors whose keys this gateway lacks or cannot refresh.
 
 use super::{failed, ok, pluralize, warning};
-use crate::admin::api::CheckResult;
 use crate::sessions::FailingAttestor;
+use causeway_api::CheckResult;
 
 /// Returns one result per failing attestor, a single `ok` if all `count` are fine, or nothing if
 /// there are no attestors.

@@ -1,7 +1,7 @@
 //! Checks the gateway's certificate and the seal key.
 
 use super::{failed, format_rough_duration, ok, warning};
-use crate::admin::api::CheckResult;
+use causeway_api::CheckResult;
 use causeway_model::GatewayRole;
 use std::fmt::Display;
 use std::time::{Duration, SystemTime};

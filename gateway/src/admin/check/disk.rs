@@ -1,9 +1,8 @@
 //! Checks that this gateway can persist its state.
 
 use super::{failed, format_rough_duration, ok, warning};
-use crate::admin::api::CheckResult;
-use crate::admin::findings::disk_space;
-use crate::disk::{DiskSpace, DiskStatus};
+use crate::disk::{DiskSpace, DiskStatus, disk_space};
+use causeway_api::CheckResult;
 use std::path::Path;
 use std::time::{Duration, Instant};
 

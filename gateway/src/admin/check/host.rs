@@ -1,7 +1,7 @@
 //! Checks the host: clock, socket buffers and path MTU.
 
 use super::{format_rough_duration, ok, pluralize, warning};
-use crate::admin::api::CheckResult;
+use causeway_api::CheckResult;
 use causeway_model::{ClusterName, NodeId};
 use causeway_transport::forward::SOCKET_BUFFER;
 use std::time::Duration;

@@ -1,7 +1,7 @@
 //! Checks for offers excluded by conflicting definitions or by the import limit.
 
 use super::{join_limited, ok, pluralize, warning};
-use crate::admin::api::CheckResult;
+use causeway_api::CheckResult;
 use causeway_federation::ConflictReason;
 use causeway_model::{ClusterName, ServiceName};
 

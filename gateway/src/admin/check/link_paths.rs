@@ -1,7 +1,7 @@
 //! Checks links to other clusters and the paths to their gateways.
 
 use super::{failed, format_rough_duration, ok, pluralize, warning};
-use crate::admin::api::CheckResult;
+use causeway_api::CheckResult;
 use causeway_catalog::StalePolicy;
 use causeway_federation::path_health::{GatewayId, PairConnectivity};
 use causeway_forwarder::PathStatus;

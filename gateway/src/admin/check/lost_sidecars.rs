@@ -1,7 +1,7 @@
 //! Checks for sidecars that were killed or disconnected without deregistering.
 
 use super::{format_rough_duration, join_limited, ok, warning};
-use crate::admin::api::CheckResult;
+use causeway_api::CheckResult;
 use causeway_model::{ServiceName, SpiffeId, WorkloadId};
 use std::collections::BTreeSet;
 use std::time::Duration;

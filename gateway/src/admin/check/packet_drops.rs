@@ -1,7 +1,7 @@
 //! Checks for forwarder drops that indicate a problem.
 
 use super::{ok, warning};
-use crate::admin::api::CheckResult;
+use causeway_api::CheckResult;
 use causeway_forwarder::{DropReason, ForwarderTotals};
 
 /// Up to this many drops per reason are normal.

@@ -1,7 +1,7 @@
 //! Checks for services whose access policy can be bypassed.
 
 use super::{join_limited, ok, warning};
-use crate::admin::api::CheckResult;
+use causeway_api::CheckResult;
 use causeway_model::{ServiceName, WorkloadId};
 
 /// Maximum number of services listed.

@@ -1,8 +1,8 @@
 //! Checks whether the registry accepts changes and how many failures it can tolerate.
 
 use super::{failed, format_rough_duration, ok, pluralize, warning};
-use crate::admin::api::CheckResult;
 use crate::state::ReplicaLag;
+use causeway_api::CheckResult;
 use causeway_model::NodeId;
 use causeway_store::{MAX_VOTER_LAG, ProposeError, RegistryStatus};
 use std::collections::BTreeMap;

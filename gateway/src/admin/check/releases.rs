@@ -1,7 +1,7 @@
 //! Checks for mixed releases among sidecars and linked clusters.
 
 use super::{join_limited, ok, pluralize, warning};
-use crate::admin::api::CheckResult;
+use causeway_api::CheckResult;
 use std::collections::BTreeMap;
 
 const NAME: &str = "releases";

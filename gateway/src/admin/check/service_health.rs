@@ -1,7 +1,7 @@
 //! Checks for local and imported services that have endpoints but no healthy one.
 
 use super::{ok, warning};
-use crate::admin::api::CheckResult;
+use causeway_api::CheckResult;
 use causeway_model::{Health, ServiceName, SpiffeId, WorkloadId};
 
 /// Maximum number of services listed.

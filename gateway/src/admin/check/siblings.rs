@@ -2,7 +2,7 @@
 
 use super::link_paths::{PARTIAL_PORTS_CAUSE, PARTIAL_PORTS_FIX, describe_path};
 use super::{failed, format_rough_duration, ok, warning};
-use crate::admin::api::CheckResult;
+use causeway_api::CheckResult;
 use causeway_forwarder::PathStatus;
 use causeway_model::{GatewayFacts, GatewayRole, NodeId, Revision};
 use std::time::Duration;

@@ -1,8 +1,8 @@
 //! Checks for stalled rotations, expiring roots and too many revocations.
 
 use super::{failed, format_rough_duration, ok, warning};
-use crate::admin::api::CheckResult;
 use crate::ca_rotation::RotationBlocker;
+use causeway_api::CheckResult;
 use causeway_catalog::GATEWAY_REVOCATIONS;
 use causeway_model::Revocation;
 use std::time::{Duration, SystemTime};

@@ -1,7 +1,7 @@
 //! Checks documents and revocations for unknown names.
 
 use super::{join_limited, ok, warning};
-use crate::admin::api::CheckResult;
+use causeway_api::CheckResult;
 
 const NAME: &str = "names";
 /// Maximum number of names listed.

@@ -4,8 +4,8 @@
 
 use super::format_hints;
 use super::validation::{FieldErrors, MAX_ERRORS_PER_DOCUMENT, did_you_mean};
-use crate::admin::api::API_VERSION;
 use crate::admin::extract::simplify_type_names;
+use causeway_api::API_VERSION;
 use serde::Deserialize;
 use serde::de::DeserializeOwned;
 use serde_json::{Map, Value};

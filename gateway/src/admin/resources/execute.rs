@@ -4,11 +4,11 @@ use super::ApplyError;
 use super::batch::{self, BatchOutcome};
 use super::plan::{DocumentPlan, PlanStep, StepAction, order};
 use crate::admin::REPLICA_WAIT_TIMEOUT;
-use crate::admin::api::{AppliedDocument, ApplyAction, ApplyProblem, ApplyProgress, ApplyResponse};
 use crate::admin::error::ApiError;
 use crate::admin::extract::AuditActor;
 use crate::links;
 use crate::state::GatewayState;
+use causeway_api::{AppliedDocument, ApplyAction, ApplyProblem, ApplyProgress, ApplyResponse};
 use causeway_catalog::ChangeIf;
 
 const LOG_TARGET: &str = "causeway_gateway::admin::resources::run";

@@ -7,7 +7,7 @@ use super::decode::{DocumentEnvelope, envelope};
 use super::kind::DynResourceKind;
 use super::validation::{FieldErrors, ValidationReport};
 use super::{find_kind, unknown_kind_message};
-use crate::admin::api::{ApiWarning, AppliedDocument, ApplyAction, ApplyProgress, FieldChange};
+use causeway_api::{ApiWarning, AppliedDocument, ApplyAction, ApplyProgress, FieldChange};
 use causeway_catalog::{Catalog, ChangeIf, Command, MergeRule, Precondition, ResourceChange};
 use causeway_model::{ClusterName, Revision};
 use causeway_wire::join_token::LinkToken;

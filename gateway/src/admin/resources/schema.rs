@@ -1,7 +1,7 @@
 //! JSON Schema (draft 2020-12) for documents.
 
 use super::string_values::NAME_PATTERN;
-use crate::admin::api::API_VERSION;
+use causeway_api::API_VERSION;
 use schemars::JsonSchema;
 use schemars::generate::SchemaSettings;
 use serde_json::{Value, json};

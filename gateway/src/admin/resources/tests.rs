@@ -4,8 +4,8 @@ mod rules;
 mod size;
 
 use super::*;
-use crate::admin::api::{AppliedDocument, ApplyAction, ApplyProgress};
 use crate::state::fixture::Fixture;
+use causeway_api::{AppliedDocument, ApplyAction, ApplyProgress};
 use causeway_catalog::{EstablishLink, ExportTo, LinkKey, MergeRule, StalePolicy};
 use causeway_model::{ClusterFacts, ClusterId, GatewayFacts, GatewayRole, Locality, NodeId};
 use causeway_wire::join_token::{LinkToken, TokenCore};

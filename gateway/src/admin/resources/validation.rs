@@ -1,6 +1,6 @@
 //! Collects validation errors so that all of them are reported at once.
 
-use crate::admin::api::DocumentError;
+use causeway_api::DocumentError;
 use serde_json::Value;
 
 /// Maximum number of errors reported per document. Finding each one decodes the document again.

@@ -1,11 +1,11 @@
 //! Builds the detailed view of one service.
 
 use super::view::{OfferContext, endpoint, service_to_api};
-use crate::admin::api::{
-    EndpointInfo, ExcludedOffer, OfferDetail, PathGateway, ServiceDetail, ServiceLink, ServiceVip,
-};
 use crate::links;
 use crate::state::{GatewayState, SoftState};
+use causeway_api::{
+    EndpointInfo, ExcludedOffer, OfferDetail, PathGateway, ServiceDetail, ServiceLink, ServiceVip,
+};
 use causeway_catalog::{Catalog, LinkRecord};
 use causeway_federation::{MergedOffers, OfferConflict};
 use causeway_forwarder::PathStatus;

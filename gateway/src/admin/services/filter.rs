@@ -1,9 +1,9 @@
 //! Filters for service queries.
 
 use super::pattern::ServiceNamePattern;
-use crate::admin::api::{OfferHealth, OfferInfo, OfferOrigin, ServiceInfo, ServiceQuery};
 use crate::admin::error::ApiError;
 use crate::admin::extract::{parse_field, parse_optional_field};
+use causeway_api::{OfferHealth, OfferInfo, OfferOrigin, ServiceInfo, ServiceQuery};
 use causeway_model::{ClusterName, Label, ServiceName, ServicePort};
 
 /// Selects services whose name matches and that have at least one matching offer.

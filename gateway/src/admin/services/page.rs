@@ -3,13 +3,13 @@
 use super::filter::ServiceFilter;
 use super::scan::ServiceScan;
 use super::view::services;
-use crate::admin::api::{
-    OfferHealth, ServiceInfo, ServiceOrder, ServicePage, ServiceQuery, ServiceSortKey,
-};
 use crate::admin::error::ApiError;
 use crate::admin::extract::parse_optional_field;
 use crate::state::GatewayState;
 use axum::http::StatusCode;
+use causeway_api::{
+    OfferHealth, ServiceInfo, ServiceOrder, ServicePage, ServiceQuery, ServiceSortKey,
+};
 use causeway_model::ServiceName;
 use std::collections::BTreeMap;
 use std::time::Instant;

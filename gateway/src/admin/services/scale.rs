@@ -3,9 +3,9 @@
 
 use super::filter::ServiceFilter;
 use super::page::{PageRequest, page};
-use crate::admin::api::{ServiceOrder, ServicePage, ServiceQuery};
 use crate::state::fixture::Fixture;
 use crate::state::{GatewayState, names_from};
+use causeway_api::{ServiceOrder, ServicePage, ServiceQuery};
 use causeway_catalog::{
     Catalog, Command, CreateToken, EstablishLink, MergeRule, RemoveService, ServiceDeclaration,
     TokenId, TokenKind,
@@ -243,7 +243,7 @@ fn names_begin_anywhere_among_own_services_and_imports(gateway: &Fixture, all: &
 
 async fn a_filter_that_takes_few_gives_pages_that_end(gateway: &Fixture, all: &[ServiceName]) {
     let query = |after| ServiceQuery {
-        origin: Some(crate::admin::api::OfferOrigin::Local),
+        origin: Some(causeway_api::OfferOrigin::Local),
         after,
         ..ServiceQuery::default()
     };

@@ -1,8 +1,8 @@
 //! Converts services to their admin API form.
 
-use crate::admin::api::{EndpointInfo, OfferInfo, ServiceInfo};
 use crate::admin::exports::target_clusters;
 use crate::state::{GatewayState, SoftState};
+use causeway_api::{EndpointInfo, OfferInfo, ServiceInfo};
 use causeway_catalog::Catalog;
 use causeway_federation::MergedOffers;
 use causeway_model::{ClusterId, Health, Locality, ServiceName, WorkloadId};

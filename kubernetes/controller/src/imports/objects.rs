@@ -6,7 +6,7 @@ use crate::clusterset::{
 };
 use crate::install_scope::FIELD_MANAGER;
 use crate::pods::SERVICE_NAME;
-use causeway_gateway::admin::api::{ListenerAssignment, OfferInfo};
+use causeway_api::{ListenerAssignment, OfferInfo};
 use k8s_openapi::api::core::v1::{ObjectReference, Service, ServicePort, ServiceSpec};
 use k8s_openapi::api::discovery::v1::{Endpoint, EndpointConditions, EndpointPort, EndpointSlice};
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::{ObjectMeta, OwnerReference};

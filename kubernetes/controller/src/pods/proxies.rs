@@ -1,7 +1,7 @@
 //! Assigns exported Services without sidecars to proxies, which forward to their ClusterIPs.
 
 use super::{EndpointReadiness, ObjectKey, PodServices, PodUid};
-use causeway_gateway::admin::api::{PortAssignment, ServiceAssignment};
+use causeway_api::{PortAssignment, ServiceAssignment};
 use causeway_wire::control::MAX_SERVED;
 use sha2::{Digest, Sha256};
 use std::collections::BTreeMap;

@@ -3,9 +3,7 @@
 use super::conditions::ObjectOutcome;
 use super::translate::ObjectRejection;
 use crate::admin::{GatewayAdminApi, GatewayAdminError};
-use causeway_gateway::admin::api::{
-    AppliedDocument, ApplyProblem, ApplyProgress, ApplyResponse, DocumentError,
-};
+use causeway_api::{AppliedDocument, ApplyProblem, ApplyProgress, ApplyResponse, DocumentError};
 use http::Method;
 use serde_json::{Value, json};
 

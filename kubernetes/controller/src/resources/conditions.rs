@@ -4,7 +4,7 @@ use super::gateway_api::is_parent;
 use super::references::UnresolvedRefs;
 use super::sources::SourceForm;
 use super::translate::ObjectRejection;
-use causeway_gateway::admin::api::ApiWarning;
+use causeway_api::ApiWarning;
 use serde_json::{Value, json};
 
 /// The `controllerName` in the status of Gateway API routes.

@@ -6,7 +6,7 @@
 use super::gateway_api;
 use super::sources::{SourceForm, SourceKind};
 use crate::attestor;
-use causeway_gateway::admin::api::API_VERSION;
+use causeway_api::API_VERSION;
 use kube::ResourceExt;
 use kube::core::DynamicObject;
 use serde_json::{Map, Value, json};
@@ -209,7 +209,7 @@ fn qualify_name(
 #[cfg(test)]
 pub(crate) mod tests {
     use super::*;
-    use causeway_gateway::admin::api::check_documents;
+    use causeway_gateway::admin::check_documents;
 
     pub(crate) fn object(
         kind: &str,

@@ -3,7 +3,7 @@
 use super::super::finding::CheckBuilder;
 use super::container::StoppedContainer;
 use crate::kube::{Kubectl, condition, container_statuses, items, text};
-use causeway_gateway::admin::api::CheckResult;
+use causeway_api::CheckResult;
 use serde_json::Value;
 
 /// Checks the `pods` in the namespace of `kubectl`.

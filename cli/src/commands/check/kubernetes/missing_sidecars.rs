@@ -7,7 +7,7 @@ use super::super::finding::{CheckBuilder, abbreviate_list};
 use super::dry_run::{self, InjectionDryRun};
 use super::{INJECT_LABEL, MAX_RESULTS, SIDECAR_LABEL};
 use crate::kube::{Kubectl, KubectlProcess, items, label, text, timestamp};
-use causeway_gateway::admin::api::CheckResult;
+use causeway_api::CheckResult;
 use owner::recreate_hint;
 use serde_json::Value;
 use std::collections::BTreeMap;

@@ -3,7 +3,7 @@
 use super::super::finding::{CheckBuilder, abbreviate_list};
 use super::SIDECAR_LABEL;
 use crate::kube::{items, label, text};
-use causeway_gateway::admin::api::CheckResult;
+use causeway_api::CheckResult;
 use serde_json::Value;
 use std::collections::{BTreeMap, BTreeSet};
 

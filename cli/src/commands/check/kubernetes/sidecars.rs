@@ -7,7 +7,7 @@ use super::remedy::remedy;
 use super::{MAX_RESULTS, SIDECAR_LABEL};
 use crate::kube::{Kubectl, KubectlProcess, condition, container_statuses, label, text, timestamp};
 use crate::output;
-use causeway_gateway::admin::api::CheckResult;
+use causeway_api::CheckResult;
 use serde_json::Value;
 use std::collections::BTreeMap;
 use time::{Duration, OffsetDateTime};

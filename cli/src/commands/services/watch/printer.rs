@@ -5,7 +5,7 @@ use super::super::table_width;
 use super::tracker::WatchUpdate;
 use crate::output::{self, ListFormat};
 use anyhow::Result;
-use causeway_gateway::admin::api::{ServiceEvent, ServiceInfo};
+use causeway_api::{ServiceEvent, ServiceInfo};
 use std::hash::{DefaultHasher, Hash, Hasher};
 
 /// Maximum number of services per batch of rows.

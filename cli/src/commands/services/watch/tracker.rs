@@ -4,7 +4,7 @@
 //! not printed again, services missing from the snapshot are printed as removed, and event order is
 //! preserved.
 
-use causeway_gateway::admin::api::{ServiceEvent, ServiceInfo};
+use causeway_api::{ServiceEvent, ServiceInfo};
 use std::collections::{BTreeMap, BTreeSet};
 
 /// An update to print.

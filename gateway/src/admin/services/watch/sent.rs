@@ -1,6 +1,6 @@
 //! Tracks what a watch has sent, to suppress duplicate events.
 
-use crate::admin::api::{ServiceEvent, ServiceInfo};
+use causeway_api::{ServiceEvent, ServiceInfo};
 use std::collections::HashMap;
 use std::hash::{BuildHasher, RandomState};
 
@@ -60,7 +60,7 @@ fn removed(name: &str) -> ServiceEvent {
 mod tests {
     use super::super::super::view::tests::{offer, service};
     use super::*;
-    use crate::admin::api::OfferInfo;
+    use causeway_api::OfferInfo;
 
     const NAME: &str = "payments.shop";
 

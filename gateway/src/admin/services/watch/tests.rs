@@ -2,8 +2,8 @@
 //! falls behind.
 
 use super::*;
-use crate::admin::api::ServiceQuery;
 use crate::state::fixture::{Fixture, SOON};
+use causeway_api::ServiceQuery;
 use causeway_catalog::{
     CommandBody, CreateToken, RemoveService, ServiceDeclaration, TokenId, TokenKind,
 };

@@ -1,6 +1,6 @@
 //! Types for testing access policies and for dry-run reports.
 
-use super::ApiWarning;
+use crate::error::ApiWarning;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 

@@ -1,6 +1,6 @@
 //! Types for resources: the desired state of a cluster as declarative documents.
 
-use super::ApiWarning;
+use crate::error::ApiWarning;
 use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value};
 
@@ -119,7 +119,7 @@ pub struct FieldChange {
     pub to: Value,
 }
 
-/// Error body of a failed apply: a [`super::ApiProblem`] with per-document details.
+/// Error body of a failed apply: a [`crate::ApiProblem`] with per-document details.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ApplyProblem {
     /// Stable code: `invalid-documents`, or the registry's refusal reason.

@@ -16,7 +16,7 @@ const MAX_FILE_BYTES: u64 = 64 * 1024;
 /// Maximum length of a context name, in characters.
 const MAX_NAME_LEN: usize = 63;
 /// Maximum number of fallback gateways in a context.
-pub(crate) const MAX_FALLBACK_ADDRS: usize = 15;
+pub const MAX_FALLBACK_ADDRS: usize = 15;
 /// File extension of contexts.
 const EXTENSION: &str = "toml";
 
@@ -90,8 +90,8 @@ impl ContextFile {
     ///
     /// # Errors
     /// Reports all problems in the file at once.
-    pub fn parse(path: &Path, to_toml: &str) -> Result<Self, ContextError> {
-        let file = ConfigReader::parse(path, to_toml)?;
+    pub fn parse(path: &Path, text: &str) -> Result<Self, ContextError> {
+        let file = ConfigReader::parse(path, text)?;
         let admin = file.required::<String>("admin");
         if admin.as_deref().is_some_and(|admin| !admin.starts_with("https://")) {
             file.reject("admin", "expected https://HOST:PORT");
@@ -130,11 +130,11 @@ impl ContextFile {
     pub fn read(path: &Path) -> Result<Self, ContextError> {
         let bytes = read_limited(path, MAX_FILE_BYTES)?;
         match String::from_utf8(bytes) {
-            Ok(to_toml) => Self::parse(path, &to_toml),
+            Ok(text) => Self::parse(path, &text),
             Err(error) => {
                 let problem = format!("not UTF-8: {error}");
-                let mistake = ConfigError { key: String::new(), value: None, problem, line: None };
-                Err(ConfigErrors { path: path.to_owned(), errors: vec![mistake] }.into())
+                let error = ConfigError { key: String::new(), value: None, problem, line: None };
+                Err(ConfigErrors { path: path.to_owned(), errors: vec![error] }.into())
             }
         }
     }
@@ -156,11 +156,11 @@ impl ContextFile {
     /// # Errors
     /// A file operation failed. An existing file is left unchanged.
     pub fn write(&self, path: &Path) -> Result<(), ContextError> {
-        let to_toml = self.to_toml()?;
+        let text = self.to_toml()?;
         if let Some(dir) = path.parent().filter(|dir| !dir.as_os_str().is_empty()) {
             create_private_dir(dir)?;
         }
-        Ok(write_private(path, to_toml.as_bytes())?)
+        Ok(write_private(path, text.as_bytes())?)
     }
 }
 
@@ -170,12 +170,12 @@ impl ContextFile {
 /// # Errors
 /// [`ContextError::NoDirectory`] if none is set.
 pub fn context_dir(variable: impl Fn(&str) -> Option<OsString>) -> Result<PathBuf, ContextError> {
-    let folder = |name| variable(name).filter(|value| !value.is_empty()).map(PathBuf::from);
-    if let Some(own) = folder("CAUSEWAY_CONTEXT_DIR") {
+    let path_in = |name| variable(name).filter(|value| !value.is_empty()).map(PathBuf::from);
+    if let Some(own) = path_in("CAUSEWAY_CONTEXT_DIR") {
         return Ok(own);
     }
     let config =
-        folder("XDG_CONFIG_HOME").or_else(|| folder("HOME").map(|home| home.join(".config")));
+        path_in("XDG_CONFIG_HOME").or_else(|| path_in("HOME").map(|home| home.join(".config")));
     config.map(|config| config.join("causeway/contexts")).ok_or(ContextError::NoDirectory)
 }
 
@@ -244,7 +244,7 @@ mod tests {
     }
 
     #[test]
-    fn every_mistake_is_named_and_the_credential_is_not_shown() {
+    fn all_errors_are_reported_without_the_credential() {
         let text = "admin = \"http://h:1\"\ncredentail = \"s3cret\"\nalso = [\"http://h:2\"]";
         let error = ContextFile::parse(Path::new("iad.toml"), text).unwrap_err().to_string();
         for part in [
@@ -279,7 +279,7 @@ mod tests {
     }
 
     #[test]
-    fn a_name_cannot_lead_elsewhere() {
+    fn a_name_cannot_escape_the_directory() {
         for bad in ["", ".", "../x", "a/b", ".hidden", "-x", "a b", &"x".repeat(64)] {
             assert_eq!(
                 context_path(Path::new("/c"), bad).unwrap_err().reason(),
@@ -294,7 +294,7 @@ mod tests {
     }
 
     #[test]
-    fn other_files_are_no_contexts() {
+    fn other_files_are_not_listed_as_contexts() {
         let dir = tempfile::tempdir().unwrap();
         for name in ["phx.toml", "iad.toml", ".causeway-x.tmp", ".x.toml", "notes.txt"] {
             std::fs::write(dir.path().join(name), "").unwrap();

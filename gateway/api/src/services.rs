@@ -1,6 +1,6 @@
 //! Types for service queries, pages, details and watch events.
 
-use super::ApiWarning;
+use crate::error::ApiWarning;
 use serde::{Deserialize, Serialize};
 use std::cmp::Reverse;
 use std::net::{Ipv4Addr, Ipv6Addr};
@@ -353,7 +353,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_worst_comes_first_and_names_decide_between_equals() {
+    fn the_worst_service_sorts_first_and_names_break_ties() {
         let mut services = [
             service("b.a", "phx", 3, None),
             service("a.b", "iad", 0, Some(0)),

@@ -1,6 +1,6 @@
 //! Golden tests for the API's JSON, which scripts and dashboards rely on.
 
-use super::api::*;
+use causeway_api::*;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 use serde_json::{Value, json};
@@ -426,7 +426,7 @@ fn exports_checks_and_problems() {
 
 #[test]
 fn access() {
-    let question = AccessTestRequest {
+    let request = AccessTestRequest {
         from: "shop/web".into(),
         to: "pay.shop:80".into(),
         request: Some(HttpTestRequest {
@@ -440,7 +440,7 @@ fn access() {
             "method": "GET", "path": "/", "host": null, "headers": {}, "claims": { "sub": ["x"] }
         },
     });
-    golden(&question, &expected);
+    golden(&request, &expected);
     let rule = AccessRuleRef { policy: "a.b".into(), index: 2, action: "deny".into() };
     let ruling = AccessTestDecision {
         allowed: false,
@@ -448,7 +448,7 @@ fn access() {
         message: "no".into(),
         rule: Some(rule),
     };
-    let answer = AccessTestResponse {
+    let response = AccessTestResponse {
         revision: 7,
         from: "spiffe://iad.mesh/ns/shop/sa/web".into(),
         to: "pay.shop:80".into(),
@@ -469,7 +469,7 @@ fn access() {
             "rule": { "policy": "a.b", "index": 2, "action": "deny" },
         },
     });
-    golden(&answer, &expected);
+    golden(&response, &expected);
 }
 
 #[test]
@@ -510,9 +510,9 @@ fn credentials_and_the_audit() {
         &CreateCredentialRequest { name: "ana".into(), role: "viewer".into(), ttl_seconds: None },
         &json!({"name": "ana", "role": "viewer", "ttl_seconds": null}),
     );
-    let made =
+    let created =
         CreatedCredential { id: "01".into(), credential: "cwo1_01_02".into(), expires_at: 7 };
-    golden(&made, &json!({"id": "01", "credential": "cwo1_01_02", "expires_at": 7}));
+    golden(&created, &json!({"id": "01", "credential": "cwo1_01_02", "expires_at": 7}));
     let listed = CredentialInfo {
         name: "ana".into(),
         id: Some("01".into()),

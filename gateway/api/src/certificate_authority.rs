@@ -1,0 +1,64 @@
+//! Types for the certificate authority and root rotation.
+
+use serde::{Deserialize, Serialize};
+
+/// The cluster's certificate authority.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct CaInfo {
+    /// The trust domain.
+    pub trust_domain: String,
+    /// Gateway addresses and root fingerprints for `causeway sidecar --pin`. Not a secret. `None`
+    /// while no gateway advertises an address.
+    #[serde(default)]
+    pub pin: Option<String>,
+    /// Trusted roots, the signing root first.
+    pub roots: Vec<CaRootInfo>,
+    /// SHA-256 fingerprints of the intermediate certificates.
+    pub intermediates: Vec<String>,
+    /// When the current signer was activated, in Unix seconds.
+    pub activated_at: u64,
+    /// Whether a rotation is in progress.
+    pub rotating: bool,
+    /// What the rotation is waiting for. Empty if it is about to advance or none is in progress.
+    pub waits_for: Vec<String>,
+    /// Warning about an action that is due soon.
+    pub warning: Option<String>,
+}
+
+/// A root certificate.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct CaRootInfo {
+    /// SHA-256 fingerprint.
+    pub fingerprint: String,
+    /// `signing`, `announced` (trusted, not signing yet) or `kept` (older, still trusted).
+    pub state: String,
+    /// Whether a connected gateway or sidecar has a certificate issued under this root.
+    pub in_use: bool,
+    /// Expiry, in Unix seconds.
+    pub not_after: Option<u64>,
+    /// The certificate (PEM, RFC 7468).
+    pub pem: String,
+}
+
+/// Request to start a root rotation.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub struct RotateRequest {
+    /// How long the old root stays trusted after the last connected user has left it, in seconds.
+    /// Defaults to 25 hours; at most 90 days.
+    #[serde(default)]
+    pub keep_seconds: Option<u64>,
+    /// Certificate chain of an operator-provided CA (PEM): signer first, root last.
+    #[serde(default)]
+    pub certificates: Option<String>,
+    /// The signer's private key (PEM, PKCS#8 or SEC1, not encrypted).
+    #[serde(default)]
+    pub key: Option<String>,
+}
+
+/// Response to a started rotation.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct RotateResponse {
+    /// SHA-256 of the announced root.
+    pub root: String,
+}

@@ -1,0 +1,29 @@
+//! Error and warning bodies.
+
+use serde::{Deserialize, Serialize};
+
+/// Body of an error response.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct ApiProblem {
+    /// Stable, machine-readable error code.
+    pub reason: String,
+    /// Message for the operator: the field, its value, the cause and the fix.
+    pub message: String,
+}
+
+/// Input that was accepted but is probably a mistake.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct ApiWarning {
+    /// Stable code: `name-unknown`, `service-imported` (the service exists only in linked clusters)
+    /// or `protocol-differs` (the port is declared with another protocol).
+    pub reason: String,
+    /// Location in the document or request, such as `spec.service`.
+    pub path: String,
+    /// The name found at that location.
+    pub name: String,
+    /// The closest existing name.
+    #[serde(default)]
+    pub closest: Option<String>,
+    /// Message for the operator: the problem and its effect.
+    pub message: String,
+}

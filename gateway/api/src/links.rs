@@ -1,0 +1,145 @@
+//! Types for links to other clusters.
+
+use crate::error::ApiWarning;
+use serde::{Deserialize, Serialize};
+
+/// Request to create a link invite.
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub struct InviteRequest {
+    /// The only cluster that may accept.
+    #[serde(default)]
+    pub for_cluster: Option<String>,
+    /// Lifetime, in seconds. Defaults to 900.
+    #[serde(default)]
+    pub ttl_seconds: Option<u64>,
+}
+
+/// Request to accept a link invite.
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub struct AcceptInviteRequest {
+    /// The invite token.
+    pub token: String,
+    /// Namespaces in which the peer's services merge with local ones of the same name. Defaults to
+    /// all.
+    #[serde(default)]
+    pub merge_namespaces: Option<Vec<String>>,
+}
+
+/// A link to another cluster.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub struct LinkInfo {
+    /// The linked cluster.
+    pub cluster: String,
+    /// Its cluster ID.
+    pub cluster_id: u32,
+    /// Its trust domain.
+    pub trust_domain: String,
+    /// Its region.
+    pub region: String,
+    /// `up`, `stale`, `down`, `paused` or `one-way`. `one-way` means that some gateway pair works
+    /// in one direction only and no pair works in both.
+    pub state: String,
+    /// How long the link has been stale, in seconds.
+    pub stale_for: Option<u64>,
+    /// When the link was established, in Unix seconds.
+    pub established_at: u64,
+    /// Number of services imported from the peer.
+    pub imports: u64,
+    /// Number of services exported to the peer.
+    pub exports: u64,
+    /// The 20 most recently refused offers, with reasons.
+    pub refused: Vec<String>,
+    /// Its gateways and the paths to them.
+    pub gateways: Vec<LinkGatewayInfo>,
+    /// SHA-256 of its root certificates.
+    pub roots: Vec<String>,
+    /// Its last reported release.
+    pub release: Option<String>,
+    /// Whether this cluster has paused the link. A paused link shares no services.
+    pub paused: bool,
+    /// Whether the linked cluster has paused it.
+    pub peer_paused: bool,
+    /// Namespaces in which the peer's services merge with local ones of the same name; `*` means
+    /// all.
+    pub merge_namespaces: Vec<String>,
+    /// How the peer's services are treated while the link is stale.
+    pub stale: StalePolicyInfo,
+    /// Whether transit is enabled: the peer may reach others through this cluster, and this cluster
+    /// through the peer.
+    pub transit: bool,
+    /// Transit clusters on the path to the peer, by name if linked and otherwise by ID. Empty if
+    /// the peer is reached directly or is unreachable.
+    #[serde(default)]
+    pub via: Vec<String>,
+    /// Warnings about names in the request; only set in responses to link changes.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub warnings: Vec<ApiWarning>,
+}
+
+/// How a peer's services are treated while its link is stale.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "kebab-case", deny_unknown_fields)]
+pub enum StalePolicyInfo {
+    /// Use them only if no other cluster offers the service.
+    ServeLast,
+    /// Like `ServeLast` until a timeout, then stop using them.
+    EjectAfter {
+        /// The timeout, in seconds. Defaults to 30; at most one day.
+        #[serde(default)]
+        seconds: Option<u32>,
+    },
+    /// Stop using them as soon as the link is stale.
+    Fence,
+}
+
+/// Pauses or resumes a link.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub struct PauseRequest {
+    /// `true` to pause, `false` to resume.
+    pub paused: bool,
+}
+
+/// Updates the policy of a link. Omitted fields keep their value.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub struct LinkPolicyRequest {
+    /// Namespaces in which the peer's services merge with local ones of the same name; `*` means
+    /// all.
+    #[serde(default)]
+    pub merge_namespaces: Option<Vec<String>>,
+    /// How the peer's services are treated while the link is stale.
+    #[serde(default)]
+    pub stale: Option<StalePolicyInfo>,
+    /// Whether the peer may reach others through this cluster, and this cluster through the peer.
+    #[serde(default)]
+    pub transit: Option<bool>,
+}
+
+/// A gateway of a linked cluster.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub struct LinkGatewayInfo {
+    /// Node ID.
+    pub node: String,
+    /// Its address.
+    pub addr: String,
+    /// Number of source ports whose probes get a response, and the total.
+    pub ports: (usize, usize),
+    /// Round-trip time, in microseconds.
+    pub rtt_us: Option<u32>,
+    /// Whether a control connection to it is open.
+    pub control: bool,
+    /// Heartbeat round-trip time on the control connection, in microseconds. This and the following
+    /// fields describe the path from the responding gateway, and are null until a control
+    /// connection has existed.
+    pub rtt_control_us: Option<u32>,
+    /// Inbound heartbeat loss over the last 20 s, in percent.
+    pub loss_in: Option<u8>,
+    /// Outbound heartbeat loss, in percent.
+    pub loss_out: Option<u8>,
+    /// `up`, `silent`, or the failed direction: `one-way: iad/0000000000000001 ->
+    /// phx/0000000000000002 is lost`.
+    pub verdict: Option<String>,
+}
