@@ -100,8 +100,14 @@ impl Gateway {
             ClientAuth::Optional,
             node.roots().first().cloned(),
         )?;
-        let ids = (node.cluster().id, node.id());
-        let endpoint = GatewayEndpoint::new(&own, sockets, ids, tls, &config.transport)?;
+        let endpoint = GatewayEndpoint::new(
+            &own,
+            sockets,
+            node.cluster().id,
+            node.id(),
+            tls,
+            &config.transport,
+        )?;
         let peers = ClusterPeers::new(&tasks);
         let registry_dir = node.registry_dir();
         causeway_runtime::files::create_private_dir(&registry_dir)?;

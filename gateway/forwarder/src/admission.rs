@@ -1,14 +1,19 @@
 //! The table of admitted source addresses. Updated incrementally, so admitting a sidecar does not
 //! scan the others.
 
+use super::config::{MAX_LISTENERS, MAX_THREADS};
 use super::sharded_map::ShardedMap;
 use super::source::{AdmittedSource, SourceClass, SourceLimits};
-use super::{MAX_ADMITTED, MAX_PORTS};
 use causeway_model::WorkloadId;
 use rustc_hash::{FxHashMap, FxHashSet};
 use std::net::SocketAddr;
 use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
+
+/// Maximum number of admitted source addresses.
+const MAX_ADMITTED: usize = 200_000;
+/// Maximum number of admitted source ports per remote gateway.
+const MAX_PORTS: usize = 2 * MAX_THREADS * MAX_LISTENERS;
 
 /// Admitted source addresses. An address admitted by a probe has the class of the probe's sender.
 /// Any other address of a control connection or a sibling's listener has [`SourceClass::Control`].
@@ -209,7 +214,7 @@ mod tests {
     }
 
     #[test]
-    fn of_a_gateways_ports_the_most_silent_makes_room() {
+    fn the_longest_idle_port_of_a_gateway_is_evicted() {
         let mut sources = SourceTable::new(SourceLimits::default());
         let class = SourceClass::Sibling(NodeId(2));
         let port = |port: usize| SocketAddr::from(([127, 0, 0, 1], u16::try_from(port).unwrap()));
@@ -223,7 +228,7 @@ mod tests {
     }
 
     #[test]
-    fn a_silent_sidecar_is_in_doubt() {
+    fn an_idle_sidecar_is_suspect() {
         let mut sources = SourceTable::new(SourceLimits::default());
         let (expired, heard) = (WorkloadId(1), WorkloadId(2));
         sources.admit(addr(1), SourceClass::Workload(expired), 0, 100);
@@ -317,7 +322,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn what_is_kept_as_it_changes_equals_what_is_worked_out_anew(
+        fn incremental_updates_equal_a_full_rebuild(
             steps in prop::collection::vec(step(), 0..80)
         ) {
             let (mut sources, mut model) = (

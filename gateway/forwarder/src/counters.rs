@@ -1,7 +1,5 @@
 //! Forwarder counters: packets in, packets out and drops by reason.
 
-use prometheus_client::encoding::EncodeLabelSet;
-use prometheus_client::metrics::MetricType;
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 
 macro_rules! reasons {
@@ -70,193 +68,87 @@ reasons! {
 
 pub(super) const DROP_REASON_COUNT: usize = DropReason::ALL.len();
 
-/// Counters of one thread, or of the gateway's own transit traffic. A thread updates its counters
-/// once per batch; any thread may read them.
-#[derive(Debug, Default)]
-#[repr(align(128))]
-pub struct ForwarderCounters {
+/// The forwarder's counters, each of type `T`.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct ForwarderCounters<T> {
     /// Packets received.
-    pub packets_in: AtomicU64,
+    pub packets_in: T,
     /// Bytes received.
-    pub bytes_in: AtomicU64,
+    pub bytes_in: T,
     /// Packets forwarded.
-    pub packets_out: AtomicU64,
+    pub packets_out: T,
     /// Socket messages sent. With GSO, one message holds several packets.
-    pub messages_out: AtomicU64,
+    pub messages_out: T,
     /// Packets for the gateway itself.
-    pub own: AtomicU64,
+    pub own: T,
     /// Packets wrapped in an envelope here and passed to a socket.
-    pub wrapped: AtomicU64,
+    pub wrapped: T,
     /// Envelopes relayed to another cluster.
-    pub relayed: AtomicU64,
+    pub relayed: T,
     /// Probes answered.
-    pub probes_answered: AtomicU64,
+    pub probes_answered: T,
     /// Probes sent.
-    pub probes_sent: AtomicU64,
-    /// Packets dropped, by reason.
-    pub drops: [AtomicU64; DROP_REASON_COUNT],
+    pub probes_sent: T,
+    /// Packets dropped, by reason, in the order of [`DropReason::ALL`].
+    pub drops: [T; DROP_REASON_COUNT],
 }
+
+/// A snapshot of the counters, summed over all threads.
+pub type ForwarderTotals = ForwarderCounters<u64>;
 
 /// Counts accumulated during one batch.
-#[derive(Debug, Default)]
-pub(super) struct BatchCounters {
-    pub(super) packets_in: u64,
-    pub(super) bytes_in: u64,
-    pub(super) packets_out: u64,
-    pub(super) messages_out: u64,
-    pub(super) own: u64,
-    pub(super) wrapped: u64,
-    pub(super) relayed: u64,
-    pub(super) probes_answered: u64,
-    pub(super) probes_sent: u64,
-    drops: [u64; DROP_REASON_COUNT],
-}
+pub(super) type BatchCounters = ForwarderCounters<u64>;
 
-impl BatchCounters {
+/// Counters of one thread, or of the gateway's own transit traffic, in cache lines of their own. A
+/// thread updates them once per batch; any thread may read them.
+#[derive(Debug, Default)]
+#[repr(align(128))]
+pub(super) struct SharedCounters(ForwarderCounters<AtomicU64>);
+
+impl ForwarderCounters<u64> {
+    /// The number of packets dropped for `reason`.
+    pub fn dropped(&self, reason: DropReason) -> u64 {
+        self.drops[reason as usize]
+    }
+
     pub(super) fn record_drop(&mut self, reason: DropReason, packets: u64) {
         self.drops[reason as usize] += packets;
     }
 
     /// Adds all counts to `counters` and resets them.
-    pub(super) fn flush_to(&mut self, counters: &ForwarderCounters) {
-        let pairs = [
-            (&counters.packets_in, &mut self.packets_in),
-            (&counters.bytes_in, &mut self.bytes_in),
-            (&counters.packets_out, &mut self.packets_out),
-            (&counters.messages_out, &mut self.messages_out),
-            (&counters.own, &mut self.own),
-            (&counters.wrapped, &mut self.wrapped),
-            (&counters.relayed, &mut self.relayed),
-            (&counters.probes_answered, &mut self.probes_answered),
-            (&counters.probes_sent, &mut self.probes_sent),
-        ];
-        for (shared, local) in pairs.into_iter().chain(counters.drops.iter().zip(&mut self.drops)) {
+    pub(super) fn flush_to(&mut self, counters: &SharedCounters) {
+        for (shared, local) in self.pair_with(counters) {
             if *local > 0 {
                 shared.fetch_add(std::mem::take(local), Relaxed);
             }
         }
     }
-}
 
-/// A snapshot of the counters, summed over all threads.
-#[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct ForwarderTotals {
-    /// Packets received.
-    pub packets_in: u64,
-    /// Bytes received.
-    pub bytes_in: u64,
-    /// Packets forwarded.
-    pub packets_out: u64,
-    /// Socket messages sent. With GSO, one message holds several packets.
-    pub messages_out: u64,
-    /// Packets for the gateway itself.
-    pub own: u64,
-    /// Packets wrapped in an envelope here and passed to a socket.
-    pub wrapped: u64,
-    /// Envelopes relayed to another cluster.
-    pub relayed: u64,
-    /// Probes answered.
-    pub probes_answered: u64,
-    /// Probes sent.
-    pub probes_sent: u64,
-    /// Packets dropped, by reason, in the order of [`DropReason::ALL`].
-    pub drops: [u64; DROP_REASON_COUNT],
-}
-
-impl ForwarderTotals {
     /// Sums the counters of `threads`.
-    pub fn sum<'a>(threads: impl IntoIterator<Item = &'a ForwarderCounters>) -> Self {
+    pub(super) fn sum<'a>(threads: impl IntoIterator<Item = &'a SharedCounters>) -> Self {
         let mut sum = Self::default();
-        for c in threads {
-            sum.packets_in += c.packets_in.load(Relaxed);
-            sum.bytes_in += c.bytes_in.load(Relaxed);
-            sum.packets_out += c.packets_out.load(Relaxed);
-            sum.messages_out += c.messages_out.load(Relaxed);
-            sum.own += c.own.load(Relaxed);
-            sum.wrapped += c.wrapped.load(Relaxed);
-            sum.relayed += c.relayed.load(Relaxed);
-            sum.probes_answered += c.probes_answered.load(Relaxed);
-            sum.probes_sent += c.probes_sent.load(Relaxed);
-            for (sum, drops) in sum.drops.iter_mut().zip(&c.drops) {
-                *sum += drops.load(Relaxed);
-            }
+        for counters in threads {
+            sum.pair_with(counters).for_each(|(shared, sum)| *sum += shared.load(Relaxed));
         }
         sum
     }
 
-    /// The number of packets dropped for `reason`.
-    pub fn dropped(&self, reason: DropReason) -> u64 {
-        self.drops[reason as usize]
-    }
-}
-
-#[derive(Clone, Debug, Hash, PartialEq, Eq, EncodeLabelSet)]
-struct DropReasonLabel {
-    reason: &'static str,
-}
-
-/// Exports the counters as metrics. They are read at scrape time, which keeps metrics off the
-/// packet path.
-#[derive(Debug)]
-pub struct ForwarderCollector(pub super::Forwarder);
-
-impl prometheus_client::collector::Collector for ForwarderCollector {
-    fn encode(
-        &self,
-        mut encoder: prometheus_client::encoding::DescriptorEncoder<'_>,
-    ) -> Result<(), std::fmt::Error> {
-        use prometheus_client::encoding::EncodeMetric;
-        use prometheus_client::metrics::counter::ConstCounter;
-        use prometheus_client::metrics::gauge::ConstGauge;
-        let totals = self.0.totals();
-        for (name, help, value) in [
-            (
-                "forwarder_packets_received",
-                "Packets received on the overlay port",
-                totals.packets_in,
-            ),
-            ("forwarder_bytes_received", "Bytes received on the overlay port", totals.bytes_in),
-            ("forwarder_packets_forwarded", "Packets forwarded", totals.packets_out),
-            (
-                "forwarder_messages_sent",
-                "Socket messages used to forward packets",
-                totals.messages_out,
-            ),
-            ("forwarder_own_packets", "Packets for the gateway itself", totals.own),
-            ("forwarder_transit_sent", "Packets sent through transit clusters", totals.wrapped),
-            ("forwarder_transit_relayed", "Packets relayed between other clusters", totals.relayed),
-            ("forwarder_probes_answered", "Probes answered", totals.probes_answered),
-            ("forwarder_probes_sent", "Probes sent to other gateways", totals.probes_sent),
-            ("forwarder_receive_errors", "Receive calls that failed", self.0.receive_errors()),
-            (
-                "forwarder_probes_missed",
-                "Probes to known gateways that timed out",
-                self.0.probes_missed(),
-            ),
-        ] {
-            ConstCounter::new(value).encode(encoder.encode_descriptor(
-                name,
-                help,
-                None,
-                MetricType::Counter,
-            )?)?;
-        }
-        let mut family = encoder.encode_descriptor(
-            "forwarder_packets_dropped",
-            "Packets dropped, by reason",
-            None,
-            MetricType::Counter,
-        )?;
-        for &reason in DropReason::ALL {
-            let label = DropReasonLabel { reason: reason.reason() };
-            ConstCounter::new(totals.dropped(reason)).encode(family.encode_family(&label)?)?;
-        }
-        let admitted = i64::try_from(self.0.admitted_workloads()).unwrap_or(i64::MAX);
-        ConstGauge::new(admitted).encode(encoder.encode_descriptor(
-            "forwarder_workloads_admitted",
-            "Workloads whose source address is admitted",
-            None,
-            MetricType::Gauge,
-        )?)
+    /// Each shared counter with the local one of the same name.
+    fn pair_with<'a>(
+        &'a mut self,
+        SharedCounters(shared): &'a SharedCounters,
+    ) -> impl Iterator<Item = (&'a AtomicU64, &'a mut u64)> {
+        let pairs = [
+            (&shared.packets_in, &mut self.packets_in),
+            (&shared.bytes_in, &mut self.bytes_in),
+            (&shared.packets_out, &mut self.packets_out),
+            (&shared.messages_out, &mut self.messages_out),
+            (&shared.own, &mut self.own),
+            (&shared.wrapped, &mut self.wrapped),
+            (&shared.relayed, &mut self.relayed),
+            (&shared.probes_answered, &mut self.probes_answered),
+            (&shared.probes_sent, &mut self.probes_sent),
+        ];
+        pairs.into_iter().chain(shared.drops.iter().zip(&mut self.drops))
     }
 }

@@ -54,7 +54,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn each_datagram_gets_a_head_of_its_own() {
+    fn each_datagram_gets_its_own_header() {
         let mut memory = [0; 40];
         let mut room = ArenaCursor(&mut memory);
         assert_eq!(
@@ -76,7 +76,7 @@ mod tests {
     }
 
     #[test]
-    fn what_one_receive_call_brings_fits_in_the_shortest_packets() {
+    fn a_full_receive_batch_of_minimal_packets_fits() {
         let mut arena = EnvelopeArena::new();
         let mut room = arena.begin();
         let message = vec![0; 65_536 / 41 * 41];

@@ -4,7 +4,7 @@
 //! liveness for that port only, so threads never wait for each other.
 
 use super::counters::{BatchCounters, DropReason};
-use super::path_selection::{ForwardTarget, IN_USE_MS, LinkSockets};
+use super::gateway_paths::{ForwardTarget, IN_USE_MS, LinkSockets};
 use super::source::SourceClass;
 use super::tables::ForwardingTables;
 use causeway_model::{NodeId, WorkloadId};

@@ -1,11 +1,12 @@
-//! Packet routing: a pure function of the header, the source and the tables.
+//! Decides where a packet goes: to a sidecar, to which gateway and from which port, or nowhere.
+//!
+//! A pure function of the header, the source and the tables.
 
 use super::counters::DropReason;
-use super::path_selection::{GatewayPath, select_draining_path, select_path};
+use super::gateway_paths::{ForwardTarget, GatewayPath, PortPath};
 use super::source::{AdmittedSource, SourceClass};
 use super::tables::{ForwardingTables, ServiceTargets};
-use super::transit::next_hop;
-use causeway_model::{ClusterId, WorkloadId};
+use causeway_model::{ClusterId, NodeId, WorkloadId};
 use causeway_wire::cid::rendezvous;
 use causeway_wire::packet::{PacketHeader, PacketType};
 use causeway_wire::{Cid, CidKind};
@@ -25,6 +26,13 @@ pub(super) enum PacketAction<'a> {
     Own,
     /// Drop it.
     Drop(DropReason),
+}
+
+impl PacketAction<'_> {
+    /// Tries `fallback` if no path was found.
+    fn or_if_no_path(self, fallback: impl FnOnce() -> Self) -> Self {
+        if matches!(self, Self::Drop(DropReason::NoPath)) { fallback() } else { self }
+    }
 }
 
 impl PartialEq for PacketAction<'_> {
@@ -60,29 +68,13 @@ pub(super) fn route<'a>(
         (None, Some(CidKind::Gateway)) => PacketAction::Own,
         (None | Some(SourceClass::Control), _) => PacketAction::Drop(DropReason::UnknownSource),
         _ if !tables.ready => PacketAction::Drop(DropReason::NotReady),
-        (Some(SourceClass::Workload(_)), _) if !own => {
-            match to_cluster(tables, cluster, &header.dcid) {
-                PacketAction::Drop(DropReason::NoPath) => {
-                    match via_sibling(tables, cluster, &header.dcid) {
-                        PacketAction::Drop(DropReason::NoPath) => {
-                            to_draining(tables, cluster, &header.dcid)
-                        }
-                        action => action,
-                    }
-                }
-                action => action,
-            }
-        }
+        (Some(SourceClass::Workload(_)), _) if !own => to_cluster(tables, cluster, &header.dcid)
+            .or_if_no_path(|| via_sibling(tables, cluster, &header.dcid))
+            .or_if_no_path(|| to_draining(tables, cluster, &header.dcid)),
         // a sibling without a path forwards its sidecars' packets here: send them out of the
         // cluster or drop them
-        (Some(SourceClass::Sibling(_)), _) if !own => {
-            match to_cluster(tables, cluster, &header.dcid) {
-                PacketAction::Drop(DropReason::NoPath) => {
-                    to_draining(tables, cluster, &header.dcid)
-                }
-                action => action,
-            }
-        }
+        (Some(SourceClass::Sibling(_)), _) if !own => to_cluster(tables, cluster, &header.dcid)
+            .or_if_no_path(|| to_draining(tables, cluster, &header.dcid)),
         // packets from another cluster are delivered here or dropped, which prevents loops
         (Some(_), _) if !own => PacketAction::Drop(DropReason::Loop),
         (Some(class), Some(CidKind::Workload)) => match tables.cid_keys.decode(&header.dcid) {
@@ -132,8 +124,8 @@ fn to_gateway<'a>(
     class: Option<SourceClass>,
     dcid: &Cid,
 ) -> PacketAction<'a> {
-    let node = dcid.node().unwrap_or(causeway_model::NodeId::ANY);
-    if node == tables.node || node == causeway_model::NodeId::ANY {
+    let node = dcid.node().unwrap_or(NodeId::ANY);
+    if node == tables.node || node == NodeId::ANY {
         return PacketAction::Own;
     }
     match class {
@@ -146,7 +138,7 @@ fn to_gateway<'a>(
 
 fn to_sibling<'a>(
     tables: &'a ForwardingTables,
-    node: causeway_model::NodeId,
+    node: NodeId,
     dcid: &Cid,
     unknown: DropReason,
 ) -> PacketAction<'a> {
@@ -245,307 +237,62 @@ fn pick_endpoint(service: &ServiceTargets, random: u64) -> Option<WorkloadId> {
     service.endpoints.iter().copied().max_by_key(|workload| rendezvous(random, workload.0))
 }
 
-#[cfg(test)]
-mod tests {
-    use super::super::source::SourceLimits;
-    use super::super::tables::{ForwarderInputs, ForwarderParams, LinkRoute};
-    use super::*;
-    use causeway_model::{Epoch, NodeId, ServiceHandle};
-    use causeway_wire::CidKeys;
-    use rustc_hash::FxHashSet;
-    use std::net::SocketAddr;
-
-    const HERE: NodeId = NodeId(1);
-    const SIBLING: NodeId = NodeId(2);
-    const ATTACHED: WorkloadId = WorkloadId(0xa);
-    const ELSEWHERE: WorkloadId = WorkloadId(0xe);
-    const CLIENT: WorkloadId = WorkloadId(0xc);
-    const EXPORTED: ServiceHandle = ServiceHandle(0x51);
-    const EMPTY: ServiceHandle = ServiceHandle(0x52);
-
-    fn cluster(id: u32) -> ClusterId {
-        ClusterId::new(id).unwrap()
-    }
-
-    fn keys(id: u32) -> CidKeys {
-        CidKeys::new(cluster(id), [(Epoch(1), [u8::try_from(id).unwrap(); 16])])
-    }
-
-    fn addr(last: u8) -> SocketAddr {
-        SocketAddr::from(([127, 0, 0, last], 7443))
-    }
-
-    fn tables(ready: bool) -> ForwardingTables {
-        let fixed = ForwarderParams {
-            cluster: cluster(1),
-            node: HERE,
-            ports: 2,
-            limits: SourceLimits::default(),
-        };
-        let mut inputs = ForwarderInputs::new(&fixed);
-        inputs.ready = ready;
-        assert!(inputs.set_keys(keys(1)));
-        inputs.probe_keys = vec![(Epoch(1), [9; 32])];
-        inputs.admit(addr(10), SourceClass::Workload(ATTACHED), 0, 0);
-        inputs.admit(addr(11), SourceClass::Workload(CLIENT), 0, 0);
-        inputs.remote_workloads.insert(ELSEWHERE, SIBLING);
-        inputs.endpoints.insert(0x7a6, ATTACHED);
-        let exported_to: FxHashSet<ClusterId> = [cluster(2)].into_iter().collect();
-        for (handle, endpoints) in [(EXPORTED, vec![ATTACHED]), (EMPTY, Vec::new())] {
-            inputs.set_service(
-                handle,
-                ServiceTargets { endpoints, exported_to: exported_to.clone() },
-            );
-        }
-        let link = |id: u32| {
-            let gateways = vec![(NodeId(u64::from(id)), addr(100 + u8::try_from(id).unwrap()))];
-            let nodes = gateways.iter().map(|(node, _)| *node).collect();
-            (cluster(id), LinkRoute { key: [7; 32], gateways, nodes })
-        };
-        let siblings = [(SIBLING, vec![addr(2)])].into_iter().collect();
-        inputs.set_gateways([2, 3].map(link).into_iter().collect(), siblings);
-        let tables = ForwardingTables::build(&fixed, &inputs, None);
-        for target in tables.targets.iter().filter(|target| target.cluster() != Some(cluster(3))) {
-            target.ports.iter().for_each(|port| port.alive.store(true, Relaxed));
-        }
-        tables
-    }
-
-    fn short(dcid: Cid) -> PacketHeader {
-        PacketHeader { packet_type: PacketType::Short, dcid, scid: None }
-    }
-
-    fn initial(dcid: Cid, scid: Cid) -> PacketHeader {
-        PacketHeader { packet_type: PacketType::Initial, dcid, scid: Some(scid) }
-    }
-
-    fn workload(id: u32, workload: WorkloadId) -> Cid {
-        keys(id).encode(workload, 1).unwrap()
-    }
-
-    fn outcome(
-        tables: &ForwardingTables,
-        class: Option<SourceClass>,
-        header: &PacketHeader,
-    ) -> String {
-        match route(tables, class, header) {
-            PacketAction::Deliver(source) => format!("deliver {}", source.addr),
-            PacketAction::Send(path) => format!("send {}", path.target.addr),
-            PacketAction::Wrap(path) => format!("wrap {}", path.target.addr),
-            PacketAction::Own => "own".into(),
-            PacketAction::Drop(reason) => reason.reason().into(),
-        }
-    }
-
-    #[test]
-    fn a_workload_whose_way_is_in_doubt_is_reached_through_another_gateway_that_has_it() {
-        let mut tables = tables(true);
-        let link = Some(SourceClass::Link(cluster(2), NodeId(2)));
-        let packet = short(workload(1, ATTACHED));
-        tables.workloads.get(&ATTACHED).unwrap().suspect.store(true, Relaxed);
-        assert_eq!(outcome(&tables, link, &packet), "deliver 127.0.0.10:7443", "there is no other");
-        tables.remote_workloads.insert(ATTACHED, SIBLING);
-        assert_eq!(outcome(&tables, link, &packet), "send 127.0.0.2:7443");
-        let sibling = Some(SourceClass::Sibling(SIBLING));
-        assert_eq!(
-            outcome(&tables, sibling, &packet),
-            "deliver 127.0.0.10:7443",
-            "it has not got a way either"
-        );
-        let paths = tables.siblings[&SIBLING].iter().flat_map(|target| &target.ports);
-        paths.for_each(|path| path.alive.store(false, Relaxed));
-        assert_eq!(
-            outcome(&tables, link, &packet),
-            "deliver 127.0.0.10:7443",
-            "the other does not answer"
-        );
-        let source = tables.workloads.get(&ATTACHED).unwrap();
-        source.suspect.store(false, Relaxed);
-        assert_eq!(outcome(&tables, link, &packet), "deliver 127.0.0.10:7443");
-    }
-
-    #[test]
-    fn every_admission_rule() {
-        let tables = tables(true);
-        let sidecar = Some(SourceClass::Workload(CLIENT));
-        let link = Some(SourceClass::Link(cluster(2), NodeId(2)));
-        let sibling = Some(SourceClass::Sibling(SIBLING));
-        let (own, peer, silent) = (cluster(1), cluster(2), cluster(3));
-        let mine = workload(1, CLIENT);
-        let theirs = workload(2, WorkloadId(0xd));
-        let service = |handle| Cid::service(own, handle, 77);
-        let endpoint = |tag| Cid::endpoint(own, Epoch(1), tag, 5);
-        let gateway = |cluster, node| Cid::gateway(cluster, node, 3);
-        let cases: Vec<(&str, Option<SourceClass>, PacketHeader, &str)> = vec![
-            ("a workload here", sidecar, short(workload(1, ATTACHED)), "deliver 127.0.0.10:7443"),
-            (
-                "a workload of a sibling",
-                sidecar,
-                short(workload(1, ELSEWHERE)),
-                "send 127.0.0.2:7443",
-            ),
-            (
-                "a workload that does not exist",
-                sidecar,
-                short(workload(1, WorkloadId(1))),
-                "unknown-workload",
-            ),
-            ("another cluster", sidecar, short(theirs), "send 127.0.0.102:7443"),
-            ("a cluster that does not answer", sidecar, short(workload(3, ATTACHED)), "no-path"),
-            (
-                "a cluster that is not linked",
-                sidecar,
-                short(workload(4, ATTACHED)),
-                "unknown-cluster",
-            ),
-            (
-                "from a link to a workload here",
-                link,
-                short(workload(1, ATTACHED)),
-                "deliver 127.0.0.10:7443",
-            ),
-            (
-                "from a link to a workload of a sibling",
-                link,
-                short(workload(1, ELSEWHERE)),
-                "send 127.0.0.2:7443",
-            ),
-            ("from a link to a third cluster", link, short(workload(3, ATTACHED)), "loop"),
-            ("from a link back to itself", link, short(theirs), "loop"),
-            (
-                "from a sibling to a workload here",
-                sibling,
-                short(workload(1, ATTACHED)),
-                "deliver 127.0.0.10:7443",
-            ),
-            (
-                "from a sibling to a workload elsewhere",
-                sibling,
-                short(workload(1, ELSEWHERE)),
-                "unknown-workload",
-            ),
-            ("from a sibling to another cluster", sibling, short(theirs), "send 127.0.0.102:7443"),
-            (
-                "from a sibling to a cluster that does not answer",
-                sibling,
-                short(workload(3, ATTACHED)),
-                "no-path",
-            ),
-            ("from a stranger to a workload", None, short(workload(1, ATTACHED)), "unknown-source"),
-            ("from a stranger to another cluster", None, short(theirs), "unknown-source"),
-            ("from a stranger to this gateway", None, initial(gateway(own, HERE), mine), "own"),
-            (
-                "from a stranger to any gateway",
-                None,
-                initial(gateway(own, NodeId::ANY), mine),
-                "own",
-            ),
-            (
-                "from a stranger to a gateway of another cluster",
-                None,
-                initial(gateway(peer, NodeId(7)), mine),
-                "own",
-            ),
-            (
-                "from a stranger to a sibling",
-                None,
-                initial(gateway(own, SIBLING), mine),
-                "unknown-gateway",
-            ),
-            (
-                "from a control connection to a workload",
-                Some(SourceClass::Control),
-                short(workload(1, ATTACHED)),
-                "unknown-source",
-            ),
-            (
-                "from a sidecar to a sibling",
-                sidecar,
-                short(gateway(own, SIBLING)),
-                "send 127.0.0.2:7443",
-            ),
-            (
-                "to a gateway that does not exist",
-                sidecar,
-                short(gateway(own, NodeId(9))),
-                "unknown-gateway",
-            ),
-            (
-                "a first flight in one's own name",
-                sidecar,
-                initial(endpoint(0x7a6), mine),
-                "deliver 127.0.0.10:7443",
-            ),
-            (
-                "a first flight in another's name",
-                sidecar,
-                initial(endpoint(0x7a6), workload(1, ATTACHED)),
-                "foreign-source-id",
-            ),
-            (
-                "a first flight in a foreign cluster's name",
-                sidecar,
-                initial(endpoint(0x7a6), theirs),
-                "foreign-source-id",
-            ),
-            (
-                "a first flight of a linked cluster",
-                link,
-                initial(endpoint(0x7a6), theirs),
-                "deliver 127.0.0.10:7443",
-            ),
-            (
-                "a linked cluster in our name",
-                link,
-                initial(endpoint(0x7a6), mine),
-                "foreign-source-id",
-            ),
-            (
-                "a linked cluster in a third's name",
-                link,
-                initial(endpoint(0x7a6), workload(3, ATTACHED)),
-                "foreign-source-id",
-            ),
-            (
-                "an endpoint that nobody gave out",
-                link,
-                initial(endpoint(1), theirs),
-                "unknown-workload",
-            ),
-            (
-                "a service that is exported",
-                link,
-                initial(service(EXPORTED), theirs),
-                "deliver 127.0.0.10:7443",
-            ),
-            ("a service without endpoints", link, initial(service(EMPTY), theirs), "no-endpoint"),
-            (
-                "a service that nobody has",
-                link,
-                initial(service(ServiceHandle(9)), theirs),
-                "unknown-service",
-            ),
-            ("a kind that is not known", sidecar, short(Cid([0xf0; 20])), "malformed"),
-            (
-                "no cluster",
-                sidecar,
-                short(Cid([0x10, 0, 0, 0, 1, 1, 1, 1, 1, 1, 1, 1, 1, 1, 1, 1, 1, 1, 1, 1])),
-                "malformed",
-            ),
-        ];
-        for (what, class, header, expected) in cases {
-            assert_eq!(outcome(&tables, class, &header), expected, "{what}");
-        }
-        let other = Some(SourceClass::Link(silent, NodeId(3)));
-        let from_third = initial(service(EXPORTED), workload(3, ATTACHED));
-        assert_eq!(outcome(&tables, other, &from_third), "not-exported");
-    }
-
-    #[test]
-    fn a_gateway_without_tables_takes_only_what_is_for_itself() {
-        let tables = tables(false);
-        let sidecar = Some(SourceClass::Workload(CLIENT));
-        assert_eq!(outcome(&tables, sidecar, &short(workload(1, ATTACHED))), "not-ready");
-        assert_eq!(outcome(&tables, sidecar, &short(Cid::gateway(cluster(1), HERE, 0))), "own");
-    }
+/// The next gateway toward `cluster`, for both local and relayed packets.
+pub(super) fn next_hop<'a>(
+    tables: &'a ForwardingTables,
+    cluster: ClusterId,
+    dcid: &Cid,
+) -> Option<GatewayPath<'a>> {
+    let hop = tables.transit.get(&cluster)?;
+    // on the last hop, prefer the addressed gateway to save a hop inside its cluster
+    let named = dcid.node().filter(|_| hop.next == cluster);
+    let addresses = |node| {
+        let mut gateways = hop.targets.chunk_by(|a, b| a.node() == b.node());
+        gateways.find(|targets| targets.first().is_some_and(|target| target.node() == node))
+    };
+    named
+        .and_then(addresses)
+        .and_then(|targets| select_path(targets, dcid.flow_hash(), tables.ports))
+        .or_else(|| select_path(&hop.targets, dcid.flow_hash(), tables.ports))
 }
+
+/// Selects a path by `key`. The key determines the source port; rendezvous hashing then picks a
+/// live gateway, at its first responding address. If no gateway is alive on that port, the other
+/// ports are tried.
+pub(super) fn select_path(
+    targets: &[Arc<ForwardTarget>],
+    key: u64,
+    ports: usize,
+) -> Option<GatewayPath<'_>> {
+    select_path_where(targets, key, ports, |path| path.alive.load(Relaxed))
+}
+
+/// Like [`select_path`], among draining gateways. Used as a last resort.
+fn select_draining_path(
+    targets: &[Arc<ForwardTarget>],
+    key: u64,
+    ports: usize,
+) -> Option<GatewayPath<'_>> {
+    select_path_where(targets, key, ports, |path| path.draining.load(Relaxed))
+}
+
+fn select_path_where(
+    targets: &[Arc<ForwardTarget>],
+    key: u64,
+    ports: usize,
+    usable: impl Fn(&PortPath) -> bool,
+) -> Option<GatewayPath<'_>> {
+    let ports = ports.max(1);
+    let first = usize::try_from((key >> 32) % ports as u64).unwrap_or(0);
+    (0..ports).map(|step| (first + step) % ports).find_map(|port| {
+        let usable = targets.iter().filter(|target| target.ports.get(port).is_some_and(&usable));
+        // max_by_key returns the last of equal elements, but a gateway's first address is preferred
+        usable
+            .rev()
+            .max_by_key(|target| rendezvous(key, target.node().0))
+            .map(|target| GatewayPath { target, port })
+    })
+}
+
+#[cfg(test)]
+mod tests;

@@ -179,7 +179,7 @@ mod tests {
     }
 
     #[test]
-    fn strangers_of_one_network_share_a_rate() {
+    fn unknown_sources_of_one_network_share_a_limit() {
         let strangers = UnknownSourceLimiter::new(7, &SourceLimits::default());
         let [a, b, c] = ["10.0.0.1:1", "10.0.0.1:2", "10.0.0.2:1"].map(|s| s.parse().unwrap());
         assert!(std::ptr::eq(strangers.limiters(a), strangers.limiters(b)));

@@ -1,7 +1,7 @@
 //! The immutable forwarding tables, which threads read without locks, and their inputs.
 
 use super::admission::SourceTable;
-use super::path_selection::ForwardTarget;
+use super::gateway_paths::ForwardTarget;
 use super::sharded_map::ShardedMap;
 use super::source::{AdmittedSource, SourceClass, SourceLimits};
 use causeway_model::{ClusterId, Epoch, NodeId, ServiceHandle, WorkloadId};
@@ -427,7 +427,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_removed_is_cut_off_at_once_and_what_stays_keeps_its_paths() {
+    fn removed_gateways_are_dropped_and_others_keep_their_paths() {
         let fixed = params();
         let mut inputs = inputs(&fixed);
         let before = ForwardingTables::build(&fixed, &inputs, None);
@@ -450,7 +450,7 @@ mod tests {
     }
 
     #[test]
-    fn ways_through_other_clusters_are_made_anew_only_when_they_may_be_others() {
+    fn transit_hops_are_rebuilt_only_when_their_inputs_change() {
         let fixed = params();
         let mut inputs = inputs(&fixed);
         let nodes = [NodeId(7)].into_iter().collect();

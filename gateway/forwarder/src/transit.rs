@@ -5,8 +5,8 @@
 //! checks therefore apply end to end, regardless of the clusters in between.
 
 use super::counters::DropReason;
-use super::path_selection::{GatewayPath, select_path};
-use super::route::{PacketAction, route};
+use super::gateway_paths::GatewayPath;
+use super::route::{PacketAction, next_hop, route, select_path};
 use super::source::{AdmittedSource, SourceClass, UnknownSourceLimiter};
 use super::tables::ForwardingTables;
 use causeway_model::{ClusterId, NodeId};
@@ -36,7 +36,8 @@ impl EnvelopeAction<'_> {
 pub(super) fn decide_envelope<'a>(
     tables: &'a ForwardingTables,
     source: Option<&Arc<AdmittedSource>>,
-    (unknown_sources, now_ns): (&UnknownSourceLimiter, u64),
+    unknown_sources: &UnknownSourceLimiter,
+    now_ns: u64,
     envelope: &Envelope,
     header: &PacketHeader,
 ) -> EnvelopeAction<'a> {
@@ -44,8 +45,7 @@ pub(super) fn decide_envelope<'a>(
     match (source, &action) {
         (None, _) | (_, EnvelopeAction::Open(PacketAction::Drop(_))) => action,
         (Some(source), _) => {
-            match check_envelope_rates(tables, source, (unknown_sources, now_ns), envelope, header)
-            {
+            match check_envelope_rates(tables, source, unknown_sources, now_ns, envelope, header) {
                 Ok(()) => action,
                 Err(reason) => EnvelopeAction::drop(reason),
             }
@@ -59,7 +59,8 @@ pub(super) fn decide_envelope<'a>(
 fn check_envelope_rates(
     tables: &ForwardingTables,
     source: &AdmittedSource,
-    (unknown_sources, now_ns): (&UnknownSourceLimiter, u64),
+    unknown_sources: &UnknownSourceLimiter,
+    now_ns: u64,
     envelope: &Envelope,
     header: &PacketHeader,
 ) -> Result<(), DropReason> {
@@ -119,30 +120,11 @@ pub(super) fn route_envelope<'a>(
     if own {
         unwrap_envelope(tables, envelope, header)
     } else {
-        hop(tables, from, cluster, envelope, &header.dcid)
+        relay(tables, from, cluster, envelope, &header.dcid)
     }
 }
 
-/// The next gateway toward `cluster`, for both local and relayed packets.
-pub(super) fn next_hop<'a>(
-    tables: &'a ForwardingTables,
-    cluster: ClusterId,
-    dcid: &Cid,
-) -> Option<GatewayPath<'a>> {
-    let hop = tables.transit.get(&cluster)?;
-    // on the last hop, prefer the addressed gateway to save a hop inside its cluster
-    let named = dcid.node().filter(|_| hop.next == cluster);
-    let addresses = |node| {
-        let mut gateways = hop.targets.chunk_by(|a, b| a.node() == b.node());
-        gateways.find(|targets| targets.first().is_some_and(|target| target.node() == node))
-    };
-    named
-        .and_then(addresses)
-        .and_then(|targets| select_path(targets, dcid.flow_hash(), tables.ports))
-        .or_else(|| select_path(&hop.targets, dcid.flow_hash(), tables.ports))
-}
-
-fn hop<'a>(
+fn relay<'a>(
     tables: &'a ForwardingTables,
     from: ClusterId,
     cluster: ClusterId,

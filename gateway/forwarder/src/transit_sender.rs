@@ -1,9 +1,9 @@
 //! Sends the gateway's own packets to gateways that are reached through transit clusters.
 
-use super::ForwarderShared;
 use super::counters::{BatchCounters, DropReason};
-use super::path_selection::LinkSockets;
-use super::transit::next_hop;
+use super::gateway_paths::LinkSockets;
+use super::route::next_hop;
+use super::shared::ForwarderShared;
 use causeway_model::ClusterId;
 use causeway_transport::gateway::TransitExit;
 use causeway_wire::Envelope;
@@ -23,7 +23,7 @@ pub(super) struct TransitSender {
 
 impl fmt::Debug for TransitSender {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str("Exit")
+        f.write_str("TransitSender")
     }
 }
 

@@ -1,14 +1,15 @@
 //! A forwarder thread: receives a batch, routes each run of packets and sends the results.
 
-use super::counters::{BatchCounters, DropReason, ForwarderCounters};
+use super::config::{MAX_LISTENERS, MAX_THREADS};
+use super::counters::{BatchCounters, DropReason, SharedCounters};
 use super::envelope_arena::{ArenaCursor, EnvelopeArena};
-use super::path_selection::{GatewayPath, LinkSockets};
+use super::gateway_paths::{GatewayPath, LinkSockets};
 use super::probing::{GatewayProber, ProbeThrottle, verify_probe};
 use super::route::{PacketAction, route};
+use super::shared::{ForwarderShared, SourceAdmission};
 use super::source::{AdmittedSource, SourceClass};
 use super::tables::ForwardingTables;
 use super::transit::{EnvelopeAction, decide_envelope};
-use super::{AdmissionEvent, ForwarderShared};
 use causeway_transport::forward::{
     ForwardSocket, ReceiveBatch, ReceivedMessage, SendBatch, SendQueue,
 };
@@ -19,15 +20,16 @@ use causeway_wire::envelope::{ENVELOPE_LEN, MAX_HOPS};
 use causeway_wire::packet::{DatagramKind, PacketHeader, PacketType, dcid};
 use causeway_wire::probe::PROBE_LEN;
 use rustix::event::{PollFd, PollFlags, Timespec, poll};
+use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
 use std::time::{Duration, Instant};
 use tokio_util::sync::CancellationToken;
 
 /// Each listen address has its own socket, plus one source port per thread.
-pub(super) const MAX_SEND_SOCKETS: usize = super::MAX_LISTENERS * (1 + super::MAX_THREADS);
+const MAX_SEND_SOCKETS: usize = MAX_LISTENERS * (1 + MAX_THREADS);
 /// Maximum number of sockets that one thread reads.
-const MAX_RECEIVE_SOCKETS: usize = 2 * super::MAX_LISTENERS;
+const MAX_RECEIVE_SOCKETS: usize = 2 * MAX_LISTENERS;
 /// Receive calls on one socket before moving to the next.
 const MAX_RECEIVES_PER_SOCKET: usize = 4;
 
@@ -43,8 +45,18 @@ pub(super) struct ForwarderWorker {
     pub(super) shared: Arc<ForwarderShared>,
     pub(super) listeners: Vec<ForwardSocket>,
     pub(super) links: Arc<LinkSockets>,
-    pub(super) own: LocalPacketQueue,
-    pub(super) counters: Arc<ForwarderCounters>,
+    pub(super) local_queue: LocalPacketQueue,
+    pub(super) counters: Arc<SharedCounters>,
+}
+
+/// What a thread keeps between batches.
+struct WorkerState {
+    /// One per send socket.
+    queues: Vec<SendQueue>,
+    arena: EnvelopeArena,
+    prober: GatewayProber,
+    throttle: ProbeThrottle,
+    counts: BatchCounters,
 }
 
 /// State for processing one batch.
@@ -64,22 +76,26 @@ struct BatchProcessor<'t, 'q, 'd> {
 impl ForwarderWorker {
     /// Runs until `stop` is cancelled.
     pub(super) fn run(self, stop: &CancellationToken) {
-        let (mut batch, mut arena) = (ReceiveBatch::new(), EnvelopeArena::new());
+        let mut batch = ReceiveBatch::new();
         let egress = self.listeners.len() * (1 + self.links.sockets.len());
-        let mut queues: Vec<SendQueue> = (0..egress).map(|_| SendQueue::new()).collect();
-        let (mut prober, mut throttle, mut counts) =
-            (GatewayProber::new(self.index), ProbeThrottle::new(), BatchCounters::default());
+        let mut state = WorkerState {
+            queues: (0..egress).map(|_| SendQueue::new()).collect(),
+            arena: EnvelopeArena::new(),
+            prober: GatewayProber::new(self.index),
+            throttle: ProbeThrottle::new(),
+            counts: BatchCounters::default(),
+        };
         let mut tables = self.shared.tables.load_full();
-        prober.sync_targets(&tables);
+        state.prober.sync_targets(&tables);
         while !stop.is_cancelled() {
             if !std::ptr::eq(Arc::as_ptr(&tables), Arc::as_ptr(&*self.shared.tables.load())) {
                 tables = self.shared.tables.load_full();
-                prober.sync_targets(&tables);
+                state.prober.sync_targets(&tables);
             }
             let now = Instant::now();
             let now_ms = self.shared.millis(now);
-            let wait = prober.run(&tables, &self.links, now, now_ms, &mut counts);
-            counts.flush_to(&self.counters);
+            let wait = state.prober.run(&tables, &self.links, now, now_ms, &mut state.counts);
+            state.counts.flush_to(&self.counters);
             for ingress in self.wait(wait) {
                 for _ in 0..MAX_RECEIVES_PER_SOCKET {
                     match self.socket(ingress).receive(&mut batch) {
@@ -90,15 +106,8 @@ impl ForwarderWorker {
                             break;
                         }
                     }
-                    let memory = (&mut queues[..], &mut arena);
-                    self.processor(
-                        ingress,
-                        &tables,
-                        &batch,
-                        memory,
-                        (&mut prober, &mut throttle, &mut counts),
-                    );
-                    counts.flush_to(&self.counters);
+                    self.process_batch(ingress, &tables, &batch, &mut state);
+                    state.counts.flush_to(&self.counters);
                     if !batch.is_full() {
                         break;
                     }
@@ -141,14 +150,14 @@ impl ForwarderWorker {
         ready.into_iter().flatten()
     }
 
-    fn processor(
+    fn process_batch(
         &self,
         ingress: IngressSocket,
         tables: &ForwardingTables,
         batch: &ReceiveBatch,
-        (queues, arena): (&mut [SendQueue], &mut EnvelopeArena),
-        (prober, throttle, counts): (&mut GatewayProber, &mut ProbeThrottle, &mut BatchCounters),
+        state: &mut WorkerState,
     ) {
+        let WorkerState { queues, arena, prober, throttle, counts } = state;
         let now = Instant::now();
         let mut begun = queues.iter_mut().map(SendQueue::begin);
         let mut processor = BatchProcessor {
@@ -180,55 +189,52 @@ struct PacketRun<'t> {
 }
 
 impl<'t, 'd> BatchProcessor<'t, '_, 'd> {
-    fn process_message(&mut self, process_message: &ReceivedMessage<'d>) {
-        let packets = process_message.data.len().div_ceil(process_message.stride) as u64;
+    fn process_message(&mut self, message: &ReceivedMessage<'d>) {
+        let packets = message.data.len().div_ceil(message.stride) as u64;
         self.counts.packets_in += packets;
-        self.counts.bytes_in += process_message.data.len() as u64;
-        let source = self.tables.sources.get(&process_message.from);
-        let unknown_sources =
-            || &self.worker.shared.unknown_sources.limiters(process_message.from).0;
+        self.counts.bytes_in += message.data.len() as u64;
+        let source = self.tables.sources.get(&message.from);
+        let unknown_sources = || &self.worker.shared.unknown_sources.limiters(message.from).0;
         let rate = source.map_or_else(unknown_sources, |source| &source.packets);
         if !rate.try_acquire(self.now_ns, packets) {
             self.counts.record_drop(DropReason::RateLimit, packets);
             return;
         }
-        self.split_into_runs(process_message, source);
+        self.split_into_runs(message, source);
     }
 
     fn split_into_runs(
         &mut self,
-        process_message: &ReceivedMessage<'d>,
+        message: &ReceivedMessage<'d>,
         source: Option<&'t Arc<AdmittedSource>>,
     ) {
         let mut run = PacketRun { start: 0, action: None, last: None };
         let mut at = 0;
-        for datagram in process_message.data.chunks(process_message.stride) {
+        for datagram in message.data.chunks(message.stride) {
             let action = match DatagramKind::classify(datagram[0]) {
                 DatagramKind::Probe => {
-                    self.finish_run(&run, at, process_message);
-                    self.handle_probe(datagram, process_message);
+                    self.finish_run(&run, at, message);
+                    self.handle_probe(datagram, message);
                     run = PacketRun { start: at + datagram.len(), action: None, last: None };
                     at += datagram.len();
                     continue;
                 }
                 DatagramKind::Envelope => {
-                    self.finish_run(&run, at, process_message);
-                    self.handle_envelope(datagram, source, process_message);
+                    self.finish_run(&run, at, message);
+                    self.handle_envelope(datagram, source, message);
                     run = PacketRun { start: at + datagram.len(), action: None, last: None };
                     at += datagram.len();
                     continue;
                 }
-                DatagramKind::Quic => {
-                    self.route_datagram(datagram, source, &mut run, process_message)
-                }
+                DatagramKind::Quic => self.route_datagram(datagram, source, &mut run, message),
             };
             if run.action != Some(action) {
-                self.finish_run(&run, at, process_message);
+                self.finish_run(&run, at, message);
                 (run.start, run.action) = (at, Some(action));
             }
             at += datagram.len();
         }
-        self.finish_run(&run, at, process_message);
+        self.finish_run(&run, at, message);
     }
 
     fn route_datagram(
@@ -236,7 +242,7 @@ impl<'t, 'd> BatchProcessor<'t, '_, 'd> {
         datagram: &[u8],
         source: Option<&'t Arc<AdmittedSource>>,
         run: &mut PacketRun<'t>,
-        process_message: &ReceivedMessage<'_>,
+        message: &ReceivedMessage<'_>,
     ) -> PacketAction<'t> {
         let short = datagram[0] & 0x80 == 0;
         if let (true, Some(action), Some(last)) = (short, run.action, &run.last)
@@ -251,8 +257,7 @@ impl<'t, 'd> BatchProcessor<'t, '_, 'd> {
         };
         run.last = short.then_some(header.dcid.0);
         if header.packet_type == PacketType::Initial {
-            let unknown_sources =
-                || &self.worker.shared.unknown_sources.limiters(process_message.from).1;
+            let unknown_sources = || &self.worker.shared.unknown_sources.limiters(message.from).1;
             if !source
                 .map_or_else(unknown_sources, |source| &source.handshakes)
                 .try_acquire(self.now_ns, 1)
@@ -264,18 +269,13 @@ impl<'t, 'd> BatchProcessor<'t, '_, 'd> {
     }
 
     /// Dispatches the run that ends at `end`.
-    fn finish_run(
-        &mut self,
-        run: &PacketRun<'t>,
-        end: usize,
-        process_message: &ReceivedMessage<'d>,
-    ) {
+    fn finish_run(&mut self, run: &PacketRun<'t>, end: usize, message: &ReceivedMessage<'d>) {
         let Some(action) = run.action else { return };
-        let data = &process_message.data[run.start..end];
+        let data = &message.data[run.start..end];
         if data.is_empty() {
             return;
         }
-        self.dispatch(action, data, process_message.stride, process_message);
+        self.dispatch(action, data, message.stride, message);
     }
 
     /// Applies `action` to datagrams of `message`. All but the last are `stride` bytes long.
@@ -284,44 +284,38 @@ impl<'t, 'd> BatchProcessor<'t, '_, 'd> {
         action: PacketAction<'t>,
         data: &'d [u8],
         stride: usize,
-        process_message: &ReceivedMessage<'d>,
+        message: &ReceivedMessage<'d>,
     ) {
         let count = || data.len().div_ceil(stride) as u64;
         match action {
-            PacketAction::Deliver(to) => {
-                _ = self.push(to.listener, to.addr, data, stride, process_message)
-            }
-            PacketAction::Send(path) => _ = self.send(path, data, stride, process_message),
+            PacketAction::Deliver(to) => _ = self.push(to.listener, to.addr, data, stride, message),
+            PacketAction::Send(path) => _ = self.send(path, data, stride, message),
             PacketAction::Wrap(path) => {
-                let handle_envelope = Envelope { hops: MAX_HOPS, origin: self.tables.cluster };
-                if self.send_wrapped(path, &handle_envelope, data, stride, process_message) {
+                let envelope = Envelope { hops: MAX_HOPS, origin: self.tables.cluster };
+                if self.send_wrapped(path, &envelope, data, stride, message) {
                     self.counts.wrapped += count();
                 }
             }
             // transit addresses are valid only for packets that arrive in envelopes
-            PacketAction::Own if transit_cluster(process_message.from).is_some() => {
+            PacketAction::Own if transit_cluster(message.from).is_some() => {
                 self.counts.record_drop(DropReason::UnknownSource, count());
             }
-            PacketAction::Own => self.deliver_locally(
-                process_message.from,
-                self.local_ip(),
-                data,
-                stride,
-                process_message,
-            ),
+            PacketAction::Own => {
+                self.deliver_locally(message.from, self.local_ip(), data, stride, message)
+            }
             PacketAction::Drop(reason) => self.counts.record_drop(reason, count()),
         }
     }
 
     fn deliver_locally(
         &mut self,
-        from: std::net::SocketAddr,
-        local_ip: Option<std::net::IpAddr>,
+        from: SocketAddr,
+        local_ip: Option<IpAddr>,
         data: &[u8],
         stride: usize,
-        process_message: &ReceivedMessage<'d>,
+        message: &ReceivedMessage<'d>,
     ) {
-        let full = self.worker.own.push((from, local_ip), process_message.ecn, data, stride);
+        let full = self.worker.local_queue.push(from, local_ip, message.ecn, data, stride);
         self.counts.own += data.len().div_ceil(stride) as u64 - full;
         self.counts.record_drop(DropReason::QueueFull, full);
     }
@@ -332,7 +326,7 @@ impl<'t, 'd> BatchProcessor<'t, '_, 'd> {
         path: GatewayPath<'t>,
         data: &'d [u8],
         stride: usize,
-        process_message: &ReceivedMessage<'d>,
+        message: &ReceivedMessage<'d>,
     ) -> bool {
         let Some(family) = self.worker.links.family(path.target.addr) else {
             self.counts.record_drop(DropReason::NoPath, data.len().div_ceil(stride) as u64);
@@ -342,28 +336,22 @@ impl<'t, 'd> BatchProcessor<'t, '_, 'd> {
             port.last_sent_ms.store(self.now_ns / 1_000_000, Relaxed);
         }
         let listeners = self.worker.listeners.len();
-        self.push(
-            listeners * (1 + path.port) + family,
-            path.target.addr,
-            data,
-            stride,
-            process_message,
-        )
+        self.push(listeners * (1 + path.port) + family, path.target.addr, data, stride, message)
     }
 
     fn push(
         &mut self,
         socket_index: usize,
-        to: std::net::SocketAddr,
+        to: SocketAddr,
         data: &'d [u8],
         stride: usize,
-        process_message: &ReceivedMessage<'d>,
+        message: &ReceivedMessage<'d>,
     ) -> bool {
         let Some(Some(batch)) = self.egress.get_mut(socket_index) else {
             self.counts.record_drop(DropReason::NoPath, data.len().div_ceil(stride) as u64);
             return false;
         };
-        batch.push(to, process_message.ecn, data, stride);
+        batch.push(to, message.ecn, data, stride);
         true
     }
 
@@ -371,73 +359,64 @@ impl<'t, 'd> BatchProcessor<'t, '_, 'd> {
     fn send_wrapped(
         &mut self,
         path: GatewayPath<'t>,
-        handle_envelope: &Envelope,
+        envelope: &Envelope,
         data: &[u8],
         stride: usize,
-        process_message: &ReceivedMessage<'d>,
+        message: &ReceivedMessage<'d>,
     ) -> bool {
-        let Some(send_wrapped) = self.cursor.wrap(handle_envelope.encode(), data, stride) else {
+        let Some(wrapped) = self.cursor.wrap(envelope.encode(), data, stride) else {
             self.counts.record_drop(DropReason::QueueFull, data.len().div_ceil(stride) as u64);
             return false;
         };
-        self.send(path, send_wrapped, stride + ENVELOPE_LEN, process_message)
+        self.send(path, wrapped, stride + ENVELOPE_LEN, message)
     }
 
     fn handle_envelope(
         &mut self,
         datagram: &'d [u8],
         source: Option<&'t Arc<AdmittedSource>>,
-        process_message: &ReceivedMessage<'d>,
+        message: &ReceivedMessage<'d>,
     ) {
-        let Ok((handle_envelope, header, packet)) = Envelope::parse(datagram) else {
+        let Ok((envelope, header, packet)) = Envelope::parse(datagram) else {
             return self.counts.record_drop(DropReason::Malformed, 1);
         };
         let unknown_sources = &self.worker.shared.unknown_sources;
-        match decide_envelope(
-            self.tables,
-            source,
-            (unknown_sources, self.now_ns),
-            &handle_envelope,
-            &header,
-        ) {
+        match decide_envelope(self.tables, source, unknown_sources, self.now_ns, &envelope, &header)
+        {
             EnvelopeAction::Relay(path, hops) => {
                 if self.send_wrapped(
                     path,
-                    &Envelope { hops, ..handle_envelope },
+                    &Envelope { hops, ..envelope },
                     packet,
                     packet.len(),
-                    process_message,
+                    message,
                 ) {
                     self.counts.relayed += 1;
                 }
             }
             EnvelopeAction::ToSibling(path) => {
-                _ = self.send(path, datagram, datagram.len(), process_message)
+                _ = self.send(path, datagram, datagram.len(), message)
             }
             EnvelopeAction::Open(PacketAction::Own) => {
                 self.deliver_locally(
-                    transit_addr(handle_envelope.origin),
+                    transit_addr(envelope.origin),
                     None,
                     packet,
                     packet.len(),
-                    process_message,
+                    message,
                 );
             }
-            EnvelopeAction::Open(action) => {
-                self.dispatch(action, packet, packet.len(), process_message)
-            }
+            EnvelopeAction::Open(action) => self.dispatch(action, packet, packet.len(), message),
         }
     }
 
-    fn handle_probe(&mut self, datagram: &[u8], process_message: &ReceivedMessage<'_>) {
+    fn handle_probe(&mut self, datagram: &[u8], message: &ReceivedMessage<'_>) {
         let Ok(bytes) = <&[u8; PROBE_LEN]>::try_from(datagram) else {
             return self.counts.record_drop(DropReason::BadProbe, 1);
         };
         let outcome = match self.ingress {
-            IngressSocket::Listener(listener) => {
-                self.reply_to_probe(bytes, process_message, listener)
-            }
-            IngressSocket::Link(_) => self.prober.on_reply(self.now, process_message.from, bytes),
+            IngressSocket::Listener(listener) => self.reply_to_probe(bytes, message, listener),
+            IngressSocket::Link(_) => self.prober.on_reply(self.now, message.from, bytes),
         };
         if let Err(reason) = outcome {
             self.counts.record_drop(reason, 1);
@@ -447,18 +426,18 @@ impl<'t, 'd> BatchProcessor<'t, '_, 'd> {
     fn reply_to_probe(
         &mut self,
         bytes: &[u8; PROBE_LEN],
-        process_message: &ReceivedMessage<'_>,
+        message: &ReceivedMessage<'_>,
         listener: usize,
     ) -> Result<(), DropReason> {
         let shared = &self.worker.shared;
         let now_ms = self.now_ns / 1_000_000;
-        let known = self.tables.sources.get(&process_message.from);
+        let known = self.tables.sources.get(&message.from);
         if known.is_some_and(|source| !source.probes.try_acquire(self.now_ns, 1)) {
             return Err(DropReason::RateLimit);
         }
         let interval = self.throttle.interval();
         let verified =
-            verify_probe(self.tables, &shared.cookie_secret, bytes, process_message.from, interval)
+            verify_probe(self.tables, &shared.cookie_secret, bytes, message.from, interval)
                 .ok_or(DropReason::BadProbe)?;
         if verified.cookie_echoed {
             self.throttle.record_reply(now_ms);
@@ -467,24 +446,24 @@ impl<'t, 'd> BatchProcessor<'t, '_, 'd> {
                 source.last_seen_ms.store(now_ms, Relaxed);
                 source.suspect.store(verified.misses_replies, Relaxed);
             }
-            if known.is_none() || self.has_moved(verified.class, process_message.from) {
+            if known.is_none() || self.has_moved(verified.class, message.from) {
                 // if the queue is full, the next probe retries
-                let _ = shared.events.try_send(AdmissionEvent::Admit {
-                    addr: process_message.from,
+                let _ = shared.admissions.try_send(SourceAdmission {
+                    addr: message.from,
                     class: verified.class,
                     listener,
                 });
             }
         }
         // the sender treats an unsent reply as a missed probe
-        if self.worker.listeners[listener].send_to(&verified.reply, process_message.from).is_ok() {
+        if self.worker.listeners[listener].send_to(&verified.reply, message.from).is_ok() {
             self.counts.probes_answered += 1;
         }
         Ok(())
     }
 
     /// The local address on which the batch arrived, unless the socket is bound to a wildcard.
-    fn local_ip(&self) -> Option<std::net::IpAddr> {
+    fn local_ip(&self) -> Option<IpAddr> {
         match self.ingress {
             IngressSocket::Listener(index) => Some(self.worker.listeners[index].local_addr().ip())
                 .filter(|ip| !ip.is_unspecified()),
@@ -493,7 +472,7 @@ impl<'t, 'd> BatchProcessor<'t, '_, 'd> {
     }
 
     /// Whether the tables have no address, or a different one, for this workload.
-    fn has_moved(&self, class: SourceClass, from: std::net::SocketAddr) -> bool {
+    fn has_moved(&self, class: SourceClass, from: SocketAddr) -> bool {
         match class {
             SourceClass::Workload(workload) => {
                 self.tables.workloads.get(&workload).is_none_or(|source| source.addr != from)

@@ -104,8 +104,9 @@ fn connect(
         ServerRule::GatewayNode(SpiffeId::node(&cluster.trust_domain, gateway.role, gateway.node));
     let tls = client_config(rule, state.node.bundles(), Some(state.node.svid()), alpn::RAFT)
         .map_err(|e| e.to_string())?;
-    let target = (cluster.id, gateway.node);
-    endpoint.connect(addr, target, tls, "gateway.mesh").map_err(|error| error.to_string())
+    endpoint
+        .connect(addr, cluster.id, gateway.node, tls, "gateway.mesh")
+        .map_err(|error| error.to_string())
 }
 
 /// Uses a connection until it ends.

@@ -359,7 +359,7 @@ async fn connect(
     let tls = client_config(rule, state.node.bundles(), Some(state.node.svid()), alpn::LINK);
     let tls = tls.map_err(|error| error.to_string())?;
     let connect_to =
-        |addr| state.endpoint.connect(addr, (peer.cluster.id, peer.node), tls.clone(), SERVER_NAME);
+        |addr| state.endpoint.connect(addr, peer.cluster.id, peer.node, tls.clone(), SERVER_NAME);
     let mut tried = Vec::new();
     // Transit never races with direct addresses, because it must not win by being faster.
     for addrs in addrs.chunk_by(|a, b| transit_cluster(*a) == transit_cluster(*b)) {

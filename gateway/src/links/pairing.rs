@@ -177,10 +177,9 @@ async fn connect(
     addr: SocketAddr,
     tls: Arc<rustls::ClientConfig>,
 ) -> Result<Connection, String> {
-    let target = (core.cluster_id, NodeId::ANY);
     let connecting = state
         .endpoint
-        .connect(addr, target, tls, SERVER_NAME)
+        .connect(addr, core.cluster_id, NodeId::ANY, tls, SERVER_NAME)
         .map_err(|error| error.to_string())?;
     match timeout(CONNECT_TIMEOUT, connecting).await {
         Ok(Ok(connection)) => Ok(connection),

@@ -64,8 +64,15 @@ impl Fixture {
         let tls =
             server_config(node.svid(), node.bundles(), &protocols, ClientAuth::Optional, root)
                 .unwrap();
-        let ids = (node.cluster().id, node.id());
-        let endpoint = GatewayEndpoint::new(&own, sockets, ids, tls, &config.transport).unwrap();
+        let endpoint = GatewayEndpoint::new(
+            &own,
+            sockets,
+            node.cluster().id,
+            node.id(),
+            tls,
+            &config.transport,
+        )
+        .unwrap();
         let peers = ClusterPeers::new(&tasks);
         causeway_runtime::files::create_private_dir(node.registry_dir()).unwrap();
         let store = StoreConfig::new(node.registry_dir(), node.id());

@@ -176,7 +176,7 @@ mod tests {
     }
 
     #[test]
-    fn the_window_has_a_least_but_for_a_second_after_a_loss() {
+    fn the_window_has_a_floor_except_for_a_second_after_a_loss() {
         let (began, seen, floor) = (Instant::now(), Arc::new(AtomicU64::new(0)), min_window(MTU));
         let inner = Box::new(Searching(Arc::clone(&seen)));
         let mut roomy = FlooredBbr {

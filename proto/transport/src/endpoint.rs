@@ -1,32 +1,26 @@
 //! QUIC endpoints over the overlay, and plain ones for the first contact with a gateway.
 //!
-//! Configures quinn and maps destinations to connection IDs. The caller's rustls configuration
-//! authenticates peers.
+//! Maps destinations to connection IDs. The caller's rustls configuration authenticates peers.
 
 mod bootstrap;
-mod cids;
-mod happy_eyeballs;
-mod peer;
 
 use crate::error::ConnectError;
 use crate::overlay::{Overlay, virtual_addr};
+use crate::quinn_config::{client_config, endpoint_config, server_config};
 use crate::settings::TransportSettings;
 use causeway_model::{ClusterId, NodeId, ServiceHandle};
 use causeway_wire::{Cid, CidKind, CloseCode};
-use cids::WorkloadCids;
-use quinn::crypto::rustls::{QuicClientConfig, QuicServerConfig};
-use quinn::{
-    ClientConfig, Connecting, ConnectionId, EndpointConfig, Incoming, ServerConfig, TransportConfig,
-};
+use quinn::{Connecting, EndpointConfig, Incoming, ServerConfig, TransportConfig};
 use std::io;
 use std::sync::Arc;
+use std::time::Duration;
 
 pub use bootstrap::BootstrapEndpoint;
-pub use happy_eyeballs::race_connect;
-pub use peer::{
-    alpn, close, close_reason, close_reason_text, exporter, is_revoked_close, peer_chain,
-    peer_identity, resolve,
-};
+
+/// How long a connection uses one ID. Far above the idle timeout, because rotating IDs is traffic
+/// and would keep idle connections alive. Finite, because an epoch's key can be retired only when
+/// no connection uses it.
+const CID_LIFETIME: Duration = Duration::from_secs(3600);
 
 /// Maximum number of handshakes waiting to be accepted. Further ones are refused.
 const MAX_INCOMING: usize = 1024;
@@ -108,10 +102,13 @@ impl OverlayEndpoint {
         tokio::runtime::Handle::try_current()
             .map_err(|error| ConnectError::Endpoint(io::Error::other(error)))?;
         let data_server = Arc::new(settings.data_server());
-        let server = server.map(|tls| server_config(tls, &data_server)).transpose()?;
+        let server = server.map(|tls| data_server_config(tls, &data_server)).transpose()?;
         let cids = overlay.clone();
-        let mut config = endpoint_config(settings)?;
-        config.cid_generator(move || Box::new(WorkloadCids::new(cids.clone())));
+        // Connections start only once there is a key, and keys are never removed. The random
+        // fallback is unroutable.
+        let generate = move || cids.mint().unwrap_or_else(|| Cid(rand::random()));
+        let mut config = endpoint_config(generate, Some(CID_LIFETIME));
+        limit_datagram_size(&mut config, settings)?;
         let endpoint = quinn::Endpoint::new_with_abstract_socket(
             config,
             server,
@@ -166,7 +163,7 @@ impl OverlayEndpoint {
         &self,
         server: Option<Arc<rustls::ServerConfig>>,
     ) -> Result<(), ConnectError> {
-        let server = server.map(|tls| server_config(tls, &self.data_server)).transpose()?;
+        let server = server.map(|tls| data_server_config(tls, &self.data_server)).transpose()?;
         self.endpoint.set_server_config(server);
         Ok(())
     }
@@ -196,47 +193,27 @@ impl OverlayEndpoint {
     }
 }
 
-/// The configuration shared by all endpoints.
-///
-/// Limits the datagram size, because quinn reserves 2,048 times that size for receiving. Keeps the
-/// fixed bit set, because it distinguishes QUIC packets from probes; RFC 9287 greasing would clear
-/// it at random.
-fn endpoint_config(settings: &TransportSettings) -> Result<EndpointConfig, ConnectError> {
-    let mut config = EndpointConfig::default();
-    config.grease_quic_bit(false);
+/// Limits the datagram size, because quinn reserves 2,048 times that size for receiving.
+fn limit_datagram_size(
+    config: &mut EndpointConfig,
+    settings: &TransportSettings,
+) -> Result<(), ConnectError> {
     config
         .max_udp_payload_size(settings.clamped().datagram_size)
         .map_err(|error| ConnectError::Endpoint(io::Error::other(error)))?;
-    Ok(config)
+    Ok(())
 }
 
-/// Disables migration, because the peer address never changes. Disables address validation tokens,
-/// which cost a packet per handshake and are redundant because gateways admit addresses.
-fn server_config(
+/// A sidecar's server configuration, which bounds the memory of waiting handshakes.
+fn data_server_config(
     tls: Arc<rustls::ServerConfig>,
     transport: &Arc<TransportConfig>,
 ) -> Result<ServerConfig, ConnectError> {
-    let crypto = QuicServerConfig::try_from(tls).map_err(|_| ConnectError::Tls)?;
-    let mut config = ServerConfig::with_crypto(Arc::new(crypto));
+    let mut config = server_config(tls, transport)?;
     config
-        .transport_config(Arc::clone(transport))
-        .migration(false)
         .max_incoming(MAX_INCOMING)
         .incoming_buffer_size(INCOMING_BUFFER_SIZE)
         .incoming_buffer_size_total(INCOMING_BUFFER_TOTAL);
-    config.validation_token.sent(0);
-    Ok(config)
-}
-
-fn client_config(
-    tls: Arc<rustls::ClientConfig>,
-    transport: &Arc<TransportConfig>,
-    cid: impl Fn() -> Cid + Send + Sync + 'static,
-) -> Result<ClientConfig, ConnectError> {
-    let crypto = QuicClientConfig::try_from(tls).map_err(|_| ConnectError::Tls)?;
-    let mut config = ClientConfig::new(Arc::new(crypto));
-    config.transport_config(Arc::clone(transport));
-    config.initial_dst_cid_provider(Arc::new(move || ConnectionId::new(&cid().0)));
     Ok(config)
 }
 
@@ -246,7 +223,7 @@ mod tests {
     use causeway_model::Epoch;
 
     #[test]
-    fn a_first_packet_names_its_destination_and_another_connection() {
+    fn initial_ids_name_the_destination_and_differ_per_connection() {
         let cluster = ClusterId::new(9).unwrap();
         let service = OverlayDestination::Service { cluster, handle: ServiceHandle(4) };
         let gateway = OverlayDestination::Gateway { cluster, node: NodeId(3) };

@@ -1,6 +1,6 @@
 //! Errors of endpoints, connections and frames.
 
-use crate::endpoint::{close_reason, close_reason_text};
+use crate::close_reason::{close_reason, close_reason_text};
 use causeway_identity::VerifyError;
 use causeway_wire::{CloseCode, CodecError};
 use std::io;

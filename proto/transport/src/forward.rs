@@ -6,19 +6,17 @@ mod mmsg;
 mod receive;
 mod send;
 
+pub use crate::udp::SOCKET_BUFFER;
+pub use mmsg::SendStats;
 pub use quinn_udp::EcnCodepoint;
 pub use receive::{ReceiveBatch, ReceivedMessage};
-pub use send::{SendBatch, SendQueue, SendStats};
+pub use send::{SendBatch, SendQueue};
 
+use crate::udp::{self, PortUse};
 use quinn_udp::{Transmit, UdpSocketState};
-use socket2::{Domain, Protocol, Socket, Type};
 use std::io;
 use std::net::{IpAddr, Ipv6Addr, SocketAddr, UdpSocket};
 use std::os::fd::{AsFd, AsRawFd, BorrowedFd};
-
-/// Requested socket buffer size, in bytes. The kernel may grant less (`net.core.rmem_max`,
-/// `net.core.wmem_max`).
-pub const SOCKET_BUFFER: usize = 4 << 20;
 
 /// A non-blocking UDP socket for forwarding packets.
 #[derive(Debug)]
@@ -26,7 +24,6 @@ pub struct ForwardSocket {
     socket: UdpSocket,
     state: UdpSocketState,
     local: SocketAddr,
-    v6: bool,
 }
 
 impl ForwardSocket {
@@ -35,29 +32,32 @@ impl ForwardSocket {
     pub fn bind_group(addr: SocketAddr, count: usize) -> io::Result<Vec<Self>> {
         // bind without SO_REUSEPORT first to detect another process on the port; otherwise two
         // gateways of one user would silently share packets
-        let probe = bind(addr, false)?;
+        let probe = udp::bind(addr, PortUse::Exclusive)?;
         let addr = probe.local_addr()?.as_socket().ok_or(io::ErrorKind::InvalidInput)?;
         drop(probe);
-        (0..count.max(1)).map(|_| Self::from_socket(bind(addr, true)?)).collect()
+        (0..count.max(1)).map(|_| Self::bind(addr, PortUse::Shared)).collect()
     }
 
     /// Binds a free port on `ip`.
     pub fn bind_any_port(ip: IpAddr) -> io::Result<Self> {
-        Self::from_socket(bind(SocketAddr::new(ip, 0), false)?)
+        Self::bind(SocketAddr::new(ip, 0), PortUse::Exclusive)
     }
 
-    fn from_socket(socket: Socket) -> io::Result<Self> {
+    fn bind(addr: SocketAddr, port_use: PortUse) -> io::Result<Self> {
+        let socket = udp::bind(addr, port_use)?;
+        // a failure is not fatal: `causeway check` reports the granted sizes
+        let _ = udp::enlarge_buffers(&socket);
         let socket: UdpSocket = socket.into();
         let state = UdpSocketState::new((&socket).into())?;
         let local = socket.local_addr()?;
-        Ok(Self { v6: local.is_ipv6(), local, socket, state })
+        Ok(Self { local, socket, state })
     }
 
     /// Duplicates the socket.
     pub fn try_clone(&self) -> io::Result<Self> {
         let socket = self.socket.try_clone()?;
         let state = UdpSocketState::new((&socket).into())?;
-        Ok(Self { socket, state, local: self.local, v6: self.v6 })
+        Ok(Self { socket, state, local: self.local })
     }
 
     /// The bound address.
@@ -85,18 +85,12 @@ impl ForwardSocket {
 
     /// Whether this socket can send to `to`: it has the same address family or is dual-stack.
     pub fn can_reach(&self, to: SocketAddr) -> bool {
-        to.is_ipv4() == self.local.is_ipv4()
-            || (self.v6 && self.local.ip() == IpAddr::V6(Ipv6Addr::UNSPECIFIED))
+        to.is_ipv4() == self.local.is_ipv4() || self.local.ip() == IpAddr::V6(Ipv6Addr::UNSPECIFIED)
     }
 
     /// Maps `addr` to this socket's address family.
     fn wire_addr(&self, addr: SocketAddr) -> SocketAddr {
-        match addr {
-            SocketAddr::V4(v4) if self.v6 => {
-                SocketAddr::new(v4.ip().to_ipv6_mapped().into(), v4.port())
-            }
-            addr => addr,
-        }
+        udp::map_to_family(addr, self.local)
     }
 
     /// Sends a transmit from quinn, as quinn's own sockets do.
@@ -117,27 +111,6 @@ impl AsFd for ForwardSocket {
     fn as_fd(&self) -> BorrowedFd<'_> {
         self.socket.as_fd()
     }
-}
-
-/// Converts an IPv4-mapped IPv6 address to plain IPv4.
-pub(crate) fn canonical(addr: SocketAddr) -> SocketAddr {
-    SocketAddr::new(addr.ip().to_canonical(), addr.port())
-}
-
-fn bind(addr: SocketAddr, shared: bool) -> io::Result<Socket> {
-    let socket =
-        Socket::new(Domain::for_address(addr), Type::DGRAM.nonblocking(), Some(Protocol::UDP))?;
-    if addr.is_ipv6() {
-        socket.set_only_v6(addr.ip() != IpAddr::V6(Ipv6Addr::UNSPECIFIED))?;
-    }
-    if shared {
-        socket.set_reuse_port(true)?;
-    }
-    // failures are not fatal: `causeway check` reports the granted sizes
-    let _ =
-        (socket.set_recv_buffer_size(SOCKET_BUFFER), socket.set_send_buffer_size(SOCKET_BUFFER));
-    socket.bind(&addr.into())?;
-    Ok(socket)
 }
 
 #[cfg(test)]

@@ -8,24 +8,28 @@
 //! This crate owns the mesh's UDP sockets and QUIC settings. Certificates belong to
 //! `causeway-identity`, wire formats to `causeway-wire`, and the choice of peer to the caller.
 
+mod close_reason;
 mod congestion;
+mod connection;
 pub mod endpoint;
 pub mod error;
 pub mod forward;
 pub mod frames;
 pub mod gateway;
+mod happy_eyeballs;
 pub mod metrics;
 pub mod overlay;
 pub mod path_liveness;
+mod quinn_config;
 pub mod settings;
+mod udp;
 
-pub use endpoint::{
-    BootstrapEndpoint, ConnectionKind, OverlayDestination, OverlayEndpoint, alpn, close,
-    close_reason, close_reason_text, exporter, is_revoked_close, peer_chain, peer_identity,
-    race_connect, resolve,
-};
+pub use close_reason::{close_reason, close_reason_text, is_revoked_close};
+pub use connection::{alpn, close, exporter, peer_chain, peer_identity};
+pub use endpoint::{BootstrapEndpoint, ConnectionKind, OverlayDestination, OverlayEndpoint};
 pub use error::{ConnectError, FrameError, PeerError};
 pub use frames::{FrameReader, FrameWriter};
+pub use happy_eyeballs::{race_connect, race_targets, resolve};
 pub use metrics::OverlayMetrics;
 pub use overlay::{
     BufferSizes, GatewayPathStatus, MAX_ADDRESSES, MAX_GATEWAYS, Overlay, OverlayAttachment,

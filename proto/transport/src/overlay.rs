@@ -6,13 +6,10 @@
 //! caller sets them.
 
 mod addr;
-mod batch;
 mod bind;
 mod gateway_selection;
 mod next_hop;
 mod prober;
-mod receive;
-mod send;
 mod socket;
 mod socket_readiness;
 #[cfg(test)]
@@ -67,7 +64,7 @@ pub struct OverlayAttachment {
 
 impl fmt::Debug for OverlayAttachment {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("Attachment")
+        f.debug_struct("OverlayAttachment")
             .field("cluster", &self.cluster)
             .field("workload", &self.workload)
             .field("probe_epoch_bits", &self.probe_epoch_bits)
@@ -174,7 +171,7 @@ impl Overlay {
             state,
             local,
             buffers,
-            max_segments: batch::datagrams_per_call(datagram),
+            max_segments: socket::datagrams_per_call(datagram),
             slots: AtomicUsize::new(quinn_udp::BATCH_SIZE),
             table: ArcSwap::default(),
             edits: Mutex::new(()),
@@ -209,8 +206,7 @@ impl Overlay {
     /// Keeps at most [`MAX_GATEWAYS`] gateways with [`MAX_ADDRESSES`] addresses each. Skips
     /// addresses that an earlier gateway has or that the socket's family cannot reach.
     pub fn set_gateways(&self, targets: Vec<OverlayGateway>) {
-        let v6 = self.inner.local.is_ipv6();
-        self.edit(|table| table.with_gateways(targets, v6));
+        self.edit(|table| table.with_gateways(targets, self.inner.local));
     }
 
     /// The status of every gateway address, in the configured order.
@@ -238,8 +234,7 @@ impl Overlay {
     /// both sides export from their connection, and used once it responds. An address in an
     /// unreachable family is ignored.
     pub fn set_direct(&self, workload: WorkloadId, addr: SocketAddr, key: [u8; 32]) {
-        let v6 = self.inner.local.is_ipv6();
-        self.edit(|table| table.with_direct(workload, addr, key, v6));
+        self.edit(|table| table.with_direct(workload, addr, key, self.inner.local));
     }
 
     /// Removes the direct address of `workload`.
@@ -249,7 +244,7 @@ impl Overlay {
 
     /// Whether packets to `workload` bypass the gateways.
     pub fn is_direct(&self, workload: WorkloadId) -> bool {
-        self.inner.table.load().direct.get(&workload).is_some_and(|link| link.is_alive())
+        self.inner.table.load().direct.get(&workload).is_some_and(|hop| hop.is_alive())
     }
 
     /// The socket's metrics.
@@ -302,7 +297,7 @@ impl Inner {
     fn publish_liveness(&self) {
         let table = self.table.load();
         let gateways = table.gateways.iter().filter(|gateway| gateway.live_hop().is_some()).count();
-        let direct = table.direct.values().filter(|link| link.is_alive()).count();
+        let direct = table.direct.values().filter(|hop| hop.is_alive()).count();
         self.metrics.gateways_alive.set(i64::try_from(gateways).unwrap_or(i64::MAX));
         self.metrics.direct_alive.set(i64::try_from(direct).unwrap_or(i64::MAX));
         self.any_alive

@@ -314,7 +314,7 @@ mod tests {
     }
 
     #[test]
-    fn every_mistake_is_reported_at_once_and_mended_by_bounding() {
+    fn all_errors_are_reported_together_and_fixed_by_clamping() {
         let wrong = TransportSettings {
             datagram_size: 12_000,
             stream_receive_window: 8 << 20,

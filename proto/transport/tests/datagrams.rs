@@ -1,4 +1,4 @@
-//! Datagrams between sidecars: how large they may be, and what becomes of those that nobody takes.
+//! Datagrams between sidecars: their maximum size, and the buffering of unread ones.
 
 #![allow(clippy::unwrap_used, reason = "a test that cannot go on must fail")]
 
@@ -42,7 +42,7 @@ async fn a_payload_of_1400_bytes_fits_once_the_path_is_known() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn what_nobody_takes_is_bounded_and_the_newest_stays() {
+async fn unread_datagrams_are_bounded_and_the_newest_stay() {
     let pair = Pair::connected().await;
     let most = TransportSettings::default().datagram_receive_buffer as usize;
     let received = || usize::try_from(pair.server.stats().frame_rx.datagram).unwrap();

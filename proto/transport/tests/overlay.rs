@@ -58,7 +58,7 @@ async fn two_sidecars_authenticate_each_other_through_gateways() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_peer_may_say_little_until_it_is_let_in() {
+async fn a_peer_has_a_small_window_until_admitted() {
     let (pair, soon) = (Pair::connected().await, Duration::from_secs(10));
     let a_while = Duration::from_millis(200);
     let (client, server) = pair.a.handshake(&pair.b, pair.identities.client("a", "b")).await;
@@ -167,7 +167,7 @@ async fn only_the_side_that_connected_opens_streams() {
 }
 
 #[tokio::test]
-async fn packets_from_strangers_are_dropped_and_counted() {
+async fn packets_from_unknown_sources_are_dropped_and_counted() {
     let gateway = FakeGateway::start(1).await;
     let sidecar = Sidecar::start(10, None).with_gateways(&[&gateway]).await;
     let stranger = tokio::net::UdpSocket::bind("127.0.0.1:0").await.unwrap();
@@ -197,7 +197,7 @@ async fn answers_with_a_wrong_tag_make_no_gateway_alive() {
 }
 
 #[tokio::test]
-async fn the_first_address_that_answers_stands_for_the_gateway() {
+async fn a_gateway_is_reached_at_its_first_responsive_address() {
     let gateway = FakeGateway::start(1).await;
     let silent = FakeGateway::start(2).await;
     silent.stopped.store(true, Ordering::Relaxed);
@@ -215,7 +215,7 @@ async fn the_first_address_that_answers_stands_for_the_gateway() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_direct_way_is_used_once_it_has_answered_and_left_when_it_stops() {
+async fn a_direct_path_is_used_only_while_it_responds() {
     let pair = Pair::connected().await;
     let (a, b) = (&pair.a.overlay, &pair.b.overlay);
     let key = exporter(&pair.client, b"direct", b"").unwrap();
@@ -240,7 +240,7 @@ async fn a_direct_way_is_used_once_it_has_answered_and_left_when_it_stops() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_direct_way_under_another_key_is_not_used() {
+async fn a_direct_path_with_another_key_is_not_used() {
     let pair = Pair::connected().await;
     let (a, b) = (&pair.a.overlay, &pair.b.overlay);
     a.set_direct(WorkloadId(11), b.local_addr(), [1; 32]);

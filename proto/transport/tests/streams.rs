@@ -66,7 +66,7 @@ async fn messages_arrive_whole_and_unknown_ones_are_skipped() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn what_follows_a_message_is_handed_on() {
+async fn bytes_after_a_message_are_returned() {
     let pair = Pair::connected().await;
     let (send, receive) = streams(&pair).await;
     let mut writer = FrameWriter::new(send);
@@ -82,7 +82,7 @@ async fn what_follows_a_message_is_handed_on() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_broken_stream_says_why() {
+async fn a_broken_stream_reports_its_cause() {
     let pair = Pair::connected().await;
     let (mut send, receive) = streams(&pair).await;
     send.write_all(&[0, 0]).await.unwrap();

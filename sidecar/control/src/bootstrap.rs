@@ -8,14 +8,15 @@ mod enroll;
 mod issued_svid;
 mod preflight;
 
-pub(crate) use enroll::{AttemptError, Enroller, clocks_agree};
-pub(crate) use issued_svid::verify_issued as accept_issue;
+pub(crate) use enroll::{Enroller, clocks_agree};
+pub(crate) use issued_svid::verify_issued;
 
-use crate::client::{RouteCache, ServedPolicies};
+use crate::access_policies::ServedPolicies;
 use crate::config::WorkloadConfig;
 use crate::credential::JoinCredential;
-use crate::error::BootstrapError;
+use crate::error::{AttemptError, BootstrapError};
 use crate::log_throttle::MessageThrottle;
+use crate::routes::RouteCache;
 use crate::state_dir::{SavedState, StateDir, StateSnapshot};
 use crate::trust_bundles::trusted_bundles;
 use causeway_identity::{BundleStore, KeyPair, Svid, SvidSource, TrustBundle};
@@ -40,20 +41,30 @@ pub struct JoinedSidecar {
     pub(crate) config: WorkloadConfig,
     pub(crate) svid: SvidSource,
     pub(crate) bundles: BundleStore,
-    /// Registry revision of `bundles`.
-    pub(crate) trust_revision: Revision,
     pub(crate) cluster: ClusterFacts,
     pub(crate) attached: Attached,
-    pub(crate) services: Vec<ServiceView>,
-    pub(crate) vips: Vec<(VipName, Vip)>,
-    /// Last known access policies of the served services.
-    pub(crate) access: ServedPolicies,
-    /// Last known routes.
-    pub(crate) routes: RouteCache,
-    /// Last known assignment from a platform controller.
-    pub(crate) assigned: Option<Arc<Assigned>>,
+    pub(crate) restored: RestoredState,
     pub(crate) state: Option<Arc<StateDir>>,
     pub(crate) enroller: Enroller,
+}
+
+/// What the state directory held at startup. It stays in use until gateways replace it.
+#[derive(Default)]
+pub(crate) struct RestoredState {
+    /// Registry revision of the trust bundles.
+    pub(crate) trust_revision: Revision,
+    pub(crate) services: Vec<ServiceView>,
+    pub(crate) access: ServedPolicies,
+    pub(crate) routes: RouteCache,
+    pub(crate) assigned: Option<Arc<Assigned>>,
+    pub(crate) vips: Vec<(VipName, Vip)>,
+}
+
+impl From<StateSnapshot> for RestoredState {
+    fn from(snapshot: StateSnapshot) -> Self {
+        let StateSnapshot { trust, services, access, routes, assigned, vips, .. } = snapshot;
+        Self { trust_revision: trust, services, access, routes, assigned, vips }
+    }
 }
 
 impl JoinedSidecar {
@@ -80,7 +91,7 @@ impl JoinedSidecar {
 
 impl std::fmt::Debug for JoinedSidecar {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        f.debug_struct("Joined")
+        f.debug_struct("JoinedSidecar")
             .field("id", self.svid.current().id())
             .field("cluster", &self.cluster.name)
             .field("workload", &self.attached.workload)
@@ -119,68 +130,26 @@ pub async fn bootstrap(
     preflight::check_same_cluster(&config, saved.snapshot.as_ref())?;
     let identity = preflight::usable_identity(&config, &saved, SystemTime::now())?;
     let key = match (&state, &identity) {
-        (Some(state), None) => state.join_key()?,
+        (Some(state), None) => join_key(Some(state))?,
         (state, _) => {
             // a previous start may have exited before removing the key
             state.iter().for_each(|state| state.remove_join_key());
             KeyPair::generate()?
         }
     };
-    let trust_revision =
-        saved.snapshot.as_ref().map_or_else(Revision::default, |known| known.trust);
-    let vips = saved.snapshot.as_ref().map(|known| known.vips.clone()).unwrap_or_default();
-    let access = saved.snapshot.as_ref().map(|known| known.access.clone()).unwrap_or_default();
-    let routes = saved.snapshot.as_ref().map(|known| known.routes.clone()).unwrap_or_default();
-    let assigned = saved.snapshot.as_ref().and_then(|known| known.assigned.clone());
-    let (bundles, services, enroller) =
-        prepare(&config, ip, settings, saved.snapshot, (key, identity))?;
-    let mut start = BootstrapState {
-        config,
-        bundles,
-        trust_revision,
-        services,
-        access,
-        routes,
-        assigned,
-        vips,
-        state,
-        enroller,
-        revoked: false,
-    };
+    let enroller = new_enroller(&config, ip, settings, saved.snapshot.as_ref(), key, identity)?;
+    let bundles = enroller.bundles().clone();
+    let restored = saved.snapshot.map(RestoredState::from).unwrap_or_default();
+    let mut start = BootstrapState { config, bundles, restored, state, enroller, revoked: false };
     let (cluster, attached) = start.attach_with_retry().await?;
     start.enroller.close();
     let svid = start.enroller.svid()?;
-    let BootstrapState {
-        mut config,
-        bundles,
-        trust_revision,
-        services,
-        access,
-        routes,
-        assigned,
-        vips,
-        state,
-        enroller,
-        ..
-    } = start;
+    let BootstrapState { mut config, bundles, restored, state, enroller, .. } = start;
     // without a locality, every gateway would treat the sidecar as local
     let near = attached.gateways.iter().find(|gateway| Some(gateway.node) == enroller.gateway());
     config.locality = config.locality.or_else(|| near.map(|gateway| gateway.locality.clone()));
-    let joined = JoinedSidecar {
-        config,
-        svid,
-        bundles,
-        trust_revision,
-        cluster,
-        attached,
-        services,
-        access,
-        routes,
-        assigned,
-        vips,
-        state,
-        enroller,
-    };
+    let joined =
+        JoinedSidecar { config, svid, bundles, cluster, attached, restored, state, enroller };
     tracing::info!(
         target: LOG_TARGET,
         id = %joined.svid.current().id(),
@@ -191,19 +160,31 @@ pub async fn bootstrap(
     Ok(joined)
 }
 
-fn prepare(
+/// Returns the key of an interrupted join, or generates a new one and saves it.
+pub(crate) fn join_key(state: Option<&StateDir>) -> Result<KeyPair, BootstrapError> {
+    let Some(state) = state else { return Ok(KeyPair::generate()?) };
+    if let Some(key) = state.read_join_key()? {
+        return Ok(key);
+    }
+    let key = KeyPair::generate()?;
+    state.save_join_key(&key)?;
+    Ok(key)
+}
+
+fn new_enroller(
     config: &WorkloadConfig,
     ip: IpAddr,
     settings: &TransportSettings,
-    known: Option<StateSnapshot>,
-    (key, identity): (KeyPair, Option<Svid>),
-) -> Result<(BundleStore, Vec<ServiceView>, Enroller), BootstrapError> {
+    snapshot: Option<&StateSnapshot>,
+    key: KeyPair,
+    identity: Option<Svid>,
+) -> Result<Enroller, BootstrapError> {
     let bundles = BundleStore::new();
     let saved_bundles: Vec<TrustBundle> =
-        known.iter().flat_map(|known| known.bundles.clone()).collect();
+        snapshot.iter().flat_map(|snapshot| snapshot.bundles.clone()).collect();
     bundles.replace_all(saved_bundles)?;
-    let expected = preflight::expected_cluster(config, known.as_ref())?;
-    let gateways = known.as_ref().map_or(&[][..], |known| &known.gateways);
+    let expected = preflight::expected_cluster(config, snapshot)?;
+    let gateways = snapshot.map_or(&[][..], |snapshot| &snapshot.gateways);
     let pin = config.credential.as_ref().map(JoinCredential::pin);
     let hosts = dial::hosts(gateways, pin.as_ref());
     if let (true, Some(credential), Some(pin)) = (hosts.is_empty(), &config.credential, pin) {
@@ -211,21 +192,14 @@ fn prepare(
         return Err(BootstrapError::NoGateway { with, cluster: pin.cluster, command });
     }
     let svid = identity.map(SvidSource::new);
-    let enroller =
-        Enroller::new(expected, config, hosts, key, svid, bundles.clone(), ip, settings.clone());
-    Ok((bundles, known.map(|known| known.services).unwrap_or_default(), enroller))
+    Ok(Enroller::new(expected, config, hosts, key, svid, bundles, ip, settings.clone()))
 }
 
 /// State of a bootstrap in progress.
 struct BootstrapState {
     config: WorkloadConfig,
     bundles: BundleStore,
-    trust_revision: Revision,
-    services: Vec<ServiceView>,
-    access: ServedPolicies,
-    routes: RouteCache,
-    assigned: Option<Arc<Assigned>>,
-    vips: Vec<(VipName, Vip)>,
+    restored: RestoredState,
     state: Option<Arc<StateDir>>,
     enroller: Enroller,
     /// The saved identity was refused as revoked and has been discarded.
@@ -262,7 +236,7 @@ impl BootstrapState {
         )?;
         if let Some(member) = self.enroller.join_if_needed().await? {
             if !member.trusted_before {
-                self.trust_revision = Revision::default();
+                self.restored.trust_revision = Revision::default();
             }
             self.save(&member.cluster, &[])?;
             if let Some(state) = &self.state {
@@ -295,11 +269,7 @@ impl BootstrapState {
             "this workload's SVID was revoked, joining again"
         );
         self.revoked = true;
-        self.enroller.forget_identity(
-            self.state
-                .as_ref()
-                .map_or_else(|| Ok(KeyPair::generate()?), |state| state.join_key())?,
-        );
+        self.enroller.forget_identity(join_key(self.state.as_deref())?);
         Ok(())
     }
 
@@ -309,18 +279,18 @@ impl BootstrapState {
         gateways: &[causeway_model::GatewayFacts],
     ) -> Result<(), BootstrapError> {
         let Some(state) = &self.state else { return Ok(()) };
-        let known = StateSnapshot {
+        let snapshot = StateSnapshot {
             cluster: cluster.clone(),
             bundles: trusted_bundles(&self.bundles),
-            trust: self.trust_revision,
+            trust: self.restored.trust_revision,
             gateways: gateways.to_vec(),
-            services: self.services.clone(),
-            access: self.access.clone(),
-            routes: self.routes.clone(),
-            assigned: self.assigned.clone(),
-            vips: self.vips.clone(),
+            services: self.restored.services.clone(),
+            access: self.restored.access.clone(),
+            routes: self.restored.routes.clone(),
+            assigned: self.restored.assigned.clone(),
+            vips: self.restored.vips.clone(),
         };
-        Ok(state.save_snapshot(&known)?)
+        Ok(state.save_snapshot(&snapshot)?)
     }
 }
 

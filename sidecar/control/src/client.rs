@@ -8,7 +8,6 @@
 //! A sidecar whose SVID is revoked rejoins if it has a credential. Otherwise the "control-reattach"
 //! task fails, which stops the process.
 
-mod access_policies;
 mod advice;
 mod assignment;
 mod endpoint_lookup;
@@ -22,8 +21,8 @@ mod reconnect_jitter;
 mod registration;
 mod restart_detection;
 mod revision_gate;
-mod routes;
 mod session;
+mod session_request;
 mod session_selection;
 mod shared_state;
 mod state_saver;
@@ -31,20 +30,21 @@ mod subscriptions;
 mod supervisor;
 mod svid_renewal;
 mod svid_status;
+mod vip_lookup;
 mod vips;
 
-pub use access_policies::ServedPolicies;
 pub use endpoint_lookup::EndpointLookupError;
 pub use exports::ExportedDomains;
 pub use instance_watches::InstanceWatchGuard;
 pub use registration::RegistrationError;
-pub use routes::{CachedRoute, RouteCache};
 pub use shared_state::ControlStatus;
 pub use subscriptions::ServiceSubscription;
 pub use vips::VipQueryError;
 
+use crate::access_policies::ServedPolicies;
 use crate::bootstrap::JoinedSidecar;
 use crate::config::ControlConfig;
+use crate::routes::RouteCache;
 use causeway_identity::{BundleStore, SvidSource};
 use causeway_model::{
     ClusterFacts, ClusterId, GatewayFacts, Health, Locality, ServiceName, Vip, VipName, WorkloadId,
@@ -53,8 +53,7 @@ use causeway_runtime::Tasks;
 use causeway_transport::{Overlay, OverlayEndpoint};
 use causeway_wire::control::{Assigned, Exposed, ServedService};
 use causeway_wire::view::EndpointView;
-use endpoint_lookup::EndpointQuery;
-use session::SessionRequest;
+use session_request::{EndpointQuery, SessionRequest};
 use shared_state::ClientState;
 use std::net::IpAddr;
 use std::sync::Arc;
@@ -153,7 +152,7 @@ impl ControlClient {
     /// # Errors
     /// A [`VipQueryError`] if the service does not exist or no gateway could respond.
     pub async fn vip(&self, name: VipName) -> Result<Vip, VipQueryError> {
-        vips::resolve(&self.shared, VipQuery::Name(name)).await.map(|(_, vip)| vip)
+        vip_lookup::resolve(&self.shared, VipQuery::Name(name)).await.map(|(_, vip)| vip)
     }
 
     /// The cached virtual address of `name`. Never queries a gateway.
@@ -173,7 +172,7 @@ impl ControlClient {
     /// # Errors
     /// A [`VipQueryError`] if the address is not allocated or no gateway could respond.
     pub async fn vip_name(&self, vip: Vip) -> Result<VipName, VipQueryError> {
-        vips::resolve(&self.shared, VipQuery::Address(vip)).await.map(|(name, _)| name)
+        vip_lookup::resolve(&self.shared, VipQuery::Address(vip)).await.map(|(name, _)| name)
     }
 
     /// Queries a gateway for the local workload that serves `service` at `ip`, within 2 s. Returns
@@ -278,7 +277,7 @@ impl ControlClient {
 
 impl std::fmt::Debug for ControlClient {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        f.debug_struct("Control")
+        f.debug_struct("ControlClient")
             .field("workload", &self.shared.workload)
             .field("state", &*self.shared.status.borrow())
             .finish_non_exhaustive()

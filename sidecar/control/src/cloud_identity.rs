@@ -4,8 +4,7 @@ mod metadata;
 #[cfg(test)]
 mod tests;
 
-use crate::bootstrap::AttemptError;
-use crate::error::BootstrapError;
+use crate::error::{AttemptError, BootstrapError};
 use causeway_identity::sign_as_instance;
 use causeway_wire::control::Attest;
 use causeway_wire::evidence::{Evidence, SignedEvidence};

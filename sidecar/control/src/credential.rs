@@ -1,8 +1,7 @@
 //! Credentials for joining a cluster: a token or platform evidence.
 
-use crate::bootstrap::AttemptError;
 use crate::cloud_identity::CloudProvider;
-use crate::error::BootstrapError;
+use crate::error::{AttemptError, BootstrapError};
 use causeway_runtime::files;
 use causeway_wire::control::{ATTESTATION, Attest, Evidence, INSTANCE_IDENTITIES};
 use causeway_wire::join_token::{ClusterPin, JoinToken};

@@ -55,7 +55,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_could_not_be_told_is_told_with_what_came_since() {
+    fn an_unsent_report_is_merged_into_the_next() {
         let dry_runs = DryRunBuffer::default();
         assert_eq!(dry_runs.take(), None);
         let refusal = DryRunRefusal {

@@ -290,3 +290,18 @@ fn format_services(services: &[ServiceName]) -> String {
     }
     names.join(", ")
 }
+
+/// Why an attempt to join or attach failed.
+#[derive(Debug)]
+pub(crate) enum AttemptError {
+    /// A retry may succeed. Contains the cause for each address.
+    Retry(String),
+    /// Retrying will not help.
+    Fatal(BootstrapError),
+}
+
+impl<E: Into<BootstrapError>> From<E> for AttemptError {
+    fn from(error: E) -> Self {
+        Self::Fatal(error.into())
+    }
+}

@@ -10,6 +10,7 @@
 
 #![forbid(unsafe_code)]
 
+mod access_policies;
 mod bootstrap;
 mod client;
 mod cloud_identity;
@@ -22,15 +23,16 @@ mod error;
 mod log_throttle;
 mod metrics;
 mod refusal;
+mod routes;
 mod state_dir;
 mod timestamp;
 mod trust_bundles;
 
+pub use access_policies::ServedPolicies;
 pub use bootstrap::{JoinedSidecar, bootstrap};
 pub use client::{
-    CachedRoute, ControlClient, ControlStatus, EndpointLookupError, ExportedDomains,
-    InstanceWatchGuard, RegistrationError, RouteCache, ServedPolicies, ServiceSubscription,
-    VipQueryError,
+    ControlClient, ControlStatus, EndpointLookupError, ExportedDomains, InstanceWatchGuard,
+    RegistrationError, ServiceSubscription, VipQueryError,
 };
 pub use cloud_identity::{CloudProvider, METADATA_SERVICE};
 pub use cluster_names::ClusterNames;
@@ -39,4 +41,5 @@ pub use credential::{EvidenceSource, JoinCredential, PlatformCredential};
 pub use dry_runs::DryRunBuffer;
 pub use error::BootstrapError;
 pub use metrics::ClientMetrics;
+pub use routes::{CachedRoute, RouteCache};
 pub use state_dir::{StateDirError, has_identity};

@@ -107,7 +107,7 @@ mod tests {
     }
 
     #[test]
-    fn a_refusal_is_for_good_when_it_lasts_and_the_gateway_has_a_leader_to_ask() {
+    fn a_persistent_refusal_is_fatal_if_the_registry_has_a_leader() {
         let (start, ms) = (Instant::now(), Duration::from_millis);
         let lasts = RefusalSeverity::FatalIfPersistent;
         let mut verdict = RefusalTracker::default();

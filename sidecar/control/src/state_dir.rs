@@ -13,8 +13,8 @@ mod error;
 
 pub use error::StateDirError;
 
-use crate::client::{RouteCache, ServedPolicies};
-use crate::error::BootstrapError;
+use crate::access_policies::ServedPolicies;
+use crate::routes::RouteCache;
 use causeway_identity::{KeyPair, Svid, TrustBundle};
 use causeway_model::{ClusterFacts, GatewayFacts, Revision, Vip, VipName};
 use causeway_runtime::files::{self, DirLock};
@@ -133,18 +133,16 @@ impl StateDir {
         Ok(files::write_private(self.dir.join(IDENTITY_FILE), svid.to_pem().as_bytes())?)
     }
 
-    /// Returns the key of an interrupted join, or generates and saves a new one.
-    pub(crate) fn join_key(&self) -> Result<KeyPair, BootstrapError> {
+    /// Reads the key of an interrupted join.
+    pub(crate) fn read_join_key(&self) -> Result<Option<KeyPair>, StateDirError> {
         let path = self.dir.join(JOIN_KEY_FILE);
-        if let Some(bytes) = read_optional(&path, MAX_IDENTITY_SIZE)? {
-            let key = KeyPair::from_pkcs8(&bytes);
-            return Ok(
-                key.map_err(|error| StateDirError::Damaged { path, cause: error.to_string() })?
-            );
-        }
-        let key = KeyPair::generate()?;
-        files::write_private(&path, &key.pkcs8()).map_err(StateDirError::from)?;
-        Ok(key)
+        let key = read_optional(&path, MAX_IDENTITY_SIZE)?.map(|bytes| KeyPair::from_pkcs8(&bytes));
+        key.transpose().map_err(|error| StateDirError::Damaged { path, cause: error.to_string() })
+    }
+
+    /// Saves the key of a join in progress.
+    pub(crate) fn save_join_key(&self, key: &KeyPair) -> Result<(), StateDirError> {
+        Ok(files::write_private(self.dir.join(JOIN_KEY_FILE), &key.pkcs8())?)
     }
 
     /// Removes the join key once the identity file contains it.

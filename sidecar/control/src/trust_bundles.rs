@@ -115,7 +115,7 @@ mod tests {
     }
 
     #[test]
-    fn an_issue_takes_no_revocation_back() {
+    fn an_issued_bundle_keeps_existing_revocations() {
         let ca = ClusterCa::create(&"iad.mesh".parse().unwrap(), SystemTime::now()).unwrap();
         let with = |revoked| ca.bundle().with_revoked(revoked).unwrap();
         let known = with(vec![revoked(1, 50), revoked(2, 50)]);
@@ -134,7 +134,7 @@ mod tests {
     }
 
     #[test]
-    fn what_was_told_counts_before_what_is_believed_and_nothing_else_counts() {
+    fn pending_bundles_override_trusted_ones_and_unlisted_ones_are_dropped() {
         let ca =
             |domain: &str| ClusterCa::create(&domain.parse().unwrap(), SystemTime::now()).unwrap();
         let (iad, phx, lhr) = (ca("iad.mesh"), ca("phx.mesh"), ca("lhr.mesh"));
@@ -192,7 +192,7 @@ mod tests {
     }
 
     #[test]
-    fn a_bundle_has_the_revocations_that_were_told() {
+    fn a_bundle_keeps_the_received_revocations() {
         let ca = ClusterCa::create(&"iad.mesh".parse().unwrap(), SystemTime::now()).unwrap();
         let view = |revoked| BundleView {
             trust_domain: ca.trust_domain().clone(),

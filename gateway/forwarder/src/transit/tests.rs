@@ -1,4 +1,4 @@
-use super::super::path_selection::ForwardTarget;
+use super::super::gateway_paths::ForwardTarget;
 use super::super::source::SourceLimits;
 use super::super::tables::{
     ForwarderInputs, ForwarderParams, LinkRoute, ServiceTargets, TransitRoutes,
@@ -17,15 +17,15 @@ const SIBLING: NodeId = NodeId(2);
 const ATTACHED: WorkloadId = WorkloadId(0xa);
 const ELSEWHERE: WorkloadId = WorkloadId(0xe);
 const FOR_ALL: ServiceHandle = ServiceHandle(0x51);
-const FOR_NEIGHBOUR: ServiceHandle = ServiceHandle(0x52);
+const FOR_NEIGHBOR: ServiceHandle = ServiceHandle(0x52);
 /// This cluster.
 const OWN: u32 = 1;
 /// Linked, with transit.
-const NEIGHBOUR: u32 = 2;
-/// Linked, reached through the neighbour only.
+const NEIGHBOR: u32 = 2;
+/// Linked, reached through the neighbor only.
 const BEHIND: u32 = 3;
-/// Not linked, reached through the neighbour.
-const STRANGER: u32 = 4;
+/// Not linked, reached through the neighbor.
+const UNLINKED: u32 = 4;
 /// Linked, without transit.
 const PLAIN: u32 = 5;
 /// Linked, with transit; it is on the way to [`FAR`].
@@ -58,14 +58,21 @@ fn link(id: u32) -> (ClusterId, LinkRoute) {
     (cluster(id), LinkRoute { key: [7; 32], gateways, nodes })
 }
 
-/// Routes by destination, next cluster and its gateways; origins by neighbour.
-fn transit(next: &[(u32, u32, &[u64])], origins: &[(u32, &[u32])]) -> TransitRoutes {
+/// Routes by destination, next cluster and its gateways; origins by neighbor.
+/// Packets for cluster `to` go to the gateways `nodes` of cluster `via`.
+struct Hop<'a> {
+    to: u32,
+    via: u32,
+    nodes: &'a [u64],
+}
+
+fn transit(next: &[Hop<'_>], origins: &[(u32, &[u32])]) -> TransitRoutes {
     let nodes = |nodes: &[u64]| nodes.iter().map(|&node| NodeId(node)).collect();
     let set = |ids: &[u32]| ids.iter().map(|&id| cluster(id)).collect::<FxHashSet<_>>();
     TransitRoutes {
         next: next
             .iter()
-            .map(|&(to, next, all)| (cluster(to), (cluster(next), nodes(all))))
+            .map(|hop| (cluster(hop.to), (cluster(hop.via), nodes(hop.nodes))))
             .collect(),
         origins: origins.iter().map(|&(from, ids)| (cluster(from), set(ids))).collect(),
     }
@@ -102,22 +109,21 @@ fn build(
 fn tables() -> ForwardingTables {
     let transit = transit(
         &[
-            (NEIGHBOUR, NEIGHBOUR, &[20, 22]),
-            (OTHER, OTHER, &[60, 66]),
-            (BEHIND, NEIGHBOUR, &[20]),
-            (FAR, OTHER, &[66]),
+            Hop { to: NEIGHBOR, via: NEIGHBOR, nodes: &[20, 22] },
+            Hop { to: OTHER, via: OTHER, nodes: &[60, 66] },
+            Hop { to: BEHIND, via: NEIGHBOR, nodes: &[20] },
+            Hop { to: FAR, via: OTHER, nodes: &[66] },
         ],
-        &[(NEIGHBOUR, &[NEIGHBOUR, BEHIND, STRANGER]), (OTHER, &[OTHER, FAR])],
+        &[(NEIGHBOR, &[NEIGHBOR, BEHIND, UNLINKED]), (OTHER, &[OTHER, FAR])],
     );
-    build(OWN, &[NEIGHBOUR, BEHIND, PLAIN, OTHER], transit, |inputs| {
+    build(OWN, &[NEIGHBOR, BEHIND, PLAIN, OTHER], transit, |inputs| {
         assert!(inputs.set_keys(keys(OWN)));
         inputs.admit(addr(10), SourceClass::Workload(ATTACHED), 0, 0);
         inputs.remote_workloads.insert(ELSEWHERE, SIBLING);
         inputs.endpoints.insert(0x7a6, ATTACHED);
-        let both: FxHashSet<ClusterId> =
-            [cluster(NEIGHBOUR), cluster(BEHIND)].into_iter().collect();
-        let one: FxHashSet<ClusterId> = [cluster(NEIGHBOUR)].into_iter().collect();
-        for (handle, exported_to) in [(FOR_ALL, both), (FOR_NEIGHBOUR, one)] {
+        let both: FxHashSet<ClusterId> = [cluster(NEIGHBOR), cluster(BEHIND)].into_iter().collect();
+        let one: FxHashSet<ClusterId> = [cluster(NEIGHBOR)].into_iter().collect();
+        for (handle, exported_to) in [(FOR_ALL, both), (FOR_NEIGHBOR, one)] {
             inputs.set_service(handle, ServiceTargets { endpoints: vec![ATTACHED], exported_to });
         }
     })
@@ -153,13 +159,13 @@ fn outcome(
 fn every_admission_rule_of_envelopes() {
     let tables = tables();
     let from = |id: u32| Some(SourceClass::Link(cluster(id), NodeId(u64::from(id) * 10)));
-    let (neighbour, sibling) = (from(NEIGHBOUR), Some(SourceClass::Sibling(SIBLING)));
+    let (neighbor, sibling) = (from(NEIGHBOR), Some(SourceClass::Sibling(SIBLING)));
     let here = short(workload(OWN, ATTACHED));
     let far = short(workload(FAR, ATTACHED));
     let gateway = |id, node| Cid::gateway(cluster(id), node, 3);
     let service = |handle| Cid::service(cluster(OWN), handle, 77);
     let endpoint = |tag| Cid::endpoint(cluster(OWN), Epoch(1), tag, 5);
-    let (behind, strange) = (workload(BEHIND, WorkloadId(5)), gateway(STRANGER, NodeId(5)));
+    let (behind, strange) = (workload(BEHIND, WorkloadId(5)), gateway(UNLINKED, NodeId(5)));
     type Case = (&'static str, Option<SourceClass>, (u32, u8), PacketHeader, &'static str);
     let cases: Vec<Case> = vec![
         // who may bring an envelope
@@ -168,109 +174,109 @@ fn every_admission_rule_of_envelopes() {
         ("a control connection", Some(SourceClass::Control), (BEHIND, 3), here, "no-transit"),
         ("a link without transit", from(PLAIN), (PLAIN, 3), here, "no-transit"),
         ("a link without transit, onward", from(PLAIN), (PLAIN, 3), far, "no-transit"),
-        ("a neighbour of its own", neighbour, (NEIGHBOUR, 3), here, "deliver 127.0.0.10:7443"),
-        ("a neighbour of one behind it", neighbour, (BEHIND, 0), here, "deliver 127.0.0.10:7443"),
-        ("a neighbour of one that is not behind it", neighbour, (FAR, 3), here, "foreign-origin"),
-        ("a neighbour of another neighbour", neighbour, (OTHER, 3), here, "foreign-origin"),
-        ("the same, onward", neighbour, (PLAIN, 3), far, "foreign-origin"),
-        ("what comes back", neighbour, (OWN, 3), here, "loop"),
+        ("a neighbor of its own", neighbor, (NEIGHBOR, 3), here, "deliver 127.0.0.10:7443"),
+        ("a neighbor of one behind it", neighbor, (BEHIND, 0), here, "deliver 127.0.0.10:7443"),
+        ("a neighbor of one that is not behind it", neighbor, (FAR, 3), here, "foreign-origin"),
+        ("a neighbor of another neighbor", neighbor, (OTHER, 3), here, "foreign-origin"),
+        ("the same, onward", neighbor, (PLAIN, 3), far, "foreign-origin"),
+        ("what comes back", neighbor, (OWN, 3), here, "loop"),
         // what is in it, as if it had come directly
         (
             "a workload of a sibling",
-            neighbour,
+            neighbor,
             (BEHIND, 3),
             short(workload(OWN, ELSEWHERE)),
             "send 127.0.0.2:7443",
         ),
         (
             "no such workload",
-            neighbour,
+            neighbor,
             (BEHIND, 3),
             short(workload(OWN, WorkloadId(1))),
             "unknown-workload",
         ),
         (
             "a first flight",
-            neighbour,
+            neighbor,
             (BEHIND, 3),
             initial(endpoint(0x7a6), behind),
             "deliver 127.0.0.10:7443",
         ),
         (
-            "in the neighbour's name",
-            neighbour,
+            "in the neighbor's name",
+            neighbor,
             (BEHIND, 3),
-            initial(endpoint(0x7a6), workload(NEIGHBOUR, WorkloadId(5))),
+            initial(endpoint(0x7a6), workload(NEIGHBOR, WorkloadId(5))),
             "foreign-source-id",
         ),
         (
             "in our name",
-            neighbour,
+            neighbor,
             (BEHIND, 3),
             initial(endpoint(0x7a6), workload(OWN, ATTACHED)),
             "foreign-source-id",
         ),
         (
             "exported to it",
-            neighbour,
+            neighbor,
             (BEHIND, 3),
             initial(service(FOR_ALL), behind),
             "deliver 127.0.0.10:7443",
         ),
         (
-            "exported to the neighbour only",
-            neighbour,
+            "exported to the neighbor only",
+            neighbor,
             (BEHIND, 3),
-            initial(service(FOR_NEIGHBOUR), behind),
+            initial(service(FOR_NEIGHBOR), behind),
             "not-exported",
         ),
         (
             "no such service",
-            neighbour,
+            neighbor,
             (BEHIND, 3),
             initial(service(ServiceHandle(1)), behind),
             "unknown-service",
         ),
-        ("a kind that is not known", neighbour, (BEHIND, 3), short(Cid([0xf0; 20])), "malformed"),
+        ("a kind that is not known", neighbor, (BEHIND, 3), short(Cid([0xf0; 20])), "malformed"),
         // control connections, and tokens of clusters that are not linked yet
-        ("this gateway", neighbour, (BEHIND, 3), short(gateway(OWN, HERE)), "own"),
+        ("this gateway", neighbor, (BEHIND, 3), short(gateway(OWN, HERE)), "own"),
         (
             "any gateway",
-            neighbour,
-            (STRANGER, 3),
+            neighbor,
+            (UNLINKED, 3),
             initial(gateway(OWN, NodeId::ANY), strange),
             "own",
         ),
         (
             "not in its own name",
-            neighbour,
-            (STRANGER, 3),
+            neighbor,
+            (UNLINKED, 3),
             initial(gateway(OWN, NodeId::ANY), gateway(BEHIND, HERE)),
             "foreign-source-id",
         ),
         (
             "another gateway",
-            neighbour,
-            (STRANGER, 2),
+            neighbor,
+            (UNLINKED, 2),
             short(gateway(OWN, SIBLING)),
             "hand on 127.0.0.2:7443",
         ),
         (
             "no such gateway",
-            neighbour,
-            (STRANGER, 3),
+            neighbor,
+            (UNLINKED, 3),
             short(gateway(OWN, NodeId(9))),
             "unknown-gateway",
         ),
-        ("a stranger to a workload", neighbour, (STRANGER, 3), here, "unknown-source"),
+        ("a stranger to a workload", neighbor, (UNLINKED, 3), here, "unknown-source"),
         (
             "a stranger to a service",
-            neighbour,
-            (STRANGER, 3),
+            neighbor,
+            (UNLINKED, 3),
             initial(service(FOR_ALL), strange),
             "unknown-source",
         ),
-        ("handed on to this gateway", sibling, (STRANGER, 2), short(gateway(OWN, HERE)), "own"),
+        ("handed on to this gateway", sibling, (UNLINKED, 2), short(gateway(OWN, HERE)), "own"),
         (
             "handed on to a third gateway",
             sibling,
@@ -281,47 +287,47 @@ fn every_admission_rule_of_envelopes() {
         ("a sibling with a workload's", sibling, (BEHIND, 2), here, "no-transit"),
         ("a sibling, onward", sibling, (BEHIND, 2), far, "no-transit"),
         // onward
-        ("to a cluster behind another", neighbour, (BEHIND, 3), far, "relay 127.0.0.66:7443 2"),
+        ("to a cluster behind another", neighbor, (BEHIND, 3), far, "relay 127.0.0.66:7443 2"),
         (
-            "to a neighbour, whose gateway is named",
-            neighbour,
+            "to a neighbor, whose gateway is named",
+            neighbor,
             (BEHIND, 1),
             short(gateway(OTHER, NodeId(60))),
             "relay 127.0.0.60:7443 0",
         ),
         (
             "the other one is named",
-            neighbour,
+            neighbor,
             (BEHIND, 1),
             short(gateway(OTHER, NodeId(66))),
             "relay 127.0.0.66:7443 0",
         ),
-        ("through as many as it may", neighbour, (BEHIND, 0), far, "loop"),
+        ("through as many as it may", neighbor, (BEHIND, 0), far, "loop"),
         (
             "to where it came from",
-            neighbour,
+            neighbor,
             (BEHIND, 3),
-            short(workload(NEIGHBOUR, ATTACHED)),
+            short(workload(NEIGHBOR, ATTACHED)),
             "loop",
         ),
         (
             "back by the same way",
-            neighbour,
-            (STRANGER, 3),
+            neighbor,
+            (UNLINKED, 3),
             short(workload(BEHIND, ATTACHED)),
             "loop",
         ),
-        ("to its origin", neighbour, (BEHIND, 3), short(workload(BEHIND, ATTACHED)), "loop"),
+        ("to its origin", neighbor, (BEHIND, 3), short(workload(BEHIND, ATTACHED)), "loop"),
         (
             "to a link without transit",
-            neighbour,
+            neighbor,
             (BEHIND, 3),
             short(workload(PLAIN, ATTACHED)),
             "no-path",
         ),
         (
             "to nobody that is known",
-            neighbour,
+            neighbor,
             (BEHIND, 3),
             short(workload(99, ATTACHED)),
             "no-path",
@@ -332,8 +338,8 @@ fn every_admission_rule_of_envelopes() {
     }
 }
 
-/// How many of 100 first flights pass that come from gateway 20 of the neighbour at once, if it may
-/// start 10 handshakes and strangers 4.
+/// How many of 100 first flights pass that come from gateway 20 of the neighbor at once, if it may
+/// start 10 handshakes and unknown_sources 4.
 fn flights(tables: &ForwardingTables, origin: impl Fn(usize) -> u32, dcid: &Cid) -> usize {
     let limits = SourceLimits {
         gateway_handshakes: 10 * 4,
@@ -341,21 +347,22 @@ fn flights(tables: &ForwardingTables, origin: impl Fn(usize) -> u32, dcid: &Cid)
         unknown_packets: 4 * 4,
         ..SourceLimits::default()
     };
-    let neighbour = SourceClass::Link(cluster(NEIGHBOUR), NodeId(20));
-    let source = Arc::new(AdmittedSource::new(addr(20), neighbour, 0, 0, &limits));
-    let strangers = UnknownSourceLimiter::new(7, &limits);
+    let neighbor = SourceClass::Link(cluster(NEIGHBOR), NodeId(20));
+    let source = Arc::new(AdmittedSource::new(addr(20), neighbor, 0, 0, &limits));
+    let unknown_sources = UnknownSourceLimiter::new(7, &limits);
     let passed = |at: &usize| {
         let origin = cluster(origin(*at));
         let header = initial(*dcid, Cid::gateway(origin, NodeId(5), 3));
         let envelope = Envelope { hops: 3, origin };
-        let passage = decide_envelope(tables, Some(&source), (&strangers, 1), &envelope, &header);
-        !matches!(passage, EnvelopeAction::Open(PacketAction::Drop(_)))
+        let action =
+            decide_envelope(tables, Some(&source), &unknown_sources, 1, &envelope, &header);
+        !matches!(action, EnvelopeAction::Open(PacketAction::Drop(_)))
     };
     (0..100).filter(passed).count()
 }
 
 #[test]
-fn first_flights_count_as_the_neighbours_wherever_they_go() {
+fn first_flights_count_against_the_neighbor() {
     let tables = tables();
     let gateway = |id, node| Cid::gateway(cluster(id), node, 3);
     for (what, dcid) in [
@@ -369,10 +376,10 @@ fn first_flights_count_as_the_neighbours_wherever_they_go() {
 }
 
 #[test]
-fn a_neighbour_that_makes_up_origins_brings_no_more_of_strangers() {
+fn forged_origins_share_one_unknown_source_limit() {
     let origins: Vec<u32> = (100..200).collect();
-    let transit = transit(&[], &[(NEIGHBOUR, &origins)]);
-    let tables = build(OWN, &[NEIGHBOUR], transit, |_| {});
+    let transit = transit(&[], &[(NEIGHBOR, &origins)]);
+    let tables = build(OWN, &[NEIGHBOR], transit, |_| {});
     for node in [HERE, SIBLING] {
         let to = Cid::gateway(cluster(OWN), node, 3);
         let passed = flights(&tables, |at| 100 + u32::try_from(at).unwrap(), &to);
@@ -381,7 +388,7 @@ fn a_neighbour_that_makes_up_origins_brings_no_more_of_strangers() {
 }
 
 #[test]
-fn what_starts_here_goes_directly_while_that_works() {
+fn local_packets_prefer_the_direct_path() {
     let tables = tables();
     let sidecar = Some(SourceClass::Workload(ATTACHED));
     let to = |id: u32| match route(&tables, sidecar, &short(workload(id, WorkloadId(8)))) {
@@ -396,11 +403,11 @@ fn what_starts_here_goes_directly_while_that_works() {
     };
     assert_eq!(to(BEHIND), ("send", Some(cluster(BEHIND))));
     kill(BEHIND);
-    assert_eq!(to(BEHIND), ("wrap", Some(cluster(NEIGHBOUR))));
+    assert_eq!(to(BEHIND), ("wrap", Some(cluster(NEIGHBOR))));
     assert_eq!(to(FAR), ("unknown-cluster", None), "a sidecar speaks with linked clusters only");
     kill(PLAIN);
     assert_eq!(to(PLAIN), ("no-path", None));
-    kill(NEIGHBOUR);
+    kill(NEIGHBOR);
     assert_eq!(to(BEHIND), ("no-path", None));
     assert!(
         next_hop(&tables, cluster(FAR), &workload(FAR, ATTACHED)).is_some(),
@@ -409,14 +416,17 @@ fn what_starts_here_goes_directly_while_that_works() {
 }
 
 #[test]
-fn where_there_is_no_way_a_sibling_that_has_one_is_asked_and_asks_nobody() {
+fn without_a_path_packets_go_to_one_sibling_that_has_one() {
     let beside = |inputs: &mut ForwarderInputs| {
         let of = |id| (cluster(id), vec![SIBLING, NodeId(99)]);
         inputs.via_siblings = Arc::new([BEHIND, PLAIN, FAR].map(of).into_iter().collect());
         inputs.admit(addr(10), SourceClass::Workload(ATTACHED), 0, 0);
     };
-    let ways = transit(&[(BEHIND, NEIGHBOUR, &[20])], &[(NEIGHBOUR, &[NEIGHBOUR, BEHIND])]);
-    let tables = build(OWN, &[NEIGHBOUR, BEHIND, PLAIN, OTHER], ways, beside);
+    let ways = transit(
+        &[Hop { to: BEHIND, via: NEIGHBOR, nodes: &[20] }],
+        &[(NEIGHBOR, &[NEIGHBOR, BEHIND])],
+    );
+    let tables = build(OWN, &[NEIGHBOR, BEHIND, PLAIN, OTHER], ways, beside);
     let to = |class, id: u32| match route(&tables, Some(class), &short(workload(id, WorkloadId(8))))
     {
         PacketAction::Send(path) => format!("send {}", path.target.addr),
@@ -432,12 +442,12 @@ fn where_there_is_no_way_a_sibling_that_has_one_is_asked_and_asks_nobody() {
         [BEHIND, PLAIN, OTHER].map(cluster).iter().any(|&id| target.cluster() == Some(id))
     });
     let (sidecar, sibling) = (SourceClass::Workload(ATTACHED), SourceClass::Sibling(SIBLING));
-    let link = SourceClass::Link(cluster(NEIGHBOUR), NodeId(20));
+    let link = SourceClass::Link(cluster(NEIGHBOR), NodeId(20));
     assert_eq!(to(sidecar, BEHIND), "wrap 127.0.0.20:7443", "its own way comes first");
     assert_eq!(to(sidecar, PLAIN), "send 127.0.0.2:7443");
     assert_eq!(to(sidecar, OTHER), "no-path", "nobody reaches it");
     assert_eq!(to(sidecar, FAR), "unknown-cluster");
-    assert_eq!(to(sibling, NEIGHBOUR).split(' ').next(), Some("send"));
+    assert_eq!(to(sibling, NEIGHBOR).split(' ').next(), Some("send"));
     assert_eq!(to(sibling, BEHIND), "wrap 127.0.0.20:7443");
     assert_eq!(to(sibling, PLAIN), "no-path", "it is not handed on to a third");
     assert_eq!(to(sibling, FAR), "unknown-cluster");
@@ -448,26 +458,27 @@ fn where_there_is_no_way_a_sibling_that_has_one_is_asked_and_asks_nobody() {
 
 #[test]
 fn without_transit_and_without_its_link_nothing_passes() {
-    let neighbour = Some(SourceClass::Link(cluster(NEIGHBOUR), NodeId(20)));
+    let neighbor = Some(SourceClass::Link(cluster(NEIGHBOR), NodeId(20)));
     let here = short(Cid::gateway(cluster(OWN), HERE, 3));
-    let off = build(OWN, &[NEIGHBOUR], TransitRoutes::default(), |_| {});
-    assert_eq!(outcome(&off, neighbour, (NEIGHBOUR, 3), &here), "no-transit");
+    let off = build(OWN, &[NEIGHBOR], TransitRoutes::default(), |_| {});
+    assert_eq!(outcome(&off, neighbor, (NEIGHBOR, 3), &here), "no-transit");
     assert!(next_hop(&off, cluster(BEHIND), &here.dcid).is_none());
-    let removed = build(OWN, &[], transit(&[(BEHIND, NEIGHBOUR, &[20])], &[]), |_| {});
+    let removed =
+        build(OWN, &[], transit(&[Hop { to: BEHIND, via: NEIGHBOR, nodes: &[20] }], &[]), |_| {});
     assert!(next_hop(&removed, cluster(BEHIND), &here.dcid).is_none());
     let unready = build(
         OWN,
-        &[NEIGHBOUR, OTHER],
-        transit(&[(FAR, OTHER, &[66])], &[(NEIGHBOUR, &[BEHIND])]),
+        &[NEIGHBOR, OTHER],
+        transit(&[Hop { to: FAR, via: OTHER, nodes: &[66] }], &[(NEIGHBOR, &[BEHIND])]),
         |inputs| {
             inputs.ready = false;
         },
     );
     assert_eq!(
-        outcome(&unready, neighbour, (BEHIND, 3), &short(workload(FAR, ATTACHED))),
+        outcome(&unready, neighbor, (BEHIND, 3), &short(workload(FAR, ATTACHED))),
         "not-ready"
     );
-    assert_eq!(outcome(&unready, neighbour, (BEHIND, 3), &here), "own");
+    assert_eq!(outcome(&unready, neighbor, (BEHIND, 3), &here), "own");
 }
 
 /// Clusters 1 to 5, all linked with each other, of which each sends what is for cluster 9 to
@@ -478,7 +489,7 @@ fn circle(next: &[u32]) -> Vec<ForwardingTables> {
         let others: Vec<u32> = all.iter().copied().filter(|&id| id != own).collect();
         let nodes = [u64::from(next) * 10, u64::from(next) * 11];
         let origins: Vec<(u32, &[u32])> = others.iter().map(|&id| (id, &all[..])).collect();
-        build(own, &others, transit(&[(9, next, &nodes)], &origins), |_| {})
+        build(own, &others, transit(&[Hop { to: 9, via: next, nodes: &nodes }], &origins), |_| {})
     };
     (1..=5).zip(next).map(at).collect()
 }

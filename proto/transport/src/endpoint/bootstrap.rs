@@ -1,15 +1,15 @@
 //! A plain QUIC client endpoint for a process that has no overlay keys yet.
 
-use super::cids::RandomCids;
-use super::{client_config, endpoint_config};
+use super::limit_datagram_size;
 use crate::error::ConnectError;
+use crate::quinn_config::{client_config, endpoint_config};
 use crate::settings::TransportSettings;
+use crate::udp::{self, PortUse};
 use causeway_model::{ClusterId, NodeId};
 use causeway_wire::{Cid, CloseCode};
 use quinn::{Connecting, TransportConfig};
-use socket2::{Domain, Protocol, Socket, Type};
 use std::io;
-use std::net::{IpAddr, SocketAddr, UdpSocket};
+use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
 
 /// Maximum datagram size for bootstrap connections. Joining takes only a few kilobytes, and with
@@ -36,9 +36,12 @@ impl BootstrapEndpoint {
             .map_err(|error| ConnectError::Endpoint(io::Error::other(error)))?;
         let mut settings = settings.clamped();
         settings.datagram_size = settings.datagram_size.min(MAX_DATAGRAM);
-        let mut config = endpoint_config(&settings)?;
-        config.cid_generator(|| Box::new(RandomCids));
-        let socket = socket(ip).map_err(ConnectError::Endpoint)?;
+        // packets to this endpoint are not forwarded, so its IDs need no structure
+        let mut config = endpoint_config(|| Cid(rand::random()), None);
+        limit_datagram_size(&mut config, &settings)?;
+        let socket = udp::bind(SocketAddr::new(ip, 0), PortUse::Exclusive)
+            .map_err(ConnectError::Endpoint)?
+            .into();
         let endpoint = quinn::Endpoint::new(config, None, socket, Arc::new(quinn::TokioRuntime))
             .map_err(ConnectError::Endpoint)?;
         Ok(Self { endpoint, v6: ip.is_ipv6(), control: Arc::new(settings.control()) })
@@ -77,15 +80,4 @@ impl BootstrapEndpoint {
     pub async fn wait_idle(&self) {
         self.endpoint.wait_idle().await;
     }
-}
-
-fn socket(ip: IpAddr) -> io::Result<UdpSocket> {
-    let addr = SocketAddr::new(ip, 0);
-    let socket = Socket::new(Domain::for_address(addr), Type::DGRAM, Some(Protocol::UDP))?;
-    if ip.is_ipv6() {
-        socket.set_only_v6(!ip.is_unspecified())?;
-    }
-    socket.set_nonblocking(true)?;
-    socket.bind(&addr.into())?;
-    Ok(socket.into())
 }

@@ -8,11 +8,29 @@
 )]
 
 use super::ForwardSocket;
-use super::send::{SEARCH_DEPTH, SendStats, remaining_segments};
 use quinn_udp::EcnCodepoint;
 use socket2::SockAddr;
 use std::io;
 use std::net::SocketAddr;
+
+/// Maximum datagrams per GSO message (`UDP_MAX_SEGMENTS` on older kernels).
+pub(super) const MAX_SEGMENTS: usize = 64;
+/// Maximum bytes per GSO message: 64 KiB minus headers and a margin.
+pub(super) const MAX_BYTES: usize = 65_000;
+/// Number of recent messages searched for one that a run can be appended to.
+const OPEN_MESSAGES: usize = 16;
+
+/// The result of sending a batch.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct SendStats {
+    /// Datagrams that the kernel accepted.
+    pub datagrams: u64,
+    /// The number of messages that they were sent in.
+    pub messages: u64,
+    /// Datagrams dropped because the socket buffer was full, the destination was unreachable, or
+    /// they were too large. Connections see this as ordinary packet loss.
+    pub lost: u64,
+}
 
 /// Space for an ECN mark (int) and a segment size (u16), each with header and padding, aligned for
 /// `cmsghdr`.
@@ -68,7 +86,7 @@ impl GsoMessages {
         let newest = self.slots[..self.used]
             .iter_mut()
             .rev()
-            .take(SEARCH_DEPTH)
+            .take(OPEN_MESSAGES)
             .find(|message| message.to == to);
         let Some(message) = newest else { return 0 };
         let first = run.len().min(stride);
@@ -263,4 +281,12 @@ unsafe fn write_cmsg<T>(
         libc::CMSG_DATA(at).cast::<T>().write_unaligned(value);
         libc::CMSG_SPACE(size) as usize
     }
+}
+
+/// How many more datagrams of `size` bytes fit in a message that has `segments` datagrams and
+/// `bytes` bytes.
+fn remaining_segments(segments: usize, bytes: usize, size: usize) -> usize {
+    let by_count = MAX_SEGMENTS.saturating_sub(segments);
+    let by_bytes = MAX_BYTES.saturating_sub(bytes) / size.max(1);
+    by_count.min(by_bytes)
 }

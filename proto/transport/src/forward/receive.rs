@@ -1,6 +1,6 @@
 //! Batches of received datagrams.
 
-use super::canonical;
+use crate::udp::canonical;
 use quinn_udp::{BATCH_SIZE, EcnCodepoint, RecvMeta, UdpSocketState};
 use std::io::{self, IoSliceMut};
 use std::net::{SocketAddr, UdpSocket};

@@ -2,34 +2,15 @@
 //! system call.
 
 use super::ForwardSocket;
-use super::mmsg::GsoMessages;
+use super::mmsg::{GsoMessages, MAX_BYTES, MAX_SEGMENTS, SendStats};
 use quinn_udp::EcnCodepoint;
 use std::marker::PhantomData;
 use std::net::SocketAddr;
-
-/// Maximum datagrams per GSO message (`UDP_MAX_SEGMENTS` on older kernels).
-const MAX_SEGMENTS: usize = 64;
-/// Maximum bytes per GSO message: 64 KiB minus headers and a margin.
-const MAX_BYTES: usize = 65_000;
-/// Number of recent messages searched for one that a run can be appended to.
-const OPEN_MESSAGES: usize = 16;
 
 /// Reusable memory for a [`SendBatch`].
 #[derive(Default)]
 pub struct SendQueue {
     messages: GsoMessages,
-}
-
-/// The result of sending a batch.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct SendStats {
-    /// Datagrams that the kernel accepted.
-    pub datagrams: u64,
-    /// The number of messages that they were sent in.
-    pub messages: u64,
-    /// Datagrams dropped because the socket buffer was full, the destination was unreachable, or
-    /// they were too large. Connections see this as ordinary packet loss.
-    pub lost: u64,
 }
 
 /// A batch of outgoing datagrams. They are borrowed, not copied, until the batch is flushed.
@@ -87,13 +68,3 @@ impl<'data> SendBatch<'_, 'data> {
         if self.is_empty() { SendStats::default() } else { self.queue.messages.send(socket) }
     }
 }
-
-/// How many more datagrams of `size` bytes fit in a message that has `segments` datagrams and
-/// `bytes` bytes.
-pub(super) fn remaining_segments(segments: usize, bytes: usize, size: usize) -> usize {
-    let by_count = MAX_SEGMENTS.saturating_sub(segments);
-    let by_bytes = MAX_BYTES.saturating_sub(bytes) / size.max(1);
-    by_count.min(by_bytes)
-}
-
-pub(super) const SEARCH_DEPTH: usize = OPEN_MESSAGES;

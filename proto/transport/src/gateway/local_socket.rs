@@ -1,7 +1,8 @@
 //! The queue from the forwarder to the gateway's own endpoint, exposed to quinn as a socket.
 
 use super::transit::{TransitExit, transit_cluster};
-use crate::forward::{EcnCodepoint, ForwardSocket, canonical};
+use crate::forward::{EcnCodepoint, ForwardSocket};
+use crate::udp::{canonical, map_to_family};
 use quinn::udp::{RecvMeta, Transmit};
 use quinn::{AsyncUdpSocket, UdpPoller};
 use std::collections::VecDeque;
@@ -54,7 +55,8 @@ impl LocalPacketQueue {
     /// dropped because the queue was full or they were too large.
     pub fn push(
         &self,
-        (from, to): (SocketAddr, Option<IpAddr>),
+        from: SocketAddr,
+        to: Option<IpAddr>,
         ecn: Option<EcnCodepoint>,
         run: &[u8],
         stride: usize,
@@ -83,7 +85,7 @@ impl LocalPacketQueue {
 
 impl fmt::Debug for LocalPacketQueue {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "OwnPackets({})", self.lock().packets.len())
+        write!(f, "LocalPacketQueue({})", self.lock().packets.len())
     }
 }
 
@@ -102,11 +104,7 @@ impl LocalSocket {
     /// Maps a source address to the socket's family. quinn does the same with the addresses that it
     /// dials, and ignores packets whose source differs.
     fn map_source(&self, from: SocketAddr) -> SocketAddr {
-        let v6 = self.primary().is_some_and(|socket| socket.local_addr().is_ipv6());
-        match from {
-            SocketAddr::V4(v4) if v6 => SocketAddr::new(v4.ip().to_ipv6_mapped().into(), v4.port()),
-            addr => addr,
-        }
+        self.primary().map_or(from, |socket| map_to_family(from, socket.local_addr()))
     }
 
     /// The socket whose address is reported to quinn. IPv6 is preferred, because quinn will not
@@ -224,7 +222,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_for_a_gateway_behind_others_leaves_by_the_exit_and_by_nothing_else() {
+    fn transit_packets_use_only_the_transit_exit() {
         let (packets, sent) = (LocalPacketQueue::new(), Arc::new(Sent::default()));
         let own = socket(&packets, "127.0.0.1");
         let cluster = ClusterId::new(9).unwrap();
@@ -271,7 +269,7 @@ mod tests {
     }
 
     #[test]
-    fn sources_are_shown_as_quinn_has_the_addresses_it_calls() {
+    fn sources_are_mapped_to_the_family_that_quinn_dials() {
         let from: SocketAddr = "192.0.2.1:7443".parse().unwrap();
         let packets = LocalPacketQueue::new();
         assert_eq!(socket(&packets, "127.0.0.1").map_source(from), from);

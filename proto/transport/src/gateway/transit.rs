@@ -1,6 +1,6 @@
 //! Synthetic addresses and the send path for peers reached through other clusters.
 
-use crate::forward::canonical;
+use crate::udp::canonical;
 use causeway_model::ClusterId;
 use std::fmt::Debug;
 use std::net::{IpAddr, Ipv4Addr, SocketAddr};
@@ -42,7 +42,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn an_address_stands_for_its_cluster() {
+    fn a_transit_address_encodes_its_cluster() {
         for id in [1, 0x0a_0b0c, ClusterId::MAX] {
             let cluster = ClusterId::new(id).unwrap();
             let addr = transit_addr(cluster);

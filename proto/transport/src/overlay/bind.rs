@@ -1,11 +1,8 @@
 //! Creates the overlay's UDP socket.
 
-use socket2::{Domain, Protocol, Socket, Type};
+use crate::udp::{self, PortUse};
 use std::io;
 use std::net::{SocketAddr, UdpSocket};
-
-/// Requested socket buffer size. The usual default of 208 KiB drops bursts.
-const REQUESTED_BUFFER_SIZE: usize = 4 << 20;
 
 /// The socket buffer sizes that the kernel granted, in bytes. If they are below 4 MiB, raise
 /// `net.core.rmem_max` and `net.core.wmem_max`.
@@ -19,18 +16,9 @@ pub struct BufferSizes {
 
 /// Binds a non-blocking socket to `addr`; `[::]` is dual-stack.
 pub(super) fn socket(addr: SocketAddr) -> io::Result<(UdpSocket, BufferSizes)> {
-    let socket = Socket::new(Domain::for_address(addr), Type::DGRAM, Some(Protocol::UDP))?;
-    if addr.is_ipv6() {
-        socket.set_only_v6(!addr.ip().is_unspecified())?;
-    }
-    socket.set_nonblocking(true)?;
-    socket.bind(&addr.into())?;
-    // the kernel silently caps the size; on an error the default stays and is reported
-    let refused = [
-        socket.set_recv_buffer_size(REQUESTED_BUFFER_SIZE),
-        socket.set_send_buffer_size(REQUESTED_BUFFER_SIZE),
-    ];
-    if let Some(error) = refused.into_iter().find_map(Result::err) {
+    let socket = udp::bind(addr, PortUse::Exclusive)?;
+    // on an error the default size stays and is reported
+    if let Err(error) = udp::enlarge_buffers(&socket) {
         tracing::debug!(%error, "cannot enlarge the socket buffers");
     }
     // Linux reports twice the granted size to account for its bookkeeping (socket(7))

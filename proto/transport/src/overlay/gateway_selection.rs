@@ -116,12 +116,12 @@ impl NextHopTable {
         Self { attached: Some(attached), ..self.clone() }
     }
 
-    pub(super) fn with_gateways(&self, targets: Vec<OverlayGateway>, v6: bool) -> Self {
+    pub(super) fn with_gateways(&self, targets: Vec<OverlayGateway>, local: SocketAddr) -> Self {
         let mut taken = FxHashSet::default();
         let mut gateways: Vec<GatewayHops> = Vec::new();
         for target in targets {
             let mut hops = Vec::new();
-            for addr in target.addrs.iter().filter_map(|addr| to_socket(*addr, v6)) {
+            for addr in target.addrs.iter().filter_map(|addr| to_socket(*addr, local)) {
                 if hops.len() < MAX_ADDRESSES && taken.insert(addr) {
                     hops.push(self.hop_for_addr(addr));
                 }
@@ -154,11 +154,11 @@ impl NextHopTable {
         workload: WorkloadId,
         addr: SocketAddr,
         key: [u8; 32],
-        v6: bool,
+        local: SocketAddr,
     ) -> Self {
         let mut table = self.clone();
         let peer = NextHopKind::Direct { workload, key };
-        match to_socket(addr, v6) {
+        match to_socket(addr, local) {
             Some(addr)
                 if !self
                     .direct

@@ -2,6 +2,7 @@
 
 use super::{AttachedKeys, GatewayPathStatus};
 use crate::path_liveness::{PathState, PathTransition, ProbeTiming};
+use crate::udp::canonical;
 use causeway_model::{NodeId, WorkloadId};
 use causeway_wire::probe::{Probe, ProbeReply, ProbeScope};
 use std::net::SocketAddr;
@@ -135,7 +136,7 @@ impl NextHop {
         let path = self.lock();
         GatewayPathStatus {
             node,
-            addr: SocketAddr::new(self.addr.ip().to_canonical(), self.addr.port()),
+            addr: canonical(self.addr),
             alive: path.is_alive(),
             generation: path.generation(),
             cookie: path.cookie(),
@@ -155,7 +156,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_use_lasts_a_while_and_its_start_is_seen_once() {
+    fn hops_stay_in_use_briefly_and_report_the_first_packet() {
         let link = NextHop::new(NextHopKind::Gateway, "127.0.0.1:1".parse().unwrap());
         assert!(!link.in_use(1));
         assert!(link.touch(1));

@@ -1,15 +1,21 @@
-//! The task that sends probes and handles their timeouts.
+//! Probing: the task that sends probes and handles their timeouts, and the handling of received
+//! probes and replies.
 
 use super::Inner;
 use super::gateway_selection::NextHopTable;
-use super::next_hop::NextHop;
-use crate::forward::canonical;
+use super::next_hop::{NextHop, NextHopKind};
 use crate::path_liveness::PathTransition;
+use crate::udp::canonical;
+use causeway_wire::probe::{PROBE_LEN, Probe, ProbeReply, ProbeScope, ResponderState, verify};
+use quinn_udp::Transmit;
 use std::io;
+use std::net::IpAddr;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
 use tokio_util::sync::CancellationToken;
+
+const RECEIVE_LOG_TARGET: &str = "causeway_transport::overlay::receive";
 
 /// Minimum sleep, so that timers close together are handled in one round.
 const MIN_SLEEP: Duration = Duration::from_millis(1);
@@ -91,8 +97,105 @@ impl Inner {
         true
     }
 
+    /// Handles a probe or reply from `hop`. Returns `false` if it is malformed or forged.
+    pub(super) fn on_probe(
+        &self,
+        table: &NextHopTable,
+        hop: &NextHop,
+        bytes: &[u8; PROBE_LEN],
+        to: Option<IpAddr>,
+    ) -> bool {
+        if let Some(answer) = ProbeReply::decode(bytes) {
+            return self.on_answer(table, hop, bytes, &answer);
+        }
+        match (Probe::decode(bytes), hop.peer) {
+            (Some(probe), NextHopKind::Direct { workload, key })
+                if probe.scope == ProbeScope::Direct
+                    && probe.sender == workload.0
+                    && verify(bytes, &key) =>
+            {
+                self.answer_direct(table, hop, &probe, &key, to);
+                true
+            }
+            _ => false,
+        }
+    }
+
+    fn on_answer(
+        &self,
+        table: &NextHopTable,
+        hop: &NextHop,
+        bytes: &[u8; PROBE_LEN],
+        answer: &ProbeReply,
+    ) -> bool {
+        // do not check a gateway's node id: it may differ behind a load balancer or after a
+        // replacement, and the key proves that it belongs to the cluster
+        let authentic = match (hop.peer, table.attached.as_deref()) {
+            (NextHopKind::Gateway, Some(attached)) => {
+                answer.scope == ProbeScope::Workload && verify(bytes, &attached.key)
+            }
+            (NextHopKind::Direct { workload, key }, Some(_)) => {
+                answer.scope == ProbeScope::Direct
+                    && answer.responder == workload.0
+                    && verify(bytes, &key)
+            }
+            (_, None) => false,
+        };
+        if authentic {
+            let clock = self.clock();
+            self.metrics.probes_answered.inc();
+            let (change, due) = hop.answer(Instant::now(), clock, answer);
+            self.on_change(hop, change, clock);
+            if due {
+                self.wake.notify_one();
+            }
+        }
+        authentic
+    }
+
+    /// Replies to a direct peer's probe from the address that it was sent to. The peer evidently
+    /// knows this side now, so our own probe, which it may have dropped earlier, is expedited.
+    fn answer_direct(
+        &self,
+        table: &NextHopTable,
+        hop: &NextHop,
+        probe: &Probe,
+        key: &[u8; 32],
+        to: Option<IpAddr>,
+    ) {
+        let Some(attached) = table.attached.as_deref() else { return };
+        let answer = ProbeReply {
+            scope: ProbeScope::Direct,
+            state: ResponderState::Ready,
+            interval_ms: 0,
+            responder: attached.attachment.workload.0,
+            seq: probe.seq,
+            cookie: [0; 16],
+        };
+        let bytes = answer.encode(key);
+        let transmit = Transmit {
+            destination: hop.addr,
+            ecn: None,
+            contents: &bytes,
+            segment_size: None,
+            src_ip: to,
+        };
+        // if the buffer is full, drop the reply: the peer will probe again
+        let sent = self.io.send(|socket| self.state.send(socket.into(), &transmit));
+        if let Err(error) = sent {
+            tracing::trace!(
+                target: RECEIVE_LOG_TARGET, %error,
+                "dropped a reply to a direct probe"
+            );
+        }
+        if !hop.is_alive() {
+            hop.update(|path| path.expedite());
+            self.wake.notify_one();
+        }
+    }
+
     /// Publishes and logs a liveness change.
-    pub(super) fn on_change(&self, hop: &NextHop, change: Option<PathTransition>, clock: u64) {
+    fn on_change(&self, hop: &NextHop, change: Option<PathTransition>, clock: u64) {
         let Some(change) = change else { return };
         if change == PathTransition::Dead && !hop.is_direct() && hop.in_use(clock) {
             self.switches.fetch_add(1, Ordering::Relaxed);

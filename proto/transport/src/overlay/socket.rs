@@ -1,7 +1,15 @@
-//! Implements quinn's socket trait for the overlay.
+//! The overlay's packet path, as a socket for quinn.
+//!
+//! Sending selects the next hop by destination connection ID. Receiving drops packets from unknown
+//! sources, hands probes to the prober and passes the rest to quinn.
 
+use super::addr::normalize_source;
+use super::gateway_selection::NextHopTable;
 use super::socket_readiness::WritableWaiter;
 use super::{Inner, virtual_addr};
+use causeway_wire::Cid;
+use causeway_wire::packet::{DatagramKind, dcid};
+use causeway_wire::probe::PROBE_LEN;
 use quinn::{AsyncUdpSocket, UdpPoller};
 use quinn_udp::{BATCH_SIZE, RecvMeta, Transmit};
 use std::fmt;
@@ -12,6 +20,11 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::task::{Context, Poll, ready};
 
+const SEND_LOG_TARGET: &str = "causeway_transport::overlay::send";
+
+/// Maximum bytes per send: the UDP limit of 65,507, rounded down. A larger batch fails with
+/// EMSGSIZE, which quinn-udp silently ignores.
+const MAX_BATCH: usize = 65_000;
 /// Minimum number of buffers per receive call. Each has a cost, and usually only one is filled.
 const MIN_RECEIVE_SLOTS: usize = 4;
 /// Number of failed receive calls in one poll before the task yields.
@@ -81,6 +94,62 @@ impl AsyncUdpSocket for Inner {
 }
 
 impl Inner {
+    /// Sends a transmit from quinn. The only error is `WouldBlock`, before anything was sent: quinn
+    /// would close the connection on any other, and probes detect failed paths.
+    #[inline]
+    fn send(&self, transmit: &Transmit<'_>) -> io::Result<()> {
+        let contents = transmit.contents;
+        let size = transmit.segment_size.unwrap_or(contents.len()).max(1);
+        let datagrams = contents.len().div_ceil(size) as u64;
+        let table = self.table.load();
+        let Some(hop) = dcid(contents).and_then(|id| table.select_hop(&Cid(*id))) else {
+            self.metrics.unrouted.inc_by(datagrams);
+            return Ok(());
+        };
+        if hop.touch(self.clock()) {
+            self.wake.notify_one();
+        }
+        if self.send_batch(transmit, hop.addr, size)? {
+            self.metrics.sent_datagrams.inc_by(datagrams);
+            self.metrics.sent_bytes.inc_by(contents.len() as u64);
+            if hop.is_direct() {
+                self.metrics.direct_datagrams.inc_by(datagrams);
+            }
+        }
+        Ok(())
+    }
+
+    /// Sends a batch in as many calls as needed. Returns `false` if part of it was dropped. A full
+    /// socket after the first call drops the rest, because a retry would resend the beginning.
+    fn send_batch(&self, transmit: &Transmit<'_>, to: SocketAddr, size: usize) -> io::Result<bool> {
+        let bytes_per_call = datagrams_per_call(size) * size;
+        if transmit.contents.len() > bytes_per_call {
+            self.metrics.send_split.inc();
+        }
+        for (call, contents) in transmit.contents.chunks(bytes_per_call).enumerate() {
+            let segment_size = (contents.len() > size).then_some(size);
+            let part = Transmit {
+                destination: to,
+                ecn: transmit.ecn,
+                contents,
+                segment_size,
+                src_ip: None,
+            };
+            match self.io.send(|socket| self.state.send(socket.into(), &part)) {
+                Ok(()) => {}
+                Err(error) if error.kind() == io::ErrorKind::WouldBlock => {
+                    self.metrics.send_would_block.inc();
+                    return if call == 0 { Err(error) } else { Ok(false) };
+                }
+                Err(error) => {
+                    tracing::debug!(target: SEND_LOG_TARGET, %error, %to, "send failed");
+                    return Ok(false);
+                }
+            }
+        }
+        Ok(true)
+    }
+
     /// Receives into a number of buffers that adapts to the previous call.
     ///
     /// A short batch means that the socket is drained, so tokio's readiness is cleared. This saves
@@ -102,6 +171,74 @@ impl Inner {
         });
         short.map_or(result, Ok)
     }
+
+    /// Reduces `batch` to the packets for quinn. Setting `meta.len` to 0 makes quinn skip it.
+    #[inline]
+    fn filter_batch(&self, table: &NextHopTable, meta: &mut RecvMeta, batch: &mut [u8]) {
+        let Some(hop) = table.source(&normalize_source(meta.addr)) else {
+            self.metrics.foreign_source.inc_by(meta.len.div_ceil(meta.stride.max(1)) as u64);
+            meta.len = 0;
+            return;
+        };
+        let len = meta.len.min(batch.len());
+        meta.len = take_probes(&mut batch[..len], meta.stride, |bytes| {
+            if !self.on_probe(table, hop, bytes, meta.dst_ip) {
+                self.metrics.probes_refused.inc();
+            }
+        });
+        if meta.len > 0 {
+            self.metrics.received_datagrams.inc_by(meta.len.div_ceil(meta.stride.max(1)) as u64);
+            self.metrics.received_bytes.inc_by(meta.len as u64);
+        }
+        meta.addr = virtual_addr();
+        meta.dst_ip = None;
+    }
+}
+
+/// The number of datagrams of `size` bytes that fit in one send, at least one.
+#[inline]
+pub(super) fn datagrams_per_call(size: usize) -> usize {
+    (MAX_BATCH / size.max(1)).max(1)
+}
+
+/// Passes each probe and probe reply in `batch` to `take` and compacts the rest. Returns the
+/// remaining length.
+///
+/// GRO merges datagrams of one flow by length (`stride`), regardless of content. A probe may
+/// therefore be the tail of a batch of packets, and probe-sized packets may be mixed with probes.
+#[inline]
+fn take_probes(batch: &mut [u8], stride: usize, mut take: impl FnMut(&[u8; PROBE_LEN])) -> usize {
+    let len = batch.len();
+    let stride = stride.max(1);
+    let tail = len.saturating_sub(1) / stride * stride;
+    if stride != PROBE_LEN {
+        return match probe(&batch[tail..]) {
+            Some(probe) => {
+                take(probe);
+                tail
+            }
+            None => len,
+        };
+    }
+    let mut kept = 0;
+    for at in (0..len).step_by(stride) {
+        let end = (at + stride).min(len);
+        if let Some(probe) = probe(&batch[at..end]) {
+            take(probe);
+        } else {
+            if kept < at {
+                batch.copy_within(at..end, kept);
+            }
+            kept += end - at;
+        }
+    }
+    kept
+}
+
+#[inline]
+fn probe(datagram: &[u8]) -> Option<&[u8; PROBE_LEN]> {
+    let probe: &[u8; PROBE_LEN] = datagram.try_into().ok()?;
+    (DatagramKind::classify(probe[0]) == DatagramKind::Probe).then_some(probe)
 }
 
 /// Waits for send buffer space on behalf of one connection.
@@ -119,6 +256,58 @@ impl UdpPoller for WritablePoller {
 
 impl fmt::Debug for WritablePoller {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str("Poller")
+        f.write_str("WritablePoller")
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use proptest::prelude::*;
+
+    #[test]
+    fn the_clamp_keeps_batches_below_64_kib() {
+        assert_eq!([1200, 1452, 8900, 70_000, 0].map(datagrams_per_call), [54, 44, 7, 1, 65_000]);
+    }
+
+    fn datagram(is_probe: bool, len: usize, tag: u8) -> Vec<u8> {
+        let mut bytes = vec![tag; len];
+        bytes[0] = if is_probe { 0x02 } else { 0x40 };
+        bytes
+    }
+
+    proptest! {
+        /// What GRO may join: datagrams of one length, and a last one that may be shorter.
+        #[test]
+        fn probes_come_out_and_packets_stay_whole(
+            stride in prop_oneof![Just(PROBE_LEN), 41usize..200],
+            kinds in proptest::collection::vec(any::<bool>(), 0..12),
+            tail in proptest::option::of((any::<bool>(), 0usize..200)),
+        ) {
+            let mut all: Vec<Vec<u8>> = vec![];
+            for (tag, probe) in (0u8..).zip(&kinds) {
+                all.push(datagram(*probe && stride == PROBE_LEN, stride, tag));
+            }
+            if let Some((probe, shorter)) = tail && shorter < stride {
+                let probe = probe && stride > PROBE_LEN;
+                all.push(datagram(probe, if probe { PROBE_LEN } else { shorter.max(1) }, 200));
+            }
+            let (probes, packets): (Vec<_>, Vec<_>) =
+                all.iter().cloned().partition(|d| d[0] == 0x02);
+            let mut batch = all.concat();
+            let mut taken = vec![];
+            let left = take_probes(&mut batch, stride, |probe| taken.push(probe.to_vec()));
+            prop_assert_eq!(taken, probes);
+            let kept: Vec<Vec<u8>> = batch[..left].chunks(stride).map(<[u8]>::to_vec).collect();
+            prop_assert_eq!(kept, packets);
+        }
+
+        #[test]
+        fn any_bytes_are_taken_without_panic(
+            mut batch in proptest::collection::vec(any::<u8>(), 0..300), stride in 0usize..300
+        ) {
+            let left = take_probes(&mut batch, stride, |_| ());
+            prop_assert!(left <= batch.len());
+        }
     }
 }

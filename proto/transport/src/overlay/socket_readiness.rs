@@ -128,7 +128,7 @@ impl PolledSocket {
     /// Clears the watch that fired. Waiters on a newer watch keep waiting.
     fn mark_writable(&self, shared: &Arc<WritableWatch>) {
         let mut full = self.full();
-        if full.as_ref().is_some_and(|missing| Arc::ptr_eq(missing, shared)) {
+        if full.as_ref().is_some_and(|current| Arc::ptr_eq(current, shared)) {
             *full = None;
             self.is_full.store(false, Ordering::Release);
         }
@@ -150,7 +150,7 @@ fn watch(socket: UdpSocket, interest: Interest) -> io::Result<AsyncFd<UdpSocket>
 
 impl fmt::Debug for WritableWaiter {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_tuple("Waiting").field(&self.0.is_some()).finish()
+        f.debug_tuple("WritableWaiter").field(&self.0.is_some()).finish()
     }
 }
 
@@ -174,7 +174,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn what_is_sent_wakes_nobody() {
+    async fn sending_causes_no_wakeup() {
         let (io, far) = sockets();
         let echo = std::thread::spawn(move || {
             for _ in 0..20 {
@@ -201,7 +201,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn room_is_waited_for_only_after_a_send_that_found_none() {
+    async fn writability_is_awaited_only_after_a_blocked_send() {
         let (io, _far) = sockets();
         let mut first = WritableWaiter::default();
         let poll = |waiter: &mut WritableWaiter| {
@@ -224,7 +224,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn every_one_who_waits_for_room_is_woken() {
+    async fn all_writability_waiters_are_woken() {
         let (io, _far) = sockets();
         let io = Arc::new(io);
         blocked(&io);

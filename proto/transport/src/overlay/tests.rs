@@ -48,7 +48,7 @@ async fn a_batch_of_more_than_64_kib_is_split() {
 }
 
 #[tokio::test]
-async fn what_has_nowhere_to_go_is_counted_and_no_error() {
+async fn unroutable_packets_are_counted_without_an_error() {
     let overlay = overlay(1452);
     let socket = overlay.socket();
     socket.try_send(&transmit(&packet(1200), None)).unwrap();
@@ -86,7 +86,7 @@ async fn connection_ids_are_minted_under_the_newest_key() {
 }
 
 #[test]
-fn an_address_in_use_is_told_by_its_kind_and_named_by_whoever_asked() {
+fn a_bind_error_keeps_its_kind_and_omits_the_address() {
     let taken = UdpSocket::bind("127.0.0.1:0").unwrap();
     let addr = taken.local_addr().unwrap();
     let error = Overlay::bind(addr, &TransportSettings::default()).unwrap_err();

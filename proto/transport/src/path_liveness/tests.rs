@@ -244,7 +244,7 @@ fn a_probe_that_was_not_sent_is_due_again_and_no_miss() {
 }
 
 #[test]
-fn a_hurried_path_is_probed_after_one_fast_interval() {
+fn an_expedited_path_is_probed_after_one_fast_interval() {
     let now = Instant::now();
     let mut path = PathState::new(ProbeTiming::default());
     path.poll_probe(now, false).unwrap();

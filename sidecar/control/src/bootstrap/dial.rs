@@ -1,17 +1,12 @@
 //! Connects to any gateway from a list of addresses.
-//!
-//! Addresses are tried in order. The next attempt starts when the previous one fails or after a
-//! short delay, so a dead first gateway costs little. The first completed handshake wins and the
-//! others are dropped.
 
 use causeway_identity::{BundleStore, IdentityError, ServerRule, SvidSource, client_config};
 use causeway_model::{ClusterId, GatewayFacts, GatewayRole, HostPort, NodeId};
-use causeway_transport::{BootstrapEndpoint, Connection, close_reason_text, resolve};
+use causeway_transport::{BootstrapEndpoint, Connection, race_targets, resolve};
 use causeway_wire::alpn;
 use causeway_wire::join_token::ClusterPin;
 use std::net::SocketAddr;
 use std::time::Duration;
-use tokio::task::JoinSet;
 
 /// Timeout for one handshake.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(4);
@@ -21,6 +16,13 @@ const RESOLVE_TIMEOUT: Duration = Duration::from_secs(3);
 const ATTEMPT_DELAY: Duration = Duration::from_millis(300);
 /// Maximum number of addresses tried in one round.
 const MAX_DIAL_ADDRESSES: usize = 64;
+
+/// An address to dial.
+struct DialTarget {
+    /// The address, formatted for messages.
+    peer: String,
+    addr: SocketAddr,
+}
 
 /// A connection to a gateway.
 pub(super) struct DialedGateway {
@@ -116,44 +118,27 @@ pub(super) async fn connect_any(
 ) -> Result<Result<DialedGateway, DialFailures>, IdentityError> {
     let DialAuth { rule, bundles, svid } = auth;
     let tls = client_config(rule, bundles, svid, alpn::CTL)?;
-    let (mut addresses, mut failed) = resolve_all(endpoint, hosts).await;
-    addresses.sort_by_key(|(_, addr)| failed_addrs.rank(*addr));
-    addresses.truncate(MAX_DIAL_ADDRESSES);
-    let mut waiting = addresses.into_iter();
-    let mut attempts = JoinSet::new();
-    loop {
-        if let Some((name, addr)) = waiting.next() {
-            match endpoint.connect(addr, cluster, NodeId::ANY, tls.clone(), "gateway") {
-                Ok(connecting) => {
-                    attempts.spawn(async move {
-                        let outcome = tokio::time::timeout(CONNECT_TIMEOUT, connecting).await;
-                        (name, addr, outcome)
-                    });
-                }
-                Err(error) => failed.0.push((name, error.to_string())),
-            }
-        } else if attempts.is_empty() {
-            return Ok(Err(failed));
+    let (mut targets, mut failed) = resolve_all(endpoint, hosts).await;
+    targets.sort_by_key(|target| failed_addrs.rank(target.addr));
+    targets.truncate(MAX_DIAL_ADDRESSES);
+    let connect = |target: &DialTarget| {
+        endpoint.connect(target.addr, cluster, NodeId::ANY, tls.clone(), "gateway")
+    };
+    Ok(match race_targets(targets, ATTEMPT_DELAY, CONNECT_TIMEOUT, connect).await {
+        Ok((DialTarget { peer, addr }, connection)) => Ok(DialedGateway { connection, peer, addr }),
+        Err(causes) => {
+            failed.0.extend(causes.into_iter().map(|(target, cause)| (target.peer, cause)));
+            Err(failed)
         }
-        let ended = match waiting.len() {
-            0 => attempts.join_next().await,
-            _ => tokio::time::timeout(ATTEMPT_DELAY, attempts.join_next()).await.ok().flatten(),
-        };
-        let Some(Ok((peer, addr, outcome))) = ended else { continue };
-        match outcome {
-            Ok(Ok(connection)) => return Ok(Ok(DialedGateway { connection, peer, addr })),
-            Ok(Err(error)) => failed.0.push((peer, close_reason_text(&error))),
-            Err(_) => failed.0.push((peer, format!("no answer within {CONNECT_TIMEOUT:?}"))),
-        }
-    }
+    })
 }
 
-/// Resolves `hosts` in order. Returns the addresses with display names, and the failures.
+/// Resolves `hosts` in order. Also returns the hosts that did not resolve.
 async fn resolve_all(
     endpoint: &BootstrapEndpoint,
     hosts: &[HostPort],
-) -> (Vec<(String, SocketAddr)>, DialFailures) {
-    let (mut addresses, mut failed) = (Vec::new(), DialFailures::default());
+) -> (Vec<DialTarget>, DialFailures) {
+    let (mut targets, mut failed) = (Vec::new(), DialFailures::default());
     for host in hosts {
         let resolved = match host.socket_addr() {
             Some(addr) => Ok(vec![addr]),
@@ -168,11 +153,12 @@ async fn resolve_all(
                     "no address in the overlay's IP family; listen on [::] for both families";
                 failed.0.push((host.to_string(), cause.to_owned()));
             }
-            Ok(addrs) => addresses.extend(addrs.into_iter().map(|addr| (name(host, addr), addr))),
+            Ok(addrs) => targets
+                .extend(addrs.into_iter().map(|addr| DialTarget { peer: name(host, addr), addr })),
             Err(cause) => failed.0.push((host.to_string(), cause)),
         }
     }
-    (addresses, failed)
+    (targets, failed)
 }
 
 fn name(host: &HostPort, addr: SocketAddr) -> String {
@@ -210,7 +196,7 @@ mod tests {
     }
 
     #[test]
-    fn who_did_not_do_what_was_asked_is_due_after_the_others() {
+    fn failed_addresses_are_tried_last() {
         let addr = |port: u16| SocketAddr::from(([127, 0, 0, 1], port));
         let order = |failed_addrs: &FailedAddresses| {
             let mut ports = [1, 2, 3];

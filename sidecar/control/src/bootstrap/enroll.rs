@@ -6,7 +6,7 @@ use super::{ExpectedCluster, issued_svid};
 use crate::config::WorkloadConfig;
 use crate::control_stream::{ControlStream, ControlStreamError};
 use crate::credential::{EvidenceSource, JoinCredential};
-use crate::error::BootstrapError;
+use crate::error::{AttemptError, BootstrapError};
 use crate::refusal::{is_fatal_close, is_transient};
 use crate::timestamp::unix_secs;
 use crate::trust_bundles::merge_revocations;
@@ -27,21 +27,6 @@ use std::net::IpAddr;
 use std::time::{Duration, SystemTime};
 
 const LOG_TARGET: &str = "causeway_client::bootstrap::enroll";
-
-/// Why an attempt failed.
-#[derive(Debug)]
-pub(crate) enum AttemptError {
-    /// A retry may succeed. Contains the cause for each address.
-    Retry(String),
-    /// Retrying will not help.
-    Fatal(BootstrapError),
-}
-
-impl<E: Into<BootstrapError>> From<E> for AttemptError {
-    fn from(error: E) -> Self {
-        Self::Fatal(error.into())
-    }
-}
 
 /// The result of a successful join.
 pub(crate) struct JoinOutcome {
@@ -105,6 +90,10 @@ impl Enroller {
         &self.expected
     }
 
+    pub(crate) fn bundles(&self) -> &BundleStore {
+        &self.bundles
+    }
+
     /// The SVID, once the sidecar has one.
     pub(crate) fn svid(&self) -> Result<SvidSource, BootstrapError> {
         self.svid.clone().ok_or(BootstrapError::NoToken { state_dir: None })
@@ -160,7 +149,7 @@ impl Enroller {
         })?;
         let (roots, trust_domain) = (credential.pin().roots, self.expected.trust_domain.clone());
         let rule = ServerRule::Pinned { roots: roots.clone(), trust_domain };
-        let dialed = self.dial(rule, false).await?;
+        let dialed = self.dial(rule).await?;
         let outcome = self.join(&credential, &dialed).await;
         self.finish_attempt(&dialed, &outcome);
         let (cluster, issued) = outcome?;
@@ -249,7 +238,7 @@ impl Enroller {
         workload: Option<WorkloadId>,
     ) -> Result<(ClusterFacts, Attached), AttemptError> {
         let rule = ServerRule::GatewayOf(self.expected.trust_domain.clone());
-        let dialed = self.dial(rule, true).await?;
+        let dialed = self.dial(rule).await?;
         let outcome = async {
             let mut stream = self.open_stream(&dialed, workload).await?;
             match stream.request("attach", |request| Attach { request }.into()).await {
@@ -286,17 +275,14 @@ impl Enroller {
         }
     }
 
-    async fn dial(
-        &mut self,
-        rule: ServerRule,
-        with_svid: bool,
-    ) -> Result<DialedGateway, AttemptError> {
+    async fn dial(&mut self, rule: ServerRule) -> Result<DialedGateway, AttemptError> {
         let endpoint = match &self.endpoint {
             Some(endpoint) => endpoint.clone(),
             None => self.endpoint.insert(BootstrapEndpoint::bind(self.ip, &self.settings)?).clone(),
         };
-        let svid = self.svid.as_ref().filter(|_| with_svid);
+        // only a join uses the pinned roots, and it must not present the SVID that it replaces
         let pinned = matches!(rule, ServerRule::Pinned { .. });
+        let svid = self.svid.as_ref().filter(|_| !pinned);
         let credentials = DialAuth { rule, bundles: &self.bundles, svid };
         let dialed = dial::connect_any(
             &endpoint,
@@ -376,12 +362,12 @@ pub(crate) fn clocks_agree(ours: u64, theirs: u64) -> bool {
 
 /// Classifies an error as retryable or fatal.
 fn classify_error(
-    fault: ControlStreamError,
+    error: ControlStreamError,
     what: &'static str,
     dialed: &DialedGateway,
 ) -> AttemptError {
     let peer = dialed.peer.clone();
-    match fault {
+    match error {
         ControlStreamError::Refused(refusal) if !is_transient(&refusal.reason) => {
             let (reason, message) = (refusal.reason, refusal.message);
             AttemptError::Fatal(BootstrapError::Refused { peer, what, reason, message })
@@ -399,7 +385,7 @@ fn classify_error(
                  new token"
             ))
         }
-        fault => AttemptError::Retry(format!("{peer}: {fault}")),
+        error => AttemptError::Retry(format!("{peer}: {error}")),
     }
 }
 

@@ -79,7 +79,7 @@ mod tests {
     }
 
     #[test]
-    fn only_what_fits_together_is_accepted() {
+    fn only_a_consistent_svid_and_bundle_are_accepted() {
         let (own, other, impostor) = (ca("iad.mesh"), ca("phx.mesh"), ca("iad.mesh"));
         let (key, foreign_key) = (KeyPair::generate().unwrap(), KeyPair::generate().unwrap());
         let pins = [own.bundle().fingerprint()];

@@ -57,7 +57,7 @@ fn saved(domain: &str, ends: SystemTime) -> SavedState {
         gateways: Vec::new(),
         services: Vec::new(),
         access: Default::default(),
-        routes: crate::client::RouteCache::default(),
+        routes: crate::routes::RouteCache::default(),
         assigned: None,
         vips: Vec::new(),
     };
@@ -88,7 +88,7 @@ fn a_token_must_cover_every_service_that_is_served() {
 }
 
 #[test]
-fn an_expired_token_is_told_with_both_times_unless_the_saved_identity_lives() {
+fn an_expired_token_reports_both_times_unless_the_saved_identity_is_valid() {
     let now = SystemTime::now();
     let config = config(Some(token("iad.mesh", now - HOUR, workload(&[]))), &[]);
     let error = preflight::usable_identity(&config, &SavedState::default(), now).unwrap_err();
@@ -118,7 +118,7 @@ fn an_expired_identity_needs_a_token() {
 }
 
 #[test]
-fn a_folder_that_lost_half_its_files_is_not_used() {
+fn an_incomplete_state_directory_is_not_used() {
     let now = SystemTime::now();
     let half = SavedState { snapshot: None, ..saved("iad.mesh", now + HOUR) };
     assert_eq!(

@@ -24,7 +24,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_every_gateway_says_is_logged_once_and_not_without_end() {
+    fn advice_is_logged_once_and_bounded() {
         let advised = LoggedAdvice::default();
         assert!(advised.is_new("a") && !advised.is_new("a"));
         assert_eq!((0..1000).filter(|n| advised.is_new(&n.to_string())).count(), MAX_MESSAGES - 1);

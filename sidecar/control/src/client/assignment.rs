@@ -78,7 +78,7 @@ mod tests {
     }
 
     #[test]
-    fn an_older_revision_counts_once_the_gateway_that_told_the_newer_one_is_gone() {
+    fn an_older_revision_applies_after_the_newer_gateway_is_lost() {
         let (a, b) = (NodeId(1), NodeId(2));
         let assignment = AssignmentCache::new(Some(Arc::new(assigned(90, &["old.shop"]))));
         let services = || assignment.current().unwrap().services.len();

@@ -56,7 +56,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_kept_is_bounded() {
+    fn stored_entries_are_bounded() {
         let mut known = ExportedDomains::default();
         for round in 0..3 {
             let received =

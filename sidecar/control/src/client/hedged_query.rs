@@ -1,6 +1,6 @@
 //! Hedged queries that any gateway can serve.
 
-use super::session::SessionRequest;
+use super::session_request::SessionRequest;
 use super::shared_state::ClientState;
 use super::vips::is_unknown_reason;
 use causeway_wire::view::Refusal;

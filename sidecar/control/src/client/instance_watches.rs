@@ -164,7 +164,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn whoever_watches_learns_that_it_is_gone_from_any_gateway_once() {
+    async fn a_watcher_is_notified_once_by_any_gateway() {
         let (watches, metrics) = watches();
         let (first, second, other) = (watch(&watches, 1), watch(&watches, 1), watch(&watches, 2));
         assert_eq!(watches.instances(), [instance(1), instance(2)]);

@@ -8,9 +8,8 @@
 
 use super::shared_state::{ClientState, ControlStatus};
 use super::svid_status::RevokedSvid;
-use crate::bootstrap::{AttemptError, Enroller};
-use crate::error::BootstrapError;
-use causeway_identity::KeyPair;
+use crate::bootstrap::{Enroller, join_key};
+use crate::error::{AttemptError, BootstrapError};
 use causeway_runtime::Backoff;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -97,9 +96,7 @@ async fn rejoin(
         return Err(end(", for the second time after rejoining"));
     }
     tracing::warn!(target: LOG_TARGET, cause, "this workload's SVID was revoked, joining again");
-    enroller.rejoin_with_key(
-        shared.state_dir.as_ref().map_or_else(|| Ok(KeyPair::generate()?), |dir| dir.join_key())?,
-    );
+    enroller.rejoin_with_key(join_key(shared.state_dir.as_deref())?);
     let gateways = shared.gateways.borrow().clone();
     enroller.set_hosts(&gateways);
     let mut backoff = Backoff::new(REJOIN_BACKOFF.0, REJOIN_BACKOFF.1);
@@ -217,18 +214,18 @@ async fn try_attach(shared: &ClientState, enroller: &mut Enroller) -> Result<(),
 #[cfg(test)]
 mod tests {
     use super::*;
-    use tokio::time::{Instant as Virtual, timeout};
+    use tokio::time::{Instant as TokioInstant, timeout};
 
     const SLACK: Duration = Duration::from_millis(50);
     const LONG: Duration = Duration::from_secs(60);
 
     /// The time of the test's clock, which stands still while the test works.
     fn now() -> Instant {
-        Virtual::now().into_std()
+        TokioInstant::now().into_std()
     }
 
     #[tokio::test(start_paused = true)]
-    async fn a_sidecar_that_is_alone_for_long_attaches_again_until_it_is_not() {
+    async fn an_isolated_sidecar_reattaches_until_it_is_connected() {
         let state = watch::Sender::new(ControlStatus::default());
         let mut timer = ReattachTimer::new(state.subscribe());
         let set = |alone: bool| {
@@ -243,7 +240,7 @@ mod tests {
         assert!(timeout(LONG, timer.wait(latest)).await.is_err());
 
         set(true);
-        let alone = Virtual::now();
+        let alone = TokioInstant::now();
         timer.wait(latest).await;
         assert!(
             alone.elapsed() >= INITIAL_DELAY.1 - SLACK
@@ -252,7 +249,7 @@ mod tests {
             alone.elapsed()
         );
         for ceiling in [500, 1000, 2000, 4000, 4000] {
-            let tried = Virtual::now();
+            let tried = TokioInstant::now();
             timer.wait(latest).await;
             let (between, ceiling) = (tried.elapsed(), Duration::from_millis(ceiling));
             assert!(between >= ceiling - SLACK && between <= ceiling + SLACK, "{between:?}");
@@ -260,14 +257,15 @@ mod tests {
         set(false);
         assert!(timeout(LONG, timer.wait(latest)).await.is_err(), "it is not alone any more");
         set(true);
-        let alone = Virtual::now();
+        let alone = TokioInstant::now();
         timer.wait(|| 0.0).await;
         assert!(alone.elapsed() <= INITIAL_DELAY.0 + SLACK, "it begins anew");
     }
 
     #[tokio::test(start_paused = true)]
     async fn ten_thousand_sidecars_do_not_come_at_one_instant() {
-        let (mut tries, began) = (std::collections::BTreeMap::<u128, u32>::new(), Virtual::now());
+        let (mut tries, began) =
+            (std::collections::BTreeMap::<u128, u32>::new(), TokioInstant::now());
         let state = watch::Sender::new(ControlStatus {
             isolated_since: Some(now()),
             ..ControlStatus::default()

@@ -136,7 +136,7 @@ mod tests {
     }
 
     #[test]
-    fn the_loss_of_the_last_session_ends_the_patience() {
+    fn losing_the_last_session_ends_the_delay() {
         let (mut pace, now) = running(Instant::now());
         assert!(!pace.may_start(now, ONE, 0.9));
         let lost = now + Duration::from_secs(1);
@@ -201,7 +201,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn who_has_no_session_never_waits_long(
+        fn a_sidecar_without_a_session_never_waits_long(
             steps in proptest::collection::vec((0usize..3, any::<bool>(), 0.0f64..1.0), 1..200),
         ) {
             let (mut pace, mut now) = running(Instant::now());

@@ -40,7 +40,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn nothing_older_counts_and_what_is_so_again_does() {
+    fn older_revisions_are_ignored_and_repeated_content_is_accepted() {
         let mut words = RevisionGate::default();
         let rows = [
             (5, 1, true, "the first"),
@@ -59,7 +59,7 @@ mod tests {
     }
 
     #[test]
-    fn what_was_saved_is_not_taken_back() {
+    fn the_saved_revision_is_never_rolled_back() {
         let mut words = RevisionGate::since(Revision(7));
         assert!(!words.accept(Revision(6), 1));
         assert_eq!(words.revision(), Revision(7));

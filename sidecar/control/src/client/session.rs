@@ -6,7 +6,7 @@
 mod inbound;
 mod outbound;
 
-use super::endpoint_lookup::{self, EndpointQuery};
+use super::session_request::{EndpointReply, SessionRequest};
 use super::shared_state::ClientState;
 use super::vips::{VipQuery, VipQueryReply};
 use crate::bootstrap::clocks_agree;
@@ -18,7 +18,7 @@ use causeway_transport::{
     Connection, ConnectionError, ConnectionKind, FrameError, OverlayDestination, OverlayEndpoint,
     close_reason, close_reason_text,
 };
-use causeway_wire::control::{ACCESS_POLICIES, Issued, Welcome};
+use causeway_wire::control::{Issued, Welcome};
 use causeway_wire::view::Refusal;
 use causeway_wire::{CloseCode, alpn};
 use inbound::SessionReader;
@@ -33,18 +33,6 @@ const LOG_TARGET: &str = "causeway_client::control::session";
 
 /// Handshake timeout.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(4);
-
-/// A request to send on a session.
-pub(super) enum SessionRequest {
-    /// Renew the SVID.
-    Renew { csr: Vec<u8>, reply: oneshot::Sender<Result<Issued, String>> },
-    /// Look up a virtual address or its name.
-    Vip { query: VipQuery, reply: oneshot::Sender<VipQueryReply> },
-    /// Look up an endpoint.
-    Endpoint { query: EndpointQuery, reply: oneshot::Sender<endpoint_lookup::EndpointReply> },
-    /// Deregister. Completes when the gateway has received the message.
-    Deregister(oneshot::Sender<()>),
-}
 
 /// A session event, reported to the supervisor.
 #[derive(Debug)]
@@ -83,15 +71,15 @@ impl From<&ConnectionError> for SessionLoss {
 }
 
 impl From<&ControlStreamError> for SessionLoss {
-    fn from(fault: &ControlStreamError) -> Self {
-        let overloaded = match fault {
+    fn from(error: &ControlStreamError) -> Self {
+        let overloaded = match error {
             ControlStreamError::Stream(FrameError::Connection(error)) => {
                 is_overloaded(close_reason(error))
             }
             ControlStreamError::Refused(refusal) => is_overloaded(&refusal.reason),
             _ => false,
         };
-        Self { cause: fault.to_string(), overloaded }
+        Self { cause: error.to_string(), overloaded }
     }
 }
 
@@ -127,7 +115,7 @@ struct PendingRequests {
     registration: Option<(u32, Instant)>,
     renewals: BTreeMap<u32, oneshot::Sender<Result<Issued, String>>>,
     vips: BTreeMap<u32, (VipQuery, oneshot::Sender<VipQueryReply>)>,
-    endpoints: BTreeMap<u32, oneshot::Sender<endpoint_lookup::EndpointReply>>,
+    endpoints: BTreeMap<u32, oneshot::Sender<EndpointReply>>,
 }
 
 impl PendingRequests {
@@ -170,17 +158,17 @@ impl GatewaySession {
             Ok(connection) => connection,
             Err(lost) => return lost,
         };
-        let fault = match ControlStream::open(&connection, Some(self.shared.workload)).await {
+        let error = match ControlStream::open(&connection, Some(self.shared.workload)).await {
             Ok(stream) => match self.check_welcome(&stream.welcome) {
                 Ok(()) => self.serve(stream, svid.clone()).await,
                 Err(cause) => return SessionLoss::new(cause),
             },
-            Err(fault) => fault,
+            Err(error) => error,
         };
-        if fault.is_revoked() {
-            shared.on_svid_revoked(&svid, fault.to_string());
+        if error.is_revoked() {
+            shared.on_svid_revoked(&svid, error.to_string());
         }
-        SessionLoss::from(&fault)
+        SessionLoss::from(&error)
     }
 
     async fn connect(&self) -> Result<Connection, SessionLoss> {
@@ -222,7 +210,6 @@ impl GatewaySession {
     async fn serve(self, stream: ControlStream, svid: Arc<Svid>) -> ControlStreamError {
         let ControlStream { reader, writer, welcome, .. } = stream;
         let protocol = welcome.version.protocol;
-        let supports_policies = protocol >= ACCESS_POLICIES;
         let context = Arc::new(SessionContext {
             node: self.node,
             events: self.events,
@@ -231,9 +218,8 @@ impl GatewaySession {
             svid,
         });
         context.emit(SessionEvent::Connected).await;
-        let inbound =
-            SessionReader::new(reader, self.shared.clone(), context.clone(), supports_policies);
-        let outbound = SessionWriter::new(writer, self.shared, context, (self.requests, protocol));
+        let inbound = SessionReader::new(reader, self.shared.clone(), context.clone(), protocol);
+        let outbound = SessionWriter::new(writer, self.shared, context, self.requests, protocol);
         tokio::select! {
             ended = inbound.run() => ended,
             ended = outbound.run() => ended,
@@ -246,7 +232,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_gateway_that_is_overloaded_is_told_from_one_that_is_gone() {
+    fn overload_is_distinguished_from_other_losses() {
         let refusal = |reason: &str| {
             ControlStreamError::Refused(Refusal {
                 request: 0,

@@ -137,7 +137,7 @@ mod tests {
     }
 
     #[test]
-    fn when_none_answers_what_there_is_is_kept() {
+    fn sessions_are_kept_when_no_gateway_responds() {
         let gateways = [dead(1, LONG), dead(2, LONG)];
         assert_eq!(
             plan_sessions(WORKLOAD, 2, &gateways, &[ready(1), ready(2)]),
@@ -203,26 +203,26 @@ mod tests {
                 ).collect();
             existing.sort_by_key(|existing| existing.node);
             existing.dedup_by_key(|existing| existing.node);
-            let plan_sessions = plan_sessions(WORKLOAD, 2, &candidates, &existing);
+            let plan = plan_sessions(WORKLOAD, 2, &candidates, &existing);
             let find = |node: &NodeId| candidates.iter().find(|c| c.node == *node);
             prop_assert!(
-                plan_sessions.start.iter().all(
+                plan.start.iter().all(
                     |node| find(node).is_some_and(|c| c.alive && !c.blocked)
                 )
             );
             prop_assert!(
-                plan_sessions.start.iter().all(
+                plan.start.iter().all(
                     |node| existing.iter().all(|existing| existing.node != *node)
                 )
             );
             prop_assert!(
-                plan_sessions.start.len() <= 2 && existing.len() + plan_sessions.start.len() <= MAX_SESSIONS
+                plan.start.len() <= 2 && existing.len() + plan.start.len() <= MAX_SESSIONS
             );
             let left = existing.iter().filter(
-                |existing| !plan_sessions.stop.contains(&existing.node)
+                |existing| !plan.stop.contains(&existing.node)
             );
             prop_assert!(
-                plan_sessions.stop.is_empty() || left.filter(|existing| existing.ready).count() >= 1
+                plan.stop.is_empty() || left.filter(|existing| existing.ready).count() >= 1
             );
         }
     }

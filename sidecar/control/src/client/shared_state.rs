@@ -1,23 +1,23 @@
 //! The sidecar's identity and cached control plane state, written by the sessions and read through
 //! the client.
 
-use super::access_policies::ServedPolicies;
 use super::advice::LoggedAdvice;
 use super::assignment::AssignmentCache;
 use super::exports::{ExportedDomains, merge_exports};
 use super::instance_watches::InstanceWatches;
 use super::registration::{LocalRegistration, RegistrationError};
 use super::revision_gate::RevisionGate;
-use super::routes::{RouteCache, RouteUpdates as RouteWords};
-use super::session::SessionRequest;
-use super::subscriptions::{PublishOutcome, ServiceCache};
+use super::session_request::SessionRequest;
+use super::subscriptions::ServiceCache;
 use super::svid_status::SvidStatus;
 use super::vips::{NamedVip, VipResolver};
-use crate::bootstrap::{Enroller, JoinedSidecar};
+use crate::access_policies::ServedPolicies;
+use crate::bootstrap::{Enroller, JoinedSidecar, RestoredState};
 use crate::cluster_names::ClusterNames;
 use crate::config::ControlConfig;
 use crate::dry_runs::DryRunBuffer;
 use crate::metrics::ClientMetrics;
+use crate::routes::{RouteCache, RouteUpdates};
 use crate::state_dir::{StateDir, StateSnapshot};
 use crate::trust_bundles::{PendingBundles, merge_revocations, trusted_bundles};
 use causeway_identity::{BundleStore, Svid, SvidSource, TrustBundle};
@@ -27,12 +27,12 @@ use causeway_model::{
 };
 use causeway_transport::{Overlay, OverlayAttachment};
 use causeway_wire::CidKeys;
-use causeway_wire::control::{Bundles, Exposed, Register, ToSidecar};
-use causeway_wire::view::{CidSecret, Offer, ProbeSecret, ServiceRoutes};
+use causeway_wire::control::{Bundles, Exposed, Register};
+use causeway_wire::view::{CidSecret, ProbeSecret, ServiceRoutes};
 use std::collections::BTreeMap;
 use std::hash::{DefaultHasher, Hash, Hasher};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
-use std::time::{Duration, Instant};
+use std::time::Instant;
 use tokio::sync::{Notify, mpsc, watch};
 use tokio_util::sync::CancellationToken;
 
@@ -123,7 +123,7 @@ pub(super) struct ClientState {
     pub(super) metrics: ClientMetrics,
     /// Dry-run denials to report to gateways.
     pub(super) dry_runs: DryRunBuffer,
-    cluster_names: ClusterNames,
+    pub(super) cluster_names: ClusterNames,
     pub(super) logged_advice: LoggedAdvice,
     /// The services that are reachable without the sidecar.
     pub(super) exposed: watch::Sender<Exposed>,
@@ -133,7 +133,7 @@ pub(super) struct ClientState {
     register_template: Register,
     keys: Mutex<OverlayKeys>,
     gates: Mutex<RevisionGates>,
-    route_updates: Mutex<RouteWords>,
+    route_updates: Mutex<RouteUpdates>,
     sessions: Mutex<BTreeMap<NodeId, mpsc::Sender<SessionRequest>>>,
 }
 
@@ -144,21 +144,9 @@ impl ClientState {
         overlay: Overlay,
         ControlConfig { metrics, dry_runs, cluster_names, .. }: ControlConfig,
     ) -> (Self, Enroller) {
-        let JoinedSidecar {
-            config,
-            svid,
-            bundles,
-            trust_revision,
-            cluster,
-            attached,
-            services,
-            access,
-            routes,
-            assigned,
-            vips,
-            state: status,
-            enroller,
-        } = joined;
+        let JoinedSidecar { config, svid, bundles, cluster, attached, restored, state, enroller } =
+            joined;
+        let RestoredState { trust_revision, services, access, routes, assigned, vips } = restored;
         let register_template = Register {
             request: 0,
             services: Vec::new(),
@@ -194,7 +182,7 @@ impl ClientState {
             logged_advice: LoggedAdvice::default(),
             exposed: watch::Sender::default(),
             overlay,
-            state_dir: status,
+            state_dir: state,
             register_template,
             keys: Mutex::new(keys),
             gates: Mutex::new(RevisionGates {
@@ -254,7 +242,7 @@ impl ClientState {
         }
     }
 
-    fn route_updates(&self) -> MutexGuard<'_, RouteWords> {
+    fn route_updates(&self) -> MutexGuard<'_, RouteUpdates> {
         self.route_updates.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
@@ -269,60 +257,14 @@ impl ClientState {
         }
     }
 
-    fn services_changed(&self) {
+    /// Counts a change of a service and schedules saving it.
+    pub(super) fn services_changed(&self) {
         self.metrics.service_updates.inc();
         self.dirty.notify_one();
     }
 
-    /// Applies an update pushed by `node`. Returns whether it was valid.
-    pub(super) fn apply_update(&self, node: NodeId, message: ToSidecar) -> bool {
-        let valid = match message {
-            ToSidecar::Gateways(received) => self.update_gateways(received.gateways),
-            ToSidecar::Service(view) => self.update_service(node, view),
-            ToSidecar::ServiceRoutes(received) => self.update_routes(node, received),
-            ToSidecar::ExportedTo(received) => {
-                self.update_exports(received.revision, received.services);
-                true
-            }
-            ToSidecar::InstancesGone(received) => {
-                let gone = self.watches.mark_gone(&received.instances);
-                self.metrics.instances_gone.inc_by(gone as u64);
-                true
-            }
-            ToSidecar::Assigned(received) if self.instance.is_some() => {
-                if self.assignment.update(node, received) {
-                    self.dirty.notify_one();
-                }
-                true
-            }
-            ToSidecar::Keys(received) => self.update_keys(received.cid_keys, received.probe_key),
-            ToSidecar::RenewNow(received) => {
-                self.svid_status.schedule_renewal(
-                    received.root,
-                    Duration::from_millis(received.within_ms.into()),
-                );
-                true
-            }
-            _ => false,
-        };
-        if !valid {
-            self.metrics.refused_messages.inc();
-        }
-        valid
-    }
-
-    fn update_service(&self, node: NodeId, view: causeway_wire::view::ServiceView) -> bool {
-        for Offer { cluster, .. } in &view.offers {
-            self.cluster_names.insert(&cluster.trust_domain, &cluster.name);
-        }
-        let published = self.services.publish(node, view, Instant::now());
-        if published == PublishOutcome::Changed {
-            self.services_changed();
-        }
-        published != PublishOutcome::Refused
-    }
-
-    fn update_routes(&self, node: NodeId, received: ServiceRoutes) -> bool {
+    /// Applies the routes of a service from `node`. Returns whether they were valid.
+    pub(super) fn update_routes(&self, node: NodeId, received: ServiceRoutes) -> bool {
         let service = received.service.clone();
         // hold the lock so that another session cannot interleave
         let mut updates = self.route_updates();
@@ -484,7 +426,8 @@ impl ClientState {
         }
     }
 
-    fn update_exports(&self, revision: Revision, mut received: Vec<ServiceExportEntry>) {
+    /// Applies the exports of the served services, unless they are outdated.
+    pub(super) fn update_exports(&self, revision: Revision, mut received: Vec<ServiceExportEntry>) {
         // an empty list means that the gateway has no data, not that nothing is exported
         if received.is_empty() {
             return;
@@ -568,8 +511,8 @@ impl ClientState {
 
     /// Saves a renewed SVID. A failure is logged and is not fatal.
     pub(super) async fn save_identity(&self, svid: Arc<Svid>) {
-        let Some(status) = self.state_dir.clone() else { return };
-        let saved = tokio::task::spawn_blocking(move || status.save_identity(&svid)).await;
+        let Some(state_dir) = self.state_dir.clone() else { return };
+        let saved = tokio::task::spawn_blocking(move || state_dir.save_identity(&svid)).await;
         if let Ok(Err(error)) = saved {
             self.metrics.save_errors.inc();
             tracing::warn!(

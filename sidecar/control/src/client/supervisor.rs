@@ -4,7 +4,8 @@
 use super::reconnect_jitter::{ReconnectJitter, SessionDemand, leave_at};
 use super::registration::RegistrationError;
 use super::restart_detection::RestartDetector;
-use super::session::{GatewaySession, SessionEvent, SessionLoss, SessionRequest};
+use super::session::{GatewaySession, SessionEvent, SessionLoss};
+use super::session_request::SessionRequest;
 use super::session_selection::{ExistingSession, SessionCandidate, plan_sessions};
 use super::shared_state::{ClientState, ControlStatus};
 use crate::log_throttle::MessageThrottle;

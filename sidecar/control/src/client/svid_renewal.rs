@@ -1,9 +1,9 @@
 //! Renews the SVID through any gateway before it expires.
 
-use super::session::SessionRequest;
+use super::session_request::SessionRequest;
 use super::shared_state::ClientState;
 use super::svid_status::RequestedRenewal;
-use crate::bootstrap::accept_issue;
+use crate::bootstrap::verify_issued;
 use crate::timestamp::{format_timestamp, unix_secs};
 use causeway_identity::{KeyPair, Svid};
 use std::sync::Arc;
@@ -126,7 +126,7 @@ async fn renew(shared: &ClientState) -> Result<Arc<Svid>, String> {
             }
         };
         let domain = &shared.cluster.trust_domain;
-        match accept_issue(issued, key.clone(), domain, None, SystemTime::now()) {
+        match verify_issued(issued, key.clone(), domain, None, SystemTime::now()) {
             Ok((svid, _)) if svid.id() != shared.svid.current().id() => {
                 cause = format!("the gateway issued a different identity, {}", svid.id());
             }

@@ -227,7 +227,7 @@ mod tests {
     }
 
     #[test]
-    fn a_bundle_that_revokes_the_own_svid_tells() {
+    fn a_bundle_that_revokes_the_local_svid_is_reported() {
         let world = world();
         let svid = world.svid(&world.old);
         let own = SvidStatus::new(&svid, &world.bundles, Revision(1));

@@ -33,7 +33,7 @@ async fn the_token_is_taken_out_of_the_answer() {
 }
 
 #[tokio::test]
-async fn what_is_of_no_use_is_told_with_its_address_and_the_way_out() {
+async fn an_unusable_response_reports_its_url_and_a_remedy() {
     let gcp = CloudProvider::Gcp("causeway".to_owned());
     let long = "x".repeat(Evidence::MAX_LEN + 1);
     let secret = "-----BEGIN PRIVATE KEY-----\nc2VjcmV0\n-----END PRIVATE KEY-----";
@@ -81,7 +81,7 @@ async fn a_busy_service_is_asked_again() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_silent_service_is_not_waited_for() {
+async fn an_unresponsive_service_times_out() {
     let silent = TcpListener::bind((Ipv4Addr::LOCALHOST, 0)).unwrap();
     let answer = azure().evidence(silent.local_addr().unwrap(), b"").await;
     let Err(AttemptError::Fatal(error)) = answer else { panic!("it says nothing") };

@@ -4,7 +4,8 @@
 //! gateway can be contacted without them.
 
 use super::{StateFile, StateSnapshot};
-use crate::client::{RouteCache, ServedPolicies};
+use crate::access_policies::ServedPolicies;
+use crate::routes::RouteCache;
 use causeway_model::{Vip, VipName};
 use causeway_wire::control::Assigned;
 use causeway_wire::view::ServiceView;

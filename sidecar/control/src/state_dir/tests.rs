@@ -26,7 +26,10 @@ const ACCESS: &str = r#"{
     "revision": 12,
     "services": { "payments.shop": {
         "service": "payments.shop",
-        "policies": [["callers.shop", { "service": "payments.shop", "rules": [{ "action": "allow", "to": [{ "ports": [80] }] }] }]],
+        "policies": [["callers.shop", {
+            "service": "payments.shop",
+            "rules": [{ "action": "allow", "to": [{ "ports": [80] }] }]
+        }]],
         "clusters": []
     }}
 }"#;
@@ -34,13 +37,20 @@ const ACCESS: &str = r#"{
 const ROUTES: &str = r#"{
     "payments.shop": [{
         "name": "canary.shop", "created": 12,
-        "route": { "parentRefs": [{ "name": "payments.shop" }], "rules": [{ "timeouts": { "request": "1s" } }] }
+        "route": {
+            "parentRefs": [{ "name": "payments.shop" }],
+            "rules": [{ "timeouts": { "request": "1s" } }]
+        }
     }]
 }"#;
 
 const ASSIGNED: &str = r#"{
     "revision": 9,
-    "services": [{ "name": "web.shop", "ports": [{ "port": { "port": 80, "protocol": "http" }, "target": "127.0.0.1:8080" }], "health": "healthy" }]
+    "services": [{
+        "name": "web.shop",
+        "ports": [{ "port": { "port": 80, "protocol": "http" }, "target": "127.0.0.1:8080" }],
+        "health": "healthy"
+    }]
 }"#;
 
 fn known(ca: &ClusterCa) -> StateSnapshot {
@@ -104,7 +114,7 @@ fn known(ca: &ClusterCa) -> StateSnapshot {
 }
 
 #[test]
-fn what_was_saved_is_read_back_and_private() {
+fn saved_state_round_trips_and_is_private() {
     let dir = tempfile::tempdir().unwrap();
     let (ca, path) = (ca(), dir.path().join("state"));
     let (svid, known) = (svid(&ca), known(&ca));
@@ -129,7 +139,7 @@ fn what_was_saved_is_read_back_and_private() {
 }
 
 #[test]
-fn who_left_the_folder_to_another_process_writes_nothing_and_has_its_lock() {
+fn a_released_directory_stays_locked_but_is_not_written() {
     let (dir, ca) = (tempfile::tempdir().unwrap(), ca());
     let lock = Arc::new(files::lock_dir(dir.path()).unwrap());
     let (state, _) = StateDir::open(dir.path(), Some(lock)).unwrap();
@@ -147,7 +157,7 @@ fn who_left_the_folder_to_another_process_writes_nothing_and_has_its_lock() {
 }
 
 #[test]
-fn a_second_process_is_told_who_has_the_folder() {
+fn a_second_process_gets_the_lock_holder_in_its_error() {
     let dir = tempfile::tempdir().unwrap();
     let _first = StateDir::open(dir.path(), None).unwrap();
     let error = StateDir::open(dir.path(), None).unwrap_err();
@@ -156,7 +166,7 @@ fn a_second_process_is_told_who_has_the_folder() {
 }
 
 #[test]
-fn a_damaged_file_is_named_with_the_way_out() {
+fn a_damaged_file_is_reported_with_a_remedy() {
     let ca = ca();
     for (file, cut) in
         [(IDENTITY_FILE, 200), (STATE_FILE, 100), (IDENTITY_FILE, 0), (STATE_FILE, 0)]
@@ -199,7 +209,7 @@ fn read_after(
 }
 
 #[test]
-fn what_another_release_has_learned_is_read_as_far_as_it_is_understood() {
+fn unknown_parts_of_another_releases_state_are_skipped() {
     let known = known(&ca());
     let without = |field| match field {
         "access" => StateSnapshot { access: ServedPolicies::default(), ..known.clone() },
@@ -225,7 +235,7 @@ fn what_another_release_has_learned_is_read_as_far_as_it_is_understood() {
 }
 
 #[test]
-fn a_place_of_keys_that_was_taken_for_the_keys_is_one_again() {
+fn a_key_location_saved_as_keys_is_read_as_a_location() {
     let mut known = known(&ca());
     let issuer = |keys: &str| {
         let jwt =

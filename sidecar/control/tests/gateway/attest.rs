@@ -1,4 +1,4 @@
-//! Joining with what a platform gave the workload.
+//! Joining with platform evidence.
 
 use super::*;
 use causeway_control::{CloudProvider, EvidenceSource, JoinCredential, PlatformCredential};

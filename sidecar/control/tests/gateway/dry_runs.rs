@@ -1,4 +1,4 @@
-//! What dry runs of access policies would have refused reaches one gateway, once.
+//! Dry-run denials are reported once, to one gateway.
 
 use super::*;
 use causeway_model::DryRunRefusal;
@@ -29,7 +29,7 @@ fn told(world: &World) -> Vec<u64> {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn what_a_dry_run_would_refuse_is_told_once_and_to_the_end() {
+async fn dry_run_denials_are_reported_once_including_at_shutdown() {
     let world = World::new("iad.mesh");
     *world.version.lock().unwrap() = own_version();
     let gateways = three(&world);
@@ -48,7 +48,7 @@ async fn what_a_dry_run_would_refuse_is_told_once_and_to_the_end() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_gateway_that_knows_no_access_policies_is_told_nothing_of_them() {
+async fn a_gateway_without_policy_support_gets_no_policy_messages() {
     let world = World::new("iad.mesh");
     let gateways = three(&world);
     let joined =

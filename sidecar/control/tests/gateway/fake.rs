@@ -1,4 +1,4 @@
-//! A gateway that speaks `causeway-ctl/1` out of a script, on a real socket with real certificates.
+//! A scripted `causeway-ctl/1` gateway, on a real socket with real certificates.
 
 use causeway_identity::{
     BundleStore, ClientAuth, ClusterCa, KeyPair, Svid, SvidSource, TrustBundle, VerifyError,
@@ -281,7 +281,8 @@ impl FakeGateway {
         let endpoint = GatewayEndpoint::new(
             packets,
             vec![self.socket.try_clone().unwrap()],
-            (world.facts.id, node),
+            world.facts.id,
+            node,
             tls,
             &TransportSettings::default(),
         )
@@ -329,7 +330,7 @@ fn pump(socket: &ForwardSocket, process: &Process, node: NodeId, dead: &AtomicBo
                 if let Some(answer) = answer(datagram, node, cookie) {
                     let _ = socket.send_to(&answer, message.from);
                 } else if destination(datagram).is_some_and(|to| to == node || to == NodeId::ANY) {
-                    packets.push((message.from, None), message.ecn, datagram, datagram.len());
+                    packets.push(message.from, None, message.ecn, datagram, datagram.len());
                 }
             }
         }

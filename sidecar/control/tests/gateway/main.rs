@@ -138,7 +138,7 @@ fn view(service: &str) -> ServiceView {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_sidecar_joins_registers_and_learns_what_it_asks_for() {
+async fn a_sidecar_joins_registers_and_receives_its_subscriptions() {
     let world = World::new("iad.mesh");
     let gateways = three(&world);
     world.services.lock().unwrap().insert(name("pay.shop"), view("pay.shop"));
@@ -213,7 +213,7 @@ async fn a_sidecar_joins_registers_and_learns_what_it_asks_for() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn another_gateway_takes_over_and_alone_it_goes_on_with_what_it_knows() {
+async fn a_sidecar_fails_over_and_then_runs_on_cached_state() {
     let world = World::new("iad.mesh");
     let mut gateways = three(&world);
     world.services.lock().unwrap().insert(name("pay.shop"), view("pay.shop"));
@@ -285,7 +285,7 @@ async fn a_sidecar_waits_for_its_gateway_and_starts_again_without_a_token() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_gateway_without_room_is_not_asked_for_ever() {
+async fn an_overloaded_gateway_is_not_retried_forever() {
     let world = World::new("iad.mesh");
     let gateways = [
         FakeGateway::start(&world, 1, "127.0.0.1:0"),
@@ -324,7 +324,7 @@ async fn a_start_after_a_lost_answer_is_the_same_use_of_the_token() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn refusals_are_final_and_say_why() {
+async fn refusals_are_final_and_have_a_reason() {
     let world = World::new("iad.mesh");
     let gateway = FakeGateway::start(&world, 1, "127.0.0.1:0");
     let good = world.token(&[gateway.addr], &["web.shop"]);
@@ -360,7 +360,7 @@ async fn refusals_are_final_and_say_why() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_refused_registration_is_told_and_tried_again_when_it_may_be_mended() {
+async fn a_refused_registration_is_reported_and_retried_if_transient() {
     let world = World::new("iad.mesh");
     let gateway = FakeGateway::start(&world, 1, "127.0.0.1:0");
     let refusal = |reason: &str| {

@@ -58,7 +58,7 @@ fn refuses(sidecar: &Sidecar, world: &World, id: &SpiffeId) -> bool {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn every_gateway_is_told_what_was_taken_and_an_asked_renewal_is_done_once() {
+async fn trust_is_reported_to_every_gateway_and_a_requested_renewal_happens_once() {
     let world = World::new("iad.mesh");
     let gateways = two(&world);
     let sidecar = start(&world, &gateways, None).await;
@@ -151,7 +151,7 @@ async fn an_older_gateway_brings_no_older_trust_after_a_restart() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_revoked_sidecar_without_a_token_ends_and_says_why() {
+async fn a_revoked_sidecar_without_a_token_exits_with_the_cause() {
     let (world, dir) = (World::new("iad.mesh"), tempfile::tempdir().unwrap());
     let gateways = two(&world);
     let sidecar = start(&world, &gateways, Some(dir.path())).await;
@@ -224,7 +224,7 @@ async fn a_revoked_sidecar_joins_again_with_a_token_that_still_works_once() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_token_that_is_used_up_brings_nobody_back() {
+async fn an_exhausted_token_cannot_rejoin() {
     let world = World::new("iad.mesh");
     let gateways = two(&world);
     let sidecar = start(&world, &gateways, None).await;

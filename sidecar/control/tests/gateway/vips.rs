@@ -1,4 +1,4 @@
-//! Virtual addresses: asked for once, remembered, and known after a restart.
+//! Virtual addresses: queried once, cached, and restored after a restart.
 
 use super::*;
 use causeway_control::{EndpointLookupError, VipQueryError};
@@ -67,7 +67,7 @@ async fn a_name_is_asked_for_once_and_known_after_a_restart() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn who_has_no_answer_is_told_why() {
+async fn a_failed_lookup_reports_its_reason() {
     let world = World::new("iad.mesh");
     let (gateways, sidecar) = start(&world, None).await;
     let control = &sidecar.control;
@@ -100,7 +100,7 @@ async fn who_has_no_answer_is_told_why() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn another_gateway_answers_for_one_that_is_silent_or_ends() {
+async fn another_gateway_answers_when_one_is_unresponsive_or_lost() {
     let world = World::new("iad.mesh");
     let (gateways, sidecar) = start(&world, None).await;
     let first = sidecar.state().connected[0];
@@ -127,7 +127,7 @@ async fn another_gateway_answers_for_one_that_is_silent_or_ends() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn an_answer_to_something_else_is_not_believed() {
+async fn a_mismatched_reply_is_rejected() {
     let world = World::new("iad.mesh");
     let (gateways, sidecar) = start(&world, None).await;
     *world.vip_lie.lock().unwrap() = Some((vip_name("evil.shop"), vip(66)));

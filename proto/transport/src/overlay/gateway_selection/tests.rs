@@ -1,4 +1,4 @@
-//! Where packets go, as a table of cases.
+//! Tests of next hop selection.
 
 use super::*;
 use crate::OverlayAttachment;
@@ -32,7 +32,7 @@ fn table(targets: &[OverlayGateway]) -> NextHopTable {
         probe_epoch_bits: 0,
     };
     let attached = Arc::new(AttachedKeys { attachment, key: [0; 32] });
-    NextHopTable::default().with_attached(attached).with_gateways(targets.to_vec(), false)
+    NextHopTable::default().with_attached(attached).with_gateways(targets.to_vec(), addr(0))
 }
 
 fn revive(link: &NextHop) {
@@ -105,7 +105,7 @@ fn the_first_address_that_answers_is_used() {
 
 #[test]
 fn a_direct_address_is_used_once_it_answers() {
-    let table = table(&[target(1, &[1])]).with_direct(WorkloadId(9), addr(9), [3; 32], false);
+    let table = table(&[target(1, &[1])]).with_direct(WorkloadId(9), addr(9), [3; 32], addr(0));
     let cid = keys().encode(WorkloadId(9), 4).unwrap();
     revive(&table.gateways[0].hops[0]);
     assert_eq!(port(&table, cid), Some(1));
@@ -114,14 +114,15 @@ fn a_direct_address_is_used_once_it_answers() {
     assert_eq!(port(&table, keys().encode(WorkloadId(8), 4).unwrap()), Some(1));
     assert!(table.source(&addr(9)).is_some_and(|link| link.is_direct()));
     // the same again keeps what is known, another key starts over
-    let same = table.with_direct(WorkloadId(9), addr(9), [3; 32], false);
+    let same = table.with_direct(WorkloadId(9), addr(9), [3; 32], addr(0));
     assert!(same.direct[&WorkloadId(9)].is_alive());
-    let other = table.with_direct(WorkloadId(9), addr(9), [4; 32], false);
+    let other = table.with_direct(WorkloadId(9), addr(9), [4; 32], addr(0));
     assert!(!other.direct[&WorkloadId(9)].is_alive());
     let gone = table.without_direct(WorkloadId(9));
     assert_eq!((port(&gone, cid), gone.source(&addr(9)).is_none()), (Some(1), true));
     // an address that the socket cannot reach ends the old one
-    let unreachable = table.with_direct(WorkloadId(9), "[::1]:9".parse().unwrap(), [3; 32], false);
+    let unreachable =
+        table.with_direct(WorkloadId(9), "[::1]:9".parse().unwrap(), [3; 32], addr(0));
     assert_eq!(port(&unreachable, cid), Some(1));
 }
 
@@ -130,14 +131,14 @@ fn gateways_that_stay_keep_their_state_and_the_list_is_bounded() {
     let first = table(&[target(1, &[1]), target(2, &[2])]);
     revive(&first.gateways[1].hops[0]);
     let next =
-        first.with_gateways(vec![target(2, &[2, 4]), target(3, &[2]), target(4, &[])], false);
+        first.with_gateways(vec![target(2, &[2, 4]), target(3, &[2]), target(4, &[])], addr(0));
     assert_eq!(next.gateways.len(), 1);
     assert!(next.gateways[0].hops[0].is_alive() && !next.gateways[0].hops[1].is_alive());
     assert!(next.source(&addr(1)).is_none() && next.source(&addr(4)).is_some());
     let many: Vec<_> = (0..100u16)
         .map(|n| target(n.into(), &[n * 8, n * 8 + 1, n * 8 + 2, n * 8 + 3, n * 8 + 4]))
         .collect();
-    let bounded = next.with_gateways(many, false);
+    let bounded = next.with_gateways(many, addr(0));
     assert_eq!(bounded.gateways.len(), MAX_GATEWAYS);
     assert!(bounded.gateways.iter().all(|gateway| gateway.hops.len() == MAX_ADDRESSES));
 }

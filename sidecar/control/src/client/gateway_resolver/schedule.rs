@@ -79,17 +79,18 @@ impl ResolveSchedule {
 mod tests {
     use super::*;
 
-    /// When names are resolved from `from` to `to` seconds, in milliseconds after `from`.
+    /// When names are resolved during `seconds`, in milliseconds after their start.
     fn times(
         schedule: &mut ResolveSchedule,
         start: Instant,
-        (from, to): (u64, u64),
-        gateways: (&[u64], &[u64]),
+        seconds: std::ops::Range<u64>,
+        responsive: &[u64],
+        unresponsive: &[u64],
     ) -> Vec<u64> {
         let nodes = |nodes: &[u64]| nodes.iter().copied().map(NodeId).collect();
         let gateways =
-            GatewayLiveness { responsive: nodes(gateways.0), unresponsive: nodes(gateways.1) };
-        let looks = (from * 1000..to * 1000).step_by(250);
+            GatewayLiveness { responsive: nodes(responsive), unresponsive: nodes(unresponsive) };
+        let looks = (seconds.start * 1000..seconds.end * 1000).step_by(250);
         let due = |at: &u64| {
             let now = start + Duration::from_millis(*at);
             let due = schedule.is_due(now, gateways.clone(), 0.5);
@@ -98,18 +99,18 @@ mod tests {
             }
             due
         };
-        looks.filter(due).map(|at| at - from * 1000).collect()
+        looks.filter(due).map(|at| at - seconds.start * 1000).collect()
     }
 
     #[test]
     fn names_are_resolved_soon_after_a_gateway_fell_silent_and_ever_more_rarely() {
         let (mut schedule, start) = (ResolveSchedule::default(), Instant::now());
-        assert_eq!(times(&mut schedule, start, (0, 60), (&[1, 2], &[])), [0, 30_000]);
-        let one = times(&mut schedule, start, (60, 100), (&[1], &[2]));
+        assert_eq!(times(&mut schedule, start, 0..60, &[1, 2], &[]), [0, 30_000]);
+        let one = times(&mut schedule, start, 60..100, &[1], &[2]);
         assert_eq!(one, [0, 1_000, 3_000, 7_000, 15_000, 31_000]);
-        let all = times(&mut schedule, start, (100, 104), (&[], &[1, 2]));
+        let all = times(&mut schedule, start, 100..104, &[], &[1, 2]);
         assert_eq!(all, [0, 1_000, 2_000, 3_000]);
-        assert_eq!(times(&mut schedule, start, (104, 140), (&[1, 2], &[])), [29_000]);
+        assert_eq!(times(&mut schedule, start, 104..140, &[1, 2], &[]), [29_000]);
     }
 
     #[test]

@@ -1,16 +1,17 @@
 //! Handles the messages that a gateway sends on a control connection.
 
-use super::super::access_policies::PendingPolicies as AccessTelling;
+use super::super::subscriptions::PublishOutcome;
 use super::{ClientState, SessionContext, SessionEvent};
+use crate::access_policies::PendingPolicies;
 use crate::control_stream::ControlStreamError;
 use crate::refusal::{RefusalTracker, registration_severity};
 use crate::trust_bundles::PendingBundles;
 use causeway_transport::FrameReader;
 use causeway_wire::CloseCode;
-use causeway_wire::control::{ExportedTo, MAX_ADVICE, ToSidecar, VipIs};
-use causeway_wire::view::Refusal;
+use causeway_wire::control::{ACCESS_POLICIES, ExportedTo, MAX_ADVICE, ToSidecar, VipIs};
+use causeway_wire::view::{Offer, Refusal, ServiceView};
 use std::sync::Arc;
-use std::time::Instant;
+use std::time::{Duration, Instant};
 
 const LOG_TARGET: &str = "causeway_client::control::session::inbound";
 
@@ -25,7 +26,7 @@ pub(super) struct SessionReader {
     /// Trust bundles received but not yet applied.
     pending_bundles: PendingBundles,
     /// Access policies received on this session.
-    pending_policies: AccessTelling,
+    pending_policies: PendingPolicies,
     /// Whether the gateway's release supports access policies.
     supports_policies: bool,
 }
@@ -35,7 +36,7 @@ impl SessionReader {
         reader: FrameReader,
         shared: Arc<ClientState>,
         context: Arc<SessionContext>,
-        supports_policies: bool,
+        protocol: u16,
     ) -> Self {
         Self {
             reader,
@@ -45,8 +46,8 @@ impl SessionReader {
             registered: false,
             early_exports: None,
             pending_bundles: PendingBundles::default(),
-            pending_policies: AccessTelling::default(),
-            supports_policies,
+            pending_policies: PendingPolicies::default(),
+            supports_policies: protocol >= ACCESS_POLICIES,
         }
     }
 
@@ -138,13 +139,52 @@ impl SessionReader {
         }
     }
 
+    /// Applies an update of the cached state.
     fn apply_update(&self, message: ToSidecar) {
-        if !self.shared.apply_update(self.context.node, message) {
-            tracing::debug!(
-                target: LOG_TARGET, gateway = %self.context.node,
-                "dropped an invalid message"
-            );
+        let (shared, node) = (&self.shared, self.context.node);
+        let valid = match message {
+            ToSidecar::Service(view) => self.update_service(view),
+            ToSidecar::ServiceRoutes(received) => shared.update_routes(node, received),
+            ToSidecar::Gateways(received) => shared.update_gateways(received.gateways),
+            ToSidecar::Keys(received) => shared.update_keys(received.cid_keys, received.probe_key),
+            ToSidecar::ExportedTo(received) => {
+                shared.update_exports(received.revision, received.services);
+                true
+            }
+            ToSidecar::InstancesGone(received) => {
+                let gone = shared.watches.mark_gone(&received.instances);
+                shared.metrics.instances_gone.inc_by(gone as u64);
+                true
+            }
+            ToSidecar::Assigned(received) if shared.instance.is_some() => {
+                if shared.assignment.update(node, received) {
+                    shared.dirty.notify_one();
+                }
+                true
+            }
+            ToSidecar::RenewNow(received) => {
+                let within = Duration::from_millis(received.within_ms.into());
+                shared.svid_status.schedule_renewal(received.root, within);
+                true
+            }
+            _ => false,
+        };
+        if !valid {
+            shared.count_invalid_message();
+            tracing::debug!(target: LOG_TARGET, gateway = %node, "dropped an invalid message");
         }
+    }
+
+    /// Passes a service to its subscribers. Returns whether it was valid.
+    fn update_service(&self, view: ServiceView) -> bool {
+        for Offer { cluster, .. } in &view.offers {
+            self.shared.cluster_names.insert(&cluster.trust_domain, &cluster.name);
+        }
+        let outcome = self.shared.services.publish(self.context.node, view, Instant::now());
+        if outcome == PublishOutcome::Changed {
+            self.shared.services_changed();
+        }
+        outcome != PublishOutcome::Refused
     }
 
     fn handle_vip(&self, received: VipIs) {

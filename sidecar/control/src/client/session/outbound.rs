@@ -1,7 +1,7 @@
 //! Sends the sidecar's state on a control connection: in full at first, then as it changes.
 
-use super::super::endpoint_lookup::ENDPOINT_UNKNOWN;
 use super::super::registration::{LocalRegistration, RegistrationUpdate};
+use super::super::session_request::ENDPOINT_UNKNOWN;
 use super::{ClientState, SessionContext, SessionRequest};
 use crate::control_stream::ControlStreamError;
 use crate::refusal::{RefusalSeverity, registration_severity};
@@ -80,7 +80,8 @@ impl SessionWriter {
         writer: FrameWriter,
         shared: Arc<ClientState>,
         context: Arc<SessionContext>,
-        (requests, protocol): (mpsc::Receiver<SessionRequest>, u16),
+        requests: mpsc::Receiver<SessionRequest>,
+        protocol: u16,
     ) -> Self {
         let registration = shared.registration.subscribe();
         let last_sent = registration.borrow().clone();

@@ -104,8 +104,8 @@ impl ServiceReports {
     /// The best offer of `cluster`; the latest wins ties. A lost gateway's offer is used only if no
     /// live one has a healthy endpoint.
     fn best(&self, cluster: ClusterId) -> Option<&Offer> {
-        let best = |left: bool| {
-            let reports = self.reports.iter().filter(|report| report.lost == left);
+        let best = |lost: bool| {
+            let reports = self.reports.iter().filter(|report| report.lost == lost);
             let offers = reports.flat_map(|report| &report.view.offers);
             offers.filter(|offer| offer.cluster.id == cluster).max_by_key(|offer| {
                 (offer.stale_for.is_none(), offer.healthy > 0, offer.endpoints.len())
@@ -127,7 +127,7 @@ mod tests {
     const A: NodeId = NodeId(1);
     const B: NodeId = NodeId(2);
 
-    fn told(healthy: u32) -> Arc<ServiceView> {
+    fn report(healthy: u32) -> Arc<ServiceView> {
         Arc::new(view("pay.shop", healthy))
     }
 
@@ -135,21 +135,21 @@ mod tests {
         Arc::new(ServiceView { name: name("pay.shop"), offers: Vec::new() })
     }
 
-    fn healthy(told: &ServiceReports) -> Option<u32> {
-        told.merged().unwrap().offers.first().map(|offer| offer.healthy)
+    fn healthy(reports: &ServiceReports) -> Option<u32> {
+        reports.merged().unwrap().offers.first().map(|offer| offer.healthy)
     }
 
     #[test]
-    fn a_gateway_that_knows_less_does_not_hide_what_another_knows() {
+    fn a_less_complete_report_does_not_hide_a_better_one() {
         let (mut all, now) = (ServiceReports::default(), Instant::now());
         assert!(all.merged().is_none());
-        all.insert(A, told(3), now);
+        all.insert(A, report(3), now);
         all.insert(B, nothing(), now);
         assert_eq!(healthy(&all), Some(3));
-        all.insert(B, told(0), now);
+        all.insert(B, report(0), now);
         assert_eq!(healthy(&all), Some(3));
         // between equals the latest counts
-        all.insert(B, told(2), now);
+        all.insert(B, report(2), now);
         assert_eq!(healthy(&all), Some(2));
         let mut stale = view("pay.shop", 9);
         stale.offers[0].stale_for = Some(4);
@@ -168,7 +168,7 @@ mod tests {
         both.offers.extend(view("pay.shop", 5).offers);
         both.offers[1].cluster.id = ClusterId::new(8).unwrap();
         all.insert(A, Arc::new(both), now);
-        all.insert(B, told(4), now);
+        all.insert(B, report(4), now);
         let merged = all.merged().unwrap();
         let of: Vec<(u32, u32)> =
             merged.offers.iter().map(|o| (o.cluster.id.get(), o.healthy)).collect();
@@ -176,28 +176,28 @@ mod tests {
     }
 
     #[test]
-    fn what_a_lost_gateway_said_goes_when_another_says_something() {
+    fn a_lost_gateways_report_is_replaced_by_a_live_one() {
         let (mut all, now) = (ServiceReports::default(), Instant::now());
-        all.insert(A, told(3), now);
-        all.insert(B, told(2), now);
+        all.insert(A, report(3), now);
+        all.insert(B, report(2), now);
         all.remove_gateway(A);
         assert_eq!((healthy(&all), all.reports.len()), (Some(2), 1));
         all.remove_gateway(B);
         assert_eq!(healthy(&all), Some(2), "there is nothing better");
         // the only gateway is back, and has to learn first
-        all.insert(B, told(0), now);
+        all.insert(B, report(0), now);
         assert_eq!(healthy(&all), Some(2));
         assert!(!all.expire(now + LOST_GATEWAY_GRACE / 2) && all.has_pending_expiry());
-        all.insert(B, told(1), now);
+        all.insert(B, report(1), now);
         assert_eq!(healthy(&all), Some(1), "a healthy endpoint counts at once");
-        all.insert(B, told(0), now);
+        all.insert(B, report(0), now);
         assert!(all.expire(now + LOST_GATEWAY_GRACE) && !all.has_pending_expiry());
         assert_eq!((healthy(&all), all.reports.len()), (Some(0), 1));
     }
 
     #[test]
-    fn what_is_only_remembered_goes_at_once() {
-        let mut all = ServiceReports::from_cache(told(3));
+    fn cached_data_is_replaced_by_the_first_report() {
+        let mut all = ServiceReports::from_cache(report(3));
         assert_eq!(healthy(&all), Some(3));
         all.remove_gateway(A);
         assert_eq!(healthy(&all), Some(3));
@@ -206,11 +206,11 @@ mod tests {
     }
 
     #[test]
-    fn a_gateway_that_comes_and_goes_leaves_one_account() {
+    fn a_flapping_gateway_leaves_one_report() {
         let (mut all, now) = (ServiceReports::default(), Instant::now());
         for _ in 0..10 {
-            all.insert(A, told(3), now);
-            all.insert(B, told(3), now);
+            all.insert(A, report(3), now);
+            all.insert(B, report(3), now);
             all.remove_gateway(A);
             all.remove_gateway(B);
             assert_eq!(all.reports.len(), 1);

@@ -33,7 +33,7 @@ fn views(saved: Vec<ServiceView>) -> (Arc<ServiceCache>, ClientMetrics) {
 }
 
 #[tokio::test]
-async fn the_latest_counts_and_the_same_again_is_no_news() {
+async fn the_latest_view_wins_and_a_repeat_is_no_change() {
     let (views, _) = views(Vec::new());
     let mut subscription = views.subscribe(&name("pay.shop"));
     assert!(subscription.current().is_none());
@@ -68,7 +68,7 @@ fn a_service_is_in_use_until_its_last_user_goes() {
 }
 
 #[test]
-fn what_was_saved_is_there_at_once_and_what_was_used_stays_for_an_hour() {
+fn saved_services_are_available_at_once_and_unused_ones_stay_for_an_hour() {
     let (views, _) = views(vec![view("pay.shop", 3)]);
     assert!(views.in_use().is_empty());
     let subscription = views.subscribe(&name("pay.shop"));
@@ -82,7 +82,7 @@ fn what_was_saved_is_there_at_once_and_what_was_used_stays_for_an_hour() {
 }
 
 #[test]
-fn that_nobody_offers_a_service_is_not_remembered_for_its_next_use() {
+fn an_empty_view_is_not_cached_for_the_next_subscriber() {
     let nobody = ServiceView { name: name("pay.shop"), offers: Vec::new() };
     let (views, _) = views(vec![nobody.clone()]);
     let subscription = views.subscribe(&name("pay.shop"));

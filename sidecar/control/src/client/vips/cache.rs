@@ -123,7 +123,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_in_use_outlives_what_is_not() {
+    fn used_entries_outlive_unused_ones() {
         let mut memory = VipCache::default();
         for n in 0..4 * CAPACITY {
             assert!(memory.insert(name(n), vip(n)) && !memory.insert(name(n), vip(n)));
@@ -140,7 +140,7 @@ mod tests {
     }
 
     #[test]
-    fn all_of_them_in_use_is_no_reason_to_grow() {
+    fn the_cache_stays_bounded_when_all_entries_are_used() {
         let mut memory = VipCache::default();
         for n in 0..CAPACITY {
             memory.insert(name(n), vip(n));
@@ -155,7 +155,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_told_anew_replaces_what_contradicts_it() {
+    fn a_new_entry_replaces_conflicting_ones() {
         let mut memory = VipCache::default();
         memory.insert(name(1), vip(1));
         memory.insert(name(2), vip(2));

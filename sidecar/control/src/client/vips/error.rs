@@ -47,7 +47,7 @@ impl VipQueryError {
     }
 
     /// The error for too many concurrent queries from this sidecar.
-    pub(super) fn too_many() -> Self {
+    pub(in crate::client) fn too_many() -> Self {
         let most = causeway_wire::control::MAX_PENDING_VIP_REQUESTS;
         let message = format!("{most} virtual address queries are pending: try again later");
         Self::Refused { reason: "overloaded".to_owned(), message }
@@ -75,7 +75,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_nobody_knows_is_told_from_what_cannot_be_answered() {
+    fn unknown_names_are_distinguished_from_other_refusals() {
         let error = |reason: &str| {
             VipQueryError::from(Refusal {
                 request: 1,

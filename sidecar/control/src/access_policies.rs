@@ -23,13 +23,13 @@ impl ServedPolicies {
     }
 
     /// The clusters that rules refer to, with their trust domains.
-    pub(super) fn clusters(&self) -> impl Iterator<Item = &(TrustDomain, ClusterName)> {
+    pub(crate) fn clusters(&self) -> impl Iterator<Item = &(TrustDomain, ClusterName)> {
         self.services.values().flat_map(|access| &access.clusters)
     }
 
     /// Applies an update and returns whether anything changed. The newest revision wins, so a
     /// lagging gateway cannot reopen access.
-    pub(super) fn update(&mut self, received: Self) -> bool {
+    pub(crate) fn update(&mut self, received: Self) -> bool {
         if received.revision < self.revision || received == *self {
             return false;
         }
@@ -42,7 +42,7 @@ impl ServedPolicies {
     ///
     /// Used with gateways that predate access policies. No policy can exist then, because the
     /// registry accepts the first one only when every gateway supports them.
-    pub(super) fn default_open(&mut self, services: impl Iterator<Item = ServiceName>) -> bool {
+    pub(crate) fn default_open(&mut self, services: impl Iterator<Item = ServiceName>) -> bool {
         if self.revision != Revision::default() {
             return false;
         }
@@ -61,11 +61,11 @@ impl ServedPolicies {
 
 /// The access policies received on one session.
 #[derive(Debug, Default)]
-pub(super) struct PendingPolicies(BTreeMap<ServiceName, Arc<ServiceAccess>>);
+pub(crate) struct PendingPolicies(BTreeMap<ServiceName, Arc<ServiceAccess>>);
 
 impl PendingPolicies {
     /// Adds or replaces the policies of a service. Returns `false` if the limit is reached.
-    pub(super) fn insert(&mut self, access: ServiceAccess) -> bool {
+    pub(crate) fn insert(&mut self, access: ServiceAccess) -> bool {
         let has_room = self.0.len() < MAX_SERVED || self.0.contains_key(&access.service);
         if has_room {
             self.0.insert(access.service.clone(), Arc::new(access));
@@ -75,7 +75,7 @@ impl PendingPolicies {
 
     /// Drops the services that `known` does not list and returns the rest. A listed service without
     /// received policies stays unknown.
-    pub(super) fn commit(&mut self, known: &AccessKnown) -> ServedPolicies {
+    pub(crate) fn commit(&mut self, known: &AccessKnown) -> ServedPolicies {
         self.0.retain(|service, _| known.services.contains(service));
         ServedPolicies { revision: known.revision, services: self.0.clone() }
     }
@@ -100,7 +100,7 @@ mod tests {
     }
 
     #[test]
-    fn what_was_told_counts_when_it_is_said_and_nothing_older_replaces_it() {
+    fn policies_apply_on_commit_and_older_ones_are_ignored() {
         let (mut one, mut two, mut access) =
             (PendingPolicies::default(), PendingPolicies::default(), ServedPolicies::default());
         let (pay, web) = ("pay.shop".parse().unwrap(), "web.shop".parse().unwrap());
@@ -116,7 +116,7 @@ mod tests {
     }
 
     #[test]
-    fn a_gateway_of_an_older_release_opens_only_what_nobody_knows() {
+    fn an_older_gateway_opens_only_services_without_known_policies() {
         let (service, mut access): (ServiceName, _) =
             ("pay.shop".parse().unwrap(), ServedPolicies::default());
         assert!(access.get(&service).is_none());
@@ -135,7 +135,7 @@ mod tests {
     }
 
     #[test]
-    fn what_a_gateway_can_make_us_keep_is_bounded() {
+    fn pending_policies_are_bounded() {
         let mut telling = PendingPolicies::default();
         let kept = (0..MAX_SERVED + 9)
             .filter(|n| telling.insert(received(&format!("s{n}.shop"), 0)))

@@ -1,58 +1,11 @@
-//! Connection helpers: peer identity, close reasons and name resolution.
+//! Why a connection was closed, as a stable reason code and as text for operators.
 
-use crate::error::{ConnectError, PeerError};
-use causeway_model::{HostPort, SpiffeId};
 use causeway_wire::CloseCode;
-use quinn::crypto::rustls::HandshakeData;
-use quinn::{Connection, ConnectionError, TransportErrorCode};
+use quinn::{ConnectionError, TransportErrorCode};
 use rustls::AlertDescription;
-use rustls::pki_types::CertificateDer;
-use std::io;
-use std::net::SocketAddr;
 
 /// Maximum length of a peer's close reason in messages, in bytes.
 const MAX_REASON_LEN: usize = 256;
-
-/// The peer's certificate chain, leaf first, or `None` if it presented none.
-pub fn peer_chain(connection: &Connection) -> Option<Vec<CertificateDer<'static>>> {
-    let chain = connection.peer_identity()?.downcast::<Vec<CertificateDer<'static>>>().ok()?;
-    (!chain.is_empty()).then_some(*chain)
-}
-
-/// The peer's SPIFFE ID. Its chain was verified during the handshake.
-///
-/// # Errors
-/// [`PeerError`] if it presented no certificate, or one without a SPIFFE ID.
-pub fn peer_identity(connection: &Connection) -> Result<SpiffeId, PeerError> {
-    let chain = peer_chain(connection).ok_or(PeerError::NoCertificate)?;
-    Ok(causeway_identity::peer_id(&chain)?)
-}
-
-/// The negotiated ALPN protocol.
-pub fn alpn(connection: &Connection) -> Option<Vec<u8>> {
-    connection.handshake_data()?.downcast::<HandshakeData>().ok()?.protocol
-}
-
-/// Exports a key that only the two ends of the connection can derive (RFC 8446 section 7.5).
-///
-/// # Errors
-/// [`ConnectError::Export`] if the export fails, such as before the handshake completes.
-pub fn exporter(
-    connection: &Connection,
-    label: &[u8],
-    context: &[u8],
-) -> Result<[u8; 32], ConnectError> {
-    let mut key = [0; 32];
-    connection
-        .export_keying_material(&mut key, label, context)
-        .map_err(|_| ConnectError::Export)?;
-    Ok(key)
-}
-
-/// Closes a connection; `message` is for the peer's operator.
-pub fn close(connection: &Connection, code: CloseCode, message: &str) {
-    connection.close(code.code().into(), message.as_bytes());
-}
 
 /// The stable reason code for a closed connection. Uses the application close code if there is one.
 pub fn close_reason(error: &ConnectionError) -> &'static str {
@@ -173,16 +126,6 @@ fn strip_rustls_wrapper(text: &str) -> &str {
     cause.map_or(text, |cause| cause.strip_suffix("))").unwrap_or(cause))
 }
 
-/// Resolves a host to socket addresses, in the resolver's order.
-///
-/// # Errors
-/// The resolver's error, with the host name added.
-pub async fn resolve(host: &HostPort) -> io::Result<Vec<SocketAddr>> {
-    let named =
-        |error: io::Error| io::Error::new(error.kind(), format!("cannot resolve {host}: {error}"));
-    Ok(tokio::net::lookup_host((host.host(), host.port())).await.map_err(named)?.collect())
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -196,7 +139,7 @@ mod tests {
     }
 
     #[test]
-    fn the_end_of_a_connection_is_told_to_an_operator() {
+    fn close_reasons_have_a_code_and_a_text() {
         let refused = |reason: &'static [u8]| {
             ConnectionError::ConnectionClosed(ConnectionClose {
                 error_code: TransportErrorCode::crypto(42),
@@ -216,8 +159,12 @@ mod tests {
                 "the peer closed the connection: a newer connection replaced this one",
             ),
             (application(999, b""), "closed-by-peer", "the peer closed the connection: code 999"),
-            (application(0, b"a\nb\x1b[1m"), "done", "the peer closed the connection: done: a b \
-                [1m"),
+            (
+                application(0, b"a\nb\x1b[1m"),
+                "done",
+                "the peer closed the connection: done: a b \
+                [1m",
+            ),
             (
                 refused(b"wrong-identity: not a gateway"),
                 "tls-failed",
@@ -225,7 +172,10 @@ mod tests {
                  wrong-identity: not a gateway",
             ),
             (
-                refused(b"invalid peer certificate: Other(OtherError(unknown-trust-domain: phx.mesh (iad)))"),
+                refused(
+                    b"invalid peer certificate: \
+                      Other(OtherError(unknown-trust-domain: phx.mesh (iad)))",
+                ),
                 "tls-failed",
                 "the peer refused the TLS handshake with alert BadCertificate (42): \
                  unknown-trust-domain: phx.mesh (iad)",

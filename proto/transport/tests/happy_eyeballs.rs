@@ -1,4 +1,4 @@
-//! Calls to somebody who has several addresses, over loopback.
+//! Racing connections to a peer with several addresses, over loopback.
 
 #![allow(clippy::unwrap_used, reason = "a test that cannot go on must fail")]
 
@@ -35,7 +35,7 @@ fn answering(identities: &Identities) -> SocketAddr {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn an_address_that_is_silent_does_not_hold_up_the_next_one() {
+async fn an_unresponsive_address_does_not_delay_the_next() {
     let identities = Identities::new();
     let endpoint =
         BootstrapEndpoint::bind(Ipv4Addr::LOCALHOST.into(), &TransportSettings::default()).unwrap();

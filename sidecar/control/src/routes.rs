@@ -43,12 +43,12 @@ impl RouteCache {
     }
 
     /// The services that have routes.
-    pub(super) fn services(&self) -> impl Iterator<Item = &ServiceName> {
+    pub(crate) fn services(&self) -> impl Iterator<Item = &ServiceName> {
         self.0.keys()
     }
 
     /// Keeps only the services that match `kept`. Returns whether any were removed.
-    pub(super) fn retain(&mut self, kept: impl Fn(&ServiceName) -> bool) -> bool {
+    pub(crate) fn retain(&mut self, kept: impl Fn(&ServiceName) -> bool) -> bool {
         let before = self.0.len();
         self.0.retain(|service, _| kept(service));
         self.0.len() != before
@@ -65,11 +65,11 @@ struct RouteUpdate {
 /// The routes received from each connected gateway. The newest revision wins, so a lagging gateway
 /// cannot undo a change.
 #[derive(Debug, Default)]
-pub(super) struct RouteUpdates(BTreeMap<NodeId, BTreeMap<ServiceName, RouteUpdate>>);
+pub(crate) struct RouteUpdates(BTreeMap<NodeId, BTreeMap<ServiceName, RouteUpdate>>);
 
 /// A route update that exceeds a limit or that this release cannot parse.
 #[derive(Debug, thiserror::Error)]
-pub(super) enum RouteUpdateError {
+pub(crate) enum RouteUpdateError {
     /// Too many routes or services.
     #[error("too many routes for one service, or too many services")]
     TooMany,
@@ -80,7 +80,7 @@ pub(super) enum RouteUpdateError {
 
 impl RouteUpdates {
     /// Records an update from `node`. Returns the routes now in effect.
-    pub(super) fn insert(
+    pub(crate) fn insert(
         &mut self,
         node: NodeId,
         received: ServiceRoutes,
@@ -106,7 +106,7 @@ impl RouteUpdates {
     }
 
     /// Drops the updates from `node`. Returns the other gateways' routes for the affected services.
-    pub(super) fn remove_gateway(
+    pub(crate) fn remove_gateway(
         &mut self,
         node: NodeId,
     ) -> Vec<(ServiceName, Arc<Vec<CachedRoute>>)> {
@@ -117,7 +117,7 @@ impl RouteUpdates {
     }
 
     /// Keeps only the services that match `kept`.
-    pub(super) fn retain(&mut self, kept: impl Fn(&ServiceName) -> bool) {
+    pub(crate) fn retain(&mut self, kept: impl Fn(&ServiceName) -> bool) {
         self.0.values_mut().for_each(|updates| updates.retain(|service, _| kept(service)));
     }
 
@@ -150,7 +150,7 @@ mod tests {
     }
 
     #[test]
-    fn the_newest_word_counts_and_those_that_left_are_forgotten() {
+    fn the_newest_update_wins_and_lost_gateways_are_removed() {
         let mut updates = RouteUpdates::default();
         assert_eq!(names(&updates.insert(A, received(5, &["a.shop"])).unwrap()), ["a.shop"]);
         assert_eq!(names(&updates.insert(B, received(4, &[])).unwrap()), ["a.shop"], "it lags");
@@ -161,7 +161,7 @@ mod tests {
     }
 
     #[test]
-    fn what_cannot_be_read_changes_nothing() {
+    fn an_unreadable_update_changes_nothing() {
         let mut updates = RouteUpdates::default();
         updates.insert(A, received(5, &["a.shop"])).unwrap();
         let mut later = received(6, &["a.shop"]);
@@ -174,7 +174,7 @@ mod tests {
     }
 
     #[test]
-    fn a_service_without_routes_takes_no_place() {
+    fn a_service_without_routes_is_not_stored() {
         let (mut routes, service) = (RouteCache::default(), "pay.shop".parse().unwrap());
         let known = RouteUpdates::default().insert(A, received(5, &["a.shop"])).unwrap();
         assert!(!routes.set(&service, Arc::default()) && routes.set(&service, Arc::clone(&known)));

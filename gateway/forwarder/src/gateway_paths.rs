@@ -1,0 +1,122 @@
+//! The paths to other gateways: their addresses, their liveness and the sockets to send from.
+
+use super::source::SourceClass;
+use causeway_model::{ClusterId, NodeId};
+use causeway_transport::forward::ForwardSocket;
+use causeway_transport::path_liveness::PathState;
+use std::net::SocketAddr;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, AtomicU32, AtomicU64, Ordering::Relaxed};
+
+/// A gateway is probed at the fast interval if packets were sent to it within this time.
+pub(super) const IN_USE_MS: u64 = 100;
+
+/// The path from one source port of this gateway to another gateway.
+#[derive(Debug, Default)]
+pub(super) struct PortPath {
+    /// Whether the gateway answers probes and accepts packets.
+    pub alive: AtomicBool,
+    /// Whether the gateway answers probes but requests no traffic, because it is starting or
+    /// stopping.
+    pub draining: AtomicBool,
+    /// Smoothed round-trip time in microseconds; 0 before the first reply.
+    pub srtt_us: AtomicU32,
+    /// When a packet was last sent on the path, in milliseconds since the forwarder started.
+    pub last_sent_ms: AtomicU64,
+    /// The number of probes that timed out.
+    pub missed: AtomicU64,
+}
+
+impl PortPath {
+    /// Copies the liveness from the probe state.
+    pub(super) fn update(&self, state: &PathState) {
+        self.alive.store(state.is_alive(), Relaxed);
+        self.draining.store(state.is_draining(), Relaxed);
+    }
+}
+
+/// One address of a sibling or of a linked cluster's gateway.
+#[derive(Debug)]
+pub(super) struct ForwardTarget {
+    /// The gateway: [`SourceClass::Sibling`] or [`SourceClass::Link`].
+    pub class: SourceClass,
+    /// Its address.
+    pub addr: SocketAddr,
+    /// The key for probes to it.
+    pub(super) key: [u8; 32],
+    /// The low bits of that key's epoch.
+    pub(super) epoch_bits: u8,
+    /// One path per source port, and thus per thread.
+    pub ports: Box<[PortPath]>,
+}
+
+impl ForwardTarget {
+    pub(super) fn new(
+        class: SourceClass,
+        addr: SocketAddr,
+        key: [u8; 32],
+        epoch_bits: u8,
+        ports: usize,
+    ) -> Self {
+        Self {
+            class,
+            addr,
+            key,
+            epoch_bits,
+            ports: (0..ports).map(|_| PortPath::default()).collect(),
+        }
+    }
+
+    /// The gateway's node id.
+    pub(super) fn node(&self) -> NodeId {
+        match self.class {
+            SourceClass::Sibling(node) | SourceClass::Link(_, node) => node,
+            SourceClass::Workload(_) | SourceClass::Control => NodeId::ANY,
+        }
+    }
+
+    /// The cluster, for a gateway of a linked one.
+    pub(super) fn cluster(&self) -> Option<ClusterId> {
+        match self.class {
+            SourceClass::Link(cluster, _) => Some(cluster),
+            _ => None,
+        }
+    }
+
+    /// Whether any path to it is alive.
+    pub(super) fn is_alive(&self) -> bool {
+        self.ports.iter().any(|port| port.alive.load(Relaxed))
+    }
+
+    /// Whether it reports draining on any path.
+    pub(super) fn is_draining(&self) -> bool {
+        self.ports.iter().any(|port| port.draining.load(Relaxed))
+    }
+}
+
+/// A target and the source port to send from.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct GatewayPath<'a> {
+    pub(super) target: &'a Arc<ForwardTarget>,
+    pub(super) port: usize,
+}
+
+impl PartialEq for GatewayPath<'_> {
+    fn eq(&self, other: &Self) -> bool {
+        Arc::ptr_eq(self.target, other.target) && self.port == other.port
+    }
+}
+
+/// Sockets for sending to other gateways: one per thread and listen address.
+#[derive(Debug)]
+pub(super) struct LinkSockets {
+    /// `[thread][listening address]`
+    pub(super) sockets: Vec<Vec<Arc<ForwardSocket>>>,
+}
+
+impl LinkSockets {
+    /// Index of the listen address whose sockets can reach `addr`.
+    pub(super) fn family(&self, addr: SocketAddr) -> Option<usize> {
+        self.sockets.first()?.iter().position(|socket| socket.can_reach(addr))
+    }
+}

@@ -1,0 +1,192 @@
+//! The handle to a running forwarder: changes its table inputs and reports its state.
+
+use super::counters::ForwarderTotals;
+use super::gateway_paths::ForwardTarget;
+use super::shared::{ForwarderShared, ForwarderSocketInfo};
+use super::tables::{ForwarderInputs, SiblingReachability};
+use causeway_model::{ClusterId, NodeId, WorkloadId};
+use causeway_transport::gateway::transit_cluster;
+use std::collections::BTreeMap;
+use std::net::SocketAddr;
+use std::sync::Arc;
+use std::sync::atomic::Ordering::Relaxed;
+use std::time::{Duration, Instant};
+
+/// A running forwarder.
+#[derive(Clone)]
+pub struct Forwarder {
+    pub(super) shared: Arc<ForwarderShared>,
+}
+
+impl std::fmt::Debug for Forwarder {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        write!(f, "Forwarder({} threads)", self.shared.params.ports)
+    }
+}
+
+impl Forwarder {
+    /// Changes the table inputs. The change takes effect within a few milliseconds.
+    pub fn update(&self, change: impl FnOnce(&mut ForwarderInputs)) {
+        change(&mut self.shared.inputs());
+        self.shared.dirty.notify_one();
+    }
+
+    /// Admits the address of an authenticated control connection at gateway rate limits until the
+    /// guard is dropped. Transit addresses are skipped: their packets count against the neighbor
+    /// that relays them.
+    pub fn admit_control(&self, addr: SocketAddr) -> ControlAdmission {
+        let addr = SocketAddr::new(addr.ip().to_canonical(), addr.port());
+        let addr = Some(addr).filter(|addr| transit_cluster(*addr).is_none());
+        if let Some(addr) = addr {
+            self.update(|inputs| inputs.sources.add_control(addr));
+        }
+        ControlAdmission { forwarder: self.clone(), addr }
+    }
+
+    /// Removes a workload immediately. Its packets are dropped until it probes again.
+    pub fn remove_workload(&self, workload: WorkloadId) {
+        self.update(|inputs| inputs.sources.remove_workload(workload));
+    }
+
+    /// The workloads seen in the last `within`, with the time each was last seen.
+    pub fn recently_seen(&self, within: Duration) -> Vec<(WorkloadId, Instant)> {
+        let now = Instant::now();
+        let (now_ms, tables) = (self.shared.millis(now), self.shared.tables.load());
+        let recently_seen = tables.workloads.iter().filter_map(|(&workload, source)| {
+            let ago =
+                Duration::from_millis(now_ms.saturating_sub(source.last_seen_ms.load(Relaxed)));
+            Some((workload, now.checked_sub(ago)?)).filter(|_| ago <= within)
+        });
+        recently_seen.collect()
+    }
+
+    /// Addresses and buffer sizes of the sockets.
+    pub fn sockets(&self) -> &ForwarderSocketInfo {
+        &self.shared.sockets
+    }
+
+    /// Whether packets are being forwarded.
+    pub fn is_ready(&self) -> bool {
+        self.shared.tables.load().ready
+    }
+
+    /// The number of admitted workloads.
+    pub fn admitted_workloads(&self) -> u64 {
+        self.shared.admitted.load(Relaxed)
+    }
+
+    /// The sum of all threads' counters.
+    pub fn totals(&self) -> ForwarderTotals {
+        ForwarderTotals::sum(self.shared.counters.iter().map(AsRef::as_ref))
+    }
+
+    /// Whether the published tables have been populated from the registry.
+    pub fn has_tables(&self) -> bool {
+        self.shared.tables.load().populated
+    }
+
+    /// The number of failed receive calls.
+    pub fn receive_errors(&self) -> u64 {
+        self.shared.receive_errors.load(Relaxed)
+    }
+
+    /// The number of timed-out probes to currently known gateways.
+    pub fn probes_missed(&self) -> u64 {
+        let tables = self.shared.tables.load();
+        let ports = tables.targets.iter().flat_map(|target| target.ports.iter());
+        ports.map(|port| port.missed.load(Relaxed)).sum()
+    }
+
+    /// The current path to each other gateway, at the address in use.
+    pub fn paths(&self) -> Vec<PathStatus> {
+        let tables = self.shared.tables.load();
+        let gateways = tables.targets.chunk_by(|a, b| a.class == b.class);
+        let used = |targets: &[Arc<ForwardTarget>]| {
+            let responding = targets.iter().find(|target| target.is_alive());
+            let responding =
+                responding.or_else(|| targets.iter().find(|target| target.is_draining()));
+            responding.or(targets.first()).map(|target| PathStatus::from_target(target))
+        };
+        gateways.filter_map(used).collect()
+    }
+
+    /// Whether any gateway of `cluster` responds; `None` if the cluster is not linked.
+    pub fn reaches(&self, cluster: ClusterId) -> Option<bool> {
+        self.shared
+            .tables
+            .load()
+            .links
+            .get(&cluster)
+            .map(|targets| targets.iter().any(|target| target.is_alive()))
+    }
+
+    /// The siblings that can reach each linked cluster.
+    pub fn sibling_reachability(&self) -> SiblingReachability {
+        SiblingReachability::clone(&self.shared.inputs().via_siblings)
+    }
+
+    /// Whether each gateway of a linked cluster responds. Gateways without an address are omitted.
+    pub fn reachability(&self) -> BTreeMap<(ClusterId, NodeId), bool> {
+        let tables = self.shared.tables.load();
+        let mut reachability = BTreeMap::new();
+        for target in &tables.targets {
+            if let Some(cluster) = target.cluster() {
+                *reachability.entry((cluster, target.node())).or_default() |= target.is_alive();
+            }
+        }
+        reachability
+    }
+}
+
+/// Keeps a control connection's address admitted.
+#[derive(Debug)]
+pub struct ControlAdmission {
+    forwarder: Forwarder,
+    addr: Option<SocketAddr>,
+}
+
+impl Drop for ControlAdmission {
+    fn drop(&mut self) {
+        if let Some(addr) = self.addr {
+            self.forwarder.update(|inputs| inputs.sources.remove_control(addr));
+        }
+    }
+}
+
+/// The path to another gateway.
+#[derive(Clone, Debug, serde::Serialize)]
+pub struct PathStatus {
+    /// The linked cluster, or `None` for a gateway of this one.
+    pub cluster: Option<ClusterId>,
+    /// The gateway.
+    pub node: NodeId,
+    /// Its address.
+    pub addr: SocketAddr,
+    /// Source ports on which it responds.
+    pub ports_alive: usize,
+    /// Source ports on which it reports that it accepts no new traffic: it is drained, starting or
+    /// stopping.
+    pub ports_draining: usize,
+    /// Total number of source ports.
+    pub ports: usize,
+    /// The smallest smoothed round-trip time, in microseconds.
+    pub srtt_us: Option<u32>,
+}
+
+impl PathStatus {
+    fn from_target(target: &ForwardTarget) -> Self {
+        let alive = target.ports.iter().filter(|port| port.alive.load(Relaxed));
+        let draining = target.ports.iter().filter(|port| port.draining.load(Relaxed));
+        let srtt =
+            target.ports.iter().map(|port| port.srtt_us.load(Relaxed)).filter(|&us| us > 0).min();
+        Self {
+            cluster: target.cluster(),
+            node: target.node(),
+            addr: target.addr,
+            ports_alive: alive.count(),
+            ports_draining: draining.count(),
+            ports: target.ports.len(),
+            srtt_us: srtt,
+        }
+    }
+}

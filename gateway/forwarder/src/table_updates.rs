@@ -1,0 +1,73 @@
+//! The task that admits sources, expires idle ones and publishes new forwarding tables.
+
+use super::shared::{ForwarderShared, SourceAdmission};
+use super::tables::ForwardingTables;
+use std::sync::Arc;
+use std::sync::atomic::Ordering::Relaxed;
+use std::time::{Duration, Instant};
+use tokio::sync::mpsc;
+use tokio_util::sync::CancellationToken;
+
+/// Idle time after which a source is removed. Sidecars probe at least twice per second.
+const SOURCE_EXPIRY_MS: u64 = 3_000;
+/// Idle time (two missed probes) after which a source is suspect. Its packets then take another
+/// path if there is one, in time for the retransmission that follows 1.6 s without a response.
+const SOURCE_SUSPECT_MS: u64 = 1_200;
+/// How often to check for idle sources.
+const SWEEP_INTERVAL: Duration = Duration::from_millis(250);
+/// Table changes within this interval are published together.
+const PUBLISH_INTERVAL: Duration = Duration::from_millis(2);
+
+impl ForwarderShared {
+    /// Runs until `stop` is cancelled.
+    pub(super) async fn maintain_tables(
+        self: Arc<Self>,
+        mut admissions: mpsc::Receiver<SourceAdmission>,
+        stop: CancellationToken,
+    ) {
+        let mut sweep = tokio::time::interval(SWEEP_INTERVAL);
+        loop {
+            tokio::select! {
+                request = admissions.recv() => match request {
+                    Some(request) => self.admit(request),
+                    None => return,
+                },
+                () = self.dirty.notified() => {
+                    // drain only what is queued now, so that new admissions cannot delay publishing
+                    for _ in 0..admissions.len() {
+                        if let Ok(request) = admissions.try_recv() {
+                            self.admit(request);
+                        }
+                    }
+                    self.publish();
+                    tokio::time::sleep(PUBLISH_INTERVAL).await;
+                }
+                _ = sweep.tick() => self.sweep(),
+                () = stop.cancelled() => return,
+            }
+        }
+    }
+
+    pub(super) fn admit(&self, SourceAdmission { addr, class, listener }: SourceAdmission) {
+        let now_ms = self.millis(Instant::now());
+        self.inputs().admit(addr, class, listener, now_ms);
+        self.dirty.notify_one();
+    }
+
+    fn sweep(&self) {
+        let now_ms = self.millis(Instant::now());
+        let Some(since_ms) = now_ms.checked_sub(SOURCE_SUSPECT_MS) else { return };
+        self.inputs().sources.mark_suspect(since_ms);
+        let Some(since_ms) = now_ms.checked_sub(SOURCE_EXPIRY_MS) else { return };
+        if self.inputs().sources.expire(since_ms) {
+            self.dirty.notify_one();
+        }
+    }
+
+    fn publish(&self) {
+        let old = self.tables.load_full();
+        let tables = ForwardingTables::build(&self.params, &self.inputs(), Some(&old));
+        self.admitted.store(tables.workloads.len() as u64, Relaxed);
+        self.tables.store(Arc::new(tables));
+    }
+}

@@ -1,0 +1,49 @@
+//! Operations on an established connection: the peer's identity, exported keys and closing.
+
+use crate::error::{ConnectError, PeerError};
+use causeway_model::SpiffeId;
+use causeway_wire::CloseCode;
+use quinn::Connection;
+use quinn::crypto::rustls::HandshakeData;
+use rustls::pki_types::CertificateDer;
+
+/// The peer's certificate chain, leaf first, or `None` if it presented none.
+pub fn peer_chain(connection: &Connection) -> Option<Vec<CertificateDer<'static>>> {
+    let chain = connection.peer_identity()?.downcast::<Vec<CertificateDer<'static>>>().ok()?;
+    (!chain.is_empty()).then_some(*chain)
+}
+
+/// The peer's SPIFFE ID. Its chain was verified during the handshake.
+///
+/// # Errors
+/// [`PeerError`] if it presented no certificate, or one without a SPIFFE ID.
+pub fn peer_identity(connection: &Connection) -> Result<SpiffeId, PeerError> {
+    let chain = peer_chain(connection).ok_or(PeerError::NoCertificate)?;
+    Ok(causeway_identity::peer_id(&chain)?)
+}
+
+/// The negotiated ALPN protocol.
+pub fn alpn(connection: &Connection) -> Option<Vec<u8>> {
+    connection.handshake_data()?.downcast::<HandshakeData>().ok()?.protocol
+}
+
+/// Exports a key that only the two ends of the connection can derive (RFC 8446 section 7.5).
+///
+/// # Errors
+/// [`ConnectError::Export`] if the export fails, such as before the handshake completes.
+pub fn exporter(
+    connection: &Connection,
+    label: &[u8],
+    context: &[u8],
+) -> Result<[u8; 32], ConnectError> {
+    let mut key = [0; 32];
+    connection
+        .export_keying_material(&mut key, label, context)
+        .map_err(|_| ConnectError::Export)?;
+    Ok(key)
+}
+
+/// Closes a connection; `message` is for the peer's operator.
+pub fn close(connection: &Connection, code: CloseCode, message: &str) {
+    connection.close(code.code().into(), message.as_bytes());
+}

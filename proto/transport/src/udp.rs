@@ -1,0 +1,53 @@
+//! Binds UDP sockets, and converts addresses between plain IPv4 and the mapped form that an IPv6
+//! socket uses for them (RFC 4291 section 2.5.5.2).
+
+use socket2::{Domain, Protocol, Socket, Type};
+use std::io;
+use std::net::SocketAddr;
+
+/// Requested socket buffer size, in bytes. The usual default of 208 KiB drops bursts. The kernel
+/// may grant less (`net.core.rmem_max`, `net.core.wmem_max`).
+pub const SOCKET_BUFFER: usize = 4 << 20;
+
+/// Whether other sockets may bind the same port.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(crate) enum PortUse {
+    Exclusive,
+    /// With `SO_REUSEPORT`.
+    Shared,
+}
+
+/// Binds a non-blocking socket to `addr`; `[::]` is dual-stack.
+pub(crate) fn bind(addr: SocketAddr, port_use: PortUse) -> io::Result<Socket> {
+    let socket =
+        Socket::new(Domain::for_address(addr), Type::DGRAM.nonblocking(), Some(Protocol::UDP))?;
+    if addr.is_ipv6() {
+        socket.set_only_v6(!addr.ip().is_unspecified())?;
+    }
+    if port_use == PortUse::Shared {
+        socket.set_reuse_port(true)?;
+    }
+    socket.bind(&addr.into())?;
+    Ok(socket)
+}
+
+/// Requests [`SOCKET_BUFFER`] bytes in both directions. The kernel silently caps the size.
+pub(crate) fn enlarge_buffers(socket: &Socket) -> io::Result<()> {
+    socket.set_recv_buffer_size(SOCKET_BUFFER).and(socket.set_send_buffer_size(SOCKET_BUFFER))
+}
+
+/// Converts an IPv4-mapped IPv6 address to plain IPv4.
+pub(crate) fn canonical(addr: SocketAddr) -> SocketAddr {
+    SocketAddr::new(addr.ip().to_canonical(), addr.port())
+}
+
+/// Converts `addr` to the form that a socket bound to `local` uses for it.
+#[inline]
+pub(crate) fn map_to_family(addr: SocketAddr, local: SocketAddr) -> SocketAddr {
+    match addr {
+        SocketAddr::V4(v4) if local.is_ipv6() => {
+            SocketAddr::new(v4.ip().to_ipv6_mapped().into(), v4.port())
+        }
+        addr => addr,
+    }
+}
