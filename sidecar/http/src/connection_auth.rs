@@ -26,7 +26,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_authenticates_connections_is_told_from_what_authenticates_requests() {
+    fn connection_based_schemes_are_detected() {
         for (name, value, expected) in [
             ("authorization", "NTLM TlRMTVNTUAAB", true),
             ("authorization", "negotiate\tYII=", true),

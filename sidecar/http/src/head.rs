@@ -2,9 +2,7 @@
 //! lower case.
 
 use crate::headers;
-use crate::http1::{
-    MAX_HEADER_COUNT, RawTarget, ReasonPhrase, forwarded_target, normalize_target, with_path,
-};
+use crate::request_target::{RawTarget, forwarded_target, normalize_target, with_path};
 use bytes::{Buf, BufMut, Bytes, BytesMut};
 use http::header::{
     CONNECTION, CONTENT_LENGTH, EXPECT, HOST, HeaderName, HeaderValue, TRANSFER_ENCODING, UPGRADE,
@@ -18,7 +16,9 @@ use hyper::body::Body;
 const TARGET: HeaderName = HeaderName::from_static("causeway-target");
 /// Holds the reason phrase. Older releases would forward it as a header, so it is not sent to them.
 const PHRASE: HeaderName = HeaderName::from_static("causeway-phrase");
-/// Nothing follows the head.
+/// Maximum number of headers or trailers.
+pub(crate) const MAX_HEADER_COUNT: usize = 256;
+/// Flag: nothing follows the head.
 const EMPTY: u8 = 1;
 /// Flag: a protocol upgrade, after which raw bytes follow in both directions.
 const TUNNEL: u8 = 2;
@@ -30,6 +30,10 @@ const TUNNEL_AFTER_BODY: u8 = 4;
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("{0}")]
 pub struct HeadError(pub(crate) &'static str);
+
+/// Response extension: the reason phrase, if it is not the standard one.
+#[derive(Clone, Debug)]
+pub struct ReasonPhrase(pub HeaderValue);
 
 /// Encoding and decoding of request and response heads.
 pub trait HeadCodec: Sized {
@@ -295,8 +299,18 @@ impl ResponseHead {
     }
 }
 
-fn is_tunnel(status: StatusCode, method: &Method) -> bool {
+/// Whether a response with `status` to a `method` request starts a tunnel.
+pub(crate) fn is_tunnel(status: StatusCode, method: &Method) -> bool {
     status == StatusCode::SWITCHING_PROTOCOLS || (method == Method::CONNECT && status.is_success())
+}
+
+/// Whether a response with `status` to a `method` request never has a body, whatever its headers
+/// declare (RFC 9112 section 6.3).
+pub(crate) fn is_bodyless(status: StatusCode, method: &Method) -> bool {
+    status.is_informational()
+        || matches!(status, StatusCode::NO_CONTENT | StatusCode::NOT_MODIFIED)
+        || method == Method::HEAD
+        || is_tunnel(status, method)
 }
 
 impl HeadCodec for RequestHead {
@@ -521,7 +535,7 @@ mod tests {
 
     /// What a peer that is not to be trusted may say in the place of an authority and a path.
     #[test]
-    fn a_peer_cannot_say_whom_a_request_is_for_in_its_path() {
+    fn a_peer_cannot_put_a_host_in_the_path() {
         let said = |method: &str, authority: &str, path: &str| {
             let mut out = BytesMut::from(&[EMPTY, 11][..]);
             [method, authority, path]
@@ -588,7 +602,7 @@ mod tests {
     }
 
     #[test]
-    fn nobody_says_who_calls_in_trailers() {
+    fn trailers_cannot_carry_identity_or_mesh_headers() {
         let mut headers = HeaderMap::new();
         for name in ["x-forwarded-client-cert", "causeway-reason", "grpc-status"] {
             headers.insert(name, "1".parse().unwrap());
@@ -635,7 +649,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn what_a_peer_makes_up_is_refused_or_read(
+        fn arbitrary_bytes_never_panic(
             bytes in prop::collection::vec(any::<u8>(), 0..100)
         ) {
             let _ = RequestHead::read(bytes.clone().into());

@@ -87,13 +87,22 @@ pub(crate) fn join_cookies(headers: &mut HeaderMap) {
     }
 }
 
+/// Parses a length of only digits, as a message that enters the mesh must have.
+pub(crate) fn parse_length(text: &[u8]) -> Option<u64> {
+    std::str::from_utf8(text).ok().filter(|_| text.iter().all(u8::is_ascii_digit))?.parse().ok()
+}
+
+/// The Content-Length of a message, without validating it.
+pub(crate) fn content_length(headers: &HeaderMap) -> Option<u64> {
+    headers.get(CONTENT_LENGTH)?.to_str().ok()?.parse().ok()
+}
+
 /// Whether Content-Length is valid and consistent with `empty`. A wrong length would make the
 /// application read the next request as part of this one.
 pub(crate) fn is_valid_length(headers: &HeaderMap, empty: bool) -> bool {
     let mut lengths = headers.get_all(CONTENT_LENGTH).iter();
     let Some(length) = lengths.next() else { return true };
-    let digits = length.to_str().ok().filter(|text| text.bytes().all(|byte| byte.is_ascii_digit()));
-    let length = digits.and_then(|digits| digits.parse::<u64>().ok());
+    let length = parse_length(length.as_bytes());
     lengths.next().is_none() && length.is_some_and(|length| length == 0 || !empty)
 }
 
@@ -208,7 +217,7 @@ mod tests {
     }
 
     #[test]
-    fn only_what_is_for_the_other_end_passes() {
+    fn only_end_to_end_headers_pass() {
         let rows: &[(&[(&str, &str)], &str)] = &[
             (
                 &[("accept", "*/*"), ("connection", "keep-alive"), ("keep-alive", "timeout=5")],
@@ -253,7 +262,7 @@ mod tests {
     }
 
     #[test]
-    fn an_upgrade_is_told_only_where_the_connection_names_it() {
+    fn an_upgrade_requires_the_connection_token() {
         let websocket = Some(HeaderValue::from_static("websocket"));
         assert_eq!(
             left(&[("connection", "keep-alive, Upgrade"), ("upgrade", "websocket")]),
@@ -263,7 +272,7 @@ mod tests {
     }
 
     #[test]
-    fn nobody_changes_to_a_protocol_that_hides_requests() {
+    fn upgrades_that_hide_requests_are_detected() {
         for (upgrade, expected) in [
             ("websocket", false),
             ("h2c", true),

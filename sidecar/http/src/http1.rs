@@ -4,32 +4,19 @@
 //! that applications accept, and drops undeclared trailers. This module uses `httparse` directly
 //! and forwards what it reads.
 
-mod body;
-mod chunk;
 mod client;
-mod head;
 mod reader;
 mod server;
-mod target;
 mod tunnel;
 mod writer;
 
-pub use body::Http1Body;
 pub use client::HalfCloseHandle;
 pub(crate) use client::Http1Connection;
-pub use head::Http1ParseError;
-pub(crate) use head::RawTarget;
-pub use head::ReasonPhrase;
+pub use reader::Http1Body;
 pub use server::{Http1Requester, serve};
-pub(crate) use target::{forwarded_target, normalize_target, with_path};
 pub use tunnel::{Http1Tunnel, PendingUpgrade, TunnelReader, TunnelWriter};
 
 use std::time::Duration;
-
-/// Maximum number of headers or trailers.
-pub(crate) const MAX_HEADER_COUNT: usize = 256;
-/// Maximum size of a head or of trailers in bytes.
-const MAX_HEAD: usize = 64 << 10;
 
 /// How long to wait for the rest of a request after its response is complete. Closing earlier
 /// resets the connection, which can make the client lose the response.

@@ -5,14 +5,13 @@
 
 mod body;
 mod client;
+mod connection;
 mod server;
 mod writer;
 
 pub use body::Http2Body;
-pub(crate) use client::{Http2ConnectError, Http2Connection, Http2StreamPermit};
+pub(crate) use connection::{Http2ConnectError, Http2Connection, Http2StreamPermit};
 pub use server::{ResetStream, serve};
-
-use h2::Reason;
 
 /// The flow control window per stream. It does not limit throughput on the same host, and it bounds
 /// the memory used for a slow reader.
@@ -22,11 +21,3 @@ const STREAM_WINDOW: u32 = 256 << 10;
 const CONNECTION_WINDOW: u32 = (1 << 31) - 1;
 /// Maximum size of a header list in bytes.
 const MAX_HEADER_LIST_SIZE: u32 = 64 << 10;
-
-/// A body error that maps to an HTTP/2 reset code.
-pub trait ResetCode {
-    /// The error code (RFC 9113 section 7).
-    fn reset_code(&self) -> u32 {
-        Reason::INTERNAL_ERROR.into()
-    }
-}

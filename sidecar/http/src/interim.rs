@@ -91,7 +91,7 @@ impl ResponseHead {
         Some(head)
     }
 
-    /// Converts an [interim](Self::is_early) head for an HTTP/2 client.
+    /// Converts an [interim](Self::is_interim) head for an HTTP/2 client.
     pub(crate) fn into_interim(mut self) -> Response<()> {
         sanitize_from_peer(&mut self.headers);
         self.headers.remove(CONTENT_LENGTH);
@@ -100,7 +100,7 @@ impl ResponseHead {
         response
     }
 
-    /// Encodes an [interim](Self::is_early) head for an HTTP/1.1 client.
+    /// Encodes an [interim](Self::is_interim) head for an HTTP/1.1 client.
     pub fn into_interim_http1(mut self) -> Vec<u8> {
         // The mesh adds no headers to interim responses, so any with its names are forged.
         sanitize_from_peer(&mut self.headers);
@@ -131,7 +131,7 @@ mod tests {
     }
 
     #[test]
-    fn early_answers_are_told_without_what_is_the_meshs_or_a_connections() {
+    fn interim_responses_lose_mesh_and_hop_by_hop_headers() {
         let interim = InterimResponses::default();
         let link = ("link", "</style.css>; rel=preload");
         let said =
@@ -158,7 +158,7 @@ mod tests {
     }
 
     #[test]
-    fn early_answers_are_bounded() {
+    fn interim_responses_are_bounded() {
         let interim = InterimResponses::default();
         let long = "x".repeat(MAX_BYTES / 4);
         let mut all = Vec::new();

@@ -5,6 +5,7 @@
 //! HTTP/1.1 and HTTP/2 toward applications. It does not select endpoints or authorize requests.
 
 mod app_body;
+mod app_error;
 mod connection_auth;
 mod frame;
 mod head;
@@ -15,6 +16,7 @@ mod interim;
 mod pool;
 mod refusal;
 mod replay;
+mod request_target;
 mod stream_reader;
 mod stream_writer;
 mod unacknowledged;
@@ -22,18 +24,17 @@ mod unacknowledged;
 /// Timeout for a request head, from its first byte.
 pub const HEADER_TIMEOUT: std::time::Duration = std::time::Duration::from_secs(10);
 
-pub use app_body::{AppBody, AppError, SendRequestError};
+pub use app_body::AppBody;
+pub use app_error::{AppError, Http1ParseError, ResetCode, SendRequestError};
 pub use connection_auth::binds_connection;
 pub use frame::HttpFrameError;
-pub use head::{HeadCodec, HeadError, RequestHead, ResponseHead};
+pub use head::{HeadCodec, HeadError, ReasonPhrase, RequestHead, ResponseHead};
 pub use headers::{HOP, IDENTITY, REASON, is_grpc, sanitize_from_peer};
-pub use http1::Http1Body;
 pub use http1::{
-    HalfCloseHandle, Http1ParseError, Http1Requester, Http1Tunnel, PendingUpgrade, ReasonPhrase,
-    TunnelReader, TunnelWriter, serve as serve_http1,
+    HalfCloseHandle, Http1Body, Http1Requester, Http1Tunnel, PendingUpgrade, TunnelReader,
+    TunnelWriter, serve as serve_http1,
 };
-pub use http2::Http2Body;
-pub use http2::{ResetCode, ResetStream, serve as serve_http2};
+pub use http2::{Http2Body, ResetStream, serve as serve_http2};
 pub use interim::{InterimResponses, MAX_INTERIM};
 pub use pool::{AppConnectionPool, AppHttpVersion, AppPoolError, AppSender};
 pub use refusal::{HttpRefusal, RATE_LIMITED, RefusingHop, is_denied, is_rate_limited};

@@ -1,7 +1,8 @@
 //! Pools plain connections to applications. HTTP/1.1 connections serve one request at a time;
 //! HTTP/2 connections are shared up to their stream limit.
 
-use crate::app_body::{AppBody, SendRequestError};
+use crate::app_body::AppBody;
+use crate::app_error::SendRequestError;
 use crate::http1::{self, HalfCloseHandle, Http1Tunnel};
 use crate::http2::{Http2ConnectError, Http2Connection, Http2StreamPermit};
 use crate::interim::InterimResponses;
@@ -150,8 +151,8 @@ impl<K> Default for AppConnectionPool<K> {
 impl<K: Clone + Eq + Hash + Send + 'static> AppConnectionPool<K> {
     /// Takes an open connection to `key` with spare capacity.
     pub fn take(&self, key: &K, version: AppHttpVersion) -> Option<AppSender> {
-        let mut entry = self.lock();
-        let entry = entry.get_mut(key)?;
+        let mut entries = self.lock();
+        let entry = entries.get_mut(key)?;
         match version {
             AppHttpVersion::Http1 => {
                 while let Some(connection) = entry.http1.pop() {
@@ -169,8 +170,8 @@ impl<K: Clone + Eq + Hash + Send + 'static> AppConnectionPool<K> {
 
     /// Whether the application was recently found not to support HTTP/2.
     pub fn is_http1_only(&self, key: &K) -> bool {
-        let entry = self.lock();
-        entry
+        let entries = self.lock();
+        entries
             .get(key)
             .and_then(|entry| entry.http1_only_since)
             .is_some_and(|since| since.elapsed() < HTTP1_ONLY_TTL)
@@ -179,8 +180,8 @@ impl<K: Clone + Eq + Hash + Send + 'static> AppConnectionPool<K> {
     /// Waits until no other task is opening an HTTP/2 connection to `key`. Try [`take`](Self::take)
     /// again afterwards.
     pub async fn lock_connect(&self, key: &K) -> tokio::sync::OwnedMutexGuard<()> {
-        let lock_connect = Arc::clone(&self.lock().entry(key.clone()).or_default().connect_lock);
-        lock_connect.lock_owned().await
+        let lock = Arc::clone(&self.lock().entry(key.clone()).or_default().connect_lock);
+        lock.lock_owned().await
     }
 
     /// Uses `tcp` for HTTP/1.1. `guard` is dropped when the connection closes.
@@ -200,8 +201,8 @@ impl<K: Clone + Eq + Hash + Send + 'static> AppConnectionPool<K> {
         guard: impl Send + 'static,
     ) -> Result<AppSender, AppPoolError> {
         let connection = Http2Connection::new(tcp, guard).await;
-        let mut entry = self.lock();
-        let entry = entry.entry(key.clone()).or_default();
+        let mut entries = self.lock();
+        let entry = entries.entry(key.clone()).or_default();
         let connection = match connection {
             Ok(connection) => connection,
             Err(Http2ConnectError::Failed(error)) => {

@@ -162,7 +162,7 @@ mod tests {
     }
 
     #[test]
-    fn a_status_says_whose_fault_it_is() {
+    fn the_status_identifies_the_side_at_fault() {
         for (reason, status, grpc) in [
             ("denied", 403, "7"),
             ("not-exported", 403, "7"),

@@ -140,7 +140,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn one_that_is_long_or_wanted_no_more_cannot() {
+    async fn a_long_or_released_body_cannot_be_replayed() {
         let interest = Arc::default();
         let unwanted = body(5, &Arc::default());
         for (length, mut first) in

@@ -1,16 +1,17 @@
 //! Reads an HTTP message from the peer's half of a QUIC stream: the heads, then the body.
 
-use crate::frame::{HttpFrameDecoder, HttpFrameError, MessagePiece};
+use crate::app_error::ResetCode;
+use crate::frame::{HEADER, HttpFrameError, HttpFrameKind, MAX_HEAD};
 use crate::head::{HeadCodec, HeadError, read_trailers};
-use crate::http2::ResetCode;
-use bytes::Bytes;
+use crate::headers::content_length;
+use bytes::{Buf, Bytes, BytesMut};
 use causeway_transport::{ReadError, RecvStream, close_reason};
 use causeway_wire::CloseCode;
-use http::header::CONTENT_LENGTH;
-use http::{HeaderMap, HeaderValue};
+use http::HeaderMap;
 use hyper::body::{Body, Frame, SizeHint};
 use std::cell::RefCell;
 use std::future::poll_fn;
+use std::mem;
 use std::pin::Pin;
 use std::task::{Context, Poll, ready};
 
@@ -58,9 +59,7 @@ impl BodyError {
             }
         }
     }
-}
 
-impl BodyError {
     /// Whether the application certainly did not process the request (RFC 9113 section 8.7).
     pub fn is_unprocessed(&self) -> bool {
         *self == Self::ResetStream(h2::Reason::REFUSED_STREAM.into())
@@ -173,8 +172,7 @@ impl<C: ChunkSource> MessageReader<C> {
 
     /// Converts into the body that follows a head with `headers`. There is no body if `empty`.
     pub fn body(self, headers: &HeaderMap, empty: bool) -> PeerBody<C> {
-        let length = headers.get(CONTENT_LENGTH).map(HeaderValue::to_str);
-        let length = length.and_then(|length| length.ok()?.parse().ok());
+        let length = content_length(headers);
         PeerBody { reader: self, length, ended: empty, deferred_error: None }
     }
 }
@@ -245,77 +243,154 @@ impl<C: ChunkSource + Unpin> Body for PeerBody<C> {
     }
 }
 
-#[cfg(test)]
-mod tests {
-    use super::*;
-    use crate::head::ResponseHead;
-    use crate::stream_writer::{data, frame, trailers};
-    use http::StatusCode;
-    use http_body_util::BodyExt;
-    use std::collections::VecDeque;
+/// A decoded piece of a message.
+#[derive(Clone, Debug, PartialEq, Eq)]
+enum MessagePiece {
+    /// A complete head.
+    Head(Bytes),
+    /// Part of the body. One data frame may yield several pieces.
+    Data(Bytes),
+    /// The complete trailers.
+    Trailers(Bytes),
+    /// The HTTP/2 error code with which the application reset the message.
+    Reset(u32),
+}
 
-    struct Script(VecDeque<Result<Bytes, BodyError>>);
+#[derive(Debug)]
+enum HttpDecoderState {
+    /// Reading a frame header, with the number of bytes received.
+    Header([u8; HEADER], usize),
+    /// Passing through a data frame, with the number of bytes left.
+    Data(usize),
+    /// Buffering a frame, with the number of bytes left.
+    Buffered(HttpFrameKind, BytesMut, usize),
+    /// Skipping a frame of unknown kind, with the number of bytes left.
+    Skip(usize),
+}
 
-    impl ChunkSource for Script {
-        fn poll_chunk(&mut self, _: &mut Context<'_>) -> Poll<Result<Option<Bytes>, BodyError>> {
-            Poll::Ready(self.0.pop_front().transpose())
-        }
-    }
+/// Decodes stream chunks into pieces. Buffers at most one head besides the current chunk.
+#[derive(Debug)]
+struct HttpFrameDecoder {
+    chunk: Bytes,
+    state: HttpDecoderState,
+}
 
-    fn script(chunks: impl IntoIterator<Item = Result<Bytes, BodyError>>) -> MessageReader<Script> {
-        MessageReader::new(Script(chunks.into_iter().collect()))
-    }
-
-    fn head(empty: bool) -> Bytes {
-        let mut headers = HeaderMap::new();
-        headers.insert("content-length", 5.into());
-        frame(&ResponseHead::new(StatusCode::OK, headers, empty)).unwrap()
-    }
-
-    #[tokio::test]
-    async fn a_body_is_heard_to_its_trailers() {
-        let mut headers = HeaderMap::new();
-        headers.insert("grpc-status", 0.into());
-        let said = [
-            vec![head(false)],
-            data(b"hel".to_vec().into()),
-            data(b"lo".to_vec().into()),
-            vec![trailers(&headers).unwrap()],
-        ];
-        let mut reader = script(said.concat().into_iter().map(Ok));
-        let head: ResponseHead = reader.head().await.unwrap();
-        let body = reader.body(&head.headers, head.empty);
-        assert_eq!(body.size_hint().exact(), Some(5));
-        let all = body.collect().await.unwrap();
-        assert_eq!(all.trailers(), Some(&headers));
-        assert_eq!(all.to_bytes(), "hello");
-    }
-
-    #[tokio::test]
-    async fn the_end_is_known_with_the_last_bytes() {
-        let mut body = script(data(b"hello".to_vec().into()).into_iter().map(Ok))
-            .body(&HeaderMap::new(), false);
-        assert!(!body.is_end_stream());
-        body.frame().await.unwrap().unwrap();
-        assert!(body.is_end_stream());
-    }
-
-    #[tokio::test]
-    async fn what_is_cut_short_is_an_error() {
-        let cut = data(b"hello".to_vec().into()).concat();
-        for (last, reason) in [
-            (None, "stream-closed"),
-            (Some(BodyError::Reset(32)), "tcp-reset"),
-            (Some(BodyError::ConnectionLost("timed-out")), "timed-out"),
-        ] {
-            let chunks = [Ok(Bytes::from(cut.clone()).slice(..6))].into_iter().chain(last.map(Err));
-            let error = script(chunks).body(&HeaderMap::new(), false).collect().await.unwrap_err();
-            assert_eq!(error.reason(), reason);
-        }
-        let twice = [head(false), head(false)].map(Ok);
-        let mut reader = script(twice);
-        let _first: ResponseHead = reader.head().await.unwrap();
-        let error = reader.body(&HeaderMap::new(), false).collect().await.unwrap_err();
-        assert_eq!(error.reason(), "protocol-violation");
+impl Default for HttpFrameDecoder {
+    fn default() -> Self {
+        Self { chunk: Bytes::new(), state: HttpDecoderState::Header([0; HEADER], 0) }
     }
 }
+
+impl HttpFrameDecoder {
+    /// Adds the next chunk. Call it when [`next`](Self::next) returns `None`.
+    fn push(&mut self, chunk: Bytes) {
+        if self.chunk.is_empty() {
+            self.chunk = chunk;
+        } else {
+            self.chunk = [mem::take(&mut self.chunk), chunk].concat().into();
+        }
+    }
+
+    /// Whether the decoder is between frames, where the stream may end.
+    fn is_at_boundary(&self) -> bool {
+        self.chunk.is_empty() && matches!(self.state, HttpDecoderState::Header(_, 0))
+    }
+
+    /// Decodes the next piece; `None` if more data is needed.
+    ///
+    /// # Errors
+    /// A frame is too long.
+    fn next(&mut self) -> Result<Option<MessagePiece>, HttpFrameError> {
+        while !self.chunk.is_empty() {
+            if let Some(piece) = self.step()? {
+                return Ok(Some(piece));
+            }
+        }
+        Ok(None)
+    }
+
+    fn step(&mut self) -> Result<Option<MessagePiece>, HttpFrameError> {
+        match &mut self.state {
+            HttpDecoderState::Header(bytes, filled) => {
+                let count = self.chunk.len().min(HEADER - *filled);
+                self.chunk.copy_to_slice(&mut bytes[*filled..*filled + count]);
+                *filled += count;
+                if *filled == HEADER {
+                    let bytes = *bytes;
+                    return self.begin_frame(bytes);
+                }
+            }
+            HttpDecoderState::Data(left) => {
+                let piece = self.chunk.split_to(self.chunk.len().min(*left));
+                *left -= piece.len();
+                if *left == 0 {
+                    self.state = HttpDecoderState::Header([0; HEADER], 0);
+                }
+                return Ok(Some(MessagePiece::Data(piece)));
+            }
+            HttpDecoderState::Buffered(kind, so_far, left) => {
+                let more = self.chunk.split_to(self.chunk.len().min(*left));
+                *left -= more.len();
+                so_far.extend_from_slice(&more);
+                if *left == 0 {
+                    let (kind, payload) = (*kind, mem::take(so_far).freeze());
+                    return Ok(Some(self.complete_frame(kind, payload)));
+                }
+            }
+            HttpDecoderState::Skip(left) => {
+                let count = self.chunk.len().min(*left);
+                self.chunk.advance(count);
+                *left -= count;
+                if *left == 0 {
+                    self.state = HttpDecoderState::Header([0; HEADER], 0);
+                }
+            }
+        }
+        Ok(None)
+    }
+
+    fn begin_frame(
+        &mut self,
+        [kind, a, b, c]: [u8; HEADER],
+    ) -> Result<Option<MessagePiece>, HttpFrameError> {
+        let length = u32::from_be_bytes([0, a, b, c]) as usize;
+        let kind = HttpFrameKind::from_byte(kind);
+        self.state = match kind {
+            _ if length == 0
+                && !matches!(
+                    kind,
+                    Some(HttpFrameKind::Head | HttpFrameKind::Trailers | HttpFrameKind::Reset)
+                ) =>
+            {
+                HttpDecoderState::Header([0; HEADER], 0)
+            }
+            None => HttpDecoderState::Skip(length),
+            Some(HttpFrameKind::Data) => HttpDecoderState::Data(length),
+            Some(_) if length > MAX_HEAD => {
+                return Err(HttpFrameError::Length { length, max: MAX_HEAD });
+            }
+            Some(kind) if length <= self.chunk.len() => {
+                let payload = self.chunk.split_to(length);
+                return Ok(Some(self.complete_frame(kind, payload)));
+            }
+            // Grow the buffer as bytes arrive instead of trusting the declared length.
+            Some(kind) => HttpDecoderState::Buffered(kind, BytesMut::new(), length),
+        };
+        Ok(None)
+    }
+
+    fn complete_frame(&mut self, kind: HttpFrameKind, bytes: Bytes) -> MessagePiece {
+        self.state = HttpDecoderState::Header([0; HEADER], 0);
+        match kind {
+            HttpFrameKind::Trailers => MessagePiece::Trailers(bytes),
+            // Treat a payload of the wrong length as an unknown code.
+            HttpFrameKind::Reset => {
+                MessagePiece::Reset(bytes[..].try_into().map_or(u32::MAX, u32::from_be_bytes))
+            }
+            HttpFrameKind::Head | HttpFrameKind::Data => MessagePiece::Head(bytes),
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests;

@@ -1,6 +1,6 @@
 //! Writes an HTTP message to the local half of a QUIC stream.
 
-use crate::frame::{HEADER, HttpFrameKind, header};
+use crate::frame::{HEADER, HttpFrameError, HttpFrameKind, MAX_HEAD, MAX_PAYLOAD};
 use crate::head::{HeadCodec, HeadError, write_trailers};
 use bytes::{Bytes, BytesMut};
 use causeway_transport::{SendStream, VarInt, WriteError, close_reason};
@@ -39,6 +39,17 @@ fn encode_frame(
         .map_err(|_| HeadError("the headers are longer than 64 KiB"))?;
     out[..HEADER].copy_from_slice(&header);
     Ok(out.freeze())
+}
+
+/// Encodes the header for a payload of `length` bytes.
+///
+/// # Errors
+/// The payload is too long for one frame.
+pub(crate) fn header(kind: HttpFrameKind, length: usize) -> Result<[u8; HEADER], HttpFrameError> {
+    let max = if kind == HttpFrameKind::Data { MAX_PAYLOAD } else { MAX_HEAD };
+    let short = u32::try_from(length).ok().filter(|_| length <= max);
+    let [_, a, b, c] = short.ok_or(HttpFrameError::Length { length, max })?.to_be_bytes();
+    Ok([kind.to_byte(), a, b, c])
 }
 
 /// Encodes the frame for an application's reset with the HTTP/2 error `code`.
@@ -117,7 +128,7 @@ impl<E> From<WriteError> for MessageWriteError<E> {
     }
 }
 
-/// The sending half of a stream. Dropping it before [`finish`](Speaker::finish) resets the stream.
+/// The sending half of a stream. Dropping it before [`finish`](Self::finish) resets the stream.
 /// quinn would finish it, and the peer would take a partial message as complete.
 #[derive(Debug)]
 pub struct MessageWriter {
@@ -158,15 +169,15 @@ impl MessageWriter {
     pub async fn write_body<B: Body<Data = Bytes> + Unpin>(
         &mut self,
         mut pending: Vec<Bytes>,
-        write_body: &mut B,
-        told: impl Fn(usize),
+        body: &mut B,
+        on_written: impl Fn(usize),
     ) -> Result<(), MessageWriteError<B::Error>> {
-        while !write_body.is_end_stream() {
-            let Some(frame) = self.next_frame(&mut pending, write_body).await? else { break };
+        while !body.is_end_stream() {
+            let Some(frame) = self.next_frame(&mut pending, body).await? else { break };
             let (parts, count) = part(frame.map_err(MessageWriteError::Body)?)?;
             pending.extend(parts);
             self.write_all(std::mem::take(&mut pending)).await?;
-            told(count);
+            on_written(count);
         }
         self.write_all(pending).await?;
         self.finish();
@@ -177,9 +188,9 @@ impl MessageWriter {
     async fn next_frame<B: Body<Data = Bytes> + Unpin>(
         &mut self,
         pending: &mut Vec<Bytes>,
-        write_body: &mut B,
+        body: &mut B,
     ) -> Result<Option<Result<Frame<Bytes>, B::Error>>, MessageWriteError<B::Error>> {
-        let mut frame = write_body.frame();
+        let mut frame = body.frame();
         loop {
             tokio::select! {
                 biased;
@@ -237,7 +248,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn long_bodies_are_said_in_parts() {
+    fn long_bodies_are_split_into_frames() {
         let parts = data(vec![7; MAX_DATA_FRAME + 5].into());
         assert_eq!(parts.iter().map(Bytes::len).collect::<Vec<_>>(), [4, MAX_DATA_FRAME, 4, 5]);
         assert_eq!(parts[2], [2, 0, 0, 5][..]);

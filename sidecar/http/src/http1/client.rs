@@ -1,12 +1,13 @@
 //! HTTP/1.1 client connections to an application.
 
-use super::body::Http1Body;
-use super::head::{self, Http1Head, Http1ParseError};
-use super::reader::Http1Reader;
+use super::reader::{Http1Body, Http1Head, Http1Reader, parse_response};
 use super::writer::{self, Http1WriteError, Http1Writer};
 use super::{BodyFraming, Http1Tunnel, LINGER};
-use crate::app_body::{AppError, SendRequestError};
+use crate::app_error::{AppError, Http1ParseError, SendRequestError};
+use crate::head::is_tunnel;
+use crate::headers::content_length;
 use crate::interim::InterimResponses;
+use crate::request_target::RawTarget;
 use crate::unacknowledged;
 use bytes::{Bytes, BytesMut};
 use http::header::{CONNECTION, CONTENT_LENGTH, TE, TRANSFER_ENCODING};
@@ -142,7 +143,7 @@ impl Http1Connection {
         let method = request.method().clone();
         let mut sending = self.begin(request);
         let (response, sent) =
-            exchange(&mut reader, (&mut sending, &self.request), &method, interim).await;
+            exchange(&mut reader, &mut sending, &self.request, &method, interim).await;
         let Http1Head { message, framing, keep_alive } = match response {
             Ok(head) => head,
             Err(error) => {
@@ -160,9 +161,7 @@ impl Http1Connection {
         if sent == SendProgress::Partial {
             self.send_in_background(sending);
         }
-        let is_tunnel = message.status() == StatusCode::SWITCHING_PROTOCOLS
-            || (method == Method::CONNECT && message.status().is_success());
-        if is_tunnel {
+        if is_tunnel(message.status(), &method) {
             self.reader = Some(reader);
             return Ok(message.map(|()| Http1Body::empty()));
         }
@@ -205,7 +204,7 @@ impl Http1Connection {
             head.headers.append(CONNECTION, HeaderValue::from_static("te"));
         }
         let version = if head.version == Version::HTTP_10 { b" HTTP/1.0" } else { b" HTTP/1.1" };
-        let target = head.extensions.get::<super::RawTarget>().map(|written| written.0.clone());
+        let target = head.extensions.get::<RawTarget>().map(|written| written.0.clone());
         let target = target.unwrap_or_else(|| head.uri.to_string().into());
         let mut text = BytesMut::with_capacity(512);
         let first = [head.method.as_str().as_bytes(), b" ", &target, version];
@@ -229,8 +228,7 @@ fn framing(head: &mut request::Parts, body: &impl Body) -> BodyFraming {
         head.headers.remove(CONTENT_LENGTH);
         return BodyFraming::Chunked;
     }
-    let length =
-        head.headers.get(CONTENT_LENGTH).and_then(|length| length.to_str().ok()?.parse().ok());
+    let length = content_length(&head.headers);
     length.or_else(|| body.size_hint().exact()).map_or(BodyFraming::Chunked, BodyFraming::Length)
 }
 
@@ -246,28 +244,29 @@ enum SendProgress {
 /// Sends a request and waits for the response, which may arrive before the request is complete.
 async fn exchange<B: Body<Data = Bytes> + Unpin>(
     reader: &mut Http1Reader,
-    (sending, request): (&mut Http1Writer<B>, &RequestProgress),
+    sending: &mut Http1Writer<B>,
+    request: &RequestProgress,
     method: &Method,
     interim: &InterimResponses,
 ) -> (Result<Http1Head<Response<()>>, AppError>, SendProgress) {
-    let mut all = SendProgress::Partial;
+    let mut progress = SendProgress::Partial;
     let mut response = pin!(read_response(reader, method, interim));
     let mut sent = pin!(sending.finish());
     loop {
         tokio::select! {
             biased;
-            sent = &mut sent, if all == SendProgress::Partial => match sent {
+            sent = &mut sent, if progress == SendProgress::Partial => match sent {
                 Ok(()) => {
-                    all = SendProgress::All;
+                    progress = SendProgress::All;
                     let _ = request.sent.set(());
                 }
                 // An application may respond and close before reading the whole request.
-                Err(Http1WriteError::Connection) => all = SendProgress::Failed,
+                Err(Http1WriteError::Connection) => progress = SendProgress::Failed,
                 Err(Http1WriteError::Body(_) | Http1WriteError::Length) => return (
                     Err(AppError::RequestTruncated), SendProgress::Failed
                 ),
             },
-            response = &mut response => return (response, all),
+            response = &mut response => return (response, progress),
         }
     }
 }
@@ -279,7 +278,7 @@ async fn read_response(
     interim: &InterimResponses,
 ) -> Result<Http1Head<Response<()>>, AppError> {
     loop {
-        while let Some(head) = head::response(&mut reader.buffer, method)? {
+        while let Some(head) = parse_response(&mut reader.buffer, method)? {
             let status = head.message.status();
             if !status.is_informational() || status == StatusCode::SWITCHING_PROTOCOLS {
                 return Ok(head);

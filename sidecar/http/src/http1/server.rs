@@ -1,13 +1,12 @@
 //! Serves an application's HTTP/1.1 requests.
 
-use super::body::Http1Body;
-use super::head::{self, Http1Head, Http1ParseError, ReasonPhrase};
-use super::reader::Http1Reader;
+use super::reader::{Http1Body, Http1Head, Http1Reader, parse_request};
 use super::writer::{self, Http1WriteError, Http1Writer};
 use super::{BodyFraming, Http1Tunnel, LINGER, PendingUpgrade};
 use crate::HEADER_TIMEOUT;
-use crate::head::ResponseHead;
-use crate::headers::has_token;
+use crate::app_error::Http1ParseError;
+use crate::head::{ReasonPhrase, ResponseHead, is_bodyless, is_tunnel};
+use crate::headers::{content_length, has_token};
 use crate::interim::MAX_INTERIM;
 use crate::refusal::{HttpRefusal, RefusingHop};
 use bytes::{Bytes, BytesMut};
@@ -55,7 +54,7 @@ struct Http1Exchange {
 pub async fn serve<F, B>(
     tcp: Arc<TcpStream>,
     stop: impl Future<Output = ()>,
-    answer: impl Fn(Request<Http1Body>, Http1Requester) -> F,
+    handler: impl Fn(Request<Http1Body>, Http1Requester) -> F,
 ) -> Option<HttpRefusal>
 where
     F: Future<Output = Response<B>>,
@@ -71,7 +70,7 @@ where
         };
         let (request, client) = request;
         let response =
-            await_response(&tcp, answer(request, client), interim_rx, (&mut stop, &mut exchange))
+            await_response(&tcp, handler(request, client), interim_rx, &mut stop, &mut exchange)
                 .await?;
         exchange.keep_alive &= !stop.done;
         reader = respond(&tcp, response, exchange).await?;
@@ -115,7 +114,7 @@ async fn read_head(
 ) -> Result<Option<Http1Head<Request<()>>>, Http1ParseError> {
     let mut deadline = None;
     loop {
-        if let Some(head) = head::request(&mut reader.buffer)? {
+        if let Some(head) = parse_request(&mut reader.buffer)? {
             return Ok(Some(head));
         }
         if !reader.buffer.is_empty() {
@@ -175,7 +174,8 @@ async fn await_response<B>(
     tcp: &TcpStream,
     handler: impl Future<Output = Response<B>>,
     mut interim_rx: mpsc::Receiver<ResponseHead>,
-    (stop, exchange): (&mut StopSignal<'_, impl Future<Output = ()>>, &mut Http1Exchange),
+    stop: &mut StopSignal<'_, impl Future<Output = ()>>,
+    exchange: &mut Http1Exchange,
 ) -> Option<Response<B>> {
     let mut handler = pin!(handler);
     let response = loop {
@@ -218,8 +218,7 @@ where
     B: Body<Data = Bytes> + Unpin,
 {
     let (mut head, body) = response.into_parts();
-    let is_tunnel = head.status == StatusCode::SWITCHING_PROTOCOLS
-        || (exchange.method == Method::CONNECT && head.status.is_success());
+    let is_tunnel = is_tunnel(head.status, &exchange.method);
     let framing = framing(&head, &body, &exchange);
     exchange.keep_alive &=
         framing != BodyFraming::UntilClose && !is_tunnel && !exchange.lacks_body();
@@ -273,17 +272,10 @@ fn framing(
     body: &impl Body,
     exchange: &Http1Exchange,
 ) -> BodyFraming {
-    let status = head.status;
-    let none = status.is_informational()
-        || matches!(status, StatusCode::NO_CONTENT | StatusCode::NOT_MODIFIED);
-    if none
-        || exchange.method == Method::HEAD
-        || (exchange.method == Method::CONNECT && status.is_success())
-    {
+    if is_bodyless(head.status, &exchange.method) {
         return BodyFraming::Empty;
     }
-    let length =
-        head.headers.get(CONTENT_LENGTH).and_then(|length| length.to_str().ok()?.parse().ok());
+    let length = content_length(&head.headers);
     let exact = if body.is_end_stream() { Some(0) } else { body.size_hint().exact() };
     match length.or(exact) {
         Some(length) => BodyFraming::Length(length),

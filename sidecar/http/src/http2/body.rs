@@ -1,10 +1,10 @@
 //! Reads a message body over HTTP/2.
 
-use super::client::Http2StreamPermit;
+use super::connection::Http2StreamPermit;
+use crate::headers::content_length;
 use bytes::Bytes;
 use h2::{Reason, RecvStream};
-use http::header::CONTENT_LENGTH;
-use http::{HeaderMap, HeaderValue};
+use http::HeaderMap;
 use hyper::body::{Body, Frame, SizeHint};
 use std::pin::Pin;
 use std::sync::Arc;
@@ -36,13 +36,10 @@ impl Http2Body {
         headers: &HeaderMap,
         permit: Option<Arc<Http2StreamPermit>>,
     ) -> Self {
-        let length = headers.get(CONTENT_LENGTH).map(HeaderValue::to_str);
-        let length = length.and_then(|length| length.ok()?.parse().ok());
+        let length = content_length(headers);
         Self { stream, length, next: Http2BodyState::Data, _permit: permit }
     }
-}
 
-impl Http2Body {
     fn poll(&mut self, cx: &mut Context<'_>) -> Poll<Result<Option<Frame<Bytes>>, h2::Error>> {
         if self.next == Http2BodyState::Data {
             match ready!(self.stream.poll_data(cx)) {

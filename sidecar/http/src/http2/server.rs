@@ -2,8 +2,9 @@
 
 use super::body::Http2Body;
 use super::writer::{Http2WriteError, Http2Writer};
-use super::{CONNECTION_WINDOW, MAX_HEADER_LIST_SIZE, ResetCode, STREAM_WINDOW};
+use super::{CONNECTION_WINDOW, MAX_HEADER_LIST_SIZE, STREAM_WINDOW};
 use crate::HEADER_TIMEOUT;
+use crate::app_error::ResetCode;
 use crate::head::ResponseHead;
 use crate::interim::MAX_INTERIM;
 use bytes::Bytes;

@@ -1,4 +1,4 @@
-//! What is said to applications that close their connections.
+//! Requests to applications that close their connections.
 
 use super::*;
 use http_body_util::{Empty, Full};
@@ -13,7 +13,7 @@ async fn connected() -> (TcpStream, TcpStream) {
 }
 
 #[tokio::test]
-async fn only_what_never_came_is_sent_again() {
+async fn only_an_undelivered_request_may_be_resent() {
     let (mut tcp, mut application) = connected().await;
     tcp.write_all(b"begins").await.unwrap();
     application.read_exact(&mut [0; 6]).await.unwrap();
@@ -49,7 +49,7 @@ async fn the_body_of_a_post_that_came_after_the_end_is_given_back() {
 }
 
 #[tokio::test]
-async fn a_post_without_a_body_says_so() {
+async fn a_post_without_a_body_has_content_length_zero() {
     let (tcp, mut application) = connected().await;
     let mut connection = Http1Connection::new(tcp, ());
     let answering = tokio::spawn(async move {

@@ -37,7 +37,7 @@ async fn read(tcp: &mut TcpStream, end: &str) -> String {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_header_has_its_time_from_its_first_byte_on() {
+async fn the_header_timeout_starts_at_the_first_byte() {
     let mut tcp = client().await;
     for path in ["/a", "/b"] {
         sleep(10 * HEADER_TIMEOUT).await;

@@ -1,18 +1,20 @@
+//! Tests of HTTP/1.1 parsing.
+
 use super::*;
 use proptest::prelude::*;
 
 const GET: &str = "GET / HTTP/1.1\r\nhost: a\r\n";
 
 fn read(text: &str) -> Result<Option<Http1Head<Request<()>>>, Http1ParseError> {
-    request(&mut text.into())
+    parse_request(&mut text.into())
 }
 
 fn read_response(method: &Method, text: &str) -> Result<Http1Head<Response<()>>, Http1ParseError> {
-    response(&mut text.into(), method).map(Option::unwrap)
+    parse_response(&mut text.into(), method).map(Option::unwrap)
 }
 
 #[test]
-fn a_request_says_where_its_body_ends() {
+fn request_framing_follows_the_headers() {
     use BodyFraming::{Chunked, Empty, Length};
     for (fields, expected) in [
         ("", Ok((Empty, true))),
@@ -75,7 +77,7 @@ fn a_message_is_read_when_it_is_whole() {
         assert!(read(&text[..end]).unwrap().is_none(), "{end}");
     }
     let mut buffer = text[..].into();
-    assert!(request(&mut buffer).unwrap().is_some());
+    assert!(parse_request(&mut buffer).unwrap().is_some());
     assert_eq!(buffer, "rest");
 }
 
@@ -94,7 +96,7 @@ fn a_header_has_bounds() {
 }
 
 #[test]
-fn a_response_says_where_its_body_ends() {
+fn response_framing_follows_status_and_headers() {
     use BodyFraming::{Chunked, Empty, Length, UntilClose};
     for (method, status, fields, expected) in [
         (Method::GET, "200 OK", "content-length: 5\r\n", (Length(5), true)),
@@ -119,7 +121,7 @@ fn a_response_says_where_its_body_ends() {
 }
 
 #[test]
-fn what_old_servers_write_is_put_right() {
+fn legacy_responses_are_normalized() {
     let text = "HTTP/1.0  200\r\nX-Kind : odd\r\nno field\r\nX (none): 1\r\nX-Long: one\r\n  \
         two\r\n\tthree\r\n\r\n";
     let fields = read_response(&Method::GET, text).unwrap().message.into_parts().0.headers;
@@ -131,12 +133,43 @@ fn what_old_servers_write_is_put_right() {
 
 proptest! {
     #[test]
-    fn what_somebody_makes_up_is_refused_or_read(
+    fn arbitrary_bytes_never_panic(
         bytes in prop::collection::vec(any::<u8>(), 0..200), method in prop::bool::ANY
     ) {
         let start = if method { &b"GET / HTTP/1.1\r\n"[..] } else { b"HTTP/1.1 200 OK\r\n" };
         let text = [start, &bytes, b"\r\n\r\n"].concat();
-        let _ = request(&mut text[..].into());
-        let _ = response(&mut text[..].into(), &Method::GET);
+        let _ = parse_request(&mut text[..].into());
+        let _ = parse_response(&mut text[..].into(), &Method::GET);
     }
+}
+
+#[test]
+fn a_chunk_begins_with_its_length() {
+    for (line, expected) in [
+        ("5\r\nhello", Ok(Some(5))),
+        ("0A ;a=\"b\"\r\n", Ok(Some(10))),
+        ("ffffffffffffffff\r\n", Ok(Some(u64::MAX))),
+        ("5", Ok(None)),
+        ("5\r", Ok(None)),
+        ("\r\n", Err(())),
+        ("0x5\r\n", Err(())),
+        ("+5\r\n", Err(())),
+        ("5\n", Err(())),
+        ("5 5\r\n", Err(())),
+        ("5;a\rb\r\n", Err(())),
+        ("10000000000000000\r\n", Err(())),
+    ] {
+        assert_eq!(take_chunk_size(&mut line.into()).map_err(|_| ()), expected, "{line:?}");
+    }
+    assert!(take_chunk_size(&mut "1".repeat(MAX_CHUNK_LINE)[..].into()).is_err());
+}
+
+#[test]
+fn trailers_end_in_an_empty_line() {
+    let mut buffer = BytesMut::from("x-sum: 7\r\nx-b: 1\r\n\r\nGET");
+    assert_eq!(take_trailers(&mut buffer).unwrap().unwrap()["x-sum"], "7");
+    assert_eq!(buffer, "GET");
+    assert_eq!(take_trailers(&mut "\r\n".into()).unwrap(), Some(HeaderMap::new()));
+    assert_eq!(take_trailers(&mut "x-sum: 7\r\n".into()).unwrap(), None);
+    assert!(take_trailers(&mut "x sum: 7\r\n\r\n".into()).is_err());
 }

@@ -5,6 +5,10 @@ use bytes::Bytes;
 use http::uri::PathAndQuery;
 use std::fmt::Write;
 
+/// Request extension: the raw path and query, if the URI cannot represent them.
+#[derive(Clone, Debug)]
+pub(crate) struct RawTarget(pub(crate) Bytes);
+
 /// Percent-encodes the path and query `raw` for rule matching; `None` if it is invalid.
 pub(crate) fn normalize_target(raw: &[u8]) -> Option<PathAndQuery> {
     if !raw.starts_with(b"/") {
