@@ -2,7 +2,7 @@
 
 mod eligibility;
 
-use crate::endpoint::EndpointStats;
+use crate::endpoint::{BestLatencies, EndpointStats};
 use crate::latency::LatencyEstimate;
 use crate::outlier_detection::{Ejection, EndpointFault};
 use crate::power_of_two::{EndpointCost, draw_pair};
@@ -147,7 +147,8 @@ impl<K: Copy + Ord> Balancer<K> {
             return None;
         }
         let known = |latency: &LatencyEstimate| latency.last_estimate().unwrap_or(UNKNOWN_LATENCY);
-        endpoint.best = (known(&endpoint.accept), known(&endpoint.response));
+        endpoint.best =
+            BestLatencies { accept: known(&endpoint.accept), response: known(&endpoint.response) };
         endpoint.in_flight = endpoint.in_flight.saturating_add(1);
         endpoint.served += 1.0 / endpoint.weight(weight, &self.settings, now);
         Some(BalancerChoice {
@@ -165,7 +166,7 @@ impl<K: Copy + Ord> Balancer<K> {
         if endpoint.outlier.accepted(&self.settings) {
             endpoint.rejoin(now);
         }
-        endpoint.accept.sample(elapsed, endpoint.best.0, now);
+        endpoint.accept.sample(elapsed, endpoint.best.accept, now);
     }
 
     /// Records the first response byte. `elapsed` is the time since the client's first byte, if the
@@ -174,7 +175,7 @@ impl<K: Copy + Ord> Balancer<K> {
         let Some(endpoint) = self.endpoints.get_mut(&key) else { return };
         endpoint.outlier.answered();
         if let Some(elapsed) = elapsed {
-            endpoint.response.sample(elapsed, endpoint.best.1, now);
+            endpoint.response.sample(elapsed, endpoint.best.response, now);
         }
     }
 
@@ -182,7 +183,7 @@ impl<K: Copy + Ord> Balancer<K> {
     /// client's first byte and is a lower bound on the latency.
     pub fn abandoned(&mut self, key: K, after: Duration, now: Instant) {
         if let Some(endpoint) = self.endpoints.get_mut(&key) {
-            endpoint.response.sample(after, endpoint.best.1, now);
+            endpoint.response.sample(after, endpoint.best.response, now);
         }
     }
 
@@ -192,11 +193,12 @@ impl<K: Copy + Ord> Balancer<K> {
         &mut self,
         key: K,
         fault: EndpointFault,
-        (began, now): (Instant, Instant),
+        began: Instant,
+        now: Instant,
         random: f64,
     ) -> Option<Ejection> {
         let endpoint = self.endpoints.get_mut(&key)?;
-        endpoint.outlier.failed(fault, (began, now), random, &self.settings)
+        endpoint.outlier.failed(fault, began, now, random, &self.settings)
     }
 
     /// Records that a selected connection ended or was never established. `trial` comes from the
@@ -333,17 +335,17 @@ impl<K: Copy + Ord> Balancer<K> {
     }
 
     /// The lowest known accept and response latencies among `open`.
-    fn best_latencies(&self, open: &[(usize, &EndpointCandidate<K>)]) -> (f64, f64) {
+    fn best_latencies(&self, open: &[(usize, &EndpointCandidate<K>)]) -> BestLatencies {
         let least = |latency: fn(&EndpointStats) -> Option<f64>| {
             let known = open
                 .iter()
                 .filter_map(|(_, candidate)| latency(self.endpoints.get(&candidate.key)?));
             known.reduce(f64::min).unwrap_or(UNKNOWN_LATENCY)
         };
-        (
-            least(|endpoint| endpoint.accept.last_estimate()),
-            least(|endpoint| endpoint.response.last_estimate()),
-        )
+        BestLatencies {
+            accept: least(|endpoint| endpoint.accept.last_estimate()),
+            response: least(|endpoint| endpoint.response.last_estimate()),
+        }
     }
 }
 
@@ -387,7 +389,7 @@ mod tests {
                 );
                 for balancer in [&mut short, &mut long] {
                     match fault {
-                        Some(fault) => drop(balancer.failed(1, fault, (now, now), 0.5)),
+                        Some(fault) => drop(balancer.failed(1, fault, now, now, 0.5)),
                         None => balancer.accepted(1, Duration::from_millis(passes), now),
                     }
                     if passes % 2 == 0 {

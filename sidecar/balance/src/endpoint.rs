@@ -26,7 +26,7 @@ pub(crate) struct EndpointStats {
     pub(crate) outlier: OutlierDetector,
     /// The best accept and response latencies of all candidates when it was last selected, in
     /// seconds.
-    pub(crate) best: (f64, f64),
+    pub(crate) best: BestLatencies,
     /// When slow start began, if it applies.
     joined: Option<Instant>,
     /// When it was last a candidate.
@@ -42,7 +42,7 @@ impl EndpointStats {
             in_flight: 0,
             served: 0.0,
             outlier: OutlierDetector::default(),
-            best: (0.0, 0.0),
+            best: BestLatencies::default(),
             joined: others.then_some(now),
             seen: now,
         }
@@ -71,12 +71,19 @@ impl EndpointStats {
     }
 
     /// The estimated total latency in seconds, given the best latencies of all candidates.
-    pub(crate) fn latency(&self, (accept, response): (f64, f64), now: Instant) -> f64 {
-        self.accept.estimate(accept, now) + self.response.estimate(response, now)
+    pub(crate) fn latency(&self, best: BestLatencies, now: Instant) -> f64 {
+        self.accept.estimate(best.accept, now) + self.response.estimate(best.response, now)
     }
 
     /// Whether it has no connections and has not been a candidate for `after`.
     pub(crate) fn is_expired(&self, now: Instant, after: Duration) -> bool {
         self.in_flight == 0 && now.saturating_duration_since(self.seen) > after
     }
+}
+
+/// The lowest latencies among a set of candidates, in seconds.
+#[derive(Clone, Copy, Debug, Default)]
+pub(crate) struct BestLatencies {
+    pub(crate) accept: f64,
+    pub(crate) response: f64,
 }

@@ -91,7 +91,7 @@ mod tests {
     const BEST: f64 = 0.005;
 
     #[test]
-    fn one_outlier_says_nothing_and_two_do() {
+    fn one_outlier_is_ignored_but_two_count() {
         let (mut latency, mut now) = (LatencyEstimate::default(), Instant::now());
         for _ in 0..5 {
             latency.sample(ms(5), BEST, now);
@@ -128,7 +128,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_not_known_is_taken_for_the_best() {
+    fn an_unknown_latency_is_assumed_to_be_the_best() {
         assert!((LatencyEstimate::default().estimate(BEST, Instant::now()) - BEST).abs() < 1e-9);
         assert_eq!(LatencyEstimate::default().last_estimate(), None);
     }

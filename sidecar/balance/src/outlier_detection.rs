@@ -112,7 +112,8 @@ impl OutlierDetector {
     pub(crate) fn failed(
         &mut self,
         fault: EndpointFault,
-        (began, now): (Instant, Instant),
+        began: Instant,
+        now: Instant,
         random: f64,
         settings: &BalancerSettings,
     ) -> Option<Ejection> {
@@ -156,7 +157,7 @@ mod tests {
 
     fn fail(outlier: &mut OutlierDetector, fault: EndpointFault, now: Instant) -> Option<Duration> {
         outlier
-            .failed(fault, (now, now), MIDDLE, &BalancerSettings::default())
+            .failed(fault, now, now, MIDDLE, &BalancerSettings::default())
             .map(|ejection| ejection.duration)
     }
 
@@ -184,7 +185,7 @@ mod tests {
     }
 
     #[test]
-    fn ejections_double_up_to_the_longest_and_begin_anew_after_good_times() {
+    fn ejections_double_up_to_the_maximum_and_reset_after_recovery() {
         let (mut outlier, mut now) = (OutlierDetector::default(), Instant::now());
         let settings = BalancerSettings::default();
         let mut lasted = Vec::new();
@@ -203,7 +204,7 @@ mod tests {
     }
 
     #[test]
-    fn what_began_before_says_nothing_new() {
+    fn failures_of_earlier_attempts_are_ignored() {
         let (mut outlier, now) = (OutlierDetector::default(), Instant::now());
         let settings = BalancerSettings::default();
         let ejected_until = now + fail(&mut outlier, EndpointFault::Refused, now).unwrap();
@@ -211,12 +212,12 @@ mod tests {
             assert_eq!(fail(&mut outlier, EndpointFault::Refused, now), None);
         }
         assert_eq!(
-            outlier.failed(EndpointFault::Refused, (now, ejected_until + ms(1)), MIDDLE, &settings),
+            outlier.failed(EndpointFault::Refused, now, ejected_until + ms(1), MIDDLE, &settings),
             None
         );
         outlier.start_trial(ejected_until);
         assert_eq!(
-            outlier.failed(EndpointFault::Refused, (now, ejected_until + ms(2)), MIDDLE, &settings),
+            outlier.failed(EndpointFault::Refused, now, ejected_until + ms(2), MIDDLE, &settings),
             None
         );
         assert_eq!(
@@ -226,7 +227,7 @@ mod tests {
     }
 
     #[test]
-    fn who_came_back_is_out_again_with_its_next_failure_unless_it_answered() {
+    fn a_returned_endpoint_is_ejected_on_its_next_failure_unless_it_responded() {
         let settings = BalancerSettings::default();
         for answers in [false, true] {
             let (mut outlier, now) = (OutlierDetector::default(), Instant::now());
@@ -252,7 +253,8 @@ mod tests {
         assert!(outlier.accepted(&settings));
         let ejection = outlier.failed(
             EndpointFault::Broken,
-            (ejected_until, ejected_until + ms(5)),
+            ejected_until,
+            ejected_until + ms(5),
             MIDDLE,
             &settings,
         );

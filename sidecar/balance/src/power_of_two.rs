@@ -71,7 +71,7 @@ mod tests {
     }
 
     #[test]
-    fn equals_go_by_what_they_were_given() {
+    fn ties_are_broken_by_past_selections() {
         let (a, b) = (cost(0.010, 1.0, 3.0), cost(0.019, 1.9, 4.0));
         assert!(a.beats(&b) && !b.beats(&a));
         let b = cost(0.019, 1.9, 2.0);
@@ -81,7 +81,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_slow_or_busy_loses() {
+    fn a_slow_or_busy_endpoint_loses() {
         assert!(cost(0.005, 1.0, 9.0).beats(&cost(0.050, 1.0, 1.0)));
         assert!(cost(0.005, 1.0, 9.0).beats(&cost(0.005, 2.0, 1.0)));
         // ten times faster, but with thirty times the load

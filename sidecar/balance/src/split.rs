@@ -44,7 +44,7 @@ mod tests {
     }
 
     #[test]
-    fn what_the_nearest_cannot_take_goes_on() {
+    fn excess_load_spills_to_the_next_tier() {
         is(&[], &[]);
         is(&[1.0, 1.0, 1.0], &[1.0, 0.0, 0.0]);
         is(&[0.7, 1.0], &[0.7, 0.3]);

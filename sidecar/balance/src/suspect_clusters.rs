@@ -88,7 +88,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn who_is_silent_alone_is_to_blame() {
+    fn a_single_unresponsive_endpoint_is_at_fault() {
         let (mut suspects, now) = (SuspectClusters::default(), Instant::now());
         assert!(suspects.suspect('a', Some((1, now)), now) && suspects.contains('a'));
         assert!(!suspects.suspect('a', Some((2, now)), now));
@@ -102,7 +102,7 @@ mod tests {
     }
 
     #[test]
-    fn nobody_is_to_blame_for_a_cluster_that_was_away() {
+    fn endpoints_are_not_at_fault_for_a_cluster_outage() {
         let (mut suspects, now) = (SuspectClusters::default(), Instant::now());
         suspects.suspect('a', Some((1, now)), now);
         assert_eq!(
@@ -113,7 +113,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_remembered_is_bounded() {
+    fn memory_is_bounded() {
         let (mut suspects, now) = (SuspectClusters::default(), Instant::now());
         for key in 0..1000 {
             suspects.suspect('a', Some((key, now)), now);

@@ -73,19 +73,19 @@ mod tests {
     use super::*;
     use proptest::prelude::*;
 
-    fn tier(stale: bool, last_resort: bool, distance: u8, path: u8) -> LocalityTier {
-        LocalityTier { stale, last_resort, distance, path }
+    fn tier(distance: u8, path: u8) -> LocalityTier {
+        LocalityTier { stale: false, last_resort: false, distance, path }
     }
 
     #[test]
-    fn the_nearer_is_better_and_silence_is_worst() {
+    fn nearer_tiers_sort_first_and_stale_ones_last() {
         let order = [
-            tier(false, false, 0, 0),
-            tier(false, false, 1, 0),
-            tier(false, false, 2, 3),
-            tier(false, false, 2, UNKNOWN_PATH),
-            tier(false, true, 0, 0),
-            tier(true, false, 0, 0),
+            tier(0, 0),
+            tier(1, 0),
+            tier(2, 3),
+            tier(2, UNKNOWN_PATH),
+            LocalityTier { last_resort: true, ..tier(0, 0) },
+            LocalityTier { stale: true, ..tier(0, 0) },
         ];
         assert!(order.is_sorted());
         let kinds = order.map(LocalityTier::kind);
@@ -93,12 +93,12 @@ mod tests {
     }
 
     #[test]
-    fn a_path_counts_only_elsewhere() {
+    fn the_path_class_counts_only_for_other_regions() {
         let place =
             |region: &str, zone: &str| Locality { region: region.into(), zone: zone.into() };
         let own = place("east", "1");
-        assert_eq!(LocalityTier::new(&own, &place("east", "2"), 9), tier(false, false, 1, 0));
-        assert_eq!(LocalityTier::new(&own, &place("west", "1"), 9), tier(false, false, 2, 9));
+        assert_eq!(LocalityTier::new(&own, &place("east", "2"), 9), tier(1, 0));
+        assert_eq!(LocalityTier::new(&own, &place("west", "1"), 9), tier(2, 9));
     }
 
     proptest! {

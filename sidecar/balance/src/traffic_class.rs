@@ -76,7 +76,7 @@ mod tests {
     }
 
     #[test]
-    fn much_makes_bulk_and_little_ends_it_later() {
+    fn high_volume_starts_the_bulk_class_and_low_volume_ends_it_later() {
         let mut volume = TrafficVolume::default();
         volume.record_end(1 << 20);
         assert_eq!(volume.class(), TrafficClass::Small, "one alone does not");

@@ -83,7 +83,7 @@ mod tests {
     }
 
     #[test]
-    fn what_comes_over_loopback_is_taken() {
+    fn loopback_traffic_is_accepted() {
         let listener = bind_tcp("127.0.0.61:0".parse().unwrap()).unwrap();
         listener.set_nonblocking(false).unwrap();
         let mut client = TcpStream::connect(listener.local_addr().unwrap()).unwrap();

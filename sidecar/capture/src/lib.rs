@@ -6,11 +6,11 @@
 //! ([`TransparentUdp`]) and replies to them ([`ReplySocket`]), or listens on virtual addresses
 //! ([`any_ip`]).
 //!
-//! | mode | what is installed | effect on the application |
-//! | --- | --- | --- |
-//! | `redirect` | nftables rules, local routes for virtual addresses | none: all TCP and DNS, and UDP to virtual addresses, goes through the sidecar |
-//! | `vip` | local routes for virtual addresses | it needs a resolver that returns them; other traffic is untouched |
-//! | `listen` | nothing | it must use a local address for each service |
+//! - `redirect` installs nftables rules and local routes for virtual addresses. All TCP and DNS,
+//!   and UDP to virtual addresses, goes through the sidecar without changes to the application.
+//! - `vip` installs only the local routes. The application needs a resolver that returns virtual
+//!   addresses; other traffic is untouched.
+//! - `listen` installs nothing. The application must use a local address for each service.
 //!
 //! The sidecar routes captured connections, and `causeway-dns` resolves names.
 

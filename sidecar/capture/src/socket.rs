@@ -88,7 +88,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn each_refusal_has_its_word() {
+    fn each_refusal_has_a_reason_code() {
         let addr: SocketAddr = "240.0.0.1:80".parse().unwrap();
         for (errno, reason) in [
             (libc::EADDRNOTAVAIL, "route_missing"),

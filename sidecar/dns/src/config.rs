@@ -23,8 +23,8 @@ pub struct DnsConfig {
     pub kubernetes: Option<Name>,
     /// Whether connections to all addresses are captured. If so, Kubernetes names keep the
     /// addresses from the cluster DNS, which are reported to
-    /// [`MeshNames::observe_addresses`](crate::Names::has_addresses). Virtual addresses are the
-    /// fallback when it does not answer.
+    /// [`MeshNames::observe_addresses`](crate::MeshNames::observe_addresses). Virtual addresses are
+    /// the fallback when it does not answer.
     pub captures_addresses: bool,
     /// The TTL of answers. Virtual addresses are stable, so this only sets how often clients query,
     /// and a query starts a connection early.
@@ -210,7 +210,7 @@ mod tests {
     }
 
     #[test]
-    fn what_cannot_work_is_refused_by_name() {
+    fn invalid_settings_are_rejected_by_name() {
         assert!(reason(|c| c.zone = Name::root()).contains("zone"));
         assert!(reason(|c| c.zone = zone(["local"])).contains("clusterset"));
         assert!(reason(|c| c.zone = zone(["a", "clusterset", "local"])).contains("clusterset"));

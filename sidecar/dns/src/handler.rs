@@ -286,7 +286,9 @@ impl DnsHandler {
             DnsLookup::Kubernetes(name) => self.finish_kubernetes(&question, name, out).await,
             DnsLookup::ClusterIp(name) => self.finish_cluster_ip(&question, name, out).await,
             DnsLookup::Pod(service) => match self.forward(&question, self.question_timeout).await {
-                Ok(answer) => self.relay_answer(&question, (&service, true), &answer, out),
+                Ok(answer) => {
+                    self.relay_answer(&question, &service, QueriedName::Pod, &answer, out)
+                }
                 Err(why) => self.refuse(&question, ResponseCode::ServFail, Some(&why), out),
             },
             DnsLookup::Reverse(vip) => self.finish_reverse(&question, vip, out).await,
@@ -348,7 +350,7 @@ impl DnsHandler {
         if let Ok(answer) = &forwarded
             && !is_server_failure(answer.code())
         {
-            return self.relay_answer(question, (&name, false), answer, out);
+            return self.relay_answer(question, &name, QueriedName::Service, answer, out);
         }
         let resolved = match self.names.cached(&name) {
             Some(known) => Ok(known),
@@ -366,19 +368,21 @@ impl DnsHandler {
         }
     }
 
-    /// Relays the cluster DNS answer for `service`, or for one of its pods if `is_pod`, and reports
+    /// Relays the cluster DNS answer for `service` or one of its pods, and reports
     /// the addresses.
     fn relay_answer(
         &self,
         question: &DnsQuestion,
-        (service, is_pod): (&VipName, bool),
+        service: &VipName,
+        queried: QueriedName,
         answer: &UpstreamAnswer,
         out: &mut Vec<u8>,
     ) -> Result<ResponseCode, ProtoError> {
         let ips = answer.addresses();
         if !ips.is_empty() {
             // A ClusterIP Service has one address per family, so several addresses must be pods.
-            self.names.observe_addresses(service, &ips, is_pod || ips.len() > 1);
+            let are_pods = queried == QueriedName::Pod || ips.len() > 1;
+            self.names.observe_addresses(service, &ips, are_pods);
         }
         answer.write(question, 0, out);
         Ok(answer.code())
@@ -480,6 +484,13 @@ impl std::fmt::Debug for DnsHandler {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         f.debug_struct("Handler").field("zones", &self.zones).finish_non_exhaustive()
     }
+}
+
+/// What a query in the Kubernetes zone names.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum QueriedName {
+    Service,
+    Pod,
 }
 
 #[cfg(test)]

@@ -8,7 +8,7 @@
 //! It uses hickory-proto for messages, but not hickory-server, which spawns a task and copies the
 //! message for each datagram and limits neither connections nor pending queries. Here the read loop
 //! answers known names directly. Forwarded answers are relayed verbatim, which hickory-resolver
-//! cannot do because it follows aliases itself.
+//! cannot do: it follows aliases itself, and ignores the client's EDNS, DO and CD settings.
 
 mod cluster_ip;
 mod config;

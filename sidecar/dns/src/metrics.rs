@@ -188,7 +188,7 @@ mod tests {
     use prometheus_client::encoding::text::encode;
 
     #[test]
-    fn metrics_are_told_by_type_code_and_bound() {
+    fn metrics_are_labeled_by_type_code_and_limit() {
         let metrics = DnsMetrics::new();
         let mut registry = Registry::default();
         metrics.register(&mut registry);

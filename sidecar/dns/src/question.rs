@@ -181,7 +181,7 @@ mod tests {
     }
 
     #[test]
-    fn an_answer_is_bounded_by_what_the_asker_takes_and_by_us() {
+    fn the_answer_size_is_limited_by_client_and_server() {
         for (payload, limit) in [(100, 512), (900, 900), (4096, 1232)] {
             let mut message = message("a.b.mesh.", RecordType::A);
             let mut edns = Edns::new();
@@ -194,7 +194,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_not_a_question_is_refused_by_its_code() {
+    fn invalid_queries_get_their_error_code() {
         let mut update = message("mesh.", RecordType::SOA);
         update.metadata.op_code = OpCode::Update;
         assert_eq!(read(&update).unwrap_err(), ResponseCode::NotImp);
@@ -219,7 +219,7 @@ mod tests {
     }
 
     #[test]
-    fn answers_and_scraps_get_no_answer() {
+    fn responses_and_fragments_are_ignored() {
         let mut answer = message("a.b.mesh.", RecordType::A);
         answer.metadata.message_type = MessageType::Response;
         let packet = answer.to_vec().unwrap();

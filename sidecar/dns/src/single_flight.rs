@@ -65,7 +65,7 @@ mod tests {
     use std::sync::atomic::{AtomicUsize, Ordering};
 
     #[tokio::test]
-    async fn those_who_ask_the_same_share_the_work() {
+    async fn identical_calls_share_one_result() {
         let (flights, runs) =
             (Arc::new(SingleFlight::<u8, u8>::default()), Arc::new(AtomicUsize::new(0)));
         let (open, gate) = watch::channel(false);
@@ -94,7 +94,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn work_that_is_dropped_leaves_nobody_waiting() {
+    async fn a_dropped_call_releases_its_waiters() {
         let flights = Arc::new(SingleFlight::<u8, u8>::default());
         let first = tokio::spawn({
             let flights = Arc::clone(&flights);

@@ -154,7 +154,7 @@ mod tests {
     }
 
     #[test]
-    fn without_the_original_the_file_itself_says_whom_it_named() {
+    fn without_the_backup_upstreams_come_from_the_file_itself() {
         // what `causeway sidecar init` writes, as the other containers of a pod see it
         let text = "# written by `causeway sidecar init`\n# before: nameserver 127.0.0.1\n# \
             before: nameserver 192.0.2.1 # x\nnameserver 127.0.0.1\nsearch mesh\n";

@@ -161,8 +161,7 @@ impl PortBalancer {
     /// Records a failure of `target` in an attempt that started at `began`.
     pub(super) fn record_failure(&self, target: PeerTarget, fault: EndpointFault, began: Instant) {
         let mut balancer = lock(&self.balancer);
-        let Some(ejection) =
-            balancer.failed(target, fault, (began, Instant::now()), rand::random())
+        let Some(ejection) = balancer.failed(target, fault, began, Instant::now(), rand::random())
         else {
             return;
         };

@@ -1,4 +1,4 @@
-//! Tiers: who gets what a nearer one cannot take, and how it comes back.
+//! Spillover to farther tiers, and the return to nearer ones.
 
 use crate::world::{FARTHER, REMOTE, Random, SEEDS, Server, World, ZONE, ms};
 use causeway_balance::{BalancerSettings, LocalityTier, Spillover, TierLoad};

@@ -1,4 +1,4 @@
-//! What each endpoint gets while nothing fails.
+//! Load distribution without failures.
 
 use crate::world::{Random, SEEDS, Server, World, ZONE, ms};
 use causeway_balance::BalancerSettings;
@@ -170,7 +170,7 @@ fn a_new_endpoint_gets_no_burst() {
 }
 
 #[test]
-fn what_is_no_candidate_any_more_is_forgotten() {
+fn former_candidates_expire() {
     let mut world = World::new(1, BalancerSettings::default(), ten(ms(1)));
     for round in 0..200 {
         world.servers.clear();

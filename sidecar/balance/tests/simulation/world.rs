@@ -1,4 +1,4 @@
-//! Endpoints, a client and the time.
+//! The simulated endpoints, client and clock.
 
 use causeway_balance::{
     Balancer, BalancerChoice, BalancerSettings, EndpointCandidate, EndpointFault, LocalityTier,
@@ -49,8 +49,8 @@ impl Random {
 
 /// How a connection to an endpoint goes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Mood {
-    Well,
+pub(crate) enum Behavior {
+    Healthy,
     /// Its application refuses.
     Refuses,
     /// It takes a connection and resets it.
@@ -65,7 +65,7 @@ pub(crate) struct Server {
     pub(crate) weight: u16,
     /// How long it takes on average.
     pub(crate) latency: Duration,
-    pub(crate) mood: Mood,
+    pub(crate) behavior: Behavior,
     pub(crate) healthy: bool,
     pub(crate) reachable: bool,
 }
@@ -79,7 +79,14 @@ pub(crate) const FARTHER: LocalityTier =
 
 impl Server {
     pub(crate) fn new(tier: LocalityTier, latency: Duration) -> Self {
-        Self { tier, weight: 100, latency, mood: Mood::Well, healthy: true, reachable: true }
+        Self {
+            tier,
+            weight: 100,
+            latency,
+            behavior: Behavior::Healthy,
+            healthy: true,
+            reachable: true,
+        }
     }
 }
 
@@ -195,11 +202,11 @@ impl World {
     fn attempt(&mut self, choice: BalancerChoice<u32>, held: Option<Duration>) -> bool {
         let (server, began) = (self.servers[&choice.key], self.now);
         let took = self.latency(server.latency);
-        let (passes, fault) = match server.mood {
-            Mood::Well => (took, None),
-            Mood::Refuses => (took, Some(EndpointFault::Refused)),
-            Mood::Breaks => (took, Some(EndpointFault::Broken)),
-            Mood::Hangs => (ms(1000), Some(EndpointFault::Unresponsive)),
+        let (passes, fault) = match server.behavior {
+            Behavior::Healthy => (took, None),
+            Behavior::Refuses => (took, Some(EndpointFault::Refused)),
+            Behavior::Breaks => (took, Some(EndpointFault::Broken)),
+            Behavior::Hangs => (ms(1000), Some(EndpointFault::Unresponsive)),
         };
         let end = began + passes;
         if held.is_none() {
@@ -208,7 +215,7 @@ impl World {
         }
         if let Some(fault) = fault {
             let random = self.random.unit();
-            self.balancer.failed(choice.key, fault, (began, end), random);
+            self.balancer.failed(choice.key, fault, began, end, random);
             self.balancer.ended(choice.key, choice.trial, end);
             return false;
         }

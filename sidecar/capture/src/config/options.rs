@@ -397,7 +397,7 @@ mod tests {
     }
 
     #[test]
-    fn nothing_said_captures_everything_but_the_sidecar() {
+    fn the_default_captures_everything_but_the_sidecar() {
         let config = CaptureOptions::default().build(CaptureMode::Redirect, &HOST).unwrap();
         assert!(config.ipv4 && config.ipv6 && !config.unprivileged_ports);
         let redirect = redirect(CaptureOptions::default(), &HOST);
@@ -434,7 +434,7 @@ mod tests {
     }
 
     #[test]
-    fn every_mistake_is_told_at_once() {
+    fn all_errors_are_reported_together() {
         let options = CaptureOptions {
             uid: strings(&["nobody-here"]),
             exclude_uid: strings(&["4294967295"]),

@@ -84,7 +84,7 @@ mod tests {
     }
 
     #[test]
-    fn what_touches_is_one_range() {
+    fn adjacent_ranges_are_merged() {
         let ports: PortRanges =
             [443..=443, 81..=90, 80..=80, 85..=95, 65535..=65535].into_iter().collect();
         assert_eq!(ports.to_string(), "80-95, 443, 65535");

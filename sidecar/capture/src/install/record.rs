@@ -139,7 +139,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_is_kept_is_read_back() {
+    fn a_record_round_trips() {
         let dir = tempfile::tempdir().unwrap();
         let file = dir.path().join("deep").join("4026531840");
         let mut record = InstallRecord::open(file.clone()).unwrap();

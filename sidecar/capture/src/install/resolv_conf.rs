@@ -235,7 +235,7 @@ mod tests {
     }
 
     #[test]
-    fn a_container_without_the_copy_restores_what_the_file_itself_says() {
+    fn a_container_without_the_backup_restores_from_the_file_itself() {
         let dir = tempfile::tempdir().unwrap();
         let path = dir.path().join("resolv.conf");
         fs::write(&path, ORIGINAL).unwrap();
@@ -247,7 +247,7 @@ mod tests {
     }
 
     #[test]
-    fn what_another_wrote_since_is_left_alone() {
+    fn later_changes_by_others_are_preserved() {
         let dir = tempfile::tempdir().unwrap();
         let path = dir.path().join("resolv.conf");
         fs::write(&path, ORIGINAL).unwrap();

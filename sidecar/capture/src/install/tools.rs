@@ -147,7 +147,7 @@ mod tests {
     }
 
     #[test]
-    fn what_nft_says_is_translated() {
+    fn nft_errors_are_translated() {
         let rule = |rule: &str, why: &str| {
             format!(
                 "/dev/stdin:25:3-99: Error: Could not process rule: {why}\n\t\t{rule}\n\

@@ -95,7 +95,7 @@ fn listening_needs_nothing() {
 }
 
 #[test]
-fn a_removal_takes_what_any_plan_installs() {
+fn the_removal_plan_covers_every_installation() {
     let removal = CapturePlan::removal();
     golden("removal.txt", &removal);
     let plan = CapturePlan::new(&config(CaptureMethod::Redirect(Box::new(usual()))));

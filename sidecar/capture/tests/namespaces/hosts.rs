@@ -1,5 +1,5 @@
-//! Two network namespaces, `host` and `peer`, joined by a cable. The host's default routes lead to
-//! the peer, which has addresses that stand for the rest of the world.
+//! Two network namespaces, `host` and `peer`, joined by a veth pair. The host's default routes lead
+//! to the peer, whose addresses represent external hosts.
 
 use rustix::fs::{Mode, OFlags, open};
 use rustix::thread::{LinkNameSpaceType, move_into_link_name_space};

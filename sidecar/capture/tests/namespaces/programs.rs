@@ -1,6 +1,5 @@
-//! The programs at work: servers that say who they are, and applications that know nothing of a
-//! mesh. Servers live until the end of the test process; their sockets keep the namespace that they
-//! were made in.
+//! Test servers that reply with their name, and clients that are unaware of the mesh. Servers run
+//! until the test process ends; their sockets stay in the namespace that created them.
 
 use causeway_capture::original_destination;
 use socket2::{Domain, Socket, Type};

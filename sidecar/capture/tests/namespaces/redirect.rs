@@ -115,7 +115,7 @@ fn dns_goes_to_the_sidecar_wherever_it_is_sent() {
 /// Whoever sends from a port, and whoever did before: an application's questions go to the sidecar,
 /// its own to the name server.
 #[test]
-fn a_source_port_says_nothing_of_who_asks() {
+fn the_source_port_does_not_identify_the_sender() {
     let Some(hosts) = hosts("redirect, source ports") else { return };
     hosts.at_peer(|| {
         serve_udp("192.0.2.1:53", "peer");
@@ -217,7 +217,7 @@ fn a_host_without_any_route_reaches_virtual_addresses() {
 }
 
 #[test]
-fn rules_are_installed_once_told_of_and_removed_once() {
+fn rules_are_installed_reported_and_removed_idempotently() {
     let Some(_hosts) = hosts("redirect, again") else { return };
     let config = redirect();
     let missing = inspect(&config).unwrap();
@@ -275,7 +275,7 @@ fn every_rule_that_there_can_be_is_taken_by_the_kernel() {
 }
 
 #[test]
-fn without_privilege_it_says_what_is_needed() {
+fn a_missing_privilege_is_named() {
     let Some(_hosts) = hosts("redirect, no privilege") else { return };
     for error in [
         as_user(APP, || install(&redirect())).unwrap_err(),

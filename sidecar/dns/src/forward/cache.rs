@@ -166,7 +166,7 @@ mod tests {
     }
 
     #[test]
-    fn the_bytes_are_bounded_and_what_is_asked_for_stays() {
+    fn the_size_is_bounded_and_used_entries_stay() {
         let (mut cache, now) = (DnsCache::new(20_000), Instant::now());
         let hot = DnsCacheKey::of(&question("hot.example.", false));
         cache.insert(hot.clone(), &answer("hot.example.", 60), now);

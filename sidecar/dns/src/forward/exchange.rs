@@ -120,7 +120,7 @@ mod tests {
     use hickory_proto::rr::{Name, RecordType};
 
     #[test]
-    fn a_question_is_passed_on_without_what_is_between_neighbours() {
+    fn a_query_is_forwarded_without_hop_by_hop_options() {
         let mut asked = Message::new(7, MessageType::Query, OpCode::Query);
         asked.add_query(Query::query(
             Name::from_ascii("wWw.example.com.").unwrap(),

@@ -78,7 +78,7 @@ mod tests {
     }
 
     #[test]
-    fn those_that_fail_are_asked_last_for_a_while_and_those_that_loop_not_at_all() {
+    fn failing_upstreams_are_tried_last_and_looping_ones_never() {
         let upstreams: Vec<_> = (1..=3)
             .map(|port| DnsUpstream::new(SocketAddr::from(([127, 0, 0, 1], port))))
             .collect();
@@ -96,7 +96,7 @@ mod tests {
     }
 
     #[test]
-    fn the_time_out_of_favour_is_bounded() {
+    fn the_failure_penalty_is_bounded() {
         let upstream = DnsUpstream::new(SocketAddr::from(([127, 0, 0, 1], 53)));
         let now = Instant::now();
         (0..100).for_each(|_| upstream.record_failure(now));

@@ -57,7 +57,7 @@ fn take(handler: &DnsHandler, packet: &[u8], transport: DnsTransport) -> Option<
 }
 
 #[test]
-fn what_needs_nobody_is_said_at_once() {
+fn local_answers_are_immediate() {
     let handler = handler(&[]);
     let at_once = |name: &str| {
         take(&handler, &asked(&Name::from_ascii(name).unwrap(), RecordType::A), DnsTransport::Udp)

@@ -95,10 +95,11 @@ impl DnsTcpServer {
         let mut packet = vec![0; MAX_QUERY_LEN];
         loop {
             let Ok(slot) = Arc::clone(&pipeline).acquire_owned().await else { return Ok(()) };
+            let read = tokio::time::timeout(self.idle, read_question(&mut reader, &mut packet));
             let len = tokio::select! {
                 () = self.stop.cancelled() => return Ok(()),
                 () = answers.closed() => return Ok(()),
-                read = tokio::time::timeout(self.idle, read_question(&mut reader, &mut packet)) => match read {
+                read = read => match read {
                     Ok(Ok(Some(len))) => len,
                     Ok(Ok(None)) | Err(_) => return Ok(()),
                     Ok(Err(error)) => return Err(error),

@@ -89,7 +89,7 @@ mod tests {
     }
 
     #[test]
-    fn addresses_that_stand_for_nothing_have_no_name() {
+    fn unallocated_addresses_have_no_name() {
         for ip in ["240.0.0.0", "240.255.255.255", "fd9c:43a6:77c1::", "fd9c:43a6:77c1:1::1"] {
             let ip: IpAddr = ip.parse().unwrap();
             assert_eq!(owner_of(&Name::from(ip)), Some(ZoneNode::NonExistent), "{ip}");

@@ -1,4 +1,4 @@
-//! What is not the mesh's.
+//! Forwarding of names outside the mesh.
 
 use crate::upstream::{Upstream, address, answer};
 use crate::world::{World, ask_tcp, ask_udp, config, data, extended_error, plain, question, until};
@@ -134,7 +134,7 @@ async fn names_of_the_kubernetes_cluster_keep_their_addresses_where_those_are_ca
 }
 
 #[tokio::test]
-async fn what_may_not_be_kept_is_asked_for_again() {
+async fn uncacheable_answers_are_queried_again() {
     let upstream = Upstream::start(|question, _| {
         let code = if question.queries[0].name() == &name("none.example.") {
             ResponseCode::NXDomain
@@ -206,7 +206,7 @@ async fn a_refusal_of_one_upstream_is_not_the_answer_if_another_one_knows() {
 }
 
 #[tokio::test]
-async fn without_an_upstream_that_answers_the_failure_says_so() {
+async fn the_failure_names_the_unresponsive_upstream() {
     let silent = Upstream::start(|_, _| None).await;
     let world = World::start(&quick(&[silent.address]));
     let got = world.ask("one.example.", RecordType::A).await;
@@ -270,7 +270,7 @@ async fn an_answer_that_is_cut_is_fetched_over_tcp() {
 }
 
 #[tokio::test]
-async fn an_asker_without_edns_is_forwarded_without() {
+async fn a_query_without_edns_is_forwarded_without_it() {
     let upstream = Upstream::start(|question, _| {
         Some(answer(
             question,
@@ -288,7 +288,8 @@ async fn an_asker_without_edns_is_forwarded_without() {
 async fn mirror(
     to: impl Future<Output = SocketAddr> + Send + 'static,
     socket: UdpSocket,
-    (most, asked): (usize, Arc<AtomicUsize>),
+    most: usize,
+    asked: Arc<AtomicUsize>,
 ) {
     let (to, mut packet) = (to.await, vec![0; 4096]);
     let socket = Arc::new(socket);
@@ -312,7 +313,7 @@ async fn an_upstream_that_sends_questions_back_is_found_and_left_out() {
     let socket = UdpSocket::bind("127.0.0.1:0").await.unwrap();
     let upstream = socket.local_addr().unwrap();
     let (tell, told) = tokio::sync::oneshot::channel();
-    tokio::spawn(mirror(async { told.await.unwrap() }, socket, (usize::MAX, Arc::default())));
+    tokio::spawn(mirror(async { told.await.unwrap() }, socket, usize::MAX, Arc::default()));
     let world = World::start(&config(&[upstream]));
     tell.send(world.address).unwrap();
     until("the loop is found", || world.metrics.loops.get() == 1).await;
@@ -327,7 +328,7 @@ async fn one_question_that_comes_back_is_no_loop() {
     let socket = UdpSocket::bind("127.0.0.1:0").await.unwrap();
     let upstream = socket.local_addr().unwrap();
     let ((tell, told), asked) = (tokio::sync::oneshot::channel(), Arc::new(AtomicUsize::new(0)));
-    tokio::spawn(mirror(async { told.await.unwrap() }, socket, (1, Arc::clone(&asked))));
+    tokio::spawn(mirror(async { told.await.unwrap() }, socket, 1, Arc::clone(&asked)));
     let world = World::start(&config(&[upstream]));
     let began = Instant::now();
     tell.send(world.address).unwrap();
@@ -337,9 +338,9 @@ async fn one_question_that_comes_back_is_no_loop() {
     assert_eq!(world.ask("one.example.", RecordType::A).await.response_code, ResponseCode::NoError);
 }
 
-struct Nobody;
+struct NoNames;
 
-impl MeshNames for Nobody {
+impl MeshNames for NoNames {
     fn cached(&self, _: &VipName) -> Option<ResolvedVip> {
         None
     }
@@ -360,7 +361,7 @@ async fn a_server_that_is_its_own_upstream_does_not_begin() {
     let mut config = config(&[address]);
     config.listen = vec![address];
     let bind = |config: &DnsConfig| {
-        DnsServer::bind(config, Arc::new(Nobody), DnsMetrics::new()).unwrap_err()
+        DnsServer::bind(config, Arc::new(NoNames), DnsMetrics::new()).unwrap_err()
     };
     let error = bind(&config);
     assert!(

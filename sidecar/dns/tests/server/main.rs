@@ -1,9 +1,9 @@
-//! A DNS server asked over real sockets of this machine, with an upstream of the test's own.
+//! Tests of the DNS server over loopback sockets, with a scripted upstream.
 
 #![cfg(test)]
 
-mod bounds;
 mod forward;
+mod limits;
 mod mesh;
 mod upstream;
 mod world;

@@ -94,7 +94,7 @@ async fn a_search_list_with_the_zone_finds_the_service() {
 }
 
 #[tokio::test]
-async fn ports_are_found_by_what_they_speak_and_by_number() {
+async fn ports_are_found_by_protocol_and_by_number() {
     let world = World::start(&config(&[]));
     let own = |port: u16| (port, "pay.shop.mesh.".to_owned());
     for (name, ports) in [
@@ -120,7 +120,7 @@ async fn ports_are_found_by_what_they_speak_and_by_number() {
 }
 
 #[tokio::test]
-async fn a_name_without_the_record_is_told_from_one_that_does_not_exist() {
+async fn nodata_is_distinguished_from_nxdomain() {
     let world = World::start(&config(&[]));
     for (name, kind) in [
         ("pay.shop.mesh.", RecordType::MX),
@@ -164,7 +164,7 @@ async fn a_name_without_the_record_is_told_from_one_that_does_not_exist() {
 }
 
 #[tokio::test]
-async fn a_name_that_does_not_exist_is_found_out_about_once_in_a_while() {
+async fn nonexistent_names_are_cached_briefly() {
     let world = World::start(&config(&[]));
     for kind in [RecordType::A, RecordType::AAAA, RecordType::A, RecordType::SRV] {
         assert_negative(
@@ -199,7 +199,7 @@ async fn a_family_that_is_off_has_no_records() {
 }
 
 #[tokio::test]
-async fn the_zones_say_what_they_are() {
+async fn zones_have_their_apex_records() {
     let world = World::start(&config(&[]));
     let soa = world.ask("mesh.", RecordType::SOA).await;
     assert_eq!((soa.answers.len(), soa.answers[0].record_type()), (1, RecordType::SOA));
@@ -231,7 +231,7 @@ async fn an_address_has_its_name() {
 }
 
 #[tokio::test]
-async fn a_name_that_cannot_be_told_is_a_failure_with_its_reason() {
+async fn a_failed_lookup_is_a_server_failure_with_its_reason() {
     let world = World::start(&config(&[]));
     let answer = world.ask("gone.shop.mesh.", RecordType::A).await;
     assert_eq!(answer.response_code, ResponseCode::ServFail);
@@ -265,7 +265,7 @@ async fn a_long_answer_is_cut_over_udp_and_whole_over_tcp() {
 }
 
 #[tokio::test]
-async fn what_is_not_a_question_for_us_is_refused_by_its_code() {
+async fn unsupported_queries_get_their_error_code() {
     let world = World::start(&config(&[]));
     for (op, expected) in
         [(OpCode::Update, ResponseCode::NotImp), (OpCode::Notify, ResponseCode::NotImp)]

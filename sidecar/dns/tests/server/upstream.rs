@@ -1,4 +1,4 @@
-//! An upstream resolver of the test's own.
+//! A scripted upstream resolver.
 
 use hickory_proto::op::{Message, OpCode, ResponseCode};
 use hickory_proto::rr::rdata::A;

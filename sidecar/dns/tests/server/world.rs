@@ -1,4 +1,4 @@
-//! A server, its names, and somebody who asks it.
+//! The test fixture: a server, its names and a client.
 
 use causeway_dns::{
     DnsConfig, DnsMetrics, DnsServer, DnsUpstreams, MeshNameError, MeshNames, ResolvedVip,

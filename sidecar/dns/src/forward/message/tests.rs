@@ -53,7 +53,7 @@ fn written(stored: &UpstreamAnswer, question: &DnsQuestion, age: u32) -> Message
 }
 
 #[test]
-fn an_answer_is_passed_on_as_it_was_but_for_what_is_the_askers() {
+fn an_answer_is_relayed_with_only_client_fields_rewritten() {
     let question = asked("wWw.Example.", Some(1232), DnsTransport::Udp);
     let mut message = answer("www.example.", ResponseCode::NoError);
     message.metadata.authoritative = true;
@@ -123,7 +123,7 @@ fn an_answer_that_is_too_long_is_cut_to_what_fits() {
 }
 
 #[test]
-fn what_is_additional_is_left_out_without_a_word() {
+fn additional_records_are_dropped_without_the_truncation_flag() {
     let mut message = answer("a.example.", ResponseCode::NoError);
     message.add_answer(address("a.example.", 60, 1));
     message.add_additionals((0..100).map(|n| address("b.example.", 60, n)));
@@ -134,7 +134,7 @@ fn what_is_additional_is_left_out_without_a_word() {
 }
 
 #[test]
-fn it_is_kept_for_as_long_as_its_records_say() {
+fn the_cache_ttl_follows_the_records() {
     let question = asked("a.example.", None, DnsTransport::Udp);
     let keep = |message: &Message| read(message, &question).cache_ttl().as_secs();
     let none = answer("a.example.", ResponseCode::NoError);
@@ -159,7 +159,7 @@ fn it_is_kept_for_as_long_as_its_records_say() {
 }
 
 #[test]
-fn what_does_not_answer_the_question_is_refused() {
+fn a_mismatched_answer_is_rejected() {
     let question = asked("a.example.", None, DnsTransport::Udp);
     let good = answer("A.EXAMPLE.", ResponseCode::NoError);
     let bytes = |message: &Message| message.to_vec().unwrap();

@@ -1,4 +1,4 @@
-//! Bounds, hand-over and the end.
+//! Resource limits, socket handover and shutdown.
 
 use crate::upstream::{Upstream, address};
 use crate::world::{
@@ -42,7 +42,7 @@ async fn questions_beyond_the_bound_are_refused_and_known_names_are_not() {
 }
 
 #[tokio::test]
-async fn connections_beyond_the_bound_are_closed_and_silent_ones_too() {
+async fn excess_and_idle_connections_are_closed() {
     let mut config = config(&[]);
     config.limits.tcp_connections = 1;
     config.limits.tcp_idle = Duration::from_millis(300);
