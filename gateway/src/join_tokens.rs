@@ -5,6 +5,7 @@
 
 use causeway_api::{CreateTokenRequest as Request, MAX_TOKEN_USES};
 use causeway_catalog::{CreateToken, ServiceDeclaration, TokenKind, Verifier};
+use causeway_gateway_state::REGISTRY_NOT_RECEIVED;
 use causeway_model::{
     ClusterFacts, GatewayFacts, GatewayRole, HostPort, Label, NodeId, ParseError, PortSet,
     ServiceName, ServicePort, SpiffeId, TrustDomain,
@@ -64,7 +65,7 @@ pub(crate) enum TokenRequestError {
     )]
     NoAddress,
     /// The local replica is empty.
-    #[error("this gateway has not received the registry yet: try again in a moment")]
+    #[error("{REGISTRY_NOT_RECEIVED}")]
     NotReady,
 }
 

@@ -1,35 +1,38 @@
-//! The gateway: control-plane server, links and admin API.
+//! The gateway: startup, the control server, and what connects its parts.
 //!
 //! A gateway forwards packets that it cannot decrypt (`causeway-forwarder`) and keeps a replica of
-//! its cluster's registry. It serves sidecars (`sessions`) and operators ([`admin`]), and connects
-//! to the other gateways of its cluster (`cluster_peers`) and of linked clusters (`links`). All of
-//! these share one `state`.
+//! its cluster's registry. It serves sidecars (`causeway-gateway-sessions`) and operators
+//! (`causeway-gateway-admin`), and connects to the other gateways of its cluster (`cluster_peers`)
+//! and of linked clusters (`causeway-gateway-links`). All of these share one state
+//! (`causeway-gateway-state`). `lifecycle` starts them, and `server` passes them their connections.
 
 pub mod admin;
-mod ca_rotation;
 mod cluster_peers;
-pub mod config;
-pub mod disk;
-mod dry_runs;
-mod instance_watch;
+
+mod error;
+mod inspect;
 mod join_tokens;
 mod lifecycle;
-mod links;
 mod malloc_trim;
 mod membership;
-mod node;
 mod operator_access;
-mod protocol_mismatch;
-pub mod restore;
-mod revalidation;
 mod server;
-mod sessions;
-mod sibling_status;
-mod state;
 mod svid_renewal;
-mod token_bucket;
-mod workload_id;
 
-pub use config::{GatewayConfig, GatewayOptions};
+pub use causeway_gateway_state::config::{self, GatewayConfig, GatewayOptions};
+pub use causeway_gateway_state::restore;
+pub use error::GatewayError;
+pub use inspect::inspect;
 pub use lifecycle::{Gateway, run};
-pub use node::NodeError;
+
+#[cfg(test)]
+#[allow(dead_code, reason = "each crate uses a part of it")]
+#[path = "../state/src/tests/fixture.rs"]
+mod fixture;
+
+// The admin API uses the other crates under these names until it has a crate of its own.
+use causeway_gateway_links as links;
+use causeway_gateway_state as state;
+use causeway_gateway_state::{
+    attestor_cache as sessions, ca_rotation, disk, node, protocol_mismatch,
+};

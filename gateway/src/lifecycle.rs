@@ -1,14 +1,13 @@
 //! Starting and stopping a gateway.
 
-use crate::cluster_peers::{self, ClusterPeers};
-use crate::config::GatewayConfig;
-use crate::disk;
-use crate::node::LocalNode;
-use crate::state::{self, GatewayState};
-use crate::{ca_rotation, links, membership, operator_access, server, svid_renewal};
-use anyhow::Context as _;
+use crate::error::GatewayError;
+use crate::{cluster_peers, membership, operator_access, server, svid_renewal};
 use causeway_catalog::{Command, InitCluster, NameGateway, UpdateGateway};
 use causeway_forwarder::{BoundForwarder, ForwarderCollector, ForwarderConfig, SourceLimits};
+use causeway_gateway_links as links;
+use causeway_gateway_state::config::GatewayConfig;
+use causeway_gateway_state::node::LocalNode;
+use causeway_gateway_state::{ClusterPeers, GatewayState, ca_rotation, disk, spawn_tasks};
 use causeway_identity::{ClientAuth, server_config};
 use causeway_model::GatewayRole;
 use causeway_runtime::{
@@ -48,11 +47,11 @@ pub struct Gateway {
 }
 
 /// Runs a gateway until it receives a shutdown signal.
-pub fn run(config: GatewayConfig) -> anyhow::Result<()> {
+pub fn run(config: GatewayConfig) -> Result<(), GatewayError> {
     init_logs(config.log.as_deref(), config.log_format)?;
     let _ = causeway_runtime::limits::raise_nofile();
     let mut signal = std::pin::pin!(shutdown_signal()?);
-    let runtime = control_runtime(2).context("starting the control runtime")?;
+    let runtime = control_runtime(2).map_err(GatewayError::Runtime)?;
     let drain = config.drain;
     runtime.block_on(async {
         let gateway = tokio::select! {
@@ -68,7 +67,7 @@ pub fn run(config: GatewayConfig) -> anyhow::Result<()> {
             () = tasks.cancelled() => {}
         }
         if let Some(failure) = tasks.failure() {
-            anyhow::bail!("{failure}");
+            return Err(GatewayError::Task(failure));
         }
         gateway.stop(drain).await
     })
@@ -76,7 +75,7 @@ pub fn run(config: GatewayConfig) -> anyhow::Result<()> {
 
 impl Gateway {
     /// Starts a gateway on the current runtime.
-    pub async fn start(config: GatewayConfig) -> anyhow::Result<Self> {
+    pub async fn start(config: GatewayConfig) -> Result<Self, GatewayError> {
         let (tasks, metrics, readiness) = (Tasks::new(), Metrics::new(), Readiness::new());
         let booting = readiness.block("start");
         let forwarder = BoundForwarder::bind(&ForwarderConfig {
@@ -87,7 +86,7 @@ impl Gateway {
         let listen = forwarder.local_addrs();
         let (node, init) = LocalNode::open(&config, &listen).await?;
         disk::check_writable(&config.data_dir)?;
-        let (own, sockets) = forwarder.control_io().context("the overlay sockets")?;
+        let (own, sockets) = forwarder.control_io().map_err(GatewayError::OverlaySockets)?;
         let forwarder =
             forwarder.start(node.cluster().id, node.id(), LocalNode::random_secret(), &tasks)?;
         metrics.registry(|registry| {
@@ -108,12 +107,13 @@ impl Gateway {
             tls,
             &config.transport,
         )?;
-        let peers = ClusterPeers::new(&tasks);
+        let peers = ClusterPeers::default();
         let registry_dir = node.registry_dir();
         causeway_runtime::files::create_private_dir(&registry_dir)?;
         let store = StoreConfig::new(registry_dir, node.id());
-        let registry =
-            Registry::open(store, Arc::new(peers.clone())).await.context("opening the registry")?;
+        let registry = Registry::open(store, Arc::new(peers.clone()))
+            .await
+            .map_err(GatewayError::OpenRegistry)?;
         if let Some(init) = init {
             init_cluster(&node, &registry, init).await?;
         }
@@ -121,7 +121,7 @@ impl Gateway {
         // cannot look like an interrupted start.
         disk::check_writable(&node.registry_dir())?;
         let (drain, drained) = Drain::new();
-        let state = GatewayState::new(node, registry, forwarder, endpoint, (tasks, drained));
+        let state = GatewayState::new(node, registry, forwarder, endpoint, tasks, drained);
         let gateway = Self { state, drain, readiness, listen, admin: None, telemetry: None };
         gateway.serve(&config, &metrics, &peers, booting).await
     }
@@ -132,7 +132,7 @@ impl Gateway {
         metrics: &Metrics,
         peers: &ClusterPeers,
         booting: ReadyGuard,
-    ) -> anyhow::Result<Self> {
+    ) -> Result<Self, GatewayError> {
         let state = &self.state;
         let tasks = &state.tasks;
         tasks.spawn_critical("control server", server::run(state.clone(), peers.clone()));
@@ -140,7 +140,7 @@ impl Gateway {
             "gateways of the cluster",
             cluster_peers::run_dialer(state.clone(), peers.clone()),
         );
-        state::spawn_tasks(state, peers);
+        spawn_tasks(state, peers);
         tasks.spawn_critical("registry members", membership::run(state.clone()));
         tasks.spawn("registry majority", membership::quorum::monitor(state.clone()));
         tasks.spawn_critical("own SVID", svid_renewal::run(state.clone(), peers.clone()));
@@ -162,7 +162,7 @@ impl Gateway {
         tasks.spawn("own facts", publish_facts(state.clone(), peers.clone()));
         tasks.spawn("own name", publish_name(state.clone(), peers.clone()));
         if let Some(addr) = config.admin {
-            self.admin = operator_access::serve((state, peers), config, addr)?;
+            self.admin = operator_access::serve(state, peers, config, addr)?;
         }
         self.become_ready(booting);
         Ok(self)
@@ -184,8 +184,8 @@ impl Gateway {
                     continue;
                 }
                 let paths = state.forwarder.paths();
-                let answered = paths.iter().all(|path| path.ports_alive == path.ports);
-                if (answered || since.elapsed() > FIRST_PROBE_TIMEOUT)
+                let probed = paths.iter().all(|path| path.ports_alive == path.ports);
+                if (probed || since.elapsed() > FIRST_PROBE_TIMEOUT)
                     && (state.is_presence_synced() || since.elapsed() > FIRST_PRESENCE_TIMEOUT)
                 {
                     break;
@@ -216,7 +216,7 @@ impl Gateway {
     }
 
     /// Notifies sidecars and gateways, gives them up to `grace` to move elsewhere, then shuts down.
-    pub async fn stop(self, grace: Duration) -> anyhow::Result<()> {
+    pub async fn stop(self, grace: Duration) -> Result<(), GatewayError> {
         let state = self.state;
         let stopping = self.readiness.block("stopping");
         // Probe replies report "not ready" from here on and sidecars are notified, so traffic moves
@@ -237,10 +237,7 @@ impl Gateway {
             );
         }
         drop(stopping);
-        if let Err(alive) = state.tasks.shutdown(SHUTDOWN_TIMEOUT).await {
-            anyhow::bail!("tasks did not stop: {}", alive.join(", "));
-        }
-        Ok(())
+        state.tasks.shutdown(SHUTDOWN_TIMEOUT).await.map_err(GatewayError::ShutdownTimeout)
     }
 }
 
@@ -266,13 +263,13 @@ async fn init_cluster(
     node: &LocalNode,
     registry: &Registry,
     init: InitCluster,
-) -> anyhow::Result<()> {
+) -> Result<(), GatewayError> {
     let command = Command {
         at: causeway_runtime::clock::unix_now(),
         by: "first start".into(),
         body: init.into(),
     };
-    registry.initialise(command).await.context("creating the registry")?;
+    registry.initialise(command).await.map_err(GatewayError::CreateRegistry)?;
     node.finish_first_start()?;
     let cluster = node.cluster();
     tracing::info!(
@@ -284,29 +281,24 @@ async fn init_cluster(
 }
 
 /// Waits until the local replica contains the cluster. Only a newly joined gateway has to wait.
-async fn wait_for_registry(state: &GatewayState) -> anyhow::Result<()> {
+async fn wait_for_registry(state: &GatewayState) -> Result<(), GatewayError> {
     let mut watch = state.registry.watch();
     let filled = watch.wait_for(|catalog| catalog.cluster().is_some());
-    let (stop, mut forgotten) = (state.tasks.token(), state.registry.disk_mismatch());
+    let (stop, mut mismatch) = (state.tasks.token(), state.registry.disk_mismatch());
     tokio::select! {
-        lost = forgotten.wait_for(Option::is_some) => {
+        lost = mismatch.wait_for(Option::is_some) => {
             let cause = lost.ok().and_then(|cause| cause.clone()).unwrap_or_default();
-            anyhow::bail!(
-                "the registry is missing in {}: {cause}", state.node.registry_dir().display()
-            )
+            Err(GatewayError::RegistryMissing { dir: state.node.registry_dir(), cause })
         }
         filled = tokio::time::timeout(Duration::from_secs(30), filled) => match filled {
             Ok(Ok(_)) => Ok(()),
-            _ => anyhow::bail!(
-                "the cluster's registry did not arrive within 30 s: the leader must be able to \
-                 reach this gateway at {}; check --advertise and that the UDP port is open between \
-                 gateways",
-                state.node.facts().cluster_addrs.iter().map(
-                    ToString::to_string
-                ).collect::<Vec<_>>().join(", ")
-            ),
+            _ => {
+                let addrs = state.node.facts().cluster_addrs;
+                let addrs: Vec<String> = addrs.iter().map(ToString::to_string).collect();
+                Err(GatewayError::RegistryTimeout { addrs: addrs.join(", ") })
+            }
         },
-        () = stop.cancelled() => anyhow::bail!("stopped while waiting for the registry"),
+        () = stop.cancelled() => Err(GatewayError::Interrupted),
     }
 }
 
@@ -386,7 +378,7 @@ async fn publish_name(state: GatewayState, peers: ClusterPeers) {
 
 /// Stops the process if the registry fails (full disk, corruption), so that it never serves wrong
 /// data.
-async fn watch_registry(state: GatewayState) -> anyhow::Result<()> {
+async fn watch_registry(state: GatewayState) -> Result<(), GatewayError> {
     let mut failure = state.registry.failure();
     let stop = state.tasks.token();
     let cause = tokio::select! {
@@ -396,5 +388,53 @@ async fn watch_registry(state: GatewayState) -> anyhow::Result<()> {
         },
         () = stop.cancelled() => return Ok(()),
     };
-    anyhow::bail!("the registry stopped: {cause}")
+    Err(GatewayError::RegistryStopped(cause))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::fixture::Mounted;
+    use causeway_gateway_state::config::{GatewayOptions, load};
+    use std::error::Error;
+
+    /// The messages of `error` and its causes.
+    fn chain(error: &(dyn Error + 'static)) -> String {
+        std::iter::successors(Some(error), |&error| error.source())
+            .map(|error| format!("{error}: "))
+            .collect()
+    }
+
+    #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+    async fn a_gateway_does_not_start_on_a_full_disk() {
+        let Some(disk) = Mounted::of(32 * 1024) else { return };
+        let data = disk.0.path().join("data");
+        let config = || {
+            let options = GatewayOptions {
+                cluster: Some("iad".into()),
+                region: Some("us-ashburn-1".into()),
+                zone: Some("AD-1".into()),
+                data_dir: Some(data.display().to_string()),
+                listen: vec!["127.0.0.1:0".into()],
+                threads: Some("1".into()),
+                ..GatewayOptions::default()
+            };
+            load(None, options).unwrap()
+        };
+        let ballast = disk.0.path().join("ballast");
+        let fill = || std::fs::write(&ballast, vec![1; 64 << 20]).unwrap_err();
+        let start = async || match Gateway::start(config()).await {
+            Ok(gateway) => gateway.stop(Duration::ZERO).await.map(|()| String::new()).unwrap(),
+            Err(error) => chain(&error),
+        };
+        assert_eq!(start().await, "");
+        fill();
+        let said = start().await;
+        assert!(
+            said.contains(&data.display().to_string()) && said.contains("free up space"),
+            "{said}"
+        );
+        std::fs::remove_file(&ballast).unwrap();
+        assert_eq!(start().await, "", "there is room again");
+    }
 }

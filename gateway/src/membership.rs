@@ -6,8 +6,8 @@ pub(crate) mod quorum;
 
 pub(crate) use leave::leave;
 
-use crate::state::{GatewayState, StateChange};
 use causeway_catalog::{Catalog, Refusal};
+use causeway_gateway_state::{GatewayState, StateChange};
 use causeway_model::NodeId;
 use causeway_store::ProposeError;
 use std::collections::BTreeSet;
@@ -23,7 +23,7 @@ const REMOVAL_TIMEOUT: Duration = Duration::from_secs(5);
 const HANDOVER_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// Maintains membership until shutdown. Fails if this gateway was removed.
-pub(crate) async fn run(state: GatewayState) -> anyhow::Result<()> {
+pub(crate) async fn run(state: GatewayState) -> Result<(), Refusal> {
     let (mut watch, stop) = (state.registry.watch(), state.tasks.token());
     let mut tick = tokio::time::interval(POLL_INTERVAL);
     tick.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
@@ -37,7 +37,7 @@ pub(crate) async fn run(state: GatewayState) -> anyhow::Result<()> {
         let (catalog, node) = (state.catalog(), state.node.id());
         if catalog.removed_at(node).is_some() {
             transfer_leadership(&state).await;
-            anyhow::bail!("{}", Refusal::GatewayRemoved { node });
+            return Err(Refusal::GatewayRemoved { node });
         }
         let now_draining = catalog.is_draining(node);
         if std::mem::replace(&mut draining, now_draining) != now_draining {

@@ -4,13 +4,13 @@
 mod admin_addresses;
 
 use crate::admin;
-use crate::cluster_peers::ClusterPeers;
-use crate::config::GatewayConfig;
-use crate::state::GatewayState;
+use crate::error::GatewayError;
 use admin_addresses::AdminAddresses;
 use causeway_api::context::{
     ContextError, ContextFile, MAX_FALLBACK_ADDRS, context_dir, context_path,
 };
+use causeway_gateway_state::config::GatewayConfig;
+use causeway_gateway_state::{ClusterPeers, GatewayState};
 use causeway_identity::{KeyPair, certificate_pem, web_server_config};
 use causeway_model::{GatewayRole, HostPort, Revision};
 use causeway_runtime::{bind_tcp, serve_https};
@@ -33,10 +33,11 @@ const POLL_INTERVAL: Duration = Duration::from_secs(1);
 
 /// Serves the admin API at `addr` and writes the context. Does nothing on a forwarder.
 pub(crate) fn serve(
-    (state, peers): (&GatewayState, &ClusterPeers),
+    state: &GatewayState,
+    peers: &ClusterPeers,
     config: &GatewayConfig,
     addr: SocketAddr,
-) -> anyhow::Result<Option<SocketAddr>> {
+) -> Result<Option<SocketAddr>, GatewayError> {
     let (Some(credential), GatewayRole::Gateway) = (state.node.credential(), state.node.role())
     else {
         tracing::warn!(
@@ -64,31 +65,33 @@ pub(crate) fn serve(
         ContextWriter::new(state, config, &names.external.unwrap_or_else(here), credential);
     state.tasks.spawn_critical(
         "operator access",
-        run(state.clone(), names.cert_names, (tls, signed_by), context),
+        run(state.clone(), names.cert_names, tls, signed_by, context),
     );
     Ok(Some(local))
 }
 
 /// Builds a TLS configuration with a new certificate for `names` from the active root.
-fn issue_tls_config(state: &GatewayState, names: &[String]) -> anyhow::Result<Arc<ServerConfig>> {
+fn issue_tls_config(
+    state: &GatewayState,
+    names: &[String],
+) -> Result<Arc<ServerConfig>, GatewayError> {
     let key = KeyPair::generate()?;
     let chain = state.ca()?.sign_web(&key.csr()?, names, SystemTime::now(), CERT_TTL)?;
     Ok(web_server_config(chain, &key)?)
 }
-
-/// The current TLS configuration, and the revision that activated its root.
-type AdminTls = (watch::Sender<Arc<ServerConfig>>, Option<Revision>);
 
 /// The revision that activated the current root.
 fn signer_revision(state: &GatewayState) -> Option<Revision> {
     state.catalog().cluster().map(|cluster| cluster.ca.activated)
 }
 
-/// Updates the certificate and the context until shutdown.
+/// Updates the certificate and the context until shutdown. `signed_by` is the revision that
+/// activated the root of the current certificate.
 async fn run(
     state: GatewayState,
     names: Vec<String>,
-    (tls, mut signed_by): AdminTls,
+    tls: watch::Sender<Arc<ServerConfig>>,
+    mut signed_by: Option<Revision>,
     mut context: ContextWriter,
 ) {
     let stop = state.tasks.token();

@@ -1,14 +1,15 @@
 //! Accepts control-plane connections and decides who may use which protocol.
 //!
-//! One endpoint serves three protocols, selected by ALPN (design section 7). `causeway-raft/1` is
+//! One endpoint serves three protocols, selected by ALPN. `causeway-raft/1` is
 //! for gateways and forwarders of this trust domain, `causeway-link/1` for gateways (not
 //! forwarders) of linked trust domains, and `causeway-ctl/1` for workloads of this trust domain. A
 //! client without a certificate may only present a join or link token.
 
-use crate::cluster_peers::ClusterPeers;
-use crate::revalidation::wait_until_untrusted;
-use crate::state::{GatewayState, MAX_ANONYMOUS, MAX_SESSIONS};
-use crate::{links, sessions};
+use crate::cluster_peers::{self, SiblingIdentity};
+use causeway_gateway_links as links;
+use causeway_gateway_sessions as sessions;
+use causeway_gateway_state::revalidation::wait_until_untrusted;
+use causeway_gateway_state::{ClusterPeers, GatewayState, MAX_ANONYMOUS, MAX_SESSIONS};
 use causeway_model::{GatewayRole, NodeId, SpiffeId, SpiffeRole, TrustDomain};
 use causeway_transport::{
     Connection, Incoming, PeerError, alpn, close, close_reason, close_reason_text, peer_identity,
@@ -179,9 +180,9 @@ async fn dispatch(
                 links::serve(state.clone(), connection.clone(), None).await
             }
             (ControlProtocol::Raft, ClientRole::Sibling(node, role)) => {
-                peers.serve(state, connection, node, role).await
+                cluster_peers::serve(state, peers, connection, SiblingIdentity { node, role }).await
             }
-            (ControlProtocol::Raft, _) => peers.serve_join(state, connection).await,
+            (ControlProtocol::Raft, _) => cluster_peers::serve_join(state, connection).await,
             (ControlProtocol::Control, ClientRole::Workload(id)) => {
                 sessions::serve(state.clone(), connection.clone(), Some(id)).await
             }
@@ -192,16 +193,40 @@ async fn dispatch(
     };
     tokio::select! {
         () = serving => Ok(()),
-        refused = wait_until_untrusted(
-            state.node.bundles(), connection, protocol == ControlProtocol::Link
-        ) => Err(refused),
+        refused = wait_until_untrusted(state.node.bundles(), connection) => Err(refused),
     }
 }
 
 #[cfg(test)]
-mod tests {
+pub(crate) mod tests {
     use super::*;
-    use crate::state::fixture::{Fixture, SOON};
+    use crate::fixture::{Fixture, SOON};
+
+    /// Starts a gateway with its control server.
+    pub(crate) async fn start_gateway() -> Fixture {
+        let gateway = Fixture::start().await;
+        gateway
+            .state
+            .tasks
+            .spawn_critical("control server", run(gateway.state.clone(), gateway.peers.clone()));
+        gateway
+    }
+
+    #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+    async fn a_revocation_closes_an_open_connection() {
+        let gateway = start_gateway().await;
+        let state = &gateway.state;
+        let id = format!("spiffe://{}/ns/shop/sa/web", state.node.cluster().trust_domain);
+        let id: SpiffeId = id.parse().unwrap();
+        let sidecar = gateway.connect(protocols::CTL, &state.ca().unwrap(), &id).await;
+        gateway.shows("causeway_control_connections 1").await;
+        let subjects = [causeway_model::RevokedSubject::Identity(id)].into();
+        let revoke = causeway_catalog::Revoke { subjects, ends_at: u64::MAX };
+        state.propose("test", revoke).await.unwrap();
+        let closed = tokio::time::timeout(SOON, sidecar.connection.closed()).await.unwrap();
+        assert!(close_reason_text(&closed).contains("revoked"), "{closed}");
+        gateway.stop().await;
+    }
 
     #[test]
     fn every_role_on_every_protocol() {
@@ -254,7 +279,7 @@ mod tests {
 
     #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
     async fn strangers_of_every_protocol_are_counted_and_keep_no_sidecar_away() {
-        let gateway = Fixture::start().await;
+        let gateway = start_gateway().await;
         let state = &gateway.state;
         let mut held = Vec::new();
         for (protocol, count) in [(protocols::CTL, 1), (protocols::RAFT, 2), (protocols::LINK, 3)] {

@@ -1,12 +1,12 @@
 //! Renews this gateway's SVID at two thirds of its lifetime, and when the active root changes.
 
-use crate::ca_rotation::renewal_root;
-use crate::cluster_peers::ClusterPeers;
-use crate::state::{GatewayState, root_id};
 use causeway_catalog::Catalog;
+use causeway_gateway_state::ca_rotation::renewal_root;
+use causeway_gateway_state::{ClusterPeers, GatewayState, root_id};
 use causeway_identity::KeyPair;
 use causeway_model::{GatewayRole, Revision};
 use causeway_wire::peer::{PeerMessage, RenewGateway};
+use std::sync::Arc;
 use std::time::{Duration, SystemTime};
 
 const LOG_TARGET: &str = "causeway_gateway::renew";
@@ -49,11 +49,12 @@ pub(crate) async fn run(state: GatewayState, peers: ClusterPeers) {
                 }
             };
         }
+        let has_new_signer = |catalog: &Arc<Catalog>| signer_revision(catalog) != signs_since;
         tokio::select! {
             // Recheck periodically, because the wall clock may change.
             () = tokio::time::sleep(wait.min(Duration::from_secs(300))) => {}
             // The active root can change without the trust bundles changing.
-            changed = registry.wait_for(|catalog| signer_revision(catalog) != signs_since) => if changed.is_err() { return },
+            changed = registry.wait_for(has_new_signer) => if changed.is_err() { return },
             () = stop.cancelled() => return,
         }
     }

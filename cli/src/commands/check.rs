@@ -49,7 +49,7 @@ pub(crate) struct Args {
 impl Args {
     pub(crate) fn run(&self) -> Result<ExitCode> {
         let checks = match &self.data_dir {
-            Some(dir) => causeway_gateway::disk::inspect(dir),
+            Some(dir) => causeway_gateway::inspect(dir),
             None => self.run_checks()?,
         };
         self.output.show(&checks, |checks| table(checks))?;

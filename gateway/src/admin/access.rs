@@ -161,7 +161,7 @@ fn ruling(ruling: &AccessOutcome) -> AccessTestDecision {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::state::fixture::Fixture;
+    use crate::fixture::Fixture;
     use causeway_catalog::{CreateToken, ServiceDeclaration, SetAccessPolicy, TokenKind};
     use serde_json::{Value, json};
 
@@ -174,12 +174,7 @@ mod tests {
 
     async fn propose(fixture: &Fixture, command: impl Into<causeway_catalog::CommandBody>) {
         let proposed = fixture.state.propose("test", command).await.unwrap();
-        fixture
-            .state
-            .registry
-            .wait_applied(proposed.revision, crate::state::fixture::SOON)
-            .await
-            .unwrap();
+        fixture.state.registry.wait_applied(proposed.revision, crate::fixture::SOON).await.unwrap();
     }
 
     async fn serve(fixture: &Fixture, service: &str) {

@@ -327,7 +327,7 @@ pub(super) async fn reinstate(
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::state::fixture::Fixture;
+    use crate::fixture::Fixture;
     use causeway_presence::WorkloadRow;
 
     #[test]

@@ -441,7 +441,7 @@ fn check_releases(state: &GatewayState) -> CheckResult {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::state::fixture::{Fixture, SOON};
+    use crate::fixture::{Fixture, SOON};
     use causeway_model::{Health, Locality, PortSet, WorkloadId};
     use causeway_presence::{WorkloadRow, WorkloadService};
     use std::time::Duration;

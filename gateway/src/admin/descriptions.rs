@@ -2,7 +2,7 @@
 
 use super::error::ApiError;
 use super::extract::{JsonBody, parse_field};
-use crate::state::descriptions::DescriptionMap;
+use crate::state::DescriptionMap;
 use crate::state::{GatewayState, StateChange};
 use axum::Json;
 use axum::extract::State;

@@ -30,7 +30,7 @@ pub(super) fn add_to_checks(catalog: &Catalog, checks: &mut [CheckResult]) {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::state::fixture::{Fixture, SOON};
+    use crate::fixture::{Fixture, SOON};
     use causeway_catalog::NameGateway;
 
     #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

@@ -185,7 +185,7 @@ fn registry_role(node: NodeId, status: &RegistryStatus) -> &'static str {
 mod tests {
     use super::super::status::tests::follower;
     use super::*;
-    use crate::state::fixture::{Fixture, SOON};
+    use crate::fixture::{Fixture, SOON};
     use causeway_catalog::AddGateway;
     use causeway_wire::peer::GatewayStatus;
 

@@ -7,7 +7,8 @@ use super::extract::{AuditActor, JsonBody, PathParam, parse_field, parse_optiona
 use super::name_check::{NameChecker, NameKind};
 use super::propose_change;
 use crate::join_tokens::MAX_TTL_SECS;
-use crate::links::{self as linking, PairStats};
+use crate::links as linking;
+use crate::state::link_health::PairStats;
 use crate::state::{GatewayState, LinkedCluster};
 use axum::Json;
 use axum::extract::State;

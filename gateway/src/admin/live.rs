@@ -2,7 +2,6 @@
 
 use super::router;
 use super::tests::{Answer, ask};
-use crate::state;
 use causeway_api::{
     ApiProblem, CheckResult, CreatedToken, ExportInfo, GatewayDetail, LinkInfo, ServiceEvent,
     ServiceInfo, ServicePage, StatusResponse, TokenInfo,
@@ -19,13 +18,13 @@ const SOON: Duration = Duration::from_secs(20);
 
 struct Fixture {
     addr: SocketAddr,
-    gateway: state::fixture::Fixture,
+    gateway: crate::fixture::Fixture,
 }
 
 impl Fixture {
     /// The first gateway of cluster `iad`, with its admin API over plain HTTP.
     async fn start() -> Self {
-        let gateway = state::fixture::Fixture::start().await;
+        let gateway = crate::fixture::Fixture::start().await;
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
         let addr = listener.local_addr().unwrap();
         let router = router(gateway.state.clone(), gateway.peers.clone(), "sesame".into());

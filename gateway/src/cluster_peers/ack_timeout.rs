@@ -4,7 +4,7 @@
 //! grow with the measured RTT. A process that was paused for ten seconds measures a ten-second RTT
 //! and would keep using a dead connection for another minute.
 
-use crate::sibling_status::STATUS_INTERVAL;
+use causeway_gateway_state::sibling_status::STATUS_INTERVAL;
 use causeway_transport::Connection;
 use tokio::sync::Notify;
 use tokio::time::{MissedTickBehavior, interval};

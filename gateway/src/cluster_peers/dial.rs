@@ -1,13 +1,20 @@
 //! Keeps one connection open to every other gateway of the cluster.
 
 use super::ack_timeout::wait_unresponsive;
-use super::{ClusterPeers, PRESENCE_QUEUE, others, write_presence};
-use crate::state::{GatewayState, cluster_addrs};
+use causeway_catalog::CommandBody;
+use causeway_gateway_state::sibling_status::STATUS_INTERVAL;
+use causeway_gateway_state::{ClusterPeers, GatewayState, cluster_addrs};
 use causeway_identity::{ServerRule, client_config};
-use causeway_model::{GatewayFacts, NodeId, SpiffeId};
+use causeway_model::{GatewayFacts, NodeId, SpiffeId, SpiffeRole};
+use causeway_presence::PresenceMessage;
 use causeway_runtime::Backoff;
 use causeway_transport::gateway::GatewayEndpoint;
-use causeway_transport::{Connection, close, close_reason_text, is_revoked_close, race_connect};
+use causeway_transport::{
+    Connection, FrameWriter, close, close_reason_text, is_revoked_close, peer_identity,
+    race_connect,
+};
+use causeway_wire::peer::{PeerHello, PeerMessage, Presence};
+use causeway_wire::view::VersionInfo;
 use causeway_wire::{CloseCode, alpn};
 use std::collections::BTreeSet;
 use std::net::SocketAddr;
@@ -17,6 +24,8 @@ use tokio_util::sync::CancellationToken;
 
 const LOG_TARGET: &str = "causeway_gateway::peers::dial";
 
+/// Presence messages queued per sibling.
+const PRESENCE_QUEUE: usize = 64;
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// Runs a dial task for each other gateway in the registry.
@@ -33,7 +42,7 @@ pub(crate) async fn run_dialer(state: GatewayState, peers: ClusterPeers) {
         }
         tokio::select! {
             changed = watch.changed() => if changed.is_err() { return },
-            () = peers.0.redial.notified() => {}
+            () = peers.redial_requested() => {}
             () = stop.cancelled() => return,
         }
         let known: BTreeSet<NodeId> = state.gateways().iter().map(|gateway| gateway.node).collect();
@@ -149,4 +158,62 @@ async fn run_connection(
     peers.remove(node, &connection);
     state.soft().presence.handle_peer_down(Instant::now(), node);
     state.presence_work.notify_one();
+}
+
+/// Streams presence, status, reachability and link reports to a sibling until the queue or
+/// connection closes.
+async fn write_presence(
+    state: GatewayState,
+    connection: Connection,
+    mut queue: mpsc::Receiver<PresenceMessage>,
+) {
+    let Ok(stream) = connection.open_uni().await else { return };
+    let mut writer = FrameWriter::new(stream);
+    let hello = PeerHello {
+        version: VersionInfo::current(),
+        node: state.node.id(),
+        commands: CommandBody::announced(),
+    };
+    let mut next = Some(PeerMessage::from(hello));
+    let mut status = tokio::time::interval(STATUS_INTERVAL);
+    let mut reach = tokio::time::interval(STATUS_INTERVAL);
+    // Forwarders hold no links.
+    let holds_links =
+        peer_identity(&connection).is_ok_and(|id| matches!(id.role(), SpiffeRole::Gateway(_)));
+    let mut pair_reports = state.pair_reports.subscribe();
+    let mut draining = Some(Box::pin(state.drain.started()));
+    loop {
+        if let Some(message) = next.take()
+            && writer.send(&message).await.is_err()
+        {
+            return;
+        }
+        next = tokio::select! {
+            message = queue.recv() => match message {
+                Some(message) => causeway_wire::codec::to_vec(&message).ok().map(
+                    |body| Presence { body }.into()
+                ),
+                None => return,
+            },
+            // Missed reports are repeated shortly.
+            received = pair_reports.recv(),
+            if holds_links => received.ok().map(
+                |reports| PeerMessage::PairReports((*reports).clone())
+            ),
+            // Report a shutdown immediately, so that siblings know before votes and work are
+            // reassigned.
+            () = async { if let Some(draining) = &mut draining { draining.await } },
+            if draining.is_some() => {
+                draining = None;
+                Some(state.own_status().into())
+            }
+            _ = status.tick() => Some(state.own_status().into()),
+            _ = reach.tick() => Some(causeway_gateway_links::reachable_clusters(&state).into()),
+        };
+    }
+}
+
+/// All gateways except this one.
+fn others(gateways: &[GatewayFacts], own: NodeId) -> impl Iterator<Item = &GatewayFacts> {
+    gateways.iter().filter(move |gateway| gateway.node != own && gateway.node != NodeId::ANY)
 }

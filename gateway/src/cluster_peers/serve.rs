@@ -1,10 +1,9 @@
 //! Handles requests and presence from the other gateways of this cluster.
 
-use super::ClusterPeers;
-use crate::links;
-use crate::sessions::{PresentedToken, redeem_token, refusal, verify_token_proof};
-use crate::state::GatewayState;
 use causeway_catalog::{AddGateway, NameGateway, TokenKind, TokenUser, UpdateGateway};
+use causeway_gateway_links as links;
+use causeway_gateway_sessions::{PresentedToken, redeem_token, verify_token_proof};
+use causeway_gateway_state::{ClusterPeers, GatewayState, RequestError, refusal};
 use causeway_identity::{ClusterCa, GATEWAY_SVID_TTL, csr_key_id};
 use causeway_model::{GatewayFacts, GatewayName, GatewayRole, NodeId, SpiffeId};
 use causeway_presence::PresenceMessage;
@@ -29,107 +28,96 @@ const MAX_ADDRS: usize = 16;
 pub(crate) const GATEWAY_REMOVED: &str = "gateway-removed";
 
 /// A sibling's node id and the role in its certificate.
-type SiblingIdentity = (NodeId, GatewayRole);
+#[derive(Clone, Copy)]
+pub(crate) struct SiblingIdentity {
+    pub(crate) node: NodeId,
+    pub(crate) role: GatewayRole,
+}
 
-impl ClusterPeers {
-    /// Serves a gateway of this cluster. `role` comes from its certificate.
-    pub(crate) async fn serve(
-        &self,
-        state: &GatewayState,
-        connection: &Connection,
-        node: NodeId,
-        role: GatewayRole,
-    ) {
-        let _admitted = state.forwarder.admit_control(connection.remote_address());
-        state.record_remote_addr((None, node), connection.remote_address());
-        // An unknown sibling will soon appear in this replica and is dialed then.
-        self.0.redial.notify_one();
-        self.mark_suspect(node);
-        let stop = state.tasks.token();
-        loop {
-            tokio::select! {
-                stream = connection.accept_bi() => match stream {
-                    Ok((send, receive)) => {
-                        let (state, tasks) = (state.clone(), self.0.tasks.clone());
-                        tasks.spawn("gateway call", reply(state, (node, role), send, receive));
-                    }
-                    Err(_) => return,
-                },
-                stream = connection.accept_uni() => match stream {
-                    Ok(receive) => {
-                        let (state, tasks) = (state.clone(), self.0.tasks.clone());
-                        tasks.spawn(
-                            "gateway presence",
-                            read_presence(self.clone(), state, (node, role), receive)
-                        );
-                    }
-                    Err(_) => return,
-                },
-                () = stop.cancelled() => return close(
-                    connection, CloseCode::GoingAway,
-                    "the gateway is shutting down"
-                ),
-            }
-        }
-    }
-
-    /// Serves a gateway without a certificate, which may only join with a token.
-    pub(crate) async fn serve_join(&self, state: &GatewayState, connection: &Connection) {
-        let read_request = async {
-            let (send, receive) = connection.accept_bi().await.ok()?;
-            let message = FrameReader::new(receive).next::<PeerMessage>().await.ok()??;
-            Some((FrameWriter::new(send), message))
-        };
-        let Ok(Some((mut writer, message))) =
-            tokio::time::timeout(REQUEST_TIMEOUT, read_request).await
-        else {
-            return close(
-                connection,
-                CloseCode::ProtocolViolation,
-                "timed out waiting for a request",
-            );
-        };
-        let reply = match message {
-            PeerMessage::Join(join) => match admit(state, connection, &join).await {
-                Ok(joined) => joined.into(),
-                Err(refused) => {
-                    tracing::warn!(
-                        target: LOG_TARGET, remote = %connection.remote_address(),
-                        reason = refused.reason,
-                        "gateway join refused: {}", refused.message
-                    );
-                    refused.into()
+/// Serves a gateway of this cluster.
+pub(crate) async fn serve(
+    state: &GatewayState,
+    peers: &ClusterPeers,
+    connection: &Connection,
+    caller: SiblingIdentity,
+) {
+    let _admitted = state.forwarder.admit_control(connection.remote_address());
+    state.record_remote_addr((None, caller.node), connection.remote_address());
+    peers.handle_accepted(caller.node);
+    let stop = state.tasks.token();
+    loop {
+        tokio::select! {
+            stream = connection.accept_bi() => match stream {
+                Ok((send, receive)) => {
+                    state.tasks.spawn("gateway call", reply(state.clone(), caller, send, receive));
                 }
+                Err(_) => return,
             },
-            _ => refusal(
-                0,
-                "no-certificate",
-                "a connection without an SVID may only join with a token",
-            )
-            .into(),
-        };
-        if writer.send::<PeerMessage>(&reply).await.is_ok() {
-            let _ = writer.finish();
-            let _ = tokio::time::timeout(Duration::from_secs(2), connection.closed()).await;
+            stream = connection.accept_uni() => match stream {
+                Ok(receive) => {
+                    let reading = read_presence(peers.clone(), state.clone(), caller, receive);
+                    state.tasks.spawn("gateway presence", reading);
+                }
+                Err(_) => return,
+            },
+            () = stop.cancelled() => return close(
+                connection, CloseCode::GoingAway,
+                "the gateway is shutting down"
+            ),
         }
-        close(connection, CloseCode::Done, "");
     }
 }
 
+/// Serves a gateway without a certificate, which may only join with a token.
+pub(crate) async fn serve_join(state: &GatewayState, connection: &Connection) {
+    let read_request = async {
+        let (send, receive) = connection.accept_bi().await.ok()?;
+        let message = FrameReader::new(receive).next::<PeerMessage>().await.ok()??;
+        Some((FrameWriter::new(send), message))
+    };
+    let Ok(Some((mut writer, message))) = tokio::time::timeout(REQUEST_TIMEOUT, read_request).await
+    else {
+        return close(connection, CloseCode::ProtocolViolation, "timed out waiting for a request");
+    };
+    let reply = match message {
+        PeerMessage::Join(join) => match admit(state, connection, &join).await {
+            Ok(joined) => joined.into(),
+            Err(error) => {
+                let refused = error.into_refusal(0);
+                tracing::warn!(
+                    target: LOG_TARGET, remote = %connection.remote_address(),
+                    reason = refused.reason,
+                    "gateway join refused: {}", refused.message
+                );
+                refused.into()
+            }
+        },
+        _ => {
+            refusal(0, "no-certificate", "a connection without an SVID may only join with a token")
+                .into()
+        }
+    };
+    if writer.send::<PeerMessage>(&reply).await.is_ok() {
+        let _ = writer.finish();
+        let _ = tokio::time::timeout(Duration::from_secs(2), connection.closed()).await;
+    }
+    close(connection, CloseCode::Done, "");
+}
+
 /// Checks the token's kind, so that a token of the wrong kind is not consumed.
-fn check_kind(kind: &TokenKind, requested: GatewayRole) -> Result<(), Refusal> {
+fn check_kind(kind: &TokenKind, requested: GatewayRole) -> Result<(), RequestError> {
     match kind {
         TokenKind::Gateway { role } if *role == requested => Ok(()),
         TokenKind::Gateway { role } => {
             let message =
                 format!("the token is for role {role}, but the gateway requested {requested}");
-            Err(refusal(0, "token-wrong-kind", message))
+            Err(RequestError::new("token-wrong-kind", message))
         }
         TokenKind::Workload { .. } => {
-            Err(refusal(0, "token-wrong-kind", "the token is for a workload"))
+            Err(RequestError::new("token-wrong-kind", "the token is for a workload"))
         }
         TokenKind::Operator { .. } => {
-            Err(refusal(0, "token-wrong-kind", "the token is for an operator"))
+            Err(RequestError::new("token-wrong-kind", "the token is for an operator"))
         }
     }
 }
@@ -138,28 +126,26 @@ async fn admit(
     state: &GatewayState,
     connection: &Connection,
     join: &JoinGateway,
-) -> Result<GatewayJoined, Refusal> {
-    let refuse = |(reason, message): (String, String)| refusal(0, &reason, message);
+) -> Result<GatewayJoined, RequestError> {
     if join.cluster_addrs.is_empty()
         || join.cluster_addrs.len() > MAX_ADDRS
         || join.link_addrs.len() > MAX_ADDRS
     {
         let message =
             format!("a gateway needs 1 to {MAX_ADDRS} addresses: pass --listen or --advertise");
-        return Err(refusal(0, "bad-addresses", message));
+        return Err(RequestError::new("bad-addresses", message));
     }
     let presented = PresentedToken { id: join.token, proof: &join.proof, csr: &join.csr };
-    let token = verify_token_proof(state, connection, presented).await.map_err(refuse)?;
+    let token = verify_token_proof(state, connection, presented).await?;
     check_kind(&token.kind, join.role)?;
     // Checked first, so that a gateway that cannot sign does not consume the token.
-    let ca = state.ca().map_err(|error| refusal(0, "cannot-sign", error.to_string()))?;
+    let ca = state.ca()?;
     // A retry after a lost reply has the same key and gets the same node id.
-    let key =
-        csr_key_id(&join.csr).map_err(|error| refusal(0, error.reason(), error.to_string()))?;
+    let key = csr_key_id(&join.csr)?;
     let node = NodeId(key.max(1));
-    let kind = redeem_token(state, &token, TokenUser::Gateway(node)).await.map_err(refuse)?;
+    let kind = redeem_token(state, &token, TokenUser::Gateway(node)).await?;
     check_kind(&kind, join.role)?;
-    let chain = sign(state, &ca, &join.csr, (node, join.role))?;
+    let chain = sign(state, &ca, &join.csr, SiblingIdentity { node, role: join.role })?;
     let facts = GatewayFacts {
         node,
         role: join.role,
@@ -170,16 +156,9 @@ async fn admit(
     let gateways = state.gateways();
     // On a retry the gateway is already registered. It publishes changed addresses itself.
     if state.catalog().gateway(node).is_none_or(|known| known.role != join.role) {
-        state
-            .propose(&format!("gateway {node}"), AddGateway { facts })
-            .await
-            .map_err(|error| refusal(0, error.reason(), error.to_string()))?;
+        state.propose(&format!("gateway {node}"), AddGateway { facts }).await?;
     }
-    state
-        .registry
-        .add_learner(node)
-        .await
-        .map_err(|error| refusal(0, error.reason(), error.to_string()))?;
+    state.registry.add_learner(node).await?;
     let seal_key = (join.role == GatewayRole::Gateway)
         .then(|| state.node.seal().map(|seal| seal.to_hex().to_string()))
         .flatten();
@@ -201,11 +180,10 @@ fn sign(
     state: &GatewayState,
     ca: &ClusterCa,
     csr: &[u8],
-    (node, role): SiblingIdentity,
-) -> Result<Vec<Vec<u8>>, Refusal> {
+    SiblingIdentity { node, role }: SiblingIdentity,
+) -> Result<Vec<Vec<u8>>, RequestError> {
     let id = SpiffeId::node(&state.node.cluster().trust_domain, role, node);
-    ca.sign_svid(csr, &id, SystemTime::now(), GATEWAY_SVID_TTL)
-        .map_err(|error| refusal(0, error.reason(), error.to_string()))
+    Ok(ca.sign_svid(csr, &id, SystemTime::now(), GATEWAY_SVID_TTL)?)
 }
 
 /// Renews the caller's SVID if the registry knows it. Only forwarders need this: a signing gateway
@@ -214,20 +192,19 @@ async fn renew(
     state: &GatewayState,
     csr: &[u8],
     caller: SiblingIdentity,
-) -> Result<Vec<Vec<u8>>, Refusal> {
-    let (node, role) = caller;
+) -> Result<Vec<Vec<u8>>, RequestError> {
+    let SiblingIdentity { node, role } = caller;
     // Check with the leader. This replica may not know of a removal, which a new SVID would escape.
-    let current = state.registry.current().await;
-    let current = current.map_err(|error| refusal(0, error.reason(), error.to_string()))?;
+    let current = state.registry.current().await?;
     if current.gateway(node).map(|gateway| gateway.role) == Some(role) {
-        let ca = state.ca().map_err(|error| refusal(0, "cannot-sign", error.to_string()))?;
+        let ca = state.ca()?;
         return sign(state, &ca, csr, caller);
     }
     let message = format!(
         "the registry has no {role} {node}: if this persists, use a new --data-dir and a new token \
          of role {role}"
     );
-    Err(refusal(0, "gateway-unknown", message))
+    Err(RequestError::new("gateway-unknown", message))
 }
 
 /// Handles one request.
@@ -237,7 +214,7 @@ async fn reply(
     send: SendStream,
     receive: RecvStream,
 ) {
-    let (node, role) = caller;
+    let SiblingIdentity { node, role } = caller;
     let (mut writer, mut reader) = (FrameWriter::new(send), FrameReader::new(receive));
     let Ok(Ok(Some(message))) =
         tokio::time::timeout(REQUEST_TIMEOUT, reader.next::<PeerMessage>()).await
@@ -265,7 +242,7 @@ async fn reply(
         }
         PeerMessage::Renew(RenewGateway { csr }) => match renew(&state, &csr, caller).await {
             Ok(chain) => GatewayRenewed { chain }.into(),
-            Err(refused) => refused.into(),
+            Err(error) => error.into_refusal(0).into(),
         },
         // Forwarders take no part in access policies and serve no operators.
         PeerMessage::AskDryRuns(_) if role == GatewayRole::Gateway => {
@@ -274,12 +251,12 @@ async fn reply(
         PeerMessage::UpdateFacts(update) => {
             match record_facts(&state, caller, update.facts).await {
                 Ok(()) => FactsUpdated {}.into(),
-                Err(refused) => refused.into(),
+                Err(error) => error.into_refusal(0).into(),
             }
         }
         PeerMessage::TellName(request) => match record_name(&state, caller, request.name).await {
             Ok(()) => FactsUpdated {}.into(),
-            Err(refused) => refused.into(),
+            Err(error) => error.into_refusal(0).into(),
         },
         _ => refusal(0, "protocol-violation", "not a request").into(),
     };
@@ -297,28 +274,28 @@ fn removed_refusal(node: NodeId) -> Refusal {
 /// Records the caller's addresses and locality. Its role cannot change.
 async fn record_facts(
     state: &GatewayState,
-    (node, role): SiblingIdentity,
+    SiblingIdentity { node, role }: SiblingIdentity,
     facts: GatewayFacts,
-) -> Result<(), Refusal> {
+) -> Result<(), RequestError> {
     if facts.node != node || facts.role != role || state.role_of(node) != Some(role) {
         let message = format!("{role} {node} may only change its own addresses and locality");
-        return Err(refusal(0, "wrong-role", message));
+        return Err(RequestError::new("wrong-role", message));
     }
-    let recorded = state.propose(&format!("gateway {node}"), UpdateGateway { facts }).await;
-    recorded.map(drop).map_err(|error| refusal(0, error.reason(), error.to_string()))
+    state.propose(&format!("gateway {node}"), UpdateGateway { facts }).await?;
+    Ok(())
 }
 
 /// Records the caller's display name.
 async fn record_name(
     state: &GatewayState,
-    (node, role): SiblingIdentity,
+    SiblingIdentity { node, role }: SiblingIdentity,
     name: GatewayName,
-) -> Result<(), Refusal> {
+) -> Result<(), RequestError> {
     if state.role_of(node) != Some(role) {
-        return Err(refusal(0, "wrong-role", format!("the registry has no {role} {node}")));
+        return Err(RequestError::new("wrong-role", format!("the registry has no {role} {node}")));
     }
-    let recorded = state.propose(&format!("gateway {node}"), NameGateway { node, name }).await;
-    recorded.map(drop).map_err(|error| refusal(0, error.reason(), error.to_string()))
+    state.propose(&format!("gateway {node}"), NameGateway { node, name }).await?;
+    Ok(())
 }
 
 /// A node's membership according to this replica.
@@ -371,18 +348,18 @@ fn may_send_presence(
     }
 }
 
-/// Handles a presence message from a sibling. The error gives the reason and cause of a rejection.
+/// Handles a presence message from a sibling.
 fn handle_presence(
     peers: &ClusterPeers,
     state: &GatewayState,
-    (node, role): SiblingIdentity,
+    SiblingIdentity { node, role }: SiblingIdentity,
     presence: &[u8],
-) -> Result<(), (&'static str, String)> {
+) -> Result<(), RequestError> {
     let message = causeway_wire::codec::from_slice::<PresenceMessage>(presence)
-        .map_err(|error| (error.reason(), error.to_string()))?;
+        .map_err(|error| RequestError::new(error.reason(), error.to_string()))?;
     let known = state.catalog().gateway(node).map(|gateway| gateway.role);
     if !may_send_presence(role, known, &message) {
-        return Err((
+        return Err(RequestError::new(
             "wrong-role",
             format!("{role} {node} has no workloads: no sidecar attaches to it"),
         ));
@@ -402,7 +379,7 @@ fn handle_presence(
              runs another release"
         );
     }
-    handled.map_err(|error| (error.reason(), error.to_string()))
+    handled.map_err(|error| RequestError::new(error.reason(), error.to_string()))
 }
 
 async fn read_presence(
@@ -411,7 +388,7 @@ async fn read_presence(
     caller: SiblingIdentity,
     receive: RecvStream,
 ) {
-    let (node, role) = caller;
+    let SiblingIdentity { node, role } = caller;
     let mut reader = FrameReader::new(receive);
     let mut meter = state.metrics.meter("raft");
     let known = state.gateways().iter().any(|gateway| gateway.node == node);
@@ -429,7 +406,7 @@ async fn read_presence(
             }
             PeerMessage::Status(mut status) => {
                 // Forwarders serve no admin API.
-                status.admin = status.admin.filter(|_| caller.1 == GatewayRole::Gateway);
+                status.admin = status.admin.filter(|_| role == GatewayRole::Gateway);
                 state.soft().siblings.handle_status(Instant::now(), node, status);
                 continue;
             }
@@ -443,7 +420,9 @@ async fn read_presence(
             }
             _ => continue,
         };
-        if let Err((reason, cause)) = handle_presence(&peers, &state, caller, &presence.body) {
+        if let Err(RequestError { reason, message: cause }) =
+            handle_presence(&peers, &state, caller, &presence.body)
+        {
             tracing::debug!(
                 target: LOG_TARGET, gateway = %node, reason, cause,
                 "presence message rejected"

@@ -2,7 +2,7 @@
 //! gateway's disk never returns.
 
 use super::{HANDOVER_TIMEOUT, is_leader, set_voters, transfer_leadership};
-use crate::state::GatewayState;
+use causeway_gateway_state::GatewayState;
 use causeway_model::{GatewayFacts, GatewayRole, NodeId};
 use causeway_store::{VoterCandidate, voters_after_shutdown};
 use std::collections::BTreeSet;

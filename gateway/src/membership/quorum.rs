@@ -1,6 +1,6 @@
 //! Logs loss of quorum once, with the missing voters and a remedy.
 
-use crate::state::GatewayState;
+use causeway_gateway_state::GatewayState;
 use causeway_model::NodeId;
 use std::time::{Duration, Instant};
 

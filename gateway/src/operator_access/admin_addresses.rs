@@ -1,6 +1,6 @@
 //! Derives the admin API's external address and certificate names. No I/O.
 
-use crate::config::AdminName;
+use causeway_gateway_state::config::AdminName;
 use causeway_model::{GatewayFacts, HostPort};
 use std::collections::BTreeSet;
 use std::net::SocketAddr;

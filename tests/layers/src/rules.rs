@@ -23,9 +23,10 @@ pub struct Crate {
 }
 
 /// The layer of the tests, which may use everything. A crate under `tests/` needs no row.
-const TESTS: u8 = 6;
+const TESTS: u8 = 9;
 const MODEL: &[&str] = &["proto/model"];
 const MODEL_POLICY: &[&str] = &["proto/model", "proto/policy"];
+const GATEWAY_STATE: &[&str] = &["gateway/state"];
 const NONE: &[&str] = &[];
 
 const fn row(package: &'static str, folder: &'static str, layer: u8) -> Crate {
@@ -82,12 +83,15 @@ pub const CRATES: &[Crate] = &[
     row("causeway-dns", "sidecar/dns", 2).below(1),
     row("causeway-http", "sidecar/http", 3).below(3),
     row("causeway-forwarder", "gateway/forwarder", 3).below(3).never(&["registry/"]),
-    row("causeway-gateway", "gateway", 4).below(4),
-    row("causeway-sidecar", "sidecar", 4).below(4).never(&["registry/"]),
+    row("causeway-gateway-state", "gateway/state", 4).below(4),
+    row("causeway-gateway-links", "gateway/links", 5).below(4).using(GATEWAY_STATE),
+    row("causeway-gateway-sessions", "gateway/sessions", 5).below(4).using(GATEWAY_STATE),
+    row("causeway-gateway", "gateway", 7).below(4).using(&["gateway/"]),
+    row("causeway-sidecar", "sidecar", 4).below(4).never(&["registry/", "gateway"]),
     row("causeway-inject", "kubernetes/inject", 0).pure(),
     row("causeway-istio", "kubernetes/istio", 2).using(MODEL_POLICY).pure(),
-    row("causeway-controller", "kubernetes/controller", 5).below(5),
-    row("causeway", "cli", 5).below(5),
+    row("causeway-controller", "kubernetes/controller", 8).below(8),
+    row("causeway", "cli", 8).below(8),
 ];
 
 /// Libraries that one crate alone may use, and that crate.

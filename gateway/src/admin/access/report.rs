@@ -100,7 +100,7 @@ fn refusal_to_api(catalog: &Catalog, refusal: causeway_model::DryRunRefusal) -> 
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::state::fixture::{Fixture, SOON};
+    use crate::fixture::{Fixture, SOON};
     use causeway_catalog::{AddGateway, CommandBody, SetAccessPolicy};
     use causeway_wire::control::DryRunReport;
 

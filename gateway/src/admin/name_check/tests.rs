@@ -5,7 +5,7 @@ use super::fields::NON_NAME_TITLES;
 use super::*;
 use crate::admin::kinds;
 use crate::admin::resources::tests::{declare, link};
-use crate::state::fixture::Fixture;
+use crate::fixture::Fixture;
 use serde_json::json;
 use std::collections::BTreeMap;
 

@@ -4,7 +4,7 @@ mod rules;
 mod size;
 
 use super::*;
-use crate::state::fixture::Fixture;
+use crate::fixture::Fixture;
 use causeway_api::{AppliedDocument, ApplyAction, ApplyProgress};
 use causeway_catalog::{EstablishLink, ExportTo, LinkKey, MergeRule, StalePolicy};
 use causeway_model::{ClusterFacts, ClusterId, GatewayFacts, GatewayRole, Locality, NodeId};
@@ -118,12 +118,7 @@ pub(in crate::admin) async fn link(fixture: &Fixture, cluster: &str) {
         merge_namespaces: MergeRule::All,
     };
     let proposed = fixture.state.propose("test", command).await.unwrap();
-    fixture
-        .state
-        .registry
-        .wait_applied(proposed.revision, crate::state::fixture::SOON)
-        .await
-        .unwrap();
+    fixture.state.registry.wait_applied(proposed.revision, crate::fixture::SOON).await.unwrap();
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

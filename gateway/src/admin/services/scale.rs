@@ -3,7 +3,7 @@
 
 use super::filter::ServiceFilter;
 use super::page::{PageRequest, page};
-use crate::state::fixture::Fixture;
+use crate::fixture::Fixture;
 use crate::state::{GatewayState, names_from};
 use causeway_api::{ServiceOrder, ServicePage, ServiceQuery};
 use causeway_catalog::{
@@ -67,7 +67,7 @@ async fn link(state: &GatewayState, peer: &ClusterFacts) {
         merge_namespaces: MergeRule::All,
     };
     state.propose("test", link).await.unwrap();
-    let deadline = Instant::now() + crate::state::fixture::SOON;
+    let deadline = Instant::now() + crate::fixture::SOON;
     while state.with_peer(peer.id, |_| ()).is_none() {
         assert!(Instant::now() < deadline, "the link does not come up");
         tokio::time::sleep(Duration::from_millis(5)).await;

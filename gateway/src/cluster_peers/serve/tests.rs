@@ -1,9 +1,10 @@
 //! What a caller of each role may do, as its certificate and the registry say.
 
 use super::*;
-use crate::cluster_peers::exchange;
-use crate::state::fixture::{Client, Fixture, SOON};
+use crate::fixture::{Client, Fixture, SOON};
+use crate::server::tests::start_gateway;
 use causeway_catalog::{CreateToken, Reinstate, RemoveGateway, Verifier};
+use causeway_gateway_state::exchange;
 use causeway_identity::{KeyPair, Svid};
 use causeway_model::{Locality, RevokedSubject, WorkloadId};
 use causeway_presence::{Incarnation, TableDigest, WorkloadRow};
@@ -25,16 +26,15 @@ const METHODS: [RegistryMethod; 6] = [
 #[test]
 fn a_forwarder_changes_nothing_whatever_the_registry_says() {
     use GatewayRole::{Forwarder, Gateway};
-    let standings = [
+    let statuses = [
         MembershipStatus::Known(Gateway),
         MembershipStatus::Known(Forwarder),
         MembershipStatus::Unknown,
         MembershipStatus::Removed,
     ];
-    for (standing, method) in standings.into_iter().flat_map(|s| METHODS.map(|method| (s, method)))
-    {
-        let allowed = may_call(Forwarder, standing, method);
-        assert_eq!(allowed, method == RegistryMethod::ReadIndex, "{standing:?} {method:?}");
+    for (status, method) in statuses.into_iter().flat_map(|s| METHODS.map(|method| (s, method))) {
+        let allowed = may_call(Forwarder, status, method);
+        assert_eq!(allowed, method == RegistryMethod::ReadIndex, "{status:?} {method:?}");
     }
 }
 
@@ -42,12 +42,12 @@ fn a_forwarder_changes_nothing_whatever_the_registry_says() {
 fn a_gateway_that_is_not_heard_of_yet_may_call_and_a_removed_one_may_not() {
     use GatewayRole::{Forwarder, Gateway};
     for method in METHODS {
-        for standing in [MembershipStatus::Known(Gateway), MembershipStatus::Unknown] {
-            assert!(may_call(Gateway, standing, method), "{standing:?} {method:?}");
+        for status in [MembershipStatus::Known(Gateway), MembershipStatus::Unknown] {
+            assert!(may_call(Gateway, status, method), "{status:?} {method:?}");
         }
-        for standing in [MembershipStatus::Known(Forwarder), MembershipStatus::Removed] {
-            let allowed = may_call(Gateway, standing, method);
-            assert_eq!(allowed, method == RegistryMethod::ReadIndex, "{standing:?} {method:?}");
+        for status in [MembershipStatus::Known(Forwarder), MembershipStatus::Removed] {
+            let allowed = may_call(Gateway, status, method);
+            assert_eq!(allowed, method == RegistryMethod::ReadIndex, "{status:?} {method:?}");
         }
     }
 }
@@ -126,7 +126,7 @@ async fn renewed(client: &Client) -> String {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_gateway_is_served_before_it_is_heard_of_and_not_after_it_was_removed() {
-    let fixture = Fixture::start().await;
+    let fixture = start_gateway().await;
     let (state, node) = (&fixture.state, NodeId(9));
     let gateway = sibling(&fixture, GatewayRole::Gateway, node).await;
     assert_ne!(vote(&gateway).await, "wrong-role");
@@ -155,7 +155,7 @@ async fn a_gateway_is_served_before_it_is_heard_of_and_not_after_it_was_removed(
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_forwarder_is_renewed_as_a_forwarder_and_as_nothing_else() {
-    let fixture = Fixture::start().await;
+    let fixture = start_gateway().await;
     let node = NodeId(8);
     let added = AddGateway { facts: facts(node, GatewayRole::Forwarder) };
     fixture.state.propose("test", added).await.unwrap();
@@ -214,7 +214,7 @@ async fn tell_row(fixture: &Fixture, client: &Client, workload: u64, heard: u64)
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_forwarder_makes_up_no_workloads() {
-    let fixture = Fixture::start().await;
+    let fixture = start_gateway().await;
     for (role, node, heard) in [(GatewayRole::Forwarder, 8, 1), (GatewayRole::Gateway, 9, 2)] {
         let node = NodeId(node);
         fixture.state.propose("test", AddGateway { facts: facts(node, role) }).await.unwrap();
@@ -257,7 +257,7 @@ async fn join(
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_token_is_proven_before_anything_is_parsed_and_a_spent_one_writes_nothing() {
-    let fixture = Fixture::start().await;
+    let fixture = start_gateway().await;
     let id = 7_u64.to_be_bytes();
     let verifier = Verifier(fixture.state.node.mask_verifier(&id, [7; 32]).unwrap());
     let kind = TokenKind::Gateway { role: GatewayRole::Gateway };

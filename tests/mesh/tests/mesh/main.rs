@@ -19,7 +19,7 @@ mod breaking;
 mod callers;
 mod calls;
 mod checks;
-#[path = "../../../../gateway/src/sessions/tests/clouds.rs"]
+#[path = "../../../../gateway/sessions/src/tests/clouds.rs"]
 mod clouds;
 mod damage;
 mod declared;
@@ -39,7 +39,7 @@ mod idle;
 mod installation;
 mod instances;
 mod istio;
-#[path = "../../../../gateway/src/sessions/tests/kubernetes.rs"]
+#[path = "../../../../gateway/sessions/src/tests/kubernetes.rs"]
 mod kubernetes;
 mod links;
 mod localities;

@@ -2,7 +2,7 @@
 //! falls behind.
 
 use super::*;
-use crate::state::fixture::{Fixture, SOON};
+use crate::fixture::{Fixture, SOON};
 use causeway_api::ServiceQuery;
 use causeway_catalog::{
     CommandBody, CreateToken, RemoveService, ServiceDeclaration, TokenId, TokenKind,

@@ -1,0 +1,203 @@
+//! Errors when creating a link.
+
+use causeway_catalog::Refusal;
+use causeway_gateway_state::REGISTRY_NOT_RECEIVED;
+use causeway_identity::IdentityError;
+use causeway_model::ClusterName;
+use causeway_store::ProposeError;
+use causeway_wire::CloseCode;
+
+/// Why a link could not be created. The messages are for operators.
+#[derive(Debug, thiserror::Error)]
+pub enum LinkError {
+    /// The proposal to the registry failed.
+    #[error(transparent)]
+    Propose(#[from] ProposeError),
+    /// The catalog's rules forbid it.
+    #[error(transparent)]
+    Refused(#[from] Refusal),
+    /// The TLS configuration could not be built.
+    #[error(transparent)]
+    Identity(#[from] IdentityError),
+    /// The gateway's replica of the registry is empty.
+    #[error("{REGISTRY_NOT_RECEIVED}")]
+    NotReady,
+    /// The invitation would contain no address.
+    #[error(
+        "no gateway of this cluster has an address for linked clusters: start one with --advertise \
+         link=HOST:PORT"
+    )]
+    NoAddress,
+    /// Forwarders cannot create links.
+    #[error("this gateway is a forwarder and cannot create links: use a gateway of role gateway")]
+    Forwarder,
+    /// The token has expired.
+    #[error(
+        "link token {id} of cluster {cluster} expired at unix time {expires_at}, and this \
+         gateway's clock shows {now}, {} s later: create a new one there with `causeway link \
+         invite`, or correct this clock",
+        now.saturating_sub(*expires_at)
+    )]
+    Expired {
+        /// The token's id.
+        id: String,
+        /// The issuing cluster.
+        cluster: ClusterName,
+        /// Expiry time, in seconds since the Unix epoch.
+        expires_at: u64,
+        /// This gateway's time, in seconds since the Unix epoch.
+        now: u64,
+    },
+    /// The token is for another cluster.
+    #[error(
+        "link token {id} of cluster {cluster} is for cluster {invited}, but this is {own}: create \
+         one there with `causeway link invite --for {own}`"
+    )]
+    WrongCluster {
+        /// The token's id.
+        id: String,
+        /// The issuing cluster.
+        cluster: ClusterName,
+        /// The cluster that may accept it.
+        invited: ClusterName,
+        /// This cluster.
+        own: ClusterName,
+    },
+    /// This cluster issued the token.
+    #[error(
+        "link token {id} was created by this cluster, {cluster}: run `causeway link accept` in the \
+         other cluster"
+    )]
+    OwnToken {
+        /// The token's id.
+        id: String,
+        /// This cluster.
+        cluster: ClusterName,
+    },
+    /// None of the token's gateways responded.
+    #[error(
+        "no gateway of cluster {cluster} responds ({tried}): check that these addresses are \
+         reachable over UDP from here, and that both clocks are correct"
+    )]
+    Unreachable {
+        /// The issuing cluster.
+        cluster: ClusterName,
+        /// Each address and its error.
+        tried: String,
+    },
+    /// The token is unknown or its proof is invalid. Both share a message so that a client cannot
+    /// distinguish them.
+    #[error(
+        "the token is not from this cluster, expired long ago, or has the wrong secret: create a \
+         new one with `causeway link invite` and copy all of it"
+    )]
+    TokenRefused,
+    /// The peer's introduction is invalid.
+    #[error("invalid introduction from cluster {cluster}: {what}")]
+    Introduction {
+        /// The name that the peer claims.
+        cluster: ClusterName,
+        /// What is wrong.
+        what: String,
+    },
+    /// The other side refused.
+    #[error("cluster {cluster} refused: {message}")]
+    PeerRefused {
+        /// The refusing cluster.
+        cluster: ClusterName,
+        /// Stable reason code.
+        reason: &'static str,
+        /// The peer's message.
+        message: String,
+    },
+    /// The peer's reply did not arrive.
+    #[error(
+        "cannot confirm that cluster {cluster} created the link: {cause}; create a new token there \
+         and accept it, which replaces any partial link"
+    )]
+    Unconfirmed {
+        /// The other cluster.
+        cluster: ClusterName,
+        /// What happened.
+        cause: String,
+    },
+    /// The link exists on the other side only.
+    #[error(
+        "cluster {cluster} created the link, but this cluster could not: {cause}; then create a \
+         new token there and accept it, or run `causeway link remove {own}` there"
+    )]
+    PartiallyEstablished {
+        /// The other cluster.
+        cluster: ClusterName,
+        /// This cluster.
+        own: ClusterName,
+        /// Why it failed here.
+        cause: ProposeError,
+    },
+}
+
+impl LinkError {
+    /// Stable reason code for logs, metrics and responses.
+    pub fn reason(&self) -> &'static str {
+        match self {
+            Self::Propose(error) => error.reason(),
+            Self::Refused(refusal) => refusal.reason(),
+            Self::Identity(error) => error.reason(),
+            Self::NotReady => "not-ready",
+            Self::NoAddress => "link-no-address",
+            Self::Forwarder => CloseCode::WrongRole.reason(),
+            Self::Expired { .. } => "invite-expired",
+            Self::WrongCluster { .. } => "invite-for-another",
+            Self::OwnToken { .. } => "link-own-token",
+            Self::Unreachable { .. } => "link-unreachable",
+            Self::TokenRefused => CloseCode::TokenRefused.reason(),
+            Self::Introduction { .. } => "link-introduction",
+            Self::PeerRefused { reason, .. } => reason,
+            Self::Unconfirmed { .. } => "link-unconfirmed",
+            Self::PartiallyEstablished { .. } => "link-half-made",
+        }
+    }
+
+    /// Wraps a peer's refusal. Keeps the reason only if it is a known one, and sanitizes the
+    /// message.
+    pub(crate) fn refused_by(cluster: &ClusterName, reason: &str, message: &str) -> Self {
+        const MAX_SHOWN: usize = 1024;
+        let own = ["no-quorum", "timeout", "registry-failed", "not-ready", "link-introduction"];
+        let reasons = Refusal::REASONS.iter().chain(&own).copied();
+        let codes = CloseCode::ALL.iter().map(|code| code.reason());
+        let reason = reasons.chain(codes).find(|known| *known == reason).unwrap_or("link-refused");
+        let shown = message.chars().take(MAX_SHOWN).map(|c| if c.is_control() { ' ' } else { c });
+        Self::PeerRefused { cluster: cluster.clone(), reason, message: shown.collect() }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_peers_refusal_keeps_a_known_word_and_loses_control_characters() {
+        let cluster: ClusterName = "phx".parse().unwrap();
+        let known = LinkError::refused_by(&cluster, "invite-used", "used\x1b[2J up");
+        assert_eq!(known.reason(), "invite-used");
+        assert_eq!(known.to_string(), "cluster phx refused: used [2J up");
+        let unknown = LinkError::refused_by(&cluster, "made-up", &"x".repeat(5000));
+        assert_eq!(unknown.reason(), "link-refused");
+        assert!(unknown.to_string().len() < 1100);
+    }
+
+    #[test]
+    fn an_expired_token_names_both_times() {
+        let error = LinkError::Expired {
+            id: "00000000000000ff".into(),
+            cluster: "phx".parse().unwrap(),
+            expires_at: 1000,
+            now: 4600,
+        };
+        let text = error.to_string();
+        assert!(
+            text.contains("1000") && text.contains("4600") && text.contains("3600 s later"),
+            "{text}"
+        );
+    }
+}

@@ -1,0 +1,115 @@
+//! Drives the health monitor of each link, and passes it the reports of siblings.
+
+use causeway_catalog::{Catalog, LinkRecord};
+use causeway_federation::path_health::{GatewayId, HEARTBEAT_INTERVAL};
+use causeway_gateway_state::GatewayState;
+use causeway_model::{ClusterId, GatewayRole, NodeId};
+use causeway_runtime::clock::unix_now_ms;
+use causeway_wire::link::PairReports;
+use std::time::{Duration, Instant};
+
+const LOG_TARGET: &str = "causeway_gateway::links::health";
+
+/// How often obsolete pairs are removed.
+const SWEEP_INTERVAL: Duration = Duration::from_secs(1);
+
+/// Whether the registry lists `gateway` with role gateway in this cluster or in the peer of `link`.
+pub(crate) fn is_link_gateway(
+    catalog: &Catalog,
+    own: ClusterId,
+    link: &LinkRecord,
+    gateway: GatewayId,
+) -> bool {
+    let facts = if gateway.cluster == own {
+        catalog.gateway(gateway.node)
+    } else {
+        link.gateways.get(&gateway.node).filter(|_| gateway.cluster == link.peer.id)
+    };
+    facts.is_some_and(|facts| facts.role == GatewayRole::Gateway)
+}
+
+/// Handles pair reports from sibling `node`, whose certificate has `role`. Ignores forwarders and
+/// unknown gateways.
+pub fn handle_sibling_reports(
+    state: &GatewayState,
+    node: NodeId,
+    role: GatewayRole,
+    reports: &PairReports,
+) {
+    let (catalog, own) = (state.catalog(), state.node.cluster().id);
+    let known = catalog.gateway(node).map(|known| known.role);
+    if role != GatewayRole::Gateway || known != Some(GatewayRole::Gateway) {
+        tracing::debug!(
+            target: LOG_TARGET,
+            gateway = %node, %role, reason = "wrong-role",
+            "ignored link reports from a node that holds no links"
+        );
+        return;
+    }
+    // Each message covers one link.
+    let other = |report: &causeway_wire::link::PairReport| {
+        if report.from.cluster == own { report.to.cluster } else { report.from.cluster }
+    };
+    let Some(link) = reports.reports.first().and_then(|report| catalog.link_by_id(other(report)))
+    else {
+        return;
+    };
+    if let Some(peer) = state.soft().peers.get_mut(&link.peer.id) {
+        let is_member = |gateway| is_link_gateway(&catalog, own, link, gateway);
+        peer.health.handle_sibling_reports(Instant::now(), reports, is_member);
+    }
+    state.pair_reports.wake();
+}
+
+/// Starts the health task, except on forwarders.
+pub(crate) fn start(state: &GatewayState) {
+    if state.node.role() != GatewayRole::Forwarder {
+        state.tasks.spawn_critical("link health", run(state.clone()));
+    }
+}
+
+async fn run(state: GatewayState) {
+    let stop = state.tasks.token();
+    let mut swept = Instant::now();
+    loop {
+        let now = Instant::now();
+        if now >= swept + SWEEP_INTERVAL {
+            swept = now;
+            sweep(&state, now);
+        }
+        let wake = poll_links(&state, now);
+        tokio::select! {
+            () = state.pair_reports.woken() => {}
+            () = tokio::time::sleep_until(wake.into()) => {}
+            () = stop.cancelled() => return,
+        }
+    }
+}
+
+/// Polls all links and returns when to poll again.
+fn poll_links(state: &GatewayState, now: Instant) -> Instant {
+    let unix_ms = unix_now_ms();
+    let mut wake = now + HEARTBEAT_INTERVAL;
+    let mut outgoing = Vec::new();
+    for peer in state.soft().peers.values_mut() {
+        outgoing.extend(peer.health.poll(now, unix_ms));
+        wake = wake.min(peer.health.poll_timeout(now));
+    }
+    for reports in outgoing {
+        state.pair_reports.publish(reports);
+    }
+    wake
+}
+
+fn sweep(state: &GatewayState, now: Instant) {
+    let catalog = state.catalog();
+    let mut soft = state.soft();
+    for link in catalog.links() {
+        if let Some(peer) = soft.peers.get_mut(&link.peer.id) {
+            peer.health.sweep(now, |node| link.gateways.contains_key(&node));
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests;

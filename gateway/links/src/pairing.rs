@@ -1,0 +1,271 @@
+//! Creates a link: issuing and accepting invitations.
+
+mod precheck;
+
+use crate::timeouts::CONNECT_TIMEOUT;
+use crate::{LinkError, SERVER_NAME, introduction};
+use causeway_catalog::{CreateInvite, EstablishLink, LinkKey, MergeRule};
+use causeway_gateway_state::GatewayState;
+use causeway_identity::{ServerRule, client_config, fingerprint};
+use causeway_model::{ClusterName, GatewayRole, HostPort, NodeId};
+use causeway_runtime::clock::unix_now;
+use causeway_transport::gateway::transit_addr;
+use causeway_transport::{
+    Connection, FrameError, FrameReader, FrameWriter, close, close_reason_text, exporter, resolve,
+};
+use causeway_wire::join_token::{
+    EXPORTER_LABEL, LinkToken, PairSide, TokenCore, pair_proof, verify_pair_proof,
+};
+use causeway_wire::link::{Introduction, LinkMessage, Pair, Paired};
+use causeway_wire::{CloseCode, alpn};
+use precheck::precheck;
+use std::collections::BTreeSet;
+use std::net::SocketAddr;
+use std::sync::Arc;
+use std::time::Duration;
+use tokio::time::timeout;
+
+const LOG_TARGET: &str = "causeway_gateway::links::pair";
+
+/// Maximum number of addresses in a token, which must stay short enough to copy.
+const MAX_TOKEN_ADDRESSES: usize = 16;
+/// Maximum number of resolved addresses tried per name.
+const MAX_RESOLVED: usize = 4;
+/// How long the peer may take to create the link.
+const PAIRING_TIMEOUT: Duration = Duration::from_secs(10);
+/// How long to wait for the local replica to apply the link.
+const APPLY_TIMEOUT: Duration = Duration::from_secs(2);
+
+/// Creates a token with which one cluster can link to this one within `ttl`. `for_cluster`
+/// restricts which.
+pub async fn invite(
+    state: &GatewayState,
+    by: &str,
+    for_cluster: Option<ClusterName>,
+    ttl: Duration,
+) -> Result<LinkToken, LinkError> {
+    let catalog = state.catalog();
+    let cluster = catalog.cluster().ok_or(LinkError::NotReady)?;
+    let root = cluster.ca.active_root_der().ok_or(LinkError::NotReady)?;
+    let gateways = token_addresses(state);
+    if gateways.is_empty() {
+        return Err(LinkError::NoAddress);
+    }
+    let core = TokenCore {
+        id: rand::random(),
+        secret: rand::random(),
+        cluster: cluster.facts.name.clone(),
+        cluster_id: cluster.facts.id,
+        trust_domain: cluster.facts.trust_domain.clone(),
+        root_fingerprint: fingerprint(root),
+        gateways,
+        expires_at: unix_now().saturating_add(ttl.as_secs()),
+    };
+    let command = CreateInvite {
+        id: core.id.into(),
+        verifier: state
+            .node
+            .mask_verifier(&core.id, core.verifier())
+            .map_err(|_| LinkError::Forwarder)?
+            .into(),
+        for_cluster: for_cluster.clone(),
+        expires_at: core.expires_at,
+    };
+    state.propose(by, command).await?;
+    Ok(LinkToken { core, for_cluster })
+}
+
+/// This cluster's link addresses, this gateway's first.
+fn token_addresses(state: &GatewayState) -> Vec<HostPort> {
+    let mut gateways = state.gateways();
+    gateways.retain(introduction::is_reachable);
+    gateways.sort_by_key(|gateway| (gateway.node != state.node.id(), gateway.node));
+    let own = Some(state.node.facts()).filter(introduction::is_reachable);
+    let mut seen = BTreeSet::new();
+    let all = own.into_iter().chain(gateways).flat_map(|gateway| gateway.link_addrs);
+    all.filter(|addr| seen.insert(addr.clone())).take(MAX_TOKEN_ADDRESSES).collect()
+}
+
+/// Accepts another cluster's invitation and returns its name. `merge` selects which of its services
+/// merge with local ones.
+pub async fn accept(
+    state: &GatewayState,
+    by: &str,
+    token: &LinkToken,
+    merge: MergeRule,
+) -> Result<ClusterName, LinkError> {
+    if state.node.role() == GatewayRole::Forwarder {
+        return Err(LinkError::Forwarder);
+    }
+    let core = &token.core;
+    precheck(token, state.node.cluster(), &state.catalog(), unix_now())?;
+    let own = introduction::own(state)?;
+    let connection = connect_to_inviter(state, core).await?;
+    let paired = pair(&connection, core, own).await;
+    close(&connection, CloseCode::Done, "");
+    let paired = paired?;
+    let command = EstablishLink {
+        invite: None,
+        peer: paired.introduction.cluster,
+        roots: paired.introduction.bundle.roots,
+        gateways: paired.introduction.gateways,
+        key: LinkKey(paired.key),
+        merge_namespaces: merge,
+    };
+    let proposed =
+        state.propose(by, command).await.map_err(|cause| LinkError::PartiallyEstablished {
+            cluster: core.cluster.clone(),
+            own: state.node.cluster().name.clone(),
+            cause,
+        })?;
+    if let Err(lagging) = state.registry.wait_applied(proposed.revision, APPLY_TIMEOUT).await {
+        tracing::debug!(
+            target: LOG_TARGET, ?lagging,
+            "link created, but this replica has not applied it yet"
+        );
+    }
+    Ok(core.cluster.clone())
+}
+
+/// Connects to any of the token's gateways, falling back to transit, and verifies it against the
+/// token's root.
+async fn connect_to_inviter(
+    state: &GatewayState,
+    core: &TokenCore,
+) -> Result<Connection, LinkError> {
+    let rule = ServerRule::Pinned {
+        roots: vec![core.root_fingerprint],
+        trust_domain: core.trust_domain.clone(),
+    };
+    let tls = client_config(rule, state.node.bundles(), None, alpn::LINK)?;
+    let mut tried = Vec::new();
+    for gateway in core.gateways.iter().take(MAX_TOKEN_ADDRESSES) {
+        let addrs = match timeout(CONNECT_TIMEOUT, resolve(gateway)).await {
+            Ok(Ok(addrs)) if !addrs.is_empty() => addrs,
+            Ok(Ok(_)) | Err(_) => {
+                tried.push(format!("{gateway}: the name does not resolve"));
+                continue;
+            }
+            Ok(Err(error)) => {
+                tried.push(error.to_string());
+                continue;
+            }
+        };
+        for addr in addrs.into_iter().take(MAX_RESOLVED) {
+            match connect(state, core, addr, tls.clone()).await {
+                Ok(connection) => return Ok(connection),
+                Err(cause) => tried.push(format!("{addr}: {cause}")),
+            }
+        }
+    }
+    if state.transit.path_to(core.cluster_id).is_some() {
+        match connect(state, core, transit_addr(core.cluster_id), tls).await {
+            Ok(connection) => return Ok(connection),
+            Err(cause) => tried.push(format!("through other clusters: {cause}")),
+        }
+    } else if state.catalog().links().any(|link| link.transit) {
+        tried.push(
+            "through other clusters: no known path, transit must be on at both ends of each link"
+                .to_owned(),
+        );
+    }
+    Err(LinkError::Unreachable { cluster: core.cluster.clone(), tried: tried.join("; ") })
+}
+
+async fn connect(
+    state: &GatewayState,
+    core: &TokenCore,
+    addr: SocketAddr,
+    tls: Arc<rustls::ClientConfig>,
+) -> Result<Connection, String> {
+    let connecting = state
+        .endpoint
+        .connect(addr, core.cluster_id, NodeId::ANY, tls, SERVER_NAME)
+        .map_err(|error| error.to_string())?;
+    match timeout(CONNECT_TIMEOUT, connecting).await {
+        Ok(Ok(connection)) => Ok(connection),
+        Ok(Err(error)) => Err(close_reason_text(&error)),
+        Err(_) => Err(format!("no response within {} s", CONNECT_TIMEOUT.as_secs())),
+    }
+}
+
+/// Proves knowledge of the token's secret and exchanges introductions.
+async fn pair(
+    connection: &Connection,
+    core: &TokenCore,
+    own: Introduction,
+) -> Result<Paired, LinkError> {
+    let failed =
+        |cause: String| LinkError::Unreachable { cluster: core.cluster.clone(), tried: cause };
+    let key =
+        exporter(connection, EXPORTER_LABEL, &[]).map_err(|error| failed(error.to_string()))?;
+    let proof = pair_proof(PairSide::Accepting, &core.verifier(), &key, &own);
+    let proof = proof.map_err(|error| failed(error.to_string()))?;
+    let request = LinkMessage::from(Pair { token: core.id, proof, introduction: own });
+    let answer = match timeout(PAIRING_TIMEOUT, exchange(connection, &request)).await {
+        Ok(Ok(answer)) => answer,
+        Ok(Err(error)) => return Err(unconfirmed(core, error.to_string())),
+        Err(_) => {
+            return Err(unconfirmed(
+                core,
+                format!("no reply within {} s", PAIRING_TIMEOUT.as_secs()),
+            ));
+        }
+    };
+    match answer {
+        Some(LinkMessage::Paired(paired)) => {
+            verify_inviter(core, &key, &paired)?;
+            Ok(paired)
+        }
+        Some(LinkMessage::Refused(refusal)) => {
+            Err(LinkError::refused_by(&core.cluster, &refusal.reason, &refusal.message))
+        }
+        Some(_) => Err(unconfirmed(core, "it replied with an unexpected message".into())),
+        None => Err(unconfirmed(core, "it closed the stream without a reply".into())),
+    }
+}
+
+fn unconfirmed(core: &TokenCore, cause: String) -> LinkError {
+    LinkError::Unconfirmed { cluster: core.cluster.clone(), cause }
+}
+
+async fn exchange(
+    connection: &Connection,
+    request: &LinkMessage,
+) -> Result<Option<LinkMessage>, FrameError> {
+    let (send, recv) = connection.open_bi().await.map_err(FrameError::Connection)?;
+    let mut writer = FrameWriter::new(send);
+    writer.send(request).await?;
+    writer.finish()?;
+    FrameReader::new(recv).next().await
+}
+
+/// Verifies the peer's proof and that it is the cluster named in the token.
+fn verify_inviter(core: &TokenCore, key: &[u8; 32], paired: &Paired) -> Result<(), LinkError> {
+    let introduction = &paired.introduction;
+    let wrong = |what: &str| LinkError::Introduction {
+        cluster: core.cluster.clone(),
+        what: what.to_owned(),
+    };
+    if !verify_pair_proof(PairSide::Inviting, &core.verifier(), key, introduction, &paired.proof) {
+        return Err(wrong(
+            "it did not prove the token's secret: the connection may be intercepted",
+        ));
+    }
+    let facts =
+        (&introduction.cluster.name, introduction.cluster.id, &introduction.cluster.trust_domain);
+    if facts != (&core.cluster, core.cluster_id, &core.trust_domain) {
+        return Err(wrong(
+            "it is not the cluster that created the token: it has been rebuilt since; create a new \
+             token",
+        ));
+    }
+    introduction::check(introduction)?;
+    if !introduction.bundle.roots.iter().any(|root| fingerprint(root) == core.root_fingerprint) {
+        return Err(wrong("its trust bundle lacks the root certificate that the token names"));
+    }
+    Ok(())
+}
+
+#[cfg(test)]
+mod tests;

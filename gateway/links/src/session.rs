@@ -1,0 +1,480 @@
+//! A session between gateways of linked clusters. Both sides run the same code.
+//!
+//! `service_updates` exchanges exports and endpoints, `outgoing` and `incoming` handle the other
+//! messages, `heartbeat` sends heartbeats, and this module moves frames between them and the
+//! stream. Pending output is tracked as what changed instead of as queued messages, so a slow
+//! reader costs no memory.
+
+mod close_reason;
+mod descriptions;
+
+mod guard;
+mod heartbeat;
+mod incoming;
+mod outgoing;
+mod rate_limits;
+mod registry_updates;
+mod service_updates;
+mod transit_announcer;
+
+use crate::timeouts::{CLOSE_TIMEOUT, HELLO_TIMEOUT, WRITE_TIMEOUT};
+use crate::transit::{DirectSession, RelayedSession};
+use causeway_catalog::LinkRecord;
+use causeway_gateway_state::{GatewayState, SessionMeter, StateChange};
+use causeway_model::{ClusterFacts, Epoch, NodeId, Revision};
+use causeway_runtime::clock::unix_now;
+use causeway_transport::{Connection, FrameReader, FrameWriter, RecvStream, SendStream, close};
+use causeway_wire::link::{LinkHello, LinkMessage, Unlink};
+use causeway_wire::view::VersionInfo;
+use close_reason::LinkCloseReason;
+use guard::LinkSessionGuard;
+use heartbeat::HeartbeatSender;
+use incoming::IncomingHandler;
+use outgoing::OutgoingQueue;
+use rate_limits::LinkRateLimits;
+use service_updates::ServiceUpdates;
+use std::pin::pin;
+use std::time::{Duration, Instant};
+use tokio::sync::broadcast::Receiver;
+use tokio::sync::broadcast::error::{RecvError, TryRecvError};
+use tokio::sync::mpsc;
+use tokio::time::timeout;
+use transit_announcer::TransitAnnouncer;
+
+const LOG_TARGET: &str = "causeway_gateway::links::session";
+
+/// Frames queued for the writer: just enough to keep it busy.
+const SEND_QUEUE: usize = 2;
+/// A connection that receives nothing for this long is closed, so that it is redialed.
+const IDLE_TIMEOUT: Duration =
+    causeway_federation::IDLE_TIMEOUT.saturating_add(Duration::from_secs(2));
+/// How often to check whether a connection through transit is still needed.
+const DIRECT_CHECK_INTERVAL: Duration = Duration::from_secs(1);
+/// Larger clock differences are logged. Matches the tolerance for certificates.
+const CLOCK_SLACK_SECS: u64 = 300;
+/// How long a new link may take to reach all gateways of the peer.
+const LINK_PROPAGATION_SECS: u64 = 10;
+/// Maximum length of a peer's release string, in bytes.
+const MAX_RELEASE_LEN: usize = 64;
+
+/// A gateway of a linked cluster.
+#[derive(Clone, Debug)]
+pub(crate) struct LinkedGateway {
+    pub(crate) cluster: ClusterFacts,
+    /// The revision that created the link. Distinguishes a recreated link.
+    pub(crate) established: Revision,
+    pub(crate) node: NodeId,
+    /// Whether this side dialed.
+    pub(crate) dialled: bool,
+}
+
+impl LinkedGateway {
+    /// Gateway `node` of `link`, which dialed this one.
+    pub(crate) fn accepted(link: &LinkRecord, node: NodeId) -> Self {
+        Self { cluster: link.peer.clone(), established: link.established, node, dialled: false }
+    }
+
+    /// Gateway `node` of `link`, which this one dialed.
+    pub(crate) fn dialed(link: &LinkRecord, node: NodeId) -> Self {
+        Self { dialled: true, ..Self::accepted(link, node) }
+    }
+}
+
+/// Runs the session with `peer` until it ends, then closes the connection. Returns whether the
+/// hello exchange completed.
+pub(crate) async fn run(
+    state: &GatewayState,
+    connection: &Connection,
+    peer: LinkedGateway,
+    send: SendStream,
+    recv: RecvStream,
+) -> bool {
+    let remote = connection.remote_address();
+    let (cluster, node, dialled) = (peer.cluster.name.clone(), peer.node, peer.dialled);
+    let _admitted = state.forwarder.admit_control(remote);
+    let (queue, frames) = mpsc::channel(SEND_QUEUE);
+    let mut writing = pin!(write(FrameWriter::new(send), frames));
+    let mut hello_done = false;
+    let end = {
+        let running =
+            session(state, connection, &peer, queue, FrameReader::new(recv), &mut hello_done);
+        tokio::select! {
+            end = running => end,
+            end = &mut writing => end,
+        }
+    };
+    if matches!(end, LinkCloseReason::RemovedLocally) {
+        // The queue is closed. Flush the `Unlink` message that is still in it.
+        let _ = timeout(CLOSE_TIMEOUT, writing).await;
+    }
+    if matches!(end, LinkCloseReason::RemovedByPeer) {
+        registry_updates::remove_link(state, &peer);
+    }
+    let (code, message) = end.close_frame();
+    close(connection, code, &message);
+    let reason = end.reason();
+    // A gateway that just joined does not know its cluster's links yet, while its siblings do.
+    let others =
+        || state.with_peer(peer.cluster.id, |peer| peer.sessions.values().any(|&count| count > 0));
+    // A new link may not have reached all of the peer's gateways.
+    let linked_lately = || {
+        let link = state.catalog().link_by_id(peer.cluster.id).map(|link| link.established_at);
+        link.is_some_and(|at| {
+            causeway_runtime::clock::unix_now().saturating_sub(at) < LINK_PROPAGATION_SECS
+        })
+    };
+    let is_new = end.is_unknown_to_peer() && (others() == Some(true) || linked_lately());
+    if end.is_fault() && !is_new {
+        tracing::warn!(
+            target: LOG_TARGET, %cluster, %node, %remote, dialled, reason,
+            "link connection ended: {end}"
+        );
+    } else {
+        tracing::info!(
+            target: LOG_TARGET, %cluster, %node, %remote, dialled, reason,
+            "link connection ended: {end}"
+        );
+    }
+    hello_done
+}
+
+/// Writes queued frames until the queue is closed and the peer has received everything.
+async fn write(
+    mut writer: FrameWriter,
+    mut frames: mpsc::Receiver<LinkMessage>,
+) -> LinkCloseReason {
+    while let Some(frame) = frames.recv().await {
+        match timeout(WRITE_TIMEOUT, writer.send(&frame)).await {
+            Ok(Ok(())) => {}
+            Ok(Err(error)) => return LinkCloseReason::from_write(error),
+            Err(_) => return LinkCloseReason::WriteTimeout,
+        }
+    }
+    if writer.finish().is_ok() {
+        let _ = writer.get_mut().stopped().await;
+    }
+    LinkCloseReason::Finished
+}
+
+async fn session(
+    state: &GatewayState,
+    connection: &Connection,
+    peer: &LinkedGateway,
+    queue: mpsc::Sender<LinkMessage>,
+    mut frames: FrameReader,
+    hello_done: &mut bool,
+) -> LinkCloseReason {
+    // Subscribe before reading any state, so that no change is missed.
+    let changes = state.subscribe();
+    let Some((mut open, have)) = LinkSessionGuard::new(state, peer) else {
+        // A new link may not be in the soft state yet. The peer must not think it was removed.
+        let exists = state.catalog().link_by_id(peer.cluster.id).is_some();
+        return if exists {
+            LinkCloseReason::Inconsistent
+        } else {
+            LinkCloseReason::RemovedLocally
+        };
+    };
+    let hello = match exchange_hello(state, peer, have, &queue, &mut frames).await {
+        Ok(hello) => hello,
+        Err(end) => return end,
+    };
+    *hello_done = true;
+    let skew = clock_skew(hello.unix_time, unix_now());
+    let Some(feed) = open.hello_done(hello.version.release.clone(), skew) else {
+        return LinkCloseReason::RemovedLocally;
+    };
+    tracing::info!(
+        target: LOG_TARGET,
+        cluster = %peer.cluster.name, node = %peer.node, remote = %connection.remote_address(),
+        release = hello.version.release, dialled = peer.dialled,
+        "link connection up"
+    );
+    state.record_remote_addr((Some(peer.cluster.id), peer.node), connection.remote_address());
+    let now = Instant::now();
+    let outgoing = OutgoingQueue::new(state, peer, now);
+    let services = ServiceUpdates::new(state, peer, hello.have, open.holds_imports(), now);
+    let direct = DirectSession::new(state, peer.cluster.id, peer.node, connection.remote_address());
+    let relayed =
+        RelayedSession::new(state, peer.cluster.id, peer.node, connection.remote_address());
+    let announcer =
+        direct.as_ref().map(|_| TransitAnnouncer::new(peer.cluster.id, state.transit.watch(), now));
+    let incoming = IncomingHandler::new(state, peer, direct);
+    let (limits, meter) = (LinkRateLimits::new(), state.metrics.meter("link"));
+    let heartbeat = HeartbeatSender::new(connection, feed);
+    let mut session = LinkSession {
+        state,
+        connection,
+        peer,
+        queue,
+        heartbeat,
+        announcer,
+        relayed,
+        services,
+        outgoing,
+        incoming,
+        limits,
+        meter,
+    };
+    let end = session.run(&mut frames, changes).await;
+    session.meter.skipped(frames.skipped());
+    end
+}
+
+/// Exchanges the hello frames.
+async fn exchange_hello(
+    state: &GatewayState,
+    peer: &LinkedGateway,
+    have: Option<(Epoch, Revision)>,
+    queue: &mpsc::Sender<LinkMessage>,
+    frames: &mut FrameReader,
+) -> Result<LinkHello, LinkCloseReason> {
+    let hello = LinkHello {
+        version: VersionInfo::current(),
+        cluster: state.cluster(),
+        node: state.node.id(),
+        unix_time: unix_now(),
+        have,
+    };
+    // The queue is empty. If the writer is gone, its error ends the connection.
+    let _ = queue.send(hello.into()).await;
+    match timeout(HELLO_TIMEOUT, frames.next::<LinkMessage>()).await {
+        Ok(Ok(Some(LinkMessage::Hello(hello)))) => check_hello(peer, hello, unix_now()),
+        Ok(Ok(Some(_))) => {
+            Err(LinkCloseReason::Violation("its first message is not a hello".to_owned()))
+        }
+        Ok(Ok(None)) => Err(LinkCloseReason::Finished),
+        Ok(Err(error)) => Err(LinkCloseReason::from_frame(error)),
+        Err(_) => Err(LinkCloseReason::HelloTimeout),
+    }
+}
+
+/// Checks that the hello matches the peer's certificate and the link.
+fn check_hello(
+    peer: &LinkedGateway,
+    hello: LinkHello,
+    now: u64,
+) -> Result<LinkHello, LinkCloseReason> {
+    let link = &peer.cluster;
+    let claimed = &hello.cluster;
+    let same = claimed.name == link.name
+        && claimed.id == link.id
+        && claimed.trust_domain == link.trust_domain;
+    if !same || hello.node != peer.node {
+        return Err(LinkCloseReason::WrongPeer(format!(
+            "it claims to be {}, but {} was expected",
+            describe_gateway(claimed, hello.node),
+            describe_gateway(link, peer.node)
+        )));
+    }
+    if hello.version.release.len() > MAX_RELEASE_LEN {
+        return Err(LinkCloseReason::Violation(format!(
+            "its release string is {} bytes long",
+            hello.version.release.len()
+        )));
+    }
+    if hello.unix_time.abs_diff(now) > CLOCK_SLACK_SECS {
+        tracing::warn!(
+            target: LOG_TARGET,
+            cluster = %link.name, node = %peer.node, here = now, there = hello.unix_time,
+            "the clocks of linked gateways differ by more than 5 minutes: certificates will be \
+             refused; correct the wrong clock"
+        );
+    }
+    Ok(hello)
+}
+
+/// How many seconds `there` is ahead of `here`.
+fn clock_skew(there: u64, here: u64) -> i64 {
+    let apart = i64::try_from(there.abs_diff(here)).unwrap_or(i64::MAX);
+    if there >= here { apart } else { -apart }
+}
+
+fn describe_gateway(cluster: &ClusterFacts, node: NodeId) -> String {
+    let ClusterFacts { name, id, trust_domain, .. } = cluster;
+    format!("gateway {node} of cluster {name} (id {id}, trust domain {trust_domain})")
+}
+
+struct LinkSession<'h> {
+    state: &'h GatewayState,
+    connection: &'h Connection,
+    peer: &'h LinkedGateway,
+    queue: mpsc::Sender<LinkMessage>,
+    heartbeat: HeartbeatSender<'h>,
+    /// Announces paths through this cluster. `None` on a connection through transit.
+    announcer: Option<TransitAnnouncer>,
+    /// Set on a connection through transit.
+    relayed: Option<RelayedSession>,
+    services: ServiceUpdates<'h>,
+    outgoing: OutgoingQueue<'h>,
+    incoming: IncomingHandler<'h>,
+    limits: LinkRateLimits,
+    meter: SessionMeter,
+}
+
+impl LinkSession<'_> {
+    async fn run(
+        &mut self,
+        frames: &mut FrameReader,
+        mut changes: Receiver<StateChange>,
+    ) -> LinkCloseReason {
+        let stop = self.state.tasks.token();
+        let queue = self.queue.clone();
+        let mut last_received = Instant::now();
+        loop {
+            let now = Instant::now();
+            if now >= last_received + IDLE_TIMEOUT {
+                return LinkCloseReason::IdleTimeout;
+            }
+            if self.relayed.as_ref().is_some_and(RelayedSession::is_superseded) {
+                return LinkCloseReason::DirectAvailable;
+            }
+            self.meter.skipped(frames.skipped());
+            self.incoming.handle_timeout(now, &mut self.outgoing);
+            let full = self.fill_queue(now);
+            let resume = self.limits.resume_at(now);
+            let next_wakeup =
+                resume.into_iter().fold(self.next_wakeup(last_received, full), Instant::min);
+            tokio::select! {
+                // Unread frames stay buffered at the peer, so nothing is lost and sending
+                // continues.
+                frame = frames.next::<LinkMessage>(), if resume.is_none() => match frame {
+                    Ok(Some(message)) => {
+                        last_received = Instant::now();
+                        if let Err(end) = self.handle_message(last_received, message) {
+                            return end;
+                        }
+                    }
+                    Ok(None) => return LinkCloseReason::Finished,
+                    Err(error) => return LinkCloseReason::from_frame(error),
+                },
+                heartbeat = heartbeat::recv_heartbeat(self.connection, &mut self.limits),
+                if resume.is_none() => {
+                    last_received = Instant::now();
+                    if let Err(end) = self.handle_message(last_received, heartbeat.into()) {
+                        return end;
+                    }
+                }
+                () = self.heartbeat.changed() => {}
+                () = announcer_changed(&mut self.announcer) => {}
+                change = changes.recv() => {
+                    if let Err(end) = self.handle_changes(change, &mut changes).await {
+                        return end;
+                    }
+                }
+                // Wakes up when the queue has room. The permit is dropped immediately.
+                _ = queue.reserve(), if full => {}
+                () = tokio::time::sleep_until(next_wakeup.into()) => {}
+                () = stop.cancelled() => return LinkCloseReason::Stopping,
+            }
+        }
+    }
+
+    fn handle_message(
+        &mut self,
+        now: Instant,
+        message: LinkMessage,
+    ) -> Result<(), LinkCloseReason> {
+        if self.limits.charge(now, &message) {
+            self.meter.delayed();
+        }
+        self.state.with_peer_mut(self.peer.cluster.id, |linked| {
+            ((), linked.imports.handle_activity(now))
+        });
+        match self.services.handle_message(now, message, &mut self.outgoing)? {
+            Some(other) => self.incoming.handle_message(now, other, &mut self.outgoing),
+            None => Ok(()),
+        }
+    }
+
+    /// Queues pending messages. Returns whether the queue filled up.
+    fn fill_queue(&mut self, now: Instant) -> bool {
+        self.heartbeat.flush();
+        loop {
+            let Ok(permit) = self.queue.try_reserve() else { return true };
+            let routes = self
+                .announcer
+                .as_mut()
+                .and_then(|announcer| announcer.next(now))
+                .map(LinkMessage::from);
+            let next = routes
+                .or_else(|| self.heartbeat.next())
+                .or_else(|| self.outgoing.next(now))
+                .or_else(|| self.services.next(now))
+                .or_else(|| self.outgoing.next_descriptions(now));
+            match next {
+                Some(message) => permit.send(message),
+                None => return false,
+            }
+        }
+    }
+
+    /// The next timer deadline. Send timers are ignored while the queue is full.
+    fn next_wakeup(&self, last_received: Instant, full: bool) -> Instant {
+        let announcer = self.announcer.as_ref().and_then(TransitAnnouncer::poll_timeout);
+        let timers = [self.outgoing.poll_timeout(), self.services.poll_timeout(), announcer];
+        let send_due = if full { None } else { timers.into_iter().flatten().min() };
+        let direct_check = self.relayed.is_some().then(|| Instant::now() + DIRECT_CHECK_INTERVAL);
+        send_due
+            .into_iter()
+            .chain(self.incoming.poll_timeout())
+            .chain(direct_check)
+            .fold(last_received + IDLE_TIMEOUT, Instant::min)
+    }
+
+    /// Handles this change and any others already queued.
+    async fn handle_changes(
+        &mut self,
+        change: Result<StateChange, RecvError>,
+        changes: &mut Receiver<StateChange>,
+    ) -> Result<(), LinkCloseReason> {
+        let now = Instant::now();
+        let mut catalog = false;
+        let mut next = change.map_err(|error| match error {
+            RecvError::Lagged(missed) => TryRecvError::Lagged(missed),
+            RecvError::Closed => TryRecvError::Closed,
+        });
+        loop {
+            match next {
+                Ok(change) => {
+                    catalog |= change == StateChange::Catalog;
+                    self.services.handle_change(now, &change);
+                    self.outgoing.handle_change(now, &change);
+                }
+                Err(TryRecvError::Lagged(_)) => {
+                    catalog = true;
+                    self.services.resync(now);
+                    self.outgoing.resync(now);
+                }
+                Err(TryRecvError::Empty) => break,
+                Err(TryRecvError::Closed) => return Err(LinkCloseReason::Stopping),
+            }
+            next = changes.try_recv();
+        }
+        if catalog { self.check_link().await } else { Ok(()) }
+    }
+
+    /// Checks that the link has not been removed or replaced.
+    async fn check_link(&mut self) -> Result<(), LinkCloseReason> {
+        let catalog = self.state.catalog();
+        match catalog.link_by_id(self.peer.cluster.id) {
+            Some(link) if link.established == self.peer.established => Ok(()),
+            Some(_) => Err(LinkCloseReason::LinkReplaced),
+            None => {
+                let _ = timeout(CLOSE_TIMEOUT, self.queue.send(Unlink {}.into())).await;
+                Err(LinkCloseReason::RemovedLocally)
+            }
+        }
+    }
+}
+
+/// Waits for a change of the transit plan, or forever without an announcer.
+async fn announcer_changed(announcer: &mut Option<TransitAnnouncer>) {
+    match announcer {
+        Some(announcer) => announcer.changed().await,
+        None => std::future::pending().await,
+    }
+}
+
+#[cfg(test)]
+mod tests;

@@ -1,0 +1,86 @@
+//! Registers an open link connection in the gateway state.
+
+use super::LinkedGateway;
+use causeway_federation::ImportChange;
+use causeway_gateway_state::GatewayState;
+use causeway_gateway_state::link_health::HealthFeed;
+use causeway_model::{ClusterId, Epoch, NodeId, Revision};
+use std::time::Instant;
+
+const LOG_TARGET: &str = "causeway_gateway::links::session::open";
+
+/// Counts a connection until dropped.
+pub(super) struct LinkSessionGuard<'h> {
+    state: &'h GatewayState,
+    cluster: ClusterId,
+    node: NodeId,
+    /// Whether the peer's exports are imported over this connection.
+    imports: bool,
+    /// Whether the hello exchange completed, so that link health counts the connection.
+    hello_done: bool,
+}
+
+impl<'h> LinkSessionGuard<'h> {
+    /// Registers a connection with `peer` and returns the position of our copy of its exports.
+    /// `None` if its cluster is not linked.
+    pub(super) fn new(
+        state: &'h GatewayState,
+        peer: &LinkedGateway,
+    ) -> Option<(Self, Option<(Epoch, Revision)>)> {
+        let (cluster, node) = (peer.cluster.id, peer.node);
+        let opened = state.with_peer_mut(cluster, |linked| {
+            *linked.sessions.entry(node).or_insert(0) += 1;
+            (linked.imports.handle_open(Instant::now(), node), ImportChange::default())
+        })?;
+        let (imports, have) = match opened {
+            Ok(have) => (true, have),
+            Err(error) => {
+                tracing::info!(
+                    target: LOG_TARGET, cluster = %peer.cluster.name, %node,
+                    reason = error.reason(),
+                    "{error}"
+                );
+                (false, None)
+            }
+        };
+        Some((Self { state, cluster, node, imports, hello_done: false }, have))
+    }
+
+    /// Whether the peer's exports are imported over this connection.
+    pub(super) fn holds_imports(&self) -> bool {
+        self.imports
+    }
+
+    /// Records the peer's hello, with its clock `skew` seconds ahead. Returns the connection's
+    /// health feed, or `None` if the link is gone.
+    pub(super) fn hello_done(&mut self, release: String, skew: i64) -> Option<HealthFeed> {
+        let now = Instant::now();
+        let feed = self.state.with_peer_mut(self.cluster, |linked| {
+            linked.release = Some(release);
+            linked.clock_skew = Some((self.node, skew));
+            (linked.health.handle_open(now, self.node), linked.imports.handle_activity(now))
+        })?;
+        self.hello_done = true;
+        self.state.pair_reports.wake();
+        Some(feed)
+    }
+}
+
+impl Drop for LinkSessionGuard<'_> {
+    fn drop(&mut self) {
+        self.state.with_peer_mut(self.cluster, |linked| {
+            if let Some(count) = linked.sessions.get_mut(&self.node) {
+                *count = count.saturating_sub(1);
+                if *count == 0 {
+                    linked.sessions.remove(&self.node);
+                }
+            }
+            if self.hello_done {
+                linked.health.handle_closed(Instant::now(), self.node);
+            }
+            let closed =
+                self.imports.then(|| linked.imports.handle_closed(Instant::now(), self.node));
+            ((), closed.unwrap_or_default())
+        });
+    }
+}

@@ -1,0 +1,226 @@
+//! Routes to clusters through other clusters. Passes session and probe state to the gateway's
+//! `TransitRouter` and installs its plan in the forwarder.
+
+use causeway_catalog::Catalog;
+use causeway_federation::transit::{TransitPlan, TransitSessionId};
+use causeway_forwarder::TransitRoutes;
+use causeway_gateway_state::GatewayState;
+use causeway_gateway_state::transit_router::LinkedGatewayId;
+use causeway_model::{ClusterId, NodeId};
+use causeway_transport::gateway::transit_cluster;
+use causeway_wire::link::Routes;
+use causeway_wire::peer::{MAX_REACHED, Reaches};
+use std::collections::BTreeSet;
+use std::net::SocketAddr;
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+const LOG_TARGET: &str = "causeway_gateway::links::transit";
+
+/// How often to check which neighbors respond. About the time of three missed probes.
+const POLL_INTERVAL: Duration = Duration::from_millis(100);
+/// Maximum number of clusters named in one log line.
+const MAX_LOGGED_CLUSTERS: usize = 8;
+
+/// A direct connection with a neighbor's gateway. Its paths are valid until this is dropped.
+pub(crate) struct DirectSession {
+    state: GatewayState,
+    cluster: ClusterId,
+    id: TransitSessionId,
+}
+
+impl DirectSession {
+    /// Registers a connection with gateway `node` of `cluster`. `None` if it uses transit.
+    pub(crate) fn new(
+        state: &GatewayState,
+        cluster: ClusterId,
+        node: NodeId,
+        remote: SocketAddr,
+    ) -> Option<Self> {
+        if transit_cluster(remote).is_some() {
+            return None;
+        }
+        let id = state.transit.open_direct(cluster, node);
+        Some(Self { state: state.clone(), cluster, id })
+    }
+
+    /// Handles the paths that the neighbor announced.
+    pub(crate) fn handle_routes(&self, routes: &Routes) {
+        self.state.transit.handle_routes(self.cluster, self.id, routes);
+    }
+}
+
+impl Drop for DirectSession {
+    fn drop(&mut self) {
+        self.state.transit.close_direct(self.cluster, self.id);
+    }
+}
+
+/// Counts a connection through transit until dropped.
+pub(crate) struct RelayedSession {
+    state: GatewayState,
+    gateway: LinkedGatewayId,
+}
+
+impl RelayedSession {
+    /// Registers a connection with gateway `node` of `cluster`. `None` if it is direct.
+    pub(crate) fn new(
+        state: &GatewayState,
+        cluster: ClusterId,
+        node: NodeId,
+        remote: SocketAddr,
+    ) -> Option<Self> {
+        transit_cluster(remote)?;
+        let gateway = (cluster, node);
+        state.transit.open_relayed(gateway);
+        Some(Self { state: state.clone(), gateway })
+    }
+
+    /// Whether a direct connection has replaced this one.
+    pub(crate) fn is_superseded(&self) -> bool {
+        self.state.transit.has_direct_session(self.gateway)
+    }
+}
+
+impl Drop for RelayedSession {
+    fn drop(&mut self) {
+        self.state.transit.close_relayed(self.gateway);
+    }
+}
+
+/// Starts the task that updates the plan and the forwarder's transit tables.
+pub(crate) fn start(state: &GatewayState) {
+    state.tasks.spawn_critical("transit", run(state.clone()));
+}
+
+async fn run(state: GatewayState) {
+    let stop = state.tasks.token();
+    let mut catalog = state.registry.watch();
+    let mut tick = tokio::time::interval(POLL_INTERVAL);
+    loop {
+        tokio::select! {
+            _ = tick.tick() => {}
+            () = state.transit.wait_for_work() => {}
+            // The registry only goes away during shutdown.
+            Ok(()) = catalog.changed() => {}
+            () = stop.cancelled() => return,
+        }
+        update_plan(&state, Instant::now());
+    }
+}
+
+fn update_plan(state: &GatewayState, now: Instant) {
+    let catalog = state.catalog();
+    let responsive = state.forwarder.reachability();
+    state.transit.observe(now, &responsive);
+    let via_siblings = state.transit.reach_via_siblings(now);
+    if state.forwarder.sibling_reachability() != via_siblings {
+        state.forwarder.update(|inputs| inputs.via_siblings = Arc::new(via_siblings));
+    }
+    // Pausing a link stops sharing services but does not affect transit.
+    let on: BTreeSet<ClusterId> =
+        catalog.links().filter(|link| link.transit).map(|link| link.peer.id).collect();
+    let up = responsive
+        .iter()
+        .filter(|(_, responsive)| **responsive)
+        .map(|((cluster, _), _)| *cluster)
+        .collect();
+    let Some(plan) = state.transit.replan(now, on, up) else { return };
+    let before = state.transit.plan();
+    if *before == plan {
+        return;
+    }
+    log_changes(&catalog, &before, &plan);
+    let routes = Arc::new(tables(&plan));
+    state.forwarder.update(|inputs| inputs.transit = routes);
+    state.transit.set_plan(plan);
+}
+
+fn tables(plan: &TransitPlan) -> TransitRoutes {
+    let next = plan.routes.iter().filter_map(|(&to, route)| {
+        let nodes = route.nodes.iter().copied().collect();
+        route.next().map(|next| (to, (next, nodes)))
+    });
+    let origins =
+        plan.origins.iter().map(|(&from, origins)| (from, origins.iter().copied().collect()));
+    TransitRoutes { next: next.collect(), origins: origins.collect() }
+}
+
+/// Logs all new and withdrawn transit paths in one line.
+fn log_changes(catalog: &Catalog, before: &TransitPlan, now: &TransitPlan) {
+    let (new, gone) = changes(before, now);
+    if new.is_empty() && gone.is_empty() {
+        return;
+    }
+    let reached = now.routes.values().filter(|route| route.path.len() > 1).count();
+    let describe = |&to: &ClusterId| {
+        let path = now.routes.get(&to).map(|route| &route.path[..]).unwrap_or_default();
+        let via = path.split_last().map_or(&[][..], |(_, via)| via);
+        format!("{} via {}", name(catalog, to), names(catalog, via).join(", "))
+    };
+    let (new, gone) = (summarize(&new, describe), summarize(&gone, |&to| name(catalog, to)));
+    tracing::info!(target: LOG_TARGET, reached, new, gone, "transit routes changed");
+}
+
+/// The clusters with a new transit path, and those that lost theirs.
+fn changes(before: &TransitPlan, now: &TransitPlan) -> (Vec<ClusterId>, Vec<ClusterId>) {
+    let through = |plan: &TransitPlan, to: &ClusterId| {
+        plan.routes.get(to).map(|route| route.path.clone()).filter(|path| path.len() > 1)
+    };
+    let is_new =
+        |to: &&ClusterId| through(now, to).is_some_and(|path| through(before, to) != Some(path));
+    let is_gone = |to: &&ClusterId| through(before, to).is_some() && through(now, to).is_none();
+    let new = now.routes.keys().filter(is_new).copied().collect();
+    (new, before.routes.keys().filter(is_gone).copied().collect())
+}
+
+/// Lists the first few clusters and counts the rest.
+fn summarize(clusters: &[ClusterId], text: impl Fn(&ClusterId) -> String) -> String {
+    let mut summary =
+        clusters.iter().take(MAX_LOGGED_CLUSTERS).map(text).collect::<Vec<_>>().join("; ");
+    if let Some(more) = clusters.len().checked_sub(MAX_LOGGED_CLUSTERS).filter(|more| *more > 0) {
+        summary.push_str(&format!("; and {more} more"));
+    }
+    summary
+}
+
+/// Display names: the name of a linked cluster, otherwise the id.
+fn names(catalog: &Catalog, clusters: &[ClusterId]) -> Vec<String> {
+    clusters.iter().map(|&cluster| name(catalog, cluster)).collect()
+}
+
+fn name(catalog: &Catalog, cluster: ClusterId) -> String {
+    catalog
+        .link_by_id(cluster)
+        .map_or_else(|| cluster.to_string(), |link| link.peer.name.to_string())
+}
+
+/// The linked clusters that this gateway reaches, directly or through others.
+pub fn reachable_clusters(state: &GatewayState) -> Reaches {
+    let linked = state.catalog().links().map(|link| link.peer.id).collect::<Vec<_>>();
+    let is_reached = |cluster: &ClusterId| {
+        state.forwarder.reaches(*cluster) == Some(true) || state.transit.path_to(*cluster).is_some()
+    };
+    Reaches { clusters: linked.into_iter().filter(is_reached).take(MAX_REACHED).collect() }
+}
+
+/// Records the clusters that sibling `node` reaches.
+pub fn handle_sibling_reach(state: &GatewayState, node: NodeId, message: Reaches) {
+    state.transit.record_sibling_reach(node, message.clusters.into_iter().collect());
+}
+
+/// The intermediate clusters on the path to `cluster`. Empty if it responds directly or there is no
+/// path.
+pub fn via(state: &GatewayState, cluster: ClusterId) -> Vec<String> {
+    if state.forwarder.reaches(cluster) == Some(true) {
+        return Vec::new();
+    }
+    state
+        .transit
+        .path_to(cluster)
+        .map(|through| names(&state.catalog(), &through))
+        .unwrap_or_default()
+}
+
+#[cfg(test)]
+mod tests;

@@ -1,0 +1,135 @@
+use super::*;
+use crate::fixture::{Fixture, SOON};
+use causeway_catalog::{EstablishLink, MergeRule, PauseLink, SetLinkPolicy, StalePolicy};
+use causeway_federation::transit::BestPath;
+use causeway_gateway_state::transit_router::SIBLING_REPORT_TTL;
+use causeway_transport::gateway::transit_addr;
+use causeway_wire::link::TransitPath;
+use std::collections::BTreeMap;
+
+fn cluster(id: u32) -> ClusterId {
+    ClusterId::new(id).unwrap()
+}
+
+#[tokio::test]
+async fn a_connection_through_others_is_over_once_a_direct_one_with_that_gateway_stands() {
+    let fixture = Fixture::start().await;
+    let state = &fixture.state;
+    let peer = cluster(2);
+    let direct: SocketAddr = "192.0.2.1:7443".parse().unwrap();
+    assert!(RelayedSession::new(state, peer, NodeId(7), direct).is_none());
+    let round = RelayedSession::new(state, peer, NodeId(7), transit_addr(peer)).unwrap();
+    let again = RelayedSession::new(state, peer, NodeId(7), transit_addr(peer)).unwrap();
+    drop(again);
+    let other = DirectSession::new(state, peer, NodeId(8), direct).unwrap();
+    assert!(!round.is_superseded(), "another gateway of the cluster is reached directly");
+    assert_eq!(state.transit.relayed_only_gateways(peer), [NodeId(7)]);
+    assert!(state.transit.relayed_only_gateways(cluster(3)).is_empty());
+    let straight = DirectSession::new(state, peer, NodeId(7), direct).unwrap();
+    assert!(round.is_superseded() && state.transit.relayed_only_gateways(peer).is_empty());
+    drop(straight);
+    assert_eq!(state.transit.relayed_only_gateways(peer), [NodeId(7)]);
+    drop((round, other));
+    assert!(state.transit.relayed_only_gateways(peer).is_empty());
+    fixture.stop().await;
+}
+
+#[test]
+fn a_line_of_the_log_names_a_few_however_many_ways_change() {
+    let plan = |through: u32, to: std::ops::Range<u32>| {
+        let route = |to: u32| {
+            let path = vec![cluster(through), cluster(to)];
+            (cluster(to), BestPath { path, nodes: BTreeSet::new() })
+        };
+        let mut plan = TransitPlan { routes: to.map(route).collect(), ..TransitPlan::default() };
+        let direct = BestPath { path: vec![cluster(through)], nodes: BTreeSet::new() };
+        plan.routes.insert(cluster(through), direct);
+        plan
+    };
+    let (new, gone) = changes(&plan(2, 100..300), &plan(2, 200..400));
+    assert_eq!((new.len(), gone.len()), (100, 100));
+    assert_eq!(changes(&plan(2, 5..7), &plan(3, 5..7)), (vec![cluster(5), cluster(6)], vec![]));
+    assert_eq!(changes(&plan(2, 5..7), &plan(2, 5..7)), (vec![], vec![]));
+    let said = summarize(&new, ToString::to_string);
+    assert!(said.len() < 200 && said.ends_with("and 92 more"), "{said}");
+    assert_eq!(summarize(&new[..1], |_| "fra".to_owned()), "fra");
+}
+
+#[tokio::test]
+async fn what_siblings_reach_is_known_while_they_say_so() {
+    let fixture = Fixture::start().await;
+    let state = &fixture.state;
+    let told = |ids: &[u32]| Reaches { clusters: ids.iter().map(|&id| cluster(id)).collect() };
+    assert_eq!(reachable_clusters(state), told(&[]));
+    handle_sibling_reach(state, NodeId(8), told(&[2, 3]));
+    handle_sibling_reach(state, NodeId(9), told(&[2]));
+    handle_sibling_reach(state, NodeId(8), told(&[2, 4]));
+    let now = Instant::now();
+    let beside =
+        |now| state.transit.reach_via_siblings(now).into_iter().collect::<BTreeMap<_, _>>();
+    let both = vec![NodeId(8), NodeId(9)];
+    assert_eq!(beside(now), BTreeMap::from([(cluster(2), both), (cluster(4), vec![NodeId(8)])]));
+    assert!(beside(now + SIBLING_REPORT_TTL).is_empty());
+    fixture.stop().await;
+}
+
+async fn policy(fixture: &Fixture, transit: bool) {
+    let command = SetLinkPolicy {
+        cluster: "phx".parse().unwrap(),
+        merge_namespaces: MergeRule::All,
+        stale: StalePolicy::ServeLast,
+        transit,
+    };
+    fixture.state.propose("test", command).await.unwrap();
+}
+
+/// Waits until the neighbour is told so.
+async fn told(fixture: &Fixture, phx: ClusterId, transit: bool) {
+    let mut plan = fixture.state.transit.watch();
+    let so = |plan: &Arc<TransitPlan>| plan.advertised.contains_key(&phx) == transit;
+    tokio::time::timeout(SOON, plan.wait_for(so)).await.unwrap().unwrap();
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn only_links_with_transit_count_and_those_that_are_paused_do_too() {
+    let fixture = Fixture::start().await;
+    let state = &fixture.state;
+    let peer = crate::fixture::cluster_facts("phx", 2);
+    let link = EstablishLink {
+        invite: None,
+        peer: peer.clone(),
+        roots: vec![vec![2]],
+        gateways: vec![crate::fixture::gateway_facts(7)],
+        key: [3; 32].into(),
+        merge_namespaces: MergeRule::All,
+    };
+    state.propose("test", link).await.unwrap();
+    start(state);
+    let routes = Routes {
+        transit: true,
+        paths: vec![
+            TransitPath { clusters: vec![peer.id, cluster(9)] },
+            TransitPath { clusters: vec![cluster(9)] },
+        ],
+    };
+    let direct =
+        DirectSession::new(state, peer.id, NodeId(7), "192.0.2.1:7443".parse().unwrap()).unwrap();
+    assert!(DirectSession::new(state, peer.id, NodeId(7), transit_addr(peer.id)).is_none());
+    direct.handle_routes(&routes);
+    assert_eq!(state.transit.counts(), (0, 1), "transit is off, and one path made no sense");
+    policy(&fixture, true).await;
+    told(&fixture, peer.id, true).await;
+    let origins = state.transit.watch().borrow().origins.clone();
+    assert_eq!(origins[&peer.id], BTreeSet::from([peer.id, cluster(9)]));
+    // its gateway does not answer probes
+    assert!(state.transit.path_to(cluster(9)).is_none() && via(state, peer.id).is_empty());
+    state.propose("test", PauseLink { cluster: peer.name.clone(), paused: true }).await.unwrap();
+    drop(direct);
+    let mut plan = state.transit.watch();
+    let alone = |plan: &Arc<TransitPlan>| plan.origins[&peer.id].len() == 1;
+    tokio::time::timeout(SOON, plan.wait_for(alone)).await.unwrap().unwrap();
+    assert!(state.catalog().link_by_id(peer.id).unwrap().paused);
+    policy(&fixture, false).await;
+    told(&fixture, peer.id, false).await;
+    fixture.stop().await;
+}

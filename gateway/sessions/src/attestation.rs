@@ -1,0 +1,154 @@
+//! Authenticates workloads that have no certificate, by join token or platform evidence.
+//!
+//! To add a cloud, add a module under `cloud`. To add another kind of platform, implement
+//! [`AttestationMethod`] in a new module and dispatch to it in `issuance.rs`.
+
+mod cloud;
+mod kubernetes;
+
+pub(crate) use cloud::CloudAttestation;
+pub(crate) use kubernetes::KubernetesAttestation;
+
+use crate::join_token::{PresentedToken, redeem_token, verify_token_proof};
+use causeway_catalog::{AdmitWorkload, Catalog, Refusal, TokenKind, TokenRecord, TokenUser};
+use causeway_gateway_state::{GatewayState, RequestError};
+use causeway_model::{SpiffeId, WorkloadId};
+use causeway_store::ProposeError;
+use causeway_transport::Connection;
+use causeway_wire::control::Join;
+use causeway_wire::join_token::token_id_text;
+use std::sync::Arc;
+
+const LOG_TARGET: &str = "causeway_gateway::control::attest";
+
+/// A way to authenticate a workload, together with the evidence it presented.
+pub(crate) trait AttestationMethod: Sync {
+    /// The verified identity and what it may register.
+    type Attested: Send;
+
+    /// Describes the evidence for logs. Never includes the evidence itself.
+    fn name(&self) -> String;
+
+    /// Verifies the evidence. Must have no side effects, because the input is unauthenticated.
+    fn attest(
+        &self,
+        state: &GatewayState,
+        connection: &Connection,
+    ) -> impl Future<Output = Result<Self::Attested, RequestError>> + Send;
+
+    /// Records the admission and returns the workload's identity. `key` identifies its public key,
+    /// which stays the same if it retries after a lost reply.
+    fn admit(
+        &self,
+        state: &GatewayState,
+        attested: Self::Attested,
+        key: WorkloadId,
+    ) -> impl Future<Output = Result<SpiffeId, RequestError>> + Send;
+}
+
+/// A join token. The registry stores its identity and services.
+impl AttestationMethod for Join {
+    type Attested = TokenRecord;
+
+    fn name(&self) -> String {
+        format!("token {}", token_id_text(&self.token))
+    }
+
+    async fn attest(
+        &self,
+        state: &GatewayState,
+        connection: &Connection,
+    ) -> Result<TokenRecord, RequestError> {
+        verify_token_proof(
+            state,
+            connection,
+            PresentedToken { id: self.token, proof: &self.proof, csr: &self.csr },
+        )
+        .await
+    }
+
+    async fn admit(
+        &self,
+        state: &GatewayState,
+        token: TokenRecord,
+        key: WorkloadId,
+    ) -> Result<SpiffeId, RequestError> {
+        match redeem_token(state, &token, TokenUser::Workload(key)).await? {
+            TokenKind::Workload { identity, .. } => Ok(identity),
+            TokenKind::Gateway { .. } | TokenKind::Operator { .. } => {
+                Err(RequestError::new("token-wrong-kind", "the token is not for a workload"))
+            }
+        }
+    }
+}
+
+/// The first of `admissions` that the catalog allows, or why it allows none.
+pub(crate) fn first_allowed(
+    catalog: &Catalog,
+    admissions: impl Iterator<Item = AdmitWorkload>,
+) -> Result<AdmitWorkload, RequestError> {
+    let mut refused = None;
+    for admission in admissions {
+        match catalog.check_admission(&admission) {
+            Ok(()) => return Ok(admission),
+            // A denied service is a more useful error than an attestor that does not match the
+            // workload.
+            Err(refusal @ Refusal::NotAdmitted { .. }) => refused = refused.or(Some(refusal)),
+            Err(refusal) => refused = Some(refusal),
+        }
+    }
+    Err(refused.unwrap_or(Refusal::NotInitialised).into())
+}
+
+/// Records an attested workload in the registry, audited as `by`. Skips the write if the same
+/// evidence already admitted it. Otherwise one workload could flood every disk and the audit log by
+/// joining repeatedly.
+async fn record_admission(
+    state: &GatewayState,
+    admission: AdmitWorkload,
+    by: &str,
+    evidence: &str,
+) -> Result<SpiffeId, RequestError> {
+    let (catalog, identity) = (state.catalog(), admission.identity.clone());
+    let may_serve =
+        admission.services.iter().all(|service| catalog.may_serve(&identity, service).is_ok());
+    if may_serve && (state.attestors.has_seen(evidence) || state.registry.status().leader.is_none())
+    {
+        return Ok(identity);
+    }
+    match state.propose(by, admission).await {
+        Ok(_) => state.attestors.mark_seen(evidence),
+        // The registry already allows everything it needs.
+        Err(error) if may_serve && is_leaderless(&error) => {}
+        Err(error) => return Err(error.into()),
+    }
+    Ok(identity)
+}
+
+/// The leader's catalog. Without a leader, returns the local replica so that workloads can join
+/// while any gateway is up. The error is returned too, because a refusal by the replica may be out
+/// of date.
+async fn latest_catalog(
+    state: &GatewayState,
+) -> Result<(Arc<Catalog>, Option<ProposeError>), RequestError> {
+    match state.registry.current().await {
+        Ok(catalog) => Ok((catalog, None)),
+        Err(error) if is_leaderless(&error) && state.catalog().cluster().is_some() => {
+            tracing::warn!(
+                target: LOG_TARGET, %error,
+                "the registry has no leader: admitting a workload from the local replica, without \
+                 an audit log entry"
+            );
+            Ok((state.catalog(), Some(error)))
+        }
+        Err(error) => Err(error.into()),
+    }
+}
+
+/// Whether the leader was unavailable, as opposed to refusing.
+fn is_leaderless(error: &ProposeError) -> bool {
+    matches!(
+        error,
+        ProposeError::NoLeader { .. } | ProposeError::Timeout { .. } | ProposeError::Failed { .. }
+    )
+}

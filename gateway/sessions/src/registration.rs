@@ -1,0 +1,167 @@
+//! Checks what a workload may serve and records its presence row.
+
+use crate::attached_sidecar::AttachedSidecar;
+use causeway_catalog::{Catalog, DeclarePorts};
+use causeway_gateway_state::{
+    GatewayState, RequestError, min_enforcing_version, protocol_mismatch,
+};
+use causeway_model::ServiceName;
+use causeway_presence::{WorkloadRow, WorkloadService};
+use causeway_wire::control::{Advice, MAX_SERVED, Register, ServedService};
+use std::time::Duration;
+
+/// How long to wait for this replica to apply a change it just proposed.
+const APPLY_TIMEOUT: Duration = Duration::from_secs(2);
+
+/// Where a sidecar's served ports come from.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum PortSource {
+    /// Its own configuration. A mismatch is reported as an error.
+    Configuration,
+    /// A platform controller, which changes the service's ports at the same time.
+    Controller,
+}
+
+/// Checks a registration against the catalog and attaches the workload.
+pub(crate) async fn register(
+    state: &GatewayState,
+    sidecar: &AttachedSidecar,
+    register: &Register,
+    source: PortSource,
+) -> Result<(), RequestError> {
+    if register.services.len() > MAX_SERVED {
+        let message = format!(
+            "{} services: a workload may serve at most {MAX_SERVED}",
+            register.services.len()
+        );
+        return Err(RequestError::new("too-many-services", message));
+    }
+    let catalog = state.catalog();
+    if let Some(served) = register
+        .services
+        .iter()
+        .find(|served| sidecar.protocol < min_enforcing_version(&catalog, &served.name))
+    {
+        return Err(RequestError::new("sidecar-too-old", too_old_message(sidecar, &served.name)));
+    }
+    drop(catalog);
+    for served in &register.services {
+        ensure_may_serve(state, sidecar, served, source).await?;
+    }
+    let catalog = state.catalog();
+    let declared =
+        |name| catalog.service(name).map(|service| service.ports.clone()).unwrap_or_default();
+    let services = register
+        .services
+        .iter()
+        .map(|served| WorkloadService {
+            name: served.name.clone(),
+            ports: served.ports.as_declared(&declared(&served.name)),
+            health: served.health,
+        })
+        .collect();
+    let row = WorkloadRow {
+        workload: sidecar.workload,
+        identity: sidecar.identity.clone(),
+        services,
+        locality: register.locality.clone().unwrap_or_else(|| state.node.locality().clone()),
+        weight: register.weight.clamp(1, 1000),
+        overlay: register.overlay.clone(),
+        release: sidecar.release.clone(),
+        svid_key: sidecar.svid_keys.first().copied().unwrap_or_default(),
+        older_keys: sidecar.svid_keys.iter().skip(1).copied().collect(),
+        seq: 0,
+        attached: true,
+    };
+    Ok(state.attach(row)?)
+}
+
+/// Warnings for the operator about an accepted registration.
+pub(crate) fn advice(state: &GatewayState, register: &Register) -> Vec<Advice> {
+    let catalog = state.catalog();
+    let of_service = |served: &ServedService| {
+        let declared =
+            catalog.service(&served.name).map(|service| service.ports.clone()).unwrap_or_default();
+        protocol_mismatch::differences(&served.name, &served.ports, &declared)
+    };
+    let advise = |difference: String| Advice {
+        reason: protocol_mismatch::REASON.to_owned(),
+        message: format!(
+            "{difference}: clients use the declared protocol; remove the protocol from --serve, or \
+             change the service with `causeway apply` (kind Service)"
+        ),
+    };
+    register.services.iter().flat_map(of_service).map(advise).collect()
+}
+
+/// The message for a sidecar that cannot enforce the access policies of `name`.
+pub(crate) fn too_old_message(sidecar: &AttachedSidecar, name: &ServiceName) -> String {
+    format!(
+        "service {name} has an access policy that the sidecar of workload {} (release {}) cannot \
+         enforce: upgrade the sidecar, or set the policy to dry-run",
+        sidecar.workload, sidecar.release
+    )
+}
+
+/// Ensures that `sidecar` may serve the service, declaring its ports if needed. Refuses only after
+/// checking with the leader.
+async fn ensure_may_serve(
+    state: &GatewayState,
+    sidecar: &AttachedSidecar,
+    served: &ServedService,
+    source: PortSource,
+) -> Result<(), RequestError> {
+    let declared = match check_service(&state.catalog(), sidecar, served, source) {
+        Ok(declared) => declared,
+        // This replica may not have applied the token yet. A refusal stops the sidecar, so without
+        // a leader the error is the registry's.
+        Err(_) => {
+            let current = state.registry.current().await?;
+            check_service(&current, sidecar, served, source)?
+        }
+    };
+    if declared {
+        return Ok(());
+    }
+    let declare = DeclarePorts { service: served.name.clone(), ports: served.ports.clone() };
+    let proposed = state.propose(&sidecar.identity.to_string(), declare).await?;
+    // A lagging replica shows the ports later. The registration is valid either way.
+    let _ = state.registry.wait_applied(proposed.revision, APPLY_TIMEOUT).await;
+    Ok(())
+}
+
+/// Checks that `catalog` allows `sidecar` to serve `name` with `ports`. Returns `false` if the
+/// ports must be declared first.
+fn check_service(
+    catalog: &Catalog,
+    sidecar: &AttachedSidecar,
+    ServedService { name, ports, .. }: &ServedService,
+    source: PortSource,
+) -> Result<bool, RequestError> {
+    catalog.may_serve(&sidecar.identity, name)?;
+    if ports.is_empty() {
+        return Err(RequestError::new(
+            "ports-missing",
+            format!("service {name} is registered without ports: list them with --serve"),
+        ));
+    }
+    let declared = catalog.service(name).map(|service| service.ports.clone()).unwrap_or_default();
+    if declared == ports.as_declared(&declared) {
+        return Ok(true);
+    }
+    if declared.is_empty() {
+        return Ok(false);
+    }
+    // Ports change during rolling updates, and endpoints with the old ports may still re-register.
+    if source == PortSource::Controller
+        || ports.iter().any(|port| declared.protocol(port.key()).is_some())
+    {
+        return Ok(true);
+    }
+    let message = format!(
+        "service {name} has ports {declared}, but workload {} serves none of them, only {ports}: \
+         fix --serve, or change the service's ports with `causeway apply` (kind Service)",
+        sidecar.workload
+    );
+    Err(RequestError::new("ports-differ", message))
+}

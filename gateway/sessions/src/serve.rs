@@ -1,0 +1,125 @@
+//! Accepts a sidecar's connection and decides whether it may join, attach or start a session.
+
+use crate::attached_sidecar::AttachedSidecar;
+use crate::stream::{
+    FRAME_TIMEOUT, MeteredReader, SidecarSessionError, SidecarWriter, read_message,
+};
+use crate::{issuance, session};
+use causeway_gateway_state::{ConnectionLimitError, GatewayState, refusal};
+use causeway_model::SpiffeId;
+use causeway_transport::{Connection, FrameReader, FrameWriter, close, peer_chain};
+use causeway_wire::CloseCode;
+use causeway_wire::control::{Hello, ToGateway, Welcome};
+
+const LOG_TARGET: &str = "causeway_gateway::control";
+
+/// Serves one connection until it ends. `identity` is the one in its certificate, if any.
+pub async fn serve(state: GatewayState, connection: Connection, identity: Option<SpiffeId>) {
+    let name = identity
+        .as_ref()
+        .map_or_else(|| "a sidecar without a certificate".to_owned(), ToString::to_string);
+    // Anonymous connections were already counted, across all protocols.
+    let _open = match identity.clone().map(|identity| state.open_session(identity)).transpose() {
+        Ok(open) => open,
+        Err(limit) => return refuse(&connection, &name, &limit),
+    };
+    // Anonymous clients keep the lower rate limit: a handshake without a certificate proves
+    // nothing.
+    let _admitted =
+        identity.is_some().then(|| state.forwarder.admit_control(connection.remote_address()));
+    match handle_connection(&state, &connection, identity).await {
+        Ok(()) => close(&connection, CloseCode::Done, ""),
+        Err(SidecarSessionError::Protocol(message)) => {
+            tracing::warn!(
+                target: LOG_TARGET,
+                sidecar = name,
+                reason = "protocol-violation",
+                "control connection closed: {message}"
+            );
+            close(&connection, CloseCode::ProtocolViolation, &message);
+        }
+        Err(SidecarSessionError::ConnectionLimit(limit)) => refuse(&connection, &name, &limit),
+        Err(error) => {
+            tracing::debug!(
+                target: LOG_TARGET, sidecar = name, cause = %error,
+                "control connection ended"
+            );
+            close(&connection, CloseCode::Done, "");
+        }
+    }
+}
+
+/// Closes a connection that exceeds a connection limit.
+fn refuse(connection: &Connection, sidecar: &str, limit: &ConnectionLimitError) {
+    let code = CloseCode::Overloaded;
+    tracing::warn!(
+        target: LOG_TARGET, sidecar, reason = code.reason(),
+        "control connection refused: {limit}"
+    );
+    close(connection, code, &limit.to_string());
+}
+
+async fn handle_connection(
+    state: &GatewayState,
+    connection: &Connection,
+    identity: Option<SpiffeId>,
+) -> Result<(), SidecarSessionError> {
+    let opened = tokio::time::timeout(FRAME_TIMEOUT, connection.accept_bi()).await;
+    let Ok(Ok((send, receive))) = opened else { return Ok(()) };
+    let (mut out, mut input) = (SidecarWriter(FrameWriter::new(send)), FrameReader::new(receive));
+    let first = read_message(&mut input).await?;
+    let Some(ToGateway::Hello(hello)) = first else {
+        return Err(SidecarSessionError::Protocol("the first frame is not a hello".into()));
+    };
+    out.send(Welcome {
+        version: causeway_wire::control::own_version(),
+        cluster: state.cluster(),
+        node: state.node.id(),
+        unix_time: causeway_runtime::clock::unix_now(),
+    })
+    .await?;
+    let mut reader = MeteredReader { input, meter: state.metrics.meter("ctl") };
+    let ended = dispatch(state, connection, identity, hello, out, &mut reader).await;
+    reader.record_skipped();
+    ended
+}
+
+/// Handles the sidecar's requests after the hello exchange.
+async fn dispatch(
+    state: &GatewayState,
+    connection: &Connection,
+    identity: Option<SpiffeId>,
+    hello: Hello,
+    mut out: SidecarWriter,
+    reader: &mut MeteredReader,
+) -> Result<(), SidecarSessionError> {
+    match (identity, hello.workload) {
+        (None, _) => {
+            issuance::join(state, connection, &mut out, &mut reader.input).await?;
+            out.finish(connection).await;
+            Ok(())
+        }
+        (Some(identity), None) => {
+            issuance::attach(state, connection, &identity, &mut out, reader).await?;
+            out.finish(connection).await;
+            Ok(())
+        }
+        (Some(identity), Some(workload)) if !state.owns_workload_id(&identity, workload) => {
+            let message = format!(
+                "workload id {workload} was not issued to {identity}: attach to get a new one"
+            );
+            out.send(refusal(0, "workload-id-foreign", message)).await?;
+            out.finish(connection).await;
+            Ok(())
+        }
+        (Some(identity), Some(workload)) => {
+            let release: String = hello.version.release.chars().take(64).collect();
+            let peer_trust = peer_chain(connection)
+                .and_then(|chain| state.node.bundles().peer_trust(&chain).ok());
+            let svid_keys = peer_trust.iter().map(|peer_trust| *peer_trust.key()).collect();
+            let protocol = hello.version.protocol;
+            let sidecar = AttachedSidecar { identity, workload, release, protocol, svid_keys };
+            session::run(state, connection, sidecar, peer_trust, out, reader).await
+        }
+    }
+}

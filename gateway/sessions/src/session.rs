@@ -1,0 +1,403 @@
+//! The session with an attached sidecar.
+
+mod assignments;
+mod endpoint_lookup;
+mod updates;
+mod vips;
+
+use crate::attached_sidecar::AttachedSidecar;
+use crate::issuance;
+use crate::rate_limits::SidecarRateLimits;
+use crate::registration::{self, PortSource};
+use crate::stream::{MeteredReader, SidecarSessionError, SidecarWriter};
+use assignments::SessionAssignment;
+use causeway_gateway_state::instance_watch::WatchedInstances;
+use causeway_gateway_state::{
+    AttachmentGuard, GatewayState, RootId, SessionMeter, StateChange, ca_rotation,
+};
+use causeway_identity::{CertificateDer, PeerTrust};
+use causeway_model::{ClusterId, Locality, ServiceName, WorkloadId};
+use causeway_presence::WorkloadRow;
+use causeway_transport::Connection;
+use causeway_wire::control::{
+    Draining, InstancesGone, Issued, MAX_INSTANCE, MAX_SERVED, MAX_SUBSCRIPTIONS, MAX_WATCHED,
+    Register, Registered, RenewNow, ToGateway,
+};
+use std::collections::BTreeSet;
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+use tokio::sync::broadcast::error::RecvError;
+use updates::SentState;
+use vips::PendingVipRequests;
+
+const LOG_TARGET: &str = "causeway_gateway::control::session";
+
+struct SidecarSession<'h> {
+    state: &'h GatewayState,
+    sidecar: AttachedSidecar,
+    out: SidecarWriter,
+    sent: SentState,
+    limits: SidecarRateLimits,
+    subscribed: BTreeSet<ServiceName>,
+    serves: BTreeSet<ServiceName>,
+    registered: bool,
+    /// The locality it registered, or the cluster's by default.
+    locality: Locality,
+    /// Instances of this cluster that the sidecar is connected to.
+    local_instances: WatchedInstances,
+    /// The root that its SVID chains to, as last reported.
+    root: Option<RootId>,
+    renewal_requested_for: Option<RootId>,
+    connection: Connection,
+    attachment: AttachmentGuard,
+    /// Instances of linked clusters that it is connected to.
+    remote_instances: BTreeSet<(ClusterId, WorkloadId)>,
+    vips: PendingVipRequests,
+    assignment: SessionAssignment,
+}
+
+pub(crate) async fn run(
+    state: &GatewayState,
+    connection: &Connection,
+    sidecar: AttachedSidecar,
+    peer_trust: Option<PeerTrust>,
+    out: SidecarWriter,
+    reader: &mut MeteredReader,
+) -> Result<(), SidecarSessionError> {
+    let mut changes = state.subscribe();
+    let attachment = state.track_attachment(&sidecar.identity, sidecar.workload, peer_trust)?;
+    let (vips, mut vip_replies) = PendingVipRequests::new();
+    let mut session = SidecarSession {
+        state,
+        sidecar,
+        out,
+        sent: SentState::default(),
+        limits: SidecarRateLimits::new(),
+        subscribed: BTreeSet::new(),
+        serves: BTreeSet::new(),
+        registered: false,
+        locality: state.cluster().locality,
+        local_instances: WatchedInstances::with_uptime(Instant::now(), state.uptime()),
+        root: None,
+        renewal_requested_for: None,
+        connection: connection.clone(),
+        attachment,
+        remote_instances: BTreeSet::new(),
+        vips,
+        assignment: SessionAssignment::default(),
+    };
+    session.send_cluster().await?;
+    let mut tick = tokio::time::interval(Duration::from_millis(500));
+    let draining = state.drain.started();
+    tokio::pin!(draining);
+    let (mut drained, mut drain_sent) = (false, false);
+    loop {
+        reader.record_skipped();
+        let is_draining = state.catalog().is_draining(state.node.id());
+        if is_draining && !std::mem::replace(&mut drain_sent, true) {
+            session.out.send(Draining {}).await?;
+        }
+        drain_sent &= is_draining;
+        let now = Instant::now();
+        let resume = session.limits.resume_at(now);
+        tokio::select! {
+            // Unread messages stay buffered at the sidecar, so nothing is lost and the session
+            // keeps running.
+            message = reader.input.next::<ToGateway>(), if resume.is_none() => match message? {
+                Some(ToGateway::Deregister(_)) => {
+                    state.deregister(session.sidecar.workload);
+                    return Ok(());
+                }
+                Some(message) => session.charge_and_handle(message, &reader.meter).await?,
+                None => return Ok(()),
+            },
+            () = tokio::time::sleep_until(resume.unwrap_or(now).into()), if resume.is_some() => {}
+            change = changes.recv() => match change {
+                Ok(change) => session.handle_change(change).await?,
+                Err(RecvError::Lagged(_)) => session.resync().await?,
+                Err(RecvError::Closed) => return Ok(()),
+            },
+            // The session holds a sender, so the channel never closes.
+            Some(reply) = vip_replies.recv() => session.handle_vip_reply(reply).await?,
+            _ = tick.tick() => {
+                session.send_gone_instances().await?;
+                session.retry_assignment().await?;
+            }
+            () = &mut draining, if !drained => {
+                drained = true;
+                session.out.send(Draining {}).await?;
+            }
+            _ = connection.closed() => return Ok(()),
+        }
+    }
+}
+
+impl SidecarSession<'_> {
+    /// Charges `message` to the rate limits and handles it.
+    async fn charge_and_handle(
+        &mut self,
+        message: ToGateway,
+        meter: &SessionMeter,
+    ) -> Result<(), SidecarSessionError> {
+        let new_subscriptions = match &message {
+            ToGateway::Subscribe(subscribe) => {
+                subscribe.services.iter().filter(|name| !self.subscribed.contains(*name)).count()
+            }
+            _ => 0,
+        };
+        if self.limits.charge(Instant::now(), &message, new_subscriptions) {
+            meter.delayed();
+        }
+        self.handle_message(message).await
+    }
+
+    async fn handle_message(&mut self, message: ToGateway) -> Result<(), SidecarSessionError> {
+        let workload = self.sidecar.workload;
+        self.state.mark_seen(workload);
+        match message {
+            ToGateway::Register(request) => self.register(request).await,
+            // A sidecar that was disconnected for a long time needs the current keys.
+            ToGateway::Attach(attach) => {
+                match issuance::attach_response(self.state, workload, &attach) {
+                    Ok(attached) => self.out.send(attached).await,
+                    Err(error) => self.out.send(error.into_refusal(attach.request)).await,
+                }
+            }
+            ToGateway::Renew(request) => {
+                match issuance::renew(
+                    self.state,
+                    &self.connection,
+                    &self.sidecar.identity,
+                    &request,
+                )
+                .await
+                {
+                    Ok(issued) => {
+                        self.record_renewal(&issued);
+                        self.out.send(issued).await
+                    }
+                    Err(error) => self.out.send(error.into_refusal(request.request)).await,
+                }
+            }
+            ToGateway::ReportHealth(report) => {
+                self.state.set_health(workload, &report.service, report.health);
+                Ok(())
+            }
+            ToGateway::Subscribe(subscribe) => {
+                check_limit("subscriptions", subscribe.services.len(), MAX_SUBSCRIPTIONS)?;
+                self.subscribed = subscribe.services.into_iter().collect();
+                self.sent.retain_services(&self.subscribed, &self.serves);
+                self.send_new_services().await
+            }
+            ToGateway::WatchInstances(watch) => {
+                check_limit("watched instances", watch.instances.len(), MAX_WATCHED)?;
+                let own = self.state.node.cluster().id;
+                let (local_instances, remote_instances): (Vec<_>, Vec<_>) =
+                    watch.instances.into_iter().partition(|(cluster, _)| *cluster == own);
+                let local_instances = local_instances.into_iter().map(|(_, instance)| instance);
+                self.local_instances
+                    .set(Instant::now(), local_instances, |instance| self.state.is_alive(instance));
+                self.remote_instances = remote_instances.into_iter().collect();
+                self.update_demand();
+                self.send_gone_instances().await
+            }
+            ToGateway::Trust(report) => {
+                let root = report.root;
+                self.state.record_trust_report(workload, report);
+                self.root = Some(root);
+                self.request_renewal().await
+            }
+            ToGateway::DryRuns(report) => {
+                let (catalog, identity) = (self.state.catalog(), &self.sidecar.identity);
+                let serves = |service: &ServiceName| catalog.may_serve(identity, service).is_ok();
+                self.state.soft().dry_runs.handle_report(Instant::now(), &catalog, serves, report);
+                Ok(())
+            }
+            ToGateway::Exposed(exposed) => {
+                check_limit("exposed services", exposed.services.len(), MAX_SERVED)?;
+                let (catalog, identity) = (self.state.catalog(), &self.sidecar.identity);
+                let mut services = exposed.services;
+                services.retain(|service| catalog.may_serve(identity, service).is_ok());
+                self.state.soft().exposed.set(workload, services);
+                Ok(())
+            }
+            ToGateway::RunsAs(runs) => {
+                check_limit("bytes in the instance name", runs.instance.len(), MAX_INSTANCE)?;
+                self.assignment = SessionAssignment::new(runs.instance);
+                self.send_assignment().await
+            }
+            ToGateway::AskVip(ask) => self.handle_vip_request(ask).await,
+            ToGateway::FindVip(find) => self.find_vip(find).await,
+            ToGateway::FindEndpoint(find) => self.find_endpoint(find).await,
+            ToGateway::Hello(_)
+            | ToGateway::Join(_)
+            | ToGateway::Attest(_)
+            | ToGateway::Deregister(_) => Err(SidecarSessionError::Protocol(
+                "an attached sidecar may not send hello or join again".into(),
+            )),
+        }
+    }
+
+    /// Registers the services that the sidecar serves and sends what it needs to serve them.
+    async fn register(&mut self, request: Register) -> Result<(), SidecarSessionError> {
+        let source = match self.assignment.instance {
+            Some(_) => PortSource::Controller,
+            None => PortSource::Configuration,
+        };
+        let registered = registration::register(self.state, &self.sidecar, &request, source).await;
+        if let Err(error) = registered {
+            let refused = error.into_refusal(request.request);
+            tracing::warn!(
+                target: LOG_TARGET,
+                workload = %self.sidecar.workload,
+                identity = %self.sidecar.identity,
+                reason = refused.reason,
+                "registration refused: {}",
+                refused.message
+            );
+            return self.out.send(refused).await;
+        }
+        let advice = registration::advice(self.state, &request);
+        self.serves = request.services.into_iter().map(|served| served.name).collect();
+        self.registered = true;
+        self.sent.retain_services(&self.subscribed, &self.serves);
+        // Clients may connect as soon as they learn of the endpoint.
+        self.send_access_policies().await?;
+        self.send_served_routes().await?;
+        self.out.send(Registered { request: request.request }).await?;
+        for advice in advice {
+            self.out.send(advice).await?;
+        }
+        self.send_exports().await?;
+        self.set_locality(request.locality).await
+    }
+
+    /// Updates the sidecar's locality, which may change its nearest endpoints.
+    async fn set_locality(
+        &mut self,
+        locality: Option<Locality>,
+    ) -> Result<(), SidecarSessionError> {
+        let locality = locality.unwrap_or_else(|| self.state.cluster().locality);
+        if std::mem::replace(&mut self.locality, locality) == self.locality {
+            return Ok(());
+        }
+        self.send_services().await
+    }
+
+    /// Records a new SVID even if it never arrives, so that revoking the workload covers it.
+    fn record_renewal(&mut self, issued: &Issued) {
+        let chain: Vec<CertificateDer<'_>> =
+            issued.chain.iter().map(|der| CertificateDer::from(der.as_slice())).collect();
+        match self.state.node.bundles().peer_trust(&chain) {
+            Ok(peer_trust) => {
+                let key = *peer_trust.key();
+                self.sidecar.svid_keys.insert(0, key);
+                self.sidecar.svid_keys.truncate(1 + WorkloadRow::MAX_OLDER_KEYS);
+                self.state.record_renewal(self.sidecar.workload, key);
+                self.attachment.record_renewal(peer_trust);
+            }
+            Err(error) => {
+                tracing::warn!(
+                    target: LOG_TARGET, %error,
+                    "a newly issued SVID fails verification on this gateway"
+                )
+            }
+        }
+    }
+
+    async fn handle_change(&mut self, change: StateChange) -> Result<(), SidecarSessionError> {
+        match change {
+            StateChange::Catalog => self.send_catalog_changes().await,
+            StateChange::Service(name) if self.subscribed.contains(&name) => {
+                self.send_service(&name).await?;
+                self.update_demand();
+                Ok(())
+            }
+            StateChange::WorkloadGone(workload) => {
+                self.local_instances.handle_gone(workload);
+                self.send_gone_instances().await
+            }
+            StateChange::PeerWorkloadGone(cluster, workload)
+                if self.remote_instances.remove(&(cluster, workload)) =>
+            {
+                self.out.send(InstancesGone { instances: vec![(cluster, workload)] }).await
+            }
+            StateChange::Assignments(instances) => {
+                let is_affected = |own: &Arc<str>| {
+                    instances.as_ref().is_none_or(|instances| instances.contains(&**own))
+                };
+                match self.assignment.instance.as_ref().is_some_and(is_affected) {
+                    true => self.send_assignment().await,
+                    false => Ok(()),
+                }
+            }
+            StateChange::PeerWorkloadGone(..) => Ok(()),
+            StateChange::Service(_) | StateChange::Demand(_) | StateChange::Descriptions => Ok(()),
+        }
+    }
+
+    /// Sends everything that a new catalog revision may have changed.
+    async fn send_catalog_changes(&mut self) -> Result<(), SidecarSessionError> {
+        self.send_cluster().await?;
+        self.request_renewal().await?;
+        // Access policies must arrive before the export.
+        self.send_access_policies().await?;
+        self.send_served_routes().await?;
+        self.send_exports().await?;
+        self.send_services().await
+    }
+
+    /// Re-evaluates everything after missed changes.
+    async fn resync(&mut self) -> Result<(), SidecarSessionError> {
+        self.send_catalog_changes().await?;
+        self.send_assignment().await?;
+        self.local_instances.check(Instant::now(), |instance| self.state.is_alive(instance));
+        self.update_demand();
+        self.send_gone_instances().await
+    }
+
+    /// Requests a renewal if the sidecar's SVID is not from the active root.
+    async fn request_renewal(&mut self) -> Result<(), SidecarSessionError> {
+        let Some(root) =
+            self.root.and_then(|root| ca_rotation::renewal_root(&self.state.catalog(), root))
+        else {
+            return Ok(());
+        };
+        if self.renewal_requested_for.replace(root) == Some(root) {
+            return Ok(());
+        }
+        let within = ca_rotation::renewal_spread(self.state.soft().attached.len());
+        self.out
+            .send(RenewNow {
+                root,
+                within_ms: u32::try_from(within.as_millis()).unwrap_or(u32::MAX),
+            })
+            .await
+    }
+
+    /// Reports watched instances of this cluster that are gone.
+    async fn send_gone_instances(&mut self) -> Result<(), SidecarSessionError> {
+        self.local_instances
+            .handle_timeout(Instant::now(), |instance| self.state.is_alive(instance));
+        let Some(gone) = self.local_instances.take_gone() else { return Ok(()) };
+        let own = self.state.node.cluster().id;
+        let instances = gone.into_iter().map(|instance| (own, instance)).collect();
+        self.out.send(InstancesGone { instances }).await
+    }
+
+    /// Records what this sidecar needs from linked clusters: the services it uses and the instances
+    /// it is connected to.
+    fn update_demand(&self) {
+        let uses = self.sent.handles().collect();
+        let instances = self.remote_instances.iter().copied().collect();
+        self.state.set_demand(self.sidecar.workload, uses, instances);
+    }
+}
+
+fn check_limit(what: &str, count: usize, limit: usize) -> Result<(), SidecarSessionError> {
+    if count <= limit {
+        Ok(())
+    } else {
+        Err(SidecarSessionError::Protocol(format!("{count} {what}: at most {limit} are allowed")))
+    }
+}

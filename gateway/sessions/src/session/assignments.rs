@@ -1,0 +1,134 @@
+//! Sends a sidecar the services that a platform controller assigned to it, once it may serve them.
+
+use super::SidecarSession;
+use crate::attached_sidecar::AttachedSidecar;
+use crate::attestation::first_allowed;
+use crate::stream::SidecarSessionError;
+use causeway_catalog::{AdmitWorkload, Refusal};
+use causeway_gateway_state::{GatewayState, RequestError};
+use causeway_model::ServiceName;
+use causeway_wire::control::{Advice, Assigned, AssignedService};
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+const LOG_TARGET: &str = "causeway_gateway::control::assigned";
+
+/// Initial delay before retrying a denied assignment. The attestor may get fixed, or the registry
+/// may recover.
+const MIN_RETRY_DELAY: Duration = Duration::from_secs(1);
+/// Maximum retry delay. The delay doubles after each attempt.
+const MAX_RETRY_DELAY: Duration = Duration::from_secs(30);
+
+/// A session's assignment state.
+#[derive(Default)]
+pub(super) struct SessionAssignment {
+    /// The platform's name for the workload.
+    pub(super) instance: Option<Arc<str>>,
+    /// The last assignment sent.
+    sent: Option<Arc<Assigned>>,
+    /// When the next retry is due, and the current delay.
+    retry: Option<(Instant, Duration)>,
+    /// Denied services already reported to the sidecar, with the reason.
+    denied: BTreeMap<ServiceName, &'static str>,
+}
+
+impl SessionAssignment {
+    /// Creates the state for the workload that its platform names `instance`.
+    pub(super) fn new(instance: String) -> Self {
+        Self { instance: Some(instance.into()), ..Self::default() }
+    }
+}
+
+impl SidecarSession<'_> {
+    /// Sends the sidecar's assignment if it changed.
+    pub(super) async fn send_assignment(&mut self) -> Result<(), SidecarSessionError> {
+        let Some(instance) = &self.assignment.instance else { return Ok(()) };
+        let now = Instant::now();
+        let Some(assigned) = self.state.soft().assignments.get(now, instance) else {
+            return Ok(());
+        };
+        let same =
+            self.assignment.sent.as_ref().is_some_and(|sent| sent.has_same_content(&assigned));
+        if same && self.assignment.retry.is_none() {
+            return Ok(());
+        }
+        let mut services = Vec::with_capacity(assigned.services.len());
+        let delay = self
+            .assignment
+            .retry
+            .take()
+            .filter(|_| same)
+            .map_or(MIN_RETRY_DELAY, |(_, delay)| MAX_RETRY_DELAY.min(delay * 2));
+        let mut denied = BTreeMap::new();
+        for service in &assigned.services {
+            match ensure_may_serve(self.state, &self.sidecar, &service.name).await {
+                Ok(()) => services.push(service.clone()),
+                Err(RequestError { reason, message }) => {
+                    self.assignment.retry = Some((now + delay, delay));
+                    if self.assignment.denied.get(&service.name) != Some(&reason) {
+                        self.report_denied(service, reason, &message).await?;
+                    }
+                    denied.insert(service.name.clone(), reason);
+                }
+            }
+        }
+        self.assignment.denied = denied;
+        self.assignment.sent = Some(Arc::clone(&assigned));
+        self.out.send(Assigned { services, ..Assigned::clone(&assigned) }).await
+    }
+
+    /// Retries denied services if a retry is due.
+    pub(super) async fn retry_assignment(&mut self) -> Result<(), SidecarSessionError> {
+        match self.assignment.retry {
+            Some((at, _)) if at <= Instant::now() => self.send_assignment().await,
+            _ => Ok(()),
+        }
+    }
+
+    async fn report_denied(
+        &mut self,
+        service: &AssignedService,
+        reason: &str,
+        message: &str,
+    ) -> Result<(), SidecarSessionError> {
+        let name = &service.name;
+        tracing::warn!(
+            target: LOG_TARGET, workload = %self.sidecar.workload, service = %name, reason,
+            "assigned service denied: {message}"
+        );
+        let message = format!(
+            "service {name} is assigned to this workload, but it is not allowed to serve it: \
+             {message}"
+        );
+        self.out.send(Advice { reason: reason.to_owned(), message }).await
+    }
+}
+
+/// Ensures the registry allows `sidecar` to serve `service`, admitting it through an attestor if
+/// necessary.
+async fn ensure_may_serve(
+    state: &GatewayState,
+    sidecar: &AttachedSidecar,
+    service: &ServiceName,
+) -> Result<(), RequestError> {
+    if state.catalog().may_serve(&sidecar.identity, service).is_ok() {
+        return Ok(());
+    }
+
+    let catalog = state.registry.current().await?;
+    if catalog.attestors_after(None).next().is_none() {
+        let refusal =
+            Refusal::MayNotServe { identity: sidecar.identity.clone(), service: service.clone() };
+        return Err(refusal.into());
+    }
+    let admissions = catalog.attestors_after(None).map(|(name, _)| AdmitWorkload {
+        attestor: name.clone(),
+        identity: sidecar.identity.clone(),
+        services: vec![service.clone()],
+        issued_at: causeway_runtime::clock::unix_now(),
+    });
+    let admission = first_allowed(&catalog, admissions)?;
+    state.propose(&sidecar.identity.to_string(), admission).await?;
+    Ok(())
+}

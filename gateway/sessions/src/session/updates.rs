@@ -1,0 +1,320 @@
+//! Sends updates to a sidecar. Tracks what was sent, so that only changes go out.
+
+use super::SidecarSession;
+use crate::registration::too_old_message;
+use crate::stream::SidecarSessionError;
+use causeway_catalog::{Catalog, RouteRecord};
+use causeway_gateway_state::{ViewRequester, min_enforcing_version};
+use causeway_model::{
+    ClusterId, GatewayFacts, Revision, RouteName, ServiceHandle, ServiceName, TrustDomain,
+};
+use causeway_wire::control::{
+    ACCESS_POLICIES, ASSIGNMENTS, AccessKnown, Bundle, Bundles, ExportedTo, Gateways, Keys,
+    ServiceAccess,
+};
+use causeway_wire::view::{CidSecret, ProbeSecret, RouteView, ServiceRoutes, ServiceView};
+use std::collections::{BTreeMap, BTreeSet};
+
+const LOG_TARGET: &str = "causeway_gateway::control::tell";
+
+/// The trust domains that each of `services` is exported to.
+fn exported(
+    catalog: &Catalog,
+    services: &BTreeSet<ServiceName>,
+) -> Vec<(ServiceName, Vec<TrustDomain>)> {
+    let domains = |service: &ServiceName| catalog.export_domains(service).into_iter().collect();
+    services.iter().map(|service| (service.clone(), domains(service))).collect()
+}
+
+/// What was last sent to a sidecar.
+#[derive(Default)]
+pub(super) struct SentState {
+    gateways: Vec<GatewayFacts>,
+    trust: SentTrust,
+    keys: Option<(Vec<CidSecret>, ProbeSecret)>,
+    exported: Option<Vec<(ServiceName, Vec<TrustDomain>)>>,
+    access: SentAccess,
+    services: BTreeMap<ServiceName, ServiceView>,
+    routes: BTreeMap<ServiceName, Vec<(RouteName, RouteRecord)>>,
+}
+
+/// The access policies last sent.
+#[derive(Debug, Default)]
+struct SentAccess {
+    /// Revisions of the last policy and link changes. Unchanged policies are confirmed again when
+    /// these advance, because another gateway may have sent an intermediate state.
+    at: Option<(Revision, Revision)>,
+    services: BTreeMap<ServiceName, ServiceAccess>,
+}
+
+/// The trust bundles last sent.
+#[derive(Debug, Default)]
+struct SentTrust {
+    /// Revision of the whole set.
+    revision: Option<Revision>,
+    /// Revision of each bundle's last change.
+    bundles: BTreeMap<TrustDomain, Revision>,
+}
+
+impl SentTrust {
+    /// Returns the domains in `trusted` whose bundles must be sent, and marks them as sent.
+    /// Untrusted domains are forgotten, so a recreated link is sent again even if its bundle is the
+    /// same.
+    fn take_changed(
+        &mut self,
+        revision: Revision,
+        trusted: &BTreeMap<TrustDomain, Revision>,
+    ) -> Vec<TrustDomain> {
+        self.revision = Some(revision);
+        let known = std::mem::replace(&mut self.bundles, trusted.clone());
+        let new = trusted.iter().filter(|(domain, changed)| known.get(*domain) != Some(changed));
+        new.map(|(domain, _)| domain.clone()).collect()
+    }
+}
+
+impl SentState {
+    /// Forgets services not in `kept`, so that they are sent again if resubscribed. Routes of
+    /// services the sidecar `serves` are retained.
+    pub(super) fn retain_services(
+        &mut self,
+        kept: &BTreeSet<ServiceName>,
+        serves: &BTreeSet<ServiceName>,
+    ) {
+        self.services.retain(|name, _| kept.contains(name));
+        self.routes.retain(|name, _| kept.contains(name) || serves.contains(name));
+    }
+
+    /// Whether the service has been sent.
+    fn has_service(&self, name: &ServiceName) -> bool {
+        self.services.contains_key(name)
+    }
+
+    /// Handles of the sent services that linked clusters offer.
+    pub(super) fn handles(&self) -> impl Iterator<Item = (ClusterId, ServiceHandle)> + '_ {
+        self.services
+            .values()
+            .flat_map(|view| &view.offers)
+            .filter_map(|offer| offer.handle.map(|handle| (offer.cluster.id, handle)))
+    }
+}
+
+impl SidecarSession<'_> {
+    /// Sends gateways, trust bundles and keys if they changed.
+    pub(super) async fn send_cluster(&mut self) -> Result<(), SidecarSessionError> {
+        let gateways = self.state.reachable_gateways();
+        if gateways != self.sent.gateways {
+            self.sent.gateways.clone_from(&gateways);
+            self.out.send(Gateways { gateways }).await?;
+        }
+        let catalog = self.state.catalog();
+        self.send_trust(&catalog).await?;
+        let Some(probe_key) = self.state.probe_secret(self.sidecar.workload) else { return Ok(()) };
+        let keys = (self.state.cid_secrets(), probe_key);
+        if self.sent.keys.as_ref() != Some(&keys) {
+            self.sent.keys = Some(keys.clone());
+            self.out.send(Keys { cid_keys: keys.0, probe_key: keys.1 }).await?;
+        }
+        Ok(())
+    }
+
+    /// Sends each changed trust bundle in its own message, then the list of trusted domains.
+    async fn send_trust(&mut self, catalog: &Catalog) -> Result<(), SidecarSessionError> {
+        let revision = catalog.trust_revision();
+        if self.sent.trust.revision == Some(revision) {
+            return Ok(());
+        }
+        let trusted = self.state.trusted_domains(catalog);
+        for domain in self.sent.trust.take_changed(revision, &trusted) {
+            if let Some(bundle) = self.state.bundle(catalog, &domain) {
+                self.out.send(Bundle { bundle }).await?;
+            }
+        }
+        self.out.send(Bundles { revision, domains: trusted.into_keys().collect() }).await
+    }
+
+    /// Sends the changed access policies of each served service, then the list of services covered.
+    /// A sidecar that cannot enforce them is deregistered.
+    pub(super) async fn send_access_policies(&mut self) -> Result<(), SidecarSessionError> {
+        if !self.registered {
+            return Ok(());
+        }
+        let catalog = self.state.catalog();
+        let at = (catalog.access_revision(), catalog.trust_revision());
+        let same = self.serves.iter().eq(self.sent.access.services.keys());
+        if same && self.sent.access.at == Some(at) {
+            return Ok(());
+        }
+        let protocol = self.sidecar.protocol;
+        if let Some(protected) =
+            self.serves.iter().find(|service| protocol < min_enforcing_version(&catalog, service))
+        {
+            self.state.deregister(self.sidecar.workload);
+            return Err(SidecarSessionError::Protocol(too_old_message(&self.sidecar, protected)));
+        }
+        if protocol < ACCESS_POLICIES {
+            return Ok(());
+        }
+        let serves = &self.serves;
+        self.sent.access.services.retain(|service, _| serves.contains(service));
+        for service in serves {
+            let access = self.state.service_access(&catalog, service);
+            if self.sent.access.services.get(service) != Some(&access) {
+                self.sent.access.services.insert(service.clone(), access.clone());
+                self.out.send(access).await?;
+            }
+        }
+        self.sent.access.at = Some(at);
+        let services = serves.iter().cloned().collect();
+        self.out.send(AccessKnown { revision: catalog.revision(), services }).await
+    }
+
+    /// Sends changed routes of the served services. Per-client rate limits are enforced by the
+    /// server.
+    pub(super) async fn send_served_routes(&mut self) -> Result<(), SidecarSessionError> {
+        for name in self.serves.iter().cloned().collect::<Vec<ServiceName>>() {
+            self.send_routes(&name).await?;
+        }
+        Ok(())
+    }
+
+    /// Sends the export targets of the served services if they changed.
+    pub(super) async fn send_exports(&mut self) -> Result<(), SidecarSessionError> {
+        if !self.registered {
+            return Ok(());
+        }
+        let catalog = self.state.catalog();
+        let services = exported(&catalog, &self.serves);
+        if self.sent.exported.as_ref() != Some(&services) {
+            self.sent.exported = Some(services.clone());
+            self.out.send(ExportedTo { revision: catalog.revision(), services }).await?;
+        }
+        Ok(())
+    }
+
+    /// Sends every subscribed service that changed.
+    pub(super) async fn send_services(&mut self) -> Result<(), SidecarSessionError> {
+        let names: Vec<ServiceName> = self.subscribed.iter().cloned().collect();
+        for name in names {
+            self.send_service(&name).await?;
+        }
+        self.update_demand();
+        Ok(())
+    }
+
+    /// Sends newly subscribed services. The others are sent when they change.
+    pub(super) async fn send_new_services(&mut self) -> Result<(), SidecarSessionError> {
+        let new = self.subscribed.iter().filter(|name| !self.sent.has_service(name));
+        for name in new.cloned().collect::<Vec<ServiceName>>() {
+            self.send_service(&name).await?;
+        }
+        self.update_demand();
+        Ok(())
+    }
+
+    /// Sends the routes of `name` that apply to this workload if they changed.
+    async fn send_routes(&mut self, name: &ServiceName) -> Result<(), SidecarSessionError> {
+        let catalog = self.state.catalog();
+        let caller = &self.sidecar.identity;
+        let concerns = |(_, record): &(&RouteName, &RouteRecord)| {
+            let mut parents = record.route.parent_refs.iter();
+            parents.any(|parent| parent.name == *name && parent.applies_to(caller))
+        };
+        let current: Vec<(&RouteName, &RouteRecord)> =
+            catalog.routes_of(name).filter(concerns).collect();
+        let known =
+            self.sent.routes.get(name).map(|sent| sent.iter().map(|(name, record)| (name, record)));
+        if known.is_some_and(|known| known.eq(current.iter().copied())) {
+            return Ok(());
+        }
+        let routes: Vec<_> =
+            current.into_iter().map(|(name, record)| (name.clone(), record.clone())).collect();
+        let own = |(name, record): &(RouteName, RouteRecord)| {
+            let route = record.route.for_parents(|parent| parent.applies_to(caller))?;
+            Some((name.clone(), RouteRecord { route: route.into(), ..record.clone() }))
+        };
+        let mut own: Vec<_> = routes.iter().filter_map(own).collect();
+        if self.sidecar.protocol < ASSIGNMENTS {
+            own = for_first_release(own, name);
+        }
+        let view = |(name, record): (RouteName, RouteRecord)| {
+            Some(RouteView { name, created: record.created, spec: record.route.to_json().ok()? })
+        };
+        let views = own.into_iter().filter_map(view).collect();
+        self.sent.routes.insert(name.clone(), routes);
+        self.out
+            .send(ServiceRoutes {
+                service: name.clone(),
+                revision: catalog.revision(),
+                routes: views,
+            })
+            .await
+    }
+
+    pub(super) async fn send_service(
+        &mut self,
+        name: &ServiceName,
+    ) -> Result<(), SidecarSessionError> {
+        // Routes go first, because the sidecar may connect as soon as it has endpoints.
+        self.send_routes(name).await?;
+        let requester = ViewRequester { locality: &self.locality, workload: self.sidecar.workload };
+        let merged = self.state.service(name, requester);
+        for conflict in &merged.conflicts {
+            tracing::debug!(
+                target: LOG_TARGET, service = %name, cluster = %conflict.cluster,
+                reason = conflict.reason.reason(),
+                "offer ignored: {}", conflict.reason
+            );
+        }
+        if self.sent.services.get(name) != Some(&merged.view) {
+            self.sent.services.insert(name.clone(), merged.view.clone());
+            self.out.send(merged.view).await?;
+        }
+        Ok(())
+    }
+}
+
+/// Filters the routes of `service` for a sidecar too old to support caller-specific routes.
+fn for_first_release(
+    mut routes: Vec<(RouteName, RouteRecord)>,
+    service: &ServiceName,
+) -> Vec<(RouteName, RouteRecord)> {
+    let names = |(_, record): &(RouteName, RouteRecord)| {
+        let mut parents = record.route.parent_refs.iter();
+        parents.any(|parent| parent.name == *service && !parent.is_for_all())
+    };
+    if routes.iter().any(names) {
+        routes.retain(names);
+    }
+    for (_, record) in &mut routes {
+        record.route = record.route.for_first_release().into();
+    }
+    routes
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_bundles_that_changed_are_told_again() {
+        let mut sent = SentTrust::default();
+        let mut due = |revision: u64, trusted: &[(&str, u64)]| {
+            let trusted = trusted
+                .iter()
+                .map(|(domain, at)| (domain.parse().unwrap(), Revision(*at)))
+                .collect();
+            let due = sent.take_changed(Revision(revision), &trusted);
+            due.iter().map(ToString::to_string).collect::<Vec<_>>()
+        };
+        assert_eq!(due(5, &[("iad.mesh", 5), ("phx.mesh", 3)]), ["iad.mesh", "phx.mesh"]);
+        assert_eq!(
+            due(6, &[("iad.mesh", 6), ("phx.mesh", 3), ("lhr.mesh", 6)]),
+            ["iad.mesh", "lhr.mesh"]
+        );
+        assert_eq!(due(7, &[("iad.mesh", 7), ("phx.mesh", 7)]), ["iad.mesh", "phx.mesh"]);
+        // it went and came back while this session was not looked after
+        assert_eq!(due(9, &[("iad.mesh", 9), ("phx.mesh", 9)]), ["iad.mesh", "phx.mesh"]);
+        assert_eq!(due(10, &[("iad.mesh", 9)]), [""; 0]);
+        assert_eq!(due(11, &[("iad.mesh", 11), ("phx.mesh", 9)]), ["iad.mesh", "phx.mesh"]);
+    }
+}

@@ -1,0 +1,81 @@
+//! Handles a sidecar's virtual address requests.
+
+use super::SidecarSession;
+use crate::stream::SidecarSessionError;
+use causeway_gateway_state::{RequestError, VipOutcome, VipWaiter};
+use causeway_model::{Vip, VipName};
+use causeway_wire::control::{AskVip, FindVip, MAX_PENDING_VIP_REQUESTS, VipIs};
+use tokio::sync::mpsc;
+
+/// A session's requests that are waiting for the registry.
+pub(super) struct PendingVipRequests {
+    count: usize,
+    reply: mpsc::Sender<VipOutcome>,
+}
+
+impl PendingVipRequests {
+    /// Creates an empty set and the receiver for its replies.
+    pub(super) fn new() -> (Self, mpsc::Receiver<VipOutcome>) {
+        let (reply, replies) = mpsc::channel(MAX_PENDING_VIP_REQUESTS);
+        (Self { count: 0, reply }, replies)
+    }
+}
+
+impl SidecarSession<'_> {
+    /// Replies immediately, or queues an allocation without blocking the session.
+    pub(super) async fn handle_vip_request(
+        &mut self,
+        AskVip { request, name }: AskVip,
+    ) -> Result<(), SidecarSessionError> {
+        match self.state.vip(&name) {
+            Ok(Some(vip)) => self.send_vip(request, Ok((name, vip))).await,
+            Ok(None) => match self.queue_vip_request(request, name) {
+                Ok(()) => Ok(()),
+                Err(refused) => self.send_vip(request, Err(refused)).await,
+            },
+            Err(refused) => self.send_vip(request, Err(refused)).await,
+        }
+    }
+
+    pub(super) async fn find_vip(
+        &mut self,
+        FindVip { request, vip }: FindVip,
+    ) -> Result<(), SidecarSessionError> {
+        let found = self.state.vip_name(vip).map(|name| (name, vip));
+        self.send_vip(request, found).await
+    }
+
+    /// Sends the result of a queued request.
+    pub(super) async fn handle_vip_reply(
+        &mut self,
+        reply: VipOutcome,
+    ) -> Result<(), SidecarSessionError> {
+        self.vips.count = self.vips.count.saturating_sub(1);
+        let VipOutcome { request, name, vip } = reply;
+        self.send_vip(request, vip.map(|vip| (name, vip))).await
+    }
+
+    fn queue_vip_request(&mut self, request: u32, name: VipName) -> Result<(), RequestError> {
+        if self.vips.count >= MAX_PENDING_VIP_REQUESTS {
+            let message = format!(
+                "{MAX_PENDING_VIP_REQUESTS} virtual address requests from this sidecar are waiting \
+                 for the registry: try again later"
+            );
+            return Err(RequestError::new("overloaded", message));
+        }
+        self.state.allocate_vip(name, VipWaiter { request, reply: self.vips.reply.clone() })?;
+        self.vips.count += 1;
+        Ok(())
+    }
+
+    async fn send_vip(
+        &mut self,
+        request: u32,
+        found: Result<(VipName, Vip), RequestError>,
+    ) -> Result<(), SidecarSessionError> {
+        match found {
+            Ok((name, vip)) => self.out.send(VipIs { request, name, vip }).await,
+            Err(refused) => self.out.send(refused.into_refusal(request)).await,
+        }
+    }
+}

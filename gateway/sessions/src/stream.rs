@@ -1,0 +1,67 @@
+//! The control stream to a sidecar: timeouts, metering and the errors that end a session.
+
+use causeway_gateway_state::{ConnectionLimitError, SessionMeter};
+use causeway_transport::{Connection, FrameError, FrameReader, FrameWriter};
+use causeway_wire::control::{ToGateway, ToSidecar};
+use std::time::Duration;
+
+/// Timeout for a sidecar's first frame, and for writing a frame to it.
+pub(crate) const FRAME_TIMEOUT: Duration = Duration::from_secs(10);
+
+/// Why a session ended.
+#[derive(Debug, thiserror::Error)]
+pub(crate) enum SidecarSessionError {
+    #[error("{0}")]
+    Frame(#[from] FrameError),
+    #[error("the sidecar did not send or read a message within 10 s")]
+    Timeout,
+    #[error("protocol violation: {0}")]
+    Protocol(String),
+    #[error("{0}")]
+    ConnectionLimit(#[from] ConnectionLimitError),
+}
+
+/// Writes frames to a sidecar, with a timeout.
+pub(crate) struct SidecarWriter(pub(crate) FrameWriter);
+
+impl SidecarWriter {
+    pub(crate) async fn send(
+        &mut self,
+        message: impl Into<ToSidecar>,
+    ) -> Result<(), SidecarSessionError> {
+        let message = message.into();
+        tokio::time::timeout(FRAME_TIMEOUT, self.0.send(&message))
+            .await
+            .map_err(|_| SidecarSessionError::Timeout)?
+            .map_err(Into::into)
+    }
+
+    /// Finishes the stream and waits briefly for the data to arrive.
+    pub(crate) async fn finish(mut self, connection: &Connection) {
+        let _ = self.0.finish();
+        let _ = tokio::time::timeout(Duration::from_secs(1), connection.closed()).await;
+    }
+}
+
+/// A session's frame reader and its metrics.
+pub(crate) struct MeteredReader {
+    pub(crate) input: FrameReader,
+    pub(crate) meter: SessionMeter,
+}
+
+impl MeteredReader {
+    /// Updates the count of skipped frames.
+    pub(crate) fn record_skipped(&mut self) {
+        self.meter.skipped(self.input.skipped());
+    }
+}
+
+/// Reads the next message, with a timeout.
+pub(crate) async fn read_message(
+    input: &mut FrameReader,
+) -> Result<Option<ToGateway>, SidecarSessionError> {
+    tokio::time::timeout(FRAME_TIMEOUT, input.next())
+        .await
+        .map_err(|_| SidecarSessionError::Timeout)?
+        .map_err(Into::into)
+}

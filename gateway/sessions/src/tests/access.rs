@@ -1,0 +1,207 @@
+//! What sidecars are told of access policies, and which may serve a service that has one.
+
+use super::*;
+use causeway_catalog::{
+    RemoveAccessPolicy, ServiceDeclaration, SetAccessPolicy, TokenUser, UseToken,
+};
+use causeway_model::DryRunRefusal;
+use causeway_wire::control::{
+    AccessKnown, DryRunReport, INNER_CLAIMS, ServedService, ServiceAccess, own_version,
+};
+use serde_json::json;
+
+const SERVICE: &str = "payments.shop";
+
+async fn propose(gateway: &Fixture, command: impl Into<causeway_catalog::CommandBody>) {
+    let proposed = gateway.state.propose("test", command).await.unwrap();
+    gateway.state.registry.wait_applied(proposed.revision, SOON).await.unwrap();
+}
+
+/// Lets the test's identity serve the service.
+pub(super) async fn grant(gateway: &Fixture) {
+    let ports = vec!["80/tcp".parse().unwrap()].try_into().unwrap();
+    let services = vec![ServiceDeclaration { name: SERVICE.parse().unwrap(), ports }];
+    let token = CreateToken {
+        id: 1_u64.to_be_bytes().into(),
+        verifier: Verifier([0; 32]),
+        kind: TokenKind::Workload { identity: id(gateway), services },
+        uses: 1,
+        expires_at: causeway_runtime::clock::unix_now() + 600,
+    };
+    propose(gateway, token).await;
+    propose(
+        gateway,
+        UseToken { id: 1_u64.to_be_bytes().into(), user: TokenUser::Workload(WorkloadId(1)) },
+    )
+    .await;
+}
+
+/// Closes the service to everybody.
+async fn close(gateway: &Fixture) {
+    let policy = serde_json::from_str(r#"{ "service": "payments.shop" }"#).unwrap();
+    propose(gateway, SetAccessPolicy { name: "closed.shop".parse().unwrap(), policy }).await;
+}
+
+pub(super) fn serving(request: u32) -> Register {
+    let served = ServedService {
+        name: SERVICE.parse().unwrap(),
+        ports: vec!["80/tcp".parse().unwrap()].try_into().unwrap(),
+        health: Health::Healthy,
+    };
+    Register { services: vec![served], ..register(request) }
+}
+
+/// A sidecar that says that it is of the release `version`.
+pub(super) async fn of_release(
+    gateway: &Fixture,
+    version: VersionInfo,
+    workload: WorkloadId,
+) -> Sidecar {
+    let client = gateway.connect(alpn::CTL, &gateway.state.ca().unwrap(), &id(gateway)).await;
+    let (send, receive) = client.connection.open_bi().await.unwrap();
+    let mut sidecar =
+        Sidecar { client, writer: FrameWriter::new(send), reader: FrameReader::new(receive) };
+    sidecar.say(Hello { version, workload: Some(workload) }).await;
+    sidecar
+}
+
+/// How many policies the next word on the service has, and of which revision it is; nothing if the
+/// registration is answered first.
+async fn told(sidecar: &mut Sidecar, policies: &mut usize) -> Option<AccessKnown> {
+    loop {
+        let next = sidecar.hear(|message| {
+            matches!(
+                message,
+                ToSidecar::ServiceAccess(_) | ToSidecar::AccessKnown(_) | ToSidecar::Registered(_)
+            )
+            .then_some(message)
+        });
+        match next.await {
+            ToSidecar::ServiceAccess(ServiceAccess { policies: all, .. }) => *policies = all.len(),
+            ToSidecar::AccessKnown(known) => return Some(known),
+            _ => return None,
+        }
+    }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn policies_are_told_before_the_registration_is_answered_and_when_they_change() {
+    let gateway = start_gateway().await;
+    grant(&gateway).await;
+    close(&gateway).await;
+    let mut sidecar = of_release(&gateway, own_version(), workload(&gateway)).await;
+    sidecar.say(serving(1)).await;
+    let mut policies = 0;
+    let first = told(&mut sidecar, &mut policies).await.expect("access comes first");
+    assert_eq!((policies, first.services), (1, vec![SERVICE.parse().unwrap()]));
+    assert_eq!(sidecar.registered().await, 1);
+    propose(&gateway, RemoveAccessPolicy { name: "closed.shop".parse().unwrap() }).await;
+    let second = told(&mut sidecar, &mut policies).await.unwrap();
+    assert!(policies == 0 && second.revision > first.revision, "{second:?}");
+    gateway.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_sidecar_that_would_let_everybody_in_serves_nothing_that_is_guarded() {
+    let gateway = start_gateway().await;
+    grant(&gateway).await;
+    let (old, workload) = (VersionInfo::current(), workload(&gateway));
+    let mut sidecar = of_release(&gateway, old.clone(), workload).await;
+    sidecar.say(serving(1)).await;
+    assert_eq!(sidecar.registered().await, 1);
+    assert!(gateway.state.is_alive(workload));
+    close(&gateway).await;
+    let closed = timeout(SOON, sidecar.client.connection.closed()).await.unwrap();
+    assert!(
+        close_reason_text(&closed).contains("upgrade the sidecar"),
+        "{}",
+        close_reason_text(&closed)
+    );
+    assert!(!gateway.state.is_alive(workload), "it is called by nobody any more");
+    let mut again = of_release(&gateway, old, workload).await;
+    again.say(serving(2)).await;
+    let refused = again.hear(|message| match message {
+        ToSidecar::Refused(refused) => Some((refused.request, refused.reason)),
+        _ => None,
+    });
+    assert_eq!(refused.await, (2, "sidecar-too-old".into()));
+    gateway.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_sidecar_that_finds_no_claims_in_others_serves_nothing_where_they_deny() {
+    let gateway = start_gateway().await;
+    grant(&gateway).await;
+    let (version, workload) =
+        (VersionInfo { protocol: INNER_CLAIMS - 1, ..own_version() }, workload(&gateway));
+    let mut sidecar = of_release(&gateway, version.clone(), workload).await;
+    sidecar.say(serving(1)).await;
+    assert_eq!(sidecar.registered().await, 1);
+    let policy = |action: &str, claim: &str| {
+        let rule = json!({ "action": action, "when": { "claims": { claim: ["banned"] } } });
+        let policy = json!({ "service": SERVICE, "rules": [{ "action": "allow" }, rule] });
+        let policy = serde_json::from_value(policy).unwrap();
+        SetAccessPolicy { name: "callers.shop".parse().unwrap(), policy }
+    };
+    // it enforces the one, and by the other lets in too few at most
+    for (request, policy) in
+        [(2, policy("deny", "roles")), (3, policy("allow", "realm_access[roles]"))]
+    {
+        propose(&gateway, policy).await;
+        sidecar.say(serving(request)).await;
+        assert_eq!(sidecar.registered().await, request);
+    }
+    propose(&gateway, policy("deny", "realm_access[roles]")).await;
+    let closed = timeout(SOON, sidecar.client.connection.closed()).await.unwrap();
+    assert!(
+        close_reason_text(&closed).contains("upgrade the sidecar"),
+        "{}",
+        close_reason_text(&closed)
+    );
+    assert!(!gateway.state.is_alive(workload), "it is called by nobody any more");
+    let mut again = of_release(&gateway, version, workload).await;
+    again.say(serving(4)).await;
+    let refused = again.hear(|message| match message {
+        ToSidecar::Refused(refused) => Some((refused.request, refused.reason)),
+        _ => None,
+    });
+    assert_eq!(refused.await, (4, "sidecar-too-old".into()));
+    let mut updated = of_release(&gateway, own_version(), workload).await;
+    updated.say(serving(5)).await;
+    assert_eq!(updated.registered().await, 5);
+    gateway.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_sidecar_tells_whom_a_dry_run_would_refuse_on_what_it_serves() {
+    let gateway = start_gateway().await;
+    grant(&gateway).await;
+    let policy = serde_json::from_str(r#"{ "service": "*.shop", "mode": "dry-run" }"#).unwrap();
+    propose(&gateway, SetAccessPolicy { name: "closed.shop".parse().unwrap(), policy }).await;
+    let mut sidecar = of_release(&gateway, own_version(), workload(&gateway)).await;
+    sidecar.say(serving(1)).await;
+    assert_eq!(sidecar.registered().await, 1);
+    let refusal = |service: &str, count| DryRunRefusal {
+        service: service.parse().unwrap(),
+        rule: None,
+        caller: id(&gateway),
+        count,
+        ago_ms: 0,
+        last: "GET /".to_owned(),
+    };
+    for count in [2, 3] {
+        let refusals = vec![refusal(SERVICE, count), refusal("other.shop", count)];
+        sidecar.say(DryRunReport { refusals, others: 1 }).await;
+    }
+    // what is said on one connection is heard in its order
+    sidecar.say(serving(2)).await;
+    assert_eq!(sidecar.registered().await, 2);
+    let counts = gateway.state.soft().dry_runs.counts(Instant::now());
+    let counted: Vec<_> = counts
+        .refusals
+        .iter()
+        .map(|refusal| (refusal.service.to_string(), refusal.count))
+        .collect();
+    assert_eq!((counted, counts.others), (vec![(SERVICE.to_owned(), 5)], 2));
+    gateway.stop().await;
+}

@@ -1,0 +1,141 @@
+//! Which endpoints of a service with many a sidecar is told of.
+
+use super::*;
+use causeway_catalog::{Export, ExportTo};
+use causeway_model::{Locality, PortSet, ServiceHandle};
+use causeway_presence::{WorkloadRow, WorkloadService};
+use causeway_wire::control::{FindEndpoint, Subscribe};
+use causeway_wire::view::{EndpointView, MAX_ENDPOINTS};
+use std::collections::BTreeSet;
+use std::net::IpAddr;
+
+const ENDPOINTS: usize = 40;
+
+fn place(zone: &str) -> Locality {
+    Locality { region: "us-ashburn-1".into(), zone: zone.into() }
+}
+
+/// Where the endpoint `n` is.
+fn ip(n: usize) -> IpAddr {
+    [10, 1, 0, u8::try_from(n).unwrap()].into()
+}
+
+/// Endpoints of `web.shop`, half of them in each zone, that live until the gateway stops.
+fn serve(gateway: &Fixture) {
+    let served = WorkloadService {
+        name: "web.shop".parse().unwrap(),
+        ports: PortSet::default(),
+        health: Health::Healthy,
+    };
+    let row = |n: usize| WorkloadRow {
+        workload: workload(gateway),
+        identity: id(gateway),
+        services: vec![served.clone()],
+        locality: place(["AD-1", "AD-2"][n % 2]),
+        weight: 100,
+        overlay: vec![(ip(n), 7000).into()],
+        release: String::new(),
+        svid_key: [0; 32],
+        older_keys: Box::default(),
+        seq: 0,
+        attached: true,
+    };
+    let rows: Vec<WorkloadRow> = (0..ENDPOINTS).map(row).collect();
+    let (state, stop) = (gateway.state.clone(), gateway.state.tasks.token());
+    rows.iter().for_each(|row| state.attach(row.clone()).unwrap());
+    gateway.state.tasks.spawn("endpoints", async move {
+        while !stop.is_cancelled() {
+            rows.iter().for_each(|row| state.mark_seen(row.workload));
+            tokio::time::sleep(Duration::from_millis(100)).await;
+        }
+    });
+}
+
+impl Sidecar {
+    /// The endpoints that it is told of next, once there are all.
+    async fn endpoints(&mut self) -> Vec<EndpointView> {
+        let told = |message| match message {
+            ToSidecar::Service(view) => {
+                view.offers.into_iter().find(|offer| offer.total as usize == ENDPOINTS)
+            }
+            _ => None,
+        };
+        self.hear(told).await.endpoints
+    }
+
+    async fn register_at(&mut self, request: u32, zone: &str) {
+        self.say(Register { locality: Some(place(zone)), ..register(request) }).await;
+        assert_eq!(self.registered().await, request);
+    }
+}
+
+fn instances(endpoints: &[EndpointView]) -> BTreeSet<WorkloadId> {
+    endpoints.iter().map(|endpoint| endpoint.instance).collect()
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn of_many_endpoints_each_sidecar_is_told_others_and_mostly_its_nearest() {
+    let gateway = start_gateway().await;
+    declare(&gateway, 1, "web.shop").await;
+    serve(&gateway);
+    let near = |endpoints: &[EndpointView], zone: &str| {
+        endpoints.iter().filter(|endpoint| endpoint.locality == place(zone)).count()
+    };
+    let mut told = Vec::new();
+    let mut sidecars = Vec::new();
+    for request in 1..=2 {
+        let mut sidecar = Sidecar::start(&gateway, Some(workload(&gateway))).await;
+        sidecar.register_at(request, "AD-2").await;
+        sidecar.say(Subscribe { services: vec!["web.shop".parse().unwrap()] }).await;
+        let endpoints = sidecar.endpoints().await;
+        // the gateway itself is in the other zone
+        assert_eq!((endpoints.len(), near(&endpoints, "AD-2")), (MAX_ENDPOINTS, 12));
+        told.push(instances(&endpoints));
+        sidecars.push(sidecar);
+    }
+    assert_ne!(told[0], told[1]);
+    sidecars[0].register_at(3, "AD-1").await;
+    assert_eq!(near(&sidecars[0].endpoints().await, "AD-1"), 12);
+    gateway.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_linked_cluster_is_told_more_than_one_sidecar_uses() {
+    let gateway = start_gateway().await;
+    declare(&gateway, 1, "web.shop").await;
+    let export = Export {
+        service: "web.shop".parse().unwrap(),
+        handle: ServiceHandle(7),
+        to: ExportTo::All,
+    };
+    gateway.state.propose("test", export).await.unwrap();
+    serve(&gateway);
+    let told = gateway.state.endpoints_for(&"phx".parse().unwrap(), ServiceHandle(7));
+    assert_eq!(instances(&told).len(), ENDPOINTS);
+    gateway.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn every_endpoint_is_found_by_its_address() {
+    let gateway = start_gateway().await;
+    serve(&gateway);
+    let mut sidecar = Sidecar::start(&gateway, Some(workload(&gateway))).await;
+    let mut found = BTreeSet::new();
+    for n in 0..=ENDPOINTS {
+        let (request, service) = (u32::try_from(n).unwrap() + 1, "web.shop".parse().unwrap());
+        sidecar.say(FindEndpoint { request, service, ip: ip(n) }).await;
+        let told = sidecar.hear(|message| match message {
+            ToSidecar::EndpointIs(is) => Some((is.request, Ok(is.endpoint.instance))),
+            ToSidecar::Refused(refused) => Some((refused.request, Err(refused.reason))),
+            _ => None,
+        });
+        let (answered, told) = told.await;
+        assert_eq!(
+            (answered, told.clone().err()),
+            (request, (n == ENDPOINTS).then(|| "endpoint-unknown".into()))
+        );
+        found.extend(told.ok());
+    }
+    assert_eq!(found.len(), ENDPOINTS, "each is another one");
+    gateway.stop().await;
+}

@@ -1,0 +1,246 @@
+//! Root CA rotation, driven step by step by the registry leader.
+//!
+//! First the new root is *announced*: it is in every trust bundle but signs nothing. It starts
+//! signing once every gateway and sidecar of this cluster has it and every linked cluster has
+//! confirmed the same.
+//!
+//! While it is *signing*, gateways reissue their own SVIDs and sidecars are asked to renew theirs,
+//! spread over time.
+//!
+//! Once no connected process uses the old root, that root is *kept* for the period the operator
+//! chose, for workloads that are offline, and then dropped.
+
+use crate::node::NodeError;
+use crate::sibling_status::SettleTimer;
+use crate::state::{GatewayState, RootId, root_id};
+use causeway_catalog::{ActivateRoot, CaState, Catalog, DropRoot, LinkRecord, StageRoot};
+use causeway_identity::{ClusterCa, IdentityError, OperatorCa, fingerprint};
+use causeway_store::ProposeError;
+use std::collections::BTreeSet;
+use std::time::{Duration, Instant, SystemTime};
+
+const LOG_TARGET: &str = "causeway_gateway::authority";
+
+/// How often the leader checks whether the next step is possible.
+const POLL_INTERVAL: Duration = Duration::from_millis(250);
+/// SVIDs per second that a gateway signs when all its sidecars renew.
+const SIGN_RATE: u32 = 200;
+/// Minimum period over which sidecars spread their renewals.
+const MIN_RENEWAL_SPREAD: Duration = Duration::from_millis(500);
+/// Default time an old root stays trusted after a rotation, in seconds. A stopped workload's SVID
+/// is valid for a day.
+pub const DEFAULT_KEEP_SECS: u64 = 25 * 3600;
+
+/// Why a rotation could not start.
+#[derive(Debug, thiserror::Error)]
+pub enum RotateCaError {
+    /// The new key cannot be sealed.
+    #[error(transparent)]
+    Node(#[from] NodeError),
+    /// The new root cannot be created, or the supplied one is invalid.
+    #[error("cannot set up the new certificate authority: {0}")]
+    Identity(#[from] IdentityError),
+    /// The registry refused the change or is unavailable.
+    #[error(transparent)]
+    Propose(#[from] ProposeError),
+}
+
+impl RotateCaError {
+    /// Stable reason code.
+    pub fn reason(&self) -> &'static str {
+        match self {
+            Self::Node(_) => "cannot-sign",
+            Self::Identity(error) => error.reason(),
+            Self::Propose(error) => error.reason(),
+        }
+    }
+}
+
+/// Announces a new root, either generated here or supplied by the operator.
+pub async fn start_rotation(
+    state: &GatewayState,
+    by: &str,
+    own: Option<OperatorCa>,
+    keep_secs: u64,
+) -> Result<[u8; 32], RotateCaError> {
+    let (ca, domain, now) =
+        (state.catalog(), state.node.cluster().trust_domain.clone(), SystemTime::now());
+    if let Some(staged) = ca.cluster().and_then(|cluster| cluster.ca.staged.as_ref()) {
+        let refusal = causeway_catalog::Refusal::RotationUnderWay { since: staged.at };
+        return Err(ProposeError::from(refusal).into());
+    }
+    let (root_der, chain, key) = match own {
+        Some(own) => {
+            // Checks that chain, key and root match and are valid for this trust domain.
+            ClusterCa::from_chain(
+                &domain,
+                own.chain.clone(),
+                own.key.clone(),
+                own.root.clone(),
+                now,
+            )?;
+            (own.root, own.chain, own.key.pkcs8())
+        }
+        None => {
+            let made = ClusterCa::create(&domain, now)?;
+            (made.root_der().to_vec(), Vec::new(), made.export_key())
+        }
+    };
+    let sealed_key = state.node.seal_ca_key(&key)?;
+    let root = fingerprint(&root_der);
+    state.propose(by, StageRoot { root_der, chain, sealed_key, keep_secs }).await?;
+    Ok(root)
+}
+
+/// What a rotation is waiting for.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum RotationBlocker {
+    /// A gateway or sidecar of this cluster lacks the announced root, or did until just now.
+    Members,
+    /// A linked cluster has not confirmed the announced root.
+    Cluster(String),
+    /// A connected process still has a certificate from an older root.
+    Renewals,
+    /// The older root is kept until this time, in seconds since the Unix epoch.
+    Time(u64),
+}
+
+/// What the current rotation is waiting for. Empty if none is in progress.
+pub fn rotation_blockers(
+    state: &GatewayState,
+    catalog: &Catalog,
+    now: Instant,
+) -> Vec<RotationBlocker> {
+    let Some(ca) = catalog.cluster().map(|cluster| &cluster.ca) else { return Vec::new() };
+    if ca.staged.is_some() {
+        let members =
+            (!state.is_trust_applied(now, ca.roots_changed)).then_some(RotationBlocker::Members);
+        let clusters = unconfirmed_links(catalog, ca)
+            .map(|link| RotationBlocker::Cluster(link.peer.name.to_string()));
+        return members.into_iter().chain(clusters).collect();
+    }
+    if ca.roots.len() < 2 {
+        return Vec::new();
+    }
+    let renewals = !is_only_active_root_used(ca, &state.roots_in_use(now));
+    let until = ca.activated_at.saturating_add(ca.keep_secs);
+    let time =
+        (until > causeway_runtime::clock::unix_now()).then_some(RotationBlocker::Time(until));
+    renewals.then_some(RotationBlocker::Renewals).into_iter().chain(time).collect()
+}
+
+/// Links whose cluster has not confirmed the current roots.
+fn unconfirmed_links<'a>(
+    catalog: &'a Catalog,
+    ca: &'a CaState,
+) -> impl Iterator<Item = &'a LinkRecord> {
+    catalog.links().filter(|link| link.confirmed < ca.roots_changed)
+}
+
+/// Whether the active root is the only one in use.
+fn is_only_active_root_used(ca: &CaState, in_use: &BTreeSet<RootId>) -> bool {
+    let active = ca.active_root_der().map(|root| root_id(&fingerprint(root)));
+    in_use.iter().all(|root| Some(*root) == active)
+}
+
+/// Advances rotations until shutdown.
+pub async fn run(state: GatewayState) {
+    let stop = state.tasks.token();
+    let (mut announced, mut unused) = (SettleTimer::default(), SettleTimer::default());
+    loop {
+        tokio::select! {
+            () = tokio::time::sleep(POLL_INTERVAL) => {}
+            () = stop.cancelled() => return,
+        }
+        let catalog = state.catalog();
+        let is_leader = state.registry.status().leader == Some(state.node.id());
+        let Some(ca) = catalog.cluster().map(|cluster| &cluster.ca).filter(|_| is_leader) else {
+            continue;
+        };
+        let blockers = rotation_blockers(&state, &catalog, Instant::now());
+        let (now, ready) = (Instant::now(), blockers.is_empty());
+        let stepped = match &ca.staged {
+            Some(staged) if announced.observe(now, ready) => {
+                tracing::info!(
+                    target: LOG_TARGET,
+                    "all gateways, sidecars and linked clusters have the announced root: \
+                     activating it"
+                );
+                announced = SettleTimer::default();
+                state.propose("rotation", ActivateRoot { root_der: staged.root_der.clone() }).await
+            }
+            None if unused.observe(now, ready && ca.roots.len() > 1) => {
+                let Some(old) = inactive_root(ca) else { continue };
+                tracing::info!(target: LOG_TARGET, "the old root is no longer in use: dropping it");
+                unused = SettleTimer::default();
+                state.propose("rotation", DropRoot { root_der: old }).await
+            }
+            _ => continue,
+        };
+        if let Err(error) = stepped {
+            tracing::warn!(
+                target: LOG_TARGET, reason = error.reason(),
+                "root rotation is stalled: {error}"
+            );
+        }
+    }
+}
+
+/// A root other than the active one.
+fn inactive_root(ca: &CaState) -> Option<Vec<u8>> {
+    ca.roots
+        .iter()
+        .enumerate()
+        .find(|(index, _)| *index != ca.active_root)
+        .map(|(_, root)| root.clone())
+}
+
+/// The active root, if a certificate issued under `root` must be renewed.
+pub fn renewal_root(catalog: &Catalog, root: RootId) -> Option<RootId> {
+    let active = root_id(&fingerprint(catalog.cluster()?.ca.active_root_der()?));
+    (active != root).then_some(active)
+}
+
+/// The period over which this many sidecars spread their renewals.
+pub fn renewal_spread(sidecars: usize) -> Duration {
+    let seconds = u32::try_from(sidecars).unwrap_or(u32::MAX) / SIGN_RATE;
+    MIN_RENEWAL_SPREAD.max(Duration::from_secs(seconds.into()))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn ca(roots: &[&[u8]], active_root: usize) -> CaState {
+        CaState {
+            roots: roots.iter().map(|root| root.to_vec()).collect(),
+            active_root,
+            chain: Vec::new(),
+            sealed_key: Vec::new(),
+            staged: None,
+            roots_changed: Default::default(),
+            activated: Default::default(),
+            activated_at: 0,
+            keep_secs: 0,
+        }
+    }
+
+    #[test]
+    fn an_older_root_goes_only_when_nobody_has_a_certificate_of_it() {
+        let ca = ca(&[b"new", b"old"], 0);
+        let id = |root: &[u8]| root_id(&fingerprint(root));
+        assert!(is_only_active_root_used(&ca, &[id(b"new")].into()));
+        assert!(!is_only_active_root_used(&ca, &[id(b"new"), id(b"old")].into()));
+        assert!(
+            !is_only_active_root_used(&ca, &[[0; 8]].into()),
+            "of whom it is not known counts as old"
+        );
+        assert_eq!(inactive_root(&ca), Some(b"old".to_vec()));
+    }
+
+    #[test]
+    fn many_sidecars_renew_over_a_longer_time() {
+        assert_eq!(renewal_spread(0), Duration::from_millis(500));
+        assert_eq!(renewal_spread(50_000), Duration::from_secs(250));
+    }
+}

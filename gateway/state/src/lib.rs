@@ -1,0 +1,42 @@
+//! What the parts of a gateway share.
+//!
+//! [`GatewayState`] holds this gateway's identity ([`node`]), its replica of the registry, and the
+//! soft state about workloads, siblings and linked clusters. Links, sessions with sidecars and the
+//! admin API read and update it, and exchange changes only through it.
+
+pub mod attestor_cache;
+pub mod ca_rotation;
+pub mod config;
+pub mod disk;
+mod dry_runs;
+pub mod instance_watch;
+pub mod link_health;
+pub mod node;
+pub mod protocol_mismatch;
+mod request_error;
+pub mod restore;
+pub mod revalidation;
+mod sibling_connections;
+pub mod sibling_status;
+mod state;
+pub mod throttle;
+pub mod token_bucket;
+pub mod transit_router;
+mod workload_id;
+
+pub use request_error::{REGISTRY_NOT_RECEIVED, RequestError, refusal};
+pub use sibling_connections::{ClusterPeers, exchange};
+pub use state::{
+    AttachmentGuard, ChangedServices, ConnectionLimitError, DescriptionMap, GatewayState,
+    LinkedCluster, MAX_ANONYMOUS, MAX_SESSIONS, RefusedOffers, ReplicaLag, RootId, SessionMeter,
+    SoftState, StateChange, ViewRequester, VipOutcome, VipWaiter, WatchCursor, cluster_addrs,
+    command, link_addrs, min_enforcing_version, names_from, root_id, spawn_tasks,
+};
+
+// The fixture is shared with other crates, so it names this one as they do.
+#[cfg(test)]
+extern crate self as causeway_gateway_state;
+#[cfg(test)]
+#[allow(dead_code, reason = "each crate uses a part of it")]
+#[path = "tests/fixture.rs"]
+mod fixture;

@@ -1,0 +1,186 @@
+//! Restores a cluster that lost its gateways from a registry backup.
+//!
+//! The CA key in the backup is sealed, so the seal key is needed too: `seal.key` in the data
+//! directory of any signing gateway. The new gateway gets a new node id. The old gateways are
+//! removed permanently, because their replicas belong to the lost Raft group and two groups would
+//! diverge. [`recover`] does the same in place from a stopped gateway's registry.
+
+mod recover;
+
+pub use recover::{Recovered, recover};
+
+use crate::node::ca_key::{self, CaKeyError};
+use crate::node::{GatewayDataDir, NodeError, NodeFile, encode_roots};
+use causeway_identity::{ClusterCa, IdentityError, SealKey};
+use causeway_model::{ClusterName, GatewayFacts, GatewayRole, NodeId, Revision, SpiffeId};
+use causeway_store::{BackupError, RegistryBackup, StoreConfig, StoreError};
+use std::path::{Path, PathBuf};
+
+/// Why a backup was not restored.
+#[derive(Debug, thiserror::Error)]
+pub enum RestoreError {
+    /// The backup cannot be read.
+    #[error("{path}: {source}")]
+    Backup {
+        /// The file.
+        path: PathBuf,
+        /// What is wrong with it.
+        source: BackupError,
+    },
+    /// A data directory operation failed.
+    #[error(transparent)]
+    Node(#[from] NodeError),
+    /// The directory is already in use.
+    #[error("{path} already contains a gateway: use an empty --data-dir")]
+    Occupied {
+        /// The directory.
+        path: PathBuf,
+    },
+    /// There is nothing to recover.
+    #[error(
+        "{path} is not the data directory of a signing gateway: use that of the cluster's most \
+         recently running gateway"
+    )]
+    NoGateway {
+        /// The directory.
+        path: PathBuf,
+    },
+    /// The seal key cannot unseal the CA key.
+    #[error(
+        "the seal key in {path} does not unseal the backup's certificate authority ({cause}): use \
+         seal.key from a signing gateway of cluster {cluster}"
+    )]
+    WrongKey {
+        /// The file with the key.
+        path: PathBuf,
+        /// The backup's cluster.
+        cluster: ClusterName,
+        /// Why unsealing failed.
+        cause: String,
+    },
+    /// A certificate or key operation failed.
+    #[error("cannot create the restored gateway's identity: {0}")]
+    Identity(#[from] IdentityError),
+    /// The registry cannot be created.
+    #[error(transparent)]
+    Store(#[from] StoreError),
+}
+
+impl RestoreError {
+    /// Stable reason code.
+    pub fn reason(&self) -> &'static str {
+        match self {
+            Self::Backup { source, .. } => source.reason(),
+            Self::Node(_) => "disk",
+            Self::Occupied { .. } => "data-dir-occupied",
+            Self::NoGateway { .. } => "no-gateway",
+            Self::WrongKey { .. } => "wrong-seal-key",
+            Self::Identity(error) => error.reason(),
+            Self::Store(error) => error.reason(),
+        }
+    }
+}
+
+/// What was restored.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Restored {
+    /// The cluster.
+    pub cluster: ClusterName,
+    /// The new gateway.
+    pub node: NodeId,
+    /// The backup's revision.
+    pub revision: Revision,
+    /// The restored registry's revisions start after this one.
+    pub continues_after: Revision,
+    /// When the backup was taken, in seconds since the Unix epoch.
+    pub created_at: u64,
+    /// The removed gateways.
+    pub removed: Vec<NodeId>,
+}
+
+/// Initializes `data_dir` for a new gateway with the registry from `backup`. No gateway may be
+/// running there. Blocks.
+///
+/// # Errors
+/// See [`RestoreError`]. A failure leaves nothing that a gateway would start from.
+pub fn restore(
+    backup: &[u8],
+    from: &Path,
+    data_dir: &Path,
+    seal_key_file: &Path,
+) -> Result<Restored, RestoreError> {
+    let backup = RegistryBackup::read(backup)
+        .map_err(|source| RestoreError::Backup { path: from.to_owned(), source })?;
+    let files = GatewayDataDir::open(data_dir)?;
+    if files.load_node()?.is_some() {
+        return Err(RestoreError::Occupied { path: data_dir.to_owned() });
+    }
+    write_data_dir(&files, backup, seal_key_file)
+}
+
+/// Writes the files of a new gateway with the registry from `backup`.
+fn write_data_dir(
+    files: &GatewayDataDir,
+    backup: RegistryBackup,
+    seal_key_file: &Path,
+) -> Result<Restored, RestoreError> {
+    let seal = files.load_seal(Some(seal_key_file), GatewayRole::Gateway)?;
+    let ca = open_ca(&backup, seal.as_ref(), seal_key_file)?;
+    let node = NodeId(rand::random::<u64>().max(1));
+    let svid = ca_key::issue_svid(&ca, &SpiffeId::gateway(&backup.trust_domain, node))?;
+    let mut catalog = backup.catalog.clone();
+    let removed: Vec<NodeId> = catalog.gateways().map(|gateway| gateway.node).collect();
+    let Some(cluster) = catalog.cluster().cloned() else {
+        return Err(StoreError::NotInitialised.into());
+    };
+    // The gateway publishes its addresses when it starts.
+    let facts = GatewayFacts {
+        node,
+        role: GatewayRole::Gateway,
+        locality: cluster.facts.locality.clone(),
+        cluster_addrs: Vec::new(),
+        link_addrs: Vec::new(),
+    };
+    catalog.replace_gateways(facts.clone(), causeway_runtime::clock::unix_now());
+    let mut restored = Restored {
+        cluster: backup.cluster.clone(),
+        node,
+        revision: backup.revision,
+        continues_after: Revision(0),
+        created_at: backup.created_at,
+        removed,
+    };
+    let registry = files.registry_dir();
+    causeway_runtime::files::create_private_dir(&registry).map_err(NodeError::from)?;
+    let now = causeway_runtime::clock::unix_now();
+    restored.continues_after =
+        causeway_store::restore(&StoreConfig::new(registry, node), backup, catalog, now)?;
+    files.save_identity(&svid)?;
+    if let Some(seal) = &seal {
+        files.save_seal(seal)?;
+    }
+    // Written last, because it marks the directory as complete.
+    let file = NodeFile {
+        cluster: cluster.facts,
+        node,
+        role: GatewayRole::Gateway,
+        roots: encode_roots(&cluster.ca.roots),
+        seeds: vec![facts],
+    };
+    files.save_node(&file)?;
+    Ok(restored)
+}
+
+fn open_ca(
+    backup: &RegistryBackup,
+    seal: Option<&SealKey>,
+    path: &Path,
+) -> Result<ClusterCa, RestoreError> {
+    let cluster = backup.catalog.cluster().ok_or(StoreError::NotInitialised)?;
+    ca_key::unseal(&cluster.facts, &cluster.ca, seal).map_err(|error| match error {
+        CaKeyError::Seal(cause) => {
+            RestoreError::WrongKey { path: path.to_owned(), cluster: backup.cluster.clone(), cause }
+        }
+        CaKeyError::Identity(error) => error.into(),
+    })
+}

@@ -1,0 +1,171 @@
+//! Observed addresses of other gateways, in addition to the advertised ones.
+//!
+//! A gateway that restarts at a new address immediately dials the gateways of its own and linked
+//! clusters. The registry and DNS caches catch up later. So its source address is probed too, and
+//! sidecars are sent the address at which each gateway of their cluster responds.
+
+use super::{GatewayState, StateChange};
+use causeway_catalog::Catalog;
+use causeway_model::{ClusterId, GatewayFacts, HostPort, NodeId};
+use causeway_transport::MAX_ADDRESSES;
+use causeway_transport::gateway::transit_cluster;
+use std::collections::{BTreeMap, BTreeSet};
+use std::net::SocketAddr;
+use std::sync::{Mutex, MutexGuard, PoisonError};
+use std::time::Duration;
+use tokio::sync::watch;
+
+/// How often to check at which addresses gateways respond.
+const POLL_INTERVAL: Duration = Duration::from_millis(100);
+
+/// Identifies a gateway. The cluster is `None` for this cluster.
+pub(crate) type GatewayKey = (Option<ClusterId>, NodeId);
+
+/// The latest address of each gateway. Addresses get reused, so each belongs to at most one
+/// gateway.
+#[derive(Debug, Default)]
+struct LatestAddrs(BTreeMap<GatewayKey, SocketAddr>);
+
+impl LatestAddrs {
+    /// Records the address of `gateway` and returns whether it changed.
+    fn set(&mut self, gateway: GatewayKey, addr: SocketAddr) -> bool {
+        if self.0.get(&gateway) == Some(&addr) {
+            return false;
+        }
+        self.0.retain(|_, known| *known != addr);
+        self.0.insert(gateway, addr);
+        true
+    }
+}
+
+/// Addresses of other gateways.
+#[derive(Debug, Default)]
+pub(super) struct ObservedAddrs {
+    /// Remote address of the newest control connection with each gateway.
+    connected: Mutex<LatestAddrs>,
+    /// Where each gateway of this cluster last responded to probes.
+    responding: Mutex<LatestAddrs>,
+    /// Signaled when `connected` changes.
+    changed: watch::Sender<()>,
+}
+
+fn lock(latest: &Mutex<LatestAddrs>) -> MutexGuard<'_, LatestAddrs> {
+    latest.lock().unwrap_or_else(PoisonError::into_inner)
+}
+
+impl GatewayState {
+    /// Records the remote address of a new control connection with `gateway`.
+    pub fn record_remote_addr(&self, gateway: GatewayKey, addr: SocketAddr) {
+        let addr = SocketAddr::new(addr.ip().to_canonical(), addr.port());
+        // A transit address does not locate the gateway.
+        if transit_cluster(addr).is_none() && lock(&self.addresses.connected).set(gateway, addr) {
+            self.addresses.changed.send_replace(());
+            self.tables_work.notify_one();
+        }
+    }
+
+    /// Remote address of the newest control connection with `gateway`.
+    pub fn last_remote_addr(&self, gateway: GatewayKey) -> Option<SocketAddr> {
+        lock(&self.addresses.connected).0.get(&gateway).copied()
+    }
+
+    /// Waits until the remote address of `gateway` differs from `known`.
+    pub async fn wait_addr_change(&self, gateway: GatewayKey, known: Option<SocketAddr>) {
+        let mut changed = self.addresses.changed.subscribe();
+        // Cannot fail, because `self` holds the sender.
+        let _ = changed.wait_for(|()| self.last_remote_addr(gateway) != known).await;
+    }
+
+    /// The cluster's gateways, each with its responding address added if it does not advertise it.
+    pub fn reachable_gateways(&self) -> Vec<GatewayFacts> {
+        let (mut gateways, responding) = (self.gateways(), lock(&self.addresses.responding));
+        for gateway in &mut gateways {
+            let responding =
+                responding.0.get(&(None, gateway.node)).map(|&addr| HostPort::from(addr));
+            if let Some(new) = responding.filter(|addr| !gateway.cluster_addrs.contains(addr)) {
+                // Sidecars only use the first few addresses.
+                let index = gateway.cluster_addrs.len().min(MAX_ADDRESSES - 1);
+                gateway.cluster_addrs.insert(index, new);
+            }
+        }
+        gateways
+    }
+
+    /// Whether any other gateway of this cluster responds to probes.
+    pub fn has_live_sibling(&self) -> bool {
+        self.forwarder.paths().iter().any(|path| path.cluster.is_none() && path.ports_alive > 0)
+    }
+
+    /// Whether presence is synced with every responsive gateway of this cluster.
+    pub fn is_presence_synced(&self) -> bool {
+        let synced: BTreeSet<NodeId> =
+            self.soft().presence.peers().filter(|peer| peer.synced).map(|peer| peer.node).collect();
+        let paths = self.forwarder.paths();
+        let mut responsive =
+            paths.iter().filter(|path| path.cluster.is_none() && path.ports_alive > 0);
+        responsive.all(|path| synced.contains(&path.node))
+    }
+
+    /// Forgets the addresses of a removed gateway.
+    pub(super) fn forget_address(&self, node: NodeId) {
+        for latest in [&self.addresses.connected, &self.addresses.responding] {
+            lock(latest).0.remove(&(None, node));
+        }
+    }
+
+    /// Forgets linked gateways that are no longer in `catalog`. A linked cluster could invent any
+    /// number of them.
+    pub(super) fn forget_linked_addresses(&self, catalog: &Catalog) {
+        let is_listed = |(cluster, node): &GatewayKey| {
+            let link = cluster.map(|cluster| catalog.link_by_id(cluster));
+            link.is_none_or(|link| link.is_some_and(|link| link.gateways.contains_key(node)))
+        };
+        lock(&self.addresses.connected).0.retain(|gateway, _| is_listed(gateway));
+    }
+
+    fn record_probe_addrs(&self) {
+        let paths = self.forwarder.paths();
+        let siblings = paths.iter().filter(|path| path.cluster.is_none() && path.ports_alive > 0);
+        let mut responding = lock(&self.addresses.responding);
+        let before = responding.0.clone();
+        siblings.for_each(|path| {
+            responding.set((None, path.node), path.addr);
+        });
+        let changed = responding.0 != before;
+        drop(responding);
+        if changed {
+            self.notify(StateChange::Catalog);
+        }
+    }
+}
+
+/// Tracks the addresses at which gateways respond.
+pub(super) async fn run(state: GatewayState) {
+    let (stop, mut tick) = (state.tasks.token(), tokio::time::interval(POLL_INTERVAL));
+    loop {
+        tokio::select! {
+            _ = tick.tick() => state.record_probe_addrs(),
+            () = stop.cancelled() => return,
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn an_address_belongs_to_the_gateway_that_had_it_last() {
+        let addr = |last: u8| SocketAddr::from(([10, 0, 0, last], 7443));
+        let [first, second, third] = [(None, 1), (None, 2), (ClusterId::new(7), 1)]
+            .map(|(cluster, node)| (cluster, NodeId(node)));
+        let mut latest = LatestAddrs::default();
+        assert!(latest.set(first, addr(1)) && latest.set(second, addr(2)));
+        assert!(!latest.set(first, addr(1)));
+        // the first one moved, and the second one got its address
+        assert!(latest.set(first, addr(3)) && latest.set(second, addr(1)));
+        assert_eq!(latest.0, [(first, addr(3)), (second, addr(1))].into());
+        assert!(latest.set(third, addr(3)));
+        assert_eq!(latest.0, [(second, addr(1)), (third, addr(3))].into());
+    }
+}

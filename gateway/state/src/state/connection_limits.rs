@@ -1,0 +1,211 @@
+//! Counts and limits sidecar control connections and connections without a certificate. No I/O.
+
+use causeway_model::{SpiffeId, WorkloadId};
+use std::collections::BTreeMap;
+
+/// Maximum number of sidecar control connections. Each sidecar connects to two gateways.
+pub const MAX_SESSIONS: usize = 120_000;
+/// Maximum number of connections without a certificate, on any protocol. Counted separately so that
+/// they cannot lock out authenticated clients.
+pub const MAX_ANONYMOUS: usize = 10_000;
+/// Maximum per SPIFFE ID, which thousands of workloads may share. Applies from
+/// [`IDENTITY_LIMIT_THRESHOLD`] connections in total.
+const MAX_PER_IDENTITY: usize = 60_000;
+/// Total at which the per-identity limit starts to apply. Below it, workloads that all share one
+/// identity can reattach after losing a gateway. The rest is reserved for other identities.
+const IDENTITY_LIMIT_THRESHOLD: usize = 100_000;
+/// Maximum per workload. It needs one, plus another until a lost one times out after 4 s.
+const MAX_PER_WORKLOAD: usize = 8;
+
+/// Why a control connection is refused.
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+#[expect(missing_docs, reason = "the messages describe the fields")]
+pub enum ConnectionLimitError {
+    /// The gateway has too many control connections.
+    #[error(
+        "this gateway has {open} control connections, the limit is {MAX_SESSIONS}: use another \
+         gateway, or add one"
+    )]
+    Total { open: usize },
+    /// Too many connections have no certificate.
+    #[error(
+        "this gateway has {open} connections without a certificate, the limit is {MAX_ANONYMOUS}: \
+         retry the join in a moment"
+    )]
+    Anonymous { open: usize },
+    /// One identity has too many connections.
+    #[error(
+        "{identity} has {open} control connections to this gateway, the limit is \
+         {MAX_PER_IDENTITY} once there are {IDENTITY_LIMIT_THRESHOLD} in total: use another \
+         gateway, or give its workloads separate identities"
+    )]
+    Identity { identity: SpiffeId, open: usize },
+    /// One workload has too many connections.
+    #[error(
+        "workload {workload} of {identity} has {open} control connections to this gateway, the \
+         limit is {MAX_PER_WORKLOAD}: close the unused ones"
+    )]
+    Workload { identity: SpiffeId, workload: WorkloadId, open: usize },
+}
+
+/// Numbers of open control and anonymous connections.
+#[derive(Debug, Default)]
+pub(crate) struct ConnectionCounts {
+    anonymous: usize,
+    authenticated: usize,
+    identities: BTreeMap<SpiffeId, usize>,
+}
+
+impl ConnectionCounts {
+    /// Adds a control connection of `identity`.
+    pub(super) fn open(&mut self, identity: &SpiffeId) -> Result<(), ConnectionLimitError> {
+        let open = self.authenticated;
+        if open >= MAX_SESSIONS {
+            return Err(ConnectionLimitError::Total { open });
+        }
+        let of_identity = self.identities.get(identity).copied().unwrap_or(0);
+        if open >= IDENTITY_LIMIT_THRESHOLD && of_identity >= MAX_PER_IDENTITY {
+            return Err(ConnectionLimitError::Identity {
+                identity: identity.clone(),
+                open: of_identity,
+            });
+        }
+        self.authenticated += 1;
+        self.identities.insert(identity.clone(), of_identity + 1);
+        Ok(())
+    }
+
+    /// Removes a control connection of `identity`.
+    pub(super) fn close(&mut self, identity: &SpiffeId) {
+        let Some(count) = self.identities.get_mut(identity) else { return };
+        *count -= 1;
+        self.authenticated -= 1;
+        if *count == 0 {
+            self.identities.remove(identity);
+        }
+    }
+
+    /// Adds an anonymous connection.
+    pub(super) fn open_anonymous(&mut self) -> Result<(), ConnectionLimitError> {
+        if self.anonymous >= MAX_ANONYMOUS {
+            return Err(ConnectionLimitError::Anonymous { open: self.anonymous });
+        }
+        self.anonymous += 1;
+        Ok(())
+    }
+
+    /// Removes an anonymous connection.
+    pub(super) fn close_anonymous(&mut self) {
+        self.anonymous = self.anonymous.saturating_sub(1);
+    }
+
+    /// Number of open control connections.
+    pub(super) fn len(&self) -> usize {
+        self.authenticated
+    }
+
+    /// Number of open anonymous connections.
+    pub(super) fn anonymous(&self) -> usize {
+        self.anonymous
+    }
+}
+
+/// Checks that `workload`, with `open` control connections, may open another.
+pub(super) fn check_workload(
+    identity: &SpiffeId,
+    workload: WorkloadId,
+    open: usize,
+) -> Result<(), ConnectionLimitError> {
+    if open < MAX_PER_WORKLOAD {
+        return Ok(());
+    }
+    Err(ConnectionLimitError::Workload { identity: identity.clone(), workload, open })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn id(account: usize) -> SpiffeId {
+        format!("spiffe://iad.mesh/ns/shop/sa/a{account}").parse().unwrap()
+    }
+
+    fn fill(mut open: impl FnMut() -> Result<(), ConnectionLimitError>) -> (usize, String) {
+        let mut opened = 0;
+        loop {
+            match open() {
+                Ok(()) => opened += 1,
+                Err(refused) => return (opened, refused.to_string()),
+            }
+        }
+    }
+
+    #[test]
+    fn strangers_keep_no_sidecar_away() {
+        let mut sessions = ConnectionCounts::default();
+        let (anonymous, refused) = fill(|| sessions.open_anonymous());
+        assert_eq!(anonymous, MAX_ANONYMOUS);
+        assert!(
+            refused.contains("10000 connections without a certificate, the limit is 10000"),
+            "{refused}"
+        );
+        for account in 0..MAX_SESSIONS / 1_000 {
+            (0..1_000).for_each(|_| sessions.open(&id(account)).unwrap());
+        }
+        let (more, refused) = fill(|| sessions.open(&id(77)));
+        assert_eq!((more, sessions.len(), sessions.anonymous()), (0, MAX_SESSIONS, MAX_ANONYMOUS));
+        assert!(refused.contains("120000 control connections, the limit is 120000"), "{refused}");
+    }
+
+    /// 50,000 workloads of one identity lose one of their two gateways.
+    #[test]
+    fn an_identity_alone_has_room_to_attach_again_and_leaves_some_to_the_others() {
+        let mut sessions = ConnectionCounts::default();
+        let (first, refused) = fill(|| sessions.open(&id(1)));
+        assert_eq!(first, IDENTITY_LIMIT_THRESHOLD);
+        assert!(refused.contains("sa/a1 has 100000 control connections"), "{refused}");
+        let (second, refused) = fill(|| sessions.open(&id(2)));
+        assert_eq!(second, MAX_SESSIONS - IDENTITY_LIMIT_THRESHOLD);
+        assert!(refused.contains("120000 control connections, the limit is 120000"), "{refused}");
+    }
+
+    #[test]
+    fn an_identity_among_many_has_its_share() {
+        let mut sessions = ConnectionCounts::default();
+        for account in 2..12 {
+            (0..5_000).for_each(|_| sessions.open(&id(account)).unwrap());
+        }
+        let (first, refused) = fill(|| sessions.open(&id(1)));
+        assert_eq!(first, MAX_PER_IDENTITY);
+        assert!(refused.contains("sa/a1 has 60000 control connections"), "{refused}");
+        assert_eq!(sessions.open(&id(2)), Ok(()));
+    }
+
+    #[test]
+    fn what_is_closed_leaves_room_and_nothing_behind() {
+        let mut sessions = ConnectionCounts::default();
+        sessions.open_anonymous().unwrap();
+        for account in [1, 1, 2] {
+            sessions.open(&id(account)).unwrap();
+        }
+        assert_eq!((sessions.len(), sessions.anonymous()), (3, 1));
+        sessions.close_anonymous();
+        for account in [1, 1, 2] {
+            sessions.close(&id(account));
+        }
+        assert_eq!((sessions.len(), sessions.anonymous(), sessions.identities.len()), (0, 0, 0));
+        sessions.close_anonymous();
+        sessions.close(&id(1));
+        assert_eq!((sessions.len(), sessions.anonymous()), (0, 0));
+    }
+
+    #[test]
+    fn a_workload_has_a_few_and_the_refusal_names_the_numbers() {
+        let (identity, workload) = (id(1), WorkloadId(7));
+        assert_eq!(check_workload(&identity, workload, MAX_PER_WORKLOAD - 1), Ok(()));
+        let text = check_workload(&identity, workload, MAX_PER_WORKLOAD).unwrap_err().to_string();
+        for part in ["workload 0000000000000007", "sa/a1", "has 8 control", "the limit is 8"] {
+            assert!(text.contains(part), "{part} is not in {text}");
+        }
+    }
+}

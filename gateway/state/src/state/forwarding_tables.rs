@@ -1,0 +1,279 @@
+//! Builds the forwarder's tables from the catalog and presence.
+//!
+//! Presence events update workloads and services incrementally, and the catalog supplies the rest.
+//! Both write while holding the soft state lock, so the last write reflects the last read.
+
+use super::resolver::{GatewayNameCache, GatewayReachability, RESOLVE_INTERVAL};
+use crate::state::GatewayState;
+use causeway_catalog::{Catalog, CatalogEvent, EventReplay, ExportRecord};
+use causeway_forwarder::{
+    ForwarderInputs, LinkRoute, LinkRouteMap, ServiceTargetMap, ServiceTargets, SiblingAddrs,
+};
+use causeway_model::{
+    ClusterId, GatewayFacts, Health, NodeId, Revision, ServiceHandle, ServiceName, WorkloadId,
+};
+use causeway_presence::{PresenceEvent, PresenceTracker, WorkloadRow};
+use rustc_hash::{FxHashMap, FxHashSet};
+use std::collections::BTreeSet;
+use std::net::SocketAddr;
+use std::sync::Arc;
+use std::time::Duration;
+
+/// Catalog changes within this time are batched.
+const UPDATE_DEBOUNCE: Duration = Duration::from_millis(5);
+/// Maximum number of advertised addresses probed per gateway.
+const MAX_ADDRESSES: usize = 8;
+/// How often to check whether a gateway with a DNS name became unresponsive.
+const POLL_INTERVAL: Duration = Duration::from_millis(250);
+
+/// Responsive gateways of this and linked clusters, with their addresses.
+type ResponsiveGateways = FxHashMap<(Option<ClusterId>, NodeId), SocketAddr>;
+
+/// Keeps the tables in sync with the catalog.
+pub(super) async fn run(state: GatewayState) {
+    let stop = state.tasks.token();
+    let resolver = GatewayNameCache::default();
+    let (mut published, mut exports) = (None, PublishedExports::default());
+    loop {
+        let catalog = state.catalog();
+        let known = (catalog.revision(), gateway_routes(&state, &catalog, &resolver));
+        if published.as_ref() != Some(&known) {
+            let (links, siblings) = known.1.clone();
+            publish(&state, &catalog, links, siblings, &mut exports);
+            published = Some(known);
+        }
+        let interval = if resolver.is_empty() { RESOLVE_INTERVAL } else { POLL_INTERVAL };
+        tokio::select! {
+            () = state.tables_work.notified() => tokio::time::sleep(UPDATE_DEBOUNCE).await,
+            () = tokio::time::sleep(interval) => {}
+            () = stop.cancelled() => return,
+        }
+    }
+}
+
+/// Applies presence events to the tables. The caller holds the soft state lock.
+pub(super) fn apply_presence_events(
+    state: &GatewayState,
+    presence: &PresenceTracker,
+    events: &[PresenceEvent],
+) {
+    if !events.is_empty() {
+        let catalog = state.catalog();
+        let scope_of = |service: &ServiceName| {
+            catalog.export_of(service).map(|export| export_scope(&catalog, export))
+        };
+        state.forwarder.update(|inputs| write(inputs, presence, scope_of, events));
+    }
+}
+
+/// A service's handle, and the clusters it is exported to.
+type ExportScope = (ServiceHandle, FxHashSet<ClusterId>);
+
+fn export_scope(catalog: &Catalog, export: &ExportRecord) -> ExportScope {
+    let allowed = catalog.links().filter(|link| export.to.includes(&link.peer.name));
+    (export.handle, allowed.map(|link| link.peer.id).collect())
+}
+
+/// Writes the current presence of everything the events name, so order and duplicates do not
+/// matter.
+fn write(
+    inputs: &mut ForwarderInputs,
+    presence: &PresenceTracker,
+    offer: impl Fn(&ServiceName) -> Option<ExportScope>,
+    events: &[PresenceEvent],
+) {
+    for event in events {
+        match event {
+            PresenceEvent::Up(workload)
+            | PresenceEvent::Changed(workload)
+            | PresenceEvent::Gone(workload) => {
+                if presence.is_alive(*workload) {
+                    inputs.set_workload(*workload, alternate_gateway(presence, *workload));
+                } else {
+                    inputs.remove_workload(*workload);
+                }
+            }
+            PresenceEvent::ServiceChanged(service) => {
+                if let Some((handle, exported_to)) = offer(service) {
+                    inputs.set_service(handle, service_route(presence, service, exported_to));
+                }
+            }
+        }
+    }
+}
+
+/// Another gateway that reaches the workload. Set even if this one reaches it, as a fallback.
+fn alternate_gateway(presence: &PresenceTracker, workload: WorkloadId) -> Option<NodeId> {
+    presence.other_gateway_of(workload)
+}
+
+fn workloads(presence: &PresenceTracker) -> impl Iterator<Item = (WorkloadId, Option<NodeId>)> {
+    presence
+        .workloads()
+        .map(|view| (view.row.workload, alternate_gateway(presence, view.row.workload)))
+}
+
+fn services(catalog: &Catalog, presence: &PresenceTracker) -> ServiceTargetMap {
+    let route = |export: &ExportRecord| {
+        let (handle, exported_to) = export_scope(catalog, export);
+        (handle, Arc::new(service_route(presence, &export.service, exported_to)))
+    };
+    catalog.exports().map(route).collect()
+}
+
+fn service_route(
+    presence: &PresenceTracker,
+    service: &ServiceName,
+    exported_to: FxHashSet<ClusterId>,
+) -> ServiceTargets {
+    let healthy = |row: &&Arc<WorkloadRow>| {
+        row.service(service).is_some_and(|served| served.health == Health::Healthy)
+    };
+    let endpoints = presence.endpoints(service).filter(healthy).map(|row| row.workload).collect();
+    ServiceTargets { endpoints, exported_to }
+}
+
+fn gateway_routes(
+    state: &GatewayState,
+    catalog: &Catalog,
+    resolver: &GatewayNameCache,
+) -> (LinkRouteMap, SiblingAddrs) {
+    let (mut links, mut siblings) = (LinkRouteMap::default(), SiblingAddrs::default());
+    let paths = state.forwarder.paths().into_iter().filter(|path| path.ports_alive > 0);
+    let responsive: ResponsiveGateways =
+        paths.map(|path| ((path.cluster, path.node), path.addr)).collect();
+    let reachability = |gateway| {
+        if responsive.contains_key(&gateway) {
+            GatewayReachability::Responsive
+        } else {
+            GatewayReachability::Unresponsive
+        }
+    };
+    for link in catalog.links() {
+        let cluster = link.peer.id;
+        let addrs = |gateway: &GatewayFacts| {
+            let (node, key) = (gateway.node, (Some(cluster), gateway.node));
+            let addrs = resolver.lookup_all(state, &gateway.link_addrs, reachability(key));
+            let others =
+                state.last_remote_addr(key).into_iter().chain(responsive.get(&key).copied());
+            probe_addrs(addrs, others).into_iter().map(move |addr| (node, addr))
+        };
+        let gateways = link.gateways.values().flat_map(addrs).collect();
+        let nodes = link.gateways.keys().copied().collect();
+        links.insert(cluster, LinkRoute { key: link.key.0, gateways, nodes });
+    }
+    for gateway in state.gateways().iter().filter(|gateway| gateway.node != state.node.id()) {
+        let key = (None, gateway.node);
+        let addrs = resolver.lookup_all(state, &gateway.cluster_addrs, reachability(key));
+        let others = state.last_remote_addr(key).into_iter().chain(responsive.get(&key).copied());
+        siblings.insert(gateway.node, probe_addrs(addrs, others));
+    }
+    (links, siblings)
+}
+
+/// The distinct addresses to probe: the first few advertised ones and all `others`. These include
+/// the address that currently responds, so it stays in use until a new one does.
+fn probe_addrs(
+    advertised: Vec<SocketAddr>,
+    others: impl IntoIterator<Item = SocketAddr>,
+) -> Vec<SocketAddr> {
+    let mut seen = FxHashSet::default();
+    let mut addrs: Vec<SocketAddr> =
+        advertised.into_iter().filter(|addr| seen.insert(*addr)).take(MAX_ADDRESSES).collect();
+    for other in others {
+        if !addrs.contains(&other) {
+            addrs.push(other);
+        }
+    }
+    addrs
+}
+
+/// The exports last written to the tables.
+#[derive(Debug, Default)]
+struct PublishedExports {
+    /// Their catalog revision.
+    at: Option<Revision>,
+    handles: FxHashMap<ServiceName, ServiceHandle>,
+}
+
+impl PublishedExports {
+    /// Writes the exports that changed since the last call, or all of them if a link changed.
+    fn write(
+        &mut self,
+        state: &GatewayState,
+        catalog: &Catalog,
+        presence: &PresenceTracker,
+        inputs: &mut ForwarderInputs,
+    ) {
+        let events = match self.at.replace(catalog.revision()) {
+            Some(at) if at == catalog.revision() => return,
+            Some(at) => state.registry.events_since(at),
+            None => EventReplay::Snapshot,
+        };
+        let Some(changed) = changed_services(events) else {
+            self.handles =
+                catalog.exports().map(|export| (export.service.clone(), export.handle)).collect();
+            return inputs.replace_services(services(catalog, presence));
+        };
+        for name in changed {
+            let export = catalog.export_of(&name);
+            let old = match export {
+                Some(export) => self.handles.insert(name.clone(), export.handle),
+                None => self.handles.remove(&name),
+            };
+            if let Some(old) = old.filter(|old| export.is_none_or(|export| export.handle != *old)) {
+                inputs.remove_service(old);
+            }
+            if let Some((handle, exported_to)) = export.map(|export| export_scope(catalog, export))
+            {
+                inputs.set_service(handle, service_route(presence, &name, exported_to));
+            }
+        }
+    }
+}
+
+/// The services that `events` name, or `None` if any service may have changed.
+fn changed_services(events: EventReplay) -> Option<BTreeSet<ServiceName>> {
+    let EventReplay::Deltas(events) = events else { return None };
+    let mut services = BTreeSet::new();
+    for (_, event) in events {
+        match event {
+            CatalogEvent::ServiceChanged(name)
+            | CatalogEvent::ServiceRemoved(name)
+            | CatalogEvent::ExportChanged(name) => {
+                services.insert(name);
+            }
+            CatalogEvent::LinkChanged(_) | CatalogEvent::LinkRemoved(_) => return None,
+            _ => {}
+        }
+    }
+    Some(services)
+}
+
+/// Writes the catalog to the tables. Workloads are only rewritten if the keys changed, because
+/// their tags derive from the keys.
+fn publish(
+    state: &GatewayState,
+    catalog: &Catalog,
+    links: LinkRouteMap,
+    siblings: SiblingAddrs,
+    exports: &mut PublishedExports,
+) {
+    let keys = state.cid_keys(catalog);
+    let probe_keys = catalog
+        .cluster()
+        .map(|c| c.probe_keys.iter().map(|(&epoch, key)| (epoch, key.0)).collect());
+    let soft = state.soft();
+    state.forwarder.update(|inputs| {
+        if inputs.set_keys(keys) {
+            inputs.replace_workloads(workloads(&soft.presence));
+        }
+        exports.write(state, catalog, &soft.presence, inputs);
+        inputs.set_gateways(links, siblings);
+        inputs.probe_keys = probe_keys.unwrap_or_default();
+        inputs.populated = catalog.cluster().is_some();
+    });
+}
+
+#[cfg(test)]
+mod tests;

@@ -1,0 +1,105 @@
+//! Session metrics.
+
+use prometheus_client::metrics::counter::Counter;
+use prometheus_client::metrics::family::Family;
+use prometheus_client::metrics::gauge::Gauge;
+use prometheus_client::registry::Registry;
+
+/// A counter labeled by protocol.
+type PerProtocol = Family<[(&'static str, &'static str); 1], Counter>;
+
+/// Metrics for sessions with sidecars, linked clusters and siblings.
+#[derive(Clone, Debug, Default)]
+pub struct SessionMetrics {
+    pub(super) control: Gauge,
+    pub(super) anonymous: Gauge,
+    delayed: PerProtocol,
+    skipped: PerProtocol,
+}
+
+impl SessionMetrics {
+    /// Registers the metrics.
+    pub fn register(&self, registry: &mut Registry) {
+        registry.register(
+            "control_connections",
+            "Open control connections from sidecars",
+            self.control.clone(),
+        );
+        registry.register(
+            "stranger_connections",
+            "Open connections without a client certificate, on any protocol, such as clients \
+             joining with a token",
+            self.anonymous.clone(),
+        );
+        registry.register(
+            "messages_delayed",
+            "Messages after which a session was paused for exceeding its rate limits",
+            self.delayed.clone(),
+        );
+        registry.register(
+            "frames_skipped",
+            "Frames skipped because this release does not know their kind or version",
+            self.skipped.clone(),
+        );
+    }
+
+    /// The meter of one session over `protocol` (`ctl`, `link`, `raft`).
+    pub fn meter(&self, protocol: &'static str) -> SessionMeter {
+        let label = [("protocol", protocol)];
+        SessionMeter {
+            delayed: self.delayed.get_or_create(&label).clone(),
+            skipped: self.skipped.get_or_create(&label).clone(),
+            skipped_so_far: 0,
+        }
+    }
+}
+
+/// The counters of one session.
+#[derive(Debug)]
+pub struct SessionMeter {
+    delayed: Counter,
+    skipped: Counter,
+    /// Skipped frames already counted.
+    skipped_so_far: u64,
+}
+
+impl SessionMeter {
+    /// Counts a rate-limit delay.
+    pub fn delayed(&self) {
+        self.delayed.inc();
+    }
+
+    /// Updates the skipped-frame counter from the reader's running total.
+    pub fn skipped(&mut self, count: u64) {
+        self.skipped.inc_by(count.saturating_sub(self.skipped_so_far));
+        self.skipped_so_far = count;
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn every_session_adds_to_its_protocol() {
+        let metrics = SessionMetrics::default();
+        let (mut first, mut second) = (metrics.meter("ctl"), metrics.meter("ctl"));
+        first.skipped(3);
+        first.skipped(3);
+        first.skipped(5);
+        second.skipped(1);
+        metrics.meter("link").delayed();
+        let process = causeway_runtime::Metrics::new();
+        process.registry(|registry| metrics.register(registry));
+        let text = process.encode();
+        for line in [
+            "causeway_control_connections 0",
+            "causeway_stranger_connections 0",
+            "causeway_frames_skipped_total{protocol=\"ctl\"} 6",
+            "causeway_frames_skipped_total{protocol=\"link\"} 0",
+            "causeway_messages_delayed_total{protocol=\"link\"} 1",
+        ] {
+            assert!(text.lines().any(|found| found == line), "{line} is not in {text}");
+        }
+    }
+}

@@ -1,0 +1,202 @@
+//! Resolves and caches the DNS names of other gateways.
+//!
+//! Cache lookups never block. A missing or expired name is resolved in its own task, and the tables
+//! are rebuilt if the result changes. If resolution fails, the last result is kept.
+
+use crate::state::GatewayState;
+use causeway_model::{GatewayFacts, HostPort};
+use rustc_hash::FxHashMap;
+use std::net::SocketAddr;
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::time::{Duration, Instant};
+
+const LOG_TARGET: &str = "causeway_gateway::hub::drive::names";
+
+const RESOLVE_TIMEOUT: Duration = Duration::from_secs(2);
+/// Maximum number of cached names.
+const MAX_NAMES: usize = 16_384;
+/// Refresh interval for the name of a responsive gateway.
+pub(super) const RESOLVE_INTERVAL: Duration = Duration::from_secs(30);
+/// Initial and maximum refresh interval for an unresponsive gateway, which may return at another
+/// address.
+const UNRESPONSIVE_BACKOFF: (Duration, Duration) =
+    (Duration::from_millis(250), Duration::from_secs(4));
+
+/// Whether a gateway responds to probes.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum GatewayReachability {
+    Responsive,
+    Unresponsive,
+}
+
+/// Cached addresses by name. Clones share the cache.
+#[derive(Clone, Default)]
+pub(super) struct GatewayNameCache(Arc<Mutex<FxHashMap<String, CachedGatewayName>>>);
+
+#[derive(Default)]
+struct CachedGatewayName {
+    addrs: Vec<SocketAddr>,
+    last_query: Option<Instant>,
+    /// Number of queries since the gateway became unresponsive.
+    unresponsive_queries: u32,
+    /// Whether the last query failed.
+    failed: bool,
+}
+
+impl CachedGatewayName {
+    /// Returns whether a query is due, and if so marks it as sent.
+    fn take_due(&mut self, now: Instant, reachability: GatewayReachability) -> bool {
+        if reachability == GatewayReachability::Responsive {
+            self.unresponsive_queries = 0;
+        }
+        let wait = match reachability {
+            GatewayReachability::Responsive => RESOLVE_INTERVAL,
+            GatewayReachability::Unresponsive => (UNRESPONSIVE_BACKOFF.0
+                * (1 << self.unresponsive_queries.min(8)))
+            .min(UNRESPONSIVE_BACKOFF.1),
+        };
+        let due = self.last_query.is_none_or(|at| now.saturating_duration_since(at) >= wait);
+        if due {
+            self.last_query = Some(now);
+            self.unresponsive_queries = self
+                .unresponsive_queries
+                .saturating_add(u32::from(reachability == GatewayReachability::Unresponsive));
+        }
+        due
+    }
+}
+
+impl GatewayNameCache {
+    fn lock(&self) -> MutexGuard<'_, FxHashMap<String, CachedGatewayName>> {
+        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// Whether no name has been looked up yet.
+    pub(super) fn is_empty(&self) -> bool {
+        self.lock().is_empty()
+    }
+
+    /// The cached socket addresses for `addrs`, in order.
+    pub(super) fn lookup_all(
+        &self,
+        state: &GatewayState,
+        addrs: &[HostPort],
+        reachability: GatewayReachability,
+    ) -> Vec<SocketAddr> {
+        let cached = |addr: &HostPort| {
+            addr.socket_addr()
+                .map_or_else(|| self.lookup(state, addr, reachability), |addr| vec![addr])
+        };
+        addrs.iter().flat_map(cached).collect()
+    }
+
+    fn lookup(
+        &self,
+        state: &GatewayState,
+        addr: &HostPort,
+        reachability: GatewayReachability,
+    ) -> Vec<SocketAddr> {
+        let mut names = self.lock();
+        if names.len() >= MAX_NAMES && !names.contains_key(&addr.to_string()) {
+            return Vec::new();
+        }
+        let cached = names.entry(addr.to_string()).or_default();
+        if cached.take_due(Instant::now(), reachability) {
+            state.tasks.spawn(
+                format!("resolve {addr}"),
+                self.clone().refresh(state.clone(), addr.clone()),
+            );
+        }
+        cached.addrs.clone()
+    }
+
+    async fn refresh(self, state: GatewayState, addr: HostPort) {
+        let stop = state.tasks.token();
+        let answer = tokio::select! {
+            answer = resolve(&addr) => answer,
+            () = stop.cancelled() => return,
+        };
+        let mut names = self.lock();
+        let cached = names.entry(addr.to_string()).or_default();
+        let failed_before = std::mem::replace(&mut cached.failed, answer.is_err());
+        match answer {
+            Ok(found) if cached.addrs != found => {
+                cached.addrs = found;
+                state.tables_work.notify_one();
+            }
+            Err(cause) if !failed_before => warn_unresolved(&addr, &cause),
+            Ok(_) | Err(_) => {}
+        }
+    }
+}
+
+/// Resolves `addr` within [`RESOLVE_TIMEOUT`]. Logs a failure and returns no addresses.
+async fn resolve_or_warn(addr: &HostPort) -> Vec<SocketAddr> {
+    resolve(addr).await.unwrap_or_else(|cause| {
+        warn_unresolved(addr, &cause);
+        Vec::new()
+    })
+}
+
+/// Resolves `addr` and sorts the result, so that round-robin DNS does not look like a change.
+async fn resolve(addr: &HostPort) -> Result<Vec<SocketAddr>, String> {
+    match tokio::time::timeout(RESOLVE_TIMEOUT, causeway_transport::resolve(addr)).await {
+        Ok(Ok(addrs)) if addrs.is_empty() => Err("the name has no address".to_owned()),
+        Ok(Ok(mut addrs)) => {
+            addrs.sort_unstable();
+            addrs.dedup();
+            Ok(addrs)
+        }
+        Ok(Err(error)) => Err(error.to_string()),
+        Err(_) => {
+            Err(format!("the name server did not respond within {} s", RESOLVE_TIMEOUT.as_secs()))
+        }
+    }
+}
+
+fn warn_unresolved(addr: &HostPort, cause: &str) {
+    tracing::warn!(target: LOG_TARGET, address = %addr, cause, "cannot resolve a gateway address");
+}
+
+async fn resolve_all(addrs: &[HostPort]) -> Vec<SocketAddr> {
+    let mut all = Vec::new();
+    for addr in addrs {
+        match addr.socket_addr() {
+            Some(addr) => all.push(addr),
+            None => all.extend(resolve_or_warn(addr).await),
+        }
+    }
+    all
+}
+
+/// Resolves the addresses of a gateway of this cluster.
+pub async fn cluster_addrs(gateway: &GatewayFacts) -> Vec<SocketAddr> {
+    resolve_all(&gateway.cluster_addrs).await
+}
+
+/// Resolves the addresses of a gateway of a linked cluster.
+pub async fn link_addrs(gateway: &GatewayFacts) -> Vec<SocketAddr> {
+    resolve_all(&gateway.link_addrs).await
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_name_of_a_silent_gateway_is_resolved_at_once_and_then_ever_more_rarely() {
+        let (start, mut cached) = (Instant::now(), CachedGatewayName::default());
+        let mut asked = |reachability: GatewayReachability, from: u64, to: u64| {
+            let times = (from..to).step_by(50);
+            let due = |at: &u64| cached.take_due(start + Duration::from_millis(*at), reachability);
+            times.filter(due).collect::<Vec<u64>>()
+        };
+        assert_eq!(asked(GatewayReachability::Responsive, 0, 20_000), [0]);
+        assert_eq!(
+            asked(GatewayReachability::Unresponsive, 20_000, 32_000),
+            [20_000, 20_500, 21_500, 23_500, 27_500, 31_500]
+        );
+        assert_eq!(asked(GatewayReachability::Responsive, 32_000, 70_000), [61_500]);
+        assert_eq!(asked(GatewayReachability::Unresponsive, 70_000, 71_000), [70_000, 70_500]);
+    }
+}

@@ -1,0 +1,310 @@
+//! Builds the current view of a service: merged offers for sidecars and operators, and export
+//! summaries and endpoint lists for linked clusters.
+
+use super::endpoint_subset::{EndpointAttributes, subset};
+use super::{GatewayState, LinkedCluster, SoftState, offered_ports};
+use causeway_catalog::{Catalog, ExportRecord, LinkRecord, MergeRule};
+use causeway_federation::{MergedOffers, PeerOffer, SkippedExport, merge_offers};
+use causeway_model::{
+    ClusterFacts, ClusterId, ClusterName, Health, Locality, ServiceHandle, ServiceName, WorkloadId,
+};
+use causeway_presence::WorkloadRow;
+use causeway_wire::link::MAX_LINK_ENDPOINTS;
+use causeway_wire::view::{EndpointView, ExportSummary, MAX_ENDPOINTS, MAX_LOCALITIES, Offer};
+use causeway_wire::{Cid, CidKeys};
+use std::collections::{BTreeMap, BTreeSet};
+use std::net::IpAddr;
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+/// How long sidecars may take to reconnect after a gateway restart. The rows of a dead gateway are
+/// kept equally long.
+const SIDECAR_RECONNECT_GRACE: Duration = Duration::from_secs(5);
+
+/// Who a view is for. Determines locality and the endpoint subset.
+#[derive(Clone, Copy, Debug)]
+pub struct ViewRequester<'a> {
+    /// The requester's locality.
+    pub locality: &'a Locality,
+    /// The sidecar's workload id, or 0 for an operator.
+    pub workload: WorkloadId,
+}
+
+impl GatewayState {
+    /// The requester for an operator at this gateway.
+    pub fn operator_requester(&self) -> ViewRequester<'_> {
+        ViewRequester { locality: self.node.locality(), workload: WorkloadId(0) }
+    }
+
+    /// The merged offers of a service from all clusters, as seen by `requester`.
+    pub fn service(&self, name: &ServiceName, requester: ViewRequester<'_>) -> MergedOffers {
+        let catalog = self.catalog();
+        let keys = self.cid_keys(&catalog);
+        self.merged(&catalog, &self.soft(), &keys, name, requester)
+    }
+
+    /// The endpoint of this cluster that serves `name` and has the address `ip`.
+    pub fn endpoint_at(&self, name: &ServiceName, ip: IpAddr) -> Option<EndpointView> {
+        let catalog = self.catalog();
+        let keys = self.cid_keys(&catalog);
+        let soft = self.soft();
+        let matching = local_endpoints(&soft, name, |_| 0).into_iter().map(|(_, served)| served);
+        let matching = matching.filter(|(_, row)| row.overlay.iter().any(|addr| addr.ip() == ip));
+        // A workload that disappeared without deregistering may have had the same address.
+        let newest =
+            matching.max_by_key(|(health, row)| (*health != Health::Draining, row.attached))?;
+        endpoint_views(&keys, vec![newest]).pop()
+    }
+
+    /// Maps the merged view of each of `names` through `read`. Holds the soft state lock, so keep
+    /// the list short.
+    pub fn services<T>(
+        &self,
+        names: &[ServiceName],
+        requester: ViewRequester<'_>,
+        mut read: impl FnMut(&Catalog, &SoftState, MergedOffers) -> T,
+    ) -> Vec<T> {
+        let catalog = self.catalog();
+        let keys = self.cid_keys(&catalog);
+        let soft = self.soft();
+        let read =
+            |name| read(&catalog, &soft, self.merged(&catalog, &soft, &keys, name, requester));
+        names.iter().map(read).collect()
+    }
+
+    fn merged(
+        &self,
+        catalog: &Catalog,
+        soft: &SoftState,
+        keys: &CidKeys,
+        name: &ServiceName,
+        requester: ViewRequester<'_>,
+    ) -> MergedOffers {
+        let local = self.local_offer(catalog, soft, keys, name, requester);
+        let shared = catalog.links().filter(|link| !link.paused && !link.peer_paused);
+        let peers = shared.filter_map(|link| peer_offer(soft, link, name, requester));
+        merge_offers(name, self.node.cluster(), local, peers, requester.locality)
+    }
+
+    fn local_offer(
+        &self,
+        catalog: &Catalog,
+        soft: &SoftState,
+        keys: &CidKeys,
+        name: &ServiceName,
+        requester: ViewRequester<'_>,
+    ) -> Option<Offer> {
+        let service = catalog.service(name)?;
+        let (healthy, total) = soft.presence.counts(name);
+        let candidates =
+            local_endpoints(soft, name, |locality| requester.locality.distance(locality));
+        let selected = subset(candidates, requester.workload.0, MAX_ENDPOINTS);
+        Some(Offer {
+            cluster: self.node.cluster().clone(),
+            handle: None,
+            ports: offered_ports::offered_ports(&soft.presence, service),
+            identities: service.identities.iter().cloned().collect(),
+            healthy: count(healthy),
+            total: count(total),
+            stale_for: None,
+            endpoints: endpoint_views(keys, selected),
+        })
+    }
+
+    /// Refreshes all exports to `cluster`. Returns those that cannot be exported.
+    pub fn refresh_exports(&self, cluster: &ClusterFacts) -> Vec<SkippedExport> {
+        let mut soft = self.soft();
+        // Read under the lock, so that the later of two sessions has the newer catalog.
+        let catalog = self.catalog();
+        let exports = exports(&catalog, &soft, &cluster.name);
+        soft.peers
+            .get_mut(&cluster.id)
+            .map(|peer| peer.exporter.set_exports(exports).skipped)
+            .unwrap_or_default()
+    }
+
+    /// Like [`Self::refresh_exports`], but only for `services`.
+    pub fn refresh_exports_of(
+        &self,
+        cluster: &ClusterFacts,
+        services: &BTreeSet<ServiceName>,
+    ) -> Vec<SkippedExport> {
+        let soft = &mut *self.soft();
+        let catalog = self.catalog();
+        let shared = catalog.link(&cluster.name).is_some_and(|link| !link.paused);
+        let exported = |name: &ServiceName| {
+            let export = catalog
+                .export_of(name)
+                .filter(|export| shared && export.to.includes(&cluster.name))?;
+            summary_of(&catalog, soft, export)
+        };
+        let exports: Vec<_> = services.iter().map(|name| (name.clone(), exported(name))).collect();
+        soft.peers
+            .get_mut(&cluster.id)
+            .map(|peer| peer.exporter.update(exports).skipped)
+            .unwrap_or_default()
+    }
+
+    /// Whether sidecars may still be reconnecting after a restart. Until then, what `cluster`
+    /// already has is more accurate than the local state.
+    pub fn is_awaiting_sidecars(&self, cluster: ClusterId) -> bool {
+        self.uptime() < SIDECAR_RECONNECT_GRACE
+            && self.with_peer(cluster, |peer| peer.linked_at_startup).unwrap_or(false)
+    }
+
+    /// Endpoints of an exported service for clients in `cluster`. Empty if it is not exported
+    /// there.
+    pub fn endpoints_for(&self, cluster: &ClusterName, handle: ServiceHandle) -> Vec<EndpointView> {
+        let catalog = self.catalog();
+        let Some(export) =
+            catalog.service_by_handle(handle).filter(|export| export.to.includes(cluster))
+        else {
+            return Vec::new();
+        };
+        let keys = self.cid_keys(&catalog);
+        // All gateways of a peer get the same subset, and different peers get different ones.
+        let seed = cluster
+            .as_str()
+            .bytes()
+            .fold(0, |hash, byte| causeway_wire::cid::mix(hash ^ u64::from(byte)));
+        // The peer's sidecars may be in any zone, so distance is ignored.
+        let soft = self.soft();
+        let candidates = local_endpoints(&soft, &export.service, |_| 0);
+        endpoint_views(&keys, subset(candidates, seed, MAX_LINK_ENDPOINTS))
+    }
+
+    /// Reads the state of a linked cluster. `None` if it is not linked.
+    pub fn with_peer<T>(
+        &self,
+        cluster: ClusterId,
+        read: impl FnOnce(&LinkedCluster) -> T,
+    ) -> Option<T> {
+        self.soft().peers.get(&cluster).map(read)
+    }
+
+    /// Number of linked clusters with an export snapshot in flight.
+    pub fn snapshots_in_flight(&self, now: Instant) -> usize {
+        self.soft().peers.values().filter(|peer| peer.imports.is_fetching(now)).count()
+    }
+}
+
+/// The exports to `cluster`, by handle.
+fn exports(
+    catalog: &Catalog,
+    soft: &SoftState,
+    cluster: &ClusterName,
+) -> BTreeMap<ServiceHandle, ExportSummary> {
+    if catalog.link(cluster).is_some_and(|link| link.paused) {
+        return BTreeMap::new();
+    }
+    let exports = catalog.exports_to(cluster);
+    exports.filter_map(|export| Some((export.handle, summary_of(catalog, soft, export)?))).collect()
+}
+
+/// The summary of an exported service for linked clusters.
+fn summary_of(catalog: &Catalog, soft: &SoftState, export: &ExportRecord) -> Option<ExportSummary> {
+    let service = catalog.service(&export.service)?;
+    // A service without ports has never been served, so there is nothing to connect to.
+    (!service.ports.is_empty()).then(|| summary(soft, service, export.handle))
+}
+
+fn count(n: usize) -> u32 {
+    u32::try_from(n).unwrap_or(u32::MAX)
+}
+
+fn peer_offer(
+    soft: &SoftState,
+    link: &LinkRecord,
+    name: &ServiceName,
+    requester: ViewRequester<'_>,
+) -> Option<PeerOffer> {
+    let peer = soft.peers.get(&link.peer.id)?;
+    let import = peer.imports.by_name(name)?;
+    let stale = peer.imports.stale_for(Instant::now());
+    let selected = peer.endpoints.get(import.handle());
+    let summary = import.summary();
+    let offer = Offer {
+        cluster: link.peer.clone(),
+        handle: Some(summary.handle),
+        ports: summary.ports,
+        identities: summary.identities,
+        healthy: summary.healthy,
+        total: summary.total,
+        stale_for: stale.map(|age| u32::try_from(age.as_secs()).unwrap_or(u32::MAX)),
+        endpoints: selected
+            .map(|held| select_endpoints(&held.endpoints, requester))
+            .unwrap_or_default(),
+    };
+    let may_merge = match &link.merge_namespaces {
+        MergeRule::All => true,
+        MergeRule::None => false,
+        MergeRule::Only(namespaces) => namespaces.contains(name.namespace()),
+    };
+    Some(PeerOffer { offer, may_merge, linked_at: link.established })
+}
+
+/// The subset of a linked cluster's endpoints for `requester`.
+fn select_endpoints(endpoints: &[EndpointView], requester: ViewRequester<'_>) -> Vec<EndpointView> {
+    let attributes = |endpoint: &EndpointView| EndpointAttributes {
+        instance: endpoint.instance,
+        health: endpoint.health,
+        distance: requester.locality.distance(&endpoint.locality),
+    };
+    let all = endpoints.iter().map(|endpoint| (attributes(endpoint), endpoint)).collect();
+    subset(all, requester.workload.0, MAX_ENDPOINTS).into_iter().cloned().collect()
+}
+
+/// An endpoint of this cluster, and its health for one service.
+type LocalEndpoint<'a> = (Health, &'a Arc<WorkloadRow>);
+
+/// All endpoints of a service in this cluster.
+fn local_endpoints<'a>(
+    soft: &'a SoftState,
+    name: &ServiceName,
+    distance: impl Fn(&Locality) -> u8,
+) -> Vec<(EndpointAttributes, LocalEndpoint<'a>)> {
+    let served = |row: &'a Arc<WorkloadRow>| {
+        let health = row.service(name)?.health;
+        let attributes = EndpointAttributes {
+            instance: row.workload,
+            health,
+            distance: distance(&row.locality),
+        };
+        Some((attributes, (health, row)))
+    };
+    soft.presence.endpoints(name).filter_map(served).collect()
+}
+
+/// Converts local endpoints to their wire form.
+fn endpoint_views(keys: &CidKeys, endpoints: Vec<LocalEndpoint<'_>>) -> Vec<EndpointView> {
+    let Some(key) = keys.newest() else { return Vec::new() };
+    let view = |(health, row): LocalEndpoint<'_>| EndpointView {
+        instance: row.workload,
+        cid: Cid::endpoint(keys.cluster(), key.epoch(), key.endpoint_tag(row.workload), 0),
+        locality: row.locality.clone(),
+        weight: row.weight.clamp(1, 1000),
+        health,
+    };
+    endpoints.into_iter().map(view).collect()
+}
+
+fn summary(
+    soft: &SoftState,
+    service: &causeway_catalog::ServiceRecord,
+    handle: ServiceHandle,
+) -> ExportSummary {
+    let (healthy, total) = soft.presence.counts(&service.name);
+    let mut localities: BTreeMap<Locality, u32> = BTreeMap::new();
+    for row in soft.presence.endpoints(&service.name) {
+        *localities.entry(row.locality.clone()).or_default() += 1;
+    }
+    ExportSummary {
+        name: service.name.clone(),
+        handle,
+        ports: offered_ports::offered_ports(&soft.presence, service),
+        identities: service.identities.iter().cloned().collect(),
+        healthy: count(healthy),
+        total: count(total),
+        localities: localities.into_iter().take(MAX_LOCALITIES).collect(),
+    }
+}

@@ -1,0 +1,261 @@
+//! Virtual address lookup and allocation.
+//!
+//! Known names are served from the local replica. Other requests are queued with one entry per
+//! name, and one task proposes them in batches. Starting a large cluster therefore takes a few
+//! commands rather than one per name.
+
+use super::GatewayState;
+use crate::request_error::RequestError;
+use causeway_catalog::{AllocateVips, Catalog, CommandOutcome, MAX_VIP_BATCH, Refusal};
+use causeway_model::{Revision, Vip, VipName};
+use std::collections::BTreeMap;
+use std::sync::{Mutex, MutexGuard, PoisonError};
+use std::time::Duration;
+use tokio::sync::{Notify, mpsc};
+
+const LOG_TARGET: &str = "causeway_gateway::hub::vips";
+
+/// Maximum number of pending requests from all sidecars.
+const MAX_WAITING: usize = 8_192;
+/// Shorter than the sidecar's 2 s timeout, so that it can report the cause of a failure.
+const ALLOCATE_TIMEOUT: Duration = Duration::from_millis(1_500);
+/// How long to wait for this replica to apply an allocation before the next batch. After that,
+/// names may be proposed again, which is harmless.
+const APPLY_TIMEOUT: Duration = Duration::from_millis(200);
+
+/// The result of a queued request.
+#[derive(Debug)]
+pub struct VipOutcome {
+    /// The request id.
+    pub request: u32,
+    /// The requested name.
+    pub name: VipName,
+    /// Its address, or why it has none.
+    pub vip: Result<Vip, RequestError>,
+}
+
+/// A waiting request. The channel must have capacity for all of its pending requests.
+#[derive(Debug)]
+pub struct VipWaiter {
+    /// The request id.
+    pub request: u32,
+    /// Where the result is sent.
+    pub reply: mpsc::Sender<VipOutcome>,
+}
+
+/// Requests waiting for the registry.
+#[derive(Debug, Default)]
+pub(crate) struct VipQueue {
+    waiting: Mutex<QueuedVipRequests>,
+    work: Notify,
+}
+
+type VipWaitersByName = BTreeMap<VipName, Vec<VipWaiter>>;
+
+#[derive(Debug, Default)]
+struct QueuedVipRequests {
+    by_name: VipWaitersByName,
+    count: usize,
+}
+
+impl VipQueue {
+    fn lock(&self) -> MutexGuard<'_, QueuedVipRequests> {
+        self.waiting.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    fn add(&self, name: VipName, waiter: VipWaiter) -> Result<(), RequestError> {
+        let mut waiting = self.lock();
+        if waiting.count >= MAX_WAITING {
+            let message = format!(
+                "{MAX_WAITING} virtual address requests are waiting for the registry: try again \
+                 later"
+            );
+            return Err(RequestError::new("overloaded", message));
+        }
+        waiting.count += 1;
+        waiting.by_name.entry(name).or_default().push(waiter);
+        drop(waiting);
+        self.work.notify_one();
+        Ok(())
+    }
+
+    /// Takes all pending requests whose session is still open.
+    fn take(&self) -> VipWaitersByName {
+        let mut requests = std::mem::take(&mut *self.lock()).by_name;
+        requests.retain(|_, waiters| {
+            waiters.retain(|waiter| !waiter.reply.is_closed());
+            !waiters.is_empty()
+        });
+        requests
+    }
+}
+
+/// Sends the result to every waiter.
+fn reply(name: &VipName, waiters: Vec<VipWaiter>, vip: &Result<Vip, RequestError>) {
+    for VipWaiter { request, reply } in waiters {
+        // The session may have ended.
+        let _ = reply.try_send(VipOutcome { request, name: name.clone(), vip: vip.clone() });
+    }
+}
+
+impl GatewayState {
+    /// The virtual address of `name`, or `None` if one must first be allocated with
+    /// [`GatewayState::allocate_vip`].
+    pub fn vip(&self, name: &VipName) -> Result<Option<Vip>, RequestError> {
+        let catalog = self.ready_catalog()?;
+        match catalog.vip(name) {
+            Some(vip) => Ok(Some(vip)),
+            None if self.is_offered(&catalog, name) => Ok(None),
+            None => Err(not_offered(name)),
+        }
+    }
+
+    /// The name that has this virtual address.
+    pub fn vip_name(&self, vip: Vip) -> Result<VipName, RequestError> {
+        self.ready_catalog()?.vip_name(vip).ok_or_else(|| {
+            let message =
+                format!("no name has the virtual address {vip}: resolve the service name again");
+            RequestError::new("vip-unknown", message)
+        })
+    }
+
+    /// Queues an allocation for `name`. The result goes to `waiter`.
+    pub fn allocate_vip(&self, name: VipName, waiter: VipWaiter) -> Result<(), RequestError> {
+        self.vips.add(name, waiter)
+    }
+
+    fn ready_catalog(&self) -> Result<std::sync::Arc<Catalog>, RequestError> {
+        let catalog = self.catalog();
+        if catalog.cluster().is_some() {
+            return Ok(catalog);
+        }
+        Err(RequestError::not_ready(self.node.id()))
+    }
+
+    /// Whether this or a linked cluster offers the service. A pinned name only matches its cluster.
+    fn is_offered(&self, catalog: &Catalog, name: &VipName) -> bool {
+        let meant = |cluster| name.cluster.as_ref().is_none_or(|pinned| pinned == cluster);
+        if meant(&self.node.cluster().name) && catalog.service(&name.service).is_some() {
+            return true;
+        }
+        let soft = self.soft();
+        catalog
+            .links()
+            .filter(|link| !link.paused && !link.peer_paused && meant(&link.peer.name))
+            .any(|link| {
+                let peer = soft.peers.get(&link.peer.id);
+                peer.is_some_and(|peer| peer.imports.by_name(&name.service).is_some())
+            })
+    }
+}
+
+fn not_offered(name: &VipName) -> RequestError {
+    let service = &name.service;
+    let message = match &name.cluster {
+        Some(cluster) => format!(
+            "cluster {cluster} does not offer service {service} to this cluster: link to it and \
+             export the service there, or use {service} without a cluster"
+        ),
+        None => format!(
+            "service {service} is unknown: neither this cluster nor a linked one has it; start a \
+             sidecar that serves it, or export it from the cluster that does"
+        ),
+    };
+    RequestError::new("service-unknown", message)
+}
+
+/// Proposes queued allocations until shutdown.
+pub(super) async fn run_allocator(state: GatewayState) {
+    let stop = state.tasks.token();
+    loop {
+        tokio::select! {
+            () = state.vips.work.notified() => {}
+            () = stop.cancelled() => return,
+        }
+        let mut requests = state.vips.take();
+        let catalog = state.catalog();
+        requests = requests
+            .into_iter()
+            .filter_map(|(name, waiters)| match catalog.vip(&name) {
+                Some(vip) => {
+                    reply(&name, waiters, &Ok(vip));
+                    None
+                }
+                None => Some((name, waiters)),
+            })
+            .collect();
+        if let Some(revision) = propose(&state, requests).await {
+            let _ = state.registry.wait_applied(revision, APPLY_TIMEOUT).await;
+        }
+    }
+}
+
+/// Proposes all `requests` and replies to them. Returns the revision of the last change.
+async fn propose(state: &GatewayState, mut requests: VipWaitersByName) -> Option<Revision> {
+    let by = format!("gateway {}", state.node.id());
+    let mut last_revision = None;
+    while !requests.is_empty() {
+        let names: Vec<VipName> = requests.keys().take(MAX_VIP_BATCH).cloned().collect();
+        match allocate_now(state, &by, names.clone()).await {
+            Ok((revision, vips)) => {
+                last_revision = Some(revision);
+                for (name, vip) in names.iter().zip(vips) {
+                    let waiters = requests.remove(name).unwrap_or_default();
+                    reply(name, waiters, &vip.map_err(RequestError::from));
+                }
+            }
+            // The remaining batches would fail for the same reason.
+            Err(failed) => {
+                tracing::warn!(
+                    target: LOG_TARGET,
+                    names = requests.len(),
+                    reason = failed.reason,
+                    "virtual address allocation failed: {}",
+                    failed.message
+                );
+                let failed = Err(failed);
+                requests.into_iter().for_each(|(name, waiters)| reply(&name, waiters, &failed));
+                return last_revision;
+            }
+        }
+    }
+    last_revision
+}
+
+/// The revision, and one result per requested name.
+type VipAllocation = (Revision, Vec<Result<Vip, Refusal>>);
+
+async fn allocate_now(
+    state: &GatewayState,
+    by: &str,
+    names: Vec<VipName>,
+) -> Result<VipAllocation, RequestError> {
+    let count = names.len();
+    let proposed = match tokio::time::timeout(
+        ALLOCATE_TIMEOUT,
+        state.propose(by, AllocateVips { names }),
+    )
+    .await
+    {
+        Ok(proposed) => proposed?,
+        Err(_) if state.registry.status().leader.is_none() => {
+            let message = "the registry has no leader: new virtual addresses cannot be allocated \
+                until a majority of its gateways is back; existing ones keep working";
+            return Err(RequestError::new("no-quorum", message));
+        }
+        Err(_) => {
+            let message = format!(
+                "the registry did not allocate a virtual address within {ALLOCATE_TIMEOUT:?}: try \
+                 again"
+            );
+            return Err(RequestError::new("timeout", message));
+        }
+    };
+    match proposed.outcome {
+        CommandOutcome::Vips { vips } if vips.len() == count => Ok((proposed.revision, vips)),
+        _ => Err(RequestError::new("internal", "unexpected response from the registry: try again")),
+    }
+}
+
+#[cfg(test)]
+mod tests;
