@@ -4,9 +4,11 @@
 //! a filter can select them.
 
 use crate::load_balancing::EndpointPick;
-use crate::metrics::{DirectionMetrics, PairMetrics, SidecarMetrics};
-use crate::peer::PeerConnection;
-use crate::relay::RelayEnd;
+use crate::metrics::{
+    DirectionMetrics, FlowCounters, PairMetrics, SidecarMetrics, TrafficDirection,
+};
+use crate::peer::{PeerConnection, PeerTarget};
+use crate::quic_stream::RelayEnd;
 use causeway_http::{HttpRefusal, RefusingHop, RequestHead};
 use causeway_model::{ClusterId, DryRunRefusal, Protocol, ServiceName, SpiffeId, WorkloadId};
 use causeway_policy::AccessOutcome;
@@ -19,31 +21,14 @@ use prometheus_client::metrics::counter::Counter;
 use prometheus_client::metrics::gauge::Gauge;
 use std::net::SocketAddr;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
+use std::sync::atomic::AtomicU64;
+use std::sync::atomic::Ordering::Relaxed;
 use std::time::{Duration, Instant};
 use tokio::sync::OwnedSemaphorePermit;
 use tokio::time::sleep;
 
 /// Number of checks per idle timeout. A connection ends at most one check interval late.
 const IDLE_CHECKS: u32 = 8;
-
-/// Direction of a connection, relative to the workload.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
-pub(crate) enum TrafficDirection {
-    /// The workload is the client.
-    Outbound,
-    /// The workload is the server.
-    Inbound,
-}
-
-impl TrafficDirection {
-    pub(crate) fn as_str(self) -> &'static str {
-        match self {
-            Self::Outbound => "outbound",
-            Self::Inbound => "inbound",
-        }
-    }
-}
 
 /// Counts the bytes of one connection and adds them to the totals of its direction.
 #[derive(Debug)]
@@ -106,6 +91,14 @@ impl ByteMeter {
         if let Some(pair) = &self.pair {
             pair.from_mesh.inc_by(count as u64);
         }
+    }
+
+    /// Adds the new bytes of a UDP flow. They are batched, because each addition updates several
+    /// metrics.
+    pub(crate) fn add_flow(&self, flow: &FlowCounters) {
+        let [to_mesh, from_mesh] = flow.take_unreported();
+        self.add_to_mesh(to_mesh);
+        self.add_from_mesh(from_mesh);
     }
 
     /// Records that the peer finished sending before the application did.
@@ -319,7 +312,10 @@ impl AccessLogEntry {
             }
         };
         let destination = self.service.as_ref().map(|(service, _)| service).filter(|_| !unknown);
-        let pairs = self.metrics.pairs(self.kind == LogEntryKind::Request);
+        let pairs = match self.kind {
+            LogEntryKind::Request => &self.metrics.request_pairs,
+            _ => &self.metrics.pairs,
+        };
         let pair = pairs.get(self.direction, self.src.as_ref(), destination);
         pair.record_start(self.meter.bytes(), self.connect_time);
         self.meter.pair = Some(pair);
@@ -337,6 +333,17 @@ impl AccessLogEntry {
         self.meter.pick.as_ref()
     }
 
+    /// The endpoint that it was last sent to.
+    pub(crate) fn endpoint(&self) -> Option<PeerTarget> {
+        self.dst.map(|(cluster, instance)| PeerTarget::Endpoint(cluster, instance))
+    }
+
+    /// Records the final counts of a UDP flow.
+    pub(crate) fn record_flow_counts(&mut self, flow: &FlowCounters) {
+        self.meter.add_flow(flow);
+        self.datagrams = Some(flow.datagrams());
+    }
+
     /// Sets why it ended.
     pub(crate) fn set_reason(&mut self, reason: &'static str) {
         self.reason = reason;
@@ -349,8 +356,8 @@ impl AccessLogEntry {
             pick.record_end(end, self.meter.bytes());
         }
         match (end, peer.local_close()) {
-            (RelayEnd::Connection(_), Some(ending)) => {
-                self.record_failure(ending.code.reason(), &ending.text)
+            (RelayEnd::Connection(_), Some(close)) => {
+                self.record_failure(close.code.reason(), &close.text)
             }
             _ => self.set_reason(end.reason()),
         }
@@ -405,8 +412,8 @@ impl AccessLogEntry {
     }
 
     /// Records that dry-run access policies would refuse it.
-    pub(crate) fn record_dry_run_refusal(&mut self, ruling: &AccessOutcome) {
-        self.dry_run = ruling.to_string();
+    pub(crate) fn record_dry_run_refusal(&mut self, decision: &AccessOutcome) {
+        self.dry_run = decision.to_string();
         self.metrics.dry_run_refusals.inc();
         let (Some(caller), Some((service, port))) = (&self.src, &self.service) else { return };
         let last = match &self.http {
@@ -414,7 +421,7 @@ impl AccessLogEntry {
             None if self.protocol == Protocol::Udp => format!("port {port}/udp"),
             None => format!("port {port}"),
         };
-        let rule = ruling
+        let rule = decision
             .rule()
             .map(|rule| (rule.policy.clone(), u16::try_from(rule.index).unwrap_or(u16::MAX)));
         let (service, caller) = (service.clone(), caller.clone());

@@ -10,10 +10,11 @@ mod join;
 mod limits;
 mod options;
 mod spec;
+mod table;
 
 pub use balance::BalanceConfig;
 pub(crate) use capture::IpFamilies;
-pub use capture::{CaptureFlags, CaptureSpec, DnsZoneName};
+pub use capture::{CaptureFlags, CaptureSpec, DnsZoneName, OutsidePolicy};
 pub use health::{HealthCheck, HealthCheckKind, HealthSpec, StartHealth, StatusRange};
 pub use join::JoinWith;
 pub use limits::SidecarLimits;
@@ -21,14 +22,14 @@ pub use options::SidecarOptions;
 pub use spec::{ListenSpec, ServeSpec};
 
 use causeway_model::{Locality, PortSet, ServiceName};
-use causeway_runtime::config::{ConfigDuration, ConfigErrors, Secret};
+use causeway_runtime::config::{ConfigDuration, Secret};
 use causeway_runtime::logs::LogFormat;
 use causeway_transport::TransportSettings;
 use causeway_wire::join_token::ClusterPin;
 use serde::Serialize;
 use std::collections::BTreeMap;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 
 /// The complete, validated sidecar configuration. Serializes as the effective configuration, with
 /// secrets masked.
@@ -102,27 +103,6 @@ pub struct SidecarConfig {
 const DEFAULT_DELIVERY_SOURCE_V4: Ipv4Addr = Ipv4Addr::new(127, 0, 0, 6);
 
 impl SidecarConfig {
-    /// Loads `file`; `flags` override it.
-    ///
-    /// # Errors
-    /// All errors in the file and the flags together.
-    pub fn load(file: Option<&Path>, flags: SidecarOptions) -> Result<Self, ConfigErrors> {
-        options::load(file, flags)
-    }
-
-    /// Parses the TOML `text`; `flags` override it. `path` is used in messages.
-    ///
-    /// # Errors
-    /// All errors in the text and the flags together.
-    pub fn from_toml(path: &Path, text: &str, flags: SidecarOptions) -> Result<Self, ConfigErrors> {
-        options::from_toml(path, text, flags)
-    }
-
-    /// All valid keys except those of `[[health]]`. Keys in tables are written `TABLE.KEY`.
-    pub fn keys() -> Vec<String> {
-        options::keys()
-    }
-
     /// The workload's locality, if configured.
     pub fn locality(&self) -> Option<Locality> {
         Some(Locality { region: self.region.clone()?, zone: self.zone.clone()? })

@@ -66,7 +66,7 @@ pub(crate) struct RefusingPorts(BTreeSet<(ServiceName, u16)>);
 
 impl RefusingPorts {
     /// Checks each such port once. Empty if passive health is disabled.
-    pub(crate) async fn find(config: &SidecarConfig, delivery: &AppConnector) -> Self {
+    pub(crate) async fn find(config: &SidecarConfig, app: &AppConnector) -> Self {
         let has_udp = |service: &ServiceName| {
             config
                 .serve
@@ -77,10 +77,14 @@ impl RefusingPorts {
             config.passive_health && is_unchecked(config, serve) && !has_udp(&serve.service)
         });
         let tried = unchecked.map(async |serve| {
-            let port = (&serve.service, serve.port.port);
-            let outcome =
-                check::check(delivery, port, &HealthCheckMethod::SocketTable, PASSIVE_TIMEOUT)
-                    .await;
+            let outcome = check::check(
+                app,
+                &serve.service,
+                serve.port.port,
+                &HealthCheckMethod::SocketTable,
+                PASSIVE_TIMEOUT,
+            )
+            .await;
             (outcome.result() == HealthCheckResult::Refused)
                 .then(|| (serve.service.clone(), serve.port.port))
         });
@@ -103,9 +107,9 @@ pub(crate) fn initial_health(
     refusing: &RefusingPorts,
     service: &ServiceName,
 ) -> Health {
-    let delivery = AppConnector::new(config);
+    let app = AppConnector::new(config);
     let ports: Vec<PortHealth> =
-        checked_ports(config, &delivery, refusing).iter().map(CheckedPort::port).collect();
+        checked_ports(config, &app, refusing).iter().map(CheckedPort::port).collect();
     match ports.iter().any(|port| port.service == *service) {
         true => report::service_health(&ports, service),
         // the service has no checks
@@ -117,12 +121,14 @@ pub(crate) fn initial_health(
 /// health changes. `readiness` waits for the first result of each configured check.
 pub(crate) fn start(
     config: &SidecarConfig,
-    (delivery, refusing): (&AppConnector, &RefusingPorts),
+    app: &AppConnector,
+    refusing: &RefusingPorts,
     on_change: HealthCallback,
     metrics: &HealthMetrics,
-    (tasks, readiness): (&Tasks, &Readiness),
+    tasks: &Tasks,
+    readiness: &Readiness,
 ) {
-    let all = checked_ports(config, delivery, refusing);
+    let all = checked_ports(config, app, refusing);
     let report = Arc::new(HealthReporter::new(
         all.iter().map(CheckedPort::port),
         on_change,
@@ -133,12 +139,7 @@ pub(crate) fn start(
         let first = target.schedule.is_active().then(|| {
             readiness.block(format!("first health check of {}:{}", target.service, target.port))
         });
-        let task = HealthCheckTask {
-            index,
-            target,
-            delivery: delivery.clone(),
-            report: Arc::clone(&report),
-        };
+        let task = HealthCheckTask { index, target, app: app.clone(), report: Arc::clone(&report) };
         tasks.spawn(name, task.run(first, tasks.token()));
     }
 }
@@ -147,18 +148,18 @@ pub(crate) fn start(
 /// enabled.
 fn checked_ports(
     config: &SidecarConfig,
-    delivery: &AppConnector,
+    app: &AppConnector,
     refusing: &RefusingPorts,
 ) -> Vec<CheckedPort> {
     let mut all = Vec::new();
     for serve in config.serve.iter().filter(|serve| serve.port.protocol != Protocol::Udp) {
-        let Some(refused) = delivery.refusal_notify(&serve.service, serve.port.port) else {
+        let Some(refused) = app.refusal_notify(&serve.service, serve.port.port) else {
             continue;
         };
-        let of = |how, timeout, schedule, state| CheckedPort {
+        let of = |method, timeout, schedule, state| CheckedPort {
             service: serve.service.clone(),
             port: serve.port.port,
-            method: how,
+            method: method,
             timeout,
             schedule,
             state,
@@ -166,7 +167,7 @@ fn checked_ports(
         };
         if config.passive_health && is_unchecked(config, serve) {
             let state = PortHealthState::passive(!refusing.contains(serve));
-            let addr = delivery.addr(&serve.service, serve.port.port);
+            let addr = app.addr(&serve.service, serve.port.port);
             let schedule = if addr.is_some_and(host_ports::is_observable) {
                 HealthCheckSchedule::socket_table()
             } else {
@@ -203,7 +204,7 @@ struct HealthCheckTask {
     /// Index in the reporter's port list.
     index: usize,
     target: CheckedPort,
-    delivery: AppConnector,
+    app: AppConnector,
     report: Arc<HealthReporter>,
 }
 
@@ -218,7 +219,7 @@ impl HealthCheckTask {
         if !self.target.state.is_healthy() && self.target.method == HealthCheckMethod::SocketTable {
             let CheckedPort { service, port, .. } = &self.target;
             let addr =
-                self.delivery.addr(service, *port).map(|addr| addr.to_string()).unwrap_or_default();
+                self.app.addr(service, *port).map(|addr| addr.to_string()).unwrap_or_default();
             tracing::info!(
                 %service, port, addr,
                 "the application is not listening yet: the service is unhealthy until it is"
@@ -256,7 +257,7 @@ impl HealthCheckTask {
     async fn check(&mut self) -> HealthCheckResult {
         let began = Instant::now();
         let CheckedPort { service, port, method, timeout, .. } = &self.target;
-        let outcome = check::check(&self.delivery, (service, *port), method, *timeout).await;
+        let outcome = check::check(&self.app, service, *port, method, *timeout).await;
         let result = outcome.result();
         self.report.record_check(service, result, began.elapsed());
         if self.target.state.record(result) {

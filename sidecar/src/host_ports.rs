@@ -3,6 +3,7 @@
 //! This has no side effects. A test connection could use up the only one an application accepts
 //! (`nc -l`), and a test bind could block the application's own bind.
 
+use causeway_model::Transport;
 use std::fs::File;
 use std::io::{BufRead, BufReader};
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr, UdpSocket};
@@ -23,32 +24,40 @@ pub(crate) fn is_observable(addr: SocketAddr) -> bool {
 }
 
 /// Whether a local socket listens on `addr`. `false` if that cannot be determined.
-pub(crate) fn is_listening(addr: SocketAddr, udp: bool) -> bool {
-    is_observable(addr) && any_listener(udp, |socket| accepts(socket, addr))
+pub(crate) fn is_listening(addr: SocketAddr, transport: Transport) -> bool {
+    is_observable(addr) && any_listener(transport, |socket| accepts(socket, addr))
 }
 
-/// Whether a socket listens on `port` of the wildcard address of the given family.
-pub(crate) fn has_wildcard_listener(port: u16, udp: bool, ipv4: bool) -> bool {
-    any_listener(udp, |socket| socket.port() == port && is_wildcard(socket, ipv4))
+/// Whether a socket listens on the wildcard address with the port and family of `addr`.
+pub(crate) fn has_wildcard_listener(addr: SocketAddr, transport: Transport) -> bool {
+    any_listener(transport, |socket| {
+        socket.port() == addr.port() && is_wildcard(socket, addr.is_ipv4())
+    })
 }
 
-fn any_listener(udp: bool, wanted: impl Fn(SocketAddr) -> bool) -> bool {
-    let tables = if udp { UDP_TABLES } else { TCP_TABLES };
+fn any_listener(transport: Transport, wanted: impl Fn(SocketAddr) -> bool) -> bool {
+    let tables = match transport {
+        Transport::Udp => UDP_TABLES,
+        Transport::Tcp => TCP_TABLES,
+    };
     tables.iter().any(|table| {
-        File::open(table)
-            .is_ok_and(|file| listening_addrs(BufReader::new(file), udp).into_iter().any(&wanted))
+        File::open(table).is_ok_and(|file| {
+            listening_addrs(BufReader::new(file), transport).into_iter().any(&wanted)
+        })
     })
 }
 
 /// The addresses of the listening sockets in `table`.
-fn listening_addrs(table: impl BufRead, udp: bool) -> Vec<SocketAddr> {
+fn listening_addrs(table: impl BufRead, transport: Transport) -> Vec<SocketAddr> {
     let lines = table.lines().map_while(Result::ok).skip(1);
     let sockets = lines.map_while(|line| {
         let mut columns = line.split_ascii_whitespace().skip(1);
         let (local, state) = (columns.next()?, columns.nth(1)?);
-        match udp {
-            true => Some((state == STATE_UNCONNECTED).then(|| parse_addr(local)).flatten()),
-            false => (state == STATE_LISTEN).then(|| parse_addr(local)),
+        match transport {
+            Transport::Udp => {
+                Some((state == STATE_UNCONNECTED).then(|| parse_addr(local)).flatten())
+            }
+            Transport::Tcp => (state == STATE_LISTEN).then(|| parse_addr(local)),
         }
     });
     sockets.flatten().collect()
@@ -98,20 +107,20 @@ mod tests {
             } else {
                 Ipv4Addr::LOCALHOST.into()
             };
-            assert!(is_listening((ip, port).into(), false), "{own}");
+            assert!(is_listening((ip, port).into(), Transport::Tcp), "{own}");
             assert!(
-                !is_listening((Ipv4Addr::new(192, 0, 2, 1), port).into(), false),
+                !is_listening((Ipv4Addr::new(192, 0, 2, 1), port).into(), Transport::Tcp),
                 "no address of this host"
             );
             assert_eq!(
-                has_wildcard_listener(port, false, true),
+                has_wildcard_listener((Ipv4Addr::LOCALHOST, port).into(), Transport::Tcp),
                 ["0.0.0.0:0", "[::]:0"].contains(&own),
                 "{own}"
             );
             listener.set_nonblocking(true).unwrap();
             assert!(listener.accept().is_err(), "{own}: somebody connected");
             drop(listener);
-            assert!(!is_listening((ip, port).into(), false), "{own}");
+            assert!(!is_listening((ip, port).into(), Transport::Tcp), "{own}");
         }
     }
 
@@ -120,9 +129,14 @@ mod tests {
         let socket = UdpSocket::bind("0.0.0.0:0").unwrap();
         let port = socket.local_addr().unwrap().port();
         let addr = SocketAddr::from(([127, 0, 0, 62], port));
-        assert!(is_listening(addr, true) && has_wildcard_listener(port, true, true));
-        assert!(!has_wildcard_listener(port, true, false), "IPv6 is free");
+        assert!(is_listening(addr, Transport::Udp) && has_wildcard_listener(addr, Transport::Udp));
+        assert!(
+            !has_wildcard_listener((Ipv6Addr::LOCALHOST, port).into(), Transport::Udp),
+            "IPv6 is free"
+        );
         socket.connect("127.0.0.1:9").unwrap();
-        assert!(!is_listening(addr, true) && !has_wildcard_listener(port, true, true));
+        assert!(
+            !is_listening(addr, Transport::Udp) && !has_wildcard_listener(addr, Transport::Udp)
+        );
     }
 }

@@ -1,48 +1,64 @@
-//! The inbound proxy: accepts peers and their streams.
+//! The inbound proxy: serves the streams of peer sidecars.
 //!
-//! Authenticates peers, authorizes each stream with `causeway-policy` (again whenever the policy
-//! changes), and connects to the application. A refused peer gets a code; the details go to the
-//! log.
+//! The steps of a connection are called from this file, in this order:
+//!
+//! | step                       | called in          | details in           |
+//! |----------------------------|--------------------|----------------------|
+//! | accept                     | `accept_streams`   | `peers`              |
+//! | read the header            | `serve_stream`     |                      |
+//! | authorize                  | `serve_connection` | `authorization`      |
+//! | connect to the application | `serve_connection` | `application`        |
+//! | relay                      | `serve_connection` | `crate::relay`       |
+//!
+//! HTTP requests continue in `http` after the header, UDP flows in `udp`. A refused peer gets a
+//! code; the details go to the log.
 
+mod application;
+mod authorization;
+mod dry_run;
+mod end_user;
+mod http;
 mod identity_limit;
-mod source_port;
-mod stream;
-mod upstream;
+mod peers;
+mod refusal;
+mod udp;
 
+pub(crate) use application::AppConnector;
+pub(crate) use end_user::EndUserVerifier;
 pub(crate) use identity_limit::IdentityCounts;
-pub(crate) use stream::{
-    HEADER_TIMEOUT, StreamRefusal, authorize, dial, send_reply, serve as serve_stream,
-    wait_policy_refusal, wait_revoked,
-};
-pub(crate) use upstream::AppConnector;
 
-use crate::access_log::TrafficDirection;
+use crate::access_log::AccessLogEntry;
 use crate::config::SidecarLimits;
 use crate::descriptors::DescriptorBudget;
-use crate::hello;
-use crate::http_proxy::EndUserVerifier;
-use crate::membership::MeshMembership;
-use crate::metrics::SidecarMetrics;
-use crate::peer::{PeerConnection, SpareWindows, valid_until};
+use crate::metrics::{SidecarMetrics, TrafficDirection};
+use crate::peer::{MeshMembership, PeerConnection, SpareWindows};
+use crate::quic_stream::{RelayEnd, RelayStream, StreamHalves, read_frame};
+use crate::relay::{RelayContext, RelayPrelude, relay, reset_tcp};
 use crate::routing::ClientRateLimits;
-use crate::trust::{LocalClose, TrustGuard};
-use crate::udp::{FlowLimits, discard};
-use causeway_model::{SpiffeId, SpiffeRole};
-use causeway_policy::InboundPolicy;
+use crate::udp::FlowLimits;
+use crate::wake_filter::poll_when_woken;
+use authorization::{authorize_connection, wait_revoked};
+use causeway_model::{PortKey, Protocol};
+use causeway_policy::{AccessOutcome, InboundPolicy, Operation};
 use causeway_runtime::{Drain, Tasks};
-use causeway_transport::{
-    Connection, Incoming, OverlayEndpoint, TransportSettings, VarInt, close, close_reason,
-    close_reason_text, peer_identity,
+use causeway_transport::{TransportSettings, VarInt};
+use causeway_wire::data::{DataMessage, MAX_STREAM_HEADER, StreamAnswer, StreamHeader};
+use causeway_wire::{CloseCode, Message};
+use dry_run::record_dry_run_on_data;
+use http::serve_request;
+use refusal::{
+    HEADER_TIMEOUT, StreamRefusal, record_unsent_reply, refuse_stream, refuse_without_header,
 };
-use causeway_wire::CloseCode;
+use std::pin::pin;
 use std::sync::Arc;
-use std::time::Duration;
-use tokio::sync::{Semaphore, watch};
+use std::time::{Duration, Instant};
+use tokio::net::TcpStream;
+use tokio::sync::{OwnedSemaphorePermit, Semaphore, watch};
 use tokio::time::timeout;
+use udp::serve_flow;
 
 /// Yield after this many new streams, so that earlier ones can make progress.
 const STREAMS_PER_YIELD: usize = 8;
-const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// State shared by all inbound connections.
 pub(crate) struct InboundProxy {
@@ -52,7 +68,7 @@ pub(crate) struct InboundProxy {
     pub(crate) end_users: EndUserVerifier,
     /// Per-client rate limits.
     pub(crate) clients: ClientRateLimits,
-    pub(crate) delivery: AppConnector,
+    pub(crate) app: AppConnector,
     pub(crate) limits: SidecarLimits,
     /// A peer's limits after its hello. Its stream limit grows from there with use.
     pub(crate) transport: TransportSettings,
@@ -74,120 +90,10 @@ pub(crate) struct InboundProxy {
 }
 
 impl InboundProxy {
-    /// Accepts peers until the endpoint is closed.
-    pub(crate) async fn accept(self: Arc<Self>, endpoint: OverlayEndpoint) {
-        while let Some(incoming) = endpoint.accept().await {
-            let Ok(permit) = Arc::clone(&self.peers).try_acquire_owned() else {
-                self.metrics.peer_refused(CloseCode::Overloaded.reason());
-                incoming.refuse();
-                continue;
-            };
-            let this = Arc::clone(&self);
-            self.tasks.spawn("inbound peer", async move {
-                let _permit = permit;
-                this.handle_peer(incoming).await;
-            });
-        }
-    }
-
-    async fn handle_peer(self: Arc<Self>, incoming: Incoming) {
-        let connection = match timeout(HANDSHAKE_TIMEOUT, async { incoming.accept()?.await }).await
-        {
-            Ok(Ok(connection)) => connection,
-            Ok(Err(error)) => {
-                self.metrics.peer_refused(close_reason(&error));
-                tracing::debug!(cause = close_reason_text(&error), "a peer's handshake failed");
-                return;
-            }
-            Err(_) => return self.metrics.peer_refused("timed-out"),
-        };
-        let (identity, watched) = match self.identify(&connection) {
-            Ok(identified) => identified,
-            Err(LocalClose { code, text }) => {
-                self.metrics.peer_refused(code.reason());
-                tracing::warn!(reason = code.reason(), cause = text, "refused a peer");
-                return close(&connection, code, &text);
-            }
-        };
-        let most = self.limits.max_peers_per_identity;
-        let Some(_slot) = self.identity_counts.try_acquire(&identity, most) else {
-            let text = format!(
-                "the limit of {most} connected peers with this identity is reached: raise \
-                 limits.max-peers-per-identity"
-            );
-            self.metrics.peer_refused(CloseCode::Overloaded.reason());
-            tracing::warn!(
-                %identity, reason = CloseCode::Overloaded.reason(), cause = text,
-                "refused a peer"
-            );
-            return close(&connection, CloseCode::Overloaded, &text);
-        };
-        let domain = identity.trust_domain();
-        let hello = tokio::select! {
-            hello = hello::respond(&connection, domain, &self.membership, &self.transport) => hello,
-            never = discard(&connection) => match never {},
-        };
-        match hello {
-            Ok(hello) => {
-                let until = valid_until(&connection);
-                let (cluster, instance) = (hello.cluster, hello.instance);
-                let handle_peer = PeerConnection::new(
-                    connection,
-                    cluster,
-                    instance,
-                    identity,
-                    watched,
-                    until,
-                    &self.spare_windows,
-                );
-                let handle_peer = Arc::new(handle_peer.with_version(&hello.version));
-                self.serve(&handle_peer, &hello.direct).await;
-            }
-            Err(error) => {
-                self.metrics.peer_refused(error.reason());
-                tracing::debug!(
-                    %identity, reason = error.reason(), %error,
-                    "hello exchange with a peer failed"
-                );
-            }
-        }
-    }
-
-    /// Verifies that the peer is a trusted workload, and starts monitoring its trust status.
-    fn identify(&self, connection: &Connection) -> Result<(SpiffeId, TrustGuard), LocalClose> {
-        let refused = |text| LocalClose { code: CloseCode::NotAWorkload, text };
-        let identity = peer_identity(connection).map_err(|error| refused(error.to_string()))?;
-        if !matches!(identity.role(), SpiffeRole::Workload { .. }) {
-            return Err(refused(format!("{identity} is not a workload")));
-        }
-        Ok((identity, self.membership.trust.watch(connection)?))
-    }
-
-    async fn serve(
-        self: Arc<Self>,
-        handle_peer: &Arc<PeerConnection>,
-        direct: &[std::net::SocketAddr],
-    ) {
-        let _datagrams = handle_peer
-            .flows
-            .read(&handle_peer.connection, self.metrics.udp().direction(TrafficDirection::Inbound));
-        let open = &self.metrics.direction(TrafficDirection::Inbound).peers;
-        open.inc();
-        tracing::debug!(peer = %handle_peer, identity = %handle_peer.identity, "a peer connected");
-        let end = tokio::select! {
-            end = handle_peer.supervise(&self.membership, direct, None) => end,
-            end = self.streams(handle_peer) => end,
-        };
-        open.dec();
-        tracing::debug!(
-            peer = %handle_peer, reason = handle_peer.reason(&end), cause = close_reason_text(&end),
-            "a peer disconnected"
-        );
-    }
-
-    async fn streams(
+    /// Serves each stream of `peer` in a task of its own, until the connection closes.
+    async fn accept_streams(
         self: &Arc<Self>,
-        handle_peer: &Arc<PeerConnection>,
+        peer: &Arc<PeerConnection>,
     ) -> causeway_transport::ConnectionError {
         let mut allowed = self.transport.max_streams;
         let mut batch = 0;
@@ -196,22 +102,187 @@ impl InboundProxy {
             if batch == 0 {
                 tokio::task::yield_now().await;
             }
-            let halves = match handle_peer.connection.accept_bi().await {
+            let halves = match peer.connection.accept_bi().await {
                 Ok(halves) => halves,
                 Err(error) => return error,
             };
-            let lease = handle_peer.lease();
+            let lease = peer.lease();
             // each allowed stream costs memory even if never opened, so raise the limit only with
             // use
-            if handle_peer.streams() > allowed / 2 && allowed < self.limits.max_streams_per_peer {
+            if peer.streams() > allowed / 2 && allowed < self.limits.max_streams_per_peer {
                 allowed = allowed.saturating_mul(2).min(self.limits.max_streams_per_peer);
-                handle_peer.connection.set_max_concurrent_bi_streams(VarInt::from_u32(allowed));
+                peer.connection.set_max_concurrent_bi_streams(VarInt::from_u32(allowed));
             }
-            let (this, handle_peer) = (Arc::clone(self), Arc::clone(handle_peer));
+            let (this, peer) = (Arc::clone(self), Arc::clone(peer));
             tokio::spawn(Box::pin(async move {
                 let _lease = lease;
-                serve_stream(&this, &handle_peer, halves).await;
+                serve_stream(&this, &peer, halves).await;
             }));
         }
     }
+}
+
+/// Serves a stream: reads its header, which tells whether it carries a connection, a request or a
+/// flow.
+pub(crate) async fn serve_stream(
+    inbound: &InboundProxy,
+    peer: &Arc<PeerConnection>,
+    (send, mut recv): StreamHalves,
+) {
+    let first = timeout(HEADER_TIMEOUT, read_frame(&mut recv, MAX_STREAM_HEADER)).await;
+    if let Ok(Ok(DataMessage::HalfClosed(half))) = &first {
+        return peer.half_closed.insert(half.stream);
+    }
+    let mut access = AccessLogEntry::for_connection(
+        TrafficDirection::Inbound,
+        &inbound.metrics,
+        inbound.drain.guard(),
+    );
+    access.src = Some(peer.identity.clone());
+    access.src_instance = Some((peer.cluster, peer.instance));
+    access.dst_identity = Some(inbound.membership.svid.current().id().clone());
+    let Ok(Ok(DataMessage::Header(header))) = &first else {
+        return refuse_without_header(RelayStream::new((send, recv)), first, peer, &mut access);
+    };
+    access.service = Some((header.service.clone(), header.port));
+    access.is_served = inbound.policy.borrow().serves(&header.service);
+    access.protocol = header.protocol;
+    // requests and flows are boxed to keep the future of long-lived TCP streams small
+    if matches!(header.protocol, Protocol::Http | Protocol::Grpc) {
+        return Box::pin(serve_request(inbound, peer, (send, recv), header, &mut access)).await;
+    }
+    let stream = RelayStream::new((send, recv));
+    match header.protocol {
+        Protocol::Udp => Box::pin(serve_flow(inbound, peer, stream, header, &mut access)).await,
+        _ => serve_connection(inbound, peer, stream, header, &mut access).await,
+    }
+}
+
+/// Serves a TCP connection: authorize, connect to the application, relay.
+async fn serve_connection(
+    inbound: &InboundProxy,
+    peer: &PeerConnection,
+    mut stream: RelayStream,
+    header: &StreamHeader,
+    access: &mut AccessLogEntry,
+) {
+    let would_refuse = match authorize_connection(inbound, peer, header) {
+        Ok(would_refuse) => would_refuse,
+        Err(refused) => return refuse_stream(&mut stream, refused, access).await,
+    };
+    let (tcp, _permit) = match connect_to_application(inbound, header, access).await {
+        Ok(connected) => connected,
+        Err(refused) => return refuse_stream(&mut stream, refused, access).await,
+    };
+    let Some(prelude) = send_acceptance(&mut stream, would_refuse.is_some()).await else {
+        if peer.local_close().is_none() && stream.is_abandoned().await {
+            return access.set_reason(CloseCode::Done.reason());
+        }
+        record_unsent_reply(peer, access);
+        return reset_tcp(&tcp);
+    };
+    let ended = {
+        let operation = Operation::Opaque { port: PortKey::tcp(header.port) };
+        let revoked = pin!(wait_revoked(inbound, peer, &header.service, &operation));
+        let idle = inbound.limits.idle_timeout.get();
+        tokio::select! {
+            biased;
+            refused = poll_when_woken(revoked) => Err(refused),
+            end = relay_connection(
+                &tcp, &mut stream, prelude, would_refuse, access, peer, idle
+            ) => Ok(end),
+        }
+    };
+    match ended {
+        Ok(end) => {
+            drop(tcp);
+            access.record_relay_end(end, peer);
+            if end == RelayEnd::Done {
+                stream.done().await;
+            }
+        }
+        Err(refused) => {
+            access.record_failure(refused.code.reason(), &refused.detail);
+            stream.abort(refused.code);
+            reset_tcp(&tcp);
+        }
+    }
+}
+
+/// Connects to the application, if the limits allow another stream. Returns the stream's permit
+/// too.
+async fn connect_to_application(
+    inbound: &InboundProxy,
+    header: &StreamHeader,
+    access: &mut AccessLogEntry,
+) -> Result<(TcpStream, OwnedSemaphorePermit), StreamRefusal> {
+    let permit =
+        Arc::clone(&inbound.streams).try_acquire_owned().map_err(|_| CloseCode::Overloaded)?;
+    let (tcp, descriptor) = dial_application(inbound, header).await?;
+    access.descriptor = Some(descriptor);
+    access.mark_connected();
+    Ok((tcp, permit))
+}
+
+/// Dials the application within the client's deadline. Returns the connection's permit from the
+/// descriptor budget too.
+async fn dial_application(
+    inbound: &InboundProxy,
+    header: &StreamHeader,
+) -> Result<(TcpStream, OwnedSemaphorePermit), StreamRefusal> {
+    let began = Instant::now();
+    let descriptor = inbound
+        .descriptors
+        .try_acquire()
+        .map_err(|error| StreamRefusal::new(CloseCode::Overloaded, &error))?;
+    let own = inbound.limits.upstream_connect_timeout.get();
+    let theirs = match header.deadline_ms {
+        0 => own,
+        ms => Duration::from_millis(ms.into()),
+    };
+    let dialed = inbound.app.dial(&header.service, header.port, own.min(theirs)).await;
+    let tcp = dialed.map_err(|error| match error.code() {
+        CloseCode::UpstreamTimeout if theirs < own => {
+            StreamRefusal::new(CloseCode::DeadlineExceeded, &error)
+        }
+        code => StreamRefusal::new(code, &error),
+    })?;
+    inbound.metrics.upstream_seconds.observe(began.elapsed().as_secs_f64());
+    Ok((tcp, descriptor))
+}
+
+/// Accepts the stream and returns any data already received; `None` if the reply could not be sent.
+/// Unless `at_once`, the acceptance after a short request waits to share a packet with the
+/// application's response.
+async fn send_acceptance(
+    stream: &mut RelayStream,
+    at_once: bool,
+) -> Option<Option<Box<RelayPrelude>>> {
+    let accepted = DataMessage::from(StreamAnswer::Accepted).to_frame().ok()?;
+    let mut prelude = if at_once { None } else { RelayPrelude::from_stream(stream) };
+    match &mut prelude {
+        Some(prelude) if prelude.may_delay => prelude.rest.push(accepted),
+        _ => stream.halves().0.write_chunk(accepted).await.ok()?,
+    }
+    Some(prelude)
+}
+
+/// Relays an accepted connection until it ends, recording any dry-run refusal.
+async fn relay_connection(
+    tcp: &TcpStream,
+    stream: &mut RelayStream,
+    mut prelude: Option<Box<RelayPrelude>>,
+    would_refuse: Option<Box<AccessOutcome>>,
+    access: &mut AccessLogEntry,
+    peer: &PeerConnection,
+    idle: Duration,
+) -> RelayEnd {
+    if let Some(decision) = would_refuse {
+        match Box::pin(record_dry_run_on_data(tcp, stream, &decision, access, idle)).await {
+            Ok(data) => prelude = data,
+            Err(end) => return end,
+        }
+    }
+    relay(tcp, stream, prelude, RelayContext { meter: &access.meter, readers: &peer.readers }, idle)
+        .await
 }

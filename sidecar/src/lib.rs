@@ -4,44 +4,40 @@
 //! authorization, close and reset propagation, limits, draining and the access log. Packets and
 //! paths are in `causeway-transport`, membership and discovery in `causeway-control`, and policy
 //! evaluation in `causeway-policy`.
+//!
+//! Start with `outbound` and `inbound`, which each have the pipeline of their direction. `startup`
+//! assembles them, `health` checks the application, and `udp` has what flows of both directions
+//! share. Most other modules are building blocks of both directions.
 
 mod access_log;
-mod assigned_listeners;
-mod candidates;
 pub mod config;
 mod descriptors;
-mod direct_paths;
-mod exposure_check;
 mod health;
-mod hello;
 mod host_ports;
-mod http_proxy;
 mod inbound;
-mod intercept;
 mod load_balancing;
-mod membership;
+mod local_response;
 mod metrics;
 mod names;
 mod outbound;
-mod outbound_error;
 mod peer;
+mod quic_stream;
 mod relay;
 mod routing;
 mod served_services;
 mod socket_ownership;
 mod startup;
-mod trust;
 mod udp;
 mod wake_filter;
 
 pub use causeway_capture::CaptureMode;
 pub use config::{
-    CaptureFlags, CaptureSpec, HealthCheck, HealthSpec, JoinWith, ListenSpec, ServeSpec,
-    SidecarConfig, SidecarLimits, SidecarOptions,
+    CaptureFlags, CaptureSpec, HealthCheck, HealthSpec, JoinWith, ListenSpec, OutsidePolicy,
+    ServeSpec, SidecarConfig, SidecarLimits, SidecarOptions,
 };
-pub use intercept::OutsidePolicy;
+
 pub use metrics::{DirectionMetrics, SidecarMetricHandles, SidecarMetrics};
-pub use startup::{RunningSidecar, Sidecar, check_files, run};
+pub use startup::{RunningSidecar, Sidecar, SidecarError, check_files, run};
 
 #[cfg(test)]
 mod tests;

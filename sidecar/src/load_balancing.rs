@@ -6,25 +6,23 @@
 
 mod cluster_rtt;
 mod fault;
-mod metrics;
 mod pick;
 mod port_balancer;
 
-pub(crate) use fault::{endpoint_fault, relay_end_fault};
-pub(crate) use metrics::BalanceMetrics;
-pub(crate) use pick::EndpointPick;
-pub(crate) use port_balancer::PortBalancer;
+pub(crate) use fault::connection_fault;
+pub(crate) use pick::{ByteCounting, EndpointPick};
+pub(crate) use port_balancer::{DETECTION_TIMEOUT, PortBalancer};
 
-use crate::candidates::PeerTarget;
 use crate::config::BalanceConfig;
-use crate::outbound_error::OutboundError;
-use crate::peer::PeerConnection;
+use crate::metrics::BalanceMetrics;
+use crate::peer::{PeerConnection, PeerTarget, TIMED_OUT};
 use causeway_balance::{EndpointFault, SuspectClusters};
 use causeway_model::{ClusterId, PortKey, ServiceName};
 use causeway_wire::CloseCode;
 use cluster_rtt::ClusterRtts;
 use rustc_hash::FxHashMap;
-use std::sync::atomic::{AtomicUsize, Ordering::Relaxed};
+use std::sync::atomic::AtomicUsize;
+use std::sync::atomic::Ordering::Relaxed;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
 use tokio::sync::{Notify, watch};
@@ -130,32 +128,33 @@ impl LoadBalancers {
             .by_service
             .get(service)
             .and_then(|balancers| balancers.iter().find(|(of, _)| *of == port));
-        if let Some((_, for_port)) = known {
-            return Arc::clone(for_port);
+        if let Some((_, balancer)) = known {
+            return Arc::clone(balancer);
         }
         if balancers.count >= MAX_PORT_BALANCERS {
             // open connections hold a reference to their balancer
-            let unused = |for_port: &Arc<PortBalancer>| Arc::strong_count(for_port) == 1;
+            let unused = |balancer: &Arc<PortBalancer>| Arc::strong_count(balancer) == 1;
             balancers
                 .by_service
                 .values_mut()
-                .for_each(|balancers| balancers.retain(|(_, for_port)| !unused(for_port)));
+                .for_each(|balancers| balancers.retain(|(_, balancer)| !unused(balancer)));
             balancers.by_service.retain(|_, balancers| !balancers.is_empty());
             balancers.count = balancers.by_service.values().map(Vec::len).sum();
         }
-        let for_port = Arc::new(PortBalancer::new(
+        let balancer = Arc::new(PortBalancer::new(
             self.config.settings(),
             self.return_jitter,
-            (service, port),
+            service,
+            port,
             &self.metrics,
         ));
         balancers
             .by_service
             .entry(service.clone())
             .or_default()
-            .push((port, Arc::clone(&for_port)));
+            .push((port, Arc::clone(&balancer)));
         balancers.count += 1;
-        for_port
+        balancer
     }
 
     /// Whether `cluster` is the local one. Its endpoints are reached individually, so it never
@@ -252,12 +251,12 @@ impl LoadBalancers {
     fn suspect(
         &self,
         cluster: ClusterId,
-        record_attempt_timeout: Option<(PeerTarget, Instant)>,
+        timed_out: Option<(PeerTarget, Instant)>,
     ) -> SuspicionOutcome {
         let now = Instant::now();
         let mut state = lock(&self.suspects);
         state.last_suspected.insert(cluster, now);
-        if !state.suspects.suspect(cluster, record_attempt_timeout, now) {
+        if !state.suspects.suspect(cluster, timed_out, now) {
             return SuspicionOutcome::Unchanged;
         }
         self.update_suspect_count(&state);
@@ -284,20 +283,20 @@ impl LoadBalancers {
         self.metrics.suspected.set(i64::try_from(count).unwrap_or(i64::MAX));
     }
 
-    /// Records a failed dial to `target`. `snapshot` was taken of its cluster at `began`.
+    /// Records a dial to `target` that failed for `reason`. `snapshot` was taken of its cluster at
+    /// `began`.
     pub(crate) fn record_connect_failure(
         &self,
         target: PeerTarget,
-        failure: &OutboundError,
+        reason: &str,
         began: Instant,
         snapshot: &ReceiveSnapshot,
     ) {
-        let OutboundError::Connection { reason, .. } = failure else { return };
-        if *reason != "timed-out" {
+        if reason != TIMED_OUT {
             if CloseCode::from_reason(reason).is_some_and(|code| code != CloseCode::GoingAway) {
                 self.record_activity(target.cluster(), None);
             }
-            if let Some(fault) = endpoint_fault(failure) {
+            if let Some(fault) = connection_fault(reason) {
                 self.record_endpoint_failure(target, fault, began);
             }
             return;
@@ -326,11 +325,11 @@ impl LoadBalancers {
                 .by_service
                 .values()
                 .flatten()
-                .map(|(_, for_port)| Arc::clone(for_port))
+                .map(|(_, balancer)| Arc::clone(balancer))
                 .collect()
         };
-        for for_port in balancers {
-            for_port.record_failure(target, fault, began);
+        for balancer in balancers {
+            balancer.record_failure(target, fault, began);
         }
     }
 }

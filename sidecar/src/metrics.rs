@@ -1,15 +1,19 @@
 //! Sidecar metrics. The overlay's metrics (datagrams, probes, gateway switches) are in
 //! `causeway-transport`.
 
+mod balance;
+mod direction;
 mod pairs;
+mod udp;
 
-pub(crate) use pairs::{PairFamilies, PairMetrics};
+pub(crate) use balance::{BalanceMetrics, PortBalancerMetrics};
+pub(crate) use direction::TrafficDirection;
+pub(crate) use pairs::PairMetrics;
+pub(crate) use udp::{DropReason, FlowCounters, UdpDirectionMetrics, UdpMetrics};
 
-use crate::access_log::TrafficDirection;
-use crate::load_balancing::BalanceMetrics;
-use crate::udp::UdpMetrics;
 use causeway_control::{ClusterNames, DryRunBuffer};
 use causeway_jwks::JwksMetrics;
+use pairs::PairFamilies;
 use prometheus_client::metrics::counter::Counter;
 use prometheus_client::metrics::family::Family;
 use prometheus_client::metrics::gauge::Gauge;
@@ -55,8 +59,10 @@ pub struct SidecarMetricHandles {
     bytes_from_mesh: SingleLabelFamily<Counter>,
     peers: SingleLabelFamily<Gauge>,
     outcomes: Family<[(&'static str, &'static str); 2], Counter>,
-    pairs: PairFamilies,
-    request_pairs: PairFamilies,
+    /// Connections by source and destination.
+    pub(crate) pairs: PairFamilies,
+    /// HTTP requests by source and destination.
+    pub(crate) request_pairs: PairFamilies,
     udp: UdpMetrics,
     balance: BalanceMetrics,
     outbound: Arc<DirectionMetrics>,
@@ -195,11 +201,6 @@ impl SidecarMetrics {
             TrafficDirection::Outbound => &self.outbound,
             TrafficDirection::Inbound => &self.inbound,
         })
-    }
-
-    /// Metrics by source and destination, for connections or for HTTP `requests`.
-    pub(crate) fn pairs(&self, requests: bool) -> &PairFamilies {
-        if requests { &self.request_pairs } else { &self.pairs }
     }
 
     /// UDP flow metrics.

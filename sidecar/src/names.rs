@@ -10,7 +10,6 @@ mod resolver;
 pub(crate) use addresses::{AddressOrigin, KnownAddresses};
 pub(crate) use resolver::MeshNameResolver;
 
-use crate::membership::ServiceWatch;
 use cache::{MissingNamePart, NameCache};
 use causeway_control::{EndpointLookupError, VipQueryError};
 use causeway_model::{PortSet, ServiceName, Vip, VipName};
@@ -19,10 +18,11 @@ use std::any::Any;
 use std::fmt;
 use std::net::IpAddr;
 use std::pin::Pin;
-use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
+use std::sync::atomic::AtomicBool;
+use std::sync::atomic::Ordering::Relaxed;
 use std::sync::{Arc, Mutex, OnceLock, PoisonError, RwLock, RwLockReadGuard};
 use std::time::Duration;
-use tokio::sync::{Semaphore, mpsc};
+use tokio::sync::{Semaphore, mpsc, watch};
 use tokio::time::{Instant, timeout_at};
 use tokio_util::sync::CancellationToken;
 
@@ -145,7 +145,7 @@ impl ActiveName {
 
 impl fmt::Debug for ActiveName {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("Name")
+        f.debug_struct("ActiveName")
             .field("name", &self.name)
             .field("vip", &self.vip)
             .finish_non_exhaustive()
@@ -386,6 +386,9 @@ fn lookup_error(error: VipQueryError) -> NameTableError {
         other => NameTableError::Unavailable(other.to_string()),
     }
 }
+
+/// The latest view of a service; `None` until a gateway has sent one.
+pub(crate) type ServiceWatch = watch::Receiver<Option<Arc<ServiceView>>>;
 
 #[cfg(test)]
 mod tests;

@@ -1,51 +1,81 @@
 //! The outbound proxy: forwards the application's connections to services.
 //!
-//! If a service is unreachable, the application gets a TCP reset and the access log records why.
+//! The steps of a connection are called from this file, in this order:
+//!
+//! | step             | called in          | details in           |
+//! |------------------|--------------------|----------------------|
+//! | classify         | `proxy_connection` | `protocol_detection` |
+//! | route            | `route_and_open`   | `crate::routing`     |
+//! | pick an endpoint | `try_endpoints`    | `endpoint_selection` |
+//! | connect          | `try_endpoints`    | `open_stream`        |
+//! | open a stream    | `try_endpoints`    | `open_stream`        |
+//! | relay            | `proxy_tcp`        | `crate::relay`       |
+//!
+//! They are separate functions so that an open connection does not keep the memory for opening it.
+//! HTTP requests (`http`) and UDP flows (`udp`) share `try_endpoints`. If a service is unreachable,
+//! the application gets a TCP reset and the access log records why.
 
+mod assigned_listeners;
 mod attempts;
-mod connect;
+mod candidates;
+mod dial;
 mod endpoint_selection;
+mod error;
+mod http;
+mod intercept;
 mod late_detection;
 mod open_stream;
 mod pool;
+mod protocol_detection;
+mod udp;
 mod unresponsive_cluster;
 
-pub(crate) use connect::PeerConnector;
-pub(crate) use open_stream::{
-    OpenAttemptError, StreamHalves, StreamOpener, check_reply, client_gone, connection_lost,
-    is_retryable_refusal, wait_suspect,
+pub(crate) use assigned_listeners::AssignedListeners;
+pub(crate) use candidates::CandidateSelector;
+pub(crate) use dial::PeerConnector;
+pub(crate) use error::OutboundError;
+#[cfg(test)]
+pub(crate) use error::endpoint_fault;
+pub(crate) use intercept::{
+    ApplicationPorts, InheritedVipSockets, Interceptor, KubernetesIps, MeshHandle,
+    VIP_SOCKET_PREFIX, VipListeners, VipSockets,
 };
 pub(crate) use pool::PeerPool;
+pub(crate) use protocol_detection::classify;
+pub(crate) use udp::{FlowRoutes, UdpListener};
 
 use crate::access_log::AccessLogEntry;
-use crate::candidates::CandidateSelector;
-use crate::http_proxy::connection;
-use crate::http_proxy::protocol_detection::{self, DETECTION_TIMEOUT, DetectedProtocol};
-use crate::intercept::OutboundAdmission;
-use crate::load_balancing::{LoadBalancers, PortBalancer};
-use crate::membership::ServiceWatch;
-use crate::names::ActiveName;
-use crate::outbound_error::OutboundError;
+use crate::config::SidecarLimits;
+use crate::descriptors::DescriptorBudget;
+use crate::load_balancing::{ByteCounting, LoadBalancers, PortBalancer};
+use crate::metrics::{SidecarMetrics, TrafficDirection};
 use crate::peer::StreamLease;
-use crate::relay::{RelayEnd, RelayPrelude, RelayStream, relay, reset_tcp};
-use crate::routing::{BackendConnectionPermit, OutboundRouting};
+use crate::quic_stream::{RelayEnd, RelayStream};
+use crate::relay::{RelayContext, RelayPrelude, relay, reset_tcp};
+use crate::routing::{BackendConnectionPermit, OutboundRoute, OutboundRouting};
 use crate::udp::FlowLimits;
 use crate::wake_filter::poll_when_woken;
+use attempts::{AttemptRound, FailedAttempts, ROUND_BACKOFF};
 use causeway_identity::SvidSource;
-use causeway_model::{PortKey, ServiceName};
-use late_detection::ProtocolCell;
-use open_stream::{OpenedStream, ReplayBuffer, TcpOpener};
+use causeway_model::{ServiceName, SpiffeId};
+use causeway_runtime::Drain;
+use http::serve_http;
+use late_detection::{open_unless_http, refuse_unless_http, wait_for_first_bytes};
+use open_stream::{OpenedStream, StreamOpener, TcpOpener};
+use protocol_detection::{DetectedProtocol, ProtocolCell, classify_by_port};
 use socket2::SockRef;
-use std::fmt;
 use std::io;
 use std::net::SocketAddr;
+use std::ops::ControlFlow;
 use std::pin::pin;
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::net::{TcpListener, TcpStream};
-use tokio::sync::{OwnedSemaphorePermit, watch};
-use tokio::time::sleep;
+use tokio::sync::{OwnedSemaphorePermit, Semaphore, watch};
+use tokio::time::{Instant, sleep};
+use tokio_util::sync::CancellationToken;
 
+const CAPTURED_LOG_TARGET: &str = "causeway_sidecar::captured";
 /// Delay after a failed accept, which is usually caused by a lack of descriptors.
 pub(crate) const ACCEPT_BACKOFF: Duration = Duration::from_millis(50);
 
@@ -65,11 +95,327 @@ pub(crate) struct OutboundProxy {
     pub(crate) flows: FlowLimits,
 }
 
+impl OutboundProxy {
+    /// Proxies one accepted connection until it ends.
+    pub(crate) async fn proxy_connection(
+        self: Arc<Self>,
+        accepted: AcceptedConnection,
+        mut route: OutboundRoute,
+    ) {
+        let AcceptedConnection { tcp, mut access, permit } = accepted;
+        access.service = Some((route.service.clone(), route.port.port));
+        let protocol = match classify_by_port(&route) {
+            Some(protocol) => Ok(Some(protocol)),
+            None => tokio::select! {
+                () = self.admission.force_close.cancelled() => return reset_tcp(&tcp),
+                protocol = Box::pin(classify(&self, &tcp, &mut route)) => protocol,
+            },
+        };
+        let remaining = match protocol {
+            Ok(Some(DetectedProtocol::Http)) => RemainingWork::Requests,
+            Ok(protocol) => {
+                let force_close = pin!(self.admission.force_close.cancelled());
+                tokio::select! {
+                    biased;
+                    () = poll_when_woken(force_close) => return reset_tcp(&tcp),
+                    remaining = self.proxy_tcp(&tcp, protocol, &route, &mut access) => remaining,
+                }
+            }
+            Err(failure) => return AcceptedConnection { tcp, access, permit }.refuse(&failure),
+        };
+        if remaining == RemainingWork::Requests {
+            access.mark_http_connection();
+            if let Some(refusal) = Box::pin(serve_http(&self, tcp, &route, access.src_addr)).await {
+                access.record_bad_request(&refusal);
+            }
+        }
+        drop(permit);
+    }
+
+    /// Relays a connection until it ends or turns out to be HTTP. `protocol` is `None` if the
+    /// application has sent nothing yet.
+    async fn proxy_tcp(
+        &self,
+        tcp: &TcpStream,
+        protocol: Option<DetectedProtocol>,
+        route: &OutboundRoute,
+        access: &mut AccessLogEntry,
+    ) -> RemainingWork {
+        // boxed, so that the state for connecting is freed afterwards
+        let mut open =
+            match Box::pin(self.route_and_open(tcp, protocol, route.clone(), access)).await {
+                Ok(open) => open,
+                Err(remaining) => return remaining,
+            };
+        let idle = self.admission.limits.idle_timeout.get();
+        if open.undetected.is_some()
+            && let Some(remaining) =
+                Box::pin(wait_for_first_bytes(tcp, &mut open, access, idle)).await
+        {
+            return remaining;
+        }
+        access.start_pair_metrics();
+        let context = RelayContext { meter: &access.meter, readers: &open.lease.peer().readers };
+        let end = relay(tcp, &mut open.stream, open.prelude.take(), context, idle).await;
+        access.record_relay_end(end, open.lease.peer());
+        if end == RelayEnd::Done {
+            open.stream.done().await;
+        }
+        RemainingWork::Nothing
+    }
+
+    /// Routes a connection and opens its stream. Returns the remaining work instead if that fails
+    /// or the connection turns out to be HTTP.
+    async fn route_and_open(
+        &self,
+        tcp: &TcpStream,
+        protocol: Option<DetectedProtocol>,
+        mut route: OutboundRoute,
+        access: &mut AccessLogEntry,
+    ) -> Result<OpenConnection, RemainingWork> {
+        let undetected =
+            protocol.is_none().then(|| self.balancers.for_port(&route.service, route.port));
+        let permit = match self.route(&mut route, access) {
+            Ok(permit) => permit,
+            Err(failure) => {
+                return Err(refuse_unless_http(tcp, undetected.as_deref(), &failure, access).await);
+            }
+        };
+        let detected = ProtocolCell::new_with(protocol);
+        let mut opener = TcpOpener::new(tcp, &detected);
+        let opened = {
+            let open = pin!(self.open_with_retries(&mut opener, &mut route, access));
+            match &undetected {
+                None => open.await,
+                Some(balancer) => open_unless_http(tcp, &detected, balancer, open)
+                    .await
+                    .ok_or(RemainingWork::Requests)?,
+            }
+        };
+        let undetected = undetected.filter(|_| !detected.initialized());
+        match opened {
+            Ok(OpenedStream { stream, lease, rest }) => {
+                access.mark_accepted();
+                let prelude = RelayPrelude::new(rest, opener.sent.eof);
+                Ok(OpenConnection { stream, lease, prelude, undetected, _permit: permit })
+            }
+            Err(failure) => {
+                Err(refuse_unless_http(tcp, undetected.as_deref(), &failure, access).await)
+            }
+        }
+    }
+
+    /// Points `route` at the backend that the service's route rules choose, if it has any.
+    fn route(
+        &self,
+        route: &mut OutboundRoute,
+        access: &mut AccessLogEntry,
+    ) -> Result<Option<BackendConnectionPermit>, OutboundError> {
+        let Some(table) = self.routing.table(&route.service, route.port.port) else {
+            return Ok(None);
+        };
+        let permit = table.route_connection(route);
+        access.service = Some((route.service.clone(), route.port.port));
+        Ok(permit?)
+    }
+
+    /// Opens a stream for a connection, request or flow, trying other endpoints while that is safe.
+    async fn open_with_retries<O: StreamOpener>(
+        &self,
+        opener: &mut O,
+        route: &mut OutboundRoute,
+        access: &mut AccessLogEntry,
+    ) -> Result<O::Opened, OutboundError> {
+        let deadline = Instant::now() + self.admission.limits.connect_timeout.get();
+        self.wait_for_endpoints(route, deadline).await?;
+        let mut pause = ROUND_BACKOFF;
+        loop {
+            let failure = match Box::pin(self.try_endpoints(opener, route, access, deadline)).await
+            {
+                Err(FailedAttempts { failure, all_absent: true }) => failure,
+                ended => return ended.map_err(|failed| failed.failure),
+            };
+            if O::UDP || !self.wait_for_next_round(route, pause, deadline).await {
+                return Err(failure);
+            }
+            pause *= 2;
+        }
+    }
+
+    /// Makes one round of attempts: pick an endpoint, connect, open a stream.
+    async fn try_endpoints<O: StreamOpener>(
+        &self,
+        opener: &mut O,
+        route: &OutboundRoute,
+        access: &mut AccessLogEntry,
+        deadline: Instant,
+    ) -> Result<O::Opened, FailedAttempts> {
+        let balancer = self.balancers.for_port(&route.service, route.port);
+        let mut round = AttemptRound::new(balancer, opener.avoided(), deadline);
+        let counting = if O::UDP { ByteCounting::Batched } else { ByteCounting::Live };
+        while let Some((peer_access, attempt)) =
+            self.pick_endpoint(&mut round, opener.session(), counting, route, access)
+        {
+            // boxed, so that the state for opening is freed afterwards
+            let opened = Box::pin(async {
+                let tried = &mut round.tried;
+                let peer = self.connect(peer_access, &attempt, tried, route, access).await?;
+                self.open_stream(opener, &peer, &attempt, tried, route, access).await
+            });
+            match opened.await {
+                Ok(opened) => return Ok(opened),
+                Err(error) => round.record_failure(error)?,
+            }
+        }
+        Err(self.end_round(round, route))
+    }
+
+    /// Accepts connections to `route` on `listener` until the drain begins.
+    ///
+    /// # Errors
+    /// The listener cannot be used on this runtime.
+    pub(crate) async fn listen(
+        self: Arc<Self>,
+        listener: std::net::TcpListener,
+        route: OutboundRoute,
+    ) -> io::Result<()> {
+        let on_accept = |tcp, from| {
+            if let Some(accepted) = self.admit(tcp, from, &route) {
+                tokio::spawn(Box::pin(Arc::clone(&self).proxy_connection(accepted, route.clone())));
+            }
+            ControlFlow::Continue(())
+        };
+        accept_loop(listener, &self.admission.drain, Some(&route), on_accept).await
+    }
+
+    /// Admits a connection to `route`, or resets it and returns `None` if a limit is reached.
+    fn admit(
+        &self,
+        tcp: TcpStream,
+        from: SocketAddr,
+        route: &OutboundRoute,
+    ) -> Option<AcceptedConnection> {
+        let service = (route.service.clone(), route.port.port);
+        self.admission.admit(tcp, from, Some(self.identity()), Some(service))
+    }
+
+    /// The workload's current identity.
+    fn identity(&self) -> SpiffeId {
+        self.svid.current().id().clone()
+    }
+}
+
+/// Passes each new connection to `on_accept`, until that breaks or the drain begins. `route` is
+/// `None` for a listener of captured connections.
+async fn accept_loop(
+    listener: std::net::TcpListener,
+    drain: &Drain,
+    route: Option<&OutboundRoute>,
+    mut on_accept: impl FnMut(TcpStream, SocketAddr) -> ControlFlow<()>,
+) -> io::Result<()> {
+    let listener = with_nodelay(listener)?;
+    let mut draining = pin!(drain.started());
+    loop {
+        let accepted = tokio::select! {
+            () = &mut draining => return Ok(()),
+            accepted = listener.accept() => accepted,
+        };
+        match accepted {
+            Ok((tcp, from)) => {
+                if on_accept(tcp, from).is_break() {
+                    return Ok(());
+                }
+            }
+            Err(error) => {
+                let listen = listener.local_addr();
+                match route {
+                    Some(service) => {
+                        tracing::warn!(?listen, %service, %error, "cannot accept a connection")
+                    }
+                    None => tracing::warn!(
+                        target: CAPTURED_LOG_TARGET, listen = ?listen.ok(), %error,
+                        "cannot accept a connection"
+                    ),
+                }
+                sleep(ACCEPT_BACKOFF).await;
+            }
+        }
+    }
+}
+
 /// Sets `TCP_NODELAY`, which accepted connections inherit. Writes are already whole messages, so
 /// batching only adds delay.
-pub(crate) fn with_nodelay(listener: std::net::TcpListener) -> io::Result<TcpListener> {
+fn with_nodelay(listener: std::net::TcpListener) -> io::Result<TcpListener> {
     SockRef::from(&listener).set_tcp_nodelay(true)?;
     TcpListener::from_std(listener)
+}
+
+/// Limits and metrics shared by all outbound connections. Clones share state. It exists before the
+/// [`OutboundProxy`], because traffic that leaves the mesh needs no gateway.
+#[derive(Clone, Debug)]
+pub(crate) struct OutboundAdmission {
+    pub(crate) limits: SidecarLimits,
+    pub(crate) metrics: SidecarMetrics,
+    pub(crate) drain: Drain,
+    /// One permit for each connection that may be open.
+    pub(crate) permits: Arc<Semaphore>,
+    /// Each connection takes one descriptor from this budget.
+    pub(crate) descriptors: DescriptorBudget,
+    /// Closes the connections that remain after the drain.
+    pub(crate) force_close: CancellationToken,
+}
+
+impl OutboundAdmission {
+    /// Creates the admission state from the configured limits.
+    pub(crate) fn new(
+        limits: &SidecarLimits,
+        drain: Drain,
+        force_close: CancellationToken,
+    ) -> Self {
+        Self {
+            metrics: SidecarMetrics::new(),
+            drain,
+            permits: Arc::new(Semaphore::new(limits.max_connections as usize)),
+            descriptors: DescriptorBudget::for_process(limits.reserved_descriptors),
+            force_close,
+            limits: limits.clone(),
+        }
+    }
+
+    /// Admits an accepted connection, or resets it and returns `None` if a limit is reached. `src`
+    /// is the workload's identity and `service` the destination, where known.
+    pub(crate) fn admit(
+        &self,
+        tcp: TcpStream,
+        from: SocketAddr,
+        src: Option<SpiffeId>,
+        service: Option<(ServiceName, u16)>,
+    ) -> Option<AcceptedConnection> {
+        // connections queued before the listener was configured did not inherit this; an error
+        // means the connection is gone
+        let _ = tcp.set_nodelay(true);
+        let mut access = AccessLogEntry::for_connection(
+            TrafficDirection::Outbound,
+            &self.metrics,
+            self.drain.guard(),
+        );
+        (access.src, access.src_addr, access.service) = (src, Some(from), service);
+        let Ok(permit) = Arc::clone(&self.permits).try_acquire_owned() else {
+            let failure = OutboundError::Overloaded { limit: self.limits.max_connections };
+            access.record_failure(failure.reason(), &failure);
+            reset_tcp(&tcp);
+            return None;
+        };
+        let mut accepted = AcceptedConnection { tcp, access: Box::new(access), permit };
+        match self.descriptors.try_acquire() {
+            Ok(descriptor) => accepted.access.descriptor = Some(descriptor),
+            Err(exhausted) => {
+                accepted.refuse(&exhausted.into());
+                return None;
+            }
+        }
+        Some(accepted)
+    }
 }
 
 /// An admitted application connection, with its permit and access log entry.
@@ -85,29 +431,6 @@ impl AcceptedConnection {
     pub(crate) fn refuse(mut self, failure: &OutboundError) {
         self.access.record_failure(failure.reason(), failure);
         reset_tcp(&self.tcp);
-    }
-}
-
-/// The destination of a connection, with the service's current view.
-#[derive(Clone)]
-pub(crate) struct OutboundRoute {
-    /// The service.
-    pub(crate) service: ServiceName,
-    /// The port of the service.
-    pub(crate) port: PortKey,
-    pub(crate) view: ServiceWatch,
-}
-
-impl OutboundRoute {
-    /// The route to `port` of `name`.
-    pub(crate) fn to(name: &ActiveName, port: PortKey) -> Self {
-        Self { service: name.name.service.clone(), port, view: name.view.clone() }
-    }
-}
-
-impl fmt::Display for OutboundRoute {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "{}:{}", self.service, self.port)
     }
 }
 
@@ -131,180 +454,6 @@ struct OpenConnection {
     undetected: Option<Arc<PortBalancer>>,
     /// Counts toward the route's connection limit.
     _permit: Option<BackendConnectionPermit>,
-}
-
-impl OutboundProxy {
-    /// Accepts connections on `listener` until the drain begins.
-    ///
-    /// # Errors
-    /// The listener cannot be used on this runtime.
-    pub(crate) async fn listen(
-        self: Arc<Self>,
-        listener: std::net::TcpListener,
-        route: OutboundRoute,
-    ) -> io::Result<()> {
-        let listener = with_nodelay(listener)?;
-        let mut draining = pin!(self.admission.drain.started());
-        loop {
-            let accepted = tokio::select! {
-                () = &mut draining => return Ok(()),
-                accepted = listener.accept() => accepted,
-            };
-            match accepted {
-                Ok((tcp, from)) => {
-                    if let Some(taken) = self.admit(tcp, from, &route) {
-                        tokio::spawn(Box::pin(Arc::clone(&self).run(taken, route.clone())));
-                    }
-                }
-                Err(error) => {
-                    tracing::warn!(
-                        listen = ?listener.local_addr(), service = %route, %error,
-                        "cannot accept a connection"
-                    );
-                    sleep(ACCEPT_BACKOFF).await;
-                }
-            }
-        }
-    }
-
-    /// Admits a connection to `route`, or resets it and returns `None` if a limit is reached.
-    pub(crate) fn admit(
-        &self,
-        tcp: TcpStream,
-        from: SocketAddr,
-        route: &OutboundRoute,
-    ) -> Option<AcceptedConnection> {
-        let service = (route.service.clone(), route.port.port);
-        self.admission.admit(tcp, from, Some(self.svid.current().id().clone()), Some(service))
-    }
-
-    /// Proxies one connection until it ends.
-    pub(crate) async fn run(
-        self: Arc<Self>,
-        accepted: AcceptedConnection,
-        mut route: OutboundRoute,
-    ) {
-        let AcceptedConnection { tcp, mut access, permit } = accepted;
-        access.service = Some((route.service.clone(), route.port.port));
-        let protocol = match protocol_detection::from_port(&route) {
-            Some(protocol) => Ok(Some(protocol)),
-            None => tokio::select! {
-                () = self.admission.force_close.cancelled() => return reset_tcp(&tcp),
-                protocol = Box::pin(
-                    protocol_detection::detect(&self, &tcp, &mut route)
-                ) => protocol,
-            },
-        };
-        let remaining = match protocol {
-            Ok(Some(DetectedProtocol::Http)) => RemainingWork::Requests,
-            Ok(protocol) => {
-                let force_close = pin!(self.admission.force_close.cancelled());
-                tokio::select! {
-                    biased;
-                    () = poll_when_woken(force_close) => return reset_tcp(&tcp),
-                    remaining = self.proxy_tcp(&tcp, protocol, &route, &mut access) => remaining,
-                }
-            }
-            Err(failure) => return AcceptedConnection { tcp, access, permit }.refuse(&failure),
-        };
-        if remaining == RemainingWork::Requests {
-            access.mark_http_connection();
-            if let Some(refusal) =
-                Box::pin(connection::serve(&self, tcp, &route, access.src_addr)).await
-            {
-                access.record_bad_request(&refusal);
-            }
-        }
-        drop(permit);
-    }
-
-    /// Relays a connection until it ends or turns out to be HTTP. `protocol` is `None` if the
-    /// application has sent nothing yet.
-    async fn proxy_tcp(
-        &self,
-        tcp: &TcpStream,
-        protocol: Option<DetectedProtocol>,
-        route: &OutboundRoute,
-        access: &mut AccessLogEntry,
-    ) -> RemainingWork {
-        // boxed, so that the state for connecting is freed afterwards
-        let mut open =
-            match Box::pin(self.open_tcp_stream(tcp, protocol, route.clone(), access)).await {
-                Ok(open) => open,
-                Err(remaining) => return remaining,
-            };
-        let idle = self.admission.limits.idle_timeout.get();
-        if open.undetected.is_some()
-            && let Some(remaining) =
-                Box::pin(late_detection::wait_for_first_bytes(tcp, &mut open, access, idle)).await
-        {
-            return remaining;
-        }
-        access.start_pair_metrics();
-        let ends = (&access.meter, &open.lease.peer().readers);
-        let end = relay(tcp, &mut open.stream, open.prelude.take(), ends, idle).await;
-        access.record_relay_end(end, open.lease.peer());
-        if end == RelayEnd::Done {
-            open.stream.done().await;
-        }
-        RemainingWork::Nothing
-    }
-
-    /// Opens a stream for a connection. Returns the remaining work instead if it fails or turns out
-    /// to be HTTP.
-    async fn open_tcp_stream(
-        &self,
-        tcp: &TcpStream,
-        protocol: Option<DetectedProtocol>,
-        mut route: OutboundRoute,
-        access: &mut AccessLogEntry,
-    ) -> Result<OpenConnection, RemainingWork> {
-        let undetected =
-            protocol.is_none().then(|| self.balancers.for_port(&route.service, route.port));
-        let mut permit = None;
-        if let Some(table) = self.routing.table(&route.service, route.port.port) {
-            let led = table.route_connection(&mut route);
-            access.service = Some((route.service.clone(), route.port.port));
-            match led {
-                Ok(connected) => permit = connected,
-                Err(closed) => {
-                    return Err(late_detection::refuse(
-                        tcp,
-                        undetected.as_deref(),
-                        &closed.into(),
-                        access,
-                    )
-                    .await);
-                }
-            }
-        }
-        let (mut sent, detected) = (ReplayBuffer::default(), ProtocolCell::new_with(protocol));
-        let mut opening = TcpOpener { tcp, sent: &mut sent, detected: &detected };
-        let reached = late_detection::unless_http(
-            tcp,
-            &detected,
-            self.open_with_retries(&mut opening, &mut route, access),
-        )
-        .await;
-        let Some(reached) = reached else {
-            // the port is not server-first, so restore the detection timeout
-            undetected.iter().for_each(|balancer| {
-                balancer.set_detection_timeout(balancer.detection_timeout().max(DETECTION_TIMEOUT))
-            });
-            return Err(RemainingWork::Requests);
-        };
-        let undetected = undetected.filter(|_| !detected.initialized());
-        match reached {
-            Ok(OpenedStream { stream, lease, rest }) => {
-                access.mark_accepted();
-                let prelude = RelayPrelude::new(rest, sent.eof);
-                Ok(OpenConnection { stream, lease, prelude, undetected, _permit: permit })
-            }
-            Err(failure) => {
-                Err(late_detection::refuse(tcp, undetected.as_deref(), &failure, access).await)
-            }
-        }
-    }
 }
 
 #[cfg(test)]

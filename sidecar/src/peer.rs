@@ -1,32 +1,41 @@
 //! A connection to a peer sidecar: identity, load, liveness and lifetime.
 
+mod direct_paths;
 mod half_closed;
+pub(crate) mod hello;
 mod liveness;
+mod membership;
 mod stalled_readers;
+mod target;
+mod trust;
 
+pub(crate) use direct_paths::{DirectPaths, own_addresses};
+pub(crate) use membership::{InstanceDiscovery, MeshMembership};
 pub(crate) use stalled_readers::{SpareWindows, StalledReaders};
+pub(crate) use target::PeerTarget;
+pub(crate) use trust::{LocalClose, TrustGuard, TrustMonitor};
 
-use crate::membership::MeshMembership;
-use crate::trust::{LocalClose, TrustGuard};
 use crate::udp::FlowTable;
 use causeway_identity::{MAX_CLOCK_SKEW, not_after};
 use causeway_model::{ClusterId, SpiffeId, WorkloadId};
 use causeway_policy::Caller;
 use causeway_transport::{Connection, ConnectionError, close_reason, peer_chain};
 use causeway_wire::CloseCode;
-use causeway_wire::data::HTTP_SIGNALS;
-use causeway_wire::view::VersionInfo;
+use causeway_wire::data::{DataHello, HTTP_SIGNALS};
 use half_closed::HalfClosedStreams;
 use liveness::ConnectionLiveness;
 use std::convert::Infallible;
 use std::fmt;
 use std::net::SocketAddr;
-use std::sync::atomic::{AtomicBool, AtomicU32, Ordering::Relaxed};
+use std::sync::atomic::Ordering::Relaxed;
+use std::sync::atomic::{AtomicBool, AtomicU32};
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::{Duration, Instant, SystemTime};
 use tokio::sync::{Notify, watch};
 use tokio::time::sleep;
 
+/// The reason that [`close_reason`] gives for a connection that timed out.
+pub(crate) const TIMED_OUT: &str = "timed-out";
 /// How often a connection is checked for idleness.
 const IDLE_CHECK_INTERVAL: Duration = Duration::from_secs(30);
 /// The same for a superseded connection.
@@ -83,8 +92,7 @@ pub(crate) struct StreamLease(Arc<PeerConnection>);
 impl PeerConnection {
     pub(crate) fn new(
         connection: Connection,
-        cluster: ClusterId,
-        instance: WorkloadId,
+        hello: &DataHello,
         identity: SpiffeId,
         trust_guard: TrustGuard,
         valid_until: SystemTime,
@@ -95,11 +103,11 @@ impl PeerConnection {
         let liveness = ConnectionLiveness::new(connection.stats().udp_rx.datagrams, now);
         Self {
             connection,
-            cluster,
-            instance,
+            cluster: hello.cluster,
+            instance: hello.instance,
             caller: Caller::new(identity.clone()),
             identity,
-            protocol: 1,
+            protocol: hello.version.protocol,
             half_closed: HalfClosedStreams::default(),
             flows: FlowTable::default(),
             readers,
@@ -113,11 +121,6 @@ impl PeerConnection {
             superseded: AtomicBool::new(false),
             wake: Notify::new(),
         }
-    }
-
-    /// Sets the protocol version from the peer's hello.
-    pub(crate) fn with_version(self, version: &VersionInfo) -> Self {
-        Self { protocol: version.protocol, ..self }
     }
 
     /// Whether the peer supports [`HTTP_SIGNALS`].
@@ -160,11 +163,16 @@ impl PeerConnection {
         }
     }
 
-    /// Waits until the suspect state equals `suspect`. Only a [monitored](Self::monitor_liveness)
-    /// connection becomes suspect.
-    pub(crate) async fn wait_suspect(&self, suspect: bool) {
+    /// Waits until the connection is suspect, which only a [monitored](Self::monitor_liveness) one
+    /// can be.
+    pub(crate) async fn wait_suspect(&self) {
         // cannot fail: `self` owns the sender
-        let _ = self.suspect.subscribe().wait_for(|now| *now == suspect).await;
+        let _ = self.suspect.subscribe().wait_for(|suspect| *suspect).await;
+    }
+
+    /// Waits until the connection is not suspect.
+    pub(crate) async fn wait_recovered(&self) {
+        let _ = self.suspect.subscribe().wait_for(|suspect| !suspect).await;
     }
 
     /// Waits until `until` and marks the stream limit as reached. With `fail_fast`, returns

@@ -5,36 +5,50 @@
 //! becomes a TCP reset. Back-pressure applies in both directions. An idle relay holds no buffer: it
 //! waits for readiness, then reads into a thread-local one.
 
+mod body;
+mod capsules;
 mod first_bytes;
-mod from_peer;
 mod plain;
-mod quic;
 mod reset;
 mod slab;
-mod tcp;
-mod to_peer;
+mod tunnel;
 
+pub(crate) use body::{MeshBody, TunnelSource};
+pub(crate) use capsules::{CapsuleWriter, FlowContext, FlowEnd, record_flow_end, relay_capsules};
 pub(crate) use first_bytes::{FirstSender, wait_first_sender};
 pub(crate) use plain::{RelaySide, relay_plain};
-pub(crate) use quic::{RelayStream, read_frame};
-pub(crate) use tcp::{read_up_to as read_tcp_most, reset as reset_tcp};
+pub(crate) use reset::reset_tcp;
+pub(crate) use tunnel::relay_tunnel;
 
 use crate::access_log::ByteMeter;
 use crate::peer::StalledReaders;
+use crate::quic_stream::{
+    AfterChunks, ChunkReader, ChunksResult, MAX_IO_SLICES, RelayEnd, RelayStream, check_writable,
+    is_reset,
+};
 use crate::wake_filter::poll_when_woken;
-use bytes::Bytes;
-use causeway_transport::{ConnectionError, ReadError, WriteError, close_reason};
+use bytes::{Buf, Bytes};
+use causeway_transport::SendStream;
 use causeway_wire::CloseCode;
-use from_peer::FromPeerCopier;
-use quic::{ChunkReader, ChunksResult, read_ready};
-use std::io;
+use libc::MSG_MORE;
+use reset::{flush_and_reset_stream, flush_and_reset_tcp};
+use slab::try_read_slab;
+use socket2::SockRef;
+use std::io::{self, ErrorKind, IoSlice};
+use std::net::Shutdown;
 use std::pin::pin;
+use std::slice::from_mut;
 use std::time::Duration;
-use tcp::WriteHint;
-use to_peer::{PeerSendState, ToPeerCopier};
 use tokio::io::Interest;
 use tokio::net::TcpStream;
+use tokio::time::sleep;
 
+/// After this many bytes, a stream gets lower priority than short or interactive ones.
+const BULK_THRESHOLD: u64 = 1 << 20;
+/// The priority of such a stream; the default is 0.
+const BULK_PRIORITY: i32 = -1;
+/// How often an idle stream is checked for a stop once the peer has finished.
+const STOP_CHECK_INTERVAL: Duration = Duration::from_secs(1);
 /// The peer's TCP connection was reset.
 const PEER_RESET: RelayEnd = RelayEnd::Stream(CloseCode::TcpReset.code() as u64);
 /// A relay yields after this many bytes.
@@ -45,69 +59,6 @@ const SMALL_MESSAGE_BYTES: usize = 16 << 10;
 /// How long the acceptance waits for the application's first bytes, plus up to 1 ms of timer slack.
 /// Most respond sooner, so both share one packet and wake the peer once.
 const ACCEPT_DELAY: Duration = Duration::from_millis(1);
-
-/// How a relay ended.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum RelayEnd {
-    /// Both sides finished normally.
-    Done,
-    /// The TCP connection on this side was reset.
-    TcpReset,
-    /// The peer reset the stream, or stopped reading it.
-    Stream(u64),
-    /// The QUIC connection is gone.
-    Connection(&'static str),
-    /// The idle timeout expired.
-    Idle,
-}
-
-impl RelayEnd {
-    /// The stable reason for logs and metrics.
-    pub(crate) fn reason(self) -> &'static str {
-        match self {
-            Self::Done => "done",
-            Self::TcpReset => CloseCode::TcpReset.reason(),
-            // both sides log the same reason for what the application did
-            Self::Stream(code) => {
-                CloseCode::from_code(code).map_or("stream-reset", CloseCode::reason)
-            }
-            Self::Connection(reason) => reason,
-            Self::Idle => "idle-timeout",
-        }
-    }
-}
-
-impl From<io::Error> for RelayEnd {
-    fn from(_: io::Error) -> Self {
-        Self::TcpReset
-    }
-}
-
-impl From<ConnectionError> for RelayEnd {
-    fn from(error: ConnectionError) -> Self {
-        Self::Connection(close_reason(&error))
-    }
-}
-
-impl From<ReadError> for RelayEnd {
-    fn from(error: ReadError) -> Self {
-        match error {
-            ReadError::Reset(code) => Self::Stream(code.into_inner()),
-            ReadError::ConnectionLost(error) => error.into(),
-            _ => Self::Connection("stream-closed"),
-        }
-    }
-}
-
-impl From<WriteError> for RelayEnd {
-    fn from(error: WriteError) -> Self {
-        match error {
-            WriteError::Stopped(code) => Self::Stream(code.into_inner()),
-            WriteError::ConnectionLost(error) => error.into(),
-            _ => Self::Connection("stream-closed"),
-        }
-    }
-}
 
 /// Data read from either side before the relay starts.
 #[derive(Debug, Default)]
@@ -138,6 +89,13 @@ impl RelayPrelude {
     }
 }
 
+/// Where a relay reports its bytes, and that its application has stopped reading.
+#[derive(Clone, Copy)]
+pub(crate) struct RelayContext<'a> {
+    pub(crate) meter: &'a ByteMeter,
+    pub(crate) readers: &'a StalledReaders,
+}
+
 /// Relays until both sides finish, one fails, or `idle` expires (zero disables it). On failure or
 /// timeout, resets what is still open. Data sent before a reset is delivered first.
 ///
@@ -146,20 +104,20 @@ pub(crate) async fn relay(
     tcp: &TcpStream,
     stream: &mut RelayStream,
     mut prelude: Option<Box<RelayPrelude>>,
-    ends: (&ByteMeter, &StalledReaders),
+    context: RelayContext<'_>,
     idle: Duration,
 ) -> RelayEnd {
     let received = prelude.as_mut().and_then(|prelude| prelude.received.take());
-    let (mut up, mut down) = (ToPeerCopier::new(prelude), FromPeerCopier::new(received));
-    let end = relay_both_ways(tcp, stream, (&mut up, &mut down), ends, idle).await;
+    let (mut to_peer, mut from_peer) = (ToPeerCopier::new(prelude), FromPeerCopier::new(received));
+    let end = relay_both_ways(tcp, stream, &mut to_peer, &mut from_peer, context, idle).await;
     // boxed, because most relays end normally
     match end {
         RelayEnd::Done => {}
         RelayEnd::TcpReset => {
-            Box::pin(reset::flush_and_reset_stream(tcp, stream, &mut up, ends)).await
+            Box::pin(flush_and_reset_stream(tcp, stream, &mut to_peer, context)).await
         }
         RelayEnd::Stream(_) | RelayEnd::Connection(_) => {
-            Box::pin(reset::flush_and_reset_tcp(tcp, stream, &mut down, ends)).await
+            Box::pin(flush_and_reset_tcp(tcp, stream, &mut from_peer, context)).await
         }
         RelayEnd::Idle => {
             stream.abort(CloseCode::TcpReset);
@@ -191,60 +149,62 @@ enum FromPeerState {
 
 /// The result of one direction's copy.
 enum RelayStep {
-    Up(Result<(), RelayEnd>),
-    FromPeerState(Result<(), RelayEnd>),
+    ToPeer(Result<(), RelayEnd>),
+    FromPeer(Result<(), RelayEnd>),
 }
 
 async fn relay_both_ways(
     tcp: &TcpStream,
     stream: &mut RelayStream,
-    (up, down): (&mut ToPeerCopier, &mut FromPeerCopier),
-    ends: (&ByteMeter, &StalledReaders),
+    to_peer: &mut ToPeerCopier,
+    from_peer: &mut FromPeerCopier,
+    context: RelayContext<'_>,
     idle: Duration,
 ) -> RelayEnd {
     let (send, recv) = stream.halves();
     let mut reader = ChunkReader::new(recv);
-    let aborted = pin!(wait_reset_or_idle(tcp, ends.0, idle));
+    let aborted = pin!(wait_reset_or_idle(tcp, context.meter, idle));
     let mut aborted = pin!(poll_when_woken(aborted));
-    let (mut up_open, mut state) = (true, FromPeerState::Open);
-    while up_open || state != FromPeerState::Done {
+    let (mut to_peer_open, mut state) = (true, FromPeerState::Open);
+    while to_peer_open || state != FromPeerState::Done {
         let peer = if state == FromPeerState::Done {
             PeerSendState::Finished
         } else {
             PeerSendState::Open
         };
-        let downwards = async {
+        let copy_from_peer = async {
             match state {
-                FromPeerState::Open => down.copy(&mut reader, tcp, ends).await,
+                FromPeerState::Open => from_peer.copy(&mut reader, tcp, context).await,
                 FromPeerState::Last | FromPeerState::Done => {
-                    down.write(tcp, WriteHint::FinFollows, ends).await
+                    from_peer.write(tcp, WriteHint::FinFollows, context).await
                 }
             }
         };
         let step = tokio::select! {
             biased;
             end = &mut aborted => return end,
-            end = up.copy(tcp, send, ends.0, peer), if up_open => RelayStep::Up(end),
-            end = downwards, if state != FromPeerState::Done => RelayStep::FromPeerState(end),
+            end = to_peer.copy(tcp, send, context.meter, peer),
+            if to_peer_open => RelayStep::ToPeer(end),
+            end = copy_from_peer, if state != FromPeerState::Done => RelayStep::FromPeer(end),
         };
         match step {
-            RelayStep::Up(Ok(())) => {
-                up_open = false;
+            RelayStep::ToPeer(Ok(())) => {
+                to_peer_open = false;
                 // fails only if the peer stopped reading, which is checked below
                 let _ = send.finish();
             }
-            RelayStep::Up(Err(end)) | RelayStep::FromPeerState(Err(end)) => return end,
-            RelayStep::FromPeerState(Ok(())) if state == FromPeerState::Open => {
-                if quic::is_reset(send).await {
+            RelayStep::ToPeer(Err(end)) | RelayStep::FromPeer(Err(end)) => return end,
+            RelayStep::FromPeer(Ok(())) if state == FromPeerState::Open => {
+                if is_reset(send).await {
                     return PEER_RESET;
                 }
                 state = FromPeerState::Last;
             }
-            RelayStep::FromPeerState(Ok(())) => {
+            RelayStep::FromPeer(Ok(())) => {
                 state = FromPeerState::Done;
-                tcp::finish(tcp);
-                if up_open {
-                    ends.0.peer_finished_first();
+                finish_tcp(tcp);
+                if to_peer_open {
+                    context.meter.peer_finished_first();
                 }
             }
         }
@@ -263,3 +223,311 @@ async fn maybe_yield(since_yield: &mut usize, count: usize) {
         tokio::task::yield_now().await;
     }
 }
+
+/// Whether the peer may still send.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum PeerSendState {
+    Open,
+    Finished,
+}
+
+/// Holds TCP data not yet written to the stream. It outlives the copy futures, so dropping them
+/// loses nothing.
+#[derive(Debug)]
+struct ToPeerCopier {
+    prelude: Option<Box<RelayPrelude>>,
+    chunk: Bytes,
+    total_bytes: u64,
+    since_yield: usize,
+    /// Nothing more will be read.
+    eof: bool,
+}
+
+impl ToPeerCopier {
+    fn new(prelude: Option<Box<RelayPrelude>>) -> Self {
+        Self { prelude, chunk: Bytes::new(), total_bytes: 0, since_yield: 0, eof: false }
+    }
+
+    /// Copies until the TCP side finishes. Cancel safe.
+    ///
+    /// # Errors
+    /// [`RelayEnd::TcpReset`] if the TCP side was reset; its earlier data has been written by then.
+    async fn copy(
+        &mut self,
+        tcp: &TcpStream,
+        send: &mut SendStream,
+        meter: &ByteMeter,
+        peer: PeerSendState,
+    ) -> Result<(), RelayEnd> {
+        self.write_prelude(tcp, send).await?;
+        loop {
+            while !self.chunk.is_empty() {
+                let written = send.write_chunks(from_mut(&mut self.chunk)).await?;
+                self.count(written.bytes, send, meter);
+                maybe_yield(&mut self.since_yield, written.bytes).await;
+            }
+            if self.eof {
+                return Ok(());
+            }
+            let read = tokio::select! {
+                biased;
+                read = read_tcp(tcp) => read,
+                end = stopped(send), if peer == PeerSendState::Finished => return Err(end),
+            };
+            self.eof = read.as_ref().map_or(true, Bytes::is_empty);
+            self.chunk = read?;
+        }
+    }
+
+    /// Writes the data read before the relay started.
+    async fn write_prelude(
+        &mut self,
+        tcp: &TcpStream,
+        send: &mut SendStream,
+    ) -> Result<(), RelayEnd> {
+        let Some(prelude) = &mut self.prelude else { return Ok(()) };
+        if prelude.may_delay {
+            // the next read sees any error
+            tokio::select! { biased; _ = tcp.readable() => {}, () = sleep(ACCEPT_DELAY) => {} }
+            prelude.may_delay = false;
+        }
+        while !prelude.rest.is_empty() {
+            let written = send.write_chunks(&mut prelude.rest).await?;
+            prelude.rest.drain(..written.chunks);
+        }
+        self.eof = prelude.eof;
+        self.prelude = None;
+        Ok(())
+    }
+
+    fn count(&mut self, bytes: usize, send: &SendStream, meter: &ByteMeter) {
+        meter.add_to_mesh(bytes);
+        let before = self.total_bytes;
+        self.total_bytes += bytes as u64;
+        if before <= BULK_THRESHOLD && self.total_bytes > BULK_THRESHOLD {
+            // fails only if the stream is closed
+            let _ = send.set_priority(BULK_PRIORITY);
+        }
+    }
+}
+
+/// Resolves when the peer stops the stream or is gone. Needed only after the peer has finished;
+/// before that, the reader notices a reset.
+///
+/// This polls, because quinn's `stopped` keeps an entry for every locally reset stream until the
+/// connection closes.
+async fn stopped(send: &mut SendStream) -> RelayEnd {
+    loop {
+        sleep(STOP_CHECK_INTERVAL).await;
+        if let Err(error) = check_writable(send).await {
+            return error.into();
+        }
+    }
+}
+
+/// Holds stream data not yet written to TCP. It outlives the copy futures, so dropping them loses
+/// nothing.
+#[derive(Debug)]
+struct FromPeerCopier {
+    received: Option<Box<ChunksResult>>,
+    chunks: Vec<Bytes>,
+    /// The size of `chunks` when they were read.
+    count: usize,
+    next: AfterChunks,
+    since_yield: usize,
+}
+
+impl FromPeerCopier {
+    fn new(received: Option<ChunksResult>) -> Self {
+        Self {
+            received: received.map(Box::new),
+            chunks: Vec::new(),
+            count: 0,
+            next: AfterChunks::Unknown,
+            since_yield: 0,
+        }
+    }
+
+    /// Copies until the peer finishes. Call [`write`](Self::write) afterwards: the last chunks are
+    /// written differently before a FIN and before a reset. Cancel safe.
+    async fn copy(
+        &mut self,
+        reader: &mut ChunkReader<'_>,
+        tcp: &TcpStream,
+        context: RelayContext<'_>,
+    ) -> Result<(), RelayEnd> {
+        loop {
+            if self.chunks.is_empty() {
+                self.read(reader).await?;
+            }
+            if matches!(self.next, AfterChunks::End) {
+                return Ok(());
+            }
+            let lost = tokio::select! {
+                biased;
+                written = self.write(tcp, WriteHint::SendNow, context) => { written?; None }
+                // while the write is blocked, nothing else would notice a stream reset
+                end = reader.ended() => Some(end),
+            };
+            match lost {
+                None => {}
+                Some(RelayEnd::Connection(_)) => {
+                    // the peer may have finished, with all data acknowledged, before the connection
+                    // closed
+                    while let Some(chunks) = reader.read().await? {
+                        self.add(chunks);
+                    }
+                    self.next = AfterChunks::End;
+                }
+                Some(end) => return Err(end),
+            }
+        }
+    }
+
+    /// Reads the next chunks and, if known, what follows them.
+    async fn read(&mut self, reader: &mut ChunkReader<'_>) -> Result<(), RelayEnd> {
+        match std::mem::replace(&mut self.next, AfterChunks::Unknown) {
+            AfterChunks::Unknown => {}
+            AfterChunks::End => {
+                self.next = AfterChunks::End;
+                return Ok(());
+            }
+            AfterChunks::Failed(error) => return Err(error.into()),
+        }
+        let read = match self.received.take() {
+            Some(received) => *received,
+            None => reader.read().await,
+        };
+        let Some(mut chunks) = read? else {
+            self.next = AfterChunks::End;
+            return Ok(());
+        };
+        if total_len(&chunks) <= SMALL_MESSAGE_BYTES {
+            self.next = reader.read_ahead(&mut chunks).await;
+        }
+        self.add(chunks);
+        Ok(())
+    }
+
+    fn add(&mut self, chunks: Vec<Bytes>) {
+        self.count += total_len(&chunks);
+        self.chunks.extend(chunks);
+    }
+
+    /// Writes the buffered chunks. Cancel safe.
+    async fn write(
+        &mut self,
+        tcp: &TcpStream,
+        more: WriteHint,
+        RelayContext { meter, readers }: RelayContext<'_>,
+    ) -> Result<(), RelayEnd> {
+        tokio::select! {
+            biased;
+            written = write_tcp(tcp, &mut self.chunks, more) => written?,
+            never = readers.track_stall() => match never {},
+        }
+        self.chunks.clear();
+        let count = std::mem::take(&mut self.count);
+        meter.add_from_mesh(count);
+        maybe_yield(&mut self.since_yield, count).await;
+        Ok(())
+    }
+}
+
+/// Reads the next bytes; empty at EOF. Cancel safe, and holds no buffer while waiting.
+async fn read_tcp(tcp: &TcpStream) -> io::Result<Bytes> {
+    read_tcp_up_to(tcp, usize::MAX).await
+}
+
+/// Like [`read_tcp`], limited to `most` bytes.
+pub(crate) async fn read_tcp_up_to(tcp: &TcpStream, most: usize) -> io::Result<Bytes> {
+    let read = loop {
+        tcp.readable().await?;
+        match try_read_slab(tcp, most) {
+            Err(error) if should_retry(&error) => {}
+            result => break result?,
+        }
+    };
+    if (1..=SMALL_MESSAGE_BYTES).contains(&read.len()) {
+        // if the application writes a message in parts, Nagle's algorithm holds the next part until
+        // this ACK, which would be delayed by 40 ms
+        let _ = tcp.set_quickack(true);
+    }
+    Ok(read)
+}
+
+/// What follows a write.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum WriteHint {
+    /// Unknown, so send immediately.
+    SendNow,
+    /// [`finish_tcp`] follows immediately and should share the last segment.
+    FinFollows,
+}
+
+/// Writes all `chunks`, leaving them empty. The first write skips the readiness check: the socket
+/// is usually writable, and a new one has no readiness event yet.
+async fn write_tcp(tcp: &TcpStream, chunks: &mut [Bytes], hint: WriteHint) -> io::Result<()> {
+    let (mut rest, mut waited) = (chunks, false);
+    loop {
+        let done = rest.iter().take_while(|chunk| chunk.is_empty()).count();
+        rest = &mut rest[done..];
+        if rest.is_empty() {
+            return Ok(());
+        }
+        let written = if waited {
+            tcp.try_io(Interest::WRITABLE, || write_once(tcp, rest, hint))
+        } else {
+            write_once(tcp, rest, hint)
+        };
+        match written {
+            Ok(0) => return Err(ErrorKind::WriteZero.into()),
+            Ok(count) => advance(rest, count),
+            Err(error) if should_retry(&error) => {
+                waited = true;
+                tcp.writable().await?;
+            }
+            Err(error) => return Err(error),
+        }
+    }
+}
+
+fn write_once(tcp: &TcpStream, chunks: &[Bytes], hint: WriteHint) -> io::Result<usize> {
+    let mut slices = [IoSlice::new(&[]); MAX_IO_SLICES];
+    let mut count = 0;
+    for (slice, chunk) in slices.iter_mut().zip(chunks) {
+        *slice = IoSlice::new(chunk);
+        count += 1;
+    }
+    let flags = if hint == WriteHint::FinFollows { MSG_MORE } else { 0 };
+    SockRef::from(tcp).send_vectored_with_flags(&slices[..count], flags)
+}
+
+/// Removes the first `count` bytes from `chunks`.
+fn advance(chunks: &mut [Bytes], mut count: usize) {
+    for chunk in chunks {
+        let part = count.min(chunk.len());
+        if part == chunk.len() {
+            *chunk = Bytes::new();
+        } else {
+            chunk.advance(part);
+        }
+        count -= part;
+        if count == 0 {
+            return;
+        }
+    }
+}
+
+fn should_retry(error: &io::Error) -> bool {
+    matches!(error.kind(), ErrorKind::WouldBlock | ErrorKind::Interrupted)
+}
+
+/// Sends a FIN.
+fn finish_tcp(tcp: &TcpStream) {
+    // an error means the connection is gone, which the reading half notices
+    let _ = SockRef::from(tcp).shutdown(Shutdown::Write);
+}
+
+#[cfg(test)]
+mod tests;

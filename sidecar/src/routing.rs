@@ -2,10 +2,11 @@
 //!
 //! Holds each service's compiled routes, subscriptions to their backends, per-rule state, and
 //! inbound per-client rate limits. Rule semantics are in `causeway-policy`; retries are in
-//! `http_proxy`.
+//! `outbound::http`.
 
 mod backend_limits;
 mod client_limits;
+mod destination;
 mod rule_state;
 mod table;
 
@@ -13,6 +14,7 @@ pub(crate) use backend_limits::{
     BackendConnectionPermit, BackendLimitError, BackendOutcome, BackendPermit,
 };
 pub(crate) use client_limits::{ClientLimitError, ClientRateLimits, RateLimitExceeded};
+pub(crate) use destination::OutboundRoute;
 pub(crate) use table::{PortRouteTable, RoutedRequest};
 
 use crate::names::SubscribedService;
@@ -34,20 +36,20 @@ type RouteTablesByPort = BTreeMap<u16, Arc<PortRouteTable>>;
 
 /// The routes of the services that the application uses.
 pub(crate) struct OutboundRouting {
-    known: watch::Receiver<Arc<RouteCache>>,
+    cached: watch::Receiver<Arc<RouteCache>>,
     subscribe: Box<SubscribeFn>,
     tables: Mutex<BTreeMap<ServiceName, RouteTablesByPort>>,
     mirror_permits: Arc<Semaphore>,
 }
 
 impl OutboundRouting {
-    /// Follows `known`, using `subscribe` for the routes' backends.
+    /// Follows `cached`, using `subscribe` for the routes' backends.
     pub(crate) fn new(
-        known: watch::Receiver<Arc<RouteCache>>,
+        cached: watch::Receiver<Arc<RouteCache>>,
         subscribe: Box<SubscribeFn>,
     ) -> Self {
         Self {
-            known,
+            cached,
             subscribe,
             tables: Mutex::default(),
             mirror_permits: Arc::new(Semaphore::new(MAX_MIRRORS)),
@@ -61,15 +63,16 @@ impl OutboundRouting {
     /// The routes for `port` of `service`, if any, compiled on first use. Must be called inside a
     /// runtime.
     pub(crate) fn table(&self, service: &ServiceName, port: u16) -> Option<Arc<PortRouteTable>> {
-        let known = Arc::clone(self.known.borrow().get(service)?);
+        let cached = Arc::clone(self.cached.borrow().get(service)?);
         let mut tables = self.tables();
         let before = tables.get(service).and_then(|ports| ports.get(&port));
-        if let Some(table) = before.filter(|table| table.is_compiled_from(&known)) {
+        if let Some(table) = before.filter(|table| table.is_compiled_from(&cached)) {
             return Some(Arc::clone(table));
         }
         let table = Arc::new(PortRouteTable::new(
-            (service, port),
-            known,
+            service,
+            port,
+            cached,
             before.map(AsRef::as_ref),
             &self.subscribe,
         ));
@@ -85,9 +88,9 @@ impl OutboundRouting {
     /// Recompiles the tables on every change until `end`, so that new backends are subscribed
     /// before the next request. Run it on the data runtime.
     pub(crate) async fn follow(self: Arc<Self>, end: CancellationToken) {
-        let mut known = self.known.clone();
-        while let Some(Ok(())) = end.run_until_cancelled(known.changed()).await {
-            let now = Arc::clone(&known.borrow_and_update());
+        let mut cached = self.cached.clone();
+        while let Some(Ok(())) = end.run_until_cancelled(cached.changed()).await {
+            let now = Arc::clone(&cached.borrow_and_update());
             let used: Vec<(ServiceName, u16)> = {
                 let mut tables = self.tables();
                 tables.retain(|service, _| now.get(service).is_some());

@@ -1,6 +1,10 @@
 //! The services that the workload serves: configured ones, and those a platform controller assigns
 //! at run time.
 
+mod exposure_check;
+
+pub(crate) use exposure_check::watch_exposure;
+
 use crate::config::{ServeSpec, SidecarConfig, services};
 use crate::health::{self, HealthCallback, HealthMetrics, RefusingPorts};
 use crate::inbound::AppConnector;
@@ -99,7 +103,7 @@ fn merge_assigned(configured: &[ServeSpec], assigned: &Assigned) -> Vec<ServeSpe
 pub(crate) struct AssignmentFollower {
     pub(crate) config: SidecarConfig,
     pub(crate) control: ControlClient,
-    pub(crate) delivery: AppConnector,
+    pub(crate) app: AppConnector,
     pub(crate) service_health: ServedHealth,
     pub(crate) metrics: HealthMetrics,
     pub(crate) served: watch::Sender<Arc<Vec<ServeSpec>>>,
@@ -138,7 +142,7 @@ impl AssignmentFollower {
                 () = sleep_until(forget_at.unwrap_or_else(Instant::now)),
                 if forget_at.is_some() => {
                     forget_at = None;
-                    self.delivery.set_served(&self.config, &now);
+                    self.app.set_served(&self.config, &now);
                     self.served.send_replace(Arc::new(now.clone()));
                 }
             }
@@ -154,13 +158,13 @@ impl AssignmentFollower {
         };
         let taken: Vec<ServeSpec> =
             next.iter().chain(before.iter().filter(is_gone)).cloned().collect();
-        self.delivery.set_served(&self.config, &taken);
+        self.app.set_served(&self.config, &taken);
         self.served.send_replace(Arc::new(taken));
 
         let is_assigned = |serve: &&ServeSpec| !self.config.serve.contains(serve);
         let assigned: Vec<ServeSpec> = next.iter().filter(is_assigned).cloned().collect();
         let config = SidecarConfig { serve: assigned, health: Vec::new(), ..self.config.clone() };
-        let refusing = RefusingPorts::find(&config, &self.delivery).await;
+        let refusing = RefusingPorts::find(&config, &self.app).await;
         {
             let mut sources = self.service_health.sources();
             for service in config.services().keys().filter(|service| !self.is_configured(service)) {
@@ -173,10 +177,12 @@ impl AssignmentFollower {
         let on_change = self.service_health.callback(&self.control);
         health::start(
             &config,
-            (&self.delivery, &refusing),
+            &self.app,
+            &refusing,
             on_change,
             &self.metrics,
-            (&checks, &self.readiness),
+            &checks,
+            &self.readiness,
         );
         self.register(assignment, next);
         let names: Vec<String> = services(next).keys().map(ToString::to_string).collect();

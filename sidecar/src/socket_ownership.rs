@@ -1,5 +1,8 @@
 //! Tracks which process serves the shared sockets during a hot restart.
 
+use causeway_runtime::Tasks;
+use std::io;
+use tokio::runtime::Handle;
 use tokio_util::sync::CancellationToken;
 
 /// Whether this process serves the sockets. Clones share state.
@@ -40,6 +43,22 @@ impl SocketOwnership {
         }
     }
 
+    /// Runs the server that `serve` returns, and cancels its token at `end` or when another process
+    /// takes over.
+    pub(crate) async fn serve_until_released<F: Future>(
+        &self,
+        end: &CancellationToken,
+        serve: impl FnOnce(CancellationToken) -> F,
+    ) -> F::Output {
+        let stop = end.child_token();
+        let mut serving = std::pin::pin!(serve(stop.clone()));
+        tokio::select! {
+            ended = &mut serving => return ended,
+            () = self.released() => stop.cancel(),
+        }
+        serving.await
+    }
+
     /// Whether another process has taken over.
     pub(crate) fn is_released(&self) -> bool {
         self.released.is_cancelled()
@@ -48,5 +67,28 @@ impl SocketOwnership {
     /// Resolves when another process has taken over.
     pub(crate) async fn released(&self) {
         self.released.cancelled().await;
+    }
+}
+
+/// Runs the tasks that serve listening sockets on the data thread.
+#[derive(Clone)]
+pub(crate) struct ListenerTasks {
+    /// The runtime of the data thread.
+    pub(crate) data: Handle,
+    pub(crate) tasks: Tasks,
+    pub(crate) ownership: SocketOwnership,
+}
+
+impl ListenerTasks {
+    /// Runs `serve` once this process owns the sockets.
+    pub(crate) fn spawn(
+        &self,
+        name: impl Into<String>,
+        serve: impl Future<Output = io::Result<()>> + Send + 'static,
+    ) {
+        let (ownership, end) = (self.ownership.clone(), self.tasks.token());
+        self.tasks.spawn_on(&self.data, name, async move {
+            if ownership.acquired(&end).await { serve.await } else { Ok(()) }
+        });
     }
 }

@@ -5,50 +5,55 @@
 
 mod capture;
 mod control;
+mod credential;
 mod data_path;
 mod data_thread;
 mod directory;
 mod dns;
+mod error;
 mod file_check;
 mod hot_restart;
+mod listeners;
 mod quiescence;
 mod running;
 mod sockets;
 
+pub use error::SidecarError;
 pub use file_check::check_files;
 pub use running::RunningSidecar;
 
-use crate::config::{ListenSpec, SidecarConfig};
-use crate::direct_paths::own_addresses;
-use crate::exposure_check;
+use crate::config::SidecarConfig;
 use crate::health::{self, RefusingPorts};
 use crate::inbound::AppConnector;
-use crate::intercept::OutboundAdmission;
-use crate::served_services::ServedHealth;
-use crate::socket_ownership::SocketOwnership;
-use crate::udp;
-use anyhow::Context;
+use crate::outbound::OutboundAdmission;
+use crate::peer::own_addresses;
+use crate::served_services::{ServedHealth, watch_exposure};
+use crate::socket_ownership::{ListenerTasks, SocketOwnership};
 use capture::CaptureSockets;
 use causeway_control::{
-    ClientMetrics, ControlClient, ControlConfig, JoinCredential, JoinedSidecar, PlatformCredential,
-    WorkloadConfig, bootstrap,
+    ClientMetrics, ControlClient, ControlConfig, JoinCredential, JoinedSidecar, WorkloadConfig,
+    bootstrap,
 };
 use causeway_identity::{ClientAuth, server_config};
 use causeway_model::{HostPort, WorkloadId};
 use causeway_runtime::{
     DirLock, Drain, LogError, Metrics, Readiness, Tasks, TelemetryServer, bind_error,
-    control_runtime, files::read_limited, init_logs, limits, shutdown_signal,
+    control_runtime, init_logs, limits, shutdown_signal,
 };
 use causeway_transport::{Overlay, OverlayEndpoint};
 use causeway_wire::alpn;
 use causeway_wire::control::ServedService;
-use causeway_wire::join_token::JoinToken;
+use control::registration;
+use credential::credential;
 use data_path::DataPathBuilder;
 use data_thread::DataThread;
+use error::system_error;
+use futures_util::FutureExt;
 use hot_restart::SidecarHotRestart;
+use listeners::bind_listeners;
 use sockets::StartupSockets;
 use std::io::{self, ErrorKind};
-use std::net::{SocketAddr, TcpListener, UdpSocket};
+use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::watch;
@@ -66,7 +71,7 @@ impl Sidecar {
     ///
     /// # Errors
     /// An address cannot be bound, or the join is refused.
-    pub async fn start(config: SidecarConfig) -> anyhow::Result<RunningSidecar> {
+    pub async fn start(config: SidecarConfig) -> Result<RunningSidecar, SidecarError> {
         Box::pin(start(config)).await
     }
 }
@@ -75,7 +80,7 @@ impl Sidecar {
 ///
 /// # Errors
 /// Startup failed, or a component failed permanently.
-pub fn run(config: SidecarConfig) -> anyhow::Result<()> {
+pub fn run(config: SidecarConfig) -> Result<(), SidecarError> {
     if let Err(error) = init_logs(config.log.as_deref(), config.log_format)
         && !matches!(error, LogError::AlreadyInitialized(_))
     {
@@ -88,9 +93,10 @@ pub fn run(config: SidecarConfig) -> anyhow::Result<()> {
         );
     }
     let drain = config.drain.get();
-    let runtime = control_runtime(1).context("cannot start the control runtime")?;
+    let runtime = control_runtime(1).map_err(system_error("cannot start the control runtime"))?;
     runtime.block_on(async move {
-        let mut signal = std::pin::pin!(shutdown_signal().context("cannot handle signals")?);
+        let mut signal =
+            std::pin::pin!(shutdown_signal().map_err(system_error("cannot handle signals"))?);
         let sidecar = tokio::select! {
             sidecar = Sidecar::start(config) => sidecar?,
             _ = &mut signal => return Ok(()),
@@ -106,7 +112,7 @@ pub fn run(config: SidecarConfig) -> anyhow::Result<()> {
     })
 }
 
-async fn start(config: SidecarConfig) -> anyhow::Result<RunningSidecar> {
+async fn start(config: SidecarConfig) -> Result<RunningSidecar, SidecarError> {
     let tasks = Tasks::new();
     let end = tasks.token().drop_guard();
     let (metrics, readiness) = (Metrics::new(), Readiness::new());
@@ -114,20 +120,25 @@ async fn start(config: SidecarConfig) -> anyhow::Result<RunningSidecar> {
     let registered = readiness.block("registered with a gateway");
     let mut sockets = StartupSockets::open(&config).await?;
     let ownership = SocketOwnership::new(!sockets.is_successor());
-    let (listeners, listen) = bind(&config, &mut sockets)?;
+    let mut listeners = bind_listeners(&config, &mut sockets)?;
+    let listen = std::mem::take(&mut listeners.addrs);
     let capture = CaptureSockets::open(&config, &mut sockets)?;
     let dns = capture.dns_addrs();
-    let telemetry = telemetry(&config, &metrics, &readiness, (&tasks, &mut sockets, &ownership))?;
-    let data = DataThread::start().context("cannot start the data thread")?;
+    let telemetry = telemetry(&config, &metrics, &readiness, &tasks, &mut sockets, &ownership)?;
+    let data = DataThread::start().map_err(system_error("cannot start the data thread"))?;
     // drain outbound traffic last: the application may need it to serve inbound requests
     let (incoming, drain) = Drain::new();
     let (outgoing, outbound_drain) = Drain::new();
     let admission =
         OutboundAdmission::new(&config.limits, outbound_drain, tasks.token().child_token());
     metrics.registry(|registry| admission.metrics.register(registry));
+    let runtime = ListenerTasks {
+        data: data.handle().clone(),
+        tasks: tasks.clone(),
+        ownership: ownership.clone(),
+    };
     // traffic outside the mesh needs no gateway
-    let capture =
-        capture.begin(&config.capture, &admission, (&data, &tasks, &ownership), &metrics)?;
+    let capture = capture.begin(&config.capture, &admission, &runtime, &metrics)?;
     let overlay = overlay(&config, &data, sockets.is_successor()).await?;
     metrics.registry(|registry| overlay.metrics().register(registry));
     let credential = credential(&config)?;
@@ -136,7 +147,7 @@ async fn start(config: SidecarConfig) -> anyhow::Result<RunningSidecar> {
     let served = served(&config, &refusing);
     let service_health = ServedHealth::new(&served);
     let joined =
-        join(&config, (credential, served), direct.clone(), &overlay, sockets.lock()).await?;
+        join(&config, credential, served, direct.clone(), &overlay, sockets.lock()).await?;
     drop(attached);
 
     let (svid, bundles) = (joined.svid().clone(), joined.bundles().clone());
@@ -156,16 +167,13 @@ async fn start(config: SidecarConfig) -> anyhow::Result<RunningSidecar> {
         ..ControlConfig::default()
     };
     let control = ControlClient::start(joined, endpoint.clone(), &overlay, control_config, &tasks);
-    tasks.spawn_critical(
-        "registration",
-        control::registration(control.status(), registered, tasks.token()),
-    );
+    tasks.spawn_critical("registration", registration(control.status(), registered, tasks.token()));
 
     let served = watch::Sender::new(Arc::new(config.serve.clone()));
     let served_now = served.subscribe();
     tasks.spawn(
         "exposed services",
-        exposure_check::watch(served.subscribe(), control.clone(), tasks.token()),
+        watch_exposure(served.subscribe(), control.clone(), tasks.token()),
     );
 
     let parts = DataPathBuilder {
@@ -181,14 +189,11 @@ async fn start(config: SidecarConfig) -> anyhow::Result<RunningSidecar> {
         served,
         tasks: &tasks,
         readiness: &readiness,
-        ownership: &ownership,
     };
-    let quiescence = parts.start(&data, listeners, capture, &metrics);
+    let quiescence = parts.start(&runtime, listeners, capture, &metrics);
     let hot_restart = SidecarHotRestart::new(sockets, config.state_dir.clone(), ownership.clone());
-    tasks.spawn(
-        "succession",
-        until(tasks.token(), hot_restart.run(readiness.clone(), control.clone(), drain)),
-    );
+    let hot_restart = hot_restart.run(readiness.clone(), control.clone(), drain);
+    tasks.spawn("succession", tasks.token().run_until_cancelled_owned(hot_restart).map(drop));
     tasks.spawn("readiness", log_when_ready(readiness.clone(), control.workload(), tasks.token()));
     Ok(RunningSidecar {
         overlay: overlay.local_addr(),
@@ -224,66 +229,31 @@ async fn log_when_ready(readiness: Readiness, workload: WorkloadId, end: Cancell
     }
 }
 
-/// The listeners, and the bound address of each `listen` entry.
-type BoundListeners = (ConfiguredListeners, Vec<(ListenSpec, SocketAddr)>);
-/// The TCP listeners and the UDP sockets.
-type ConfiguredListeners = (Vec<(ListenSpec, TcpListener)>, Vec<(ListenSpec, UdpSocket)>);
-
-fn bind(config: &SidecarConfig, sockets: &mut StartupSockets) -> anyhow::Result<BoundListeners> {
-    let (mut listeners, mut datagrams, mut addrs) = (Vec::new(), Vec::new(), Vec::new());
-    for spec in &config.listen {
-        let (name, addr) = (format!("listen {spec}"), spec.addr);
-        let bound = if spec.udp {
-            let socket = sockets.udp(name, addr, || udp::bind(addr));
-            let socket =
-                socket.map_err(|source| bind_error("a service", "--listen", addr, source))?;
-            let bound = socket.local_addr();
-            datagrams.push((spec.clone(), socket));
-            bound
-        } else {
-            let listener = sockets.tcp("a service", "--listen", name, addr)?;
-            let bound = listener.local_addr();
-            listeners.push((spec.clone(), listener));
-            bound
-        };
-        addrs.push((spec.clone(), bound.context("cannot read a listener's address")?));
-    }
-    Ok(((listeners, datagrams), addrs))
-}
-
 fn telemetry(
     config: &SidecarConfig,
     metrics: &Metrics,
     readiness: &Readiness,
-    (tasks, sockets, ownership): (&Tasks, &mut StartupSockets, &SocketOwnership),
-) -> anyhow::Result<Option<SocketAddr>> {
+    tasks: &Tasks,
+    sockets: &mut StartupSockets,
+    ownership: &SocketOwnership,
+) -> Result<Option<SocketAddr>, SidecarError> {
     let Some(addr) = config.telemetry else { return Ok(None) };
     let listener = sockets.tcp("telemetry", "--telemetry", "telemetry".to_owned(), addr)?;
     let server = TelemetryServer::from_listener(listener, metrics.clone(), readiness.clone())?;
     let bound = server.local_addr();
-    tasks.spawn_critical("telemetry", serve_while_owner(server, ownership.clone(), tasks.token()));
+    let (ownership, end) = (ownership.clone(), tasks.token());
+    tasks.spawn_critical("telemetry", async move {
+        // only the owner of the socket serves, or either process could answer a request
+        if ownership.acquired(&end).await {
+            ownership.serve_until_released(&end, |stop| server.serve(stop)).await?;
+        }
+        // a critical task must not end early
+        if ownership.is_released() {
+            end.cancelled().await;
+        }
+        io::Result::Ok(())
+    });
     Ok(Some(bound))
-}
-
-/// Serves telemetry while this process owns the sockets. Otherwise either process could answer a
-/// request.
-async fn serve_while_owner(
-    server: TelemetryServer,
-    ownership: SocketOwnership,
-    end: CancellationToken,
-) -> io::Result<()> {
-    if !ownership.acquired(&end).await {
-        return Ok(());
-    }
-    let stop = end.child_token();
-    let mut serving = std::pin::pin!(server.serve(stop.clone()));
-    tokio::select! {
-        ended = &mut serving => return ended,
-        () = ownership.released() => stop.cancel(),
-    }
-    serving.await?;
-    end.cancelled().await;
-    Ok(())
 }
 
 /// Binds the overlay socket. In a hot restart, falls back to a free port, because the previous
@@ -292,7 +262,7 @@ async fn overlay(
     config: &SidecarConfig,
     data: &DataThread,
     successor: bool,
-) -> anyhow::Result<Overlay> {
+) -> Result<Overlay, SidecarError> {
     let bind = async |addr: SocketAddr| {
         let settings = config.transport.clone();
         data.run(move || Overlay::bind(addr, &settings)).await
@@ -312,14 +282,6 @@ async fn overlay(
     Ok(bound.map_err(|source| bind_error("the overlay", "--overlay", addr, source))?)
 }
 
-/// Runs `work` until `end` is cancelled.
-async fn until(end: CancellationToken, work: impl Future<Output = ()>) {
-    tokio::select! {
-        () = work => {}
-        () = end.cancelled() => {}
-    }
-}
-
 /// The services to register initially.
 fn served(config: &SidecarConfig, refusing: &RefusingPorts) -> Vec<ServedService> {
     let served = |(name, ports)| {
@@ -331,11 +293,12 @@ fn served(config: &SidecarConfig, refusing: &RefusingPorts) -> Vec<ServedService
 
 async fn join(
     config: &SidecarConfig,
-    (credential, serve): (Option<JoinCredential>, Vec<ServedService>),
+    credential: Option<JoinCredential>,
+    serve: Vec<ServedService>,
     direct: Vec<SocketAddr>,
     overlay: &Overlay,
     lock: Option<Arc<DirLock>>,
-) -> anyhow::Result<JoinedSidecar> {
+) -> Result<JoinedSidecar, SidecarError> {
     let client = WorkloadConfig {
         credential,
         state_dir: config.state_dir.clone(),
@@ -356,45 +319,15 @@ fn direct(credential: Option<&JoinCredential>, overlay: SocketAddr) -> Vec<Socke
     own_addresses(overlay, &towards)
 }
 
-/// The credential to join with.
-fn credential(config: &SidecarConfig) -> anyhow::Result<Option<JoinCredential>> {
-    if let (Some(platform), Some(pin)) = (&config.join_with, &config.pin) {
-        let source = platform.source(config.metadata_service);
-        return Ok(Some(JoinCredential::Platform(PlatformCredential { pin: pin.clone(), source })));
-    }
-    Ok(join_token(config)?.map(JoinCredential::Token))
-}
-
-/// Loads the join token. With a state directory, a missing token file is not an error: it may have
-/// been deleted after use.
-fn join_token(config: &SidecarConfig) -> anyhow::Result<Option<JoinToken>> {
-    const MAX_FILE: u64 = 64 << 10;
-    if let Some(token) = &config.token {
-        return Ok(Some(token.expose().parse()?));
-    }
-    let Some(path) = &config.token_file else { return Ok(None) };
-    let bytes = match read_limited(path, MAX_FILE) {
-        Err(error) if error.source.kind() == ErrorKind::NotFound && config.state_dir.is_some() => {
-            return Ok(None);
-        }
-        read => read?,
-    };
-    let text =
-        String::from_utf8(bytes).with_context(|| format!("{} is not UTF-8", path.display()))?;
-    Ok(Some(
-        text.trim()
-            .parse()
-            .with_context(|| format!("cannot use the token in {}", path.display()))?,
-    ))
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
     use crate::config::SidecarOptions;
     use causeway_capture::CaptureMode;
     use causeway_model::ClusterId;
+    use causeway_wire::join_token::JoinToken;
     use causeway_wire::join_token::{JoinScope, TokenCore};
+    use std::net::TcpListener;
     use tokio::io::AsyncReadExt;
     use tokio::net::TcpStream;
     use tokio::time::{sleep, timeout};

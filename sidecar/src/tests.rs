@@ -3,23 +3,23 @@
 
 mod access;
 mod balance;
-mod believed;
-mod clients;
+mod client_limits;
+mod close_and_reset;
 mod deadlines;
-mod doubt;
-mod early;
-mod endings;
 mod http1;
 mod http2;
-mod kept;
+mod http_keep_alive;
+mod interim_responses;
 mod limits;
 mod mesh;
+mod protocol_detection;
 mod requests;
-mod room;
 mod routes;
-mod speech;
+mod stalled_readers;
+mod suspect_connections;
 #[path = "../../proto/identity/jwks/src/tests/tokens.rs"]
 pub(crate) mod tokens;
 mod traffic;
 mod trust;
+mod trust_changes;
 mod udp;

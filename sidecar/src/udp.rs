@@ -1,21 +1,16 @@
-//! UDP proxying. A flow is the traffic between one application address and one service port.
+//! UDP flows: what both directions share. A flow is the traffic between one application address and
+//! one service port. `outbound::udp` starts flows, `inbound::udp` accepts them.
 //!
 //! Each flow has a stream that is opened, authorized and logged like a TCP connection's, and
 //! carries payloads as capsules. Once the peer has accepted it, payloads that fit travel as QUIC
 //! DATAGRAM frames. A flow ends with its stream: on idle timeout, refusal, failure or connection
 //! loss. Later datagrams start a new flow.
 //!
-//! Payloads are dropped instead of blocking, and counted by reason. Endpoint selection is in
-//! `outbound`, and the encoding in `causeway-wire`.
+//! Payloads are dropped instead of blocking, and counted by reason. The encoding is in
+//! `causeway-wire`.
 
-mod flow;
-mod flow_stream;
 mod limits;
-mod listener;
-mod metrics;
-mod open;
 mod outbox;
-mod serve;
 mod sink;
 mod socket;
 mod source;
@@ -23,9 +18,9 @@ mod table;
 mod uplink;
 
 pub(crate) use limits::FlowLimits;
-pub(crate) use listener::{FlowRoutes, UdpListener, VipRouteLookup};
-pub(crate) use metrics::UdpMetrics;
-pub(crate) use serve::{discard, serve};
-pub(crate) use socket::{bind, connect};
-pub(crate) use source::FlowSource;
-pub(crate) use table::FlowTable;
+pub(crate) use outbox::{FlowOutbox, OutboxBudget, SentPayloads};
+pub(crate) use sink::{FlowSink, FlowSocket};
+pub(crate) use socket::{DATAGRAMS_PER_YIELD, bind, connect, with_scratch};
+pub(crate) use source::{FlowKey, FlowSource};
+pub(crate) use table::{FlowSlot, FlowTable, discard_datagrams};
+pub(crate) use uplink::{FlowUplink, queue_payload};

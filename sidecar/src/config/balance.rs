@@ -1,81 +1,55 @@
 //! The `[balance]` table: load balancing, retries and outlier ejection.
 
+use super::table::settings_table;
 use causeway_balance::BalancerSettings;
 use causeway_runtime::config::{ConfigDuration, ConfigSection};
-use serde::Serialize;
 use std::time::Duration;
 
-/// Load balancing and outlier ejection settings.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize)]
-#[serde(rename_all = "kebab-case")]
-pub struct BalanceConfig {
-    /// Maximum endpoints tried per connection while retrying is safe; 1 to 16.
-    pub attempts: u32,
-    /// Timeout of one attempt while other endpoints remain; 100 ms to 1 min. Covers dialing,
-    /// opening a stream and the application's accept. One second exceeds any WAN handshake.
-    pub attempt_timeout: ConfigDuration,
-    /// How long a remote cluster may be unresponsive before new connections prefer other clusters;
-    /// 100 ms to 1 min. A gateway failover takes less than half of the default 600 ms.
-    pub suspect_after: ConfigDuration,
-    /// Consecutive failures that eject an endpoint; 1 to 100. A refused connection ejects it
-    /// immediately.
-    pub consecutive_failures: u32,
-    /// Duration of the first ejection; 10 ms to 1 h. Doubles with each further ejection.
-    pub ejection_time: ConfigDuration,
-    /// Maximum ejection time; from `ejection-time` to 1 h.
-    pub max_ejection_time: ConfigDuration,
-    /// Maximum percentage of a locality's endpoints ejected at once; 0 to 100. Unless 0, one
-    /// ejection is always allowed while another endpoint remains.
-    pub max_ejected: u8,
-    /// Percentage of healthy endpoints at which a locality gets its full load; 1 to 100. Below it,
-    /// traffic spills to the next locality. 70 matches Envoy's overprovisioning factor of 1.4.
-    pub healthy_share: u8,
-    /// Open connections per endpoint, from this sidecar, above which a locality spills to the next;
-    /// 0 means no limit.
-    pub spill_in_flight: u32,
-    /// Ramp-up time for a new or previously ejected endpoint; at most 10 min.
-    pub slow_start: ConfigDuration,
-    /// Time to shift all traffic back to a nearer locality that has recovered; 100 ms to 10 min.
-    /// Each sidecar varies it by up to 20%.
-    pub return_time: ConfigDuration,
-}
-
-impl Default for BalanceConfig {
-    fn default() -> Self {
-        let defaults = BalancerSettings::default();
-        Self {
-            attempts: 3,
-            attempt_timeout: ConfigDuration::from_secs(1),
-            suspect_after: ConfigDuration(Duration::from_millis(600)),
-            consecutive_failures: defaults.consecutive_failures,
-            ejection_time: ConfigDuration(defaults.ejection),
-            max_ejection_time: ConfigDuration(defaults.longest_ejection),
-            max_ejected: defaults.max_ejected,
-            healthy_share: defaults.healthy_share,
-            spill_in_flight: 0,
-            slow_start: ConfigDuration(defaults.slow_start),
-            return_time: ConfigDuration(defaults.return_time),
-        }
+settings_table! {
+    /// Load balancing and outlier ejection settings.
+    pub struct BalanceConfig {
+        /// Maximum endpoints tried per connection while retrying is safe; 1 to 16.
+        pub attempts: u32 = 3,
+        /// Timeout of one attempt while other endpoints remain; 100 ms to 1 min. Covers dialing,
+        /// opening a stream and the application's accept. One second exceeds any WAN handshake.
+        pub attempt_timeout: ConfigDuration = ConfigDuration::from_secs(1),
+        /// How long a remote cluster may be unresponsive before new connections prefer other
+        /// clusters; 100 ms to 1 min. A gateway failover takes less than half of the default 600
+        /// ms.
+        pub suspect_after: ConfigDuration = ConfigDuration(Duration::from_millis(600)),
+        /// Consecutive failures that eject an endpoint; 1 to 100. A refused connection ejects it
+        /// immediately.
+        pub consecutive_failures: u32 = BalancerSettings::default().consecutive_failures,
+        /// Duration of the first ejection; 10 ms to 1 h. Doubles with each further ejection.
+        pub ejection_time: ConfigDuration =
+            ConfigDuration(BalancerSettings::default().ejection),
+        /// Maximum ejection time; from `ejection-time` to 1 h.
+        pub max_ejection_time: ConfigDuration =
+            ConfigDuration(BalancerSettings::default().longest_ejection),
+        /// Maximum percentage of a locality's endpoints ejected at once; 0 to 100. Unless 0, one
+        /// ejection is always allowed while another endpoint remains.
+        pub max_ejected: u8 = BalancerSettings::default().max_ejected,
+        /// Percentage of healthy endpoints at which a locality gets its full load; 1 to 100. Below
+        /// it, traffic spills to the next locality. 70 matches Envoy's overprovisioning factor of
+        /// 1.4.
+        pub healthy_share: u8 = BalancerSettings::default().healthy_share,
+        /// Open connections per endpoint, from this sidecar, above which a locality spills to the
+        /// next; 0 means no limit.
+        pub spill_in_flight: u32 = 0,
+        /// Ramp-up time for a new or previously ejected endpoint; at most 10 min.
+        pub slow_start: ConfigDuration =
+            ConfigDuration(BalancerSettings::default().slow_start),
+        /// Time to shift all traffic back to a nearer locality that has recovered; 100 ms to 10
+        /// min. Each sidecar varies it by up to 20%.
+        pub return_time: ConfigDuration =
+            ConfigDuration(BalancerSettings::default().return_time),
     }
 }
 
 impl BalanceConfig {
     /// Reads the table `[balance]`.
     pub(super) fn read(section: &ConfigSection) -> Self {
-        let defaults = Self::default();
-        let config = Self {
-            attempts: section.or("attempts", defaults.attempts),
-            attempt_timeout: section.or("attempt-timeout", defaults.attempt_timeout),
-            suspect_after: section.or("suspect-after", defaults.suspect_after),
-            consecutive_failures: section.or("consecutive-failures", defaults.consecutive_failures),
-            ejection_time: section.or("ejection-time", defaults.ejection_time),
-            max_ejection_time: section.or("max-ejection-time", defaults.max_ejection_time),
-            max_ejected: section.or("max-ejected", defaults.max_ejected),
-            healthy_share: section.or("healthy-share", defaults.healthy_share),
-            spill_in_flight: section.or("spill-in-flight", defaults.spill_in_flight),
-            slow_start: section.or("slow-start", defaults.slow_start),
-            return_time: section.or("return-time", defaults.return_time),
-        };
+        let config = Self::read_keys(section);
         config.check(section);
         config
     }

@@ -1,10 +1,10 @@
 //! Traffic capture and DNS settings.
 
-use crate::intercept::OutsidePolicy;
 use causeway_capture::{CaptureMode, DNS_PORT, HostInfo, LocalHost, OUTBOUND_PORT};
 use causeway_dns::{DnsConfig, DnsUpstreams, Name};
 use causeway_runtime::config::{ConfigDuration, ConfigSection};
-use serde::{Serialize, Serializer};
+use serde::{Deserialize, Serialize, Serializer};
+use std::fmt;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
 use std::path::PathBuf;
 use std::str::FromStr;
@@ -205,10 +205,43 @@ impl CaptureSpec {
     }
 }
 
+/// How to handle captured traffic to destinations outside the mesh.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "lowercase")]
+pub enum OutsidePolicy {
+    /// Pass it through unchanged.
+    #[default]
+    Pass,
+    /// Refuse it.
+    Refuse,
+}
+
+impl FromStr for OutsidePolicy {
+    type Err = causeway_model::ParseError;
+
+    fn from_str(s: &str) -> Result<Self, Self::Err> {
+        match s {
+            "pass" => Ok(Self::Pass),
+            "refuse" => Ok(Self::Refuse),
+            _ => Err(causeway_model::ParseError::new("policy", s, "expected pass or refuse")),
+        }
+    }
+}
+
+impl fmt::Display for OutsidePolicy {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.pad(match self {
+            Self::Pass => "pass",
+            Self::Refuse => "refuse",
+        })
+    }
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::config::{SidecarConfig, SidecarOptions};
+    use crate::config::SidecarConfig;
+    use crate::config::options::SidecarOptions;
     use std::path::Path;
 
     struct Host {

@@ -1,6 +1,6 @@
 //! Health check configuration: the `[[health]]` tables and the shorthand flag.
 
-use super::ServeSpec;
+use super::spec::ServeSpec;
 use causeway_model::{Health, ParseError, Protocol, ServiceName};
 use causeway_runtime::config::{ConfigDuration, ConfigSection};
 use serde::{Serialize, Serializer};
@@ -125,7 +125,7 @@ impl StatusRange {
 }
 
 /// Reads the `[[health]]` tables. Flags, if any, replace all of them.
-pub(super) fn read(
+pub(super) fn read_checks(
     file: &ConfigSection,
     flags: Vec<HealthSpec>,
     serve: &[ServeSpec],

@@ -1,85 +1,56 @@
 //! The `[limits]` table.
 
+use super::table::settings_table;
 use causeway_runtime::config::{ConfigDuration, ConfigSection};
-use serde::Serialize;
 use std::time::Duration;
 
-/// Resource limits and timeouts of a sidecar.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize)]
-#[serde(rename_all = "kebab-case")]
-pub struct SidecarLimits {
-    /// Maximum concurrent TCP connections per direction; 1 to 1,000,000. Also limits connected
-    /// peers.
-    pub max_connections: u32,
-    /// Maximum connected peers per SPIFFE ID, which all replicas of a workload share; 1 to
-    /// 1,000,000. Defaults to half of `max-connections`, so that one client cannot take every slot.
-    pub max_peers_per_identity: u32,
-    /// Maximum concurrent streams per peer; 1 to 100,000. The default equals connections plus
-    /// flows, because one edge workload may be the only client. Memory grows with use.
-    pub max_streams_per_peer: u32,
-    /// How long an outbound connection waits for the service to accept; 100 ms to 5 min.
-    pub connect_timeout: ConfigDuration,
-    /// How long the local application may take to accept a connection; 100 ms to 5 min.
-    pub upstream_connect_timeout: ConfigDuration,
-    /// Idle time after which a TCP connection is reset; 1 s to 7 days, or `0s` for none. Defaults
-    /// to one hour, as in Envoy and Istio: dead connections do not pile up, and protocols with long
-    /// pauses send keepalives more often than that.
-    pub idle_timeout: ConfigDuration,
-    /// Maximum concurrent UDP flows per direction; 1 to 1,000,000. A flow is the traffic from one
-    /// application address to one service port. Each inbound flow takes a descriptor.
-    pub max_flows: u32,
-    /// Idle time after which a UDP flow ends; 1 s to 1 h. Later datagrams start a new flow,
-    /// possibly to another endpoint. Defaults to two minutes, the NAT minimum of RFC 4787 (REQ-5)
-    /// that applications rely on.
-    pub udp_idle_timeout: ConfigDuration,
-    /// File descriptors that connections may not use; 16 to 100,000. The default 128 covers
-    /// gateways, telemetry, checks and files.
-    ///
-    /// A connection takes one descriptor, or two for passthrough. Listeners on virtual addresses
-    /// also count. The soft limit is raised to the hard limit at startup.
-    pub reserved_descriptors: u32,
-    /// Endpoints per service and locality that the sidecar uses and stays connected to; 1 to 16.
-    /// Gateways send at most 16.
-    pub endpoints_per_service: u32,
-}
-
-impl Default for SidecarLimits {
-    fn default() -> Self {
-        Self {
-            max_connections: 10_000,
-            max_peers_per_identity: 5_000,
-            max_streams_per_peer: 20_000,
-            connect_timeout: ConfigDuration::from_secs(5),
-            upstream_connect_timeout: ConfigDuration::from_secs(5),
-            idle_timeout: ConfigDuration::from_secs(3600),
-            max_flows: 10_000,
-            udp_idle_timeout: ConfigDuration::from_secs(120),
-            reserved_descriptors: 128,
-            endpoints_per_service: 16,
-        }
+settings_table! {
+    /// Resource limits and timeouts of a sidecar.
+    pub struct SidecarLimits {
+        /// Maximum concurrent TCP connections per direction; 1 to 1,000,000. Also limits connected
+        /// peers.
+        pub max_connections: u32 = 10_000,
+        /// Maximum connected peers per SPIFFE ID, which all replicas of a workload share; 1 to
+        /// 1,000,000. Defaults to half of `max-connections`, so that one client cannot take every
+        /// slot.
+        pub max_peers_per_identity: u32 = 5_000,
+        /// Maximum concurrent streams per peer; 1 to 100,000. The default equals connections plus
+        /// flows, because one edge workload may be the only client. Memory grows with use.
+        pub max_streams_per_peer: u32 = 20_000,
+        /// How long an outbound connection waits for the service to accept; 100 ms to 5 min.
+        pub connect_timeout: ConfigDuration = ConfigDuration::from_secs(5),
+        /// How long the local application may take to accept a connection; 100 ms to 5 min.
+        pub upstream_connect_timeout: ConfigDuration = ConfigDuration::from_secs(5),
+        /// Idle time after which a TCP connection is reset; 1 s to 7 days, or `0s` for none.
+        /// Defaults to one hour, as in Envoy and Istio: dead connections do not pile up, and
+        /// protocols with long pauses send keepalives more often than that.
+        pub idle_timeout: ConfigDuration = ConfigDuration::from_secs(3600),
+        /// Maximum concurrent UDP flows per direction; 1 to 1,000,000. A flow is the traffic from
+        /// one application address to one service port. Each inbound flow takes a descriptor.
+        pub max_flows: u32 = 10_000,
+        /// Idle time after which a UDP flow ends; 1 s to 1 h. Later datagrams start a new flow,
+        /// possibly to another endpoint. Defaults to two minutes, the NAT minimum of RFC 4787
+        /// (REQ-5) that applications rely on.
+        pub udp_idle_timeout: ConfigDuration = ConfigDuration::from_secs(120),
+        /// File descriptors that connections may not use; 16 to 100,000. The default 128 covers
+        /// gateways, telemetry, checks and files.
+        ///
+        /// A connection takes one descriptor, or two for passthrough. Listeners on virtual
+        /// addresses also count. The soft limit is raised to the hard limit at startup.
+        pub reserved_descriptors: u32 = 128,
+        /// Endpoints per service and locality that the sidecar uses and stays connected to; 1
+        /// to 16. Gateways send at most 16.
+        pub endpoints_per_service: u32 = 16,
     }
 }
 
 impl SidecarLimits {
     /// Reads the table `[limits]`.
     pub(super) fn read(section: &ConfigSection) -> Self {
-        let defaults = Self::default();
-        let max_connections = section.or("max-connections", defaults.max_connections);
-        let limits = Self {
-            max_connections,
-            max_peers_per_identity: section
-                .or("max-peers-per-identity", max_connections.div_ceil(2).max(1)),
-            max_streams_per_peer: section.or("max-streams-per-peer", defaults.max_streams_per_peer),
-            connect_timeout: section.or("connect-timeout", defaults.connect_timeout),
-            upstream_connect_timeout: section
-                .or("upstream-connect-timeout", defaults.upstream_connect_timeout),
-            idle_timeout: section.or("idle-timeout", defaults.idle_timeout),
-            max_flows: section.or("max-flows", defaults.max_flows),
-            udp_idle_timeout: section.or("udp-idle-timeout", defaults.udp_idle_timeout),
-            reserved_descriptors: section.or("reserved-descriptors", defaults.reserved_descriptors),
-            endpoints_per_service: section
-                .or("endpoints-per-service", defaults.endpoints_per_service),
-        };
+        let mut limits = Self::read_keys(section);
+        if !section.has("max-peers-per-identity") {
+            limits.max_peers_per_identity = limits.max_connections.div_ceil(2).max(1);
+        }
         for (key, value, most) in [
             ("max-connections", limits.max_connections, 1_000_000),
             ("max-peers-per-identity", limits.max_peers_per_identity, 1_000_000),

@@ -1,11 +1,12 @@
 //! Merges flags and file into a configuration, and validates it.
 
+use super::balance::BalanceConfig;
 use super::capture::{CaptureFlags, CaptureSpec};
-use super::health::{self, HealthSpec};
-use super::{
-    BalanceConfig, DEFAULT_DELIVERY_SOURCE_V4, JoinWith, ListenSpec, ServeSpec, SidecarConfig,
-    SidecarLimits,
-};
+use super::health::{HealthSpec, read_checks};
+use super::join::JoinWith;
+use super::limits::SidecarLimits;
+use super::spec::{ListenSpec, ServeSpec};
+use super::{DEFAULT_DELIVERY_SOURCE_V4, SidecarConfig};
 use causeway_control::METADATA_SERVICE;
 use causeway_model::{Locality, PortSet};
 use causeway_runtime::all_addresses;
@@ -69,31 +70,33 @@ pub struct SidecarOptions {
     pub settings: Vec<(String, String)>,
 }
 
-pub(super) fn load(
-    file: Option<&Path>,
-    flags: SidecarOptions,
-) -> Result<SidecarConfig, ConfigErrors> {
-    read(ConfigReader::open(file)?, flags)
-}
+impl SidecarConfig {
+    /// Loads `file`; `flags` override it.
+    ///
+    /// # Errors
+    /// All errors in the file and the flags together.
+    pub fn load(file: Option<&Path>, flags: SidecarOptions) -> Result<Self, ConfigErrors> {
+        read(ConfigReader::open(file)?, flags)
+    }
 
-pub(super) fn from_toml(
-    path: &Path,
-    text: &str,
-    flags: SidecarOptions,
-) -> Result<SidecarConfig, ConfigErrors> {
-    read(ConfigReader::parse(path, text)?, flags)
-}
+    /// Parses the TOML `text`; `flags` override it. `path` is used in messages.
+    ///
+    /// # Errors
+    /// All errors in the text and the flags together.
+    pub fn from_toml(path: &Path, text: &str, flags: SidecarOptions) -> Result<Self, ConfigErrors> {
+        read(ConfigReader::parse(path, text)?, flags)
+    }
 
-/// All valid keys except those of [`HealthCheck`](super::HealthCheck). Keys in tables are written
-/// `TABLE.KEY`.
-pub(super) fn keys() -> Vec<String> {
-    // a table's keys are only recorded if the table is present
-    let file = ConfigReader::parse("", "[balance]\n[limits]\n[transport]");
-    file.map(|file| {
-        let _ = merge(&file, SidecarOptions::default());
-        file.known_keys()
-    })
-    .unwrap_or_default()
+    /// All valid keys except those of `[[health]]`. Keys in tables are written `TABLE.KEY`.
+    pub fn keys() -> Vec<String> {
+        // a table's keys are only recorded if the table is present
+        let file = ConfigReader::parse("", "[balance]\n[limits]\n[transport]");
+        file.map(|file| {
+            let _ = merge(&file, SidecarOptions::default());
+            file.known_keys()
+        })
+        .unwrap_or_default()
+    }
 }
 
 fn read(file: ConfigReader, flags: SidecarOptions) -> Result<SidecarConfig, ConfigErrors> {
@@ -115,7 +118,7 @@ fn merge(file: &ConfigReader, flags: SidecarOptions) -> SidecarConfig {
             .unwrap_or(METADATA_SERVICE),
         state_dir: file.merged("state-dir", flags.state_dir),
         overlay: file.merged("overlay", flags.overlay).unwrap_or_else(|| all_addresses(0)),
-        health: health::read(file, flags.health, &serve),
+        health: read_checks(file, flags.health, &serve),
         serve,
         listen: file.merged_list("listen", flags.listen),
         capture: CaptureSpec::read(file, flags.capture),

@@ -1,7 +1,11 @@
 //! Every mistake is named, and all of them at once.
 
 use super::*;
+use crate::config::options::SidecarOptions;
+use crate::config::spec::{ListenSpec, ServeSpec};
+use causeway_runtime::config::ConfigErrors;
 use proptest::prelude::*;
+use std::path::Path;
 
 fn load(text: &str) -> Result<SidecarConfig, ConfigErrors> {
     SidecarConfig::from_toml(Path::new("side.toml"), text, SidecarOptions::default())
@@ -19,7 +23,11 @@ fn a_whole_file_is_read() {
         r#"
         state-dir = "/var/lib/causeway"
         overlay = "[::]:7444"
-        serve = ["payments.shop:80/http=127.0.0.1:8080", "payments.shop:443=127.0.0.1:8443", "log.shop:514/udp=127.0.0.1:514"]
+        serve = [
+            "payments.shop:80/http=127.0.0.1:8080",
+            "payments.shop:443=127.0.0.1:8443",
+            "log.shop:514/udp=127.0.0.1:514",
+        ]
         listen = ["127.0.0.1:5432=db.shop:5432", "127.0.0.1:5432=log.shop:514/udp"]
         telemetry = "127.0.0.1:9100"
         region = "us-ashburn-1"
@@ -267,7 +275,8 @@ fn a_flow_may_be_silent_for_as_long_as_a_nat_allows() {
 proptest! {
     #[test]
     fn specs_print_as_they_parse(
-        s in "(\\[::1\\]|127.0.0.1|[a-z.]{0,6}):[0-9]{1,5}(/(tcp|http|udp))?=([a-z.]{0,6}|127.0.0.1):[0-9]{1,5}"
+        s in "(\\[::1\\]|127.0.0.1|[a-z.]{0,6}):[0-9]{1,5}(/(tcp|http|udp))?=\
+            ([a-z.]{0,6}|127.0.0.1):[0-9]{1,5}"
     ) {
         if let Ok(spec) = s.parse::<ListenSpec>() {
             prop_assert_eq!(spec.to_string().parse::<ListenSpec>().unwrap(), spec);

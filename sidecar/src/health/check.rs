@@ -5,7 +5,7 @@ use crate::config::StatusRange;
 use crate::host_ports::is_listening;
 use crate::inbound::AppConnector;
 use bytes::Bytes;
-use causeway_model::ServiceName;
+use causeway_model::{ServiceName, Transport};
 use http_body_util::Empty;
 use hyper::client::conn::http1;
 use hyper::header::{CONNECTION, HOST, USER_AGENT};
@@ -87,18 +87,19 @@ impl fmt::Display for HealthCheckOutcome {
 
 /// Checks `port` of `service` once, within `limit`.
 pub(super) async fn check(
-    delivery: &AppConnector,
-    (service, port): (&ServiceName, u16),
+    app: &AppConnector,
+    service: &ServiceName,
+    port: u16,
     method: &HealthCheckMethod,
     limit: Duration,
 ) -> HealthCheckOutcome {
     if *method == HealthCheckMethod::SocketTable
-        && delivery.addrs(service, port).into_iter().any(|addr| is_listening(addr, false))
+        && app.addrs(service, port).into_iter().any(|addr| is_listening(addr, Transport::Tcp))
     {
         return HealthCheckOutcome::Passed;
     }
     let check = async {
-        let tcp = match delivery.probe(service, port).await {
+        let tcp = match app.probe(service, port).await {
             Ok(tcp) => tcp,
             Err(error) => return HealthCheckOutcome::NotConnected(error),
         };

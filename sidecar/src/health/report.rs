@@ -84,7 +84,7 @@ impl HealthReporter {
 
 impl fmt::Debug for HealthReporter {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("Report").field("ports", &self.ports).finish_non_exhaustive()
+        f.debug_struct("HealthReporter").field("ports", &self.ports).finish_non_exhaustive()
     }
 }
 

@@ -18,7 +18,7 @@ struct Running {
     told: watch::Receiver<Option<Health>>,
     readiness: Readiness,
     text: Metrics,
-    delivery: AppConnector,
+    app: AppConnector,
     tasks: Tasks,
 }
 
@@ -36,7 +36,7 @@ fn run_ports(ports: &[(u16, SocketAddr)], more: &str) -> Running {
     let text = format!("state-dir = \"/s\"\nserve = {serve:?}\n{more}");
     let config =
         SidecarConfig::from_toml(Path::new("x"), &text, SidecarOptions::default()).unwrap();
-    let (delivery, tasks, readiness) = (AppConnector::new(&config), Tasks::new(), Readiness::new());
+    let (app, tasks, readiness) = (AppConnector::new(&config), Tasks::new(), Readiness::new());
     let refusing = RefusingPorts::default();
     let (said, told) = watch::channel(None);
     let said = Mutex::new(said);
@@ -45,8 +45,8 @@ fn run_ports(ports: &[(u16, SocketAddr)], more: &str) -> Running {
     });
     let (metrics, text) = (HealthMetrics::default(), Metrics::new());
     text.registry(|registry| metrics.register(registry));
-    start(&config, (&delivery, &refusing), tell, &metrics, (&tasks, &readiness));
-    Running { told, readiness, text, delivery, tasks }
+    start(&config, &app, &refusing, tell, &metrics, &tasks, &readiness);
+    Running { told, readiness, text, app, tasks }
 }
 
 impl Running {
@@ -55,7 +55,7 @@ impl Running {
     }
 
     async fn refused(&self) {
-        self.delivery.dial(&service(), 80, SOON).await.unwrap_err();
+        self.app.dial(&service(), 80, SOON).await.unwrap_err();
     }
 }
 
@@ -202,7 +202,7 @@ async fn a_port_where_nobody_listens_does_not_take_out_the_others() {
     let ((open, web), (closed, metrics)) = (listener().await, listener().await);
     drop(closed);
     let mut running = run_ports(&[(80, web), (9090, metrics)], "");
-    running.delivery.dial(&service(), 9090, SOON).await.unwrap_err();
+    running.app.dial(&service(), 9090, SOON).await.unwrap_err();
     // then the other one is looked at
     timeout(SOON, async {
         let passed =
@@ -226,7 +226,7 @@ async fn an_application_that_is_gone_is_found_out_at_any_of_its_ports() {
     let ((web, one), (metrics, two)) = (listener().await, listener().await);
     drop((web, metrics));
     let mut running = run_ports(&[(80, one), (9090, two)], "");
-    running.delivery.dial(&service(), 9090, SOON).await.unwrap_err();
+    running.app.dial(&service(), 9090, SOON).await.unwrap_err();
     running.becomes(Health::Unhealthy).await;
 }
 
@@ -305,14 +305,8 @@ async fn a_port_where_nobody_listens_is_unhealthy_from_the_start() {
     let tell: HealthCallback = Arc::new(move |_, health| {
         let _ = tell.send(health);
     });
-    let (delivery, tasks) = (AppConnector::new(&config), Tasks::new());
-    start(
-        &config,
-        (&delivery, &refusing),
-        tell,
-        &HealthMetrics::default(),
-        (&tasks, &Readiness::new()),
-    );
+    let (app, tasks) = (AppConnector::new(&config), Tasks::new());
+    start(&config, &app, &refusing, tell, &HealthMetrics::default(), &tasks, &Readiness::new());
     let _listener = again(closed).await;
     assert_eq!(timeout(SOON, told.recv()).await.unwrap(), Some(Health::Healthy));
     tasks.cancel();

@@ -1,28 +1,9 @@
 //! Decides whether a failure is the endpoint's fault or the network path's.
 
-use crate::outbound::is_retryable_refusal;
-use crate::outbound_error::OutboundError;
-use crate::relay::RelayEnd;
+use crate::peer::TIMED_OUT;
+use crate::quic_stream::RelayEnd;
 use causeway_balance::EndpointFault;
 use causeway_wire::CloseCode;
-
-/// The endpoint's fault in a failed attempt; `None` if the path, a gateway or the client caused it.
-pub(crate) fn endpoint_fault(failure: &OutboundError) -> Option<EndpointFault> {
-    match failure {
-        OutboundError::Refused { code, .. } => {
-            // the client sets the deadline, and a protocol violation means this side sent something
-            // unsupported
-            let ours = matches!(
-                CloseCode::from_code(*code),
-                Some(CloseCode::DeadlineExceeded | CloseCode::ProtocolViolation)
-            );
-            (is_retryable_refusal(*code) && !ours).then_some(EndpointFault::Refused)
-        }
-        OutboundError::WrongIdentity { .. } => Some(EndpointFault::Refused),
-        OutboundError::Connection { reason, .. } => connection_fault(reason),
-        _ => None,
-    }
-}
 
 /// The endpoint's fault when a relay ended with `end` before the endpoint's first byte.
 pub(crate) fn relay_end_fault(end: RelayEnd) -> Option<EndpointFault> {
@@ -38,7 +19,8 @@ pub(crate) fn relay_end_fault(end: RelayEnd) -> Option<EndpointFault> {
     }
 }
 
-fn connection_fault(reason: &str) -> Option<EndpointFault> {
+/// The endpoint's fault if its connection failed or closed for `reason`.
+pub(crate) fn connection_fault(reason: &str) -> Option<EndpointFault> {
     match CloseCode::from_reason(reason) {
         // the connection was replaced, or this side closed it
         Some(
@@ -54,7 +36,7 @@ fn connection_fault(reason: &str) -> Option<EndpointFault> {
         ) => Some(EndpointFault::Refused),
         Some(_) => Some(EndpointFault::Broken),
         // assume that a timeout is caused by the path
-        None if reason == "timed-out" => None,
+        None if reason == TIMED_OUT => None,
         None => Some(EndpointFault::Broken),
     }
 }
@@ -62,6 +44,7 @@ fn connection_fault(reason: &str) -> Option<EndpointFault> {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::outbound::{OutboundError, endpoint_fault};
     use std::time::Duration;
 
     fn refused(code: CloseCode) -> OutboundError {

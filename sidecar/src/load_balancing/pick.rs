@@ -1,11 +1,13 @@
 //! One endpoint pick, from selection until its connection ends.
 
-use super::{PortBalancer, relay_end_fault};
-use crate::candidates::PeerTarget;
-use crate::relay::RelayEnd;
+use super::fault::relay_end_fault;
+use super::port_balancer::PortBalancer;
+use crate::peer::PeerTarget;
+use crate::quic_stream::RelayEnd;
 use causeway_balance::{BalancerChoice, EndpointCandidate, EndpointFault};
 use std::fmt;
-use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
+use std::sync::atomic::AtomicBool;
+use std::sync::atomic::Ordering::Relaxed;
 use std::sync::{Arc, OnceLock};
 use std::time::Instant;
 
@@ -15,6 +17,15 @@ const REPORT_THRESHOLD: u64 = 1 << 20;
 /// How many of `bytes` in one direction were reported while the connection was open.
 fn reported_bytes(bytes: u64) -> u64 {
     if bytes < REPORT_THRESHOLD { 0 } else { 1 << bytes.ilog2() }
+}
+
+/// When the bytes of a connection or flow are counted.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum ByteCounting {
+    /// As they are transferred, so they can measure response latency.
+    Live,
+    /// Every few seconds, as for UDP flows.
+    Batched,
 }
 
 /// The endpoint picked for one attempt. Reports results to the balancer; dropping it releases the
@@ -34,14 +45,14 @@ pub(crate) struct EndpointPick {
 }
 
 impl EndpointPick {
-    /// Picks among `candidates`. `timed` means that bytes are counted as they are transferred, so
-    /// they can measure response latency.
+    /// Picks among `candidates`.
     pub(crate) fn new(
         balancer: &Arc<PortBalancer>,
         candidates: &[EndpointCandidate<PeerTarget>],
-        timed: bool,
+        counting: ByteCounting,
     ) -> Option<Self> {
         let choice = balancer.choose(candidates)?;
+        let timed = counting == ByteCounting::Live;
         let (responded, closed_early) = (AtomicBool::new(false), AtomicBool::new(false));
         let (balancer, began, first_byte_sent) =
             (Arc::clone(balancer), Instant::now(), OnceLock::new());
@@ -131,7 +142,7 @@ impl EndpointPick {
 
 impl fmt::Debug for EndpointPick {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("Pick").field("choice", &self.choice).finish_non_exhaustive()
+        f.debug_struct("EndpointPick").field("choice", &self.choice).finish_non_exhaustive()
     }
 }
 

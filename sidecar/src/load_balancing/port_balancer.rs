@@ -1,9 +1,8 @@
 //! The balancer and metrics of one service port.
 
 use super::lock;
-use super::metrics::{BalanceMetrics, PortBalancerMetrics};
-use crate::candidates::PeerTarget;
-use crate::http_proxy::protocol_detection::DETECTION_TIMEOUT;
+use crate::metrics::{BalanceMetrics, PortBalancerMetrics};
+use crate::peer::PeerTarget;
 use causeway_balance::{
     Balancer, BalancerChoice, BalancerSettings, EndpointCandidate, EndpointFault, TrafficClass,
     TrafficVolume,
@@ -14,6 +13,9 @@ use std::time::{Duration, Instant};
 
 const LOG_TARGET: &str = "causeway_sidecar::balance::line";
 
+/// How long to wait for the first bytes, plus up to 1 ms of timer slack. Local HTTP requests start
+/// 0.02 to 0.4 ms after connecting; TLS, which is opaque anyway, after 2 to 4 ms.
+pub(crate) const DETECTION_TIMEOUT: Duration = Duration::from_millis(1);
 /// After this long without anyone waiting for a healthy endpoint, the wait starts over.
 const UNHEALTHY_RESET_AFTER: Duration = Duration::from_secs(10);
 
@@ -34,7 +36,8 @@ impl PortBalancer {
     pub(super) fn new(
         settings: BalancerSettings,
         return_jitter: f64,
-        (service, port): (&ServiceName, PortKey),
+        service: &ServiceName,
+        port: PortKey,
         metrics: &BalanceMetrics,
     ) -> Self {
         Self {
@@ -180,7 +183,7 @@ impl PortBalancer {
         );
     }
 
-    /// Whether `target` is ejected or awaiting a trial.
+    /// The number of endpoints that are ejected or awaiting a trial.
     #[cfg(test)]
     pub(crate) fn ejected(&self) -> usize {
         lock(&self.balancer).ejected()

@@ -1,6 +1,8 @@
 //! What is known of clusters and endpoints together.
 
 use super::*;
+use crate::load_balancing::pick::{ByteCounting, EndpointPick};
+use crate::outbound::OutboundError;
 use causeway_balance::EndpointCandidate;
 use causeway_model::{Locality, PortKey, WorkloadId};
 
@@ -37,12 +39,8 @@ fn line(balances: &LoadBalancers, port: u16, targets: &[PeerTarget]) -> Arc<Port
         tried: false,
     };
     let candidates: Vec<_> = targets.iter().map(candidate).collect();
-    drop(EndpointPick::new(&line, &candidates, true).unwrap());
+    drop(EndpointPick::new(&line, &candidates, ByteCounting::Live).unwrap());
     line
-}
-
-fn timed_out() -> OutboundError {
-    OutboundError::Connection { endpoint: "x".into(), reason: "timed-out", text: String::new() }
 }
 
 #[test]
@@ -104,9 +102,9 @@ fn what_is_lost_while_a_cluster_is_silent_ejects_nobody() {
         balances.record_unresponsive(cluster(2), &silence()),
         SuspicionOutcome::NewlySuspected
     );
-    balances.record_connect_failure(target(2, 1), &timed_out(), began, &silence());
+    balances.record_connect_failure(target(2, 1), TIMED_OUT, began, &silence());
     balances.record_activity(cluster(2), None);
-    balances.record_connect_failure(target(2, 2), &timed_out(), began, &silence());
+    balances.record_connect_failure(target(2, 2), TIMED_OUT, began, &silence());
     assert_eq!(line.ejected(), 0);
 }
 
@@ -121,9 +119,9 @@ fn what_a_gateway_picked_is_never_ejected() {
         text: String::new(),
     };
     for _ in 0..10 {
-        balances.record_connect_failure(any, &refused, Instant::now(), &silence());
+        balances.record_connect_failure(any, refused.reason(), Instant::now(), &silence());
     }
     assert_eq!(line.ejected(), 0);
-    balances.record_connect_failure(target(2, 2), &refused, Instant::now(), &silence());
+    balances.record_connect_failure(target(2, 2), refused.reason(), Instant::now(), &silence());
     assert_eq!(line.ejected(), 1);
 }

@@ -3,7 +3,7 @@
 //! At most [`MAX_PAIRS`] pairs get their own labels; the rest count as `other`. A connection looks
 //! up its pair once.
 
-use crate::access_log::TrafficDirection;
+use super::direction::TrafficDirection;
 use causeway_model::{ServiceName, SpiffeId};
 use prometheus_client::metrics::counter::Counter;
 use prometheus_client::metrics::family::Family;
@@ -80,31 +80,35 @@ impl Default for PairFamilies {
 impl PairFamilies {
     /// Registers the families under `prefix`. `what` names the counted unit in help texts.
     pub(super) fn register(&self, r: &mut Registry, prefix: &str, what: &str) {
-        let get = "by source and destination service";
+        let by_pair = "by source and destination service";
         let name = |name: &str| format!("{prefix}_{name}");
         let begun = if prefix == "service" { "connections" } else { "begun" };
-        r.register(name(begun), format!("{what} {get}"), self.connections.clone());
+        r.register(name(begun), format!("{what} {by_pair}"), self.connections.clone());
         r.register(
             name("to_mesh_bytes"),
-            format!("Bytes sent to the mesh {get}"),
+            format!("Bytes sent to the mesh {by_pair}"),
             self.to_mesh.clone(),
         );
         r.register(
             name("from_mesh_bytes"),
-            format!("Bytes received from the mesh {get}"),
+            format!("Bytes received from the mesh {by_pair}"),
             self.from_mesh.clone(),
         );
         r.register(
             name("duration_seconds"),
-            format!("{what}: duration {get}"),
+            format!("{what}: duration {by_pair}"),
             self.duration.clone(),
         );
         r.register(
             name("connect_seconds"),
-            format!("{what}: time until an endpoint accepted, {get}"),
+            format!("{what}: time until an endpoint accepted, {by_pair}"),
             self.connect.clone(),
         );
-        r.register(name("outcomes"), format!("{what} {get} and outcome"), self.outcomes.clone());
+        r.register(
+            name("outcomes"),
+            format!("{what} {by_pair} and outcome"),
+            self.outcomes.clone(),
+        );
     }
 
     /// The metrics for `source` and `destination`. Returns the `other` pair if either is missing or
@@ -219,7 +223,8 @@ mod tests {
             pair().record_start((3, 4), Some(Duration::from_millis(2)));
             pair().record_end(reason, Duration::from_secs(1));
         }
-        let of = "direction=\"inbound\",source=\"spiffe://iad.mesh/ns/shop/sa/web\",destination=\"pay.shop\"";
+        let of = "direction=\"inbound\",source=\"spiffe://iad.mesh/ns/shop/sa/web\",\
+            destination=\"pay.shop\"";
         let text = all.encode();
         for (name, value) in [
             ("connections_total{OF}", 3),
@@ -255,7 +260,8 @@ mod tests {
         assert_eq!(lines.len(), MAX_PAIRS + 2);
         let other = |direction| {
             format!(
-                "causeway_service_connections_total{{direction=\"{direction}\",source=\"other\",destination=\"other\"}}"
+                "causeway_service_connections_total{{direction=\"{direction}\",\
+                source=\"other\",destination=\"other\"}}"
             )
         };
         assert!(lines.contains(&format!("{} 100", other("inbound")).as_str()), "{lines:?}");

@@ -33,9 +33,9 @@ impl KnownAddresses {
         let mut known = self.0.lock().unwrap_or_else(PoisonError::into_inner);
         for ip in ips {
             known.learned += 1;
-            let (get, at) =
+            let (origin, at) =
                 (AddressOrigin { service: service.clone(), is_pod: are_pods }, known.learned);
-            known.by_ip.insert(*ip, (get, at));
+            known.by_ip.insert(*ip, (origin, at));
         }
         if known.by_ip.len() > MAX_ADDRESSES {
             let mut ages: Vec<u64> = known.by_ip.values().map(|(_, at)| *at).collect();
@@ -48,7 +48,7 @@ impl KnownAddresses {
     /// The latest origin of `ip`.
     pub(crate) fn get(&self, ip: IpAddr) -> Option<AddressOrigin> {
         let known = self.0.lock().unwrap_or_else(PoisonError::into_inner);
-        known.by_ip.get(&ip).map(|(get, _)| get.clone())
+        known.by_ip.get(&ip).map(|(origin, _)| origin.clone())
     }
 }
 

@@ -1,6 +1,7 @@
 //! Resolves mesh names for the DNS server, which starts before the sidecar has joined.
 
-use super::{KnownAddresses, NameTable, NameTableError};
+use super::addresses::KnownAddresses;
+use super::{NameTable, NameTableError};
 use causeway_dns::{MeshNameError, MeshNames, ResolvedVip};
 use causeway_model::{Vip, VipName};
 use std::net::IpAddr;
@@ -48,9 +49,9 @@ impl MeshNameResolver {
 
     #[cfg(test)]
     pub(super) fn of(names: &Arc<NameTable>) -> Self {
-        let questions = Self::default();
-        questions.set_table(names);
-        questions
+        let resolver = Self::default();
+        resolver.set_table(names);
+        resolver
     }
 }
 

@@ -1,6 +1,7 @@
 //! Names against a directory of the test's own.
 
 use super::*;
+use crate::names::resolver::MeshNameResolver;
 use causeway_dns::{MeshNameError, MeshNames};
 use causeway_model::{ClusterFacts, ClusterId, Locality};
 use causeway_wire::view::Offer;

@@ -1,15 +1,21 @@
 //! Selects the endpoint for the next attempt, and preconnects to likely later picks.
 
-use super::connect::DialPlan;
+use super::OutboundProxy;
+use super::attempts::{AttemptRound, DISCOVERY_TIMEOUT, EndpointAttempt};
+use super::candidates::CandidateSelector;
+use super::dial::DialPlan;
+use super::error::OutboundError;
 use super::pool::PooledCandidate;
-use super::{OutboundProxy, OutboundRoute};
-use crate::candidates::PeerTarget;
-use crate::load_balancing::{EndpointPick, PortBalancer};
-use crate::peer::PeerConnection;
+use crate::access_log::AccessLogEntry;
+use crate::load_balancing::{ByteCounting, EndpointPick, PortBalancer};
+use crate::peer::{PeerConnection, PeerTarget, TIMED_OUT};
+use crate::routing::OutboundRoute;
 use causeway_balance::{LocalityTier, TrafficClass};
 use causeway_model::{ClusterId, Protocol};
 use causeway_policy::route::rendezvous;
+use causeway_wire::view::ServiceView;
 use std::sync::Arc;
+use tokio::time::{Instant, timeout_at};
 
 /// Maximum number of clusters dialed at once to measure their round-trip time.
 const MAX_CONCURRENT_MEASUREMENTS: usize = 3;
@@ -17,31 +23,13 @@ const MAX_CONCURRENT_MEASUREMENTS: usize = 3;
 /// How to reach the selected endpoint.
 pub(super) enum PeerAccess {
     /// Use an open connection.
-    Connected(PeerTarget, Arc<PeerConnection>),
+    Connected(Arc<PeerConnection>),
     /// Dial a new connection.
     Dial(DialPlan, TrafficClass),
 }
 
-/// The endpoint selected for the next attempt.
-pub(super) struct NextAttempt {
-    pub(super) peer_access: PeerAccess,
-    pub(super) protocol: Protocol,
-    pub(super) pick: EndpointPick,
-    /// There is no alternative endpoint.
-    pub(super) is_only_choice: bool,
-}
-
 /// A candidate as the balancer sees it.
 type BalancerCandidate = causeway_balance::EndpointCandidate<PeerTarget>;
-
-impl PeerAccess {
-    pub(super) fn target(&self) -> PeerTarget {
-        match self {
-            Self::Connected(target, _) => *target,
-            Self::Dial(dial, _) => dial.target,
-        }
-    }
-}
 
 /// The endpoint for `session` among the healthy ones of the nearest tier.
 fn session_endpoint(
@@ -81,15 +69,45 @@ impl OutboundProxy {
         }
     }
 
-    /// Selects an untried endpoint, honoring `session` affinity, and preconnects to equally near
-    /// ones. `timed` is whether bytes are counted as they are transferred.
-    pub(super) fn select_endpoint(
+    /// Picks the endpoint for the next attempt of `round`; `None` if none is left, or no attempt
+    /// is.
+    pub(super) fn pick_endpoint(
         &self,
+        round: &mut AttemptRound,
+        session: Option<u64>,
+        counting: ByteCounting,
         route: &OutboundRoute,
-        balancer: &Arc<PortBalancer>,
-        (tried, session): (&[PeerTarget], Option<u64>),
-        timed: bool,
-    ) -> Option<NextAttempt> {
+        access: &mut AccessLogEntry,
+    ) -> Option<(PeerAccess, EndpointAttempt)> {
+        if round.started >= self.balancers.config.attempts {
+            return None;
+        }
+        round.started += 1;
+        let mut next = self.select_endpoint(round, session, counting, route, access);
+        if next.is_none() && round.started == 1 && !round.tried.is_empty() {
+            round.tried.clear();
+            next = self.select_endpoint(round, session, counting, route, access);
+        }
+        if next.is_some()
+            && let Some(failure) = &round.failure
+        {
+            self.admission.metrics.retries.inc();
+            self.admission.metrics.balance().record_retry(failure.reason());
+        }
+        next
+    }
+
+    /// Selects an untried endpoint, honoring `session` affinity, and preconnects to equally near
+    /// ones. Records the pick in `access`.
+    fn select_endpoint(
+        &self,
+        round: &AttemptRound,
+        session: Option<u64>,
+        counting: ByteCounting,
+        route: &OutboundRoute,
+        access: &mut AccessLogEntry,
+    ) -> Option<(PeerAccess, EndpointAttempt)> {
+        let AttemptRound { balancer, tried, .. } = round;
         let view = route.view.borrow().clone()?;
         self.balancers.measure(|| self.pool.peers());
         let found = self
@@ -97,7 +115,7 @@ impl OutboundProxy {
             .candidates(&view, route.port, |cluster| self.balancers.path_class(cluster));
         let class = balancer.class();
         let found = self.pool.with_connections(found, class);
-        let offer = |(candidate, peer): &PooledCandidate<'_>| causeway_balance::EndpointCandidate {
+        let offer = |(candidate, peer): &PooledCandidate<'_>| BalancerCandidate {
             key: candidate.target,
             tier: candidate.tier,
             weight: candidate.weight,
@@ -111,16 +129,16 @@ impl OutboundProxy {
         let pick = EndpointPick::new(
             balancer,
             bound.as_ref().map_or(&offered[..], std::slice::from_ref),
-            timed,
+            counting,
         )?;
         let choice = pick.choice();
-        let other = |candidate: &&causeway_balance::EndpointCandidate<PeerTarget>| {
+        let is_alternative = |candidate: &BalancerCandidate| {
             candidate.healthy
                 && candidate.reachable
                 && !candidate.tried
                 && candidate.key != choice.key
         };
-        let is_only_choice = !offered.iter().any(|candidate| other(&candidate));
+        let is_only_choice = !offered.iter().any(is_alternative);
         let (chosen, peer) = found.iter().find(|(candidate, _)| candidate.target == choice.key)?;
         let protocol = chosen.offer.ports.protocol(route.port).unwrap_or_default();
         let peer_access = match peer {
@@ -129,11 +147,23 @@ impl OutboundProxy {
                     self.pool.warm(DialPlan::new(chosen, &route.service), class);
                 }
                 self.warm(&found, choice.tier, balancer, route);
-                PeerAccess::Connected(choice.key, Arc::clone(peer))
+                PeerAccess::Connected(Arc::clone(peer))
             }
             None => PeerAccess::Dial(DialPlan::new(chosen, &route.service), class),
         };
-        Some(NextAttempt { peer_access, protocol, pick, is_only_choice })
+        let attempt = EndpointAttempt {
+            target: choice.key,
+            limit: self.admission.limits.connect_timeout.get(),
+            deadline: round.deadline,
+            may_abandon: round.started < self.balancers.config.attempts,
+            is_only_choice,
+            timeout: self.balancers.config.attempt_timeout.get(),
+        };
+        access.set_pick(pick);
+        let detected_http = protocol == Protocol::Tcp && access.http.is_some();
+        access.protocol = if detected_http { Protocol::Http } else { protocol };
+        access.attempts += 1;
+        Some((peer_access, attempt))
     }
 
     /// Preconnects to endpoints at least as near as `chosen`, and to one endpoint of each cluster
@@ -166,6 +196,86 @@ impl OutboundProxy {
             if balancer.may_connect(target) && !self.pool.has(target, TrafficClass::Small) {
                 self.pool.warm(DialPlan::new(candidate, &route.service), TrafficClass::Small);
             }
+        }
+    }
+
+    /// Waits up to [`DISCOVERY_TIMEOUT`] for a healthy endpoint. Also succeeds if there are only
+    /// unhealthy ones then.
+    pub(crate) async fn wait_for_endpoints(
+        &self,
+        route: &mut OutboundRoute,
+        deadline: Instant,
+    ) -> Result<(), OutboundError> {
+        let port = route.port;
+        let has_healthy = |view: &Option<Arc<ServiceView>>| {
+            view.as_ref().is_some_and(|view| CandidateSelector::has_healthy(view, port))
+        };
+        let only_unhealthy = |view: &Option<Arc<ServiceView>>| {
+            view.as_ref().is_some_and(|view| {
+                !CandidateSelector::has_healthy(view, port)
+                    && CandidateSelector::has_unhealthy(view, port)
+            })
+        };
+        let now = Instant::now();
+        let mut until = deadline.min(now + DISCOVERY_TIMEOUT);
+        if only_unhealthy(&route.view.borrow()) {
+            let balancer = self.balancers.for_port(&route.service, port);
+            // leave time to try the unhealthy endpoints
+            let half = now + deadline.saturating_duration_since(now) / 2;
+            until =
+                half.min(balancer.healthy_wait_deadline(now.into_std(), DISCOVERY_TIMEOUT).into());
+        }
+        let found = timeout_at(until, route.view.wait_for(has_healthy))
+            .await
+            .is_ok_and(|found| found.is_ok());
+        if found || only_unhealthy(&route.view.borrow()) {
+            Ok(())
+        } else {
+            Err(self.explain(None, route))
+        }
+    }
+
+    /// The error, if it is known that no cluster offers the service or port.
+    pub(crate) fn unroutable(&self, route: &OutboundRoute) -> Option<OutboundError> {
+        let has_view = route.view.borrow().is_some();
+        let failure = has_view.then(|| self.explain(None, route))?;
+        matches!(failure, OutboundError::ServiceUnknown { .. } | OutboundError::PortUnknown { .. })
+            .then_some(failure)
+    }
+
+    /// Chooses the error to report, given the `last` failure.
+    pub(super) fn explain(
+        &self,
+        last: Option<OutboundError>,
+        route: &OutboundRoute,
+    ) -> OutboundError {
+        let service = route.service.clone();
+        let view = route.view.borrow();
+        let offers = || view.iter().flat_map(|view| &view.offers);
+        let unreachable = |failure: &OutboundError| {
+            matches!(
+                failure,
+                OutboundError::Timeout { .. }
+                    | OutboundError::Unresponsive { .. }
+                    | OutboundError::Connection { reason: TIMED_OUT, .. }
+            )
+        };
+        match last {
+            Some(failure) if unreachable(&failure) && !*self.gateway_alive.borrow() => {
+                OutboundError::NoGateway { service }
+            }
+            Some(failure) => failure,
+            None if view.is_none() && !*self.gateway_alive.borrow() => {
+                OutboundError::NoGateway { service }
+            }
+            None if offers().next().is_none() => OutboundError::ServiceUnknown { service },
+            None if offers().all(|offer| offer.ports.protocol(route.port).is_none()) => {
+                OutboundError::PortUnknown { service, port: route.port.port }
+            }
+            None => OutboundError::NoEndpoint {
+                service,
+                total: offers().map(|offer| offer.total).sum(),
+            },
         }
     }
 }

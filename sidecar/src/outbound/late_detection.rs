@@ -1,36 +1,29 @@
 //! Protocol detection after the timeout. The application is either waiting for the server or has
 //! connected ahead of its first request.
 
+use super::error::OutboundError;
+use super::protocol_detection::{
+    DetectedProtocol, LATE_REQUEST_TIMEOUT, LONG_DETECTION_TIMEOUT, ProtocolCell, sniff,
+};
 use super::{OpenConnection, RemainingWork};
 use crate::access_log::AccessLogEntry;
-use crate::http_proxy::protocol_detection::{
-    DETECTION_TIMEOUT, DetectedProtocol, LATE_REQUEST_TIMEOUT, LONG_DETECTION_TIMEOUT, sniff,
-};
-use crate::load_balancing::PortBalancer;
-use crate::outbound_error::OutboundError;
+use crate::load_balancing::{DETECTION_TIMEOUT, PortBalancer};
 use crate::relay::{FirstSender, RelayPrelude, reset_tcp, wait_first_sender};
 use causeway_wire::CloseCode;
-use std::pin::pin;
+use std::pin::Pin;
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::net::TcpStream;
-use tokio::sync::SetOnce;
 use tokio::time::timeout;
 
-/// The connection's protocol, once detected.
-pub(super) type ProtocolCell = SetOnce<DetectedProtocol>;
-
-/// Awaits `reach` while detection continues. Abandons it and returns `None` if the application
+/// Awaits `open` while detection continues. Abandons it and returns `None` if the application
 /// starts sending HTTP.
-pub(super) async fn unless_http<T>(
+pub(super) async fn open_unless_http<T>(
     tcp: &TcpStream,
     detected: &ProtocolCell,
-    reach: impl Future<Output = Result<T, OutboundError>>,
+    balancer: &PortBalancer,
+    mut open: Pin<&mut impl Future<Output = Result<T, OutboundError>>>,
 ) -> Option<Result<T, OutboundError>> {
-    if detected.initialized() {
-        return Some(reach.await);
-    }
-    let mut reach = pin!(reach);
     tokio::select! {
         biased;
         protocol = sniff(tcp) => {
@@ -39,13 +32,15 @@ pub(super) async fn unless_http<T>(
             let _ = detected.set(protocol);
             if protocol == DetectedProtocol::Http {
                 // poll once more, so that an open stream is closed rather than reset
-                tokio::select! { biased; _ = &mut reach => {}, () = async {} => {} }
+                tokio::select! { biased; _ = &mut open => {}, () = async {} => {} }
+                // the port is not server-first, so restore the detection timeout
+                balancer.set_detection_timeout(balancer.detection_timeout().max(DETECTION_TIMEOUT));
                 return None;
             }
         }
-        reached = &mut reach => return Some(reached),
+        opened = &mut open => return Some(opened),
     }
-    Some(reach.await)
+    Some(open.await)
 }
 
 /// Waits up to `idle` (zero disables it) for either side to send, and adjusts the port's detection
@@ -56,12 +51,12 @@ pub(super) async fn wait_for_first_bytes(
     access: &mut AccessLogEntry,
     idle: Duration,
 ) -> Option<RemainingWork> {
-    let remember = |balancer: Option<Arc<PortBalancer>>, detection_timeout| {
+    let set_timeout = |balancer: Option<Arc<PortBalancer>>, detection_timeout| {
         balancer.iter().for_each(|balancer| balancer.set_detection_timeout(detection_timeout))
     };
     match wait_first_sender(sniff(tcp), &mut open.stream, &access.meter, idle).await {
         FirstSender::Tcp(protocol) => {
-            remember(open.undetected.take(), DETECTION_TIMEOUT);
+            set_timeout(open.undetected.take(), DETECTION_TIMEOUT);
             if protocol == DetectedProtocol::Http {
                 // the server sees an empty connection
                 open.stream.stop_and_finish(CloseCode::Done);
@@ -70,7 +65,7 @@ pub(super) async fn wait_for_first_bytes(
         }
         FirstSender::Stream(received) => {
             if let Ok(Some(_)) = &received {
-                remember(open.undetected.take(), Duration::ZERO);
+                set_timeout(open.undetected.take(), Duration::ZERO);
             }
             open.prelude = Some(Box::new(RelayPrelude {
                 received: Some(received),
@@ -89,18 +84,18 @@ pub(super) async fn wait_for_first_bytes(
 
 /// Resets a connection because of `failure`. If its protocol is `undetected`, first waits briefly
 /// for HTTP, so that the error can be sent as a response.
-pub(super) async fn refuse(
+pub(super) async fn refuse_unless_http(
     tcp: &TcpStream,
     undetected: Option<&PortBalancer>,
     failure: &OutboundError,
     access: &mut AccessLogEntry,
 ) -> RemainingWork {
     if let Some(balancer) = undetected {
-        let patience = request_wait(failure, balancer.detection_timeout());
+        let wait = request_wait(failure, balancer.detection_timeout());
         if is_denied(failure) {
             balancer.set_detection_timeout(LONG_DETECTION_TIMEOUT);
         }
-        let protocol = timeout(patience.saturating_sub(access.age()), sniff(tcp)).await;
+        let protocol = timeout(wait.saturating_sub(access.age()), sniff(tcp)).await;
         if matches!(protocol, Ok(Ok(DetectedProtocol::Http))) {
             return RemainingWork::Requests;
         }

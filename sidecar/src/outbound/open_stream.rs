@@ -1,31 +1,331 @@
-//! Opens a stream for a TCP connection: sends the header and early data, and awaits the peer's
-//! reply.
+//! Connects to the picked endpoint and opens a stream on it: sends the header and early data, and
+//! awaits the peer's reply.
 //!
 //! The application's first bytes follow the header immediately. At most [`MAX_REPLAY_BYTES`] are
 //! read before the reply, and kept for replay to another endpoint if this one refuses.
 
-use super::late_detection::ProtocolCell;
-use crate::access_log::ByteMeter;
-use crate::candidates::PeerTarget;
-use crate::http_proxy::protocol_detection::DetectedProtocol;
-use crate::outbound_error::OutboundError;
-use crate::peer::{PeerConnection, StreamLease};
-use crate::relay::{RelayStream, read_frame, read_tcp_most};
+use super::OutboundProxy;
+use super::attempts::EndpointAttempt;
+use super::endpoint_selection::PeerAccess;
+use super::error::{
+    OpenAttemptError, OutboundError, client_gone, connection_lost, is_retryable_refusal,
+    unresponsive,
+};
+use super::protocol_detection::{DetectedProtocol, ProtocolCell};
+use crate::access_log::{AccessLogEntry, ByteMeter};
+use crate::peer::{PeerConnection, PeerTarget, StreamLease};
+use crate::quic_stream::{RelayStream, StreamHalves, read_frame};
+use crate::relay::read_tcp_up_to;
+use crate::routing::OutboundRoute;
 use crate::wake_filter::poll_when_woken;
 use bytes::Bytes;
-use causeway_model::{Protocol, ServiceName};
-use causeway_transport::{FrameError, RecvStream, SendStream, close_reason, close_reason_text};
+use causeway_balance::EndpointFault;
+use causeway_model::Protocol;
+use causeway_transport::{FrameError, SendStream, close_reason, close_reason_text};
 use causeway_wire::data::{DataMessage, MAX_STREAM_HEADER, StreamAnswer, StreamHeader};
 use causeway_wire::{CloseCode, Message};
 use std::future::pending;
-use std::pin::pin;
+use std::pin::{Pin, pin};
 use std::sync::Arc;
 use tokio::io::Interest;
 use tokio::net::TcpStream;
-use tokio::time::Instant;
+use tokio::time::{Instant, timeout_at};
 
-/// Maximum application bytes sent before the peer replies.
-const MAX_REPLAY_BYTES: usize = 64 << 10;
+/// Maximum application bytes sent, and kept for replay, before the peer replies.
+pub(super) const MAX_REPLAY_BYTES: usize = 64 << 10;
+
+/// Opens a stream on an endpoint for a TCP connection, an HTTP request or a UDP flow.
+pub(crate) trait StreamOpener: Send {
+    /// The opened stream.
+    type Opened: Send;
+    /// Whether it is a UDP flow.
+    const UDP: bool;
+
+    /// The protocol for the stream header, given the port's `declared` protocol.
+    fn stream_protocol(declared: Protocol) -> Protocol {
+        declared
+    }
+
+    /// Endpoints to avoid while others are available.
+    fn avoided(&self) -> &[PeerTarget] {
+        &[]
+    }
+
+    /// The session affinity hash.
+    fn session(&self) -> Option<u64> {
+        None
+    }
+
+    /// Whether a retry is safe even if the endpoint received everything sent so far.
+    fn is_retryable(&self) -> bool {
+        true
+    }
+
+    /// Sends `header` on a new stream and awaits the reply. If `may_abandon`, fails when the
+    /// connection becomes suspect.
+    fn open(
+        &mut self,
+        halves: StreamHalves,
+        lease: StreamLease,
+        header: &StreamHeader,
+        meter: &ByteMeter,
+        may_abandon: bool,
+    ) -> impl Future<Output = Result<Self::Opened, OpenAttemptError>> + Send;
+}
+
+impl OutboundProxy {
+    /// Returns the connection to the picked endpoint, dialing if needed. Adds targets that should
+    /// not be retried to `tried`.
+    pub(super) async fn connect(
+        &self,
+        peer_access: PeerAccess,
+        attempt: &EndpointAttempt,
+        tried: &mut Vec<PeerTarget>,
+        route: &OutboundRoute,
+        access: &mut AccessLogEntry,
+    ) -> Result<Arc<PeerConnection>, OpenAttemptError> {
+        let target = attempt.target;
+        // a gateway may pick another endpoint next time, and a suspect connection may recover or be
+        // replaced before the deadline
+        let gateway_picks =
+            matches!((&peer_access, target), (PeerAccess::Dial(..), PeerTarget::Service(..)));
+        if !gateway_picks && !self.pool.is_suspect(target) {
+            tried.push(target);
+        }
+        let peer = match peer_access {
+            PeerAccess::Connected(peer) => Ok(peer),
+            PeerAccess::Dial(dial, class) => self.dial(dial, class, attempt, route).await,
+        };
+        let peer = peer.and_then(|peer| self.check_identity(&peer, route).map(|()| peer));
+        let peer = peer.map_err(|failure| {
+            if attempt.is_only_choice && matches!(failure, OutboundError::Timeout { .. }) {
+                // the dial is still in progress and there is no alternative
+                tried.retain(|tried| *tried != target);
+            }
+            if let (OutboundError::WrongIdentity { .. }, Some(pick)) = (&failure, access.pick()) {
+                pick.record_failure(EndpointFault::Refused);
+            }
+            OpenAttemptError { failure, retryable: true }
+        })?;
+        access.dst = Some((peer.cluster, peer.instance));
+        access.dst_identity = Some(peer.identity.clone());
+        // now that it is connected, the service target would lead to the same peer
+        tried.extend([target, PeerTarget::Endpoint(peer.cluster, peer.instance)]);
+        Ok(peer)
+    }
+
+    /// Opens a stream on `peer`, and reports the result to the balancer.
+    pub(super) async fn open_stream<O: StreamOpener>(
+        &self,
+        opener: &mut O,
+        peer: &Arc<PeerConnection>,
+        attempt: &EndpointAttempt,
+        tried: &mut Vec<PeerTarget>,
+        route: &OutboundRoute,
+        access: &AccessLogEntry,
+    ) -> Result<O::Opened, OpenAttemptError> {
+        let (began, received) = (Instant::now(), peer.received());
+        let may_abandon = attempt.may_abandon && opener.is_retryable();
+        let opened = pin!(send_header(opener, peer, attempt, began, route, access));
+        let result =
+            self.unless_unresponsive(opened, peer, received, access, may_abandon, route).await;
+        let result = result.map_err(|error| self.with_names(error, peer, route));
+        if matches!(
+            &result, Err(error) if matches!(error.failure, OutboundError::Unresponsive { .. })
+        ) {
+            // the next attempt replaces the connection
+            tried.retain(|tried| *tried != attempt.target && Some(*tried) != access.endpoint());
+        }
+        let Some(pick) = access.pick() else { return result };
+        match &result {
+            Ok(_) => {
+                // a request has always sent its head
+                let has_sent = access.http.is_some() || access.meter.bytes().0 > 0;
+                pick.record_accepted(began.into_std(), has_sent);
+            }
+            Err(OpenAttemptError { failure, .. }) => {
+                // if unread data fills the receive window, no reply can arrive
+                let alive = peer.received() != received && !peer.readers.lacks_windows();
+                if let Some(fault) = attempt.fault(failure, began, alive) {
+                    pick.record_failure(fault);
+                }
+            }
+        }
+        result
+    }
+
+    /// Checks that the peer may serve the service *now*. The connection may have been dialed for
+    /// another service, or before the allowed identities changed.
+    fn check_identity(
+        &self,
+        peer: &PeerConnection,
+        route: &OutboundRoute,
+    ) -> Result<(), OutboundError> {
+        let view = route.view.borrow();
+        let mut offers = view.iter().flat_map(|view| &view.offers);
+        if offers.any(|offer| {
+            offer.cluster.id == peer.cluster && offer.identities.contains(&peer.identity)
+        }) {
+            return Ok(());
+        }
+        Err(OutboundError::WrongIdentity {
+            endpoint: peer.to_string(),
+            identity: peer.identity.clone(),
+            service: route.service.clone(),
+        })
+    }
+
+    /// Adds the service, cluster and client names to a refusal.
+    fn with_names(
+        &self,
+        attempt: OpenAttemptError,
+        peer: &PeerConnection,
+        route: &OutboundRoute,
+    ) -> OpenAttemptError {
+        let OutboundError::Refused { code, .. } = attempt.failure else { return attempt };
+        let view = route.view.borrow();
+        let mut offers = view.iter().flat_map(|view| &view.offers);
+        let cluster = offers.find(|offer| offer.cluster.id == peer.cluster);
+        let cluster = cluster
+            .map_or_else(|| peer.cluster.to_string(), |offer| offer.cluster.name.to_string());
+        let (caller, instance) = (self.identity(), peer.instance);
+        let endpoint =
+            format!("{route} of cluster {cluster} (endpoint {instance}), called by {caller},");
+        OpenAttemptError { failure: OutboundError::Refused { endpoint, code }, ..attempt }
+    }
+}
+
+/// Sends the header on a new stream and awaits the reply. While alternatives remain, the server's
+/// sidecar gets only the attempt timeout to connect, and then reports that nothing was delivered.
+async fn send_header<O: StreamOpener>(
+    opener: &mut O,
+    peer: &Arc<PeerConnection>,
+    attempt: &EndpointAttempt,
+    began: Instant,
+    route: &OutboundRoute,
+    access: &AccessLogEntry,
+) -> Result<O::Opened, OpenAttemptError> {
+    let until = attempt.until(began);
+    let (halves, lease) = open_halves(peer, attempt, until).await?;
+    let header = StreamHeader {
+        service: route.service.clone(),
+        port: route.port.port,
+        protocol: O::stream_protocol(access.protocol),
+        trace: None,
+        deadline_ms: millis_until(until),
+    };
+    let opened = opener.open(halves, lease, &header, &access.meter, attempt.may_abandon);
+    timeout_at(attempt.deadline, opened).await.unwrap_or_else(|_| {
+        let failure =
+            OutboundError::Timeout { what: "the service did not respond", limit: attempt.limit };
+        Err(OpenAttemptError { failure, retryable: false })
+    })
+}
+
+/// Opens a new stream to `peer`. At the stream limit it waits until `until`, or fails fast if there
+/// are alternatives and the previous open failed too.
+async fn open_halves(
+    peer: &Arc<PeerConnection>,
+    attempt: &EndpointAttempt,
+    until: Instant,
+) -> Result<(StreamHalves, StreamLease), OpenAttemptError> {
+    // a waiting stream counts toward the peer's load
+    let lease = peer.lease();
+    let opened = tokio::select! {
+        biased;
+        opened = peer.connection.open_bi() => opened,
+        // an unresponsive peer will not raise the stream limit
+        () = peer.wait_suspect(), if attempt.may_abandon => return Err(unresponsive(peer)),
+        () = peer.wait_stream_limit(until, attempt.has_alternatives()) => {
+            let failure = OutboundError::StreamLimit { endpoint: peer.to_string() };
+            return Err(OpenAttemptError { failure, retryable: true });
+        }
+    };
+    peer.clear_stream_limit();
+    let halves = opened.map_err(|error| OpenAttemptError {
+        failure: connection_lost(peer, close_reason(&error), close_reason_text(&error)),
+        retryable: true,
+    })?;
+    Ok((halves, lease))
+}
+
+fn millis_until(deadline: Instant) -> u32 {
+    let left = deadline.saturating_duration_since(Instant::now()).as_millis();
+    // 0 would mean no deadline
+    u32::try_from(left).unwrap_or(u32::MAX).max(1)
+}
+
+/// Application data that follows the stream header without waiting for the peer's reply.
+pub(super) trait EarlyData: Send {
+    /// The sending half of the stream.
+    type Writer: Send;
+    /// The result of one read.
+    type Chunks: IntoIterator<Item = Bytes> + Send;
+
+    /// Writes a part of `rest` and removes it. Returns whether the peer is still reading. Cancel
+    /// safe.
+    fn write(writer: &mut Self::Writer, rest: &mut Vec<Bytes>)
+    -> impl Future<Output = bool> + Send;
+
+    /// Reads more if it is `wanted`, up to [`MAX_REPLAY_BYTES`], and keeps it for replay. Fails if
+    /// the application is gone. Cancel safe.
+    fn read(
+        &mut self,
+        meter: &ByteMeter,
+        wanted: bool,
+    ) -> impl Future<Output = Result<Self::Chunks, OpenAttemptError>> + Send;
+
+    /// Finishes the stream if nothing more will be read.
+    fn finish_if_complete(&self, writer: &mut Self::Writer);
+
+    /// Whether another endpoint may receive what was sent, even if this one has delivered it.
+    fn is_repeatable(&self) -> bool;
+}
+
+/// The peer's reply to a stream header.
+type StreamReply = Result<DataMessage, FrameError>;
+
+/// Sends `rest` and further early data until the `reply` arrives. Unsent data stays in `rest`.
+/// Fails if `abandon` becomes suspect while the data is still repeatable.
+pub(super) async fn send_until_reply<D: EarlyData>(
+    data: &mut D,
+    writer: &mut D::Writer,
+    rest: &mut Vec<Bytes>,
+    mut reply: Pin<&mut impl Future<Output = StreamReply>>,
+    meter: &ByteMeter,
+    abandon: Option<&PeerConnection>,
+) -> Result<StreamReply, OpenAttemptError> {
+    // a peer that stopped reading still sends a reply with the reason
+    let mut peer_reading = true;
+    loop {
+        let (wanted, abandon) =
+            (peer_reading && rest.is_empty(), abandon.filter(|_| data.is_repeatable()));
+        tokio::select! {
+            biased;
+            reading = D::write(writer, rest), if peer_reading && !wanted => peer_reading = reading,
+            reply = &mut reply => return Ok(reply),
+            chunks = data.read(meter, wanted) => rest.extend(chunks?),
+            error = wait_suspect(abandon) => return Err(error),
+        }
+        if rest.is_empty() {
+            data.finish_if_complete(writer);
+        }
+    }
+}
+
+/// The stream header, followed by what earlier attempts have `sent`.
+pub(super) fn first_frames(
+    peer: &PeerConnection,
+    header: &StreamHeader,
+    sent: &[Bytes],
+) -> Result<Vec<Bytes>, OpenAttemptError> {
+    let header =
+        DataMessage::from(header.clone()).to_frame().map_err(|error| OpenAttemptError {
+            failure: connection_lost(peer, error.reason(), error.to_string()),
+            retryable: true,
+        })?;
+    Ok(std::iter::once(header).chain(sent.iter().cloned()).collect())
+}
 
 /// The data read from the application so far.
 #[derive(Debug, Default)]
@@ -59,61 +359,79 @@ pub(crate) struct OpenedStream {
     pub(crate) rest: Vec<Bytes>,
 }
 
-/// A failed attempt.
-#[derive(Debug)]
-pub(crate) struct OpenAttemptError {
-    pub(crate) failure: OutboundError,
-    /// Whether it is safe to try another endpoint.
-    pub(crate) retryable: bool,
-}
-
-/// Both halves of a new stream.
-pub(crate) type StreamHalves = (SendStream, RecvStream);
-
-/// Opens a stream on an endpoint for a TCP connection, an HTTP request or a UDP flow.
-pub(crate) trait StreamOpener: Send {
-    /// The opened stream.
-    type Opened: Send;
-    /// Whether it is a UDP flow.
-    const UDP: bool;
-
-    /// The protocol for the stream header, given the port's `declared` protocol.
-    fn stream_protocol(declared: Protocol) -> Protocol {
-        declared
-    }
-
-    /// Endpoints to avoid while others are available.
-    fn avoided(&self) -> &[PeerTarget] {
-        &[]
-    }
-
-    /// The session affinity hash.
-    fn session(&self) -> Option<u64> {
-        None
-    }
-
-    /// Whether a retry is safe even if the endpoint received everything sent so far.
-    fn is_retryable(&self) -> bool {
-        true
-    }
-
-    /// Sends `header` on a new stream and awaits the reply. If `may_abandon`, fails when the
-    /// connection becomes suspect.
-    fn open(
-        &mut self,
-        begun: (StreamHalves, StreamLease),
-        header: &StreamHeader,
-        meter: &ByteMeter,
-        may_abandon: bool,
-    ) -> impl Future<Output = Result<Self::Opened, OpenAttemptError>> + Send;
-}
-
 /// Opens a stream for a TCP connection.
 pub(crate) struct TcpOpener<'a> {
     pub(crate) tcp: &'a TcpStream,
-    pub(crate) sent: &'a mut ReplayBuffer,
+    pub(crate) sent: ReplayBuffer,
     /// No application data is read until the protocol is detected.
-    pub(crate) detected: &'a ProtocolCell,
+    detected: &'a ProtocolCell,
+    /// This attempt has read all data from before a reset.
+    read_failed: bool,
+}
+
+impl<'a> TcpOpener<'a> {
+    pub(super) fn new(tcp: &'a TcpStream, detected: &'a ProtocolCell) -> Self {
+        Self { tcp, sent: ReplayBuffer::default(), detected, read_failed: false }
+    }
+
+    fn is_http(&self) -> bool {
+        self.detected.get() == Some(&DetectedProtocol::Http)
+    }
+}
+
+impl EarlyData for TcpOpener<'_> {
+    type Writer = SendStream;
+    type Chunks = Option<Bytes>;
+
+    async fn write(send: &mut SendStream, rest: &mut Vec<Bytes>) -> bool {
+        send.write_chunks(rest).await.map(|written| drop(rest.drain(..written.chunks))).is_ok()
+    }
+
+    async fn read(
+        &mut self,
+        meter: &ByteMeter,
+        wanted: bool,
+    ) -> Result<Option<Bytes>, OpenAttemptError> {
+        if self.is_http() {
+            // leave the bytes for the HTTP server
+            return Err(client_gone());
+        }
+        let Self { tcp, sent, detected, read_failed } = self;
+        let (room, is_detected) = (MAX_REPLAY_BYTES - sent.bytes, detected.initialized());
+        let may_read = wanted && is_detected && !sent.eof && !*read_failed && room > 0;
+        tokio::select! {
+            _ = detected.wait(), if !is_detected => {}
+            read = read_tcp_up_to(tcp, room), if may_read => match read {
+                Ok(chunk) if !(sent.reset && chunk.is_empty()) => {
+                    sent.add(&chunk, meter);
+                    return Ok((!sent.eof).then_some(chunk));
+                }
+                _ if sent.bytes == 0 => return Err(client_gone()),
+                _ => (sent.reset, *read_failed) = (true, true),
+            },
+            // while the peer is not reading, nothing else would notice a TCP reset
+            _ = tcp.ready(Interest::ERROR), if !sent.reset => {
+                if sent.eof && sent.bytes == 0 {
+                    return Err(client_gone());
+                }
+                // data sent before the reset must still be read
+                sent.reset = true;
+            }
+            else => pending().await,
+        }
+        Ok(None)
+    }
+
+    fn finish_if_complete(&self, send: &mut SendStream) {
+        if self.sent.eof {
+            // fails only if already finished, or if the peer stopped reading
+            let _ = send.finish();
+        }
+    }
+
+    fn is_repeatable(&self) -> bool {
+        self.sent.bytes == 0
+    }
 }
 
 impl StreamOpener for TcpOpener<'_> {
@@ -126,163 +444,45 @@ impl StreamOpener for TcpOpener<'_> {
 
     async fn open(
         &mut self,
-        (halves, lease): (StreamHalves, StreamLease),
+        halves: StreamHalves,
+        lease: StreamLease,
         header: &StreamHeader,
         meter: &ByteMeter,
         may_abandon: bool,
     ) -> Result<OpenedStream, OpenAttemptError> {
-        open((RelayStream::new(halves), lease), header, self, meter, may_abandon).await
-    }
-}
-
-/// Opens a new stream to `peer`. At the stream limit it waits until `until`, or fails fast if there
-/// are `others` to try and the previous open failed too. If `may_abandon`, fails when the
-/// connection becomes suspect.
-pub(super) async fn open_halves(
-    peer: &Arc<PeerConnection>,
-    until: Instant,
-    others: bool,
-    may_abandon: bool,
-) -> Result<(StreamHalves, StreamLease), OpenAttemptError> {
-    // a waiting stream counts toward the peer's load
-    let lease = peer.lease();
-    let opened = tokio::select! {
-        biased;
-        opened = peer.connection.open_bi() => opened,
-        // an unresponsive peer will not raise the stream limit
-        () = peer.wait_suspect(true), if may_abandon => return Err(unresponsive(peer)),
-        () = peer.wait_stream_limit(until, others) => {
-            return Err(
-                OpenAttemptError {
-                    failure: OutboundError::StreamLimit { endpoint: peer.to_string() },
-                    retryable: true
-                }
-            );
+        let (mut stream, peer) = (RelayStream::new(halves), lease.peer());
+        let mut rest = first_frames(peer, header, &self.sent.chunks)?;
+        peer.expect_ack();
+        self.read_failed = false;
+        let reply = if self.is_http() {
+            Err(client_gone())
+        } else {
+            let (send, recv) = stream.halves();
+            let reply = pin!(read_frame(recv, MAX_STREAM_HEADER));
+            let reply = pin!(poll_when_woken(reply));
+            send_until_reply(self, send, &mut rest, reply, meter, may_abandon.then_some(peer)).await
+        };
+        if self.is_http() {
+            // the server sees an empty connection
+            stream.stop_and_finish(CloseCode::Done);
         }
-    };
-    peer.clear_stream_limit();
-    let halves = opened.map_err(|error| OpenAttemptError {
-        failure: connection_lost(peer, close_reason(&error), close_reason_text(&error)),
-        retryable: true,
-    })?;
-    Ok((halves, lease))
-}
-
-/// Sends `header` and application data until the peer replies. If `may_abandon`, fails when the
-/// connection becomes suspect, unless data was already sent: it must not be delivered twice.
-async fn open(
-    (mut stream, lease): (RelayStream, StreamLease),
-    header: &StreamHeader,
-    opening: &mut TcpOpener<'_>,
-    meter: &ByteMeter,
-    may_abandon: bool,
-) -> Result<OpenedStream, OpenAttemptError> {
-    let peer = lease.peer();
-    let frame = DataMessage::from(header.clone()).to_frame().map_err(|error| OpenAttemptError {
-        failure: connection_lost(peer, error.reason(), error.to_string()),
-        retryable: true,
-    })?;
-    let mut rest: Vec<Bytes> =
-        std::iter::once(frame).chain(opening.sent.chunks.iter().cloned()).collect();
-    peer.expect_ack();
-    let leave = may_abandon.then_some(&**peer);
-    let reply = send_until_reply(&mut stream, &mut rest, opening, meter, leave).await;
-    if opening.detected.get() == Some(&DetectedProtocol::Http) {
-        // the server sees an empty connection
-        stream.stop_and_finish(CloseCode::Done);
-    }
-    check_reply(peer, reply?, opening.sent.bytes == 0)?;
-    Ok(OpenedStream { stream, lease, rest })
-}
-
-/// Sends `rest` and further application data until the peer replies; unsent data stays in `rest`.
-/// Every await is cancel safe, so the reply cannot cause data loss. Fails if `leave` becomes
-/// suspect.
-async fn send_until_reply(
-    stream: &mut RelayStream,
-    rest: &mut Vec<Bytes>,
-    TcpOpener { tcp, sent, detected }: &mut TcpOpener<'_>,
-    meter: &ByteMeter,
-    leave: Option<&PeerConnection>,
-) -> Result<Result<DataMessage, FrameError>, OpenAttemptError> {
-    let (send, recv) = stream.halves();
-    let reply = pin!(read_frame::<DataMessage>(recv, MAX_STREAM_HEADER));
-    let mut reply = pin!(poll_when_woken(reply));
-    // a peer that stopped reading still sends a reply with the reason
-    let mut peer_reading = true;
-    let mut ended = false;
-    loop {
-        let more = MAX_REPLAY_BYTES - sent.bytes;
-        let protocol = detected.get();
-        if protocol == Some(&DetectedProtocol::Http) {
-            // leave the bytes for the HTTP server
-            return Err(client_gone());
-        }
-        tokio::select! {
-            reply = &mut reply => return Ok(reply),
-            written = send.write_chunks(rest),
-            if peer_reading && !rest.is_empty() => match written {
-                Ok(written) => drop(rest.drain(..written.chunks)),
-                Err(_) => peer_reading = false,
-            },
-            _ = detected.wait(), if protocol.is_none() => {}
-            read = read_tcp_most(tcp, more),
-                if protocol.is_some() && peer_reading && rest.is_empty() && !sent.eof && !ended && more > 0 =>
-            {
-                match read {
-                    Ok(chunk) if !(sent.reset && chunk.is_empty()) => {
-                        sent.add(&chunk, meter);
-                        if !sent.eof {
-                            rest.push(chunk);
-                        }
-                    }
-                    _ if sent.bytes == 0 => return Err(client_gone()),
-                    _ => {
-                        sent.reset = true;
-                        ended = true;
-                    }
-                }
-            }
-            attempt = wait_suspect(leave), if sent.bytes == 0 => return Err(attempt),
-            // while the peer is not reading, nothing else would notice a TCP reset
-            _ = tcp.ready(Interest::ERROR), if !sent.reset => {
-                if sent.eof && sent.bytes == 0 {
-                    return Err(client_gone());
-                }
-                // data sent before the reset must still be read
-                sent.reset = true;
-            }
-        }
-        if sent.eof && rest.is_empty() {
-            // fails only if already finished, or if the peer stopped reading
-            let _ = send.finish();
-        }
+        check_reply(peer, reply?, self.is_repeatable())?;
+        Ok(OpenedStream { stream, lease, rest })
     }
 }
 
 /// Waits until `peer` becomes suspect; forever if it is `None`.
 pub(crate) async fn wait_suspect(peer: Option<&PeerConnection>) -> OpenAttemptError {
     let Some(peer) = peer else { return pending().await };
-    peer.wait_suspect(true).await;
+    peer.wait_suspect().await;
     unresponsive(peer)
-}
-
-fn unresponsive(peer: &PeerConnection) -> OpenAttemptError {
-    OpenAttemptError {
-        failure: OutboundError::Unresponsive { endpoint: peer.to_string() },
-        retryable: true,
-    }
-}
-
-pub(crate) fn client_gone() -> OpenAttemptError {
-    OpenAttemptError { failure: OutboundError::ClientGone, retryable: false }
 }
 
 /// Converts the peer's reply to the attempt's result. `retryable` is whether the data sent so far
 /// is safe to resend.
 pub(crate) fn check_reply(
     peer: &PeerConnection,
-    reply: Result<DataMessage, FrameError>,
+    reply: StreamReply,
     retryable: bool,
 ) -> Result<(), OpenAttemptError> {
     match reply {
@@ -295,40 +495,12 @@ pub(crate) fn check_reply(
         Ok(other) => {
             let text = format!("unexpected message {} instead of a stream reply", other.kind());
             let failure = connection_lost(peer, CloseCode::ProtocolViolation.reason(), text);
-            Err(OpenAttemptError { failure, retryable: retryable })
+            Err(OpenAttemptError { failure, retryable })
         }
         // the application may have received the data
         Err(error) => Err(OpenAttemptError {
             failure: connection_lost(peer, error.reason(), error.to_string()),
-            retryable: retryable,
+            retryable,
         }),
     }
-}
-
-/// Whether a refusal with `code` can be retried elsewhere, because it is not about the client.
-/// Nothing was delivered, regardless of what was sent.
-pub(crate) fn is_retryable_refusal(code: u64) -> bool {
-    !matches!(CloseCode::from_code(code), Some(CloseCode::Denied | CloseCode::NotAWorkload))
-}
-
-pub(crate) fn connection_lost(
-    peer: &PeerConnection,
-    reason: &'static str,
-    text: String,
-) -> OutboundError {
-    let (reason, text) = match peer.local_close() {
-        Some(ending) => (ending.code.reason(), ending.text.clone()),
-        None => (reason, text),
-    };
-    OutboundError::Connection { endpoint: peer.to_string(), reason, text }
-}
-
-/// The header of a stream for a port of `service`.
-pub(crate) fn header(
-    service: &ServiceName,
-    port: u16,
-    protocol: Protocol,
-    deadline_ms: u32,
-) -> StreamHeader {
-    StreamHeader { service: service.clone(), port, protocol, trace: None, deadline_ms }
 }

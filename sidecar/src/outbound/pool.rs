@@ -5,14 +5,14 @@
 
 mod probe;
 
-pub(super) use probe::ProbeTargets;
+pub(crate) use probe::ProbeTargets;
 
-use super::connect::{DialPlan, PeerConnector};
-use crate::access_log::TrafficDirection;
-use crate::candidates::{OfferCandidate, PeerTarget};
+use super::candidates::OfferCandidate;
+use super::dial::{DialPlan, PeerConnector};
+use super::error::OutboundError;
 use crate::load_balancing::{LoadBalancers, ReceiveSnapshot};
-use crate::outbound_error::OutboundError;
-use crate::peer::PeerConnection;
+use crate::metrics::TrafficDirection;
+use crate::peer::{PeerConnection, PeerTarget, TIMED_OUT};
 use causeway_balance::TrafficClass;
 use causeway_model::ClusterId;
 use causeway_transport::{close, close_reason_text};
@@ -216,9 +216,7 @@ impl PeerPool {
         state.slots.insert(key, slot.clone());
         drop(state);
         let pool = self.clone();
-        self.connector
-            .tasks
-            .spawn("peer", async move { pool.run((dial, class), old, sender).await });
+        self.connector.tasks.spawn("peer", async move { pool.run(dial, class, old, sender).await });
         slot
     }
 
@@ -235,8 +233,7 @@ impl PeerPool {
                 Ok(connected) => return Ok(connected),
                 Err(failure) => failure,
             };
-            let timed_out =
-                matches!(failure, OutboundError::Connection { reason: "timed-out", .. });
+            let timed_out = matches!(failure, OutboundError::Connection { reason: TIMED_OUT, .. });
             // the pool itself holds one receiver
             let wanted = sender.receiver_count() > 1;
             tokio::time::sleep_until(again).await;
@@ -249,7 +246,8 @@ impl PeerPool {
     /// Dials, then supervises the connection until it closes.
     async fn run(
         &self,
-        (dial, class): (DialPlan, TrafficClass),
+        dial: DialPlan,
+        class: TrafficClass,
         old: Option<Arc<PeerConnection>>,
         sender: watch::Sender<ConnectOutcome>,
     ) {
@@ -265,13 +263,10 @@ impl PeerPool {
             Err(failure) => {
                 self.connector.metrics.connect_failed(failure.reason());
                 tracing::debug!(reason = failure.reason(), %failure, "could not connect to a peer");
-                if !old.as_ref().is_some_and(|old| old.is_usable()) {
-                    self.balancers.record_connect_failure(
-                        target,
-                        &failure,
-                        began,
-                        &receive_snapshot,
-                    );
+                if let OutboundError::Connection { reason, .. } = &failure
+                    && !old.as_ref().is_some_and(|old| old.is_usable())
+                {
+                    self.balancers.record_connect_failure(target, reason, began, &receive_snapshot);
                 }
                 self.lock().failed(key, old);
                 sender.send_replace(Some(Err(failure)));
@@ -363,7 +358,7 @@ impl PeerPool {
 /// Resolves when `old` is no longer suspect.
 async fn recovered(old: Option<Arc<PeerConnection>>) -> Arc<PeerConnection> {
     let Some(peer) = old else { return pending().await };
-    peer.wait_suspect(false).await;
+    peer.wait_recovered().await;
     peer
 }
 

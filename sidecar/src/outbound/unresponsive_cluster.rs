@@ -1,13 +1,13 @@
 //! Detects an unresponsive cluster while a stream is being opened, and fails over to another.
 
-use super::open_stream::OpenAttemptError;
+use super::OutboundProxy;
+use super::candidates::CandidateSelector;
+use super::error::{OpenAttemptError, unresponsive};
 use super::pool::ProbeTargets;
-use super::{OutboundProxy, OutboundRoute};
 use crate::access_log::AccessLogEntry;
-use crate::candidates::CandidateSelector;
 use crate::load_balancing::SuspicionOutcome;
-use crate::outbound_error::OutboundError;
 use crate::peer::PeerConnection;
+use crate::routing::OutboundRoute;
 use causeway_model::ClusterId;
 use std::future::pending;
 use std::pin::{Pin, pin};
@@ -15,26 +15,26 @@ use std::sync::Arc;
 use tokio::time::sleep;
 
 impl OutboundProxy {
-    /// Awaits `opening`, and marks the peer's cluster suspect if nothing arrives from it. Then
+    /// Awaits `open`, and marks the peer's cluster suspect if nothing arrives from it. Then
     /// abandons the attempt if `may_abandon`, no data was sent and another cluster is available.
     pub(super) async fn unless_unresponsive<T>(
         &self,
-        mut opening: Pin<&mut impl Future<Output = Result<T, OpenAttemptError>>>,
-        (peer, received): (&Arc<PeerConnection>, u64),
+        mut open: Pin<&mut impl Future<Output = Result<T, OpenAttemptError>>>,
+        peer: &Arc<PeerConnection>,
+        received: u64,
         access: &AccessLogEntry,
         may_abandon: bool,
         route: &OutboundRoute,
     ) -> Result<T, OpenAttemptError> {
         tokio::select! {
-            opened = &mut opening => return opened,
+            opened = &mut open => return opened,
             () = self.wait_cluster_suspect(peer, received, route) => {}
         }
         if may_abandon && access.meter.bytes().0 == 0 && self.has_other_cluster(peer.cluster, route)
         {
-            let failure = OutboundError::Unresponsive { endpoint: peer.to_string() };
-            return Err(OpenAttemptError { failure, retryable: true });
+            return Err(unresponsive(peer));
         }
-        opening.await
+        open.await
     }
 
     /// Resolves when the peer's cluster is suspect and the peer's receive count is still

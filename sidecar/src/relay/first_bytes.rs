@@ -1,7 +1,7 @@
 //! Waits for the first data on a connection, from either side.
 
-use super::{ChunksResult, RelayEnd, RelayStream, read_ready};
 use crate::access_log::ByteMeter;
+use crate::quic_stream::{ChunksResult, RelayEnd, RelayStream, read_ready};
 use std::io;
 use std::time::Duration;
 

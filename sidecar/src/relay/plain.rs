@@ -1,8 +1,7 @@
 //! Relays between two TCP connections. Data sent before a reset is delivered before the reset.
 
-use super::reset::DELIVERY_TIMEOUT;
-use super::tcp::{self, WriteHint};
-use super::{maybe_yield, reset_tcp};
+use super::reset::{DELIVERY_TIMEOUT, reset_tcp, wait_flushed};
+use super::{WriteHint, finish_tcp, maybe_yield, read_tcp, write_tcp};
 use bytes::Bytes;
 use std::slice::from_mut;
 use tokio::io::Interest;
@@ -43,13 +42,13 @@ impl TcpCopier {
         count: impl Fn(usize),
     ) -> Result<(), CopyError> {
         loop {
-            tcp::write_all(to, from_mut(&mut self.chunk), WriteHint::SendNow)
+            write_tcp(to, from_mut(&mut self.chunk), WriteHint::SendNow)
                 .await
                 .map_err(|_| CopyError::Write)?;
             if self.eof {
                 return Ok(());
             }
-            let read = tcp::read(from).await;
+            let read = read_tcp(from).await;
             self.eof = read.as_ref().map_or(true, Bytes::is_empty);
             self.chunk = read.map_err(|_| CopyError::Read)?;
             count(self.chunk.len());
@@ -90,7 +89,7 @@ pub(crate) async fn relay_plain(
         if let Err(side) = ended {
             break side;
         }
-        tcp::finish(to);
+        finish_tcp(to);
         copier.done = true;
         if up.done && down.done {
             return Ok(());
@@ -102,7 +101,7 @@ pub(crate) async fn relay_plain(
             RelaySide::Other => (one, down.copy(other, one, from_other).await),
         };
         if !matches!(result, Err(CopyError::Write)) {
-            tcp::wait_flushed(to).await;
+            wait_flushed(to).await;
         }
     };
     // a side that is not reading must still get the reset eventually

@@ -1,22 +1,22 @@
 //! Reset propagation. Data sent before a reset is delivered first.
 
-use super::from_peer::FromPeerCopier;
-use super::quic::{ChunkReader, RelayStream};
-use super::tcp::{self, WriteHint};
-use super::to_peer::{PeerSendState, ToPeerCopier};
-use super::{RelayEnd, reset_tcp};
-use crate::access_log::{ByteMeter, wait_unchanged};
-use crate::peer::StalledReaders;
+use super::{FromPeerCopier, PeerSendState, RelayContext, ToPeerCopier, WriteHint};
+use crate::access_log::wait_unchanged;
+use crate::quic_stream::{ChunkReader, RelayEnd, RelayStream};
 use causeway_transport::VarInt;
 use causeway_wire::CloseCode;
+use rustix::event::{PollFd, PollFlags, Timespec, poll};
+use socket2::SockRef;
 use std::time::Duration;
 use tokio::net::TcpStream;
-use tokio::time::timeout;
+use tokio::time::{sleep, timeout};
 
 /// How long the peer may stall while data from before a reset is flushed.
 const PEER_FLUSH_TIMEOUT: Duration = Duration::from_secs(if cfg!(test) { 2 } else { 5 });
 /// How long the application may stall while data from before a reset is flushed.
 pub(super) const DELIVERY_TIMEOUT: Duration = Duration::from_secs(if cfg!(test) { 2 } else { 10 });
+/// Maximum interval between checks for an empty send queue.
+const MAX_FLUSH_POLL_INTERVAL: Duration = Duration::from_millis(50);
 /// Time beyond one round trip for the last bytes to arrive before a stream reset, which discards
 /// unread data.
 const ARRIVAL_DELAY: Duration = Duration::from_millis(250);
@@ -29,12 +29,12 @@ const ARRIVAL_DELAY: Duration = Duration::from_millis(250);
 pub(super) async fn flush_and_reset_stream(
     tcp: &TcpStream,
     stream: &mut RelayStream,
-    up: &mut ToPeerCopier,
-    (meter, readers): (&ByteMeter, &StalledReaders),
+    to_peer: &mut ToPeerCopier,
+    RelayContext { meter, readers }: RelayContext<'_>,
 ) {
     let stopped = stream.stop_reading(CloseCode::TcpReset);
     let flushed = tokio::select! {
-        end = up.copy(
+        end = to_peer.copy(
             tcp, stream.halves().0, meter, PeerSendState::Open
         ) => matches!(end, Ok(()) | Err(RelayEnd::TcpReset)),
         () = wait_unchanged(PEER_FLUSH_TIMEOUT, || meter.bytes()) => false,
@@ -63,24 +63,51 @@ pub(super) async fn flush_and_reset_stream(
 pub(super) async fn flush_and_reset_tcp(
     tcp: &TcpStream,
     stream: &mut RelayStream,
-    down: &mut FromPeerCopier,
-    ends: (&ByteMeter, &StalledReaders),
+    from_peer: &mut FromPeerCopier,
+    context: RelayContext<'_>,
 ) {
     let (send, recv) = stream.halves();
     // the peer no longer reads; this fails only if the stream is already closed
     let _ = send.reset(VarInt::from_u32(CloseCode::TcpReset.code()));
     let delivered = async {
         // the outcome is already known
-        let _ = down.copy(&mut ChunkReader::new(recv), tcp, ends).await;
-        if down.write(tcp, WriteHint::SendNow, ends).await.is_ok() {
-            tcp::wait_flushed(tcp).await;
+        let _ = from_peer.copy(&mut ChunkReader::new(recv), tcp, context).await;
+        if from_peer.write(tcp, WriteHint::SendNow, context).await.is_ok() {
+            wait_flushed(tcp).await;
         }
     };
     tokio::select! {
         () = delivered => {}
         // an application that is not reading must still get the reset eventually
-        () = wait_unchanged(DELIVERY_TIMEOUT, || ends.0.bytes()) => {}
+        () = wait_unchanged(DELIVERY_TIMEOUT, || context.meter.bytes()) => {}
     }
     stream.abort(CloseCode::TcpReset);
     reset_tcp(tcp);
+}
+
+/// Resolves when the kernel has sent all written data, or the connection is gone.
+pub(super) async fn wait_flushed(tcp: &TcpStream) {
+    // with this setting the socket is writable only when nothing is unsent
+    if SockRef::from(tcp).set_tcp_notsent_lowat(1).is_err() {
+        return;
+    }
+    let mut pause = Duration::from_millis(1);
+    while !is_writable(tcp) {
+        sleep(pause).await;
+        pause = (pause * 2).min(MAX_FLUSH_POLL_INTERVAL);
+    }
+}
+
+/// Polls directly whether `tcp` is writable or failed. The runtime refreshes readiness only after a
+/// write would block.
+fn is_writable(tcp: &TcpStream) -> bool {
+    let mut fds = [PollFd::new(tcp, PollFlags::OUT)];
+    // after an error there is nothing to wait for
+    poll(&mut fds, Some(&Timespec::default())).map_or(true, |ready| ready > 0)
+}
+
+/// Makes the connection send a reset when dropped.
+pub(crate) fn reset_tcp(tcp: &TcpStream) {
+    // an error means the connection is already gone
+    let _ = tcp.set_zero_linger();
 }

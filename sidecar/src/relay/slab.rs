@@ -22,7 +22,7 @@ thread_local! {
 
 /// Reads once. A short read has drained the socket, so readiness is cleared immediately, which
 /// saves an empty system call later. Events for new data and EOF are not cleared.
-fn read(tcp: &TcpStream, slab: &mut BytesMut, most: usize) -> io::Result<usize> {
+fn read_into(tcp: &TcpStream, slab: &mut BytesMut, most: usize) -> io::Result<usize> {
     let mut slab = slab.limit(most);
     let capacity = slab.chunk_mut().len();
     let mut result = Err(ErrorKind::WouldBlock.into());
@@ -39,12 +39,12 @@ fn read(tcp: &TcpStream, slab: &mut BytesMut, most: usize) -> io::Result<usize> 
 }
 
 /// Reads up to `most` bytes without waiting; empty at EOF.
-pub(super) fn try_read(tcp: &TcpStream, most: usize) -> io::Result<Bytes> {
+pub(super) fn try_read_slab(tcp: &TcpStream, most: usize) -> io::Result<Bytes> {
     BUFFER.with_borrow_mut(|slab| {
         if slab.capacity() < MIN_READ_CAPACITY && !slab.try_reclaim(SLAB_SIZE) {
             *slab = BytesMut::with_capacity(SLAB_SIZE);
         }
-        let count = read(tcp, slab, most)?;
+        let count = read_into(tcp, slab, most)?;
         if count > MAX_COPIED_BYTES {
             return Ok(slab.split().freeze());
         }
@@ -76,7 +76,7 @@ mod tests {
             far.write_all(text).await.unwrap();
             near.readable().await.unwrap();
             let got = loop {
-                match try_read(&near, usize::MAX) {
+                match try_read_slab(&near, usize::MAX) {
                     // an accepted connection is taken for readable until the first event
                     Err(error) if error.kind() == ErrorKind::WouldBlock => {
                         near.readable().await.unwrap()
@@ -90,11 +90,11 @@ mod tests {
         // a read that was bounded may have left something
         far.write_all(b"three").await.unwrap();
         near.readable().await.unwrap();
-        assert_eq!(try_read(&near, 2).unwrap(), &b"th"[..]);
+        assert_eq!(try_read_slab(&near, 2).unwrap(), &b"th"[..]);
         assert!(is_readable(&near));
-        assert_eq!(try_read(&near, 10).unwrap(), &b"ree"[..]);
+        assert_eq!(try_read_slab(&near, 10).unwrap(), &b"ree"[..]);
         drop(far);
         near.readable().await.unwrap();
-        assert!(try_read(&near, 10).unwrap().is_empty());
+        assert!(try_read_slab(&near, 10).unwrap().is_empty());
     }
 }

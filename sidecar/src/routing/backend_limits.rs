@@ -120,14 +120,12 @@ impl BackendLimiter {
     /// Acquires a request permit. At the limit, waits in the queue unless that is full.
     pub(super) async fn acquire(self: &Arc<Self>) -> Result<BackendPermit, BackendLimitError> {
         let others_wait = self.state().waiting > 0;
-        let max_requests_error =
+        let full =
             match if others_wait { Err(self.max_requests_error()) } else { self.try_acquire() } {
-                Err(max_requests_error @ BackendLimitError::MaxRequests { .. }) => {
-                    max_requests_error
-                }
+                Err(full @ BackendLimitError::MaxRequests { .. }) => full,
                 other => return other,
             };
-        let (_waiting, mut is_first) = self.enqueue().ok_or(max_requests_error)?;
+        let (_waiting, mut is_first) = self.enqueue().ok_or(full)?;
         loop {
             let mut released = pin!(self.released.notified());
             // register before checking, so that no notification is missed
@@ -151,9 +149,9 @@ impl BackendLimiter {
 
     /// Joins the queue unless it is full. Also returns whether the request is first.
     fn enqueue(self: &Arc<Self>) -> Option<(QueuedRequest, bool)> {
-        let configured_limit = self.configured_limit(|spec| spec.max_pending_requests)?;
+        let max = self.configured_limit(|spec| spec.max_pending_requests)?;
         let mut state = self.state();
-        (state.waiting < configured_limit).then(|| {
+        (state.waiting < max).then(|| {
             state.waiting += 1;
             (QueuedRequest(Arc::clone(self)), state.waiting == 1)
         })
@@ -193,21 +191,15 @@ impl BackendLimiter {
         if state.limit.as_mut().is_some_and(|limit| !limit.admit()) {
             return Err(BackendLimitError::ConcurrencyLimit { backend: backend() });
         }
-        let try_acquire = match state.breaker.as_mut().map(|breaker| breaker.admit(now)).transpose()
-        {
-            Ok(try_acquire) => try_acquire,
+        let pass = match state.breaker.as_mut().map(|breaker| breaker.admit(now)).transpose() {
+            Ok(pass) => pass,
             Err(left) => {
                 state.limit.iter_mut().for_each(AdaptiveLimit::record_cancel);
                 return Err(BackendLimitError::CircuitOpen { backend: backend(), left });
             }
         };
         state.in_flight += 1;
-        Ok(BackendPermit {
-            limiter: Arc::clone(self),
-            pass: try_acquire,
-            began: now,
-            recorded: false,
-        })
+        Ok(BackendPermit { limiter: Arc::clone(self), pass, began: now, recorded: false })
     }
 }
 

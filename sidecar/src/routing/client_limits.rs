@@ -5,7 +5,7 @@
 
 use super::rule_state::SpecBoundState;
 use super::table::compile;
-use causeway_control::{CachedRoute, RouteCache as Known};
+use causeway_control::{CachedRoute, RouteCache};
 use causeway_model::route::{ParentRef, RateLimit, RouteRule};
 use causeway_model::{RequestPathError, ServiceName, SpiffeId};
 use causeway_policy::route::{ClientLimiter, RouteTable, RuleId};
@@ -17,13 +17,13 @@ use tokio::sync::watch;
 
 /// The per-client limits of all served services.
 pub(crate) struct ClientRateLimits {
-    known: watch::Receiver<Arc<Known>>,
+    cached: watch::Receiver<Arc<RouteCache>>,
     services: Mutex<BTreeMap<ServiceName, BTreeMap<u16, Arc<PortRateLimits>>>>,
 }
 
 /// The per-client limits of one service port.
 pub(crate) struct PortRateLimits {
-    known: Arc<Vec<CachedRoute>>,
+    cached: Arc<Vec<CachedRoute>>,
     routes: RouteTable,
     rules: BTreeMap<RuleId, SpecBoundState<RateLimit, ClientLimiter>>,
 }
@@ -53,25 +53,22 @@ impl From<RequestPathError> for ClientLimitError {
 }
 
 impl ClientRateLimits {
-    /// Follows `known`.
-    pub(crate) fn new(known: watch::Receiver<Arc<Known>>) -> Self {
-        Self { known, services: Mutex::default() }
+    /// Follows `cached`.
+    pub(crate) fn new(cached: watch::Receiver<Arc<RouteCache>>) -> Self {
+        Self { cached, services: Mutex::default() }
     }
 
     /// The limits for `port` of `service`; `None` if no rule limits clients. Results are cached, so
     /// the port must be a served one.
     pub(crate) fn for_port(&self, service: &ServiceName, port: u16) -> Option<Arc<PortRateLimits>> {
-        let known = Arc::clone(self.known.borrow().get(service)?);
+        let cached = Arc::clone(self.cached.borrow().get(service)?);
         let mut services = self.services.lock().unwrap_or_else(PoisonError::into_inner);
         let before = services.get(service).and_then(|ports| ports.get(&port));
-        let limits = match before.filter(|limits| Arc::ptr_eq(&limits.known, &known)) {
+        let limits = match before.filter(|limits| Arc::ptr_eq(&limits.cached, &cached)) {
             Some(limits) => Arc::clone(limits),
             None => {
-                let limits = Arc::new(PortRateLimits::new(
-                    (service, port),
-                    known,
-                    before.map(AsRef::as_ref),
-                ));
+                let limits =
+                    Arc::new(PortRateLimits::new(service, port, cached, before.map(AsRef::as_ref)));
                 services.entry(service.clone()).or_default().insert(port, Arc::clone(&limits));
                 limits
             }
@@ -83,20 +80,24 @@ impl ClientRateLimits {
 impl PortRateLimits {
     /// Keeps the counts from `before` for unchanged limits.
     fn new(
-        service_port: (&ServiceName, u16),
-        known: Arc<Vec<CachedRoute>>,
+        service: &ServiceName,
+        port: u16,
+        cached: Arc<Vec<CachedRoute>>,
         before: Option<&Self>,
     ) -> Self {
-        let counts =
-            known.iter().flat_map(|known| &known.route.rules).any(RouteRule::has_per_client_limit);
+        let counts = cached
+            .iter()
+            .flat_map(|cached| &cached.route.rules)
+            .any(RouteRule::has_per_client_limit);
         // most routes apply only on the client side
         let routes = match counts {
             true => compile(
-                service_port,
-                &routes_for_all_clients(&known),
+                service,
+                port,
+                &routes_for_all_clients(&cached),
                 before.map(|before| &before.routes),
             ),
-            false => RouteTable::passthrough(service_port.0, service_port.1),
+            false => RouteTable::passthrough(service, port),
         };
         let counting = routes.rules().filter(|rule| rule.spec().has_per_client_limit());
         let rules = counting.filter_map(|rule| {
@@ -107,7 +108,7 @@ impl PortRateLimits {
             Some((rule.id().clone(), kept))
         });
         let rules = rules.collect();
-        Self { known, routes, rules }
+        Self { cached, routes, rules }
     }
 
     /// Admits a request from `client`. Requests that match no rule pass, since the client may have
@@ -120,8 +121,8 @@ impl PortRateLimits {
         parts: &mut request::Parts,
         client: &SpiffeId,
     ) -> Result<(), ClientLimitError> {
-        let Some(chosen) = self.routes.find(parts)? else { return Ok(()) };
-        let rule = chosen.rule.id();
+        let Some(matched) = self.routes.find(parts)? else { return Ok(()) };
+        let rule = matched.rule.id();
         let Some(limiter) = self.rules.get(rule) else { return Ok(()) };
         limiter.get().try_acquire(client, Instant::now()).map_err(|left| {
             ClientLimitError::RateLimited(RateLimitExceeded { rule: rule.clone(), left })
@@ -130,10 +131,10 @@ impl PortRateLimits {
 }
 
 /// The routes that apply to all clients, excluding those for this workload's own requests.
-fn routes_for_all_clients(known: &[CachedRoute]) -> Vec<CachedRoute> {
-    let routes = known.iter().filter_map(|known| {
-        let route = known.route.for_parents(ParentRef::is_for_all)?;
-        Some(CachedRoute { route: route.into(), ..known.clone() })
+fn routes_for_all_clients(cached: &[CachedRoute]) -> Vec<CachedRoute> {
+    let routes = cached.iter().filter_map(|cached| {
+        let route = cached.route.for_parents(ParentRef::is_for_all)?;
+        Some(CachedRoute { route: route.into(), ..cached.clone() })
     });
     routes.collect()
 }
@@ -141,15 +142,17 @@ fn routes_for_all_clients(known: &[CachedRoute]) -> Vec<CachedRoute> {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use causeway_control::RouteCache as Known;
     use causeway_model::{Revision, Route};
     use serde_json::{Value, json};
 
-    fn known(rules: &Value) -> Arc<Known> {
+    fn cached(rules: &Value) -> Arc<RouteCache> {
         let spec = json!({ "parentRefs": [{ "name": "pay.shop" }], "rules": rules });
         let route = Arc::new(Route::from_json(&spec.to_string()).unwrap());
         let mut routes = Known::default();
-        let known = CachedRoute { name: "test.shop".parse().unwrap(), created: Revision(1), route };
-        routes.set(&"pay.shop".parse().unwrap(), Arc::new(vec![known]));
+        let cached =
+            CachedRoute { name: "test.shop".parse().unwrap(), created: Revision(1), route };
+        routes.set(&"pay.shop".parse().unwrap(), Arc::new(vec![cached]));
         Arc::new(routes)
     }
 
@@ -157,7 +160,7 @@ mod tests {
     fn a_change_of_other_rules_forgets_nothing() {
         let limited =
             json!({ "name": "few", "rateLimit": { "requestsPerSecond": 1, "per": "client" } });
-        let (tell, heard) = watch::channel(known(&json!([limited])));
+        let (tell, heard) = watch::channel(cached(&json!([limited])));
         let (limits, service) = (ClientRateLimits::new(heard), "pay.shop".parse().unwrap());
         let (mut parts, ()) = http::Request::new(()).into_parts();
         let client = "spiffe://iad.mesh/ns/shop/sa/web".parse().unwrap();
@@ -168,9 +171,9 @@ mod tests {
         };
         assert!(passes(&limits) && !passes(&limits));
         let other = json!({ "matches": [{ "path": { "value": "/other" } }] });
-        tell.send_replace(known(&json!([limited, other])));
+        tell.send_replace(cached(&json!([limited, other])));
         assert!(!passes(&limits), "it is the same rule");
-        tell.send_replace(known(&json!([{ "rateLimit": { "requestsPerSecond": 1 } }])));
+        tell.send_replace(cached(&json!([{ "rateLimit": { "requestsPerSecond": 1 } }])));
         assert!(limits.for_port(&service, 80).is_none(), "callers' sidecars count that");
     }
 }

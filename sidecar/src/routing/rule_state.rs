@@ -6,7 +6,8 @@ use causeway_policy::route::{
     CompiledRule, RateLimiter, RetryBudget, RouteBackend, golden_ratio_sequence,
 };
 use std::collections::BTreeMap;
-use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
+use std::sync::atomic::AtomicU64;
+use std::sync::atomic::Ordering::Relaxed;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
 
@@ -59,13 +60,13 @@ impl RuleState {
         let hedges =
             spec.hedge.map(|hedge| kept(hedge.budget, old.and_then(|old| old.hedges.as_ref())));
         let backend_limiter = |backend: &RouteBackend| {
-            let known = old
+            let cached = old
                 .and_then(|old| old.backend_limiters.get(backend))
                 .filter(|backend_limiter| backend_limiter.matches(spec))
                 .cloned();
             Some((
                 backend.clone(),
-                known.or_else(|| BackendLimiter::new(rule, backend, now).map(Arc::new))?,
+                cached.or_else(|| BackendLimiter::new(rule, backend, now).map(Arc::new))?,
             ))
         };
         let count = old.map_or_else(rand::random, |old| old.count.load(Relaxed));

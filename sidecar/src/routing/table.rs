@@ -4,10 +4,9 @@ use super::SubscribeFn;
 use super::backend_limits::{
     BackendConnectionPermit, BackendLimitError, BackendLimiter, BackendPermit,
 };
+use super::destination::OutboundRoute;
 use super::rule_state::RuleState;
-use crate::membership::ServiceWatch;
-use crate::names::SubscribedService;
-use crate::outbound::OutboundRoute;
+use crate::names::{ServiceWatch, SubscribedService};
 use causeway_control::CachedRoute;
 use causeway_model::route::RetryPolicy;
 use causeway_model::{PortKey, RequestPathError, ServiceName, VipName};
@@ -22,7 +21,7 @@ use std::time::{Duration, Instant};
 
 /// The routes for one port of a service.
 pub(crate) struct PortRouteTable {
-    known: Arc<Vec<CachedRoute>>,
+    cached: Arc<Vec<CachedRoute>>,
     routes: RouteTable,
     rules: BTreeMap<RuleId, Arc<RuleState>>,
     /// Subscriptions to backends other than the service itself.
@@ -31,7 +30,7 @@ pub(crate) struct PortRouteTable {
 
 /// A request's matched rule and backend state.
 pub(crate) struct RoutedRequest {
-    pub(crate) chosen: MatchedRoute,
+    pub(crate) matched: MatchedRoute,
     /// The request deadline.
     pub(crate) deadline: Deadline,
     /// The session affinity hash.
@@ -43,14 +42,15 @@ pub(crate) struct RoutedRequest {
 }
 
 impl PortRouteTable {
-    /// Compiles `known` for a service port, reusing unchanged state from `before`.
+    /// Compiles `cached` for a service port, reusing unchanged state from `before`.
     pub(super) fn new(
-        (service, port): (&ServiceName, u16),
-        known: Arc<Vec<CachedRoute>>,
+        service: &ServiceName,
+        port: u16,
+        cached: Arc<Vec<CachedRoute>>,
         before: Option<&Self>,
         subscribe: &SubscribeFn,
     ) -> Self {
-        let routes = compile((service, port), &known, before.map(|before| &before.routes));
+        let routes = compile(service, port, &cached, before.map(|before| &before.routes));
         let (mut rules, mut other_backends) = (BTreeMap::new(), BTreeMap::new());
         for rule in routes.rules() {
             rules.entry(rule.id().clone()).or_insert_with(|| {
@@ -71,12 +71,12 @@ impl PortRouteTable {
                 });
             }
         }
-        Self { known, routes, rules, other_backends }
+        Self { cached, routes, rules, other_backends }
     }
 
-    /// Whether it was compiled from `known`.
-    pub(super) fn is_compiled_from(&self, known: &Arc<Vec<CachedRoute>>) -> bool {
-        Arc::ptr_eq(&self.known, known)
+    /// Whether it was compiled from `cached`.
+    pub(super) fn is_compiled_from(&self, cached: &Arc<Vec<CachedRoute>>) -> bool {
+        Arc::ptr_eq(&self.cached, cached)
     }
 
     /// Finds the rule that matches a request.
@@ -90,16 +90,16 @@ impl PortRouteTable {
         self.routes.find(parts)
     }
 
-    /// Picks a backend of the rule `chosen` and points `route` at it.
+    /// Picks a backend of the rule `matched` and points `route` at it.
     pub(crate) fn route_request(
         &self,
-        mut chosen: MatchedRoute,
+        mut matched: MatchedRoute,
         deadline: Deadline,
         route: &mut OutboundRoute,
     ) -> Option<RoutedRequest> {
-        let state = Arc::clone(self.rules.get(chosen.rule.id())?);
-        let backend = chosen.pick(state.draw())?.clone();
-        let mirrors = chosen.mirrors(rand::random).map(|backend| {
+        let state = Arc::clone(self.rules.get(matched.rule.id())?);
+        let backend = matched.pick(state.draw())?.clone();
+        let mirrors = matched.mirrors(rand::random).map(|backend| {
             let mut route = route.clone();
             self.retarget(backend, &mut route);
             route
@@ -107,7 +107,7 @@ impl PortRouteTable {
         let mirrors = mirrors.collect();
         self.retarget(&backend, route);
         let limiter = state.backend_limiter(&backend);
-        Some(RoutedRequest { chosen, deadline, session: None, mirrors, state, limiter })
+        Some(RoutedRequest { matched, deadline, session: None, mirrors, state, limiter })
     }
 
     /// Points `route` at the backend for an opaque connection. Hold the returned permit until the
@@ -131,15 +131,15 @@ impl PortRouteTable {
             .transpose()
     }
 
-    /// Applies the rate limit of `chosen`. The error is the time until a request is allowed.
-    pub(crate) fn admit(&self, chosen: &MatchedRoute) -> Result<(), Duration> {
-        self.rules.get(chosen.rule.id()).map_or(Ok(()), |state| state.admit(Instant::now()))
+    /// Applies the rate limit of `matched`. The error is the time until a request is allowed.
+    pub(crate) fn admit(&self, matched: &MatchedRoute) -> Result<(), Duration> {
+        self.rules.get(matched.rule.id()).map_or(Ok(()), |state| state.admit(Instant::now()))
     }
 
     fn retarget(&self, backend: &RouteBackend, route: &mut OutboundRoute) {
-        if let Some(known) = self.other_backends.get(backend) {
+        if let Some(cached) = self.other_backends.get(backend) {
             route.service = backend.service.clone();
-            route.view = ServiceWatch::clone(&known.view);
+            route.view = ServiceWatch::clone(&cached.view);
         }
         route.port = PortKey::tcp(backend.port);
     }
@@ -147,14 +147,15 @@ impl PortRouteTable {
 
 /// Compiles the routes. On any error, keeps the previous routes, or uses none.
 pub(super) fn compile(
-    (service, port): (&ServiceName, u16),
-    known: &[CachedRoute],
+    service: &ServiceName,
+    port: u16,
+    cached: &[CachedRoute],
     before: Option<&RouteTable>,
 ) -> RouteTable {
-    let sources = known.iter().map(|known| RouteSource {
-        name: &known.name,
-        created: known.created,
-        route: &known.route,
+    let sources = cached.iter().map(|cached| RouteSource {
+        name: &cached.name,
+        created: cached.created,
+        route: &cached.route,
     });
     let sources: Vec<RouteSource<'_>> = sources.collect();
     RouteTable::compile(service, port, &sources).unwrap_or_else(|invalid| {
@@ -168,7 +169,7 @@ pub(super) fn compile(
 impl RoutedRequest {
     /// The rule's retry policy.
     pub(crate) fn retry(&self) -> Option<&RetryPolicy> {
-        self.chosen.rule.spec().retry.as_ref()
+        self.matched.rule.spec().retry.as_ref()
     }
 
     /// Records the request's first attempt.
@@ -192,9 +193,9 @@ impl RoutedRequest {
     /// The delay before a hedge; `None` if hedging is off or `method` is not safe to repeat.
     pub(crate) fn hedge_delay(&self, method: &Method) -> Option<Duration> {
         let idempotent = self.retry().is_some_and(|retry| retry.idempotent);
-        let hedge_delay =
-            self.chosen.rule.spec().hedge.filter(|_| is_safe_to_repeat(idempotent, method))?;
-        Some(hedge_delay.after.get())
+        let hedge =
+            self.matched.rule.spec().hedge.filter(|_| is_safe_to_repeat(idempotent, method))?;
+        Some(hedge.after.get())
     }
 
     /// Takes one hedge from the budget, if available.
@@ -203,7 +204,7 @@ impl RoutedRequest {
     }
 
     /// The delay before a retry, or `None` for no retry. `failures` are the causes of the last
-    /// attempt, which followed `before` others.
+    /// attempt, which followed `prior_attempts` others.
     pub(crate) fn retry_delay(
         &self,
         method: &Method,

@@ -1,23 +1,21 @@
 //! Starts traffic capture and DNS: first the sockets, which may be inherited, then their servers.
 
 use super::control::ControlDiscovery;
-use super::data_thread::DataThread;
+use super::error::{SidecarError, system_error};
 use super::sockets::StartupSockets;
-use super::until;
 use crate::config::{CaptureSpec, SidecarConfig};
-use crate::intercept::{
-    ApplicationPorts, Interceptor, KubernetesIps, MeshHandle, OutboundAdmission, VipListeners,
-    VipSockets,
+use crate::names::{ActiveName, MeshNameResolver, NameTable, WARM_QUEUE_LEN};
+use crate::outbound::{
+    ApplicationPorts, FlowRoutes, Interceptor, KubernetesIps, MeshHandle, OutboundAdmission,
+    OutboundProxy, UdpListener, VipListeners, VipSockets,
 };
-use crate::names::{MeshNameResolver, NameTable, WARM_QUEUE_LEN};
-use crate::outbound::{OutboundProxy, OutboundRoute};
-use crate::socket_ownership::SocketOwnership;
-use crate::udp::{self, FlowRoutes, FlowSource, UdpListener};
-use anyhow::Context;
+use crate::routing::OutboundRoute;
+use crate::socket_ownership::ListenerTasks;
+use crate::udp::{self, FlowSource};
 use causeway_capture::{CaptureMode, CaptureSocketError, TransparentUdp, bind_transparent};
-use causeway_model::Protocol;
-use causeway_runtime::{Metrics, Tasks, bind_error};
+use causeway_runtime::{Metrics, bind_error};
 use causeway_wire::control::MAX_SUBSCRIPTIONS;
+use futures_util::FutureExt;
 use std::io::{self, ErrorKind};
 use std::net::{SocketAddr, TcpListener, UdpSocket};
 use std::sync::Arc;
@@ -45,9 +43,6 @@ pub(super) struct CaptureServices {
     vips: VipSockets,
 }
 
-/// The data thread, the task set and the socket ownership.
-type DataPathContext<'a> = (&'a DataThread, &'a Tasks, &'a SocketOwnership);
-
 impl CaptureSockets {
     /// Inherits or binds the sockets that `config` needs.
     ///
@@ -56,7 +51,7 @@ impl CaptureSockets {
     pub(super) fn open(
         config: &SidecarConfig,
         sockets: &mut StartupSockets,
-    ) -> anyhow::Result<Self> {
+    ) -> Result<Self, SidecarError> {
         let spec = &config.capture;
         let (mut tcp, mut transparent, mut refused) = (Vec::new(), Vec::new(), None);
         for addr in spec.outbound_addresses() {
@@ -85,17 +80,16 @@ impl CaptureSockets {
         for addr in spec.dns_addresses() {
             let listener = sockets.tcp("DNS", "--dns-listen", format!("dns {addr}"), addr)?;
             // if the system chose the port, UDP must use the same one
-            let bound = listener.local_addr().context("cannot read a listener's address")?;
+            let bound =
+                listener.local_addr().map_err(system_error("cannot read a listener's address"))?;
             let socket = sockets.udp(format!("dns {addr}/udp"), bound, || udp::bind(bound));
             dns.udp.push(socket.map_err(|source| bind_error("DNS", "--dns-listen", addr, source))?);
             dns.tcp.push(listener);
         }
         let vips = match spec.capture {
             CaptureMode::Vip => {
-                let served = config
-                    .serve
-                    .iter()
-                    .map(|serve| (serve.upstream, serve.port.protocol == Protocol::Udp));
+                let served =
+                    config.serve.iter().map(|serve| (serve.upstream, serve.port.key().transport));
                 let application = ApplicationPorts::new(served.collect());
                 VipSockets::new(sockets.inherit(), sockets.offers(), application)
             }
@@ -117,9 +111,9 @@ impl CaptureSockets {
         self,
         spec: &CaptureSpec,
         admission: &OutboundAdmission,
-        runtime: DataPathContext<'_>,
+        runtime: &ListenerTasks,
         all: &Metrics,
-    ) -> anyhow::Result<CaptureServices> {
+    ) -> Result<CaptureServices, SidecarError> {
         let Self { tcp, udp, dns, vips } = self;
         let resolver = MeshNameResolver::default();
         let kubernetes_ips = match dns.udp.is_empty() {
@@ -131,16 +125,8 @@ impl CaptureSockets {
         };
         let interceptor =
             Arc::new(Interceptor::new(admission.clone(), spec.outside, kubernetes_ips));
-        let (data, tasks, ownership) = runtime;
         for listener in tcp {
-            let (interceptor, ownership, end) =
-                (Arc::clone(&interceptor), ownership.clone(), tasks.token());
-            tasks.spawn_on(data.handle(), "captured connections", async move {
-                match ownership.acquired(&end).await {
-                    true => interceptor.listen(listener).await,
-                    false => Ok(()),
-                }
-            });
+            runtime.spawn("captured connections", Arc::clone(&interceptor).listen(listener));
         }
         Ok(CaptureServices { interceptor, udp, resolver, vips })
     }
@@ -159,15 +145,15 @@ fn bind_failed(error: CaptureSocketError) -> io::Error {
 fn if_permitted(
     socket: io::Result<UdpSocket>,
     refused: &mut Option<io::Error>,
-) -> anyhow::Result<Option<UdpSocket>> {
+) -> Result<Option<UdpSocket>, SidecarError> {
     match socket {
         Err(error) if error.kind() == ErrorKind::PermissionDenied => {
             refused.get_or_insert(error);
             Ok(None)
         }
-        socket => socket
-            .map(Some)
-            .context("cannot capture UDP; set capture-udp = false to capture TCP only"),
+        socket => socket.map(Some).map_err(system_error(
+            "cannot capture UDP; set capture-udp = false to capture TCP only",
+        )),
     }
 }
 
@@ -176,26 +162,32 @@ impl CaptureServices {
     pub(super) fn serve(
         self,
         spec: &CaptureSpec,
-        (discovery, outbound): (Arc<ControlDiscovery>, Arc<OutboundProxy>),
-        (data, tasks, ownership): DataPathContext<'_>,
+        discovery: Arc<ControlDiscovery>,
+        outbound: Arc<OutboundProxy>,
+        runtime: &ListenerTasks,
     ) {
+        let ListenerTasks { data, tasks, ownership } = runtime;
         if spec.capture == CaptureMode::Listen {
             return;
         }
         let (warm, warmed) = mpsc::channel(WARM_QUEUE_LEN);
         let remembered = discovery.control().cached_vips();
         let names = NameTable::new(discovery, MAX_SUBSCRIPTIONS - SPARE_SUBSCRIPTIONS, warm);
-        tasks.spawn_on(data.handle(), "warm names", warm_up(Arc::clone(&outbound), warmed));
+        tasks.spawn_on(data, "warm names", warm_up(Arc::clone(&outbound), warmed));
         if spec.capture == CaptureMode::Vip {
-            let runtime = (tasks.clone(), data.handle().clone(), ownership.clone());
-            let listeners =
-                VipListeners::new(Arc::clone(&outbound), runtime, spec.families(), self.vips);
+            let listeners = VipListeners::new(
+                Arc::clone(&outbound),
+                runtime.clone(),
+                spec.families(),
+                self.vips,
+            );
             let listeners = Arc::new(listeners);
             names.set_observer(Arc::clone(&listeners) as _);
             names.restore(remembered);
+            let inherit = listeners.inherit(Arc::clone(&names));
             tasks.spawn(
                 "inherited names",
-                until(tasks.token(), listeners.inherit(Arc::clone(&names))),
+                tasks.token().run_until_cancelled_owned(inherit).map(drop),
             );
         }
         tasks.spawn("names", Arc::clone(&names).run_refresh(tasks.token()));
@@ -203,27 +195,21 @@ impl CaptureServices {
         let mesh = Arc::new(MeshHandle { outbound, names });
         self.interceptor.set_mesh(Arc::clone(&mesh));
         for socket in self.udp {
-            let (mesh, ownership, end) = (Arc::clone(&mesh), ownership.clone(), tasks.token());
-            tasks.spawn_on(data.handle(), "captured datagrams", async move {
-                if !ownership.acquired(&end).await {
-                    return Ok(());
-                }
+            let (mesh, ownership) = (Arc::clone(&mesh), ownership.clone());
+            runtime.spawn("captured datagrams", async move {
                 let source = FlowSource::transparent(TransparentUdp::from_std(socket)?);
                 let outbound = Arc::clone(&mesh.outbound);
                 UdpListener::new(&outbound, source, FlowRoutes::ByAddress(mesh))
                     .run(ownership.released())
                     .await;
-                io::Result::Ok(())
+                Ok(())
             });
         }
     }
 }
 
 /// Preconnects to services as their names are resolved.
-async fn warm_up(
-    outbound: Arc<OutboundProxy>,
-    mut names: mpsc::Receiver<Arc<crate::names::ActiveName>>,
-) {
+async fn warm_up(outbound: Arc<OutboundProxy>, mut names: mpsc::Receiver<Arc<ActiveName>>) {
     while let Some(name) = names.recv().await {
         let port = name.ports().and_then(|ports| ports.iter().next());
         if let Some(port) = port {

@@ -1,7 +1,8 @@
 //! Adapts the control plane client for the data path.
 
 use crate::config::services;
-use crate::membership::{InstanceDiscovery, ServiceWatch};
+use crate::names::ServiceWatch;
+use crate::peer::InstanceDiscovery;
 use crate::served_services::ServedPorts;
 use causeway_control::{
     ControlClient, ControlStatus, ExportedDomains, RegistrationError, ServedPolicies,

@@ -1,34 +1,27 @@
 //! Assembles the inbound and outbound proxies on the data thread.
 
-use super::ConfiguredListeners;
 use super::capture::CaptureServices;
 use super::control::{ControlDiscovery, policy};
-use super::data_thread::DataThread;
+use super::listeners::ConfiguredListeners;
 use super::quiescence::InboundQuiescence;
-use crate::assigned_listeners::AssignedListeners;
-use crate::candidates::CandidateSelector;
-use crate::config::{ServeSpec, SidecarConfig};
-use crate::direct_paths::DirectPaths;
+use crate::config::{ListenSpec, ServeSpec, SidecarConfig};
 use crate::health::{self, HealthMetrics, RefusingPorts};
-use crate::http_proxy::EndUserVerifier;
-use crate::inbound::{AppConnector, IdentityCounts, InboundProxy};
-use crate::intercept::OutboundAdmission;
+use crate::inbound::{AppConnector, EndUserVerifier, IdentityCounts, InboundProxy};
 use crate::load_balancing::LoadBalancers;
-use crate::membership::MeshMembership;
 use crate::names::ServiceDirectory;
-use crate::outbound::{OutboundProxy, OutboundRoute, PeerConnector, PeerPool};
-use crate::peer::SpareWindows;
-use crate::routing::{ClientRateLimits, OutboundRouting};
+use crate::outbound::{
+    AssignedListeners, CandidateSelector, OutboundAdmission, OutboundProxy, PeerConnector, PeerPool,
+};
+use crate::peer::{DirectPaths, MeshMembership, SpareWindows, TrustMonitor};
+use crate::routing::{ClientRateLimits, OutboundRoute, OutboundRouting};
 use crate::served_services::{AssignmentFollower, ServedHealth};
-use crate::socket_ownership::SocketOwnership;
-use crate::trust::TrustMonitor;
-use crate::udp::{FlowLimits, FlowRoutes, FlowSource, UdpListener};
+use crate::socket_ownership::ListenerTasks;
+use crate::udp::FlowLimits;
 use causeway_control::ControlClient;
 use causeway_jwks::{JwksClient, JwksRefreshConfig, ServerTrust};
 use causeway_model::PortKey;
 use causeway_runtime::{Drain, Metrics, Readiness, Tasks};
 use causeway_transport::{Overlay, OverlayEndpoint};
-use std::io;
 use std::net::SocketAddr;
 use std::sync::Arc;
 use tokio::sync::{Semaphore, watch};
@@ -52,78 +45,62 @@ pub(super) struct DataPathBuilder<'a> {
     pub(super) served: watch::Sender<Arc<Vec<ServeSpec>>>,
     pub(super) tasks: &'a Tasks,
     pub(super) readiness: &'a Readiness,
-    /// Whether this process may accept on the sockets.
-    pub(super) ownership: &'a SocketOwnership,
 }
 
 impl DataPathBuilder<'_> {
     /// Starts both directions on the data thread. Returns the detector for inbound quiescence.
     pub(super) fn start(
         self,
-        data: &DataThread,
-        (listeners, datagrams): ConfiguredListeners,
+        runtime: &ListenerTasks,
+        listeners: ConfiguredListeners,
         capture: CaptureServices,
         all: &Metrics,
     ) -> InboundQuiescence {
         let discovery = Arc::new(ControlDiscovery::new(self.control.clone()));
         let membership = Arc::new(self.membership(&discovery));
         self.tasks.spawn_critical("trust", membership.trust.clone().run(self.tasks.token()));
-        let delivery = AppConnector::new(self.config);
-        let checked = self.check_health(&delivery, all);
+        let app = AppConnector::new(self.config);
+        let checked = self.check_health(&app, all);
         let spare = SpareWindows::new(&self.config.transport);
-        let inbound = self.inbound(&membership, delivery.clone(), &spare);
+        let inbound = self.inbound(&membership, app.clone(), &spare);
         let ahead = Arc::clone(&inbound);
         self.tasks.spawn("end users", async move {
             ahead.end_users.prefetch_keys(ahead.policy.clone()).await
         });
-        self.tasks.spawn_on(data.handle(), "inbound", inbound.accept(self.endpoint.clone()));
+        self.tasks.spawn_on(&runtime.data, "inbound", inbound.accept(self.endpoint.clone()));
         let outbound = self.outbound(&membership, spare, self.routing(&discovery));
         let routes = Arc::clone(&outbound.routing).follow(self.tasks.token());
-        self.tasks.spawn_on(data.handle(), "routes", routes);
-        for (spec, listener) in listeners {
-            let view = discovery.subscribe(&spec.service);
-            let name = format!("listen {spec}");
-            let (outbound, ownership, end) =
-                (Arc::clone(&outbound), self.ownership.clone(), self.tasks.token());
-            let route =
-                OutboundRoute { service: spec.service, port: PortKey::tcp(spec.port), view };
-            self.tasks.spawn_on(data.handle(), name, async move {
-                match ownership.acquired(&end).await {
-                    true => outbound.listen(listener, route).await,
-                    false => Ok(()),
-                }
-            });
+        self.tasks.spawn_on(&runtime.data, "routes", routes);
+        let route = |spec: &ListenSpec, port| OutboundRoute {
+            service: spec.service.clone(),
+            port,
+            view: discovery.subscribe(&spec.service),
+        };
+        for (spec, listener) in listeners.tcp {
+            let route = route(&spec, PortKey::tcp(spec.port));
+            runtime.spawn(format!("listen {spec}"), Arc::clone(&outbound).listen(listener, route));
         }
-        for (spec, socket) in datagrams {
-            let view = discovery.subscribe(&spec.service);
-            let name = format!("listen {spec}");
-            let (outbound, ownership, end) =
-                (Arc::clone(&outbound), self.ownership.clone(), self.tasks.token());
-            let route =
-                OutboundRoute { service: spec.service, port: PortKey::udp(spec.port), view };
-            self.tasks.spawn_on(data.handle(), name, async move {
-                if !ownership.acquired(&end).await {
-                    return Ok(());
-                }
-                let flows =
-                    UdpListener::new(&outbound, FlowSource::port(socket)?, FlowRoutes::One(route));
-                flows.run(ownership.released()).await;
-                io::Result::Ok(())
-            });
+        for (spec, socket) in listeners.udp {
+            let (route, ownership) =
+                (route(&spec, PortKey::udp(spec.port)), runtime.ownership.clone());
+            runtime.spawn(
+                format!("listen {spec}"),
+                Arc::clone(&outbound).listen_udp(socket, route, ownership),
+            );
         }
         let listeners = AssignedListeners {
             assigned: self.control.assigned(),
             services: Arc::clone(&discovery) as _,
             outbound: Arc::clone(&outbound),
-            runtime: (data.handle().clone(), self.tasks.clone(), self.ownership.clone()),
+            runtime: runtime.clone(),
         };
         self.tasks.spawn("assigned listeners", listeners.run());
-        let runtime = (data, self.tasks, self.ownership);
-        capture.serve(&self.config.capture, (discovery, outbound), runtime);
+
+        capture.serve(&self.config.capture, discovery, outbound, runtime);
         let assigning = AssignmentFollower {
             config: self.config.clone(),
             control: self.control.clone(),
-            delivery,
+            app,
             service_health: self.service_health,
             metrics: checked,
             served: self.served,
@@ -134,16 +111,18 @@ impl DataPathBuilder<'_> {
         InboundQuiescence::new(&self.admission.metrics)
     }
 
-    fn check_health(&self, delivery: &AppConnector, all: &Metrics) -> HealthMetrics {
+    fn check_health(&self, app: &AppConnector, all: &Metrics) -> HealthMetrics {
         let metrics = HealthMetrics::default();
         all.registry(|registry| metrics.register(registry));
         let on_change = self.service_health.callback(self.control);
         health::start(
             self.config,
-            (delivery, self.refusing),
+            app,
+            self.refusing,
             on_change,
             &metrics,
-            (self.tasks, self.readiness),
+            self.tasks,
+            self.readiness,
         );
         metrics
     }
@@ -166,7 +145,7 @@ impl DataPathBuilder<'_> {
     fn inbound(
         &self,
         membership: &Arc<MeshMembership>,
-        delivery: AppConnector,
+        app: AppConnector,
         spare: &SpareWindows,
     ) -> Arc<InboundProxy> {
         let limits = self.config.limits.clone();
@@ -186,7 +165,7 @@ impl DataPathBuilder<'_> {
             policy: policy(self.control, self.served.subscribe(), self.tasks),
             end_users: EndUserVerifier::new(publishers),
             clients: ClientRateLimits::new(self.control.routes()),
-            delivery,
+            app,
             transport,
             spare_windows: spare.clone(),
             metrics: self.admission.metrics.clone(),

@@ -2,8 +2,7 @@
 //! addresses.
 
 use super::control::ControlDiscovery;
-use crate::membership::ServiceWatch;
-use crate::names::{ServiceDirectory, SubscribedService};
+use crate::names::{ServiceDirectory, ServiceWatch, SubscribedService};
 use causeway_control::{ControlClient, EndpointLookupError, VipQueryError};
 use causeway_model::{ClusterName, ServiceName, Vip, VipName};
 use causeway_wire::view::{EndpointView, ServiceView};

@@ -1,7 +1,7 @@
 //! Checks the files named in a configuration without starting. Skips files that a platform mounts,
 //! so that a manifest can be checked on another host.
 
-use super::join_token;
+use super::credential::join_token;
 use crate::config::SidecarConfig;
 use causeway_capture::CaptureMode;
 use causeway_control::has_identity;
@@ -19,24 +19,28 @@ pub fn check_files(config: &SidecarConfig) -> Result<(), ConfigErrors> {
         && config.capture.dns_upstream.is_empty())
     .then_some(&config.capture.dns_resolv_conf);
     let token = match join_token(config) {
-        Err(error) => Some(format!("{error:#}")),
+        Err(error) => Some(with_causes(&error)),
         Ok(None) if config.token_file.is_some() => missing_token_problem(config),
         Ok(_) => None,
     };
-    let files = [
-        ("token-file", config.token_file.clone(), token),
-        (
-            "issuer-ca-file",
-            config.issuer_ca_file.clone(),
-            config.issuer_ca_file.as_deref().and_then(read_problem),
-        ),
-        ("dns-resolv-conf", resolv_conf.cloned(), resolv_conf.and_then(|path| read_problem(path))),
+    let ca_file = config.issuer_ca_file.as_ref();
+    let errors = [
+        file_error("token-file", config.token_file.as_ref(), token),
+        file_error("issuer-ca-file", ca_file, ca_file.and_then(|path| read_problem(path))),
+        file_error("dns-resolv-conf", resolv_conf, resolv_conf.and_then(|path| read_problem(path))),
     ];
-    let errors: Vec<ConfigError> = files.into_iter().filter_map(mistake).collect();
+    let errors: Vec<ConfigError> = errors.into_iter().flatten().collect();
     if errors.is_empty() { Ok(()) } else { Err(ConfigErrors { path: PathBuf::new(), errors }) }
 }
 
-fn mistake((key, path, problem): (&str, Option<PathBuf>, Option<String>)) -> Option<ConfigError> {
+/// The message of `error`, followed by those of its causes.
+fn with_causes(error: &dyn std::error::Error) -> String {
+    error
+        .source()
+        .map_or_else(|| error.to_string(), |cause| format!("{error}: {}", with_causes(cause)))
+}
+
+fn file_error(key: &str, path: Option<&PathBuf>, problem: Option<String>) -> Option<ConfigError> {
     let value = path.map(|path| format!("{:?}", path.display().to_string()));
     problem.map(|problem| ConfigError { key: key.to_owned(), value, problem, line: None })
 }

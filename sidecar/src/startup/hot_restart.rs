@@ -1,7 +1,7 @@
 //! Hot restart: takes over from the previous process and hands over to the next.
 
 use super::sockets::StartupSockets;
-use crate::intercept::InheritedVipSockets;
+use crate::outbound::InheritedVipSockets;
 use crate::socket_ownership::SocketOwnership;
 use causeway_control::ControlClient;
 use causeway_runtime::{Drain, HandoverListener, HandoverSet, Predecessor, Readiness};

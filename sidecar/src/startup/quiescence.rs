@@ -4,8 +4,7 @@
 //! reply when the connection closes cannot be retried, because its data may have been delivered. So
 //! connections close only after a quiet period.
 
-use crate::access_log::TrafficDirection;
-use crate::metrics::SidecarMetrics;
+use crate::metrics::{SidecarMetrics, TrafficDirection};
 use prometheus_client::metrics::counter::Counter;
 use std::time::Duration;
 use tokio::runtime::Handle;

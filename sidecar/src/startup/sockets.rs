@@ -1,9 +1,9 @@
 //! Listening sockets at startup: inherited from the previous process or newly bound, and offered to
 //! the next process.
 
+use super::error::{SidecarError, system_error};
 use crate::config::SidecarConfig;
-use crate::intercept::{InheritedVipSockets, VIP_SOCKET_PREFIX};
-use anyhow::Context;
+use crate::outbound::{InheritedVipSockets, VIP_SOCKET_PREFIX};
 use causeway_runtime::files::{create_private_dir, lock_dir};
 use causeway_runtime::{DirLock, HandoverSet, HandoverSocket, Predecessor, bind_tcp, take_over};
 use std::io;
@@ -29,7 +29,7 @@ impl StartupSockets {
     ///
     /// # Errors
     /// Another process holds the directory and does not hand over.
-    pub(super) async fn open(config: &SidecarConfig) -> anyhow::Result<Self> {
+    pub(super) async fn open(config: &SidecarConfig) -> Result<Self, SidecarError> {
         let Some(dir) = &config.state_dir else { return Ok(Self::default()) };
         create_private_dir(dir)?;
         let mut predecessor = if config.handover { predecessor(dir).await } else { None };
@@ -62,13 +62,13 @@ impl StartupSockets {
         flag: &'static str,
         name: String,
         addr: SocketAddr,
-    ) -> anyhow::Result<TcpListener> {
+    ) -> Result<TcpListener, SidecarError> {
         let taken = self.predecessor.as_mut().and_then(|process| process.tcp(&name, addr));
         let listener = taken.map_or_else(|| bind_tcp(what, flag, addr), Ok)?;
         if let Some(offers) = &self.offers {
             let shared = listener
                 .try_clone()
-                .with_context(|| format!("cannot share the listener on {addr}"))?;
+                .map_err(system_error(format!("cannot share the listener on {addr}")))?;
             offers.add(name, HandoverSocket::Tcp(shared))?;
         }
         Ok(listener)

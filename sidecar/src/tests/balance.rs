@@ -1,7 +1,7 @@
 //! Which endpoint connections go to: evenly, past what fails, and past a cluster that is silent.
 
 use super::mesh::{Cluster, Forwarder, Node, SOON, Setup, WINDOW, ask, echo, until};
-use crate::candidates::PeerTarget;
+use crate::peer::PeerTarget;
 use causeway_model::{Health, WorkloadId};
 use causeway_wire::view::{EndpointView, Offer};
 use socket2::{Domain, Socket, Type};

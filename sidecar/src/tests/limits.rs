@@ -1,8 +1,8 @@
 //! What a sidecar takes on at most, and what whoever comes then is told.
 
 use super::mesh::{SOON, ask, echo, pair, until};
-use crate::access_log::TrafficDirection::{Inbound, Outbound};
-use crate::hello;
+use crate::metrics::TrafficDirection::{Inbound, Outbound};
+use crate::peer::hello;
 use std::io::ErrorKind;
 use std::net::SocketAddr;
 use std::time::Duration;

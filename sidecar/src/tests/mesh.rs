@@ -6,23 +6,21 @@ mod forwarder;
 pub(super) use cluster::Cluster;
 pub(super) use forwarder::Forwarder;
 
-use crate::access_log::TrafficDirection;
-use crate::candidates::{CandidateSelector, PeerTarget};
-use crate::config::{SidecarConfig, SidecarOptions};
+use crate::config::{OutsidePolicy, SidecarConfig, SidecarOptions};
 use crate::descriptors::DescriptorBudget;
-use crate::direct_paths::DirectPaths;
-use crate::http_proxy::{EndUserVerifier, protocol_detection};
-use crate::inbound::{AppConnector, IdentityCounts, InboundProxy};
-use crate::intercept::{OutboundAdmission, OutsidePolicy};
+use crate::inbound::{AppConnector, EndUserVerifier, IdentityCounts, InboundProxy, serve_stream};
 use crate::load_balancing::LoadBalancers;
-use crate::membership::{InstanceDiscovery, MeshMembership};
-use crate::metrics::SidecarMetrics;
+use crate::metrics::{SidecarMetrics, TrafficDirection};
 use crate::names::SubscribedService;
-use crate::outbound::{OutboundProxy, OutboundRoute, PeerConnector, PeerPool};
-use crate::peer::SpareWindows;
-use crate::routing::{ClientRateLimits, OutboundRouting};
-use crate::trust::TrustMonitor;
-use crate::udp::{self, FlowLimits, FlowRoutes, FlowSource, UdpListener};
+use crate::outbound::{
+    CandidateSelector, FlowRoutes, OutboundAdmission, OutboundProxy, PeerConnector, PeerPool,
+    UdpListener, classify,
+};
+use crate::peer::{
+    DirectPaths, InstanceDiscovery, MeshMembership, PeerTarget, SpareWindows, TrustMonitor,
+};
+use crate::routing::{ClientRateLimits, OutboundRoute, OutboundRouting};
+use crate::udp::{self, FlowLimits, FlowSource};
 use causeway_identity::{BundleStore, ClientAuth, ServerRule, Svid, client_config, server_config};
 use causeway_jwks::{JwksClient, JwksRefreshConfig, ServerTrust};
 use causeway_model::{
@@ -236,7 +234,7 @@ impl Setup<'_> {
             policy,
             end_users: EndUserVerifier::new(publishers),
             clients: ClientRateLimits::new(routes.subscribe()),
-            delivery: AppConnector::new(&config),
+            app: AppConnector::new(&config),
             limits: config.limits.clone(),
             transport,
             spare_windows: spare_windows.clone(),
@@ -404,7 +402,7 @@ impl Node {
         };
         tokio::select! {
             biased;
-            begins = protocol_detection::detect(&self.outbound, tcp, &mut route) => begins.is_ok(),
+            begins = classify(&self.outbound, tcp, &mut route) => begins.is_ok(),
             () = async {} => false,
         }
     }
@@ -511,10 +509,10 @@ impl Node {
             view: self.view.subscribe(),
         };
         let taken = self.outbound.admission.admit(tcp, addr, None, None).unwrap();
-        let outbound = Arc::clone(&self.outbound).run(taken, route);
+        let outbound = Arc::clone(&self.outbound).proxy_connection(taken, route);
         let peer = self.pool.up(target).unwrap();
         let halves = peer.connection.open_bi().await.unwrap();
-        let inbound = crate::inbound::serve_stream(&self.inbound, &peer, halves);
+        let inbound = serve_stream(&self.inbound, &peer, halves);
         (size_of_val(&outbound), size_of_val(&inbound))
     }
 

@@ -424,7 +424,7 @@ async fn only_so_many_requests_are_under_way() {
 #[tokio::test]
 async fn only_so_many_connections_are_open_whose_requests_are_not_looked_at() {
     let pair = super::mesh::pair(web("a").await.0).await;
-    super::speech::declare(&pair, "80/opaque", &[2]);
+    super::protocol_detection::declare(&pair, "80/opaque", &[2]);
     let asks = async || {
         let mut tcp = TcpStream::connect(pair.listen).await.unwrap();
         tcp.write_all(b"GET / HTTP/1.1\r\nhost: x\r\n\r\n").await.unwrap();

@@ -1,8 +1,8 @@
 //! Bytes: all of them, in order, no more than fit, over many streams.
 
 use super::mesh::{SOON, Setup, WINDOW, application, ask, echo, pair, pair_of, pair_with, until};
-use crate::access_log::TrafficDirection::{Inbound, Outbound};
-use crate::candidates::PeerTarget;
+use crate::metrics::TrafficDirection::{Inbound, Outbound};
+use crate::peer::PeerTarget;
 use causeway_model::WorkloadId;
 use causeway_runtime::bind_tcp;
 use std::collections::BTreeMap;
@@ -57,7 +57,8 @@ async fn connections_count_for_their_source_and_destination() {
     }
     for (node, direction) in [(&pair.client, "outbound"), (&pair.server, "inbound")] {
         let of = format!(
-            "direction=\"{direction}\",source=\"spiffe://iad.mesh/ns/shop/sa/web\",destination=\"pay.shop\""
+            "direction=\"{direction}\",source=\"spiffe://iad.mesh/ns/shop/sa/web\",\
+            destination=\"pay.shop\""
         );
         for (name, value) in [
             ("outcomes_total{OF,reason=\"done\"}", 2),

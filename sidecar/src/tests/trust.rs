@@ -3,8 +3,8 @@
 use super::mesh::{
     Cluster, Forwarder, Node, SOON, Setup, WINDOW, application, ask, echo, pair, until,
 };
-use crate::access_log::TrafficDirection::{Inbound, Outbound};
-use crate::candidates::PeerTarget;
+use crate::metrics::TrafficDirection::{Inbound, Outbound};
+use crate::peer::PeerTarget;
 use causeway_identity::MAX_CLOCK_SKEW;
 use causeway_model::{ServiceHandle, WorkloadId};
 use std::io::ErrorKind;

@@ -1,7 +1,7 @@
 //! Flows of UDP between two sidecars.
 
 use super::mesh::{Cluster, Forwarder, Node, SOON, Setup, WINDOW, ask, echo, until};
-use crate::access_log::TrafficDirection::{Inbound, Outbound};
+use crate::metrics::TrafficDirection::{Inbound, Outbound};
 use causeway_policy::InboundPolicy;
 use std::collections::{BTreeMap, HashSet};
 use std::net::SocketAddr;

@@ -7,7 +7,8 @@
 use bytes::{Bytes, BytesMut};
 use causeway_wire::datagram::put_capsule;
 use std::collections::VecDeque;
-use std::sync::atomic::{AtomicUsize, Ordering::Relaxed};
+use std::sync::atomic::AtomicUsize;
+use std::sync::atomic::Ordering::Relaxed;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use tokio::sync::Notify;
 
@@ -54,24 +55,32 @@ struct OutboxQueue {
     retains: bool,
 }
 
+/// What happens to a queued payload once it is sent.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum SentPayloads {
+    /// It can be [replayed](FlowOutbox::rewind) until the flow is [accepted](FlowOutbox::accept).
+    Retain,
+    Discard,
+}
+
 /// The payloads queued for one flow's stream.
 #[derive(Debug)]
-pub(super) struct FlowOutbox {
+pub(crate) struct FlowOutbox {
     queue: Mutex<OutboxQueue>,
     wake: Notify,
     budget: OutboxBudget,
 }
 
 impl FlowOutbox {
-    /// Creates an empty queue. If it `retains`, sent payloads can be [replayed](Self::rewind) until
-    /// the flow is [accepted](Self::accept).
-    pub(super) fn new(budget: &OutboxBudget, retains: bool) -> Self {
+    /// Creates an empty queue.
+    pub(crate) fn new(budget: &OutboxBudget, sent: SentPayloads) -> Self {
+        let retains = sent == SentPayloads::Retain;
         let queue = OutboxQueue { payloads: VecDeque::new(), bytes: 0, sent: 0, retains };
         Self { queue: Mutex::new(queue), wake: Notify::new(), budget: budget.clone() }
     }
 
     /// Queues a payload. Returns `false` if the queue or the budget is full.
-    pub(super) fn push(&self, payload: &[u8]) -> bool {
+    pub(crate) fn push(&self, payload: &[u8]) -> bool {
         let size = payload.len() + OVERHEAD;
         let mut queue = self.lock();
         let fits = queue.payloads.len() < MAX_PAYLOADS && queue.bytes + size <= MAX_BYTES;
@@ -86,7 +95,7 @@ impl FlowOutbox {
     }
 
     /// Encodes the next batch of payloads as capsules; empty if none is queued.
-    pub(super) fn capsules(&self) -> Bytes {
+    pub(crate) fn capsules(&self) -> Bytes {
         let mut out = BytesMut::new();
         let mut queue = self.lock();
         while out.len() < MAX_BATCH_BYTES
@@ -99,17 +108,17 @@ impl FlowOutbox {
     }
 
     /// Waits until new payloads may be queued. Supports only one waiter.
-    pub(super) async fn wait(&self) {
+    pub(crate) async fn wait(&self) {
         self.wake.notified().await;
     }
 
     /// Replays the retained payloads.
-    pub(super) fn rewind(&self) {
+    pub(crate) fn rewind(&self) {
         self.lock().sent = 0;
     }
 
     /// Stops retaining payloads and drops those already sent. Runs `then` under the lock.
-    pub(super) fn accept(&self, then: impl FnOnce()) {
+    pub(crate) fn accept(&self, then: impl FnOnce()) {
         let mut queue = self.lock();
         queue.retains = false;
         while queue.sent > 0 {
@@ -120,7 +129,7 @@ impl FlowOutbox {
     }
 
     /// Drops all payloads.
-    pub(super) fn clear(&self) {
+    pub(crate) fn clear(&self) {
         let mut queue = self.lock();
         self.budget.release(queue.bytes);
         *queue =
@@ -171,7 +180,7 @@ mod tests {
     #[test]
     fn what_was_said_is_said_again_until_it_is_accepted() {
         let budget = OutboxBudget::default();
-        let outbox = FlowOutbox::new(&budget, true);
+        let outbox = FlowOutbox::new(&budget, SentPayloads::Retain);
         assert!(outbox.push(b"one") && outbox.push(b"two"));
         assert_eq!(sent(&outbox), ["one", "two"]);
         assert!(outbox.push(b"three"));
@@ -192,13 +201,14 @@ mod tests {
     #[test]
     fn what_waits_is_bounded_for_one_flow_and_for_all() {
         let budget = OutboxBudget::default();
-        let small = FlowOutbox::new(&budget, false);
+        let small = FlowOutbox::new(&budget, SentPayloads::Discard);
         let fit = (0..).take_while(|_| small.push(b"")).count();
         assert_eq!(fit, MAX_PAYLOADS);
         drop(small);
         assert_eq!(budget.used(), 0);
         let payload = vec![0; 65_507];
-        let mut flows: Vec<FlowOutbox> = (0..70).map(|_| FlowOutbox::new(&budget, true)).collect();
+        let mut flows: Vec<FlowOutbox> =
+            (0..70).map(|_| FlowOutbox::new(&budget, SentPayloads::Retain)).collect();
         for flow in &flows {
             while flow.push(&payload) {}
             assert!(flow.lock().bytes <= MAX_BYTES);

@@ -1,12 +1,13 @@
 //! Delivers a flow's payloads to the application, and tracks the flow's activity.
 
-use super::metrics::{DropReason, FlowCounters};
 use super::socket;
 use super::source::FlowReplySocket;
+use crate::metrics::{DropReason, FlowCounters};
 use std::io::{ErrorKind, Result};
 use std::net::SocketAddr;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicU32, AtomicU64, Ordering::Relaxed};
+use std::sync::atomic::Ordering::Relaxed;
+use std::sync::atomic::{AtomicU32, AtomicU64};
 use std::time::{Duration, Instant};
 use tokio::sync::Notify;
 
@@ -15,31 +16,31 @@ const MAX_REFUSALS: u32 = 3;
 
 /// The time of a flow's last traffic.
 #[derive(Debug)]
-pub(super) struct FlowActivity {
+pub(crate) struct FlowActivity {
     began: Instant,
     /// Milliseconds from `began` to the last traffic.
     last: AtomicU64,
 }
 
 impl FlowActivity {
-    pub(super) fn new(now: Instant) -> Self {
+    pub(crate) fn new(now: Instant) -> Self {
         Self { began: now, last: AtomicU64::new(0) }
     }
 
-    pub(super) fn touch(&self, now: Instant) {
+    pub(crate) fn touch(&self, now: Instant) {
         let since = now.saturating_duration_since(self.began).as_millis();
         self.last.store(u64::try_from(since).unwrap_or(u64::MAX), Relaxed);
     }
 
     /// Time since the last traffic.
-    pub(super) fn idle_for(&self) -> Duration {
+    pub(crate) fn idle_for(&self) -> Duration {
         self.began.elapsed().saturating_sub(Duration::from_millis(self.last.load(Relaxed)))
     }
 }
 
 /// The socket toward the application.
 #[derive(Debug)]
-pub(super) enum FlowSocket {
+pub(crate) enum FlowSocket {
     /// A dedicated socket connected to the server application.
     Connected(Arc<tokio::net::UdpSocket>),
     /// A shared socket, and the client application's address.
@@ -57,10 +58,10 @@ impl FlowSocket {
 
 /// Delivers payloads to the application. Never blocks.
 #[derive(Debug)]
-pub(super) struct FlowSink {
+pub(crate) struct FlowSink {
     socket: FlowSocket,
-    pub(super) activity: FlowActivity,
-    pub(super) counts: FlowCounters,
+    pub(crate) activity: FlowActivity,
+    pub(crate) counts: FlowCounters,
     /// Refusals since the last reply.
     refusals: AtomicU32,
     /// Notified on each refusal.
@@ -68,13 +69,13 @@ pub(super) struct FlowSink {
 }
 
 impl FlowSink {
-    pub(super) fn new(socket: FlowSocket, counts: FlowCounters) -> Self {
+    pub(crate) fn new(socket: FlowSocket, counts: FlowCounters) -> Self {
         let activity = FlowActivity::new(Instant::now());
         Self { socket, activity, counts, refusals: AtomicU32::new(0), refused: Notify::new() }
     }
 
     /// Delivers a payload received at about `now`.
-    pub(super) fn deliver(&self, payload: &[u8], now: Instant) {
+    pub(crate) fn deliver(&self, payload: &[u8], now: Instant) {
         self.activity.touch(now);
         let mut sent = self.socket.send(payload);
         // the error belongs to an earlier payload, and this one was not sent
@@ -94,20 +95,20 @@ impl FlowSink {
     }
 
     /// Records a reply from the application at about `now`.
-    pub(super) fn record_reply(&self, now: Instant) {
+    pub(crate) fn record_reply(&self, now: Instant) {
         self.activity.touch(now);
         self.refusals.store(0, Relaxed);
     }
 
     /// Records that an earlier payload was refused.
-    pub(super) fn record_refusal(&self) {
+    pub(crate) fn record_refusal(&self) {
         self.refusals.fetch_add(1, Relaxed);
         self.refused.notify_one();
     }
 
     /// Resolves when the application is down: after one refusal if it never replied, otherwise
     /// after several in a row.
-    pub(super) async fn gone(&self, ever_answered: impl Fn() -> bool) {
+    pub(crate) async fn gone(&self, ever_answered: impl Fn() -> bool) {
         loop {
             let least = if ever_answered() { MAX_REFUSALS } else { 1 };
             if self.refusals.load(Relaxed) >= least {

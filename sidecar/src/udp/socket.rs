@@ -14,6 +14,9 @@ const REQUESTED_BUFFER_BYTES: usize = 2 << 20;
 /// A smaller granted size causes a warning.
 const MIN_BUFFER_BYTES: usize = 1 << 20;
 
+/// Yield after this many datagrams.
+pub(crate) const DATAGRAMS_PER_YIELD: usize = 64;
+
 /// Binds a non-blocking socket on `addr` for applications to send to.
 ///
 /// # Errors
@@ -74,16 +77,16 @@ thread_local! {
     static SCRATCH: RefCell<Vec<u8>> = RefCell::new(vec![0; FLOW_PREFIX + MAX_PAYLOAD + 1]);
 }
 
-/// Runs `use_it` with the thread-local buffer, which fits a flow id and any payload.
-pub(super) fn with_scratch<T>(use_it: impl FnOnce(&mut [u8]) -> T) -> T {
-    SCRATCH.with_borrow_mut(|scratch| use_it(scratch))
+/// Runs `work` with the thread-local buffer, which fits a flow id and any payload.
+pub(crate) fn with_scratch<T>(work: impl FnOnce(&mut [u8]) -> T) -> T {
+    SCRATCH.with_borrow_mut(|scratch| work(scratch))
 }
 
 /// Sends a payload without checking the runtime's readiness, which is set only after a wait.
 ///
 /// # Errors
 /// The system error; [`ErrorKind::WouldBlock`] if the buffer is full.
-pub(super) fn send(socket: &impl AsFd, payload: &[u8], to: Option<SocketAddr>) -> io::Result<()> {
+pub(crate) fn send(socket: &impl AsFd, payload: &[u8], to: Option<SocketAddr>) -> io::Result<()> {
     let socket = SockRef::from(socket);
     loop {
         let sent = match to {

@@ -1,7 +1,7 @@
 //! The sockets that applications send datagrams to: one per service port, or one for all captured
 //! traffic.
 
-use super::socket;
+use super::socket::{self, DATAGRAMS_PER_YIELD};
 use crate::descriptors::DescriptorBudget;
 use causeway_capture::{RedirectedBatch, ReplySocket, TransparentUdp};
 use causeway_wire::datagram::FLOW_PREFIX;
@@ -11,14 +11,11 @@ use std::net::{SocketAddr, UdpSocket};
 use std::sync::{Arc, Weak};
 use tokio::sync::OwnedSemaphorePermit;
 
-/// Yield after this many datagrams.
-const DATAGRAMS_PER_YIELD: usize = 64;
-
 /// Identifies a flow by its source and, for captured traffic, its original destination.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
-pub(super) struct FlowKey {
-    pub(super) from: SocketAddr,
-    pub(super) to: Option<SocketAddr>,
+pub(crate) struct FlowKey {
+    pub(crate) from: SocketAddr,
+    pub(crate) to: Option<SocketAddr>,
 }
 
 /// The socket that sends replies to applications.
@@ -40,7 +37,7 @@ impl FlowReplySocket {
     ///
     /// # Errors
     /// The system error; [`ErrorKind::WouldBlock`] if the buffer is full.
-    pub(super) fn send(&self, payload: &[u8], to: SocketAddr) -> io::Result<()> {
+    pub(crate) fn send(&self, payload: &[u8], to: SocketAddr) -> io::Result<()> {
         match self {
             Self::Port(socket) => socket::send(socket, payload, Some(to)),
             Self::Virtual { socket, .. } => loop {
@@ -91,7 +88,7 @@ impl FlowSource {
 
     /// Waits until there may be datagrams to [read](Self::read_batch). Cancel safe, provided they
     /// are read immediately.
-    pub(super) async fn ready(&mut self) -> io::Result<()> {
+    pub(crate) async fn ready(&mut self) -> io::Result<()> {
         match self {
             Self::Port { socket, .. } => socket.readable().await,
             Self::Transparent { socket, batch, .. } => socket.recv(batch).await,
@@ -103,9 +100,9 @@ impl FlowSource {
     ///
     /// # Errors
     /// The system error.
-    pub(super) fn read_batch(
+    pub(crate) fn read_batch(
         &mut self,
-        mut take: impl FnMut(FlowKey, &mut [u8]),
+        mut on_datagram: impl FnMut(FlowKey, &mut [u8]),
     ) -> io::Result<bool> {
         match self {
             Self::Port { socket, .. } => socket::with_scratch(|scratch| {
@@ -114,7 +111,7 @@ impl FlowSource {
                         Ok((length, from)) => {
                             let framed =
                                 scratch.get_mut(..FLOW_PREFIX + length).unwrap_or_default();
-                            take(FlowKey { from, to: None }, framed);
+                            on_datagram(FlowKey { from, to: None }, framed);
                         }
                         Err(error) if error.kind() == ErrorKind::WouldBlock => return Ok(false),
                         Err(error) => return Err(error),
@@ -127,7 +124,10 @@ impl FlowSource {
                     let end = FLOW_PREFIX + datagram.payload.len();
                     let Some(framed) = scratch.get_mut(..end) else { continue };
                     framed[FLOW_PREFIX..].copy_from_slice(datagram.payload);
-                    take(FlowKey { from: datagram.source, to: Some(datagram.original) }, framed);
+                    on_datagram(
+                        FlowKey { from: datagram.source, to: Some(datagram.original) },
+                        framed,
+                    );
                 }
                 Ok(false)
             }),
@@ -138,7 +138,7 @@ impl FlowSource {
     ///
     /// # Errors
     /// There is no route to the virtual address, or no descriptor is left.
-    pub(super) fn replies(
+    pub(crate) fn replies(
         &mut self,
         key: FlowKey,
         descriptors: &DescriptorBudget,
@@ -161,7 +161,7 @@ impl FlowSource {
     }
 
     /// Removes reply sockets that no flow uses.
-    pub(super) fn sweep(&mut self) {
+    pub(crate) fn sweep(&mut self) {
         if let Self::Transparent { replies, .. } = self {
             replies.retain(|_, socket| socket.strong_count() > 0);
         }

@@ -1,19 +1,19 @@
 //! The open flows of one peer connection by id, and the task that reads its datagrams.
 
-use super::metrics::{DropReason, UdpDirectionMetrics};
 use super::sink::FlowSink;
+use super::socket::DATAGRAMS_PER_YIELD;
+use crate::metrics::{DropReason, UdpDirectionMetrics};
 use bytes::Bytes;
 use causeway_transport::{Connection, ConnectionError};
 use causeway_wire::datagram::FlowId;
 use rustc_hash::FxHashMap;
+use std::convert::Infallible;
+use std::future::pending;
 use std::pin::pin;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::task::{Context, Poll, Waker};
 use std::time::Instant;
 use tokio::task::AbortHandle;
-
-/// Yield after this many datagrams.
-const DATAGRAMS_PER_YIELD: usize = 64;
 
 #[derive(Debug, Default)]
 struct OpenFlows {
@@ -29,9 +29,9 @@ pub(crate) struct FlowTable {
 
 /// A flow's table entry, removed on drop.
 #[derive(Debug)]
-pub(super) struct FlowSlot {
+pub(crate) struct FlowSlot {
     table: FlowTable,
-    pub(super) id: FlowId,
+    pub(crate) id: FlowId,
 }
 
 /// Reads a connection's datagrams until dropped or until the connection closes.
@@ -41,7 +41,7 @@ pub(crate) struct DatagramReader(AbortHandle);
 impl FlowTable {
     /// Allocates a flow id on the client side; `None` if all are in use. Ids rotate, so that late
     /// datagrams of an ended flow do not reach a new one.
-    pub(super) fn allocate(&self, sink: &Arc<FlowSink>) -> Option<FlowSlot> {
+    pub(crate) fn allocate(&self, sink: &Arc<FlowSink>) -> Option<FlowSlot> {
         let mut open = self.lock();
         if open.flows.len() > usize::from(u16::MAX) {
             return None;
@@ -56,7 +56,7 @@ impl FlowTable {
     }
 
     /// Claims the id that the client chose; `None` if it is in use.
-    pub(super) fn claim(&self, id: FlowId, sink: &Arc<FlowSink>) -> Option<FlowSlot> {
+    pub(crate) fn claim(&self, id: FlowId, sink: &Arc<FlowSink>) -> Option<FlowSlot> {
         let mut open = self.lock();
         if open.flows.contains_key(&id.0) {
             return None;
@@ -142,14 +142,25 @@ impl Drop for DatagramReader {
     }
 }
 
+/// Discards datagrams on a connection that cannot have flows yet.
+pub(crate) async fn discard_datagrams(connection: &Connection) -> Infallible {
+    let read = async {
+        loop {
+            connection.read_datagram().await?;
+        }
+    };
+    // the connection's owner handles the close
+    let _: Result<Infallible, ConnectionError> = read.await;
+    pending().await
+}
+
 #[cfg(test)]
 mod tests {
-    use super::super::metrics::{FlowCounters, UdpMetrics};
-    use super::super::sink::FlowSocket;
-    use super::super::socket::bind;
-    use super::super::source::FlowReplySocket;
     use super::*;
-    use crate::access_log::TrafficDirection;
+    use crate::metrics::{FlowCounters, TrafficDirection, UdpMetrics};
+    use crate::udp::sink::FlowSocket;
+    use crate::udp::socket::bind;
+    use crate::udp::source::FlowReplySocket;
 
     fn sink(metrics: &UdpMetrics) -> Arc<FlowSink> {
         let socket = bind("127.0.0.1:0".parse().unwrap()).unwrap();

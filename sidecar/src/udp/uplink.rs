@@ -1,27 +1,27 @@
 //! Sends an accepted flow's payloads to its peer.
 
-use super::metrics::{DropReason, FlowCounters};
 use super::outbox::FlowOutbox;
+use crate::metrics::{DropReason, FlowCounters};
 use bytes::Bytes;
 use causeway_transport::{Connection, SendDatagramError};
 use causeway_wire::datagram::{FLOW_PREFIX, FlowId};
 
 /// The connection and id of an accepted flow.
 #[derive(Debug)]
-pub(super) struct FlowUplink {
+pub(crate) struct FlowUplink {
     connection: Connection,
     id: FlowId,
 }
 
 impl FlowUplink {
-    pub(super) fn new(connection: &Connection, id: FlowId) -> Self {
+    pub(crate) fn new(connection: &Connection, id: FlowId) -> Self {
         Self { connection: connection.clone(), id }
     }
 
     /// Sends the payload after the first [`FLOW_PREFIX`] bytes of `framed`, which are overwritten.
     /// Uses a datagram if it fits, otherwise the stream; the size limit can change at any time.
     /// Never blocks.
-    pub(super) fn send(&self, framed: &mut [u8], outbox: &FlowOutbox, counts: &FlowCounters) {
+    pub(crate) fn send(&self, framed: &mut [u8], outbox: &FlowOutbox, counts: &FlowCounters) {
         let Some((prefix, payload)) = framed.split_first_chunk_mut::<FLOW_PREFIX>() else { return };
         *prefix = self.id.prefix();
         let length = payload.len();
@@ -36,13 +36,13 @@ impl FlowUplink {
             }
             // the flow's stream reports the loss
             Err(SendDatagramError::ConnectionLost(_)) => {}
-            Err(_) => queue(framed.get(FLOW_PREFIX..).unwrap_or_default(), outbox, counts),
+            Err(_) => queue_payload(framed.get(FLOW_PREFIX..).unwrap_or_default(), outbox, counts),
         }
     }
 }
 
 /// Queues `payload` for the flow's stream, or drops it if the queue is full.
-pub(super) fn queue(payload: &[u8], outbox: &FlowOutbox, counts: &FlowCounters) {
+pub(crate) fn queue_payload(payload: &[u8], outbox: &FlowOutbox, counts: &FlowCounters) {
     if outbox.push(payload) {
         counts.add_to_mesh(payload.len());
         counts.streamed();

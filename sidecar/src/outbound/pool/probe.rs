@@ -1,10 +1,10 @@
 //! Probes a suspect cluster, one dial at a time, so that traffic returns when it recovers.
 
-use super::super::connect::DialPlan;
-use super::{PeerPool, PeerPoolKey};
-use crate::candidates::CandidateSelector;
-use crate::membership::ServiceWatch;
-use crate::outbound_error::OutboundError;
+use super::{PeerPool, PeerPoolKey, PeerSlot};
+use crate::names::ServiceWatch;
+use crate::outbound::candidates::CandidateSelector;
+use crate::outbound::dial::DialPlan;
+use crate::outbound::error::OutboundError;
 use crate::peer::PeerConnection;
 use causeway_balance::TrafficClass;
 use causeway_model::{ClusterId, PortKey, ServiceName};
@@ -30,7 +30,7 @@ const LONG_OUTAGE_BACKOFF: Duration = Duration::from_secs(5);
 const RECEIVE_CHECK_INTERVAL: Duration = Duration::from_millis(100);
 
 /// The service port whose endpoints are probed.
-pub(in crate::outbound) struct ProbeTargets {
+pub(crate) struct ProbeTargets {
     pub(in crate::outbound) selector: CandidateSelector,
     pub(in crate::outbound) view: ServiceWatch,
     pub(in crate::outbound) service: ServiceName,
@@ -106,7 +106,7 @@ impl PeerPool {
     fn keep(&self, key: PeerPoolKey, peer: PeerConnection, hello: DataHello) {
         let peer = Arc::new(peer);
         let slot = self.lock().slots.get(&key).cloned();
-        if slot.as_ref().is_some_and(super::PeerSlot::is_alive) {
+        if slot.as_ref().is_some_and(PeerSlot::is_alive) {
             close(
                 &peer.connection,
                 CloseCode::Superseded,
@@ -114,7 +114,7 @@ impl PeerPool {
             );
             return self.balancers.record_activity(peer.cluster, Some(key.0));
         }
-        let old = slot.as_ref().and_then(super::PeerSlot::peer).filter(|old| old.is_open());
+        let old = slot.as_ref().and_then(PeerSlot::peer).filter(|old| old.is_open());
         let (_, adopted) = self.adopt(key, &peer, old);
         let pool = self.clone();
         self.connector.tasks.spawn("peer", async move {

@@ -1,0 +1,413 @@
+//! The pipeline of an inbound HTTP request: from a peer's stream to the application, and back.
+
+mod responder;
+mod upstream_error;
+
+use super::authorization::{AdmittedRequest, RequestRejection, authorize_request};
+use super::refusal::{StreamRefusal, denial_text};
+use super::{InboundProxy, dial_application};
+use crate::access_log::AccessLogEntry;
+use crate::peer::PeerConnection;
+use crate::quic_stream::StreamHalves;
+use crate::relay::{MeshBody, TunnelSource, relay_tunnel};
+use causeway_http::{
+    AppBody, AppError, AppHttpVersion, AppPoolError, AppSender, HalfCloseHandle, InterimResponses,
+    MessageReader, MessageWriteError, ReplayBody, RequestHead, ResponseHead, SendRequestError,
+    binds_connection, frame, is_grpc,
+};
+use causeway_transport::{RecvStream, VarInt};
+use causeway_wire::CloseCode;
+use causeway_wire::data::StreamHeader;
+use http::{Response, Version};
+use responder::PeerResponder;
+use std::convert::Infallible;
+use std::future::pending;
+use std::net::SocketAddr;
+use std::pin::pin;
+use std::sync::Arc;
+use std::sync::atomic::Ordering::Relaxed;
+use std::time::Duration;
+use tokio::sync::watch;
+use tokio::time::{sleep, sleep_until, timeout};
+use upstream_error::UpstreamRequestError;
+
+/// If the application responds within this time, the acceptance shares the response's packet.
+const ACCEPT_DELAY: Duration = Duration::from_millis(5);
+/// Maximum sends of a request that the application refuses unprocessed. The last one uses a new
+/// connection.
+const MAX_SEND_ATTEMPTS: u32 = 4;
+/// How long to wait for a connection to become reusable after its response was read.
+const POOL_RETURN_TIMEOUT: Duration = Duration::from_secs(1);
+
+/// Serves a stream whose header announces an HTTP request: authorize, forward to the application,
+/// relay the response.
+pub(super) async fn serve_request(
+    inbound: &InboundProxy,
+    peer: &Arc<PeerConnection>,
+    (send, recv): StreamHalves,
+    header: &StreamHeader,
+    access: &mut AccessLogEntry,
+) {
+    access.convert_to_request();
+    let (half, stream) = (watch::Sender::new(None), VarInt::from(send.id()).into_inner());
+    let mut responder = PeerResponder::new(send);
+    let mut reader = MessageReader::new(recv);
+    let refused = match authorize_request(inbound, peer, header, &mut reader, access).await {
+        Ok(admitted) => {
+            let client_gone = responder.writer.peer_stopped();
+            tokio::select! {
+                () = forward_request(
+                    inbound, peer,  &mut responder, reader ,  header, &admitted.head, &half , access
+                ) => None,
+                never = forward_half_close(peer, stream, &half) => match never {},
+                refused = admitted.revoked(inbound, peer, header) => Some(refused),
+                // a fallback in case the client's cancellation does not arrive
+                () = deadline_passed(&admitted) => {
+                    responder.deadline_exceeded(&admitted.head, access).await;
+                    None
+                }
+                // dropping the connection tells the application to stop working on the request
+                () = client_gone => {
+                    access.set_reason(CloseCode::TcpReset.reason());
+                    return responder.writer.abort(CloseCode::Done);
+                }
+            }
+        }
+        Err(RequestRejection::Refused(refused)) => Some(refused),
+        Err(RequestRejection::Local { response, grpc }) => {
+            responder.respond(response, grpc, access).await;
+            None
+        }
+        Err(RequestRejection::BadToken { why, grpc }) => {
+            let (reason, text) = why.client_error();
+            responder.respond_locally(reason, &text, grpc, access).await;
+            access.record_failure(reason, &why.detail);
+            None
+        }
+    };
+    match refused {
+        None => responder.writer.wait_for_ack().await,
+        Some(refused) if !responder.accepted => {
+            match refused.decision.as_deref() {
+                // the client's sidecar converts this to a gRPC response if needed
+                Some(decision) => {
+                    let (reason, text) =
+                        (refused.code.reason(), denial_text(inbound, peer, header, decision));
+                    responder.respond_locally(reason, &text, false, access).await;
+                    access.record_failure(reason, &refused.detail);
+                }
+                None => responder.refuse(&refused, peer, false, access).await,
+            }
+            responder.writer.wait_for_ack().await;
+        }
+        Some(refused) => {
+            access.record_failure(refused.code.reason(), &refused.detail);
+            responder.writer.abort(refused.code);
+        }
+    }
+}
+
+/// Sends an authorized request to the application, and its response to the peer.
+async fn forward_request(
+    inbound: &InboundProxy,
+    peer: &Arc<PeerConnection>,
+    responder: &mut PeerResponder,
+    reader: MessageReader<RecvStream>,
+    header: &StreamHeader,
+    head: &RequestHead,
+    half_close: &watch::Sender<Option<HalfCloseHandle>>,
+    access: &mut AccessLogEntry,
+) {
+    let Ok(_permit) = Arc::clone(&inbound.streams).try_acquire_owned() else {
+        return responder.refuse(&CloseCode::Overloaded.into(), peer, false, access).await;
+    };
+    let Some(addr) = inbound.app.addr(&header.service, header.port) else {
+        return responder.refuse(&CloseCode::PortUnknown.into(), peer, false, access).await;
+    };
+    // over HTTP/2, tunneled bytes are an ordinary body
+    let (grpc, tunnels) =
+        (is_grpc(&head.headers), head.may_tunnel() && head.version != Version::HTTP_2);
+    let incoming = reader.body(&head.headers, head.empty);
+    let (body, tunnel_source) = match tunnels {
+        true if head.body_first => {
+            let (body, tunnel_source) = MeshBody::before_tunnel(incoming, peer);
+            (body, Some(tunnel_source))
+        }
+        true => (MeshBody::empty(peer), Some(TunnelSource::Head(incoming))),
+        false => (MeshBody::new(incoming, peer), None),
+    };
+    let bytes = body.bytes();
+    let request = UpstreamRequest { inbound, header, head, addr, half_close };
+    match request.send(body, responder, access).await {
+        Ok((response, sender))
+            if tunnels && ResponseHead::is_tunnel_of(&response, &head.method) =>
+        {
+            switch_protocol(response, sender, tunnel_source, responder, access).await;
+        }
+        Ok((response, sender)) => {
+            let bound = binds_connection(&head.headers) || binds_connection(response.headers());
+            send_response(response, responder, peer, access).await;
+            if !bound {
+                // a connection that is still sending the request cannot be reused
+                let _ =
+                    timeout(POOL_RETURN_TIMEOUT, inbound.app.pool().release(&addr, sender)).await;
+            }
+        }
+        Err(UpstreamRequestError::Refused(refused)) => {
+            responder.refuse(&refused, peer, grpc, access).await
+        }
+        Err(UpstreamRequestError::Reset(code)) => responder.reset(code, peer, grpc, access).await,
+        Err(UpstreamRequestError::NoResponse { reason, text, detail }) => {
+            responder.respond_locally(reason, text, grpc, access).await;
+            access.record_failure(reason, &detail);
+        }
+    }
+    access.meter.add_from_mesh(usize::try_from(bytes.load(Relaxed)).unwrap_or(usize::MAX));
+}
+
+/// Sends the application's response to the peer.
+async fn send_response(
+    mut response: Response<AppBody>,
+    responder: &mut PeerResponder,
+    peer: &PeerConnection,
+    access: &mut AccessLogEntry,
+) {
+    let mut head = ResponseHead::of(&mut response);
+    head.phrase = head.phrase.filter(|_| peer.supports_http_signals());
+    access.set_status(head.status);
+    responder.responded = true;
+    let mut before = responder.accept_frames();
+    match frame(&head) {
+        Ok(head) => before.push(head),
+        Err(error) => {
+            let (reason, text) =
+                ("upstream-invalid", "cannot forward the head of the application's response");
+            responder.respond_locally(reason, text, false, access).await;
+            return access.record_failure(reason, &error);
+        }
+    }
+    let on_sent = |count| access.meter.add_to_mesh(count);
+    match responder.writer.write_body(before, response.body_mut(), on_sent).await {
+        Ok(()) => access.set_reason(CloseCode::Done.reason()),
+        Err(error) if reset_code(&error).is_some() => {
+            responder.reset(reset_code(&error).unwrap_or_default(), peer, false, access).await;
+        }
+        Err(error) => {
+            access.record_failure(error.reason(), &error);
+            let code = if matches!(error, MessageWriteError::Stopped(_)) {
+                CloseCode::Done
+            } else {
+                CloseCode::TcpReset
+            };
+            responder.writer.abort(code);
+        }
+    }
+}
+
+/// The HTTP/2 error code, if the application reset its response.
+fn reset_code(error: &MessageWriteError<AppError>) -> Option<u32> {
+    match error {
+        MessageWriteError::Body(error) => error.reset(),
+        _ => None,
+    }
+}
+
+/// Sends the upgrade response to the peer and relays the tunnel.
+async fn switch_protocol(
+    mut response: Response<AppBody>,
+    sender: AppSender,
+    tunnel_source: Option<TunnelSource>,
+    responder: &mut PeerResponder,
+    access: &mut AccessLogEntry,
+) {
+    let mut head = ResponseHead::of(&mut response);
+    (head.empty, head.phrase) = (false, None);
+    access.set_status(head.status);
+    let mut before = responder.accept_frames();
+    before.extend(frame(&head));
+    let incoming = match tunnel_source {
+        Some(tunnel_source) => tunnel_source.stream().await,
+        None => None,
+    };
+    let Some((tunnel, incoming)) = sender.into_tunnel().await.zip(incoming) else {
+        return responder.writer.abort(CloseCode::ProtocolViolation);
+    };
+    let relayed = async {
+        responder.writer.write_all(before).await.map_err(MessageWriteError::from)?;
+        relay_tunnel(tunnel, &mut responder.writer, incoming, &access.meter).await
+    };
+    match relayed.await {
+        Ok(()) => access.set_reason(CloseCode::Done.reason()),
+        Err(error) => {
+            access.record_failure(error.reason(), &error);
+            responder.writer.abort(CloseCode::TcpReset);
+        }
+    }
+}
+
+/// A request to be sent to the application.
+struct UpstreamRequest<'a> {
+    inbound: &'a InboundProxy,
+    header: &'a StreamHeader,
+    head: &'a RequestHead,
+    /// The application's address.
+    addr: SocketAddr,
+    /// Publishes the half-close handle of the connection most recently used.
+    half_close: &'a watch::Sender<Option<HalfCloseHandle>>,
+}
+
+impl UpstreamRequest<'_> {
+    /// Sends the request and returns the response. Resends on another connection if the application
+    /// refused it unprocessed, or had closed the idle connection.
+    async fn send(
+        &self,
+        body: MeshBody,
+        responder: &mut PeerResponder,
+        access: &mut AccessLogEntry,
+    ) -> Result<(Response<AppBody>, AppSender), UpstreamRequestError> {
+        let (peer, interim) =
+            (Arc::clone(body.peer()), InterimResponses::for_request(&self.head.headers));
+        // keeps the body replayable until there is a response
+        let wanted = Arc::new(());
+        let (mut body, mut sent, mut fresh) = (ReplayBody::new(body, &wanted), 0, false);
+        loop {
+            let (mut sender, reused) = self.connect(fresh).await?;
+            access.mark_connected();
+            self.half_close.send_replace(sender.half_close());
+            let request = self.head.request_in(upstream_version(sender.version(), self.head), body);
+            let request = request.map_err(|error| {
+                UpstreamRequestError::Refused(StreamRefusal::new(
+                    CloseCode::ProtocolViolation,
+                    &error,
+                ))
+            })?;
+            sent += 1;
+            let SendRequestError { error, unprocessed } =
+                match await_response(sender.send(request, &interim), &interim, responder).await {
+                    Ok(response) => return Ok((response, sender)),
+                    Err(error) => error,
+                };
+            let again =
+                unprocessed.and_then(ReplayBody::rewind).filter(|_| sent < MAX_SEND_ATTEMPTS);
+            let retryable = reused && self.head.empty && self.head.is_idempotent();
+            // after an HTTP/2 connection closes, its requests share another instead of dialing one
+            // each
+            fresh = sender.version() == AppHttpVersion::Http1
+                || error.reset().is_some()
+                || sent + 1 >= MAX_SEND_ATTEMPTS;
+            body = match again {
+                Some(body) => body,
+                None if retryable && error.reset().is_none() => {
+                    ReplayBody::new(MeshBody::empty(&peer), &wanted)
+                }
+                None => return Err(error.into()),
+            };
+        }
+    }
+
+    /// Returns a connection to the application and whether it is reused. Uses the client's HTTP
+    /// version if the application supports it.
+    async fn connect(&self, fresh: bool) -> Result<(AppSender, bool), UpstreamRequestError> {
+        let pool = self.inbound.app.pool();
+        // gRPC requires HTTP/2
+        let needs_http2 = is_grpc(&self.head.headers) || self.head.may_tunnel();
+        let is_http2 = self.head.version == http::Version::HTTP_2;
+        if !is_http2 || (!needs_http2 && pool.is_http1_only(&self.addr)) {
+            return self.connect_http1(fresh).await;
+        }
+        let pooled = || if fresh { None } else { pool.take(&self.addr, AppHttpVersion::Http2) };
+        if let Some(sender) = pooled() {
+            return Ok((sender, true));
+        }
+        let connect_lock = pool.lock_connect(&self.addr).await;
+        if let Some(sender) = pooled() {
+            return Ok((sender, true));
+        }
+        let (tcp, descriptor) = dial_application(self.inbound, self.header).await?;
+        match pool.add_http2(&self.addr, tcp, descriptor).await {
+            Err(AppPoolError::OtherProtocol(_)) if !needs_http2 => {
+                drop(connect_lock);
+                self.connect_http1(fresh).await
+            }
+            added => Ok((added?, false)),
+        }
+    }
+
+    /// Like [`connect`](Self::connect), for HTTP/1.1.
+    async fn connect_http1(&self, fresh: bool) -> Result<(AppSender, bool), UpstreamRequestError> {
+        let pool = self.inbound.app.pool();
+        let pooled = if fresh { None } else { pool.take(&self.addr, AppHttpVersion::Http1) };
+        if let Some(sender) = pooled {
+            return Ok((sender, true));
+        }
+        let (tcp, descriptor) = dial_application(self.inbound, self.header).await?;
+        Ok((pool.add_http1(tcp, descriptor), false))
+    }
+}
+
+/// The HTTP version to use for `head` on a connection that uses `negotiated`.
+fn upstream_version(negotiated: AppHttpVersion, head: &RequestHead) -> http::Version {
+    match negotiated {
+        AppHttpVersion::Http2 => http::Version::HTTP_2,
+        AppHttpVersion::Http1 if head.version == http::Version::HTTP_2 => http::Version::HTTP_11,
+        AppHttpVersion::Http1 => head.version,
+    }
+}
+
+/// Awaits the response and forwards interim responses. Sends the acceptance on its own after
+/// [`ACCEPT_DELAY`].
+async fn await_response<T>(
+    response: impl Future<Output = T>,
+    interim: &InterimResponses,
+    responder: &mut PeerResponder,
+) -> T {
+    let mut response = pin!(response);
+    let response = loop {
+        tokio::select! {
+            biased;
+            response = &mut response => break response,
+            () = interim.wait() => responder.send_interim(interim.take()).await,
+            () = sleep(ACCEPT_DELAY),
+            if !responder.accepted => responder.send_interim(Vec::new()).await,
+        }
+    };
+    let late = interim.take();
+    if !late.is_empty() {
+        responder.send_interim(late).await;
+    }
+    response
+}
+
+/// Resolves shortly after the client's deadline. Tunnels have no deadline.
+async fn deadline_passed(admitted: &AdmittedRequest) {
+    match admitted.deadline.filter(|_| !admitted.head.may_tunnel()) {
+        Some(until) => sleep_until(until).await,
+        None => pending().await,
+    }
+}
+
+/// Half-closes the application's connection when the client of the request on `stream` does.
+async fn forward_half_close(
+    peer: &PeerConnection,
+    stream: u64,
+    half: &watch::Sender<Option<HalfCloseHandle>>,
+) -> Infallible {
+    peer.half_closed.wait_for(stream).await;
+    let mut half = half.subscribe();
+    loop {
+        let connection = half.borrow_and_update().clone();
+        let ended = async {
+            if let Some(connection) = connection {
+                connection.after_request().await;
+            }
+            pending().await
+        };
+        tokio::select! {
+            never = ended => return never,
+            // the request may be resent on another connection
+            changed = half.changed() => if changed.is_err() {
+                return pending().await;
+            },
+        }
+    }
+}

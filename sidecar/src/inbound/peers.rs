@@ -1,0 +1,131 @@
+//! Accepts connections from peer sidecars: handshake, identity, limits and hello.
+
+use super::InboundProxy;
+use crate::metrics::TrafficDirection;
+use crate::peer::{LocalClose, PeerConnection, TIMED_OUT, TrustGuard, hello, valid_until};
+use crate::udp::discard_datagrams;
+use causeway_model::{SpiffeId, SpiffeRole};
+use causeway_transport::{
+    Connection, Incoming, OverlayEndpoint, close, close_reason, close_reason_text, peer_identity,
+};
+use causeway_wire::CloseCode;
+use std::sync::Arc;
+use std::time::Duration;
+use tokio::time::timeout;
+
+const LOG_TARGET: &str = "causeway_sidecar::inbound";
+const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(10);
+
+impl InboundProxy {
+    /// Accepts peers until the endpoint is closed.
+    pub(crate) async fn accept(self: Arc<Self>, endpoint: OverlayEndpoint) {
+        while let Some(incoming) = endpoint.accept().await {
+            let Ok(permit) = Arc::clone(&self.peers).try_acquire_owned() else {
+                self.metrics.peer_refused(CloseCode::Overloaded.reason());
+                incoming.refuse();
+                continue;
+            };
+            let this = Arc::clone(&self);
+            self.tasks.spawn("inbound peer", async move {
+                let _permit = permit;
+                this.handle_peer(incoming).await;
+            });
+        }
+    }
+
+    async fn handle_peer(self: Arc<Self>, incoming: Incoming) {
+        let connection = match timeout(HANDSHAKE_TIMEOUT, async { incoming.accept()?.await }).await
+        {
+            Ok(Ok(connection)) => connection,
+            Ok(Err(error)) => {
+                self.metrics.peer_refused(close_reason(&error));
+                tracing::debug!(
+                    target: LOG_TARGET, cause = close_reason_text(&error),
+                    "a peer's handshake failed"
+                );
+                return;
+            }
+            Err(_) => return self.metrics.peer_refused(TIMED_OUT),
+        };
+        let (identity, trust_guard) = match self.identify(&connection) {
+            Ok(identified) => identified,
+            Err(LocalClose { code, text }) => {
+                self.metrics.peer_refused(code.reason());
+                tracing::warn!(
+                    target: LOG_TARGET, reason = code.reason(), cause = text,
+                    "refused a peer"
+                );
+                return close(&connection, code, &text);
+            }
+        };
+        let most = self.limits.max_peers_per_identity;
+        let Some(_slot) = self.identity_counts.try_acquire(&identity, most) else {
+            let text = format!(
+                "the limit of {most} connected peers with this identity is reached: raise \
+                 limits.max-peers-per-identity"
+            );
+            self.metrics.peer_refused(CloseCode::Overloaded.reason());
+            tracing::warn!(
+                target: LOG_TARGET, %identity, reason = CloseCode::Overloaded.reason(),
+                cause = text,
+                "refused a peer"
+            );
+            return close(&connection, CloseCode::Overloaded, &text);
+        };
+        let domain = identity.trust_domain();
+        let hello = tokio::select! {
+            hello = hello::respond(&connection, domain, &self.membership, &self.transport) => hello,
+            never = discard_datagrams(&connection) => match never {},
+        };
+        match hello {
+            Ok(hello) => {
+                let until = valid_until(&connection);
+
+                let peer = PeerConnection::new(
+                    connection,
+                    &hello,
+                    identity,
+                    trust_guard,
+                    until,
+                    &self.spare_windows,
+                );
+                self.serve(&Arc::new(peer), &hello.direct).await;
+            }
+            Err(error) => {
+                self.metrics.peer_refused(error.reason());
+                tracing::debug!(
+                    target: LOG_TARGET, %identity, reason = error.reason(), %error,
+                    "hello exchange with a peer failed"
+                );
+            }
+        }
+    }
+
+    /// Verifies that the peer is a trusted workload, and starts monitoring its trust status.
+    fn identify(&self, connection: &Connection) -> Result<(SpiffeId, TrustGuard), LocalClose> {
+        let refused = |text| LocalClose { code: CloseCode::NotAWorkload, text };
+        let identity = peer_identity(connection).map_err(|error| refused(error.to_string()))?;
+        if !matches!(identity.role(), SpiffeRole::Workload { .. }) {
+            return Err(refused(format!("{identity} is not a workload")));
+        }
+        Ok((identity, self.membership.trust.watch(connection)?))
+    }
+
+    async fn serve(self: Arc<Self>, peer: &Arc<PeerConnection>, direct: &[std::net::SocketAddr]) {
+        let _datagrams = peer
+            .flows
+            .read(&peer.connection, self.metrics.udp().direction(TrafficDirection::Inbound));
+        let open = &self.metrics.direction(TrafficDirection::Inbound).peers;
+        open.inc();
+        tracing::debug!(target: LOG_TARGET, %peer, identity = %peer.identity, "a peer connected");
+        let end = tokio::select! {
+            end = peer.supervise(&self.membership, direct, None) => end,
+            end = self.accept_streams(peer) => end,
+        };
+        open.dec();
+        tracing::debug!(
+            target: LOG_TARGET, %peer, reason = peer.reason(&end), cause = close_reason_text(&end),
+            "a peer disconnected"
+        );
+    }
+}

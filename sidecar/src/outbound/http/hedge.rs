@@ -1,0 +1,101 @@
+//! Request hedging: sends a slow request to a second endpoint, if its rule allows.
+
+use super::interim::InterimForwarder;
+use super::request::{AcceptedRequest, BufferedRequest, RequestOpener};
+use super::response::{read_final_head, record_response_failure};
+use crate::access_log::AccessLogEntry;
+use crate::load_balancing::EndpointPick;
+use crate::outbound::OutboundProxy;
+use crate::outbound::open_stream::StreamOpener;
+use crate::routing::{OutboundRoute, RoutedRequest};
+use causeway_http::{BodyError, ResponseHead, is_denied, is_rate_limited};
+use std::pin::{Pin, pin};
+use std::time::Duration;
+use tokio::time::timeout;
+
+/// Which response is used.
+pub(super) enum HedgeWinner {
+    /// The first endpoint's response or error.
+    First(Result<ResponseHead, BodyError>),
+    /// The hedge's response.
+    Second(AcceptedRequest, ResponseHead),
+}
+
+/// The response to a hedge.
+struct HedgeResponse {
+    accepted: AcceptedRequest,
+    head: ResponseHead,
+    access: AccessLogEntry,
+}
+
+impl OutboundProxy {
+    /// Awaits `first`, the response to a fully sent request, and sends a hedge if it takes longer
+    /// than `after`. `access` becomes the winner's log entry.
+    pub(super) async fn hedged(
+        &self,
+        mut first: Pin<&mut (impl Future<Output = Result<ResponseHead, BodyError>> + Send)>,
+        routed: &RoutedRequest,
+        after: Duration,
+        opener: &RequestOpener,
+        route: &OutboundRoute,
+        access: &mut AccessLogEntry,
+    ) -> HedgeWinner {
+        let Some(mut copy) = opener.buffered() else { return HedgeWinner::First(first.await) };
+        if let Ok(head) = timeout(after, &mut first).await {
+            return HedgeWinner::First(head);
+        }
+        let permit = routed.try_acquire();
+        if permit.is_err() || !routed.may_hedge() {
+            return HedgeWinner::First(first.await);
+        }
+        opener.avoided().iter().for_each(|tried| copy.avoid(Some(*tried)));
+        copy.avoid(access.endpoint());
+        let mut other = access.for_hedge(self.admission.drain.guard());
+        other.set_reason("outrun");
+        let mut hedge = pin!(self.send_hedge(copy, route.clone(), other));
+        let (head, hedge) = tokio::select! {
+            biased;
+            head = &mut first => match head {
+                Ok(_) => (Some(head), None),
+                Err(_) => (Some(head), hedge.await),
+            },
+            hedge = &mut hedge => (None, hedge),
+        };
+        match (head, hedge) {
+            (first, Some(HedgeResponse { accepted, head, access: winner })) => {
+                let mut loser = std::mem::replace(access, winner);
+                if let Some(Err(error)) = &first {
+                    record_response_failure(error, &loser);
+                    loser.record_failure(error.reason(), error);
+                } else {
+                    loser.pick().into_iter().for_each(EndpointPick::record_hedge_loss);
+                    loser.set_reason("outrun");
+                }
+                HedgeWinner::Second(accepted, head)
+            }
+            (Some(head), None) => HedgeWinner::First(head),
+            (None, None) => HedgeWinner::First(first.await),
+        }
+    }
+
+    /// Sends the hedge to another endpoint, or to the same one if there is no other. Returns `None`
+    /// for errors, 5xx, rate limits and denials.
+    async fn send_hedge(
+        &self,
+        mut copy: BufferedRequest,
+        mut route: OutboundRoute,
+        mut access: AccessLogEntry,
+    ) -> Option<HedgeResponse> {
+        let reached = Box::pin(self.open_with_retries(&mut copy, &mut route, &mut access)).await;
+        let mut accepted =
+            reached.inspect_err(|failure| access.record_failure(failure.reason(), failure)).ok()?;
+        access.mark_connected();
+        let head = read_final_head(&mut accepted.reader, &InterimForwarder::default()).await;
+        let head = head.inspect_err(|error| access.record_failure(error.reason(), error)).ok()?;
+        access.record_response(head.status);
+        let is_usable = !head.status.is_server_error()
+            && !is_rate_limited(&head.headers)
+            && !is_denied(&head.headers);
+        is_usable.then_some(HedgeResponse { accepted, head, access })
+    }
+}

@@ -1,0 +1,258 @@
+//! Retries and per-attempt timeouts of routed requests.
+
+use super::hedge::HedgeWinner;
+use super::request::{AcceptedRequest, RequestOpener};
+use super::response::{
+    ReceivedResponse, RouteGuards, read_final_head, record_response_failure, response_error, upload,
+};
+use crate::access_log::AccessLogEntry;
+use crate::outbound::OutboundProxy;
+use crate::outbound::error::{OutboundError, is_retryable_refusal};
+use crate::routing::{BackendOutcome, OutboundRoute, RoutedRequest};
+use causeway_balance::EndpointFault;
+use causeway_http::{REASON, ResponseHead, is_denied, is_rate_limited};
+use causeway_policy::route::AttemptFailure as Cause;
+use http::{Method, StatusCode};
+use std::pin::pin;
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+use tokio::time::{sleep, timeout_at};
+
+/// An attempt that an endpoint accepted.
+struct RequestAttempt {
+    accepted: AcceptedRequest,
+    /// The response head; `None` if the request outgrew the replay buffer before a response.
+    head: Option<ResponseHead>,
+}
+
+impl OutboundProxy {
+    /// Sends the request and awaits the response, applying the rule's timeouts and retry policy.
+    pub(super) async fn exchange_with_retries(
+        self: &Arc<Self>,
+        routed: &RoutedRequest,
+        method: &Method,
+        mut opener: RequestOpener,
+        route: &mut OutboundRoute,
+        access: &mut AccessLogEntry,
+    ) -> Result<ReceivedResponse, OutboundError> {
+        routed.record_request();
+        opener.set_session(routed.session);
+        let mut before = 0;
+        loop {
+            let entered = async { routed.acquire().await.map_err(OutboundError::from) };
+            let mut permit = with_deadline(routed.deadline.at(), entered).await?;
+            let began = Instant::now();
+            let until = routed.deadline.for_response_head(began);
+            access.dst = None;
+            let hedge = routed.hedge_delay(method).map(|after| (routed, after));
+            let attempt =
+                with_deadline(until, self.attempt_request(&mut opener, hedge, route, access)).await;
+            if let Ok(RequestAttempt { head: Some(head), .. }) = &attempt {
+                access.record_response(head.status);
+            }
+            // a shorter timeout is not held against the endpoint
+            let min_time = self.balancers.config.attempt_timeout.get() / 10;
+            let too_short = matches!(&attempt, Err(OutboundError::RequestTimeout { .. }))
+                && !routed.deadline.is_backend_timeout(began, Instant::now(), min_time);
+            let (causes, end) = if too_short {
+                (vec![Cause::TimedOut], None)
+            } else {
+                classify_attempt(&attempt, access)
+            };
+            let recorded = too_short || end.is_some();
+            if let Some((permit, end)) = permit.as_mut().zip(end) {
+                permit.record(end);
+            }
+            if before == 0 && !routed.mirrors.is_empty() {
+                opener.buffered().iter().for_each(|copied| self.mirror(copied, &routed.mirrors));
+            }
+            let pause = match routed.retry() {
+                Some(_) => routed.retry_delay(method, &causes, before, opener.is_replayable()),
+                None => self.default_retry_delay(&attempt, &opener, before),
+            };
+            let Some(pause) = pause else {
+                let response = finish(opener, attempt?, until, access).await;
+                let end = match &response {
+                    Ok(response) => classify_response(&response.head).1,
+                    // the client's slow upload may have caused the timeout
+                    Err(OutboundError::RequestTimeout { .. })
+                        if !routed.deadline.is_backend_timeout(
+                            began,
+                            Instant::now(),
+                            Duration::MAX,
+                        ) =>
+                    {
+                        None
+                    }
+                    Err(_) => Some(BackendOutcome::Failed),
+                };
+                if let Some((permit, end)) = permit.as_mut().zip(end).filter(|_| !recorded) {
+                    permit.record(end);
+                }
+                let mut response = response?;
+                response.guards = RouteGuards {
+                    permit,
+                    deadline: routed.deadline.for_response_end(began).map(Into::into),
+                };
+                return Ok(response);
+            };
+            self.admission.metrics.retries.inc();
+            opener.avoid(access.endpoint());
+            drop((attempt, permit));
+            sleep(pause).await;
+            before += 1;
+        }
+    }
+
+    /// The default without a retry policy: resend immediately if the endpoint failed before
+    /// responding and a resend is safe.
+    fn default_retry_delay(
+        &self,
+        attempt: &Result<RequestAttempt, OutboundError>,
+        opener: &RequestOpener,
+        before: u32,
+    ) -> Option<Duration> {
+        let gone = match attempt {
+            Err(OutboundError::Connection { .. }) => opener.may_repeat(),
+            Err(OutboundError::Undelivered { .. }) => opener.is_replayable(),
+            _ => false,
+        };
+        (gone && before + 1 < self.balancers.config.attempts).then_some(Duration::ZERO)
+    }
+
+    /// Makes one attempt: opens a stream and sends the replayable part of the body while awaiting
+    /// the response.
+    async fn attempt_request(
+        &self,
+        opener: &mut RequestOpener,
+        hedge: Option<(&RoutedRequest, Duration)>,
+        route: &mut OutboundRoute,
+        access: &mut AccessLogEntry,
+    ) -> Result<RequestAttempt, OutboundError> {
+        let mut accepted = Box::pin(self.open_with_retries(opener, route, access)).await?;
+        access.mark_connected();
+        let received = {
+            let AcceptedRequest { writer, reader, rest, .. } = &mut accepted;
+            let early = opener.interim.clone();
+            let mut head = pin!(read_final_head(reader, &early));
+            let all = tokio::select! {
+                biased;
+                head = &mut head => Err(head),
+                all = opener.send_body(writer, rest, &access.meter) => Ok(
+                    all.map_err(|attempt| attempt.failure)?
+                ),
+            };
+            match (all, hedge) {
+                (Err(head), _) => Some(head),
+                (Ok(false), _) => None,
+                (Ok(true), None) => Some(head.await),
+                (Ok(true), Some((routed, after))) => {
+                    match self.hedged(head, routed, after, opener, route, access).await {
+                        HedgeWinner::First(head) => Some(head),
+                        HedgeWinner::Second(accepted, head) => {
+                            return Ok(RequestAttempt { accepted, head: Some(head) });
+                        }
+                    }
+                }
+            }
+        };
+        let head = received.transpose().map_err(|error| {
+            record_response_failure(&error, access);
+            response_error(&error, access)
+        })?;
+        Ok(RequestAttempt { accepted, head })
+    }
+}
+
+/// Awaits `work`, failing with a request timeout at `until`.
+pub(super) async fn with_deadline<T>(
+    until: Option<Instant>,
+    work: impl Future<Output = Result<T, OutboundError>>,
+) -> Result<T, OutboundError> {
+    let Some(until) = until else { return work.await };
+    let began = Instant::now();
+    let late = |_| Err(OutboundError::RequestTimeout { after: began.elapsed() });
+    timeout_at(until.into(), work).await.unwrap_or_else(late)
+}
+
+/// Completes the last attempt. Uploads the rest of a request that was too long to replay.
+async fn finish(
+    opener: RequestOpener,
+    RequestAttempt { accepted, head }: RequestAttempt,
+    until: Option<Instant>,
+    access: &AccessLogEntry,
+) -> Result<ReceivedResponse, OutboundError> {
+    match head {
+        Some(head) => Ok(ReceivedResponse::new(opener, accepted, head)),
+        None => {
+            let rest = async {
+                upload(opener, accepted).await.map_err(|error| response_error(&error, access))
+            };
+            with_deadline(until, rest).await
+        }
+    }
+}
+
+/// Returns an attempt's retry causes and its outcome for the backend's circuit breaker.
+fn classify_attempt(
+    attempt: &Result<RequestAttempt, OutboundError>,
+    access: &AccessLogEntry,
+) -> (Vec<Cause>, Option<BackendOutcome>) {
+    match attempt {
+        Ok(RequestAttempt { head: Some(head), .. }) => classify_response(head),
+        Ok(RequestAttempt { head: None, .. }) | Err(OutboundError::ClientGone) => {
+            (Vec::new(), None)
+        }
+        Err(OutboundError::RequestTimeout { .. }) => {
+            // the endpoint accepted the request but did not respond
+            if let Some(pick) = access.pick().filter(|_| access.dst.is_some()) {
+                pick.record_failure(EndpointFault::Unresponsive);
+            }
+            (vec![Cause::TimedOut], Some(BackendOutcome::Lost))
+        }
+        Err(OutboundError::ResetStream { .. }) => {
+            (vec![Cause::Reset], Some(BackendOutcome::Failed))
+        }
+        // the request was sent and may have been executed
+        Err(OutboundError::Timeout { .. }) if access.dst.is_some() => {
+            (vec![Cause::TimedOut], Some(BackendOutcome::Lost))
+        }
+        Err(OutboundError::Refused { code, .. }) if !is_retryable_refusal(*code) => {
+            (Vec::new(), None)
+        }
+        Err(OutboundError::Refused { .. } | OutboundError::Undelivered { .. }) => {
+            (vec![Cause::Refused], Some(BackendOutcome::Lost))
+        }
+        Err(OutboundError::Connection { .. }) if access.dst.is_some() => {
+            (vec![Cause::Reset], Some(BackendOutcome::Failed))
+        }
+        Err(_) => (vec![Cause::Connect], Some(BackendOutcome::Failed)),
+    }
+}
+
+fn classify_response(head: &ResponseHead) -> (Vec<Cause>, Option<BackendOutcome>) {
+    if is_denied(&head.headers) {
+        return (Vec::new(), None);
+    }
+    if is_rate_limited(&head.headers) {
+        // endpoints count separately, so a retry would bypass the limit; the backend was never
+        // reached
+        return (Vec::new(), None);
+    }
+    let grpc = head.headers.get("grpc-status").filter(|_| head.empty);
+    let code = grpc.and_then(|code| code.to_str().ok()?.parse().ok()).filter(|code| *code != 0);
+    let mut causes: Vec<Cause> = code.map(Cause::Grpc).into_iter().collect();
+    if head.status.is_client_error() || head.status.is_server_error() {
+        causes.push(Cause::Status(head.status));
+    }
+    // the server's sidecar sends this when the application closed the connection
+    if head.headers.contains_key(REASON) && head.status == StatusCode::BAD_GATEWAY {
+        causes.push(Cause::Reset);
+    }
+    let end = match head.status {
+        StatusCode::SERVICE_UNAVAILABLE | StatusCode::GATEWAY_TIMEOUT => BackendOutcome::Lost,
+        status if status.is_server_error() => BackendOutcome::Failed,
+        _ => BackendOutcome::Succeeded,
+    };
+    (causes, Some(end))
+}

@@ -1,0 +1,182 @@
+//! Routing of connections to Kubernetes addresses. A ClusterIP routes like its Service's name; a
+//! pod address, as returned for headless Services, routes to that pod.
+
+use super::pod_views::PodViews;
+use crate::names::{AddressOrigin, KnownAddresses, NameTable};
+use crate::routing::OutboundRoute;
+use causeway_dns::{AddressOwner, ClusterIpLookup};
+use causeway_model::{PortKey, ServiceName, VipName};
+use ipnet::IpNet;
+use std::net::{IpAddr, SocketAddr};
+use std::sync::Arc;
+use std::time::Duration;
+use tokio::time::timeout;
+
+/// Timeout of each lookup step. After it, the connection bypasses the mesh.
+pub(super) const LOOKUP_TIMEOUT: Duration = Duration::from_millis(500);
+/// Timeout of the reverse DNS lookup.
+const REVERSE_DNS_TIMEOUT: Duration = Duration::from_millis(200);
+/// How long gateways may take to find a pod of a mesh service. It is long so that a slow lookup
+/// does not bypass access policies. Nothing waits while no gateway is reachable.
+const POD_LOOKUP_TIMEOUT: Duration = Duration::from_secs(2);
+/// Holds the API server's address in every container. That is the first address of the Service
+/// range.
+const API_SERVER_ENV: &str = "KUBERNETES_SERVICE_HOST";
+/// Holds comma-separated Service addresses, one per family of a dual-stack cluster. The API server
+/// has only one family.
+const SERVICE_IPS_ENV: &str = "CAUSEWAY_SERVICE_IPS";
+/// Prefix lengths (IPv4, IPv6) of the largest possible Service range: 20 host bits.
+const SERVICE_PREFIX_LEN: (u8, u8) = (12, 108);
+
+/// Finds services by their Kubernetes addresses.
+pub(crate) struct KubernetesIps {
+    lookup: ClusterIpLookup,
+    /// Addresses seen in DNS answers.
+    known: KnownAddresses,
+    /// Never in the mesh, and often dialed early.
+    api_server: IpAddr,
+    /// Possible ClusterIP ranges. Unknown addresses outside them are not looked up.
+    ranges: Vec<IpNet>,
+    pods: PodViews,
+}
+
+/// The service that an address belongs to.
+pub(super) struct FoundService {
+    service: ServiceName,
+    kind: AddressKind,
+}
+
+/// The kind of a Kubernetes address.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum AddressKind {
+    ClusterIp,
+    Pod,
+    /// The DNS server has no reverse records, or did not answer.
+    Unknown,
+}
+
+impl KubernetesIps {
+    /// Returns `None` outside Kubernetes.
+    pub(crate) fn new(lookup: ClusterIpLookup, known: KnownAddresses) -> Option<Self> {
+        let api_server = std::env::var(API_SERVER_ENV).ok()?.parse().ok()?;
+        let ranges = ranges(api_server, &std::env::var(SERVICE_IPS_ENV).unwrap_or_default());
+        Some(Self { lookup, known, api_server, ranges, pods: PodViews::default() })
+    }
+
+    /// The service that `ip` belongs to, if any.
+    pub(super) async fn service(&self, ip: IpAddr) -> Option<FoundService> {
+        if ip == self.api_server {
+            return None;
+        }
+        let known = self.known.get(ip);
+        if known.is_none() && !self.ranges.iter().any(|range| range.contains(&ip)) {
+            return None;
+        }
+        let owner = timeout(REVERSE_DNS_TIMEOUT, self.lookup.owner(ip))
+            .await
+            .unwrap_or(AddressOwner::Unknown);
+        found(owner, known)
+    }
+
+    /// The route for a connection to `original`, if the service and port are in the mesh.
+    pub(super) async fn route(
+        &self,
+        FoundService { service, kind }: FoundService,
+        original: SocketAddr,
+        port: PortKey,
+        names: &Arc<NameTable>,
+    ) -> Option<OutboundRoute> {
+        let name = timeout(LOOKUP_TIMEOUT, names.find(VipName { service, cluster: None }))
+            .await
+            .ok()?
+            .ok()?;
+        let has_port = name.ports()?.iter().any(|known| known.key() == port);
+        if !has_port || !name.is_local() {
+            return None;
+        }
+        let route = OutboundRoute::to(&name, port);
+        if kind == AddressKind::ClusterIp {
+            return Some(route);
+        }
+        let limit = if kind == AddressKind::Pod { POD_LOOKUP_TIMEOUT } else { REVERSE_DNS_TIMEOUT };
+        let view = timeout(limit, self.pods.view(&name, original.ip(), names)).await;
+        match view.ok().flatten() {
+            Some(view) => Some(OutboundRoute { view, ..route }),
+            None => (kind == AddressKind::Unknown).then_some(route),
+        }
+    }
+}
+
+/// Combines the reverse DNS result (`owner`) with earlier forward answers (`known`).
+fn found(owner: AddressOwner, known: Option<AddressOrigin>) -> Option<FoundService> {
+    if let AddressOwner::Service(name) = owner {
+        return Some(FoundService { service: name.service, kind: AddressKind::ClusterIp });
+    }
+    let AddressOrigin { service, is_pod } = known?;
+    Some(FoundService {
+        service,
+        kind: if is_pod { AddressKind::Pod } else { AddressKind::Unknown },
+    })
+}
+
+/// The largest possible Service ranges that contain the given addresses.
+fn ranges(api_server: IpAddr, services: &str) -> Vec<IpNet> {
+    let others = services.split(',').filter_map(|ip| ip.parse().ok());
+    let range = |ip: IpAddr| {
+        let bits = if ip.is_ipv4() { SERVICE_PREFIX_LEN.0 } else { SERVICE_PREFIX_LEN.1 };
+        IpNet::new(ip, bits).ok().map(|range| range.trunc())
+    };
+    let mut ranges: Vec<IpNet> =
+        std::iter::once(api_server).chain(others).filter_map(range).collect();
+    ranges.sort_unstable();
+    ranges.dedup();
+    ranges
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn addresses_of_services_are_near_that_of_the_api_server() {
+        let is_near = |api_server: &str, ip: &str| {
+            let ranges = ranges(api_server.parse().unwrap(), "");
+            ranges.iter().any(|range| range.contains(&ip.parse::<IpAddr>().unwrap()))
+        };
+        assert!(is_near("10.96.0.1", "10.96.200.7") && is_near("34.118.224.1", "34.118.231.9"));
+        assert!(!is_near("10.96.0.1", "10.244.0.7") && !is_near("10.96.0.1", "1.1.1.1"));
+        assert!(
+            is_near("fd00:10:96::1", "fd00:10:96::a:7")
+                && !is_near("fd00:10:96::1", "fd00:10:244::7")
+        );
+        // a dual-stack cluster has a range of each family
+        let both = ranges("10.96.0.1".parse().unwrap(), "10.96.3.4,fd00:10:96::7");
+        assert_eq!(
+            both,
+            ["10.96.0.0/12".parse().unwrap(), "fd00:10:96::/108".parse::<IpNet>().unwrap()]
+        );
+    }
+
+    #[test]
+    fn the_cluster_knows_whose_an_address_is_now() {
+        let of = |owner: AddressOwner, known: Option<bool>| {
+            let known =
+                known.map(|is_pod| AddressOrigin { service: "db.shop".parse().unwrap(), is_pod });
+            let found = found(owner, known)?;
+            Some((found.service.to_string(), found.kind))
+        };
+        let web = AddressOwner::Service("web.shop".parse().unwrap());
+        assert_eq!(of(web.clone(), None), Some(("web.shop".into(), AddressKind::ClusterIp)));
+        assert_eq!(
+            of(web, Some(true)),
+            Some(("web.shop".into(), AddressKind::ClusterIp)),
+            "it has changed hands"
+        );
+        for owner in [AddressOwner::Other, AddressOwner::Unknown] {
+            assert_eq!(of(owner.clone(), Some(true)), Some(("db.shop".into(), AddressKind::Pod)));
+            // not every DNS server has reverse names for Services
+            assert_eq!(of(owner, Some(false)), Some(("db.shop".into(), AddressKind::Unknown)));
+        }
+        assert_eq!((of(AddressOwner::Other, None), of(AddressOwner::Unknown, None)), (None, None));
+    }
+}

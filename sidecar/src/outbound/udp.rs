@@ -1,0 +1,197 @@
+//! Outbound UDP listeners. Each has one socket and a table of flows.
+
+mod flow;
+mod routes;
+
+pub(crate) use routes::{FlowRoutes, VipRouteLookup};
+
+use super::{ACCEPT_BACKOFF, OutboundProxy};
+use crate::access_log::AccessLogEntry;
+use crate::metrics::{DropReason, FlowCounters, TrafficDirection};
+use crate::routing::OutboundRoute;
+use crate::socket_ownership::SocketOwnership;
+use crate::udp::{FlowKey, FlowSocket, FlowSource};
+use causeway_model::Protocol;
+use flow::{OutboundFlow, run_flow};
+use rustc_hash::FxHashMap;
+use std::pin::pin;
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+use tokio::time::{MissedTickBehavior, interval, sleep};
+
+const LOG_TARGET: &str = "causeway_sidecar::udp::listener";
+/// How often ended flows are removed.
+const SWEEP_INTERVAL: Duration = Duration::from_secs(1);
+/// Minimum time between warnings about refused flows.
+const WARN_INTERVAL: Duration = Duration::from_secs(10);
+
+/// A UDP listener and its flows.
+pub(crate) struct UdpListener {
+    outbound: Arc<OutboundProxy>,
+    source: FlowSource,
+    routes: FlowRoutes,
+    table: FxHashMap<FlowKey, Arc<OutboundFlow>>,
+    /// Payloads in the current batch that have no flow yet.
+    fresh: Vec<(FlowKey, Vec<u8>)>,
+    /// Flows refused since the last warning.
+    refused: u64,
+    last_warning: Option<Instant>,
+}
+
+impl OutboundProxy {
+    /// Proxies the datagrams that arrive on `socket` to `route`, until the drain ends or another
+    /// process takes over.
+    ///
+    /// # Errors
+    /// The socket cannot be used on this runtime.
+    pub(crate) async fn listen_udp(
+        self: Arc<Self>,
+        socket: std::net::UdpSocket,
+        route: OutboundRoute,
+        ownership: SocketOwnership,
+    ) -> std::io::Result<()> {
+        let listener = UdpListener::new(&self, FlowSource::port(socket)?, FlowRoutes::One(route));
+        listener.run(ownership.released()).await;
+        Ok(())
+    }
+}
+
+impl UdpListener {
+    pub(crate) fn new(
+        outbound: &Arc<OutboundProxy>,
+        source: FlowSource,
+        routes: FlowRoutes,
+    ) -> Self {
+        Self {
+            outbound: Arc::clone(outbound),
+            source,
+            routes,
+            table: FxHashMap::default(),
+            fresh: Vec::new(),
+            refused: 0,
+            last_warning: None,
+        }
+    }
+
+    /// Receives datagrams until the last flow has ended in a drain, or until the socket is
+    /// `released` to another process. Open flows then continue until idle.
+    pub(crate) async fn run(mut self, released: impl Future<Output = ()>) {
+        let mut released = pin!(released);
+        let (drain, force_close) =
+            (self.outbound.admission.drain.clone(), self.outbound.admission.force_close.clone());
+        let (mut draining, mut force_close) =
+            (pin!(drain.started()), pin!(force_close.cancelled()));
+        let mut sweep = interval(SWEEP_INTERVAL);
+        sweep.set_missed_tick_behavior(MissedTickBehavior::Delay);
+        while !(drain.is_draining() && self.table.is_empty()) {
+            tokio::select! {
+                ready = self.source.ready() => {
+                    let more = ready.and_then(|()| self.receive_batch());
+                    match more {
+                        Ok(true) => tokio::task::yield_now().await,
+                        Ok(false) => {}
+                        Err(error) => {
+                            tracing::warn!(
+                                target: LOG_TARGET, %error,
+                                "cannot receive datagrams from the application"
+                            );
+                            sleep(ACCEPT_BACKOFF).await;
+                        }
+                    }
+                }
+                _ = sweep.tick(), if !self.table.is_empty() => {
+                    self.table.retain(|_, flow| !flow.is_ended());
+                    self.source.sweep();
+                }
+                () = &mut draining, if !drain.is_draining() => {}
+                () = &mut force_close => return,
+                () = &mut released => return,
+            }
+        }
+    }
+
+    /// Handles one batch of datagrams, reading the clock once. Returns whether more may be pending.
+    fn receive_batch(&mut self) -> std::io::Result<bool> {
+        let now = Instant::now();
+        let (table, fresh) = (&self.table, &mut self.fresh);
+        let more = self.source.read_batch(|key, framed| {
+            match table.get(&key).filter(|flow| !flow.is_ended()) {
+                Some(flow) => flow.send(framed, now),
+                None => fresh.push((key, framed.to_vec())),
+            }
+        });
+        for (key, mut framed) in std::mem::take(&mut self.fresh) {
+            // an earlier datagram in this batch may have started the flow
+            let known = self.table.get(&key).filter(|flow| !flow.is_ended());
+            if let Some(flow) = known.cloned().or_else(|| self.begin(key)) {
+                flow.send(&mut framed, now);
+            }
+        }
+        more
+    }
+
+    fn begin(&mut self, key: FlowKey) -> Option<Arc<OutboundFlow>> {
+        let outbound = Arc::clone(&self.outbound);
+        let all = outbound.admission.metrics.udp().direction(TrafficDirection::Outbound);
+        if outbound.admission.drain.is_draining() {
+            all.dropped(DropReason::Draining);
+            return None;
+        }
+        let Ok(permit) = Arc::clone(&outbound.flows.permits).try_acquire_owned() else {
+            all.dropped(DropReason::MaxFlows);
+            let limit = outbound.admission.limits.max_flows;
+            self.warn_refused(&format!(
+                "the limit of {limit} open flows is reached: raise limits.max-flows"
+            ));
+            return None;
+        };
+        let replies = match self.source.replies(key, &outbound.admission.descriptors) {
+            Ok(replies) => replies,
+            Err(error) => {
+                all.dropped(DropReason::SocketRefused);
+                self.warn_refused(&format!(
+                    "cannot open a reply socket on {}: {error}",
+                    key.to.unwrap_or(key.from)
+                ));
+                return None;
+            }
+        };
+        let counts = FlowCounters::new(all);
+        let flow = OutboundFlow::new(
+            FlowSocket::Shared(replies, key.from),
+            counts,
+            &outbound.flows.budget,
+        );
+        let flow = Arc::new(flow);
+        self.table.insert(key, Arc::clone(&flow));
+        let mut access = AccessLogEntry::for_connection(
+            TrafficDirection::Outbound,
+            &outbound.admission.metrics,
+            outbound.admission.drain.guard(),
+        );
+        access.src = Some(outbound.identity());
+        (access.src_addr, access.dst_addr) = (Some(key.from), key.to);
+        access.protocol = Protocol::Udp;
+        tokio::spawn(run_flow(
+            outbound,
+            Arc::clone(&flow),
+            self.routes.clone(),
+            key,
+            access,
+            permit,
+        ));
+        Some(flow)
+    }
+
+    /// Logs a rate-limited warning about refused flows.
+    fn warn_refused(&mut self, why: &str) {
+        self.refused += 1;
+        if self.last_warning.is_none_or(|last_warning| last_warning.elapsed() >= WARN_INTERVAL) {
+            tracing::warn!(
+                target: LOG_TARGET, refused = self.refused, why,
+                "dropping datagrams of new UDP flows"
+            );
+            (self.refused, self.last_warning) = (0, Some(Instant::now()));
+        }
+    }
+}

@@ -1,0 +1,244 @@
+//! An outbound UDP flow: its shared state, and the task that opens and runs its stream.
+
+use super::routes::FlowRoutes;
+use crate::access_log::{AccessLogEntry, ByteMeter};
+use crate::metrics::{DropReason, FlowCounters};
+use crate::outbound::OutboundProxy;
+use crate::outbound::error::{OpenAttemptError, OutboundError, is_retryable_refusal};
+use crate::outbound::open_stream::{StreamOpener, check_reply, wait_suspect};
+use crate::peer::StreamLease;
+use crate::quic_stream::{RelayEnd, RelayStream, StreamHalves, read_frame};
+use crate::relay::{CapsuleWriter, FlowContext, FlowEnd, record_flow_end, relay_capsules};
+use crate::udp::{
+    FlowKey, FlowOutbox, FlowSink, FlowSlot, FlowSocket, FlowUplink, OutboxBudget, SentPayloads,
+    queue_payload,
+};
+use bytes::BytesMut;
+use causeway_balance::EndpointFault;
+use causeway_wire::data::{DataMessage, FlowStart, MAX_STREAM_HEADER, StreamHeader};
+use causeway_wire::datagram::{FLOW_PREFIX, FlowId};
+use causeway_wire::{CloseCode, CodecError, Message};
+use std::convert::Infallible;
+use std::future::pending;
+use std::pin::pin;
+use std::sync::atomic::AtomicU8;
+use std::sync::atomic::Ordering::Relaxed;
+use std::sync::{Arc, OnceLock};
+use std::time::{Duration, Instant};
+use tokio::sync::OwnedSemaphorePermit;
+use tokio::time::sleep;
+
+/// How long a failed or refused flow drops the application's datagrams.
+const REFUSAL_PERIOD: Duration = Duration::from_secs(1);
+/// The same if the server application was down; another endpoint may work.
+const SHORT_REFUSAL_PERIOD: Duration = Duration::from_millis(100);
+
+const OPEN: u8 = 0;
+const REFUSING: u8 = 1;
+const ENDED: u8 = 2;
+
+/// An outbound UDP flow.
+#[derive(Debug)]
+pub(super) struct OutboundFlow {
+    pub(super) sink: Arc<FlowSink>,
+    pub(super) outbox: FlowOutbox,
+    link: OnceLock<FlowUplink>,
+    state: AtomicU8,
+}
+
+impl OutboundFlow {
+    /// Creates a flow whose replies go to `socket`.
+    pub(super) fn new(socket: FlowSocket, counts: FlowCounters, budget: &OutboxBudget) -> Self {
+        Self {
+            sink: Arc::new(FlowSink::new(socket, counts)),
+            outbox: FlowOutbox::new(budget, SentPayloads::Retain),
+            link: OnceLock::new(),
+            state: AtomicU8::new(OPEN),
+        }
+    }
+
+    /// Sends the payload that follows the first [`FLOW_PREFIX`] bytes of `framed`. Never blocks.
+    pub(super) fn send(&self, framed: &mut [u8], now: Instant) {
+        let counts = &self.sink.counts;
+        if self.state.load(Relaxed) != OPEN {
+            return counts.dropped(DropReason::FlowRefused);
+        }
+        self.sink.activity.touch(now);
+        match self.link.get() {
+            Some(link) => link.send(framed, &self.outbox, counts),
+            None => {
+                queue_payload(framed.get(FLOW_PREFIX..).unwrap_or_default(), &self.outbox, counts)
+            }
+        }
+    }
+
+    /// Marks the flow as accepted. Payloads use `link` from now on.
+    pub(super) fn accept(&self, link: FlowUplink) {
+        // a flow is accepted only once
+        self.outbox.accept(|| drop(self.link.set(link)));
+    }
+
+    /// Whether further datagrams start a new flow.
+    pub(super) fn is_ended(&self) -> bool {
+        self.state.load(Relaxed) == ENDED
+    }
+
+    /// Ends the flow, after dropping datagrams for `refusal_period`.
+    async fn end(&self, refusal_period: Option<Duration>) {
+        if let Some(time) = refusal_period {
+            self.state.store(REFUSING, Relaxed);
+            self.outbox.clear();
+            sleep(time).await;
+        }
+        self.state.store(ENDED, Relaxed);
+    }
+}
+
+/// Marks a flow as ended when its task exits for any reason.
+struct FlowEndGuard(Arc<OutboundFlow>);
+
+impl Drop for FlowEndGuard {
+    fn drop(&mut self) {
+        self.0.state.store(ENDED, Relaxed);
+    }
+}
+
+/// Runs one flow until it ends.
+pub(super) async fn run_flow(
+    outbound: Arc<OutboundProxy>,
+    flow: Arc<OutboundFlow>,
+    routes: FlowRoutes,
+    key: FlowKey,
+    mut access: AccessLogEntry,
+    permit: OwnedSemaphorePermit,
+) {
+    let guard = FlowEndGuard(Arc::clone(&flow));
+    let refusal_period = tokio::select! {
+        () = outbound.admission.force_close.cancelled() => None,
+        refusal_period = relay_flow(
+            &outbound, &flow,  &routes, key , &mut access
+        ) => refusal_period,
+    };
+    access.record_flow_counts(&flow.sink.counts);
+    drop(access);
+    tokio::select! {
+        () = outbound.admission.force_close.cancelled() => {}
+        () = flow.end(refusal_period) => {}
+    }
+    drop((guard, permit));
+}
+
+/// Opens and relays a flow. Returns how long to drop the application's datagrams afterwards.
+async fn relay_flow(
+    outbound: &OutboundProxy,
+    flow: &OutboundFlow,
+    routes: &FlowRoutes,
+    key: FlowKey,
+    access: &mut AccessLogEntry,
+) -> Option<Duration> {
+    let refused = |access: &mut AccessLogEntry, failure: OutboundError| {
+        access.record_failure(failure.reason(), &failure);
+        Some(REFUSAL_PERIOD)
+    };
+    let mut route = match routes.find(key).await {
+        Ok(route) => route,
+        Err(failure) => return refused(access, failure),
+    };
+    access.service = Some((route.service.clone(), route.port.port));
+    let opened = outbound.open_with_retries(&mut FlowOpener { flow }, &mut route, access).await;
+    let OpenedFlow { mut stream, writer, lease, slot } = match opened {
+        Ok(opened) => opened,
+        Err(failure) => return refused(access, failure),
+    };
+    drop(route);
+    access.mark_connected();
+    let context = FlowContext {
+        outbox: &flow.outbox,
+        sink: &flow.sink,
+        meter: &access.meter,
+        idle: outbound.flows.idle,
+        drain: &outbound.admission.drain,
+    };
+    let end = relay_capsules(&mut stream, writer, &context).await;
+    drop(slot);
+    record_flow_end(end, access, lease.peer());
+    let FlowEnd::Relay(RelayEnd::Stream(code)) = end else { return None };
+    let answered = flow.sink.counts.has_reply();
+    match (is_retryable_refusal(code), answered) {
+        (false, _) => Some(REFUSAL_PERIOD),
+        (true, true) => None,
+        (true, false) => {
+            if let Some(pick) = access.pick() {
+                pick.record_failure(EndpointFault::Refused);
+            }
+            Some(SHORT_REFUSAL_PERIOD)
+        }
+    }
+}
+
+/// Opens one flow.
+pub(super) struct FlowOpener<'a> {
+    pub(super) flow: &'a OutboundFlow,
+}
+
+/// A flow that the peer accepted. The lease counts toward the peer's load.
+pub(super) struct OpenedFlow {
+    pub(super) stream: RelayStream,
+    pub(super) writer: CapsuleWriter,
+    pub(super) lease: StreamLease,
+    pub(super) slot: FlowSlot,
+}
+
+impl StreamOpener for FlowOpener<'_> {
+    type Opened = OpenedFlow;
+    const UDP: bool = true;
+
+    /// Payloads use the stream until the reply arrives. They cannot overtake the header that way,
+    /// and need no extra round trip.
+    async fn open(
+        &mut self,
+        halves: StreamHalves,
+        lease: StreamLease,
+        header: &StreamHeader,
+        _meter: &ByteMeter,
+        may_abandon: bool,
+    ) -> Result<OpenedFlow, OpenAttemptError> {
+        let (flow, mut stream) = (self.flow, RelayStream::new(halves));
+        let peer = lease.peer();
+        let failed = |reason: &'static str, text: String| OpenAttemptError {
+            failure: OutboundError::Connection { endpoint: peer.to_string(), reason, text },
+            retryable: true,
+        };
+        let full = || failed(CloseCode::Overloaded.reason(), "all flow ids are in use".to_owned());
+        let slot = peer.flows.allocate(&flow.sink).ok_or_else(full)?;
+        let first = flow_header(header, slot.id)
+            .map_err(|error| failed(error.reason(), error.to_string()))?;
+        flow.outbox.rewind();
+        let mut writer = CapsuleWriter::new(first.freeze());
+        peer.expect_ack();
+        let reply = {
+            let (send, recv) = stream.halves();
+            let written = async {
+                // a peer that stopped reading still sends a reply with the reason
+                writer.run(send, &flow.outbox).await;
+                pending::<Infallible>().await
+            };
+            let mut reply = pin!(read_frame::<DataMessage>(recv, MAX_STREAM_HEADER));
+            tokio::select! {
+                reply = &mut reply => reply,
+                never = written => match never {},
+                attempt = wait_suspect(may_abandon.then_some(peer)) => return Err(attempt),
+            }
+        };
+        // always retryable: UDP tolerates duplicate payloads
+        check_reply(peer, reply, true)?;
+        flow.accept(FlowUplink::new(&peer.connection, slot.id));
+        Ok(OpenedFlow { stream, writer, lease, slot })
+    }
+}
+
+fn flow_header(header: &StreamHeader, id: FlowId) -> Result<BytesMut, CodecError> {
+    let mut first = BytesMut::from(&DataMessage::from(header.clone()).to_frame()?[..]);
+    first.extend_from_slice(&DataMessage::from(FlowStart { id }).to_frame()?);
+    Ok(first)
+}

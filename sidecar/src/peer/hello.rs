@@ -1,0 +1,154 @@
+//! The hello exchange on a peer connection. quinn reports a connection before the other side has
+//! accepted it.
+
+use super::direct_paths::MAX_DIRECT_ADDRS;
+use super::membership::MeshMembership;
+use crate::quic_stream::read_frame;
+use causeway_model::TrustDomain;
+use causeway_transport::{
+    Connection, ConnectionError, FrameError, RecvStream, SendStream, TransportSettings, close,
+    close_reason, close_reason_text,
+};
+use causeway_wire::data::{DataHello, DataMessage, MAX_STREAM_HEADER};
+use causeway_wire::{CloseCode, Message};
+use std::time::Duration;
+use tokio::time::timeout;
+
+/// Minimum time a client waits for the server's hello.
+const MIN_CLIENT_TIMEOUT: Duration = Duration::from_millis(500);
+/// Minimum time a server waits for the client's hello, which arrives with the last handshake
+/// flight.
+const MIN_SERVER_TIMEOUT: Duration = Duration::from_secs(1);
+/// Maximum length of a peer's release string, in bytes.
+const MAX_RELEASE_LEN: usize = 64;
+
+/// Why the hello exchange failed.
+#[derive(Debug, thiserror::Error)]
+pub(crate) enum DataHelloError {
+    /// The hello did not arrive in time.
+    #[error("no hello from the peer within {0:?}")]
+    Timeout(Duration),
+    /// The peer violated the protocol.
+    #[error("invalid hello from the peer: {0}")]
+    Malformed(String),
+    /// The connection ended first.
+    #[error("{}", close_reason_text(.0))]
+    Connection(#[from] ConnectionError),
+}
+
+impl DataHelloError {
+    /// The stable reason for logs and metrics.
+    pub(crate) fn reason(&self) -> &'static str {
+        match self {
+            Self::Timeout(_) => CloseCode::HelloTimeout.reason(),
+            Self::Malformed(_) => CloseCode::ProtocolViolation.reason(),
+            Self::Connection(error) => close_reason(error),
+        }
+    }
+
+    fn code(&self) -> Option<CloseCode> {
+        match self {
+            Self::Timeout(_) => Some(CloseCode::HelloTimeout),
+            Self::Malformed(_) => Some(CloseCode::ProtocolViolation),
+            Self::Connection(_) => None,
+        }
+    }
+}
+
+impl From<FrameError> for DataHelloError {
+    fn from(error: FrameError) -> Self {
+        match error {
+            FrameError::Connection(error) => Self::Connection(error),
+            other => Self::Malformed(other.to_string()),
+        }
+    }
+}
+
+/// Client side: sends `own` and returns the server's hello. Closes the connection on error.
+pub(crate) async fn initiate(
+    connection: &Connection,
+    own: DataHello,
+) -> Result<DataHello, DataHelloError> {
+    let exchange = async {
+        let (mut send, mut recv) = connection.open_bi().await?;
+        send_hello(&mut send, own).await?;
+        receive_hello(&mut recv).await
+    };
+    with_timeout(connection, MIN_CLIENT_TIMEOUT, exchange).await
+}
+
+/// Server side: receives and validates the client's hello, raises its limits to those of
+/// `transport`, and replies. Closes the connection on error.
+pub(crate) async fn respond(
+    connection: &Connection,
+    peer: &TrustDomain,
+    own: &MeshMembership,
+    transport: &TransportSettings,
+) -> Result<DataHello, DataHelloError> {
+    let exchange = async {
+        let (mut send, mut recv) = connection.accept_bi().await?;
+        let theirs = receive_hello(&mut recv).await?;
+        if !is_plausible(&theirs, peer, own) {
+            return Err(DataHelloError::Malformed(format!(
+                "cluster {} does not match trust domain {peer}",
+                theirs.cluster
+            )));
+        }
+        // raise the limits first so that they share the reply's packet; if a separate packet were
+        // lost, the client could open no stream until its retransmission
+        transport.admit(connection);
+        send_hello(&mut send, own.hello(theirs.cluster)).await?;
+        Ok(theirs)
+    };
+    with_timeout(connection, MIN_SERVER_TIMEOUT, exchange).await
+}
+
+async fn with_timeout(
+    connection: &Connection,
+    limit: Duration,
+    exchange: impl Future<Output = Result<DataHello, DataHelloError>>,
+) -> Result<DataHello, DataHelloError> {
+    let limit = limit.max(connection.rtt() * 4);
+    let result = timeout(limit, exchange).await.unwrap_or(Err(DataHelloError::Timeout(limit)));
+    if let Err(error) = &result
+        && let Some(code) = error.code()
+    {
+        close(connection, code, &error.to_string());
+    }
+    result
+}
+
+async fn send_hello(send: &mut SendStream, own: DataHello) -> Result<(), DataHelloError> {
+    let frame = DataMessage::from(own)
+        .to_frame()
+        .map_err(|error| DataHelloError::Malformed(error.to_string()))?;
+    send.write_chunk(frame).await.map_err(FrameError::from)?;
+    // fails only if the peer stopped reading, which shows in the connection or its reply
+    let _ = send.finish();
+    Ok(())
+}
+
+async fn receive_hello(recv: &mut RecvStream) -> Result<DataHello, DataHelloError> {
+    match read_frame(recv, MAX_STREAM_HEADER).await? {
+        DataMessage::Hello(hello) if hello.direct.len() > MAX_DIRECT_ADDRS => {
+            Err(DataHelloError::Malformed(format!(
+                "too many direct addresses ({})",
+                hello.direct.len()
+            )))
+        }
+        DataMessage::Hello(hello) if hello.version.release.len() > MAX_RELEASE_LEN => {
+            Err(DataHelloError::Malformed(format!(
+                "release string too long ({} bytes)",
+                hello.version.release.len()
+            )))
+        }
+        DataMessage::Hello(hello) => Ok(hello),
+        other => Err(DataHelloError::Malformed(format!("unexpected message {}", other.kind()))),
+    }
+}
+
+/// Whether the peer's cluster id fits its trust domain: the local id must come with the local trust
+/// domain, and only with it.
+pub(crate) fn is_plausible(hello: &DataHello, peer: &TrustDomain, own: &MeshMembership) -> bool {
+    (*peer == own.trust_domain) == (hello.cluster == own.cluster)
+}

@@ -1,0 +1,66 @@
+//! This sidecar's identity in the mesh, and the control plane state that both directions need.
+
+use super::direct_paths::DirectPaths;
+use super::trust::TrustMonitor;
+use causeway_identity::{BundleStore, SvidSource};
+use causeway_model::{ClusterId, TrustDomain, WorkloadId};
+use causeway_wire::data::{DataHello, own_version};
+use std::fmt;
+use std::net::SocketAddr;
+use std::pin::Pin;
+use std::sync::Arc;
+
+/// Instance updates from the control plane.
+pub(crate) trait InstanceDiscovery: Send + Sync + 'static {
+    /// Watches an instance, and resolves when the control plane reports that it is gone.
+    fn gone(
+        &self,
+        cluster: ClusterId,
+        instance: WorkloadId,
+    ) -> Pin<Box<dyn Future<Output = ()> + Send>>;
+}
+
+/// This sidecar's identity and trust state in the mesh.
+pub(crate) struct MeshMembership {
+    /// Its cluster.
+    pub(crate) cluster: ClusterId,
+    /// Its cluster's trust domain.
+    pub(crate) trust_domain: TrustDomain,
+    /// This instance.
+    pub(crate) instance: WorkloadId,
+    /// Addresses at which sidecars of the same cluster can reach it directly.
+    pub(crate) direct_addrs: Vec<SocketAddr>,
+    /// Its certificate.
+    pub(crate) svid: SvidSource,
+    /// Its trust bundles.
+    pub(crate) bundles: BundleStore,
+    /// Re-evaluates the trust status of connected peers.
+    pub(crate) trust: TrustMonitor,
+    /// Direct paths to peers.
+    pub(crate) direct_paths: DirectPaths,
+    /// Instance updates from the control plane.
+    pub(crate) discovery: Arc<dyn InstanceDiscovery>,
+}
+
+impl MeshMembership {
+    /// The hello for a peer in `cluster`. Only peers in the same cluster get the direct addresses.
+    pub(crate) fn hello(&self, cluster: ClusterId) -> DataHello {
+        let direct_addrs =
+            if cluster == self.cluster { self.direct_addrs.clone() } else { Vec::new() };
+        DataHello {
+            version: own_version(),
+            cluster: self.cluster,
+            instance: self.instance,
+            direct: direct_addrs,
+        }
+    }
+}
+
+impl fmt::Debug for MeshMembership {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("MeshMembership")
+            .field("cluster", &self.cluster)
+            .field("instance", &self.instance)
+            .finish_non_exhaustive()
+    }
+}

@@ -1,0 +1,96 @@
+//! Connections of HTTP: which are kept for the next request, and how they end.
+
+use super::mesh::{SOON, WINDOW, ask, pair, pair_limited, until};
+use super::protocol_detection::declare;
+use super::requests::{all, get, http_pair, one, web};
+use crate::metrics::TrafficDirection;
+use http::StatusCode;
+use std::sync::atomic::Ordering::Relaxed;
+use std::time::Duration;
+use tokio::io::{AsyncReadExt, AsyncWriteExt};
+use tokio::net::TcpStream;
+use tokio::time::{sleep, timeout};
+
+const LAST: &[u8] = b"GET /last HTTP/1.1\r\nhost: a\r\nconnection: close\r\n\r\n";
+
+async fn rest(tcp: &mut TcpStream) -> String {
+    let mut answer = String::new();
+    timeout(SOON, tcp.read_to_string(&mut answer)).await.unwrap().unwrap();
+    answer
+}
+
+#[tokio::test]
+async fn a_first_request_is_answered_although_the_drain_has_begun() {
+    let (addr, connections) = web("a").await;
+    let pair = pair(addr).await;
+    let mut silent = Vec::new();
+    for count in 1..=30 {
+        silent.push(TcpStream::connect(pair.listen).await.unwrap());
+        until("the application has it", || connections.load(Relaxed) == count).await;
+    }
+    pair.client.trigger.begin();
+    for mut tcp in silent {
+        tcp.write_all(b"GET / HTTP/1.1\r\nhost: a\r\n\r\n").await.unwrap();
+        let answer = rest(&mut tcp).await;
+        assert!(answer.starts_with("HTTP/1.1 200 OK"), "{answer}");
+    }
+}
+
+#[tokio::test]
+async fn a_drain_does_not_wait_for_requests_that_have_not_come() {
+    let pair = http_pair(web("a").await.0).await;
+    let mut silent = TcpStream::connect(pair.listen).await.unwrap();
+    let open = "causeway_sidecar_connections_open{direction=\"outbound\"}";
+    until("it is open", || pair.client.value(open) == 1).await;
+    pair.client.trigger.begin();
+    assert_eq!(rest(&mut silent).await, "");
+}
+
+#[tokio::test]
+async fn a_connection_is_not_idle_while_an_answer_goes_on() {
+    let pair = pair_limited(web("a").await.0, false, WINDOW, "idle-timeout = \"1s\"").await;
+    let mut tcp = TcpStream::connect(pair.listen).await.unwrap();
+    tcp.write_all(b"POST / HTTP/1.1\r\nhost: a\r\ncontent-length: 2\r\n\r\na").await.unwrap();
+    timeout(SOON, tcp.read_u8()).await.unwrap().unwrap();
+    sleep(Duration::from_millis(1500)).await;
+    tcp.write_all(&[b"b", LAST].concat()).await.unwrap();
+    let answer = rest(&mut tcp).await;
+    assert!(answer.contains("GET /last"), "{answer}");
+}
+
+#[tokio::test]
+async fn a_connection_that_speaks_for_its_client_is_nobody_elses() {
+    let (addr, connections) = web("a").await;
+    let pair = http_pair(addr).await;
+    let mut sender = one(pair.listen).await;
+    // the application says what it was told
+    let fields = [("authorization", "NTLM TlRM"), ("www-authenticate", "Basic, Negotiate")];
+    for (count, (name, value)) in fields.into_iter().cycle().take(6).enumerate() {
+        let mut request = get("/");
+        request.headers_mut().insert(name, value.parse().unwrap());
+        sender.ready().await.unwrap();
+        let response = timeout(SOON, sender.send_request(request)).await.unwrap().unwrap();
+        assert_eq!(response.status(), StatusCode::OK);
+        all(response).await;
+        assert_eq!(connections.load(Relaxed), count + 1, "{name}: {value}");
+    }
+}
+
+#[tokio::test]
+async fn what_cannot_be_read_leaves_a_record() {
+    let pair = pair(web("a").await.0).await;
+    let bad = b"GET /a b HTTP/1.1\r\nhost: a\r\n\r\n";
+    let mut tcp = TcpStream::connect(pair.listen).await.unwrap();
+    tcp.write_all(&[b"GET / HTTP/1.1\r\nhost: a\r\n\r\n", &bad[..]].concat()).await.unwrap();
+    let answer = rest(&mut tcp).await;
+    assert!(
+        answer.contains("HTTP/1.1 200 OK") && answer.contains("HTTP/1.1 400 Bad Request"),
+        "{answer}"
+    );
+    pair.client.ended(TrafficDirection::Outbound, "bad-request", 1).await;
+
+    declare(&pair, "80/http", &[2]);
+    let answer = ask(pair.listen, bad).await.unwrap();
+    assert!(answer.starts_with(b"HTTP/1.1 400 Bad Request"), "{}", answer.escape_ascii());
+    pair.client.ended(TrafficDirection::Outbound, "bad-request", 2).await;
+}

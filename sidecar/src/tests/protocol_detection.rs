@@ -1,0 +1,336 @@
+//! What is spoken on a port that does not say so: requests are found, and nothing else notices that
+//! they were looked for.
+
+use super::access::Talk;
+use super::mesh::{Pair, SOON, WINDOW, application, ask, echo, pair, pair_limited, until};
+use super::requests::{Body, all, another, field, get, one, post, text, two, web};
+use crate::metrics::TrafficDirection;
+use causeway_model::{AccessPolicy, PortSet};
+use causeway_policy::{AccessRules, InboundPolicy};
+use http::{Request, StatusCode};
+use hyper::client::conn::http1;
+use hyper_util::rt::TokioIo;
+use serde_json::{Value, json};
+use std::collections::BTreeMap;
+use std::net::SocketAddr;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicUsize, Ordering::Relaxed};
+use std::time::{Duration, Instant};
+use tokio::io::{AsyncReadExt, AsyncWriteExt};
+use tokio::net::TcpStream;
+use tokio::task::yield_now;
+use tokio::time::{sleep, timeout};
+
+const CALLER: &str = "x-caller";
+
+fn ports(port: &str) -> PortSet {
+    vec![port.parse().unwrap()].try_into().unwrap()
+}
+
+/// Has the service's port speak `port` for the caller, at these endpoints.
+pub(super) fn declare(pair: &Pair, port: &str, endpoints: &[u64]) {
+    let mut offer = pair.cluster.offer("pay");
+    offer.ports = ports(port);
+    offer.endpoints = endpoints.iter().map(|n| pair.cluster.endpoint(*n)).collect();
+    pair.client.learns(vec![offer]);
+}
+
+/// Gives the service, which speaks `port`, a policy with these rules that believes `jwt`.
+fn rule(pair: &Pair, port: &str, jwt: &Value, rules: &Value) {
+    govern(pair, port, json!({ "service": "pay.shop", "jwt": jwt, "rules": rules }));
+}
+
+/// Gives the service, which speaks `port`, this policy.
+fn govern(pair: &Pair, port: &str, policy: Value) {
+    let service = super::mesh::service();
+    let policy: Arc<AccessPolicy> = Arc::new(serde_json::from_value(policy).unwrap());
+    let name = "callers.shop".parse().unwrap();
+    let rules = AccessRules::for_service(&service, [(&name, &policy)], Arc::default());
+    let served = BTreeMap::from([(service.clone(), ports(port))]);
+    let own = pair.cluster.facts.trust_domain.clone();
+    let policy =
+        InboundPolicy::new(own, served, BTreeMap::new(), BTreeMap::from([(service, rules)]));
+    pair.server.exports.send_replace(Arc::new(policy));
+}
+
+/// An application that says `hello` before it echoes.
+async fn greeter() -> SocketAddr {
+    echo(b"hello").await
+}
+
+async fn hears(tcp: &mut TcpStream, expected: &[u8]) {
+    let mut heard = vec![0; expected.len()];
+    timeout(SOON, tcp.read_exact(&mut heard)).await.unwrap().unwrap();
+    assert_eq!(heard, expected);
+}
+
+#[tokio::test]
+async fn requests_are_found_in_both_versions_and_spread_one_by_one() {
+    let pair = pair(web("a").await.0).await;
+    let _other = another(&pair, web("b").await.0).await;
+    declare(&pair, "80", &[2, 3]);
+    let (mut first, mut second) = (one(pair.listen).await, two(pair.listen).await);
+    let mut asked = [0; 2];
+    for _ in 0..100 {
+        first.ready().await.unwrap();
+        let request = Request::get("http://pay.shop.mesh/").body(text("")).unwrap();
+        for response in [first.send_request(get("/")).await, second.send_request(request).await] {
+            let response = response.unwrap();
+            assert!(field(&response, CALLER).ends_with("/ns/shop/sa/web"));
+            asked[usize::from(field(&response, "x-asked").starts_with('b'))] += 1;
+            all(response).await;
+        }
+    }
+    assert!(asked.iter().all(|count| *count > 20), "{asked:?}");
+    pair.client.shows("causeway_sidecar_requests_total{direction=\"outbound\"} 200").await;
+}
+
+#[tokio::test]
+async fn all_else_arrives_as_it_was_said() {
+    let pair = pair(echo(b"").await).await;
+    for said in [
+        &b"\x16\x03\x01\x02\x00\x01"[..],
+        b"\x00",
+        b"SET a 1\r\n",
+        b"GET",
+        b"\r\nGET / HTTP/1.1\r\n\r\n",
+        // for a forward proxy
+        b"GET http://example.com/x HTTP/1.1\r\nhost: example.com\r\n\r\n",
+        b"",
+    ] {
+        assert_eq!(ask(pair.listen, said).await.unwrap(), said);
+    }
+    // what may be half a request is waited for, but not for ever
+    let mut tcp = TcpStream::connect(pair.listen).await.unwrap();
+    tcp.write_all(b"HELLO").await.unwrap();
+    hears(&mut tcp, b"HELLO").await;
+    assert_eq!(pair.client.value("causeway_sidecar_requests_total{direction=\"outbound\"}"), 0);
+}
+
+#[tokio::test]
+async fn a_port_that_is_opaque_is_not_looked_at() {
+    let pair = pair(web("a").await.0).await;
+    declare(&pair, "80/opaque", &[2]);
+    let response = one(pair.listen).await.send_request(get("/")).await.unwrap();
+    assert_eq!((response.status(), field(&response, CALLER)), (StatusCode::OK, ""));
+    let (listener, addr) = application().await;
+    let _silent = TcpStream::connect(addr).await.unwrap();
+    assert!(pair.client.knows_speech(&listener.accept().await.unwrap().0).await);
+}
+
+#[tokio::test]
+async fn first_bytes_may_come_one_by_one() {
+    let pair = pair(web("a").await.0).await;
+    let mut tcp = TcpStream::connect(pair.listen).await.unwrap();
+    tcp.set_nodelay(true).unwrap();
+    for byte in b"GET /slow HTTP/1.1\r\nhost: a\r\nconnection: close\r\n\r\n" {
+        tcp.write_all(&[*byte]).await.unwrap();
+        sleep(Duration::from_millis(3)).await;
+    }
+    let mut answer = String::new();
+    timeout(SOON, tcp.read_to_string(&mut answer)).await.unwrap().unwrap();
+    assert!(answer.contains("x-caller") && answer.contains("a HTTP/1.1 GET /slow"), "{answer}");
+}
+
+#[tokio::test]
+async fn a_server_that_speaks_first_is_not_waited_for_twice() {
+    let pair = pair(greeter().await).await;
+    let (listener, addr) = application().await;
+    let _silent = TcpStream::connect(addr).await.unwrap();
+    let (silent, _) = listener.accept().await.unwrap();
+    for knows in [false, true, true] {
+        assert_eq!(pair.client.knows_speech(&silent).await, knows);
+        let mut tcp = TcpStream::connect(pair.listen).await.unwrap();
+        hears(&mut tcp, b"hello").await;
+        tcp.write_all(b"GET / HTTP/1.1\r\n\r\n").await.unwrap();
+        // whoever was greeted goes on with the one who greeted
+        hears(&mut tcp, b"GET / HTTP/1.1\r\n\r\n").await;
+    }
+}
+
+/// A client of HTTP that connects, and says nothing until the application has a connection for it.
+async fn ahead(pair: &Pair, connections: &AtomicUsize) -> http1::SendRequest<Body> {
+    let before = connections.load(Relaxed);
+    let tcp = TcpStream::connect(pair.listen).await.unwrap();
+    until("the application has it", || connections.load(Relaxed) > before).await;
+    client(tcp).await
+}
+
+async fn client(tcp: TcpStream) -> http1::SendRequest<Body> {
+    let (sender, connection) = http1::handshake(TokioIo::new(tcp)).await.unwrap();
+    tokio::spawn(connection);
+    sender
+}
+
+async fn status(sender: &mut http1::SendRequest<Body>, path: &str) -> StatusCode {
+    sender.ready().await.unwrap();
+    let response = timeout(SOON, sender.send_request(get(path))).await.unwrap().unwrap();
+    let status = response.status();
+    all(response).await;
+    status
+}
+
+#[tokio::test]
+async fn a_connection_made_ahead_of_its_first_request_serves_requests() {
+    let (addr, connections) = web("a").await;
+    let pair = pair(addr).await;
+    for _ in 0..3 {
+        let mut sender = ahead(&pair, &connections).await;
+        for _ in 0..2 {
+            assert_eq!(status(&mut sender, "/").await, StatusCode::OK);
+        }
+    }
+    pair.client.shows("causeway_sidecar_requests_total{direction=\"outbound\"} 6").await;
+    pair.client.shows("causeway_sidecar_connections_total{direction=\"outbound\"} 3").await;
+    let open = "causeway_sidecar_connections_open{direction=\"inbound\"}";
+    until("no stream is left", || pair.server.value(open) == 0).await;
+    pair.server.ended(TrafficDirection::Inbound, "done", 3).await;
+}
+
+#[tokio::test]
+async fn a_first_request_may_come_at_any_moment() {
+    let pair = pair(web("a").await.0).await;
+    for step in 0..100 {
+        let (tcp, began) = (TcpStream::connect(pair.listen).await.unwrap(), Instant::now());
+        // while it is waited for, while a stream is opened, or when that is open
+        while began.elapsed() < Duration::from_micros(50 * step) {
+            yield_now().await;
+        }
+        assert_eq!(status(&mut client(tcp).await, "/").await, StatusCode::OK, "{step}");
+    }
+    pair.client.shows("causeway_sidecar_requests_total{direction=\"outbound\"} 100").await;
+}
+
+#[tokio::test]
+async fn a_dry_run_tells_of_connections_only_once_something_is_said() {
+    let (addr, connections) = web("a").await;
+    let pair = pair(addr).await;
+    let rules = json!([{ "action": "allow", "to": [{ "methods": ["GET"] }] }]);
+    govern(&pair, "80", json!({ "service": "pay.shop", "mode": "dry-run", "rules": rules }));
+    let mut sender = ahead(&pair, &connections).await;
+    assert_eq!(status(&mut sender, "/").await, StatusCode::OK);
+    let open = "causeway_sidecar_connections_open{direction=\"inbound\"}";
+    until("no stream is left", || pair.server.value(open) == 0).await;
+    assert!(pair.server.dry_runs().is_empty());
+    let mut tcp = TcpStream::connect(pair.listen).await.unwrap();
+    tcp.write_all(b"\x16\x03\x01").await.unwrap();
+    pair.server.shows("causeway_sidecar_dry_run_refusals_total 1").await;
+    assert_eq!(pair.server.dry_runs()[0].last, "port 80");
+}
+
+#[tokio::test]
+async fn connections_without_requests_are_closed_after_the_idle_timeout() {
+    let limits = "idle-timeout = \"1s\"";
+    let pair = pair_limited(web("a").await.0, false, WINDOW, limits).await;
+    let mut tcp = TcpStream::connect(pair.listen).await.unwrap();
+    tcp.write_all(b"GET / HTTP/1.1\r\nhost: a\r\n\r\n").await.unwrap();
+    let mut answer = String::new();
+    timeout(SOON, tcp.read_to_string(&mut answer)).await.unwrap().unwrap();
+    assert!(answer.starts_with("HTTP/1.1 200 OK"), "{answer}");
+}
+
+#[tokio::test]
+async fn a_silent_connection_ends_as_any_other() {
+    let pair = pair(echo(b"").await).await;
+    let tcp = TcpStream::connect(pair.listen).await.unwrap();
+    let accepted = "service_connections_total{direction=\"inbound\"";
+    until("its stream is accepted", || pair.server.metric(accepted) == 1).await;
+    tcp.set_zero_linger().unwrap();
+    drop(tcp);
+    pair.client.ended(TrafficDirection::Outbound, "tcp-reset", 1).await;
+    pair.server.ended(TrafficDirection::Inbound, "tcp-reset", 1).await;
+    assert_eq!(ask(pair.listen, b"").await.unwrap(), b"", "half of it closed without a word");
+    pair.server.ended(TrafficDirection::Inbound, "done", 1).await;
+}
+
+#[tokio::test]
+async fn rules_for_requests_hold_whatever_a_connection_looks_like() {
+    let (addr, connections) = web("a").await;
+    let pair = pair(addr).await;
+    let allows = json!([{ "action": "allow", "to": [{ "paths": ["/public"] }] }]);
+    let denies =
+        json!([{ "action": "allow" }, { "action": "deny", "to": [{ "paths": ["/admin"] }] }]);
+    for rules in [allows, denies] {
+        rule(&pair, "80", &json!([]), &rules);
+        let before = connections.load(Relaxed);
+        for hidden in [
+            "\r\nGET /admin HTTP/1.1\r\nhost: a\r\n\r\n",
+            "get /admin HTTP/1.1\r\nhost: a\r\n\r\n",
+            " GET /admin HTTP/1.1\r\nhost: a\r\n\r\n",
+            "GET  /admin HTTP/1.1\r\nhost: a\r\n\r\n",
+            "GET /admin\r\n",
+            "GET http://a/admin HTTP/1.1\r\nhost: a\r\n\r\n",
+        ] {
+            let answer = ask(pair.listen, hidden.as_bytes()).await;
+            assert!(
+                !answer.as_ref().is_ok_and(|answer| !answer.is_empty()),
+                "{hidden:?} got {answer:?}"
+            );
+        }
+        let odd = ask(pair.listen, b"GET /admin?a=<b> HTTP/1.1\r\nhost: a\r\n\r\n").await.unwrap();
+        assert!(odd.starts_with(b"HTTP/1.1 403 "), "{}", odd.escape_ascii());
+        assert_eq!(connections.load(Relaxed), before, "the application heard none of it");
+    }
+}
+
+#[tokio::test]
+async fn who_says_nothing_where_only_requests_may_pass_is_given_time_for_one() {
+    let pair = pair(web("a").await.0).await;
+    rule(
+        &pair,
+        "80",
+        &json!([]),
+        &json!([{ "action": "allow", "to": [{ "paths": ["/public"] }] }]),
+    );
+    let denied = "causeway_sidecar_outcomes_total{direction=\"inbound\",reason=\"denied\"}";
+    for _ in 0..3 {
+        let tcp = TcpStream::connect(pair.listen).await.unwrap();
+        until("a stream without a request is refused", || pair.server.value(denied) == 1).await;
+        let mut sender = client(tcp).await;
+        assert_eq!(status(&mut sender, "/public").await, StatusCode::OK);
+        assert_eq!(status(&mut sender, "/admin").await, StatusCode::FORBIDDEN);
+    }
+    assert_eq!(pair.server.value(denied), 1, "it is asked for once");
+    let mut waits = TcpStream::connect(pair.listen).await.unwrap();
+    let end = timeout(SOON, waits.read_u8()).await.unwrap().unwrap_err();
+    assert_eq!(
+        end.kind(),
+        std::io::ErrorKind::ConnectionReset,
+        "whoever waits for the server is told"
+    );
+}
+
+#[tokio::test]
+async fn what_a_caller_calls_a_request_does_not_get_into_a_port_that_is_opaque() {
+    let (addr, connections) = web("a").await;
+    let pair = pair(addr).await;
+    // the caller's sidecar takes it for a port with requests
+    declare(&pair, "80/http", &[2]);
+    let policy = json!({
+        "service": "pay.shop", "rules": [{ "action": "allow", "to": [{ "methods": ["POST"] }] }]
+    });
+    govern(&pair, "80/http", policy.clone());
+    let mut open = Talk::begin(&pair, "/").await;
+    govern(&pair, "80/opaque", policy);
+    open.ends().await;
+    let before = connections.load(Relaxed);
+    let response =
+        one(pair.listen).await.send_request(post("/", text("set a 0 0 1"))).await.unwrap();
+    let said = (response.status(), field(&response, "causeway-reason"));
+    assert_eq!(said, (StatusCode::BAD_GATEWAY, "protocol-violation"));
+    assert_eq!(connections.load(Relaxed), before, "the application heard none of it");
+}
+
+#[tokio::test]
+async fn bytes_that_nobody_reads_pass_where_tokens_count_only_if_the_port_is_opaque() {
+    let pair = pair(echo(b"").await).await;
+    let (issuers, said) = (json!([super::tokens::Signer::new().named()]), b"\x16\x03\x01");
+    for (port, passes) in [("80", false), ("80/http", false), ("80/opaque", true)] {
+        rule(&pair, port, &issuers, &json!([{ "action": "allow" }]));
+        assert_eq!(
+            ask(pair.listen, said).await.is_ok_and(|answer| answer == said),
+            passes,
+            "{port}"
+        );
+    }
+}
