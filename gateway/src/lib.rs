@@ -6,7 +6,7 @@
 //! and of linked clusters (`causeway-gateway-links`). All of these share one state
 //! (`causeway-gateway-state`). `lifecycle` starts them, and `server` passes them their connections.
 
-pub mod admin;
+mod admin;
 mod cluster_peers;
 
 mod error;

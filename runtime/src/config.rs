@@ -31,7 +31,6 @@ mod errors;
 mod reader;
 mod secret;
 mod section;
-mod suggest;
 mod tree;
 mod type_hints;
 

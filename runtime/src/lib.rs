@@ -21,6 +21,7 @@ pub mod metrics;
 pub mod readiness;
 pub mod runtimes;
 pub mod signals;
+pub mod suggest;
 pub mod tasks;
 pub mod telemetry;
 

@@ -8,7 +8,7 @@ use crate::context::ClusterArgs;
 use crate::failure::CliError;
 use crate::output;
 use anyhow::Result;
-use causeway_gateway::admin::kinds;
+use causeway_documents::kinds;
 use std::cmp::Reverse;
 
 /// The error reason for a resource that does not exist.

@@ -4,7 +4,7 @@ use crate::failure::CliError;
 use crate::output::{OutputArgs, TextTable};
 use anyhow::Result;
 use causeway_api::KindInfo;
-use causeway_gateway::admin::kinds;
+use causeway_documents::kinds;
 use serde_json::Value;
 
 const AFTER_HELP: &str = "With -o json, prints the kind's JSON Schema (draft 2020-12), for use in \

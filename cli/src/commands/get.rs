@@ -7,7 +7,7 @@ use crate::context::ClusterArgs;
 use crate::output::{self, TextTable};
 use anyhow::{Context, Result};
 use causeway_api::{ResourceDocument, ResourcePage};
-use causeway_gateway::admin::kinds;
+use causeway_documents::kinds;
 use clap::ValueEnum;
 use serde_json::Value;
 use std::collections::BTreeSet;

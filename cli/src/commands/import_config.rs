@@ -149,7 +149,7 @@ fn allows_named_callers(document: &ConvertedDocument) -> bool {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use causeway_gateway::admin::check_documents;
+    use causeway_documents::check_documents;
     use clap::Parser;
     use std::path::{Path, PathBuf};
 

@@ -1,4 +1,4 @@
-//! Formats counts, lists and durations for messages to operators.
+//! Formats counts, lists, durations and parse errors for messages to operators.
 
 use std::fmt::Display;
 use std::time::Duration;
@@ -38,6 +38,31 @@ pub fn format_rough_duration(duration: Duration) -> String {
     format!("{seconds} s")
 }
 
+/// Replaces Rust type names in a serde error with plain words.
+pub fn simplify_type_names(error: &str) -> String {
+    const WORDS: [(&[&str], &str); 5] = [
+        (
+            &["u8", "u16", "u32", "u64", "usize", "i8", "i16", "i32", "i64", "isize"],
+            "a whole number",
+        ),
+        (&["f32", "f64"], "a number"),
+        (&["a sequence"], "a list"),
+        (&["a map"], "a mapping"),
+        (&["a string", "a borrowed string"], "text"),
+    ];
+    let Some((before, expected)) = error.rsplit_once("expected ") else { return error.to_owned() };
+    // The message may end with a position.
+    let (of_type, rest) = expected
+        .split_once(" at line")
+        .map_or((expected, ""), |(of_type, _)| (of_type, &expected[of_type.len()..]));
+    let is_struct = of_type.starts_with("struct ");
+    let word = WORDS.iter().find(|(names, _)| names.contains(&of_type)).map(|(_, word)| *word);
+    match word.or(is_struct.then_some("a mapping")) {
+        Some(word) => format!("{before}expected {word}{rest}"),
+        None => error.to_owned(),
+    }
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -60,5 +85,24 @@ mod tests {
         assert_eq!(join_limited(["a", "b"], 2, ", "), "a, b");
         assert_eq!(join_limited((0..20).map(|n| n.to_string()), 2, "; "), "0; 1; and 18 more");
         assert_eq!(join_limited([""; 0], 2, ", "), "");
+    }
+
+    #[test]
+    fn errors_have_no_names_of_types() {
+        for (error, expected) in [
+            (
+                "invalid type: string \"x\", expected u32",
+                "invalid type: string \"x\", expected a whole number",
+            ),
+            (
+                "invalid value: integer `-1`, expected u16 at line 1 column 4",
+                "invalid value: integer `-1`, expected a whole number at line 1 column 4",
+            ),
+            ("invalid type: map, expected struct Fields", "invalid type: map, expected a mapping"),
+            ("write a duration, for example 15s", "write a duration, for example 15s"),
+            ("invalid type: null, expected a boolean", "invalid type: null, expected a boolean"),
+        ] {
+            assert_eq!(simplify_type_names(error), expected);
+        }
     }
 }

@@ -6,6 +6,7 @@ use causeway_identity::IdentityError;
 use causeway_model::ClusterName;
 use causeway_store::ProposeError;
 use causeway_wire::CloseCode;
+use causeway_wire::InviteError;
 
 /// Why a link could not be created. The messages are for operators.
 #[derive(Debug, thiserror::Error)]
@@ -31,49 +32,9 @@ pub enum LinkError {
     /// Forwarders cannot create links.
     #[error("this gateway is a forwarder and cannot create links: use a gateway of role gateway")]
     Forwarder,
-    /// The token has expired.
-    #[error(
-        "link token {id} of cluster {cluster} expired at unix time {expires_at}, and this \
-         gateway's clock shows {now}, {} s later: create a new one there with `causeway link \
-         invite`, or correct this clock",
-        now.saturating_sub(*expires_at)
-    )]
-    Expired {
-        /// The token's id.
-        id: String,
-        /// The issuing cluster.
-        cluster: ClusterName,
-        /// Expiry time, in seconds since the Unix epoch.
-        expires_at: u64,
-        /// This gateway's time, in seconds since the Unix epoch.
-        now: u64,
-    },
-    /// The token is for another cluster.
-    #[error(
-        "link token {id} of cluster {cluster} is for cluster {invited}, but this is {own}: create \
-         one there with `causeway link invite --for {own}`"
-    )]
-    WrongCluster {
-        /// The token's id.
-        id: String,
-        /// The issuing cluster.
-        cluster: ClusterName,
-        /// The cluster that may accept it.
-        invited: ClusterName,
-        /// This cluster.
-        own: ClusterName,
-    },
-    /// This cluster issued the token.
-    #[error(
-        "link token {id} was created by this cluster, {cluster}: run `causeway link accept` in the \
-         other cluster"
-    )]
-    OwnToken {
-        /// The token's id.
-        id: String,
-        /// This cluster.
-        cluster: ClusterName,
-    },
+    /// This cluster cannot accept the link token.
+    #[error(transparent)]
+    Invite(#[from] InviteError),
     /// None of the token's gateways responded.
     #[error(
         "no gateway of cluster {cluster} responds ({tried}): check that these addresses are \
@@ -146,9 +107,7 @@ impl LinkError {
             Self::NotReady => "not-ready",
             Self::NoAddress => "link-no-address",
             Self::Forwarder => CloseCode::WrongRole.reason(),
-            Self::Expired { .. } => "invite-expired",
-            Self::WrongCluster { .. } => "invite-for-another",
-            Self::OwnToken { .. } => "link-own-token",
+            Self::Invite(error) => error.reason(),
             Self::Unreachable { .. } => "link-unreachable",
             Self::TokenRefused => CloseCode::TokenRefused.reason(),
             Self::Introduction { .. } => "link-introduction",
@@ -184,20 +143,5 @@ mod tests {
         let unknown = LinkError::refused_by(&cluster, "made-up", &"x".repeat(5000));
         assert_eq!(unknown.reason(), "link-refused");
         assert!(unknown.to_string().len() < 1100);
-    }
-
-    #[test]
-    fn an_expired_token_names_both_times() {
-        let error = LinkError::Expired {
-            id: "00000000000000ff".into(),
-            cluster: "phx".parse().unwrap(),
-            expires_at: 1000,
-            now: 4600,
-        };
-        let text = error.to_string();
-        assert!(
-            text.contains("1000") && text.contains("4600") && text.contains("3600 s later"),
-            "{text}"
-        );
     }
 }

@@ -1,19 +1,23 @@
 //! Authenticates each request by its bearer credential and checks the role.
 
-use super::credentials::{SHARED_NAME, shared_token};
+mod request_description;
+
 use super::error::ApiError;
-use super::request_description;
 use crate::state::GatewayState;
 use axum::extract::{Request, State};
 use axum::http::header::{AUTHORIZATION, WWW_AUTHENTICATE};
 use axum::http::{HeaderMap, HeaderValue, Method, StatusCode};
 use axum::middleware::Next;
 use axum::response::{IntoResponse, Response};
-use causeway_catalog::{Catalog, OperatorRole, TokenId, TokenKind};
+use causeway_catalog::{Catalog, OperatorRole, TokenId, TokenKind, TokenRecord};
 use data_encoding::HEXLOWER;
 use std::sync::Arc;
 use subtle::ConstantTimeEq;
 
+const LOG_TARGET: &str = "causeway_gateway::admin::authorize";
+
+/// Name of the shared credential.
+pub(super) const SHARED_NAME: &str = "gateways";
 /// Prefix of named credentials.
 const CREDENTIAL_PREFIX: &str = "cwo1_";
 
@@ -75,6 +79,15 @@ pub(crate) fn shared_credential(state: &GatewayState, catalog: &Catalog, initial
     state.node.credential_for(&replacement.id.0).unwrap_or_default()
 }
 
+/// Returns the token from which the shared credential is derived, if it was ever replaced.
+pub(super) fn shared_token(catalog: &Catalog) -> Option<&TokenRecord> {
+    let replaced = catalog.tokens().filter(|token| {
+        matches!(&token.kind, TokenKind::Operator { name, .. } if name.as_str() == SHARED_NAME)
+            && !token.revoked
+    });
+    replaced.max_by_key(|token| (token.created_at, token.id))
+}
+
 /// Compares two credentials in constant time.
 pub(super) fn credentials_match(presented: &str, credential: &str) -> bool {
     !credential.is_empty() && bool::from(presented.as_bytes().ct_eq(credential.as_bytes()))
@@ -123,7 +136,7 @@ pub(super) async fn authorize(
     let Some(operator) = bearer_token(request.headers()).and_then(|presented| identify(presented))
     else {
         tracing::debug!(
-            path = request.uri().path(),
+            target: LOG_TARGET, path = request.uri().path(),
             "admin API request without a valid credential"
         );
         return unauthorized();

@@ -11,6 +11,7 @@ use axum::http::StatusCode;
 use axum::response::{IntoResponse, Response};
 use causeway_api::ApiProblem;
 use causeway_catalog::Refusal;
+use causeway_documents::ResourceError;
 use causeway_store::ProposeError;
 use causeway_wire::join_token::TokenError;
 use std::fmt::Display;
@@ -121,6 +122,16 @@ impl From<LinkError> for ApiError {
     }
 }
 
+impl From<ResourceError> for ApiError {
+    fn from(error: ResourceError) -> Self {
+        match error {
+            ResourceError::InvalidName { field, cause } => Self::invalid(field, cause),
+            ResourceError::NotFound(refusal) => refusal.into(),
+            ResourceError::Internal(message) => Self::from_reason("internal", message),
+        }
+    }
+}
+
 impl From<TokenError> for ApiError {
     fn from(error: TokenError) -> Self {
         Self::from_reason(error.reason(), error)
@@ -128,10 +139,10 @@ impl From<TokenError> for ApiError {
 }
 
 impl From<TokenRequestError> for ApiError {
-    fn from(fault: TokenRequestError) -> Self {
-        match fault.field() {
-            Some(field) => Self::invalid(field, fault),
-            None => Self::from_reason(fault.reason(), fault),
+    fn from(error: TokenRequestError) -> Self {
+        match error.field() {
+            Some(field) => Self::invalid(field, error),
+            None => Self::from_reason(error.reason(), error),
         }
     }
 }
@@ -155,7 +166,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn every_refusal_of_the_catalog_is_a_clients_error_or_says_to_wait() {
+    fn every_catalog_refusal_maps_to_4xx_or_503() {
         for reason in Refusal::REASONS {
             let status = status_for_reason(reason);
             let expected = match *reason {
@@ -173,7 +184,7 @@ mod tests {
     }
 
     #[test]
-    fn without_a_quorum_the_answer_says_so() {
+    fn registry_errors_keep_their_reason() {
         let error = ApiError::from(ProposeError::NoLeader { answering: 1, voters: 3 });
         assert_eq!((error.status.as_u16(), error.problem.reason.as_str()), (503, "no-quorum"));
         assert!(
@@ -181,12 +192,8 @@ mod tests {
             "{}",
             error.problem.message
         );
-        let unknown_name =
-            ApiError::from(ProposeError::Timeout { cause: "it took too long".into() });
-        assert_eq!(
-            (unknown_name.status.as_u16(), unknown_name.problem.reason.as_str()),
-            (504, "timeout")
-        );
+        let timeout = ApiError::from(ProposeError::Timeout { cause: "it took too long".into() });
+        assert_eq!((timeout.status.as_u16(), timeout.problem.reason.as_str()), (504, "timeout"));
         let refused =
             ProposeError::Refused(Refusal::LinkUnknown { cluster: "phx".parse().unwrap() });
         assert_eq!(ApiError::from(refused).status, StatusCode::NOT_FOUND);

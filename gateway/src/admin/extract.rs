@@ -1,18 +1,24 @@
 //! Request extractors that reject bad input with a descriptive [`causeway_api::ApiProblem`].
 
-use super::authorize::AdminPrincipal;
-use super::credentials::SHARED_NAME;
+use super::authorize::{AdminPrincipal, SHARED_NAME};
 use super::error::ApiError;
 use axum::Json;
 use axum::body::Bytes;
 use axum::extract::{ConnectInfo, FromRequest, FromRequestParts, Path, Query, Request};
 use axum::http::StatusCode;
 use axum::http::request::Parts;
+use causeway_api::text::simplify_type_names;
+use causeway_model::{SpiffeId, TrustDomain};
 use serde::de::DeserializeOwned;
 use std::convert::Infallible;
 use std::fmt::Display;
 use std::net::SocketAddr;
 use std::str::FromStr;
+
+/// Default limit for request bodies.
+pub(super) const MAX_BODY_BYTES: usize = 64 * 1024;
+/// Limit for bodies that list documents, assignments or descriptions.
+pub(super) const MAX_BULK_BODY_BYTES: usize = 16 * 1024 * 1024;
 
 /// The body, parsed as JSON regardless of its content type.
 pub(super) struct JsonBody<T>(pub(super) T);
@@ -25,10 +31,8 @@ impl<T: DeserializeOwned, S: Send + Sync> FromRequest<S> for JsonBody<T> {
             Bytes::from_request(request, state).await.map_err(|rejection| {
                 match rejection.status() {
                     StatusCode::PAYLOAD_TOO_LARGE => {
-                        let message = format!(
-                            "the body exceeds the limit of {} bytes",
-                            super::MAX_BODY_BYTES
-                        );
+                        let message =
+                            format!("the body exceeds the limit of {} bytes", MAX_BODY_BYTES);
                         ApiError::new(StatusCode::PAYLOAD_TOO_LARGE, "too-large", message)
                     }
                     _ => ApiError::invalid("body", rejection.body_text()),
@@ -92,31 +96,6 @@ fn cause(text: &str) -> String {
     simplify_type_names(text.split_once(": ").map_or(text, |(_, cause)| cause))
 }
 
-/// Replaces Rust type names in a serde error with plain words.
-pub(super) fn simplify_type_names(error: &str) -> String {
-    const WORDS: [(&[&str], &str); 5] = [
-        (
-            &["u8", "u16", "u32", "u64", "usize", "i8", "i16", "i32", "i64", "isize"],
-            "a whole number",
-        ),
-        (&["f32", "f64"], "a number"),
-        (&["a sequence"], "a list"),
-        (&["a map"], "a mapping"),
-        (&["a string", "a borrowed string"], "text"),
-    ];
-    let Some((before, expected)) = error.rsplit_once("expected ") else { return error.to_owned() };
-    // The message may end with a position.
-    let (of_type, rest) = expected
-        .split_once(" at line")
-        .map_or((expected, ""), |(of_type, _)| (of_type, &expected[of_type.len()..]));
-    let is_struct = of_type.starts_with("struct ");
-    let word = WORDS.iter().find(|(names, _)| names.contains(&of_type)).map(|(_, word)| *word);
-    match word.or(is_struct.then_some("a mapping")) {
-        Some(word) => format!("{before}expected {word}{rest}"),
-        None => error.to_owned(),
-    }
-}
-
 /// Parses the value of `field`.
 pub(super) fn parse_field<T: FromStr<Err: Display>>(
     field: &str,
@@ -149,26 +128,54 @@ pub(super) fn seconds(
     }
 }
 
+/// Validates the `limit` parameter of a list, using `default` if it is absent.
+pub(super) fn page_limit(
+    given: Option<usize>,
+    default: usize,
+    max: usize,
+) -> Result<usize, ApiError> {
+    match given.unwrap_or(default) {
+        limit if (1..=max).contains(&limit) => Ok(limit),
+        limit => {
+            Err(ApiError::invalid("limit", format!("{limit} is out of range: expected 1 to {max}")))
+        }
+    }
+}
+
+/// Parses a SPIFFE ID or `NAMESPACE/ACCOUNT`.
+pub(super) fn parse_identity(domain: &TrustDomain, identity: &str) -> Result<SpiffeId, ApiError> {
+    match identity.split_once('/') {
+        Some((namespace, account)) if !identity.contains(':') => Ok(SpiffeId::workload(
+            domain,
+            &parse_field("namespace", namespace)?,
+            &parse_field("account", account)?,
+        )),
+        _ if identity.contains(':') => parse_field("identity", identity),
+        _ => {
+            let rule = format!(
+                "{identity:?} is not a valid identity: use NAMESPACE/ACCOUNT, for example \
+                 shop/payments, or a full SPIFFE ID, for example \
+                 spiffe://{domain}/ns/shop/sa/payments"
+            );
+            Err(ApiError::invalid("identity", rule))
+        }
+    }
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
 
     #[test]
-    fn errors_have_no_names_of_types() {
-        for (error, told) in [
-            (
-                "invalid type: string \"x\", expected u32",
-                "invalid type: string \"x\", expected a whole number",
-            ),
-            (
-                "invalid value: integer `-1`, expected u16 at line 1 column 4",
-                "invalid value: integer `-1`, expected a whole number at line 1 column 4",
-            ),
-            ("invalid type: map, expected struct Fields", "invalid type: map, expected a mapping"),
-            ("write a duration, for example 15s", "write a duration, for example 15s"),
-            ("invalid type: null, expected a boolean", "invalid type: null, expected a boolean"),
-        ] {
-            assert_eq!(simplify_type_names(error), told);
+    fn an_identity_may_be_written_short() {
+        let domain: TrustDomain = "iad.mesh".parse().unwrap();
+        let id = "spiffe://iad.mesh/ns/shop/sa/payments";
+        assert_eq!(parse_identity(&domain, "shop/payments").unwrap().to_string(), id);
+        assert_eq!(parse_identity(&domain, id).unwrap().to_string(), id);
+        for bad in ["payments", "", "Shop/payments", "shop/", "spiffe://iad.mesh:1/x"] {
+            assert!(parse_identity(&domain, bad).is_err(), "{bad}");
         }
+        let reported = parse_identity(&domain, "payments").unwrap_err().problem.message;
+        assert!(reported.contains("use NAMESPACE/ACCOUNT") && reported.contains(id), "{reported}");
     }
 }

@@ -4,17 +4,18 @@
 //! produces an [`ApiWarning`] for them. `name_check/fields.rs` lists the document fields that hold
 //! names, and `name_check/known.rs` looks up existing names.
 
-mod closest;
 mod fields;
 mod known;
+mod stored;
 #[cfg(test)]
 mod tests;
 
+use super::wildcard::wildcard_matches;
 use crate::state::GatewayState;
 use causeway_api::ApiWarning;
-use closest::{closest, is_typo};
+use causeway_runtime::suggest::{closest_name, did_you_mean, is_typo};
 use fields::{FIELDS, NameField};
-use known::{KnownNames, wildcard_matches};
+use known::{KnownNames, MAX_CANDIDATES};
 use serde_json::Value;
 use std::cell::Cell;
 use std::collections::BTreeSet;
@@ -86,7 +87,7 @@ impl NameKind {
 
 /// Checks names for one request.
 pub(super) struct NameChecker<'a> {
-    hub: &'a GatewayState,
+    state: &'a GatewayState,
     known: KnownNames<'a>,
     comparisons: Cell<u32>,
 }
@@ -102,11 +103,11 @@ impl<'a> NameChecker<'a> {
         state: &'a GatewayState,
         pending: BTreeSet<(String, String)>,
     ) -> Self {
-        Self { hub: state, known: KnownNames::new(state, pending), comparisons: Cell::new(0) }
+        Self { state, known: KnownNames::new(state, pending), comparisons: Cell::new(0) }
     }
 
     /// Whether documents of `kind` refer to names that may not exist.
-    pub(super) fn has_references(kind: &str) -> bool {
+    fn has_references(kind: &str) -> bool {
         FIELDS.iter().any(|field| field.kind == kind && field.name_kind != NameKind::New)
     }
 
@@ -159,7 +160,7 @@ impl<'a> NameChecker<'a> {
     /// Whether a rule can match callers in this cluster. Callers in other clusters are not known
     /// here.
     fn may_be_local(&self, caller: Option<&Value>, name: &str) -> bool {
-        let own = self.hub.node.cluster();
+        let own = self.state.node.cluster();
         let may_be = |field: &str, own: &str| {
             let pattern = caller.and_then(|caller| caller.get(field)).and_then(Value::as_str);
             pattern.is_none_or(|pattern| wildcard_matches(pattern, own))
@@ -183,9 +184,9 @@ impl<'a> NameChecker<'a> {
             return None;
         }
         if name_kind == NameKind::LocalService
-            && let Some(check_imported) = self.check_imported(path, name, effect)
+            && let Some(imported) = self.check_imported(path, name, effect)
         {
-            return Some(check_imported);
+            return Some(imported);
         }
         let candidates = self.candidates(name_kind, name);
         if !self.known.is_complete(name_kind)
@@ -193,7 +194,7 @@ impl<'a> NameChecker<'a> {
         {
             return None;
         }
-        let closest = closest(name, candidates);
+        let closest = closest(name, &candidates);
         let message = format!(
             "there is no {} {name:?}{}: {effect}",
             name_kind.noun(),
@@ -224,7 +225,7 @@ impl<'a> NameChecker<'a> {
 
     /// Returns the existing name closest to `name`.
     pub(super) fn closest(&self, name_kind: NameKind, name: &str) -> Option<String> {
-        closest(name, self.candidates(name_kind, name)).filter(|closest| closest != name)
+        closest(name, &self.candidates(name_kind, name)).filter(|closest| closest != name)
     }
 
     /// Returns the names to compare `name` with, or none once the lookup limit is reached.
@@ -232,6 +233,11 @@ impl<'a> NameChecker<'a> {
         let count = self.comparisons.replace(self.comparisons.get().saturating_add(1));
         if count < MAX_COMPARISONS { self.known.candidates(name_kind, name) } else { Vec::new() }
     }
+}
+
+fn closest(name: &str, candidates: &[String]) -> Option<String> {
+    closest_name(name, candidates.iter().take(MAX_CANDIDATES).map(String::as_str))
+        .map(str::to_owned)
 }
 
 fn warning(
@@ -250,12 +256,7 @@ fn warning(
     }
 }
 
-/// Formats ` (did you mean "X"?)`.
-pub(super) fn did_you_mean(closest: Option<&str>) -> String {
-    closest.map(|closest| format!(" (did you mean {closest:?}?)")).unwrap_or_default()
-}
-
-/// Calls `visit` for each string at `path` in `value`, with its location and its parent object.
+/// Calls `found` for each string at `path` in `value`, with its location and its parent object.
 fn visit_strings<'v>(
     value: &'v Value,
     path: &str,

@@ -1,5 +1,6 @@
-//! The guard of the router, with stub handlers: who gets in, and that whatever fails is a problem
-//! in JSON.
+//! Tests authorization and JSON error responses with stub handlers.
+
+mod end_to_end;
 
 use super::authorize::{AdminPrincipal, bearer_token, credentials_match};
 use super::extract::{AuditActor, JsonBody, PathParam, QueryParams};
@@ -7,9 +8,11 @@ use super::*;
 use axum::Json;
 use axum::http::header::AUTHORIZATION;
 use axum::http::{HeaderMap, HeaderValue};
+use axum::routing::{get, post};
 use causeway_api::{ApiProblem, CreateTokenRequest, ServiceQuery};
 use std::net::SocketAddr;
 use std::sync::Arc;
+use std::time::Duration;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::{TcpListener, TcpStream};
 use tokio::time::timeout;
@@ -42,15 +45,15 @@ async fn start() -> SocketAddr {
 }
 
 /// A status and a body.
-pub(super) type Answer = (u16, String);
+pub(super) type TestResponse = (u16, String);
 
-/// What comes back.
-pub(super) async fn ask(
+/// Sends one request and returns the response.
+pub(super) async fn send(
     addr: SocketAddr,
     request: &str,
     authorization: &str,
     body: &str,
-) -> Answer {
+) -> TestResponse {
     let mut stream = TcpStream::connect(addr).await.unwrap();
     let head = format!(
         "{request} HTTP/1.1\r\nHost: test\r\nConnection: close\r\nContent-Length: {}\r\n",
@@ -61,28 +64,28 @@ pub(super) async fn ask(
     } else {
         format!("Authorization: {authorization}\r\n")
     };
-    // a server that refuses early does not read the rest
+    // A server that refuses early does not read the rest.
     let _ = stream.write_all(format!("{head}{authorization}\r\n{body}").as_bytes()).await;
-    let mut answer = Vec::new();
-    let _ = timeout(SOON, stream.read_to_end(&mut answer)).await.unwrap();
-    let answer = String::from_utf8(answer).unwrap();
-    let (head, body) = answer.split_once("\r\n\r\n").unwrap();
+    let mut response = Vec::new();
+    let _ = timeout(SOON, stream.read_to_end(&mut response)).await.unwrap();
+    let response = String::from_utf8(response).unwrap();
+    let (head, body) = response.split_once("\r\n\r\n").unwrap();
     (head[9..12].parse().unwrap(), body.to_owned())
 }
 
 async fn problem(addr: SocketAddr, request: &str, body: &str) -> (u16, ApiProblem) {
-    let (status, body) = ask(addr, request, "Bearer sesame", body).await;
+    let (status, body) = send(addr, request, "Bearer sesame", body).await;
     (status, serde_json::from_str(&body).unwrap_or_else(|error| panic!("{error}: {body}")))
 }
 
 #[tokio::test]
-async fn nobody_gets_in_without_the_credential() {
+async fn requests_without_a_valid_credential_get_401() {
     let addr = start().await;
     for authorization in
         ["", "Bearer", "Bearer ", "Bearer sesam", "Bearer sesame2", "Basic sesame", "sesame"]
     {
         for path in ["/v1/services", "/nowhere"] {
-            let (status, body) = ask(addr, &format!("GET {path}"), authorization, "").await;
+            let (status, body) = send(addr, &format!("GET {path}"), authorization, "").await;
             let problem: ApiProblem = serde_json::from_str(&body).unwrap();
             assert_eq!(
                 (status, problem.reason.as_str()),
@@ -93,13 +96,13 @@ async fn nobody_gets_in_without_the_credential() {
         }
     }
     assert_eq!(
-        ask(addr, "GET /v1/services?limit=5", "bearer sesame", "").await,
+        send(addr, "GET /v1/services?limit=5", "bearer sesame", "").await,
         (200, "5".to_owned())
     );
 }
 
 #[test]
-fn an_empty_credential_lets_nobody_in_and_two_are_one_too_many() {
+fn empty_and_repeated_credentials_are_rejected() {
     let header = |values: &[&'static str]| {
         let pair = |value: &&'static str| (AUTHORIZATION, HeaderValue::from_static(value));
         values.iter().map(pair).collect::<HeaderMap>()
@@ -110,13 +113,13 @@ fn an_empty_credential_lets_nobody_in_and_two_are_one_too_many() {
 }
 
 #[tokio::test]
-async fn what_is_not_there_is_a_problem() {
+async fn unknown_paths_and_methods_get_json_errors() {
     let addr = start().await;
-    let (status, told) = problem(addr, "GET /v2/services", "").await;
-    assert_eq!((status, told.reason.as_str()), (404, "no-such-path"));
-    assert!(told.message.contains("GET /v2/services"), "{}", told.message);
-    let (status, told) = problem(addr, "PUT /v1/services", "").await;
-    assert_eq!((status, told.reason.as_str()), (405, "method-not-allowed"));
+    let (status, error) = problem(addr, "GET /v2/services", "").await;
+    assert_eq!((status, error.reason.as_str()), (404, "no-such-path"));
+    assert!(error.message.contains("GET /v2/services"), "{}", error.message);
+    let (status, error) = problem(addr, "PUT /v1/services", "").await;
+    assert_eq!((status, error.reason.as_str()), (405, "method-not-allowed"));
 }
 
 #[tokio::test]
@@ -132,22 +135,22 @@ async fn a_malformed_request_names_the_field() {
         ("GET /v1/services?colour=red", "", "colour"),
         ("GET /v1/links/%ff", "", "path"),
     ] {
-        let (status, told) = problem(addr, request, body).await;
-        assert_eq!((status, told.reason.as_str()), (400, "invalid-request"), "{request} {body}");
-        assert!(told.message.contains(field), "{request} {body}: {}", told.message);
+        let (status, error) = problem(addr, request, body).await;
+        assert_eq!((status, error.reason.as_str()), (400, "invalid-request"), "{request} {body}");
+        assert!(error.message.contains(field), "{request} {body}: {}", error.message);
     }
 }
 
 #[tokio::test]
 async fn a_large_body_is_refused() {
     let addr = start().await;
-    let (status, told) = problem(addr, "POST /v1/tokens", &"x".repeat(MAX_BODY_BYTES + 1)).await;
-    assert_eq!((status, told.reason.as_str()), (413, "too-large"));
+    let (status, error) = problem(addr, "POST /v1/tokens", &"x".repeat(MAX_BODY_BYTES + 1)).await;
+    assert_eq!((status, error.reason.as_str()), (413, "too-large"));
 }
 
 #[tokio::test]
-async fn the_audit_hears_where_a_request_came_from() {
+async fn the_audit_actor_includes_the_client_address() {
     let addr = start().await;
-    let (status, body) = ask(addr, "GET /v1/links/phx", "Bearer sesame", "").await;
+    let (status, body) = send(addr, "GET /v1/links/phx", "Bearer sesame", "").await;
     assert_eq!((status, body.as_str()), (200, r#"["phx","gateways at 127.0.0.1"]"#));
 }

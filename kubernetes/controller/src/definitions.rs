@@ -5,7 +5,7 @@
 
 use crate::resources::SourceKind;
 use causeway_api::KindInfo;
-use causeway_gateway::admin::kinds;
+use causeway_documents::kinds;
 use serde_json::{Map, Value, json};
 
 /// The printer columns for `kubectl get`.

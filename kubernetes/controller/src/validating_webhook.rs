@@ -7,7 +7,7 @@ use crate::admin::{GatewayAdminApi, GatewayAdminError};
 use crate::injection_webhook::{AdmissionReview, review_response};
 use crate::resources::{SourceKind, document, document_id, rejected, spec};
 use causeway_api::{ApplyProblem, ApplyResponse, DocumentError};
-use causeway_gateway::admin::check_documents;
+use causeway_documents::check_documents;
 use http::Method;
 use kube::core::DynamicObject;
 use serde_json::{Value, json};

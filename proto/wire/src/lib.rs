@@ -12,6 +12,7 @@ pub mod data;
 pub mod datagram;
 pub mod envelope;
 pub mod evidence;
+mod invite;
 pub mod join_token;
 pub mod link;
 mod mac;
@@ -24,6 +25,7 @@ pub use cid::{Cid, CidKey, CidKeys, CidKind};
 pub use close::CloseCode;
 pub use codec::{CodecError, Frame, FrameDecoder, Message};
 pub use envelope::Envelope;
+pub use invite::InviteError;
 pub use mac::{derive_key, mac_tag, verify_tag};
 
 /// The ALPN names (RFC 7301) of the mesh's QUIC protocols.

@@ -2,9 +2,9 @@
 
 use super::errors::ConfigError;
 use super::secret::Secret;
-use super::suggest::closest;
 use super::tree::{TomlKeys, TomlNode, TomlTable, TomlValue};
 use super::type_hints::type_hint;
+use crate::suggest::closest_key;
 use std::cell::RefCell;
 use std::collections::BTreeMap;
 use std::fmt;
@@ -381,7 +381,7 @@ fn display_value(given: &str) -> String {
 
 fn unknown_key_message(key: &str, keys: &TomlKeys) -> String {
     let unused = keys.known.iter().filter(|known| !keys.entries.contains_key(*known));
-    match closest(key, unused.map(String::as_str)) {
+    match closest_key(key, unused.map(String::as_str)) {
         Some(meant) => format!("unknown key, did you mean {meant:?}?"),
         None if keys.known.is_empty() => "unknown key".to_owned(),
         None => {

@@ -75,6 +75,7 @@ pub const CRATES: &[Crate] = &[
     row("causeway-transport", "proto/transport", 2).below(2),
     row("causeway-jwks", "proto/identity/jwks", 2).below(2),
     row("causeway-api", "gateway/api", 2).below(1),
+    row("causeway-documents", "gateway/documents", 3).below(3),
     row("causeway-store", "registry/store", 3).below(3),
     row("causeway-federation", "registry/federation", 3).below(3),
     row("causeway-control", "sidecar/control", 3).below(3),

@@ -9,7 +9,7 @@ use causeway_api::{
     AppliedDocument, ApplyAction, ApplyProblem, ApplyProgress, ApplyRequest, ApplyResponse,
     DocumentError,
 };
-use causeway_gateway::admin::check_documents;
+use causeway_documents::check_documents;
 use serde_json::Value;
 use std::time::Duration;
 

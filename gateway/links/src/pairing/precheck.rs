@@ -3,6 +3,7 @@
 use crate::LinkError;
 use causeway_catalog::{Catalog, Refusal};
 use causeway_model::ClusterFacts;
+use causeway_wire::InviteError;
 use causeway_wire::join_token::LinkToken;
 
 /// Checks that cluster `own` may accept `token` at `now` (seconds since the Unix epoch). A token
@@ -15,24 +16,9 @@ pub(super) fn precheck(
 ) -> Result<(), LinkError> {
     let core = &token.core;
     if core.trust_domain == own.trust_domain && core.cluster == own.name {
-        return Err(LinkError::OwnToken { id: core.id_text(), cluster: own.name.clone() });
+        return Err(InviteError::OwnToken { id: core.id_text(), cluster: own.name.clone() }.into());
     }
-    if now >= core.expires_at {
-        return Err(LinkError::Expired {
-            id: core.id_text(),
-            cluster: core.cluster.clone(),
-            expires_at: core.expires_at,
-            now,
-        });
-    }
-    if let Some(invited) = token.for_cluster.as_ref().filter(|invited| **invited != own.name) {
-        return Err(LinkError::WrongCluster {
-            id: core.id_text(),
-            cluster: core.cluster.clone(),
-            invited: invited.clone(),
-            own: own.name.clone(),
-        });
-    }
+    token.check_invites(&own.name, now)?;
     let linked = catalog.links().map(|link| &link.peer);
     std::iter::once(own)
         .chain(linked)

@@ -1,13 +1,13 @@
 //! Table of the document fields that hold names.
 //!
 //! Warnings are generated from this table. A test compares it with the schemas: every string field
-//! needs a row here, or a title listed in [`NON_NAME_TITLES`].
+//! needs a row here, or a title listed in `NON_NAME_TITLES`.
 
 use super::NameKind;
 
 /// A document field that holds a name.
 #[derive(Clone, Copy, Debug)]
-pub(in crate::admin) struct NameField {
+pub(super) struct NameField {
     /// The kind of document.
     pub(super) kind: &'static str,
     /// Path of the field, such as `spec.rules[].backendRefs[].name`.
@@ -31,7 +31,7 @@ const ROUTE: &str = "Route";
 const RULE_MATCHES_NOTHING: &str = "this part of the rule matches no caller";
 const ROUTE_UNUSED: &str = "this part of the route applies to no caller";
 
-pub(in crate::admin) static FIELDS: &[NameField] = &[
+pub(super) static FIELDS: &[NameField] = &[
     field("Service", "metadata.name", NameKind::New, ""),
     field(POLICY, "metadata.name", NameKind::New, ""),
     field(POLICY, "spec.service", NameKind::LocalService, "the policy protects nothing"),
@@ -96,35 +96,4 @@ pub(in crate::admin) static FIELDS: &[NameField] = &[
     field("Attestor", "spec.allow[].identity", NameKind::New, ""),
     // A service is created when the first workload that may serve it joins.
     field("Attestor", "spec.allow[].services[]", NameKind::New, ""),
-];
-
-/// Schema titles of string fields that do not refer to mesh objects.
-#[cfg(test)]
-pub(super) const NON_NAME_TITLES: &[&str] = &[
-    "HTTP method",
-    "JSON Web Key Set",
-    "NAME: list of values",
-    "address",
-    "audience",
-    "certificates",
-    "cookie name",
-    "duration",
-    "gRPC method",
-    "gRPC service",
-    "gRPC status",
-    "header name",
-    "header or parameter name",
-    "host",
-    "host name",
-    "https URI",
-    "id or name",
-    "issuer",
-    "key set",
-    "method",
-    "origin",
-    "name in logs",
-    "path",
-    "port",
-    "token",
-    "value",
 ];

@@ -1,6 +1,7 @@
 //! Lookup of the names known to this gateway.
 
 use super::NameKind;
+use crate::admin::wildcard::wildcard_matches;
 use crate::state::GatewayState;
 use causeway_catalog::{Catalog, LinkRecord, TokenKind};
 use causeway_model::{Locality, ServiceName, SpiffeId, SpiffeRole};
@@ -9,11 +10,11 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 /// Maximum number of candidate names per comparison.
-const MAX_CANDIDATES: usize = 20_000;
+pub(super) const MAX_CANDIDATES: usize = 20_000;
 
 /// Existing names, plus those created by the documents being applied.
 pub(super) struct KnownNames<'a> {
-    hub: &'a GatewayState,
+    state: &'a GatewayState,
     catalog: Arc<Catalog>,
     /// Kind and name of the documents being applied.
     pending: BTreeSet<(String, String)>,
@@ -24,7 +25,7 @@ pub(super) struct KnownNames<'a> {
 impl<'a> KnownNames<'a> {
     pub(super) fn new(state: &'a GatewayState, pending: BTreeSet<(String, String)>) -> Self {
         let (namespaces, identities) = (OnceCell::new(), OnceCell::new());
-        Self { hub: state, catalog: state.catalog(), pending, namespaces, identities }
+        Self { state, catalog: state.catalog(), pending, namespaces, identities }
     }
 
     /// Whether `name` exists. It may contain a `*` wildcard where [`NameKind`] allows one.
@@ -65,7 +66,7 @@ impl<'a> KnownNames<'a> {
     }
 
     fn has_current_imports(&self, link: &LinkRecord) -> bool {
-        let is_current = self.hub.with_peer(link.peer.id, |peer| {
+        let is_current = self.state.with_peer(link.peer.id, |peer| {
             peer.sessions.values().any(|count| *count > 0) && !peer.imports.is_withheld()
         });
         is_current == Some(true) && !link.paused && !link.peer_paused
@@ -84,13 +85,13 @@ impl<'a> KnownNames<'a> {
             NameKind::Cluster => {
                 let linked = self.catalog.links().map(|link| link.peer.name.to_string());
                 linked
-                    .chain([self.hub.node.cluster().name.to_string()])
+                    .chain([self.state.node.cluster().name.to_string()])
                     .chain(self.pending("Link"))
                     .collect()
             }
             NameKind::TrustDomain => {
                 let linked = self.catalog.links().map(|link| link.peer.trust_domain.to_string());
-                linked.chain([self.hub.node.cluster().trust_domain.to_string()]).collect()
+                linked.chain([self.state.node.cluster().trust_domain.to_string()]).collect()
             }
             NameKind::Identity if name.contains("://") => {
                 self.identities().iter().map(ToString::to_string).collect()
@@ -98,8 +99,8 @@ impl<'a> KnownNames<'a> {
             NameKind::Identity => self.identities().iter().map(short_identity).collect(),
             NameKind::CallerNamespace => self.callers().map(|(namespace, _)| namespace).collect(),
             NameKind::Account => self.callers().map(|(_, account)| account).collect(),
-            NameKind::Region => self.localities().map(|place| place.region).collect(),
-            NameKind::Zone => self.localities().map(|place| place.zone).collect(),
+            NameKind::Region => self.localities().map(|locality| locality.region).collect(),
+            NameKind::Zone => self.localities().map(|locality| locality.zone).collect(),
             NameKind::Export => to_candidates(self.catalog.exports().map(|export| &export.service)),
             NameKind::AccessPolicy => {
                 to_candidates(self.catalog.access_policies_after(None).map(|(name, _)| name))
@@ -127,7 +128,7 @@ impl<'a> KnownNames<'a> {
             let gateways = link.gateways.values().map(|gateway| gateway.locality.clone());
             gateways.chain([link.peer.locality.clone()])
         });
-        let soft = self.hub.soft();
+        let soft = self.state.soft();
         let workloads: BTreeSet<Locality> =
             soft.presence.workloads().map(|workload| workload.row.locality.clone()).collect();
         drop(soft);
@@ -139,7 +140,7 @@ impl<'a> KnownNames<'a> {
         let Ok(name) = name.parse::<ServiceName>() else { return Vec::new() };
         let offers = |link: &&LinkRecord| {
             let offered =
-                self.hub.with_peer(link.peer.id, |peer| peer.imports.by_name(&name).is_some());
+                self.state.with_peer(link.peer.id, |peer| peer.imports.by_name(&name).is_some());
             offered == Some(true)
         };
         self.catalog.links().filter(offers).map(|link| link.peer.name.to_string()).collect()
@@ -171,7 +172,7 @@ impl<'a> KnownNames<'a> {
     }
 
     fn imported_services(&self) -> Vec<String> {
-        let soft = self.hub.soft();
+        let soft = self.state.soft();
         let offers = soft.peers.values().flat_map(|peer| peer.imports.imports());
         offers.take(MAX_CANDIDATES).map(|offer| offer.name().to_string()).collect()
     }
@@ -196,7 +197,11 @@ impl<'a> KnownNames<'a> {
             });
             let mut candidates: BTreeSet<SpiffeId> = servers.chain(tokens).collect();
             candidates.extend(
-                self.hub.soft().presence.workloads().map(|workload| workload.row.identity.clone()),
+                self.state
+                    .soft()
+                    .presence
+                    .workloads()
+                    .map(|workload| workload.row.identity.clone()),
             );
             candidates
         })
@@ -223,15 +228,5 @@ fn short_identity(id: &SpiffeId) -> String {
     match id.role() {
         SpiffeRole::Workload { namespace, account } => format!("{namespace}/{account}"),
         _ => id.to_string(),
-    }
-}
-
-/// Whether `name` matches `pattern`, which may contain one `*` wildcard.
-pub(super) fn wildcard_matches(pattern: &str, name: &str) -> bool {
-    match pattern.split_once('*') {
-        None => pattern == name,
-        Some((head, tail)) => {
-            name.len() >= head.len() + tail.len() && name.starts_with(head) && name.ends_with(tail)
-        }
     }
 }

@@ -1,16 +1,45 @@
-//! Every field that takes a name warns of one that nothing has: the schemas say which fields there
-//! are.
+//! Checks that every document field that holds a name warns about unknown names. The schemas list
+//! the fields.
 
-use super::fields::NON_NAME_TITLES;
 use super::*;
-use crate::admin::kinds;
-use crate::admin::resources::tests::{declare, link};
+use crate::admin::handlers::tests::{declare, link};
 use crate::fixture::Fixture;
+use causeway_documents::kinds;
 use serde_json::json;
 use std::collections::BTreeMap;
 
-/// Adds the places in a schema where text may stand, each with the title that it has there.
-fn texts(schema: &Value, path: &str, found: &mut BTreeMap<String, BTreeSet<String>>) {
+/// Schema titles of string fields that do not refer to mesh objects.
+const NON_NAME_TITLES: &[&str] = &[
+    "HTTP method",
+    "JSON Web Key Set",
+    "NAME: list of values",
+    "address",
+    "audience",
+    "certificates",
+    "cookie name",
+    "duration",
+    "gRPC method",
+    "gRPC service",
+    "gRPC status",
+    "header name",
+    "header or parameter name",
+    "host",
+    "host name",
+    "https URI",
+    "id or name",
+    "issuer",
+    "key set",
+    "method",
+    "origin",
+    "name in logs",
+    "path",
+    "port",
+    "token",
+    "value",
+];
+
+/// Collects the paths of the string fields in a schema, with their titles.
+fn string_fields(schema: &Value, path: &str, found: &mut BTreeMap<String, BTreeSet<String>>) {
     let title = schema["title"].as_str().unwrap_or_default();
     let is = |kind: &str| {
         schema["type"] == kind
@@ -18,26 +47,26 @@ fn texts(schema: &Value, path: &str, found: &mut BTreeMap<String, BTreeSet<Strin
     };
     for alternative in ["anyOf", "oneOf"].iter().filter_map(|key| schema[*key].as_array()).flatten()
     {
-        texts(alternative, path, found);
+        string_fields(alternative, path, found);
     }
-    // one of a few words is no name
+    // An enumerated value is not a name.
     let is_free = schema["enum"].is_null() && schema["const"].is_null();
     if is("string") && is_free || schema["additionalProperties"].is_object() {
         found.entry(path.to_owned()).or_default().insert(title.to_owned());
     }
     if is("array") {
-        texts(&schema["items"], &format!("{path}[]"), found);
+        string_fields(&schema["items"], &format!("{path}[]"), found);
     }
     for (name, field) in schema["properties"].as_object().into_iter().flatten() {
-        texts(field, &format!("{path}.{name}"), found);
+        string_fields(field, &format!("{path}.{name}"), found);
     }
 }
 
 #[test]
-fn every_field_with_text_says_whether_it_takes_a_name() {
+fn every_string_field_is_classified() {
     for kind in kinds() {
         let mut found = BTreeMap::from([("metadata.name".to_owned(), BTreeSet::new())]);
-        texts(&kind.schema["properties"]["spec"], "spec", &mut found);
+        string_fields(&kind.schema["properties"]["spec"], "spec", &mut found);
         let listed: BTreeSet<&str> =
             FIELDS.iter().filter(|field| field.kind == kind.name).map(|field| field.path).collect();
         for (path, titles) in &found {
@@ -46,7 +75,7 @@ fn every_field_with_text_says_whether_it_takes_a_name() {
             assert!(
                 listed.contains(path.as_str()) != is_value,
                 "{} {path} ({titles:?}) needs either a row in FIELDS, which says what it names, or \
-                 a title that VALUES has",
+                 a title that NON_NAME_TITLES has",
                 kind.name
             );
         }
@@ -56,7 +85,7 @@ fn every_field_with_text_says_whether_it_takes_a_name() {
     }
 }
 
-/// `value` as it stands in a mapping at `path`.
+/// Wraps `value` so that it is at `path`.
 fn at(path: &str, value: &Value) -> Value {
     if let Some(rest) = path.strip_suffix("[]") {
         return at(rest, &json!([value]));
@@ -68,19 +97,19 @@ fn at(path: &str, value: &Value) -> Value {
 }
 
 #[test]
-fn texts_are_found_where_they_stand() {
+fn strings_are_visited_with_their_path_and_parent() {
     let spec = at("rules[].from[].cluster", &json!("phz"));
     assert_eq!(spec, json!({ "rules": [{ "from": [{ "cluster": "phz" }] }] }));
     let mut found = Vec::new();
-    visit_strings(&spec, "rules[].from[].cluster", "spec", None, &mut |path, text, beside| {
-        found.push((path.to_owned(), text.to_owned(), beside.cloned()));
+    visit_strings(&spec, "rules[].from[].cluster", "spec", None, &mut |path, text, parent| {
+        found.push((path.to_owned(), text.to_owned(), parent.cloned()));
     });
-    let beside = Some(json!({ "cluster": "phz" }));
-    assert_eq!(found, [("spec.rules[0].from[0].cluster".to_owned(), "phz".to_owned(), beside)]);
+    let parent = Some(json!({ "cluster": "phz" }));
+    assert_eq!(found, [("spec.rules[0].from[0].cluster".to_owned(), "phz".to_owned(), parent)]);
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn every_field_that_takes_a_name_warns_of_one_that_nothing_has() {
+async fn every_name_field_warns_about_unknown_names() {
     let fixture = Fixture::start().await;
     declare(&fixture, "orders.shop:80").await;
     link(&fixture, "phx").await;
@@ -102,7 +131,7 @@ async fn every_field_that_takes_a_name_warns_of_one_that_nothing_has() {
             Some(path) => names.check_document(field.kind, "a.b", &at(path, &json!(text))),
             None => names.check_document(field.kind, text, &json!({})),
         };
-        // an export is named like its service, and has no other name in it here
+        // An export has its service's name, so select the warning by name.
         let of_field = |text: &str| look(text).into_iter().find(|warning| warning.name == text);
         let warning = of_field(wrong).unwrap_or_else(|| panic!("{field:?} takes {wrong}"));
         assert_eq!(warning.path.replace("[0]", "[]"), field.path);
@@ -118,7 +147,7 @@ async fn every_field_that_takes_a_name_warns_of_one_that_nothing_has() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn callers_of_other_clusters_are_not_judged() {
+async fn callers_in_other_clusters_cause_no_warning() {
     let fixture = Fixture::start().await;
     declare(&fixture, "orders.shop:80").await;
     link(&fixture, "phx").await;
@@ -128,7 +157,7 @@ async fn callers_of_other_clusters_are_not_judged() {
         json!({ "cluster": "phx", "serviceAccount": "oders" }),
         json!({ "trustDomain": "phx.*", "namespace": "shpo" }),
         json!({ "spiffeId": "spiffe://phx.mesh/ns/shop/sa/oders" }),
-        // it may be one of phx: nothing here has a name like it
+        // It may be a caller in phx, since no local name is similar.
         json!({ "serviceAccount": "checkout" }),
         json!({ "cluster": "ia*", "namespace": "sh*", "serviceAccount": "*" }),
         json!({ "spiffeId": below }),

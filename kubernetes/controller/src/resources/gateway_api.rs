@@ -103,7 +103,7 @@ mod tests {
     use super::super::translate::tests::object;
     use super::super::translate::{document, document_id, spec};
     use super::*;
-    use causeway_gateway::admin::check_documents;
+    use causeway_documents::check_documents;
 
     fn translated(kind: &str, given: &Value) -> Value {
         let (source, object) =

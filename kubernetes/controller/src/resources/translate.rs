@@ -209,7 +209,7 @@ fn qualify_name(
 #[cfg(test)]
 pub(crate) mod tests {
     use super::*;
-    use causeway_gateway::admin::check_documents;
+    use causeway_documents::check_documents;
 
     pub(crate) fn object(
         kind: &str,

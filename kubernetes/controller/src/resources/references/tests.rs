@@ -3,7 +3,7 @@ use super::super::translate::tests::object;
 use super::super::translate::{document, document_id, spec};
 use super::*;
 use crate::pods::DeclaredService;
-use causeway_gateway::admin::check_documents;
+use causeway_documents::check_documents;
 use kube::core::DynamicObject;
 use kube::runtime::watcher::Event;
 

@@ -1,0 +1,253 @@
+//! The trait that each resource kind implements, and its type-erased form.
+
+use crate::decode::{DocumentEnvelope, decode};
+use crate::diff::diff_fields;
+use crate::plan::{DocumentPlan, PlanContext, PlanStep};
+use crate::schema;
+use crate::validation::FieldErrors;
+use causeway_api::{API_VERSION, ApplyAction, KindInfo, ResourceDocument, ResourceMetadata};
+use causeway_catalog::{Catalog, CommandBody, Refusal};
+use schemars::JsonSchema;
+use serde::Serialize;
+use serde::de::DeserializeOwned;
+use serde_json::{Map, Value};
+use std::fmt::Display;
+use std::marker::PhantomData;
+use std::str::FromStr;
+
+/// Why a stored resource cannot be read or deleted.
+#[derive(Debug, thiserror::Error)]
+pub enum ResourceError {
+    /// A name in the request is malformed.
+    #[error("{field}: {cause}")]
+    InvalidName {
+        /// The request field that holds the name.
+        field: &'static str,
+        /// What is wrong with it.
+        cause: String,
+    },
+    /// The resource does not exist.
+    #[error(transparent)]
+    NotFound(Refusal),
+    /// The spec cannot be serialized.
+    #[error("{0}")]
+    Internal(String),
+}
+
+/// A resource kind: how its documents are decoded, compared with the catalog and applied.
+pub(crate) trait ResourceKind: 'static {
+    /// Name in documents, such as `Export`.
+    const NAME: &'static str;
+    /// Plural name, such as `exports`.
+    const PLURAL: &'static str;
+    /// One-sentence description.
+    const DESCRIPTION: &'static str;
+    /// Example document, in YAML.
+    const EXAMPLE: &'static str;
+    /// Paths of fields that must never appear in a response. [`ResourceKind::Spec`] does not
+    /// serialize them.
+    const SECRET_PATHS: &'static [&'static str] = &[];
+
+    /// Type of resource names, ordered as in the catalog.
+    type Name: FromStr<Err: Display> + Display;
+    /// Desired state. Unknown fields are refused; omitted fields take their defaults, which are
+    /// serialized.
+    type Spec: DeserializeOwned + Serialize + JsonSchema;
+
+    /// Reports semantic errors in a well-formed `spec`.
+    fn validate(_spec: &Self::Spec, _errors: &mut FieldErrors) {}
+
+    /// The first `limit` names after `after`.
+    fn names(catalog: &Catalog, after: Option<&Self::Name>, limit: usize) -> Vec<Self::Name>;
+
+    /// Returns the current spec of `name`, or `None` if the resource does not exist.
+    fn read(catalog: &Catalog, name: &Self::Name) -> Option<Self::Spec>;
+
+    /// Returns the observed state of `name`.
+    fn status(catalog: &Catalog, name: &Self::Name) -> Map<String, Value>;
+
+    /// Returns the steps from `from` to `to`, which differ. Reports errors that the registry would
+    /// not detect.
+    fn steps(
+        context: &PlanContext,
+        name: &Self::Name,
+        from: Option<&Self::Spec>,
+        to: &Self::Spec,
+        errors: &mut FieldErrors,
+    ) -> Vec<PlanStep>;
+
+    /// Returns the command that deletes the resource.
+    fn delete_command(name: Self::Name) -> CommandBody;
+
+    /// Returns the refusal for a resource that does not exist.
+    fn not_found(name: Self::Name) -> Refusal;
+}
+
+/// Read access to the stored resources of one kind.
+pub trait StoredKind: Sync {
+    /// Name in documents, such as `Export`.
+    fn name(&self) -> &'static str;
+    /// The first `limit` resources after the name `after`.
+    fn page(
+        &self,
+        catalog: &Catalog,
+        after: Option<&str>,
+        limit: usize,
+    ) -> Result<Vec<ResourceDocument>, ResourceError>;
+    /// The resource `name`.
+    fn read(&self, catalog: &Catalog, name: &str) -> Result<ResourceDocument, ResourceError>;
+    /// The command that deletes the resource `name`.
+    fn delete_command(&self, name: &str) -> Result<CommandBody, ResourceError>;
+}
+
+/// Type-erased [`ResourceKind`], for the table of kinds.
+pub(crate) trait DynResourceKind: StoredKind {
+    fn plural(&self) -> &'static str;
+    fn info(&self) -> KindInfo;
+    /// Whether the document is valid for this kind.
+    fn check(&self, envelope: &DocumentEnvelope, errors: &mut FieldErrors) -> bool;
+    /// Plans the document. Returns `None` if it has errors.
+    fn plan(
+        &self,
+        context: &PlanContext,
+        envelope: &DocumentEnvelope,
+        errors: &mut FieldErrors,
+    ) -> Option<DocumentPlan>;
+}
+
+/// Implements [`DynResourceKind`] for `K`.
+pub(crate) struct KindAdapter<K>(PhantomData<fn() -> K>);
+
+impl<K: ResourceKind> KindAdapter<K> {
+    pub(crate) const NEW: Self = Self(PhantomData);
+}
+
+impl<K: ResourceKind> StoredKind for KindAdapter<K> {
+    fn name(&self) -> &'static str {
+        K::NAME
+    }
+
+    fn page(
+        &self,
+        catalog: &Catalog,
+        after: Option<&str>,
+        limit: usize,
+    ) -> Result<Vec<ResourceDocument>, ResourceError> {
+        let after: Option<K::Name> = after.map(|after| parse_name("after", after)).transpose()?;
+        let names = K::names(catalog, after.as_ref(), limit);
+        names.iter().filter_map(|name| document::<K>(catalog, name)).collect()
+    }
+
+    fn read(&self, catalog: &Catalog, name: &str) -> Result<ResourceDocument, ResourceError> {
+        let name: K::Name = parse_name("name", name)?;
+        document::<K>(catalog, &name)
+            .unwrap_or_else(|| Err(ResourceError::NotFound(K::not_found(name))))
+    }
+
+    fn delete_command(&self, name: &str) -> Result<CommandBody, ResourceError> {
+        Ok(K::delete_command(parse_name("name", name)?))
+    }
+}
+
+impl<K: ResourceKind> DynResourceKind for KindAdapter<K> {
+    fn plural(&self) -> &'static str {
+        K::PLURAL
+    }
+
+    fn info(&self) -> KindInfo {
+        KindInfo {
+            name: K::NAME.to_owned(),
+            plural: K::PLURAL.to_owned(),
+            about: K::DESCRIPTION.to_owned(),
+            example: K::EXAMPLE.to_owned(),
+            schema: schema::document::<K::Spec>(K::NAME, K::DESCRIPTION),
+        }
+    }
+
+    fn check(&self, envelope: &DocumentEnvelope, errors: &mut FieldErrors) -> bool {
+        read::<K>(envelope, errors).is_some()
+    }
+
+    fn plan(
+        &self,
+        context: &PlanContext,
+        envelope: &DocumentEnvelope,
+        errors: &mut FieldErrors,
+    ) -> Option<DocumentPlan> {
+        let (name, to) = read::<K>(envelope, errors)?;
+        let from = K::read(&context.catalog, &name);
+        let before = from.as_ref().map(|spec| value(spec, errors)).transpose().ok()?;
+        let after = value(&to, errors).ok()?;
+        let mut planned = DocumentPlan {
+            kind: K::NAME,
+            name: name.to_string(),
+            action: if before.is_none() { ApplyAction::Created } else { ApplyAction::Configured },
+            changes: diff_fields("spec", before.as_ref(), &after),
+            steps: Vec::new(),
+            warnings: Vec::new(),
+            before,
+            after,
+        };
+        if planned.changes.is_empty() && from.is_some() {
+            planned.action = ApplyAction::Unchanged;
+        } else {
+            planned.steps = K::steps(context, &name, from.as_ref(), &to, errors);
+        }
+        Some(planned)
+    }
+}
+
+/// Decodes and validates the document's name and spec.
+fn read<K: ResourceKind>(
+    envelope: &DocumentEnvelope,
+    errors: &mut FieldErrors,
+) -> Option<(K::Name, K::Spec)> {
+    errors.set_secret_paths(K::SECRET_PATHS);
+    let name: Option<K::Name> = match envelope.name.parse() {
+        Ok(name) => Some(name),
+        Err(error) => {
+            let value = Value::from(envelope.name.as_str());
+            errors.add("metadata.name", Some(&value), "invalid-value", format!("{error}"));
+            None
+        }
+    };
+    let spec: K::Spec = decode(&envelope.spec, "spec", errors)?;
+    let before = errors.count();
+    K::validate(&spec, errors);
+    (errors.count() == before).then_some((name?, spec))
+}
+
+fn document<K: ResourceKind>(
+    catalog: &Catalog,
+    name: &K::Name,
+) -> Option<Result<ResourceDocument, ResourceError>> {
+    let spec = K::read(catalog, name)?;
+    let spec = match serde_json::to_value(spec) {
+        Ok(Value::Object(spec)) => spec,
+        Ok(other) => {
+            return Some(Err(ResourceError::Internal(format!(
+                "the spec is not a mapping: {other}"
+            ))));
+        }
+        Err(error) => return Some(Err(ResourceError::Internal(error.to_string()))),
+    };
+    Some(Ok(ResourceDocument {
+        api_version: API_VERSION.to_owned(),
+        kind: K::NAME.to_owned(),
+        metadata: ResourceMetadata { name: name.to_string() },
+        spec,
+        status: K::status(catalog, name),
+    }))
+}
+
+fn value(spec: &impl Serialize, errors: &mut FieldErrors) -> Result<Value, ()> {
+    serde_json::to_value(spec)
+        .map_err(|error| errors.add("spec", None, "internal", error.to_string()))
+}
+
+fn parse_name<N: FromStr<Err: Display>>(
+    field: &'static str,
+    text: &str,
+) -> Result<N, ResourceError> {
+    text.parse().map_err(|error| ResourceError::InvalidName { field, cause: format!("{error}") })
+}

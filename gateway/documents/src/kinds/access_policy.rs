@@ -1,0 +1,203 @@
+//! The `AccessPolicy` kind: which callers may do what on a service.
+
+mod schema;
+
+use crate::kind::ResourceKind;
+use crate::plan::{PlanContext, PlanStep};
+use crate::validation::FieldErrors;
+use causeway_catalog::{
+    Catalog, CommandBody, Precondition, Refusal, RemoveAccessPolicy, SetAccessPolicy,
+};
+use causeway_jwt::Jwks;
+use causeway_model::{AccessConditions, AccessPolicy, AccessTarget, IssuerKeys, PolicyName};
+use schemars::JsonSchema;
+use serde::ser::Error;
+use serde::{Deserialize, Serialize, Serializer};
+use serde_json::{Map, Value, json};
+use std::sync::Arc;
+
+pub(super) struct AccessPolicyKind;
+
+/// Spec of an access policy. Empty fields are omitted when it is serialized.
+#[derive(Clone, PartialEq, Eq, Deserialize, JsonSchema)]
+#[serde(transparent)]
+pub(super) struct AccessPolicySpec(#[schemars(schema_with = "schema::spec")] Arc<AccessPolicy>);
+
+impl Serialize for AccessPolicySpec {
+    fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
+        let mut spec = serde_json::to_value(&self.0).map_err(S::Error::custom)?;
+        for part in ["jwt", "rules"] {
+            if let Some(part) = spec.get_mut(part) {
+                prune(part);
+            }
+        }
+        spec.serialize(serializer)
+    }
+}
+
+/// Recursively removes null and empty-object fields.
+fn prune(value: &mut Value) {
+    match value {
+        Value::Array(items) => items.iter_mut().for_each(prune),
+        Value::Object(fields) => {
+            fields.values_mut().for_each(prune);
+            fields.retain(|_, value| {
+                !value.is_null() && value.as_object().is_none_or(|map| !map.is_empty())
+            });
+        }
+        _ => {}
+    }
+}
+
+impl ResourceKind for AccessPolicyKind {
+    const NAME: &'static str = "AccessPolicy";
+    const PLURAL: &'static str = "accesspolicies";
+    const DESCRIPTION: &'static str = "Controls access to a service or to all services in a \
+        namespace; once a policy is enforced, anything not allowed is denied.";
+    const EXAMPLE: &'static str = "\
+apiVersion: causeway/v1
+kind: AccessPolicy
+metadata:
+  name: payments-callers.shop
+spec:
+  service: payments.shop
+  mode: enforce
+  rules:
+    - action: allow
+      from:
+        - namespace: shop
+          serviceAccount: web
+      to:
+        - ports: [80]
+";
+
+    type Name = PolicyName;
+    type Spec = AccessPolicySpec;
+
+    fn validate(AccessPolicySpec(policy): &AccessPolicySpec, errors: &mut FieldErrors) {
+        for (index, issuer) in policy.issuers().iter().enumerate() {
+            // Published keys are validated by the sidecars that fetch them, since the gateway may
+            // not reach the issuer.
+            if let IssuerKeys::Written(set) = &issuer.keys
+                && let Err(error) = Jwks::parse(set.as_str())
+            {
+                errors.add(
+                    &format!("spec.jwt[{index}].jwks"),
+                    None,
+                    "invalid-value",
+                    error.to_string(),
+                );
+            }
+        }
+        if !policy.issuers().is_empty() {
+            return;
+        }
+        for (index, rule) in policy.rules().iter().enumerate() {
+            // A deny rule based on claims would never match.
+            if rule.when.as_ref().is_some_and(AccessConditions::has_claims) {
+                let rule = "the policy trusts no token issuer, so no request has claims: set \
+                    spec.jwt with the issuer and its keys (jwksUri), or remove claims";
+                errors.add(&format!("spec.rules[{index}].when.claims"), None, "no-issuer", rule);
+            }
+        }
+    }
+
+    fn names(catalog: &Catalog, after: Option<&PolicyName>, limit: usize) -> Vec<PolicyName> {
+        catalog.access_policies_after(after).take(limit).map(|(name, _)| name.clone()).collect()
+    }
+
+    fn read(catalog: &Catalog, name: &PolicyName) -> Option<AccessPolicySpec> {
+        catalog.access_policy(name).cloned().map(AccessPolicySpec)
+    }
+
+    fn status(catalog: &Catalog, name: &PolicyName) -> Map<String, Value> {
+        let policy = catalog.access_policy(name);
+        match policy.map(|policy| policy.service()) {
+            Some(AccessTarget::Service(service)) => Map::from_iter([(
+                "serviceKnown".to_owned(),
+                json!(catalog.service(service).is_some()),
+            )]),
+            Some(AccessTarget::Namespace(_)) | None => Map::new(),
+        }
+    }
+
+    fn steps(
+        _: &PlanContext,
+        name: &PolicyName,
+        from: Option<&AccessPolicySpec>,
+        to: &AccessPolicySpec,
+        _: &mut FieldErrors,
+    ) -> Vec<PlanStep> {
+        let was = Precondition::AccessPolicy(from.map(|from| from.0.clone()));
+        let path = match from {
+            Some(AccessPolicySpec(from)) if from.service() != to.0.service() => "spec.service",
+            Some(AccessPolicySpec(from)) if from.mode() != to.0.mode() => "spec.mode",
+            Some(AccessPolicySpec(from)) if from.issuers() != to.0.issuers() => "spec.jwt",
+            Some(_) => "spec.rules",
+            None => "spec.service",
+        };
+        vec![PlanStep::change(
+            path,
+            was,
+            SetAccessPolicy { name: name.clone(), policy: to.0.clone() },
+        )]
+    }
+
+    fn delete_command(name: PolicyName) -> CommandBody {
+        RemoveAccessPolicy { name }.into()
+    }
+
+    fn not_found(name: PolicyName) -> Refusal {
+        Refusal::AccessPolicyUnknown { name }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::schema::tests::has_fields_of;
+
+    /// A spec with every field.
+    fn full() -> Value {
+        json!({
+            "service": "pay.shop",
+            "mode": "dry-run",
+            "jwt": [
+                { "issuer": "https://a", "audiences": ["b"], "jwks": "{}" },
+                { "issuer": "https://b", "jwksUri": "https://b/keys" },
+            ],
+            "rules": [{
+                "action": "deny",
+                "from": [{
+                    "spiffeId": "spiffe://iad.mesh/*", "trustDomain": "*", "cluster": "iad",
+                    "namespace": "shop", "serviceAccount": "web"
+                }],
+                "to": [{
+                    "ports": [80], "hosts": ["a.org"], "methods": ["GET"], "paths": ["/*"],
+                    "grpc": ["a.B/C"]
+                }],
+                "when": { "claims": { "sub": ["x"] }, "headers": { "x-a": ["*"] } },
+            }],
+        })
+    }
+
+    #[test]
+    fn empty_fields_are_omitted() {
+        let short = json!({
+            "service": "pay.shop", "mode": "enforce",
+            "rules": [{ "action": "allow", "to": [{ "ports": [80] }] }]
+        });
+        for spec in [short, full(), json!({ "service": "*.shop", "mode": "enforce", "rules": [] })]
+        {
+            let read: AccessPolicySpec = serde_json::from_value(spec.clone()).unwrap();
+            assert_eq!(serde_json::to_value(&read).unwrap(), spec);
+        }
+    }
+
+    #[test]
+    fn the_schema_has_the_fields_that_are_read() {
+        let spec: AccessPolicySpec = serde_json::from_value(full()).unwrap();
+        let schema = schemars::schema_for!(AccessPolicySpec).to_value();
+        has_fields_of(&schema, &serde_json::to_value(&spec).unwrap(), "spec");
+    }
+}

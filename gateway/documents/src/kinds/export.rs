@@ -1,0 +1,223 @@
+//! The `Export` kind: the clusters that a service is offered to.
+
+use crate::kind::ResourceKind;
+use crate::plan::{PlanContext, PlanStep};
+use crate::string_values::AsString;
+use crate::validation::FieldErrors;
+use causeway_catalog::{
+    Catalog, CatalogLimit, CommandBody, DefineService, ExportTo, Precondition, Refusal, Unexport,
+};
+use causeway_model::{ClusterName, PortSet, ServiceHandle, ServiceName};
+use schemars::{JsonSchema, Schema, SchemaGenerator, json_schema};
+use serde::de::Error;
+use serde::{Deserialize, Deserializer, Serialize, Serializer};
+use serde_json::{Map, Value, json};
+use std::collections::BTreeSet;
+use std::fmt;
+use std::str::FromStr;
+
+pub(super) struct ExportKind;
+
+/// Wildcard for every linked cluster.
+pub const ALL_CLUSTERS: &str = "*";
+
+/// Returns the cluster names in `to`; `*` means every linked cluster.
+pub fn target_clusters(to: &ExportTo) -> Vec<String> {
+    match to {
+        ExportTo::All => vec![ALL_CLUSTERS.to_owned()],
+        ExportTo::Clusters(named) => named.iter().map(ToString::to_string).collect(),
+    }
+}
+
+/// Spec of an export.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(default, deny_unknown_fields)]
+pub(super) struct ExportSpec {
+    /// The clusters to offer the service to, which need not be linked yet; ["*"] means all current
+    /// and future linked clusters.
+    #[schemars(schema_with = "targets_schema")]
+    to: ExportTargets,
+}
+
+/// Export targets in document form.
+#[derive(Clone, Debug, PartialEq, Eq)]
+struct ExportTargets(ExportTo);
+
+impl Default for ExportTargets {
+    fn default() -> Self {
+        Self(ExportTo::All)
+    }
+}
+
+/// One cluster, or all of them.
+#[derive(Clone, Debug, PartialEq, Eq)]
+enum ExportTarget {
+    All,
+    Cluster(ClusterName),
+}
+
+impl FromStr for ExportTarget {
+    type Err = String;
+
+    fn from_str(text: &str) -> Result<Self, String> {
+        if text == ALL_CLUSTERS {
+            return Ok(Self::All);
+        }
+        text.parse()
+            .map(Self::Cluster)
+            .map_err(|error| format!("{error}; \"*\" means every linked cluster"))
+    }
+}
+
+impl fmt::Display for ExportTarget {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Self::All => f.write_str(ALL_CLUSTERS),
+            Self::Cluster(name) => name.fmt(f),
+        }
+    }
+}
+
+impl Serialize for ExportTargets {
+    fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
+        serializer.collect_seq(target_clusters(&self.0))
+    }
+}
+
+impl<'de> Deserialize<'de> for ExportTargets {
+    fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
+        let named = Vec::<AsString<ExportTarget>>::deserialize(deserializer)?;
+        let clusters: BTreeSet<ClusterName> = named
+            .iter()
+            .filter_map(|AsString(target)| match target {
+                ExportTarget::All => None,
+                ExportTarget::Cluster(name) => Some(name.clone()),
+            })
+            .collect();
+        let has_wildcard = named.iter().any(|AsString(target)| *target == ExportTarget::All);
+        match (has_wildcard, clusters.is_empty()) {
+            (true, true) => Ok(Self(ExportTo::All)),
+            (false, false) => Ok(Self(ExportTo::Clusters(clusters))),
+            (true, false) => Err(D::Error::custom(
+                "\"*\" means every linked cluster: use it alone, or list only cluster names",
+            )),
+            (false, true) => Err(D::Error::custom(
+                "the list is empty: name clusters, omit it to export to every linked cluster, or \
+                 delete the export",
+            )),
+        }
+    }
+}
+
+fn targets_schema(generator: &mut SchemaGenerator) -> Schema {
+    let cluster = AsString::<ClusterName>::json_schema(generator);
+    json_schema!({
+        "type": "array",
+        "items": { "anyOf": [cluster, { "const": ALL_CLUSTERS }] },
+        "minItems": 1,
+        "maxItems": CatalogLimit::ExportClusters.limit(),
+    })
+}
+
+impl ResourceKind for ExportKind {
+    const NAME: &'static str = "Export";
+    const PLURAL: &'static str = "exports";
+    const DESCRIPTION: &'static str =
+        "Offers a service of this cluster to linked clusters. It has the same name as the service.";
+    const EXAMPLE: &'static str = "\
+apiVersion: causeway/v1
+kind: Export
+metadata:
+  name: orders.shop
+spec:
+  to: [phx, lhr]
+";
+
+    type Name = ServiceName;
+    type Spec = ExportSpec;
+
+    fn names(catalog: &Catalog, after: Option<&ServiceName>, limit: usize) -> Vec<ServiceName> {
+        let names = catalog.exports().map(|export| &export.service);
+        names.filter(|name| after.is_none_or(|after| *name > after)).take(limit).cloned().collect()
+    }
+
+    fn read(catalog: &Catalog, name: &ServiceName) -> Option<ExportSpec> {
+        catalog.export_of(name).map(|export| ExportSpec { to: ExportTargets(export.to.clone()) })
+    }
+
+    fn status(catalog: &Catalog, name: &ServiceName) -> Map<String, Value> {
+        let Some(export) = catalog.export_of(name) else { return Map::new() };
+        let not_linked: Vec<&str> = match &export.to {
+            ExportTo::All => Vec::new(),
+            ExportTo::Clusters(named) => named
+                .iter()
+                .filter(|cluster| catalog.link(cluster).is_none())
+                .map(ClusterName::as_str)
+                .collect(),
+        };
+        let handle = json!(export.handle.to_string());
+        Map::from_iter([("handle".to_owned(), handle), ("notLinked".to_owned(), json!(not_linked))])
+    }
+
+    fn steps(
+        context: &PlanContext,
+        name: &ServiceName,
+        from: Option<&ExportSpec>,
+        to: &ExportSpec,
+        _: &mut FieldErrors,
+    ) -> Vec<PlanStep> {
+        let was = |to: Option<&ExportTo>| Precondition::Export(to.cloned());
+        let export = |before, to: ExportTo| {
+            let handle = ServiceHandle(rand::random_range(1..=u64::MAX));
+            PlanStep::change(
+                "spec.to",
+                before,
+                causeway_catalog::Export { service: name.clone(), handle, to },
+            )
+        };
+        let known = from.map(|from| &from.to.0);
+        let (Some(ExportTo::Clusters(from)), ExportTo::Clusters(to)) = (known, &to.to.0) else {
+            // Documents can come in any order, so exporting an unknown service creates a
+            // placeholder without ports.
+            let service = || DefineService { service: name.clone(), ports: PortSet::default() };
+            let placeholder = context.catalog.service(name).is_none()
+                && !context.batch_contains("Service", &name.to_string());
+            let placeholder = placeholder
+                .then(|| PlanStep::change("metadata.name", Precondition::Service(None), service()));
+            return placeholder.into_iter().chain([export(was(known), to.to.0.clone())]).collect();
+        };
+        // An export command adds to the existing clusters. The handle is kept as long as one
+        // cluster remains.
+        let new: BTreeSet<ClusterName> = to.difference(from).cloned().collect();
+        let old: BTreeSet<ClusterName> = from.difference(to).cloned().collect();
+        let unexport = |before, from| {
+            PlanStep::change(
+                "spec.to",
+                before,
+                Unexport { service: name.clone(), from: Some(from) },
+            )
+        };
+        match (new.is_empty(), old.is_empty()) {
+            (true, true) => Vec::new(),
+            (false, true) => vec![export(was(known), ExportTo::Clusters(new))],
+            (true, false) => vec![unexport(was(known), old)],
+            // If some clusters stay, remove the old ones first to make room for the new ones.
+            (false, false) if old.len() < from.len() => {
+                let left = ExportTo::Clusters(from.difference(&old).cloned().collect());
+                vec![unexport(was(known), old), export(was(Some(&left)), ExportTo::Clusters(new))]
+            }
+            (false, false) => {
+                let all = ExportTo::Clusters(from.union(&new).cloned().collect());
+                vec![export(was(known), ExportTo::Clusters(new)), unexport(was(Some(&all)), old)]
+            }
+        }
+    }
+
+    fn delete_command(service: ServiceName) -> CommandBody {
+        Unexport { service, from: None }.into()
+    }
+
+    fn not_found(service: ServiceName) -> Refusal {
+        Refusal::NotExported { service }
+    }
+}

@@ -1,0 +1,118 @@
+//! The `Service` kind: the definition of a local service. Tokens and attestors determine who may
+//! serve it.
+
+use super::export::target_clusters;
+use crate::kind::ResourceKind;
+use crate::plan::{PlanContext, PlanStep};
+use crate::string_values::AsString;
+use crate::validation::FieldErrors;
+use causeway_catalog::{
+    Catalog, CommandBody, DeclarePorts, DefineService, Precondition, Refusal, RemoveService,
+};
+use causeway_model::{PortSet, ServiceName, ServicePort};
+use schemars::JsonSchema;
+use serde::de::Error;
+use serde::{Deserialize, Deserializer, Serialize, Serializer};
+use serde_json::{Map, Value, json};
+use std::collections::BTreeSet;
+
+pub(super) struct ServiceKind;
+
+/// Spec of a service.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(default, deny_unknown_fields)]
+pub(super) struct ServiceSpec {
+    /// The ports, each as PORT or PORT/PROTOCOL. The protocol is tcp (default), udp, http, grpc or
+    /// opaque. HTTP is detected automatically on tcp ports, but not on opaque ones. An added port
+    /// becomes callable once all but two endpoints serve it; a removed port stops being callable
+    /// immediately. If omitted, the first workload that serves the service declares the ports.
+    #[schemars(with = "BTreeSet<AsString<ServicePort>>", length(max = PortSet::MAX))]
+    ports: PortsSpec,
+}
+
+/// Ports in document form.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+struct PortsSpec(PortSet);
+
+impl Serialize for PortsSpec {
+    fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
+        serializer.collect_seq(self.0.iter().map(AsString))
+    }
+}
+
+impl<'de> Deserialize<'de> for PortsSpec {
+    fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
+        let ports = Vec::<AsString<ServicePort>>::deserialize(deserializer)?;
+        let ports: Vec<ServicePort> = ports.into_iter().map(|AsString(port)| port).collect();
+        PortSet::try_from(ports).map(Self).map_err(D::Error::custom)
+    }
+}
+
+impl ResourceKind for ServiceKind {
+    const NAME: &'static str = "Service";
+    const PLURAL: &'static str = "services";
+    const DESCRIPTION: &'static str = "A service of this cluster and its ports. Tokens determine \
+        who may serve it (causeway token create --service).";
+    const EXAMPLE: &'static str = "\
+apiVersion: causeway/v1
+kind: Service
+metadata:
+  name: orders.shop
+spec:
+  ports: [80/http, 9090/grpc]
+";
+
+    type Name = ServiceName;
+    type Spec = ServiceSpec;
+
+    fn names(catalog: &Catalog, after: Option<&ServiceName>, limit: usize) -> Vec<ServiceName> {
+        catalog.services_after(after).take(limit).map(|service| service.name.clone()).collect()
+    }
+
+    fn read(catalog: &Catalog, name: &ServiceName) -> Option<ServiceSpec> {
+        catalog.service(name).map(|service| ServiceSpec { ports: PortsSpec(service.ports.clone()) })
+    }
+
+    fn status(catalog: &Catalog, name: &ServiceName) -> Map<String, Value> {
+        let Some(service) = catalog.service(name) else { return Map::new() };
+        let identities: Vec<String> = service.identities.iter().map(ToString::to_string).collect();
+        let exported =
+            catalog.export_of(name).map(|export| target_clusters(&export.to)).unwrap_or_default();
+        Map::from_iter([
+            ("identities".to_owned(), json!(identities)),
+            ("exportedTo".to_owned(), json!(exported)),
+        ])
+    }
+
+    fn steps(
+        _: &PlanContext,
+        name: &ServiceName,
+        from: Option<&ServiceSpec>,
+        to: &ServiceSpec,
+        errors: &mut FieldErrors,
+    ) -> Vec<PlanStep> {
+        let (had, ports) = (from.map(|from| from.ports.0.clone()), to.ports.0.clone());
+        if ports.is_empty() && had.as_ref().is_some_and(|had| !had.is_empty()) {
+            let rule = "a service that has ports must keep at least one: list its ports, or delete \
+                the service";
+            errors.add("spec.ports", Some(&json!([])), "ports-differ", rule);
+            return Vec::new();
+        }
+        let first = had.as_ref().is_some_and(PortSet::is_empty);
+        let (was, service) = (Precondition::Service(had), name.clone());
+        // Gateways of earlier releases support declaring ports, but not changing them.
+        vec![if first {
+            PlanStep::change("spec.ports", was, DeclarePorts { service, ports })
+        } else {
+            PlanStep::change("spec.ports", was, DefineService { service, ports })
+        }]
+    }
+
+    fn delete_command(name: ServiceName) -> CommandBody {
+        RemoveService { name }.into()
+    }
+
+    fn not_found(service: ServiceName) -> Refusal {
+        Refusal::ServiceUnknown { service }
+    }
+}

@@ -1,0 +1,29 @@
+//! Assertions for the schema tests of the kinds.
+
+use serde_json::Value;
+
+/// Asserts that `value` has exactly the fields of `schema`. The items of a list count together.
+pub(crate) fn has_fields_of(schema: &Value, value: &Value, path: &str) {
+    match value {
+        Value::Object(fields) if schema.get("properties").is_some() => {
+            let known = schema["properties"].as_object().unwrap();
+            let (known, have): (Vec<_>, Vec<_>) = (known.keys().collect(), fields.keys().collect());
+            assert_eq!(known, have, "{path}");
+            for (name, value) in fields {
+                has_fields_of(&schema["properties"][name], value, &format!("{path}.{name}"));
+            }
+        }
+        Value::Array(items) => {
+            let fields: serde_json::Map<_, _> = items
+                .iter()
+                .filter_map(Value::as_object)
+                .flatten()
+                .map(|(k, v)| (k.clone(), v.clone()))
+                .collect();
+            if !fields.is_empty() {
+                has_fields_of(&schema["items"], &fields.into(), path);
+            }
+        }
+        _ => {}
+    }
+}

@@ -1,0 +1,147 @@
+//! Collects validation errors so that all of them are reported at once.
+
+use causeway_api::DocumentError;
+use serde_json::Value;
+
+/// Maximum number of errors reported per document. Finding each one decodes the document again.
+pub(crate) const MAX_ERRORS_PER_DOCUMENT: usize = 64;
+/// Maximum number of errors reported per request.
+const MAX_REPORTED: usize = 500;
+/// Longer values are truncated in errors.
+const MAX_VALUE_CHARS: usize = 128;
+/// Placeholder for secrets.
+const MASKED: &str = "****";
+
+/// Validation errors of all documents.
+#[derive(Debug, Default)]
+pub struct ValidationReport {
+    /// The first 500 errors.
+    pub errors: Vec<DocumentError>,
+    /// Total number of errors.
+    pub count: usize,
+}
+
+impl ValidationReport {
+    /// Adds the errors of one document.
+    pub(crate) fn add(&mut self, errors: FieldErrors) {
+        let FieldErrors { document, kind, name, list, .. } = errors;
+        self.count += list.len();
+        let room = MAX_REPORTED.saturating_sub(self.errors.len());
+        self.errors.extend(list.into_iter().take(room).map(|error| DocumentError {
+            document,
+            kind: kind.clone(),
+            name: name.clone(),
+            path: error.path,
+            value: error.value,
+            reason: error.reason.to_owned(),
+            rule: error.rule,
+        }));
+    }
+}
+
+/// Validation errors of one document.
+#[derive(Debug)]
+pub(crate) struct FieldErrors {
+    document: usize,
+    kind: Option<String>,
+    name: Option<String>,
+    /// Paths whose values are masked.
+    secrets: &'static [&'static str],
+    list: Vec<FieldError>,
+}
+
+#[derive(Debug)]
+struct FieldError {
+    path: String,
+    value: Option<String>,
+    reason: &'static str,
+    rule: String,
+}
+
+impl FieldErrors {
+    pub(crate) fn new(document: usize) -> Self {
+        Self { document, kind: None, name: None, secrets: &[], list: Vec::new() }
+    }
+
+    /// Records the document's kind and name, if present.
+    pub(crate) fn set_resource(&mut self, kind: Option<&str>, name: Option<&str>) {
+        let cut = |text: &str| text.chars().take(MAX_VALUE_CHARS).collect();
+        (self.kind, self.name) = (kind.map(cut), name.map(cut));
+    }
+
+    /// Sets the paths whose values must be masked.
+    pub(crate) fn set_secret_paths(&mut self, secrets: &'static [&'static str]) {
+        self.secrets = secrets;
+    }
+
+    pub(crate) fn is_empty(&self) -> bool {
+        self.list.is_empty()
+    }
+
+    /// Number of errors.
+    pub(crate) fn count(&self) -> usize {
+        self.list.len()
+    }
+
+    /// Records that `value` at `path` violates `rule`.
+    pub(crate) fn add(
+        &mut self,
+        path: &str,
+        value: Option<&Value>,
+        reason: &'static str,
+        rule: impl Into<String>,
+    ) {
+        let secret = self.secrets.contains(&path);
+        let value =
+            value.map(|value| if secret { MASKED.to_owned() } else { truncated_json(value) });
+        let rule = if secret && reason == "invalid-value" {
+            // Parser errors may quote the value.
+            "invalid value (not shown because it may be a secret)".to_owned()
+        } else {
+            rule.into()
+        };
+        self.list.push(FieldError { path: path.to_owned(), value, reason, rule });
+    }
+}
+
+/// Formats `value` as JSON, truncated to [`MAX_VALUE_CHARS`].
+fn truncated_json(value: &Value) -> String {
+    let text = value.to_string();
+    let mut cut: String = text.chars().take(MAX_VALUE_CHARS).collect();
+    if cut.len() < text.len() {
+        cut.push('…');
+    }
+    cut
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use serde_json::json;
+
+    #[test]
+    fn secrets_are_masked() {
+        let mut errors = FieldErrors::new(3);
+        errors.set_secret_paths(&["spec.token"]);
+        errors.add("spec.token", Some(&json!(55)), "invalid-value", "invalid type: integer `55`");
+        errors.add("spec.to", Some(&json!("y".repeat(500))), "invalid-value", "no");
+        let mut found = ValidationReport::default();
+        found.add(errors);
+        let [token, to] = &found.errors[..] else { panic!("{found:?}") };
+        assert_eq!((token.document, token.value.as_deref()), (3, Some("****")));
+        assert!(!token.rule.contains("55"), "{token:?}");
+        assert_eq!(to.value.as_ref().map(|value| value.chars().count()), Some(MAX_VALUE_CHARS + 1));
+    }
+
+    #[test]
+    fn errors_beyond_the_limit_are_only_counted() {
+        let mut found = ValidationReport::default();
+        for document in 0..MAX_REPORTED {
+            let mut errors = FieldErrors::new(document);
+            errors.add("a", None, "invalid-value", "no");
+            errors.add("b", None, "invalid-value", "no");
+            found.add(errors);
+        }
+        assert_eq!((found.errors.len(), found.count), (MAX_REPORTED, 2 * MAX_REPORTED));
+    }
+}

@@ -1,0 +1,3 @@
+//! Tests that span filtering and pagination.
+
+mod scale;

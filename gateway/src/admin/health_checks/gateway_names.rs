@@ -1,0 +1,56 @@
+//! Adds gateway display names next to the node IDs in check results.
+
+use causeway_api::CheckResult;
+use causeway_catalog::Catalog;
+
+/// Rewrites each `gateway NODE` in `text` as `gateway NAME (NODE)`.
+fn with_gateway_names(catalog: &Catalog, mut text: String) -> String {
+    for facts in catalog.gateways() {
+        let node = facts.node;
+        if let Some(name) = catalog.gateway_name(node) {
+            text = text.replace(&format!("gateway {node}"), &format!("gateway {name} ({node})"));
+        }
+    }
+    text
+}
+
+/// Adds gateway names to `checks`. Suggested fixes keep bare node IDs, because names need not be
+/// unique.
+pub(super) fn add_to_checks(catalog: &Catalog, checks: &mut [CheckResult]) {
+    for check in checks {
+        for text in [Some(&mut check.name), Some(&mut check.seen), check.cause.as_mut()]
+            .into_iter()
+            .flatten()
+        {
+            *text = with_gateway_names(catalog, std::mem::take(text));
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::fixture::{Fixture, SOON};
+    use causeway_catalog::NameGateway;
+
+    #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+    async fn gateway_names_are_added_except_in_fixes() {
+        let fixture = Fixture::start().await;
+        let node = fixture.state.node.id();
+        let name = NameGateway { node, name: "iad-1".parse().unwrap() };
+        let committed = fixture.state.propose("test", name).await.unwrap();
+        fixture.state.registry.wait_applied(committed.revision, SOON).await.unwrap();
+        let mut checks = [CheckResult {
+            name: format!("gateway {node}"),
+            state: "failed".into(),
+            seen: format!("no status report from gateway {node} for 3 s"),
+            cause: None,
+            fix: Some(format!("`causeway gateways remove {node}`")),
+        }];
+        add_to_checks(&fixture.state.catalog(), &mut checks);
+        let [check] = checks;
+        assert_eq!(check.name, format!("gateway iad-1 ({node})"));
+        assert_eq!(check.seen, format!("no status report from gateway iad-1 ({node}) for 3 s"));
+        assert_eq!(check.fix.unwrap(), format!("`causeway gateways remove {node}`"));
+    }
+}
