@@ -35,7 +35,7 @@ impl StringFormat for Label {
 
 impl StringFormat for ServicePort {
     const NAME: &'static str = "port";
-    const PATTERN: &'static str = "^[0-9]{1,5}(/(tcp|udp|http|grpc))?$";
+    const PATTERN: &'static str = "^[0-9]{1,5}(/(tcp|udp|http|grpc|opaque))?$";
 }
 
 impl StringFormat for WholeSeconds {
@@ -131,5 +131,15 @@ mod tests {
         assert_eq!(serde_json::to_string(&numbers).unwrap(), "[\"80/tcp\",\"443/http\"]");
         let largest = WholeSeconds(u32::MAX);
         assert_eq!(largest.to_string().parse::<WholeSeconds>().unwrap(), largest);
+    }
+
+    #[test]
+    fn the_port_pattern_accepts_every_protocol() {
+        let pattern = regex::Regex::new(<ServicePort as StringFormat>::PATTERN).unwrap();
+        for port in ["80", "80/tcp", "53/udp", "80/http", "80/grpc", "80/opaque"] {
+            assert!(port.parse::<ServicePort>().is_ok(), "{port}");
+            assert!(pattern.is_match(port), "{port}");
+        }
+        assert!(!pattern.is_match("80/smtp"));
     }
 }
