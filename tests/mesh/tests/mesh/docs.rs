@@ -1,0 +1,9 @@
+//! Runs the commands in README.md and docs/*.md as a reader would, and checks the pages' layout.
+//! CONTRIBUTING.md describes the syntax of the code blocks.
+
+mod coverage;
+mod layout;
+mod loopback;
+mod page;
+mod privileged;
+mod terminal;

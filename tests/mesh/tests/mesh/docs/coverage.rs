@@ -1,0 +1,99 @@
+//! Every documented command is run by a test, or is listed here with the reason why not.
+
+use super::page::{self, Command, Page, root};
+use std::collections::{BTreeMap, BTreeSet};
+
+/// The test that runs commands without a `run by` comment.
+const LOOPBACK: &str = "tests/mesh/tests/mesh/docs/loopback.rs";
+
+/// Commands that no test runs: the page, the start of the command, and the reason. The tests of
+/// the CLI still parse the `causeway` commands among them.
+const NOT_RUN: &[[&str; 3]] = &[
+    ["README.md", "cargo test", "it is the command that runs this test"],
+    ["docs/benchmarks.md", "cargo build", "it needs an idle machine for 15 minutes"],
+    ["docs/firewall.md", "firewall-cmd", "it needs a host that firewalld manages"],
+    ["docs/firewall.md", "ufw", "it needs a host that ufw manages"],
+    ["docs/firewall.md", "iptables", "it needs Oracle's Ubuntu image"],
+    ["docs/install.md", "sysctl", "it changes the kernel settings of the whole machine"],
+    ["docs/install.md", "systemctl", "it needs a running systemd"],
+    ["docs/kubernetes.md", "skopeo", "it needs a container registry"],
+    ["docs/kubernetes.md", "deploy/publish", "it needs a container registry"],
+    ["docs/kubernetes-host-gateways.md", "kubectl -n shop", "test pods cannot reach the host"],
+    ["docs/kubernetes-operations.md", "kubectl -n", "the test clusters have no storage class"],
+    ["docs/kubernetes-operations.md", "for n in", "the test clusters have no storage class"],
+    ["docs/migrate.md", "kubectl", "it needs a cluster with Istio or Linkerd"],
+    ["docs/virtual-machines.md", "oci", "it needs an OCI account"],
+    ["docs/virtual-machines.md", "causeway sidecar", "it needs an OCI instance"],
+];
+
+fn exemption(path: &str, command: &Command) -> Option<usize> {
+    NOT_RUN.iter().position(|[page, start, _]| *page == path && command.text.starts_with(start))
+}
+
+/// The commands of a page that need nothing but loopback.
+pub(super) fn loopback_commands(path: &str) -> Vec<Command> {
+    let mut commands = Page::read(path).commands;
+    commands.retain(|command| command.runner.is_none() && exemption(path, command).is_none());
+    commands
+}
+
+/// The commands in the blocks of a page that are marked with `name`.
+pub(super) fn marked_commands(path: &str, name: &str) -> Vec<Command> {
+    let mut commands = Page::read(path).commands;
+    commands.retain(|command| {
+        let is_marked = command.runner.as_ref().is_some_and(|runner| runner.name == name);
+        is_marked && exemption(path, command).is_none()
+    });
+    assert!(!commands.is_empty(), "{path} has no block {name}");
+    commands
+}
+
+/// Whether `file` has a line of code that contains all of `words`.
+fn has_line(file: &str, words: &[&str]) -> bool {
+    let text = std::fs::read_to_string(root().join(file)).expect(file);
+    let is_comment = |line: &&str| ["#", "//"].iter().any(|mark| line.trim().starts_with(mark));
+    text.lines().filter(|line| !is_comment(line)).any(|line| {
+        let found: Vec<&str> = line.split([' ', '"', ')']).collect();
+        words.iter().all(|word| found.contains(word))
+    })
+}
+
+#[test]
+fn every_command_is_run_or_exempt() {
+    let mut counts: BTreeMap<String, usize> = BTreeMap::new();
+    let mut unused: BTreeSet<usize> = (0..NOT_RUN.len()).collect();
+    for path in page::paths() {
+        for command in Page::read(&path).commands {
+            let runner = if let Some(index) = exemption(&path, &command) {
+                unused.remove(&index);
+                "no test"
+            } else if let Some(runner) = &command.runner {
+                let reads_block = has_line(&runner.file, &[&path, &runner.name]);
+                assert!(reads_block, "{} does not read {path} {}", runner.file, runner.name);
+                &runner.file
+            } else {
+                assert!(has_line(LOOPBACK, &[&path]), "add a test for {path} to {LOOPBACK}");
+                LOOPBACK
+            };
+            *counts.entry(runner.to_owned()).or_default() += 1;
+        }
+    }
+    println!("commands by the test that runs them: {counts:#?}");
+    let unused: Vec<_> = unused.into_iter().map(|index| NOT_RUN[index]).collect();
+    assert!(unused.is_empty(), "remove these from NOT_RUN: {unused:?}");
+}
+
+/// Shell scripts get their commands from `tests/doc-commands`, which has its own parser.
+#[test]
+fn scripts_receive_the_same_commands() {
+    for path in page::paths() {
+        let runners = Page::read(&path).commands.into_iter().filter_map(|command| command.runner);
+        for runner in runners.filter(|runner| !runner.file.contains(".rs")) {
+            let mut script = std::process::Command::new(root().join("tests/doc-commands"));
+            let printed = script.args([&path, &runner.name]).output().unwrap().stdout;
+            let commands = marked_commands(&path, &runner.name);
+            let expected: String = commands.iter().flat_map(|it| [&it.text, "\n"]).collect();
+            assert_eq!(String::from_utf8(printed).unwrap(), expected, "{path} {}", runner.name);
+        }
+    }
+}
