@@ -224,7 +224,7 @@ mod tests {
     }
 
     #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-    async fn a_gateways_files_are_looked_at_while_it_runs_and_after() {
+    async fn files_are_inspected_while_the_gateway_runs_and_after_it_stops() {
         let gateway = Fixture::start().await;
         gateway.state.node.finish_first_start().unwrap();
         let dir = gateway.state.node.registry_dir().parent().unwrap().to_owned();
@@ -296,7 +296,7 @@ mod tests {
     }
 
     #[test]
-    fn a_directory_that_is_not_there_is_told() {
+    fn a_missing_directory_is_reported() {
         let checks = inspect(Path::new("/nonexistent/causeway"));
         assert_eq!((checks.len(), checks[0].state.as_str()), (1, "failed"));
         assert!(checks[0].cause.as_ref().unwrap().contains("/nonexistent/causeway"));

@@ -271,7 +271,7 @@ mod tests {
     }
 
     #[test]
-    fn an_address_that_nobody_can_reach_leaves_the_context() {
+    fn a_wildcard_address_is_removed_from_the_context() {
         let folder = tempfile::tempdir().unwrap();
         let old = context("https://0.0.0.0:7444", "iad", &["https://[::]:7444", "https://b:1"]);
         old.write(&folder.path().join("iad.toml")).unwrap();
@@ -280,7 +280,7 @@ mod tests {
     }
 
     #[test]
-    fn a_context_of_the_same_cluster_is_completed_and_another_ones_kept() {
+    fn a_context_of_the_same_cluster_is_merged_and_another_is_backed_up() {
         let folder = tempfile::tempdir().unwrap();
         let path = folder.path().join("iad.toml");
         let write = |context| super::write(folder.path(), "iad", context);

@@ -278,7 +278,7 @@ pub(crate) mod tests {
     }
 
     #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-    async fn strangers_of_every_protocol_are_counted_and_keep_no_sidecar_away() {
+    async fn anonymous_connections_are_counted_and_do_not_block_sidecars() {
         let gateway = start_gateway().await;
         let state = &gateway.state;
         let mut held = Vec::new();

@@ -385,7 +385,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_direct_connection_is_made_in_place_of_one_through_others_by_one_side_first() {
+    fn one_side_redials_a_relayed_connection_directly_first() {
         let now = Instant::now();
         let due = |status, responsive, secs, dials_first| {
             is_direct_dial_due(
@@ -406,7 +406,7 @@ mod tests {
     }
 
     #[test]
-    fn the_way_through_others_is_tried_first_only_where_the_gateway_has_not_answered_for_a_while() {
+    fn transit_is_tried_first_only_after_direct_probes_fail_for_a_while() {
         let direct: SocketAddr = "192.0.2.1:7443".parse().unwrap();
         let transit = transit_addr(ClusterId::new(9).unwrap());
         let tried = |responsive, millis, transit| {

@@ -135,7 +135,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_peers_refusal_keeps_a_known_word_and_loses_control_characters() {
+    fn a_peers_refusal_keeps_a_known_reason_and_loses_control_characters() {
         let cluster: ClusterName = "phx".parse().unwrap();
         let known = LinkError::refused_by(&cluster, "invite-used", "used\x1b[2J up");
         assert_eq!(known.reason(), "invite-used");

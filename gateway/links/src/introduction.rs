@@ -129,7 +129,7 @@ mod tests {
     }
 
     #[test]
-    fn an_introduction_that_cannot_be_is_refused_with_the_cause() {
+    fn an_invalid_introduction_is_refused_with_the_cause() {
         let iad: TrustDomain = "iad.mesh".parse().unwrap();
         type Break = Box<dyn Fn(&mut Introduction)>;
         let cases: Vec<(&str, Break)> = vec![
@@ -161,7 +161,7 @@ mod tests {
     }
 
     #[test]
-    fn peers_are_told_of_gateways_that_hold_links_first_and_of_no_inner_address() {
+    fn introductions_list_forwarders_last_and_omit_internal_addresses() {
         let forwarder = GatewayFacts { role: GatewayRole::Forwarder, ..gateway(1) };
         let introduction = advertised_gateways(vec![forwarder, gateway(3), gateway(2)]);
         let nodes: Vec<u64> = introduction.iter().map(|gateway| gateway.node.0).collect();

@@ -228,7 +228,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_link_is_up_only_while_the_peer_speaks_and_traffic_passes() {
+    fn a_link_is_up_only_while_the_peer_responds_and_packets_have_a_path() {
         assert_eq!(classify(1, None, false), "down", "a connection alone carries no traffic");
         assert_eq!(classify(2, None, true), "up");
         assert_eq!(classify(1, Some(Duration::ZERO), true), "stale");

@@ -29,7 +29,7 @@ use tokio::time::timeout;
 
 const ID: &str = "spiffe://iad.mesh/ns/shop/sa/payments";
 
-/// A sidecar that says what it likes.
+/// A sidecar that can send any message.
 struct Sidecar {
     client: Client,
     writer: FrameWriter,
@@ -43,16 +43,16 @@ impl Sidecar {
         let (send, receive) = client.connection.open_bi().await.unwrap();
         let mut sidecar =
             Self { client, writer: FrameWriter::new(send), reader: FrameReader::new(receive) };
-        sidecar.say(Hello { version: VersionInfo::current(), workload }).await;
+        sidecar.send(Hello { version: VersionInfo::current(), workload }).await;
         sidecar
     }
 
-    async fn say(&mut self, message: impl Into<ToGateway>) {
+    async fn send(&mut self, message: impl Into<ToGateway>) {
         timeout(SOON, self.writer.send::<ToGateway>(&message.into())).await.unwrap().unwrap();
     }
 
     /// The next message that `pick` takes; everything before it is passed over.
-    async fn hear<T>(&mut self, pick: impl Fn(ToSidecar) -> Option<T>) -> T {
+    async fn receive<T>(&mut self, pick: impl Fn(ToSidecar) -> Option<T>) -> T {
         let heard = async {
             loop {
                 let message = self.reader.next::<ToSidecar>().await.unwrap().unwrap();
@@ -65,7 +65,7 @@ impl Sidecar {
     }
 
     async fn registered(&mut self) -> u32 {
-        self.hear(|message| match message {
+        self.receive(|message| match message {
             ToSidecar::Registered(registered) => Some(registered.request),
             _ => None,
         })
@@ -95,16 +95,16 @@ fn register(request: u32) -> Register {
 async fn a_flood_of_reports_is_slowed_down_and_nothing_of_it_is_lost() {
     let gateway = start_gateway().await;
     let mut sidecar = Sidecar::start(&gateway, Some(workload(&gateway))).await;
-    sidecar.say(register(1)).await;
+    sidecar.send(register(1)).await;
     assert_eq!(sidecar.registered().await, 1);
     let began = Instant::now();
     let report =
         || ReportHealth { service: "payments.shop".parse().unwrap(), health: Health::Healthy };
     // the burst, and half a second's worth
     for _ in 0..562 {
-        sidecar.say(report()).await;
+        sidecar.send(report()).await;
     }
-    sidecar.say(register(2)).await;
+    sidecar.send(register(2)).await;
     assert_eq!(sidecar.registered().await, 2);
     assert!(began.elapsed() >= Duration::from_millis(400), "{:?}", began.elapsed());
     let text = gateway.metrics();
@@ -119,16 +119,16 @@ async fn certificates_are_slowed_down_before_and_after_a_sidecar_is_attached() {
         let mut sidecar = Sidecar::start(&gateway, workload).await;
         // an answer to each of the first ones, and to the one that makes the rest wait
         for request in 1..=6 {
-            sidecar.say(Renew { request, csr: vec![0; 9000] }).await;
+            sidecar.send(Renew { request, csr: vec![0; 9000] }).await;
         }
         let refused = |message| match message {
             ToSidecar::Refused(refused) => Some((refused.request, refused.reason)),
             _ => None,
         };
         for request in 1..=5 {
-            assert_eq!(sidecar.hear(refused).await, (request, "csr-too-large".into()));
+            assert_eq!(sidecar.receive(refused).await, (request, "csr-too-large".into()));
         }
-        let sixth = timeout(Duration::from_millis(300), sidecar.hear(refused)).await;
+        let sixth = timeout(Duration::from_millis(300), sidecar.receive(refused)).await;
         assert!(sixth.is_err(), "it has to wait");
     }
     gateway.shows("causeway_messages_delayed_total{protocol=\"ctl\"} 2").await;
@@ -136,13 +136,13 @@ async fn certificates_are_slowed_down_before_and_after_a_sidecar_is_attached() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_workload_has_a_few_connections_and_a_further_one_is_told_the_numbers() {
+async fn connections_per_workload_are_limited_and_the_refusal_names_the_limit() {
     let gateway = start_gateway().await;
     let workload = workload(&gateway);
     let mut held = Vec::new();
     for request in 1..=8 {
         let mut sidecar = Sidecar::start(&gateway, Some(workload)).await;
-        sidecar.say(register(request)).await;
+        sidecar.send(register(request)).await;
         assert_eq!(sidecar.registered().await, request);
         held.push(sidecar);
     }
@@ -154,7 +154,7 @@ async fn a_workload_has_a_few_connections_and_a_further_one_is_told_the_numbers(
     held.pop();
     gateway.shows("causeway_control_connections 7").await;
     let mut again = Sidecar::start(&gateway, Some(workload)).await;
-    again.say(register(9)).await;
+    again.send(register(9)).await;
     assert_eq!(again.registered().await, 9);
     drop((held, again, beyond));
     gateway.shows("causeway_control_connections 0").await;
@@ -171,12 +171,12 @@ async fn frames_of_later_releases_are_counted() {
         sidecar.writer.get_mut().write_all(&frame).await.unwrap();
     }
     gateway.shows("causeway_frames_skipped_total{protocol=\"ctl\"} 3").await;
-    sidecar.say(register(1)).await;
+    sidecar.send(register(1)).await;
     assert_eq!(sidecar.registered().await, 1);
     gateway.stop().await;
 }
 
-/// A sidecar without a certificate says `message`; the reason if it is refused.
+/// A sidecar without a certificate sends `message`. Returns the reason if it is refused.
 async fn ask<M: Into<ToGateway>>(
     gateway: &Fixture,
     message: impl FnOnce(&causeway_transport::Connection) -> M,
@@ -185,18 +185,18 @@ async fn ask<M: Into<ToGateway>>(
     let (send, receive) = client.connection.open_bi().await.unwrap();
     let mut sidecar =
         Sidecar { client, writer: FrameWriter::new(send), reader: FrameReader::new(receive) };
-    sidecar.say(Hello { version: VersionInfo::current(), workload: None }).await;
+    sidecar.send(Hello { version: VersionInfo::current(), workload: None }).await;
     let message = message(&sidecar.client.connection);
-    sidecar.say(message).await;
+    sidecar.send(message).await;
     let answer = |message| match message {
         ToSidecar::Issued(_) => Some(Ok(())),
         ToSidecar::Refused(refusal) => Some(Err(refusal.reason)),
         _ => None,
     };
-    sidecar.hear(answer).await
+    sidecar.receive(answer).await
 }
 
-/// Asks with `key` for what token 7 gives.
+/// Joins with `key` and token 7.
 async fn join(gateway: &Fixture, key: &KeyPair) -> Result<(), String> {
     let (token, csr) = (7_u64.to_be_bytes(), key.csr().unwrap());
     let joins = |connection: &causeway_transport::Connection| {
@@ -223,7 +223,7 @@ fn written(gateway: &Fixture) -> (causeway_model::Revision, usize) {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn who_lost_the_answer_may_ask_again_and_nobody_else_may() {
+async fn only_the_same_key_may_retry_a_join() {
     let gateway = start_gateway().await;
     make_token(&gateway, 2).await;
     let [first, second, other] = [(); 3].map(|()| KeyPair::generate().unwrap());
@@ -254,7 +254,7 @@ async fn who_lost_the_answer_may_ask_again_and_nobody_else_may() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn nothing_of_a_stranger_is_parsed_before_its_proof() {
+async fn nothing_is_parsed_before_the_token_proof() {
     let gateway = start_gateway().await;
     make_token(&gateway, 1).await;
     let rubbish = |token: u64, len| {
@@ -302,7 +302,7 @@ async fn ports_that_a_controller_assigns_may_be_ahead_of_those_of_the_service() 
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn without_a_leader_no_registration_is_refused_for_good() {
+async fn without_a_leader_no_registration_is_refused_permanently() {
     let gateway = start_gateway().await;
     let (sidecar, asked) = asking(&gateway, "8080/tcp");
     let refused =
@@ -333,13 +333,13 @@ async fn declare(gateway: &Fixture, id: u64, service: &str) {
 }
 
 impl Sidecar {
-    /// The answer to a question for a virtual address, with the number of the question.
+    /// The reply to a virtual address request, with the request id.
     async fn vip(
         &mut self,
         question: impl Into<ToGateway>,
     ) -> (u32, Result<(String, u32), String>) {
-        self.say(question).await;
-        self.hear(|message| match message {
+        self.send(question).await;
+        self.receive(|message| match message {
             ToSidecar::VipIs(is) => Some((is.request, Ok((is.name.to_string(), is.vip.get())))),
             ToSidecar::Refused(refused) => Some((refused.request, Err(refused.reason))),
             _ => None,
@@ -349,7 +349,7 @@ impl Sidecar {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn every_sidecar_is_told_the_same_virtual_address() {
+async fn every_sidecar_gets_the_same_virtual_address() {
     let gateway = start_gateway().await;
     let ask = |request, name: &str| AskVip { request, name: name.parse().unwrap() };
     let mut first = Sidecar::start(&gateway, Some(workload(&gateway))).await;
@@ -376,7 +376,7 @@ async fn every_sidecar_is_told_the_same_virtual_address() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_burst_of_names_is_answered_and_keeps_the_session_from_nothing() {
+async fn a_burst_of_vip_requests_does_not_block_the_session() {
     let gateway = start_gateway().await;
     for n in 0..8 {
         declare(&gateway, n, &format!("s{n}.shop")).await;
@@ -384,14 +384,14 @@ async fn a_burst_of_names_is_answered_and_keeps_the_session_from_nothing() {
     let mut sidecar = Sidecar::start(&gateway, Some(workload(&gateway))).await;
     for n in 0..200_u32 {
         sidecar
-            .say(AskVip { request: n + 1, name: format!("s{}.shop", n % 8).parse().unwrap() })
+            .send(AskVip { request: n + 1, name: format!("s{}.shop", n % 8).parse().unwrap() })
             .await;
     }
-    sidecar.say(register(1_000)).await;
+    sidecar.send(register(1_000)).await;
     let (mut vips, mut registered) = (std::collections::BTreeSet::new(), false);
     let mut answered = std::collections::BTreeSet::new();
     while answered.len() < 200 || !registered {
-        let heard = sidecar.hear(|message| match message {
+        let heard = sidecar.receive(|message| match message {
             ToSidecar::VipIs(is) => Some(Some(is)),
             ToSidecar::Registered(_) => Some(None),
             ToSidecar::Refused(refused) => panic!("{refused:?}"),
@@ -409,12 +409,12 @@ async fn a_burst_of_names_is_answered_and_keeps_the_session_from_nothing() {
     gateway.stop().await;
 }
 
-/// The trust that a sidecar was told of, up to the next time that it is told which bundles count.
+/// The trust bundles that a sidecar receives, up to the next list of trusted domains.
 async fn told_trust(sidecar: &mut Sidecar) -> (Vec<String>, Vec<String>) {
     let mut bundles = Vec::new();
     loop {
         let told = sidecar
-            .hear(|message| match message {
+            .receive(|message| match message {
                 ToSidecar::Bundle(_) | ToSidecar::Bundles(_) => Some(message),
                 _ => None,
             })
@@ -489,7 +489,7 @@ async fn many_links_with_full_lists_of_revocations_cut_no_sidecar_off() {
     bundles.sort();
     bundles.dedup();
     assert_eq!(bundles, expected);
-    // what goes is told in a few bytes
+    // a removal takes only a few bytes
     gateway
         .state
         .propose("test", causeway_catalog::RemoveLink { cluster: "c3".parse().unwrap() })
@@ -503,7 +503,7 @@ async fn many_links_with_full_lists_of_revocations_cut_no_sidecar_off() {
             break;
         }
     }
-    // nor is what this cluster says of itself told again because a linked one says something else
+    // a change in a linked cluster does not resend this cluster's bundle
     let catalog = gateway.state.catalog();
     let link = catalog.link(&"c2".parse().unwrap()).unwrap();
     let update = causeway_catalog::UpdateLinkPeer {
@@ -530,15 +530,15 @@ async fn a_workload_that_renewed_is_gone_at_once_when_it_is_revoked() {
     let gateway = start_gateway().await;
     let workload = workload(&gateway);
     let mut sidecar = Sidecar::start(&gateway, Some(workload)).await;
-    sidecar.say(register(1)).await;
+    sidecar.send(register(1)).await;
     assert_eq!(sidecar.registered().await, 1);
     let keys = || gateway.state.soft().presence.svid_keys(workload);
     let first = keys();
     assert_eq!(first.len(), 1);
     let new = KeyPair::generate().unwrap();
-    sidecar.say(Renew { request: 2, csr: new.csr().unwrap() }).await;
+    sidecar.send(Renew { request: 2, csr: new.csr().unwrap() }).await;
     let issued = sidecar
-        .hear(|message| match message {
+        .receive(|message| match message {
             ToSidecar::Issued(issued) => Some(issued),
             _ => None,
         })
@@ -547,7 +547,7 @@ async fn a_workload_that_renewed_is_gone_at_once_when_it_is_revoked() {
     let renewed = keys();
     assert!(renewed.len() == 2 && renewed.is_superset(&first) && renewed.contains(svid.key_hash()));
     // what it registers anew over the same connection loses neither
-    sidecar.say(register(3)).await;
+    sidecar.send(register(3)).await;
     assert_eq!(sidecar.registered().await, 3);
     assert_eq!(keys(), renewed);
     assert_eq!(gateway.state.soft().presence.get(workload).unwrap().row.svid_key, *svid.key_hash());
@@ -566,8 +566,8 @@ async fn a_workload_that_renewed_is_gone_at_once_when_it_is_revoked() {
     let (send, receive) = client.connection.open_bi().await.unwrap();
     let mut again =
         Sidecar { client, writer: FrameWriter::new(send), reader: FrameReader::new(receive) };
-    again.say(Hello { version: VersionInfo::current(), workload: Some(workload) }).await;
-    again.say(register(4)).await;
+    again.send(Hello { version: VersionInfo::current(), workload: Some(workload) }).await;
+    again.send(register(4)).await;
     assert_eq!(again.registered().await, 4);
     assert_eq!(keys(), renewed, "peers may still have connections of the older one");
 

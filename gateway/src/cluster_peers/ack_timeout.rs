@@ -68,7 +68,7 @@ mod tests {
     }
 
     #[test]
-    fn silence_takes_several_looks_and_fewer_when_there_is_doubt() {
+    fn a_dead_connection_takes_several_checks_and_fewer_if_suspect() {
         let mut tracker = AckTracker::default();
         assert!(!tracker.check(3));
         assert_eq!(ticks(&mut tracker), MAX_MISSED);

@@ -226,7 +226,7 @@ mod tests {
     }
 
     #[test]
-    fn an_older_root_goes_only_when_nobody_has_a_certificate_of_it() {
+    fn an_old_root_is_dropped_only_when_no_certificate_uses_it() {
         let ca = ca(&[b"new", b"old"], 0);
         let id = |root: &[u8]| root_id(&fingerprint(root));
         assert!(is_only_active_root_used(&ca, &[id(b"new")].into()));

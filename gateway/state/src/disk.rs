@@ -219,7 +219,7 @@ mod tests {
     }
 
     #[test]
-    fn a_folder_that_is_not_there_is_named() {
+    fn a_missing_directory_is_named() {
         let dir = tempfile::tempdir().unwrap().path().join("gone");
         let said = check_writable(&dir).unwrap_err().to_string();
         assert!(said.starts_with(&format!("cannot write into {}: ", dir.display())), "{said}");
@@ -227,7 +227,7 @@ mod tests {
     }
 
     #[test]
-    fn a_full_or_read_only_disk_is_said_to_be() {
+    fn a_full_or_read_only_disk_is_reported() {
         let Some(disk) = Mounted::of(256) else { return };
         check_writable(disk.0.path()).unwrap();
         let ballast = disk.0.path().join("ballast");

@@ -219,7 +219,7 @@ mod tests {
         }
     }
 
-    /// One that `rule` of a policy denied a second before it is told.
+    /// One that `rule` of a policy denied a second before it is reported.
     fn refusal(service: &str, rule: Option<(&str, u16)>) -> DryRunRefusal {
         DryRunRefusal {
             service: service.parse().unwrap(),
@@ -232,7 +232,7 @@ mod tests {
     }
 
     #[test]
-    fn the_counts_of_a_service_begin_anew_when_its_policies_change() {
+    fn the_counts_of_a_service_reset_when_its_policies_change() {
         let mut world = World::new();
         world.policy(1, "a", "pay.shop", "dry-run");
         world.policy(1, "b", "db.shop", "dry-run");
@@ -261,7 +261,7 @@ mod tests {
     }
 
     #[test]
-    fn a_sidecar_is_believed_what_policies_of_its_services_may_have_said() {
+    fn only_refusals_that_the_sidecars_policies_could_cause_are_counted() {
         let mut world = World::new();
         world.policy(1, "a", "pay.shop", "dry-run");
         world.policy(1, "b", "db.shop", "enforce");

@@ -133,7 +133,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_gone_for_certain_is_told_at_once_and_once() {
+    fn a_gone_instance_is_reported_immediately_and_once() {
         let start = Instant::now();
         let mut watched = WatchedInstances::new(start);
         watched.set(start, ids(&[1, 2]), |_| true);
@@ -148,7 +148,7 @@ mod tests {
     }
 
     #[test]
-    fn a_gateway_that_has_just_started_calls_nobody_gone() {
+    fn no_instance_is_gone_during_the_startup_grace_period() {
         let start = Instant::now();
         let grace_until = start + 5 * UNKNOWN_GRACE;
         let mut watched = WatchedInstances::new(grace_until);
@@ -161,7 +161,7 @@ mod tests {
     }
 
     #[test]
-    fn a_second_look_finds_what_was_missed() {
+    fn a_recheck_finds_missed_changes() {
         let start = Instant::now();
         let mut watched = WatchedInstances::new(start);
         watched.set(start, ids(&[1, 2]), |_| true);

@@ -173,7 +173,7 @@ mod tests {
     }
 
     #[test]
-    fn who_falls_silent_is_dead_and_holds_nothing_up() {
+    fn an_unresponsive_sibling_is_dead_and_blocks_nothing() {
         let start = Instant::now();
         let at = |ms: u64| start + Duration::from_millis(ms);
         let (mut siblings, none) = (SiblingStatuses::new(start), BTreeSet::new());
@@ -197,7 +197,7 @@ mod tests {
     }
 
     #[test]
-    fn a_gateway_without_sidecars_has_taken_what_its_replica_has() {
+    fn a_gateway_without_sidecars_has_applied_its_replicas_revision() {
         let now = Instant::now();
         let mut siblings = SiblingStatuses::new(now);
         siblings.handle_status(now, NodeId(2), status(5, None, 1, &[]));
@@ -210,7 +210,7 @@ mod tests {
     }
 
     #[test]
-    fn what_a_sibling_says_is_bounded() {
+    fn a_siblings_status_is_bounded() {
         let now = Instant::now();
         let mut siblings = SiblingStatuses::new(now);
         let roots: Vec<u8> = (0..200).collect();
@@ -221,7 +221,7 @@ mod tests {
     }
 
     #[test]
-    fn a_state_is_believed_after_it_has_lasted() {
+    fn a_condition_settles_after_it_has_lasted() {
         let start = Instant::now();
         let at = |seconds: u64| start + Duration::from_secs(seconds);
         let mut settled = SettleTimer::default();

@@ -64,7 +64,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_comes_together_is_done_together_and_not_too_often() {
+    fn work_is_batched_and_throttled() {
         let start = Instant::now();
         let at = |ms| start + Duration::from_millis(ms);
         let mut pace = UpdateThrottle::new(Duration::from_millis(20), Duration::from_millis(100));

@@ -81,7 +81,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_charged_beyond_the_burst_is_a_debt_that_time_pays() {
+    fn charges_beyond_the_burst_become_debt() {
         let start = Instant::now();
         let mut bucket = DebtBucket::new(10 * MS, 5);
         bucket.charge(start, 5);

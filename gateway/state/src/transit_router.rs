@@ -254,7 +254,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_new_waits_for_what_else_is_new_and_what_is_gone_does_not() {
+    fn added_paths_are_batched_and_withdrawn_ones_are_not() {
         let start = Instant::now();
         let at = |ms| start + Duration::from_millis(ms);
         let mut replan = UpdateThrottle::new(Duration::ZERO, Duration::ZERO);
@@ -279,7 +279,7 @@ mod tests {
     }
 
     #[test]
-    fn whether_a_gateway_answers_directly_is_known_with_its_time_whatever_the_others_do() {
+    fn direct_status_is_tracked_per_gateway() {
         let transit = TransitRouter::new(cluster(1));
         let (start, peer, other) =
             (Instant::now(), (cluster(2), NodeId(7)), (cluster(2), NodeId(8)));

@@ -61,7 +61,7 @@ mod tests {
     }
 
     #[test]
-    fn two_of_many_are_called_in_an_order_of_ones_own() {
+    fn each_gateway_dials_two_in_its_own_order() {
         let now = Instant::now();
         let candidates: Vec<DialCandidate> = (1..=5).map(free).collect();
         let mut calls: BTreeMap<NodeId, usize> = BTreeMap::new();
@@ -75,7 +75,7 @@ mod tests {
     }
 
     #[test]
-    fn a_gateway_that_rests_is_passed_over_and_comes_back() {
+    fn a_gateway_in_backoff_is_skipped_until_it_ends() {
         let now = Instant::now();
         let mut candidates: Vec<DialCandidate> = (1..=3).map(free).collect();
         let order = select_gateways(NodeId(9), 3, 0, &candidates, now);
@@ -90,7 +90,7 @@ mod tests {
     }
 
     #[test]
-    fn one_gateway_is_called_once() {
+    fn a_single_gateway_is_dialed_once() {
         let now = Instant::now();
         assert_eq!(select_gateways(NodeId(1), 2, 0, &[free(7)], now), [NodeId(7)]);
         let busy = DialCandidate { status: DialStatus::Busy, ..free(7) };
@@ -109,7 +109,7 @@ mod tests {
     /// side two pairs that have no gateway in common stand, and again when one gateway of either
     /// side is gone and the others have called anew.
     #[test]
-    fn two_pairs_without_a_common_gateway_stand_and_come_back() {
+    fn two_disjoint_pairs_connect_and_reconnect() {
         let now = Instant::now();
         let calls = |own: &[u64], peers: &[u64]| -> Vec<(u64, u64)> {
             let candidates: Vec<DialCandidate> = peers.iter().copied().map(free).collect();
@@ -141,7 +141,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn connections_and_calls_come_to_what_is_wanted_and_no_more(
+        fn connections_and_dials_never_exceed_the_target(
             states in proptest::collection::vec(0u8..5, 0..10), own: u64, wanted in 0usize..5
         ) {
             let now = Instant::now();

@@ -11,7 +11,7 @@ fn end(cluster: u32, node: u64) -> PairEnd {
     PairEnd { cluster: ClusterId::new(cluster).unwrap(), node: NodeId(node) }
 }
 
-/// What gateway `to` of phx says of what gateway `from` of iad sends, which is that it is lost.
+/// A report by gateway `to` of phx that packets from gateway `from` of iad are lost.
 fn lost(from: u64, to: u64) -> PairReports {
     let report = causeway_wire::link::PairReport {
         from: end(1, from),
@@ -25,7 +25,7 @@ fn lost(from: u64, to: u64) -> PairReports {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn only_gateways_that_are_known_to_hold_links_are_believed() {
+async fn reports_are_accepted_only_from_gateways_that_hold_links() {
     let fixture = Fixture::start().await;
     let state = &fixture.state;
     let (iad, other) = (state.node.cluster().id, NodeId(9));

@@ -112,7 +112,7 @@ mod tests {
     }
 
     #[test]
-    fn what_cannot_work_is_refused_before_anybody_is_called() {
+    fn an_unusable_token_is_refused_before_dialing() {
         assert_eq!(verdict(&token(&facts("lhr", 3)), 1000), Err("invite-expired"));
         let other =
             LinkToken { for_cluster: Some("fra".parse().unwrap()), ..token(&facts("lhr", 3)) };

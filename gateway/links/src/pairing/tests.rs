@@ -38,13 +38,13 @@ fn proved(core: &TokenCore, mut paired: Paired, change: impl FnOnce(&mut Introdu
 }
 
 #[test]
-fn the_cluster_of_the_token_is_believed() {
+fn the_inviter_named_in_the_token_is_trusted() {
     let (core, paired) = token_and_answer();
     verify_inviter(&core, &KEY, &paired).unwrap();
 }
 
 #[test]
-fn an_answer_without_the_secret_or_from_another_session_is_not_believed() {
+fn a_reply_without_the_secret_or_from_another_session_is_rejected() {
     let (core, paired) = token_and_answer();
     assert!(
         verify_inviter(&core, &[8; 32], &paired).unwrap_err().to_string().contains("did not prove")
@@ -63,7 +63,7 @@ fn an_answer_without_the_secret_or_from_another_session_is_not_believed() {
 }
 
 #[test]
-fn whoever_is_not_what_the_token_says_is_not_believed() {
+fn an_inviter_that_differs_from_the_token_is_rejected() {
     let (core, paired) = token_and_answer();
     let other = proved(&core, paired.clone(), |told| told.cluster.id = 77.try_into().unwrap());
     assert!(

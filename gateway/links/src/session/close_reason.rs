@@ -143,7 +143,7 @@ mod tests {
     use causeway_wire::CodecError;
 
     #[test]
-    fn every_end_has_a_word_and_a_code_that_agree() {
+    fn every_close_reason_matches_its_code() {
         let violation = LinkCloseReason::from_frame(FrameError::Codec(CodecError::Length(9)));
         assert_eq!(
             (violation.reason(), violation.close_frame().0),

@@ -136,7 +136,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn what_is_waited_for_is_still_new_after_the_wait() {
+    async fn waiting_for_a_change_does_not_consume_it() {
         let (sender, mut receiver) = watch::channel(1);
         sender.send(2).unwrap();
         changed(&mut receiver).await;
@@ -147,7 +147,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn no_datagram_does_harm(bytes in proptest::collection::vec(any::<u8>(), 0..2000)) {
+        fn no_datagram_causes_a_panic(bytes in proptest::collection::vec(any::<u8>(), 0..2000)) {
             let _ = decode(&bytes);
         }
     }

@@ -165,8 +165,8 @@ mod tests {
         Routes { transit: true, paths: vec![path; MAX_PATHS] }.into()
     }
 
-    /// A large cluster that is told of anew, and changes as fast as its gateways' paces let them
-    /// say, for a minute.
+    /// A large cluster that sends a snapshot and then changes as fast as its gateways' throttles
+    /// allow, for a minute.
     #[test]
     fn a_busy_peer_never_waits() {
         let (start, mut limits) = (Instant::now(), LinkRateLimits::new());
@@ -213,7 +213,7 @@ mod tests {
     }
 
     #[test]
-    fn a_flood_is_slowed_and_still_heard() {
+    fn a_flood_is_slowed_but_still_read() {
         for message in [
             exports(0),
             exports(20_000),

@@ -21,7 +21,7 @@ fn hello() -> LinkHello {
 }
 
 #[test]
-fn a_hello_of_the_peer_passes_whatever_its_clock_says() {
+fn the_expected_hello_passes_despite_clock_skew() {
     assert!(check_hello(&peer(), hello(), 1000).is_ok());
     assert!(check_hello(&peer(), hello(), 5000).is_ok());
     let mut moved = hello();

@@ -66,7 +66,7 @@ mod tests {
     use causeway_wire::link::TransitPath;
 
     #[tokio::test]
-    async fn changes_are_told_once_a_second_and_what_did_not_change_is_not() {
+    async fn changes_are_announced_at_most_once_a_second() {
         let [peer, other] = [2, 3].map(|id| ClusterId::new(id).unwrap());
         let plans = watch::Sender::<Arc<TransitPlan>>::default();
         let plan = |transit: bool, paths: usize| {

@@ -12,7 +12,7 @@ fn cluster(id: u32) -> ClusterId {
 }
 
 #[tokio::test]
-async fn a_connection_through_others_is_over_once_a_direct_one_with_that_gateway_stands() {
+async fn a_direct_connection_supersedes_a_relayed_one() {
     let fixture = Fixture::start().await;
     let state = &fixture.state;
     let peer = cluster(2);
@@ -35,7 +35,7 @@ async fn a_connection_through_others_is_over_once_a_direct_one_with_that_gateway
 }
 
 #[test]
-fn a_line_of_the_log_names_a_few_however_many_ways_change() {
+fn a_log_line_names_only_a_few_changed_paths() {
     let plan = |through: u32, to: std::ops::Range<u32>| {
         let route = |to: u32| {
             let path = vec![cluster(through), cluster(to)];
@@ -56,7 +56,7 @@ fn a_line_of_the_log_names_a_few_however_many_ways_change() {
 }
 
 #[tokio::test]
-async fn what_siblings_reach_is_known_while_they_say_so() {
+async fn sibling_reachability_expires_without_reports() {
     let fixture = Fixture::start().await;
     let state = &fixture.state;
     let told = |ids: &[u32]| Reaches { clusters: ids.iter().map(|&id| cluster(id)).collect() };
@@ -83,7 +83,7 @@ async fn policy(fixture: &Fixture, transit: bool) {
     fixture.state.propose("test", command).await.unwrap();
 }
 
-/// Waits until the neighbour is told so.
+/// Waits until the plan announces that to the neighbor.
 async fn told(fixture: &Fixture, phx: ClusterId, transit: bool) {
     let mut plan = fixture.state.transit.watch();
     let so = |plan: &Arc<TransitPlan>| plan.advertised.contains_key(&phx) == transit;
@@ -121,7 +121,7 @@ async fn only_links_with_transit_count_and_those_that_are_paused_do_too() {
     told(&fixture, peer.id, true).await;
     let origins = state.transit.watch().borrow().origins.clone();
     assert_eq!(origins[&peer.id], BTreeSet::from([peer.id, cluster(9)]));
-    // its gateway does not answer probes
+    // its gateway does not respond to probes
     assert!(state.transit.path_to(cluster(9)).is_none() && via(state, peer.id).is_empty());
     state.propose("test", PauseLink { cluster: peer.name.clone(), paused: true }).await.unwrap();
     drop(direct);

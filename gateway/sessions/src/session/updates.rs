@@ -296,7 +296,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn only_bundles_that_changed_are_told_again() {
+    fn only_changed_bundles_are_sent_again() {
         let mut sent = SentTrust::default();
         let mut due = |revision: u64, trusted: &[(&str, u64)]| {
             let trusted = trusted

@@ -1,4 +1,4 @@
-//! What sidecars are told of access policies, and which may serve a service that has one.
+//! The access policies that sidecars receive, and which sidecars may serve a protected service.
 
 use super::*;
 use causeway_catalog::{
@@ -51,7 +51,7 @@ pub(super) fn serving(request: u32) -> Register {
     Register { services: vec![served], ..register(request) }
 }
 
-/// A sidecar that says that it is of the release `version`.
+/// A sidecar that reports the release `version`.
 pub(super) async fn of_release(
     gateway: &Fixture,
     version: VersionInfo,
@@ -61,15 +61,15 @@ pub(super) async fn of_release(
     let (send, receive) = client.connection.open_bi().await.unwrap();
     let mut sidecar =
         Sidecar { client, writer: FrameWriter::new(send), reader: FrameReader::new(receive) };
-    sidecar.say(Hello { version, workload: Some(workload) }).await;
+    sidecar.send(Hello { version, workload: Some(workload) }).await;
     sidecar
 }
 
-/// How many policies the next word on the service has, and of which revision it is; nothing if the
-/// registration is answered first.
+/// How many policies the next message on the service has, and of which revision it is; nothing if
+/// the registration is answered first.
 async fn told(sidecar: &mut Sidecar, policies: &mut usize) -> Option<AccessKnown> {
     loop {
-        let next = sidecar.hear(|message| {
+        let next = sidecar.receive(|message| {
             matches!(
                 message,
                 ToSidecar::ServiceAccess(_) | ToSidecar::AccessKnown(_) | ToSidecar::Registered(_)
@@ -85,12 +85,12 @@ async fn told(sidecar: &mut Sidecar, policies: &mut usize) -> Option<AccessKnown
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn policies_are_told_before_the_registration_is_answered_and_when_they_change() {
+async fn policies_are_sent_before_the_registration_reply_and_when_they_change() {
     let gateway = start_gateway().await;
     grant(&gateway).await;
     close(&gateway).await;
     let mut sidecar = of_release(&gateway, own_version(), workload(&gateway)).await;
-    sidecar.say(serving(1)).await;
+    sidecar.send(serving(1)).await;
     let mut policies = 0;
     let first = told(&mut sidecar, &mut policies).await.expect("access comes first");
     assert_eq!((policies, first.services), (1, vec![SERVICE.parse().unwrap()]));
@@ -102,12 +102,12 @@ async fn policies_are_told_before_the_registration_is_answered_and_when_they_cha
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_sidecar_that_would_let_everybody_in_serves_nothing_that_is_guarded() {
+async fn a_sidecar_without_policy_support_cannot_serve_a_protected_service() {
     let gateway = start_gateway().await;
     grant(&gateway).await;
     let (old, workload) = (VersionInfo::current(), workload(&gateway));
     let mut sidecar = of_release(&gateway, old.clone(), workload).await;
-    sidecar.say(serving(1)).await;
+    sidecar.send(serving(1)).await;
     assert_eq!(sidecar.registered().await, 1);
     assert!(gateway.state.is_alive(workload));
     close(&gateway).await;
@@ -119,8 +119,8 @@ async fn a_sidecar_that_would_let_everybody_in_serves_nothing_that_is_guarded() 
     );
     assert!(!gateway.state.is_alive(workload), "it is called by nobody any more");
     let mut again = of_release(&gateway, old, workload).await;
-    again.say(serving(2)).await;
-    let refused = again.hear(|message| match message {
+    again.send(serving(2)).await;
+    let refused = again.receive(|message| match message {
         ToSidecar::Refused(refused) => Some((refused.request, refused.reason)),
         _ => None,
     });
@@ -129,13 +129,13 @@ async fn a_sidecar_that_would_let_everybody_in_serves_nothing_that_is_guarded() 
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_sidecar_that_finds_no_claims_in_others_serves_nothing_where_they_deny() {
+async fn a_sidecar_without_nested_claims_cannot_serve_where_they_deny() {
     let gateway = start_gateway().await;
     grant(&gateway).await;
     let (version, workload) =
         (VersionInfo { protocol: INNER_CLAIMS - 1, ..own_version() }, workload(&gateway));
     let mut sidecar = of_release(&gateway, version.clone(), workload).await;
-    sidecar.say(serving(1)).await;
+    sidecar.send(serving(1)).await;
     assert_eq!(sidecar.registered().await, 1);
     let policy = |action: &str, claim: &str| {
         let rule = json!({ "action": action, "when": { "claims": { claim: ["banned"] } } });
@@ -148,7 +148,7 @@ async fn a_sidecar_that_finds_no_claims_in_others_serves_nothing_where_they_deny
         [(2, policy("deny", "roles")), (3, policy("allow", "realm_access[roles]"))]
     {
         propose(&gateway, policy).await;
-        sidecar.say(serving(request)).await;
+        sidecar.send(serving(request)).await;
         assert_eq!(sidecar.registered().await, request);
     }
     propose(&gateway, policy("deny", "realm_access[roles]")).await;
@@ -160,26 +160,26 @@ async fn a_sidecar_that_finds_no_claims_in_others_serves_nothing_where_they_deny
     );
     assert!(!gateway.state.is_alive(workload), "it is called by nobody any more");
     let mut again = of_release(&gateway, version, workload).await;
-    again.say(serving(4)).await;
-    let refused = again.hear(|message| match message {
+    again.send(serving(4)).await;
+    let refused = again.receive(|message| match message {
         ToSidecar::Refused(refused) => Some((refused.request, refused.reason)),
         _ => None,
     });
     assert_eq!(refused.await, (4, "sidecar-too-old".into()));
     let mut updated = of_release(&gateway, own_version(), workload).await;
-    updated.say(serving(5)).await;
+    updated.send(serving(5)).await;
     assert_eq!(updated.registered().await, 5);
     gateway.stop().await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_sidecar_tells_whom_a_dry_run_would_refuse_on_what_it_serves() {
+async fn a_sidecar_reports_dry_run_refusals_for_its_own_services() {
     let gateway = start_gateway().await;
     grant(&gateway).await;
     let policy = serde_json::from_str(r#"{ "service": "*.shop", "mode": "dry-run" }"#).unwrap();
     propose(&gateway, SetAccessPolicy { name: "closed.shop".parse().unwrap(), policy }).await;
     let mut sidecar = of_release(&gateway, own_version(), workload(&gateway)).await;
-    sidecar.say(serving(1)).await;
+    sidecar.send(serving(1)).await;
     assert_eq!(sidecar.registered().await, 1);
     let refusal = |service: &str, count| DryRunRefusal {
         service: service.parse().unwrap(),
@@ -191,10 +191,10 @@ async fn a_sidecar_tells_whom_a_dry_run_would_refuse_on_what_it_serves() {
     };
     for count in [2, 3] {
         let refusals = vec![refusal(SERVICE, count), refusal("other.shop", count)];
-        sidecar.say(DryRunReport { refusals, others: 1 }).await;
+        sidecar.send(DryRunReport { refusals, others: 1 }).await;
     }
-    // what is said on one connection is heard in its order
-    sidecar.say(serving(2)).await;
+    // messages on one connection arrive in order
+    sidecar.send(serving(2)).await;
     assert_eq!(sidecar.registered().await, 2);
     let counts = gateway.state.soft().dry_runs.counts(Instant::now());
     let counted: Vec<_> = counts

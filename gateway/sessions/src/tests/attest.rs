@@ -1,4 +1,4 @@
-//! Joining by the word of a platform.
+//! Joining with evidence from a platform.
 
 use super::kubernetes::{ISSUER, Kubernetes, claims};
 use super::login::Login;
@@ -36,7 +36,7 @@ async fn attest(gateway: &Fixture, token: &str, services: &[&str]) -> Result<(),
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_workload_joins_by_a_service_account_token_and_the_audit_says_who() {
+async fn a_workload_joins_by_a_service_account_token_and_is_audited() {
     let gateway = start_gateway().await;
     let (kubernetes, now) = (Kubernetes::new("one"), causeway_runtime::clock::unix_now());
     let token = kubernetes.sign(&claims("shop", "web", "causeway", now));
@@ -102,7 +102,7 @@ async fn the_first_workload_waits_for_the_keys_that_a_platform_publishes() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn neither_a_removed_attestor_nor_a_token_from_before_a_revocation_lets_anybody_in() {
+async fn removed_attestors_and_tokens_from_before_a_revocation_admit_nobody() {
     let gateway = start_gateway().await;
     let (kubernetes, now) = (Kubernetes::new("one"), causeway_runtime::clock::unix_now());
     believe(&gateway, &kubernetes).await;
@@ -126,7 +126,7 @@ async fn neither_a_removed_attestor_nor_a_token_from_before_a_revocation_lets_an
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn what_is_too_much_or_not_known_is_refused_before_it_is_looked_at() {
+async fn oversized_or_unknown_evidence_is_refused_before_verification() {
     let gateway = start_gateway().await;
     let asked = |change: &dyn Fn(&mut Attest)| {
         let evidence = Evidence("x".into());
@@ -157,7 +157,7 @@ async fn what_is_too_much_or_not_known_is_refused_before_it_is_looked_at() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn without_a_leader_a_workload_joins_by_what_the_gateway_knows() {
+async fn without_a_leader_a_workload_joins_from_the_local_replica() {
     let gateway = start_gateway().await;
     let (kubernetes, now) = (Kubernetes::new("one"), causeway_runtime::clock::unix_now());
     believe(&gateway, &kubernetes).await;

@@ -1,4 +1,4 @@
-//! Which endpoints of a service with many a sidecar is told of.
+//! Which endpoints a sidecar receives when a service has many.
 
 use super::*;
 use causeway_catalog::{Export, ExportTo};
@@ -52,7 +52,7 @@ fn serve(gateway: &Fixture) {
 }
 
 impl Sidecar {
-    /// The endpoints that it is told of next, once there are all.
+    /// The endpoints that it receives next, once all are registered.
     async fn endpoints(&mut self) -> Vec<EndpointView> {
         let told = |message| match message {
             ToSidecar::Service(view) => {
@@ -60,11 +60,11 @@ impl Sidecar {
             }
             _ => None,
         };
-        self.hear(told).await.endpoints
+        self.receive(told).await.endpoints
     }
 
     async fn register_at(&mut self, request: u32, zone: &str) {
-        self.say(Register { locality: Some(place(zone)), ..register(request) }).await;
+        self.send(Register { locality: Some(place(zone)), ..register(request) }).await;
         assert_eq!(self.registered().await, request);
     }
 }
@@ -74,7 +74,7 @@ fn instances(endpoints: &[EndpointView]) -> BTreeSet<WorkloadId> {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn of_many_endpoints_each_sidecar_is_told_others_and_mostly_its_nearest() {
+async fn each_sidecar_gets_a_different_subset_of_mostly_near_endpoints() {
     let gateway = start_gateway().await;
     declare(&gateway, 1, "web.shop").await;
     serve(&gateway);
@@ -86,7 +86,7 @@ async fn of_many_endpoints_each_sidecar_is_told_others_and_mostly_its_nearest() 
     for request in 1..=2 {
         let mut sidecar = Sidecar::start(&gateway, Some(workload(&gateway))).await;
         sidecar.register_at(request, "AD-2").await;
-        sidecar.say(Subscribe { services: vec!["web.shop".parse().unwrap()] }).await;
+        sidecar.send(Subscribe { services: vec!["web.shop".parse().unwrap()] }).await;
         let endpoints = sidecar.endpoints().await;
         // the gateway itself is in the other zone
         assert_eq!((endpoints.len(), near(&endpoints, "AD-2")), (MAX_ENDPOINTS, 12));
@@ -100,7 +100,7 @@ async fn of_many_endpoints_each_sidecar_is_told_others_and_mostly_its_nearest() 
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_linked_cluster_is_told_more_than_one_sidecar_uses() {
+async fn a_linked_cluster_gets_more_endpoints_than_a_sidecar() {
     let gateway = start_gateway().await;
     declare(&gateway, 1, "web.shop").await;
     let export = Export {
@@ -123,8 +123,8 @@ async fn every_endpoint_is_found_by_its_address() {
     let mut found = BTreeSet::new();
     for n in 0..=ENDPOINTS {
         let (request, service) = (u32::try_from(n).unwrap() + 1, "web.shop".parse().unwrap());
-        sidecar.say(FindEndpoint { request, service, ip: ip(n) }).await;
-        let told = sidecar.hear(|message| match message {
+        sidecar.send(FindEndpoint { request, service, ip: ip(n) }).await;
+        let told = sidecar.receive(|message| match message {
             ToSidecar::EndpointIs(is) => Some((is.request, Ok(is.endpoint.instance))),
             ToSidecar::Refused(refused) => Some((refused.request, Err(refused.reason))),
             _ => None,

@@ -1,4 +1,4 @@
-//! What sidecars are told of the routes of the services that they use and serve.
+//! The routes that sidecars receive for the services they use and serve.
 
 use super::access::{grant, of_release, serving};
 use super::*;
@@ -19,9 +19,9 @@ fn route(name: &str, service: &str) -> SetRoute {
     SetRoute { name: name.parse().unwrap(), route: Route::from_json(&text).unwrap().into() }
 }
 
-/// The routes that are told next; it fails if anything else is said of the service before.
+/// The next routes received. Fails if another message about the service arrives first.
 async fn told(sidecar: &mut Sidecar) -> Vec<String> {
-    let next = sidecar.hear(|message| match message {
+    let next = sidecar.receive(|message| match message {
         ToSidecar::ServiceRoutes(told) => Some(Ok(told)),
         ToSidecar::Service(view) => Some(Err(view)),
         _ => None,
@@ -36,16 +36,16 @@ async fn told(sidecar: &mut Sidecar) -> Vec<String> {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn routes_are_told_before_their_service_and_again_when_they_change() {
+async fn routes_are_sent_before_their_service_and_when_they_change() {
     let gateway = start_gateway().await;
     propose(&gateway, route("a.shop", SERVICE)).await;
     let mut sidecar = Sidecar::start(&gateway, Some(workload(&gateway))).await;
     let service: ServiceName = SERVICE.parse().unwrap();
-    sidecar.say(Subscribe { services: vec![service.clone()] }).await;
+    sidecar.send(Subscribe { services: vec![service.clone()] }).await;
     assert_eq!(told(&mut sidecar).await, ["a.shop"]);
     let view =
         |message| if let ToSidecar::Service(view) = message { Some(view.name) } else { None };
-    assert_eq!(sidecar.hear(view).await, service);
+    assert_eq!(sidecar.receive(view).await, service);
 
     // one of another service is nothing to it
     propose(&gateway, route("other.shop", "orders.shop")).await;
@@ -74,8 +74,8 @@ async fn sidecars_of_earlier_releases_get_routes_that_they_can_read() {
     let earlier = VersionInfo { protocol: ASSIGNMENTS - 1, ..own_version() };
     for (version, expected) in [(earlier, route.for_first_release()), (own_version(), route)] {
         let mut sidecar = of_release(&gateway, version, workload(&gateway)).await;
-        sidecar.say(Subscribe { services: vec![SERVICE.parse().unwrap()] }).await;
-        let spec = sidecar.hear(|message| match message {
+        sidecar.send(Subscribe { services: vec![SERVICE.parse().unwrap()] }).await;
+        let spec = sidecar.receive(|message| match message {
             ToSidecar::ServiceRoutes(told) => Some(told.routes[0].spec.clone()),
             _ => None,
         });
@@ -85,20 +85,20 @@ async fn sidecars_of_earlier_releases_get_routes_that_they_can_read() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn whoever_serves_a_service_is_told_its_routes_before_it_can_be_called() {
+async fn a_serving_sidecar_gets_its_routes_before_the_registration_reply() {
     let gateway = start_gateway().await;
     grant(&gateway).await;
     propose(&gateway, route("a.shop", SERVICE)).await;
     let mut sidecar = Sidecar::start(&gateway, Some(workload(&gateway))).await;
-    sidecar.say(serving(1)).await;
-    let first = sidecar.hear(|message| match message {
+    sidecar.send(serving(1)).await;
+    let first = sidecar.receive(|message| match message {
         ToSidecar::ServiceRoutes(told) => Some(Some(told.routes.len())),
         ToSidecar::Registered(_) => Some(None),
         _ => None,
     });
     assert_eq!(first.await, Some(1), "routes come first");
-    // it uses another service, and is still told what changes
-    sidecar.say(Subscribe { services: Vec::new() }).await;
+    // it uses another service, and still receives the changes
+    sidecar.send(Subscribe { services: Vec::new() }).await;
     propose(&gateway, route("b.shop", SERVICE)).await;
     assert_eq!(told(&mut sidecar).await, ["a.shop", "b.shop"]);
     gateway.stop().await;

@@ -1,4 +1,4 @@
-//! What a caller of each role may do, as its certificate and the registry say.
+//! What a caller of each role may do, depending on its certificate and the registry.
 
 use super::*;
 use crate::fixture::{Client, Fixture, SOON};
@@ -24,7 +24,7 @@ const METHODS: [RegistryMethod; 6] = [
 ];
 
 #[test]
-fn a_forwarder_changes_nothing_whatever_the_registry_says() {
+fn a_forwarder_may_only_read_whatever_its_membership() {
     use GatewayRole::{Forwarder, Gateway};
     let statuses = [
         MembershipStatus::Known(Gateway),
@@ -39,7 +39,7 @@ fn a_forwarder_changes_nothing_whatever_the_registry_says() {
 }
 
 #[test]
-fn a_gateway_that_is_not_heard_of_yet_may_call_and_a_removed_one_may_not() {
+fn an_unknown_gateway_may_call_and_a_removed_one_may_not() {
     use GatewayRole::{Forwarder, Gateway};
     for method in METHODS {
         for status in [MembershipStatus::Known(Gateway), MembershipStatus::Unknown] {
@@ -61,7 +61,7 @@ const SNAPSHOT: PresenceMessage = PresenceMessage::Snapshot {
 };
 
 #[test]
-fn a_forwarder_tells_of_no_workloads() {
+fn a_forwarder_may_not_send_presence_rows() {
     use GatewayRole::{Forwarder, Gateway};
     let (incarnation, version, digest) = (Incarnation(1), 0, TableDigest::default());
     let deltas = PresenceMessage::Deltas { incarnation, from: 0, to: 1, changes: Vec::new() };
@@ -125,7 +125,7 @@ async fn renewed(client: &Client) -> String {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_gateway_is_served_before_it_is_heard_of_and_not_after_it_was_removed() {
+async fn a_gateway_is_served_while_unknown_but_not_after_removal() {
     let fixture = start_gateway().await;
     let (state, node) = (&fixture.state, NodeId(9));
     let gateway = sibling(&fixture, GatewayRole::Gateway, node).await;
@@ -176,7 +176,7 @@ async fn a_forwarder_is_renewed_as_a_forwarder_and_as_nothing_else() {
     fixture.stop().await;
 }
 
-/// Tells of a living workload with that number; returns after the gateway has heard it, which
+/// Reports a live workload with that number. Returns after the gateway has read it, which
 /// `heard` frames of other kinds show.
 async fn tell_row(fixture: &Fixture, client: &Client, workload: u64, heard: u64) {
     let incarnation = Incarnation(1);
@@ -213,7 +213,7 @@ async fn tell_row(fixture: &Fixture, client: &Client, workload: u64, heard: u64)
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_forwarder_makes_up_no_workloads() {
+async fn presence_rows_from_a_forwarder_are_ignored() {
     let fixture = start_gateway().await;
     for (role, node, heard) in [(GatewayRole::Forwarder, 8, 1), (GatewayRole::Gateway, 9, 2)] {
         let node = NodeId(node);
@@ -229,7 +229,7 @@ async fn a_forwarder_makes_up_no_workloads() {
     fixture.stop().await;
 }
 
-/// Asks with `key` for what token 7 gives a gateway; the reason if it is refused. `proof` makes the
+/// Joins with `key` and token 7. Returns the reason if it is refused. `proof` makes the
 /// proof of the secret.
 async fn join(
     fixture: &Fixture,

@@ -21,7 +21,7 @@ fn health(own: GatewayId) -> LinkMonitor {
     LinkMonitor::new(&own_facts, own.node, &peer)
 }
 
-enum Said {
+enum SentMessage {
     Heartbeat(Heartbeat),
     Reports(PairReports),
 }
@@ -32,9 +32,9 @@ struct World {
     start: Instant,
     now: Instant,
     gateways: BTreeMap<GatewayId, LinkMonitor>,
-    pulses: BTreeMap<(GatewayId, GatewayId), HealthFeed>,
+    feeds: BTreeMap<(GatewayId, GatewayId), HealthFeed>,
     cut: Vec<(GatewayId, GatewayId)>,
-    under_way: Vec<(Instant, GatewayId, GatewayId, Said)>,
+    under_way: Vec<(Instant, GatewayId, GatewayId, SentMessage)>,
 }
 
 impl World {
@@ -45,20 +45,20 @@ impl World {
             start: now,
             now,
             gateways: ids.map(|own| (own, health(own))).into(),
-            pulses: BTreeMap::new(),
+            feeds: BTreeMap::new(),
             cut: Vec::new(),
             under_way: Vec::new(),
         };
         for own in ids {
             for peer in ids.into_iter().filter(|peer| peer.cluster != own.cluster) {
-                let pulse = world.gateways.get_mut(&own).unwrap().handle_open(now, peer.node);
-                world.pulses.insert((own, peer), pulse);
+                let feed = world.gateways.get_mut(&own).unwrap().handle_open(now, peer.node);
+                world.feeds.insert((own, peer), feed);
             }
         }
         world
     }
 
-    fn send(&mut self, from: GatewayId, to: GatewayId, said: Said) {
+    fn send(&mut self, from: GatewayId, to: GatewayId, said: SentMessage) {
         if !self.cut.contains(&(from, to)) {
             self.under_way.push((self.now + LATENCY, from, to, said));
         }
@@ -70,11 +70,13 @@ impl World {
         for (_, from, to, said) in self.under_way.extract_if(.., |(at, ..)| *at <= now) {
             let health = self.gateways.get_mut(&to).unwrap();
             match said {
-                Said::Heartbeat(heartbeat) => health.handle_heartbeat(now, from.node, &heartbeat),
-                Said::Reports(reports) if from.cluster == to.cluster => {
+                SentMessage::Heartbeat(heartbeat) => {
+                    health.handle_heartbeat(now, from.node, &heartbeat)
+                }
+                SentMessage::Reports(reports) if from.cluster == to.cluster => {
                     health.handle_sibling_reports(now, &reports, knows);
                 }
-                Said::Reports(reports) => health.handle_peer_reports(now, &reports, knows),
+                SentMessage::Reports(reports) => health.handle_peer_reports(now, &reports, knows),
             }
         }
         for own in self.gateways.keys().copied().collect::<Vec<_>>() {
@@ -83,21 +85,20 @@ impl World {
                 continue;
             };
             let sibling = id(own.cluster.get(), 3 - own.node.0);
-            self.send(own, sibling, Said::Reports(reports));
+            self.send(own, sibling, SentMessage::Reports(reports));
         }
         let mut said = Vec::new();
-        for ((from, to), pulse) in &mut self.pulses {
-            if pulse.heartbeats.has_changed().unwrap() {
+        for ((from, to), feed) in &mut self.feeds {
+            if feed.heartbeats.has_changed().unwrap() {
                 said.extend(
-                    pulse
-                        .heartbeats
+                    feed.heartbeats
                         .borrow_and_update()
-                        .map(|beat| (*from, *to, Said::Heartbeat(beat))),
+                        .map(|beat| (*from, *to, SentMessage::Heartbeat(beat))),
                 );
             }
-            if pulse.reports.has_changed().unwrap() {
-                let reports = (**pulse.reports.borrow_and_update()).clone();
-                said.push((*from, *to, Said::Reports(reports)));
+            if feed.reports.has_changed().unwrap() {
+                let reports = (**feed.reports.borrow_and_update()).clone();
+                said.push((*from, *to, SentMessage::Reports(reports)));
             }
         }
         said.into_iter().for_each(|(from, to, said)| self.send(from, to, said));
@@ -114,7 +115,7 @@ impl World {
         }
     }
 
-    /// What `own` says of its pair with `peer`.
+    /// The status that `own` reports for its pair with `peer`.
     fn words(&self, own: GatewayId, peer: GatewayId) -> String {
         let health = &self.gateways[&own];
         health.describe(health.pair(self.now, peer.node).unwrap().verdict.unwrap())
@@ -151,7 +152,7 @@ fn both_ends_measure_a_pair_and_name_the_direction_that_is_lost() {
 }
 
 #[test]
-fn a_link_is_one_way_when_no_two_gateways_hear_each_other() {
+fn a_link_is_one_way_when_no_pair_works_in_both_directions() {
     let mut world = World::new();
     world.run(Duration::from_secs(5));
     // each way is open between one pair only, so that all is known everywhere by way of the
@@ -165,11 +166,11 @@ fn a_link_is_one_way_when_no_two_gateways_hear_each_other() {
 }
 
 #[test]
-fn a_peer_that_says_another_thing_each_millisecond_causes_ten_messages_a_second() {
+fn a_flapping_peer_causes_at_most_ten_messages_a_second() {
     let (start, mut health) = (Instant::now(), health(id(1, 1)));
-    let pulse = health.handle_open(start, NodeId(1));
+    let feed = health.handle_open(start, NodeId(1));
     let (mut heartbeats, mut told) = (0, 0);
-    let (mut beats, mut reports) = (pulse.heartbeats, pulse.reports);
+    let (mut beats, mut reports) = (feed.heartbeats, feed.reports);
     for ms in 0..10_000_u64 {
         let now = start + Duration::from_millis(ms);
         let hearing = u8::try_from(ms % 4).unwrap();
@@ -198,7 +199,7 @@ fn a_peer_that_says_another_thing_each_millisecond_causes_ten_messages_a_second(
 }
 
 #[test]
-fn what_is_to_be_told_is_polled_in_time_and_not_all_the_time() {
+fn polls_are_timely_and_not_continuous() {
     let (start, mut health) = (Instant::now(), health(id(1, 1)));
     let _pulse = health.handle_open(start, NodeId(1));
     health.handle_closed(start, NodeId(1));
@@ -218,16 +219,16 @@ fn what_is_to_be_told_is_polled_in_time_and_not_all_the_time() {
 #[test]
 fn every_connection_of_a_pair_sends_the_same_heartbeats() {
     let (start, mut health) = (Instant::now(), health(id(1, 1)));
-    let pulses = [(); 3].map(|()| health.handle_open(start, NodeId(1)));
+    let feeds = [(); 3].map(|()| health.handle_open(start, NodeId(1)));
     health.poll(start, 0);
-    let seqs = pulses.each_ref().map(|pulse| pulse.heartbeats.borrow().unwrap().seq);
+    let seqs = feeds.each_ref().map(|feed| feed.heartbeats.borrow().unwrap().seq);
     assert_eq!(seqs, [1; 3]);
     health.handle_closed(start, NodeId(1));
     assert_eq!(health.pairs[&NodeId(1)].connections, 2);
 }
 
 #[test]
-fn gateways_that_are_no_more_or_are_not_wanted_are_forgotten() {
+fn removed_and_unneeded_gateways_are_forgotten() {
     let (start, mut health) = (Instant::now(), health(id(1, 1)));
     let has = |node: NodeId| node.0 <= 3;
     for node in 1..=4 {
@@ -251,16 +252,16 @@ fn gateways_that_are_no_more_or_are_not_wanted_are_forgotten() {
 }
 
 #[test]
-fn a_peer_with_gateways_without_end_is_measured_up_to_a_bound() {
+fn the_number_of_monitored_pairs_is_bounded() {
     let (start, mut health) = (Instant::now(), health(id(1, 1)));
     for node in 1..=200 {
-        let mut pulse = health.handle_open(start, NodeId(node));
+        let mut feed = health.handle_open(start, NodeId(node));
         health.handle_heartbeat(
             start,
             NodeId(node),
             &Heartbeat { seq: 1, unix_ms: 1, heard: 0, received: 0, heard_ago_ms: 0, hearing: 0 },
         );
-        assert!(pulse.reports.borrow_and_update().reports.is_empty());
+        assert!(feed.reports.borrow_and_update().reports.is_empty());
     }
     assert_eq!((health.pairs.len(), health.pairs(start).len()), (MAX_PAIRS, MAX_PAIRS));
 }

@@ -263,7 +263,7 @@ mod tests {
     }
 
     #[test]
-    fn a_start_has_a_greater_number_than_the_one_before_though_the_clock_was_set_back() {
+    fn incarnation_increases_even_if_the_clock_was_set_back() {
         let folder = tempfile::tempdir().unwrap();
         let files = GatewayDataDir::open(folder.path()).unwrap();
         assert_eq!(files.next_incarnation(1_000).unwrap(), 1_000);

@@ -96,7 +96,7 @@ mod tests {
     }
 
     #[test]
-    fn a_controller_that_is_silent_is_not_believed() {
+    fn assignments_of_an_unresponsive_controller_expire() {
         let (mut assignments, now) = (AssignmentTable::default(), Instant::now());
         assert!(
             !assignments.update(now, 1, std::iter::once(one("a", "web.shop"))),

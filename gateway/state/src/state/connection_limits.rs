@@ -141,7 +141,7 @@ mod tests {
     }
 
     #[test]
-    fn strangers_keep_no_sidecar_away() {
+    fn anonymous_connections_do_not_block_sidecars() {
         let mut sessions = ConnectionCounts::default();
         let (anonymous, refused) = fill(|| sessions.open_anonymous());
         assert_eq!(anonymous, MAX_ANONYMOUS);
@@ -159,7 +159,7 @@ mod tests {
 
     /// 50,000 workloads of one identity lose one of their two gateways.
     #[test]
-    fn an_identity_alone_has_room_to_attach_again_and_leaves_some_to_the_others() {
+    fn one_identity_can_reattach_and_leaves_room_for_others() {
         let mut sessions = ConnectionCounts::default();
         let (first, refused) = fill(|| sessions.open(&id(1)));
         assert_eq!(first, IDENTITY_LIMIT_THRESHOLD);
@@ -182,7 +182,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_closed_leaves_room_and_nothing_behind() {
+    fn closing_frees_the_slot_and_the_entry() {
         let mut sessions = ConnectionCounts::default();
         sessions.open_anonymous().unwrap();
         for account in [1, 1, 2] {
@@ -200,7 +200,7 @@ mod tests {
     }
 
     #[test]
-    fn a_workload_has_a_few_and_the_refusal_names_the_numbers() {
+    fn the_limit_per_workload_is_named_in_the_refusal() {
         let (identity, workload) = (id(1), WorkloadId(7));
         assert_eq!(check_workload(&identity, workload, MAX_PER_WORKLOAD - 1), Ok(()));
         let text = check_workload(&identity, workload, MAX_PER_WORKLOAD).unwrap_err().to_string();

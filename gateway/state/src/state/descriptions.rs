@@ -98,7 +98,7 @@ mod tests {
     }
 
     #[test]
-    fn the_gateway_that_knows_most_counts() {
+    fn the_gateway_with_the_newest_revision_wins() {
         let (mut known, phx) = (DescriptionStore::default(), ClusterId::new(2).unwrap());
         let (a, b) = (NodeId(1), NodeId(2));
         let texts = |known: &DescriptionStore| -> String {
@@ -135,7 +135,7 @@ mod tests {
     }
 
     #[test]
-    fn there_is_an_end_to_what_is_kept() {
+    fn stored_descriptions_are_bounded() {
         let (mut known, phx) = (DescriptionStore::default(), ClusterId::new(2).unwrap());
         let long = "x".repeat(MAX_DESCRIPTION);
         let names: Vec<String> =

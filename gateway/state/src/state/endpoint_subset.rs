@@ -94,7 +94,7 @@ mod tests {
         (first..first + count).map(|instance| (traits(instance), instance)).collect()
     }
 
-    /// How many are told of those below 100, of the next hundred, and so on.
+    /// How many are selected of those below 100, of the next hundred, and so on.
     fn hundreds(told: &[u64]) -> Vec<usize> {
         let mut counts = BTreeMap::from([(0, 0), (1, 0), (2, 0)]);
         told.iter().for_each(|instance| *counts.entry(instance / 100).or_default() += 1);
@@ -102,7 +102,7 @@ mod tests {
     }
 
     #[test]
-    fn every_endpoint_is_told_to_its_part_of_the_askers() {
+    fn endpoints_are_spread_evenly_over_requesters() {
         let all = some(0, 40, 0, Health::Healthy);
         let mut told: BTreeMap<u64, u32> = BTreeMap::new();
         for seed in 1..=1000 {
@@ -118,7 +118,7 @@ mod tests {
     }
 
     #[test]
-    fn a_new_endpoint_changes_one_place() {
+    fn a_new_endpoint_changes_one_slot() {
         let (mut all, seed) = (some(0, 40, 0, Health::Healthy), 7);
         let before: BTreeSet<u64> = subset(all.clone(), seed, MOST).into_iter().collect();
         all.extend(some(40, 1, 0, Health::Healthy));
@@ -127,7 +127,7 @@ mod tests {
     }
 
     #[test]
-    fn the_nearest_get_most_places_and_the_others_some() {
+    fn the_nearest_endpoints_get_most_slots() {
         let near = some(0, 40, 0, Health::Healthy);
         let region = some(100, 40, 1, Health::Healthy);
         assert_eq!(hundreds(&subset([near.clone(), region.clone()].concat(), 3, MOST)), [12, 4, 0]);
@@ -140,7 +140,7 @@ mod tests {
     }
 
     #[test]
-    fn a_locality_shows_how_well_it_is() {
+    fn a_locality_keeps_its_share_of_unhealthy_endpoints() {
         let near = [some(0, 20, 0, Health::Healthy), some(100, 20, 0, Health::Unhealthy)].concat();
         assert_eq!(hundreds(&subset(near.clone(), 3, MOST)), [8, 8, 0]);
         let region = some(200, 40, 1, Health::Healthy);
@@ -150,7 +150,7 @@ mod tests {
     }
 
     #[test]
-    fn those_that_drain_get_what_is_left() {
+    fn draining_endpoints_get_the_remaining_slots() {
         let open = some(0, 14, 2, Health::Healthy);
         let all = [some(100, 10, 0, Health::Draining), open].concat();
         assert_eq!(hundreds(&subset(all, 3, MOST)), [14, 2, 0]);
@@ -158,7 +158,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn it_tells_as_many_as_it_may_and_a_healthy_one_if_there_is_any(
+        fn the_subset_is_full_and_has_a_healthy_endpoint_if_any_exists(
             all in prop::collection::vec((0u8..3, 0u8..3), 0..60), seed: u64, limit in 1usize..20,
         ) {
             let all: Vec<(EndpointAttributes, u64)> = all.into_iter().zip(0..).flat_map(|(

@@ -90,7 +90,7 @@ mod tests {
     }
 
     #[test]
-    fn only_who_said_nothing_counts_as_lost() {
+    fn only_workloads_that_did_not_deregister_are_lost() {
         let (mut lost, start) = (LostWorkloads::default(), Instant::now());
         let at = |seconds: u64| start + Duration::from_secs(seconds);
         (1..=5).for_each(|workload| lost.open(WorkloadId(workload), &id()));
@@ -118,7 +118,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_remembered_is_bounded() {
+    fn lost_workloads_are_bounded() {
         let (mut lost, now) = (LostWorkloads::default(), Instant::now());
         for workload in 0..20_000 {
             lost.open(WorkloadId(workload), &id());

@@ -66,7 +66,7 @@ mod tests {
             (new, vec![old, old], old),
             // it is removed
             (old, vec![new, new, old], old),
-            // what was declared first wins over what endpoints say, as long as they can take it
+            // what was declared first wins over what endpoints report, as long as they can take it
             ("80/http", vec!["80/tcp", "80/http"], "80/http"),
             ("80/http", vec!["80/opaque", "80/http"], "80/opaque"),
             ("80/opaque", vec!["80/tcp"], "80/opaque"),

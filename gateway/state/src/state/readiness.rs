@@ -39,7 +39,7 @@ mod tests {
     use std::time::Instant;
 
     #[test]
-    fn a_gateway_that_cannot_write_is_not_ready_and_says_why() {
+    fn an_unwritable_disk_blocks_readiness_with_its_cause() {
         let (fine, works) =
             (ReadinessInputs { tables: false, stopping: false }, DiskStatus::default());
         assert!(fine.blockers(&works, None).is_empty());

@@ -56,7 +56,7 @@ mod tests {
     }
 
     #[test]
-    fn a_replica_that_stands_still_is() {
+    fn a_stalled_replica_is_behind() {
         let (mut behind, start) = (LagTracker::default(), Instant::now());
         for step in 0..=40u64 {
             behind.observe(

@@ -184,7 +184,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_name_of_a_silent_gateway_is_resolved_at_once_and_then_ever_more_rarely() {
+    fn the_name_of_an_unresponsive_gateway_is_resolved_with_backoff() {
         let (start, mut cached) = (Instant::now(), CachedGatewayName::default());
         let mut asked = |reachability: GatewayReachability, from: u64, to: u64| {
             let times = (from..to).step_by(50);

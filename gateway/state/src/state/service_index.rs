@@ -254,7 +254,7 @@ mod tests {
     }
 
     #[test]
-    fn changes_are_remembered_up_to_a_number() {
+    fn the_change_log_is_bounded() {
         let mut changes = ServiceChangeLog::default();
         for _ in 0..MAX_CHANGES + 2 {
             changes.record(name("a.b"));
@@ -270,7 +270,7 @@ mod tests {
     }
 
     #[test]
-    fn a_position_reads_as_it_was_written() {
+    fn a_cursor_round_trips() {
         let cursor = WatchCursor {
             revision: Revision(41),
             node: NodeId(u64::MAX),

@@ -233,7 +233,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn sessions_look_at_no_more_than_what_changed() {
+    fn catalog_events_notify_only_about_what_changed() {
         let deltas = |events: &[CatalogEvent]| {
             changes_from(EventReplay::Deltas(
                 events.iter().cloned().map(|event| (Revision(1), event)).collect(),

@@ -109,7 +109,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_sidecar_that_said_nothing_holds_a_rotation_up() {
+    fn a_sidecar_without_a_report_blocks_a_rotation() {
         let mut reports = TrustReports::default();
         assert_eq!(reports.min_revision(), None);
         let report = |bundles, root| TrustReport { bundles: Revision(bundles), root: [root; 8] };

@@ -12,7 +12,7 @@ use causeway_wire::view::{BundleView, VersionInfo};
 use std::time::SystemTime;
 use tokio::time::timeout;
 
-/// The linked cluster, which says what it likes.
+/// The linked cluster, which can send any message.
 struct Phx {
     ca: ClusterCa,
     peer: LinkedGateway,
@@ -83,7 +83,7 @@ async fn settle(incoming: &mut IncomingHandler<'_>) {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn facts_that_never_rest_are_written_seldom_and_the_latest_in_the_end() {
+async fn changing_facts_are_rate_limited_and_the_latest_are_written() {
     let iad = Fixture::start().await.serving(crate::serve);
     let phx = Phx::link(&iad).await;
     let start = Instant::now();
@@ -116,7 +116,7 @@ async fn facts_that_never_rest_are_written_seldom_and_the_latest_in_the_end() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn facts_that_say_nothing_new_are_not_written_nor_what_they_replace() {
+async fn unchanged_and_superseded_facts_are_not_written() {
     let iad = Fixture::start().await.serving(crate::serve);
     let phx = Phx::link(&iad).await;
     let start = Instant::now();
@@ -180,7 +180,7 @@ async fn a_flood_is_slowed_down_and_frames_of_later_releases_are_counted() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_peer_that_says_what_it_has_causes_no_look_at_exports_and_a_change_one_at_its_service() {
+async fn acknowledgments_cause_no_scan_and_a_change_a_partial_one() {
     let iad = Fixture::start().await.serving(crate::serve);
     let phx = Phx::link(&iad).await;
     let (_, mut outgoing) = phx.handlers(&iad);
@@ -201,7 +201,7 @@ async fn a_peer_that_says_what_it_has_causes_no_look_at_exports_and_a_change_one
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_change_of_the_registry_causes_a_look_at_its_service_alone() {
+async fn a_catalog_change_causes_only_a_partial_scan() {
     let iad = Fixture::start().await.serving(crate::serve);
     let phx = Phx::link(&iad).await;
     let service: ServiceName = "web.shop".parse().unwrap();
@@ -220,7 +220,7 @@ async fn a_change_of_the_registry_causes_a_look_at_its_service_alone() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_connection_has_a_heartbeat_and_takes_one() {
+async fn a_connection_sends_and_receives_heartbeats() {
     let iad = Fixture::start().await.serving(crate::serve);
     crate::health::start(&iad.state);
     let phx = Phx::link(&iad).await;

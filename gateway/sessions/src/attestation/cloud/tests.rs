@@ -17,7 +17,7 @@ fn at(seconds: u64) -> SystemTime {
 }
 
 /// An attestor with the document `spec`, as a gateway knows it.
-fn vouching(name: &str, spec: &Value) -> ActiveAttestor {
+fn attestor(name: &str, spec: &Value) -> ActiveAttestor {
     let attestor: causeway_model::Attestor = serde_json::from_value(spec.clone()).unwrap();
     let roots = |pem: &causeway_model::PemCertificates| {
         EvidenceVerifier::Certificates(parse_certificates(pem.as_str().as_bytes()).unwrap().into())
@@ -36,7 +36,7 @@ fn vouching(name: &str, spec: &Value) -> ActiveAttestor {
 }
 
 /// Who may join with `evidence` to serve `service`, or why nobody may.
-fn judge(
+fn evaluate(
     attestors: &[ActiveAttestor],
     evidence: &str,
     service: &str,
@@ -56,7 +56,7 @@ struct BadEvidence<'a>(&'a str, String, &'a str, [&'a str; 2]);
 #[track_caller]
 fn refused(attestors: &[ActiveAttestor], cases: &[BadEvidence<'_>]) {
     for BadEvidence(what, evidence, reason, parts) in cases {
-        let (told, message) = judge(attestors, evidence, "web.shop").unwrap_err();
+        let (told, message) = evaluate(attestors, evidence, "web.shop").unwrap_err();
         assert_eq!(told, *reason, "{what}: {message}");
         assert!(parts.iter().all(|part| message.contains(part)), "{what}: {parts:?}: {message}");
         assert!(evidence.len() < 9 || !message.contains(evidence), "{what}: {message}");
@@ -85,7 +85,7 @@ fn signed(instance: &OciInstance, key: &str, challenge: &[u8]) -> String {
 #[test]
 fn an_instance_of_oci_joins_by_its_certificate_and_key() {
     let ca = Oci::new();
-    let attestors = [vouching("oci", &oci_spec(&ca))];
+    let attestors = [attestor("oci", &oci_spec(&ca))];
     let shown = |units: &[String], from: u64| {
         let instance = ca.instance(units, at(from));
         signed(&instance, &instance.key, b"challenge")
@@ -94,12 +94,12 @@ fn an_instance_of_oci_joins_by_its_certificate_and_key() {
     let expected = "oci instance i1 is spiffe://iad.mesh/ns/shop/sa/web by oci";
     // clocks may be apart by five minutes
     for from in [NOW - HOUR, NOW - 24 * HOUR - 290, NOW + 290] {
-        assert_eq!(judge(&attestors, &shown(&web, from), "web.shop").unwrap(), expected);
+        assert_eq!(evaluate(&attestors, &shown(&web, from), "web.shop").unwrap(), expected);
     }
     // the first entry that is for the instance and the service
     let two = shown(&units("t1", "c1", "i9"), NOW);
-    assert!(judge(&attestors, &two, "pay.shop").unwrap().contains("/sa/pay"));
-    let (reason, message) = judge(&attestors, &shown(&web, NOW), "pay.shop").unwrap_err();
+    assert!(evaluate(&attestors, &two, "pay.shop").unwrap().contains("/sa/pay"));
+    let (reason, message) = evaluate(&attestors, &shown(&web, NOW), "pay.shop").unwrap_err();
     assert!(reason == "service-not-admitted" && message.contains("pay.shop"), "{message}");
 
     let without = |unit: &str| {
@@ -202,7 +202,7 @@ fn an_instance_of_oci_joins_by_its_certificate_and_key() {
             BadEvidence("a huge chain", huge(), "bad-evidence", ["certificates", "8"]),
         ],
     );
-    let (reason, message) = judge(&[], &good, "web.shop").unwrap_err();
+    let (reason, message) = evaluate(&[], &good, "web.shop").unwrap_err();
     assert!(reason == "no-attestor" && message.contains("spec.oci"), "{message}");
 }
 
@@ -223,7 +223,7 @@ fn an_instance_of_aws_joins_by_its_document() {
         if !max_age.is_null() {
             spec["aws"]["maxAge"] = max_age;
         }
-        vouching("ec2", &spec)
+        attestor("ec2", &spec)
     };
     let evidence =
         |text: String, signature: Vec<u8>| Evidence::from(&SignedEvidence { text, signature }).0;
@@ -232,8 +232,11 @@ fn an_instance_of_aws_joins_by_its_document() {
         |account: &str, region: &str, at: SystemTime| signed(document(account, region, "i-0a", at));
     let web = |seconds: u64| started("123456789012", "us-east-1", at(seconds));
     let expected = "aws instance i-0a is spiffe://iad.mesh/ns/shop/sa/web by ec2";
-    assert_eq!(judge(&[spec(json!(null))], &web(NOW - 9999 * HOUR), "web.shop").unwrap(), expected);
-    assert_eq!(judge(&[spec(json!("1h"))], &web(NOW - HOUR), "web.shop").unwrap(), expected);
+    assert_eq!(
+        evaluate(&[spec(json!(null))], &web(NOW - 9999 * HOUR), "web.shop").unwrap(),
+        expected
+    );
+    assert_eq!(evaluate(&[spec(json!("1h"))], &web(NOW - HOUR), "web.shop").unwrap(), expected);
 
     let text = document("123456789012", "us-east-1", "i-0a", at(NOW));
     let changed = text.replace("i-0a", "i-0b");
@@ -314,7 +317,7 @@ fn changed(token: &str, claims: &Value) -> String {
 #[test]
 fn an_instance_of_gcp_joins_by_its_token() {
     let google = Kubernetes::new("one");
-    let attestors = [vouching(
+    let attestors = [attestor(
         "gce",
         &json!({
             "gcp": { "jwks": google.jwks() },
@@ -329,7 +332,7 @@ fn an_instance_of_gcp_joins_by_its_token() {
     let token = |path: &str, value: Value| google.sign(&with(&claims, path, &value));
     let expected =
         "gcp instance acme/us-central1-c/web-1 is spiffe://iad.mesh/ns/shop/sa/web by gce";
-    assert_eq!(judge(&attestors, &google.sign(&claims), "web.shop").unwrap(), expected);
+    assert_eq!(evaluate(&attestors, &google.sign(&claims), "web.shop").unwrap(), expected);
     let engine = "/google/compute_engine";
     refused(
         &attestors,
@@ -409,7 +412,7 @@ fn an_instance_of_gcp_joins_by_its_token() {
 #[test]
 fn a_virtual_machine_of_azure_joins_by_the_token_of_its_identity() {
     let tenant = Kubernetes::new("one");
-    let attestors = [vouching(
+    let attestors = [attestor(
         "vms",
         &json!({
             "azure": { "issuer": TENANT, "jwks": tenant.jwks() },
@@ -422,12 +425,12 @@ fn a_virtual_machine_of_azure_joins_by_the_token_of_its_identity() {
     let claims = clouds::azure("s1", "shop", "web-1", NOW);
     let token = |path: &str, value: Value| tenant.sign(&with(&claims, path, &value));
     let expected = "azure instance s1/shop/web-1 is spiffe://iad.mesh/ns/shop/sa/web by vms";
-    assert_eq!(judge(&attestors, &tenant.sign(&claims), "web.shop").unwrap(), expected);
+    assert_eq!(evaluate(&attestors, &tenant.sign(&claims), "web.shop").unwrap(), expected);
     let identity = "/subscriptions/s2/resourcegroups/ids/providers/\
         Microsoft.ManagedIdentity/userAssignedIdentities/pay";
     let machine = clouds::azure("s2", "shop", "pay-1", NOW)["xms_mirid"].clone();
     let of_user = with(&with(&claims, "/xms_mirid", &json!(identity)), "/xms_az_rid", &machine);
-    let found = judge(&attestors, &tenant.sign(&of_user), "web.shop").unwrap();
+    let found = evaluate(&attestors, &tenant.sign(&of_user), "web.shop").unwrap();
     assert_eq!(found, "azure instance s2/shop/pay-1 is spiffe://iad.mesh/ns/shop/sa/pay by vms");
     let site = "/subscriptions/s1/resourcegroups/shop/providers/Microsoft.Web/sites/web";
     refused(
@@ -498,16 +501,16 @@ fn a_virtual_machine_of_azure_joins_by_the_token_of_its_identity() {
 }
 
 #[test]
-fn of_several_attestors_the_nearest_says_what_is_wrong() {
+fn the_attestor_that_got_furthest_reports_the_error() {
     let (one, two) = (Oci::new(), Oci::new());
-    let attestors = [vouching("a", &oci_spec(&one)), vouching("b", &oci_spec(&two))];
+    let attestors = [attestor("a", &oci_spec(&one)), attestor("b", &oci_spec(&two))];
     let late = two.instance(&units("t1", "c1", "i1"), at(NOW - 25 * HOUR));
     let (reason, message) =
-        judge(&attestors, &signed(&late, &late.key, b"challenge"), "web.shop").unwrap_err();
+        evaluate(&attestors, &signed(&late, &late.key, b"challenge"), "web.shop").unwrap_err();
     assert!(reason == "expired" && message.starts_with("attestor b: "), "{message}");
     let good = two.instance(&units("t1", "c1", "i1"), at(NOW));
     assert!(
-        judge(&attestors, &signed(&good, &good.key, b"challenge"), "web.shop")
+        evaluate(&attestors, &signed(&good, &good.key, b"challenge"), "web.shop")
             .unwrap()
             .ends_with("by b")
     );

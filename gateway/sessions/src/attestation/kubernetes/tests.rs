@@ -12,7 +12,7 @@ use tokio::time::timeout;
 
 const NOW: u64 = 1_800_000_000;
 
-/// An attestor that believes `kubernetes`, which calls itself `issuer`.
+/// An attestor that trusts `kubernetes` under the name `issuer`.
 fn attestor(name: &str, issuer: &str, kubernetes: &Kubernetes) -> (Label, LoadedIssuer) {
     let spec = json!({ "kubernetes": { "issuer": issuer, "jwks": kubernetes.jwks() } });
     let attestor: Attestor = serde_json::from_value(spec).unwrap();
@@ -21,7 +21,7 @@ fn attestor(name: &str, issuer: &str, kubernetes: &Kubernetes) -> (Label, Loaded
     (name.parse().unwrap(), parse_inline_keys(keys).map(|keys| AttestorIssuer::new(issuer, keys)))
 }
 
-fn judge(
+fn evaluate(
     attestors: &[(Label, LoadedIssuer)],
     token: &str,
 ) -> Result<AttestedAccount, (&'static str, String)> {
@@ -32,10 +32,10 @@ fn judge(
 }
 
 #[test]
-fn a_token_says_whose_the_pod_is() {
+fn a_token_identifies_its_service_account() {
     let kubernetes = Kubernetes::new("one");
     let token = kubernetes.sign(&claims("shop", "web", "causeway", NOW));
-    let account = judge(&[attestor("oke", ISSUER, &kubernetes)], &token).unwrap();
+    let account = evaluate(&[attestor("oke", ISSUER, &kubernetes)], &token).unwrap();
     let admission =
         account.into_admission(&"iad.mesh".parse().unwrap(), &["web.shop".parse().unwrap()]);
     assert_eq!(admission.identity.to_string(), "spiffe://iad.mesh/ns/shop/sa/web");
@@ -43,7 +43,7 @@ fn a_token_says_whose_the_pod_is() {
 }
 
 #[test]
-fn each_refusal_names_its_cause_and_the_way_out() {
+fn each_refusal_names_its_cause_and_a_remedy() {
     let kubernetes = Kubernetes::new("one");
     let with = |change: &dyn Fn(&mut Value)| {
         let mut claims = claims("shop", "web", "causeway", NOW);
@@ -99,12 +99,13 @@ fn each_refusal_names_its_cause_and_the_way_out() {
         ),
         ("hunter2".to_owned(), "no-token", ["not a signed JSON Web Token", "mount"]),
     ] {
-        let (told, message) = judge(&[attestor("oke", ISSUER, &kubernetes)], &token).unwrap_err();
+        let (told, message) =
+            evaluate(&[attestor("oke", ISSUER, &kubernetes)], &token).unwrap_err();
         assert_eq!(told, reason, "{message}");
         assert!(parts.iter().all(|part| message.contains(part)), "{parts:?}: {message}");
         assert!(!message.contains(&token) || token == "hunter2", "{message}");
     }
-    let (reason, message) = judge(&[], &with(&|_| {})).unwrap_err();
+    let (reason, message) = evaluate(&[], &with(&|_| {})).unwrap_err();
     assert_eq!(reason, "no-attestor");
     assert!(
         message.contains("cluster iad") && message.contains("causeway token create"),
@@ -113,7 +114,7 @@ fn each_refusal_names_its_cause_and_the_way_out() {
 }
 
 #[test]
-fn clusters_of_one_name_are_told_apart_by_their_keys() {
+fn clusters_with_one_issuer_name_are_distinguished_by_their_keys() {
     let (one, two) = (Kubernetes::new("one"), Kubernetes::new("two"));
     let other = Kubernetes::new("three");
     let all = [
@@ -122,15 +123,15 @@ fn clusters_of_one_name_are_told_apart_by_their_keys() {
         attestor("c", "https://other", &other),
     ];
     let whose = |kubernetes: &Kubernetes| {
-        judge(&all, &kubernetes.sign(&claims("shop", "web", "causeway", NOW)))
+        evaluate(&all, &kubernetes.sign(&claims("shop", "web", "causeway", NOW)))
             .map(|account| account.attestor.to_string())
     };
     assert_eq!(whose(&one).unwrap(), "a");
     assert_eq!(whose(&two).unwrap(), "b");
     assert_eq!(whose(&other).unwrap_err().0, "unknown-key");
-    // what is wrong with it at the one that knows the key is told, whatever others say
+    // the error of the attestor that has the key is reported, not those of the others
     let late = two.sign(&claims("shop", "web", "causeway", NOW - 10_000));
-    let (reason, message) = judge(&all, &late).unwrap_err();
+    let (reason, message) = evaluate(&all, &late).unwrap_err();
     assert!(reason == "expired" && message.starts_with("attestor b: "), "{message}");
 }
 
@@ -167,7 +168,7 @@ async fn a_platform_may_change_its_keys() {
     let joins = async |kubernetes: &Kubernetes| {
         let token = kubernetes.sign(&claims("shop", "web", "causeway", NOW));
         while let Err((reason, message)) =
-            judge(&issuers(memory.for_platform(&catalog, Attest::KUBERNETES)), &token)
+            evaluate(&issuers(memory.for_platform(&catalog, Attest::KUBERNETES)), &token)
         {
             assert!(["no-issuer-keys", "unknown-key"].contains(&reason), "{message}");
             memory.refresh_keys(ISSUER).await;

@@ -152,7 +152,7 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn who_cannot_tell_whether_the_cluster_agreed_is_asked_again() {
+    async fn a_join_with_an_unknown_outcome_is_retried() {
         let gateways = gateways(&[1, 2]);
         for reason in ["timeout", "registry-failed", "no-quorum", "not-ready", "overloaded"] {
             let mut asked = Vec::new();
@@ -170,7 +170,7 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn patience_ends_and_says_that_the_same_key_may_ask_again() {
+    async fn retries_time_out_with_advice_to_reuse_the_key() {
         let started = Instant::now();
         let error = retry_gateways::<()>(&gateways(&[1]), async |_| Err(refused("timeout")))
             .await
@@ -184,7 +184,7 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn a_refusal_ends_it_and_so_does_silence_everywhere() {
+    async fn a_refusal_or_no_reachable_gateway_ends_the_join() {
         let started = Instant::now();
         let (gateways, mut asked) = (gateways(&[1, 2]), 0);
         let used_up = retry_gateways::<()>(&gateways, async |_| {

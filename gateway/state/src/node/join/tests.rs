@@ -46,7 +46,7 @@ fn facts(node: NodeId) -> GatewayFacts {
     }
 }
 
-/// What the cluster answers to the gateway that has `key`.
+/// The cluster's reply to the gateway that has `key`.
 fn joined(key: &KeyPair) -> GatewayJoined {
     let trust_domain = "iad.mesh".parse().unwrap();
     let ca = ClusterCa::create(&trust_domain, SystemTime::now()).unwrap();
@@ -72,7 +72,7 @@ fn joined(key: &KeyPair) -> GatewayJoined {
 }
 
 #[tokio::test]
-async fn the_key_is_kept_before_it_asks_and_used_by_every_start_until_one_has_joined() {
+async fn the_join_key_is_saved_first_and_reused_until_a_join_succeeds() {
     let dir = tempfile::tempdir().unwrap();
     let (data, kept) = (dir.path().join("data"), dir.path().join("data/join-key.der"));
     let config = config(&data);
@@ -98,7 +98,7 @@ async fn the_key_is_kept_before_it_asks_and_used_by_every_start_until_one_has_jo
 }
 
 #[tokio::test]
-async fn a_token_that_cannot_do_leaves_no_key() {
+async fn an_unusable_token_leaves_no_key() {
     let dir = tempfile::tempdir().unwrap();
     let config = config(dir.path());
     let files = GatewayDataDir::open(dir.path()).unwrap();
@@ -107,7 +107,7 @@ async fn a_token_that_cannot_do_leaves_no_key() {
 }
 
 #[test]
-fn a_damaged_key_is_told_with_its_path() {
+fn a_damaged_key_is_reported_with_its_path() {
     let dir = tempfile::tempdir().unwrap();
     let files = GatewayDataDir::open(dir.path()).unwrap();
     std::fs::write(dir.path().join("join-key.der"), b"no key").unwrap();

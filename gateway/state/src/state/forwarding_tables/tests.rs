@@ -1,4 +1,4 @@
-//! What is written event by event equals what is written anew, whatever happens to workloads,
+//! Incrementally updated tables equal rebuilt ones, whatever happens to workloads,
 //! gateways and keys.
 
 use super::*;
@@ -158,7 +158,7 @@ fn anew(presence: &PresenceTracker, keys: CidKeys) -> ForwarderInputs {
 
 proptest! {
     #[test]
-    fn tables_that_follow_events_equal_those_made_anew(
+    fn incremental_tables_equal_rebuilt_ones(
         steps in prop::collection::vec(step(), 1..60)
     ) {
         let (mut cluster, mut epoch) = (Cluster::new(), 1);
@@ -177,7 +177,7 @@ proptest! {
             let (tags, elsewhere, services) = inputs.snapshot();
             let (all_tags, all_elsewhere, all_services) = anew(presence, keys(epoch)).snapshot();
             prop_assert_eq!((tags, elsewhere), (all_tags, all_elsewhere));
-            // a service that was told a moment ago is told again a little later
+            // a service that was reported a moment ago is reported again a little later
             if matches!(step, Step::Pause { silent: false, millis } if millis >= 400) {
                 let sorted = |services: ServiceTargetMap| services.into_iter().collect::<BTreeMap<_,
                 _>>();

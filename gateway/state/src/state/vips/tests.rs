@@ -40,7 +40,7 @@ async fn link(gateway: &Fixture, cluster: &str, id: u32) {
     gateway.state.propose("test", link).await.unwrap();
 }
 
-/// Asks until it is answered.
+/// Retries until there is a reply.
 async fn allocated(gateway: &Fixture, names: &[VipName]) -> Vec<Result<Vip, RequestError>> {
     let (answer, mut answers) = mpsc::channel(names.len());
     for (request, name) in (0..).zip(names) {
@@ -90,7 +90,7 @@ async fn many_names_are_a_few_commands() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_name_that_nobody_offers_is_refused_before_the_registry_hears_of_it() {
+async fn an_unoffered_name_is_refused_without_a_proposal() {
     let gateway = Fixture::start().await;
     declare(&gateway, 1, "web.shop").await;
     link(&gateway, "phx", 2).await;
@@ -111,7 +111,7 @@ async fn a_name_that_nobody_offers_is_refused_before_the_registry_hears_of_it() 
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn without_a_registry_names_that_have_an_address_are_answered_and_others_are_told_why_not() {
+async fn without_a_registry_only_allocated_names_resolve() {
     let gateway = Fixture::start().await;
     declare(&gateway, 1, "web.shop").await;
     let vip = allocated(&gateway, &[name("web.shop")]).await[0].clone().unwrap();
@@ -124,7 +124,7 @@ async fn without_a_registry_names_that_have_an_address_are_answered_and_others_a
 }
 
 #[test]
-fn what_waits_is_bounded_and_who_is_gone_is_forgotten() {
+fn the_queue_is_bounded_and_drops_closed_sessions() {
     let desk = VipQueue::default();
     let (answer, answers) = mpsc::channel(1);
     let (kept, _answers) = mpsc::channel(1);
