@@ -8,6 +8,5 @@ mod ack_timeout;
 mod dial;
 mod serve;
 
-pub(crate) use causeway_gateway_state::ClusterPeers;
 pub(crate) use dial::run_dialer;
 pub(crate) use serve::{SiblingIdentity, serve, serve_join};

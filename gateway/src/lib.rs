@@ -6,14 +6,10 @@
 //! and of linked clusters (`causeway-gateway-links`). All of these share one state
 //! (`causeway-gateway-state`). `lifecycle` starts them, and `server` passes them their connections.
 
-mod admin;
 mod cluster_peers;
-
 mod error;
 mod inspect;
-mod join_tokens;
 mod lifecycle;
-mod malloc_trim;
 mod membership;
 mod operator_access;
 mod server;
@@ -29,10 +25,3 @@ pub use lifecycle::{Gateway, run};
 #[allow(dead_code, reason = "each crate uses a part of it")]
 #[path = "../state/src/tests/fixture.rs"]
 mod fixture;
-
-// The admin API uses the other crates under these names until it has a crate of its own.
-use causeway_gateway_links as links;
-use causeway_gateway_state as state;
-use causeway_gateway_state::{
-    attestor_cache as sessions, ca_rotation, disk, node, protocol_mismatch,
-};

@@ -17,8 +17,6 @@ const LOG_TARGET: &str = "causeway_gateway::members";
 
 /// How often membership is checked.
 const POLL_INTERVAL: Duration = Duration::from_millis(500);
-/// How long a removal waits for the node to leave the group.
-const REMOVAL_TIMEOUT: Duration = Duration::from_secs(5);
 /// How long a departing leader waits for a successor.
 const HANDOVER_TIMEOUT: Duration = Duration::from_secs(3);
 
@@ -116,19 +114,4 @@ async fn set_voters(state: &GatewayState, voters: BTreeSet<NodeId>) -> Result<()
     state.registry.set_voters(voters).await?;
     tracing::info!(target: LOG_TARGET, voters = listed, "registry voters changed");
     Ok(())
-}
-
-/// Waits for `node` to leave the group and returns whether it did.
-pub(crate) async fn wait_until_removed(state: &GatewayState, node: NodeId) -> bool {
-    let deadline = tokio::time::Instant::now() + REMOVAL_TIMEOUT;
-    loop {
-        let status = state.registry.status();
-        if !status.voters.contains(&node) && !status.learners.contains(&node) {
-            return true;
-        }
-        if tokio::time::Instant::now() >= deadline || node == state.node.id() {
-            return false;
-        }
-        tokio::time::sleep(Duration::from_millis(20)).await;
-    }
 }

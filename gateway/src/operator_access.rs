@@ -3,12 +3,12 @@
 
 mod admin_addresses;
 
-use crate::admin;
 use crate::error::GatewayError;
 use admin_addresses::AdminAddresses;
 use causeway_api::context::{
     ContextError, ContextFile, MAX_FALLBACK_ADDRS, context_dir, context_path,
 };
+use causeway_gateway_admin as admin;
 use causeway_gateway_state::config::GatewayConfig;
 use causeway_gateway_state::{ClusterPeers, GatewayState};
 use causeway_identity::{KeyPair, certificate_pem, web_server_config};

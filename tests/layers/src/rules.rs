@@ -87,6 +87,9 @@ pub const CRATES: &[Crate] = &[
     row("causeway-gateway-state", "gateway/state", 4).below(4),
     row("causeway-gateway-links", "gateway/links", 5).below(4).using(GATEWAY_STATE),
     row("causeway-gateway-sessions", "gateway/sessions", 5).below(4).using(GATEWAY_STATE),
+    row("causeway-gateway-admin", "gateway/admin", 6)
+        .below(4)
+        .using(&["gateway/state", "gateway/links"]),
     row("causeway-gateway", "gateway", 7).below(4).using(&["gateway/"]),
     row("causeway-sidecar", "sidecar", 4).below(4).never(&["registry/", "gateway"]),
     row("causeway-inject", "kubernetes/inject", 0).pure(),

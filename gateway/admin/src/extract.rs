@@ -1,0 +1,181 @@
+//! Request extractors that reject bad input with a descriptive [`causeway_api::ApiProblem`].
+
+use crate::authorize::{AdminPrincipal, SHARED_NAME};
+use crate::error::ApiError;
+use axum::Json;
+use axum::body::Bytes;
+use axum::extract::{ConnectInfo, FromRequest, FromRequestParts, Path, Query, Request};
+use axum::http::StatusCode;
+use axum::http::request::Parts;
+use causeway_api::text::simplify_type_names;
+use causeway_model::{SpiffeId, TrustDomain};
+use serde::de::DeserializeOwned;
+use std::convert::Infallible;
+use std::fmt::Display;
+use std::net::SocketAddr;
+use std::str::FromStr;
+
+/// Default limit for request bodies.
+pub(crate) const MAX_BODY_BYTES: usize = 64 * 1024;
+/// Limit for bodies that list documents, assignments or descriptions.
+pub(crate) const MAX_BULK_BODY_BYTES: usize = 16 * 1024 * 1024;
+
+/// The body, parsed as JSON regardless of its content type.
+pub(crate) struct JsonBody<T>(pub(super) T);
+
+impl<T: DeserializeOwned, S: Send + Sync> FromRequest<S> for JsonBody<T> {
+    type Rejection = ApiError;
+
+    async fn from_request(request: Request, state: &S) -> Result<Self, ApiError> {
+        let bytes =
+            Bytes::from_request(request, state).await.map_err(|rejection| {
+                match rejection.status() {
+                    StatusCode::PAYLOAD_TOO_LARGE => {
+                        let message =
+                            format!("the body exceeds the limit of {} bytes", MAX_BODY_BYTES);
+                        ApiError::new(StatusCode::PAYLOAD_TOO_LARGE, "too-large", message)
+                    }
+                    _ => ApiError::invalid("body", rejection.body_text()),
+                }
+            })?;
+        match Json::<T>::from_bytes(&bytes) {
+            Ok(Json(body)) => Ok(Self(body)),
+            Err(rejection) => Err(ApiError::invalid("body", cause(&rejection.body_text()))),
+        }
+    }
+}
+
+/// The parsed query string.
+pub(crate) struct QueryParams<T>(pub(super) T);
+
+impl<T: DeserializeOwned, S: Send + Sync> FromRequestParts<S> for QueryParams<T> {
+    type Rejection = ApiError;
+
+    async fn from_request_parts(parts: &mut Parts, _: &S) -> Result<Self, ApiError> {
+        match Query::<T>::try_from_uri(&parts.uri) {
+            Ok(Query(query)) => Ok(Self(query)),
+            Err(rejection) => Err(ApiError::invalid("query", cause(&rejection.body_text()))),
+        }
+    }
+}
+
+/// The path parameter.
+pub(crate) struct PathParam(pub(super) String);
+
+impl<S: Send + Sync> FromRequestParts<S> for PathParam {
+    type Rejection = ApiError;
+
+    async fn from_request_parts(parts: &mut Parts, state: &S) -> Result<Self, ApiError> {
+        match Path::<String>::from_request_parts(parts, state).await {
+            Ok(Path(segment)) => Ok(Self(segment)),
+            Err(rejection) => Err(ApiError::invalid("path", rejection.body_text())),
+        }
+    }
+}
+
+/// The client's name and address, for the audit log.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) struct AuditActor(pub(super) String);
+
+impl<S: Send + Sync> FromRequestParts<S> for AuditActor {
+    type Rejection = Infallible;
+
+    async fn from_request_parts(parts: &mut Parts, _: &S) -> Result<Self, Infallible> {
+        let name =
+            parts.extensions.get::<AdminPrincipal>().map_or(SHARED_NAME, |operator| &operator.name);
+        let from = parts.extensions.get::<ConnectInfo<SocketAddr>>();
+        Ok(Self(from.map_or_else(
+            || name.to_owned(),
+            |from| format!("{name} at {}", from.0.ip().to_canonical()),
+        )))
+    }
+}
+
+/// Strips axum's prefix, which only describes its own types.
+fn cause(text: &str) -> String {
+    simplify_type_names(text.split_once(": ").map_or(text, |(_, cause)| cause))
+}
+
+/// Parses the value of `field`.
+pub(crate) fn parse_field<T: FromStr<Err: Display>>(
+    field: &str,
+    text: &str,
+) -> Result<T, ApiError> {
+    text.parse().map_err(|error| ApiError::invalid(field, error))
+}
+
+/// Parses the value of `field`, if present.
+pub(crate) fn parse_optional_field<T: FromStr<Err: Display>>(
+    field: &str,
+    text: Option<&str>,
+) -> Result<Option<T>, ApiError> {
+    text.map(|text| parse_field(field, text)).transpose()
+}
+
+/// Validates a duration in seconds, using `default` if it is absent.
+pub(crate) fn seconds(
+    field: &str,
+    given: Option<u64>,
+    default: u64,
+    max: u64,
+) -> Result<u64, ApiError> {
+    match given.unwrap_or(default) {
+        seconds if (1..=max).contains(&seconds) => Ok(seconds),
+        seconds => Err(ApiError::invalid(
+            field,
+            format!("{seconds} s is out of range: expected 1 to {max} seconds"),
+        )),
+    }
+}
+
+/// Validates the `limit` parameter of a list, using `default` if it is absent.
+pub(crate) fn page_limit(
+    given: Option<usize>,
+    default: usize,
+    max: usize,
+) -> Result<usize, ApiError> {
+    match given.unwrap_or(default) {
+        limit if (1..=max).contains(&limit) => Ok(limit),
+        limit => {
+            Err(ApiError::invalid("limit", format!("{limit} is out of range: expected 1 to {max}")))
+        }
+    }
+}
+
+/// Parses a SPIFFE ID or `NAMESPACE/ACCOUNT`.
+pub(crate) fn parse_identity(domain: &TrustDomain, identity: &str) -> Result<SpiffeId, ApiError> {
+    match identity.split_once('/') {
+        Some((namespace, account)) if !identity.contains(':') => Ok(SpiffeId::workload(
+            domain,
+            &parse_field("namespace", namespace)?,
+            &parse_field("account", account)?,
+        )),
+        _ if identity.contains(':') => parse_field("identity", identity),
+        _ => {
+            let rule = format!(
+                "{identity:?} is not a valid identity: use NAMESPACE/ACCOUNT, for example \
+                 shop/payments, or a full SPIFFE ID, for example \
+                 spiffe://{domain}/ns/shop/sa/payments"
+            );
+            Err(ApiError::invalid("identity", rule))
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn an_identity_may_be_written_short() {
+        let domain: TrustDomain = "iad.mesh".parse().unwrap();
+        let id = "spiffe://iad.mesh/ns/shop/sa/payments";
+        assert_eq!(parse_identity(&domain, "shop/payments").unwrap().to_string(), id);
+        assert_eq!(parse_identity(&domain, id).unwrap().to_string(), id);
+        for bad in ["payments", "", "Shop/payments", "shop/", "spiffe://iad.mesh:1/x"] {
+            assert!(parse_identity(&domain, bad).is_err(), "{bad}");
+        }
+        let reported = parse_identity(&domain, "payments").unwrap_err().problem.message;
+        assert!(reported.contains("use NAMESPACE/ACCOUNT") && reported.contains(id), "{reported}");
+    }
+}

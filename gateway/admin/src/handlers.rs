@@ -1,0 +1,86 @@
+//! The routes of the admin API. Each topic has its own file of handlers.
+
+mod access;
+mod assignments;
+mod audit;
+mod backup;
+mod certificate_authority;
+mod credentials;
+mod descriptions;
+mod documents;
+mod exports;
+mod gateways;
+mod links;
+mod revocations;
+mod services;
+mod status;
+#[cfg(test)]
+pub(crate) mod tests;
+mod tokens;
+mod workloads;
+
+use crate::extract::{MAX_BODY_BYTES, MAX_BULK_BODY_BYTES};
+use crate::health_checks;
+use axum::Router;
+use axum::extract::{DefaultBodyLimit, Request};
+use axum::http::header::CONTENT_LENGTH;
+use axum::middleware::{self, Next};
+use axum::response::Response;
+use axum::routing::{delete, get, post, put};
+use causeway_gateway_state::{ClusterPeers, GatewayState};
+
+/// Returns all routes, without authorization. `peers` is used to query other gateways.
+pub(crate) fn routes(state: &GatewayState, peers: ClusterPeers) -> Router<GatewayState> {
+    let bulk = DefaultBodyLimit::max(MAX_BULK_BODY_BYTES);
+    Router::new()
+        .route("/v1/status", get(status::show))
+        .route("/v1/services", get(services::list))
+        .route("/v1/services/{service}", get(services::show))
+        .route("/v1/resolve/{service}", get(services::resolve))
+        .route("/v1/workloads", get(workloads::list))
+        .route("/v1/gateways", get(gateways::list))
+        .route("/v1/gateways/{node}", get(gateways::show).delete(gateways::remove))
+        .route("/v1/gateways/{node}/drain", put(gateways::drain))
+        .route("/v1/advertised", put(gateways::advertise))
+        .route("/v1/tokens", get(tokens::list).post(tokens::create))
+        .route("/v1/tokens/{id}", delete(tokens::revoke))
+        .route("/v1/links", get(links::list))
+        .route("/v1/links/invite", post(links::invite))
+        .route("/v1/links/accept", post(links::accept))
+        .route("/v1/links/{cluster}", get(links::show).delete(links::remove))
+        .route("/v1/links/{cluster}/pause", put(links::pause))
+        .route("/v1/links/{cluster}/policy", put(links::policy))
+        .route("/v1/exports", get(exports::list))
+        .route("/v1/exports/{service}", put(exports::put).delete(exports::delete))
+        .route("/v1/backup", get(backup::download))
+        .route("/v1/ca", get(certificate_authority::show))
+        .route("/v1/ca/rotate", post(certificate_authority::rotate))
+        .route("/v1/ca/activate", post(certificate_authority::activate))
+        .route("/v1/ca/roots/{root}", delete(certificate_authority::drop_root))
+        .route(
+            "/v1/revocations",
+            get(revocations::list).post(revocations::revoke).delete(revocations::reinstate),
+        )
+        .route("/v1/check", get(health_checks::run))
+        .route("/v1/audit", get(audit::list))
+        .route("/v1/credentials", get(credentials::list).post(credentials::create))
+        .route("/v1/credentials/{name}", delete(credentials::revoke))
+        .route("/v1/access/test", post(access::test_access))
+        .route("/v1/access/report", get(access::report).with_state((state.clone(), peers)))
+        .route("/v1/apply", post(documents::apply).layer(bulk))
+        .route("/v1/assignments", put(assignments::replace).patch(assignments::update).layer(bulk))
+        .route("/v1/descriptions", get(descriptions::show).put(descriptions::replace).layer(bulk))
+        .route_layer(middleware::from_fn(release_memory))
+        .route("/v1/resources/{kind}", get(documents::list))
+        .route("/v1/resources/{kind}/{name}", get(documents::show).delete(documents::remove))
+}
+
+/// Middleware that returns memory to the system after a large request. It waits until the response
+/// has been sent, since that may be just as large.
+async fn release_memory(request: Request, next: Next) -> Response {
+    let length =
+        request.headers().get(CONTENT_LENGTH).and_then(|length| length.to_str().ok()?.parse().ok());
+    let is_large = length.is_some_and(|length: usize| length > MAX_BODY_BYTES);
+    let response = next.run(request).await;
+    if is_large { response.map(crate::malloc_trim::trim_after) } else { response }
+}

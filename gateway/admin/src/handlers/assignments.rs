@@ -1,0 +1,188 @@
+//! `/v1/assignments`: a platform controller assigns services to workloads.
+
+use crate::error::ApiError;
+use crate::extract::{JsonBody, parse_field};
+use axum::Json;
+use axum::extract::State;
+use axum::http::StatusCode;
+use causeway_api::{AssignmentsRequest, ListenerAssignment, PortAssignment, ServiceAssignment};
+use causeway_gateway_state::{GatewayState, StateChange};
+use causeway_model::{Health, PortSet};
+use causeway_wire::control::{
+    Assigned, AssignedListener, AssignedPort, AssignedService, MAX_INSTANCE, MAX_LISTENERS,
+    MAX_SERVED,
+};
+use serde_json::{Value, json};
+use std::net::{Ipv4Addr, SocketAddr};
+use std::sync::Arc;
+use std::time::Instant;
+
+/// Maximum number of instances stored per gateway.
+const MAX_INSTANCES: usize = 100_000;
+/// A change notification lists up to this many instances. Above that, every session checks its own
+/// assignment.
+const MAX_NOTIFIED_BY_NAME: usize = 256;
+
+pub(super) async fn replace(
+    State(state): State<GatewayState>,
+    JsonBody(request): JsonBody<AssignmentsRequest>,
+) -> Result<Json<Value>, ApiError> {
+    let (revision, all) = (request.revision, parse_assignments(request)?);
+    state.soft().assignments.replace(Instant::now(), revision, all.into_iter());
+    state.notify(StateChange::Assignments(None));
+    Ok(Json(json!({})))
+}
+
+pub(super) async fn update(
+    State(state): State<GatewayState>,
+    JsonBody(request): JsonBody<AssignmentsRequest>,
+) -> Result<Json<Value>, ApiError> {
+    let (revision, changed) = (request.revision, parse_assignments(request)?);
+    let names = (changed.len() <= MAX_NOTIFIED_BY_NAME)
+        .then(|| Arc::new(changed.iter().map(|(instance, _)| instance.clone()).collect()));
+    let is_empty = changed.is_empty();
+    {
+        let assignments = &mut state.soft().assignments;
+        check_instance_count(assignments.len() + changed.len())?;
+        if !assignments.update(Instant::now(), revision, changed.into_iter()) {
+            let message = "this gateway has no full set of assignments to patch: send all of them \
+                first (PUT)";
+            return Err(ApiError::new(StatusCode::CONFLICT, "assignments-unknown", message));
+        }
+    }
+    if !is_empty {
+        state.notify(StateChange::Assignments(names));
+    }
+    Ok(Json(json!({})))
+}
+
+/// Instance names with their assignments.
+type InstanceAssignments = Vec<(String, Assigned)>;
+
+fn parse_assignments(request: AssignmentsRequest) -> Result<InstanceAssignments, ApiError> {
+    let AssignmentsRequest { instances, mut listeners, .. } = request;
+    let only_listeners = listeners.keys().filter(|name| !instances.contains_key(*name)).count();
+    check_instance_count(instances.len() + only_listeners)?;
+    let mut parsed = Vec::new();
+    for (instance, services) in instances {
+        let listeners = listeners.remove(&instance).unwrap_or_default();
+        parsed.push(parse_instance(instance, &services, &listeners)?);
+    }
+    for (instance, listeners) in listeners {
+        parsed.push(parse_instance(instance, &[], &listeners)?);
+    }
+    Ok(parsed)
+}
+
+fn parse_instance(
+    instance: String,
+    services: &[ServiceAssignment],
+    listeners: &[ListenerAssignment],
+) -> Result<(String, Assigned), ApiError> {
+    let invalid = |message| Err(ApiError::invalid("instances", message));
+    if instance.is_empty() || instance.len() > MAX_INSTANCE {
+        return invalid(format!(
+            "an instance name must be 1 to {MAX_INSTANCE} bytes long, not {}",
+            instance.len()
+        ));
+    }
+    for (what, count, most) in
+        [("services", services.len(), MAX_SERVED), ("listeners", listeners.len(), MAX_LISTENERS)]
+    {
+        if count > most {
+            return invalid(format!("{instance} has {count} {what}; the limit is {most}"));
+        }
+    }
+    let services = services.iter().map(parse_service).collect::<Result<_, _>>()?;
+    let listeners = listeners.iter().map(parse_listener).collect::<Result<_, _>>()?;
+    Ok((instance, Assigned { revision: 0, services, listeners }))
+}
+
+fn parse_listener(request: &ListenerAssignment) -> Result<AssignedListener, ApiError> {
+    if request.listen == 0 || request.port == 0 {
+        return Err(ApiError::invalid("listeners", "a port must be from 1 to 65535"));
+    }
+    Ok(AssignedListener {
+        listen: request.listen,
+        service: parse_field("service", &request.service)?,
+        port: request.port,
+    })
+}
+
+fn check_instance_count(count: usize) -> Result<(), ApiError> {
+    match count {
+        0..=MAX_INSTANCES => Ok(()),
+        _ => Err(ApiError::invalid(
+            "instances",
+            format!("{count} instances; the limit is {MAX_INSTANCES}"),
+        )),
+    }
+}
+
+fn parse_service(request: &ServiceAssignment) -> Result<AssignedService, ApiError> {
+    let name = parse_field("service", &request.service)?;
+    let port = |request: &PortAssignment| {
+        if request.target == 0 {
+            return Err(ApiError::invalid("target", "the target port must not be 0"));
+        }
+        let host = request.host.unwrap_or(Ipv4Addr::LOCALHOST.into());
+        Ok(AssignedPort {
+            port: parse_field("port", &request.port)?,
+            target: SocketAddr::new(host, request.target),
+        })
+    };
+    let ports: Vec<AssignedPort> = request.ports.iter().map(port).collect::<Result<_, _>>()?;
+    let declared: Vec<_> = ports.iter().map(|assigned| assigned.port).collect();
+    PortSet::try_from(declared).map_err(|error| ApiError::invalid("ports", error))?;
+    Ok(AssignedService { name, ports, health: parse_health(&request.health)? })
+}
+
+fn parse_health(text: &str) -> Result<Health, ApiError> {
+    let all = [Health::Healthy, Health::Unhealthy, Health::Draining];
+    let known = all.into_iter().find(|candidate| candidate.to_string() == text);
+    known.ok_or_else(|| {
+        ApiError::invalid(
+            "health",
+            format!("invalid value {text:?}: expected healthy, unhealthy or draining"),
+        )
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn request(value: &Value) -> Result<InstanceAssignments, ApiError> {
+        parse_assignments(
+            serde_json::from_value(json!({ "revision": 7, "instances": value })).unwrap(),
+        )
+    }
+
+    #[test]
+    fn invalid_assignments_name_the_field() {
+        let service = |port: &str, target: u16, health: &str| {
+            json!({
+                "pod": [{
+                    "service": "orders.shop", "ports": [{ "port": port, "target": target }],
+                    "health": health
+                }]
+            })
+        };
+        let parsed = request(&service("80/http", 8080, "draining")).unwrap();
+        assert_eq!(parsed[0].1.services[0].health, Health::Draining);
+        for (value, field) in [
+            (service("80/teleport", 8080, "healthy"), "port"),
+            (service("80", 0, "healthy"), "target"),
+            (service("80", 1, "well"), "health"),
+            (json!({ "": [] }), "instances"),
+        ] {
+            let error = request(&value).unwrap_err();
+            assert!(error.problem.message.contains(field), "{field}: {}", error.problem.message);
+        }
+        let listeners =
+            json!({ "proxy": [{ "listen": 20_000, "service": "orders.shop", "port": 80 }] });
+        let reported = json!({ "revision": 7, "instances": {}, "listeners": listeners });
+        let parsed = parse_assignments(serde_json::from_value(reported).unwrap()).unwrap();
+        assert_eq!((parsed[0].0.as_str(), parsed[0].1.listeners[0].listen), ("proxy", 20_000));
+    }
+}

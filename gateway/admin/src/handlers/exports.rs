@@ -1,0 +1,180 @@
+//! `/v1/exports`: services offered to linked clusters.
+
+use crate::error::ApiError;
+use crate::extract::{
+    AuditActor, JsonBody, PathParam, QueryParams, parse_field, parse_optional_field,
+};
+use crate::name_check::{NameChecker, NameKind};
+use crate::propose::propose_change;
+use axum::Json;
+use axum::extract::State;
+use causeway_api::{ExportInfo, ExportRequest};
+use causeway_catalog::{Catalog, CommandOutcome, ExportRecord, Unexport};
+use causeway_documents::{ALL_CLUSTERS, target_clusters};
+use causeway_gateway_state::GatewayState;
+use causeway_model::{ClusterName, ServiceHandle, ServiceName};
+use serde::Deserialize;
+use serde_json::{Value, json};
+use std::collections::BTreeSet;
+
+const LOG_TARGET: &str = "causeway_gateway::admin::exports";
+
+/// The cluster to withdraw an export from. Defaults to all.
+#[derive(Default, Deserialize)]
+#[serde(default, deny_unknown_fields)]
+pub(super) struct UnexportQuery {
+    from: Option<String>,
+}
+
+/// Whether the response must reflect all committed changes.
+#[derive(Default, Deserialize)]
+#[serde(default, deny_unknown_fields)]
+pub(super) struct ConsistencyQuery {
+    consistent: bool,
+}
+
+pub(super) async fn list(
+    State(state): State<GatewayState>,
+    QueryParams(query): QueryParams<ConsistencyQuery>,
+) -> Result<Json<Vec<ExportInfo>>, ApiError> {
+    let catalog = if query.consistent { state.registry.current().await? } else { state.catalog() };
+    Ok(Json(catalog.exports().map(|export| export_to_api(&catalog, export)).collect()))
+}
+
+pub(super) async fn put(
+    State(state): State<GatewayState>,
+    actor: AuditActor,
+    PathParam(service): PathParam,
+    JsonBody(request): JsonBody<ExportRequest>,
+) -> Result<Json<ExportInfo>, ApiError> {
+    let command =
+        export_command(&service, &request, ServiceHandle(rand::random_range(1..=u64::MAX)))?;
+    let (service, to) = (command.service.clone(), command.to.clone());
+    let proposed = propose_change(&state, &actor, command).await?;
+    tracing::info!(target: LOG_TARGET, %service, %to, by = actor.0, "service exported");
+    let CommandOutcome::Exported { handle, unlinked } = proposed.outcome else {
+        return Err(ApiError::from_reason("internal", "unexpected registry response to an export"));
+    };
+    let catalog = state.catalog();
+    // The result includes clusters from earlier exports. A lagging replica falls back to those in
+    // this request.
+    let export = catalog.export_of(&service).filter(|export| export.handle == handle);
+    let export = export.map_or_else(
+        || ExportInfo {
+            service: service.to_string(),
+            handle: handle.to_string(),
+            to: target_clusters(&to),
+            not_linked: cluster_names(&unlinked),
+            warnings: Vec::new(),
+        },
+        |export| export_to_api(&catalog, export),
+    );
+    let effect = "the service will be offered once that cluster is linked";
+    let known = NameChecker::new(&state);
+    let warnings = unlinked
+        .iter()
+        .filter_map(|name| known.check(NameKind::Cluster, "to", name.as_str(), effect));
+    Ok(Json(ExportInfo { warnings: warnings.collect(), ..export }))
+}
+
+pub(super) async fn delete(
+    State(state): State<GatewayState>,
+    actor: AuditActor,
+    PathParam(service): PathParam,
+    QueryParams(query): QueryParams<UnexportQuery>,
+) -> Result<Json<Value>, ApiError> {
+    let service: ServiceName = parse_field("service", &service)?;
+    let from: Option<ClusterName> = parse_optional_field("from", query.from.as_deref())?;
+    let from = from.map(|cluster| BTreeSet::from([cluster]));
+    propose_change(&state, &actor, Unexport { service: service.clone(), from }).await.map_err(
+        |error| {
+            // If the service is exported, the wrong name is the cluster's.
+            let known = state.catalog().export_of(&service).is_some();
+            match query.from.as_deref().filter(|_| known && error.problem.reason == "not-exported")
+            {
+                Some(cluster) => error.with_unknown_name(NameKind::Cluster, cluster),
+                None => error,
+            }
+        },
+    )?;
+    tracing::info!(
+        target: LOG_TARGET, %service, from = query.from.as_deref().unwrap_or(ALL_CLUSTERS),
+        by = actor.0,
+        "export removed"
+    );
+    Ok(Json(json!({})))
+}
+
+fn export_command(
+    service: &str,
+    request: &ExportRequest,
+    handle: ServiceHandle,
+) -> Result<causeway_catalog::Export, ApiError> {
+    let service = parse_field("service", service)?;
+    let to = match request.to.as_deref() {
+        None => causeway_catalog::ExportTo::All,
+        Some([]) => {
+            return Err(ApiError::invalid(
+                "to",
+                "the list is empty: name clusters, or omit it to export to every linked cluster",
+            ));
+        }
+        Some([all]) if all == ALL_CLUSTERS => causeway_catalog::ExportTo::All,
+        Some(named) => {
+            let named: Result<_, ApiError> =
+                named.iter().map(|name| parse_field("to", name)).collect();
+            causeway_catalog::ExportTo::Clusters(named?)
+        }
+    };
+    Ok(causeway_catalog::Export { service, handle, to })
+}
+
+fn export_to_api(catalog: &Catalog, export: &ExportRecord) -> ExportInfo {
+    let not_linked = match &export.to {
+        causeway_catalog::ExportTo::All => Vec::new(),
+        causeway_catalog::ExportTo::Clusters(named) => {
+            cluster_names(named.iter().filter(|cluster| catalog.link(cluster).is_none()))
+        }
+    };
+    ExportInfo {
+        service: export.service.to_string(),
+        handle: export.handle.to_string(),
+        to: target_clusters(&export.to),
+        not_linked,
+        warnings: Vec::new(),
+    }
+}
+
+fn cluster_names<'a>(clusters: impl IntoIterator<Item = &'a ClusterName>) -> Vec<String> {
+    clusters.into_iter().map(ToString::to_string).collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn targets(to: Option<&[&str]>) -> Result<Vec<String>, ApiError> {
+        let to = to.map(|names| names.iter().map(|name| (*name).to_owned()).collect());
+        export_command("payments.shop", &ExportRequest { to }, ServiceHandle(5))
+            .map(|command| target_clusters(&command.to))
+    }
+
+    #[test]
+    fn no_list_or_a_wildcard_means_all_clusters() {
+        assert_eq!(targets(None).unwrap(), ["*"]);
+        assert_eq!(targets(Some(&["*"])).unwrap(), ["*"]);
+        assert_eq!(targets(Some(&["phx", "fra", "phx"])).unwrap(), ["fra", "phx"]);
+    }
+
+    #[test]
+    fn a_wrong_name_is_refused_with_its_field() {
+        for to in [&[][..], &["PHX"], &["phx", "*"]] {
+            let problem = targets(Some(to)).unwrap_err().problem;
+            assert!(problem.message.starts_with("to: "), "{}", problem.message);
+        }
+        let error =
+            export_command("payments", &ExportRequest::default(), ServiceHandle(5)).unwrap_err();
+        assert_eq!(error.status.as_u16(), 400);
+        assert!(error.problem.message.starts_with("service: "), "{}", error.problem.message);
+    }
+}

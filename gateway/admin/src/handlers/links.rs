@@ -1,0 +1,428 @@
+//! `/v1/links`: links with other clusters.
+//!
+//! [`causeway_gateway_links`] establishes links. This file has the handlers and the conversion to
+//! API types.
+
+use crate::error::ApiError;
+use crate::extract::{AuditActor, JsonBody, PathParam, parse_field, parse_optional_field, seconds};
+use crate::join_tokens::MAX_TTL_SECS;
+use crate::name_check::{NameChecker, NameKind};
+use crate::propose::propose_change;
+use axum::Json;
+use axum::extract::State;
+use causeway_api::{
+    AcceptInviteRequest, ApiWarning, CreatedToken, InviteRequest, LinkGatewayInfo, LinkInfo,
+    LinkPolicyRequest, LinkSummary, PauseRequest, StalePolicyInfo,
+};
+use causeway_catalog::{ChangeIf, MergeRule, PauseLink, RemoveLink, SetLinkPolicy, StalePolicy};
+use causeway_federation::OfferConflict;
+use causeway_forwarder::PathStatus;
+use causeway_gateway_links as linking;
+use causeway_gateway_state::link_health::PairStats;
+use causeway_gateway_state::{GatewayState, LinkedCluster};
+use causeway_model::{ClusterId, ClusterName, GatewayFacts, Label, NodeId, ServiceName};
+use causeway_wire::join_token::LinkToken;
+use data_encoding::HEXLOWER;
+use serde_json::{Value, json};
+use std::collections::BTreeMap;
+use std::time::{Duration, Instant};
+
+const LOG_TARGET: &str = "causeway_gateway::admin::links";
+
+/// Default lifetime of an invite.
+const DEFAULT_INVITE_TTL_SECS: u64 = 900;
+/// Maximum eject timeout for the services of an unresponsive cluster.
+const MAX_EJECT_SECS: u32 = 86_400;
+/// Maximum number of refused offers listed.
+const MAX_REFUSED: usize = 20;
+/// Message for a peer that exceeds the import limit.
+const OVER_LIMIT_MESSAGE: &str =
+    "it offers more services than the per-cluster import limit: export fewer from there";
+
+pub(super) async fn list(State(state): State<GatewayState>) -> Json<Vec<LinkInfo>> {
+    let catalog = state.catalog();
+    let paths = state.forwarder.paths();
+    Json(catalog.links().map(|link| link_to_api(&state, link, &paths, Vec::new())).collect())
+}
+
+pub(super) async fn show(
+    State(state): State<GatewayState>,
+    PathParam(cluster): PathParam,
+) -> Result<Json<LinkInfo>, ApiError> {
+    let cluster: ClusterName = parse_field("cluster", &cluster)?;
+    let catalog = state.catalog();
+    let link = catalog.link(&cluster).ok_or(causeway_catalog::Refusal::LinkUnknown { cluster })?;
+    Ok(Json(link_to_api(
+        &state,
+        link,
+        &state.forwarder.paths(),
+        refused(&state, link.peer.id).await,
+    )))
+}
+
+pub(super) async fn remove(
+    State(state): State<GatewayState>,
+    actor: AuditActor,
+    PathParam(cluster): PathParam,
+) -> Result<Json<Value>, ApiError> {
+    let cluster: ClusterName = parse_field("cluster", &cluster)?;
+    propose_change(&state, &actor, RemoveLink { cluster: cluster.clone() }).await?;
+    tracing::info!(target: LOG_TARGET, %cluster, by = actor.0, "link removed");
+    Ok(Json(json!({})))
+}
+
+pub(super) async fn pause(
+    State(state): State<GatewayState>,
+    actor: AuditActor,
+    PathParam(cluster): PathParam,
+    JsonBody(request): JsonBody<PauseRequest>,
+) -> Result<Json<LinkInfo>, ApiError> {
+    let cluster: ClusterName = parse_field("cluster", &cluster)?;
+    propose_change(&state, &actor, PauseLink { cluster: cluster.clone(), paused: request.paused })
+        .await?;
+    tracing::info!(
+        target: LOG_TARGET, %cluster, paused = request.paused, by = actor.0,
+        "link pause state changed"
+    );
+    show(State(state), PathParam(cluster.to_string())).await
+}
+
+pub(super) async fn policy(
+    State(state): State<GatewayState>,
+    actor: AuditActor,
+    PathParam(cluster): PathParam,
+    JsonBody(request): JsonBody<LinkPolicyRequest>,
+) -> Result<Json<LinkInfo>, ApiError> {
+    let cluster: ClusterName = parse_field("cluster", &cluster)?;
+    // Omitted fields keep their value, so the change is conditional to avoid reverting a concurrent
+    // update.
+    let catalog = state.registry.current().await?;
+    let was = catalog.link_precondition(&cluster);
+    let link = catalog
+        .link(&cluster)
+        .ok_or(causeway_catalog::Refusal::LinkUnknown { cluster: cluster.clone() })?;
+    let namespaces = request.merge_namespaces.as_deref();
+    let merge_namespaces = match namespaces {
+        Some([all]) if all == "*" => MergeRule::All,
+        Some(namespaces) => merge_rule(Some(namespaces))?,
+        None => link.merge_namespaces.clone(),
+    };
+    let stale = request.stale.map_or(Ok(link.stale), |stale| stale_policy(&stale))?;
+    let transit = request.transit.unwrap_or(link.transit);
+    let policy = SetLinkPolicy { cluster: cluster.clone(), merge_namespaces, stale, transit };
+    propose_change(&state, &actor, ChangeIf { was, change: policy.into() }).await?;
+    let warnings = namespace_warnings(&state, namespaces);
+    let Json(link) = show(State(state), PathParam(cluster.to_string())).await?;
+    Ok(Json(LinkInfo { warnings, ..link }))
+}
+
+fn stale_policy(requested: &StalePolicyInfo) -> Result<StalePolicy, ApiError> {
+    Ok(match requested {
+        StalePolicyInfo::ServeLast => StalePolicy::ServeLast,
+        StalePolicyInfo::EjectAfter { seconds } => {
+            let seconds = seconds.unwrap_or(StalePolicy::DEFAULT_EJECT_SECS);
+            if !(1..=MAX_EJECT_SECS).contains(&seconds) {
+                return Err(ApiError::invalid(
+                    "stale",
+                    format!("{seconds} s is out of range: expected 1 to {MAX_EJECT_SECS}"),
+                ));
+            }
+            StalePolicy::EjectAfter { seconds }
+        }
+        StalePolicyInfo::Fence => StalePolicy::Fence,
+    })
+}
+
+fn stale_policy_to_api(policy: StalePolicy) -> StalePolicyInfo {
+    match policy {
+        StalePolicy::ServeLast => StalePolicyInfo::ServeLast,
+        StalePolicy::EjectAfter { seconds } => {
+            StalePolicyInfo::EjectAfter { seconds: Some(seconds) }
+        }
+        StalePolicy::Fence => StalePolicyInfo::Fence,
+    }
+}
+
+fn merge_rule_to_api(rule: &MergeRule) -> Vec<String> {
+    match rule {
+        MergeRule::None => Vec::new(),
+        MergeRule::All => vec!["*".to_owned()],
+        MergeRule::Only(namespaces) => namespaces.iter().map(ToString::to_string).collect(),
+    }
+}
+
+pub(super) async fn invite(
+    State(state): State<GatewayState>,
+    actor: AuditActor,
+    JsonBody(request): JsonBody<InviteRequest>,
+) -> Result<Json<CreatedToken>, ApiError> {
+    let for_cluster: Option<ClusterName> =
+        parse_optional_field("for_cluster", request.for_cluster.as_deref())?;
+    if for_cluster.as_ref() == Some(&state.node.cluster().name) {
+        return Err(ApiError::invalid(
+            "for_cluster",
+            "that is this cluster: name the cluster that should accept the invite, or omit it",
+        ));
+    }
+    let ttl = seconds("ttl_seconds", request.ttl_seconds, DEFAULT_INVITE_TTL_SECS, MAX_TTL_SECS)?;
+    let token = linking::invite(&state, &actor.0, for_cluster, Duration::from_secs(ttl)).await?;
+    let (id, expires_at) = (token.core.id_text(), token.core.expires_at);
+    tracing::info!(target: LOG_TARGET, token = id, by = actor.0, "link invite created");
+    Ok(Json(CreatedToken { id, token: token.to_string(), expires_at, warnings: Vec::new() }))
+}
+
+pub(super) async fn accept(
+    State(state): State<GatewayState>,
+    actor: AuditActor,
+    JsonBody(request): JsonBody<AcceptInviteRequest>,
+) -> Result<Json<LinkInfo>, ApiError> {
+    let token: LinkToken = request.token.parse()?;
+    let merge = merge_rule(request.merge_namespaces.as_deref())?;
+    let cluster = linking::accept(&state, &actor.0, &token, merge).await?;
+    let mut catalog = state.catalog();
+    if catalog.link(&cluster).is_none() {
+        // This replica lags behind the leader.
+        catalog = state.registry.current().await?;
+    }
+    tracing::info!(target: LOG_TARGET, %cluster, by = actor.0, "linked");
+    let link = catalog.link(&cluster).ok_or(causeway_catalog::Refusal::LinkUnknown { cluster })?;
+    let warnings = namespace_warnings(&state, request.merge_namespaces.as_deref());
+    Ok(Json(LinkInfo {
+        warnings,
+        ..link_to_api(&state, link, &state.forwarder.paths(), Vec::new())
+    }))
+}
+
+/// Builds the merge rule: all namespaces if the list is absent, none if it is empty.
+fn merge_rule(namespaces: Option<&[String]>) -> Result<MergeRule, ApiError> {
+    let Some(namespaces) = namespaces else { return Ok(MergeRule::All) };
+    if namespaces.is_empty() {
+        return Ok(MergeRule::None);
+    }
+    let labels: Result<_, ApiError> =
+        namespaces.iter().map(|name| parse_field::<Label>("merge_namespaces", name)).collect();
+    Ok(MergeRule::Only(labels?))
+}
+
+/// Summarizes the state of a link.
+pub(super) fn link_summary(
+    gateway_state: &GatewayState,
+    link: &causeway_catalog::LinkRecord,
+) -> LinkSummary {
+    let (state, stale_for) = linking::link_state(gateway_state, link);
+    LinkSummary {
+        cluster: link.peer.name.to_string(),
+        state: state.to_owned(),
+        stale_for: stale_for.map(|silent| silent.as_secs()),
+    }
+}
+
+fn link_to_api(
+    state: &GatewayState,
+    link: &causeway_catalog::LinkRecord,
+    paths: &[PathStatus],
+    refused: Vec<String>,
+) -> LinkInfo {
+    let summary = link_summary(state, link);
+    let peer = &link.peer;
+    let live = state.with_peer(peer.id, LiveLinkState::from_peer).unwrap_or_default();
+    LinkInfo {
+        cluster: summary.cluster,
+        cluster_id: peer.id.get(),
+        trust_domain: peer.trust_domain.to_string(),
+        region: peer.locality.region.clone(),
+        state: summary.state,
+        stale_for: summary.stale_for,
+        established_at: link.established_at,
+        imports: live.imports,
+        exports: state.catalog().exports_to(&peer.name).count() as u64,
+        refused,
+        gateways: link
+            .gateways
+            .values()
+            .map(|facts| gateway_to_api(facts, peer.id, paths, &live))
+            .collect(),
+        roots: link
+            .roots
+            .iter()
+            .map(|root| HEXLOWER.encode(&causeway_identity::fingerprint(root)))
+            .collect(),
+        release: live.release,
+        paused: link.paused,
+        peer_paused: link.peer_paused,
+        merge_namespaces: merge_rule_to_api(&link.merge_namespaces),
+        stale: stale_policy_to_api(link.stale),
+        transit: link.transit,
+        via: linking::via(state, peer.id),
+        warnings: Vec::new(),
+    }
+}
+
+/// Returns warnings for unknown merge namespaces.
+fn namespace_warnings(state: &GatewayState, namespaces: Option<&[String]>) -> Vec<ApiWarning> {
+    let names = NameChecker::new(state);
+    let named = namespaces.unwrap_or_default().iter().filter(|name| *name != "*");
+    let warn = |name: &String| {
+        names.check(NameKind::Namespace, "merge_namespaces", name, "no services are merged in it")
+    };
+    named.filter_map(warn).collect()
+}
+
+/// Soft state of a linked cluster.
+#[derive(Default)]
+struct LiveLinkState {
+    imports: u64,
+    release: Option<String>,
+    control: Vec<NodeId>,
+    /// Status and description of the path to each peer gateway.
+    pairs: BTreeMap<NodeId, (PairStats, Option<String>)>,
+}
+
+impl LiveLinkState {
+    fn from_peer(peer: &LinkedCluster) -> Self {
+        let with_description = |(node, pair): (NodeId, PairStats)| {
+            let description = pair.verdict.map(|verdict| peer.health.describe(verdict));
+            (node, (pair, description))
+        };
+        let open = peer.sessions.iter().filter(|(_, count)| **count > 0);
+        Self {
+            imports: peer.imports.len() as u64,
+            release: peer.release.clone(),
+            control: open.map(|(&node, _)| node).collect(),
+            pairs: peer.health.pairs(Instant::now()).into_iter().map(with_description).collect(),
+        }
+    }
+}
+
+fn gateway_to_api(
+    facts: &GatewayFacts,
+    cluster: ClusterId,
+    paths: &[PathStatus],
+    live: &LiveLinkState,
+) -> LinkGatewayInfo {
+    let path = paths.iter().find(|path| path.cluster == Some(cluster) && path.node == facts.node);
+    let pair = live.pairs.get(&facts.node);
+    let status = pair.map(|(status, _)| status);
+    let named = || facts.link_addrs.first().map(ToString::to_string).unwrap_or_default();
+    LinkGatewayInfo {
+        node: facts.node.to_string(),
+        addr: path.map_or_else(named, |path| path.addr.to_string()),
+        ports: path.map_or((0, 0), |path| (path.ports_alive, path.ports)),
+        rtt_us: path.and_then(|path| path.srtt_us),
+        control: live.control.contains(&facts.node),
+        rtt_control_us: status
+            .and_then(|pair| pair.rtt)
+            .map(|rtt| u32::try_from(rtt.as_micros()).unwrap_or(u32::MAX)),
+        loss_in: status.and_then(|pair| pair.loss_in),
+        loss_out: status.and_then(|pair| pair.loss_out),
+        verdict: pair.and_then(|(_, description)| description.clone()),
+    }
+}
+
+/// Lists the excluded offers of `cluster` with reasons: refused ones, newest first, then those with
+/// conflicting definitions.
+async fn refused(state: &GatewayState, cluster: ClusterId) -> Vec<String> {
+    let (mut refused, offered) = state
+        .with_peer(cluster, |peer| {
+            let newest = peer
+                .refused
+                .newest
+                .iter()
+                .rev()
+                .map(|offer| format!("{}: {}", offer.name, offer.fault));
+            let over_cap = peer.imports.is_over_cap().then(|| OVER_LIMIT_MESSAGE.to_owned());
+            let names: Vec<ServiceName> =
+                peer.imports.imports().map(|import| import.name()).collect();
+            (over_cap.into_iter().chain(newest).collect::<Vec<_>>(), names)
+        })
+        .unwrap_or_default();
+    for (count, name) in offered.iter().enumerate() {
+        if refused.len() >= MAX_REFUSED {
+            break;
+        }
+        if count % 256 == 255 {
+            tokio::task::yield_now().await;
+        }
+        let conflicts = state.service(name, state.operator_requester()).conflicts;
+        refused.extend(
+            conflicts.iter().filter(|conflict| conflict.cluster == cluster).map(describe_conflict),
+        );
+    }
+    refused.truncate(MAX_REFUSED);
+    refused
+}
+
+fn describe_conflict(conflict: &OfferConflict) -> String {
+    format!("{}: {}", conflict.service, conflict.reason)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use causeway_model::{GatewayRole, Locality};
+
+    #[test]
+    fn namespaces_parse_into_a_merge_rule() {
+        let rule = |names: Option<&[&str]>| {
+            let names: Option<Vec<String>> =
+                names.map(|names| names.iter().map(|name| (*name).to_owned()).collect());
+            merge_rule(names.as_deref())
+        };
+        assert_eq!(rule(None).unwrap(), MergeRule::All);
+        assert_eq!(rule(Some(&[])).unwrap(), MergeRule::None);
+        assert_eq!(
+            rule(Some(&["shop"])).unwrap(),
+            MergeRule::Only(["shop".parse().unwrap()].into())
+        );
+        assert!(
+            rule(Some(&["Shop"])).unwrap_err().problem.message.starts_with("merge_namespaces: ")
+        );
+    }
+
+    #[test]
+    fn a_gateway_is_shown_with_its_path_or_without() {
+        let facts = GatewayFacts {
+            node: NodeId(3),
+            role: GatewayRole::Gateway,
+            locality: Locality { region: "r".into(), zone: "z".into() },
+            cluster_addrs: Vec::new(),
+            link_addrs: vec!["gw.example.org:7443".parse().unwrap()],
+        };
+        let cluster = ClusterId::new(9).unwrap();
+        let pair = PairStats {
+            rtt: Some(Duration::from_millis(81)),
+            loss_in: Some(0),
+            loss_out: Some(5),
+            verdict: None,
+        };
+        let pairs = [(NodeId(3), (pair, Some("up".to_owned())))].into();
+        let live = LiveLinkState { control: vec![NodeId(3)], pairs, ..LiveLinkState::default() };
+        let path = |cluster, node| PathStatus {
+            cluster,
+            node: NodeId(node),
+            addr: "192.0.2.1:7443".parse().unwrap(),
+            ports_alive: 1,
+            ports_draining: 0,
+            ports: 2,
+            srtt_us: Some(80_000),
+        };
+        let link_to_api =
+            gateway_to_api(&facts, cluster, &[path(None, 3), path(Some(cluster), 4)], &live);
+        assert_eq!(
+            (link_to_api.addr.as_str(), link_to_api.ports, link_to_api.rtt_us),
+            ("gw.example.org:7443", (0, 0), None)
+        );
+        let link_to_api =
+            gateway_to_api(&facts, cluster, &[path(None, 3), path(Some(cluster), 3)], &live);
+        assert_eq!(
+            (link_to_api.addr.as_str(), link_to_api.ports, link_to_api.rtt_us),
+            ("192.0.2.1:7443", (1, 2), Some(80_000))
+        );
+        assert!(link_to_api.control);
+        assert_eq!(
+            (link_to_api.rtt_control_us, link_to_api.loss_in, link_to_api.loss_out),
+            (Some(81_000), Some(0), Some(5))
+        );
+        assert_eq!(link_to_api.verdict.as_deref(), Some("up"));
+    }
+}

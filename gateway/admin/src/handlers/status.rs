@@ -1,0 +1,104 @@
+//! `/v1/status`: summary of this gateway and its registry.
+
+use super::links::link_summary;
+use axum::Json;
+use axum::extract::State;
+use causeway_api::{PacketTotals, RegistryInfo, StatusResponse};
+use causeway_catalog::Catalog;
+use causeway_forwarder::{DropReason, ForwarderTotals};
+use causeway_gateway_state::GatewayState;
+use causeway_runtime::clock::unix_secs;
+use causeway_store::RegistryStatus;
+use causeway_wire::view::VersionInfo;
+use std::collections::BTreeMap;
+
+pub(super) async fn show(State(state): State<GatewayState>) -> Json<StatusResponse> {
+    let (attached, workloads, imports) = {
+        let soft = state.soft();
+        let imports: usize = soft.peers.values().map(|peer| peer.imports.len()).sum();
+        (soft.attached.len(), soft.presence.workload_count(), imports)
+    };
+    let (cluster, catalog, node) = (state.cluster(), state.catalog(), &state.node);
+    let registry_status = state.registry.status();
+    let not_ready = state.readiness_blockers();
+    Json(StatusResponse {
+        cluster: cluster.name.to_string(),
+        cluster_id: cluster.id.get(),
+        trust_domain: cluster.trust_domain.to_string(),
+        node: node.id().to_string(),
+        names: gateway_names(&catalog),
+        role: node.role().to_string(),
+        release: VersionInfo::current().release,
+        region: node.locality().region.clone(),
+        zone: node.locality().zone.clone(),
+        ready: not_ready.is_empty(),
+        not_ready,
+        listen: to_strings(&state.forwarder.sockets().listen),
+        advertised: to_strings(&node.addresses()),
+        registry: registry(&registry_status),
+        attached: attached as u64,
+        workloads: workloads as u64,
+        services: catalog.services().len() as u64,
+        imports: imports as u64,
+        links: catalog.links().map(|link| link_summary(&state, link)).collect(),
+        packets: packets(&state.forwarder.totals()),
+        svid_expires_at: unix_secs(node.svid().current().not_after()),
+    })
+}
+
+fn gateway_names(catalog: &Catalog) -> BTreeMap<String, String> {
+    let named = catalog
+        .gateways()
+        .filter_map(|facts| Some((facts.node, catalog.gateway_name(facts.node)?)));
+    named.map(|(node, name)| (node.to_string(), name.to_string())).collect()
+}
+
+fn registry(status: &RegistryStatus) -> RegistryInfo {
+    RegistryInfo {
+        role: status.role.to_string(),
+        leader: status.leader.map(|node| node.to_string()),
+        writable: status.leader.is_some() && status.failure.is_none(),
+        term: status.term,
+        revision: status.applied.0,
+        voters: to_strings(&status.voters),
+        learners: to_strings(&status.learners),
+    }
+}
+
+fn packets(totals: &ForwarderTotals) -> PacketTotals {
+    let dropped =
+        DropReason::ALL.iter().map(|&reason| (reason.reason().to_owned(), totals.dropped(reason)));
+    PacketTotals {
+        received: totals.packets_in,
+        forwarded: totals.packets_out,
+        dropped: dropped.filter(|(_, count)| *count > 0).collect(),
+    }
+}
+
+pub(super) fn to_strings(values: &[impl ToString]) -> Vec<String> {
+    values.iter().map(ToString::to_string).collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::handlers::tests::follower;
+
+    #[test]
+    fn a_registry_without_a_leader_takes_no_changes() {
+        assert!(registry(&follower()).writable);
+        assert!(!registry(&RegistryStatus { leader: None, ..follower() }).writable);
+        assert!(!registry(&RegistryStatus { failure: Some("disk".into()), ..follower() }).writable);
+        assert_eq!(registry(&follower()).revision, 41);
+    }
+
+    #[test]
+    fn drops_that_never_happened_are_left_out() {
+        let mut totals =
+            ForwarderTotals { packets_in: 10, packets_out: 7, ..ForwarderTotals::default() };
+        totals.drops[DropReason::NoPath as usize] = 3;
+        let packets = packets(&totals);
+        assert_eq!((packets.received, packets.forwarded), (10, 7));
+        assert_eq!(packets.dropped.into_iter().collect::<Vec<_>>(), [("no-path".to_owned(), 3)]);
+    }
+}

@@ -1,0 +1,446 @@
+//! Checks links to other clusters and the paths to their gateways.
+
+use causeway_api::CheckResult;
+use causeway_api::check::{failed, ok, warning};
+use causeway_api::text::{format_rough_duration, pluralize};
+use causeway_catalog::StalePolicy;
+use causeway_federation::path_health::{GatewayId, PairConnectivity};
+use causeway_forwarder::PathStatus;
+use causeway_model::{ClusterId, ClusterName};
+use std::time::Duration;
+
+pub(super) const PARTIAL_PORTS_CAUSE: &str = "some of this gateway's source ports get no response: \
+    a firewall or load balancer on the path blocks them, or packets are lost";
+pub(super) const PARTIAL_PORTS_FIX: &str = "allow UDP from every source port of this host";
+
+/// The state of a link as observed by this gateway.
+pub(super) struct LinkObservation<'a> {
+    pub(super) cluster: &'a ClusterName,
+    /// `up`, `stale`, `down`, `one-way` or `paused`.
+    pub(super) state: &'a str,
+    /// How long the peer has been unresponsive.
+    pub(super) stale_for: Option<Duration>,
+    /// How its services are treated while the link is stale.
+    pub(super) policy: StalePolicy,
+    /// Number of imported services.
+    pub(super) services: usize,
+    /// Whether the link is paused locally, and whether by the peer.
+    pub(super) paused: (bool, bool),
+    pub(super) paths: &'a [&'a PathStatus],
+    /// Number of peer gateways with an open control connection.
+    pub(super) sessions: usize,
+    /// Status of the path from this gateway to each gateway of the peer.
+    pub(super) pairs: &'a [PairConnectivity],
+    /// Transit clusters on the path. Empty if the peer is reached directly or is unreachable.
+    pub(super) via: &'a [String],
+}
+
+impl LinkObservation<'_> {
+    fn describe(&self) -> String {
+        let paths: Vec<String> = self
+            .paths
+            .iter()
+            .map(|path| format!("{} {}", path.node, describe_path(path)))
+            .collect();
+        let stale_for = self
+            .stale_for
+            .map(|stale_for| {
+                format!(
+                    ", unresponsive for {}: {}",
+                    format_rough_duration(stale_for),
+                    self.describe_staleness(stale_for)
+                )
+            })
+            .unwrap_or_default();
+        let via = match self.via {
+            [] => String::new(),
+            through => {
+                format!(" via {}, none of its gateways responds directly", through.join(", "))
+            }
+        };
+        let sessions = pluralize(self.sessions, "control connection");
+        format!("{}{via}{stale_for}, {sessions}; {}", self.state, paths.join("; "))
+    }
+
+    /// Describes the effect of the stale link on the peer's services.
+    fn describe_staleness(&self, stale_for: Duration) -> String {
+        let services = pluralize(self.services, "service");
+        let (are, have) = if self.services == 1 { ("is", "has") } else { ("are", "have") };
+        match self.policy {
+            StalePolicy::ServeLast => {
+                format!("its {services} {are} used only if no other cluster offers them")
+            }
+            StalePolicy::Fence => format!("its {services} {have} not been used since (fence)"),
+            StalePolicy::EjectAfter { seconds } => {
+                let eject = Duration::from_secs(seconds.into());
+                match eject.checked_sub(stale_for) {
+                    Some(left) => format!(
+                        "its {services} {are} used only if no other cluster offers them, and will \
+                         be ejected in {}",
+                        format_rough_duration(left)
+                    ),
+                    None => format!(
+                        "its {services} {have} not been used for {} (eject after {})",
+                        format_rough_duration(stale_for - eject),
+                        format_rough_duration(eject)
+                    ),
+                }
+            }
+        }
+    }
+
+    /// Returns the failed direction of each pair that works one way only.
+    fn lost_directions(&self) -> Vec<(GatewayId, GatewayId)> {
+        let lost = self.pairs.iter().filter_map(|status| match *status {
+            PairConnectivity::OneWay { from, to } => Some((from, to)),
+            _ => None,
+        });
+        lost.collect()
+    }
+
+    /// Formats a gateway with its cluster's name, or `here` if it is local.
+    fn gateway_label(&self, gateway: GatewayId, own: ClusterId) -> String {
+        let place = if gateway.cluster == own { "here" } else { self.cluster.as_str() };
+        format!("gateway {} ({place})", gateway.node)
+    }
+}
+
+/// Checks the link with a peer. `own` is the local cluster.
+pub(super) fn link(observed: &LinkObservation<'_>, own: ClusterId) -> CheckResult {
+    let (cluster, name) = (observed.cluster, format!("link {}", observed.cluster));
+    let description = observed.describe();
+    if observed.paused != (false, false) {
+        return paused(name, description, observed);
+    }
+    if let Some(check) = one_way(&name, &description, observed, own) {
+        return check;
+    }
+    if observed.state == "one-way" {
+        return one_way_elsewhere(name, description, cluster);
+    }
+    if observed.state == "up" && !observed.via.is_empty() {
+        return ok(name, description);
+    }
+    if observed.state == "down" || observed.paths.iter().all(|path| path.ports_alive == 0) {
+        return unreachable_link(name, description, observed);
+    }
+    if observed.sessions == 0 || observed.state != "up" {
+        let cause = format!(
+            "packets get through, but no control connection to {cluster} is active: its gateways \
+             are hung, refuse ours, or were just disconnected"
+        );
+        let fix = format!(
+            "check the logs on both sides for the close reason; run the clock and certificate \
+             checks in {cluster}"
+        );
+        return warning(name, description, cause, fix);
+    }
+    if let Some(dead) =
+        observed.paths.iter().find(|path| path.ports_alive == 0 && path.ports_draining == 0)
+    {
+        let cause = format!(
+            "gateway {} at {} does not respond: it is stopped, or UDP to it is blocked; the other \
+             gateways handle its traffic",
+            dead.node, dead.addr
+        );
+        let fix = "unless it was stopped on purpose, start it or allow UDP to it; a removed \
+            gateway disappears from this list automatically";
+        return warning(name, description, cause, fix);
+    }
+    if observed.paths.iter().any(|path| path.ports_alive + path.ports_draining < path.ports) {
+        return warning(name, description, PARTIAL_PORTS_CAUSE, PARTIAL_PORTS_FIX);
+    }
+    ok(name, description)
+}
+
+fn paused(name: String, description: String, observed: &LinkObservation<'_>) -> CheckResult {
+    let cluster = observed.cluster;
+    let (who, fix) = match observed.paused {
+        (true, true) => (
+            format!("here and by {cluster}"),
+            format!("`causeway link resume {cluster}` here, and `causeway link resume` there"),
+        ),
+        (true, false) => {
+            ("here".to_owned(), format!("run `causeway link resume {cluster}` to resume it"))
+        }
+        _ => (
+            format!("by {cluster}"),
+            format!("ask the operator of {cluster} to run `causeway link resume`"),
+        ),
+    };
+    warning(
+        name,
+        description,
+        format!("the link was paused {who}: no services are shared over it"),
+        fix,
+    )
+}
+
+/// Reports one-way loss that other gateways observed.
+fn one_way_elsewhere(name: String, description: String, cluster: &ClusterName) -> CheckResult {
+    let cause = format!(
+        "one-way loss: other gateways of this cluster reach those of {cluster} in one direction \
+         only, and no pair works in both"
+    );
+    let fix = format!(
+        "`causeway check` on the other gateways shows the direction and `causeway link list` the \
+         pairs; allow UDP to and from {cluster}"
+    );
+    failed(name, description, cause, fix)
+}
+
+/// Reports one-way loss on this gateway's own paths, if any.
+fn one_way(
+    name: &str,
+    description: &str,
+    observed: &LinkObservation<'_>,
+    own: ClusterId,
+) -> Option<CheckResult> {
+    let lost = observed.lost_directions();
+    let &(from, to) = lost.first()?;
+    let (from, to) = (observed.gateway_label(from, own), observed.gateway_label(to, own));
+    let more = if lost.len() > 1 {
+        format!(", and likewise in {}", pluralize(lost.len() - 1, "more direction"))
+    } else {
+        String::new()
+    };
+    let cause = format!(
+        "one-way loss: packets from {from} do not reach {to}, but the reverse direction \
+         works{more}: a firewall, route or cable passes only one direction"
+    );
+    let fix = format!(
+        "allow UDP from {from} to {to}: check the firewall rules and routes for that direction; \
+         `tcpdump udp` at both ends shows where packets are lost"
+    );
+    // Traffic uses the pairs that work in both directions.
+    let some_work = observed.pairs.contains(&PairConnectivity::Up);
+    let make = if some_work { warning } else { failed };
+    Some(make(name.to_owned(), description.to_owned(), cause, fix))
+}
+
+fn unreachable_link(
+    name: String,
+    description: String,
+    observed: &LinkObservation<'_>,
+) -> CheckResult {
+    let cluster = observed.cluster;
+    let fix = format!(
+        "allow UDP between the gateways in both directions, and check `causeway link list` in \
+         {cluster}"
+    );
+    let cause = if observed.sessions > 0 {
+        format!(
+            "probes to {cluster} get no response despite {} to it: it was just disconnected, or \
+             one direction is lost",
+            match observed.sessions {
+                1 => "1 open control connection".to_owned(),
+                more => format!("{more} open control connections"),
+            }
+        )
+    } else {
+        format!(
+            "no gateway of {cluster} responds: they are stopped, a firewall blocks them, or \
+             {cluster} removed the link"
+        )
+    };
+    failed(name, description, cause, fix)
+}
+
+pub(super) fn describe_path(path: &PathStatus) -> String {
+    if path.ports_alive == 0 && path.ports_draining > 0 {
+        return format!("at {} reports that it is draining", path.addr);
+    }
+    let rtt = path
+        .srtt_us
+        .map(|us| format!(", {}.{} ms", us / 1000, us % 1000 / 100))
+        .unwrap_or_default();
+    format!("at {} responds on {} of {} ports{rtt}", path.addr, path.ports_alive, path.ports)
+}
+
+#[cfg(test)]
+pub(super) mod tests {
+    use super::*;
+    use causeway_model::NodeId;
+
+    pub(in crate::health_checks) fn path(node: u64, ports_alive: usize) -> PathStatus {
+        let srtt_us = (ports_alive > 0).then_some(80_250);
+        PathStatus {
+            cluster: None,
+            node: NodeId(node),
+            addr: "192.0.2.1:7443".parse().unwrap(),
+            ports_alive,
+            ports_draining: 0,
+            ports: 2,
+            srtt_us,
+        }
+    }
+
+    fn own() -> ClusterId {
+        ClusterId::new(1).unwrap()
+    }
+
+    fn gateway(cluster: u32, node: u64) -> GatewayId {
+        GatewayId { cluster: ClusterId::new(cluster).unwrap(), node: NodeId(node) }
+    }
+
+    /// A link that works, changed by `change`.
+    fn check_link(alive: [usize; 2], change: impl FnOnce(&mut LinkObservation<'_>)) -> CheckResult {
+        check_with_pairs(alive, &[], change)
+    }
+
+    fn check_with_pairs(
+        alive: [usize; 2],
+        pairs: &[PairConnectivity],
+        change: impl FnOnce(&mut LinkObservation<'_>),
+    ) -> CheckResult {
+        let cluster: ClusterName = "phx".parse().unwrap();
+        let paths = [path(1, alive[0]), path(2, alive[1])];
+        let paths = paths.each_ref();
+        let mut observed = LinkObservation {
+            cluster: &cluster,
+            state: "up",
+            stale_for: None,
+            policy: StalePolicy::ServeLast,
+            services: 3,
+            paused: (false, false),
+            paths: &paths,
+            sessions: 2,
+            pairs,
+            via: &[],
+        };
+        change(&mut observed);
+        link(&observed, own())
+    }
+
+    #[test]
+    fn the_result_depends_on_state_paths_and_sessions() {
+        let state = |alive, state: &'static str, sessions| {
+            check_link(alive, |observed| (observed.state, observed.sessions) = (state, sessions))
+                .state
+        };
+        assert_eq!(state([2, 2], "up", 2), "ok");
+        assert_eq!(state([2, 1], "up", 2), "warning");
+        assert_eq!(state([2, 0], "up", 1), "warning");
+        assert_eq!(state([2, 2], "up", 0), "warning");
+        assert_eq!(state([2, 2], "stale", 1), "warning");
+        assert_eq!(state([0, 0], "up", 0), "failed");
+        assert_eq!(state([0, 0], "down", 0), "failed");
+        let half = check_link([0, 0], |_| {});
+        assert!(half.state == "failed" && half.cause.unwrap().contains("or one direction is lost"));
+    }
+
+    #[test]
+    fn a_stale_link_reports_the_effect_on_its_services() {
+        let seen = |seconds, policy| {
+            let check = check_link([2, 2], |seen| {
+                (seen.state, seen.sessions) = ("stale", 0);
+                (seen.stale_for, seen.policy) = (Some(Duration::from_secs(seconds)), policy);
+            });
+            assert_eq!(check.state, "warning");
+            check.seen
+        };
+        let starts = |seen: String, words: &str| assert!(seen.starts_with(words), "{seen}");
+        starts(
+            seen(300, StalePolicy::ServeLast),
+            "stale, unresponsive for 5 minutes: its 3 services are used only if no other cluster \
+             offers them, 0 control connections; ",
+        );
+        let eject = StalePolicy::EjectAfter { seconds: 30 };
+        starts(
+            seen(12, eject),
+            "stale, unresponsive for 12 s: its 3 services are used only if no other cluster offers \
+             them, and will be ejected in 18 s, 0",
+        );
+        starts(
+            seen(45, eject),
+            "stale, unresponsive for 45 s: its 3 services have not been used for 15 s (eject after \
+             30 s), 0 control",
+        );
+        starts(
+            seen(4, StalePolicy::Fence),
+            "stale, unresponsive for 4 s: its 3 services have not been used since (fence), 0",
+        );
+    }
+
+    #[test]
+    fn a_draining_peer_gateway_is_ok() {
+        let check_for = |other| {
+            let paths: &'static [PathStatus] = vec![path(1, 2), other].leak();
+            let paths: &'static [&PathStatus] = paths.iter().collect::<Vec<_>>().leak();
+            check_link([2, 2], |observed| observed.paths = paths)
+        };
+        let check = check_for(PathStatus { ports_draining: 2, ..path(2, 0) });
+        assert!(
+            check.state == "ok" && check.seen.contains("reports that it is draining"),
+            "{check:?}"
+        );
+        assert_eq!(check_for(PathStatus { ports_draining: 1, ..path(2, 0) }).state, "warning");
+        assert!(check_for(path(2, 0)).cause.unwrap().contains("does not respond"));
+    }
+
+    #[test]
+    fn a_paused_link_says_who_paused_it() {
+        for (paused, cause, fix) in [
+            ((true, false), "paused here", "`causeway link resume phx`"),
+            ((false, true), "paused by phx", "ask the operator of phx"),
+            ((true, true), "paused here and by phx", "`causeway link resume phx` here, and"),
+        ] {
+            let check = check_link([2, 2], |observed| {
+                (observed.state, observed.paused) = ("paused", paused)
+            });
+            assert_eq!(check.state, "warning");
+            assert!(check.cause.as_ref().unwrap().contains(cause), "{check:?}");
+            assert!(check.fix.as_ref().unwrap().starts_with(fix), "{check:?}");
+        }
+    }
+
+    #[test]
+    fn a_link_through_other_clusters_is_fine_while_it_works() {
+        let via: &'static [String] = vec!["lhr".to_owned()].leak();
+        let check = check_link([0, 0], |observed| observed.via = via);
+        assert_eq!(check.state, "ok");
+        assert!(
+            check.seen.starts_with("up via lhr, none of its gateways responds directly, 2 control"),
+            "{check:?}"
+        );
+        let check = check_link([0, 0], |observed| {
+            (observed.via, observed.state, observed.sessions) = (via, "down", 0)
+        });
+        assert_eq!(check.state, "failed");
+    }
+
+    #[test]
+    fn one_way_loss_names_its_direction() {
+        let (ours, theirs) = (gateway(1, 7), gateway(2, 1));
+        let lost = PairConnectivity::OneWay { from: theirs, to: ours };
+        let all = [lost];
+        let check = check_with_pairs([0, 0], &all, |_| {});
+        assert_eq!(check.state, "failed");
+        assert!(
+            check.cause.as_ref().unwrap().starts_with(
+                "one-way loss: packets from gateway 0000000000000001 (phx) do not reach gateway \
+                 0000000000000007 (here), but the reverse direction works: "
+            ),
+            "{check:?}"
+        );
+        assert!(check.fix.unwrap().starts_with(
+            "allow UDP from gateway 0000000000000001 (phx) to gateway 0000000000000007 (here)"
+        ));
+        let some = [PairConnectivity::OneWay { from: ours, to: theirs }, PairConnectivity::Up];
+        let check = check_with_pairs([2, 0], &some, |_| {});
+        assert!(
+            check.state == "warning"
+                && check
+                    .cause
+                    .unwrap()
+                    .contains("packets from gateway 0000000000000007 (here) do not reach")
+        );
+        let reported = check_link([0, 0], |observed| observed.state = "one-way");
+        assert!(
+            reported.state == "failed"
+                && reported.cause.unwrap().starts_with("one-way loss: other gateways")
+        );
+        let none = [PairConnectivity::Up, PairConnectivity::Silent];
+        assert_eq!(check_with_pairs([2, 2], &none, |_| {}).state, "ok");
+    }
+}

@@ -1,0 +1,94 @@
+//! The admin API: HTTPS and JSON for the command line, dashboards and GitOps.
+//!
+//! Each request passes `authorize`, which checks its credential, and then reaches one of the
+//! `handlers`. They change desired state through the registry (`propose`) and read everything else
+//! from the gateway state. Request and response types are in [`causeway_api`]. The caller provides
+//! TLS.
+
+mod authorize;
+mod error;
+mod extract;
+#[cfg(test)]
+#[allow(dead_code, reason = "each crate uses a part of it")]
+#[path = "../../state/src/tests/fixture.rs"]
+mod fixture;
+mod handlers;
+mod health_checks;
+mod join_tokens;
+mod malloc_trim;
+mod name_check;
+mod propose;
+#[cfg(test)]
+mod tests;
+mod wildcard;
+
+use authorize::{AdminAuthenticator, authorize};
+use axum::Router;
+use axum::extract::{DefaultBodyLimit, Request, State};
+use axum::http::{Method, StatusCode, Uri};
+use axum::middleware::{self, Next};
+use axum::response::{IntoResponse, Response};
+use causeway_gateway_state::{ClusterPeers, GatewayState};
+use causeway_runtime::suggest::did_you_mean;
+use causeway_wire::view::VersionInfo;
+use error::{ApiError, UnknownNameError};
+use extract::MAX_BODY_BYTES;
+use name_check::NameChecker;
+
+pub use authorize::shared_credential;
+
+/// Builds the admin API router. `peers` is used to query other gateways. `credential` is the
+/// initial shared credential, which gateways write into contexts until it is replaced.
+pub fn router(state: GatewayState, peers: ClusterPeers, credential: String) -> Router {
+    let routes = handlers::routes(&state, peers)
+        .layer(middleware::from_fn_with_state(state.clone(), suggest_closest_name))
+        .with_state(state.clone());
+    with_common_layers(routes, authorize::authenticator(state, credential))
+}
+
+/// Adds authorization, the body size limit, and `ApiProblem` responses for unknown paths and
+/// methods.
+fn with_common_layers(routes: Router, identify: AdminAuthenticator) -> Router {
+    routes
+        .fallback(path_not_found)
+        .method_not_allowed_fallback(method_not_allowed)
+        .layer(DefaultBodyLimit::max(MAX_BODY_BYTES))
+        .layer(middleware::from_fn_with_state(identify, authorize))
+}
+
+/// Middleware that adds a "did you mean" suggestion to unknown-name errors.
+async fn suggest_closest_name(
+    State(state): State<GatewayState>,
+    request: Request,
+    next: Next,
+) -> Response {
+    let mut response = next.run(request).await;
+    let Some(unknown) = response.extensions_mut().remove::<UnknownNameError>() else {
+        return response;
+    };
+    match NameChecker::new(&state).closest(unknown.kind, &unknown.name) {
+        Some(closest) => {
+            let mut error = unknown.error;
+            error.problem.message.push_str(&did_you_mean(Some(&closest)));
+            error.into_response()
+        }
+        None => response,
+    }
+}
+
+async fn path_not_found(method: Method, uri: Uri) -> ApiError {
+    let path: String = uri.path().chars().take(128).collect();
+    let message = format!(
+        "this gateway has no {method} {path}: check the path against the API reference, and the \
+         gateway's release ({}) against your client's",
+        VersionInfo::current().release
+    );
+    ApiError::new(StatusCode::NOT_FOUND, "no-such-path", message)
+}
+
+async fn method_not_allowed(method: Method, uri: Uri) -> ApiError {
+    let path: String = uri.path().chars().take(128).collect();
+    let message =
+        format!("{path} does not support {method}: see the Allow header for supported methods");
+    ApiError::new(StatusCode::METHOD_NOT_ALLOWED, "method-not-allowed", message)
+}

@@ -1,0 +1,232 @@
+//! Lookup of the names known to this gateway.
+
+use super::NameKind;
+use crate::wildcard::wildcard_matches;
+use causeway_catalog::{Catalog, LinkRecord, TokenKind};
+use causeway_gateway_state::GatewayState;
+use causeway_model::{Locality, ServiceName, SpiffeId, SpiffeRole};
+use std::cell::OnceCell;
+use std::collections::BTreeSet;
+use std::sync::Arc;
+
+/// Maximum number of candidate names per comparison.
+pub(super) const MAX_CANDIDATES: usize = 20_000;
+
+/// Existing names, plus those created by the documents being applied.
+pub(super) struct KnownNames<'a> {
+    state: &'a GatewayState,
+    catalog: Arc<Catalog>,
+    /// Kind and name of the documents being applied.
+    pending: BTreeSet<(String, String)>,
+    namespaces: OnceCell<BTreeSet<String>>,
+    identities: OnceCell<BTreeSet<SpiffeId>>,
+}
+
+impl<'a> KnownNames<'a> {
+    pub(super) fn new(state: &'a GatewayState, pending: BTreeSet<(String, String)>) -> Self {
+        let (namespaces, identities) = (OnceCell::new(), OnceCell::new());
+        Self { state, catalog: state.catalog(), pending, namespaces, identities }
+    }
+
+    /// Whether `name` exists. It may contain a `*` wildcard where [`NameKind`] allows one.
+    pub(super) fn contains(&self, name_kind: NameKind, name: &str) -> bool {
+        match name_kind {
+            NameKind::New => true,
+            NameKind::Service => self.is_local(name) || !self.exporting_clusters(name).is_empty(),
+            NameKind::LocalService => match name.strip_prefix("*.") {
+                Some(namespace) => self.namespaces().contains(namespace),
+                None => self.is_local(name),
+            },
+            NameKind::Namespace => self.namespaces().contains(name),
+            NameKind::Identity => {
+                let below = name.strip_suffix("/*").map(|above| format!("{above}/"));
+                let means = |id: &SpiffeId| match &below {
+                    Some(above) => id.to_string().starts_with(above),
+                    None => id.to_string() == name || short_identity(id) == name,
+                };
+                self.identities().iter().any(means)
+            }
+            _ => self.candidates(name_kind, name).iter().any(|known| wildcard_matches(name, known)),
+        }
+    }
+
+    /// Whether all names of this kind are known. Imports are only known while their link is up, and
+    /// client-only workloads are not reported at all.
+    pub(super) fn is_complete(&self, name_kind: NameKind) -> bool {
+        match name_kind {
+            NameKind::Service | NameKind::Namespace => {
+                self.catalog.links().all(|link| self.has_current_imports(link))
+            }
+            NameKind::CallerNamespace | NameKind::Account => {
+                self.catalog.links().len() == 0
+                    && self.catalog.attestors_after(None).next().is_none()
+            }
+            _ => true,
+        }
+    }
+
+    fn has_current_imports(&self, link: &LinkRecord) -> bool {
+        let is_current = self.state.with_peer(link.peer.id, |peer| {
+            peer.sessions.values().any(|count| *count > 0) && !peer.imports.is_withheld()
+        });
+        is_current == Some(true) && !link.paused && !link.peer_paused
+    }
+
+    /// Returns the existing names to compare `name` with.
+    pub(super) fn candidates(&self, name_kind: NameKind, name: &str) -> Vec<String> {
+        match name_kind {
+            NameKind::New => Vec::new(),
+            NameKind::Service => self.local_services().chain(self.imported_services()).collect(),
+            NameKind::LocalService if name.starts_with("*.") => {
+                self.namespaces().iter().map(|namespace| format!("*.{namespace}")).collect()
+            }
+            NameKind::LocalService => self.local_services().collect(),
+            NameKind::Namespace => self.namespaces().iter().cloned().collect(),
+            NameKind::Cluster => {
+                let linked = self.catalog.links().map(|link| link.peer.name.to_string());
+                linked
+                    .chain([self.state.node.cluster().name.to_string()])
+                    .chain(self.pending("Link"))
+                    .collect()
+            }
+            NameKind::TrustDomain => {
+                let linked = self.catalog.links().map(|link| link.peer.trust_domain.to_string());
+                linked.chain([self.state.node.cluster().trust_domain.to_string()]).collect()
+            }
+            NameKind::Identity if name.contains("://") => {
+                self.identities().iter().map(ToString::to_string).collect()
+            }
+            NameKind::Identity => self.identities().iter().map(short_identity).collect(),
+            NameKind::CallerNamespace => self.callers().map(|(namespace, _)| namespace).collect(),
+            NameKind::Account => self.callers().map(|(_, account)| account).collect(),
+            NameKind::Region => self.localities().map(|locality| locality.region).collect(),
+            NameKind::Zone => self.localities().map(|locality| locality.zone).collect(),
+            NameKind::Export => to_candidates(self.catalog.exports().map(|export| &export.service)),
+            NameKind::AccessPolicy => {
+                to_candidates(self.catalog.access_policies_after(None).map(|(name, _)| name))
+            }
+            NameKind::Route => to_candidates(self.catalog.routes_after(None).map(|(name, _)| name)),
+            NameKind::Attestor => {
+                to_candidates(self.catalog.attestors_after(None).map(|(name, _)| name))
+            }
+            NameKind::Credential => {
+                to_candidates(self.catalog.tokens().filter_map(|token| match &token.kind {
+                    TokenKind::Operator { name, .. } if !token.revoked => Some(name),
+                    _ => None,
+                }))
+            }
+            NameKind::Revoked => {
+                to_candidates(self.catalog.revoked().map(|revoked| &revoked.revocation.subject))
+            }
+        }
+    }
+
+    /// Localities of gateways, linked clusters and workloads.
+    fn localities(&self) -> impl Iterator<Item = Locality> {
+        let own = self.catalog.gateways().map(|gateway| gateway.locality.clone());
+        let linked = self.catalog.links().flat_map(|link| {
+            let gateways = link.gateways.values().map(|gateway| gateway.locality.clone());
+            gateways.chain([link.peer.locality.clone()])
+        });
+        let soft = self.state.soft();
+        let workloads: BTreeSet<Locality> =
+            soft.presence.workloads().map(|workload| workload.row.locality.clone()).collect();
+        drop(soft);
+        own.chain(linked).chain(workloads)
+    }
+
+    /// The linked clusters that offer a service of this name.
+    pub(super) fn exporting_clusters(&self, name: &str) -> Vec<String> {
+        let Ok(name) = name.parse::<ServiceName>() else { return Vec::new() };
+        let offers = |link: &&LinkRecord| {
+            let offered =
+                self.state.with_peer(link.peer.id, |peer| peer.imports.by_name(&name).is_some());
+            offered == Some(true)
+        };
+        self.catalog.links().filter(offers).map(|link| link.peer.name.to_string()).collect()
+    }
+
+    /// Whether this cluster has the service. One without ports or identities is only a placeholder.
+    pub(super) fn is_local(&self, name: &str) -> bool {
+        let service = name.parse().ok().and_then(|name: ServiceName| self.catalog.service(&name));
+        service.is_some_and(|service| !service.is_placeholder())
+            || self.pending.contains(&("Service".to_owned(), name.to_owned()))
+    }
+
+    fn pending<'b>(&'b self, kind: &'b str) -> impl Iterator<Item = String> + 'b {
+        // A range lookup avoids scanning all documents for each document.
+        let from = (kind.to_owned(), String::new());
+        self.pending
+            .range(from..)
+            .take_while(move |(known, _)| known == kind)
+            .map(|(_, name)| name.clone())
+    }
+
+    fn local_services(&self) -> impl Iterator<Item = String> {
+        let services = self
+            .catalog
+            .services()
+            .filter(|service| !service.is_placeholder())
+            .take(MAX_CANDIDATES);
+        services.map(|service| service.name.to_string()).chain(self.pending("Service"))
+    }
+
+    fn imported_services(&self) -> Vec<String> {
+        let soft = self.state.soft();
+        let offers = soft.peers.values().flat_map(|peer| peer.imports.imports());
+        offers.take(MAX_CANDIDATES).map(|offer| offer.name().to_string()).collect()
+    }
+
+    /// The namespaces of services.
+    fn namespaces(&self) -> &BTreeSet<String> {
+        self.namespaces.get_or_init(|| {
+            let namespace =
+                |name: String| name.rsplit_once('.').map(|(_, namespace)| namespace.to_owned());
+            self.local_services().chain(self.imported_services()).filter_map(namespace).collect()
+        })
+    }
+
+    /// Identities that may serve a service, have a token, or are running in this cluster.
+    fn identities(&self) -> &BTreeSet<SpiffeId> {
+        self.identities.get_or_init(|| {
+            let servers =
+                self.catalog.services().flat_map(|service| service.identities.iter().cloned());
+            let tokens = self.catalog.tokens().filter_map(|token| match &token.kind {
+                TokenKind::Workload { identity, .. } => Some(identity.clone()),
+                TokenKind::Gateway { .. } | TokenKind::Operator { .. } => None,
+            });
+            let mut candidates: BTreeSet<SpiffeId> = servers.chain(tokens).collect();
+            candidates.extend(
+                self.state
+                    .soft()
+                    .presence
+                    .workloads()
+                    .map(|workload| workload.row.identity.clone()),
+            );
+            candidates
+        })
+    }
+
+    /// Namespace and service account of each known identity.
+    fn callers(&self) -> impl Iterator<Item = (String, String)> {
+        self.identities().iter().filter_map(|id| match id.role() {
+            SpiffeRole::Workload { namespace, account } => {
+                Some((namespace.to_string(), account.to_string()))
+            }
+            _ => None,
+        })
+    }
+}
+
+/// Converts up to [`MAX_CANDIDATES`] names to strings.
+fn to_candidates<T: ToString>(names: impl Iterator<Item = T>) -> Vec<String> {
+    names.take(MAX_CANDIDATES).map(|name| name.to_string()).collect()
+}
+
+/// Formats a workload identity as `NAMESPACE/ACCOUNT`.
+fn short_identity(id: &SpiffeId) -> String {
+    match id.role() {
+        SpiffeRole::Workload { namespace, account } => format!("{namespace}/{account}"),
+        _ => id.to_string(),
+    }
+}
