@@ -177,8 +177,8 @@ spec:
     schema:
       openAPIV3Schema:
         description: >-
-          Who may do what on a service, or on all of a namespace; once one is enforced
-          there, nobody else may.
+          Controls access to a service or to all services in a namespace; once a policy
+          is enforced, anything not allowed is denied.
         properties:
           apiVersion:
             type: string
@@ -189,26 +189,28 @@ spec:
           spec:
             properties:
               jwt:
-                description: "Whose tokens of end users its rules believe (Authorization: Bearer). A request with another token gets 401. Left out, it is []."
+                description: "Trusted issuers of end-user tokens (Authorization: Bearer). A request with any other token gets 401. Defaults to []."
                 items:
                   properties:
                     audiences:
-                      description: Whom a token may be for (aud), any of these; anybody when it is left out.
+                      description: >-
+                        Accepted audiences (aud); a token must match one. If omitted, any audience is
+                        accepted.
                       items:
                         type: string
                       maxItems: 16
                       minItems: 1
                       type: array
                     issuer:
-                      description: Who issues the tokens, as they have it in iss.
+                      description: The token issuer, as it appears in the iss claim.
                       type: string
                     jwks:
-                      description: "Its public keys, in place of jwksUri: RSA, EC on P-256 or P-384, Ed25519."
+                      description: "The issuer's public keys, instead of jwksUri: RSA, EC (P-256 or P-384) or Ed25519."
                       x-kubernetes-preserve-unknown-fields: true
                     jwksUri:
                       description: >-
-                        Where the issuer publishes its public keys (jwks_uri of its
-                        openid-configuration). Sidecars of the service fetch them from there.
+                        URL of the issuer's public keys (jwks_uri in its openid-configuration). The
+                        service's sidecars fetch them.
                       type: string
                   required:
                   - issuer
@@ -217,79 +219,79 @@ spec:
                 type: array
               mode:
                 description: >-
-                  Whether it decides, or only logs and counts what it would refuse. Left out, it
-                  is "enforce".
+                  Whether the policy is enforced, or only logs and counts what it would refuse.
+                  Defaults to "enforce".
                 enum:
                 - enforce
                 - dry-run
                 type: string
               rules:
-                description: Its rules; without any it lets nobody. Left out, it is [].
+                description: The rules; an empty list denies everyone. Defaults to [].
                 items:
                   properties:
                     action:
-                      description: What becomes of those that it matches.
+                      description: The action for matching traffic.
                       enum:
                       - allow
                       - deny
                       type: string
                     from:
-                      description: The callers, any of which matches; everybody when it is left out.
+                      description: Callers; any one must match. If omitted, all callers match.
                       items:
                         properties:
                           cluster:
-                            description: The cluster; one * stands for any letters.
+                            description: The caller's cluster; may contain one * wildcard.
                             type: string
                           namespace:
-                            description: The namespace, of whatever cluster; one * stands for any letters.
+                            description: The caller's namespace, in any cluster; may contain one * wildcard.
                             type: string
                           serviceAccount:
-                            description: The service account; one * stands for any letters.
+                            description: The caller's service account; may contain one * wildcard.
                             type: string
                           spiffeId:
-                            description: The identity; with /* at its end all below it.
+                            description: The caller's identity; a trailing /* matches all identities under it.
                             type: string
                           trustDomain:
-                            description: The trust domain; one * stands for any letters.
+                            description: The caller's trust domain; may contain one * wildcard.
                             type: string
                         type: object
                       maxItems: 64
                       minItems: 1
                       type: array
                     to:
-                      description: The operations, any of which matches; all when it is left out.
+                      description: Operations; any one must match. If omitted, all operations match.
                       items:
                         properties:
                           grpc:
-                            description: "Methods of gRPC: package.Service/Method, or package.Service/*."
+                            description: "gRPC methods: package.Service/Method, or package.Service/*."
                             items:
                               type: string
                             maxItems: 64
                             minItems: 1
                             type: array
                           hosts:
-                            description: Hosts that an HTTP request names; *.DOMAIN is every one below it.
+                            description: HTTP request hosts; *.DOMAIN matches all subdomains.
                             items:
                               type: string
                             maxItems: 64
                             minItems: 1
                             type: array
                           methods:
-                            description: HTTP methods, in capitals.
+                            description: HTTP methods, in upper case.
                             items:
                               type: string
                             maxItems: 64
                             minItems: 1
                             type: array
                           paths:
-                            description: Paths of HTTP requests; /orders/* is all below /orders/.
+                            description: HTTP request paths; /orders/* matches everything under /orders/.
                             items:
                               type: string
                             maxItems: 64
                             minItems: 1
                             type: array
                           ports:
-                            description: "Ports of the service: 80, or 53/udp for datagrams."
+                            description: Service ports, such as 80, or 53/udp for UDP.
                             items:
                               x-kubernetes-preserve-unknown-fields: true
                             maxItems: 64
@@ -308,7 +310,10 @@ spec:
                             maxItems: 64
                             minItems: 1
                             type: array
-                          description: "Claims of the end user's token, if jwt has its issuer, each with the values of which it must have one; * is any. One inside of another: realm_access[roles]."
+                          description: >-
+                            Required claims of an end-user token from an issuer in jwt. Each claim must
+                            have one of the listed values; * matches any value. For a nested claim, write
+                            realm_access[roles].
                           type: object
                         headers:
                           additionalProperties:
@@ -318,8 +323,8 @@ spec:
                             minItems: 1
                             type: array
                           description: >-
-                            Header fields of the request, each with the values of which it must have one; *
-                            is any.
+                            Required request headers. Each header must have one of the listed values; *
+                            matches any value.
                           type: object
                       type: object
                   required:
@@ -329,8 +334,8 @@ spec:
                 type: array
               service:
                 description: >-
-                  The service that it is for, of the namespace of this object; * for every one
-                  there.
+                  The service that the policy applies to, in this object's namespace; * for all
+                  services there.
                 type: string
             required:
             - service
@@ -409,9 +414,7 @@ spec:
     name: v1
     schema:
       openAPIV3Schema:
-        description: >-
-          What becomes of the requests for a service, in the shape of the Gateway API's
-          HTTPRoute.
+        description: Routing rules for requests to a service, modeled on the Gateway API's HTTPRoute.
         properties:
           apiVersion:
             type: string
@@ -423,21 +426,21 @@ spec:
             properties:
               hostnames:
                 description: >-
-                  The hosts that it is for, as clients name them; *.a.b is all below a.b. All
-                  when it is left out.
+                  The request hosts that the route applies to; *.a.b matches all subdomains of
+                  a.b. Defaults to all hosts.
                 items:
                   type: string
                 maxItems: 16
                 minItems: 0
                 type: array
               parentRefs:
-                description: The services whose requests it is for, and of each one port or all.
+                description: The services that the route applies to, each for one port or all ports.
                 items:
                   properties:
                     from:
                       description: >-
-                        The callers whose requests it is for. They follow no route that is for all;
-                        left out, it is for all that no other route names.
+                        The callers that the route applies to; they then ignore routes without from. If
+                        omitted, it applies to all callers that no other route names.
                       items:
                         properties:
                           namespace:
@@ -463,31 +466,33 @@ spec:
                 minItems: 1
                 type: array
               rules:
-                description: "Of all routes of a service one rule takes a request: that with the best match, as in the Gateway API. What none matches gets 404."
+                description: >-
+                  Each request is handled by the best-matching rule across all routes of the
+                  service, as in the Gateway API. Unmatched requests get 404.
                 items:
                   properties:
                     adaptiveConcurrency:
                       description: >-
-                        Whether a backend gets only as many requests at once as it answers without a
-                        queue. Left out, it is false.
+                        Whether to limit concurrent requests to what a backend can handle without
+                        queuing. Defaults to false.
                       type: boolean
                     backendRefs:
-                      description: Where requests go, by weight; to the service itself when it is left out.
+                      description: Weighted backends for the requests. Defaults to the service itself.
                       items:
                         properties:
                           cluster:
                             type: string
                           filters:
                             description: >-
-                              What is done to the requests that go there, and to their answers, beside what
-                              the rule does.
+                              Filters for this backend's requests and responses, in addition to the rule's
+                              filters.
                             items:
                               properties:
                                 requestHeaderModifier:
-                                  description: Headers of the request.
+                                  description: Modifies request headers.
                                   properties:
                                     add:
-                                      description: Beside what was there.
+                                      description: Headers to add, keeping existing values.
                                       items:
                                         properties:
                                           name:
@@ -502,14 +507,14 @@ spec:
                                       minItems: 0
                                       type: array
                                     remove:
-                                      description: What is taken away.
+                                      description: Headers to remove.
                                       items:
                                         type: string
                                       maxItems: 16
                                       minItems: 0
                                       type: array
                                     set:
-                                      description: In place of what was there.
+                                      description: Headers to set, replacing existing values.
                                       items:
                                         properties:
                                           name:
@@ -525,7 +530,9 @@ spec:
                                       type: array
                                   type: object
                                 requestMirror:
-                                  description: A copy of requests, whose answers nobody sees. There may be 4.
+                                  description: >-
+                                    Mirrors requests to another backend and discards the responses. At most 4
+                                    mirrors.
                                   properties:
                                     backendRef:
                                       properties:
@@ -538,7 +545,7 @@ spec:
                                           minimum: 1
                                           type: integer
                                         weight:
-                                          description: Left out, it is 1.
+                                          description: Defaults to 1.
                                           maximum: 1000000
                                           minimum: 0
                                           type: integer
@@ -546,7 +553,7 @@ spec:
                                       - name
                                       type: object
                                     percent:
-                                      description: Left out, it is 100.
+                                      description: Defaults to 100.
                                       maximum: 100
                                       minimum: 0
                                       type: number
@@ -554,10 +561,10 @@ spec:
                                   - backendRef
                                   type: object
                                 responseHeaderModifier:
-                                  description: Headers of the answer.
+                                  description: Modifies response headers.
                                   properties:
                                     add:
-                                      description: Beside what was there.
+                                      description: Headers to add, keeping existing values.
                                       items:
                                         properties:
                                           name:
@@ -572,14 +579,14 @@ spec:
                                       minItems: 0
                                       type: array
                                     remove:
-                                      description: What is taken away.
+                                      description: Headers to remove.
                                       items:
                                         type: string
                                       maxItems: 16
                                       minItems: 0
                                       type: array
                                     set:
-                                      description: In place of what was there.
+                                      description: Headers to set, replacing existing values.
                                       items:
                                         properties:
                                           name:
@@ -595,7 +602,7 @@ spec:
                                       type: array
                                   type: object
                                 type:
-                                  description: Which field follows; it may be left out.
+                                  description: The filter type, matching the field that is set. Optional.
                                   enum:
                                   - RequestHeaderModifier
                                   - ResponseHeaderModifier
@@ -603,7 +610,7 @@ spec:
                                   - RequestMirror
                                   type: string
                                 urlRewrite:
-                                  description: Another host or path for the server.
+                                  description: Rewrites the host or path sent to the server.
                                   properties:
                                     hostname:
                                       type: string
@@ -631,7 +638,7 @@ spec:
                             minimum: 1
                             type: integer
                           weight:
-                            description: Left out, it is 1.
+                            description: Defaults to 1.
                             maximum: 1000000
                             minimum: 0
                             type: integer
@@ -642,116 +649,114 @@ spec:
                       minItems: 0
                       type: array
                     circuitBreaker:
-                      description: When a backend is left alone. What is left out has no limit.
+                      description: Limits that protect a backend from overload. Omitted limits do not apply.
                       properties:
                         consecutiveErrors:
-                          description: So many errors in a row open it.
+                          description: The breaker opens after this many consecutive errors.
                           maximum: 10000
                           minimum: 1
                           type: integer
                         maxConnections:
-                          description: Connections to a backend on a port of protocol tcp.
+                          description: Maximum connections to a backend on a tcp port.
                           maximum: 1000000
                           minimum: 1
                           type: integer
                         maxPendingRequests:
-                          description: Requests that wait until one of those is over; none when it is left out.
+                          description: Maximum requests queued while maxRequests is reached. Defaults to none.
                           maximum: 1000000
                           minimum: 1
                           type: integer
                         maxRequests:
-                          description: Requests that are under way to a backend.
+                          description: Maximum concurrent requests to a backend.
                           maximum: 1000000
                           minimum: 1
                           type: integer
                         openFor:
                           description: >-
-                            How long it stays open the first time; it doubles when probes fail. Left out,
-                            it is "5s".
+                            How long the breaker initially stays open; doubles when probes fail. Defaults
+                            to "5s".
                           type: string
                         probes:
-                          description: >-
-                            So many requests, one after the other, must succeed before it closes. Left out,
-                            it is 3.
+                          description: Consecutive requests that must succeed before the breaker closes. Defaults to 3.
                           maximum: 100
                           minimum: 1
                           type: integer
                         successRate:
-                          description: So few successes open it.
+                          description: The breaker opens when the success rate is too low.
                           properties:
                             minRequests:
-                              description: With fewer nothing is concluded. Left out, it is 20.
+                              description: Minimum number of requests before the rate is evaluated. Defaults to 20.
                               maximum: 1000000
                               minimum: 1
                               type: integer
                             percent:
-                              description: Less than this is too few.
+                              description: Minimum success rate.
                               maximum: 100
                               minimum: 0
                               type: number
                             window:
-                              description: Of the requests of this time. Left out, it is "10s".
+                              description: Period over which the rate is measured. Defaults to "10s".
                               type: string
                           required:
                           - percent
                           type: object
                       type: object
                     filters:
-                      description: What is done to requests and answers on their way, each at most once.
+                      description: Filters applied to requests and responses, each at most once.
                       items:
                         properties:
                           cors:
                             description: >-
-                              What browsers are told of scripts from elsewhere. Their questions are answered
-                              here.
+                              Cross-origin resource sharing. The sidecar responds to preflight requests
+                              itself.
                             properties:
                               allowCredentials:
-                                description: Whether cookies may go along. Left out, it is false.
+                                description: Whether requests may include credentials such as cookies. Defaults to false.
                                 type: boolean
                               allowHeaders:
-                                description: Headers that they may send; * for all.
+                                description: Request headers that scripts may send; * for all.
                                 items:
                                   type: string
                                 maxItems: 64
                                 minItems: 0
                                 type: array
                               allowMethods:
-                                description: Methods beside GET, HEAD and POST; * for all.
+                                description: Allowed methods in addition to GET, HEAD and POST; * for all.
                                 items:
                                   type: string
                                 maxItems: 16
                                 minItems: 0
                                 type: array
                               allowOrigins:
-                                description: "Where scripts may come from: https://shop.example, https://*.shop.example or *."
+                                description: "Allowed origins: https://shop.example, https://*.shop.example or *."
                                 items:
                                   type: string
                                 maxItems: 64
                                 minItems: 0
                                 type: array
                               exposeHeaders:
-                                description: Headers of answers that they may read; * for all.
+                                description: Response headers that scripts may read; * for all.
                                 items:
                                   type: string
                                 maxItems: 64
                                 minItems: 0
                                 type: array
                               maxAge:
-                                description: How long browsers may remember this. Left out, it is 5.
+                                description: How long browsers may cache a preflight response. Defaults to 5.
                                 maximum: 2147483647
                                 minimum: 1
                                 type: integer
                             type: object
                           faultInjection:
-                            description: Trouble made on purpose.
+                            description: Injects faults, for testing.
                             properties:
                               abort:
-                                description: Requests that are answered with an error.
+                                description: Fails requests with an error response.
                                 properties:
                                   grpcStatus:
                                     type: string
                                   percent:
-                                    description: Left out, it is 100.
+                                    description: Defaults to 100.
                                     maximum: 100
                                     minimum: 0
                                     type: number
@@ -761,12 +766,12 @@ spec:
                                     type: integer
                                 type: object
                               delay:
-                                description: Requests that wait before they go on.
+                                description: Delays requests.
                                 properties:
                                   duration:
                                     type: string
                                   percent:
-                                    description: Left out, it is 100.
+                                    description: Defaults to 100.
                                     maximum: 100
                                     minimum: 0
                                     type: number
@@ -774,7 +779,7 @@ spec:
                                 - duration
                                 type: object
                               headers:
-                                description: Only requests with all of these headers are troubled.
+                                description: Only requests with all of these headers are affected.
                                 items:
                                   properties:
                                     name:
@@ -795,10 +800,10 @@ spec:
                                 type: array
                             type: object
                           requestHeaderModifier:
-                            description: Headers of the request.
+                            description: Modifies request headers.
                             properties:
                               add:
-                                description: Beside what was there.
+                                description: Headers to add, keeping existing values.
                                 items:
                                   properties:
                                     name:
@@ -813,14 +818,14 @@ spec:
                                 minItems: 0
                                 type: array
                               remove:
-                                description: What is taken away.
+                                description: Headers to remove.
                                 items:
                                   type: string
                                 maxItems: 16
                                 minItems: 0
                                 type: array
                               set:
-                                description: In place of what was there.
+                                description: Headers to set, replacing existing values.
                                 items:
                                   properties:
                                     name:
@@ -836,7 +841,9 @@ spec:
                                 type: array
                             type: object
                           requestMirror:
-                            description: A copy of requests, whose answers nobody sees. There may be 4.
+                            description: >-
+                              Mirrors requests to another backend and discards the responses. At most 4
+                              mirrors.
                             properties:
                               backendRef:
                                 properties:
@@ -849,7 +856,7 @@ spec:
                                     minimum: 1
                                     type: integer
                                   weight:
-                                    description: Left out, it is 1.
+                                    description: Defaults to 1.
                                     maximum: 1000000
                                     minimum: 0
                                     type: integer
@@ -857,7 +864,7 @@ spec:
                                 - name
                                 type: object
                               percent:
-                                description: Left out, it is 100.
+                                description: Defaults to 100.
                                 maximum: 100
                                 minimum: 0
                                 type: number
@@ -865,9 +872,7 @@ spec:
                             - backendRef
                             type: object
                           requestRedirect:
-                            description: >-
-                              An answer that sends the client elsewhere; what is left out stays as it was
-                              asked for.
+                            description: Responds with a redirect. Omitted parts are taken from the request.
                             properties:
                               hostname:
                                 type: string
@@ -893,7 +898,7 @@ spec:
                                 - https
                                 type: string
                               statusCode:
-                                description: The status of the answer. Left out, it is 302.
+                                description: The response status. Defaults to 302.
                                 enum:
                                 - 301
                                 - 302
@@ -903,10 +908,10 @@ spec:
                                 type: integer
                             type: object
                           responseHeaderModifier:
-                            description: Headers of the answer.
+                            description: Modifies response headers.
                             properties:
                               add:
-                                description: Beside what was there.
+                                description: Headers to add, keeping existing values.
                                 items:
                                   properties:
                                     name:
@@ -921,14 +926,14 @@ spec:
                                 minItems: 0
                                 type: array
                               remove:
-                                description: What is taken away.
+                                description: Headers to remove.
                                 items:
                                   type: string
                                 maxItems: 16
                                 minItems: 0
                                 type: array
                               set:
-                                description: In place of what was there.
+                                description: Headers to set, replacing existing values.
                                 items:
                                   properties:
                                     name:
@@ -944,7 +949,7 @@ spec:
                                 type: array
                             type: object
                           type:
-                            description: Which field follows; it may be left out.
+                            description: The filter type, matching the field that is set. Optional.
                             enum:
                             - RequestHeaderModifier
                             - ResponseHeaderModifier
@@ -955,7 +960,7 @@ spec:
                             - CORS
                             type: string
                           urlRewrite:
-                            description: Another host or path for the server.
+                            description: Rewrites the host or path sent to the server.
                             properties:
                               hostname:
                                 type: string
@@ -978,27 +983,31 @@ spec:
                       type: array
                     hedge:
                       description: >-
-                        Another endpoint is asked, too, when the first takes long; the first answer
-                        counts. For requests that may be carried out twice (see retry.idempotent), with at
+                        Also sends a slow request to another endpoint and uses the first response.
+                        Applies to requests that are safe to repeat (see retry.idempotent), with a body of at
                         most 64 KiB.
                       properties:
                         after:
                           description: >-
-                            How long the first endpoint has for its answer. A little more than 95 of 100
-                            requests take is usual.
+                            How long to wait for the first endpoint's response. A typical value is slightly
+                            above the 95th percentile latency.
                           type: string
                         budget:
-                          description: "How much second tries may add to the load: the larger of two numbers."
+                          description: >-
+                            Limits the load added by hedged requests. The larger of the two allowances
+                            applies.
                           properties:
                             minPerSecond:
-                              description: For a second, so many, however few requests there are. Left out, it is 1.
+                              description: >-
+                                Extra attempts allowed per second, regardless of the request rate. Defaults to
+                                1.
                               maximum: 10000
                               minimum: 0
                               type: integer
                             percent:
                               description: >-
-                                For a hundred requests of the last ten seconds, so many further tries. Left
-                                out, it is 20.
+                                Extra attempts allowed, as a percentage of the requests in the last ten
+                                seconds. Defaults to 20.
                               maximum: 100
                               minimum: 0
                               type: number
@@ -1008,12 +1017,12 @@ spec:
                       type: object
                     matches:
                       description: >-
-                        It is for requests that match one of these; for all when it is left out. At
-                        most 128 in a route.
+                        The rule applies to requests that match any entry, or to all requests if
+                        omitted. At most 128 per route.
                       items:
                         properties:
                           headers:
-                            description: Headers that it has, all of them.
+                            description: Header conditions; all must match.
                             items:
                               properties:
                                 name:
@@ -1046,7 +1055,7 @@ spec:
                                 type: string
                             type: object
                           queryParams:
-                            description: Parameters of its query, all of them.
+                            description: Query parameter conditions; all must match.
                             items:
                               properties:
                                 name:
@@ -1070,24 +1079,24 @@ spec:
                       minItems: 0
                       type: array
                     name:
-                      description: What logs call it.
+                      description: The rule's name in logs.
                       type: string
                     rateLimit:
-                      description: How many requests pass; what is more gets 429.
+                      description: Request rate limit. Excess requests get 429.
                       properties:
                         burst:
-                          description: How many at once after a pause; those of a second when it is left out.
+                          description: Maximum burst after an idle period. Defaults to one second of requests.
                           maximum: 1000000
                           minimum: 1
                           type: integer
                         per:
-                          description: "What is counted. sidecar: what each sidecar of a caller sends, by itself. client: what each identity sends to an endpoint of the service, however many replicas it has; the endpoint's sidecar counts. Left out, it is \"sidecar\"."
+                          description: "Scope of the limit. sidecar: each calling sidecar limits its own requests. client: each endpoint's sidecar limits the requests of each identity, across all of its replicas. Defaults to \"sidecar\"."
                           enum:
                           - sidecar
                           - client
                           type: string
                         requestsPerSecond:
-                          description: How many in the long run.
+                          description: The sustained rate.
                           maximum: 1000000
                           minimum: 1
                           type: integer
@@ -1095,36 +1104,38 @@ spec:
                       - requestsPerSecond
                       type: object
                     retry:
-                      description: What is tried again, for requests whose body has at most 64 KiB.
+                      description: Retry policy, for requests with a body of at most 64 KiB.
                       properties:
                         attempts:
-                          description: How many tries may follow the first. Left out, it is 1.
+                          description: Maximum number of retries after the first attempt. Defaults to 1.
                           maximum: 10
                           minimum: 1
                           type: integer
                         backoff:
                           description: >-
-                            The longest pause before the second try; it doubles with each. Left out, it is
+                            Maximum delay before the first retry; doubles with each retry. Defaults to
                             "25ms".
                           type: string
                         budget:
-                          description: "How much retries may add to the load: the larger of two numbers."
+                          description: Limits the load added by retries. The larger of the two allowances applies.
                           properties:
                             minPerSecond:
-                              description: For a second, so many, however few requests there are. Left out, it is 1.
+                              description: >-
+                                Extra attempts allowed per second, regardless of the request rate. Defaults to
+                                1.
                               maximum: 10000
                               minimum: 0
                               type: integer
                             percent:
                               description: >-
-                                For a hundred requests of the last ten seconds, so many further tries. Left
-                                out, it is 20.
+                                Extra attempts allowed, as a percentage of the requests in the last ten
+                                seconds. Defaults to 20.
                               maximum: 100
                               minimum: 0
                               type: number
                           type: object
                         codes:
-                          description: Answers that are tried again.
+                          description: HTTP statuses that trigger a retry.
                           items:
                             maximum: 599
                             minimum: 400
@@ -1133,7 +1144,7 @@ spec:
                           minItems: 0
                           type: array
                         grpcCodes:
-                          description: gRPC answers that are tried again, for example unavailable.
+                          description: gRPC statuses that trigger a retry, for example unavailable.
                           items:
                             type: string
                           maxItems: 16
@@ -1141,15 +1152,15 @@ spec:
                           type: array
                         idempotent:
                           description: >-
-                            Whether requests may be carried out twice whatever their method is. Left out,
-                            it is false.
+                            Whether requests are safe to repeat regardless of their method. Defaults to
+                            false.
                           type: boolean
                         maxBackoff:
-                          description: The longest pause at all. Left out, it is "250ms".
+                          description: Upper limit for the delay between retries. Defaults to "250ms".
                           type: string
                         "on":
                           description: >-
-                            What is tried again. Left out, it is
+                            Failures that trigger a retry. Defaults to
                             ["connect-failure","refused","reset-before-response"].
                           items:
                             enum:
@@ -1164,21 +1175,23 @@ spec:
                           type: array
                       type: object
                     sessionAffinity:
-                      description: What requests have in common that go to the same endpoint.
+                      description: Requests with the same value of this key go to the same endpoint.
                       x-kubernetes-preserve-unknown-fields: true
                     timeouts:
                       description: >-
-                        How long requests may take; what a caller says itself counts, too, where it is
-                        shorter. 0s is no limit.
+                        Request timeouts. A shorter deadline from the caller takes precedence. 0s means
+                        no limit.
                       properties:
                         backendRequest:
-                          description: Each try, until its answer begins.
+                          description: Timeout for each attempt, until the response starts.
                           type: string
                         backendResponse:
-                          description: "Each try, until all of its answer has come: what backendRequest is in an HTTPRoute."
+                          description: >-
+                            Timeout for each attempt, until the response is complete. Equivalent to
+                            backendRequest in an HTTPRoute.
                           type: string
                         request:
-                          description: The whole request, with all that is tried for it.
+                          description: Timeout for the whole request, including all attempts.
                           type: string
                       type: object
                   type: object
@@ -1267,8 +1280,8 @@ spec:
     schema:
       openAPIV3Schema:
         description: >-
-          A service of this cluster that is offered to linked clusters. Its name is the
-          service's.
+          Offers a service of this cluster to linked clusters. It has the same name as
+          the service.
         properties:
           apiVersion:
             type: string
@@ -1279,9 +1292,9 @@ spec:
           spec:
             properties:
               to:
-                description: >-
-                  The clusters that it is offered to, linked or not yet; ["*"] is every linked
-                  cluster, now and later. Left out, it is ["*"].
+                description: |-
+                  The clusters to offer the service to, which need not be linked yet; ["*"] means all current
+                  and future linked clusters. Defaults to ["*"].
                 items:
                   type: string
                 maxItems: 1000
@@ -1363,8 +1376,8 @@ spec:
     schema:
       openAPIV3Schema:
         description: >-
-          The agreement with another cluster to carry traffic and share services. Its
-          name is the cluster's.
+          A link for exchanging traffic and sharing services with another cluster. It has
+          the same name as that cluster.
         properties:
           apiVersion:
             type: string
@@ -1376,35 +1389,36 @@ spec:
             properties:
               invitation:
                 description: >-
-                  Where the output of `causeway link invite` of the other cluster is. It makes
-                  the link where none stands, and is not looked at afterwards.
+                  The Secret with the output of `causeway link invite` from the other cluster. It
+                  is used only to create the link.
                 properties:
                   key:
-                    description: Its key with the invitation. Left out, it is "invitation".
+                    description: The key that holds the invitation. Defaults to "invitation".
                     type: string
                   secretName:
-                    description: A Secret of the namespace that Causeway is installed in.
+                    description: A Secret in the namespace where Causeway is installed.
                     type: string
                 required:
                 - secretName
                 type: object
               mergeNamespaces:
-                description: >-
-                  Namespaces in which the peer's services join local ones of the same name; "*"
-                  is all of them, [] is none. Left out, it is "*".
+                description: |-
+                  Namespaces in which the peer's services merge with local ones of the same name; "*" means
+                  all, [] means none. Defaults to "*".
                 x-kubernetes-preserve-unknown-fields: true
               paused:
-                description: Whether services are not shared over it for now. Left out, it is false.
+                description: Whether the link is paused. A paused link shares no services. Defaults to false.
                 type: boolean
               stale:
                 description: |-
-                  What becomes of the peer's services while the link is silent: they are used when nobody else offers them (serve-last),
-                  so for a while and then not at all (ejectAfter), or not at all (fence). Left out, it is "serve-last".
+                  How the peer's services are treated while the link is stale: used only if no other cluster
+                  offers them (serve-last), the same until a timeout and then not used (ejectAfter), or not
+                  used at all (fence). Defaults to "serve-last".
                 x-kubernetes-preserve-unknown-fields: true
               transit:
                 description: |-
-                  Whether traffic between this peer and others may pass through this cluster, and traffic of this cluster through the peer. It must
-                  be on at both ends of the link. Left out, it is false.
+                  Whether the peer may reach other clusters through this one, and this cluster through the
+                  peer. Must be enabled at both ends of the link. Defaults to false.
                 type: boolean
             type: object
           status:
@@ -1482,8 +1496,8 @@ spec:
     schema:
       openAPIV3Schema:
         description: >-
-          A platform by whose word workloads join without a token (causeway sidecar
-          --join-with), and what they may serve.
+          A platform that attests workloads so that they can join without a token
+          (causeway sidecar --join-with), and the services they may serve.
         properties:
           apiVersion:
             type: string
@@ -1495,159 +1509,171 @@ spec:
             properties:
               allow:
                 description: >-
-                  Who may join. Left out, every service account of Kubernetes, with any service
-                  of its own namespace; for the instances of a cloud it has to be given.
+                  Which workloads may join. Required for cloud instances. If omitted for
+                  Kubernetes, every service account may join and serve any service in its own namespace.
                 items:
                   properties:
                     account:
-                      description: "aws: the number of their account. It has to be given."
+                      description: "aws: the account number. Required."
                       type: string
                     compartment:
-                      description: "oci: the OCID of their compartment; what is in compartments below it does not count."
+                      description: "oci: the compartment OCID. Subcompartments are not included."
                       type: string
                     identity:
-                      description: "Clouds: the identity that the instances get. The first entry counts that is for an instance and its services."
+                      description: "Clouds: the identity given to the instances. The first entry that matches an instance and its services applies."
                       type: string
                     instance:
-                      description: "oci: the OCID of an instance. aws: its id. gcp and azure: its name."
+                      description: "oci: the instance OCID. aws: the instance ID. gcp and azure: the instance name."
                       type: string
                     managedIdentity:
-                      description: "azure: the name of the user-assigned identity that the token is of."
+                      description: "azure: the name of the user-assigned identity that the token belongs to."
                       type: string
                     namespace:
-                      description: "Kubernetes: their namespace there, which is that of their identity, too."
+                      description: "Kubernetes: the namespace, which is also the namespace of their identity."
                       type: string
                     project:
-                      description: "gcp: the id of their project. It has to be given."
+                      description: "gcp: the project ID. Required."
                       type: string
                     region:
-                      description: "aws: their region."
+                      description: "aws: the region."
                       type: string
                     resourceGroup:
-                      description: "azure: their resource group."
+                      description: "azure: the resource group."
                       type: string
                     serviceAccount:
-                      description: "Kubernetes: their service account; left out, each one of the namespace. gcp: the address of the instance's service account."
+                      description: "Kubernetes: the service account; defaults to all in the namespace. gcp: the email address of the instance's service account."
                       type: string
                     services:
                       description: >-
-                        What they may serve, of whatever namespace; left out, all of their own
-                        namespace.
+                        The services they may serve, in any namespace. Defaults to all services in
+                        their own namespace.
                       items:
                         type: string
                       maxItems: 64
                       type: array
                     subscription:
-                      description: "azure: the id of their subscription. It has to be given."
+                      description: "azure: the subscription ID. Required."
                       type: string
                     tenancy:
-                      description: "oci: the OCID of their tenancy. It has to be given."
+                      description: "oci: the tenancy OCID. Required."
                       type: string
                     zone:
-                      description: "gcp: their zone."
+                      description: "gcp: the zone."
                       type: string
                   type: object
                 maxItems: 256
                 minItems: 1
                 type: array
               aws:
-                description: Amazon Web Services, whose instances have signed identity documents.
+                description: Amazon Web Services, using signed instance identity documents.
                 properties:
                   certificates:
-                    description: "The certificates of the regions for the base64-encoded signature (RSA), in PEM: Amazon's documentation lists them."
+                    description: >-
+                      The regions' certificates for the base64-encoded signature (RSA), in PEM, as
+                      listed in the AWS documentation.
                     type: string
                   maxAge:
                     description: >-
-                      For how long after its start an instance may join, such as 1h; left out,
-                      always, for its document never expires.
+                      How long after launch an instance may join, such as 1h. If omitted there is no
+                      limit, because identity documents never expire.
                     type: string
                 required:
                 - certificates
                 type: object
               azure:
-                description: Azure, whose virtual machines have tokens of managed identities.
+                description: Azure, using the managed identity tokens of virtual machines.
                 properties:
                   audience:
-                    description: "Whom the tokens are for: the URI of an application of the tenant, as the sidecars say it with --join-with azure:AUDIENCE. Left out, it is \"api://causeway\"."
+                    description: "The token audience: the URI of an application in the tenant, as passed to sidecars with --join-with azure:AUDIENCE. Defaults to \"api://causeway\"."
                     type: string
                   certificateAuthority:
                     description: >-
-                      The CA by which the server of the keys is known, in PEM; left out, one that the
-                      gateways' machines trust.
+                      The CA that verifies the key server, in PEM. Defaults to the system roots of
+                      the gateway hosts.
                     type: string
                   issuer:
-                    description: "The issuer of the tenant: https://sts.windows.net/TENANT/, with its id."
+                    description: "The tenant's issuer: https://sts.windows.net/TENANT/, where TENANT is the tenant ID."
                     type: string
                   jwks:
-                    description: "The keys that sign the tokens, for Kubernetes what kubectl get --raw /openid/v1/jwks prints. Better leave it out, or give jwksUri: issuers change them."
+                    description: >-
+                      The token signing keys; for Kubernetes, the output of kubectl get --raw
+                      /openid/v1/jwks. Issuers rotate their keys, so prefer jwksUri or omit both.
                     x-kubernetes-preserve-unknown-fields: true
                   jwksUri:
                     description: >-
-                      Where the keys are published, https://HOST/openid/v1/jwks for example. Without
-                      it and jwks, the issuer is asked for that.
+                      URL of the published keys, for example https://HOST/openid/v1/jwks. If this and
+                      jwks are omitted, the URL is discovered from the issuer.
                     type: string
                 required:
                 - issuer
                 type: object
               gcp:
-                description: Google Cloud, whose instances have identity tokens.
+                description: Google Cloud, using instance identity tokens.
                 properties:
                   audience:
                     description: >-
-                      Whom the tokens are for, as the sidecars say it with --join-with gcp:AUDIENCE.
-                      Left out, it is "causeway".
+                      The token audience, as passed to sidecars with --join-with gcp:AUDIENCE.
+                      Defaults to "causeway".
                     type: string
                   certificateAuthority:
                     description: >-
-                      The CA by which the server of the keys is known, in PEM; left out, one that the
-                      gateways' machines trust.
+                      The CA that verifies the key server, in PEM. Defaults to the system roots of
+                      the gateway hosts.
                     type: string
                   issuer:
                     description: >-
-                      Who signs the tokens of instances. Left out, it is
+                      The issuer of instance identity tokens. Defaults to
                       "https://accounts.google.com".
                     type: string
                   jwks:
-                    description: "The keys that sign the tokens, for Kubernetes what kubectl get --raw /openid/v1/jwks prints. Better leave it out, or give jwksUri: issuers change them."
+                    description: >-
+                      The token signing keys; for Kubernetes, the output of kubectl get --raw
+                      /openid/v1/jwks. Issuers rotate their keys, so prefer jwksUri or omit both.
                     x-kubernetes-preserve-unknown-fields: true
                   jwksUri:
                     description: >-
-                      Where the keys are published, https://HOST/openid/v1/jwks for example. Without
-                      it and jwks, the issuer is asked for that.
+                      URL of the published keys, for example https://HOST/openid/v1/jwks. If this and
+                      jwks are omitted, the URL is discovered from the issuer.
                     type: string
                 type: object
               kubernetes:
-                description: A Kubernetes cluster, whose service-account tokens are verified by its keys.
+                description: A Kubernetes cluster, whose service account tokens are verified with its keys.
                 properties:
                   audience:
                     description: >-
-                      Whom the tokens are for, as the pods' volumes say it. Give each mesh cluster
-                      its own where several trust one issuer. Left out, it is "causeway".
+                      The token audience, as set in the pods' projected volumes. Use a different one
+                      for each mesh cluster that trusts the same issuer. Defaults to "causeway".
                     type: string
                   certificateAuthority:
                     description: >-
-                      The CA by which the server of the keys is known, in PEM; left out, one that the
-                      gateways' machines trust.
+                      The CA that verifies the key server, in PEM. Defaults to the system roots of
+                      the gateway hosts.
                     type: string
                   issuer:
-                    description: "The issuer, to the letter: kubectl get --raw /.well-known/openid-configuration tells it."
+                    description: >-
+                      The exact issuer, as shown by kubectl get --raw
+                      /.well-known/openid-configuration.
                     type: string
                   jwks:
-                    description: "The keys that sign the tokens, for Kubernetes what kubectl get --raw /openid/v1/jwks prints. Better leave it out, or give jwksUri: issuers change them."
+                    description: >-
+                      The token signing keys; for Kubernetes, the output of kubectl get --raw
+                      /openid/v1/jwks. Issuers rotate their keys, so prefer jwksUri or omit both.
                     x-kubernetes-preserve-unknown-fields: true
                   jwksUri:
                     description: >-
-                      Where the keys are published, https://HOST/openid/v1/jwks for example. Without
-                      it and jwks, the issuer is asked for that.
+                      URL of the published keys, for example https://HOST/openid/v1/jwks. If this and
+                      jwks are omitted, the URL is discovered from the issuer.
                     type: string
                 required:
                 - issuer
                 type: object
               oci:
-                description: Oracle Cloud Infrastructure, whose instances have certificates.
+                description: Oracle Cloud Infrastructure, using instance certificates.
                 properties:
                   certificateAuthority:
-                    description: "The roots of the regions, in PEM: what https://auth.REGION.oraclecloud.com/v1/instancePrincipalRootCACertificates tells."
+                    description: >-
+                      The regions' root certificates, in PEM, from
+                      https://auth.REGION.oraclecloud.com/v1/instancePrincipalRootCACertificates.
                     type: string
                 required:
                 - certificateAuthority
