@@ -153,13 +153,13 @@ impl SourceTable {
 
     /// Removes probed addresses not seen since `since_ms`. Returns whether there were any.
     pub(super) fn expire(&mut self, since_ms: u64) -> bool {
-        let silent = |source: &AdmittedSource| {
+        let is_idle = |source: &AdmittedSource| {
             source.class != SourceClass::Control && source.last_seen_ms.load(Relaxed) <= since_ms
         };
         let gone: Vec<SocketAddr> = self
             .by_addr
             .iter()
-            .filter(|(_, source)| silent(source))
+            .filter(|(_, source)| is_idle(source))
             .map(|(&addr, _)| addr)
             .collect();
         gone.iter().for_each(|&addr| self.remove(addr));

@@ -141,7 +141,7 @@ impl ForwarderInputs {
 
     /// Adds or updates a service.
     pub fn set_service(&mut self, handle: ServiceHandle, route: ServiceTargets) {
-        if self.services.get(&handle).is_none_or(|snapshot| **snapshot != route) {
+        if self.services.get(&handle).is_none_or(|current| **current != route) {
             Arc::make_mut(&mut self.services).insert(handle, Arc::new(route));
         }
     }

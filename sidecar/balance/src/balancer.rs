@@ -88,8 +88,8 @@ impl<K: Copy + Ord> Balancer<K> {
         random: [f64; 3],
     ) -> Option<BalancerChoice<K>> {
         self.track(candidates, now);
-        if let [single] = candidates
-            && let Some(choice) = self.single(single, now)
+        if let [candidate] = candidates
+            && let Some(choice) = self.single(candidate, now)
         {
             return Some(choice);
         }
@@ -136,13 +136,19 @@ impl<K: Copy + Ord> Balancer<K> {
     }
 
     /// Fast path for a single healthy candidate whose tier already has all the load.
-    fn single(&mut self, single: &EndpointCandidate<K>, now: Instant) -> Option<BalancerChoice<K>> {
-        let weight = f64::from(single.weight.max(1));
-        let endpoint = self.endpoints.get_mut(&single.key)?;
-        let usable =
-            single.healthy && single.reachable && !single.tried && endpoint.outlier.is_active();
+    fn single(
+        &mut self,
+        candidate: &EndpointCandidate<K>,
+        now: Instant,
+    ) -> Option<BalancerChoice<K>> {
+        let weight = f64::from(candidate.weight.max(1));
+        let endpoint = self.endpoints.get_mut(&candidate.key)?;
+        let usable = candidate.healthy
+            && candidate.reachable
+            && !candidate.tried
+            && endpoint.outlier.is_active();
         let in_flight = f64::from(endpoint.in_flight);
-        let load = TierLoad { tier: single.tier, total: weight, available: weight, in_flight };
+        let load = TierLoad { tier: candidate.tier, total: weight, available: weight, in_flight };
         if !usable || !self.spillover.keeps_full_share(&load, now) {
             return None;
         }
@@ -152,8 +158,8 @@ impl<K: Copy + Ord> Balancer<K> {
         endpoint.in_flight = endpoint.in_flight.saturating_add(1);
         endpoint.served += 1.0 / endpoint.weight(weight, &self.settings, now);
         Some(BalancerChoice {
-            key: single.key,
-            tier: single.tier,
+            key: candidate.key,
+            tier: candidate.tier,
             share: 1.0,
             spilled: 0.0,
             trial: false,

@@ -229,11 +229,9 @@ impl BootstrapState {
     }
 
     async fn try_attach(&mut self) -> Result<(ClusterFacts, Attached), AttemptError> {
-        preflight::check_token_expiry(
-            &self.config,
-            self.enroller.needs_to_join(),
-            SystemTime::now(),
-        )?;
+        if self.enroller.needs_to_join() {
+            preflight::check_token_expiry(&self.config, SystemTime::now())?;
+        }
         if let Some(member) = self.enroller.join_if_needed().await? {
             if !member.trusted_before {
                 self.restored.trust_revision = Revision::default();

@@ -482,7 +482,7 @@ impl DnsHandler {
 
 impl std::fmt::Debug for DnsHandler {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        f.debug_struct("Handler").field("zones", &self.zones).finish_non_exhaustive()
+        f.debug_struct("DnsHandler").field("zones", &self.zones).finish_non_exhaustive()
     }
 }
 

@@ -256,12 +256,12 @@ impl CaptureFlagParser<'_> {
         names: &[String],
         look_up: impl Fn(&dyn HostInfo, &str) -> Option<u32>,
     ) -> Vec<u32> {
-        let mut resolve_ids = Vec::with_capacity(names.len());
+        let mut ids = Vec::with_capacity(names.len());
         for name in names {
             // u32::MAX is not a valid id: system calls treat it as "unchanged".
             let number = name.parse().ok().filter(|&number| number != u32::MAX);
             match number.or_else(|| look_up(self.host, name)) {
-                Some(number) => resolve_ids.push(number),
+                Some(number) => ids.push(number),
                 None => self.reject(
                     flag,
                     Some(name),
@@ -269,9 +269,9 @@ impl CaptureFlagParser<'_> {
                 ),
             }
         }
-        resolve_ids.sort_unstable();
-        resolve_ids.dedup();
-        resolve_ids
+        ids.sort_unstable();
+        ids.dedup();
+        ids
     }
 
     fn port(&mut self, flag: &str, text: Option<&str>, fallback: u16) -> u16 {

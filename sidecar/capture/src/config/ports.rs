@@ -34,22 +34,21 @@ impl PortRanges {
 
     /// Whether `port` is in the set.
     pub fn contains(&self, port: u16) -> bool {
-        self.ranges.iter().any(|parse_range| parse_range.contains(&port))
+        self.ranges.iter().any(|range| range.contains(&port))
     }
 }
 
 impl FromIterator<RangeInclusive<u16>> for PortRanges {
     fn from_iter<I: IntoIterator<Item = RangeInclusive<u16>>>(ranges: I) -> Self {
-        let mut given: Vec<_> =
-            ranges.into_iter().filter(|parse_range| !parse_range.is_empty()).collect();
-        given.sort_unstable_by_key(|parse_range| *parse_range.start());
+        let mut given: Vec<_> = ranges.into_iter().filter(|range| !range.is_empty()).collect();
+        given.sort_unstable_by_key(|range| *range.start());
         let mut merged: Vec<RangeInclusive<u16>> = Vec::with_capacity(given.len());
-        for parse_range in given {
+        for range in given {
             match merged.last_mut() {
-                Some(before) if *parse_range.start() <= before.end().saturating_add(1) => {
-                    *before = *before.start()..=*before.end().max(parse_range.end());
+                Some(before) if *range.start() <= before.end().saturating_add(1) => {
+                    *before = *before.start()..=*before.end().max(range.end());
                 }
-                _ => merged.push(parse_range),
+                _ => merged.push(range),
             }
         }
         Self { ranges: merged }
@@ -58,9 +57,9 @@ impl FromIterator<RangeInclusive<u16>> for PortRanges {
 
 impl fmt::Display for PortRanges {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        for (index, parse_range) in self.ranges.iter().enumerate() {
+        for (index, range) in self.ranges.iter().enumerate() {
             let gap = if index == 0 { "" } else { ", " };
-            match (parse_range.start(), parse_range.end()) {
+            match (range.start(), range.end()) {
                 (first, last) if first == last => write!(f, "{gap}{first}")?,
                 (first, last) => write!(f, "{gap}{first}-{last}")?,
             }

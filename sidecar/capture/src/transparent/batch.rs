@@ -2,8 +2,8 @@
 //! crate's only unsafe code; their results are parsed as bytes.
 #![allow(
     unsafe_code,
-    reason = "recvmmsg and two socket options take pointers; each block says why its pointers are \
-        valid"
+    reason = "recvmmsg and two socket options take pointers; each block documents why its pointers \
+        are valid"
 )]
 
 use causeway_model::Vip;

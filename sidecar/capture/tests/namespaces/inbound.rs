@@ -1,6 +1,6 @@
 //! Plain traffic from other hosts to served ports.
 
-use crate::programs::{Standing, ask, ask_udp, serve, serve_udp};
+use crate::programs::{OpenConnection, ask, ask_udp, serve, serve_udp};
 use crate::{SIDECAR, config, hosts};
 use causeway_capture::plan::INBOUND_CHECK;
 use causeway_capture::{CaptureMode, CaptureOptions, InboundMode, install, remove};
@@ -26,7 +26,7 @@ fn plain_traffic_is_refused_if_asked_for_and_passed_otherwise() {
     serve_udp("[::]:9000", "application");
     hosts.at_peer(|| serve_udp("10.77.0.2:9200", "peer"));
     let listener = TcpListener::bind("10.77.0.1:8082").unwrap();
-    let mut standing = Standing::new(&listener, || {
+    let mut open_connection = OpenConnection::new(&listener, || {
         hosts.at_peer(|| TcpStream::connect("10.77.0.1:8082").unwrap())
     });
     let mut refuse = options(InboundMode::Refuse);
@@ -47,7 +47,7 @@ fn plain_traffic_is_refused_if_asked_for_and_passed_otherwise() {
         assert_eq!(ask_udp(&format!("{addr}:9000")).unwrap(), "application");
     }
     assert_eq!(ask("127.0.0.1:8080").unwrap(), "application");
-    standing.works();
+    open_connection.works();
     // how the sidecar, which may not read the rules, sees that they are there
     assert_eq!(
         ask(&format!("{INBOUND_CHECK}:8080")).unwrap_err().kind(),

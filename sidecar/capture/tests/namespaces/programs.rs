@@ -92,13 +92,13 @@ fn application_udp_from(port: u16, addr: &str) -> UdpSocket {
     socket
 }
 
-/// A connection that stands, with both ends.
-pub(crate) struct Standing {
+/// An open connection, with both ends.
+pub(crate) struct OpenConnection {
     client: TcpStream,
     server: TcpStream,
 }
 
-impl Standing {
+impl OpenConnection {
     pub(crate) fn new(listener: &TcpListener, connect: impl FnOnce() -> TcpStream) -> Self {
         let client = connect();
         let (server, _) = listener.accept().unwrap();

@@ -2,7 +2,7 @@
 
 use crate::hosts::said;
 use crate::programs::{
-    Standing, application_udp, ask, ask_udp, ask_udp_from, serve, serve_captured, serve_udp,
+    OpenConnection, application_udp, ask, ask_udp, ask_udp_from, serve, serve_captured, serve_udp,
 };
 use crate::{APP, EXCLUDED, RESOLVER, SIDECAR, as_user, config, hosts};
 use causeway_capture::{
@@ -33,11 +33,12 @@ fn tcp_goes_to_the_sidecar_but_for_what_is_excluded() {
         }
     });
     let listener = hosts.at_peer(|| TcpListener::bind("192.0.2.1:9000").unwrap());
-    let mut standing = Standing::new(&listener, || TcpStream::connect("192.0.2.1:9000").unwrap());
+    let mut open_connection =
+        OpenConnection::new(&listener, || TcpStream::connect("192.0.2.1:9000").unwrap());
     serve("10.77.0.1:7000", "here");
     serve("[fd77::1]:7000", "here");
     install(&redirect()).unwrap();
-    standing.works();
+    open_connection.works();
     // nobody listens yet
     assert_eq!(ask("192.0.2.1:80").unwrap_err().kind(), std::io::ErrorKind::ConnectionRefused);
     serve_captured("127.0.0.1:15001");
@@ -75,7 +76,7 @@ fn tcp_goes_to_the_sidecar_but_for_what_is_excluded() {
     // the sidecar cannot reach itself by mistake
     assert!(as_user(SIDECAR, || ask("240.0.0.7:80")).is_err());
     assert_eq!(ask("127.0.0.1:15001").unwrap(), "not captured: NotConnected");
-    standing.works();
+    open_connection.works();
     remove().unwrap();
     assert_eq!(ask("192.0.2.1:80").unwrap(), "peer");
 }

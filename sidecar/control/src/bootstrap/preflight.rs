@@ -68,7 +68,7 @@ pub(super) fn usable_identity(
         });
     };
     check_token_scope(credential, config)?;
-    check_token_expiry(config, true, now)?;
+    check_token_expiry(config, now)?;
     Ok(None)
 }
 
@@ -106,14 +106,13 @@ pub(super) fn check_token_scope(
     }
 }
 
-/// Checks that the token has not expired, if one is needed. Platform evidence is only read when it
+/// Checks that the token has not expired. Platform evidence is only read when it
 /// is sent.
 pub(super) fn check_token_expiry(
     config: &WorkloadConfig,
-    needed: bool,
     now: SystemTime,
 ) -> Result<(), BootstrapError> {
-    let Some(JoinCredential::Token(token)) = config.credential.as_ref().filter(|_| needed) else {
+    let Some(JoinCredential::Token(token)) = &config.credential else {
         return Ok(());
     };
     let now = unix_secs(now);
