@@ -85,5 +85,5 @@ async fn an_unresponsive_service_times_out() {
     let silent = TcpListener::bind((Ipv4Addr::LOCALHOST, 0)).unwrap();
     let answer = azure().evidence(silent.local_addr().unwrap(), b"").await;
     let Err(AttemptError::Fatal(error)) = answer else { panic!("it says nothing") };
-    assert!(error.to_string().contains("nobody answered within 2s"), "{error}");
+    assert!(error.to_string().contains("no response within 2s"), "{error}");
 }

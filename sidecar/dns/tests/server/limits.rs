@@ -33,7 +33,7 @@ async fn questions_beyond_the_bound_are_refused_and_known_names_are_not() {
     for task in waiting {
         let answer = task.await.unwrap();
         assert_eq!(answer.response_code, ResponseCode::ServFail);
-        assert!(extended_error(&answer).unwrap().1.contains("within 2s"));
+        assert!(extended_error(&answer).unwrap().1.contains("timed out after 2s"));
     }
     assert_eq!(
         world.ask("nobody.shop.mesh.", RecordType::A).await.response_code,
