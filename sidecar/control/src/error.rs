@@ -105,8 +105,8 @@ pub enum BootstrapError {
     /// The platform's evidence file cannot be read.
     #[error(
         "cannot read the workload's identity evidence from {}: {cause}; have the platform provide \
-         it (on Kubernetes, with a serviceAccountToken volume; see \"Kubernetes\" in \
-         deploy/README.md), or specify the file with --join-with",
+         it (on Kubernetes, with a serviceAccountToken volume; see \
+         docs/kubernetes-host-gateways.md), or specify the file with --join-with",
         path.display()
     )]
     Evidence {
