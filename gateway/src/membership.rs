@@ -6,7 +6,7 @@ pub(crate) mod quorum;
 
 pub(crate) use leave::leave;
 
-use causeway_catalog::{Catalog, Refusal};
+use causeway_catalog::{Catalog, CommandRefusal};
 use causeway_gateway_state::{GatewayState, StateChange};
 use causeway_model::NodeId;
 use causeway_store::ProposeError;
@@ -21,7 +21,7 @@ const POLL_INTERVAL: Duration = Duration::from_millis(500);
 const HANDOVER_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// Maintains membership until shutdown. Fails if this gateway was removed.
-pub(crate) async fn run(state: GatewayState) -> Result<(), Refusal> {
+pub(crate) async fn run(state: GatewayState) -> Result<(), CommandRefusal> {
     let (mut watch, stop) = (state.registry.watch(), state.tasks.token());
     let mut tick = tokio::time::interval(POLL_INTERVAL);
     tick.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
@@ -35,7 +35,7 @@ pub(crate) async fn run(state: GatewayState) -> Result<(), Refusal> {
         let (catalog, node) = (state.catalog(), state.node.id());
         if catalog.removed_at(node).is_some() {
             transfer_leadership(&state).await;
-            return Err(Refusal::GatewayRemoved { node });
+            return Err(CommandRefusal::GatewayRemoved { node });
         }
         let now_draining = catalog.is_draining(node);
         if std::mem::replace(&mut draining, now_draining) != now_draining {

@@ -184,7 +184,7 @@ impl Tasks {
     where
         F: Future<Output: TaskOutput> + Send + 'static,
     {
-        handle.spawn(self.supervise(name.into(), false, task))
+        handle.spawn(self.supervise(name.into(), Criticality::Normal, task))
     }
 
     /// Runs a task that must last until it is cancelled. If it fails, panics or exits early, all
@@ -206,7 +206,7 @@ impl Tasks {
     where
         F: Future<Output: TaskOutput> + Send + 'static,
     {
-        handle.spawn(self.supervise(name.into(), true, task))
+        handle.spawn(self.supervise(name.into(), Criticality::Critical, task))
     }
 
     /// Runs `body` on its own OS thread. It must return soon after its token is cancelled.
@@ -218,7 +218,7 @@ impl Tasks {
         F: FnOnce(CancellationToken) -> T + Send + 'static,
         T: TaskOutput,
     {
-        self.thread(name.into(), false, body)
+        self.thread(name.into(), Criticality::Normal, body)
     }
 
     /// Runs `body` on its own OS thread as a critical task, see [`Tasks::spawn_critical`].
@@ -230,7 +230,7 @@ impl Tasks {
         F: FnOnce(CancellationToken) -> T + Send + 'static,
         T: TaskOutput,
     {
-        self.thread(name.into(), true, body)
+        self.thread(name.into(), Criticality::Critical, body)
     }
 
     /// Records the failure of `task`, unless one is already recorded, and cancels all groups.
@@ -278,7 +278,7 @@ impl Tasks {
     fn supervise<F>(
         &self,
         name: String,
-        critical: bool,
+        criticality: Criticality,
         task: F,
     ) -> impl Future<Output = ()> + Send + 'static
     where
@@ -288,12 +288,12 @@ impl Tasks {
         let (tasks, alive) = (self.clone(), TaskRegistration::new(&self.group, &name));
         // unwind safety: the task's state is not used after a panic
         AssertUnwindSafe(task).catch_unwind().map(move |end| {
-            tasks.on_task_ended(&name, critical, end.map(TaskOutput::error));
+            tasks.on_task_ended(&name, criticality, end.map(TaskOutput::error));
             drop(alive);
         })
     }
 
-    fn thread<F, T>(&self, name: String, critical: bool, body: F) -> io::Result<()>
+    fn thread<F, T>(&self, name: String, criticality: Criticality, body: F) -> io::Result<()>
     where
         F: FnOnce(CancellationToken) -> T + Send + 'static,
         T: TaskOutput,
@@ -303,7 +303,7 @@ impl Tasks {
             (self.clone(), TaskRegistration::new(&self.group, &shared), self.token());
         std::thread::Builder::new().name(name).spawn(move || {
             let end = catch_unwind(AssertUnwindSafe(|| body(token).error()));
-            tasks.on_task_ended(&shared, critical, end);
+            tasks.on_task_ended(&shared, criticality, end);
             drop(alive);
         })?;
         Ok(())
@@ -312,11 +312,11 @@ impl Tasks {
     fn on_task_ended(
         &self,
         name: &str,
-        critical: bool,
+        criticality: Criticality,
         end: Result<Option<String>, Box<dyn Any + Send>>,
     ) {
         // a failure during shutdown is not its cause
-        let critical = critical && !self.group.token.is_cancelled();
+        let critical = criticality == Criticality::Critical && !self.group.token.is_cancelled();
         let reason = match end {
             Ok(None) if critical => "exited unexpectedly".to_owned(),
             Ok(None) => return,
@@ -329,6 +329,13 @@ impl Tasks {
             tracing::error!(task = name, reason, "a task failed");
         }
     }
+}
+
+/// Whether the end of a task stops its group.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Criticality {
+    Normal,
+    Critical,
 }
 
 impl fmt::Debug for Tasks {

@@ -9,7 +9,7 @@ mod udp;
 pub(crate) use balance::{BalanceMetrics, PortBalancerMetrics};
 pub(crate) use direction::TrafficDirection;
 pub(crate) use pairs::PairMetrics;
-pub(crate) use udp::{DropReason, FlowCounters, UdpDirectionMetrics, UdpMetrics};
+pub(crate) use udp::{FlowCounters, UdpDirectionMetrics, UdpDropReason, UdpMetrics};
 
 use causeway_control::{ClusterNames, DryRunBuffer};
 use causeway_jwks::JwksMetrics;

@@ -10,10 +10,8 @@ use crate::failure::CliError;
 use crate::output::{self, OutputArgs, TextTable, instant, list, relative, rtt, seconds, yes_no};
 use anyhow::{Context, Result};
 use causeway_api::text::pluralize;
-use causeway_api::{
-    AcceptInviteRequest, CreatedToken, InviteRequest, LinkInfo, LinkPolicyRequest, StalePolicyInfo,
-};
-use causeway_model::{ClusterName, Label};
+use causeway_api::{AcceptInviteRequest, CreatedToken, InviteRequest, LinkInfo, LinkPolicyRequest};
+use causeway_model::{ClusterName, Label, StalePolicy};
 use causeway_runtime::ConfigDuration;
 use causeway_wire::join_token::{LinkToken, MAX_TOKEN};
 use std::io::Read;
@@ -290,11 +288,11 @@ fn details(link: &LinkInfo) -> String {
     summary.field(
         "when silent",
         match link.stale {
-            StalePolicyInfo::ServeLast => "its services are used last".to_owned(),
-            StalePolicyInfo::EjectAfter { seconds } => {
-                format!("its services are ejected after {} s", seconds.unwrap_or_default())
+            StalePolicy::ServeLast => "its services are used last".to_owned(),
+            StalePolicy::EjectAfter { seconds } => {
+                format!("its services are ejected after {seconds} s")
             }
-            StalePolicyInfo::Fence => "its services are not used".to_owned(),
+            StalePolicy::Fence => "its services are not used".to_owned(),
         },
     );
     for refused in &link.refused {
@@ -432,11 +430,12 @@ impl LinkSetArgs {
             (Some(StalePolicyArg::Eject), after) => {
                 let seconds =
                     after.map(whole_seconds).transpose()?.map(u32::try_from).transpose()?;
-                Some(StalePolicyInfo::EjectAfter { seconds })
+                let seconds = seconds.unwrap_or(StalePolicy::DEFAULT_EJECT_SECS);
+                Some(StalePolicy::EjectAfter { seconds })
             }
             (_, Some(_)) => return Err(super::usage_error("--eject-after requires --stale eject")),
-            (Some(StalePolicyArg::ServeLast), None) => Some(StalePolicyInfo::ServeLast),
-            (Some(StalePolicyArg::Fence), None) => Some(StalePolicyInfo::Fence),
+            (Some(StalePolicyArg::ServeLast), None) => Some(StalePolicy::ServeLast),
+            (Some(StalePolicyArg::Fence), None) => Some(StalePolicy::Fence),
             (None, None) => None,
         };
         let merge_namespaces = match &self.merge[..] {
@@ -510,7 +509,7 @@ mod tests {
             paused: false,
             peer_paused: true,
             merge_namespaces: vec!["*".into()],
-            stale: StalePolicyInfo::EjectAfter { seconds: Some(30) },
+            stale: StalePolicy::EjectAfter { seconds: 30 },
             transit: false,
             via: Vec::new(),
             warnings: Vec::new(),

@@ -9,7 +9,7 @@ use axum::Json;
 use axum::http::StatusCode;
 use axum::response::{IntoResponse, Response};
 use causeway_api::ApiProblem;
-use causeway_catalog::Refusal;
+use causeway_catalog::CommandRefusal;
 use causeway_documents::ResourceError;
 use causeway_gateway_links::LinkError;
 use causeway_store::ProposeError;
@@ -86,8 +86,8 @@ fn status_for_reason(reason: &str) -> StatusCode {
     }
 }
 
-impl From<Refusal> for ApiError {
-    fn from(refusal: Refusal) -> Self {
+impl From<CommandRefusal> for ApiError {
+    fn from(refusal: CommandRefusal) -> Self {
         let unknown = unknown_name(&refusal);
         Self { unknown_name: unknown, ..Self::from_reason(refusal.reason(), refusal) }
     }
@@ -103,15 +103,19 @@ impl From<ProposeError> for ApiError {
 }
 
 /// Returns the unknown name that caused `refusal`, if any.
-fn unknown_name(refusal: &Refusal) -> Option<(NameKind, String)> {
+fn unknown_name(refusal: &CommandRefusal) -> Option<(NameKind, String)> {
     match refusal {
-        Refusal::ServiceUnknown { service } => Some((NameKind::Service, service.to_string())),
-        Refusal::NotExported { service } => Some((NameKind::Export, service.to_string())),
-        Refusal::LinkUnknown { cluster } => Some((NameKind::Cluster, cluster.to_string())),
-        Refusal::AccessPolicyUnknown { name } => Some((NameKind::AccessPolicy, name.to_string())),
-        Refusal::RouteUnknown { name } => Some((NameKind::Route, name.to_string())),
-        Refusal::AttestorUnknown { name } => Some((NameKind::Attestor, name.to_string())),
-        Refusal::NotRevoked { subject } => Some((NameKind::Revoked, subject.to_string())),
+        CommandRefusal::ServiceUnknown { service } => {
+            Some((NameKind::Service, service.to_string()))
+        }
+        CommandRefusal::NotExported { service } => Some((NameKind::Export, service.to_string())),
+        CommandRefusal::LinkUnknown { cluster } => Some((NameKind::Cluster, cluster.to_string())),
+        CommandRefusal::AccessPolicyUnknown { name } => {
+            Some((NameKind::AccessPolicy, name.to_string()))
+        }
+        CommandRefusal::RouteUnknown { name } => Some((NameKind::Route, name.to_string())),
+        CommandRefusal::AttestorUnknown { name } => Some((NameKind::Attestor, name.to_string())),
+        CommandRefusal::NotRevoked { subject } => Some((NameKind::Revoked, subject.to_string())),
         _ => None,
     }
 }
@@ -167,7 +171,7 @@ mod tests {
 
     #[test]
     fn every_catalog_refusal_maps_to_4xx_or_503() {
-        for reason in Refusal::REASONS {
+        for reason in CommandRefusal::REASONS {
             let status = status_for_reason(reason);
             let expected = match *reason {
                 "not-initialised" => 503,
@@ -195,7 +199,7 @@ mod tests {
         let timeout = ApiError::from(ProposeError::Timeout { cause: "it took too long".into() });
         assert_eq!((timeout.status.as_u16(), timeout.problem.reason.as_str()), (504, "timeout"));
         let refused =
-            ProposeError::Refused(Refusal::LinkUnknown { cluster: "phx".parse().unwrap() });
+            ProposeError::Refused(CommandRefusal::LinkUnknown { cluster: "phx".parse().unwrap() });
         assert_eq!(ApiError::from(refused).status, StatusCode::NOT_FOUND);
     }
 

@@ -4,7 +4,7 @@
 //! `causeway-gateway-sessions` verifies presented tokens.
 
 use causeway_api::{CreateTokenRequest as Request, MAX_TOKEN_USES};
-use causeway_catalog::{CreateToken, ServiceDeclaration, TokenKind, Verifier};
+use causeway_catalog::{CreateToken, ServiceDeclaration, TokenKind, TokenVerifier};
 use causeway_gateway_state::REGISTRY_NOT_RECEIVED;
 use causeway_model::{
     ClusterFacts, GatewayFacts, GatewayRole, HostPort, Label, NodeId, ParseError, PortSet,
@@ -247,7 +247,7 @@ pub(crate) fn mint(
     };
     let command = CreateToken {
         id: core.id.into(),
-        verifier: Verifier(core.verifier()),
+        verifier: TokenVerifier(core.verifier()),
         kind: plan.kind.clone(),
         uses: plan.uses,
         expires_at: core.expires_at,

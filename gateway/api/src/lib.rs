@@ -95,7 +95,6 @@ pub use exports::{ExportInfo, ExportRequest};
 pub use gateways::{AdvertiseRequest, DrainRequest, GatewayDetail};
 pub use links::{
     AcceptInviteRequest, InviteRequest, LinkGatewayInfo, LinkInfo, LinkPolicyRequest, PauseRequest,
-    StalePolicyInfo,
 };
 pub use revocations::{RevocationInfo, RevokeRequest};
 pub use services::{

@@ -1,6 +1,7 @@
 //! Types for links to other clusters.
 
 use crate::error::ApiWarning;
+use causeway_model::StalePolicy;
 use serde::{Deserialize, Serialize};
 
 /// Request to create a link invite.
@@ -65,7 +66,7 @@ pub struct LinkInfo {
     /// all.
     pub merge_namespaces: Vec<String>,
     /// How the peer's services are treated while the link is stale.
-    pub stale: StalePolicyInfo,
+    pub stale: StalePolicy,
     /// Whether transit is enabled: the peer may reach others through this cluster, and this cluster
     /// through the peer.
     pub transit: bool,
@@ -76,22 +77,6 @@ pub struct LinkInfo {
     /// Warnings about names in the request; only set in responses to link changes.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub warnings: Vec<ApiWarning>,
-}
-
-/// How a peer's services are treated while its link is stale.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(rename_all = "kebab-case", deny_unknown_fields)]
-pub enum StalePolicyInfo {
-    /// Use them only if no other cluster offers the service.
-    ServeLast,
-    /// Like `ServeLast` until a timeout, then stop using them.
-    EjectAfter {
-        /// The timeout, in seconds. Defaults to 30; at most one day.
-        #[serde(default)]
-        seconds: Option<u32>,
-    },
-    /// Stop using them as soon as the link is stale.
-    Fence,
 }
 
 /// Pauses or resumes a link.
@@ -112,7 +97,7 @@ pub struct LinkPolicyRequest {
     pub merge_namespaces: Option<Vec<String>>,
     /// How the peer's services are treated while the link is stale.
     #[serde(default)]
-    pub stale: Option<StalePolicyInfo>,
+    pub stale: Option<StalePolicy>,
     /// Whether the peer may reach others through this cluster, and this cluster through the peer.
     #[serde(default)]
     pub transit: Option<bool>,

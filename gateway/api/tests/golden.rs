@@ -1,6 +1,7 @@
 //! Golden tests for the API's JSON, which scripts and dashboards rely on.
 
 use causeway_api::*;
+use causeway_model::StalePolicy;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 use serde_json::{Value, json};
@@ -358,7 +359,7 @@ fn links() {
         paused: true,
         peer_paused: false,
         merge_namespaces: vec!["*".into()],
-        stale: StalePolicyInfo::EjectAfter { seconds: Some(30) },
+        stale: StalePolicy::EjectAfter { seconds: 30 },
         transit: true,
         via: vec!["lhr".into()],
         warnings: vec![],

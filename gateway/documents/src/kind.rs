@@ -6,7 +6,7 @@ use crate::plan::{DocumentPlan, PlanContext, PlanStep};
 use crate::schema;
 use crate::validation::FieldErrors;
 use causeway_api::{API_VERSION, ApplyAction, KindInfo, ResourceDocument, ResourceMetadata};
-use causeway_catalog::{Catalog, CommandBody, Refusal};
+use causeway_catalog::{Catalog, CommandBody, CommandRefusal};
 use schemars::JsonSchema;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
@@ -28,7 +28,7 @@ pub enum ResourceError {
     },
     /// The resource does not exist.
     #[error(transparent)]
-    NotFound(Refusal),
+    NotFound(CommandRefusal),
     /// The spec cannot be serialized.
     #[error("{0}")]
     Internal(String),
@@ -80,7 +80,7 @@ pub(crate) trait ResourceKind: 'static {
     fn delete_command(name: Self::Name) -> CommandBody;
 
     /// Returns the refusal for a resource that does not exist.
-    fn not_found(name: Self::Name) -> Refusal;
+    fn not_found(name: Self::Name) -> CommandRefusal;
 }
 
 /// Read access to the stored resources of one kind.

@@ -1,6 +1,6 @@
 //! Errors when creating a link.
 
-use causeway_catalog::Refusal;
+use causeway_catalog::CommandRefusal;
 use causeway_gateway_state::REGISTRY_NOT_RECEIVED;
 use causeway_identity::IdentityError;
 use causeway_model::ClusterName;
@@ -16,7 +16,7 @@ pub enum LinkError {
     Propose(#[from] ProposeError),
     /// The catalog's rules forbid it.
     #[error(transparent)]
-    Refused(#[from] Refusal),
+    Refused(#[from] CommandRefusal),
     /// The TLS configuration could not be built.
     #[error(transparent)]
     Identity(#[from] IdentityError),
@@ -122,7 +122,7 @@ impl LinkError {
     pub(crate) fn refused_by(cluster: &ClusterName, reason: &str, message: &str) -> Self {
         const MAX_SHOWN: usize = 1024;
         let own = ["no-quorum", "timeout", "registry-failed", "not-ready", "link-introduction"];
-        let reasons = Refusal::REASONS.iter().chain(&own).copied();
+        let reasons = CommandRefusal::REASONS.iter().chain(&own).copied();
         let codes = CloseCode::ALL.iter().map(|code| code.reason());
         let reason = reasons.chain(codes).find(|known| *known == reason).unwrap_or("link-refused");
         let shown = message.chars().take(MAX_SHOWN).map(|c| if c.is_control() { ' ' } else { c });

@@ -10,7 +10,7 @@ pub(crate) use cloud::CloudAttestation;
 pub(crate) use kubernetes::KubernetesAttestation;
 
 use crate::join_token::{PresentedToken, redeem_token, verify_token_proof};
-use causeway_catalog::{AdmitWorkload, Catalog, Refusal, TokenKind, TokenRecord, TokenUser};
+use causeway_catalog::{AdmitWorkload, Catalog, CommandRefusal, TokenKind, TokenRecord, TokenUser};
 use causeway_gateway_state::{GatewayState, RequestError};
 use causeway_model::{SpiffeId, WorkloadId};
 use causeway_store::ProposeError;
@@ -93,11 +93,13 @@ pub(crate) fn first_allowed(
             Ok(()) => return Ok(admission),
             // A denied service is a more useful error than an attestor that does not match the
             // workload.
-            Err(refusal @ Refusal::NotAdmitted { .. }) => refused = refused.or(Some(refusal)),
+            Err(refusal @ CommandRefusal::NotAdmitted { .. }) => {
+                refused = refused.or(Some(refusal))
+            }
             Err(refusal) => refused = Some(refusal),
         }
     }
-    Err(refused.unwrap_or(Refusal::NotInitialised).into())
+    Err(refused.unwrap_or(CommandRefusal::NotInitialised).into())
 }
 
 /// Records an attested workload in the registry, audited as `by`. Skips the write if the same

@@ -1,6 +1,8 @@
 //! Verifies and redeems the join tokens that sidecars and new gateways present.
 
-use causeway_catalog::{CommandOutcome, Refusal, TokenKind, TokenRecord, TokenUser, UseToken};
+use causeway_catalog::{
+    CommandOutcome, CommandRefusal, TokenKind, TokenRecord, TokenUser, UseToken,
+};
 use causeway_gateway_state::{GatewayState, RequestError};
 use causeway_transport::{Connection, exporter};
 use causeway_wire::join_token::{EXPORTER_LABEL, token_id_text, verify_join_proof};
@@ -73,7 +75,9 @@ pub async fn redeem_token(
 ) -> Result<TokenKind, RequestError> {
     let (id, now) = (token.id, causeway_runtime::clock::unix_now());
     let usable = token.check_for(user, now);
-    if state.catalog().used_by(id, user) || matches!(usable, Err(Refusal::TokenUsedUp { .. })) {
+    if state.catalog().used_by(id, user)
+        || matches!(usable, Err(CommandRefusal::TokenUsedUp { .. }))
+    {
         // This may be a retry by the same user. The leader knows, and also whether the token was
         // revoked since.
         let current = state.registry.current().await?;

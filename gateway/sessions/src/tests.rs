@@ -12,7 +12,7 @@ mod routes;
 use crate::attached_sidecar::AttachedSidecar;
 use crate::fixture::{Client, Fixture, SOON};
 use crate::registration::{self, PortSource};
-use causeway_catalog::{CreateToken, TokenKind, Verifier};
+use causeway_catalog::{CreateToken, TokenKind, TokenVerifier};
 use causeway_identity::KeyPair;
 use causeway_model::SpiffeId;
 use causeway_model::{Health, RevokedSubject, WorkloadId};
@@ -209,7 +209,7 @@ async fn join(gateway: &Fixture, key: &KeyPair) -> Result<(), String> {
 /// Makes token 7 for `uses` workloads.
 async fn make_token(gateway: &Fixture, uses: u32) {
     let id = 7_u64.to_be_bytes();
-    let verifier = Verifier(gateway.state.node.mask_verifier(&id, [7; 32]).unwrap());
+    let verifier = TokenVerifier(gateway.state.node.mask_verifier(&id, [7; 32]).unwrap());
     let kind = TokenKind::Workload { identity: self::id(gateway), services: Vec::new() };
     let expires_at = causeway_runtime::clock::unix_now() + 600;
     let token = CreateToken { id: id.into(), verifier, kind, uses, expires_at };
@@ -328,7 +328,7 @@ async fn declare(gateway: &Fixture, id: u64, service: &str) {
     let kind = TokenKind::Workload { identity: self::id(gateway), services };
     let expires_at = causeway_runtime::clock::unix_now() + 600;
     let id = id.to_be_bytes().into();
-    let token = CreateToken { id, verifier: Verifier([0; 32]), kind, uses: 1, expires_at };
+    let token = CreateToken { id, verifier: TokenVerifier([0; 32]), kind, uses: 1, expires_at };
     gateway.state.propose("test", token).await.unwrap();
 }
 

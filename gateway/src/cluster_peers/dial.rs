@@ -141,7 +141,9 @@ async fn run_connection(
             );
             if is_revoked_close(&error) {
                 // The sibling knows that this gateway was removed, but this replica does not yet.
-                let removed = causeway_catalog::Refusal::GatewayRemoved { node: state.node.id() };
+                let removed = causeway_catalog::CommandRefusal::GatewayRemoved {
+                    node: state.node.id()
+                };
                 state.tasks.fail("registry members", removed.to_string());
             }
         }

@@ -267,7 +267,7 @@ async fn reply(
 
 /// The refusal for a removed gateway, which makes it exit.
 fn removed_refusal(node: NodeId) -> Refusal {
-    let message = causeway_catalog::Refusal::GatewayRemoved { node }.to_string();
+    let message = causeway_catalog::CommandRefusal::GatewayRemoved { node }.to_string();
     refusal(0, GATEWAY_REMOVED, message)
 }
 

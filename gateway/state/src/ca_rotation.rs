@@ -66,7 +66,7 @@ pub async fn start_rotation(
     let (ca, domain, now) =
         (state.catalog(), state.node.cluster().trust_domain.clone(), SystemTime::now());
     if let Some(staged) = ca.cluster().and_then(|cluster| cluster.ca.staged.as_ref()) {
-        let refusal = causeway_catalog::Refusal::RotationUnderWay { since: staged.at };
+        let refusal = causeway_catalog::CommandRefusal::RotationUnderWay { since: staged.at };
         return Err(ProposeError::from(refusal).into());
     }
     let (root_der, chain, key) = match own {

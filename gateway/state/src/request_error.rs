@@ -58,7 +58,7 @@ macro_rules! from_errors_with_reason {
 }
 
 from_errors_with_reason!(
-    causeway_catalog::Refusal,
+    causeway_catalog::CommandRefusal,
     IdentityError,
     ProposeError,
     RowError,

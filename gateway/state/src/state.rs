@@ -56,8 +56,7 @@ use crate::transit_router::TransitRouter;
 use assignments::AssignmentTable;
 use causeway_catalog::{Catalog, Command, CommandBody};
 use causeway_federation::{
-    EndpointCache, Exporter, ImportRules, PeerImports, PeerInstanceWatch, StaleImportPolicy,
-    UsedServices,
+    EndpointCache, Exporter, ImportRules, PeerImports, PeerInstanceWatch, UsedServices,
 };
 use causeway_forwarder::Forwarder;
 use causeway_identity::ClusterCa;
@@ -220,14 +219,7 @@ impl std::ops::Deref for GatewayState {
 
 /// The import rules of a link, including its stale policy.
 fn import_rules(link: &causeway_catalog::LinkRecord) -> ImportRules {
-    let stale = match link.stale {
-        causeway_catalog::StalePolicy::ServeLast => StaleImportPolicy::ServeLast,
-        causeway_catalog::StalePolicy::EjectAfter { seconds } => {
-            StaleImportPolicy::EjectAfter(Duration::from_secs(seconds.into()))
-        }
-        causeway_catalog::StalePolicy::Fence => StaleImportPolicy::Fence,
-    };
-    ImportRules { stale, ..ImportRules::new(link.peer.clone()) }
+    ImportRules { stale: link.stale, ..ImportRules::new(link.peer.clone()) }
 }
 
 impl GatewayState {

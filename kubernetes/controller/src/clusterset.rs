@@ -11,7 +11,7 @@ pub(crate) use dns::serve;
 pub(crate) use exported::{
     ExportMetadata, ExportedEndpoint, ExportedPort, ExportedService, ExportedServices, endpoints,
 };
-pub(crate) use merged::{ClusterSetService, merge};
+pub(crate) use merged::{ClusterSetService, merge_by_export_age};
 
 /// EndpointSlice labels for a cluster set service: its name and the source cluster.
 pub(crate) const SERVICE_NAME: &str = "multicluster.kubernetes.io/service-name";

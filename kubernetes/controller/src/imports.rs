@@ -11,7 +11,7 @@ pub(crate) use objects::listeners;
 
 use crate::admin::GatewayAdminApi;
 use crate::assignments::ExportedSnapshot;
-use crate::clusterset::{ExportedService, SERVICE_NAME, merge};
+use crate::clusterset::{ExportedService, SERVICE_NAME, merge_by_export_age};
 use crate::events::EventRecorder;
 use crate::install_scope::{FIELD_MANAGER, InstallScope};
 use crate::leader::{LeaderContext, Reconcile};
@@ -120,7 +120,10 @@ impl ImportReconciler {
             }
         }
         let import = |(service, clusters)| {
-            Some((String::clone(&service), ClusterSetImport::new(service, merge(clusters)?)?))
+            Some((
+                String::clone(&service),
+                ClusterSetImport::new(service, merge_by_export_age(clusters)?)?,
+            ))
         };
         Ok(exports.into_iter().filter_map(import).collect())
     }

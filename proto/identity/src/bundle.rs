@@ -84,15 +84,6 @@ impl TrustBundle {
         self.roots.iter().any(|root| crate::fingerprint(root) == *fingerprint)
     }
 
-    /// SHA-256 of the root that `chain` (leaf first) chains to. `None` if there is none or the leaf
-    /// belongs to another trust domain. Verifies as of the leaf's issue time and ignores
-    /// revocations.
-    pub fn root_of(&self, chain: &[CertificateDer<'_>]) -> Option<[u8; 32]> {
-        let anchors = self.anchors().ok()?;
-        let root = crate::verify::find_anchor(&self.trust_domain, &anchors, chain)?;
-        self.roots.get(root).map(|root| fingerprint(root))
-    }
-
     /// The roots as webpki trust anchors. Validates again because the fields are public.
     pub(crate) fn anchors(&self) -> Result<Vec<TrustAnchor<'static>>, IdentityError> {
         let count = self.roots.len();

@@ -13,7 +13,7 @@ pub use csr::csr_key_id;
 pub use key::CaKey;
 pub use operator::OperatorCa;
 
-use crate::cert::CertInfo;
+use crate::cert::{CertInfo, MAX_CLOCK_SKEW};
 use crate::{
     BundleStore, CertUsage, IdentityError, KeyPair, TrustBundle, fingerprint, timestamp, tls,
     verify_chain,
@@ -38,10 +38,6 @@ pub const SVID_TTL: Duration = Duration::from_secs(24 * 3600);
 pub const GATEWAY_SVID_TTL: Duration = Duration::from_secs(24 * 3600);
 /// Lifetime of a root: ten years.
 pub const ROOT_TTL: Duration = Duration::from_secs(3650 * 24 * 3600);
-/// Tolerated clock skew between machines. Certificates are backdated by this much, and validity
-/// checks allow this margin. It also defines the issue time that revocations use: notBefore plus
-/// this value.
-pub const MAX_CLOCK_SKEW: Duration = Duration::from_secs(5 * 60);
 
 /// How long before a CA certificate expires [`ClusterCa::expiry_warning`] starts to warn: 30 days.
 pub const CA_EXPIRY_WARNING: Duration = Duration::from_secs(30 * 24 * 3600);

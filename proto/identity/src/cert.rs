@@ -2,15 +2,21 @@
 //!
 //! Signatures and paths are checked in `verify`, with webpki.
 
-use crate::{MAX_CLOCK_SKEW, timestamp, tls};
+use crate::{timestamp, tls};
 use causeway_model::{SpiffeId, TrustDomain};
-use std::time::SystemTime;
+use std::time::{Duration, SystemTime};
 use x509_parser::certificate::X509Certificate;
 use x509_parser::extensions::GeneralName;
 use x509_parser::prelude::FromDer;
 
 /// Maximum size of a certificate, in bytes of DER.
 pub const MAX_CERTIFICATE_LEN: usize = 8 * 1024;
+/// Maximum number of certificates that a peer may present.
+pub const MAX_CHAIN_LEN: usize = 8;
+/// Tolerated clock skew between machines. Certificates are backdated by this much, and validity
+/// checks allow this margin. It also defines the issue time that revocations use: notBefore plus
+/// this value.
+pub const MAX_CLOCK_SKEW: Duration = Duration::from_secs(5 * 60);
 
 /// SHA-256 of a certificate's DER.
 pub fn fingerprint(der: &[u8]) -> [u8; 32] {
@@ -59,6 +65,16 @@ impl CertInfo {
         self.not_before
             .checked_add(MAX_CLOCK_SKEW)
             .map_or(self.not_after, |issued| issued.min(self.not_after))
+    }
+
+    /// Whether the certificate expired more than [`MAX_CLOCK_SKEW`] before `now`.
+    pub(crate) fn is_expired(&self, now: SystemTime) -> bool {
+        now.duration_since(self.not_after).is_ok_and(|gap| gap > MAX_CLOCK_SKEW)
+    }
+
+    /// Whether the certificate becomes valid more than [`MAX_CLOCK_SKEW`] after `now`.
+    pub(crate) fn is_not_yet_valid(&self, now: SystemTime) -> bool {
+        self.not_before.duration_since(now).is_ok_and(|gap| gap > MAX_CLOCK_SKEW)
     }
 
     /// SHA-256 of the SubjectPublicKeyInfo.

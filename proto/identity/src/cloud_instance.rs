@@ -4,7 +4,7 @@
 //! contents.
 
 use crate::cert::CertInfo;
-use crate::{MAX_CHAIN_LEN, MAX_CLOCK_SKEW, timestamp, tls};
+use crate::{MAX_CHAIN_LEN, timestamp, tls};
 use aws_lc_rs::signature::{RSA_PKCS1_1024_8192_SHA256_FOR_LEGACY_USE_ONLY, UnparsedPublicKey};
 use rustls::SignatureScheme;
 use rustls_pki_types::pem::PemObject;
@@ -65,7 +65,7 @@ impl InstanceError {
 }
 
 /// Verifies an instance's `chain` (PEM, leaf first). It must chain to one of `roots` and be valid
-/// at `now` within [`MAX_CLOCK_SKEW`], and the leaf's key must have made `signature` over
+/// at `now` within [`crate::MAX_CLOCK_SKEW`], and the leaf's key must have made `signature` over
 /// `message`.
 ///
 /// # Errors
@@ -73,7 +73,8 @@ impl InstanceError {
 pub fn verify_instance(
     chain: &str,
     roots: &[CertificateDer<'_>],
-    (message, signature): (&[u8], &[u8]),
+    message: &[u8],
+    signature: &[u8],
     now: SystemTime,
 ) -> Result<InstanceCertificate, InstanceError> {
     let read: Result<Vec<_>, _> =
@@ -109,15 +110,12 @@ pub fn verify_instance(
     })
 }
 
-/// Checks that a certificate is valid at `now`, within [`MAX_CLOCK_SKEW`].
+/// Checks that a certificate is valid at `now`, within [`crate::MAX_CLOCK_SKEW`].
 fn check_dates(facts: &CertInfo, now: SystemTime) -> Result<(), InstanceError> {
-    let beyond = |from: SystemTime, to: SystemTime| {
-        to.duration_since(from).is_ok_and(|gap| gap > MAX_CLOCK_SKEW)
-    };
-    if beyond(facts.not_after, now) {
+    if facts.is_expired(now) {
         return Err(InstanceError::Expired(timestamp::to_rfc3339(facts.not_after)));
     }
-    if beyond(now, facts.not_before) {
+    if facts.is_not_yet_valid(now) {
         return Err(InstanceError::NotYetValid(timestamp::to_rfc3339(facts.not_before)));
     }
     Ok(())
@@ -198,7 +196,7 @@ mod tests {
         #[test]
         fn noise_is_refused_without_panic(der in proptest::collection::vec(any::<u8>(), 0..300)) {
             let chain = crate::certificate_pem(&der);
-            let error = verify_instance(&chain, &[], (b"", &der), SystemTime::now()).unwrap_err();
+            let error = verify_instance(&chain, &[], b"", &der, SystemTime::now()).unwrap_err();
             prop_assert_eq!(error.reason(), "bad-evidence");
             prop_assert!(!is_signed_by(&[der.clone().into()], &der, &der));
         }

@@ -1,6 +1,7 @@
 //! Errors in local keys, certificates, bundles and sealed secrets.
 
 use causeway_model::{SpiffeId, TrustDomain};
+use rustls_pki_types::pem;
 
 /// An error in local identity material. For errors in a *peer's* certificate, see
 /// [`crate::VerifyError`].
@@ -137,5 +138,17 @@ impl IdentityError {
             Self::Crypto { .. } => "crypto-failed",
             Self::Tls(_) => "tls-config",
         }
+    }
+}
+
+/// Formats a PEM error. The library would print the markers as byte values.
+pub(crate) fn describe_pem_error(error: &pem::Error) -> String {
+    let text = |marker: &[u8]| String::from_utf8_lossy(marker).into_owned();
+    match error {
+        pem::Error::MissingSectionEnd { end_marker } => {
+            format!("the line -----END {}----- is missing", text(end_marker))
+        }
+        pem::Error::IllegalSectionStart { line } => format!("malformed line: {:?}", text(line)),
+        other => other.to_string(),
     }
 }

@@ -21,10 +21,10 @@ mod verify;
 
 pub use bundle::{BundleStore, TrustBundle};
 pub use ca::{
-    CA_EXPIRY_WARNING, CaKey, ClusterCa, GATEWAY_SVID_TTL, MAX_CLOCK_SKEW, OperatorCa, ROOT_TTL,
-    SVID_TTL, csr_key_id,
+    CA_EXPIRY_WARNING, CaKey, ClusterCa, GATEWAY_SVID_TTL, OperatorCa, ROOT_TTL, SVID_TTL,
+    csr_key_id,
 };
-pub use cert::{MAX_CERTIFICATE_LEN, fingerprint};
+pub use cert::{MAX_CERTIFICATE_LEN, MAX_CHAIN_LEN, MAX_CLOCK_SKEW, fingerprint};
 pub use cloud_instance::{
     InstanceCertificate, InstanceError, all_expired, is_signed_by, sign_as_instance,
     verify_instance,
@@ -40,6 +40,6 @@ pub use seal::{SealKey, Sealed};
 pub use svid::{Svid, SvidSource, certificate_pem};
 pub use tls::provider;
 pub use verify::{
-    CertUsage, MAX_CHAIN_LEN, PeerTrust, ServerRule, VerifyError, issued_at, not_after, peer_id,
-    pinned_bundle, verify_chain, verify_server,
+    CertUsage, PeerTrust, ServerRule, VerifyError, issued_at, not_after, peer_id, pinned_bundle,
+    verify_chain, verify_server,
 };

@@ -5,7 +5,6 @@ mod renewal;
 mod source;
 
 pub use pem::certificate_pem;
-pub(crate) use pem::describe_error as pem_error;
 
 pub use source::SvidSource;
 

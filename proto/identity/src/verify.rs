@@ -10,20 +10,16 @@ mod server_rule;
 pub use error::VerifyError;
 pub(crate) use error::{expired as expired_text, not_yet_valid as not_yet_valid_text};
 pub use peer_trust::PeerTrust;
-pub(crate) use peer_trust::find_anchor;
 pub use server_rule::ServerRule;
 
 use crate::bundle::RevocationIndex;
-use crate::cert::CertInfo;
-use crate::{BundleStore, MAX_CLOCK_SKEW, TrustBundle, bundle, fingerprint, timestamp, tls};
+use crate::cert::{CertInfo, MAX_CHAIN_LEN};
+use crate::{BundleStore, TrustBundle, bundle, fingerprint, timestamp, tls};
 use causeway_model::{SpiffeId, TrustDomain};
 use data_encoding::HEXLOWER;
 use rustls_pki_types::{CertificateDer, TrustAnchor};
 use std::time::SystemTime;
 use webpki::{EndEntityCert, ExtendedKeyUsageValidator, KeyUsage, VerifiedPath};
-
-/// Maximum number of certificates that a peer may present.
-pub const MAX_CHAIN_LEN: usize = 8;
 
 /// What the peer's certificate is used for.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -84,8 +80,8 @@ impl<'a> PresentedChain<'a> {
         let failed = |e| self.path_error(e, at);
         let algorithms = tls::provider().signature_verification_algorithms.all;
         let leaf = EndEntityCert::try_from(self.leaf).map_err(failed)?;
-        let check_revocation = |verify_path: &VerifiedPath<'_>| {
-            let mut signers = verify_path.intermediate_certificates();
+        let check_revocation = |path: &VerifiedPath<'_>| {
+            let mut signers = path.intermediate_certificates();
             if revoked.has_keys()
                 && signers.any(|signer| revoked.is_signer_cert_revoked(&signer.der()))
             {
@@ -94,7 +90,7 @@ impl<'a> PresentedChain<'a> {
             Ok(())
         };
         let time = timestamp::to_tls(at);
-        let verify_path = leaf
+        let path = leaf
             .verify_for_usage(
                 algorithms,
                 anchors,
@@ -105,17 +101,18 @@ impl<'a> PresentedChain<'a> {
                 Some(&check_revocation),
             )
             .map_err(failed)?;
-        let anchor = anchors.iter().position(|anchor| std::ptr::eq(anchor, verify_path.anchor()));
-        let signers = verify_path
-            .intermediate_certificates()
-            .map(|signer| signer.der().into_owned())
-            .collect();
+        let anchor = anchors.iter().position(|anchor| std::ptr::eq(anchor, path.anchor()));
+        let signers =
+            path.intermediate_certificates().map(|signer| signer.der().into_owned()).collect();
         Ok(CertPath { anchor: anchor.unwrap_or(usize::MAX), signers })
     }
 
     fn check_revocation(&self, revoked: &RevocationIndex) -> Result<(), VerifyError> {
-        revoked
-            .check_leaf(&self.id, timestamp::to_unix(self.facts.issued()), || self.facts.key_hash())
+        let issued = timestamp::to_unix(self.facts.issued());
+        match revoked.leaf_cutoff(&self.id, issued, || self.facts.key_hash()) {
+            Some(issued_before) => Err(VerifyError::Revoked { id: self.id.clone(), issued_before }),
+            None => Ok(()),
+        }
     }
 
     fn unknown_domain_error(self, bundles: &BundleStore) -> VerifyError {
@@ -127,13 +124,10 @@ impl<'a> PresentedChain<'a> {
     /// skew at which the leaf is valid.
     fn verification_time(&self, now: SystemTime) -> Result<SystemTime, VerifyError> {
         let (id, not_before, not_after) = (&self.id, self.facts.not_before, self.facts.not_after);
-        let beyond = |from: SystemTime, to: SystemTime| {
-            to.duration_since(from).is_ok_and(|gap| gap > MAX_CLOCK_SKEW)
-        };
-        if beyond(not_after, now) {
+        if self.facts.is_expired(now) {
             return Err(VerifyError::Expired { id: id.clone(), not_after, now });
         }
-        if beyond(now, not_before) {
+        if self.facts.is_not_yet_valid(now) {
             return Err(VerifyError::NotYetValid { id: id.clone(), not_before, now });
         }
         Ok(now.min(not_after).max(not_before))
@@ -158,8 +152,8 @@ impl<'a> PresentedChain<'a> {
 }
 
 /// Verifies `chain` (leaf first) and returns its SPIFFE ID. The chain must lead to a root of its
-/// own trust domain in `bundles`, allow `usage`, be valid at `now` within [`MAX_CLOCK_SKEW`], and
-/// not be revoked.
+/// own trust domain in `bundles`, allow `usage`, be valid at `now` within
+/// [`crate::MAX_CLOCK_SKEW`], and not be revoked.
 ///
 /// # Errors
 /// The first check that fails.

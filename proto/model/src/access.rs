@@ -225,7 +225,7 @@ fn checked_text(
     if valid { Ok(text.into()) } else { Err(ParseError::new(what, text, rule)) }
 }
 
-/// Implements `Display` and [`text_form`] for string newtypes.
+/// Implements `Display` and [`sized_text`] for string newtypes.
 macro_rules! plain_text {
     ($($name:ident),*) => {
         $(
@@ -235,34 +235,15 @@ macro_rules! plain_text {
                 }
             }
         )*
-        crate::access::text_form!($($name),*);
+        crate::access::sized_text!($($name),*);
     };
 }
 use plain_text;
 
-/// Implements `String` conversions, `Debug` and `ApproxSize` in terms of `Display` and
-/// [`std::str::FromStr`].
-macro_rules! text_form {
+/// Implements `String` conversions, `Debug` and `ApproxSize` in terms of `Display` and `FromStr`.
+macro_rules! sized_text {
     ($($name:ident),*) => {$(
-        impl TryFrom<String> for $name {
-            type Error = crate::ParseError;
-
-            fn try_from(text: String) -> Result<Self, crate::ParseError> {
-                text.parse()
-            }
-        }
-
-        impl From<$name> for String {
-            fn from(value: $name) -> String {
-                value.to_string()
-            }
-        }
-
-        impl std::fmt::Debug for $name {
-            fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-                write!(f, concat!(stringify!($name), "({})"), self)
-            }
-        }
+        crate::text::text_form!($name);
 
         impl crate::access::ApproxSize for $name {
             fn approx_size(&self) -> usize {
@@ -271,7 +252,7 @@ macro_rules! text_form {
         }
     )*};
 }
-use text_form;
+use sized_text;
 
 #[cfg(test)]
 mod tests;

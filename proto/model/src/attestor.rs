@@ -14,8 +14,8 @@ pub use claim::ClaimValue;
 pub use issuer::PlatformIssuer;
 pub use keys::{KeyLocation, KeySource, PemCertificates, PlatformKeys, PublicKeys};
 
-use crate::route::{BoundedVec, RouteDuration};
-use crate::{Label, ServiceName};
+use crate::route::RouteDuration;
+use crate::{BoundedVec, Label, ServiceName};
 use serde::de::Error as _;
 use serde::ser::Error as _;
 use serde::{Deserialize, Deserializer, Serialize, Serializer};

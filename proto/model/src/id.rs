@@ -28,9 +28,7 @@ macro_rules! hex_id {
             type Err = ParseError;
 
             fn from_str(s: &str) -> Result<Self, ParseError> {
-                let digits = !s.is_empty() && s.len() <= 16 && s.bytes().all(
-                    |b| b.is_ascii_hexdigit()
-                );
+                let digits = s.len() <= 16 && s.bytes().all(|b| b.is_ascii_hexdigit());
                 u64::from_str_radix(s, 16)
                     .ok()
                     .filter(|_| digits)

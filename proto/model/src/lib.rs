@@ -7,8 +7,11 @@
 mod access;
 mod address;
 mod attestor;
+mod bounded;
 mod cluster;
 mod error;
+mod gateway_role;
+mod hash;
 mod id;
 mod locality;
 mod name;
@@ -16,6 +19,8 @@ mod revocation;
 pub mod route;
 mod service;
 mod spiffe;
+mod stale_policy;
+mod text;
 mod vip;
 
 pub use access::{
@@ -30,8 +35,11 @@ pub use attestor::{
     Admission, Attestor, AwsDocuments, ClaimValue, InstanceAttributes, KeyLocation, KeySource,
     OciIdentities, PemCertificates, Platform, PlatformIssuer, PlatformKeys, PublicKeys,
 };
-pub use cluster::{ClusterFacts, GatewayFacts, GatewayRole};
+pub use bounded::{BoundedU32, BoundedVec, OutOfBoundsError};
+pub use cluster::{ClusterFacts, GatewayFacts};
 pub use error::ParseError;
+pub use gateway_role::GatewayRole;
+pub use hash::splitmix64;
 pub use id::{ClusterId, Epoch, NodeId, Revision, ServiceHandle, WorkloadId};
 pub use locality::Locality;
 pub use name::{ClusterName, GatewayName, Label, ServiceName};
@@ -39,4 +47,5 @@ pub use revocation::{Revocation, RevokedSubject, trust_bundle_len};
 pub use route::{Route, RouteName};
 pub use service::{Health, PortKey, PortSet, Protocol, ServicePort, Transport};
 pub use spiffe::{SpiffeId, SpiffeRole, TrustDomain};
+pub use stale_policy::StalePolicy;
 pub use vip::{Vip, VipName};

@@ -2,6 +2,7 @@
 //! labels (RFC 1123 section 2.1).
 
 use crate::ParseError;
+use crate::text::text_form;
 use serde::{Deserialize, Serialize};
 use std::fmt;
 use std::str::FromStr;
@@ -108,12 +109,6 @@ impl fmt::Display for ServiceName {
     }
 }
 
-impl fmt::Debug for ServiceName {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "ServiceName({self})")
-    }
-}
-
 /// A gateway's display name (`iad-1`, `gw1.example.org`), by default its host name. Names need not
 /// be unique; the [`NodeId`](crate::NodeId) is.
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
@@ -143,41 +138,13 @@ impl FromStr for GatewayName {
     }
 }
 
-macro_rules! text_form {
-    ($name:ident, $as_text:expr) => {
-        impl TryFrom<String> for $name {
-            type Error = ParseError;
-
-            fn try_from(s: String) -> Result<Self, ParseError> {
-                s.parse()
-            }
-        }
-
-        impl From<$name> for String {
-            fn from(name: $name) -> String {
-                let text: fn(&$name) -> String = $as_text;
-                text(&name)
-            }
-        }
-    };
-}
-
-text_form!(Label, |name| name.as_str().to_owned());
-text_form!(ClusterName, |name| name.as_str().to_owned());
-text_form!(GatewayName, |name| name.as_str().to_owned());
-text_form!(ServiceName, ToString::to_string);
+text_form!(Label, ClusterName, GatewayName, ServiceName);
 
 macro_rules! display_as_str {
     ($name:ident) => {
         impl fmt::Display for $name {
             fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
                 f.pad(self.as_str())
-            }
-        }
-
-        impl fmt::Debug for $name {
-            fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-                write!(f, concat!(stringify!($name), "({})"), self.as_str())
             }
         }
     };

@@ -10,9 +10,7 @@
 //! conflict between fields at the enclosing rule.
 
 mod backend;
-mod bounded;
 mod cors;
-mod filter_list;
 mod filters;
 mod grpc;
 mod limits;
@@ -26,13 +24,11 @@ mod tests;
 mod units;
 mod validate;
 
-pub use backend::{BackendRef, Weight};
-pub use bounded::{BoundedU32, BoundedVec, OutOfBoundsError};
+pub use backend::{BackendRef, Filters, RequestMirror, Weight};
 pub use cors::Cors;
-pub use filter_list::Filters;
 pub use filters::{
     FaultAbort, FaultDelay, FaultInjection, HeaderEntry, HeaderModifier, PathModifier,
-    RedirectScheme, RedirectStatus, RequestMirror, RequestRedirect, UrlRewrite,
+    RedirectScheme, RedirectStatus, RequestRedirect, UrlRewrite,
 };
 pub use grpc::{GrpcCode, GrpcMethodMatch};
 pub use limits::{CircuitBreaker, RateLimit, RateLimitScope, SessionAffinity, SuccessRate};
@@ -48,7 +44,7 @@ pub use strings::{
 };
 pub use units::{Percent, RouteDuration};
 
-use crate::{ParseError, ServiceName};
+use crate::{BoundedVec, ParseError, ServiceName};
 use serde::de::Error as _;
 use serde::ser::Error as _;
 use serde::{Deserialize, Deserializer, Serialize, Serializer};

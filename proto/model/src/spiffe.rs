@@ -1,5 +1,6 @@
 //! SPIFFE trust domains and IDs (the SPIFFE ID specification, sections 2.1 and 2.2).
 
+use crate::text::text_form;
 use crate::{GatewayRole, Label, NodeId, ParseError};
 use serde::{Deserialize, Serialize};
 use std::fmt;
@@ -135,32 +136,7 @@ impl FromStr for SpiffeId {
     }
 }
 
-macro_rules! text_form {
-    ($name:ident) => {
-        impl TryFrom<String> for $name {
-            type Error = ParseError;
-
-            fn try_from(s: String) -> Result<Self, ParseError> {
-                s.parse()
-            }
-        }
-
-        impl From<$name> for String {
-            fn from(value: $name) -> String {
-                value.to_string()
-            }
-        }
-
-        impl fmt::Debug for $name {
-            fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-                write!(f, concat!(stringify!($name), "({})"), self)
-            }
-        }
-    };
-}
-
-text_form!(TrustDomain);
-text_form!(SpiffeId);
+text_form!(TrustDomain, SpiffeId);
 
 impl fmt::Display for TrustDomain {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {

@@ -230,7 +230,7 @@ impl AccessRules {
             for (index, rule) in policy.rules().iter().enumerate() {
                 if !applies(
                     rule.action,
-                    matching::rule((name, rule), (caller, cluster), operation),
+                    matching::rule(name, rule, (caller, cluster), operation),
                     operation,
                 ) {
                     continue;

@@ -15,8 +15,8 @@
 //!    [`MatchedRoute::edit_request`];
 //! 6. checks the backend's [`Breaker`] and [`AdaptiveLimit`], and responds with 503 if either
 //!    refuses;
-//! 7. selects an endpoint, using [`session_hash`] and [`rendezvous`] if the rule has session
-//!    affinity;
+//! 7. selects an endpoint, using [`session_hash`] and [`weighted_rendezvous`] if the rule has
+//!    session affinity;
 //! 8. reports the result to the breaker and the limit, and calls [`retry_delay`] after a failure;
 //! 9. calls [`MatchedRoute::edit_response`].
 //!
@@ -47,8 +47,8 @@ mod sliding_window;
 mod table;
 
 pub use adaptive_concurrency::AdaptiveLimit;
-pub use affinity::{rendezvous, session_hash};
-pub use circuit_breaker::{Breaker, BreakerPermit, BreakerTransition};
+pub use affinity::{session_hash, weighted_rendezvous};
+pub use circuit_breaker::{Breaker, BreakerOutcome, BreakerPermit, BreakerTransition};
 pub use client_rate_limit::ClientLimiter;
 pub use compiler::CompileError;
 pub use deadline::{

@@ -4,8 +4,8 @@
 use causeway_model::Revision;
 use causeway_model::route::{Route, RouteName};
 use causeway_policy::route::{
-    AttemptFailure, Breaker, Deadline, FailedAttempt, RetryBudget, RouteSource, RouteTable,
-    golden_ratio_sequence, retry_delay,
+    AttemptFailure, Breaker, BreakerOutcome, Deadline, FailedAttempt, RetryBudget, RouteSource,
+    RouteTable, golden_ratio_sequence, retry_delay,
 };
 use http::{Method, StatusCode};
 use std::collections::BTreeMap;
@@ -15,7 +15,10 @@ const ROUTE: &str = r#"{
     "parentRefs": [{ "name": "orders.shop" }],
     "rules": [{
         "matches": [{ "path": { "type": "PathPrefix", "value": "/orders" } }],
-        "backendRefs": [{ "name": "orders.shop", "weight": 90 }, { "name": "orders-v2.shop", "weight": 10 }],
+        "backendRefs": [
+            { "name": "orders.shop", "weight": 90 },
+            { "name": "orders-v2.shop", "weight": 10 }
+        ],
         "timeouts": { "request": "1s" },
         "retry": { "attempts": 2, "on": ["5xx"], "budget": { "percent": 20, "minPerSecond": 0 } },
         "circuitBreaker": { "successRate": { "percent": 80 } }
@@ -57,7 +60,8 @@ impl Endpoints {
                 continue;
             };
             let well = at != 0 || random.next() < 0.5;
-            self.breakers[at].record_result(pass, well, now);
+            let outcome = if well { BreakerOutcome::Success } else { BreakerOutcome::Failure };
+            self.breakers[at].record_result(pass, outcome, now);
             self.asked[at] += 1;
             return (at, well);
         }

@@ -12,8 +12,9 @@
 
 use bincode::error::DecodeError;
 use bytes::{Buf, BufMut, Bytes, BytesMut};
-use serde::Serialize;
+use causeway_model::BoundedVec;
 use serde::de::DeserializeOwned;
+use serde::{Deserialize, Deserializer, Serialize};
 use std::fmt::Display;
 
 /// Maximum size of a frame including its header, in bytes.
@@ -215,16 +216,22 @@ impl FrameDecoder {
     }
 }
 
+/// Deserializes a list of at most `MAX` elements, and fails at the first excess element.
+pub(crate) fn at_most<'de, D: Deserializer<'de>, T: Deserialize<'de>, const MAX: usize>(
+    deserializer: D,
+) -> Result<Vec<T>, D::Error> {
+    BoundedVec::<T, 0, MAX>::deserialize(deserializer).map(Vec::from)
+}
+
 /// Declares the message enum of one protocol and direction, with a frame kind for each variant.
 macro_rules! messages {
-    ($(#[$meta:meta])* $name:ident { $($(#[$vmeta:meta])* $kind:literal = $variant:ident($body:ty),)* }) => {
+    (
+        $(#[$meta:meta])*
+        $name:ident { $($(#[$vmeta:meta])* $kind:literal = $variant:ident($body:ty),)* }
+    ) => {
         $(#[$meta])*
         #[derive(Clone, Debug, PartialEq)]
-        #[
-            allow(
-                clippy::large_enum_variant, reason = "messages are built once and moved a few times"
-            )
-        ]
+        #[allow(clippy::large_enum_variant, reason = "built once and moved only a few times")]
         pub enum $name {
             $($(#[$vmeta])* $variant($body),)*
         }
@@ -238,15 +245,15 @@ macro_rules! messages {
                 match self { $(Self::$variant(body) => $crate::codec::to_vec(body)),* }
             }
 
-            fn from_frame(frame: &$crate::codec::Frame) -> Result<Option<Self>,
-            $crate::codec::CodecError> {
+            fn from_frame(
+                frame: &$crate::codec::Frame,
+            ) -> Result<Option<Self>, $crate::codec::CodecError> {
                 if frame.version != Self::VERSION {
                     return Ok(None);
                 }
                 match frame.kind {
-                    $($kind => $crate::codec::from_slice::<$body>(&frame.body).map(
-                        |body| Some(Self::$variant(body))
-                    ),)*
+                    $($kind => $crate::codec::from_slice::<$body>(&frame.body)
+                        .map(|body| Some(Self::$variant(body))),)*
                     _ => Ok(None),
                 }
             }

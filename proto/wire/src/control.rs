@@ -8,8 +8,7 @@
 
 pub use crate::evidence::{Evidence, SignedEvidence};
 
-use crate::codec::messages;
-use crate::link::at_most;
+use crate::codec::{at_most, messages};
 use crate::view::{
     BundleView, CidSecret, EndpointView, ProbeSecret, Refusal, ServiceRoutes, ServiceView,
     VersionInfo,

@@ -1,9 +1,9 @@
 //! Encoding of UDP payloads between sidecars, as DATAGRAM frames or as capsules on the flow's
-//! stream.
+//! stream, after its header and response.
 //!
 //! ```text
-//! DATAGRAM frame (RFC 9221)        flow id (2) | payload
-//! stream, after header and answer  type (varint) | length (varint) | value      capsules of RFC 9297 section 3.2
+//! DATAGRAM frame (RFC 9221)       flow id (2) | payload
+//! capsule (RFC 9297 section 3.2)  type (varint) | length (varint) | value
 //! ```
 //!
 //! A payload that fits is sent in its own DATAGRAM frame, with a two-byte flow ID chosen by the

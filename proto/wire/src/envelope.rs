@@ -2,7 +2,7 @@
 //! each other.
 //!
 //! ```text
-//! 0x31 | hops left (1) | origin cluster id (3) | QUIC packets, as the origin would send them directly
+//! 0x31 | hops left (1) | origin cluster id (3) | QUIC packets, unchanged
 //! ```
 //!
 //! The first byte holds the kind (high nibble) and the version. The destination is the cluster in
@@ -10,15 +10,13 @@
 //! the source address of a linked cluster's gateway. The inner packet keeps its own encryption and
 //! authentication.
 
-use crate::packet::{DatagramKind, PacketHeader};
+use crate::packet::{DatagramKind, ENVELOPE_KIND, PacketHeader};
 use causeway_model::ClusterId;
 
 /// Size of the envelope header, in bytes.
 pub const ENVELOPE_LEN: usize = 5;
 /// Maximum number of clusters between origin and destination.
 pub const MAX_HOPS: u8 = 3;
-/// The high nibble of the first byte.
-const KIND: u8 = 0x30;
 const VERSION: u8 = 1;
 
 /// An envelope header, which is followed by the inner packet.
@@ -51,17 +49,11 @@ pub enum EnvelopeError {
 }
 
 impl Envelope {
-    /// Whether a datagram with this first byte is an envelope of any version.
-    #[inline]
-    pub(crate) fn is_kind(first: u8) -> bool {
-        first & 0xf0 == KIND
-    }
-
     /// Encodes the header.
     #[inline]
     pub fn encode(&self) -> [u8; ENVELOPE_LEN] {
         let [_, a, b, c] = self.origin.get().to_be_bytes();
-        [KIND | VERSION, self.hops, a, b, c]
+        [ENVELOPE_KIND | VERSION, self.hops, a, b, c]
     }
 
     /// Parses an envelope. Returns it with the inner packet's header and the inner packet.
@@ -70,7 +62,7 @@ impl Envelope {
         let (head, packet) =
             datagram.split_first_chunk::<ENVELOPE_LEN>().ok_or(EnvelopeError::Truncated)?;
         let [first, hops, a, b, c] = *head;
-        if first != KIND | VERSION {
+        if first != ENVELOPE_KIND | VERSION {
             return Err(EnvelopeError::Version);
         }
         if hops > MAX_HOPS {

@@ -159,9 +159,15 @@ impl TokenError {
     }
 }
 
-const JOIN: (&str, &str) = ("join", "cwj1_");
-const LINK: (&str, &str) = ("link", "cwl1_");
-const PIN: (&str, &str) = ("pin", "cwp1_");
+/// The name of a kind of token, and the prefix of its text form.
+struct TokenFormat {
+    kind: &'static str,
+    prefix: &'static str,
+}
+
+const JOIN: TokenFormat = TokenFormat { kind: "join", prefix: "cwj1_" };
+const LINK: TokenFormat = TokenFormat { kind: "link", prefix: "cwl1_" };
+const PIN: TokenFormat = TokenFormat { kind: "pin", prefix: "cwp1_" };
 
 fn print<T: Serialize>(prefix: &str, token: &T) -> String {
     // Encoding a few names and addresses cannot fail, and `read` would refuse an empty body.
@@ -171,23 +177,21 @@ fn print<T: Serialize>(prefix: &str, token: &T) -> String {
     format!("{prefix}{}", BASE64URL_NOPAD.encode(&body))
 }
 
-fn read<T: DeserializeOwned>(
-    (kind, prefix): (&'static str, &'static str),
-    text: &str,
-) -> Result<T, TokenError> {
+fn parse<T: DeserializeOwned>(format: TokenFormat, text: &str) -> Result<T, TokenError> {
+    let TokenFormat { kind, prefix } = format;
     let text = text.trim();
     let body = text.strip_prefix(prefix).ok_or_else(|| TokenError::Kind {
         expected: kind,
         prefix,
-        hint: if text.starts_with(LINK.1) {
+        hint: if text.starts_with(LINK.prefix) {
             "this one is for `causeway link accept`"
-        } else if text.starts_with(JOIN.1) {
+        } else if text.starts_with(JOIN.prefix) {
             "this one is for `causeway sidecar --token` or `causeway gateway --join`"
-        } else if text.starts_with(PIN.1) {
+        } else if text.starts_with(PIN.prefix) {
             "this one is for `causeway sidecar --pin`"
-        } else if prefix == PIN.1 {
+        } else if prefix == PIN.prefix {
             "`causeway ca pin` prints it"
-        } else if prefix == LINK.1 {
+        } else if prefix == LINK.prefix {
             "create one with `causeway link invite` in the other cluster"
         } else {
             "create one with `causeway token create`"
@@ -204,11 +208,11 @@ fn read<T: DeserializeOwned>(
     codec::from_slice(content).map_err(|error| TokenError::Content(kind, error))
 }
 
-macro_rules! text_form {
+macro_rules! token_text {
     ($name:ident, $kind:ident) => {
         impl fmt::Display for $name {
             fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-                f.write_str(&print($kind.1, self))
+                f.write_str(&print($kind.prefix, self))
             }
         }
 
@@ -216,15 +220,15 @@ macro_rules! text_form {
             type Err = TokenError;
 
             fn from_str(text: &str) -> Result<Self, TokenError> {
-                read($kind, text)
+                parse($kind, text)
             }
         }
     };
 }
 
-text_form!(JoinToken, JOIN);
-text_form!(LinkToken, LINK);
-text_form!(ClusterPin, PIN);
+token_text!(JoinToken, JOIN);
+token_text!(LinkToken, LINK);
+token_text!(ClusterPin, PIN);
 
 /// Proves possession of a join token, with a MAC over the TLS exporter value and the CSR.
 pub fn join_proof(verifier: &[u8; 32], exporter: &[u8; 32], csr: &[u8]) -> [u8; 32] {

@@ -7,16 +7,13 @@
 //! in use, gone instances, reachability reports and transit routes. A [`Heartbeat`] frame may also
 //! be sent alone in a QUIC datagram (RFC 9221).
 
-use crate::codec::messages;
+use crate::codec::{at_most, messages};
 use crate::view::{BundleView, EndpointView, ExportSummary, Refusal, VersionInfo};
 use causeway_model::{
     ClusterFacts, ClusterId, Epoch, GatewayFacts, NodeId, Revision, ServiceHandle, ServiceName,
     WorkloadId,
 };
-use serde::de::{Error, SeqAccess, Visitor};
-use serde::{Deserialize, Deserializer, Serialize};
-use std::fmt;
-use std::marker::PhantomData;
+use serde::{Deserialize, Serialize};
 
 /// Maximum number of exports in one [`Exports`].
 pub const MAX_EXPORTS_PER_FRAME: usize = 512;
@@ -292,34 +289,6 @@ pub struct Description {
     pub service: ServiceName,
     /// JSON of at most [`MAX_DESCRIPTION`] bytes. Empty if the description was removed.
     pub text: String,
-}
-
-/// Deserializes a list of at most `MAX` elements, and fails at the first excess element.
-pub(crate) fn at_most<'de, D: Deserializer<'de>, T: Deserialize<'de>, const MAX: usize>(
-    deserializer: D,
-) -> Result<Vec<T>, D::Error> {
-    struct AtMostVisitor<T, const MAX: usize>(PhantomData<T>);
-
-    impl<'de, T: Deserialize<'de>, const MAX: usize> Visitor<'de> for AtMostVisitor<T, MAX> {
-        type Value = Vec<T>;
-
-        fn expecting(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-            write!(f, "at most {MAX} elements")
-        }
-
-        fn visit_seq<A: SeqAccess<'de>>(self, mut elements: A) -> Result<Vec<T>, A::Error> {
-            let mut list = Vec::new();
-            while let Some(element) = elements.next_element()? {
-                if list.len() == MAX {
-                    return Err(A::Error::invalid_length(MAX + 1, &self));
-                }
-                list.push(element);
-            }
-            Ok(list)
-        }
-    }
-
-    deserializer.deserialize_seq(AtMostVisitor::<T, MAX>(PhantomData))
 }
 
 /// The sender's cluster removed the link.

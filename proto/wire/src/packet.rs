@@ -1,10 +1,11 @@
 //! The QUIC header fields that gateways read: the RFC 8999 invariants, with 20-byte connection IDs.
 
 use crate::cid::{CID_LEN, Cid};
-use crate::envelope::Envelope;
 
 /// Maximum size of a received datagram, in bytes (the largest UDP payload over IPv4).
 pub const MAX_DATAGRAM: usize = 65_507;
+/// The high nibble of an envelope's first byte, in every version.
+pub(crate) const ENVELOPE_KIND: u8 = 0x30;
 
 /// The kind of a datagram, determined by its first byte.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -14,7 +15,8 @@ pub enum DatagramKind {
     Quic,
     /// A probe or probe reply. Anything that is neither QUIC nor an envelope is classified as this.
     Probe,
-    /// A packet in transit through a third cluster ([`Envelope`]). Neither QUIC bit is set.
+    /// A packet in transit through a third cluster (see [`crate::envelope`]). Neither QUIC bit is
+    /// set.
     Envelope,
 }
 
@@ -25,7 +27,7 @@ impl DatagramKind {
         // Check for QUIC first, since it is nearly all traffic.
         if first & 0xc0 != 0 {
             Self::Quic
-        } else if Envelope::is_kind(first) {
+        } else if first & 0xf0 == ENVELOPE_KIND {
             Self::Envelope
         } else {
             Self::Probe

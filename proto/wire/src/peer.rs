@@ -7,8 +7,8 @@
 //! A joining gateway has no certificate yet, and may only send [`JoinGateway`] on its first
 //! connection.
 
-use crate::codec::messages;
-use crate::link::{PairReports, at_most};
+use crate::codec::{at_most, messages};
+use crate::link::PairReports;
 use crate::view::{BundleView, Refusal, VersionInfo};
 use causeway_model::{
     ClusterFacts, ClusterId, DryRunRefusal, GatewayFacts, GatewayName, GatewayRole, HostPort,

@@ -4,8 +4,9 @@
 //! authenticated with a key that only the two ends can derive; see [`ProbeScope`].
 //!
 //! ```text
-//! probe   0x01 version scope epoch | cluster id (4) | sender (8) | sequence (8) | cookie (16) | flags (8) | tag (16)
-//! reply   0x02 version scope state | interval ms (4) | responder (8) | sequence (8) | cookie (16) | zero (8) | tag (16)
+//! bytes  1     1        1      1      4            8          8         16      8      16
+//! probe  0x01  version  scope  epoch  cluster id   sender     sequence  cookie  flags  tag
+//! reply  0x02  version  scope  state  interval ms  responder  sequence  cookie  zero   tag
 //! ```
 
 use crate::mac::{derive_key, mac_tag, verify_tag};

@@ -1,11 +1,12 @@
 //! The state machine: its state and command dispatch.
 
-use crate::limits::{self, MAX_ACTOR_LEN, MAX_AUDIT_ENTRIES, TOMBSTONE_SECS, truncate};
+use crate::limits::{MAX_ACTOR_LEN, MAX_AUDIT_ENTRIES, TOMBSTONE_SECS, truncate};
 use crate::persistent_map::PersistentMap;
+use crate::validation::check_actor;
 use crate::vip::VipTable;
 use crate::{
-    AuditEntry, CatalogEvent, ClusterState, Command, CommandBody, ExportRecord, InviteId,
-    InviteRecord, LinkRecord, Refusal, RevocationRecord, RouteRecord, ServiceRecord, TokenId,
+    AuditEntry, CatalogEvent, ClusterState, Command, CommandBody, CommandRefusal, ExportRecord,
+    InviteId, InviteRecord, LinkRecord, RevocationRecord, RouteRecord, ServiceRecord, TokenId,
     TokenKind, TokenRecord, TokenUser,
 };
 use causeway_model::{
@@ -93,14 +94,14 @@ pub enum CommandOutcome {
     /// The result of a virtual address allocation.
     Vips {
         /// One result per name, in request order.
-        vips: Vec<Result<Vip, Refusal>>,
+        vips: Vec<Result<Vip, CommandRefusal>>,
     },
     /// The result of a batch of changes.
     Changed {
         /// The number of changes applied, counted from the first.
         done: u64,
         /// Why the next change was refused, if one was.
-        refused: Option<Refusal>,
+        refused: Option<CommandRefusal>,
     },
 }
 
@@ -109,7 +110,7 @@ pub enum CommandOutcome {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct AppliedCommand {
     /// The response for the proposer.
-    pub outcome: Result<CommandOutcome, Refusal>,
+    pub outcome: Result<CommandOutcome, CommandRefusal>,
     /// Events for watchers. A refused command may still have purged expired records.
     pub events: Vec<CatalogEvent>,
 }
@@ -163,25 +164,24 @@ impl Catalog {
     /// than the catalog's changes nothing, so the log can be replayed.
     pub fn apply(&mut self, revision: Revision, command: &Command) -> AppliedCommand {
         if revision <= self.revision {
-            let refusal = Refusal::RevisionReplayed { have: self.revision, asked: revision };
+            let refusal = CommandRefusal::RevisionReplayed { have: self.revision, asked: revision };
             return AppliedCommand { outcome: Err(refusal), events: Vec::new() };
         }
         self.revision = revision;
         let mut events = Vec::new();
         self.purge(command.at, &mut events);
         let context = CommandContext { revision, at: command.at, by: &command.by };
-        let outcome = match limits::check_actor(&command.by)
-            .and_then(|()| self.execute(context, &command.body))
-        {
-            Ok((outcome, new)) => {
-                let known = events.len();
-                let new: Vec<CatalogEvent> =
-                    new.into_iter().filter(|event| !events[..known].contains(event)).collect();
-                events.extend(new);
-                Ok(outcome)
-            }
-            Err(refusal) => Err(refusal),
-        };
+        let outcome =
+            match check_actor(&command.by).and_then(|()| self.execute(context, &command.body)) {
+                Ok((outcome, new)) => {
+                    let known = events.len();
+                    let new: Vec<CatalogEvent> =
+                        new.into_iter().filter(|event| !events[..known].contains(event)).collect();
+                    events.extend(new);
+                    Ok(outcome)
+                }
+                Err(refusal) => Err(refusal),
+            };
         self.record_audit(context, &command.body, outcome.as_ref().err());
         AppliedCommand { outcome, events }
     }
@@ -190,7 +190,7 @@ impl Catalog {
         &mut self,
         context: CommandContext<'_>,
         body: &CommandBody,
-    ) -> Result<CommandEffect, Refusal> {
+    ) -> Result<CommandEffect, CommandRefusal> {
         match body {
             CommandBody::InitCluster(c) => self.init_cluster(context, c),
             CommandBody::AddGateway(c) => self.add_gateway(&c.facts),
@@ -271,7 +271,7 @@ impl Catalog {
         &mut self,
         context: CommandContext<'_>,
         body: &CommandBody,
-        refused: Option<&Refusal>,
+        refused: Option<&CommandRefusal>,
     ) {
         let refused_as_a_whole = matches!(body, CommandBody::ChangeAll(_)) && refused.is_some();
         if !body.is_audited() && !refused_as_a_whole {

@@ -20,7 +20,7 @@ pub use cluster::{
 pub use conditional::{ChangeAll, ChangeIf, LinkPrecondition, Precondition, ResourceChange};
 pub use link::{
     CreateInvite, EstablishLink, MergeRule, PauseLink, RemoveLink, RevokeInvite, SetLinkPolicy,
-    StalePolicy, UpdateLinkPeer,
+    UpdateLinkPeer,
 };
 pub use route::{RemoveRoute, SetRoute};
 pub use service::{DeclarePorts, DefineService, Export, ExportTo, RemoveService, Unexport};

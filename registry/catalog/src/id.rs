@@ -5,7 +5,10 @@ use serde::{Deserialize, Serialize};
 use std::fmt;
 use std::str::FromStr;
 
-macro_rules! hex_id {
+const RULE: &str = "use 16 lower-case hexadecimal digits";
+
+/// Unlike the numeric IDs of the model, these are stored as text and have exactly one spelling.
+macro_rules! credential_id {
     ($(#[$doc:meta])* $name:ident, $what:literal) => {
         $(#[$doc])*
         #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
@@ -40,9 +43,7 @@ macro_rules! hex_id {
                     .ok()
                     .filter(|_| exact)
                     .map(|id| Self(id.to_be_bytes()))
-                    .ok_or_else(
-                        || ParseError::new($what, s, "use 16 lower-case hexadecimal digits")
-                    )
+                    .ok_or_else(|| ParseError::new($what, s, RULE))
             }
         }
 
@@ -62,13 +63,13 @@ macro_rules! hex_id {
     };
 }
 
-hex_id!(
+credential_id!(
     /// The public ID of a join token, written as 16 hexadecimal digits. Only the holder has the
     /// secret.
     TokenId,
     "token id"
 );
-hex_id!(
+credential_id!(
     /// The public ID of a link invite, written as 16 hexadecimal digits.
     InviteId,
     "invite id"

@@ -28,6 +28,7 @@ mod refusal;
 mod secret;
 #[cfg(test)]
 mod tests;
+mod validation;
 mod vip;
 
 pub use catalog::{AppliedCommand, Catalog, CommandOutcome};
@@ -38,8 +39,8 @@ pub use command::{
     LinkPrecondition, MergeRule, NameGateway, OperatorRole, PauseLink, Precondition, Reinstate,
     RemoveAccessPolicy, RemoveAttestor, RemoveGateway, RemoveLink, RemoveRoute, RemoveService,
     ResourceChange, Revoke, RevokeInvite, RevokeToken, RotateKeys, ServiceDeclaration,
-    SetAccessPolicy, SetAttestor, SetLinkPolicy, SetRoute, StageRoot, StalePolicy, TokenKind,
-    TokenUser, Unexport, UpdateGateway, UpdateLinkPeer, UseToken,
+    SetAccessPolicy, SetAttestor, SetLinkPolicy, SetRoute, StageRoot, TokenKind, TokenUser,
+    Unexport, UpdateGateway, UpdateLinkPeer, UseToken,
 };
 pub use event::CatalogEvent;
 pub use event_log::{EventLog, EventReplay};
@@ -52,5 +53,5 @@ pub use record::{
     AuditEntry, CaState, ClusterState, ExportRecord, InviteRecord, InviteState, LinkRecord,
     RevocationRecord, RouteRecord, ServiceRecord, StagedCa, TokenRecord,
 };
-pub use refusal::Refusal;
-pub use secret::{CidKey, LinkKey, ProbeKey, Verifier};
+pub use refusal::CommandRefusal;
+pub use secret::{LinkKey, ProbeKey, StoredCidKey, TokenVerifier};

@@ -2,8 +2,8 @@
 
 use crate::persistent_map::PersistentMap;
 use crate::{
-    AuditEntry, Catalog, ClusterState, ExportRecord, InviteId, InviteRecord, LinkRecord, Refusal,
-    RevocationRecord, RouteRecord, ServiceRecord, TokenId, TokenRecord, TokenUser,
+    AuditEntry, Catalog, ClusterState, CommandRefusal, ExportRecord, InviteId, InviteRecord,
+    LinkRecord, RevocationRecord, RouteRecord, ServiceRecord, TokenId, TokenRecord, TokenUser,
 };
 use causeway_model::{
     AccessPolicy, AccessTarget, Attestor, ClusterId, ClusterName, GatewayFacts, GatewayName, Label,
@@ -91,12 +91,16 @@ impl Catalog {
     }
 
     /// Checks that `identity` may serve `service`.
-    pub fn may_serve(&self, identity: &SpiffeId, service: &ServiceName) -> Result<(), Refusal> {
-        let unknown = || Refusal::ServiceUnknown { service: service.clone() };
+    pub fn may_serve(
+        &self,
+        identity: &SpiffeId,
+        service: &ServiceName,
+    ) -> Result<(), CommandRefusal> {
+        let unknown = || CommandRefusal::ServiceUnknown { service: service.clone() };
         if self.services.get(service).ok_or_else(unknown)?.identities.contains(identity) {
             return Ok(());
         }
-        Err(Refusal::MayNotServe { identity: identity.clone(), service: service.clone() })
+        Err(CommandRefusal::MayNotServe { identity: identity.clone(), service: service.clone() })
     }
 
     /// All exports.

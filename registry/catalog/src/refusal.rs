@@ -15,17 +15,17 @@ macro_rules! refusals {
         $text:literal $(, $arg:expr)? =>
         $code:literal $variant:ident $({ $($(#[$fdoc:meta])* $field:ident: $type:ty,)* })?
     )*) => {
-        /// Why a command was refused. The messages are for operators; [`Refusal::reason`] is for
-        /// programs.
+        /// Why a command was refused. The messages are for operators; [`CommandRefusal::reason`] is
+        /// for programs.
         #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, thiserror::Error)]
-        pub enum Refusal {
+        pub enum CommandRefusal {
             $($(#[$doc])* #[error($text $(, $arg)?)] $variant $({
                 $($(#[$fdoc])* $field: $type,)*
             })?,)*
         }
 
-        impl Refusal {
-            /// All codes that [`Refusal::reason`] returns.
+        impl CommandRefusal {
+            /// All codes that [`CommandRefusal::reason`] returns.
             pub const REASONS: &[&'static str] = &[$($code),*];
 
             /// The stable code used in logs, metrics and responses.
@@ -520,7 +520,7 @@ refusals! {
     }
 }
 
-impl Refusal {
+impl CommandRefusal {
     /// A refusal for the argument `what`, whose `value` violates `rule`.
     pub(crate) fn invalid(what: &str, value: &str, rule: &str) -> Self {
         Self::Invalid {

@@ -28,7 +28,7 @@ macro_rules! secret {
 
 secret!(
     /// The key of one epoch that encrypts workload ids in connection IDs.
-    CidKey,
+    StoredCidKey,
     16
 );
 secret!(
@@ -44,6 +44,6 @@ secret!(
 secret!(
     /// Verifies the secret of a token or invite. `==` is not constant-time, so do not use it to
     /// check proofs.
-    Verifier,
+    TokenVerifier,
     32
 );

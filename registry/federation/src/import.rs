@@ -13,7 +13,7 @@ pub use change::ImportChange;
 pub(crate) use change::{ImportTableChange, OfferRefusals};
 pub use error::ImportError;
 pub use offer::ImportedOffer;
-pub use rules::{DEFAULT_EJECT_AFTER, ImportRules, StaleImportPolicy};
+pub use rules::{ImportRules, MAX_PEER_NODES};
 
 use crate::IDLE_TIMEOUT;
 use crate::offer_set::OfferSet;
@@ -35,6 +35,15 @@ const SNAPSHOT_WAIT_TIMEOUT: Duration = Duration::from_secs(10);
 /// Failed repairs back off exponentially, up to [`SNAPSHOT_RETRY_INTERVAL`] times two to this
 /// power.
 const MAX_BACKOFF_EXPONENT: u32 = 7;
+
+/// Whether a digest mismatch may start a snapshot transfer.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum SnapshotFetch {
+    /// A snapshot may be requested.
+    Allowed,
+    /// Too many snapshots are in progress: wait for a later digest.
+    Deferred,
+}
 
 /// What to do after comparing a digest with the local copy.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -160,11 +169,11 @@ impl Importer {
             return Err(ImportError::TooManyExports(frame.upserts.len()));
         }
         match frame.snapshot {
-            Some(part) => self.handle_part(now, frame, part, (known, event)),
+            Some(part) => self.handle_part(now, frame, part, known, event),
             None if frame.to < frame.from => {
                 Err(ImportError::Backwards { from: frame.from, to: frame.to })
             }
-            None => self.handle_delta(now, frame, (known, event)),
+            None => self.handle_delta(now, frame, known, event),
         }
     }
 
@@ -172,7 +181,8 @@ impl Importer {
         &mut self,
         now: Instant,
         frame: Exports,
-        (known, event): (&OfferSet, u64),
+        known: &OfferSet,
+        event: u64,
     ) -> Result<ImportTableChange, ImportError> {
         match self.have {
             Some((epoch, revision)) if epoch == frame.epoch && frame.from <= revision => {
@@ -200,7 +210,8 @@ impl Importer {
         now: Instant,
         frame: Exports,
         part: SnapshotPart,
-        (known, event): (&OfferSet, u64),
+        known: &OfferSet,
+        event: u64,
     ) -> Result<ImportTableChange, ImportError> {
         let at = (frame.epoch, frame.to);
         if self.is_late(now, at) {
@@ -292,16 +303,16 @@ impl Importer {
     }
 
     /// Compares the copy with the sender's digest. A copy at another position requests a snapshot
-    /// only if `can_fetch` is set.
+    /// only if `fetch` allows it.
     pub(crate) fn handle_digest(
         &mut self,
         now: Instant,
         digest: &ExportsDigest,
-        can_fetch: bool,
+        fetch: SnapshotFetch,
     ) -> DigestAction {
         let theirs = (digest.epoch, digest.revision);
         if self.have != Some(theirs) {
-            if !can_fetch || self.is_late(now, theirs) {
+            if fetch == SnapshotFetch::Deferred || self.is_late(now, theirs) {
                 return DigestAction::Wait;
             }
             return self.request_snapshot_after(now, SNAPSHOT_RETRY_INTERVAL);

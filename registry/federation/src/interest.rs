@@ -50,8 +50,8 @@ impl<K: Ord + Copy> InterestIndex<K> {
             }
         }
         self.count = self.count - old.len() + new.len();
-        old.difference(&new).for_each(|entry| self.detach(watcher, *entry));
-        new.difference(&old).for_each(|entry| self.attach(watcher, *entry));
+        old.difference(&new).for_each(|&(cluster, key)| self.detach(watcher, cluster, key));
+        new.difference(&old).for_each(|&(cluster, key)| self.attach(watcher, cluster, key));
         if !new.is_empty() {
             self.watchers.insert(watcher, new);
         }
@@ -83,7 +83,7 @@ impl<K: Ord + Copy> InterestIndex<K> {
             .copied()
             .collect();
         for watcher in &watchers {
-            self.detach(*watcher, (cluster, key));
+            self.detach(*watcher, cluster, key);
             self.count -= 1;
             if let Some(list) = self.watchers.get_mut(watcher) {
                 list.remove(&(cluster, key));
@@ -95,7 +95,7 @@ impl<K: Ord + Copy> InterestIndex<K> {
         watchers
     }
 
-    fn attach(&mut self, watcher: WorkloadId, (cluster, key): (ClusterId, K)) {
+    fn attach(&mut self, watcher: WorkloadId, cluster: ClusterId, key: K) {
         let watchers = self.wanted.entry(cluster).or_default().entry(key).or_default();
         if watchers.is_empty() {
             self.changed.insert(cluster);
@@ -103,7 +103,7 @@ impl<K: Ord + Copy> InterestIndex<K> {
         watchers.insert(watcher);
     }
 
-    fn detach(&mut self, watcher: WorkloadId, (cluster, key): (ClusterId, K)) {
+    fn detach(&mut self, watcher: WorkloadId, cluster: ClusterId, key: K) {
         let Some(keys) = self.wanted.get_mut(&cluster) else { return };
         let Some(watchers) = keys.get_mut(&key) else { return };
         watchers.remove(&watcher);

@@ -5,8 +5,8 @@
 //! On the sending side, an [`Exporter`] versions the exports for one peer and splits them into
 //! frames, and each connection tracks its progress in an [`ExportCursor`]. On the receiving side,
 //! [`PeerImports`] holds one peer's offers within the limits of [`ImportRules`], and
-//! [`EndpointCache`] holds the endpoints of its services in use. [`merge_offers`] combines all
-//! clusters' offers for one name. [`PeerInstanceWatch`] and [`UsedServices`] aggregate local
+//! [`EndpointCache`] holds the endpoints of its services in use. [`merge_by_link_order`] combines
+//! all clusters' offers for one name. [`PeerInstanceWatch`] and [`UsedServices`] aggregate local
 //! sidecars' subscriptions. [`path_health`] detects which directions between gateways work, and
 //! [`transit`] computes routes through other clusters.
 //!
@@ -31,13 +31,13 @@ pub use export::{
     ExportCursor, ExportOutcome, Exporter, MAX_LOG, SNAPSHOT_INTERVAL, SkippedExport,
 };
 pub use import::{
-    DEFAULT_EJECT_AFTER, DigestAction, ImportChange, ImportError, ImportRules, ImportedOffer,
-    StaleImportPolicy,
+    DigestAction, ImportChange, ImportError, ImportRules, ImportedOffer, MAX_PEER_NODES,
+    SnapshotFetch,
 };
 pub use interest::InterestOutcome;
-pub use merge::{ConflictReason, MergedOffers, OfferConflict, PeerOffer, merge_offers};
+pub use merge::{ConflictReason, MergedOffers, OfferConflict, PeerOffer, merge_by_link_order};
 pub use offer_validation::{OfferError, RefusedOffer};
-pub use peer::{DigestOutcome, MAX_PEER_NODES, PeerImports};
+pub use peer::{DigestOutcome, PeerImports};
 pub use watch::{PeerInstanceWatch, UsedServices};
 
 use std::time::Duration;

@@ -96,7 +96,7 @@ pub struct MergedOffers {
 /// The result does not depend on input order. The local offer comes first, then fresh offers, then
 /// stale ones. Each group is sorted by distance from `here` (zone, region, other), then by cluster
 /// name.
-pub fn merge_offers(
+pub fn merge_by_link_order(
     name: &ServiceName,
     own: &ClusterFacts,
     local: Option<Offer>,

@@ -8,7 +8,8 @@ mod stale;
 mod tests;
 
 use crate::import::{
-    DigestAction, ImportChange, ImportError, ImportRules, ImportedOffer, OfferRefusals,
+    DigestAction, ImportChange, ImportError, ImportRules, ImportedOffer, MAX_PEER_NODES,
+    OfferRefusals,
 };
 use crate::offer_set::OfferSet;
 use crate::packed_offer::PackedOffer;
@@ -20,9 +21,6 @@ use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
-
-/// Maximum number of gateways per peer whose exports are stored.
-pub const MAX_PEER_NODES: usize = 16;
 
 /// The result of handling a digest.
 #[derive(Clone, Debug, PartialEq, Eq)]

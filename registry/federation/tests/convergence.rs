@@ -5,7 +5,7 @@
 #![allow(clippy::unwrap_used, reason = "a test")]
 
 use causeway_federation::{
-    DIGEST_INTERVAL, DigestAction, ExportCursor, Exporter, ImportRules, PeerImports,
+    DIGEST_INTERVAL, DigestAction, ExportCursor, Exporter, ImportRules, PeerImports, SnapshotFetch,
 };
 use causeway_model::{ClusterFacts, ClusterId, Epoch, Locality, NodeId, Revision, ServiceHandle};
 use causeway_wire::link::{Exports, ExportsDigest};
@@ -244,7 +244,8 @@ impl World {
                         }
                     },
                     Frame::Digest(digest) => {
-                        let told = self.imports.handle_digest(now, node, &digest, true);
+                        let told =
+                            self.imports.handle_digest(now, node, &digest, SnapshotFetch::Allowed);
                         self.learn(told.change.changed);
                         self.verdicts.insert(node, told.action);
                         let in_step = told.action == DigestAction::InSync;

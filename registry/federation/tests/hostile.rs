@@ -20,9 +20,11 @@
 
 use causeway_federation::{
     DIGEST_INTERVAL, DigestAction, ImportChange, ImportError, ImportRules, MAX_PEER_NODES,
-    PeerImports, PeerOffer, StaleImportPolicy, merge_offers,
+    PeerImports, PeerOffer, SnapshotFetch, merge_by_link_order,
 };
-use causeway_model::{ClusterFacts, ClusterId, Epoch, Locality, NodeId, Revision, ServiceHandle};
+use causeway_model::{
+    ClusterFacts, ClusterId, Epoch, Locality, NodeId, Revision, ServiceHandle, StalePolicy,
+};
 use causeway_wire::link::{Exports, ExportsDigest, SnapshotPart};
 use causeway_wire::view::{ExportSummary, Offer};
 use std::time::{Duration, Instant};
@@ -115,7 +117,7 @@ impl Peer {
     fn digest(&mut self, epoch: u64, revision: u64, digest: u64) -> DigestAction {
         let digest =
             ExportsDigest { epoch: Epoch(epoch), revision: Revision(revision), count: 1, digest };
-        self.imports.handle_digest(self.now, NODE, &digest, true).action
+        self.imports.handle_digest(self.now, NODE, &digest, SnapshotFetch::Allowed).action
     }
 
     fn names(&self) -> Vec<String> {
@@ -326,7 +328,8 @@ fn merge(local: bool, peers: Vec<PeerOffer>) -> (Vec<String>, Vec<(String, &'sta
     let own = facts("iad", 1, "iad", "a");
     let local =
         local.then(|| Offer { cluster: own.clone(), handle: None, ..told(&own, 1, "80/http") });
-    let merged = merge_offers(&"pay.shop".parse().unwrap(), &own, local, peers, &own.locality);
+    let merged =
+        merge_by_link_order(&"pay.shop".parse().unwrap(), &own, local, peers, &own.locality);
     let order = merged.view.offers.iter().map(|offer| offer.cluster.name.to_string()).collect();
     let conflicts =
         merged.conflicts.iter().map(|c| (c.cluster.to_string(), c.reason.reason())).collect();
@@ -426,11 +429,9 @@ fn flapping_offers_cost_what_is_sent() {
 
 #[test]
 fn a_flapping_connection_reorders_nothing_again_and_again() {
-    for stale in [
-        StaleImportPolicy::ServeLast,
-        StaleImportPolicy::Fence,
-        StaleImportPolicy::EjectAfter(Duration::from_secs(4)),
-    ] {
+    for stale in
+        [StalePolicy::ServeLast, StalePolicy::Fence, StalePolicy::EjectAfter { seconds: 4 }]
+    {
         let (mut peer, _) = Peer::with(ImportRules { stale, ..rules() }, many(0..100));
         let (mut events, mut changed) = (0, 0);
         // a hundred times a second: the connection closes and comes back, and is confirmed

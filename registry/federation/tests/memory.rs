@@ -4,7 +4,7 @@
 
 #![allow(clippy::unwrap_used, unsafe_code, reason = "a test; it counts allocations")]
 
-use causeway_federation::{DigestAction, Exporter, ImportRules, PeerImports};
+use causeway_federation::{DigestAction, Exporter, ImportRules, PeerImports, SnapshotFetch};
 use causeway_model::{ClusterFacts, ClusterId, Epoch, Locality, NodeId, ServiceHandle};
 use causeway_wire::codec::{FrameDecoder, Message};
 use causeway_wire::link::LinkMessage;
@@ -108,7 +108,7 @@ fn take(imports: &mut PeerImports, now: Instant, node: NodeId, message: LinkMess
             assert_eq!(imports.handle_exports(now, node, exports).unwrap().refused_count, 0);
         }
         LinkMessage::Digest(digest) => {
-            let told = imports.handle_digest(now, node, &digest, true);
+            let told = imports.handle_digest(now, node, &digest, SnapshotFetch::Allowed);
             assert_eq!(told.action, DigestAction::InSync);
         }
         other => unreachable!("{other:?}"),

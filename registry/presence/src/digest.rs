@@ -1,6 +1,6 @@
 //! The digest of a table.
 
-use causeway_model::WorkloadId;
+use causeway_model::{WorkloadId, splitmix64};
 use serde::{Deserialize, Serialize};
 
 /// An order-independent digest of one gateway's rows, updated in constant time. Within an
@@ -28,15 +28,7 @@ impl TableDigest {
 }
 
 fn hash(workload: WorkloadId, seq: u64) -> u64 {
-    mix(mix(workload.0).wrapping_add(seq))
-}
-
-/// The SplitMix64 finalizer. It must not change, so that different releases agree.
-fn mix(mut x: u64) -> u64 {
-    x = x.wrapping_add(0x9e37_79b9_7f4a_7c15);
-    x = (x ^ (x >> 30)).wrapping_mul(0xbf58_476d_1ce4_e5b9);
-    x = (x ^ (x >> 27)).wrapping_mul(0x94d0_49bb_1331_11eb);
-    x ^ (x >> 31)
+    splitmix64(splitmix64(workload.0).wrapping_add(seq))
 }
 
 #[cfg(test)]
@@ -61,6 +53,6 @@ mod tests {
 
     #[test]
     fn the_hash_is_the_same_in_every_release() {
-        assert_eq!(mix(0), 0xe220_a839_7b1d_cdaf);
+        assert_eq!(splitmix64(0), 0xe220_a839_7b1d_cdaf);
     }
 }

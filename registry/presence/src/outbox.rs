@@ -27,6 +27,15 @@ pub(crate) struct PresenceOutbox {
     last_reply_at: Option<Instant>,
 }
 
+/// Which rows a sibling requests.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum RequestedRows {
+    /// The rows after the version that it has.
+    Missing,
+    /// The whole table, because the digests differ.
+    All,
+}
+
 /// A snapshot being sent.
 #[derive(Debug)]
 struct OutgoingSnapshot {
@@ -59,17 +68,17 @@ impl PresenceOutbox {
         self.digest = true;
     }
 
-    pub(crate) fn queue_request(&mut self, full: bool) {
-        self.request = Some(full || self.request == Some(true));
+    pub(crate) fn queue_request(&mut self, rows: RequestedRows) {
+        self.request = Some(rows == RequestedRows::All || self.request == Some(true));
     }
 
-    /// Handles a request for the rows after version `have` (0 if the sibling has none of this
-    /// incarnation), or for all rows if `full`.
+    /// Handles a request for `rows`. `have` is the version of the sibling's replica, or 0 if it has
+    /// none of this incarnation.
     pub(crate) fn handle_request(
         &mut self,
         now: Instant,
         have: u64,
-        full: bool,
+        rows: RequestedRows,
         own: &LocalTable,
         config: &PresenceConfig,
     ) {
@@ -81,7 +90,7 @@ impl PresenceOutbox {
         }
         self.last_reply_at = Some(now);
         self.burst = own.version();
-        if full || !own.covers(have) {
+        if rows == RequestedRows::All || !own.covers(have) {
             self.start_snapshot(own);
         } else {
             self.sent = have;
@@ -250,20 +259,38 @@ mod tests {
         (1..=5).for_each(|w| drop(own.put(row(w, &[]))));
         outbox.open(&own);
         outbox.poll(now, &own, &TableReplica::new(NodeId(2)), &config);
-        outbox.handle_request(now, 2, false, &own, &config);
+        outbox.handle_request(now, 2, RequestedRows::Missing, &own, &config);
         assert_eq!(kinds(&drain(&mut outbox, &own, &config)), ["deltas", "deltas"]);
-        outbox.handle_request(now + Duration::from_millis(199), 2, false, &own, &config);
+        outbox.handle_request(
+            now + Duration::from_millis(199),
+            2,
+            RequestedRows::Missing,
+            &own,
+            &config,
+        );
         assert!(drain(&mut outbox, &own, &config).is_empty());
         own.remove(WorkloadId(1));
         own.remove(WorkloadId(2));
-        outbox.handle_request(now + Duration::from_millis(200), 2, false, &own, &config);
+        outbox.handle_request(
+            now + Duration::from_millis(200),
+            2,
+            RequestedRows::Missing,
+            &own,
+            &config,
+        );
         let sent = drain(&mut outbox, &own, &config);
         assert_eq!(kinds(&sent), ["snapshot", "snapshot"]);
         assert!(matches!(
             sent[1],
             PresenceMessage::Snapshot { part: 1, last: true, version: 7, .. }
         ));
-        outbox.handle_request(now + Duration::from_millis(400), 8, false, &own, &config);
+        outbox.handle_request(
+            now + Duration::from_millis(400),
+            8,
+            RequestedRows::Missing,
+            &own,
+            &config,
+        );
         assert!(drain(&mut outbox, &own, &config).is_empty());
     }
 

@@ -6,6 +6,7 @@ mod tests;
 
 use crate::lease::LeaseTable;
 use crate::local_table::LocalTable;
+use crate::outbox::RequestedRows;
 use crate::replica::RowBudget;
 use crate::sibling::PresenceSibling;
 use crate::view::PresenceView;
@@ -239,7 +240,8 @@ impl PresenceTracker {
         message.check().inspect_err(|_| self.counters.rejected_messages += 1)?;
         let Some(incarnation) = sender_incarnation(&message) else {
             if let PresenceMessage::SnapshotRequest { incarnation, have, full } = message {
-                peer.handle_request(now, (incarnation, have, full), &self.own, &self.config);
+                let rows = if full { RequestedRows::All } else { RequestedRows::Missing };
+                peer.handle_request(now, incarnation, have, rows, &self.own, &self.config);
             }
             return Ok(());
         };

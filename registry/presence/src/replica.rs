@@ -298,7 +298,8 @@ impl TableReplica {
     /// Applies deltas. `changes` must be in version order.
     pub(crate) fn apply(
         &mut self,
-        (from, to): (u64, u64),
+        from: u64,
+        to: u64,
         changes: Vec<RowChange>,
         mut budget: RowBudget,
         view: &mut PresenceView,
@@ -433,19 +434,16 @@ mod tests {
     fn deltas_apply_once_in_order_and_without_gaps() {
         let (mut replica, mut view) = fixture();
         assert_eq!(
-            replica.apply((0, 2), vec![up(1, 1), up(2, 2)], ROOM, &mut view),
+            replica.apply(0, 2, vec![up(1, 1), up(2, 2)], ROOM, &mut view),
+            ReplicaSyncStatus::NoGap
+        );
+        assert_eq!(replica.apply(3, 4, vec![up(4, 4)], ROOM, &mut view), ReplicaSyncStatus::Behind);
+        assert_eq!(
+            replica.apply(1, 4, vec![gone(2, 3), up(4, 4)], ROOM, &mut view),
             ReplicaSyncStatus::NoGap
         );
         assert_eq!(
-            replica.apply((3, 4), vec![up(4, 4)], ROOM, &mut view),
-            ReplicaSyncStatus::Behind
-        );
-        assert_eq!(
-            replica.apply((1, 4), vec![gone(2, 3), up(4, 4)], ROOM, &mut view),
-            ReplicaSyncStatus::NoGap
-        );
-        assert_eq!(
-            replica.apply((0, 2), vec![up(1, 1), up(2, 2)], ROOM, &mut view),
+            replica.apply(0, 2, vec![up(1, 1), up(2, 2)], ROOM, &mut view),
             ReplicaSyncStatus::NoGap
         );
         assert_eq!((held(&view), replica.version()), (vec![1, 4], 4));
@@ -463,7 +461,7 @@ mod tests {
         let (mut replica, mut view) = fixture();
         let now = Instant::now();
         let part = |number, last, rows| TableSnapshotPart { version: 9, number, last, rows };
-        replica.apply((0, 2), vec![up(1, 1), up(2, 2)], ROOM, &mut view);
+        replica.apply(0, 2, vec![up(1, 1), up(2, 2)], ROOM, &mut view);
         replica.stage(now, part(2, true, vec![at(4, 4)]), ROOM, &mut view);
         replica.stage(now, part(0, false, vec![at(3, 3)]), ROOM, &mut view);
         replica.stage(now, part(0, false, vec![at(3, 3)]), ROOM, &mut view);
@@ -484,10 +482,11 @@ mod tests {
     fn rows_beyond_a_limit_are_counted_and_left_out() {
         let (mut replica, mut view) = fixture();
         let changes = (1..=5).map(|i| up(i, i)).collect();
-        replica.apply((0, 5), changes, RowBudget { per_gateway: 3, remaining: 100 }, &mut view);
+        replica.apply(0, 5, changes, RowBudget { per_gateway: 3, remaining: 100 }, &mut view);
         assert_eq!((replica.len(), replica.refused), (3, 2));
         replica.apply(
-            (5, 7),
+            5,
+            7,
             vec![up(6, 6), up(1, 7)],
             RowBudget { per_gateway: 100, remaining: 0 },
             &mut view,
@@ -504,11 +503,11 @@ mod tests {
         let (mut replica, mut view) = fixture();
         let now = Instant::now();
         let until = now + Duration::from_secs(5);
-        replica.apply((0, 3), vec![up(1, 1), up(2, 2), up(3, 3)], ROOM, &mut view);
+        replica.apply(0, 3, vec![up(1, 1), up(2, 2), up(3, 3)], ROOM, &mut view);
         replica.fence(Incarnation(2), until, &mut view);
         assert_eq!(held(&view), [1, 2, 3]);
         assert!(!view.get(WorkloadId(1)).unwrap().alive);
-        replica.apply((0, 2), vec![up(1, 1), gone(2, 2)], ROOM, &mut view);
+        replica.apply(0, 2, vec![up(1, 1), gone(2, 2)], ROOM, &mut view);
         assert!(view.get(WorkloadId(1)).unwrap().alive);
         assert_eq!(held(&view), [1, 3]);
         let empty = TableSnapshotPart { version: 3, number: 0, last: true, rows: vec![at(1, 1)] };

@@ -1,7 +1,7 @@
 //! Per-sibling state: liveness, the replica of its table and its outbox.
 
 use crate::local_table::LocalTable;
-use crate::outbox::PresenceOutbox;
+use crate::outbox::{PresenceOutbox, RequestedRows};
 use crate::replica::{ReplicaSyncStatus, RowBudget, TableReplica, TableSnapshotPart};
 use crate::view::PresenceView;
 use crate::{Incarnation, PresenceConfig, PresenceMessage};
@@ -151,8 +151,8 @@ impl PresenceSibling {
 
     /// Resets the idle time after a local stall, which may have caused it.
     pub(crate) fn reset_last_seen(&mut self, now: Instant) {
-        if let SiblingLiveness::Alive { last_seen: handle_incarnation } = &mut self.liveness {
-            *handle_incarnation = now;
+        if let SiblingLiveness::Alive { last_seen } = &mut self.liveness {
+            *last_seen = now;
         }
     }
 
@@ -207,7 +207,7 @@ impl PresenceSibling {
             }
             PresenceMessage::Heartbeat { version, .. } => self.replica.compare(version, None),
             PresenceMessage::Deltas { from, to, changes, .. } => {
-                self.replica.apply((from, to), changes, budget, view)
+                self.replica.apply(from, to, changes, budget, view)
             }
             PresenceMessage::Snapshot { version, part, last, rows, .. } => {
                 self.replica.stage(
@@ -226,16 +226,17 @@ impl PresenceSibling {
                 self.full_requests = 0;
                 false
             }
-            ReplicaSyncStatus::Behind => self.request(now, false, config),
-            ReplicaSyncStatus::Different => self.request(now, true, config),
+            ReplicaSyncStatus::Behind => self.request(now, RequestedRows::Missing, config),
+            ReplicaSyncStatus::Different => self.request(now, RequestedRows::All, config),
         }
     }
 
     /// Requests missing rows, unless they are already in transit. Full requests back off, so that a
     /// replica that can never match (a limit was reached, or the sibling is faulty) does not cost a
     /// snapshot every few seconds.
-    fn request(&mut self, now: Instant, full: bool, config: &PresenceConfig) -> bool {
+    fn request(&mut self, now: Instant, rows: RequestedRows, config: &PresenceConfig) -> bool {
         const MAX_DOUBLINGS: u32 = 7;
+        let full = rows == RequestedRows::All;
         let doublings = if full { self.full_requests.min(MAX_DOUBLINGS) } else { 0 };
         let interval = config.request_interval * (1 << doublings);
         let too_soon = self.requested.is_some_and(|requested| now < requested + interval);
@@ -244,24 +245,24 @@ impl PresenceSibling {
         }
         self.requested = Some(now);
         self.full_requests += u32::from(full);
-        self.outbox.queue_request(full);
+        self.outbox.queue_request(rows);
         true
     }
 
-    /// Handles the sibling's request for rows, given as (incarnation, version it has, whether it
-    /// needs all).
+    /// Handles the sibling's request for `rows`. It has version `have` of `incarnation`.
     pub(crate) fn handle_request(
         &mut self,
         now: Instant,
-        request: (Incarnation, u64, bool),
+        incarnation: Incarnation,
+        have: u64,
+        rows: RequestedRows,
         own: &LocalTable,
         config: &PresenceConfig,
     ) {
-        let (incarnation, have, full) = request;
         // a version from another incarnation is meaningless
         let have = if incarnation == own.incarnation { have } else { 0 };
         if self.outbox.is_up() {
-            self.outbox.handle_request(now, have, full, own, config);
+            self.outbox.handle_request(now, have, rows, own, config);
         }
     }
 
@@ -305,10 +306,10 @@ impl PresenceSibling {
                 self.outbox.queue_digest();
             }
         }
-        if let SiblingLiveness::Alive { last_seen: handle_incarnation } = self.liveness
-            && handle_incarnation + config.gateway_timeout <= now
+        if let SiblingLiveness::Alive { last_seen } = self.liveness
+            && last_seen + config.gateway_timeout <= now
         {
-            self.mark_dead(handle_incarnation + config.gateway_timeout, view);
+            self.mark_dead(last_seen + config.gateway_timeout, view);
         }
         if let SiblingLiveness::Dead { since } = self.liveness
             && self.rows_expire_at(since, config) <= now
@@ -337,9 +338,7 @@ impl PresenceSibling {
     ) -> Option<Instant> {
         let liveness = match self.liveness {
             SiblingLiveness::Unknown => None,
-            SiblingLiveness::Alive { last_seen: handle_incarnation } => {
-                Some(handle_incarnation + config.gateway_timeout)
-            }
+            SiblingLiveness::Alive { last_seen } => Some(last_seen + config.gateway_timeout),
             SiblingLiveness::Dead { since } => Some(self.rows_expire_at(since, config)),
         };
         let next_send = self.schedule.map(|schedule| schedule.heartbeat.min(schedule.digest));

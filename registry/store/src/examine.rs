@@ -9,7 +9,7 @@ use crate::format::LogEntry;
 use crate::raft::{EntryPayload, RaftEntry, RaftMembership, SnapshotMeta};
 use crate::record::RecordKind;
 use crate::{RegistryBackup, StoreError};
-use causeway_catalog::{Catalog, Command, Refusal};
+use causeway_catalog::{Catalog, Command, CommandRefusal};
 use causeway_model::{ClusterName, NodeId, Revision};
 use std::fmt;
 use std::path::{Path, PathBuf};
@@ -189,7 +189,7 @@ fn replay(found: &mut DatabaseContents, index: u64, command: &Command) -> Option
     }
     let applied = found.catalog.get_or_insert_default().apply(Revision(index), command);
     match applied.outcome {
-        Err(Refusal::RevisionReplayed { have, .. }) => {
+        Err(CommandRefusal::RevisionReplayed { have, .. }) => {
             let cause = format!("the catalog is already at revision {have}");
             Some(DatabaseError::damaged(format!("log entry {index}"), cause))
         }

@@ -38,6 +38,7 @@
 //! before the successor starts an election. Changes wait for less than half a second.
 
 mod backup;
+mod call_error;
 mod config;
 mod disk;
 mod error;
@@ -66,11 +67,12 @@ pub fn has_database(dir: &std::path::Path) -> bool {
 }
 
 pub use backup::{BackupError, REVISION_GAP, RegistryBackup, restore};
+pub use call_error::RaftCallError;
 pub use config::{RaftTiming, StoreConfig};
 pub use error::StoreError;
 pub use examine::{DatabaseReport, examine, salvage};
 pub use message::MAX_BODY;
-pub use network::{RaftCallError, RaftCallFuture, RaftTransport};
+pub use network::{RaftCallFuture, RaftTransport};
 pub use propose::{CommittedChange, ProposeError};
 pub use registry::{InitError, Registry, ReplicaLagError};
 pub use status::{LearnerLag, MemberStatus, RegistryRole, RegistryStatus};

@@ -1,5 +1,6 @@
 //! Raft calls to other nodes, over an abstract transport.
 
+use crate::call_error::{RaftCallError, WRONG_DISK};
 use crate::format::LogEntry;
 use crate::member::RaftMember;
 use crate::member_tracker::MemberTracker;
@@ -33,39 +34,6 @@ const UNREACHABLE_BACKOFF: Duration = Duration::from_millis(150);
 
 /// How much earlier than openraft this side times out a vote request.
 const VOTE_MARGIN: Duration = Duration::from_millis(5);
-
-/// The refusal reason of a voter whose database differs from the one its vote is bound to.
-pub(crate) const WRONG_DISK: &str = "wrong-disk";
-
-/// Why a call to another node failed.
-#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-pub enum RaftCallError {
-    /// The call was not sent because there is no connection to the node.
-    #[error("the node is not reachable: {0}")]
-    Unreachable(String),
-    /// The call may have been sent, but no response arrived in time.
-    #[error("the node did not respond in time")]
-    Timeout,
-    /// The other node refused the call.
-    #[error("refused ({reason}): {message}")]
-    Refused {
-        /// A stable code.
-        reason: String,
-        /// A message for the operator.
-        message: String,
-    },
-}
-
-impl RaftCallError {
-    /// The stable code for logs, metrics and responses.
-    pub fn reason(&self) -> &str {
-        match self {
-            Self::Unreachable(_) => "unreachable",
-            Self::Timeout => "timeout",
-            Self::Refused { reason, .. } => reason,
-        }
-    }
-}
 
 /// The pending response to a call.
 pub type RaftCallFuture = Pin<Box<dyn Future<Output = Result<Vec<u8>, RaftCallError>> + Send>>;
@@ -133,7 +101,8 @@ impl RaftClient {
         &self,
         method: RegistryMethod,
         action: RPCTypes,
-        (term, request): (u64, &Q),
+        term: u64,
+        request: &Q,
         timeout: Duration,
     ) -> Result<A, RpcError<E>>
     where
@@ -185,12 +154,7 @@ impl RaftNetwork<TypeConfig> for RaftClient {
             entries: records.map_err(|error| Unreachable::new(&error))?,
         };
         let reply: AppendReply = self
-            .call(
-                RegistryMethod::Append,
-                RPCTypes::AppendEntries,
-                (term, &append),
-                option.hard_ttl(),
-            )
+            .call(RegistryMethod::Append, RPCTypes::AppendEntries, term, &append, option.hard_ttl())
             .await?;
         self.tracker.record_disk(self.target, reply.disk);
         Ok(reply.appended.into())
@@ -214,7 +178,8 @@ impl RaftNetwork<TypeConfig> for RaftClient {
             .call(
                 RegistryMethod::Snapshot,
                 RPCTypes::InstallSnapshot,
-                (term, &chunk),
+                term,
+                &chunk,
                 option.hard_ttl(),
             )
             .await?;
@@ -245,7 +210,7 @@ impl RaftNetwork<TypeConfig> for RaftClient {
         };
         let time_limit = option.hard_ttl().saturating_sub(VOTE_MARGIN);
         let voted: Result<RaftVoteReply, RpcError<RaftError<u64>>> =
-            self.call(RegistryMethod::Vote, RPCTypes::Vote, (term, &request), time_limit).await;
+            self.call(RegistryMethod::Vote, RPCTypes::Vote, term, &request, time_limit).await;
         // treat a failure as a denied vote; otherwise openraft logs several errors per second while
         // there is no majority
         let refused =

@@ -1,6 +1,6 @@
 //! Results of proposing a change.
 
-use causeway_catalog::{CommandOutcome, Refusal};
+use causeway_catalog::{CommandOutcome, CommandRefusal};
 use causeway_model::{NodeId, Revision};
 use serde::{Deserialize, Serialize};
 
@@ -18,7 +18,7 @@ pub struct CommittedChange {
 pub enum ProposeError {
     /// The catalog refused it. Nothing changed.
     #[error(transparent)]
-    Refused(#[from] Refusal),
+    Refused(#[from] CommandRefusal),
     /// No leader with a quorum was found. Nothing changed.
     #[error(
         "the registry has no leader: {answering} of {voters} voters respond; changes are refused \

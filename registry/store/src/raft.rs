@@ -1,7 +1,7 @@
 //! openraft's type configuration and aliases.
 
 use crate::member::RaftMember;
-use causeway_catalog::{Command, CommandOutcome, Refusal};
+use causeway_catalog::{Command, CommandOutcome, CommandRefusal};
 use openraft::TokioRuntime;
 use openraft::error::{CheckIsLeaderError, ClientWriteError, RaftError};
 use std::io::Cursor;
@@ -19,7 +19,7 @@ openraft::declare_raft_types!(
 );
 
 /// The catalog's result for a log entry; `None` if the entry is not a command.
-pub(crate) type ApplyResult = Option<Result<CommandOutcome, Refusal>>;
+pub(crate) type ApplyResult = Option<Result<CommandOutcome, CommandRefusal>>;
 
 pub(crate) type Raft = openraft::Raft<TypeConfig>;
 pub(crate) type RaftEntry = openraft::Entry<TypeConfig>;

@@ -78,7 +78,10 @@ mod tests {
         let text = serde_json::to_string(&offer).unwrap();
         assert_eq!(
             text,
-            r#"{"say":"offer","items":[{"kind":"tcp","name":"listen","addr":"127.0.0.1:1"}],"more":true}"#
+            concat!(
+                r#"{"say":"offer","items":[{"kind":"tcp","name":"listen","addr":"127.0.0.1:1"}],"#,
+                r#""more":true}"#
+            )
         );
         assert_eq!(serde_json::from_str::<PredecessorMessage>(&text).unwrap(), offer);
         let ready = serde_json::to_string(&SuccessorMessage::Ready).unwrap();

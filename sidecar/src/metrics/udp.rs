@@ -15,11 +15,11 @@ macro_rules! reasons {
     ($($(#[$doc:meta])* $name:ident = $word:literal,)*) => {
         /// Why a payload was dropped.
         #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-        pub(crate) enum DropReason {
+        pub(crate) enum UdpDropReason {
             $($(#[$doc])* $name,)*
         }
 
-        impl DropReason {
+        impl UdpDropReason {
             const ALL: &[Self] = &[$(Self::$name),*];
 
             /// The stable label value for metrics.
@@ -62,7 +62,7 @@ pub(crate) struct UdpDirectionMetrics {
 }
 
 impl UdpDirectionMetrics {
-    pub(crate) fn dropped(&self, reason: DropReason) {
+    pub(crate) fn dropped(&self, reason: UdpDropReason) {
         if let Some(counter) = self.drops.get(reason as usize) {
             counter.inc();
         }
@@ -97,7 +97,7 @@ impl Default for UdpMetrics {
             let both = |families: &[FamilyByDirection<Counter>; 2]| {
                 families.each_ref().map(|family| family.get_or_create_owned(&label))
             };
-            let drop = |reason: &DropReason| {
+            let drop = |reason: &UdpDropReason| {
                 drops.get_or_create_owned(&[
                     ("direction", direction.as_str()),
                     ("reason", reason.as_str()),
@@ -109,7 +109,7 @@ impl Default for UdpMetrics {
                 datagrams: both(&datagrams),
                 bytes: both(&bytes),
                 streamed: streamed.get_or_create_owned(&label),
-                drops: DropReason::ALL.iter().map(drop).collect(),
+                drops: UdpDropReason::ALL.iter().map(drop).collect(),
             })
         };
         Self {
@@ -203,7 +203,7 @@ impl FlowCounters {
         self.totals.streamed.inc();
     }
 
-    pub(crate) fn dropped(&self, reason: DropReason) {
+    pub(crate) fn dropped(&self, reason: UdpDropReason) {
         self.dropped.fetch_add(1, Relaxed);
         self.totals.dropped(reason);
     }
@@ -245,15 +245,15 @@ mod tests {
         let (metrics, all) = (UdpMetrics::default(), Metrics::new());
         all.registry(|registry| metrics.register(registry));
         let counts = FlowCounters::new(metrics.direction(TrafficDirection::Outbound));
-        for reason in DropReason::ALL {
+        for reason in UdpDropReason::ALL {
             counts.dropped(*reason);
         }
         counts.add_to_mesh(7);
-        assert_eq!(counts.datagrams(), [1, 0, DropReason::ALL.len() as u64]);
+        assert_eq!(counts.datagrams(), [1, 0, UdpDropReason::ALL.len() as u64]);
         assert!(!counts.has_reply());
         drop(counts);
         let text = all.encode();
-        for reason in DropReason::ALL {
+        for reason in UdpDropReason::ALL {
             let word = reason.as_str();
             let line = format!(
                 "udp_dropped_datagrams_total{{direction=\"outbound\",reason=\"{word}\"}} 1"

@@ -12,7 +12,7 @@ use crate::peer::{PeerConnection, PeerTarget, TIMED_OUT};
 use crate::routing::OutboundRoute;
 use causeway_balance::{LocalityTier, TrafficClass};
 use causeway_model::{ClusterId, Protocol};
-use causeway_policy::route::rendezvous;
+use causeway_policy::route::weighted_rendezvous;
 use causeway_wire::view::ServiceView;
 use std::sync::Arc;
 use tokio::time::{Instant, timeout_at};
@@ -46,7 +46,7 @@ fn session_endpoint(
     };
     let nearest = offered.iter().filter(eligible).map(|one| one.tier).min()?;
     let near = offered.iter().filter(eligible).filter(|one| one.tier == nearest);
-    rendezvous(session, near.map(|one| (*one, one.key.id(), one.weight)))
+    weighted_rendezvous(session, near, |one| (one.key.id(), one.weight)).copied()
 }
 
 impl OutboundProxy {

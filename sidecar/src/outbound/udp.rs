@@ -7,7 +7,7 @@ pub(crate) use routes::{FlowRoutes, VipRouteLookup};
 
 use super::{ACCEPT_BACKOFF, OutboundProxy};
 use crate::access_log::AccessLogEntry;
-use crate::metrics::{DropReason, FlowCounters, TrafficDirection};
+use crate::metrics::{FlowCounters, TrafficDirection, UdpDropReason};
 use crate::routing::OutboundRoute;
 use crate::socket_ownership::SocketOwnership;
 use crate::udp::{FlowKey, FlowSocket, FlowSource};
@@ -134,11 +134,11 @@ impl UdpListener {
         let outbound = Arc::clone(&self.outbound);
         let all = outbound.admission.metrics.udp().direction(TrafficDirection::Outbound);
         if outbound.admission.drain.is_draining() {
-            all.dropped(DropReason::Draining);
+            all.dropped(UdpDropReason::Draining);
             return None;
         }
         let Ok(permit) = Arc::clone(&outbound.flows.permits).try_acquire_owned() else {
-            all.dropped(DropReason::MaxFlows);
+            all.dropped(UdpDropReason::MaxFlows);
             let limit = outbound.admission.limits.max_flows;
             self.warn_refused(&format!(
                 "the limit of {limit} open flows is reached: raise limits.max-flows"
@@ -148,7 +148,7 @@ impl UdpListener {
         let replies = match self.source.replies(key, &outbound.admission.descriptors) {
             Ok(replies) => replies,
             Err(error) => {
-                all.dropped(DropReason::SocketRefused);
+                all.dropped(UdpDropReason::SocketRefused);
                 self.warn_refused(&format!(
                     "cannot open a reply socket on {}: {error}",
                     key.to.unwrap_or(key.from)

@@ -2,7 +2,8 @@
 
 use causeway_model::route;
 use causeway_policy::route::{
-    AdaptiveLimit, Breaker, BreakerPermit, BreakerTransition, CompiledRule, RouteBackend,
+    AdaptiveLimit, Breaker, BreakerOutcome, BreakerPermit, BreakerTransition, CompiledRule,
+    RouteBackend,
 };
 use std::pin::pin;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -11,7 +12,7 @@ use tokio::sync::Notify;
 
 const LOG_TARGET: &str = "causeway_sidecar::routing::gate";
 
-type LimitCount = route::BoundedU32<1, 1_000_000>;
+type LimitCount = causeway_model::BoundedU32<1, 1_000_000>;
 
 /// Why a request is not sent to its backend.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
@@ -236,7 +237,11 @@ impl BackendPermit {
             }
         }
         let change = state.breaker.as_mut().zip(self.pass).and_then(|(breaker, pass)| {
-            breaker.record_result(pass, end == BackendOutcome::Succeeded, now)
+            let outcome = match end {
+                BackendOutcome::Succeeded => BreakerOutcome::Success,
+                BackendOutcome::Failed | BackendOutcome::Lost => BreakerOutcome::Failure,
+            };
+            breaker.record_result(pass, outcome, now)
         });
         self.recorded = true;
         drop(state);

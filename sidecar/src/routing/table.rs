@@ -192,9 +192,8 @@ impl RoutedRequest {
 
     /// The delay before a hedge; `None` if hedging is off or `method` is not safe to repeat.
     pub(crate) fn hedge_delay(&self, method: &Method) -> Option<Duration> {
-        let idempotent = self.retry().is_some_and(|retry| retry.idempotent);
         let hedge =
-            self.matched.rule.spec().hedge.filter(|_| is_safe_to_repeat(idempotent, method))?;
+            self.matched.rule.spec().hedge.filter(|_| is_safe_to_repeat(self.retry(), method))?;
         Some(hedge.after.get())
     }
 

@@ -2,7 +2,7 @@
 
 use super::socket;
 use super::source::FlowReplySocket;
-use crate::metrics::{DropReason, FlowCounters};
+use crate::metrics::{FlowCounters, UdpDropReason};
 use std::io::{ErrorKind, Result};
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -88,9 +88,9 @@ impl FlowSink {
         match sent {
             Ok(()) => self.counts.add_from_mesh(payload.len()),
             Err(error) if error.kind() == ErrorKind::WouldBlock => {
-                self.counts.dropped(DropReason::SocketFull)
+                self.counts.dropped(UdpDropReason::SocketFull)
             }
-            Err(_) => self.counts.dropped(DropReason::SocketRefused),
+            Err(_) => self.counts.dropped(UdpDropReason::SocketRefused),
         }
     }
 

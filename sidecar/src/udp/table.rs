@@ -2,7 +2,7 @@
 
 use super::sink::FlowSink;
 use super::socket::DATAGRAMS_PER_YIELD;
-use crate::metrics::{DropReason, UdpDirectionMetrics};
+use crate::metrics::{UdpDirectionMetrics, UdpDropReason};
 use bytes::Bytes;
 use causeway_transport::{Connection, ConnectionError};
 use causeway_wire::datagram::FlowId;
@@ -125,7 +125,7 @@ impl OpenFlows {
         match flow {
             Some((sink, payload)) => sink.deliver(&payload, now),
             // the flow has ended, since datagrams are sent only after acceptance
-            None => all.dropped(DropReason::FlowUnknown),
+            None => all.dropped(UdpDropReason::FlowUnknown),
         }
     }
 }

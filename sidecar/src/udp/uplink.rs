@@ -1,7 +1,7 @@
 //! Sends an accepted flow's payloads to its peer.
 
 use super::outbox::FlowOutbox;
-use crate::metrics::{DropReason, FlowCounters};
+use crate::metrics::{FlowCounters, UdpDropReason};
 use bytes::Bytes;
 use causeway_transport::{Connection, SendDatagramError};
 use causeway_wire::datagram::{FLOW_PREFIX, FlowId};
@@ -31,7 +31,7 @@ impl FlowUplink {
             Ok(()) => {
                 counts.add_to_mesh(length);
                 if buffer_full {
-                    counts.dropped(DropReason::SendBuffer);
+                    counts.dropped(UdpDropReason::SendBuffer);
                 }
             }
             // the flow's stream reports the loss
@@ -47,6 +47,6 @@ pub(crate) fn queue_payload(payload: &[u8], outbox: &FlowOutbox, counts: &FlowCo
         counts.add_to_mesh(payload.len());
         counts.streamed();
     } else {
-        counts.dropped(DropReason::QueueFull);
+        counts.dropped(UdpDropReason::QueueFull);
     }
 }

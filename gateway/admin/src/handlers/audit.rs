@@ -8,7 +8,7 @@ use crate::extract::{QueryParams, page_limit};
 use axum::Json;
 use axum::extract::State;
 use causeway_api::{AuditEntryInfo, AuditQuery};
-use causeway_catalog::{MAX_AUDIT_ENTRIES, Refusal};
+use causeway_catalog::{CommandRefusal, MAX_AUDIT_ENTRIES};
 use causeway_gateway_state::GatewayState;
 use credential_names::CredentialNames;
 
@@ -37,6 +37,6 @@ fn entry_to_api(entry: &causeway_catalog::AuditEntry, names: &CredentialNames) -
         by: names.actor(&entry.by),
         command: entry.command.clone(),
         subject: names.subject(&entry.command, &entry.subject),
-        refused: entry.refused.as_ref().map(Refusal::to_string),
+        refused: entry.refused.as_ref().map(CommandRefusal::to_string),
     }
 }

@@ -7,7 +7,7 @@ use crate::propose::propose_change;
 use axum::Json;
 use axum::extract::State;
 use causeway_api::{CaInfo, CaRootInfo, RotateRequest, RotateResponse};
-use causeway_catalog::{ActivateRoot, CaState, DropRoot, Refusal};
+use causeway_catalog::{ActivateRoot, CaState, CommandRefusal, DropRoot};
 use causeway_gateway_state::ca_rotation::{self, DEFAULT_KEEP_SECS, RotationBlocker};
 use causeway_gateway_state::{GatewayState, root_id};
 use causeway_identity::{CertificateDer, OperatorCa, certificate_pem, fingerprint, not_after};
@@ -24,7 +24,7 @@ const MAX_KEEP_SECS: u64 = 90 * 24 * 3600;
 
 pub(super) async fn show(State(state): State<GatewayState>) -> Result<Json<CaInfo>, ApiError> {
     let catalog = state.catalog();
-    let cluster = catalog.cluster().ok_or(Refusal::NotInitialised)?;
+    let cluster = catalog.cluster().ok_or(CommandRefusal::NotInitialised)?;
     let ca = &cluster.ca;
     let in_use = state.roots_in_use(Instant::now());
     let roots = ca.roots.iter().enumerate().map(|(index, der)| {
@@ -134,7 +134,7 @@ pub(super) async fn activate(
     let staged = catalog
         .cluster()
         .and_then(|cluster| cluster.ca.staged.clone())
-        .ok_or(Refusal::RootNotStaged)?;
+        .ok_or(CommandRefusal::RootNotStaged)?;
     propose_change(&state, &actor, ActivateRoot { root_der: staged.root_der }).await?;
     Ok(Json(json!({})))
 }
@@ -157,7 +157,7 @@ pub(super) async fn drop_root(
     }
     let mut found = roots.iter().filter(|der| fingerprint(der).starts_with(&wanted));
     let (Some(root_der), None) = (found.next(), found.next()) else {
-        return Err(Refusal::RootUnknown.into());
+        return Err(CommandRefusal::RootUnknown.into());
     };
     propose_change(&state, &actor, DropRoot { root_der: root_der.clone() }).await?;
     Ok(Json(json!({})))

@@ -7,7 +7,7 @@ use crate::propose::propose_change;
 use axum::Json;
 use axum::extract::State;
 use causeway_api::{AdvertiseRequest, DrainRequest, GatewayDetail};
-use causeway_catalog::{Catalog, DrainGateway, Refusal, RemoveGateway};
+use causeway_catalog::{Catalog, CommandRefusal, DrainGateway, RemoveGateway};
 use causeway_forwarder::PathStatus;
 use causeway_gateway_state::GatewayState;
 use causeway_identity::GATEWAY_SVID_TTL;
@@ -35,8 +35,10 @@ pub(super) async fn show(
 ) -> Result<Json<GatewayDetail>, ApiError> {
     let node: NodeId = parse_field("gateway", &node)?;
     let gateways = state.gateways();
-    let facts =
-        gateways.iter().find(|facts| facts.node == node).ok_or(Refusal::GatewayUnknown { node })?;
+    let facts = gateways
+        .iter()
+        .find(|facts| facts.node == node)
+        .ok_or(CommandRefusal::GatewayUnknown { node })?;
     Ok(Json(GatewayInfoBuilder::new(&state).build(facts)))
 }
 

@@ -12,15 +12,17 @@ use axum::Json;
 use axum::extract::State;
 use causeway_api::{
     AcceptInviteRequest, ApiWarning, CreatedToken, InviteRequest, LinkGatewayInfo, LinkInfo,
-    LinkPolicyRequest, LinkSummary, PauseRequest, StalePolicyInfo,
+    LinkPolicyRequest, LinkSummary, PauseRequest,
 };
-use causeway_catalog::{ChangeIf, MergeRule, PauseLink, RemoveLink, SetLinkPolicy, StalePolicy};
+use causeway_catalog::{ChangeIf, MergeRule, PauseLink, RemoveLink, SetLinkPolicy};
 use causeway_federation::OfferConflict;
 use causeway_forwarder::PathStatus;
 use causeway_gateway_links as linking;
 use causeway_gateway_state::link_health::PairStats;
 use causeway_gateway_state::{GatewayState, LinkedCluster};
-use causeway_model::{ClusterId, ClusterName, GatewayFacts, Label, NodeId, ServiceName};
+use causeway_model::{
+    ClusterId, ClusterName, GatewayFacts, Label, NodeId, ServiceName, StalePolicy,
+};
 use causeway_wire::join_token::LinkToken;
 use data_encoding::HEXLOWER;
 use serde_json::{Value, json};
@@ -51,7 +53,8 @@ pub(super) async fn show(
 ) -> Result<Json<LinkInfo>, ApiError> {
     let cluster: ClusterName = parse_field("cluster", &cluster)?;
     let catalog = state.catalog();
-    let link = catalog.link(&cluster).ok_or(causeway_catalog::Refusal::LinkUnknown { cluster })?;
+    let link =
+        catalog.link(&cluster).ok_or(causeway_catalog::CommandRefusal::LinkUnknown { cluster })?;
     Ok(Json(link_to_api(
         &state,
         link,
@@ -100,14 +103,14 @@ pub(super) async fn policy(
     let was = catalog.link_precondition(&cluster);
     let link = catalog
         .link(&cluster)
-        .ok_or(causeway_catalog::Refusal::LinkUnknown { cluster: cluster.clone() })?;
+        .ok_or(causeway_catalog::CommandRefusal::LinkUnknown { cluster: cluster.clone() })?;
     let namespaces = request.merge_namespaces.as_deref();
     let merge_namespaces = match namespaces {
         Some([all]) if all == "*" => MergeRule::All,
         Some(namespaces) => merge_rule(Some(namespaces))?,
         None => link.merge_namespaces.clone(),
     };
-    let stale = request.stale.map_or(Ok(link.stale), |stale| stale_policy(&stale))?;
+    let stale = request.stale.map_or(Ok(link.stale), check_stale_policy)?;
     let transit = request.transit.unwrap_or(link.transit);
     let policy = SetLinkPolicy { cluster: cluster.clone(), merge_namespaces, stale, transit };
     propose_change(&state, &actor, ChangeIf { was, change: policy.into() }).await?;
@@ -116,30 +119,13 @@ pub(super) async fn policy(
     Ok(Json(LinkInfo { warnings, ..link }))
 }
 
-fn stale_policy(requested: &StalePolicyInfo) -> Result<StalePolicy, ApiError> {
-    Ok(match requested {
-        StalePolicyInfo::ServeLast => StalePolicy::ServeLast,
-        StalePolicyInfo::EjectAfter { seconds } => {
-            let seconds = seconds.unwrap_or(StalePolicy::DEFAULT_EJECT_SECS);
-            if !(1..=MAX_EJECT_SECS).contains(&seconds) {
-                return Err(ApiError::invalid(
-                    "stale",
-                    format!("{seconds} s is out of range: expected 1 to {MAX_EJECT_SECS}"),
-                ));
-            }
-            StalePolicy::EjectAfter { seconds }
-        }
-        StalePolicyInfo::Fence => StalePolicy::Fence,
-    })
-}
-
-fn stale_policy_to_api(policy: StalePolicy) -> StalePolicyInfo {
+fn check_stale_policy(policy: StalePolicy) -> Result<StalePolicy, ApiError> {
     match policy {
-        StalePolicy::ServeLast => StalePolicyInfo::ServeLast,
-        StalePolicy::EjectAfter { seconds } => {
-            StalePolicyInfo::EjectAfter { seconds: Some(seconds) }
+        StalePolicy::EjectAfter { seconds } if !(1..=MAX_EJECT_SECS).contains(&seconds) => {
+            let cause = format!("{seconds} s is out of range: expected 1 to {MAX_EJECT_SECS}");
+            Err(ApiError::invalid("stale", cause))
         }
-        StalePolicy::Fence => StalePolicyInfo::Fence,
+        _ => Ok(policy),
     }
 }
 
@@ -185,7 +171,8 @@ pub(super) async fn accept(
         catalog = state.registry.current().await?;
     }
     tracing::info!(target: LOG_TARGET, %cluster, by = actor.0, "linked");
-    let link = catalog.link(&cluster).ok_or(causeway_catalog::Refusal::LinkUnknown { cluster })?;
+    let link =
+        catalog.link(&cluster).ok_or(causeway_catalog::CommandRefusal::LinkUnknown { cluster })?;
     let warnings = namespace_warnings(&state, request.merge_namespaces.as_deref());
     Ok(Json(LinkInfo {
         warnings,
@@ -251,7 +238,7 @@ fn link_to_api(
         paused: link.paused,
         peer_paused: link.peer_paused,
         merge_namespaces: merge_rule_to_api(&link.merge_namespaces),
-        stale: stale_policy_to_api(link.stale),
+        stale: link.stale,
         transit: link.transit,
         via: linking::via(state, peer.id),
         warnings: Vec::new(),

@@ -21,7 +21,7 @@ use axum::extract::State;
 use axum::http::StatusCode;
 use axum::response::{IntoResponse, Response};
 use causeway_api::{ApiWarning, ServiceDetail, ServiceInfo, ServicePage, ServiceQuery};
-use causeway_catalog::Refusal;
+use causeway_catalog::CommandRefusal;
 use causeway_gateway_state::{GatewayState, WatchCursor};
 use causeway_model::ServiceName;
 use filter::ServiceFilter;
@@ -104,7 +104,7 @@ pub(super) async fn show(
 ) -> Result<Json<ServiceDetail>, ApiError> {
     let name: ServiceName = parse_field("service", &name)?;
     let found = detail::detail(&state, &name).await;
-    Ok(Json(found.ok_or(Refusal::ServiceUnknown { service: name })?))
+    Ok(Json(found.ok_or(CommandRefusal::ServiceUnknown { service: name })?))
 }
 
 pub(super) async fn resolve(
@@ -113,5 +113,5 @@ pub(super) async fn resolve(
 ) -> Result<Json<ServiceInfo>, ApiError> {
     let name: ServiceName = parse_field("service", &name)?;
     let found = service(&state, &name);
-    Ok(Json(found.ok_or(Refusal::ServiceUnknown { service: name })?))
+    Ok(Json(found.ok_or(CommandRefusal::ServiceUnknown { service: name })?))
 }

@@ -10,7 +10,7 @@ use axum::extract::State;
 use axum::{Extension, Json};
 use causeway_api::{ApiWarning, CreateTokenRequest, CreatedToken, TokenInfo};
 use causeway_catalog::{
-    Catalog, InviteId, InviteRecord, OperatorRole, Refusal, RevokeInvite, RevokeToken,
+    Catalog, CommandRefusal, InviteId, InviteRecord, OperatorRole, RevokeInvite, RevokeToken,
     ServiceDeclaration, TokenId, TokenKind,
 };
 use causeway_gateway_state::{GatewayState, protocol_mismatch};
@@ -192,7 +192,7 @@ fn link_token(invite: &InviteRecord, now: u64) -> TokenInfo {
         role: "link".into(),
         identity: None,
         services: Vec::new(),
-        uses_left: u32::from(!matches!(validity, Err(Refusal::InviteUsed { .. }))),
+        uses_left: u32::from(!matches!(validity, Err(CommandRefusal::InviteUsed { .. }))),
         expires_at: invite.expires_at,
         state: token_state(&validity),
     }
@@ -207,11 +207,13 @@ fn format_declaration(service: &ServiceDeclaration) -> String {
     }
 }
 
-fn token_state(validity: &Result<(), Refusal>) -> String {
+fn token_state(validity: &Result<(), CommandRefusal>) -> String {
     match validity {
         Ok(()) => "valid",
-        Err(Refusal::TokenRevoked { .. } | Refusal::InviteRevoked { .. }) => "revoked",
-        Err(Refusal::TokenUsedUp { .. } | Refusal::InviteUsed { .. }) => "used-up",
+        Err(CommandRefusal::TokenRevoked { .. } | CommandRefusal::InviteRevoked { .. }) => {
+            "revoked"
+        }
+        Err(CommandRefusal::TokenUsedUp { .. } | CommandRefusal::InviteUsed { .. }) => "used-up",
         Err(_) => "expired",
     }
     .to_owned()
@@ -220,13 +222,13 @@ fn token_state(validity: &Result<(), Refusal>) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use causeway_catalog::{InviteState, Verifier};
+    use causeway_catalog::{InviteState, TokenVerifier};
     use causeway_model::GatewayRole;
 
     fn token(kind: TokenKind) -> causeway_catalog::TokenRecord {
         causeway_catalog::TokenRecord {
             id: TokenId([1; 8]),
-            verifier: Verifier([0; 32]),
+            verifier: TokenVerifier([0; 32]),
             kind,
             uses_left: 2,
             expires_at: 2000,
@@ -274,7 +276,7 @@ mod tests {
         assert_eq!(join_token(&fresh, 1500).unwrap().role, "forwarder");
         let invite = |token_state| InviteRecord {
             id: InviteId([2; 8]),
-            verifier: Verifier([0; 32]),
+            verifier: TokenVerifier([0; 32]),
             for_cluster: None,
             expires_at: 2000,
             state: token_state,

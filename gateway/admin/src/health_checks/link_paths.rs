@@ -3,10 +3,9 @@
 use causeway_api::CheckResult;
 use causeway_api::check::{failed, ok, warning};
 use causeway_api::text::{format_rough_duration, pluralize};
-use causeway_catalog::StalePolicy;
 use causeway_federation::path_health::{GatewayId, PairConnectivity};
 use causeway_forwarder::PathStatus;
-use causeway_model::{ClusterId, ClusterName};
+use causeway_model::{ClusterId, ClusterName, StalePolicy};
 use std::time::Duration;
 
 pub(super) const PARTIAL_PORTS_CAUSE: &str = "some of this gateway's source ports get no response: \

@@ -6,7 +6,7 @@ use crate::kind::ResourceKind;
 use crate::plan::{PlanContext, PlanStep};
 use crate::validation::FieldErrors;
 use causeway_catalog::{
-    Catalog, CommandBody, Precondition, Refusal, RemoveAccessPolicy, SetAccessPolicy,
+    Catalog, CommandBody, CommandRefusal, Precondition, RemoveAccessPolicy, SetAccessPolicy,
 };
 use causeway_jwt::Jwks;
 use causeway_model::{AccessConditions, AccessPolicy, AccessTarget, IssuerKeys, PolicyName};
@@ -147,8 +147,8 @@ spec:
         RemoveAccessPolicy { name }.into()
     }
 
-    fn not_found(name: PolicyName) -> Refusal {
-        Refusal::AccessPolicyUnknown { name }
+    fn not_found(name: PolicyName) -> CommandRefusal {
+        CommandRefusal::AccessPolicyUnknown { name }
     }
 }
 

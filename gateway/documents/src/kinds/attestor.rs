@@ -5,7 +5,9 @@ mod schema;
 use crate::kind::ResourceKind;
 use crate::plan::{PlanContext, PlanStep};
 use crate::validation::FieldErrors;
-use causeway_catalog::{Catalog, CommandBody, Precondition, Refusal, RemoveAttestor, SetAttestor};
+use causeway_catalog::{
+    Catalog, CommandBody, CommandRefusal, Precondition, RemoveAttestor, SetAttestor,
+};
 use causeway_jwks::parse_certificates;
 use causeway_jwt::Jwks;
 use causeway_model::{Attestor, KeySource, Label, Platform, PlatformKeys};
@@ -91,8 +93,8 @@ spec:
         RemoveAttestor { name }.into()
     }
 
-    fn not_found(name: Label) -> Refusal {
-        Refusal::AttestorUnknown { name }
+    fn not_found(name: Label) -> CommandRefusal {
+        CommandRefusal::AttestorUnknown { name }
     }
 }
 

@@ -5,7 +5,8 @@ use crate::plan::{PlanContext, PlanStep};
 use crate::string_values::AsString;
 use crate::validation::FieldErrors;
 use causeway_catalog::{
-    Catalog, CatalogLimit, CommandBody, DefineService, ExportTo, Precondition, Refusal, Unexport,
+    Catalog, CatalogLimit, CommandBody, CommandRefusal, DefineService, ExportTo, Precondition,
+    Unexport,
 };
 use causeway_model::{ClusterName, PortSet, ServiceHandle, ServiceName};
 use schemars::{JsonSchema, Schema, SchemaGenerator, json_schema};
@@ -217,7 +218,7 @@ spec:
         Unexport { service, from: None }.into()
     }
 
-    fn not_found(service: ServiceName) -> Refusal {
-        Refusal::NotExported { service }
+    fn not_found(service: ServiceName) -> CommandRefusal {
+        CommandRefusal::NotExported { service }
     }
 }

@@ -6,10 +6,10 @@ use crate::plan::{PlanContext, PlanStep, StepAction};
 use crate::string_values::{AsString, WholeSeconds};
 use crate::validation::FieldErrors;
 use causeway_catalog::{
-    Catalog, CatalogLimit, CommandBody, LinkPrecondition, MergeRule, PauseLink, Precondition,
-    Refusal, RemoveLink, SetLinkPolicy, StalePolicy,
+    Catalog, CatalogLimit, CommandBody, CommandRefusal, LinkPrecondition, MergeRule, PauseLink,
+    Precondition, RemoveLink, SetLinkPolicy,
 };
-use causeway_model::{ClusterName, Label};
+use causeway_model::{ClusterName, Label, StalePolicy};
 use causeway_wire::InviteError;
 use causeway_wire::join_token::LinkToken;
 use schemars::{JsonSchema, Schema, SchemaGenerator, json_schema};
@@ -337,7 +337,7 @@ spec:
         RemoveLink { cluster }.into()
     }
 
-    fn not_found(cluster: ClusterName) -> Refusal {
-        Refusal::LinkUnknown { cluster }
+    fn not_found(cluster: ClusterName) -> CommandRefusal {
+        CommandRefusal::LinkUnknown { cluster }
     }
 }

@@ -5,7 +5,7 @@ mod schema;
 use crate::kind::ResourceKind;
 use crate::plan::{PlanContext, PlanStep};
 use crate::validation::FieldErrors;
-use causeway_catalog::{Catalog, CommandBody, Precondition, Refusal, RemoveRoute, SetRoute};
+use causeway_catalog::{Catalog, CommandBody, CommandRefusal, Precondition, RemoveRoute, SetRoute};
 use causeway_model::{Route, RouteName};
 use causeway_policy::route::check_route;
 use schemars::JsonSchema;
@@ -77,8 +77,8 @@ spec:
         RemoveRoute { name }.into()
     }
 
-    fn not_found(name: RouteName) -> Refusal {
-        Refusal::RouteUnknown { name }
+    fn not_found(name: RouteName) -> CommandRefusal {
+        CommandRefusal::RouteUnknown { name }
     }
 }
 

@@ -7,7 +7,7 @@ use crate::plan::{PlanContext, PlanStep};
 use crate::string_values::AsString;
 use crate::validation::FieldErrors;
 use causeway_catalog::{
-    Catalog, CommandBody, DeclarePorts, DefineService, Precondition, Refusal, RemoveService,
+    Catalog, CommandBody, CommandRefusal, DeclarePorts, DefineService, Precondition, RemoveService,
 };
 use causeway_model::{PortSet, ServiceName, ServicePort};
 use schemars::JsonSchema;
@@ -112,7 +112,7 @@ spec:
         RemoveService { name }.into()
     }
 
-    fn not_found(service: ServiceName) -> Refusal {
-        Refusal::ServiceUnknown { service }
+    fn not_found(service: ServiceName) -> CommandRefusal {
+        CommandRefusal::ServiceUnknown { service }
     }
 }

@@ -1,7 +1,7 @@
 //! Local checks of a link token, before any connection is made.
 
 use crate::LinkError;
-use causeway_catalog::{Catalog, Refusal};
+use causeway_catalog::{Catalog, CommandRefusal};
 use causeway_model::ClusterFacts;
 use causeway_wire::InviteError;
 use causeway_wire::join_token::LinkToken;
@@ -26,7 +26,7 @@ pub(super) fn precheck(
         .map_err(LinkError::Refused)
 }
 
-fn check_conflict(token: &LinkToken, other: &ClusterFacts) -> Result<(), Refusal> {
+fn check_conflict(token: &LinkToken, other: &ClusterFacts) -> Result<(), CommandRefusal> {
     let core = &token.core;
     let same = (
         core.cluster == other.name,
@@ -36,15 +36,17 @@ fn check_conflict(token: &LinkToken, other: &ClusterFacts) -> Result<(), Refusal
     let peer = core.cluster.clone();
     match same {
         (true, true, true) | (false, false, false) => Ok(()),
-        (_, _, true) => Err(Refusal::LinkTrustDomainClash {
+        (_, _, true) => Err(CommandRefusal::LinkTrustDomainClash {
             peer,
             trust_domain: core.trust_domain.clone(),
             holder: other.name.clone(),
         }),
-        (_, true, _) => {
-            Err(Refusal::LinkIdClash { peer, id: core.cluster_id, holder: other.name.clone() })
-        }
-        (true, _, _) => Err(Refusal::LinkNameClash { peer }),
+        (_, true, _) => Err(CommandRefusal::LinkIdClash {
+            peer,
+            id: core.cluster_id,
+            holder: other.name.clone(),
+        }),
+        (true, _, _) => Err(CommandRefusal::LinkNameClash { peer }),
     }
 }
 

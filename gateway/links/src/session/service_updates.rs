@@ -13,7 +13,7 @@ use super::close_reason::{LinkCloseReason, check_limit};
 use super::outgoing::{OutgoingQueue, hash};
 use causeway_catalog::{Catalog, CatalogEvent, EventReplay};
 use causeway_federation::{
-    DIGEST_INTERVAL, DigestAction, ExportCursor, ImportChange, SkippedExport,
+    DIGEST_INTERVAL, DigestAction, ExportCursor, ImportChange, SkippedExport, SnapshotFetch,
 };
 use causeway_gateway_state::throttle::UpdateThrottle;
 use causeway_gateway_state::{GatewayState, StateChange};
@@ -172,8 +172,9 @@ impl<'h> ServiceUpdates<'h> {
         }
         let node: NodeId = self.peer.node;
         let has_capacity = self.state.snapshots_in_flight(now) < MAX_CONCURRENT_SNAPSHOTS;
+        let fetch = if has_capacity { SnapshotFetch::Allowed } else { SnapshotFetch::Deferred };
         let outcome = self.state.with_peer_mut(self.peer.cluster.id, |linked| {
-            let result = linked.imports.handle_digest(now, node, digest, has_capacity);
+            let result = linked.imports.handle_digest(now, node, digest, fetch);
             ((result.action, result.adopted), result.change)
         });
         match outcome {

@@ -4,7 +4,7 @@ use super::SidecarSession;
 use crate::attached_sidecar::AttachedSidecar;
 use crate::attestation::first_allowed;
 use crate::stream::SidecarSessionError;
-use causeway_catalog::{AdmitWorkload, Refusal};
+use causeway_catalog::{AdmitWorkload, CommandRefusal};
 use causeway_gateway_state::{GatewayState, RequestError};
 use causeway_model::ServiceName;
 use causeway_wire::control::{Advice, Assigned, AssignedService};
@@ -118,8 +118,10 @@ async fn ensure_may_serve(
 
     let catalog = state.registry.current().await?;
     if catalog.attestors_after(None).next().is_none() {
-        let refusal =
-            Refusal::MayNotServe { identity: sidecar.identity.clone(), service: service.clone() };
+        let refusal = CommandRefusal::MayNotServe {
+            identity: sidecar.identity.clone(),
+            service: service.clone(),
+        };
         return Err(refusal.into());
     }
     let admissions = catalog.attestors_after(None).map(|(name, _)| AdmitWorkload {

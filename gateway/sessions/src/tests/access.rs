@@ -23,7 +23,7 @@ pub(super) async fn grant(gateway: &Fixture) {
     let services = vec![ServiceDeclaration { name: SERVICE.parse().unwrap(), ports }];
     let token = CreateToken {
         id: 1_u64.to_be_bytes().into(),
-        verifier: Verifier([0; 32]),
+        verifier: TokenVerifier([0; 32]),
         kind: TokenKind::Workload { identity: id(gateway), services },
         uses: 1,
         expires_at: causeway_runtime::clock::unix_now() + 600,

@@ -3,7 +3,7 @@
 use super::*;
 use crate::fixture::{Client, Fixture, SOON};
 use crate::server::tests::start_gateway;
-use causeway_catalog::{CreateToken, Reinstate, RemoveGateway, Verifier};
+use causeway_catalog::{CreateToken, Reinstate, RemoveGateway, TokenVerifier};
 use causeway_gateway_state::exchange;
 use causeway_identity::{KeyPair, Svid};
 use causeway_model::{Locality, RevokedSubject, WorkloadId};
@@ -259,7 +259,7 @@ async fn join(
 async fn a_token_is_proven_before_anything_is_parsed_and_a_spent_one_writes_nothing() {
     let fixture = start_gateway().await;
     let id = 7_u64.to_be_bytes();
-    let verifier = Verifier(fixture.state.node.mask_verifier(&id, [7; 32]).unwrap());
+    let verifier = TokenVerifier(fixture.state.node.mask_verifier(&id, [7; 32]).unwrap());
     let kind = TokenKind::Gateway { role: GatewayRole::Gateway };
     let expires_at = causeway_runtime::clock::unix_now() + 600;
     let token = CreateToken { id: id.into(), verifier, kind, uses: 1, expires_at };

@@ -4,7 +4,7 @@
 use super::endpoint_subset::{EndpointAttributes, subset};
 use super::{GatewayState, LinkedCluster, SoftState, offered_ports};
 use causeway_catalog::{Catalog, ExportRecord, LinkRecord, MergeRule};
-use causeway_federation::{MergedOffers, PeerOffer, SkippedExport, merge_offers};
+use causeway_federation::{MergedOffers, PeerOffer, SkippedExport, merge_by_link_order};
 use causeway_model::{
     ClusterFacts, ClusterId, ClusterName, Health, Locality, ServiceHandle, ServiceName, WorkloadId,
 };
@@ -83,7 +83,7 @@ impl GatewayState {
         let local = self.local_offer(catalog, soft, keys, name, requester);
         let shared = catalog.links().filter(|link| !link.paused && !link.peer_paused);
         let peers = shared.filter_map(|link| peer_offer(soft, link, name, requester));
-        merge_offers(name, self.node.cluster(), local, peers, requester.locality)
+        merge_by_link_order(name, self.node.cluster(), local, peers, requester.locality)
     }
 
     fn local_offer(

@@ -6,7 +6,7 @@
 
 use super::GatewayState;
 use crate::request_error::RequestError;
-use causeway_catalog::{AllocateVips, Catalog, CommandOutcome, MAX_VIP_BATCH, Refusal};
+use causeway_catalog::{AllocateVips, Catalog, CommandOutcome, CommandRefusal, MAX_VIP_BATCH};
 use causeway_model::{Revision, Vip, VipName};
 use std::collections::BTreeMap;
 use std::sync::{Mutex, MutexGuard, PoisonError};
@@ -223,7 +223,7 @@ async fn propose(state: &GatewayState, mut requests: VipWaitersByName) -> Option
 }
 
 /// The revision, and one result per requested name.
-type VipAllocation = (Revision, Vec<Result<Vip, Refusal>>);
+type VipAllocation = (Revision, Vec<Result<Vip, CommandRefusal>>);
 
 async fn allocate_now(
     state: &GatewayState,

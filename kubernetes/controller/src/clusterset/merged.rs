@@ -17,7 +17,9 @@ pub(crate) struct ClusterSetService {
 }
 
 /// Merges the descriptions of `clusters`; `None` if there are none.
-pub(crate) fn merge(clusters: BTreeMap<String, ExportedService>) -> Option<ClusterSetService> {
+pub(crate) fn merge_by_export_age(
+    clusters: BTreeMap<String, ExportedService>,
+) -> Option<ClusterSetService> {
     let (first, _) =
         clusters.iter().min_by_key(|(cluster, service)| (service.since, (*cluster).clone()))?;
     let first = clusters.get(first)?.clone();
@@ -84,12 +86,12 @@ mod tests {
     }
 
     fn merged(iad: ExportedService, phx: ExportedService) -> ClusterSetService {
-        merge([("iad".to_owned(), iad), ("phx".to_owned(), phx)].into()).unwrap()
+        merge_by_export_age([("iad".to_owned(), iad), ("phx".to_owned(), phx)].into()).unwrap()
     }
 
     #[test]
     fn the_first_export_decides_and_ports_add_up() {
-        assert_eq!(merge(BTreeMap::new()), None);
+        assert_eq!(merge_by_export_age(BTreeMap::new()), None);
         let same = merged(service(2, &[("http", 80)]), service(1, &[("http", 80)]));
         assert!(same.conflicts.is_empty() && same.clusters.len() == 2);
         let more = merged(service(2, &[("http", 80), ("grpc", 90)]), service(1, &[("http", 80)]));

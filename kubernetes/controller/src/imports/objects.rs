@@ -348,7 +348,7 @@ fn pods(metadata: ObjectMeta, exported: &ExportedService, family: SliceFamily) -
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::clusterset::merge;
+    use crate::clusterset::merge_by_export_age;
 
     fn import() -> ClusterSetImport {
         let offer = json!({
@@ -358,7 +358,8 @@ mod tests {
             "healthy": 1, "total": 1, "stale_for": null,
         });
         let offer: OfferInfo = serde_json::from_value(offer).unwrap();
-        let merged = merge([(offer.cluster.clone(), from_offer(&offer))].into()).unwrap();
+        let merged =
+            merge_by_export_age([(offer.cluster.clone(), from_offer(&offer))].into()).unwrap();
         ClusterSetImport::new("orders.shop".to_owned(), merged).unwrap()
     }
 
@@ -423,7 +424,7 @@ mod tests {
         };
         let endpoints = vec![endpoint("10.0.0.9"), endpoint("fd00::9")];
         let exported = ExportedService { headless: true, endpoints, ..ExportedService::default() };
-        let merged = merge([("phx".to_owned(), exported)].into()).unwrap();
+        let merged = merge_by_export_age([("phx".to_owned(), exported)].into()).unwrap();
         let headless = ClusterSetImport::new("db.shop".to_owned(), merged).unwrap();
         assert_eq!(
             of(&headless, &["10.0.0.7"]),
@@ -453,7 +454,7 @@ mod tests {
         };
         let import = ClusterSetImport::new(
             "db.shop".to_owned(),
-            merge([("phx".to_owned(), exported)].into()).unwrap(),
+            merge_by_export_age([("phx".to_owned(), exported)].into()).unwrap(),
         )
         .unwrap();
         assert!(!import.has_service());

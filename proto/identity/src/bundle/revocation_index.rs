@@ -1,7 +1,7 @@
 //! Revocation lookup for one trust domain.
 
 use crate::cert::CertInfo;
-use crate::{IdentityError, TrustBundle, VerifyError, timestamp};
+use crate::{IdentityError, TrustBundle, timestamp};
 use causeway_model::{Revocation, RevokedSubject, SpiffeId, trust_bundle_len};
 use std::collections::HashMap;
 
@@ -46,22 +46,17 @@ impl RevocationIndex {
         !self.keys.is_empty()
     }
 
-    /// Fails if a leaf of `id` issued at `issued` (Unix seconds) is revoked. `key` computes its key
-    /// hash.
-    pub(crate) fn check_leaf(
+    /// The cutoff that revokes a leaf of `id` issued at `issued` (Unix seconds), if any. `key`
+    /// computes its key hash.
+    pub(crate) fn leaf_cutoff(
         &self,
         id: &SpiffeId,
         issued: u64,
         key: impl FnOnce() -> [u8; 32],
-    ) -> Result<(), VerifyError> {
+    ) -> Option<u64> {
         let by_id = self.identities.get(id).copied();
         let by_key = if self.has_keys() { self.keys.get(&key()).copied() } else { None };
-        match by_id.max(by_key) {
-            Some(issued_before) if issued <= issued_before => {
-                Err(VerifyError::Revoked { id: id.clone(), issued_before })
-            }
-            _ => Ok(()),
-        }
+        by_id.max(by_key).filter(|cutoff| issued <= *cutoff)
     }
 
     /// Whether a CA certificate with this key, valid from `not_before` (Unix seconds), is revoked.

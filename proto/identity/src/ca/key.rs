@@ -1,5 +1,6 @@
 //! CA private keys: generated on P-256, or provided by an operator.
 
+use crate::error::describe_pem_error;
 use crate::{IdentityError, KeyPair, tls};
 use aws_lc_rs::rand::SystemRandom;
 use aws_lc_rs::signature::{EcdsaKeyPair, Ed25519KeyPair, KeyPair as _};
@@ -62,7 +63,7 @@ impl CaKey {
             ));
         }
         let keys = PrivateKeyDer::pem_slice_iter(text.as_bytes()).collect::<Result<Vec<_>, _>>();
-        let mut keys = keys.map_err(|e| key_error(crate::svid::pem_error(&e)))?;
+        let mut keys = keys.map_err(|e| key_error(describe_pem_error(&e)))?;
         let result = match keys.as_slice() {
             [] => Err(key_error(
                 "the PEM text has no BEGIN PRIVATE KEY or BEGIN EC PRIVATE KEY block",

@@ -2,6 +2,7 @@
 
 use super::chain::{MAX_INTERMEDIATES, chain_error, is_self_signed, subject};
 use super::{CaKey, ClusterCa};
+use crate::error::describe_pem_error;
 use crate::{IdentityError, MAX_CERTIFICATE_LEN};
 use causeway_model::TrustDomain;
 use rustls_pki_types::CertificateDer;
@@ -41,7 +42,7 @@ impl OperatorCa {
         }
         let certs = CertificateDer::pem_slice_iter(certificates.as_bytes());
         let certs = certs.map(|cert| cert.map(|cert| cert.to_vec())).collect::<Result<Vec<_>, _>>();
-        let mut chain = certs.map_err(|e| chain_error(crate::svid::pem_error(&e)))?;
+        let mut chain = certs.map_err(|e| chain_error(describe_pem_error(&e)))?;
         let root = chain
             .pop()
             .ok_or_else(|| chain_error("the PEM text has no BEGIN CERTIFICATE block".into()))?;

@@ -2,6 +2,7 @@
 //! permissions.
 
 use super::Svid;
+use crate::error::describe_pem_error;
 use crate::{IdentityError, KeyPair, MAX_CERTIFICATE_LEN, MAX_CHAIN_LEN};
 use data_encoding::BASE64;
 use rustls_pki_types::pem::{self, PemObject};
@@ -44,7 +45,7 @@ impl Svid {
             let cause = format!("it has {} bytes, the limit is {MAX_PEM_LEN}", text.len());
             return Err(IdentityError::Pem { cause });
         }
-        let broken = |error: pem::Error| IdentityError::Pem { cause: describe_error(&error) };
+        let broken = |error: pem::Error| IdentityError::Pem { cause: describe_pem_error(&error) };
         let certs = CertificateDer::pem_slice_iter(text.as_bytes())
             .map(|cert| cert.map(|cert| cert.to_vec()));
         let chain = certs.collect::<Result<Vec<_>, _>>().map_err(broken)?;
@@ -52,18 +53,6 @@ impl Svid {
         let key = KeyPair::from_pkcs8(der.secret_pkcs8_der());
         der.zeroize();
         Self::new(chain, key?)
-    }
-}
-
-/// Formats a PEM error. The library would print the markers as byte values.
-pub(crate) fn describe_error(error: &pem::Error) -> String {
-    let text = |marker: &[u8]| String::from_utf8_lossy(marker).into_owned();
-    match error {
-        pem::Error::MissingSectionEnd { end_marker } => {
-            format!("the line -----END {}----- is missing", text(end_marker))
-        }
-        pem::Error::IllegalSectionStart { line } => format!("malformed line: {:?}", text(line)),
-        other => other.to_string(),
     }
 }
 

@@ -155,11 +155,17 @@ fn revoked(id: &SpiffeId, issued_before: u64) -> String {
     // A permanent revocation has a cutoff beyond the year 9999.
     let until =
         i64::try_from(issued_before).ok().map(from_unix).filter(|until| to_date(*until).is_some());
-    let until = until.map_or_else(|| "ever".into(), |until| format!("until {}", to_rfc3339(until)));
-    format!(
-        "the certificate of {id} was revoked, along with all certificates issued to it or its key \
-         {until}; to restore {id}, join again with a new token"
-    )
+    match until {
+        Some(until) => format!(
+            "the certificate of {id} was revoked, along with all certificates issued to it or its \
+             key until {}; to restore {id}, join again with a new token",
+            to_rfc3339(until)
+        ),
+        None => format!(
+            "the certificate of {id} was revoked, along with all past and future certificates \
+             issued to it or its key; to restore {id}, remove the revocation"
+        ),
+    }
 }
 
 /// The message for an expired certificate. `subject` is "of ID " or empty.
@@ -189,4 +195,20 @@ fn list(domains: &[TrustDomain]) -> String {
         _ => {}
     }
     names.join(", ")
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_permanent_revocation_does_not_suggest_joining_again() {
+        let id: SpiffeId = "spiffe://iad.mesh/ns/shop/sa/web".parse().unwrap();
+        let limited = revoked(&id, 1_700_000_000);
+        assert!(limited.contains("until 2023-11-14T22:13:20Z; to restore"), "{limited}");
+        assert!(limited.ends_with("join again with a new token"), "{limited}");
+        let permanent = revoked(&id, u64::MAX);
+        assert!(permanent.contains("all past and future certificates"), "{permanent}");
+        assert!(permanent.ends_with("remove the revocation"), "{permanent}");
+    }
 }

@@ -3,7 +3,7 @@
 use super::{PresentedChain, VerifyError};
 use crate::bundle::{CompiledBundle, RevocationIndex};
 use crate::cert::CertInfo;
-use crate::{BundleStore, timestamp};
+use crate::{BundleStore, TrustBundle, fingerprint, timestamp};
 use causeway_model::{SpiffeId, TrustDomain};
 use rustls_pki_types::{CertificateDer, TrustAnchor};
 use webpki::{ExtendedKeyUsageValidator, KeyPurposeIdIter};
@@ -100,7 +100,9 @@ impl BundleStore {
         {
             return Err(VerifyError::SignerRevoked { id: id.clone() });
         }
-        entry.revoked.check_leaf(id, *issued, || *key)?;
+        if let Some(issued_before) = entry.revoked.leaf_cutoff(id, *issued, || *key) {
+            return Err(VerifyError::Revoked { id: id.clone(), issued_before });
+        }
         // Check this last: a caller that tolerates a dropped root must still see revocations.
         if !entry.fingerprints.contains(root) {
             return Err(VerifyError::BadSignature { id: id.clone() });
@@ -108,7 +110,7 @@ impl BundleStore {
         Ok(())
     }
 
-    /// Like [`TrustBundle::root_of`](crate::TrustBundle::root_of), using the bundle of the leaf's
+    /// Like [`TrustBundle::root_of`], using the bundle of the leaf's
     /// trust domain.
     pub fn root_of(&self, chain: &[CertificateDer<'_>]) -> Option<[u8; 32]> {
         let id = PresentedChain::parse(chain).ok()?.id;
@@ -117,8 +119,19 @@ impl BundleStore {
     }
 }
 
+impl TrustBundle {
+    /// SHA-256 of the root that `chain` (leaf first) chains to. `None` if there is none or the leaf
+    /// belongs to another trust domain. Verifies as of the leaf's issue time and ignores
+    /// revocations.
+    pub fn root_of(&self, chain: &[CertificateDer<'_>]) -> Option<[u8; 32]> {
+        let anchors = self.anchors().ok()?;
+        let root = find_anchor(&self.trust_domain, &anchors, chain)?;
+        self.roots.get(root).map(|root| fingerprint(root))
+    }
+}
+
 /// The index of the anchor of `trust_domain` that `chain` leads to, as of the leaf's issue time.
-pub(crate) fn find_anchor(
+fn find_anchor(
     trust_domain: &TrustDomain,
     anchors: &[TrustAnchor<'_>],
     chain: &[CertificateDer<'_>],

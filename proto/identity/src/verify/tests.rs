@@ -1,5 +1,5 @@
 use super::*;
-use crate::{ClusterCa, KeyPair};
+use crate::{ClusterCa, KeyPair, MAX_CLOCK_SKEW};
 use causeway_model::{GatewayRole, NodeId, TrustDomain};
 use std::time::Duration;
 

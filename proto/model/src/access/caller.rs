@@ -1,6 +1,6 @@
 //! Caller matches of access rules.
 
-use super::{ApproxSize, DomainPattern, NamePattern, OVERHEAD, text_form};
+use super::{ApproxSize, DomainPattern, NamePattern, OVERHEAD, sized_text};
 use crate::{ParseError, SpiffeId};
 use serde::{Deserialize, Serialize};
 use std::fmt;
@@ -120,4 +120,4 @@ impl fmt::Display for SpiffePattern {
     }
 }
 
-text_form!(SpiffePattern);
+sized_text!(SpiffePattern);

@@ -1,7 +1,6 @@
 //! The issuers of end-user tokens that a policy trusts.
 
 use super::condition::is_plain;
-use super::stored::StoredIssuer;
 use super::{
     AccessList, ApproxSize, IssuerKeys, JwksUri, KeySet, OVERHEAD, checked_text, plain_text,
 };
@@ -22,7 +21,7 @@ pub struct TokenIssuer {
 }
 
 /// The accepted audiences of an issuer.
-pub(super) type Audiences = AccessList<TokenParty, 1, { TokenIssuer::MAX_AUDIENCES }>;
+type Audiences = AccessList<TokenParty, 1, { TokenIssuer::MAX_AUDIENCES }>;
 
 /// The document form of an issuer.
 #[derive(Serialize, Deserialize)]
@@ -68,6 +67,27 @@ impl From<TokenIssuer> for TokenIssuerFields {
             IssuerKeys::Published(uri) => (None, Some(uri)),
         };
         Self { issuer, audiences, jwks, jwks_uri }
+    }
+}
+
+/// The form in the registry log and wire messages. The keys are a single string: a release without
+/// URI support reads a URI as an invalid key set and trusts no token.
+#[derive(Serialize, Deserialize)]
+struct StoredIssuer {
+    issuer: TokenParty,
+    audiences: Option<Audiences>,
+    keys: IssuerKeys,
+}
+
+impl From<TokenIssuer> for StoredIssuer {
+    fn from(TokenIssuer { issuer, audiences, keys }: TokenIssuer) -> Self {
+        Self { issuer, audiences, keys }
+    }
+}
+
+impl From<StoredIssuer> for TokenIssuer {
+    fn from(StoredIssuer { issuer, audiences, keys }: StoredIssuer) -> Self {
+        Self { issuer, audiences, keys }
     }
 }
 

@@ -1,6 +1,6 @@
 //! A token issuer's public keys: inline in the policy, or at a URI.
 
-use super::{AccessPolicy, checked_text, plain_text, text_form};
+use super::{AccessPolicy, checked_text, plain_text, sized_text};
 use crate::{HostPort, ParseError};
 use serde::de::value::MapAccessDeserializer;
 use serde::de::{Error, MapAccess, Visitor};
@@ -149,4 +149,4 @@ impl fmt::Display for JwksUri {
 }
 
 plain_text!(KeySet);
-text_form!(IssuerKeys, JwksUri);
+sized_text!(IssuerKeys, JwksUri);

@@ -4,7 +4,8 @@ use crate::ParseError;
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 use std::ops::Deref;
 
-/// A list of `MIN` to `MAX` items.
+/// A list of `MIN` to `MAX` items. Unlike [`crate::BoundedVec`], its errors explain how to fix the
+/// policy: an empty list is easily mistaken for one that matches everything.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct AccessList<T, const MIN: usize, const MAX: usize>(Vec<T>);
 

@@ -1,6 +1,6 @@
 //! Policy names and targets.
 
-use super::text_form;
+use super::sized_text;
 use crate::{Label, ParseError, ServiceName};
 use serde::{Deserialize, Serialize};
 use std::fmt;
@@ -78,4 +78,4 @@ impl fmt::Display for AccessTarget {
     }
 }
 
-text_form!(PolicyName, AccessTarget);
+sized_text!(PolicyName, AccessTarget);

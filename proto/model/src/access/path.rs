@@ -7,7 +7,7 @@
 //!
 //! Where applications disagree, deny rules use [`PathPattern::matches_leniently`].
 
-use super::{checked_text, text_form};
+use super::{checked_text, sized_text};
 use crate::ParseError;
 use serde::{Deserialize, Serialize};
 use std::borrow::Cow;
@@ -269,4 +269,4 @@ impl fmt::Display for GrpcPattern {
     }
 }
 
-text_form!(PathPattern, GrpcPattern);
+sized_text!(PathPattern, GrpcPattern);

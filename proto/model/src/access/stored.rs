@@ -2,13 +2,11 @@
 //! messages.
 //!
 //! Fields are positional there. For compatibility with releases without token issuers, issuers are
-//! stored in extra variants of the mode. An issuer's keys are a single string: a release without
-//! URI support reads a URI as an invalid key set and trusts no token.
+//! stored in extra variants of the mode.
 
-use super::issuer::Audiences;
 use super::{
     AccessList, AccessMode, AccessPolicy, AccessPolicyFields, AccessRuleList, AccessTarget,
-    IssuerKeys, TokenIssuer, TokenIssuerList, TokenParty,
+    TokenIssuerList,
 };
 use serde::de::Error;
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
@@ -25,8 +23,8 @@ struct StoredPolicy {
 enum StoredAccessMode {
     Enforce,
     DryRun,
-    EnforceBelieving(TokenIssuerList),
-    DryRunBelieving(TokenIssuerList),
+    EnforceWithIssuers(TokenIssuerList),
+    DryRunWithIssuers(TokenIssuerList),
 }
 
 impl From<AccessPolicyFields> for StoredPolicy {
@@ -34,8 +32,8 @@ impl From<AccessPolicyFields> for StoredPolicy {
         let mode = match (mode, jwt.is_empty()) {
             (AccessMode::Enforce, true) => StoredAccessMode::Enforce,
             (AccessMode::DryRun, true) => StoredAccessMode::DryRun,
-            (AccessMode::Enforce, false) => StoredAccessMode::EnforceBelieving(jwt),
-            (AccessMode::DryRun, false) => StoredAccessMode::DryRunBelieving(jwt),
+            (AccessMode::Enforce, false) => StoredAccessMode::EnforceWithIssuers(jwt),
+            (AccessMode::DryRun, false) => StoredAccessMode::DryRunWithIssuers(jwt),
         };
         Self { service, mode, rules }
     }
@@ -46,29 +44,10 @@ impl From<StoredPolicy> for AccessPolicyFields {
         let (mode, jwt) = match mode {
             StoredAccessMode::Enforce => (AccessMode::Enforce, AccessList::default()),
             StoredAccessMode::DryRun => (AccessMode::DryRun, AccessList::default()),
-            StoredAccessMode::EnforceBelieving(jwt) => (AccessMode::Enforce, jwt),
-            StoredAccessMode::DryRunBelieving(jwt) => (AccessMode::DryRun, jwt),
+            StoredAccessMode::EnforceWithIssuers(jwt) => (AccessMode::Enforce, jwt),
+            StoredAccessMode::DryRunWithIssuers(jwt) => (AccessMode::DryRun, jwt),
         };
         Self { service, mode, jwt, rules }
-    }
-}
-
-#[derive(Serialize, Deserialize)]
-pub(super) struct StoredIssuer {
-    issuer: TokenParty,
-    audiences: Option<Audiences>,
-    keys: IssuerKeys,
-}
-
-impl From<TokenIssuer> for StoredIssuer {
-    fn from(TokenIssuer { issuer, audiences, keys }: TokenIssuer) -> Self {
-        Self { issuer, audiences, keys }
-    }
-}
-
-impl From<StoredIssuer> for TokenIssuer {
-    fn from(StoredIssuer { issuer, audiences, keys }: StoredIssuer) -> Self {
-        Self { issuer, audiences, keys }
     }
 }
 

@@ -223,7 +223,8 @@ proptest! {
     fn what_matches_resembles(
         pattern in "(/[ab;%]{0,2}){1,3}(/\\*)?", path in "(/([abA;]|%41){0,2}){1,4}"
     ) {
-        if let (Ok(pattern), Ok(path)) = (pattern.parse::<PathPattern>(), RequestPath::parse(&path)) {
+        let parsed = (pattern.parse::<PathPattern>(), RequestPath::parse(&path));
+        if let (Ok(pattern), Ok(path)) = parsed {
             prop_assert!(!pattern.matches(&path) || pattern.matches_leniently(&path));
         }
     }

@@ -1,7 +1,7 @@
 //! An attestor's `allow` entries: who may join and what they may serve.
 
 use super::ClaimValue;
-use crate::route::BoundedVec;
+use crate::BoundedVec;
 use crate::{Label, ParseError, ServiceName};
 use serde::de::Error as _;
 use serde::{Deserialize, Deserializer, Serialize, Serializer};

@@ -1,7 +1,11 @@
-//! Route backends and their weights.
+//! Route backends, their weights and filters. The types are recursive: a backend has filters, and a
+//! mirror filter has a backend.
 
-use super::{BoundedU32, Filters};
-use crate::{ClusterName, ServiceName};
+mod filter_list;
+
+pub use filter_list::{Filters, RequestMirror};
+
+use crate::{BoundedU32, ClusterName, ServiceName};
 use serde::{Deserialize, Serialize};
 use std::num::NonZeroU16;
 

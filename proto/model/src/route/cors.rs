@@ -1,6 +1,7 @@
 //! The CORS filter (Fetch standard).
 
-use super::{BoundedU32, BoundedVec, CorsMethod, HeaderKey, OriginPattern};
+use super::{CorsMethod, HeaderKey, OriginPattern};
+use crate::{BoundedU32, BoundedVec};
 use serde::{Deserialize, Serialize};
 
 /// Controls which cross-origin requests browsers allow.

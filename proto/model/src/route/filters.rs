@@ -1,9 +1,10 @@
 //! Filters that modify requests and responses.
 
 use super::{
-    AbsolutePath, BackendRef, BoundedU32, BoundedVec, EditableHeader, GrpcCode, HeaderMatch,
-    HeaderText, Hostname, Percent, RouteDuration, validate::checked,
+    AbsolutePath, EditableHeader, GrpcCode, HeaderMatch, HeaderText, Hostname, Percent,
+    RouteDuration, validate::checked,
 };
+use crate::{BoundedU32, BoundedVec};
 use serde::{Deserialize, Serialize};
 use std::num::NonZeroU16;
 
@@ -158,18 +159,7 @@ impl From<RedirectStatus> for u16 {
     }
 }
 
-/// Mirrors requests to another backend and discards the responses.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(deny_unknown_fields, rename_all = "camelCase")]
-pub struct RequestMirror {
-    /// The mirror backend. Its weight is ignored.
-    pub backend_ref: BackendRef,
-    /// The percentage of requests to mirror.
-    #[serde(default = "all")]
-    pub percent: Percent,
-}
-
-fn all() -> Percent {
+pub(super) fn all() -> Percent {
     Percent::ALL
 }
 

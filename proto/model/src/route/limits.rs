@@ -1,6 +1,7 @@
 //! Rate limits, circuit breakers and session affinity.
 
-use super::{BoundedU32, CookieKey, HeaderKey, Percent, RouteDuration, validate::checked};
+use super::{CookieKey, HeaderKey, Percent, RouteDuration, validate::checked};
+use crate::BoundedU32;
 use serde::{Deserialize, Serialize};
 
 /// A request rate limit.

@@ -1,7 +1,7 @@
 //! Request matches of route rules.
 
-use super::{AbsolutePath, BoundedVec, GrpcMethodMatch, HeaderKey, HttpMethod, Pattern, QueryKey};
-use crate::ParseError;
+use super::{AbsolutePath, GrpcMethodMatch, HeaderKey, HttpMethod, Pattern, QueryKey};
+use crate::{BoundedVec, ParseError};
 use serde::de::value::MapAccessDeserializer;
 use serde::de::{Error, MapAccess, Visitor};
 use serde::{Deserialize, Deserializer, Serialize, Serializer};

@@ -1,6 +1,6 @@
 //! The services and callers that a route applies to.
 
-use super::BoundedVec;
+use crate::BoundedVec;
 use crate::{Label, ServiceName, SpiffeId, SpiffeRole};
 use serde::{Deserialize, Serialize};
 use std::num::NonZeroU16;

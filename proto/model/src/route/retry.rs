@@ -1,6 +1,7 @@
 //! Timeouts, retries and hedging.
 
-use super::{BoundedU32, BoundedVec, GrpcCode, Percent, RouteDuration, validate::checked};
+use super::{GrpcCode, Percent, RouteDuration, validate::checked};
+use crate::{BoundedU32, BoundedVec};
 use serde::de::Error;
 use serde::{Deserialize, Deserializer, Serialize};
 

@@ -1,11 +1,11 @@
 //! Route rules and their validation.
 
 use super::{
-    BackendRef, BoundedVec, CircuitBreaker, Filters, HedgePolicy, MethodMatch, PathMatch,
-    PathModifier, RateLimit, RateLimitScope, RetryPolicy, RouteMatch, RouteTimeouts,
-    SessionAffinity, UrlRewrite, validate::checked,
+    BackendRef, CircuitBreaker, Filters, HedgePolicy, MethodMatch, PathMatch, PathModifier,
+    RateLimit, RateLimitScope, RetryPolicy, RouteMatch, RouteTimeouts, SessionAffinity, UrlRewrite,
+    validate::checked,
 };
-use crate::Label;
+use crate::{BoundedVec, Label};
 use serde::{Deserialize, Serialize};
 
 /// How matching requests are handled.

@@ -1,15 +1,16 @@
 //! Validated string types for routes.
 
 use crate::ParseError;
+use crate::text::string_conversions;
 use serde::{Deserialize, Serialize};
 use std::fmt;
 use std::str::FromStr;
 use std::sync::Arc;
 
-/// Defines a string type. `$read` returns the value to store, or `None` if the input breaks
+/// Defines a string type. `$parse` returns the value to store, or `None` if the input breaks
 /// `$rule`.
 macro_rules! text {
-    ($(#[$doc:meta])* $name:ident, $what:literal, $read:expr, $rule:literal) => {
+    ($(#[$doc:meta])* $name:ident, $what:literal, $parse:expr, $rule:literal) => {
         $(#[$doc])*
         #[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
         #[serde(try_from = "String", into = "String")]
@@ -26,26 +27,13 @@ macro_rules! text {
             type Err = ParseError;
 
             fn from_str(s: &str) -> Result<Self, ParseError> {
-                let read: fn(&str) -> Option<String> = $read;
-                read(s).map(|text| Self(text.into())).ok_or_else(
-                    || ParseError::new($what, s, $rule)
-                )
+                let parse: fn(&str) -> Option<String> = $parse;
+                let text = parse(s).ok_or_else(|| ParseError::new($what, s, $rule))?;
+                Ok(Self(text.into()))
             }
         }
 
-        impl TryFrom<String> for $name {
-            type Error = ParseError;
-
-            fn try_from(s: String) -> Result<Self, ParseError> {
-                s.parse()
-            }
-        }
-
-        impl From<$name> for String {
-            fn from(text: $name) -> Self {
-                text.as_str().to_owned()
-            }
-        }
+        string_conversions!($name);
 
         impl fmt::Display for $name {
             fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {

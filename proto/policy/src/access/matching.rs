@@ -13,7 +13,8 @@ type CallerWithCluster<'a> = (&'a Caller, Option<&'a ClusterName>);
 
 /// Whether `rule` of `policy` matches the caller and `operation`.
 pub(super) fn rule(
-    (policy, rule): (&PolicyName, &AccessRule),
+    policy: &PolicyName,
+    rule: &AccessRule,
     caller: CallerWithCluster<'_>,
     operation: &Operation<'_>,
 ) -> Tristate {

@@ -1,6 +1,7 @@
 //! Session affinity: sends related requests to the same endpoint.
 
 use causeway_model::route::SessionAffinity;
+use causeway_model::splitmix64;
 use http::HeaderMap;
 use http::header::COOKIE;
 
@@ -25,17 +26,19 @@ fn cookie<'a>(headers: &'a HeaderMap, name: &str) -> Option<&'a [u8]> {
         .find_map(|pair| pair.strip_prefix(name.as_bytes())?.strip_prefix(b"="))
 }
 
-/// Selects the endpoint for a session by weighted rendezvous hashing, from `(endpoint, id, weight)`
-/// tuples. Adding or removing an endpoint moves only its own sessions, and all sidecars get the
-/// same result. IDs must not depend on the order.
-pub fn rendezvous<T>(
+/// Selects the endpoint for a session by weighted rendezvous hashing. Adding or removing an
+/// endpoint moves only its own sessions, and all sidecars get the same result. IDs must not depend
+/// on the order.
+pub fn weighted_rendezvous<T>(
     session_hash: u64,
-    endpoints: impl IntoIterator<Item = (T, u64, u16)>,
+    endpoints: impl IntoIterator<Item = T>,
+    id_and_weight: impl Fn(&T) -> (u64, u16),
 ) -> Option<T> {
-    let scored = endpoints.into_iter().map(|(endpoint, id, weight)| {
+    let scored = endpoints.into_iter().map(|endpoint| {
+        let (id, weight) = id_and_weight(&endpoint);
         // Among exponentially distributed scores, each is the minimum with a probability
         // proportional to its weight.
-        let draw = unit_interval(mix(session_hash ^ mix(id)));
+        let draw = unit_interval(splitmix64(session_hash ^ splitmix64(id)));
         (endpoint, -draw.ln() / f64::from(weight.max(1)), id)
     });
     let first = scored.min_by(|(_, one, a), (_, other, b)| one.total_cmp(other).then(a.cmp(b)));
@@ -45,17 +48,9 @@ pub fn rendezvous<T>(
 /// FNV-1a with a final mix, because its high bits are weak. Unlike the `std` hashers, it is stable
 /// across releases.
 fn hash(bytes: &[u8]) -> u64 {
-    mix(bytes.iter().fold(0xcbf2_9ce4_8422_2325, |hash, byte| {
+    splitmix64(bytes.iter().fold(0xcbf2_9ce4_8422_2325, |hash, byte| {
         (hash ^ u64::from(*byte)).wrapping_mul(0x0100_0000_01b3)
     }))
-}
-
-/// The SplitMix64 finalizer: each input bit flips about half of the output bits.
-fn mix(mut bits: u64) -> u64 {
-    bits = bits.wrapping_add(0x9e37_79b9_7f4a_7c15);
-    bits = (bits ^ (bits >> 30)).wrapping_mul(0xbf58_476d_1ce4_e5b9);
-    bits = (bits ^ (bits >> 27)).wrapping_mul(0x94d0_49bb_1331_11eb);
-    bits ^ (bits >> 31)
 }
 
 /// Maps `bits` to the open interval (0, 1).
@@ -96,10 +91,10 @@ mod tests {
 
     /// Sidecars of different releases must agree.
     #[test]
-    fn the_choice_is_the_same_for_ever() {
+    fn the_choice_is_stable_across_releases() {
         let chosen: Vec<u64> = ["ann", "bob", "cid", "dan", "eve", "fay"]
             .iter()
-            .filter_map(|name| rendezvous(hash(name.as_bytes()), (1..=5).map(|id| (id, id, 1))))
+            .filter_map(|name| weighted_rendezvous(hash(name.as_bytes()), 1..=5, |id| (*id, 1)))
             .collect();
         assert_eq!(chosen, [5, 5, 2, 2, 5, 1]);
     }
@@ -108,14 +103,14 @@ mod tests {
     fn each_endpoint_has_the_share_of_its_weight() {
         let mut counts = [0_u32; 4];
         for session_hash in 0..40_000_u64 {
-            let endpoints =
-                [1, 1, 2, 4].into_iter().enumerate().map(|(at, weight)| (at, at as u64, weight));
-            counts[rendezvous(hash(&session_hash.to_be_bytes()), endpoints).unwrap()] += 1;
+            let id_and_weight = |at: &usize| (*at as u64, [1, 1, 2, 4][*at]);
+            let session_hash = hash(&session_hash.to_be_bytes());
+            counts[weighted_rendezvous(session_hash, 0..4, id_and_weight).unwrap()] += 1;
         }
         for (count, expected) in counts.into_iter().zip([5000, 5000, 10_000, 20_000]) {
             assert!(f64::from(count.abs_diff(expected)) < 0.05 * f64::from(expected), "{counts:?}");
         }
-        assert_eq!(rendezvous(1, std::iter::empty::<((), u64, u16)>()), None);
+        assert_eq!(weighted_rendezvous(1, 0..0, |id| (*id, 1)), None);
     }
 
     proptest! {
@@ -128,7 +123,7 @@ mod tests {
             let gone = ids[gone.index(ids.len())];
             let choose = |session_hash, without: Option<u64>| {
                 let left = ids.iter().copied().filter(|id| Some(*id) != without);
-                rendezvous(mix(session_hash ^ salt), left.map(|id| (id, id, 1))).unwrap()
+                weighted_rendezvous(splitmix64(session_hash ^ salt), left, |id| (*id, 1)).unwrap()
             };
             let moved = (0..2000).filter(|session_hash| {
                 let (before, after) = (

@@ -12,6 +12,15 @@ const MAX_OPEN_FACTOR: u32 = 16;
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct BreakerPermit(u64);
 
+/// How a request counts toward opening or closing a breaker.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum BreakerOutcome {
+    /// The backend responded successfully.
+    Success,
+    /// The backend responded with an error, or not at all.
+    Failure,
+}
+
 /// A change of the breaker's state.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum BreakerTransition {
@@ -102,12 +111,13 @@ impl Breaker {
     pub fn record_result(
         &mut self,
         permit: BreakerPermit,
-        success: bool,
+        outcome: BreakerOutcome,
         now: Instant,
     ) -> Option<BreakerTransition> {
         if permit.0 != self.generation {
             return None;
         }
+        let success = outcome == BreakerOutcome::Success;
         match &mut self.state {
             BreakerState::Closed { errors, window } => {
                 *errors = if success { 0 } else { errors.saturating_add(1) };
@@ -178,6 +188,7 @@ fn is_too_low(rate: SuccessRate, window: &mut SlidingWindow, now: Instant) -> bo
 
 #[cfg(test)]
 mod tests {
+    use super::BreakerOutcome::{Failure, Success};
     use super::*;
     use serde_json::json;
 
@@ -198,18 +209,18 @@ mod tests {
         if name == "closed" {
             return (it, permit);
         }
-        it.record_result(permit, false, now - 10 * SECOND);
+        it.record_result(permit, Failure, now - 10 * SECOND);
         if name == "failing" {
             return (it, permit);
         }
         let opened = if name == "open" { now - 4 * SECOND } else { now - 5 * SECOND };
-        assert_eq!(it.record_result(permit, false, opened), Some(BreakerTransition::Opened));
+        assert_eq!(it.record_result(permit, Failure, opened), Some(BreakerTransition::Opened));
         if name == "open" || name == "due" {
             return (it, permit);
         }
         let probe = it.admit(now).unwrap();
         if name == "probed" {
-            it.record_result(probe, true, now);
+            it.record_result(probe, Success, now);
         }
         (it, probe)
     }
@@ -244,8 +255,8 @@ mod tests {
                 let (mut it, permit) = in_state(name, now);
                 match event {
                     0 => drop(it.admit(now)),
-                    1 => drop(it.record_result(permit, true, now)),
-                    2 => drop(it.record_result(permit, false, now)),
+                    1 => drop(it.record_result(permit, Success, now)),
+                    2 => drop(it.record_result(permit, Failure, now)),
                     _ => it.record_cancel(permit),
                 }
                 assert_eq!(state(&it, now), expected, "{name}, event {event}");
@@ -259,7 +270,7 @@ mod tests {
         let mut it = breaker(json!({ "consecutiveErrors": 1, "probes": 3, "openFor": "1s" }), now);
         for seconds in [1, 2, 4, 8, 16, 16] {
             let permit = it.admit(now).unwrap();
-            assert_eq!(it.record_result(permit, false, now), Some(BreakerTransition::Opened));
+            assert_eq!(it.record_result(permit, Failure, now), Some(BreakerTransition::Opened));
             assert_eq!(it.admit(now), Err(seconds * SECOND));
             now += seconds * SECOND;
         }
@@ -267,13 +278,13 @@ mod tests {
             let probe = it.admit(now).unwrap();
             assert_eq!(it.admit(now), Err(SECOND), "one probe at a time");
             assert_eq!(
-                it.record_result(probe, true, now),
+                it.record_result(probe, Success, now),
                 last.then_some(BreakerTransition::Closed)
             );
         }
         assert!(it.is_closed());
         let permit = it.admit(now).unwrap();
-        it.record_result(permit, false, now);
+        it.record_result(permit, Failure, now);
         assert_eq!(it.admit(now), Err(SECOND), "the times begin anew");
     }
 
@@ -282,11 +293,11 @@ mod tests {
         let now = Instant::now();
         let (mut it, hanging) = in_state("probing", now);
         let second = it.admit(now + 5 * SECOND).unwrap();
-        assert_eq!(it.record_result(hanging, false, now + 5 * SECOND), None);
-        assert_eq!(it.record_result(second, true, now + 5 * SECOND), None);
+        assert_eq!(it.record_result(hanging, Failure, now + 5 * SECOND), None);
+        assert_eq!(it.record_result(second, Success, now + 5 * SECOND), None);
         let third = it.admit(now + 5 * SECOND).unwrap();
         assert_eq!(
-            it.record_result(third, true, now + 5 * SECOND),
+            it.record_result(third, Success, now + 5 * SECOND),
             Some(BreakerTransition::Closed)
         );
     }
@@ -300,7 +311,8 @@ mod tests {
             (1..=200).find(|count| {
                 let now = start + pause * *count;
                 let permit = it.admit(now).unwrap();
-                it.record_result(permit, count % share != 0, now).is_some()
+                it.record_result(permit, if count % share != 0 { Success } else { Failure }, now)
+                    .is_some()
             })
         };
         assert_eq!(opens_at(2, Duration::ZERO), Some(20), "half of them fail");

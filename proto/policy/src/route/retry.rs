@@ -94,9 +94,7 @@ pub fn retry_delay(
     let pause = backoff_delay(policy, attempt.prior_attempts, random);
     if !is_retryable(policy, attempt.failure) {
         Err(NoRetryReason::NotConfigured)
-    } else if !is_unprocessed(attempt.failure)
-        && !is_safe_to_repeat(policy.idempotent, attempt.method)
-    {
+    } else if !is_unprocessed(attempt.failure) && !is_safe_to_repeat(Some(policy), attempt.method) {
         Err(NoRetryReason::NotIdempotent)
     } else if !attempt.replayable {
         Err(NoRetryReason::BodyNotBuffered)
@@ -111,10 +109,10 @@ pub fn retry_delay(
     }
 }
 
-/// Whether the server can safely receive a request twice: the route declares it `idempotent`, or
+/// Whether the server can safely receive a request twice: the `policy` declares it idempotent, or
 /// its method is idempotent (RFC 9110 section 9.2.2).
-pub fn is_safe_to_repeat(idempotent: bool, method: &Method) -> bool {
-    idempotent || method.is_idempotent()
+pub fn is_safe_to_repeat(policy: Option<&RetryPolicy>, method: &Method) -> bool {
+    policy.is_some_and(|policy| policy.idempotent) || method.is_idempotent()
 }
 
 fn is_retryable(policy: &RetryPolicy, failure: AttemptFailure) -> bool {

@@ -45,7 +45,8 @@ impl RetryBudget {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use causeway_model::route::{BoundedU32, Percent};
+    use causeway_model::BoundedU32;
+    use causeway_model::route::Percent;
     use proptest::prelude::*;
 
     fn budget(percent: u8, min_per_second: u32, now: Instant) -> RetryBudget {

@@ -73,7 +73,8 @@ impl CompiledRule {
     pub(super) fn new(
         id: RuleId,
         spec: &route::RouteRule,
-        (service, port): (&ServiceName, u16),
+        service: &ServiceName,
+        port: u16,
         compiler: &mut RouteCompiler,
     ) -> Self {
         let place = format!("rules[{}].filters", id.index);

@@ -17,7 +17,10 @@ fn about(part: &Value, ask: &Ask) -> (bool, bool) {
     (allows, denies)
 }
 
-fn check(rows: Vec<(Value, Ask, Ask)>) {
+/// Part of a rule, a request that it matches, and one that it does not.
+type Row = (Value, Ask, Ask);
+
+fn check(rows: Vec<Row>) {
     for (part, yes, no) in rows {
         assert_eq!(about(&part, &yes), (true, true), "{part} {yes:?}");
         assert_eq!(about(&part, &no), (false, false), "{part} {no:?}");

@@ -156,7 +156,8 @@ fn the_longest_routes_fit_in_a_frame() {
 }
 
 fn access() -> ServiceAccess {
-    let rule = r#"{ "action": "deny", "from": [{ "cluster": "phx" }], "to": [{ "ports": [80], "paths": ["/a/*"] }] }"#;
+    let rule = r#"{ "action": "deny", "from": [{ "cluster": "phx" }],
+        "to": [{ "ports": [80], "paths": ["/a/*"] }] }"#;
     let policy =
         serde_json::from_str(&format!(r#"{{ "service": "*.shop", "rules": [{rule}] }}"#)).unwrap();
     ServiceAccess {

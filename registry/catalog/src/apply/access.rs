@@ -1,7 +1,9 @@
 //! Access policies.
 
 use crate::catalog::{CommandEffect, done};
-use crate::{Catalog, CatalogEvent, CatalogLimit, Refusal, RemoveAccessPolicy, SetAccessPolicy};
+use crate::{
+    Catalog, CatalogEvent, CatalogLimit, CommandRefusal, RemoveAccessPolicy, SetAccessPolicy,
+};
 use causeway_model::{AccessTarget, PolicyName};
 use std::collections::BTreeSet;
 
@@ -9,7 +11,7 @@ impl Catalog {
     pub(crate) fn set_access_policy(
         &mut self,
         c: &SetAccessPolicy,
-    ) -> Result<CommandEffect, Refusal> {
+    ) -> Result<CommandEffect, CommandRefusal> {
         self.require_facts()?;
         let existing = self.access.get(&c.name);
         if existing == Some(&c.policy) {
@@ -33,10 +35,10 @@ impl Catalog {
     pub(crate) fn remove_access_policy(
         &mut self,
         c: &RemoveAccessPolicy,
-    ) -> Result<CommandEffect, Refusal> {
+    ) -> Result<CommandEffect, CommandRefusal> {
         self.require_facts()?;
         if !self.access.contains_key(&c.name) {
-            return Err(Refusal::AccessPolicyUnknown { name: c.name.clone() });
+            return Err(CommandRefusal::AccessPolicyUnknown { name: c.name.clone() });
         }
         self.unindex_policy(&c.name);
         self.access.remove(&c.name);
@@ -50,7 +52,7 @@ impl Catalog {
         &self,
         target: &AccessTarget,
         before: Option<&AccessTarget>,
-    ) -> Result<(), Refusal> {
+    ) -> Result<(), CommandRefusal> {
         let count = |target: &AccessTarget| {
             let existing = self.by_target.get(target).map_or(0, BTreeSet::len);
             existing - usize::from(before == Some(target) && existing > 0)

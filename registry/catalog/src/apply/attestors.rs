@@ -3,13 +3,16 @@
 use crate::catalog::{CommandContext, CommandEffect, done};
 use crate::persistent_map::PersistentMap;
 use crate::{
-    AdmitWorkload, Catalog, CatalogEvent, CatalogLimit, Refusal, RemoveAttestor,
+    AdmitWorkload, Catalog, CatalogEvent, CatalogLimit, CommandRefusal, RemoveAttestor,
     ServiceDeclaration, SetAttestor,
 };
 use causeway_model::{PortSet, RevokedSubject, SpiffeRole};
 
 impl Catalog {
-    pub(crate) fn set_attestor(&mut self, c: &SetAttestor) -> Result<CommandEffect, Refusal> {
+    pub(crate) fn set_attestor(
+        &mut self,
+        c: &SetAttestor,
+    ) -> Result<CommandEffect, CommandRefusal> {
         self.require_facts()?;
         let existing = self.attestors.get(&c.name);
         if existing == Some(&c.attestor) {
@@ -22,10 +25,13 @@ impl Catalog {
         Ok(done([CatalogEvent::AttestorChanged(c.name.clone())]))
     }
 
-    pub(crate) fn remove_attestor(&mut self, c: &RemoveAttestor) -> Result<CommandEffect, Refusal> {
+    pub(crate) fn remove_attestor(
+        &mut self,
+        c: &RemoveAttestor,
+    ) -> Result<CommandEffect, CommandRefusal> {
         self.require_facts()?;
         if self.attestors.remove(&c.name).is_none() {
-            return Err(Refusal::AttestorUnknown { name: c.name.clone() });
+            return Err(CommandRefusal::AttestorUnknown { name: c.name.clone() });
         }
         Ok(done([CatalogEvent::AttestorChanged(c.name.clone())]))
     }
@@ -34,7 +40,7 @@ impl Catalog {
         &mut self,
         context: CommandContext<'_>,
         c: &AdmitWorkload,
-    ) -> Result<CommandEffect, Refusal> {
+    ) -> Result<CommandEffect, CommandRefusal> {
         self.check_admission(c)?;
         let events =
             declarations(c).filter_map(|service| self.grant(context, &c.identity, &service));
@@ -42,23 +48,23 @@ impl Catalog {
     }
 
     /// Checks whether `admit` would succeed, without applying it.
-    pub fn check_admission(&self, admit: &AdmitWorkload) -> Result<(), Refusal> {
+    pub fn check_admission(&self, admit: &AdmitWorkload) -> Result<(), CommandRefusal> {
         self.require_facts()?;
-        let unknown = || Refusal::AttestorUnknown { name: admit.attestor.clone() };
+        let unknown = || CommandRefusal::AttestorUnknown { name: admit.attestor.clone() };
         let attestor = self.attestors.get(&admit.attestor).ok_or_else(unknown)?;
         let declared: Vec<ServiceDeclaration> = declarations(admit).collect();
         self.check_grant(&admit.identity, &declared)?;
         let SpiffeRole::Workload { namespace, account } = admit.identity.role() else {
-            return Err(Refusal::IdentityNotAWorkload { identity: admit.identity.clone() });
+            return Err(CommandRefusal::IdentityNotAWorkload { identity: admit.identity.clone() });
         };
         let (name, identity) = (admit.attestor.clone(), admit.identity.clone());
         if !attestor.admits(&namespace, &account) {
-            return Err(Refusal::NotAdmitted { identity, attestor: name });
+            return Err(CommandRefusal::NotAdmitted { identity, attestor: name });
         }
         if let Some(service) =
             admit.services.iter().find(|service| !attestor.may_serve(&namespace, &account, service))
         {
-            return Err(Refusal::ServiceNotAdmitted {
+            return Err(CommandRefusal::ServiceNotAdmitted {
                 identity,
                 attestor: name,
                 service: service.clone(),
@@ -76,7 +82,7 @@ impl Catalog {
         }
         match self.revoked.get(&RevokedSubject::Identity(identity.clone())) {
             Some(revoked) if admit.issued_at <= revoked.revocation.issued_before => {
-                Err(Refusal::EvidenceRevoked {
+                Err(CommandRefusal::EvidenceRevoked {
                     identity,
                     issued_before: revoked.revocation.issued_before,
                 })

@@ -1,27 +1,28 @@
 //! Cluster initialization and gateway membership.
 
 use crate::catalog::{CommandContext, CommandEffect, done};
-use crate::limits::{MAX_REMOVED, check_gateway, check_locality, check_roots, check_sealed};
+use crate::limits::MAX_REMOVED;
+use crate::validation::{check_gateway, check_locality, check_roots, check_sealed};
 use crate::{
-    CaState, Catalog, CatalogEvent, CatalogLimit, ClusterState, DrainGateway, InitCluster,
-    NameGateway, Refusal, RemoveGateway,
+    CaState, Catalog, CatalogEvent, CatalogLimit, ClusterState, CommandRefusal, DrainGateway,
+    InitCluster, NameGateway, RemoveGateway,
 };
 use causeway_model::{ClusterFacts, GatewayFacts, GatewayRole, NodeId, RevokedSubject, SpiffeId};
 use std::collections::BTreeSet;
 
 impl Catalog {
     /// The cluster's facts, or a refusal if it is not initialized.
-    pub(crate) fn require_facts(&self) -> Result<&ClusterFacts, Refusal> {
-        self.cluster.as_ref().map(|cluster| &cluster.facts).ok_or(Refusal::NotInitialised)
+    pub(crate) fn require_facts(&self) -> Result<&ClusterFacts, CommandRefusal> {
+        self.cluster.as_ref().map(|cluster| &cluster.facts).ok_or(CommandRefusal::NotInitialised)
     }
 
     pub(crate) fn init_cluster(
         &mut self,
         context: CommandContext<'_>,
         c: &InitCluster,
-    ) -> Result<CommandEffect, Refusal> {
+    ) -> Result<CommandEffect, CommandRefusal> {
         if let Ok(require_facts) = self.require_facts() {
-            return Err(Refusal::AlreadyInitialised { cluster: require_facts.name.clone() });
+            return Err(CommandRefusal::AlreadyInitialised { cluster: require_facts.name.clone() });
         }
         let roots = vec![c.root_der.clone()];
         check_locality(&c.facts.locality)?;
@@ -29,7 +30,7 @@ impl Catalog {
         check_sealed(&c.sealed_ca)?;
         check_gateway(&c.gateway)?;
         if c.gateway.role != GatewayRole::Gateway {
-            return Err(Refusal::invalid(
+            return Err(CommandRefusal::invalid(
                 "role of the first gateway",
                 "forwarder",
                 "start a cluster with role gateway",
@@ -61,13 +62,16 @@ impl Catalog {
         ]))
     }
 
-    pub(crate) fn add_gateway(&mut self, facts: &GatewayFacts) -> Result<CommandEffect, Refusal> {
+    pub(crate) fn add_gateway(
+        &mut self,
+        facts: &GatewayFacts,
+    ) -> Result<CommandEffect, CommandRefusal> {
         self.require_facts()?;
         check_gateway(facts)?;
         self.check_not_removed(facts.node)?;
         match self.gateways.get(&facts.node) {
             Some(existing) if existing == facts => return Ok(done([])),
-            Some(_) => return Err(Refusal::GatewayExists { node: facts.node }),
+            Some(_) => return Err(CommandRefusal::GatewayExists { node: facts.node }),
             None => CatalogLimit::Gateways.check(self.gateways.len() + 1)?,
         }
         self.gateways.insert(facts.node, facts.clone());
@@ -77,13 +81,18 @@ impl Catalog {
     pub(crate) fn update_gateway(
         &mut self,
         facts: &GatewayFacts,
-    ) -> Result<CommandEffect, Refusal> {
+    ) -> Result<CommandEffect, CommandRefusal> {
         self.require_facts()?;
         check_gateway(facts)?;
         let node = facts.node;
-        let existing = self.gateways.get_mut(&node).ok_or(Refusal::GatewayUnknown { node })?;
+        let existing =
+            self.gateways.get_mut(&node).ok_or(CommandRefusal::GatewayUnknown { node })?;
         if existing.role != facts.role {
-            return Err(Refusal::GatewayRoleFixed { node, role: existing.role, asked: facts.role });
+            return Err(CommandRefusal::GatewayRoleFixed {
+                node,
+                role: existing.role,
+                asked: facts.role,
+            });
         }
         if existing == facts {
             return Ok(done([]));
@@ -92,34 +101,40 @@ impl Catalog {
         Ok(done([CatalogEvent::GatewaysChanged]))
     }
 
-    pub(crate) fn name_gateway(&mut self, c: &NameGateway) -> Result<CommandEffect, Refusal> {
+    pub(crate) fn name_gateway(
+        &mut self,
+        c: &NameGateway,
+    ) -> Result<CommandEffect, CommandRefusal> {
         self.require_facts()?;
         let node = c.node;
         if !self.gateways.contains_key(&node) {
-            return Err(Refusal::GatewayUnknown { node });
+            return Err(CommandRefusal::GatewayUnknown { node });
         }
         let changed = self.gateway_names.insert(node, c.name.clone()).as_ref() != Some(&c.name);
         Ok(done(changed.then_some(CatalogEvent::GatewaysChanged).into_iter().collect::<Vec<_>>()))
     }
 
-    fn check_not_removed(&self, node: NodeId) -> Result<(), Refusal> {
+    fn check_not_removed(&self, node: NodeId) -> Result<(), CommandRefusal> {
         if self.removed.contains_key(&node) {
-            Err(Refusal::GatewayRemoved { node })
+            Err(CommandRefusal::GatewayRemoved { node })
         } else {
             Ok(())
         }
     }
 
-    pub(crate) fn drain_gateway(&mut self, c: &DrainGateway) -> Result<CommandEffect, Refusal> {
+    pub(crate) fn drain_gateway(
+        &mut self,
+        c: &DrainGateway,
+    ) -> Result<CommandEffect, CommandRefusal> {
         self.require_facts()?;
         let node = c.node;
         if !self.gateways.contains_key(&node) {
-            return Err(Refusal::GatewayUnknown { node });
+            return Err(CommandRefusal::GatewayUnknown { node });
         }
         // if two gateways are drained concurrently, the second command sees the first as draining
         let stays = |other: &NodeId| *other != node && self.is_in_use(*other);
         if c.draining && !self.draining.contains(&node) && !c.ready.iter().any(stays) {
-            return Err(Refusal::GatewayLastInUse { node });
+            return Err(CommandRefusal::GatewayLastInUse { node });
         }
         let changed =
             if c.draining { self.draining.insert(node) } else { self.draining.remove(&node) };
@@ -136,20 +151,20 @@ impl Catalog {
         &mut self,
         context: CommandContext<'_>,
         c: &RemoveGateway,
-    ) -> Result<CommandEffect, Refusal> {
+    ) -> Result<CommandEffect, CommandRefusal> {
         let (trust_domain, node) = (self.require_facts()?.trust_domain.clone(), c.node);
         self.check_not_removed(node)?;
-        let existing = self.gateways.get(&node).ok_or(Refusal::GatewayUnknown { node })?;
+        let existing = self.gateways.get(&node).ok_or(CommandRefusal::GatewayUnknown { node })?;
         let registry = |gateway: &GatewayFacts| gateway.role == GatewayRole::Gateway;
         if registry(existing)
             && self.gateways.values().filter(|gateway| registry(gateway)).count() == 1
         {
-            return Err(Refusal::GatewayLast { node });
+            return Err(CommandRefusal::GatewayLast { node });
         }
         if registry(existing)
             && !self.gateways.keys().any(|other| *other != node && self.is_in_use(*other))
         {
-            return Err(Refusal::GatewayLastInUse { node });
+            return Err(CommandRefusal::GatewayLastInUse { node });
         }
         let identity = SpiffeId::node(&trust_domain, existing.role, node);
         let subjects = BTreeSet::from([RevokedSubject::Identity(identity)]);

@@ -2,8 +2,8 @@
 
 use crate::catalog::{CommandContext, CommandEffect};
 use crate::{
-    Catalog, ChangeAll, ChangeIf, CommandOutcome, LinkPrecondition, MAX_CHANGES, MergeRule,
-    Precondition, Refusal, ResourceChange,
+    Catalog, ChangeAll, ChangeIf, CommandOutcome, CommandRefusal, LinkPrecondition, MAX_CHANGES,
+    MergeRule, Precondition, ResourceChange,
 };
 use causeway_model::{ClusterName, Label, PolicyName, RouteName, ServiceName};
 
@@ -51,11 +51,11 @@ impl Catalog {
         &mut self,
         context: CommandContext<'_>,
         c: &ChangeAll,
-    ) -> Result<CommandEffect, Refusal> {
+    ) -> Result<CommandEffect, CommandRefusal> {
         self.require_facts()?;
         if !(1..=MAX_CHANGES).contains(&c.changes.len()) {
             let rule = format!("make 1 to {MAX_CHANGES} changes at once");
-            return Err(Refusal::invalid("changes", &c.changes.len().to_string(), &rule));
+            return Err(CommandRefusal::invalid("changes", &c.changes.len().to_string(), &rule));
         }
         let (mut done, mut refused, mut events) = (0, None, Vec::new());
         for change in &c.changes {
@@ -79,7 +79,7 @@ impl Catalog {
         &mut self,
         context: CommandContext<'_>,
         c: &ChangeIf,
-    ) -> Result<CommandEffect, Refusal> {
+    ) -> Result<CommandEffect, CommandRefusal> {
         self.require_facts()?;
         let current = match &c.change {
             ResourceChange::DeclarePorts(c) => self.service_precondition(&c.service),
@@ -93,7 +93,7 @@ impl Catalog {
             ResourceChange::DefineService(c) => self.service_precondition(&c.service),
         };
         if current != c.was {
-            return Err(Refusal::ResourceChanged { resource: c.change.resource() });
+            return Err(CommandRefusal::ResourceChanged { resource: c.change.resource() });
         }
         match &c.change {
             ResourceChange::DeclarePorts(c) => self.declare_ports(context, c),

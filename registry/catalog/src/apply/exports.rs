@@ -2,8 +2,8 @@
 
 use crate::catalog::{CommandContext, CommandEffect, done};
 use crate::{
-    Catalog, CatalogEvent, CatalogLimit, CommandOutcome, Export, ExportRecord, ExportTo, Refusal,
-    Unexport,
+    Catalog, CatalogEvent, CatalogLimit, CommandOutcome, CommandRefusal, Export, ExportRecord,
+    ExportTo, Unexport,
 };
 use causeway_model::{ClusterName, ServiceName};
 use std::collections::BTreeSet;
@@ -13,10 +13,10 @@ impl Catalog {
         &mut self,
         context: CommandContext<'_>,
         c: &Export,
-    ) -> Result<CommandEffect, Refusal> {
+    ) -> Result<CommandEffect, CommandRefusal> {
         self.check_targets(c)?;
         if !self.services.contains_key(&c.service) {
-            return Err(Refusal::ServiceUnknown { service: c.service.clone() });
+            return Err(CommandRefusal::ServiceUnknown { service: c.service.clone() });
         }
         let unlinked = match &c.to {
             ExportTo::All => Vec::new(),
@@ -45,12 +45,12 @@ impl Catalog {
     }
 
     /// Refuses an export to no cluster, to too many or to this one.
-    fn check_targets(&self, c: &Export) -> Result<(), Refusal> {
+    fn check_targets(&self, c: &Export) -> Result<(), CommandRefusal> {
         let own = self.require_facts()?;
         let ExportTo::Clusters(named) = &c.to else { return Ok(()) };
         check_named(named)?;
         if named.contains(&own.name) {
-            return Err(Refusal::ExportToSelf {
+            return Err(CommandRefusal::ExportToSelf {
                 service: c.service.clone(),
                 cluster: own.name.clone(),
             });
@@ -58,9 +58,13 @@ impl Catalog {
         Ok(())
     }
 
-    fn create_export(&mut self, context: CommandContext<'_>, c: &Export) -> Result<(), Refusal> {
+    fn create_export(
+        &mut self,
+        context: CommandContext<'_>,
+        c: &Export,
+    ) -> Result<(), CommandRefusal> {
         if let Some(service) = self.by_handle.get(&c.handle) {
-            return Err(Refusal::HandleClash { handle: c.handle, service: service.clone() });
+            return Err(CommandRefusal::HandleClash { handle: c.handle, service: service.clone() });
         }
         let (service, handle) = (c.service.clone(), c.handle);
         self.by_handle.insert(handle, service.clone());
@@ -74,14 +78,14 @@ impl Catalog {
         &mut self,
         context: CommandContext<'_>,
         c: &Unexport,
-    ) -> Result<CommandEffect, Refusal> {
+    ) -> Result<CommandEffect, CommandRefusal> {
         self.require_facts()?;
-        let not_exported = || Refusal::NotExported { service: c.service.clone() };
+        let not_exported = || CommandRefusal::NotExported { service: c.service.clone() };
         let existing = self.exports.get_mut(&c.service).ok_or_else(not_exported)?;
         let Some(from) = &c.from else { return Ok(self.withdraw(&c.service)) };
         check_named(from)?;
         match &mut existing.to {
-            ExportTo::All => Err(Refusal::ExportedToAll { service: c.service.clone() }),
+            ExportTo::All => Err(CommandRefusal::ExportedToAll { service: c.service.clone() }),
             ExportTo::Clusters(named) if named.is_disjoint(from) => Err(not_exported()),
             ExportTo::Clusters(named) if named.is_subset(from) => Ok(self.withdraw(&c.service)),
             ExportTo::Clusters(named) => {
@@ -102,7 +106,7 @@ impl Catalog {
 }
 
 /// The export's targets after applying `new` to the `existing` ones.
-fn merge(existing: &ExportTo, new: &ExportTo) -> Result<ExportTo, Refusal> {
+fn merge(existing: &ExportTo, new: &ExportTo) -> Result<ExportTo, CommandRefusal> {
     let (ExportTo::Clusters(existing), ExportTo::Clusters(new)) = (existing, new) else {
         return Ok(new.clone());
     };
@@ -111,9 +115,13 @@ fn merge(existing: &ExportTo, new: &ExportTo) -> Result<ExportTo, Refusal> {
     Ok(ExportTo::Clusters(union))
 }
 
-fn check_named(named: &BTreeSet<ClusterName>) -> Result<(), Refusal> {
+fn check_named(named: &BTreeSet<ClusterName>) -> Result<(), CommandRefusal> {
     if named.is_empty() {
-        return Err(Refusal::invalid("clusters", "none", "name at least one cluster, or all"));
+        return Err(CommandRefusal::invalid(
+            "clusters",
+            "none",
+            "name at least one cluster, or all",
+        ));
     }
     CatalogLimit::ExportClusters.check(named.len())
 }

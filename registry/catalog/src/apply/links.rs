@@ -2,13 +2,15 @@
 
 use super::tokens::check_expiry;
 use crate::catalog::{CommandContext, CommandEffect, done};
-use crate::limits::{check_gateways, check_locality, check_revoked, check_roots, check_trust_size};
-use crate::{
-    Catalog, CatalogEvent, CatalogLimit, CommandOutcome, CreateInvite, EstablishLink, InviteId,
-    InviteRecord, InviteState, LinkRecord, MergeRule, PauseLink, Refusal, SetLinkPolicy,
-    StalePolicy, UpdateLinkPeer,
+use crate::validation::{
+    check_gateways, check_locality, check_revoked, check_roots, check_trust_size,
 };
-use causeway_model::{ClusterFacts, ClusterName, GatewayFacts, NodeId, Revision};
+use crate::{
+    Catalog, CatalogEvent, CatalogLimit, CommandOutcome, CommandRefusal, CreateInvite,
+    EstablishLink, InviteId, InviteRecord, InviteState, LinkRecord, MergeRule, PauseLink,
+    SetLinkPolicy, UpdateLinkPeer,
+};
+use causeway_model::{ClusterFacts, ClusterName, GatewayFacts, NodeId, Revision, StalePolicy};
 use std::collections::BTreeMap;
 
 impl Catalog {
@@ -16,14 +18,14 @@ impl Catalog {
         &mut self,
         context: CommandContext<'_>,
         c: &CreateInvite,
-    ) -> Result<CommandEffect, Refusal> {
+    ) -> Result<CommandEffect, CommandRefusal> {
         let own = self.require_facts()?;
         if self.invites.contains_key(&c.id) {
-            return Err(Refusal::InviteExists { id: c.id });
+            return Err(CommandRefusal::InviteExists { id: c.id });
         }
         check_expiry("link invite expiry", c.expires_at, context.at)?;
         if c.for_cluster.as_ref() == Some(&own.name) {
-            return Err(Refusal::invalid(
+            return Err(CommandRefusal::invalid(
                 "invited cluster",
                 own.name.as_str(),
                 "invite a cluster other than this one",
@@ -47,11 +49,11 @@ impl Catalog {
         Ok(done([CatalogEvent::TokensChanged]))
     }
 
-    pub(crate) fn revoke_invite(&mut self, id: InviteId) -> Result<CommandEffect, Refusal> {
+    pub(crate) fn revoke_invite(&mut self, id: InviteId) -> Result<CommandEffect, CommandRefusal> {
         self.require_facts()?;
-        let invite = self.invites.get_mut(&id).ok_or(Refusal::InviteUnknown { id })?;
+        let invite = self.invites.get_mut(&id).ok_or(CommandRefusal::InviteUnknown { id })?;
         match invite.state {
-            InviteState::Used => Err(Refusal::InviteUsed { id }),
+            InviteState::Used => Err(CommandRefusal::InviteUsed { id }),
             InviteState::Revoked => Ok(done([])),
             InviteState::Open => {
                 invite.state = InviteState::Revoked;
@@ -64,10 +66,10 @@ impl Catalog {
         &mut self,
         context: CommandContext<'_>,
         c: &EstablishLink,
-    ) -> Result<CommandEffect, Refusal> {
+    ) -> Result<CommandEffect, CommandRefusal> {
         self.require_facts()?;
         if let Some(id) = c.invite {
-            let invite = self.invites.get(&id).ok_or(Refusal::InviteUnknown { id })?;
+            let invite = self.invites.get(&id).ok_or(CommandRefusal::InviteUnknown { id })?;
             invite.check_for(&c.peer.name, context.at)?;
         }
         check_locality(&c.peer.locality)?;
@@ -93,7 +95,7 @@ impl Catalog {
 
     /// Refuses a peer that shares its trust domain, ID or name with this cluster or another linked
     /// one.
-    fn check_peer_conflict(&self, peer: &ClusterFacts) -> Result<(), Refusal> {
+    fn check_peer_conflict(&self, peer: &ClusterFacts) -> Result<(), CommandRefusal> {
         let own = self.require_facts()?;
         let same = |o: &ClusterFacts| {
             o.name == peer.name && o.id == peer.id && o.trust_domain == peer.trust_domain
@@ -103,21 +105,21 @@ impl Catalog {
         let name = || peer.name.clone();
         if let Some(other) = others.iter().find(|other| other.trust_domain == peer.trust_domain) {
             let trust_domain = peer.trust_domain.clone();
-            return Err(Refusal::LinkTrustDomainClash {
+            return Err(CommandRefusal::LinkTrustDomainClash {
                 peer: name(),
                 trust_domain,
                 holder: other.name.clone(),
             });
         }
         if let Some(other) = others.iter().find(|other| other.id == peer.id) {
-            return Err(Refusal::LinkIdClash {
+            return Err(CommandRefusal::LinkIdClash {
                 peer: name(),
                 id: peer.id,
                 holder: other.name.clone(),
             });
         }
         if others.iter().any(|other| other.name == peer.name) {
-            return Err(Refusal::LinkNameClash { peer: name() });
+            return Err(CommandRefusal::LinkNameClash { peer: name() });
         }
         Ok(())
     }
@@ -126,13 +128,13 @@ impl Catalog {
         &mut self,
         context: CommandContext<'_>,
         c: &UpdateLinkPeer,
-    ) -> Result<CommandEffect, Refusal> {
+    ) -> Result<CommandEffect, CommandRefusal> {
         self.require_facts()?;
-        let unknown = || Refusal::LinkUnknown { cluster: c.cluster.clone() };
+        let unknown = || CommandRefusal::LinkUnknown { cluster: c.cluster.clone() };
         let link = self.links.get_mut(&c.cluster).ok_or_else(unknown)?;
         if c.peer_revision <= link.peer_revision {
             let (cluster, have) = (c.cluster.clone(), link.peer_revision);
-            return Err(Refusal::LinkPeerStale { cluster, have, asked: c.peer_revision });
+            return Err(CommandRefusal::LinkPeerStale { cluster, have, asked: c.peer_revision });
         }
         check_roots(&c.roots)?;
         check_gateways(&c.gateways)?;
@@ -160,7 +162,7 @@ impl Catalog {
         &mut self,
         context: CommandContext<'_>,
         c: &PauseLink,
-    ) -> Result<CommandEffect, Refusal> {
+    ) -> Result<CommandEffect, CommandRefusal> {
         let link = self.link_mut(&c.cluster)?;
         if link.paused == c.paused {
             return Ok(done([]));
@@ -174,7 +176,7 @@ impl Catalog {
         &mut self,
         context: CommandContext<'_>,
         c: &SetLinkPolicy,
-    ) -> Result<CommandEffect, Refusal> {
+    ) -> Result<CommandEffect, CommandRefusal> {
         if let MergeRule::Only(namespaces) = &c.merge_namespaces {
             CatalogLimit::MergeNamespaces.check(namespaces.len())?;
         }
@@ -189,19 +191,21 @@ impl Catalog {
         Ok(done([CatalogEvent::LinkChanged(c.cluster.clone())]))
     }
 
-    fn link_mut(&mut self, cluster: &ClusterName) -> Result<&mut LinkRecord, Refusal> {
+    fn link_mut(&mut self, cluster: &ClusterName) -> Result<&mut LinkRecord, CommandRefusal> {
         self.require_facts()?;
-        self.links.get_mut(cluster).ok_or_else(|| Refusal::LinkUnknown { cluster: cluster.clone() })
+        self.links
+            .get_mut(cluster)
+            .ok_or_else(|| CommandRefusal::LinkUnknown { cluster: cluster.clone() })
     }
 
     pub(crate) fn remove_link(
         &mut self,
         context: CommandContext<'_>,
         cluster: &ClusterName,
-    ) -> Result<CommandEffect, Refusal> {
+    ) -> Result<CommandEffect, CommandRefusal> {
         self.require_facts()?;
         if self.links.remove(cluster).is_none() {
-            return Err(Refusal::LinkUnknown { cluster: cluster.clone() });
+            return Err(CommandRefusal::LinkUnknown { cluster: cluster.clone() });
         }
         self.trust_changed = context.revision;
         Ok(done([CatalogEvent::LinkRemoved(cluster.clone())]))

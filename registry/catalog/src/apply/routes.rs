@@ -1,7 +1,9 @@
 //! Routes.
 
 use crate::catalog::{CommandEffect, done};
-use crate::{Catalog, CatalogEvent, CatalogLimit, Refusal, RemoveRoute, RouteRecord, SetRoute};
+use crate::{
+    Catalog, CatalogEvent, CatalogLimit, CommandRefusal, RemoveRoute, RouteRecord, SetRoute,
+};
 use causeway_model::{Label, Route, RouteName, ServiceName};
 use std::collections::BTreeSet;
 
@@ -23,7 +25,7 @@ fn audiences<'a>(route: &'a Route, service: &ServiceName) -> BTreeSet<Option<&'a
 }
 
 impl Catalog {
-    pub(crate) fn set_route(&mut self, c: &SetRoute) -> Result<CommandEffect, Refusal> {
+    pub(crate) fn set_route(&mut self, c: &SetRoute) -> Result<CommandEffect, CommandRefusal> {
         self.require_facts()?;
         let existing = self.routes.get(&c.name);
         if existing.is_some_and(|existing| existing.route == c.route) {
@@ -49,10 +51,13 @@ impl Catalog {
         Ok(done([CatalogEvent::RouteChanged(c.name.clone())]))
     }
 
-    pub(crate) fn remove_route(&mut self, c: &RemoveRoute) -> Result<CommandEffect, Refusal> {
+    pub(crate) fn remove_route(
+        &mut self,
+        c: &RemoveRoute,
+    ) -> Result<CommandEffect, CommandRefusal> {
         self.require_facts()?;
         if !self.routes.contains_key(&c.name) {
-            return Err(Refusal::RouteUnknown { name: c.name.clone() });
+            return Err(CommandRefusal::RouteUnknown { name: c.name.clone() });
         }
         self.unindex_route(&c.name);
         self.routes.remove(&c.name);

@@ -3,8 +3,8 @@
 use crate::catalog::{CommandContext, CommandEffect, done};
 use crate::persistent_map::PersistentMap;
 use crate::{
-    Catalog, CatalogEvent, CatalogLimit, DeclarePorts, DefineService, Refusal, ServiceDeclaration,
-    ServiceRecord,
+    Catalog, CatalogEvent, CatalogLimit, CommandRefusal, DeclarePorts, DefineService,
+    ServiceDeclaration, ServiceRecord,
 };
 use causeway_model::{PortSet, ServiceName, SpiffeId};
 use std::collections::BTreeSet;
@@ -16,10 +16,10 @@ impl Catalog {
         &self,
         identity: &SpiffeId,
         declaration: &ServiceDeclaration,
-    ) -> Result<(), Refusal> {
+    ) -> Result<(), CommandRefusal> {
         let Some(service) = self.services.get(&declaration.name) else { return Ok(()) };
         if !declaration.ports.is_empty() {
-            check_ports(service, &declaration.ports)?;
+            require_declared_ports(service, &declaration.ports)?;
         }
         let new = usize::from(!service.identities.contains(identity));
         CatalogLimit::Identities.check(service.identities.len() + new)
@@ -58,18 +58,18 @@ impl Catalog {
         &mut self,
         context: CommandContext<'_>,
         c: &DeclarePorts,
-    ) -> Result<CommandEffect, Refusal> {
+    ) -> Result<CommandEffect, CommandRefusal> {
         self.require_facts()?;
-        let unknown = || Refusal::ServiceUnknown { service: c.service.clone() };
+        let unknown = || CommandRefusal::ServiceUnknown { service: c.service.clone() };
         let service = self.services.get_mut(&c.service).ok_or_else(unknown)?;
         if c.ports.is_empty() {
-            return Err(Refusal::invalid(
+            return Err(CommandRefusal::invalid(
                 "ports",
                 "none",
                 "declare at least one port, for example 80/http",
             ));
         }
-        check_ports(service, &c.ports)?;
+        require_declared_ports(service, &c.ports)?;
         if service.ports == c.ports {
             return Ok(done([]));
         }
@@ -82,7 +82,7 @@ impl Catalog {
         &mut self,
         context: CommandContext<'_>,
         c: &DefineService,
-    ) -> Result<CommandEffect, Refusal> {
+    ) -> Result<CommandEffect, CommandRefusal> {
         self.require_facts()?;
         let name = &c.service;
         let is_new = !self.services.contains_key(name);
@@ -101,13 +101,16 @@ impl Catalog {
         Ok(done([CatalogEvent::ServiceChanged(name.clone())]))
     }
 
-    pub(crate) fn remove_service(&mut self, name: &ServiceName) -> Result<CommandEffect, Refusal> {
+    pub(crate) fn remove_service(
+        &mut self,
+        name: &ServiceName,
+    ) -> Result<CommandEffect, CommandRefusal> {
         self.require_facts()?;
         if self.exports.contains_key(name) {
-            return Err(Refusal::ServiceExported { service: name.clone() });
+            return Err(CommandRefusal::ServiceExported { service: name.clone() });
         }
         let Some(service) = self.services.remove(name) else {
-            return Err(Refusal::ServiceUnknown { service: name.clone() });
+            return Err(CommandRefusal::ServiceUnknown { service: name.clone() });
         };
         for identity in &service.identities {
             if let Some(served) = self.by_identity.get_mut(identity) {
@@ -132,10 +135,17 @@ fn new_service(context: CommandContext<'_>, name: &ServiceName) -> ServiceRecord
 }
 
 /// Refuses ports that differ from the service's.
-fn check_ports(service: &ServiceRecord, asked: &PortSet) -> Result<(), Refusal> {
-    if service.ports.is_empty() || service.ports == *asked {
+fn require_declared_ports(
+    service: &ServiceRecord,
+    requested: &PortSet,
+) -> Result<(), CommandRefusal> {
+    if service.ports.is_empty() || service.ports == *requested {
         return Ok(());
     }
     let declared = service.ports.clone();
-    Err(Refusal::PortsDiffer { service: service.name.clone(), declared, asked: asked.clone() })
+    Err(CommandRefusal::PortsDiffer {
+        service: service.name.clone(),
+        declared,
+        asked: requested.clone(),
+    })
 }

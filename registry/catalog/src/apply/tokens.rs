@@ -3,8 +3,8 @@
 use crate::catalog::{CommandContext, CommandEffect, done};
 use crate::limits::MAX_LAST_USES;
 use crate::{
-    Catalog, CatalogEvent, CatalogLimit, CommandOutcome, CreateToken, Refusal, ServiceDeclaration,
-    TokenId, TokenKind, TokenRecord, UseToken,
+    Catalog, CatalogEvent, CatalogLimit, CommandOutcome, CommandRefusal, CreateToken,
+    ServiceDeclaration, TokenId, TokenKind, TokenRecord, UseToken,
 };
 use causeway_model::{SpiffeId, SpiffeRole};
 use std::collections::BTreeSet;
@@ -14,13 +14,17 @@ impl Catalog {
         &mut self,
         context: CommandContext<'_>,
         c: &CreateToken,
-    ) -> Result<CommandEffect, Refusal> {
+    ) -> Result<CommandEffect, CommandRefusal> {
         self.require_facts()?;
         if self.tokens.contains_key(&c.id) {
-            return Err(Refusal::TokenExists { id: c.id });
+            return Err(CommandRefusal::TokenExists { id: c.id });
         }
         if c.uses == 0 {
-            return Err(Refusal::invalid("number of token uses", "0", "allow at least one use"));
+            return Err(CommandRefusal::invalid(
+                "number of token uses",
+                "0",
+                "allow at least one use",
+            ));
         }
         check_expiry("token expiry", c.expires_at, context.at)?;
         if let TokenKind::Workload { identity, services } = &c.kind {
@@ -47,20 +51,23 @@ impl Catalog {
         &self,
         identity: &SpiffeId,
         services: &[ServiceDeclaration],
-    ) -> Result<(), Refusal> {
+    ) -> Result<(), CommandRefusal> {
         let own = &self.require_facts()?.trust_domain;
         if identity.trust_domain() != own {
-            return Err(Refusal::IdentityForeign { identity: identity.clone(), own: own.clone() });
+            return Err(CommandRefusal::IdentityForeign {
+                identity: identity.clone(),
+                own: own.clone(),
+            });
         }
         if !matches!(identity.role(), SpiffeRole::Workload { .. }) {
-            return Err(Refusal::IdentityNotAWorkload { identity: identity.clone() });
+            return Err(CommandRefusal::IdentityNotAWorkload { identity: identity.clone() });
         }
         CatalogLimit::TokenServices.check(services.len())?;
         let mut names = BTreeSet::new();
         for declaration in services {
             if !names.insert(&declaration.name) {
                 let name = declaration.name.to_string();
-                return Err(Refusal::invalid(
+                return Err(CommandRefusal::invalid(
                     "workload service list",
                     &name,
                     "declare each service once",
@@ -73,7 +80,7 @@ impl Catalog {
     }
 
     /// At the token limit, removes unusable tokens; refuses if there is still no room.
-    fn ensure_token_capacity(&mut self, at: u64) -> Result<(), Refusal> {
+    fn ensure_token_capacity(&mut self, at: u64) -> Result<(), CommandRefusal> {
         if self.tokens.len() >= CatalogLimit::Tokens.limit() {
             self.tokens.retain(|_, token| token.check(at).is_ok());
         }
@@ -84,10 +91,10 @@ impl Catalog {
         &mut self,
         context: CommandContext<'_>,
         c: &UseToken,
-    ) -> Result<CommandEffect, Refusal> {
+    ) -> Result<CommandEffect, CommandRefusal> {
         self.require_facts()?;
         let used = self.used_by(c.id, c.user);
-        let token = self.tokens.get_mut(&c.id).ok_or(Refusal::TokenUnknown { id: c.id })?;
+        let token = self.tokens.get_mut(&c.id).ok_or(CommandRefusal::TokenUnknown { id: c.id })?;
         if used {
             // the same user is retrying after a lost response
             token.check_retry(c.user, context.at)?;
@@ -102,9 +109,9 @@ impl Catalog {
         Ok((CommandOutcome::Token { kind: token.kind.clone() }, vec![CatalogEvent::TokensChanged]))
     }
 
-    pub(crate) fn revoke_token(&mut self, id: TokenId) -> Result<CommandEffect, Refusal> {
+    pub(crate) fn revoke_token(&mut self, id: TokenId) -> Result<CommandEffect, CommandRefusal> {
         self.require_facts()?;
-        let token = self.tokens.get_mut(&id).ok_or(Refusal::TokenUnknown { id })?;
+        let token = self.tokens.get_mut(&id).ok_or(CommandRefusal::TokenUnknown { id })?;
         if token.revoked {
             return Ok(done([]));
         }
@@ -114,12 +121,12 @@ impl Catalog {
 }
 
 /// Refuses an expiry time that has already passed.
-pub(crate) fn check_expiry(what: &str, expires_at: u64, at: u64) -> Result<(), Refusal> {
+pub(crate) fn check_expiry(what: &str, expires_at: u64, at: u64) -> Result<(), CommandRefusal> {
     if expires_at > at {
         return Ok(());
     }
     let value = format!("unix time {expires_at}");
-    Err(Refusal::invalid(
+    Err(CommandRefusal::invalid(
         what,
         &value,
         &format!("specify a time in the future; the current unix time is {at}"),

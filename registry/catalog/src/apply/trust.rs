@@ -2,12 +2,11 @@
 
 use super::tokens::check_expiry;
 use crate::catalog::{CommandContext, CommandEffect, done};
-use crate::limits::{
-    GATEWAY_REVOCATIONS, check_chain, check_own_trust_size, check_roots, check_sealed,
-};
+use crate::limits::GATEWAY_REVOCATIONS;
+use crate::validation::{TrustSpace, check_chain, check_own_trust_size, check_roots, check_sealed};
 use crate::{
-    ActivateRoot, Catalog, CatalogEvent, CatalogLimit, ConfirmRoots, DropRoot, Refusal, Reinstate,
-    RevocationRecord, Revoke, StageRoot, StagedCa, TokenKind, TokenRecord,
+    ActivateRoot, Catalog, CatalogEvent, CatalogLimit, CommandRefusal, ConfirmRoots, DropRoot,
+    Reinstate, RevocationRecord, Revoke, StageRoot, StagedCa, TokenKind, TokenRecord,
 };
 use causeway_model::{Revocation, RevokedSubject, SpiffeRole};
 use std::collections::BTreeSet;
@@ -17,22 +16,22 @@ impl Catalog {
         &mut self,
         context: CommandContext<'_>,
         c: &StageRoot,
-    ) -> Result<CommandEffect, Refusal> {
+    ) -> Result<CommandEffect, CommandRefusal> {
         let revoked = self.revoked.values().map(|revoked| &revoked.revocation);
-        let cluster = self.cluster.as_mut().ok_or(Refusal::NotInitialised)?;
+        let cluster = self.cluster.as_mut().ok_or(CommandRefusal::NotInitialised)?;
         let (own, ca) = (&cluster.facts.trust_domain, &mut cluster.ca);
         check_sealed(&c.sealed_key)?;
         check_chain(&c.chain)?;
         let mut roots = ca.roots.clone();
         if let Some(staged) = &ca.staged {
-            return Err(Refusal::RotationUnderWay { since: staged.at });
+            return Err(CommandRefusal::RotationUnderWay { since: staged.at });
         }
         // the active root may be staged again with a different intermediate
         if !roots.contains(&c.root_der) {
             roots.push(c.root_der.clone());
         }
         check_roots(&roots)?;
-        check_own_trust_size(own, &roots, revoked, false)?;
+        check_own_trust_size(own, &roots, revoked, TrustSpace::Regular)?;
         ca.roots = roots;
         ca.roots_changed = context.revision;
         ca.staged = Some(StagedCa {
@@ -50,12 +49,12 @@ impl Catalog {
         &mut self,
         context: CommandContext<'_>,
         c: &ActivateRoot,
-    ) -> Result<CommandEffect, Refusal> {
-        let ca = &mut self.cluster.as_mut().ok_or(Refusal::NotInitialised)?.ca;
+    ) -> Result<CommandEffect, CommandRefusal> {
+        let ca = &mut self.cluster.as_mut().ok_or(CommandRefusal::NotInitialised)?.ca;
         let staged = ca.staged.take_if(|staged| staged.root_der == c.root_der);
-        let staged = staged.ok_or(Refusal::RootNotStaged)?;
+        let staged = staged.ok_or(CommandRefusal::RootNotStaged)?;
         let Some(active) = ca.roots.iter().position(|root| *root == staged.root_der) else {
-            return Err(Refusal::RootUnknown);
+            return Err(CommandRefusal::RootUnknown);
         };
         // tokens pin the first root of a bundle
         let root = ca.roots.remove(active);
@@ -72,17 +71,20 @@ impl Catalog {
         &mut self,
         context: CommandContext<'_>,
         c: &DropRoot,
-    ) -> Result<CommandEffect, Refusal> {
-        let ca = &mut self.cluster.as_mut().ok_or(Refusal::NotInitialised)?.ca;
-        let index =
-            ca.roots.iter().position(|root| *root == c.root_der).ok_or(Refusal::RootUnknown)?;
+    ) -> Result<CommandEffect, CommandRefusal> {
+        let ca = &mut self.cluster.as_mut().ok_or(CommandRefusal::NotInitialised)?.ca;
+        let index = ca
+            .roots
+            .iter()
+            .position(|root| *root == c.root_der)
+            .ok_or(CommandRefusal::RootUnknown)?;
         let staged = ca.staged.take_if(|staged| staged.root_der == c.root_der).is_some();
         if index == ca.active_root {
             // only a new intermediate under the same root was staged, so cancel just that
             return if staged {
                 Ok(done([CatalogEvent::ClusterChanged]))
             } else {
-                Err(Refusal::RootActive)
+                Err(CommandRefusal::RootActive)
             };
         }
         ca.roots.remove(index);
@@ -92,13 +94,16 @@ impl Catalog {
         Ok(done([CatalogEvent::ClusterChanged]))
     }
 
-    pub(crate) fn confirm_roots(&mut self, c: &ConfirmRoots) -> Result<CommandEffect, Refusal> {
+    pub(crate) fn confirm_roots(
+        &mut self,
+        c: &ConfirmRoots,
+    ) -> Result<CommandEffect, CommandRefusal> {
         self.require_facts()?;
-        let unknown = || Refusal::LinkUnknown { cluster: c.cluster.clone() };
+        let unknown = || CommandRefusal::LinkUnknown { cluster: c.cluster.clone() };
         let have = self.revision;
         let link = self.links.get_mut(&c.cluster).ok_or_else(unknown)?;
         if c.revision > have {
-            return Err(Refusal::invalid(
+            return Err(CommandRefusal::invalid(
                 "confirmed revision",
                 &c.revision.to_string(),
                 "the linked cluster cannot confirm a revision newer than the current one",
@@ -115,17 +120,17 @@ impl Catalog {
         &mut self,
         context: CommandContext<'_>,
         c: &Revoke,
-    ) -> Result<CommandEffect, Refusal> {
+    ) -> Result<CommandEffect, CommandRefusal> {
         let own = self.require_facts()?.trust_domain.clone();
         for subject in &c.subjects {
             if let RevokedSubject::Identity(identity) = subject
                 && *identity.trust_domain() != own
             {
-                return Err(Refusal::IdentityForeign { identity: identity.clone(), own });
+                return Err(CommandRefusal::IdentityForeign { identity: identity.clone(), own });
             }
         }
         if c.subjects.is_empty() {
-            return Err(Refusal::invalid(
+            return Err(CommandRefusal::invalid(
                 "revocation subjects",
                 "none",
                 "name at least one identity or key",
@@ -141,8 +146,8 @@ impl Catalog {
         context: CommandContext<'_>,
         subjects: &BTreeSet<RevokedSubject>,
         ends_at: u64,
-    ) -> Result<(), Refusal> {
-        let cluster = self.cluster.as_ref().ok_or(Refusal::NotInitialised)?;
+    ) -> Result<(), CommandRefusal> {
+        let cluster = self.cluster.as_ref().ok_or(CommandRefusal::NotInitialised)?;
         check_expiry("revocation expiry", ends_at, context.at)?;
         let new = subjects.iter().filter(|subject| !self.revoked.contains_key(*subject));
         let new: Vec<Revocation> = new
@@ -152,14 +157,18 @@ impl Catalog {
             return Ok(());
         }
         let reserved = new.iter().all(|revocation| is_gateway(&revocation.subject));
-        let kept = if reserved { 0 } else { GATEWAY_REVOCATIONS };
+        let (kept, space) = if reserved {
+            (0, TrustSpace::WithGatewayReserve)
+        } else {
+            (GATEWAY_REVOCATIONS, TrustSpace::Regular)
+        };
         CatalogLimit::Revocations.check(self.revoked.len() + new.len() + kept)?;
         let known = self.revoked.values().map(|revoked| &revoked.revocation);
         check_own_trust_size(
             &cluster.facts.trust_domain,
             &cluster.ca.roots,
             known.chain(&new),
-            reserved,
+            space,
         )
     }
 
@@ -201,10 +210,10 @@ impl Catalog {
         &mut self,
         context: CommandContext<'_>,
         c: &Reinstate,
-    ) -> Result<CommandEffect, Refusal> {
+    ) -> Result<CommandEffect, CommandRefusal> {
         self.require_facts()?;
         if self.revoked.remove(&c.subject).is_none() {
-            return Err(Refusal::NotRevoked { subject: c.subject.clone() });
+            return Err(CommandRefusal::NotRevoked { subject: c.subject.clone() });
         }
         self.mark_own_trust_changed(context.revision);
         Ok(done([CatalogEvent::ClusterChanged]))

@@ -1,17 +1,20 @@
 //! Virtual addresses.
 
 use crate::catalog::CommandEffect;
-use crate::{AllocateVips, Catalog, CatalogEvent, CommandOutcome, MAX_VIP_BATCH, Refusal};
+use crate::{AllocateVips, Catalog, CatalogEvent, CommandOutcome, CommandRefusal, MAX_VIP_BATCH};
 use causeway_model::{Vip, VipName};
 
 impl Catalog {
     /// Unlike other commands, this one can partly succeed: each name has its own result.
-    pub(crate) fn allocate_vips(&mut self, c: &AllocateVips) -> Result<CommandEffect, Refusal> {
+    pub(crate) fn allocate_vips(
+        &mut self,
+        c: &AllocateVips,
+    ) -> Result<CommandEffect, CommandRefusal> {
         self.require_facts()?;
         if c.names.is_empty() || c.names.len() > MAX_VIP_BATCH {
             let (count, rule) =
                 (c.names.len().to_string(), format!("specify 1 to {MAX_VIP_BATCH} at a time"));
-            return Err(Refusal::invalid("number of names", &count, &rule));
+            return Err(CommandRefusal::invalid("number of names", &count, &rule));
         }
         let before = self.vips.len();
         let vips = c.names.iter().map(|name| self.allocate_vip(name)).collect();
@@ -20,7 +23,7 @@ impl Catalog {
         Ok((CommandOutcome::Vips { vips }, events))
     }
 
-    fn allocate_vip(&mut self, name: &VipName) -> Result<Vip, Refusal> {
+    fn allocate_vip(&mut self, name: &VipName) -> Result<Vip, CommandRefusal> {
         if let Some(vip) = self.vips.vip(name) {
             return Ok(vip);
         }
@@ -28,8 +31,8 @@ impl Catalog {
             && *cluster != self.require_facts()?.name
             && !self.links.contains_key(cluster)
         {
-            return Err(Refusal::LinkUnknown { cluster: cluster.clone() });
+            return Err(CommandRefusal::LinkUnknown { cluster: cluster.clone() });
         }
-        self.vips.allocate(name).ok_or_else(|| Refusal::VipExhausted { name: name.clone() })
+        self.vips.allocate(name).ok_or_else(|| CommandRefusal::VipExhausted { name: name.clone() })
     }
 }

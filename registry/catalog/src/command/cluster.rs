@@ -1,6 +1,6 @@
 //! Commands for the cluster's facts, gateways and keys.
 
-use crate::{CidKey, ProbeKey};
+use crate::{ProbeKey, StoredCidKey};
 use causeway_model::{ClusterFacts, Epoch, GatewayFacts, GatewayName, NodeId};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeSet;
@@ -17,7 +17,7 @@ pub struct InitCluster {
     /// The private key of its CA, sealed under a key that only signing gateways hold.
     pub sealed_ca: Vec<u8>,
     /// The first key for connection IDs.
-    pub cid_key: (Epoch, CidKey),
+    pub cid_key: (Epoch, StoredCidKey),
     /// The first key for probes.
     pub probe_key: (Epoch, ProbeKey),
     /// The gateway that starts the cluster; its role is `gateway`.
@@ -75,7 +75,7 @@ pub struct DrainGateway {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct RotateKeys {
     /// A new key for connection IDs.
-    pub cid: Option<(Epoch, CidKey)>,
+    pub cid: Option<(Epoch, StoredCidKey)>,
     /// A new key for probes.
     pub probe: Option<(Epoch, ProbeKey)>,
 }

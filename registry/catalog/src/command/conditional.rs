@@ -2,9 +2,9 @@
 
 use crate::{
     CommandBody, DeclarePorts, DefineService, Export, ExportTo, MergeRule, PauseLink,
-    SetAccessPolicy, SetAttestor, SetLinkPolicy, SetRoute, StalePolicy, Unexport,
+    SetAccessPolicy, SetAttestor, SetLinkPolicy, SetRoute, Unexport,
 };
-use causeway_model::{AccessPolicy, Attestor, PortSet, Route};
+use causeway_model::{AccessPolicy, Attestor, PortSet, Route, StalePolicy};
 use serde::{Deserialize, Serialize};
 use std::sync::Arc;
 
@@ -124,5 +124,6 @@ macro_rules! changes {
 }
 
 changes! {
-    DeclarePorts Export Unexport SetLinkPolicy PauseLink SetAccessPolicy SetRoute SetAttestor DefineService
+    DeclarePorts Export Unexport SetLinkPolicy PauseLink SetAccessPolicy SetRoute
+    SetAttestor DefineService
 }

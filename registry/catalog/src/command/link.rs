@@ -1,7 +1,9 @@
 //! Link commands.
 
-use crate::{InviteId, LinkKey, Verifier};
-use causeway_model::{ClusterFacts, ClusterName, GatewayFacts, Label, Revision, Revocation};
+use crate::{InviteId, LinkKey, TokenVerifier};
+use causeway_model::{
+    ClusterFacts, ClusterName, GatewayFacts, Label, Revision, Revocation, StalePolicy,
+};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeSet;
 
@@ -11,7 +13,7 @@ pub struct CreateInvite {
     /// A random ID chosen by the proposer.
     pub id: InviteId,
     /// The verifier for its secret.
-    pub verifier: Verifier,
+    pub verifier: TokenVerifier,
     /// The only cluster that may use it; `None` allows any.
     pub for_cluster: Option<ClusterName>,
     /// Expiry in seconds since the Unix epoch. Must be in the future.
@@ -81,26 +83,6 @@ pub struct UpdateLinkPeer {
     pub revoked: Vec<Revocation>,
     /// Whether it has paused the link on its side.
     pub paused: bool,
-}
-
-/// How to treat a peer's services while its link is unresponsive.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
-pub enum StalePolicy {
-    /// Use them only if no other cluster offers the service.
-    #[default]
-    ServeLast,
-    /// Like `ServeLast` for a limited time, then stop using them.
-    EjectAfter {
-        /// The time limit.
-        seconds: u32,
-    },
-    /// Stop using them immediately.
-    Fence,
-}
-
-impl StalePolicy {
-    /// The default time limit for `EjectAfter`, in seconds.
-    pub const DEFAULT_EJECT_SECS: u32 = 30;
 }
 
 /// Pauses or resumes service sharing over a link. Existing connections continue.

@@ -1,6 +1,6 @@
 //! Join token commands.
 
-use crate::{TokenId, Verifier};
+use crate::{TokenId, TokenVerifier};
 use causeway_model::{GatewayRole, Label, NodeId, PortSet, ServiceName, SpiffeId, WorkloadId};
 use serde::{Deserialize, Serialize};
 use std::fmt;
@@ -88,7 +88,7 @@ pub struct CreateToken {
     /// A random ID chosen by the proposer.
     pub id: TokenId,
     /// The verifier for its secret.
-    pub verifier: Verifier,
+    pub verifier: TokenVerifier,
     /// What it grants.
     pub kind: TokenKind,
     /// How many times it may be used, at least 1.

@@ -1,6 +1,6 @@
 //! The audit log.
 
-use crate::Refusal;
+use crate::CommandRefusal;
 use causeway_model::Revision;
 use serde::{Deserialize, Serialize};
 
@@ -18,5 +18,5 @@ pub struct AuditEntry {
     /// The command's subject; at most 256 bytes.
     pub subject: String,
     /// Why it was refused, if it was.
-    pub refused: Option<Refusal>,
+    pub refused: Option<CommandRefusal>,
 }

@@ -1,6 +1,6 @@
 //! The cluster's facts, CA and keys.
 
-use crate::{CidKey, ProbeKey};
+use crate::{ProbeKey, StoredCidKey};
 use causeway_model::{ClusterFacts, Epoch, Revision};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
@@ -57,7 +57,7 @@ pub struct ClusterState {
     /// Its CA.
     pub ca: CaState,
     /// The live connection ID keys. New IDs use the newest.
-    pub cid_keys: BTreeMap<Epoch, CidKey>,
+    pub cid_keys: BTreeMap<Epoch, StoredCidKey>,
     /// The live keys for probes.
     pub probe_keys: BTreeMap<Epoch, ProbeKey>,
     /// When it was initialised, in seconds since the Unix epoch.
@@ -66,7 +66,7 @@ pub struct ClusterState {
 
 impl ClusterState {
     /// The newest key for connection IDs.
-    pub fn newest_cid_key(&self) -> Option<(Epoch, CidKey)> {
+    pub fn newest_cid_key(&self) -> Option<(Epoch, StoredCidKey)> {
         self.cid_keys.last_key_value().map(|(&epoch, &key)| (epoch, key))
     }
 

@@ -1,7 +1,9 @@
 //! Links and link invites.
 
-use crate::{InviteId, LinkKey, MergeRule, Refusal, StalePolicy, Verifier};
-use causeway_model::{ClusterFacts, ClusterName, GatewayFacts, NodeId, Revision, Revocation};
+use crate::{CommandRefusal, InviteId, LinkKey, MergeRule, TokenVerifier};
+use causeway_model::{
+    ClusterFacts, ClusterName, GatewayFacts, NodeId, Revision, Revocation, StalePolicy,
+};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 
@@ -22,7 +24,7 @@ pub struct InviteRecord {
     /// Its ID.
     pub id: InviteId,
     /// The verifier for its secret.
-    pub verifier: Verifier,
+    pub verifier: TokenVerifier,
     /// The only cluster that may use it.
     pub for_cluster: Option<ClusterName>,
     /// Expiry in seconds since the Unix epoch.
@@ -38,23 +40,23 @@ pub struct InviteRecord {
 impl InviteRecord {
     /// Checks that the invite is usable at `at` (seconds since the Unix epoch). No clock skew is
     /// tolerated.
-    pub fn check(&self, at: u64) -> Result<(), Refusal> {
+    pub fn check(&self, at: u64) -> Result<(), CommandRefusal> {
         let id = self.id;
         match self.state {
-            InviteState::Used => Err(Refusal::InviteUsed { id }),
-            InviteState::Revoked => Err(Refusal::InviteRevoked { id }),
+            InviteState::Used => Err(CommandRefusal::InviteUsed { id }),
+            InviteState::Revoked => Err(CommandRefusal::InviteRevoked { id }),
             InviteState::Open if at >= self.expires_at => {
-                Err(Refusal::InviteExpired { id, expires_at: self.expires_at, at })
+                Err(CommandRefusal::InviteExpired { id, expires_at: self.expires_at, at })
             }
             InviteState::Open => Ok(()),
         }
     }
 
     /// Like [`InviteRecord::check`], and also checks that `cluster` may use it.
-    pub fn check_for(&self, cluster: &ClusterName, at: u64) -> Result<(), Refusal> {
+    pub fn check_for(&self, cluster: &ClusterName, at: u64) -> Result<(), CommandRefusal> {
         self.check(at)?;
         match &self.for_cluster {
-            Some(invited) if invited != cluster => Err(Refusal::InviteForAnother {
+            Some(invited) if invited != cluster => Err(CommandRefusal::InviteForAnother {
                 id: self.id,
                 invited: invited.clone(),
                 cluster: cluster.clone(),

@@ -1,6 +1,6 @@
 //! Join tokens.
 
-use crate::{Refusal, TokenId, TokenKind, TokenUser, Verifier};
+use crate::{CommandRefusal, TokenId, TokenKind, TokenUser, TokenVerifier};
 use serde::{Deserialize, Serialize};
 
 /// A join token. Unusable tokens are kept for a while, so that using one gives a specific error.
@@ -9,7 +9,7 @@ pub struct TokenRecord {
     /// Its ID.
     pub id: TokenId,
     /// The verifier for its secret.
-    pub verifier: Verifier,
+    pub verifier: TokenVerifier,
     /// What it grants.
     pub kind: TokenKind,
     /// How many times it may still be used.
@@ -27,19 +27,19 @@ pub struct TokenRecord {
 impl TokenRecord {
     /// Checks that the token is usable at `at` (seconds since the Unix epoch). No clock skew is
     /// tolerated.
-    pub fn check(&self, at: u64) -> Result<(), Refusal> {
+    pub fn check(&self, at: u64) -> Result<(), CommandRefusal> {
         let id = self.id;
         if self.revoked {
-            return Err(Refusal::TokenRevoked { id });
+            return Err(CommandRefusal::TokenRevoked { id });
         }
         if self.uses_left == 0 {
-            return Err(Refusal::TokenUsedUp { id });
+            return Err(CommandRefusal::TokenUsedUp { id });
         }
         self.check_expired(at)
     }
 
     /// Like [`TokenRecord::check`], and also checks that the token's kind matches `user`.
-    pub fn check_for(&self, user: TokenUser, at: u64) -> Result<(), Refusal> {
+    pub fn check_for(&self, user: TokenUser, at: u64) -> Result<(), CommandRefusal> {
         self.check(at)?;
         self.check_kind(user)
     }
@@ -47,26 +47,30 @@ impl TokenRecord {
     /// Checks that `user` may repeat an earlier use at `at` (seconds since the Unix epoch), even if
     /// no uses are left. [`Catalog::used_by`](crate::Catalog::used_by) reports whether there was
     /// one.
-    pub fn check_retry(&self, user: TokenUser, at: u64) -> Result<(), Refusal> {
+    pub fn check_retry(&self, user: TokenUser, at: u64) -> Result<(), CommandRefusal> {
         if self.revoked {
-            return Err(Refusal::TokenRevoked { id: self.id });
+            return Err(CommandRefusal::TokenRevoked { id: self.id });
         }
         self.check_expired(at)?;
         self.check_kind(user)
     }
 
-    fn check_expired(&self, at: u64) -> Result<(), Refusal> {
+    fn check_expired(&self, at: u64) -> Result<(), CommandRefusal> {
         if at >= self.expires_at {
-            return Err(Refusal::TokenExpired { id: self.id, expires_at: self.expires_at, at });
+            return Err(CommandRefusal::TokenExpired {
+                id: self.id,
+                expires_at: self.expires_at,
+                at,
+            });
         }
         Ok(())
     }
 
-    fn check_kind(&self, user: TokenUser) -> Result<(), Refusal> {
+    fn check_kind(&self, user: TokenUser) -> Result<(), CommandRefusal> {
         match (&self.kind, user) {
             (TokenKind::Workload { .. }, TokenUser::Workload(_))
             | (TokenKind::Gateway { .. }, TokenUser::Gateway(_)) => Ok(()),
-            (kind, user) => Err(Refusal::TokenWrongKind {
+            (kind, user) => Err(CommandRefusal::TokenWrongKind {
                 id: self.id,
                 kind: kind.to_string(),
                 user: user.to_string(),

@@ -4,8 +4,8 @@ use super::fixture::*;
 use crate::*;
 use causeway_model::*;
 
-fn limited(bound: CatalogLimit) -> Refusal {
-    Refusal::LimitReached { bound }
+fn limited(bound: CatalogLimit) -> CommandRefusal {
+    CommandRefusal::LimitReached { bound }
 }
 
 fn declares(n: u64, services: usize) -> CreateToken {

@@ -50,7 +50,7 @@ impl Replica {
     }
 
     /// Applies a command that must be refused, and checks that it changed nothing but the audit.
-    pub(super) fn refuse(&mut self, body: impl Into<CommandBody>) -> Refusal {
+    pub(super) fn refuse(&mut self, body: impl Into<CommandBody>) -> CommandRefusal {
         let before = self.catalog.clone();
         let applied = self.apply(body);
         let refusal = applied.outcome.expect_err("carried out");

@@ -16,7 +16,7 @@ fn a_cluster_starts_with_its_facts_keys_and_first_gateway() {
     let cluster = r.catalog.cluster().unwrap();
     assert_eq!((&cluster.facts, cluster.created_at), (&facts("iad", 1), NOW));
     assert_eq!(cluster.ca.active_root_der(), Some(&[1][..]));
-    assert_eq!(cluster.newest_cid_key(), Some((Epoch(1), CidKey([1; 16]))));
+    assert_eq!(cluster.newest_cid_key(), Some((Epoch(1), StoredCidKey([1; 16]))));
     assert_eq!(r.catalog.gateways().collect::<Vec<_>>(), [&gateway(1)]);
 }
 
@@ -226,7 +226,7 @@ fn ports_are_declared_once() {
     assert_eq!(r.effect(declare("web.shop", "80/http")).1, []);
     assert_eq!(
         r.refuse(declare("web.shop", "81")),
-        Refusal::PortsDiffer {
+        CommandRefusal::PortsDiffer {
             service: parsed("web.shop"),
             declared: ports("80/http"),
             asked: ports("81")
@@ -366,5 +366,5 @@ fn the_audit_says_who_asked_for_what() {
     let entry = r.catalog.audit().last().unwrap();
     assert_eq!((entry.by.as_str(), entry.command.as_str(), entry.at), ("test", "use-token", NOW));
     assert_eq!(entry.subject, "0000000000000001 by workload 0000000000000007");
-    assert_eq!(entry.refused, Some(Refusal::TokenUnknown { id: token_id(1) }));
+    assert_eq!(entry.refused, Some(CommandRefusal::TokenUnknown { id: token_id(1) }));
 }

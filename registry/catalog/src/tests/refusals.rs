@@ -206,7 +206,7 @@ fn crowded() -> GatewayFacts {
 }
 
 /// Refusals that need a time, an order or a query of their own.
-fn special() -> Vec<Refusal> {
+fn special() -> Vec<CommandRefusal> {
     let mut r = furnished();
     let mut all = vec![Replica::empty().refuse(use_token(1))];
     let asked = r.catalog.revision();
@@ -251,15 +251,19 @@ fn every_refusal_has_its_reason_and_changes_nothing() {
     }
     seen.extend(special());
     // that takes 1,000,000 names: the table of addresses is tested with fewer
-    seen.push(Refusal::VipExhausted { name: parsed("web.shop") });
-    let reasons: BTreeSet<&str> = seen.iter().map(Refusal::reason).collect();
-    assert_eq!(reasons, Refusal::REASONS.iter().copied().collect(), "a refusal without a test");
+    seen.push(CommandRefusal::VipExhausted { name: parsed("web.shop") });
+    let reasons: BTreeSet<&str> = seen.iter().map(CommandRefusal::reason).collect();
+    assert_eq!(
+        reasons,
+        CommandRefusal::REASONS.iter().copied().collect(),
+        "a refusal without a test"
+    );
     for refusal in seen {
         let text = refusal.to_string();
         assert!(!text.ends_with('.') && text.contains(':'), "{text}");
         assert!(!text.contains("  ") && text.starts_with(|c: char| c.is_lowercase()), "{text}");
         let json = serde_json::to_string(&refusal).unwrap();
-        assert_eq!(serde_json::from_str::<Refusal>(&json).unwrap(), refusal);
+        assert_eq!(serde_json::from_str::<CommandRefusal>(&json).unwrap(), refusal);
     }
 }
 
@@ -267,7 +271,7 @@ fn every_refusal_has_its_reason_and_changes_nothing() {
 fn no_command_but_the_first_works_without_a_cluster() {
     for body in refused().into_iter().map(|(_, body)| body).chain(invalid_values()) {
         if !matches!(body, CommandBody::InitCluster(_)) {
-            assert_eq!(Replica::empty().refuse(body), Refusal::NotInitialised);
+            assert_eq!(Replica::empty().refuse(body), CommandRefusal::NotInitialised);
         }
     }
 }

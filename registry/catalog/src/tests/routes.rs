@@ -74,7 +74,8 @@ fn a_service_has_no_more_routes_than_sidecars_take() {
 #[test]
 fn what_is_new_in_routes_is_said_once_every_member_can_read_it() {
     let limited = |per: &str| -> Arc<Route> {
-        let text = r#"{"parentRefs":[{"name":"web.shop"}],"rules":[{"rateLimit":{"requestsPerSecond":5PER}}]}"#;
+        let text = r#"{"parentRefs":[{"name":"web.shop"}],
+            "rules":[{"rateLimit":{"requestsPerSecond":5PER}}]}"#;
         Arc::new(Route::from_json(&text.replace("PER", per)).unwrap())
     };
     let (plain, counting) = (limited(""), limited(r#","per":"client""#));

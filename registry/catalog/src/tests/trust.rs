@@ -176,7 +176,7 @@ fn a_gateway_that_cannot_be_revoked_is_not_removed_either() {
     };
     let keys = Revocation::MAX_PER_DOMAIN - GATEWAY_REVOCATIONS;
     r.ok(Revoke { subjects: (0..keys).map(key).collect(), ..revoke("web") });
-    let full = Refusal::LimitReached { bound: CatalogLimit::Revocations };
+    let full = CommandRefusal::LimitReached { bound: CatalogLimit::Revocations };
     assert_eq!(r.refuse(revoke("web")), full);
     // as many gateways as places are kept for them
     for node in 2.. {
@@ -218,9 +218,9 @@ fn of_two_gateways_one_that_is_in_use_stays() {
     let mut r = Replica::new();
     [gateway(2), forwarder(3)].into_iter().for_each(|facts| drop(r.ok(AddGateway { facts })));
     r.ok(drain(1, true));
-    assert_eq!(r.refuse(remove_gateway(2)), Refusal::GatewayLastInUse { node: NodeId(2) });
+    assert_eq!(r.refuse(remove_gateway(2)), CommandRefusal::GatewayLastInUse { node: NodeId(2) });
     // a forwarder takes no sidecars
-    assert_eq!(r.refuse(drain(2, true)), Refusal::GatewayLastInUse { node: NodeId(2) });
+    assert_eq!(r.refuse(drain(2, true)), CommandRefusal::GatewayLastInUse { node: NodeId(2) });
     r.ok(drain(3, true));
     r.ok(remove_gateway(3));
     r.ok(drain(1, false));
@@ -235,7 +235,7 @@ fn of_two_gateways_that_are_drained_at_once_one_stays() {
     let drain_from =
         |node, ready: u64| DrainGateway { ready: [NodeId(ready)].into(), ..drain(node, true) };
     r.ok(drain_from(1, 2));
-    assert_eq!(r.refuse(drain_from(2, 1)), Refusal::GatewayLastInUse { node: NodeId(2) });
+    assert_eq!(r.refuse(drain_from(2, 1)), CommandRefusal::GatewayLastInUse { node: NodeId(2) });
     r.ok(drain_from(1, 2));
     r.ok(drain_from(2, 3));
     assert_eq!(r.refuse(drain(3, true)).reason(), "gateway-last-in-use");
@@ -256,7 +256,7 @@ fn of_two_changes_from_the_same_start_the_second_is_refused() {
     let pause = || PauseLink { cluster: parsed("phx"), paused: true }.into();
     r.ok(change(&before, policy("phx").into()));
     let refused = r.refuse(change(&before, pause()));
-    assert_eq!(refused, Refusal::ResourceChanged { resource: "link phx".into() });
+    assert_eq!(refused, CommandRefusal::ResourceChanged { resource: "link phx".into() });
     assert_eq!(r.catalog.audit().last().unwrap().command, "pause-link");
     r.ok(change(&r.catalog.link_precondition(&cluster), pause()));
     assert!(r.catalog.link(&cluster).unwrap().paused);

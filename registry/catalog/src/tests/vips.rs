@@ -8,7 +8,7 @@ fn allocate(names: &[&str]) -> AllocateVips {
     AllocateVips { names: names.iter().map(|name| parsed(name)).collect() }
 }
 
-fn vips(outcome: CommandOutcome) -> Vec<Result<Vip, Refusal>> {
+fn vips(outcome: CommandOutcome) -> Vec<Result<Vip, CommandRefusal>> {
     match outcome {
         CommandOutcome::Vips { vips } => vips,
         other => panic!("{other:?}"),
@@ -40,7 +40,7 @@ fn a_name_has_one_address_and_keeps_it_when_its_service_is_gone() {
 #[test]
 fn a_pinned_name_needs_a_cluster_that_is_linked_and_keeps_no_other_from_its_address() {
     let mut r = Replica::new();
-    let unlinked = || Err(Refusal::LinkUnknown { cluster: parsed("phx") });
+    let unlinked = || Err(CommandRefusal::LinkUnknown { cluster: parsed("phx") });
     let answered = vips(r.ok(allocate(&["web.shop@phx", "web.shop"])));
     assert!(answered[0] == unlinked() && answered[1].is_ok());
     r.ok(link(None, facts("phx", 2)));
@@ -56,7 +56,10 @@ fn a_pinned_name_needs_a_cluster_that_is_linked_and_keeps_no_other_from_its_addr
 #[test]
 fn a_command_names_a_few_at_a_time() {
     let mut r = Replica::new();
-    assert_eq!(Replica::empty().apply(allocate(&["a.b"])).outcome, Err(Refusal::NotInitialised));
+    assert_eq!(
+        Replica::empty().apply(allocate(&["a.b"])).outcome,
+        Err(CommandRefusal::NotInitialised)
+    );
     let names: Vec<VipName> = (0..=MAX_VIP_BATCH).map(|n| parsed(&format!("s{n}.shop"))).collect();
     for names in [Vec::new(), names.clone()] {
         assert_eq!(r.apply(AllocateVips { names }).outcome.unwrap_err().reason(), "invalid-value");
@@ -79,7 +82,7 @@ fn what_sidecars_ask_for_pushes_nothing_out_of_the_audit() {
 
 #[test]
 fn a_cluster_without_addresses_left_says_so() {
-    let refusal = Refusal::VipExhausted { name: parsed("web.shop@phx") };
+    let refusal = CommandRefusal::VipExhausted { name: parsed("web.shop@phx") };
     assert_eq!(refusal.reason(), "vip-exhausted");
     let text = refusal.to_string();
     assert!(

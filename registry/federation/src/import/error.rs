@@ -1,6 +1,6 @@
 //! Errors in handling export frames.
 
-use crate::peer::MAX_PEER_NODES;
+use super::rules::MAX_PEER_NODES;
 use causeway_model::{Epoch, NodeId, Revision};
 
 /// Why an export frame or a connection was refused.

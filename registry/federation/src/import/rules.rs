@@ -1,23 +1,11 @@
 //! Limits on what is imported from a peer.
 
-use causeway_model::ClusterFacts;
+use causeway_model::{ClusterFacts, StalePolicy};
 use causeway_wire::link::{DEFAULT_MAX_IMPORTS, MAX_LINK_ENDPOINTS};
 use std::time::Duration;
 
-/// The default time limit for [`StaleImportPolicy::EjectAfter`].
-pub const DEFAULT_EJECT_AFTER: Duration = Duration::from_secs(30);
-
-/// How to treat the imports of an unresponsive peer.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub enum StaleImportPolicy {
-    /// Serve them after those of responsive peers, until they are withdrawn.
-    #[default]
-    ServeLast,
-    /// Like `ServeLast` for this long, then withhold them until the peer responds again.
-    EjectAfter(Duration),
-    /// Withhold them whenever they are stale.
-    Fence,
-}
+/// Maximum number of gateways per peer whose exports are stored.
+pub const MAX_PEER_NODES: usize = 16;
 
 /// Import limits and policy for one peer cluster.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -32,7 +20,7 @@ pub struct ImportRules {
     /// Maximum number of endpoints per service.
     pub max_endpoints: usize,
     /// How to treat the imports while the peer is unresponsive.
-    pub stale: StaleImportPolicy,
+    pub stale: StalePolicy,
     /// How long the imports of an unresponsive peer are kept.
     pub withdraw_after: Duration,
 }
@@ -46,7 +34,7 @@ impl ImportRules {
             max_imports: DEFAULT_MAX_IMPORTS,
             max_bytes: 32 << 20,
             max_endpoints: MAX_LINK_ENDPOINTS,
-            stale: StaleImportPolicy::ServeLast,
+            stale: StalePolicy::ServeLast,
             withdraw_after: Duration::from_secs(24 * 3600),
         }
     }

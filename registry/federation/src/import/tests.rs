@@ -133,18 +133,22 @@ fn the_cap_keeps_the_lowest_handles_in_whatever_order_they_come() {
             digest: 5,
         };
         assert_eq!(
-            importer.handle_digest(now, &digest(10), true),
+            importer.handle_digest(now, &digest(10), SnapshotFetch::Allowed),
             DigestAction::InSync,
             "nothing to gain"
         );
         importer.hear(now, delta(10, 11, vec![], &[0])).unwrap();
         assert_eq!(
-            importer.handle_digest(now, &digest(11), true),
+            importer.handle_digest(now, &digest(11), SnapshotFetch::Allowed),
             DigestAction::RequestSnapshot,
             "there is room now"
         );
         assert_eq!(
-            importer.handle_digest(now + SNAPSHOT_RETRY_INTERVAL, &digest(11), true),
+            importer.handle_digest(
+                now + SNAPSHOT_RETRY_INTERVAL,
+                &digest(11),
+                SnapshotFetch::Allowed
+            ),
             DigestAction::Wait
         );
     }
@@ -248,11 +252,14 @@ fn an_older_numbering_is_late_at_first_and_believed_after_a_silence() {
     let mut importer = Importer::new(rules(10));
     importer.hear(now, part(5, 10, 0, true, vec![offer(1, "a")])).unwrap();
     let old = ExportsDigest { epoch: Epoch(4), revision: Revision(99), count: 0, digest: 0 };
-    assert_eq!(importer.handle_digest(now, &old, true), DigestAction::Wait);
+    assert_eq!(importer.handle_digest(now, &old, SnapshotFetch::Allowed), DigestAction::Wait);
     importer.hear(now, part(4, 99, 0, true, vec![])).unwrap();
     assert_eq!(names(&importer), ["a"]);
     let later = now + IDLE_TIMEOUT;
-    assert_eq!(importer.handle_digest(later, &old, true), DigestAction::RequestSnapshot);
+    assert_eq!(
+        importer.handle_digest(later, &old, SnapshotFetch::Allowed),
+        DigestAction::RequestSnapshot
+    );
     importer.hear(later, part(4, 99, 0, true, vec![])).unwrap();
     assert_eq!(importer.have(), Some((Epoch(4), Revision(99))));
 }
@@ -263,7 +270,8 @@ fn repairs_that_do_not_help_become_rare() {
     let wrong = ExportsDigest { epoch: Epoch(1), revision: Revision(10), count: 1, digest: 1 };
     let asked = (0..3600).filter(|second| {
         let now = start + Duration::from_secs(*second);
-        let ask = importer.handle_digest(now, &wrong, true) == DigestAction::RequestSnapshot;
+        let ask = importer.handle_digest(now, &wrong, SnapshotFetch::Allowed)
+            == DigestAction::RequestSnapshot;
         if ask {
             importer.hear(now, part(1, 10, 0, true, vec![])).unwrap();
         }
@@ -282,7 +290,7 @@ fn a_name_may_move_between_handles_and_a_clash_heals() {
     importer.hear(now, delta(13, 14, vec![], &[2])).unwrap();
     let digest = importer.digest().unwrap();
     assert_eq!(
-        importer.handle_digest(now, &digest, true),
+        importer.handle_digest(now, &digest, SnapshotFetch::Allowed),
         DigestAction::RequestSnapshot,
         "handle 3 could be taken now"
     );

@@ -37,7 +37,8 @@ fn merge(
     peers: Vec<PeerOffer>,
 ) -> (Vec<u32>, Vec<(u32, &'static str)>, MergedOffers) {
     let own = offer(1, "iad/a", &[]).cluster;
-    let merged = merge_offers(&"pay.shop".parse().unwrap(), &own, local, peers, &locality("iad/a"));
+    let merged =
+        merge_by_link_order(&"pay.shop".parse().unwrap(), &own, local, peers, &locality("iad/a"));
     let order = merged.view.offers.iter().map(|offer| offer.cluster.id.get()).collect();
     let conflicts = merged.conflicts.iter().map(|c| (c.cluster.get(), c.reason.reason())).collect();
     (order, conflicts, merged)

@@ -2,7 +2,7 @@
 //! an existing copy can often replace a snapshot.
 
 use super::{DigestOutcome, PeerImports};
-use crate::import::{DigestAction, ImportChange};
+use crate::import::{DigestAction, ImportChange, SnapshotFetch};
 use crate::offer_set::OfferSet;
 use crate::packed_offer::PackedOffer;
 use causeway_model::NodeId;
@@ -15,19 +15,19 @@ pub(super) const SHARE_SET_DELAY: Duration = Duration::from_secs(10);
 
 impl PeerImports {
     /// Handles a digest from the peer's gateway `node`. On a mismatch, requests a snapshot if
-    /// `can_fetch` is set. Only one gateway is fetched from at a time, because its snapshot usually
+    /// `fetch` allows it. Only one gateway is fetched from at a time, because its snapshot usually
     /// matches the others too.
     pub fn handle_digest(
         &mut self,
         now: Instant,
         node: NodeId,
         digest: &ExportsDigest,
-        can_fetch: bool,
+        fetch: SnapshotFetch,
     ) -> DigestOutcome {
         self.activity.handle_activity(now);
         let mut change = ImportChange::default();
         let adopted = self.adopted;
-        let action = self.evaluate_digest(now, node, digest, can_fetch, &mut change);
+        let action = self.evaluate_digest(now, node, digest, fetch, &mut change);
         let change = self.refresh(now, change);
         let quiet = |at: Instant| now.saturating_duration_since(at) >= SHARE_SET_DELAY;
         if action == DigestAction::InSync && self.changed.is_some_and(quiet) {
@@ -41,7 +41,7 @@ impl PeerImports {
         now: Instant,
         node: NodeId,
         digest: &ExportsDigest,
-        can_fetch: bool,
+        fetch: SnapshotFetch,
         change: &mut ImportChange,
     ) -> DigestAction {
         let Some(open) = self.nodes.get(&node).filter(|n| n.is_open()) else {
@@ -51,7 +51,8 @@ impl PeerImports {
         let own = behind && open.importer.matching_table(digest).is_some();
         let may_adopt = open.importer.may_adopt(now);
         let mut others = self.nodes.iter().filter(|(id, n)| **id != node && n.is_open());
-        let can_fetch = can_fetch && may_adopt && !others.any(|(_, n)| n.importer.is_fetching(now));
+        let busy = !may_adopt || others.any(|(_, n)| n.importer.is_fetching(now));
+        let fetch = if busy { SnapshotFetch::Deferred } else { fetch };
         let all = self.nodes.values().filter(|_| behind && may_adopt && !own);
         let equal = all.filter_map(|n| n.importer.matching_table(digest)).next().cloned();
         match (self.nodes.get_mut(&node), equal) {
@@ -70,7 +71,7 @@ impl PeerImports {
                 }
                 DigestAction::InSync
             }
-            (Some(open), None) => open.importer.handle_digest(now, digest, can_fetch),
+            (Some(open), None) => open.importer.handle_digest(now, digest, fetch),
             (None, _) => DigestAction::Wait,
         }
     }

@@ -1,20 +1,19 @@
 //! Decides whether a stale peer's imports are withheld from queries.
 
 use super::PeerImports;
-use crate::import::{ImportChange, StaleImportPolicy};
-use std::time::Instant;
+use crate::import::ImportChange;
+use causeway_model::StalePolicy;
+use std::time::{Duration, Instant};
 
 impl PeerImports {
     pub(super) fn should_withhold(&self, now: Instant) -> bool {
         match self.rules.stale {
             _ if !self.stale => false,
-            StaleImportPolicy::ServeLast => false,
-            StaleImportPolicy::Fence => true,
+            StalePolicy::ServeLast => false,
+            StalePolicy::Fence => true,
             // keep the current state during the hold time after a recovery
-            StaleImportPolicy::EjectAfter(_) if !self.activity.is_unresponsive(now) => {
-                self.withheld
-            }
-            StaleImportPolicy::EjectAfter(_) => {
+            StalePolicy::EjectAfter { .. } if !self.activity.is_unresponsive(now) => self.withheld,
+            StalePolicy::EjectAfter { .. } => {
                 self.withheld || self.eject_at().is_some_and(|at| at <= now)
             }
         }
@@ -23,9 +22,9 @@ impl PeerImports {
     /// When the imports will be withheld if the peer stays unresponsive; `None` if they already
     /// are, or the policy has no time limit.
     pub(super) fn eject_at(&self) -> Option<Instant> {
-        let StaleImportPolicy::EjectAfter(timeout) = self.rules.stale else { return None };
+        let StalePolicy::EjectAfter { seconds } = self.rules.stale else { return None };
         let last_seen = self.activity.last_seen().filter(|_| self.stale && !self.withheld)?;
-        last_seen.checked_add(timeout)
+        last_seen.checked_add(Duration::from_secs(seconds.into()))
     }
 
     /// Re-evaluates withheld imports after a policy change.

@@ -1,8 +1,8 @@
 mod adoption;
 
 use super::*;
-use crate::{DEFAULT_EJECT_AFTER, Exporter, IDLE_TIMEOUT, StaleImportPolicy};
-use causeway_model::{ClusterId, Locality};
+use crate::{Exporter, IDLE_TIMEOUT, SnapshotFetch};
+use causeway_model::{ClusterId, Locality, StalePolicy};
 use causeway_wire::view::ExportSummary;
 
 const A: NodeId = NodeId(1);
@@ -71,7 +71,12 @@ impl World {
     }
 
     fn digest(&mut self, node: NodeId) -> DigestOutcome {
-        self.imports.handle_digest(self.now, node, &self.exporters[&node].digest(), true)
+        self.imports.handle_digest(
+            self.now,
+            node,
+            &self.exporters[&node].digest(),
+            SnapshotFetch::Allowed,
+        )
     }
 
     /// Lets time pass and runs every timer on the way.
@@ -225,7 +230,7 @@ fn the_gateways_of_a_peer_are_bounded() {
 }
 
 /// A peer with two services that falls silent, under `stale`.
-fn stale_world(stale: StaleImportPolicy) -> World {
+fn stale_world(stale: StalePolicy) -> World {
     let mut world = World::new();
     world.imports.set_rules(world.now, ImportRules { stale, ..rules() });
     world.open(A);
@@ -235,7 +240,7 @@ fn stale_world(stale: StaleImportPolicy) -> World {
 
 #[test]
 fn imports_of_a_silent_peer_are_ejected_after_a_time_and_back_at_once() {
-    let mut world = stale_world(StaleImportPolicy::EjectAfter(DEFAULT_EJECT_AFTER));
+    let mut world = stale_world(StalePolicy::EjectAfter { seconds: 30 });
     let change = world.pass(29);
     assert_eq!((change.staleness, change.changed.len(), world.held().len()), (Some(true), 0, 2));
     let change = world.pass(1);
@@ -244,7 +249,7 @@ fn imports_of_a_silent_peer_are_ejected_after_a_time_and_back_at_once() {
     assert!(world.imports.by_name(&"s1.shop".parse().unwrap()).is_none());
     assert!(world.imports.by_handle(ServiceHandle(1)).is_none());
     assert_eq!(world.imports.retained(None).count(), 2);
-    assert_eq!(world.imports.stale_for(world.now), Some(DEFAULT_EJECT_AFTER));
+    assert_eq!(world.imports.stale_for(world.now), Some(Duration::from_secs(30)));
     // any frame: no exports, no digest
     let change = world.imports.handle_activity(world.now);
     assert_eq!((change.changed.len(), change.staleness, world.held().len()), (2, Some(false), 2));
@@ -259,7 +264,7 @@ fn imports_of_a_silent_peer_are_ejected_after_a_time_and_back_at_once() {
 
 #[test]
 fn imports_of_a_silent_peer_are_fenced_at_once() {
-    let mut world = stale_world(StaleImportPolicy::Fence);
+    let mut world = stale_world(StalePolicy::Fence);
     let change = world.pass(3);
     assert_eq!((change.staleness, change.changed.len(), world.held().len()), (Some(true), 2, 0));
     assert_eq!(world.digest(A).change.changed.len(), 2);
@@ -278,7 +283,7 @@ fn imports_of_a_silent_peer_are_fenced_at_once() {
 
 #[test]
 fn what_changes_while_imports_are_withheld_is_told_when_they_are_back() {
-    let mut world = stale_world(StaleImportPolicy::Fence);
+    let mut world = stale_world(StalePolicy::Fence);
     world.open(B);
     world.pass(3);
     world.imports.handle_activity(world.now);
@@ -294,17 +299,17 @@ fn what_changes_while_imports_are_withheld_is_told_when_they_are_back() {
 
 #[test]
 fn the_policy_can_change_while_the_peer_is_silent() {
-    let mut world = stale_world(StaleImportPolicy::ServeLast);
+    let mut world = stale_world(StalePolicy::ServeLast);
     world.pass(10);
     let mut set = |stale| {
         let change = world.imports.set_rules(world.now, ImportRules { stale, ..rules() });
         (change.changed.len(), world.imports.len())
     };
-    assert_eq!(set(StaleImportPolicy::Fence), (2, 0));
-    assert_eq!(set(StaleImportPolicy::EjectAfter(Duration::from_secs(5))), (0, 0));
-    assert_eq!(set(StaleImportPolicy::EjectAfter(Duration::from_secs(20))), (2, 2));
-    assert_eq!(set(StaleImportPolicy::EjectAfter(Duration::from_secs(10))), (2, 0));
-    assert_eq!(set(StaleImportPolicy::ServeLast), (2, 2));
+    assert_eq!(set(StalePolicy::Fence), (2, 0));
+    assert_eq!(set(StalePolicy::EjectAfter { seconds: 5 }), (0, 0));
+    assert_eq!(set(StalePolicy::EjectAfter { seconds: 20 }), (2, 2));
+    assert_eq!(set(StalePolicy::EjectAfter { seconds: 10 }), (2, 0));
+    assert_eq!(set(StalePolicy::ServeLast), (2, 2));
 }
 
 #[test]

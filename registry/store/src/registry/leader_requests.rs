@@ -1,7 +1,7 @@
 //! Executes requests on the leader: locally, or by forwarding them.
 
 use super::Registry;
-use crate::RaftCallError;
+use crate::call_error::{RaftCallError, STOPPED};
 use crate::message::{LeaderError, LeaderReply, LeaderRequest, MAX_COMMAND_LEN, decode};
 use crate::network::ping;
 use crate::propose::{CommittedChange, ProposeError};
@@ -171,7 +171,7 @@ impl Registry {
             }
             .into()),
             // refused before anything was done
-            Err(RaftCallError::Refused { reason, .. }) if reason == super::serve::STOPPED => {
+            Err(RaftCallError::Refused { reason, .. }) if reason == STOPPED => {
                 Err(LeaderError::NotLeader)
             }
             Err(error) => Err(ProposeError::failed(format!("node {leader}: {error}")).into()),

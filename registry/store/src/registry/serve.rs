@@ -3,7 +3,7 @@
 
 use super::members::MEMBERSHIP_TIMEOUT;
 use super::{REQUEST_TIMEOUT, Registry};
-use crate::RaftCallError;
+use crate::call_error::{RaftCallError, STOPPED, WRONG_DISK};
 use crate::format::{EntryId, LogEntry, StoredVote};
 use crate::machine::decode_snapshot;
 use crate::member::DiskId;
@@ -11,7 +11,6 @@ use crate::message::{
     AppendReply, AppendRequest, LeaderError, LeaderRequest, MAX_COMMAND_LEN, MemberChange,
     RaftVoteReply, RaftVoteRequest, SnapshotChunk, SnapshotChunkReply, decode, encode, refused,
 };
-use crate::network::WRONG_DISK;
 use crate::raft::{RaftEntry, RaftSnapshot};
 use crate::record::{RecordKind, decode_record};
 use crate::snapshot::ChunkProgress;
@@ -21,9 +20,6 @@ use openraft::raft::{AppendEntriesRequest, AppendEntriesResponse, VoteRequest};
 use std::io::Cursor;
 use std::sync::PoisonError;
 use tokio::time::Instant;
-
-/// The refusal reason of a node that has stopped participating.
-pub(super) const STOPPED: &str = "registry-stopped";
 
 impl Registry {
     /// Handles a call. `from` must be the caller's authenticated node ID.

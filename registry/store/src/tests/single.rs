@@ -2,7 +2,7 @@
 
 use super::mesh::{Mesh, SOON, init, port, refused_command, set_port};
 use crate::{InitError, ProposeError, Registry, RegistryRole, StoreConfig, StoreError};
-use causeway_catalog::{CatalogEvent, CommandOutcome, EventReplay, Refusal};
+use causeway_catalog::{CatalogEvent, CommandOutcome, CommandRefusal, EventReplay};
 use causeway_model::{NodeId, Revision};
 use std::os::unix::fs::PermissionsExt;
 use std::sync::Arc;
@@ -44,7 +44,7 @@ async fn the_catalog_decides_and_watchers_are_told() {
     let start = registry.initialise(init()).await.unwrap().revision;
     let refused = registry.propose(init()).await.unwrap_err();
     assert!(
-        matches!(refused, ProposeError::Refused(Refusal::AlreadyInitialised { .. })),
+        matches!(refused, ProposeError::Refused(CommandRefusal::AlreadyInitialised { .. })),
         "{refused}"
     );
     assert_eq!(refused.reason(), "already-initialised");

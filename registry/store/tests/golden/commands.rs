@@ -250,14 +250,16 @@ fn access() -> Vec<Named> {
                 {
                     "action": "allow",
                     "from": [{
-                        "spiffeId": "spiffe://iad.mesh/ns/shop/*", "trustDomain": "*.mesh", "cluster": "iad", "namespace": "shop",
-                        "serviceAccount": "web-*"
+                        "spiffeId": "spiffe://iad.mesh/ns/shop/*", "trustDomain": "*.mesh",
+                        "cluster": "iad", "namespace": "shop", "serviceAccount": "web-*"
                     }],
                     "to": [{
-                        "ports": [80, "53/udp"], "hosts": ["*.example.org"], "methods": ["GET"], "paths": ["/v1/*", "/"],
-                        "grpc": ["shop.Pay/Charge"]
+                        "ports": [80, "53/udp"], "hosts": ["*.example.org"], "methods": ["GET"],
+                        "paths": ["/v1/*", "/"], "grpc": ["shop.Pay/Charge"]
                     }],
-                    "when": { "claims": { "groups": ["admin", "*"] }, "headers": { "x-tenant": ["a"] } }
+                    "when": {
+                        "claims": { "groups": ["admin", "*"] }, "headers": { "x-tenant": ["a"] }
+                    }
                 },
                 { "action": "deny" }
             ]
@@ -285,7 +287,9 @@ pub(crate) fn later() -> Vec<(&'static str, Command)> {
     let written = r#"{
         "service": "payments.shop",
         "mode": "dry-run",
-        "jwt": [{ "issuer": "https://login.example", "audiences": ["payments"], "jwks": "{\"keys\":[]}" }],
+        "jwt": [{
+            "issuer": "https://login.example", "audiences": ["payments"], "jwks": "{\"keys\":[]}"
+        }],
         "rules": [{ "action": "allow", "when": { "claims": { "groups": ["admin"] } } }]
     }"#;
     let published = r#"{
@@ -361,8 +365,14 @@ fn routes() -> Vec<Named> {
             "hostnames": ["*.example.org"],
             "rules": [{
                 "name": "canary",
-                "matches": [{ "path": { "type": "PathPrefix", "value": "/v1" }, "headers": [{ "name": "x-a", "value": "b" }] }],
-                "backendRefs": [{ "name": "payments.shop", "weight": 90 }, { "name": "new.shop", "cluster": "phx", "weight": 10 }],
+                "matches": [{
+                    "path": { "type": "PathPrefix", "value": "/v1" },
+                    "headers": [{ "name": "x-a", "value": "b" }]
+                }],
+                "backendRefs": [
+                    { "name": "payments.shop", "weight": 90 },
+                    { "name": "new.shop", "cluster": "phx", "weight": 10 }
+                ],
                 "timeouts": { "request": "1s" }
             }]
         }"#,
@@ -392,9 +402,15 @@ fn attestors() -> Vec<Named> {
             "kubernetes": {
                 "issuer": "https://kubernetes.default.svc.cluster.local",
                 "audience": "iad",
-                "jwks": { "keys": [{ "kty": "OKP", "kid": "one", "crv": "Ed25519", "x": "11qYAYKxCrfVS_7TyWQHOg7hcvPapiMlrwIaaPcHURo" }] }
+                "jwks": { "keys": [{
+                    "kty": "OKP", "kid": "one", "crv": "Ed25519",
+                    "x": "11qYAYKxCrfVS_7TyWQHOg7hcvPapiMlrwIaaPcHURo"
+                }] }
             },
-            "allow": [{ "namespace": "shop", "serviceAccount": "web", "services": ["web.shop"] }, { "namespace": "ops" }]
+            "allow": [
+                { "namespace": "shop", "serviceAccount": "web", "services": ["web.shop"] },
+                { "namespace": "ops" }
+            ]
         }"#,
     );
     let open = attestor(r#"{ "kubernetes": { "issuer": "x", "jwks": { "keys": [] } } }"#);

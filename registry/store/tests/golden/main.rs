@@ -19,7 +19,7 @@ mod folder;
 mod nouns;
 mod presence;
 
-use causeway_catalog::{Catalog, Command, CommandBody, Refusal};
+use causeway_catalog::{Catalog, Command, CommandBody, CommandRefusal};
 use causeway_model::{ClaimName, IssuerKeys, Revision};
 use causeway_wire::codec::{from_slice_unlimited, to_vec_unlimited};
 use folder::{Golden, Sample};
@@ -102,7 +102,7 @@ fn samples() -> Vec<Sample> {
     samples.push(snapshot("catalog", &catalog()));
     samples.push(snapshot("catalog-with-a-named-gateway", &named()));
     // what the audit keeps of a refusal begins with its place in this list
-    let refusals: Vec<String> = Refusal::REASONS.iter().map(ToString::to_string).collect();
+    let refusals: Vec<String> = CommandRefusal::REASONS.iter().map(ToString::to_string).collect();
     samples.push(Sample::list("refusals", &refusals));
     samples
         .extend(presence::all().into_iter().map(|(name, message)| presence::sample(name, message)));

@@ -2,7 +2,7 @@
 
 use super::routes::FlowRoutes;
 use crate::access_log::{AccessLogEntry, ByteMeter};
-use crate::metrics::{DropReason, FlowCounters};
+use crate::metrics::{FlowCounters, UdpDropReason};
 use crate::outbound::OutboundProxy;
 use crate::outbound::error::{OpenAttemptError, OutboundError, is_retryable_refusal};
 use crate::outbound::open_stream::{StreamOpener, check_reply, wait_suspect};
@@ -61,7 +61,7 @@ impl OutboundFlow {
     pub(super) fn send(&self, framed: &mut [u8], now: Instant) {
         let counts = &self.sink.counts;
         if self.state.load(Relaxed) != OPEN {
-            return counts.dropped(DropReason::FlowRefused);
+            return counts.dropped(UdpDropReason::FlowRefused);
         }
         self.sink.activity.touch(now);
         match self.link.get() {

@@ -6,7 +6,7 @@ use crate::figures::Figures;
 use crate::services::{all, encoded, exporter, facts, summary};
 use crate::times::millis;
 use crate::{memory, process};
-use causeway_federation::{DigestAction, Exporter, ImportRules, PeerImports};
+use causeway_federation::{DigestAction, Exporter, ImportRules, PeerImports, SnapshotFetch};
 use causeway_model::NodeId;
 use causeway_wire::codec::{FrameDecoder, Message};
 use causeway_wire::link::LinkMessage;
@@ -89,7 +89,7 @@ fn take(imports: &mut PeerImports, now: Instant, node: NodeId, message: LinkMess
         }
         LinkMessage::Digest(digest) => {
             assert_eq!(
-                imports.handle_digest(now, node, &digest, true).action,
+                imports.handle_digest(now, node, &digest, SnapshotFetch::Allowed).action,
                 DigestAction::InSync
             );
         }

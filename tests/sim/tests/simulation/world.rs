@@ -27,7 +27,7 @@ use crate::invariants::{self, Verdict, Violation};
 use crate::oracle::{Oracle, WriteId};
 use crate::rng::Rng;
 use crate::sabotage::Sabotage;
-use causeway_catalog::{AppliedCommand, Refusal};
+use causeway_catalog::{AppliedCommand, CommandRefusal};
 use causeway_model::{ClusterFacts, Revision, WorkloadId};
 use conns::Conn;
 use net::Net;
@@ -48,7 +48,7 @@ pub(crate) enum Arrival {
     Group { from: Addr, to: Addr, message: group::Message },
     Synced { at: Addr, process: u64, upto: usize },
     Proposed { write: WriteId, at: Addr },
-    Answered { write: WriteId, revision: Revision, refused: Option<Refusal> },
+    Answered { write: WriteId, revision: Revision, refused: Option<CommandRefusal> },
     PowerCut { cluster: usize },
     Watched { watcher: usize, session: u64, delivery: Delivery },
 }

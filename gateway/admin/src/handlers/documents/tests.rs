@@ -12,9 +12,9 @@ use super::*;
 use crate::fixture::Fixture;
 use crate::handlers::tests::{declare, link, unresponsive_address};
 use causeway_api::{AppliedDocument, ApplyAction, ApplyProgress};
-use causeway_catalog::{ExportTo, MergeRule, StalePolicy};
+use causeway_catalog::{ExportTo, MergeRule};
 use causeway_documents::{StepAction, kinds, target_clusters};
-use causeway_model::ClusterId;
+use causeway_model::{ClusterId, StalePolicy};
 use causeway_wire::join_token::{LinkToken, TokenCore};
 
 const SECRET: &str = "token";

@@ -18,7 +18,7 @@ pub(super) fn identify(
         .map_err(|error| ("bad-evidence", format!("invalid instance identity: {error}")))?;
     let now = SystemTime::UNIX_EPOCH + Duration::from_secs(now);
     let certificate =
-        verify_instance(&text, roots, (challenge, &signature), now).map_err(|error| {
+        verify_instance(&text, roots, challenge, &signature, now).map_err(|error| {
             let fix = match error.reason() {
                 "other-issuer" => {
                     "; if the instance is in your tenancy, add the roots of its region to \

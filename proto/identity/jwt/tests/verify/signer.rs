@@ -29,8 +29,9 @@ static RSA: LazyLock<RsaKeyPair> =
 
 impl Signer {
     pub(crate) fn all() -> Vec<Self> {
-        let p384 = (&signature::ECDSA_P384_SHA384_FIXED_SIGNING, "P-384", "ES384");
-        let mut all = vec![Self::p256("p256"), Self::ecdsa("p384", p384), Self::ed25519("ed25519")];
+        let p384 =
+            Self::ecdsa("p384", &signature::ECDSA_P384_SHA384_FIXED_SIGNING, "P-384", "ES384");
+        let mut all = vec![Self::p256("p256"), p384, Self::ed25519("ed25519")];
         let encodings: [(&'static str, &'static dyn RsaEncoding); 6] = [
             ("RS256", &signature::RSA_PKCS1_SHA256),
             ("RS384", &signature::RSA_PKCS1_SHA384),
@@ -44,14 +45,16 @@ impl Signer {
     }
 
     pub(crate) fn p256(kid: &str) -> Self {
-        Self::ecdsa(kid, (&signature::ECDSA_P256_SHA256_FIXED_SIGNING, "P-256", "ES256"))
+        Self::ecdsa(kid, &signature::ECDSA_P256_SHA256_FIXED_SIGNING, "P-256", "ES256")
     }
 
     fn ecdsa(
         kid: &str,
-        (how, crv, alg): (&'static EcdsaSigningAlgorithm, &str, &'static str),
+        algorithm: &'static EcdsaSigningAlgorithm,
+        crv: &str,
+        alg: &'static str,
     ) -> Self {
-        let pair = EcdsaKeyPair::generate(how).unwrap();
+        let pair = EcdsaKeyPair::generate(algorithm).unwrap();
         let (x, y) = pair.public_key().as_ref()[1..].split_at(pair.public_key().as_ref().len() / 2);
         let jwk = json!({
             "kty": "EC", "kid": kid, "use": "sig", "crv": crv, "x": text(x), "y": text(y)

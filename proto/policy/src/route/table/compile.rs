@@ -36,7 +36,7 @@ pub struct InvalidRouteError {
 pub fn check_route(route: &Route) -> Vec<CompileError> {
     let mut compiler = RouteCompiler::default();
     if let Some(parent) = route.parent_refs.first() {
-        compile(route, None, (&parent.name, 0), &mut compiler);
+        compile(route, None, &parent.name, 0, &mut compiler);
     }
     compiler.errors
 }
@@ -54,15 +54,20 @@ impl RouteTable {
         sources: &[RouteSource<'_>],
     ) -> Result<Self, Vec<InvalidRouteError>> {
         // Routes that name the caller replace the routes for all callers.
-        let named = sources.iter().any(|source| applies_to(source.route, service, port, true));
+        let for_all = sources
+            .iter()
+            .flat_map(|source| parents(source.route, service, port))
+            .all(|parent| parent.is_for_all());
         let mut sources: Vec<&RouteSource<'_>> = sources
             .iter()
-            .filter(|source| applies_to(source.route, service, port, named))
+            .filter(|source| {
+                parents(source.route, service, port).any(|to| to.is_for_all() == for_all)
+            })
             .collect();
         sources.sort_by_key(|source| (source.created, source.name));
         let mut table = RouteTableBuilder::default();
         for source in &sources {
-            table.add(source, (service, port));
+            table.add(source, service, port);
         }
         if !table.invalid.is_empty() {
             return Err(table.invalid);
@@ -84,7 +89,8 @@ impl RouteTable {
         let rule = CompiledRule::new(
             id,
             &route::RouteRule::default(),
-            (service, port),
+            service,
+            port,
             &mut RouteCompiler::default(),
         );
         let rule = Arc::new(rule);
@@ -103,9 +109,11 @@ struct RouteTableBuilder {
 }
 
 impl RouteTableBuilder {
-    fn add(&mut self, source: &RouteSource<'_>, target: (&ServiceName, u16)) {
+    fn add(&mut self, source: &RouteSource<'_>, service: &ServiceName, port: u16) {
         let mut compiler = RouteCompiler::default();
-        for (rule, matchers) in compile(source.route, Some(source.name), target, &mut compiler) {
+        for (rule, matchers) in
+            compile(source.route, Some(source.name), service, port, &mut compiler)
+        {
             if self.tcp_rule.is_none() && is_tcp_rule(source.route, rule.spec()) {
                 self.tcp_rule = Some(Arc::clone(&rule));
             }
@@ -132,13 +140,14 @@ fn candidates(rule: &Arc<CompiledRule>, matchers: Vec<Arc<RequestMatcher>>) -> V
 fn compile(
     route: &Route,
     name: Option<&RouteName>,
-    target: (&ServiceName, u16),
+    service: &ServiceName,
+    port: u16,
     compiler: &mut RouteCompiler,
 ) -> Vec<(Arc<CompiledRule>, Vec<Arc<RequestMatcher>>)> {
     let any = [RouteMatch::default()];
     let rules = route.rules.iter().enumerate().map(|(index, spec)| {
         let id = RuleId { route: name.cloned(), index, name: spec.name.clone() };
-        let rule = Arc::new(CompiledRule::new(id, spec, target, compiler));
+        let rule = Arc::new(CompiledRule::new(id, spec, service, port, compiler));
         let matches = if spec.matches.is_empty() { &any[..] } else { &spec.matches };
         let matchers = matches.iter().enumerate().filter_map(|(at, one)| {
             RequestMatcher::new(one, &format!("rules[{index}].matches[{at}]"), compiler)
@@ -149,11 +158,14 @@ fn compile(
     rules.collect()
 }
 
-/// Whether `route` has a parent for this service and port that names callers (`named`) or applies
-/// to all (`!named`).
-fn applies_to(route: &Route, service: &ServiceName, port: u16, named: bool) -> bool {
-    let mut parents = route.parent_refs.iter().filter(|to| to.is_for_all() != named);
-    parents.any(|to| to.name == *service && to.port.is_none_or(|only| only.get() == port))
+/// The parents of `route` that refer to this service and port.
+fn parents<'a>(
+    route: &'a Route,
+    service: &'a ServiceName,
+    port: u16,
+) -> impl Iterator<Item = &'a route::ParentRef> {
+    let parents = route.parent_refs.iter();
+    parents.filter(move |to| to.name == *service && to.port.is_none_or(|only| only.get() == port))
 }
 
 fn is_tcp_rule(route: &Route, rule: &route::RouteRule) -> bool {

@@ -139,7 +139,7 @@ impl World {
     }
 
     /// Both ends of the pair say `verdict`, from 3 s on and as long as this runs.
-    fn expect(&mut self, seconds: u64, (a, b): (GatewayId, GatewayId), verdict: PairConnectivity) {
+    fn expect(&mut self, seconds: u64, a: GatewayId, b: GatewayId, verdict: PairConnectivity) {
         self.run(seconds, |world, since| {
             let both = [world.verdict(a, b), world.verdict(b, a)];
             let allowed =
@@ -180,7 +180,7 @@ fn one_way_loss_has_one_name_at_both_ends_and_outlives_the_connection() {
             world.run(5, |_, _| {});
             (0..offset * 5).for_each(|_| world.step());
             world.cut = vec![(from, to)];
-            world.expect(60, (a1, b1), PairConnectivity::OneWay { from, to });
+            world.expect(60, a1, b1, PairConnectivity::OneWay { from, to });
             assert!(
                 world.ends.iter().all(|end| end.alive.is_some() == (end.from.node == NodeId(2)))
             );
@@ -195,7 +195,7 @@ fn one_way_loss_has_one_name_at_both_ends_and_outlives_the_connection() {
             }
             world.cut.clear();
             world.connect(a1, b1);
-            world.expect(10, (a1, b1), PairConnectivity::Up);
+            world.expect(10, a1, b1, PairConnectivity::Up);
         }
     }
 }
@@ -206,7 +206,7 @@ fn a_direct_third_connection_serves_as_well() {
     let mut world = World::new(&[(a1, b1), (a1, b2)]);
     world.run(5, |_, _| {});
     world.cut = vec![(a1, b1)];
-    world.expect(30, (a1, b1), PairConnectivity::OneWay { from: a1, to: b1 });
+    world.expect(30, a1, b1, PairConnectivity::OneWay { from: a1, to: b1 });
     assert_eq!(world.verdict(a1, b2), PairConnectivity::Up);
 }
 
@@ -217,10 +217,10 @@ fn without_another_connection_both_ends_call_it_silent() {
         let mut world = World::new(&[(a1, b1)]);
         world.run(5, |_, _| {});
         world.cut = cut;
-        world.expect(30, (a1, b1), PairConnectivity::Silent);
+        world.expect(30, a1, b1, PairConnectivity::Silent);
         world.cut.clear();
         world.connect(a1, b1);
-        world.expect(10, (a1, b1), PairConnectivity::Up);
+        world.expect(10, a1, b1, PairConnectivity::Up);
     }
 }
 
@@ -229,10 +229,10 @@ fn a_one_way_loss_becomes_silence_when_the_last_connection_goes() {
     let (a1, a2, b1, b2) = four();
     let mut world = World::new(&[(a1, b1), (a2, b2)]);
     world.cut = vec![(a1, b1)];
-    world.expect(20, (a1, b1), PairConnectivity::OneWay { from: a1, to: b1 });
+    world.expect(20, a1, b1, PairConnectivity::OneWay { from: a1, to: b1 });
     world.cut = vec![(a1, b1), (b1, a1), (a2, b2), (b2, a2)];
     world.run(10, |_, _| {});
-    world.expect(10, (a1, b1), PairConnectivity::Silent);
+    world.expect(10, a1, b1, PairConnectivity::Silent);
     assert_eq!(world.verdict(a2, b2), PairConnectivity::Silent);
 }
 

@@ -85,7 +85,7 @@ fn a_flood_of_digests_has_nobody_look_at_all_offers_each_time() {
             epoch: epoch(100 + number),
             ..digests[usize::from(number % 2 == 1)].clone()
         };
-        let said = world.imports.handle_digest(world.now, B, &digest, true);
+        let said = world.imports.handle_digest(world.now, B, &digest, SnapshotFetch::Allowed);
         changed += said.change.changed.len();
     }
     assert!(changed <= 1, "{changed} changes in a second");
@@ -93,7 +93,7 @@ fn a_flood_of_digests_has_nobody_look_at_all_offers_each_time() {
     assert_eq!(world.digest(A).action, DigestAction::InSync);
     let digest = ExportsDigest { epoch: epoch(2000), ..digests[0].clone() };
     assert!(
-        world.imports.handle_digest(world.now, B, &digest, true).adopted,
+        world.imports.handle_digest(world.now, B, &digest, SnapshotFetch::Allowed).adopted,
         "later it is looked at again"
     );
 }
@@ -106,7 +106,7 @@ fn snapshots_come_one_after_the_other_and_nobody_waits_for_ever() {
     set(&mut world, A, &[(1, 5)]);
     set(&mut world, B, &[(1, 4)]);
     let digest = world.exporters[&A].digest();
-    let refused = world.imports.handle_digest(world.now, A, &digest, false);
+    let refused = world.imports.handle_digest(world.now, A, &digest, SnapshotFetch::Deferred);
     assert_eq!((refused.action, world.imports.is_fetching(world.now)), (DigestAction::Wait, false));
     assert_eq!(world.digest(A).action, DigestAction::RequestSnapshot);
     assert!(world.imports.is_fetching(world.now));

@@ -4,9 +4,9 @@ use super::{Addr, Arrival, World, facts};
 use crate::coverage::Sometimes;
 use crate::oracle::{Known, WriteId};
 use causeway_catalog::{
-    Command, CommandBody, CreateInvite, DeclarePorts, EstablishLink, Export, ExportTo, Refusal,
-    RemoveLink, RemoveService, RevokeToken, RotateKeys, TokenUser, Unexport, UpdateLinkPeer,
-    UseToken,
+    Command, CommandBody, CommandRefusal, CreateInvite, DeclarePorts, EstablishLink, Export,
+    ExportTo, RemoveLink, RemoveService, RevokeToken, RotateKeys, TokenUser, Unexport,
+    UpdateLinkPeer, UseToken,
 };
 use causeway_model::{Epoch, Revision, ServiceName, WorkloadId};
 use std::collections::BTreeSet;
@@ -39,7 +39,7 @@ impl World {
         &mut self,
         write: WriteId,
         revision: Revision,
-        _refused: Option<Refusal>,
+        _refused: Option<CommandRefusal>,
     ) {
         // an answer that comes too late tells the client all the same
         let checked = self.oracle.acknowledged(write, revision);

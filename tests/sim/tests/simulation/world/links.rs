@@ -4,7 +4,9 @@ use super::conns::Frame;
 use super::{Addr, Peer, World};
 use crate::coverage::Sometimes;
 use crate::sabotage::Sabotage;
-use causeway_federation::{DIGEST_INTERVAL, DigestAction, ExportCursor, ImportRules};
+use causeway_federation::{
+    DIGEST_INTERVAL, DigestAction, ExportCursor, ImportRules, SnapshotFetch,
+};
 use causeway_model::{Epoch, NodeId, Revision};
 use causeway_wire::link::{Exports, ExportsDigest};
 use std::time::Duration;
@@ -137,7 +139,7 @@ impl World {
         let (now, (at, node, cluster)) = (self.now, self.ends(conn, side));
         let process = self.gateways[at].process.as_mut().unwrap();
         let peer = process.peers.get_mut(&cluster).unwrap();
-        let said = peer.imports.handle_digest(now, node, digest, true);
+        let said = peer.imports.handle_digest(now, node, digest, SnapshotFetch::Allowed);
         if said.adopted {
             self.seen.note(Sometimes::ExportsAdopted);
         }

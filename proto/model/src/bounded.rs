@@ -82,6 +82,12 @@ impl<T, const MIN: usize, const MAX: usize> TryFrom<Vec<T>> for BoundedVec<T, MI
     }
 }
 
+impl<T, const MIN: usize, const MAX: usize> From<BoundedVec<T, MIN, MAX>> for Vec<T> {
+    fn from(list: BoundedVec<T, MIN, MAX>) -> Self {
+        list.0
+    }
+}
+
 impl<T, const MAX: usize> Default for BoundedVec<T, 0, MAX> {
     fn default() -> Self {
         Self(Vec::new())

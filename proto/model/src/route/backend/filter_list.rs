@@ -1,8 +1,9 @@
 //! Converts between the Gateway API's list of filters and a struct with one field per filter.
 
-use super::{
-    BoundedVec, Cors, FaultInjection, HeaderModifier, RequestMirror, RequestRedirect, UrlRewrite,
-};
+use super::BackendRef;
+use crate::BoundedVec;
+use crate::route::filters::all;
+use crate::route::{Cors, FaultInjection, HeaderModifier, Percent, RequestRedirect, UrlRewrite};
 use serde::{Deserialize, Serialize};
 
 /// The filters of a rule or backend. Their order in the document is irrelevant.
@@ -32,13 +33,24 @@ impl Filters {
     }
 
     /// Returns an error if any filter is not allowed on a backend.
-    pub(super) fn backend_filter_error(&self) -> Option<&'static str> {
+    pub(in crate::route) fn backend_filter_error(&self) -> Option<&'static str> {
         let for_all = self.redirect.is_some() || self.fault.is_some() || self.cors.is_some();
         for_all.then_some(
             "requestRedirect, faultInjection and cors are not allowed in the filters of a backend: \
              move them to the filters of the rule",
         )
     }
+}
+
+/// Mirrors requests to another backend and discards the responses.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(deny_unknown_fields, rename_all = "camelCase")]
+pub struct RequestMirror {
+    /// The mirror backend. Its weight is ignored.
+    pub backend_ref: BackendRef,
+    /// The percentage of requests to mirror.
+    #[serde(default = "all")]
+    pub percent: Percent,
 }
 
 /// Maximum number of mirrors. Each costs as much as the original request.
