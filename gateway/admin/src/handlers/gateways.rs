@@ -228,7 +228,7 @@ mod tests {
     async fn the_last_responsive_gateway_cannot_be_drained() {
         let fixture = Fixture::start().await;
         let own = fixture.state.node.id();
-        let asked = async || {
+        let try_drain = async || {
             let answer = drain(
                 State(fixture.state.clone()),
                 AuditActor("test".into()),
@@ -237,19 +237,19 @@ mod tests {
             );
             answer.await.map(drop).map_err(|error| (error.status.as_u16(), error.problem.reason))
         };
-        assert_eq!(asked().await, Err((409, "gateway-last-in-use".into())));
+        assert_eq!(try_drain().await, Err((409, "gateway-last-in-use".into())));
         let facts = GatewayFacts { node: NodeId(2), ..fixture.state.gateways().remove(0) };
         let added = fixture.state.propose("test", AddGateway { facts }).await.unwrap();
         fixture.state.registry.wait_applied(added.revision, SOON).await.unwrap();
-        // a member that nobody has heard of carries nothing
-        assert_eq!(asked().await, Err((409, "gateway-last-in-use".into())));
-        let says = |ready| {
+        // A member that never reported its status cannot take over the traffic.
+        assert_eq!(try_drain().await, Err((409, "gateway-last-in-use".into())));
+        let report_status = |ready| {
             let status = GatewayStatus { ready, ..fixture.state.own_status() };
             fixture.state.soft().siblings.handle_status(Instant::now(), NodeId(2), status);
         };
-        // nor does one whose disk is full
-        says(false);
-        assert_eq!(asked().await, Err((409, "gateway-last-in-use".into())));
+        // Nor can one whose disk is full.
+        report_status(false);
+        assert_eq!(try_drain().await, Err((409, "gateway-last-in-use".into())));
         assert_eq!(
             ready_gateways(&fixture.state, Instant::now()),
             [].into(),
@@ -261,11 +261,11 @@ mod tests {
             assert!(Instant::now() < deadline, "{:?}", fixture.state.readiness_blockers());
             tokio::time::sleep(Duration::from_millis(5)).await;
         }
-        says(true);
+        report_status(true);
         assert_eq!(ready_gateways(&fixture.state, Instant::now()), [own, NodeId(2)].into());
-        assert_eq!(asked().await, Ok(()));
+        assert_eq!(try_drain().await, Ok(()));
         assert!(fixture.state.catalog().is_draining(own));
-        // gateway 2 was asked to drain itself while it saw this one in use
+        // Gateway 2 accepted its own drain while it still saw this one in service.
         let ready = [own].into();
         let second = fixture
             .state

@@ -57,9 +57,9 @@ mod tests {
     fn the_result_follows_the_last_probe() {
         let (dir, now) = (Path::new("/data"), Instant::now());
         let took = |ms| DiskStatus { latency: Duration::from_millis(ms), failure: None };
-        let fine = writable(dir, &took(3), now);
+        let healthy = writable(dir, &took(3), now);
         assert_eq!(
-            (fine.state.as_str(), fine.seen.as_str()),
+            (healthy.state.as_str(), healthy.seen.as_str()),
             ("ok", "/data is writable, a flush took 3 ms")
         );
         assert_eq!(writable(dir, &took(900), now).state, "warning");

@@ -112,7 +112,7 @@ mod tests {
                 "1 of 5 imported offers are excluded: payments.shop of phx conflicts with fra"
             )
         );
-        assert!(check.cause.unwrap().starts_with("payments.shop of phx: its port 80 speaks "));
+        assert!(check.cause.unwrap().starts_with("payments.shop of phx: its port 80 uses "));
         let many: Vec<_> =
             (0..20).map(|n| excluded(&format!("s{n}.shop"), "phx", other_protocol())).collect();
         let check = definitions(&many, 20_000, 500_000);

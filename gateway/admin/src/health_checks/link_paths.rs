@@ -380,7 +380,7 @@ pub(super) mod tests {
     #[test]
     fn a_paused_link_says_who_paused_it() {
         for (paused, cause, fix) in [
-            ((true, false), "paused here", "`causeway link resume phx`"),
+            ((true, false), "paused here", "run `causeway link resume phx`"),
             ((false, true), "paused by phx", "ask the operator of phx"),
             ((true, true), "paused here and by phx", "`causeway link resume phx` here, and"),
         ] {

@@ -230,7 +230,7 @@ mod tests {
         nodes.iter().map(|&node| (NodeId(node), Duration::from_secs(12))).collect()
     }
 
-    fn hear(unresponsive: &BTreeMap<NodeId, Duration>) -> VoterHealth<'_> {
+    fn voter_health(unresponsive: &BTreeMap<NodeId, Duration>) -> VoterHealth<'_> {
         VoterHealth { unresponsive, eligible: 3, recover: RECOVER }
     }
 
@@ -238,25 +238,32 @@ mod tests {
     fn each_registry_problem_is_reported() {
         let none = silent(&[]);
         let state = |status: &RegistryStatus, current: &Result<(), ProposeError>| {
-            check(status, current, &hear(&none)).state
+            check(status, current, &voter_health(&none)).state
         };
-        let fine = Ok(());
-        assert_eq!(state(&follower(), &fine), "ok");
+        let up_to_date = Ok(());
+        assert_eq!(state(&follower(), &up_to_date), "ok");
         assert_eq!(
-            check(&follower(), &fine, &hear(&none)).seen,
+            check(&follower(), &up_to_date, &voter_health(&none)).seen,
             "3 voters, 1 learner, revision 41, leader 0000000000000002"
         );
         let disk = RegistryStatus { failure: Some("the disk is full".into()), ..follower() };
-        assert_eq!(check(&disk, &fine, &hear(&none)).cause.as_deref(), Some("the disk is full"));
+        assert_eq!(
+            check(&disk, &up_to_date, &voter_health(&none)).cause.as_deref(),
+            Some("the disk is full")
+        );
         let describe_lagging = LearnerLag { node: NodeId(3), behind: None };
         assert_eq!(
-            state(&RegistryStatus { lag: vec![describe_lagging], ..follower() }, &fine),
+            state(&RegistryStatus { lag: vec![describe_lagging], ..follower() }, &up_to_date),
             "warning"
         );
         let near = LearnerLag { node: NodeId(3), behind: Some(2) };
-        assert_eq!(state(&RegistryStatus { lag: vec![near], ..follower() }, &fine), "ok");
+        assert_eq!(state(&RegistryStatus { lag: vec![near], ..follower() }, &up_to_date), "ok");
         let far = LearnerLag { node: NodeId(3), behind: Some(MAX_VOTER_LAG + 1) };
-        let far = check(&RegistryStatus { lag: vec![far], ..follower() }, &fine, &hear(&none));
+        let far = check(
+            &RegistryStatus { lag: vec![far], ..follower() },
+            &up_to_date,
+            &voter_health(&none),
+        );
         assert_eq!(far.state, "warning");
         assert!(
             far.cause.as_ref().unwrap().starts_with(
@@ -270,8 +277,11 @@ mod tests {
     fn responsive_and_unresponsive_voters_are_named() {
         let gone = silent(&[2, 3]);
         let lost = Err(ProposeError::NoLeader { answering: 1, voters: 3 });
-        let check =
-            super::check(&RegistryStatus { leader: None, ..follower() }, &lost, &hear(&gone));
+        let check = super::check(
+            &RegistryStatus { leader: None, ..follower() },
+            &lost,
+            &voter_health(&gone),
+        );
         assert_eq!(check.state, "failed");
         let fix = check.fix.unwrap();
         assert!(fix.contains(&format!("`{RECOVER}`")) && !fix.contains("gateways remove"), "{fix}");
@@ -291,11 +301,14 @@ mod tests {
     #[test]
     fn no_leader_despite_a_quorum_has_its_own_cause() {
         let (one, lost) = (silent(&[3]), Err(ProposeError::NoLeader { answering: 2, voters: 3 }));
-        let check =
-            super::check(&RegistryStatus { leader: None, ..follower() }, &lost, &hear(&one));
+        let check = super::check(
+            &RegistryStatus { leader: None, ..follower() },
+            &lost,
+            &voter_health(&one),
+        );
         assert!(check.state == "failed" && check.cause.unwrap().starts_with("no leader, although"));
         let slow = Err(ProposeError::Timeout { cause: "the leader did not answer".into() });
-        let check = super::check(&follower(), &slow, &hear(&one));
+        let check = super::check(&follower(), &slow, &voter_health(&one));
         assert!(check.state == "failed" && check.cause.unwrap().contains("did not answer"));
     }
 
@@ -314,29 +327,29 @@ mod tests {
 
     #[test]
     fn tolerated_failures_are_counted() {
-        let judge = |count: u64, gone: &[u64], eligible| {
+        let check_voters = |count: u64, gone: &[u64], eligible| {
             let status = RegistryStatus { voters: (1..=count).map(NodeId).collect(), ..follower() };
             let gone = silent(gone);
             let check =
                 voters(&status, &VoterHealth { unresponsive: &gone, eligible, recover: RECOVER });
             (check.state, check.cause.unwrap_or_default(), check.fix.unwrap_or_default())
         };
-        assert_eq!(judge(3, &[], 3).0, "ok");
-        assert_eq!(judge(5, &[], 5).0, "ok");
-        let (state, cause, fix) = judge(1, &[], 1);
+        assert_eq!(check_voters(3, &[], 3).0, "ok");
+        assert_eq!(check_voters(5, &[], 5).0, "ok");
+        let (state, cause, fix) = check_voters(1, &[], 1);
         assert!(
             state == "warning" && cause.contains("single voter") && fix.contains("token create"),
             "{cause}"
         );
-        assert!(judge(2, &[], 2).1.contains("two voters"));
-        assert!(judge(1, &[], 3).2.contains("caught up"));
-        let (state, cause, _) = judge(3, &[2], 3);
+        assert!(check_voters(2, &[], 2).1.contains("two voters"));
+        assert!(check_voters(1, &[], 3).2.contains("caught up"));
+        let (state, cause, _) = check_voters(3, &[2], 3);
         assert_eq!(
             (state.as_str(), cause.as_str()),
             ("warning", "1 of 3 voters is missing: one more failure stops changes")
         );
-        assert!(judge(5, &[2], 5).1.ends_with("1 more may fail before changes stop"));
-        let (state, cause, fix) = judge(3, &[2, 3], 3);
+        assert!(check_voters(5, &[2], 5).1.ends_with("1 more may fail before changes stop"));
+        let (state, cause, fix) = check_voters(3, &[2, 3], 3);
         assert!(state == "failed" && cause.ends_with("changes are refused"), "{cause}");
         assert!(fix.contains(&format!("`{RECOVER}`")) && !fix.contains("gateways remove"), "{fix}");
     }

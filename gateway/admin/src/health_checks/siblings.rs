@@ -203,20 +203,23 @@ mod tests {
 
     #[test]
     fn a_reporting_sibling_is_checked_by_its_ports() {
-        let speaks = status(Some(300));
-        assert_eq!(sibling(&facts(), None, &speaks, SiblingMode::Active).state, "failed");
-        let deaf = sibling(&facts(), Some(&path(2, 0)), &speaks, SiblingMode::Active);
+        let reporting = status(Some(300));
+        assert_eq!(sibling(&facts(), None, &reporting, SiblingMode::Active).state, "failed");
+        let no_probes = sibling(&facts(), Some(&path(2, 0)), &reporting, SiblingMode::Active);
         assert!(
-            deaf.state == "failed"
-                && deaf.cause.unwrap().starts_with("it sends status reports but")
+            no_probes.state == "failed"
+                && no_probes.cause.unwrap().starts_with("it sends status reports but")
         );
         assert_eq!(
-            sibling(&facts(), Some(&path(2, 1)), &speaks, SiblingMode::Active).state,
+            sibling(&facts(), Some(&path(2, 1)), &reporting, SiblingMode::Active).state,
             "warning"
         );
-        let fine = sibling(&facts(), Some(&path(2, 2)), &speaks, SiblingMode::Active);
-        assert_eq!((fine.state.as_str(), fine.name.as_str()), ("ok", "gateway 0000000000000002"));
-        assert_eq!(fine.seen, "at 192.0.2.1:7443 responds on 2 of 2 ports, 80.2 ms");
+        let healthy = sibling(&facts(), Some(&path(2, 2)), &reporting, SiblingMode::Active);
+        assert_eq!(
+            (healthy.state.as_str(), healthy.name.as_str()),
+            ("ok", "gateway 0000000000000002")
+        );
+        assert_eq!(healthy.seen, "at 192.0.2.1:7443 responds on 2 of 2 ports, 80.2 ms");
     }
 
     #[test]

@@ -101,7 +101,7 @@ async fn a_registry_change_is_sent_once_regardless_of_other_watchers() {
     let mut changes = gateway.state.subscribe();
     let mut position = gateway.state.watch_cursor();
     declare(&gateway, "a.shop").await;
-    // by now the gateway's own follower has taken the change in
+    // By now the gateway's background task has processed the change.
     while timeout(SOON, changes.recv()).await.unwrap().unwrap()
         != StateChange::Service(name("a.shop"))
     {}
