@@ -517,7 +517,7 @@ mod tests {
     use causeway_runtime::{Drain, Metrics};
 
     #[test]
-    fn addresses_are_logged_as_people_write_them() {
+    fn ipv4_mapped_addresses_are_logged_as_ipv4() {
         for (addr, written) in [
             ("[::ffff:10.0.0.1]:80", "10.0.0.1:80"),
             ("10.0.0.1:80", "10.0.0.1:80"),
@@ -528,7 +528,7 @@ mod tests {
     }
 
     #[test]
-    fn names_that_a_caller_makes_up_are_no_destinations() {
+    fn unknown_service_names_do_not_become_labels() {
         let (metrics, all, (_trigger, drain)) =
             (SidecarMetrics::default(), Metrics::new(), Drain::new());
         all.registry(|registry| metrics.register(registry));

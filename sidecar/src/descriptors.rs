@@ -81,7 +81,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_reserve_is_left_alone_and_what_ends_is_free_again() {
+    fn the_reserve_is_kept_and_released_descriptors_are_reused() {
         let descriptors = DescriptorBudget::new(10, 8);
         let (first, _second) =
             (descriptors.try_acquire().unwrap(), descriptors.try_acquire().unwrap());

@@ -125,7 +125,7 @@ mod tests {
     }
 
     #[test]
-    fn a_socket_for_datagrams_is_found_unless_it_has_a_peer() {
+    fn only_unconnected_udp_sockets_are_found() {
         let socket = UdpSocket::bind("0.0.0.0:0").unwrap();
         let port = socket.local_addr().unwrap().port();
         let addr = SocketAddr::from(([127, 0, 0, 62], port));

@@ -233,7 +233,7 @@ mod tests {
     use causeway_runtime::{Drain, Metrics};
 
     #[test]
-    fn a_record_counts_until_it_is_dropped() {
+    fn a_log_entry_counts_as_open_until_dropped() {
         let (metrics, all) = (SidecarMetrics::new(), Metrics::new());
         all.registry(|registry| metrics.register(registry));
         let (_trigger, drain) = Drain::new();

@@ -461,7 +461,7 @@ mod tests {
     use super::*;
 
     #[tokio::test]
-    async fn what_is_accepted_is_sent_without_delay() {
+    async fn accepted_connections_have_nodelay() {
         let listener = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
         listener.set_nonblocking(true).unwrap();
         let listener = with_nodelay(listener).unwrap();

@@ -242,7 +242,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_configured_comes_first_and_limits_hold() {
+    fn configured_ports_come_first_and_limits_hold() {
         let configured = ["web.shop:80=127.0.0.1:1".parse().unwrap()];
         let told = |services| Assigned { revision: 1, services, ..Assigned::default() };
         let some = merge_assigned(
@@ -260,7 +260,7 @@ mod tests {
     }
 
     #[test]
-    fn a_service_takes_requests_when_the_platform_and_its_application_do() {
+    fn a_service_is_healthy_if_platform_and_application_are() {
         let name: ServiceName = "web.shop".parse().unwrap();
         let health = |platform, application| {
             let of = |health| BTreeMap::from([(name.clone(), health)]);

@@ -360,7 +360,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn without_anything_to_join_with_it_says_so() {
+    async fn a_missing_credential_is_reported() {
         let dir = tempfile::tempdir().unwrap();
         let gone = dir.path().join("token");
         let options = SidecarOptions { token_file: Some(gone), ..SidecarOptions::default() };
@@ -384,7 +384,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn captured_connections_are_taken_before_any_gateway_has_answered() {
+    async fn captured_connections_are_accepted_before_joining() {
         // below those that the system chooses: a connection to one of these can meet itself while
         // nobody listens
         let free = |port: &u16| TcpListener::bind(("127.0.0.1", *port)).is_ok();

@@ -1,5 +1,4 @@
-//! Two sidecars and what lies between them, on loopback: real QUIC, with a forwarder in place of
-//! gateways.
+//! Tests with real sidecars on loopback: real QUIC, with a forwarder in place of gateways.
 
 mod access;
 mod balance;

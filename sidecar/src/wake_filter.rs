@@ -118,7 +118,7 @@ mod tests {
     }
 
     #[test]
-    fn what_has_nothing_is_asked_again_only_when_it_woke_the_task() {
+    fn a_pending_future_is_polled_again_only_after_a_wakeup() {
         let (mut filter, task, mut left) = (WakeFilter::new(), Arc::new(Task::default()), None);
         assert!(asks(&mut filter, &task, &mut left));
         assert!(!asks(&mut filter, &task, &mut left));
@@ -141,7 +141,7 @@ mod tests {
     }
 
     #[test]
-    fn what_rings_while_it_is_asked_is_asked_again() {
+    fn a_wakeup_during_a_poll_causes_another_poll() {
         let mut filter = WakeFilter::new();
         let ring = |cx: &mut Context<'_>| -> Poll<()> {
             cx.waker().wake_by_ref();
@@ -155,7 +155,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn what_rings_comes_to_its_end() {
+    async fn a_woken_future_completes() {
         let end = pin!(async {
             tokio::task::yield_now().await;
             tokio::time::sleep(std::time::Duration::from_millis(1)).await;

@@ -263,7 +263,7 @@ mod tests {
     }
 
     #[test]
-    fn a_host_without_ipv6_uses_no_addresses_of_it() {
+    fn a_host_without_ipv6_uses_no_ipv6_addresses() {
         let spec = |text: &str| {
             let text = format!("state-dir = \"s\"\ncapture = \"vip\"\n{text}");
             SidecarConfig::from_toml(Path::new("side.toml"), &text, SidecarOptions::default())

@@ -303,7 +303,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_flag_is_the_usual_check() {
+    fn a_flag_gives_a_check_with_defaults() {
         let check = |text: &str| text.parse::<HealthSpec>().unwrap().0;
         let tcp = check("pay.shop=tcp");
         assert_eq!((tcp.kind, tcp.port, tcp.path.as_deref()), (HealthCheckKind::Tcp, None, None));

@@ -94,7 +94,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_platform_reads_as_it_prints_with_what_is_usual() {
+    fn join_with_round_trips_with_defaults() {
         for (written, shown) in [
             ("kubernetes", "kubernetes:/var/run/secrets/tokens/causeway"),
             ("oci", "oci"),

@@ -1,4 +1,4 @@
-//! Every mistake is named, and all of them at once.
+//! Configuration parsing. All errors are reported together.
 
 use super::*;
 use crate::config::options::SidecarOptions;
@@ -138,10 +138,13 @@ fn every_mistake_is_named() {
             "listen = \"127.0.0.1:1=a.b:1\"\ntelemetry = \"127.0.0.1:1\"",
             "127.0.0.1:1 is already the listener for a.b",
         ),
-        ("outside = \"refuse\"", "outside = \"refuse\": only capture = \"redirect\""),
+        (
+            "outside = \"refuse\"",
+            "outside = \"refuse\": refusing outside traffic requires capture = \"redirect\"",
+        ),
         (
             "capture = \"vip\"\noutside = \"refuse\"",
-            "outside = \"refuse\": only capture = \"redirect\"",
+            "outside = \"refuse\": refusing outside traffic requires capture = \"redirect\"",
         ),
         ("region = \"here\"", "zone: required with region"),
         ("zone = \"here\"", "region: required with zone"),
@@ -223,7 +226,7 @@ fn every_mistake_is_named() {
 }
 
 #[test]
-fn flags_win_and_stand_alone() {
+fn flags_override_the_file_and_need_none() {
     let flags = SidecarOptions {
         state_dir: Some("/s".into()),
         weight: Some(7),
@@ -251,7 +254,7 @@ fn flags_win_and_stand_alone() {
 }
 
 #[test]
-fn a_delivery_never_comes_from_localhost_over_ipv4() {
+fn the_ipv4_delivery_source_is_never_localhost() {
     let config = load(STATE).unwrap();
     let from = |upstream: &str| {
         config.delivery_source_for(upstream.parse().unwrap()).map(|ip| ip.to_string())
@@ -267,7 +270,7 @@ fn a_delivery_never_comes_from_localhost_over_ipv4() {
 }
 
 #[test]
-fn a_flow_may_be_silent_for_as_long_as_a_nat_allows() {
+fn the_udp_idle_timeout_defaults_to_the_nat_minimum() {
     // RFC 4787, REQ-5
     assert!(*load(STATE).unwrap().limits.udp_idle_timeout >= std::time::Duration::from_secs(120));
 }

@@ -127,7 +127,7 @@ mod tests {
     }
 
     #[test]
-    fn a_service_needs_every_port_that_somebody_asked_to_check() {
+    fn a_service_needs_every_port_with_a_configured_check() {
         let changes = changes(&[("pay.shop", true), ("pay.shop", true), ("web.shop", true)]);
         assert_eq!(changes(&[(0, false)]), [("pay.shop".to_owned(), Health::Unhealthy)]);
         assert_eq!(changes(&[(1, false), (0, true), (0, true), (9, false)]), []);
@@ -136,7 +136,7 @@ mod tests {
     }
 
     #[test]
-    fn a_port_that_nobody_asked_to_check_is_missed_when_there_is_no_other() {
+    fn an_unchecked_port_counts_only_if_no_other_is_healthy() {
         let passive = changes(&[("pay.shop", false), ("pay.shop", false)]);
         assert_eq!(passive(&[(0, false), (0, true), (1, false)]), []);
         assert_eq!(passive(&[(0, false)]), [("pay.shop".to_owned(), Health::Unhealthy)]);

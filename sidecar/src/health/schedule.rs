@@ -97,7 +97,7 @@ mod tests {
     }
 
     #[test]
-    fn what_was_refused_is_looked_at_soon_and_for_as_long_as_it_is() {
+    fn a_refusing_port_is_rechecked_with_backoff() {
         let mut schedule = HealthCheckSchedule::passive();
         assert!(!schedule.is_active());
         for _ in 0..50 {
@@ -117,7 +117,7 @@ mod tests {
     }
 
     #[test]
-    fn an_application_on_this_host_is_looked_for_all_the_time() {
+    fn a_local_application_is_polled_in_the_socket_table() {
         let mut schedule = HealthCheckSchedule::socket_table();
         assert!(!schedule.is_active(), "nothing waits for it");
         assert_eq!(

@@ -85,7 +85,7 @@ mod tests {
     }
 
     #[test]
-    fn it_takes_the_threshold_in_a_row() {
+    fn health_changes_after_the_threshold_of_consecutive_results() {
         let mut verdict = verdict(true, (3, 2));
         for result in [
             HealthCheckResult::Failed,
@@ -106,7 +106,7 @@ mod tests {
     }
 
     #[test]
-    fn one_refusal_is_enough_and_a_slow_application_without_checks_stays() {
+    fn one_refusal_is_unhealthy_but_a_slow_unchecked_application_is_not() {
         let mut strict = verdict(true, (100, 1));
         assert!(strict.record(HealthCheckResult::Refused) && !strict.is_healthy());
         assert!(
@@ -130,7 +130,7 @@ mod tests {
     proptest! {
         /// Against the definition: the last signs in a row.
         #[test]
-        fn the_verdict_follows_from_the_last_signs(
+        fn health_follows_from_the_latest_results(
             signs in proptest::collection::vec(result(), 0..60), start: bool, down in 1u32..5,
             up in 1u32..5,
         ) {

@@ -109,7 +109,7 @@ async fn an_application_that_starts_later_is_found() {
 }
 
 #[tokio::test]
-async fn http_checks_see_the_status_and_go_the_way_of_deliveries() {
+async fn http_checks_test_the_status_and_connect_like_traffic() {
     let (listener, addr) = listener().await;
     let (status, said) = watch::channel("204 No Content");
     let heads: Arc<Mutex<Vec<String>>> = Arc::default();
@@ -152,7 +152,7 @@ async fn http_checks_see_the_status_and_go_the_way_of_deliveries() {
 }
 
 #[tokio::test]
-async fn an_application_that_answers_nothing_or_nonsense_fails() {
+async fn a_missing_or_invalid_response_fails_the_check() {
     let (mute, addr) = listener().await;
     let mut running = run(
         addr,
@@ -183,7 +183,7 @@ async fn an_application_that_answers_nothing_or_nonsense_fails() {
 }
 
 #[tokio::test]
-async fn without_checks_a_refused_delivery_is_told_and_so_is_its_end() {
+async fn passive_health_reports_a_refusal_and_the_recovery() {
     let (closed, addr) = listener().await;
     drop(closed);
     let mut running = run(addr, "");
@@ -198,7 +198,7 @@ async fn without_checks_a_refused_delivery_is_told_and_so_is_its_end() {
 }
 
 #[tokio::test]
-async fn a_port_where_nobody_listens_does_not_take_out_the_others() {
+async fn a_closed_port_does_not_make_the_others_unhealthy() {
     let ((open, web), (closed, metrics)) = (listener().await, listener().await);
     drop(closed);
     let mut running = run_ports(&[(80, web), (9090, metrics)], "");
@@ -222,7 +222,7 @@ async fn a_port_where_nobody_listens_does_not_take_out_the_others() {
 }
 
 #[tokio::test]
-async fn an_application_that_is_gone_is_found_out_at_any_of_its_ports() {
+async fn a_stopped_application_is_detected_on_any_port() {
     let ((web, one), (metrics, two)) = (listener().await, listener().await);
     drop((web, metrics));
     let mut running = run_ports(&[(80, one), (9090, two)], "");
@@ -231,7 +231,7 @@ async fn an_application_that_is_gone_is_found_out_at_any_of_its_ports() {
 }
 
 #[tokio::test]
-async fn a_refused_delivery_does_not_wait_for_the_next_check() {
+async fn a_refused_connection_triggers_a_check() {
     let (open, addr) = listener().await;
     let mut running =
         run(addr, "[[health]]\nservice = \"pay.shop\"\nkind = \"tcp\"\ninterval = \"1h\"\n");
@@ -242,7 +242,7 @@ async fn a_refused_delivery_does_not_wait_for_the_next_check() {
 }
 
 #[tokio::test]
-async fn refusals_can_be_left_to_checks() {
+async fn passive_health_can_be_disabled() {
     let (closed, addr) = listener().await;
     drop(closed);
     let text =
@@ -255,7 +255,7 @@ async fn refusals_can_be_left_to_checks() {
 }
 
 #[test]
-fn a_service_starts_as_its_checks_say() {
+fn initial_health_follows_the_start_setting() {
     let of = |more: &str| {
         let text = format!(
             "state-dir = \"/s\"\nserve = [\"pay.shop:80=127.0.0.1:1\", \
@@ -277,7 +277,7 @@ fn a_service_starts_as_its_checks_say() {
 }
 
 #[tokio::test]
-async fn a_port_where_nobody_listens_is_unhealthy_from_the_start() {
+async fn a_closed_port_is_unhealthy_from_the_start() {
     let (open, listens) = listener().await;
     let closed = listener().await.1;
     let config = |serve: &str| {

@@ -92,7 +92,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_was_measured_is_kept() {
+    fn measurements_are_kept() {
         let (mut paths, cluster, now) =
             (ClusterRtts::default(), ClusterId::new(7).unwrap(), Instant::now());
         assert_eq!((paths.class(cluster), paths.round_trip(cluster)), (UNKNOWN_PATH, None));
@@ -108,7 +108,7 @@ mod tests {
     }
 
     #[test]
-    fn a_path_that_nobody_uses_is_measured_again() {
+    fn an_unused_path_is_measured_again() {
         let (mut paths, cluster, now) =
             (ClusterRtts::default(), ClusterId::new(7).unwrap(), Instant::now());
         assert!(paths.is_due(cluster, now));

@@ -56,7 +56,7 @@ mod tests {
     }
 
     #[test]
-    fn what_a_path_or_a_caller_did_is_no_fault() {
+    fn path_and_client_failures_are_not_endpoint_faults() {
         for failure in [
             refused(CloseCode::Denied),
             refused(CloseCode::DeadlineExceeded),
@@ -83,7 +83,7 @@ mod tests {
     }
 
     #[test]
-    fn a_refusal_is_enough_and_a_break_is_not() {
+    fn refusals_and_broken_connections_are_different_faults() {
         for code in [CloseCode::UpstreamRefused, CloseCode::Draining, CloseCode::PortUnknown] {
             assert_eq!(endpoint_fault(&refused(code)), Some(EndpointFault::Refused));
         }

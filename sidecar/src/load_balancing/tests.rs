@@ -1,4 +1,4 @@
-//! What is known of clusters and endpoints together.
+//! Suspect clusters and endpoint ejection across balancers.
 
 use super::*;
 use crate::load_balancing::pick::{ByteCounting, EndpointPick};
@@ -44,7 +44,7 @@ fn line(balances: &LoadBalancers, port: u16, targets: &[PeerTarget]) -> Arc<Port
 }
 
 #[test]
-fn a_line_is_known_by_service_and_port_and_forgotten_when_there_are_many() {
+fn balancers_are_keyed_by_service_and_port_and_evicted_when_unused() {
     let (balances, _gateways) = balances();
     let one = line(&balances, 80, &[target(1, 1)]);
     assert!(Arc::ptr_eq(&one, &line(&balances, 80, &[target(1, 1)])));
@@ -57,7 +57,7 @@ fn a_line_is_known_by_service_and_port_and_forgotten_when_there_are_many() {
 }
 
 #[test]
-fn an_endpoint_of_the_own_cluster_is_to_blame_itself() {
+fn a_timeout_in_the_local_cluster_is_the_endpoints_fault() {
     let (balances, gateways) = balances();
     let line = line(&balances, 80, &[target(1, 1), target(1, 2)]);
     assert_eq!(
@@ -94,7 +94,7 @@ fn a_cluster_is_suspected_once_and_an_endpoint_blamed_when_others_answer() {
 }
 
 #[test]
-fn what_is_lost_while_a_cluster_is_silent_ejects_nobody() {
+fn timeouts_while_a_cluster_is_suspect_eject_nothing() {
     let (balances, _gateways) = balances();
     let line = line(&balances, 80, &[target(2, 1), target(2, 2)]);
     let began = Instant::now();
@@ -109,7 +109,7 @@ fn what_is_lost_while_a_cluster_is_silent_ejects_nobody() {
 }
 
 #[test]
-fn what_a_gateway_picked_is_never_ejected() {
+fn a_target_that_the_gateway_picks_is_never_ejected() {
     let (balances, _gateways) = balances();
     let any = PeerTarget::Service(cluster(2), causeway_model::ServiceHandle(7));
     let line = line(&balances, 80, &[any, target(2, 2)]);

@@ -241,7 +241,7 @@ mod tests {
     }
 
     #[test]
-    fn however_many_call_the_families_stay_bounded() {
+    fn the_number_of_pairs_is_bounded() {
         let (pairs, all) = (PairFamilies::default(), Metrics::new());
         all.registry(|registry| pairs.register(registry, "service", "Connections"));
         let pay = "pay.shop".parse().unwrap();

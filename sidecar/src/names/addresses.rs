@@ -58,7 +58,7 @@ mod tests {
     use std::net::Ipv4Addr;
 
     #[test]
-    fn the_newest_are_remembered() {
+    fn the_newest_addresses_are_kept() {
         let known = KnownAddresses::default();
         let of =
             |service: &str, is_pod| AddressOrigin { service: service.parse().unwrap(), is_pod };

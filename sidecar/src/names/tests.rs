@@ -1,4 +1,4 @@
-//! Names against a directory of the test's own.
+//! The name table, with a fake service directory.
 
 use super::*;
 use crate::names::resolver::MeshNameResolver;
@@ -123,7 +123,7 @@ fn numbers(ports: &PortSet) -> Vec<String> {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_name_is_looked_up_once_and_known_from_then_on() {
+async fn a_name_is_looked_up_once_and_cached() {
     let (fake, names, mut warmed) = table(8);
     let questions = MeshNameResolver::of(&names);
     fake.tell("pay.shop", &["80/http 443"]);
@@ -146,7 +146,7 @@ async fn a_name_is_looked_up_once_and_known_from_then_on() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_name_that_nobody_offers_does_not_exist_for_a_moment() {
+async fn a_name_without_offers_is_cached_as_unknown() {
     let (fake, names, _warmed) = table(8);
     fake.tell("gone.shop", &[]);
     for _ in 0..3 {
@@ -168,7 +168,7 @@ async fn a_name_that_nobody_offers_does_not_exist_for_a_moment() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn what_nobody_can_say_now_is_a_failure_in_time_and_not_remembered() {
+async fn an_unavailable_lookup_fails_in_time_and_is_not_cached() {
     let (fake, names, _warmed) = table(8);
     let began = Instant::now();
     let error = names.find(name("late.shop")).await.unwrap_err().to_string();
@@ -188,7 +188,7 @@ async fn what_nobody_can_say_now_is_a_failure_in_time_and_not_remembered() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn more_names_than_may_be_looked_up_at_once_wait_for_their_turn() {
+async fn lookups_beyond_the_limit_wait() {
     let (fake, names, _warmed) = table(4 * MAX_PENDING);
     let finding: Vec<_> = (0..2 * MAX_PENDING)
         .map(|n| {
@@ -205,7 +205,7 @@ async fn more_names_than_may_be_looked_up_at_once_wait_for_their_turn() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn questions_wait_until_there_is_somebody_to_ask() {
+async fn queries_wait_until_the_sidecar_has_joined() {
     let (fake, names, _warmed) = table(8);
     fake.tell("pay.shop", &["80"]);
     let questions = MeshNameResolver::default();
@@ -236,7 +236,7 @@ async fn an_address_is_known_whether_or_not_its_name_is_in_use() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn the_name_that_was_used_longest_ago_makes_room() {
+async fn the_least_recently_used_name_is_evicted() {
     #[derive(Default)]
     struct Heard(Mutex<Vec<String>>);
     impl NameObserver for Heard {
@@ -261,7 +261,7 @@ async fn the_name_that_was_used_longest_ago_makes_room() {
 }
 
 #[test]
-fn names_that_nobody_knows_are_remembered_within_bounds() {
+fn the_cache_of_unknown_names_is_bounded() {
     let (mut table, now) = (NameCache::new(8), Instant::now());
     (0..2_000)
         .for_each(|n| table.add_unknown(name(&format!("s{n}.shop")), MissingNamePart::Vip, now));
@@ -276,7 +276,7 @@ fn names_that_nobody_knows_are_remembered_within_bounds() {
 }
 
 #[test]
-fn names_in_use_go_before_those_that_nobody_offers() {
+fn names_in_use_displace_names_without_offers() {
     let (mut table, now, held) = (NameCache::new(2), Instant::now(), Arc::new(()));
     let subscribed = |name: &str| {
         let (_tell, view) = watch::channel(Some(Arc::new(view(name, &[]))));
@@ -295,7 +295,7 @@ fn names_in_use_go_before_those_that_nobody_offers() {
 }
 
 #[test]
-fn a_name_that_nobody_offers_stays_in_use_while_it_is_asked_for() {
+fn a_name_without_offers_stays_subscribed_while_queried() {
     let (mut table, now, held) = (NameCache::new(8), Instant::now(), Arc::new(()));
     let (_tell, view) = watch::channel(Some(Arc::new(view("late.shop", &[]))));
     let subscribed = SubscribedService { view, guard: Box::new(Arc::clone(&held)) };
@@ -316,7 +316,7 @@ fn where_clusters_differ_about_a_port_the_nearest_one_counts() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn names_that_were_remembered_are_in_use_before_anybody_asks() {
+async fn restored_names_are_in_use_before_the_first_query() {
     /// What it was told of each name.
     #[derive(Default)]
     struct Followed(Mutex<Vec<(VipName, Option<Vec<String>>)>>);
@@ -357,7 +357,7 @@ async fn names_that_were_remembered_are_in_use_before_anybody_asks() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_name_whose_address_does_not_lead_here_has_no_answer_but_why() {
+async fn a_name_with_an_unusable_address_fails_with_the_reason() {
     /// Listens nowhere while somebody else has the port.
     #[derive(Default)]
     struct Taken(std::sync::atomic::AtomicBool);

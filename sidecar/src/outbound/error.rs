@@ -294,7 +294,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_refusal_says_more_than_its_reason() {
+    fn a_refusal_message_explains_its_code() {
         for &code in CloseCode::ALL {
             let failure = OutboundError::Refused {
                 endpoint: "payments.shop:80".into(),
@@ -312,7 +312,7 @@ mod tests {
     }
 
     #[test]
-    fn times_have_no_more_digits_than_tell_something() {
+    fn durations_are_rounded_for_display() {
         let time = Duration::from_nanos(2_967_640_185);
         let timeout = OutboundError::Timeout { what: "no answer", limit: time }.to_string();
         assert_eq!(timeout, "no answer within 3s");

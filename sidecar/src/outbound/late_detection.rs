@@ -129,7 +129,7 @@ mod tests {
     use crate::routing::BackendLimitError;
 
     #[test]
-    fn who_may_make_requests_is_waited_for_and_who_waits_for_a_server_is_not() {
+    fn refused_connections_wait_for_a_request_unless_server_first() {
         let refused = |code: CloseCode| OutboundError::Refused {
             endpoint: String::new(),
             code: code.code().into(),

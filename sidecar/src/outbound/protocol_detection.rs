@@ -236,7 +236,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn requests_are_told_from_what_begins_alike() {
+    fn requests_are_distinguished_from_similar_protocols() {
         let long = format!("GET /{}", "a".repeat(2 * PEEK_BYTES));
         let http = [
             "GET / HTTP/1.1\r\n",
@@ -289,7 +289,7 @@ mod tests {
     }
 
     #[test]
-    fn a_beginning_is_judged_as_the_whole_or_not_yet() {
+    fn a_prefix_is_classified_like_the_whole_or_not_yet() {
         for (whole, protocol) in [
             ("POST /a?b=c HTTP/1.1\r\nhost: a\r\n", DetectedProtocol::Http),
             ("PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n", DetectedProtocol::Http),

@@ -218,13 +218,13 @@ mod tests {
     }
 
     #[test]
-    fn a_bound_address_is_told_as_it_is() {
+    fn a_specific_bound_address_is_advertised_unchanged() {
         let bound: SocketAddr = "127.0.0.1:7444".parse().unwrap();
         assert_eq!(own_addresses(bound, &[]), [bound]);
     }
 
     #[test]
-    fn of_every_address_the_one_towards_the_gateway_is_told_first() {
+    fn a_wildcard_bind_advertises_the_address_toward_the_gateway_first() {
         let found =
             own_addresses("0.0.0.0:7444".parse().unwrap(), &["127.0.0.9:7443".parse().unwrap()]);
         assert_eq!(found[0], "127.0.0.1:7444".parse().unwrap());

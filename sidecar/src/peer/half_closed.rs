@@ -49,7 +49,7 @@ mod tests {
     use tokio::time::timeout;
 
     #[tokio::test(start_paused = true)]
-    async fn each_request_is_told_of_its_own_client() {
+    async fn a_half_close_reaches_only_its_own_request() {
         let notified = HalfClosedStreams::default();
         let mut first = pin!(notified.wait_for(1));
         assert!(timeout(Duration::from_secs(1), &mut first).await.is_err());
@@ -62,7 +62,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_remembered_is_bounded() {
+    fn stored_signals_are_bounded() {
         let notified = HalfClosedStreams::default();
         (0..5000).for_each(|stream| notified.insert(stream));
         assert_eq!(notified.streams.lock().unwrap().len(), MAX_STREAMS);

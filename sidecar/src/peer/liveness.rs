@@ -87,7 +87,7 @@ mod tests {
     }
 
     #[test]
-    fn an_unanswered_opening_is_doubted_after_a_second_or_four_round_trips() {
+    fn an_unacknowledged_header_is_suspect_after_a_second_or_four_round_trips() {
         let now = Instant::now();
         let mut hearing = ConnectionLiveness::new(7, now);
         hearing.expect_ack(now);
@@ -99,7 +99,7 @@ mod tests {
     }
 
     #[test]
-    fn a_connection_that_owes_nothing_is_doubted_when_keep_alives_stay_unanswered() {
+    fn an_idle_connection_is_suspect_when_keepalives_go_unanswered() {
         let now = Instant::now();
         let mut hearing = ConnectionLiveness::new(7, now);
         assert_eq!(doubt(hearing, now, RTT, |_| 7), Some(3000));
@@ -110,7 +110,7 @@ mod tests {
     }
 
     #[test]
-    fn anything_that_is_received_ends_the_doubt() {
+    fn any_received_datagram_clears_the_suspicion() {
         let now = Instant::now();
         let mut hearing = ConnectionLiveness::new(7, now);
         hearing.expect_ack(now);
@@ -121,7 +121,7 @@ mod tests {
     }
 
     #[test]
-    fn time_in_which_nobody_looked_says_nothing() {
+    fn a_stalled_process_does_not_suspect_its_peers() {
         let now = Instant::now();
         let mut hearing = ConnectionLiveness::new(7, now);
         hearing.expect_ack(now);
@@ -135,7 +135,7 @@ mod tests {
     }
 
     #[test]
-    fn losses_and_a_move_to_another_gateway_leave_no_doubt() {
+    fn loss_and_gateway_failover_cause_no_suspicion() {
         let now = Instant::now();
         let mut hearing = ConnectionLiveness::new(7, now);
         hearing.expect_ack(now);

@@ -207,7 +207,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_root_that_is_dropped_ends_nothing_and_strangers_learn_nothing() {
+    fn a_dropped_root_closes_nothing_and_unknown_peers_get_no_details() {
         let id = || "spiffe://phx.mesh/ns/shop/sa/web".parse::<causeway_model::SpiffeId>().unwrap();
         assert_eq!(LocalClose::from_verify_error(&VerifyError::BadSignature { id: id() }), None);
         let known = vec!["lhr.mesh".parse().unwrap()];

@@ -6,7 +6,7 @@ use rustix::event::{PollFd, PollFlags, Timespec, poll};
 use tokio::net::TcpListener;
 
 #[tokio::test]
-async fn what_an_application_writes_in_parts_is_not_held_back() {
+async fn a_message_written_in_parts_is_not_delayed() {
     let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
     let far = TcpStream::connect(listener.local_addr().unwrap()).await.unwrap();
     let (near, _) = listener.accept().await.unwrap();

@@ -157,7 +157,7 @@ mod tests {
     }
 
     #[test]
-    fn a_change_of_other_rules_forgets_nothing() {
+    fn counts_survive_a_change_of_other_rules() {
         let limited =
             json!({ "name": "few", "rateLimit": { "requestsPerSecond": 1, "per": "client" } });
         let (tell, heard) = watch::channel(cached(&json!([limited])));

@@ -71,7 +71,7 @@ mod tests {
     use std::net::TcpListener;
 
     #[tokio::test]
-    async fn who_listens_on_all_addresses_can_be_reached() {
+    async fn a_wildcard_listener_is_exposed() {
         for (bound, exposed) in [("0.0.0.0:0", true), ("127.0.0.1:0", false)] {
             let application = TcpListener::bind(bound).unwrap();
             let port = application.local_addr().unwrap().port();

@@ -74,7 +74,7 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn it_ends_a_moment_after_the_last_stream_and_does_not_wait_for_ever() {
+    async fn quiescence_follows_the_last_stream_and_has_a_timeout() {
         let short = waits(Duration::ZERO).await;
         assert!(short >= QUIET_PERIOD && short < 3 * QUIET_PERIOD, "{short:?}");
         let after = Duration::from_secs(1);

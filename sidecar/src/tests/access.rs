@@ -1,4 +1,4 @@
-//! Access policies are asked about each request, and again when they change.
+//! Access policies: evaluated for each request, and again when they change.
 
 use super::mesh::{Pair, SOON, ask, echo, until};
 use super::requests::{Body, field, get, http_pair, one, post, text, two, web};
@@ -46,7 +46,7 @@ async fn send(pair: &Pair, request: Request<Body>) -> Response<Incoming> {
 }
 
 #[tokio::test]
-async fn a_rule_allows_some_requests_and_the_others_are_told_why_not() {
+async fn a_rule_allows_some_requests_and_explains_denials() {
     let pair = http_pair(web("a").await.0).await;
     rule(
         &pair,
@@ -87,7 +87,7 @@ async fn a_rule_allows_some_requests_and_the_others_are_told_why_not() {
 }
 
 #[tokio::test]
-async fn who_is_denied_is_told_by_which_policy_and_rule() {
+async fn a_denial_names_the_policy_and_rule() {
     let pair = http_pair(web("a").await.0).await;
     let denies =
         json!([{ "action": "allow" }, { "action": "deny", "to": [{ "paths": ["/admin"] }] }]);
@@ -118,7 +118,7 @@ async fn who_is_denied_is_told_by_which_policy_and_rule() {
 }
 
 #[tokio::test]
-async fn nobody_is_let_in_by_what_only_the_mesh_says() {
+async fn forged_mesh_headers_grant_no_access() {
     let pair = http_pair(web("a").await.0).await;
     let root = "URI=spiffe://iad.mesh/ns/shop/sa/root";
     let headers =
@@ -136,7 +136,7 @@ async fn nobody_is_let_in_by_what_only_the_mesh_says() {
 }
 
 #[tokio::test]
-async fn a_path_that_no_rule_names_arrives_letter_by_letter() {
+async fn a_path_that_no_rule_matches_on_arrives_unchanged() {
     let pair = http_pair(web("a").await.0).await;
     rule(&pair, "enforce", &json!([{ "action": "allow", "to": [{ "methods": ["GET"] }] }]));
     let response = send(&pair, get("/a//%7eb/%2f/../c")).await;
@@ -162,7 +162,7 @@ async fn a_dry_run_counts_each_request_that_it_would_refuse_once() {
 }
 
 #[tokio::test]
-async fn a_dry_run_names_the_rule_that_denies_and_nobody_whom_it_would_let() {
+async fn a_dry_run_reports_the_denying_rule_and_no_allowed_client() {
     let pair = http_pair(echo(b"").await).await;
     let said = b"\x16\x03\x01hello";
     rule(&pair, "dry-run", &json!([{ "action": "allow" }]));
@@ -186,7 +186,7 @@ fn authorized(path: &str, token: &str) -> Request<Body> {
 }
 
 #[tokio::test]
-async fn a_rule_asks_for_claims_of_the_end_user() {
+async fn a_rule_matches_end_user_claims() {
     let pair = http_pair(web("a").await.0).await;
     let (ann, eve, soon) = (Signer::new(), Signer::new(), unix_now() + 600);
     let rules = json!([
@@ -241,7 +241,7 @@ async fn a_rule_asks_for_claims_of_the_end_user() {
 }
 
 #[tokio::test]
-async fn a_grpc_call_with_a_bad_token_is_told_that_it_is_unauthenticated() {
+async fn a_grpc_call_with_a_bad_token_is_unauthenticated() {
     let pair = http_pair(web("a").await.0).await;
     believing(&pair, &json!([Signer::new().named()]), "enforce", &json!([{ "action": "allow" }]));
     let mut call = post("/shop.Pay/Charge", text(""));
@@ -276,7 +276,7 @@ async fn while_the_keys_of_an_issuer_are_not_known_its_tokens_get_503() {
 }
 
 #[tokio::test]
-async fn a_token_is_the_applications_business_where_no_policy_believes_any() {
+async fn tokens_are_not_verified_without_a_jwt_policy() {
     let pair = http_pair(web("a").await.0).await;
     let claims = json!([
         { "action": "allow" }, { "action": "deny", "when": { "claims": { "sub": ["*"] } } }
@@ -288,12 +288,12 @@ async fn a_token_is_the_applications_business_where_no_policy_believes_any() {
 }
 
 /// A request whose body, and the answer that echoes it, goes on.
-pub(super) struct Talk {
+pub(super) struct StreamingCall {
     say: mpsc::Sender<Result<Frame<Bytes>, hyper::Error>>,
     answer: Response<Incoming>,
 }
 
-impl Talk {
+impl StreamingCall {
     pub(super) async fn begin(pair: &Pair, path: &str) -> Self {
         Self::authorized(pair, path, "").await
     }
@@ -327,16 +327,17 @@ impl Talk {
 }
 
 #[tokio::test]
-async fn a_request_that_goes_on_is_judged_again_when_a_policy_changes() {
+async fn an_open_request_is_reauthorized_when_a_policy_changes() {
     let pair = http_pair(web("a").await.0).await;
-    let (mut kept, mut cut) = (Talk::begin(&pair, "/kept").await, Talk::begin(&pair, "/cut").await);
+    let (mut kept, mut cut) =
+        (StreamingCall::begin(&pair, "/kept").await, StreamingCall::begin(&pair, "/cut").await);
     rule(&pair, "enforce", &json!([{ "action": "allow", "to": [{ "paths": ["/kept"] }] }]));
     cut.ends().await;
     assert!(kept.goes_on().await);
 }
 
 #[tokio::test]
-async fn a_request_goes_on_when_its_token_expires_and_ends_when_nobody_believes_it_any_more() {
+async fn an_open_request_survives_token_expiry_but_not_loss_of_trust() {
     let pair = http_pair(web("a").await.0).await;
     let (ann, eve) = (Signer::new(), Signer::new());
     let allowed =
@@ -347,8 +348,8 @@ async fn a_request_goes_on_when_its_token_expires_and_ends_when_nobody_believes_
     let token =
         |group: &str| ann.token(over - causeway_jwt::LEEWAY_SECS, &json!({ "groups": group }));
     let (a, b) = (format!("Bearer {}", token("a")), format!("Bearer {}", token("b")));
-    let mut cut = Talk::authorized(&pair, "/", &a).await;
-    let mut kept = Talk::authorized(&pair, "/", &b).await;
+    let mut cut = StreamingCall::authorized(&pair, "/", &a).await;
+    let mut kept = StreamingCall::authorized(&pair, "/", &b).await;
     until("the tokens have expired", || unix_now() > over).await;
 
     believing(&pair, &json!([ann.named()]), "enforce", &allowed(&json!(["b"])));
@@ -359,7 +360,7 @@ async fn a_request_goes_on_when_its_token_expires_and_ends_when_nobody_believes_
 }
 
 #[tokio::test]
-async fn bytes_that_are_no_request_pass_only_if_no_rule_is_about_requests() {
+async fn opaque_traffic_passes_only_without_request_rules() {
     let pair = http_pair(echo(b"").await).await;
     let said = b"\x16\x03\x01hello";
     rule(&pair, "enforce", &json!([{ "action": "allow", "to": [{ "ports": [80] }] }]));

@@ -1,4 +1,4 @@
-//! Which endpoint connections go to: evenly, past what fails, and past a cluster that is silent.
+//! Load balancing: even shares, ejection, and failover from an unresponsive cluster.
 
 use super::mesh::{Cluster, Forwarder, Node, SOON, Setup, WINDOW, ask, echo, until};
 use crate::peer::PeerTarget;
@@ -17,7 +17,7 @@ const TAGS: [&[u8]; 4] = [b"0", b"1", b"2", b"3"];
 
 /// A client, and servers with the instances 10, 11 and so on, each of which answers with its
 /// number.
-struct Many {
+struct ManyEndpoints {
     client: Node,
     servers: Vec<Node>,
     listen: SocketAddr,
@@ -27,12 +27,12 @@ struct Many {
 
 /// Servers in the clusters with the places that `places` says; cluster 0 is the client's, and
 /// cluster 1 in the same region.
-async fn many(places: &[usize], upstreams: &[SocketAddr]) -> Many {
+async fn many(places: &[usize], upstreams: &[SocketAddr]) -> ManyEndpoints {
     many_limited(places, upstreams, "").await
 }
 
 /// The same where the first server has `limits`, as lines of that table.
-async fn many_limited(places: &[usize], upstreams: &[SocketAddr], limits: &str) -> Many {
+async fn many_limited(places: &[usize], upstreams: &[SocketAddr], limits: &str) -> ManyEndpoints {
     let clusters: Vec<Cluster> = ["iad", "phx", "lhr"]
         .into_iter()
         .zip(1..)
@@ -45,7 +45,7 @@ async fn many_limited(places: &[usize], upstreams: &[SocketAddr], limits: &str) 
         cluster,
         instance,
         account,
-        believes: &all,
+        trusts: &all,
         upstream,
         direct: false,
         window: WINDOW,
@@ -69,7 +69,7 @@ async fn many_limited(places: &[usize], upstreams: &[SocketAddr], limits: &str) 
     });
     client.learns(offers.filter(|offer| !offer.endpoints.is_empty()).collect());
     let listen = client.listen();
-    Many { client, servers, listen, forwarder, clusters }
+    ManyEndpoints { client, servers, listen, forwarder, clusters }
 }
 
 async fn echoes() -> [SocketAddr; 4] {
@@ -82,7 +82,7 @@ async fn whose(listen: SocketAddr) -> Option<u8> {
 }
 
 /// Waits until the client is connected to all endpoints of `place`.
-async fn connected(many: &Many, place: usize, instances: std::ops::Range<u64>) {
+async fn connected(many: &ManyEndpoints, place: usize, instances: std::ops::Range<u64>) {
     assert!(whose(many.listen).await.is_some());
     assert!(whose(many.listen).await.is_some());
     let cluster = many.clusters[place].facts.id;
@@ -95,7 +95,7 @@ async fn connected(many: &Many, place: usize, instances: std::ops::Range<u64>) {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn equal_endpoints_get_equal_parts() {
+async fn equal_endpoints_get_equal_shares() {
     let many = many(&[1, 1, 1, 1], &echoes().await).await;
     connected(&many, 1, 10..14).await;
     let mut counts: BTreeMap<u8, u32> = BTreeMap::new();
@@ -109,7 +109,7 @@ async fn equal_endpoints_get_equal_parts() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn an_endpoint_whose_application_refuses_is_left_alone_and_tried_again() {
+async fn a_refusing_endpoint_is_ejected_and_tried_again() {
     let gone = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
     let addr = gone.local_addr().unwrap();
     drop(gone);
@@ -154,7 +154,7 @@ fn hung() -> (Socket, std::net::TcpStream) {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn an_application_that_hangs_loses_nobody_and_is_left_alone() {
+async fn a_hanging_application_is_ejected_without_failed_connections() {
     let (socket, _first) = hung();
     let addr = socket.local_addr().unwrap().as_socket().unwrap();
     let many = many(&[1, 1], &[echo(TAGS[0]).await, addr]).await;
@@ -178,7 +178,7 @@ async fn an_application_that_hangs_loses_nobody_and_is_left_alone() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn an_endpoint_without_room_for_a_stream_is_passed_over_and_not_to_blame() {
+async fn an_endpoint_at_its_stream_limit_is_skipped_but_not_ejected() {
     let upstreams = [echo(TAGS[0]).await, echo(TAGS[1]).await];
     let many = many_limited(&[1, 1], &upstreams, "max-streams-per-peer = 2").await;
     connected(&many, 1, 10..12).await;
@@ -234,7 +234,7 @@ async fn when_all_endpoints_are_unhealthy_they_are_tried_and_only_the_first_conn
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_cluster_that_is_cut_off_is_left_for_another_and_ejects_nobody() {
+async fn an_unreachable_cluster_fails_over_without_ejections() {
     let many = many(&[1, 1, 2, 2], &echoes().await).await;
     connected(&many, 1, 10..12).await;
     many.forwarder.cut_off(Some(&many.clusters[1]));
@@ -277,7 +277,7 @@ async fn a_cluster_that_is_cut_off_is_left_for_another_and_ejects_nobody() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_connection_that_lasts_is_known_to_be_bulk_before_its_end() {
+async fn a_long_transfer_is_classified_as_bulk_while_open() {
     let many = many(&[0], &[echo(b"").await]).await;
     let target = PeerTarget::Endpoint(many.clusters[0].facts.id, WorkloadId(10));
     let (mut read, mut write) = TcpStream::connect(many.listen).await.unwrap().into_split();
@@ -302,7 +302,7 @@ async fn a_connection_that_lasts_is_known_to_be_bulk_before_its_end() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn bulk_gets_a_connection_of_its_own_that_takes_no_ones_place() {
+async fn bulk_traffic_gets_an_additional_connection() {
     let many = many(&[0], &[echo(b"").await]).await;
     let target = PeerTarget::Endpoint(many.clusters[0].facts.id, WorkloadId(10));
     assert_eq!(ask(many.listen, b"small").await.unwrap(), b"small");

@@ -1,4 +1,4 @@
-//! Limits on what each client may ask, which the called workload's sidecar counts.
+//! Per-client rate limits, which the server's sidecar enforces.
 
 use super::mesh::{Node, Pair, SOON, Setup, WINDOW, until};
 use super::requests::{all, another, field, get, http, http_pair, one, web};
@@ -15,7 +15,7 @@ async fn caller(pair: &Pair, instance: u64, account: &str) -> (Node, SocketAddr)
         cluster: &pair.cluster,
         instance,
         account,
-        believes: &[&pair.cluster],
+        trusts: &[&pair.cluster],
         upstream: None,
         direct: false,
         window: WINDOW,
@@ -29,7 +29,7 @@ async fn caller(pair: &Pair, instance: u64, account: &str) -> (Node, SocketAddr)
 }
 
 #[tokio::test]
-async fn all_replicas_of_a_client_have_one_rate_and_other_clients_their_own() {
+async fn replicas_of_a_client_share_one_rate_limit() {
     let pair = http_pair(web("a").await.0).await;
     let (_replica, replica) = caller(&pair, 4, "web").await;
     let (_other, other) = caller(&pair, 5, "cart").await;
@@ -89,7 +89,7 @@ async fn all_replicas_of_a_client_have_one_rate_and_other_clients_their_own() {
 }
 
 #[tokio::test]
-async fn a_caller_does_not_count_for_the_service() {
+async fn the_client_sidecar_does_not_apply_per_client_limits() {
     let pair = http_pair(web("a").await.0).await;
     rules(&pair, &json!([{ "rateLimit": { "requestsPerSecond": 1, "per": "client" } }]));
     let mut sender = one(pair.listen).await;
@@ -99,7 +99,7 @@ async fn a_caller_does_not_count_for_the_service() {
 }
 
 #[tokio::test]
-async fn whoever_is_refused_for_its_rate_is_not_sent_to_another_endpoint() {
+async fn a_rate_limited_request_is_not_retried_elsewhere() {
     let pair = http_pair(web("a").await.0).await;
     // it has room for everybody
     let _other = another(&pair, web("b").await.0).await;

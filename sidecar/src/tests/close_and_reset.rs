@@ -1,4 +1,4 @@
-//! What the end of one side means on the other.
+//! Propagation of closes and resets, and draining.
 
 use super::mesh::{Pair, SOON, application, ask, pair, until};
 use crate::access_log::AccessLogEntry;
@@ -104,7 +104,7 @@ async fn last_words(tcp: &mut TcpStream) -> Vec<u8> {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn what_was_said_before_a_reset_arrives_before_it() {
+async fn data_sent_before_a_reset_arrives_first() {
     let (listener, addr) = application().await;
     let pair = pair(addr).await;
     for words in [b"last words".to_vec(), vec![7; 60_000]] {
@@ -127,7 +127,7 @@ async fn what_was_said_before_a_reset_arrives_before_it() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn what_was_said_before_a_reset_waits_for_an_application_that_reads_later() {
+async fn data_sent_before_a_reset_waits_for_a_late_reader() {
     let (listener, addr) = application().await;
     let pair = pair(addr).await;
     let (mut client, mut server) = connected(&listener, pair.listen).await;
@@ -145,7 +145,7 @@ async fn what_was_said_before_a_reset_waits_for_an_application_that_reads_later(
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn what_was_said_before_a_reset_arrives_though_the_other_side_has_finished() {
+async fn data_sent_before_a_reset_arrives_after_a_half_close() {
     let (listener, addr) = application().await;
     let pair = pair(addr).await;
     let (mut client, mut server) = connected(&listener, pair.listen).await;
@@ -157,7 +157,7 @@ async fn what_was_said_before_a_reset_arrives_though_the_other_side_has_finished
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_client_that_is_gone_before_its_server_is_reached_is_heard() {
+async fn data_of_a_client_that_left_early_is_delivered() {
     let (listener, addr) = application().await;
     let pair = pair(addr).await;
     for _ in 0..20 {
@@ -177,7 +177,7 @@ async fn fill(tcp: &mut TcpStream) {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_reset_after_the_end_reaches_a_peer_that_says_nothing() {
+async fn a_reset_after_a_fin_reaches_an_idle_peer() {
     let (listener, addr) = application().await;
     let pair = pair(addr).await;
     let (mut client, mut server) = connected(&listener, pair.listen).await;
@@ -190,7 +190,7 @@ async fn a_reset_after_the_end_reaches_a_peer_that_says_nothing() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn an_end_is_noticed_while_the_other_application_reads_nothing() {
+async fn a_close_is_noticed_while_the_other_application_is_not_reading() {
     let (listener, addr) = application().await;
     let pair = pair(addr).await;
     let (mut client, _server) = connected(&listener, pair.listen).await;
@@ -202,12 +202,12 @@ async fn an_end_is_noticed_while_the_other_application_reads_nothing() {
 
     let (_client, mut server) = connected(&listener, pair.listen).await;
     fill(&mut server).await;
-    pair.server.vanish();
+    pair.server.crash();
     pair.client.ended(Outbound, "going-away", 1).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn what_arrived_whole_outlives_its_connection() {
+async fn fully_received_data_outlives_the_peer_connection() {
     let (listener, addr) = application().await;
     let pair = pair(addr).await;
     let (mut client, mut server) = connected(&listener, pair.listen).await;
@@ -230,7 +230,7 @@ async fn what_arrived_whole_outlives_its_connection() {
         () = slowly => {}
     }
     writer.await.unwrap().unwrap();
-    pair.server.vanish();
+    pair.server.crash();
     timeout(SOON, client.read_to_end(&mut got)).await.unwrap().unwrap();
     assert_eq!(got.len(), count);
 }
@@ -241,7 +241,7 @@ async fn streams_of_an_instance_that_is_gone_are_reset() {
     let pair = pair(addr).await;
     let (mut client, mut server) = connected(&listener, pair.listen).await;
     let began = std::time::Instant::now();
-    pair.client.gone.say(&pair.cluster, 2);
+    pair.client.gone.report_gone(&pair.cluster, 2);
     is_reset(&mut client).await;
     is_reset(&mut server).await;
     assert!(began.elapsed() < Duration::from_secs(2));
@@ -253,14 +253,14 @@ async fn streams_of_a_connection_that_ends_are_reset() {
     let (listener, addr) = application().await;
     let pair = pair(addr).await;
     let (mut client, mut server) = connected(&listener, pair.listen).await;
-    pair.server.vanish();
+    pair.server.crash();
     is_reset(&mut client).await;
     is_reset(&mut server).await;
     pair.client.ended(Outbound, "going-away", 1).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_drain_takes_nothing_new_and_lets_the_rest_finish() {
+async fn a_drain_refuses_new_connections_and_lets_open_ones_finish() {
     let (listener, addr) = application().await;
     let pair = pair(addr).await;
     let (mut client, mut server) = connected(&listener, pair.listen).await;
@@ -286,7 +286,7 @@ async fn a_drain_takes_nothing_new_and_lets_the_rest_finish() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn who_has_not_heard_of_the_drain_is_served_until_it_closes() {
+async fn clients_that_missed_the_drain_are_served_until_it_closes() {
     let pair = pair(super::mesh::echo(b"").await).await;
     pair.server.trigger.begin();
     assert_eq!(ask(pair.listen, b"one").await.unwrap(), b"one");
@@ -305,7 +305,7 @@ async fn opened(pair: &Pair) -> (Arc<PeerConnection>, RelayStream) {
 }
 
 #[tokio::test]
-async fn what_may_wait_goes_with_the_first_word_or_soon_without_one() {
+async fn a_delayed_acceptance_is_sent_with_the_first_data_or_soon_after() {
     let (listener, addr) = application().await;
     let pair = pair(addr).await;
     let (_client, _server) = connected(&listener, pair.listen).await;
@@ -352,7 +352,7 @@ async fn what_may_wait_goes_with_the_first_word_or_soon_without_one() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_connection_that_carries_nothing_is_reset_in_time() {
+async fn an_idle_connection_is_reset() {
     const LIMIT: Duration = Duration::from_millis(400);
     let (listener, addr) = application().await;
     let pair = pair(addr).await;

@@ -1,5 +1,4 @@
-//! How long a caller waits goes with its request: to the application, which is not left at work for
-//! nobody, and to whom that asks.
+//! Deadline propagation to the application and to the next hop.
 
 use super::mesh::{SOON, application, until};
 use super::requests::{Body, all, get, http_pair, one, text};
@@ -25,7 +24,7 @@ fn millis(fields: &HeaderMap, name: &http::HeaderName) -> Option<u64> {
 }
 
 #[tokio::test]
-async fn an_application_is_told_how_long_its_caller_waits() {
+async fn the_application_receives_the_deadline() {
     let seen = Arc::new(Mutex::new(HeaderMap::new()));
     let sees = Arc::clone(&seen);
     let (addr, _) = scripted(move |_, request| {
@@ -71,7 +70,7 @@ async fn an_application_is_told_how_long_its_caller_waits() {
 }
 
 #[tokio::test]
-async fn a_request_whose_time_is_over_is_not_sent() {
+async fn an_expired_request_is_not_sent() {
     let (addr, asked) = scripted(|_, _| (Duration::ZERO, 200)).await;
     let pair = http_pair(addr).await;
     let mut sender = one(pair.listen).await;
@@ -88,7 +87,7 @@ async fn a_request_whose_time_is_over_is_not_sent() {
 }
 
 #[tokio::test]
-async fn what_envoy_says_of_one_try_ends_nothing() {
+async fn envoys_per_try_timeout_header_ends_nothing() {
     let (addr, _) = scripted(|_, _| (Duration::from_millis(300), 200)).await;
     let pair = http_pair(addr).await;
     let hurried = with(get("/"), "x-envoy-expected-rq-timeout-ms", "50");
@@ -96,7 +95,7 @@ async fn what_envoy_says_of_one_try_ends_nothing() {
 }
 
 #[tokio::test]
-async fn who_waits_for_a_moment_only_has_nobody_blamed() {
+async fn a_very_short_deadline_ejects_no_endpoint() {
     let (addr, _) = scripted(|_, _| (Duration::from_millis(300), 200)).await;
     let pair = http_pair(addr).await;
     rules(&pair, &json!([{ "circuitBreaker": { "consecutiveErrors": 1, "openFor": "1m" } }]));
@@ -111,7 +110,7 @@ async fn who_waits_for_a_moment_only_has_nobody_blamed() {
 }
 
 #[tokio::test]
-async fn who_does_not_answer_in_a_fair_time_is_left_alone() {
+async fn an_endpoint_that_misses_a_fair_deadline_is_ejected() {
     let (addr, _) = scripted(|_, _| (Duration::from_secs(60), 200)).await;
     let pair = http_pair(addr).await;
     rules(&pair, &json!([{ "circuitBreaker": { "consecutiveErrors": 1, "openFor": "1m" } }]));
@@ -122,7 +121,7 @@ async fn who_does_not_answer_in_a_fair_time_is_left_alone() {
 }
 
 #[tokio::test]
-async fn the_application_is_rid_of_a_request_in_time_though_nothing_is_heard_of_the_caller() {
+async fn the_server_enforces_the_deadline_without_a_cancellation() {
     let (listener, addr) = application().await;
     let (taken, ended) = (Arc::new(Mutex::new(None)), Arc::new(Mutex::new(None)));
     let (takes, ends) = (Arc::clone(&taken), Arc::clone(&ended));
@@ -188,7 +187,7 @@ async fn chain(
 const WORK: Duration = Duration::from_millis(600);
 
 #[tokio::test]
-async fn the_next_hop_has_no_longer_than_the_first_caller_waits() {
+async fn the_next_hop_inherits_the_deadline() {
     let (next, seen) = (Arc::default(), Arc::default());
     let pair = http_pair(chain(Arc::clone(&next), Arc::clone(&seen)).await).await;
     *next.lock().unwrap() = Some(pair.listen);

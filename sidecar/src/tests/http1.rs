@@ -1,5 +1,4 @@
-//! HTTP/1.1 between applications that are read and written byte by byte: each gets what the other
-//! one said.
+//! HTTP/1.1 with applications that read and write raw bytes.
 
 use super::mesh::{Pair, SOON, application, ask};
 use super::requests::http_pair;
@@ -37,7 +36,7 @@ async fn follow(listener: TcpListener, script: Script, heard: Arc<Mutex<String>>
 const OK: &str = "HTTP/1.1 200 OK\r\ncontent-length: 4\r\n\r\nfine";
 
 #[tokio::test]
-async fn what_one_application_says_reaches_the_other() {
+async fn messages_arrive_unchanged() {
     let (pair, script, heard) = scripted().await;
     let many = |count: usize| (0..count).map(|n| format!("x-{n}: 1\r\n")).collect::<String>();
     let get = |fields: &str| format!("GET / HTTP/1.1\r\nhost: a\r\n{fields}\r\n");
@@ -103,7 +102,7 @@ async fn what_one_application_says_reaches_the_other() {
 }
 
 #[tokio::test]
-async fn an_answer_that_is_none_is_named() {
+async fn an_invalid_response_is_reported() {
     let (pair, script, _) = scripted().await;
     let fields = "x: 1\r\n".repeat(300);
     for (answer, reason) in [
@@ -128,7 +127,7 @@ async fn head(tcp: &mut (impl AsyncBufRead + Unpin)) -> String {
 }
 
 #[tokio::test]
-async fn an_application_says_whether_it_wants_a_body() {
+async fn the_application_decides_on_100_continue() {
     let (listener, addr) = application().await;
     let pair = http_pair(addr).await;
     for wanted in [true, false] {
@@ -151,7 +150,7 @@ async fn an_application_says_whether_it_wants_a_body() {
 }
 
 #[tokio::test]
-async fn a_connection_may_change_after_a_body() {
+async fn a_connection_may_upgrade_after_a_body() {
     let (pair, script, _) = scripted().await;
     let changes =
         "HTTP/1.1 101 Switching Protocols\r\nconnection: upgrade\r\nupgrade: echo\r\n\r\nhello";
@@ -166,7 +165,7 @@ async fn a_connection_may_change_after_a_body() {
 
 /// The application closes its connection, and a request meets that on the way.
 #[tokio::test]
-async fn a_request_that_came_after_the_end_is_sent_again() {
+async fn a_request_on_a_closed_connection_is_resent() {
     let (listener, addr) = application().await;
     let pair = http_pair(addr).await;
     let post =
@@ -197,7 +196,7 @@ async fn a_request_that_came_after_the_end_is_sent_again() {
 /// As servers do that refuse a body for its length. The system resets their connection, for most of
 /// the body is unread.
 #[tokio::test]
-async fn an_answer_arrives_although_the_application_reads_no_more_and_closes() {
+async fn a_response_arrives_although_the_application_closes_early() {
     let (listener, addr) = application().await;
     tokio::spawn(async move {
         while let Ok((tcp, _)) = listener.accept().await {
@@ -232,7 +231,7 @@ async fn an_answer_arrives_although_the_application_reads_no_more_and_closes() {
 
 /// Its system holds the body back until the head is acknowledged.
 #[tokio::test]
-async fn an_application_may_write_head_and_body_on_their_own() {
+async fn head_and_body_may_be_written_separately() {
     let (listener, addr) = application().await;
     tokio::spawn(async move {
         while let Ok((tcp, _)) = listener.accept().await {

@@ -1,5 +1,4 @@
-//! HTTP/2 with applications that allow few streams, refuse requests, reset them or say something
-//! before they answer.
+//! HTTP/2 with applications that limit, refuse or reset streams, or send interim responses.
 
 use super::mesh::{SOON, application};
 use super::requests::http_pair;
@@ -95,7 +94,7 @@ async fn requests_go_on_further_connections_when_one_is_full() {
 }
 
 #[tokio::test]
-async fn a_download_that_nobody_reads_holds_up_no_other() {
+async fn an_unread_download_blocks_no_other() {
     let (addr, _) = serving(100, |_, (request, mut asked)| async move {
         let length = if request.uri().path() == "/long" { 64 << 20 } else { 10 };
         let _stream = answer(&mut asked, &"x".repeat(length), true);
@@ -151,7 +150,7 @@ async fn a_reset_keeps_its_code() {
 }
 
 #[tokio::test]
-async fn what_is_refused_is_sent_again() {
+async fn a_refused_stream_is_resent() {
     let (addr, connections) = serving(100, |connection, (mut request, mut asked)| async move {
         // after some of the request was read
         let data = request.body_mut().data().await;
@@ -210,7 +209,7 @@ async fn answers_one_of_two(mut tcp: TcpStream) {
 }
 
 #[tokio::test]
-async fn what_came_after_the_last_request_of_a_connection_is_sent_again() {
+async fn requests_after_goaway_are_resent() {
     let (listener, addr) = application().await;
     tokio::spawn(async move {
         tokio::spawn(answers_one_of_two(listener.accept().await.unwrap().0));
@@ -241,7 +240,7 @@ async fn what_came_after_the_last_request_of_a_connection_is_sent_again() {
 
 /// As servers of gRPC do that end a call while its client still talks.
 #[tokio::test]
-async fn a_response_may_be_whole_before_its_request() {
+async fn a_response_may_complete_before_its_request() {
     let (addr, _) = serving(100, |_, (request, mut asked)| async move {
         let mut stream = answer(&mut asked, "no", false);
         stream
@@ -277,7 +276,7 @@ async fn a_response_may_be_whole_before_its_request() {
 }
 
 #[tokio::test]
-async fn interim_responses_come_before_the_last_one() {
+async fn interim_responses_precede_the_final_one() {
     let (addr, _) = serving(100, |_, (_, mut asked)| async move {
         for status in [103, 102] {
             let interim =
@@ -302,7 +301,7 @@ async fn interim_responses_come_before_the_last_one() {
 }
 
 #[tokio::test]
-async fn an_application_of_another_version_is_asked_in_that() {
+async fn an_http1_only_application_gets_http1() {
     let (listener, addr) = application().await;
     tokio::spawn(async move {
         while let Ok((tcp, _)) = listener.accept().await {

@@ -1,4 +1,4 @@
-//! Connections of HTTP: which are kept for the next request, and how they end.
+//! Reuse and closing of HTTP connections.
 
 use super::mesh::{SOON, WINDOW, ask, pair, pair_limited, until};
 use super::protocol_detection::declare;
@@ -47,7 +47,7 @@ async fn a_drain_does_not_wait_for_requests_that_have_not_come() {
 }
 
 #[tokio::test]
-async fn a_connection_is_not_idle_while_an_answer_goes_on() {
+async fn a_connection_is_not_idle_during_a_response() {
     let pair = pair_limited(web("a").await.0, false, WINDOW, "idle-timeout = \"1s\"").await;
     let mut tcp = TcpStream::connect(pair.listen).await.unwrap();
     tcp.write_all(b"POST / HTTP/1.1\r\nhost: a\r\ncontent-length: 2\r\n\r\na").await.unwrap();
@@ -59,7 +59,7 @@ async fn a_connection_is_not_idle_while_an_answer_goes_on() {
 }
 
 #[tokio::test]
-async fn a_connection_that_speaks_for_its_client_is_nobody_elses() {
+async fn an_authenticated_connection_is_not_pooled() {
     let (addr, connections) = web("a").await;
     let pair = http_pair(addr).await;
     let mut sender = one(pair.listen).await;
@@ -77,7 +77,7 @@ async fn a_connection_that_speaks_for_its_client_is_nobody_elses() {
 }
 
 #[tokio::test]
-async fn what_cannot_be_read_leaves_a_record() {
+async fn an_unparsable_request_is_logged() {
     let pair = pair(web("a").await.0).await;
     let bad = b"GET /a b HTTP/1.1\r\nhost: a\r\n\r\n";
     let mut tcp = TcpStream::connect(pair.listen).await.unwrap();

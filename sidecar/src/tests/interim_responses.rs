@@ -1,5 +1,4 @@
-//! Answers that come before the last one, as 103 (Early Hints) does: applications of HTTP/1.1 get
-//! them, in their place.
+//! Interim responses, such as 103 (Early Hints), for HTTP/1.1 clients.
 
 use super::mesh::{SOON, application};
 use super::requests::http_pair;
@@ -13,14 +12,14 @@ use tokio::time::timeout;
 const HINT: &str = "HTTP/1.1 103 Early Hints\r\nlink: </style.css>; rel=preload\r\n\r\n";
 
 /// A connection whose messages are read one by one.
-type Talk = BufReader<TcpStream>;
+type StreamingCall = BufReader<TcpStream>;
 
-async fn talk(addr: SocketAddr) -> Talk {
+async fn talk(addr: SocketAddr) -> StreamingCall {
     BufReader::new(TcpStream::connect(addr).await.unwrap())
 }
 
 /// The next head; empty at the end.
-async fn head(tcp: &mut Talk) -> String {
+async fn head(tcp: &mut StreamingCall) -> String {
     let mut head = String::new();
     while !head.ends_with("\r\n\r\n")
         && timeout(SOON, tcp.read_line(&mut head)).await.unwrap().unwrap() > 0
@@ -29,7 +28,7 @@ async fn head(tcp: &mut Talk) -> String {
 }
 
 /// The body of an answer with `head`.
-async fn body(tcp: &mut Talk, head: &str) -> Vec<u8> {
+async fn body(tcp: &mut StreamingCall, head: &str) -> Vec<u8> {
     let length = head.lines().find_map(|line| line.strip_prefix("content-length: "));
     let mut body = vec![0; length.map_or(0, |length| length.parse().unwrap())];
     timeout(SOON, tcp.read_exact(&mut body)).await.unwrap().unwrap();
@@ -68,7 +67,7 @@ fn permits(count: usize) -> Arc<Semaphore> {
 }
 
 #[tokio::test]
-async fn early_hints_arrive_before_there_is_an_answer() {
+async fn early_hints_arrive_before_the_response() {
     let goes = permits(0);
     // what only the mesh says is nobody else's here, either
     let early = HINT.replace("\r\n\r\n", "\r\ncauseway-reason: denied\r\n\r\n");
@@ -88,7 +87,7 @@ async fn early_hints_arrive_before_there_is_an_answer() {
 }
 
 #[tokio::test]
-async fn early_hints_are_never_inside_another_answer() {
+async fn early_hints_never_interrupt_another_response() {
     // more than sockets take while nobody reads
     let length = 8 << 20;
     let pair = http_pair(hinting(HINT.repeat(2), length, &permits(4)).await).await;
@@ -108,7 +107,7 @@ async fn early_hints_are_never_inside_another_answer() {
 }
 
 #[tokio::test]
-async fn who_speaks_an_earlier_version_gets_the_answer_alone() {
+async fn a_client_of_an_older_http_version_gets_no_interim_responses() {
     let pair = http_pair(hinting(HINT.to_owned(), 5, &permits(1)).await).await;
     let mut tcp = talk(pair.listen).await;
     tcp.write_all(b"GET / HTTP/1.0\r\n\r\n").await.unwrap();
@@ -118,7 +117,7 @@ async fn who_speaks_an_earlier_version_gets_the_answer_alone() {
 }
 
 #[tokio::test]
-async fn who_waits_to_send_a_body_is_told_to_once() {
+async fn continue_is_sent_once() {
     let early = format!("HTTP/1.1 100 Continue\r\n\r\n{HINT}HTTP/1.1 102 Processing\r\n\r\n");
     let pair = http_pair(hinting(early, 5, &permits(1)).await).await;
     let mut tcp = talk(pair.listen).await;
@@ -135,7 +134,7 @@ async fn who_waits_to_send_a_body_is_told_to_once() {
 }
 
 #[tokio::test]
-async fn an_application_with_too_many_hints_is_answered_for_all_that() {
+async fn a_response_arrives_despite_too_many_hints() {
     let pair = http_pair(hinting(HINT.repeat(1000), 5, &permits(1)).await).await;
     let mut tcp = talk(pair.listen).await;
     tcp.write_all(b"GET / HTTP/1.1\r\nhost: a\r\n\r\n").await.unwrap();

@@ -1,4 +1,4 @@
-//! What a sidecar takes on at most, and what whoever comes then is told.
+//! Limits on streams, peers and descriptors, and the resulting refusals.
 
 use super::mesh::{SOON, ask, echo, pair, until};
 use crate::metrics::TrafficDirection::{Inbound, Outbound};
@@ -66,7 +66,7 @@ async fn a_connection_out_of_the_mesh_takes_a_descriptor_for_each_end() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_peer_beyond_the_limit_is_refused_and_comes_in_later() {
+async fn a_peer_beyond_the_limit_is_refused_and_accepted_later() {
     let pair = pair(echo(b"").await).await;
     let full = pair.server.fill_peers();
     is_refused(pair.listen).await;
@@ -77,26 +77,27 @@ async fn a_peer_beyond_the_limit_is_refused_and_comes_in_later() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_peer_that_says_no_hello_gets_one_stream_until_it_is_shown_out() {
+async fn a_peer_without_a_hello_gets_one_stream_and_is_closed() {
     let pair = pair(echo(b"").await).await;
-    let mute = pair.client.mute(&pair.cluster, 2).await;
-    let (mut first, _answer) = mute.open_bi().await.unwrap();
+    let connect_without_hello = pair.client.connect_without_hello(&pair.cluster, 2).await;
+    let (mut first, _answer) = connect_without_hello.open_bi().await.unwrap();
     // the length of a message that does not follow
     first.write_all(&[0, 0, 0, 64]).await.unwrap();
-    let second = timeout(SOON, mute.open_bi()).await.unwrap();
+    let second = timeout(SOON, connect_without_hello.open_bi()).await.unwrap();
     assert!(second.is_err(), "a second stream before the hello");
     pair.server.refused_peer("hello-timeout").await;
     assert_eq!(ask(pair.listen, b"one").await.unwrap(), b"one");
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn the_answer_to_a_hello_comes_with_room_for_streams() {
+async fn the_hello_reply_raises_the_stream_limit() {
     let mut pair = pair(echo(b"").await).await;
     let domain = pair.cluster.facts.trust_domain.clone();
     let endpoint = pair.server.endpoint.clone();
     let inbound = pair.server.stop_accepting().await;
     let accepted = async { endpoint.accept().await.unwrap().accept().unwrap().await.unwrap() };
-    let (client, server) = tokio::join!(pair.client.mute(&pair.cluster, 2), accepted);
+    let (client, server) =
+        tokio::join!(pair.client.connect_without_hello(&pair.cluster, 2), accepted);
     let (member, room) = (&inbound.membership, &inbound.transport);
     // both are of one cluster, so that either's hello does for the other
     let (said, heard) = tokio::join!(

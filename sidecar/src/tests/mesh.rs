@@ -79,14 +79,14 @@ fn tag(instance: WorkloadId) -> u64 {
 
 /// Says which instances are gone.
 #[derive(Default)]
-pub(super) struct Gone(Mutex<HashMap<(ClusterId, WorkloadId), CancellationToken>>);
+pub(super) struct FakeDiscovery(Mutex<HashMap<(ClusterId, WorkloadId), CancellationToken>>);
 
-impl Gone {
+impl FakeDiscovery {
     fn token(&self, cluster: ClusterId, instance: WorkloadId) -> CancellationToken {
         self.0.lock().unwrap().entry((cluster, instance)).or_default().clone()
     }
 
-    pub(super) fn say(&self, cluster: &Cluster, instance: u64) {
+    pub(super) fn report_gone(&self, cluster: &Cluster, instance: u64) {
         self.token(cluster.facts.id, WorkloadId(instance)).cancel();
     }
 
@@ -96,7 +96,7 @@ impl Gone {
     }
 }
 
-impl InstanceDiscovery for Gone {
+impl InstanceDiscovery for FakeDiscovery {
     fn gone(
         &self,
         cluster: ClusterId,
@@ -113,7 +113,7 @@ type Others = Arc<Mutex<BTreeMap<VipName, watch::Sender<Option<Arc<ServiceView>>
 pub(super) struct Node {
     pub(super) endpoint: OverlayEndpoint,
     pub(super) overlay: Overlay,
-    pub(super) gone: Arc<Gone>,
+    pub(super) gone: Arc<FakeDiscovery>,
     pub(super) exports: watch::Sender<Arc<InboundPolicy>>,
     pub(super) view: watch::Sender<Option<Arc<ServiceView>>>,
     pub(super) routes: watch::Sender<Arc<causeway_control::RouteCache>>,
@@ -135,7 +135,7 @@ pub(super) struct Setup<'a> {
     pub(super) instance: u64,
     pub(super) account: &'a str,
     /// Whose certificates it believes.
-    pub(super) believes: &'a [&'a Cluster],
+    pub(super) trusts: &'a [&'a Cluster],
     /// Where the application of the test's service listens.
     pub(super) upstream: Option<SocketAddr>,
     /// Whether it tells where it can be reached directly.
@@ -192,7 +192,7 @@ impl Setup<'_> {
         let overlay = self.overlay(&tasks).await;
         let (svid, bundles) = (self.cluster.svid(self.account), BundleStore::new());
         bundles
-            .replace_all(self.believes.iter().map(|cluster| cluster.bundle(&[])).collect())
+            .replace_all(self.trusts.iter().map(|cluster| cluster.bundle(&[])).collect())
             .unwrap();
         let tls =
             server_config(&svid, &bundles, &[alpn::DATA], ClientAuth::Required, None).unwrap();
@@ -201,7 +201,7 @@ impl Setup<'_> {
         let transport =
             TransportSettings { stream_receive_window, max_streams, ..config.transport.clone() };
         let endpoint = OverlayEndpoint::new(&overlay, Some(tls), &transport).unwrap();
-        let (gone, instance) = (Arc::new(Gone::default()), WorkloadId(self.instance));
+        let (gone, instance) = (Arc::new(FakeDiscovery::default()), WorkloadId(self.instance));
         let membership = Arc::new(MeshMembership {
             cluster: self.cluster.facts.id,
             trust_domain: self.cluster.facts.trust_domain.clone(),
@@ -274,7 +274,7 @@ impl Setup<'_> {
             balancers,
             routing,
             selector: CandidateSelector {
-                instance: instance,
+                instance,
                 locality: self.cluster.facts.locality.clone(),
                 subset_size: 8,
             },
@@ -342,10 +342,10 @@ impl Node {
         let (listener, addr) = application().await;
         let (client, accepted) = tokio::join!(TcpStream::connect(addr), listener.accept());
         let (outbound, (tcp, from)) = (Arc::clone(&self.outbound), accepted.unwrap());
-        let entrance = outbound.admission.clone();
+        let admission = outbound.admission.clone();
         self.tasks.spawn("captured", async move {
-            let taken = entrance.admit(tcp, from, None, None).unwrap();
-            OutsidePolicy::Pass.proxy(&entrance, taken, original).await;
+            let taken = admission.admit(tcp, from, None, None).unwrap();
+            OutsidePolicy::Pass.proxy(&admission, taken, original).await;
         });
         client.unwrap()
     }
@@ -369,7 +369,7 @@ impl Node {
     }
 
     /// A connection to `server` that says no hello.
-    pub(super) async fn mute(&self, cluster: &Cluster, server: u64) -> Connection {
+    pub(super) async fn connect_without_hello(&self, cluster: &Cluster, server: u64) -> Connection {
         let rule = ServerRule::OneOf([cluster.id("pay")].into());
         let bundles = &self.inbound.membership.bundles;
         let tls = client_config(rule, bundles, Some(&self.outbound.svid), alpn::DATA).unwrap();
@@ -394,7 +394,7 @@ impl Node {
 
     /// Whether it is known at once what `tcp`, which leads to the test's service, speaks, or that
     /// nobody waits to hear it.
-    pub(super) async fn knows_speech(&self, tcp: &TcpStream) -> bool {
+    pub(super) async fn classifies_at_once(&self, tcp: &TcpStream) -> bool {
         let mut route = OutboundRoute {
             service: service(),
             port: PortKey::tcp(80),
@@ -536,14 +536,14 @@ impl Node {
     }
 
     /// As a crash: every connection ends at once.
-    pub(super) fn vanish(&self) {
+    pub(super) fn crash(&self) {
         self.endpoint.close(CloseCode::GoingAway, "the test is over");
     }
 }
 
 impl Drop for Node {
     fn drop(&mut self) {
-        self.vanish();
+        self.crash();
         self.tasks.cancel();
     }
 }
@@ -612,13 +612,13 @@ pub(super) async fn pair_limited(
         cluster: &cluster,
         instance,
         account,
-        believes: &[],
+        trusts: &[],
         upstream,
         direct,
         window,
     };
-    let client = Setup { believes: &[&cluster], ..node(1, "web", None) }.start_with(limits).await;
-    let server = Setup { believes: &[&cluster], ..node(2, "pay", Some(upstream)) };
+    let client = Setup { trusts: &[&cluster], ..node(1, "web", None) }.start_with(limits).await;
+    let server = Setup { trusts: &[&cluster], ..node(2, "pay", Some(upstream)) };
     let server = server.start_with(limits).await;
     let mut offer = cluster.offer("pay");
     offer.endpoints = vec![cluster.endpoint(2)];

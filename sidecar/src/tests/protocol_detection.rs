@@ -1,7 +1,6 @@
-//! What is spoken on a port that does not say so: requests are found, and nothing else notices that
-//! they were looked for.
+//! Protocol detection on ports that declare no protocol.
 
-use super::access::Talk;
+use super::access::StreamingCall;
 use super::mesh::{Pair, SOON, WINDOW, application, ask, echo, pair, pair_limited, until};
 use super::requests::{Body, all, another, field, get, one, post, text, two, web};
 use crate::metrics::TrafficDirection;
@@ -65,7 +64,7 @@ async fn hears(tcp: &mut TcpStream, expected: &[u8]) {
 }
 
 #[tokio::test]
-async fn requests_are_found_in_both_versions_and_spread_one_by_one() {
+async fn both_http_versions_are_detected_and_balanced_per_request() {
     let pair = pair(web("a").await.0).await;
     let _other = another(&pair, web("b").await.0).await;
     declare(&pair, "80", &[2, 3]);
@@ -86,7 +85,7 @@ async fn requests_are_found_in_both_versions_and_spread_one_by_one() {
 }
 
 #[tokio::test]
-async fn all_else_arrives_as_it_was_said() {
+async fn other_protocols_arrive_unchanged() {
     let pair = pair(echo(b"").await).await;
     for said in [
         &b"\x16\x03\x01\x02\x00\x01"[..],
@@ -108,14 +107,14 @@ async fn all_else_arrives_as_it_was_said() {
 }
 
 #[tokio::test]
-async fn a_port_that_is_opaque_is_not_looked_at() {
+async fn an_opaque_port_skips_detection() {
     let pair = pair(web("a").await.0).await;
     declare(&pair, "80/opaque", &[2]);
     let response = one(pair.listen).await.send_request(get("/")).await.unwrap();
     assert_eq!((response.status(), field(&response, CALLER)), (StatusCode::OK, ""));
     let (listener, addr) = application().await;
     let _silent = TcpStream::connect(addr).await.unwrap();
-    assert!(pair.client.knows_speech(&listener.accept().await.unwrap().0).await);
+    assert!(pair.client.classifies_at_once(&listener.accept().await.unwrap().0).await);
 }
 
 #[tokio::test]
@@ -133,13 +132,13 @@ async fn first_bytes_may_come_one_by_one() {
 }
 
 #[tokio::test]
-async fn a_server_that_speaks_first_is_not_waited_for_twice() {
+async fn a_server_first_protocol_waits_for_detection_only_once() {
     let pair = pair(greeter().await).await;
     let (listener, addr) = application().await;
     let _silent = TcpStream::connect(addr).await.unwrap();
     let (silent, _) = listener.accept().await.unwrap();
     for knows in [false, true, true] {
-        assert_eq!(pair.client.knows_speech(&silent).await, knows);
+        assert_eq!(pair.client.classifies_at_once(&silent).await, knows);
         let mut tcp = TcpStream::connect(pair.listen).await.unwrap();
         hears(&mut tcp, b"hello").await;
         tcp.write_all(b"GET / HTTP/1.1\r\n\r\n").await.unwrap();
@@ -202,7 +201,7 @@ async fn a_first_request_may_come_at_any_moment() {
 }
 
 #[tokio::test]
-async fn a_dry_run_tells_of_connections_only_once_something_is_said() {
+async fn a_dry_run_reports_a_connection_only_once_it_has_data() {
     let (addr, connections) = web("a").await;
     let pair = pair(addr).await;
     let rules = json!([{ "action": "allow", "to": [{ "methods": ["GET"] }] }]);
@@ -230,7 +229,7 @@ async fn connections_without_requests_are_closed_after_the_idle_timeout() {
 }
 
 #[tokio::test]
-async fn a_silent_connection_ends_as_any_other() {
+async fn an_undetected_connection_ends_like_any_other() {
     let pair = pair(echo(b"").await).await;
     let tcp = TcpStream::connect(pair.listen).await.unwrap();
     let accepted = "service_connections_total{direction=\"inbound\"";
@@ -274,7 +273,7 @@ async fn rules_for_requests_hold_whatever_a_connection_looks_like() {
 }
 
 #[tokio::test]
-async fn who_says_nothing_where_only_requests_may_pass_is_given_time_for_one() {
+async fn an_http_only_port_waits_longer_for_the_first_request() {
     let pair = pair(web("a").await.0).await;
     rule(
         &pair,
@@ -301,7 +300,7 @@ async fn who_says_nothing_where_only_requests_may_pass_is_given_time_for_one() {
 }
 
 #[tokio::test]
-async fn what_a_caller_calls_a_request_does_not_get_into_a_port_that_is_opaque() {
+async fn requests_are_refused_on_an_opaque_port() {
     let (addr, connections) = web("a").await;
     let pair = pair(addr).await;
     // the caller's sidecar takes it for a port with requests
@@ -310,7 +309,7 @@ async fn what_a_caller_calls_a_request_does_not_get_into_a_port_that_is_opaque()
         "service": "pay.shop", "rules": [{ "action": "allow", "to": [{ "methods": ["POST"] }] }]
     });
     govern(&pair, "80/http", policy.clone());
-    let mut open = Talk::begin(&pair, "/").await;
+    let mut open = StreamingCall::begin(&pair, "/").await;
     govern(&pair, "80/opaque", policy);
     open.ends().await;
     let before = connections.load(Relaxed);
@@ -322,7 +321,7 @@ async fn what_a_caller_calls_a_request_does_not_get_into_a_port_that_is_opaque()
 }
 
 #[tokio::test]
-async fn bytes_that_nobody_reads_pass_where_tokens_count_only_if_the_port_is_opaque() {
+async fn with_a_jwt_policy_opaque_traffic_passes_only_on_opaque_ports() {
     let pair = pair(echo(b"").await).await;
     let (issuers, said) = (json!([super::tokens::Signer::new().named()]), b"\x16\x03\x01");
     for (port, passes) in [("80", false), ("80/http", false), ("80/opaque", true)] {

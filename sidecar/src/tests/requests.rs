@@ -1,4 +1,4 @@
-//! HTTP: each request is carried on its own, and applications at both ends notice nothing of it.
+//! HTTP requests: each is proxied on its own, transparently to both applications.
 
 use super::mesh::{Node, Pair, SOON, Setup, WINDOW, application, ask, echo, pair, until};
 use bytes::Bytes;
@@ -175,7 +175,7 @@ async fn large_bodies_arrive_whole_both_ways() {
 }
 
 #[tokio::test]
-async fn calls_of_grpc_stream_both_ways_and_end_in_trailers() {
+async fn grpc_calls_stream_both_ways_and_end_in_trailers() {
     let pair = http_pair(web("a").await.0).await;
     let mut sender = two(pair.listen).await;
     let (say, heard) = mpsc::channel::<Result<Frame<Bytes>, hyper::Error>>(1);
@@ -204,7 +204,7 @@ async fn calls_of_grpc_stream_both_ways_and_end_in_trailers() {
 }
 
 #[tokio::test]
-async fn a_connection_may_change_to_another_protocol() {
+async fn a_connection_may_upgrade_to_another_protocol() {
     let pair = http_pair(web("a").await.0).await;
     let mut sender = one(pair.listen).await;
     let mut request = get("/upgrade");
@@ -220,7 +220,7 @@ async fn a_connection_may_change_to_another_protocol() {
 }
 
 #[tokio::test]
-async fn nobody_can_pretend_to_be_the_mesh_or_somebody_else() {
+async fn mesh_and_identity_headers_cannot_be_forged() {
     let pair = http_pair(web("a").await.0).await;
     let mut sender = one(pair.listen).await;
     let mut request = get("/");
@@ -258,13 +258,13 @@ async fn the_answer_to_head_has_the_length_and_no_body() {
 }
 
 #[tokio::test]
-async fn what_is_no_request_passes_as_it_is() {
+async fn other_protocols_pass_unchanged() {
     let pair = http_pair(echo(b"").await).await;
     assert_eq!(ask(pair.listen, b"\x16\x03\x01hello").await.unwrap(), b"\x16\x03\x01hello");
 }
 
 #[tokio::test]
-async fn the_mesh_says_why_it_did_not_ask_the_application() {
+async fn local_responses_give_the_reason() {
     let closed = std::net::TcpListener::bind("127.0.0.1:0").unwrap().local_addr().unwrap();
     let pair = http_pair(closed).await;
     let mut sender = one(pair.listen).await;
@@ -299,7 +299,7 @@ async fn fickle() -> SocketAddr {
 }
 
 #[tokio::test]
-async fn a_kept_connection_that_the_application_closed_fails_no_request() {
+async fn a_closed_pooled_connection_fails_no_request() {
     let pair = http_pair(fickle().await).await;
     let mut sender = one(pair.listen).await;
     for turn in 0..100 {
@@ -317,7 +317,7 @@ pub(super) async fn another(pair: &Pair, upstream: SocketAddr) -> Node {
         cluster: &pair.cluster,
         instance: 3,
         account: "pay",
-        believes: &[&pair.cluster],
+        trusts: &[&pair.cluster],
         upstream: Some(upstream),
         direct: false,
         window: WINDOW,
@@ -357,7 +357,7 @@ pub(super) async fn crashing() -> (SocketAddr, Arc<AtomicUsize>) {
 }
 
 #[tokio::test]
-async fn an_application_that_hangs_up_is_named() {
+async fn an_application_that_closes_early_is_reported() {
     let pair = http_pair(crashing().await.0).await;
     let mut sender = one(pair.listen).await;
     let response = timeout(SOON, sender.send_request(post("/", text("x")))).await.unwrap().unwrap();
@@ -399,7 +399,7 @@ async fn silent() -> (SocketAddr, Arc<AtomicUsize>) {
 }
 
 #[tokio::test]
-async fn what_may_be_repeated_is_asked_of_another_endpoint_when_the_first_is_gone() {
+async fn an_idempotent_request_is_retried_when_its_endpoint_is_gone() {
     let (addr, count) = silent().await;
     let pair = http_pair(addr).await;
     let ask = |request| {
@@ -409,7 +409,7 @@ async fn what_may_be_repeated_is_asked_of_another_endpoint_when_the_first_is_gon
     let (repeated, told) = (ask(get("/")), ask(post("/", text("pay"))));
     until("both requests arrived", || count.load(Relaxed) >= 2).await;
     let _other = another(&pair, web("b").await.0).await;
-    pair.server.vanish();
+    pair.server.crash();
     let response = timeout(SOON, repeated).await.unwrap().unwrap();
     assert_eq!((response.status(), &field(&response, "x-asked")[..1]), (StatusCode::OK, "b"));
     let response = timeout(SOON, told).await.unwrap().unwrap();
@@ -462,7 +462,7 @@ async fn a_body_of_unknown_length_arrives_with_whatever_method() {
 }
 
 #[tokio::test]
-async fn a_request_ends_when_nobody_waits_for_its_answer() {
+async fn a_request_is_cancelled_when_its_client_leaves() {
     // an application that takes everything and says nothing
     let (listener, addr) = application().await;
     let (left, mut gone) = mpsc::channel(8);

@@ -1,4 +1,4 @@
-//! Routes: what becomes of each request is what its rule says.
+//! Route rules: matching, filters, retries, timeouts and limits.
 
 use super::mesh::{Node, Pair, SOON};
 use super::requests::{
@@ -79,7 +79,7 @@ pub(super) fn with(mut request: Request<Body>, name: &'static str, value: &str) 
 }
 
 #[tokio::test]
-async fn requests_go_where_their_rule_says_by_weight() {
+async fn requests_are_split_by_weight() {
     let pair = http_pair(web("a").await.0).await;
     let _new = canary(&pair, web("b").await.0).await;
     let split = |old: u32, new: u32| {
@@ -119,7 +119,7 @@ async fn requests_go_where_their_rule_says_by_weight() {
 }
 
 #[tokio::test]
-async fn requests_and_answers_are_changed_on_their_way() {
+async fn filters_modify_requests_and_responses() {
     let pair = http_pair(web("a").await.0).await;
     rules(
         &pair,
@@ -175,7 +175,7 @@ async fn requests_and_answers_are_changed_on_their_way() {
 }
 
 #[tokio::test]
-async fn a_path_that_no_rule_looks_at_arrives_as_it_was_written() {
+async fn a_path_that_no_rule_matches_on_arrives_unchanged() {
     let pair = http_pair(web("a").await.0).await;
     rules(&pair, &json!([{}]));
     // the second one has no normal form
@@ -220,7 +220,7 @@ pub(super) async fn scripted(
 }
 
 #[tokio::test]
-async fn failures_are_tried_again_as_the_rule_allows() {
+async fn failures_are_retried_as_the_rule_allows() {
     // every second one fails
     let (addr, asked) =
         scripted(|count, _| (Duration::ZERO, if count % 2 == 0 { 503 } else { 200 })).await;
@@ -250,7 +250,7 @@ async fn failures_are_tried_again_as_the_rule_allows() {
 }
 
 #[tokio::test]
-async fn what_hangs_up_is_asked_again() {
+async fn a_closed_connection_is_retried() {
     let (addr, asked) = crashing().await;
     let pair = http_pair(addr).await;
     rules(&pair, &json!([{ "retry": { "attempts": 2, "on": ["reset-before-response"] } }]));
@@ -262,7 +262,7 @@ async fn what_hangs_up_is_asked_again() {
 }
 
 #[tokio::test]
-async fn time_is_bounded_for_each_try_and_for_all() {
+async fn timeouts_apply_per_attempt_and_in_total() {
     let slow = |count, _: &Request<Incoming>| (if count == 0 { SOON } else { Duration::ZERO }, 200);
     let (addr, asked) = scripted(slow).await;
     let pair = http_pair(addr).await;
@@ -281,7 +281,7 @@ async fn time_is_bounded_for_each_try_and_for_all() {
 }
 
 #[tokio::test]
-async fn an_answer_that_stops_half_way_is_cut_off_where_its_end_has_a_time() {
+async fn a_stalled_response_body_ends_at_the_timeout() {
     let (listener, addr) = super::mesh::application().await;
     tokio::spawn(async move {
         let mut open = Vec::new();
@@ -325,7 +325,7 @@ async fn the_deadline_of_a_call_goes_on_to_the_next_hop() {
 }
 
 #[tokio::test]
-async fn trouble_is_made_for_those_it_is_meant_for() {
+async fn faults_are_injected_into_matching_requests() {
     let pair = http_pair(web("a").await.0).await;
     let fault = |fault: Value| {
         let mut fault = fault;
@@ -350,7 +350,7 @@ async fn trouble_is_made_for_those_it_is_meant_for() {
 }
 
 #[tokio::test]
-async fn a_rate_is_kept_and_says_when_to_come_back() {
+async fn a_rate_limit_is_enforced_with_retry_after() {
     let pair = http_pair(web("a").await.0).await;
     rules(&pair, &json!([{ "rateLimit": { "requestsPerSecond": 1, "burst": 3 } }]));
     let mut sender = one(pair.listen).await;
@@ -370,7 +370,7 @@ async fn a_rate_is_kept_and_says_when_to_come_back() {
 }
 
 #[tokio::test]
-async fn a_backend_that_fails_is_left_alone_and_probed() {
+async fn the_circuit_breaker_opens_and_probes() {
     let (addr, asked) =
         scripted(|count, _| (Duration::ZERO, if count < 3 { 500 } else { 200 })).await;
     let pair = http_pair(addr).await;
@@ -394,7 +394,7 @@ async fn a_backend_that_fails_is_left_alone_and_probed() {
 }
 
 #[tokio::test]
-async fn only_so_many_requests_are_under_way() {
+async fn concurrent_requests_are_limited() {
     let (addr, asked) = scripted(|_, request| {
         (Duration::from_millis(if request.uri().path() == "/slow" { 500 } else { 0 }), 200)
     })
@@ -422,7 +422,7 @@ async fn only_so_many_requests_are_under_way() {
 }
 
 #[tokio::test]
-async fn only_so_many_connections_are_open_whose_requests_are_not_looked_at() {
+async fn opaque_connections_are_limited() {
     let pair = super::mesh::pair(web("a").await.0).await;
     super::protocol_detection::declare(&pair, "80/opaque", &[2]);
     let asks = async || {
@@ -442,7 +442,7 @@ async fn only_so_many_connections_are_open_whose_requests_are_not_looked_at() {
 }
 
 #[tokio::test]
-async fn another_endpoint_is_asked_when_the_first_takes_long() {
+async fn a_slow_request_is_hedged() {
     let long = Duration::from_millis(700);
     let slow =
         move |count, _: &Request<Incoming>| (if count == 0 { long } else { Duration::ZERO }, 200);
@@ -486,7 +486,7 @@ async fn requests_of_a_session_go_to_one_endpoint() {
 }
 
 #[tokio::test]
-async fn copies_of_requests_go_elsewhere_and_nobody_waits_for_them() {
+async fn mirrored_requests_do_not_delay_the_original() {
     let pair = http_pair(web("a").await.0).await;
     let (addr, copied) =
         scripted(|_, request| (SOON, u16::from(request.method() == "POST") + 200)).await;
@@ -509,7 +509,7 @@ async fn copies_of_requests_go_elsewhere_and_nobody_waits_for_them() {
 }
 
 #[tokio::test]
-async fn no_more_requests_are_under_way_than_are_answered_without_a_queue() {
+async fn adaptive_concurrency_limits_requests_in_flight() {
     let (addr, _) = scripted(|_, _| (Duration::from_millis(500), 200)).await;
     let pair = http_pair(addr).await;
     rules(&pair, &json!([{ "adaptiveConcurrency": true }]));
@@ -526,7 +526,7 @@ async fn no_more_requests_are_under_way_than_are_answered_without_a_queue() {
 }
 
 #[tokio::test]
-async fn connections_go_where_requests_would() {
+async fn opaque_connections_follow_the_route() {
     let pair = http_pair(super::mesh::echo(b"a").await).await;
     let _new = canary(&pair, super::mesh::echo(b"b").await).await;
     rules(&pair, &json!([{ "backendRefs": [{ "name": "new.shop" }] }]));

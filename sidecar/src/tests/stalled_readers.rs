@@ -1,4 +1,4 @@
-//! Streams whose readers stand still, and others beside them.
+//! Stalled stream readers must not block other streams.
 
 use super::mesh::{Pair, SOON, ask, pair_limited};
 use std::net::SocketAddr;
@@ -81,7 +81,7 @@ async fn goes_on(pair: &Pair) {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn applications_that_stop_reading_their_downloads_stall_nobody_else() {
+async fn stalled_downloads_block_no_other_stream() {
     let moved = Arc::default();
     let pair = pair_limited(application(&moved).await, false, WINDOW, ROOM).await;
     let mut paused: Vec<TcpStream> = Vec::new();
@@ -101,7 +101,7 @@ async fn applications_that_stop_reading_their_downloads_stall_nobody_else() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn uploads_that_an_application_does_not_read_stall_nobody_else() {
+async fn stalled_uploads_block_no_other_stream() {
     let moved = Arc::default();
     let pair = pair_limited(application(&moved).await, false, WINDOW, ROOM).await;
     for _ in 0..STALLED {
@@ -114,7 +114,7 @@ async fn uploads_that_an_application_does_not_read_stall_nobody_else() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn an_application_that_stood_still_gets_what_came_meanwhile_and_after() {
+async fn a_stalled_reader_receives_everything_when_it_resumes() {
     let socket = short();
     socket.bind("127.0.0.1:0".parse().unwrap()).unwrap();
     let listener = socket.listen(1).unwrap();

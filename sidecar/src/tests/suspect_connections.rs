@@ -1,4 +1,4 @@
-//! Connections that nothing is heard of although the gateways answer.
+//! Peer connections that receive nothing although gateways are reachable.
 
 use super::mesh::{Pair, SOON, ask, echo, pair, until};
 use crate::metrics::TrafficDirection::{Inbound, Outbound};
@@ -29,7 +29,7 @@ async fn a_connection_that_the_peer_forgot_is_replaced() {
     let first = up(&pair).unwrap();
     pair.forwarder.cut(true);
     // its goodbye is lost, and with it all that it knows of the connection
-    pair.server.gone.say(&pair.cluster, 1);
+    pair.server.gone.report_gone(&pair.cluster, 1);
     until("the server's end of the connection", || pair.server.endpoint.open_connections() == 0)
         .await;
     pair.server.gone.back(&pair.cluster, 1);
@@ -49,7 +49,7 @@ async fn a_connection_that_the_peer_forgot_is_replaced() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn streams_of_a_connection_in_doubt_go_on_when_it_answers() {
+async fn streams_of_a_suspect_connection_continue_when_it_recovers() {
     let pair = pair(echo(b"=").await).await;
     let mut old = TcpStream::connect(pair.listen).await.unwrap();
     assert_eq!(read_one(&mut old).await, b'=');
@@ -72,7 +72,7 @@ async fn streams_of_a_connection_in_doubt_go_on_when_it_answers() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_stall_shorter_than_the_doubt_replaces_nothing() {
+async fn a_short_stall_replaces_no_connection() {
     let pair = pair(echo(b"=").await).await;
     assert_eq!(ask(pair.listen, b"one").await.unwrap(), b"=one");
     let first = up(&pair).unwrap();

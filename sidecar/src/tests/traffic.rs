@@ -1,4 +1,4 @@
-//! Bytes: all of them, in order, no more than fit, over many streams.
+//! TCP traffic: completeness, order, back-pressure and many streams.
 
 use super::mesh::{SOON, Setup, WINDOW, application, ask, echo, pair, pair_of, pair_with, until};
 use crate::metrics::TrafficDirection::{Inbound, Outbound};
@@ -134,7 +134,7 @@ async fn a_thousand_streams_share_one_connection() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn peers_of_a_cluster_find_the_direct_way() {
+async fn peers_of_a_cluster_use_the_direct_path() {
     let pair = pair_of(echo(b"").await, true).await;
     assert_eq!(ask(pair.listen, b"hello").await.unwrap(), b"hello");
     until("the direct way", || {
@@ -142,7 +142,7 @@ async fn peers_of_a_cluster_find_the_direct_way() {
     })
     .await;
     assert_eq!(ask(pair.listen, b"again").await.unwrap(), b"again");
-    pair.server.vanish();
+    pair.server.crash();
     until("its end", || !pair.client.overlay.is_direct(WorkloadId(2))).await;
 }
 
@@ -154,7 +154,7 @@ async fn connections_spread_over_endpoints_and_move_when_one_ends() {
         cluster: &pair.cluster,
         instance: 3,
         account: "pay",
-        believes: &[&pair.cluster],
+        trusts: &[&pair.cluster],
         upstream: Some(echo(b"3").await),
         direct: false,
         window: WINDOW,
@@ -166,7 +166,7 @@ async fn connections_spread_over_endpoints_and_move_when_one_ends() {
     pair.client.learns(vec![offer]);
     // the second connection begins to warm up the other endpoint
     until_spread(pair.listen).await;
-    third.vanish();
+    third.crash();
     drop(third);
     for _ in 0..20 {
         let answer = ask(pair.listen, b"").await.unwrap();
@@ -188,7 +188,7 @@ async fn until_spread(listen: std::net::SocketAddr) {
 const SMALL: u32 = 64 << 10;
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn what_the_window_had_no_room_for_is_said_after_the_answer() {
+async fn data_blocked_by_flow_control_is_sent_after_the_reply() {
     let pair = pair_with(echo(b"").await, false, SMALL).await;
     for length in [256 << 10, SMALL as usize, (SMALL as usize) - 8] {
         let sent = pattern(length);
@@ -200,7 +200,7 @@ async fn what_the_window_had_no_room_for_is_said_after_the_answer() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_second_attempt_says_all_again_and_ends() {
+async fn a_second_attempt_replays_the_data_and_the_fin() {
     let closed = std::net::TcpListener::bind("127.0.0.1:0").unwrap().local_addr().unwrap();
     let pair = pair_with(closed, false, SMALL).await;
     let _third = Setup {
@@ -208,7 +208,7 @@ async fn a_second_attempt_says_all_again_and_ends() {
         cluster: &pair.cluster,
         instance: 3,
         account: "pay",
-        believes: &[&pair.cluster],
+        trusts: &[&pair.cluster],
         upstream: Some(echo(b"").await),
         direct: false,
         window: SMALL,

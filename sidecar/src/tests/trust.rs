@@ -1,4 +1,4 @@
-//! Who may serve, who may call, and what an application sees when they may not.
+//! Identity checks and exports, and what the application sees when they fail.
 
 use super::mesh::{
     Cluster, Forwarder, Node, SOON, Setup, WINDOW, application, ask, echo, pair, until,
@@ -20,7 +20,7 @@ async fn is_refused(listen: SocketAddr) {
 }
 
 /// A client in one cluster and a server in another, which exports its service under a handle.
-struct Two {
+struct TwoClusters {
     phx: Cluster,
     iad: Cluster,
     client: Node,
@@ -31,7 +31,7 @@ struct Two {
 
 const HANDLE: ServiceHandle = ServiceHandle(77);
 
-async fn two(upstream: SocketAddr) -> Two {
+async fn two(upstream: SocketAddr) -> TwoClusters {
     let (iad, phx) = (Cluster::new("iad", 1), Cluster::new("phx", 2));
     let forwarder = Forwarder::start(&[&iad, &phx]);
     forwarder.export(HANDLE, 9);
@@ -41,7 +41,7 @@ async fn two(upstream: SocketAddr) -> Two {
         cluster,
         instance,
         account,
-        believes: &both,
+        trusts: &both,
         upstream,
         direct: true,
         window: WINDOW,
@@ -52,11 +52,11 @@ async fn two(upstream: SocketAddr) -> Two {
     offer.handle = Some(HANDLE);
     client.learns(vec![offer]);
     let listen = client.listen();
-    Two { client, server, listen, iad, phx, _forwarder: forwarder }
+    TwoClusters { client, server, listen, iad, phx, _forwarder: forwarder }
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn an_export_is_what_lets_another_cluster_in() {
+async fn another_cluster_needs_an_export() {
     let (listener, addr) = application().await;
     let two = two(addr).await;
     is_refused(two.listen).await;
@@ -114,7 +114,7 @@ async fn a_server_that_may_not_serve_is_not_used() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn what_cannot_be_reached_is_reset_with_its_reason() {
+async fn an_unreachable_service_causes_a_reset_with_a_reason() {
     let pair = pair(echo(b"").await).await;
     pair.client.learns(vec![]);
     is_refused(pair.listen).await;
@@ -141,7 +141,7 @@ async fn what_cannot_be_reached_is_reset_with_its_reason() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn an_application_that_refuses_is_asked_elsewhere_and_loses_nothing() {
+async fn a_refused_connection_is_retried_elsewhere_without_data_loss() {
     let closed = std::net::TcpListener::bind("127.0.0.1:0").unwrap().local_addr().unwrap();
     let pair = pair(closed).await;
     is_refused(pair.listen).await;
@@ -157,7 +157,7 @@ async fn an_application_that_refuses_is_asked_elsewhere_and_loses_nothing() {
         cluster: &pair.cluster,
         instance: 3,
         account: "pay",
-        believes: &[&pair.cluster],
+        trusts: &[&pair.cluster],
         upstream: Some(echo(b"").await),
         direct: false,
         window: WINDOW,

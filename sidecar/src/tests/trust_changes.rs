@@ -1,4 +1,4 @@
-//! Live connections when whom a sidecar believes changes.
+//! Open connections when trust bundles change.
 
 use super::mesh::{
     Cluster, Forwarder, Node, Pair, SOON, Setup, WINDOW, application, ask, echo, pair,
@@ -40,7 +40,7 @@ fn target(pair: &Pair) -> PeerTarget {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_caller_that_is_revoked_is_cut_at_once() {
+async fn a_revoked_client_is_disconnected_at_once() {
     let (listener, addr) = application().await;
     let pair = pair(addr).await;
     let (mut client, mut server) = connected(&listener, pair.listen).await;
@@ -83,7 +83,7 @@ async fn a_server_that_is_revoked_is_left_at_once_and_not_used_again() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_sidecar_whose_own_svid_is_revoked_ends_what_it_has_itself() {
+async fn a_revoked_sidecar_closes_its_own_connections() {
     let (listener, addr) = application().await;
     let pair = pair(addr).await;
     let (mut client, mut server) = connected(&listener, pair.listen).await;
@@ -120,7 +120,7 @@ async fn linked(upstream: SocketAddr) -> (Cluster, Cluster, Node, Node, SocketAd
         cluster,
         instance,
         account,
-        believes: &both,
+        trusts: &both,
         upstream,
         direct: false,
         window: WINDOW,
@@ -154,11 +154,11 @@ async fn a_link_that_is_removed_ends_its_connections_on_either_side() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn whoever_is_gone_is_not_watched_any_more() {
+async fn closed_connections_are_no_longer_monitored() {
     let pair = pair(echo(b"").await).await;
     assert_eq!(ask(pair.listen, b"hello").await.unwrap(), b"hello");
     assert_eq!((pair.client.trust().monitored(), pair.server.trust().monitored()), (1, 1));
-    pair.client.vanish();
+    pair.client.crash();
     super::mesh::until("nobody is watched", || {
         pair.client.trust().monitored() + pair.server.trust().monitored() == 0
     })

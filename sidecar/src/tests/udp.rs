@@ -1,4 +1,4 @@
-//! Flows of UDP between two sidecars.
+//! UDP flows between two sidecars.
 
 use super::mesh::{Cluster, Forwarder, Node, SOON, Setup, WINDOW, ask, echo, until};
 use crate::metrics::TrafficDirection::{Inbound, Outbound};
@@ -37,7 +37,7 @@ fn nobody() -> SocketAddr {
 
 /// A client's sidecar and those of servers, each with its application, and where the first takes
 /// datagrams.
-struct World {
+struct UdpMesh {
     client: Node,
     servers: Vec<Node>,
     cluster: Cluster,
@@ -45,16 +45,16 @@ struct World {
     listen: SocketAddr,
 }
 
-async fn world(upstreams: &[Option<SocketAddr>], limits: &str) -> World {
+async fn world(upstreams: &[Option<SocketAddr>], limits: &str) -> UdpMesh {
     let cluster = Cluster::new("iad", 1);
     let forwarder = Forwarder::start(&[&cluster]);
-    let believes = [&cluster];
+    let trusts = [&cluster];
     let node = |instance, account, upstream| Setup {
         forwarder: &forwarder,
         cluster: &cluster,
         instance,
         account,
-        believes: &believes,
+        trusts: &trusts,
         upstream,
         direct: false,
         window: WINDOW,
@@ -67,7 +67,7 @@ async fn world(upstreams: &[Option<SocketAddr>], limits: &str) -> World {
     }
     client.learns(vec![offer]);
     let listen = client.listen_udp(PORT);
-    World { client, servers, listen, cluster, forwarder }
+    UdpMesh { client, servers, listen, cluster, forwarder }
 }
 
 /// An application that sends to `addr`.
@@ -154,7 +154,7 @@ async fn the_usual_payload_takes_no_stream() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn all_that_is_said_at_once_arrives() {
+async fn a_burst_arrives_completely() {
     let (app, _) = udp_echo(b"").await;
     let world = world(&[Some(app)], "").await;
     let socket = caller(world.listen).await;
@@ -190,7 +190,7 @@ async fn many_flows_get_their_own_answers() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_quiet_flow_ends_on_both_sides_and_what_comes_later_begins_another() {
+async fn an_idle_flow_ends_on_both_sides_and_later_data_starts_another() {
     let (app, callers) = udp_echo(b"").await;
     let world = world(&[Some(app)], "udp-idle-timeout = \"1s\"").await;
     let socket = caller(world.listen).await;
@@ -204,7 +204,7 @@ async fn a_quiet_flow_ends_on_both_sides_and_what_comes_later_begins_another() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn what_is_not_served_is_refused_and_not_asked_for_each_payload() {
+async fn an_unserved_port_is_refused_once_for_many_payloads() {
     let world = world(&[None], "").await;
     let socket = caller(world.listen).await;
     socket.send(b"anybody?").await.unwrap();
@@ -230,7 +230,7 @@ async fn datagrams_and_connections_do_not_reach_each_others_ports() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_flow_ends_when_its_peer_may_not_have_it_any_more() {
+async fn a_flow_ends_when_authorization_is_revoked() {
     let (app, _) = udp_echo(b"").await;
     let world = world(&[Some(app)], "").await;
     let socket = caller(world.listen).await;
@@ -245,7 +245,7 @@ async fn a_flow_ends_when_its_peer_may_not_have_it_any_more() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn where_no_application_listens_another_endpoint_gets_what_follows() {
+async fn later_payloads_go_elsewhere_if_nothing_listens() {
     let (app, _) = udp_echo(b"two:").await;
     let lonely = world(&[Some(nobody())], "").await;
     let socket = caller(lonely.listen).await;
@@ -267,7 +267,7 @@ async fn an_endpoint_that_is_gone_is_replaced_by_another() {
     assert_eq!(insist(&socket, b"one").await, b"one");
     let open = |node: &Node| node.metric("udp_flows_open{direction=\"inbound\"}");
     let used = world.servers.iter().position(|server| open(server) == 1).expect("a flow");
-    world.servers[used].vanish();
+    world.servers[used].crash();
     world.client.ended(Outbound, "going-away", 1).await;
     assert_eq!(insist(&socket, b"two").await, b"two");
     assert_eq!(open(&world.servers[1 - used]), 1);
@@ -292,7 +292,7 @@ async fn a_flood_of_flows_is_bounded() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn what_waits_for_a_connection_is_bounded_and_keeps_its_order() {
+async fn queued_payloads_are_bounded_and_keep_their_order() {
     let (app, _) = udp_echo(b"").await;
     // nobody gives up while the machine is slow to fill the queue, and not after an attempt's
     // second: there is one endpoint only

@@ -178,7 +178,7 @@ mod tests {
     }
 
     #[test]
-    fn what_was_said_is_said_again_until_it_is_accepted() {
+    fn sent_payloads_are_replayed_until_accepted() {
         let budget = OutboxBudget::default();
         let outbox = FlowOutbox::new(&budget, SentPayloads::Retain);
         assert!(outbox.push(b"one") && outbox.push(b"two"));
@@ -199,7 +199,7 @@ mod tests {
     }
 
     #[test]
-    fn what_waits_is_bounded_for_one_flow_and_for_all() {
+    fn the_queue_is_bounded_per_flow_and_in_total() {
         let budget = OutboxBudget::default();
         let small = FlowOutbox::new(&budget, SentPayloads::Discard);
         let fit = (0..).take_while(|_| small.push(b"")).count();

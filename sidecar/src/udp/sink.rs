@@ -124,7 +124,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn quiet_time_is_that_since_the_last_payload() {
+    fn idle_time_counts_from_the_last_payload() {
         let now = Instant::now().checked_sub(Duration::from_secs(10)).unwrap();
         let activity = FlowActivity::new(now);
         assert!(activity.idle_for() >= Duration::from_secs(10));

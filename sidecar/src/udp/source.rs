@@ -174,7 +174,7 @@ mod tests {
     use causeway_capture::bind_transparent;
 
     #[tokio::test]
-    async fn a_socket_that_answers_takes_a_descriptor_while_a_flow_uses_it() {
+    async fn a_reply_socket_takes_a_descriptor_while_a_flow_uses_it() {
         let bound = match bind_transparent("127.0.0.1:0".parse().unwrap()) {
             Ok(bound) => bound,
             Err(error) => return println!("skipped: {error}"),

@@ -173,7 +173,7 @@ mod tests {
     }
 
     #[test]
-    fn numbers_are_used_in_turn_and_never_twice() {
+    fn flow_ids_rotate_and_are_unique() {
         let (table, sink) = (FlowTable::default(), sink(&UdpMetrics::default()));
         let first = table.allocate(&sink).unwrap();
         let second = table.allocate(&sink).unwrap();
@@ -192,7 +192,7 @@ mod tests {
     }
 
     #[test]
-    fn there_are_as_many_places_as_numbers() {
+    fn all_flow_ids_can_be_used() {
         let (table, sink) = (FlowTable::default(), sink(&UdpMetrics::default()));
         let all: Vec<FlowSlot> = std::iter::from_fn(|| table.allocate(&sink)).collect();
         assert_eq!(all.len(), 1 << 16);
@@ -201,7 +201,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_for_no_flow_is_counted() {
+    fn datagrams_for_unknown_flows_are_counted() {
         let metrics = UdpMetrics::default();
         let (table, sink) = (FlowTable::default(), sink(&metrics));
         let place = table.allocate(&sink).unwrap();

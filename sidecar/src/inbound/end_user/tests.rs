@@ -58,7 +58,7 @@ fn believers(
 }
 
 #[tokio::test]
-async fn the_end_user_is_whom_a_believed_token_names() {
+async fn a_trusted_token_identifies_the_end_user() {
     let ann = Signer::new();
     let policy = policy(&[("enforce", json!([ann.named()]))]);
     let token = ann.token(NOW + 60, &json!({ "sub": "ann", "groups": ["a", "b"] }));
@@ -77,7 +77,7 @@ async fn the_end_user_is_whom_a_believed_token_names() {
 }
 
 #[tokio::test]
-async fn a_request_without_a_token_speaks_for_nobody_and_one_with_a_bad_token_is_refused() {
+async fn no_token_means_no_user_and_an_invalid_one_is_refused() {
     let (ann, eve) = (Signer::new(), Signer::new());
     let policy = policy(&[("enforce", json!([ann.named()]))]);
     let good = format!("Bearer {}", ann.token(NOW + 60, &json!({})));
@@ -108,7 +108,7 @@ async fn a_request_without_a_token_speaks_for_nobody_and_one_with_a_bad_token_is
 }
 
 #[tokio::test]
-async fn only_policies_that_name_the_issuer_believe_its_token() {
+async fn only_policies_that_name_the_issuer_trust_its_token() {
     let (ann, eve) = (Signer::new(), Signer::new());
     let mut elsewhere = eve.named();
     elsewhere["issuer"] = json!("https://else.example");
@@ -134,14 +134,14 @@ async fn only_policies_that_name_the_issuer_believe_its_token() {
 }
 
 #[tokio::test]
-async fn keys_that_cannot_be_read_have_signed_nothing() {
+async fn unparsable_keys_verify_no_token() {
     let jwt = json!([{ "issuer": ISSUER, "jwks": "{}" }]);
     let token = format!("Bearer {}", Signer::new().token(NOW + 60, &json!({})));
     assert_eq!(believers(&policy(&[("enforce", jwt)]), &token), Err("unknown-key"));
 }
 
 #[tokio::test]
-async fn what_was_checked_is_forgotten_when_it_expires_and_when_the_policy_changes() {
+async fn cached_tokens_are_dropped_on_expiry_and_policy_change() {
     let (ann, eve) = (Signer::new(), Signer::new());
     let (first, second) = (
         policy(&[("enforce", json!([ann.named()]))]),
@@ -234,7 +234,7 @@ async fn requests_pass_while_an_issuer_changes_its_keys() {
 }
 
 #[tokio::test]
-async fn a_token_no_longer_counts_when_its_issuer_takes_the_key_back_but_what_it_began_goes_on() {
+async fn a_withdrawn_key_rejects_new_requests_but_not_open_ones() {
     let (old, new) = (Signer::called("old"), Signer::called("new"));
     let login = Login::start(&[&old]).await;
     let users = asking(Some(login.ca_file()), PACE);
@@ -270,7 +270,7 @@ async fn a_token_no_longer_counts_when_its_issuer_takes_the_key_back_but_what_it
 }
 
 #[tokio::test]
-async fn what_goes_on_does_not_end_when_its_issuer_publishes_the_keys_from_now_on() {
+async fn open_requests_survive_a_switch_to_published_keys() {
     let ann = Signer::called("a");
     let users = users();
     let request = fields(&[&format!("Bearer {}", ann.token(NOW + 60, &json!({})))]);
@@ -285,7 +285,7 @@ async fn what_goes_on_does_not_end_when_its_issuer_publishes_the_keys_from_now_o
 }
 
 #[tokio::test]
-async fn without_keys_no_token_counts_and_with_the_last_ones_the_issuer_may_be_gone() {
+async fn tokens_need_fetched_keys_which_outlive_the_issuer() {
     let ann = Signer::called("a");
     let login = Login::start(&[&ann]).await;
     login.say("500 No", "");
@@ -308,7 +308,7 @@ async fn without_keys_no_token_counts_and_with_the_last_ones_the_issuer_may_be_g
 }
 
 #[tokio::test]
-async fn a_token_waits_for_keys_that_are_under_way_though_another_policy_has_some_of_its_issuer() {
+async fn a_token_waits_for_a_pending_fetch_despite_other_keys_of_its_issuer() {
     let (old, new) = (Signer::called("old"), Signer::called("new"));
     let login = Login::start(&[&new]).await;
     let token = new.token(NOW + 60, &json!({ "sub": "ann" }));
@@ -333,7 +333,7 @@ async fn a_token_waits_for_keys_that_are_under_way_though_another_policy_has_som
 }
 
 #[tokio::test]
-async fn no_token_counts_when_its_issuer_takes_back_the_last_key() {
+async fn no_token_is_valid_after_the_last_key_is_withdrawn() {
     let ann = Signer::called("a");
     let login = Login::start(&[&ann]).await;
     let users = asking(Some(login.ca_file()), PACE);
@@ -378,7 +378,7 @@ async fn keys_are_fetched_before_a_request_comes_and_stay_when_a_policy_changes(
 }
 
 #[tokio::test]
-async fn rules_can_ask_for_claims_inside_of_others() {
+async fn rules_can_match_nested_claims() {
     let ann = Signer::new();
     let policy = policy(&[("enforce", json!([ann.named()]))]);
     let token = ann.token(NOW + 60, &json!({ "realm_access": { "roles": ["a", "b"] } }));

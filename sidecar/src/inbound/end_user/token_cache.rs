@@ -108,7 +108,7 @@ mod tests {
     }
 
     #[test]
-    fn a_token_is_known_until_it_expires_and_to_its_service_alone() {
+    fn a_token_is_cached_per_service_until_it_expires() {
         let mut recent = TokenCache::default();
         recent.put(of("a"), &user(100, 1));
         assert!(recent.get(&of("a"), 99).is_some() && recent.get(&of("b"), 99).is_none());
@@ -118,7 +118,7 @@ mod tests {
     }
 
     #[test]
-    fn memory_is_bounded_and_who_comes_often_stays() {
+    fn memory_is_bounded_and_frequent_users_stay() {
         let mut recent = TokenCache::default();
         for number in 0..10_000 {
             recent.put(of(&number.to_string()), &user(100, 1_000));
@@ -131,7 +131,7 @@ mod tests {
     }
 
     #[test]
-    fn a_token_that_is_remembered_twice_counts_once() {
+    fn a_token_cached_twice_counts_once() {
         let mut recent = TokenCache::default();
         recent.put(of("a"), &user(100, 1));
         let bytes = recent.bytes;

@@ -75,7 +75,7 @@ fn chosen(view: &ServiceView, without: &[u64]) -> Vec<u64> {
 const UP: Health = Health::Healthy;
 
 #[test]
-fn nearer_goes_first_and_spills_over() {
+fn nearer_tiers_come_first_and_spill_over() {
     let near = offer(1, "east/1", vec![endpoint(1, "east/1", 1, UP), endpoint(2, "east/2", 1, UP)]);
     let far = offer(2, "west/1", vec![endpoint(3, "west/1", 1, UP), endpoint(4, "west/2", 1, UP)]);
     let view = view(vec![far, near]);
@@ -86,7 +86,7 @@ fn nearer_goes_first_and_spills_over() {
 }
 
 #[test]
-fn what_does_not_take_requests_is_left_out() {
+fn unavailable_endpoints_are_left_out() {
     let endpoints = vec![
         endpoint(1, "east/1", 1, Health::Draining),
         endpoint(2, "east/1", 1, Health::Unhealthy),
@@ -123,7 +123,7 @@ fn unhealthy_ones_are_candidates_and_those_that_drain_are_not() {
 }
 
 #[test]
-fn a_silent_link_comes_last() {
+fn a_stale_link_comes_last() {
     let mut silent = offer(1, "east/1", vec![endpoint(1, "east/1", 1, UP)]);
     silent.stale_for = Some(3);
     let far = offer(2, "west/1", vec![endpoint(2, "west/1", 1, UP)]);
@@ -133,7 +133,7 @@ fn a_silent_link_comes_last() {
 }
 
 #[test]
-fn the_gateway_picks_before_endpoints_are_known_and_when_none_of_them_will_do() {
+fn the_gateway_picks_without_endpoints_and_as_a_last_resort() {
     let mut unknown = offer(1, "east/1", vec![]);
     (unknown.handle, unknown.healthy) = (Some(ServiceHandle(77)), 5);
     assert_eq!(chosen(&view(vec![unknown.clone()]), &[]), [77]);
@@ -146,7 +146,7 @@ fn the_gateway_picks_before_endpoints_are_known_and_when_none_of_them_will_do() 
 }
 
 #[test]
-fn sidecars_keep_to_different_endpoints() {
+fn sidecars_use_different_subsets() {
     let endpoints = (0..16).map(|n| endpoint(1000 + n, "east/1", 1, UP)).collect();
     let view = view(vec![offer(1, "east/1", endpoints)]);
     let mut uses: BTreeMap<PeerTarget, u32> = BTreeMap::new();
@@ -169,7 +169,7 @@ fn sidecars_keep_to_different_endpoints() {
 }
 
 #[test]
-fn elsewhere_the_shorter_path_goes_first() {
+fn among_remote_clusters_the_shorter_path_comes_first() {
     let offers = vec![
         offer(1, "west/1", vec![endpoint(1, "west/1", 1, UP)]),
         offer(2, "north/1", vec![endpoint(2, "north/1", 1, UP)]),
@@ -187,7 +187,7 @@ fn elsewhere_the_shorter_path_goes_first() {
 }
 
 #[test]
-fn those_that_take_nothing_are_shown_in_proportion() {
+fn unhealthy_endpoints_are_included_in_proportion() {
     let endpoints =
         (0..30).map(|n| endpoint(n, "east/1", 1, if n < 20 { UP } else { Health::Unhealthy }));
     let endpoints = endpoints.chain([endpoint(99, "east/1", 1, Health::Draining)]).collect();

@@ -158,7 +158,7 @@ mod tests {
     }
 
     #[test]
-    fn the_cluster_knows_whose_an_address_is_now() {
+    fn reverse_dns_decides_who_owns_an_address() {
         let of = |owner: AddressOwner, known: Option<bool>| {
             let known =
                 known.map(|is_pod| AddressOrigin { service: "db.shop".parse().unwrap(), is_pod });

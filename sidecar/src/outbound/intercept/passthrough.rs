@@ -96,7 +96,7 @@ mod tests {
     use tokio::net::TcpListener;
 
     #[tokio::test]
-    async fn the_far_end_is_asked_whether_it_is_there() {
+    async fn passthrough_connections_use_keepalive() {
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
         let upstream =
             connect(listener.local_addr().unwrap(), Duration::from_secs(20)).await.unwrap();

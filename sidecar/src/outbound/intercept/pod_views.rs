@@ -208,7 +208,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_connection_to_a_pod_goes_to_that_pod_also_after_it_has_started_anew() {
+    async fn a_pod_address_follows_the_pod_across_restarts() {
         let cluster = Arc::new(Cluster { endpoints: watch::channel(None).0, at: Mutex::default() });
         cluster.sender(Some(3), &[1, 2]);
         let names = NameTable::new(Arc::clone(&cluster) as _, 8, mpsc::channel(1).0);

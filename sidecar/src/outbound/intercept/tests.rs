@@ -1,4 +1,4 @@
-//! Captured connections while no gateway has answered yet.
+//! Captured connections before the sidecar has joined.
 
 use super::*;
 use crate::config::{OutsidePolicy, SidecarLimits};
@@ -82,7 +82,7 @@ async fn is_reset(stream: &mut TcpStream) {
 }
 
 #[tokio::test]
-async fn what_is_outside_the_mesh_needs_no_gateway_and_the_rest_waits_within_bounds() {
+async fn passthrough_needs_no_gateway_and_mesh_traffic_waits_with_a_timeout() {
     let limits = SidecarLimits {
         connect_timeout: ConfigDuration(Duration::from_millis(300)),
         ..SidecarLimits::default()
@@ -99,7 +99,7 @@ async fn what_is_outside_the_mesh_needs_no_gateway_and_the_rest_waits_within_bou
 }
 
 #[tokio::test]
-async fn what_was_carried_counts_however_the_connection_ends() {
+async fn passthrough_bytes_are_counted_however_it_ends() {
     let world = World::new(SidecarLimits::default()).await;
     let (mut client, server) = world.talk().await;
     server.set_zero_linger().unwrap();
@@ -110,7 +110,7 @@ async fn what_was_carried_counts_however_the_connection_ends() {
 }
 
 #[tokio::test]
-async fn what_was_said_before_a_reset_leaves_the_mesh_before_it() {
+async fn passthrough_delivers_data_before_a_reset() {
     let world = World::new(SidecarLimits::default()).await;
     for from_client in [true, false] {
         let (client, server) = world.talk().await;
@@ -130,7 +130,7 @@ async fn what_was_said_before_a_reset_leaves_the_mesh_before_it() {
 }
 
 #[tokio::test]
-async fn a_connection_out_of_the_mesh_that_carries_nothing_ends() {
+async fn an_idle_passthrough_connection_ends() {
     let limits = SidecarLimits {
         idle_timeout: ConfigDuration(Duration::from_millis(400)),
         ..SidecarLimits::default()

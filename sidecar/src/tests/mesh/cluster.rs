@@ -1,4 +1,4 @@
-//! A cluster of the tests: its identities, and what it offers.
+//! A test cluster: its identities and offers.
 
 use super::{CID_SECRET, ports, tag};
 use causeway_identity::{ClusterCa, KeyPair, Svid, SvidSource, TrustBundle};

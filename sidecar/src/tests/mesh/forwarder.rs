@@ -1,4 +1,4 @@
-//! What lies between the test's sidecars.
+//! Forwards packets between the test's sidecars, in place of a gateway.
 
 use super::{Cluster, PROBE_SECRET, tag};
 use causeway_model::{ClusterId, ServiceHandle, WorkloadId};

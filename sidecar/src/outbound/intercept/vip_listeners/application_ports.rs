@@ -90,7 +90,7 @@ mod tests {
     use std::net::{SocketAddr, TcpListener};
 
     #[test]
-    fn a_port_is_left_to_the_application_that_serves_on_it_until_it_listens() {
+    fn a_served_port_is_reserved_until_the_application_listens() {
         let listener = TcpListener::bind("127.0.0.1:0").unwrap();
         let addr = listener.local_addr().unwrap();
         let ports = ApplicationPorts::new(vec![(addr, Transport::Tcp)]);
@@ -108,7 +108,7 @@ mod tests {
     }
 
     #[test]
-    fn a_port_on_which_a_program_was_seen_is_left_to_it_while_it_restarts() {
+    fn a_wildcard_port_stays_reserved_during_a_restart() {
         let (ports, now) = (ApplicationPorts::default(), Instant::now());
         let listen_addr = ("240.0.0.9:9001".parse().unwrap(), Transport::Tcp);
         ports.seen.lock().unwrap().insert((9001, Transport::Tcp), now);

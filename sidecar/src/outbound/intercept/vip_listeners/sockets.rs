@@ -175,7 +175,7 @@ mod tests {
     use std::net::TcpStream;
 
     #[test]
-    fn what_is_inherited_is_used_before_anything_is_bound_and_offered_on() {
+    fn inherited_sockets_are_used_first_and_handed_over() {
         let dir = tempfile::tempdir().unwrap();
         let offers = HandoverSet::new(Arc::new(lock_dir(dir.path()).unwrap()));
         let of_before = TcpListener::bind("127.0.0.1:0").unwrap();
