@@ -159,7 +159,7 @@ fn checked_ports(
         let of = |method, timeout, schedule, state| CheckedPort {
             service: serve.service.clone(),
             port: serve.port.port,
-            method: method,
+            method,
             timeout,
             schedule,
             state,

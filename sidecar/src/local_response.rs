@@ -1,11 +1,12 @@
 //! HTTP responses that a sidecar generates instead of an application, on either side.
 
+use causeway_http::is_grpc;
 use causeway_http::{HttpRefusal, RATE_LIMITED};
 use causeway_model::RequestPathError;
 use causeway_policy::route::{InjectedAbort, RedirectResponse, RewriteError};
 use causeway_wire::CloseCode;
 use http::header::{LOCATION, RETRY_AFTER};
-use http::{HeaderName, HeaderValue, StatusCode};
+use http::{HeaderMap, HeaderName, HeaderValue, StatusCode};
 use std::time::Duration;
 
 const GRPC_STATUS: HeaderName = HeaderName::from_static("grpc-status");
@@ -80,4 +81,20 @@ impl From<RewriteError> for LocalResponse {
 /// The prefix of a denial response's body.
 pub(crate) fn denial_prefix() -> String {
     format!("{}: ", CloseCode::Denied.reason())
+}
+
+/// How a response from the mesh reports an error.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum ErrorFormat {
+    /// An HTTP status and a text body.
+    Http,
+    /// Status 200 and `grpc-status`.
+    Grpc,
+}
+
+impl ErrorFormat {
+    /// The format that the client of a request with `headers` expects.
+    pub(crate) fn for_request(headers: &HeaderMap) -> Self {
+        if is_grpc(headers) { Self::Grpc } else { Self::Http }
+    }
 }

@@ -292,8 +292,8 @@ impl NameTable {
     /// If there are too many, skips the oldest.
     pub(crate) fn restore(&self, remembered: Vec<(VipName, Vip)>) {
         let capacity = self.table().capacity();
-        let fewer = remembered.len().saturating_sub(capacity);
-        for (name, vip) in remembered.into_iter().skip(fewer) {
+        let excess = remembered.len().saturating_sub(capacity);
+        for (name, vip) in remembered.into_iter().skip(excess) {
             let subscribed = self.directory.subscribe(&name);
             let name = ActiveName::new(name, vip, subscribed);
             let (name, _) = self.table.write().unwrap_or_else(PoisonError::into_inner).add(name);

@@ -10,7 +10,6 @@ mod capsules;
 mod first_bytes;
 mod plain;
 mod reset;
-mod slab;
 mod tunnel;
 
 pub(crate) use body::{MeshBody, TunnelSource};
@@ -27,13 +26,13 @@ use crate::quic_stream::{
     is_reset,
 };
 use crate::wake_filter::poll_when_woken;
-use bytes::{Buf, Bytes};
+use bytes::{Buf, BufMut, Bytes, BytesMut};
 use causeway_transport::SendStream;
 use causeway_wire::CloseCode;
 use libc::MSG_MORE;
 use reset::{flush_and_reset_stream, flush_and_reset_tcp};
-use slab::try_read_slab;
 use socket2::SockRef;
+use std::cell::RefCell;
 use std::io::{self, ErrorKind, IoSlice};
 use std::net::Shutdown;
 use std::pin::pin;
@@ -59,6 +58,12 @@ const SMALL_MESSAGE_BYTES: usize = 16 << 10;
 /// How long the acceptance waits for the application's first bytes, plus up to 1 ms of timer slack.
 /// Most respond sooner, so both share one packet and wake the peer once.
 const ACCEPT_DELAY: Duration = Duration::from_millis(1);
+/// The size of the thread-local read buffer.
+const SLAB_SIZE: usize = 256 << 10;
+/// Minimum free capacity before a read.
+const MIN_READ_CAPACITY: usize = 64 << 10;
+/// Reads up to this size are copied.
+const MAX_COPIED_BYTES: usize = 4 << 10;
 
 /// Data read from either side before the relay starts.
 #[derive(Debug, Default)]
@@ -454,6 +459,46 @@ pub(crate) async fn read_tcp_up_to(tcp: &TcpStream, most: usize) -> io::Result<B
         let _ = tcp.set_quickack(true);
     }
     Ok(read)
+}
+
+thread_local! {
+    /// The buffer for TCP reads. A large read splits off its part without copying, so quinn gets
+    /// big chunks. A small read is copied, so that a few unacknowledged bytes do not pin it all.
+    static SLAB: RefCell<BytesMut> = RefCell::new(BytesMut::new());
+}
+
+/// Reads once. A short read has drained the socket, so readiness is cleared immediately, which
+/// saves an empty system call later. Events for new data and EOF are not cleared.
+fn read_into(tcp: &TcpStream, slab: &mut BytesMut, most: usize) -> io::Result<usize> {
+    let mut slab = slab.limit(most);
+    let capacity = slab.chunk_mut().len();
+    let mut result = Err(ErrorKind::WouldBlock.into());
+    let cleared: io::Result<()> = tcp.try_io(Interest::READABLE, || {
+        result = tcp.try_read_buf(&mut slab);
+        match &result {
+            Ok(count) if (1..capacity).contains(count) => Err(ErrorKind::WouldBlock.into()),
+            _ => Ok(()),
+        }
+    });
+    // `WouldBlock` only serves to clear readiness
+    drop(cleared);
+    result
+}
+
+/// Reads up to `most` bytes without waiting; empty at EOF.
+fn try_read_slab(tcp: &TcpStream, most: usize) -> io::Result<Bytes> {
+    SLAB.with_borrow_mut(|slab| {
+        if slab.capacity() < MIN_READ_CAPACITY && !slab.try_reclaim(SLAB_SIZE) {
+            *slab = BytesMut::with_capacity(SLAB_SIZE);
+        }
+        let count = read_into(tcp, slab, most)?;
+        if count > MAX_COPIED_BYTES {
+            return Ok(slab.split().freeze());
+        }
+        let copy = Bytes::copy_from_slice(slab);
+        slab.clear();
+        Ok(copy)
+    })
 }
 
 /// What follows a write.

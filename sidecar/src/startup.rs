@@ -176,7 +176,7 @@ async fn start(config: SidecarConfig) -> Result<RunningSidecar, SidecarError> {
         watch_exposure(served.subscribe(), control.clone(), tasks.token()),
     );
 
-    let parts = DataPathBuilder {
+    let data_path = DataPathBuilder {
         config: &config,
         overlay: &overlay,
         endpoint: &endpoint,
@@ -190,7 +190,7 @@ async fn start(config: SidecarConfig) -> Result<RunningSidecar, SidecarError> {
         tasks: &tasks,
         readiness: &readiness,
     };
-    let quiescence = parts.start(&runtime, listeners, capture, &metrics);
+    let quiescence = data_path.start(&runtime, listeners, capture, &metrics);
     let hot_restart = SidecarHotRestart::new(sockets, config.state_dir.clone(), ownership.clone());
     let hot_restart = hot_restart.run(readiness.clone(), control.clone(), drain);
     tasks.spawn("succession", tasks.token().run_until_cancelled_owned(hot_restart).map(drop));

@@ -130,8 +130,8 @@ async fn http_status(
     let request =
         request.body(Empty::<Bytes>::new()).map_err(HealthCheckOutcome::InvalidRequest)?;
     let mut http = http1::Builder::new();
-    let made = http.max_buf_size(MAX_HEAD).handshake(TokioIo::new(tcp)).await;
-    let (mut sender, connection) = made.map_err(HealthCheckOutcome::NoResponse)?;
+    let handshake = http.max_buf_size(MAX_HEAD).handshake(TokioIo::new(tcp)).await;
+    let (mut sender, connection) = handshake.map_err(HealthCheckOutcome::NoResponse)?;
     let mut response = pin!(sender.send_request(request));
     let response = tokio::select! {
         biased;

@@ -80,13 +80,13 @@ mod tests {
     use super::*;
     use proptest::prelude::*;
 
-    fn verdict(healthy: bool, thresholds: (u32, u32)) -> PortHealthState {
+    fn state(healthy: bool, thresholds: (u32, u32)) -> PortHealthState {
         PortHealthState { healthy, contrary_results: 0, thresholds }
     }
 
     #[test]
     fn health_changes_after_the_threshold_of_consecutive_results() {
-        let mut verdict = verdict(true, (3, 2));
+        let mut state = state(true, (3, 2));
         for result in [
             HealthCheckResult::Failed,
             HealthCheckResult::Failed,
@@ -94,20 +94,20 @@ mod tests {
             HealthCheckResult::Failed,
             HealthCheckResult::Failed,
         ] {
-            assert!(!verdict.record(result));
+            assert!(!state.record(result));
         }
-        assert!(verdict.record(HealthCheckResult::Failed) && !verdict.is_healthy());
+        assert!(state.record(HealthCheckResult::Failed) && !state.is_healthy());
         assert!(
-            !verdict.record(HealthCheckResult::Passed)
-                && !verdict.record(HealthCheckResult::Failed)
-                && !verdict.record(HealthCheckResult::Passed)
+            !state.record(HealthCheckResult::Passed)
+                && !state.record(HealthCheckResult::Failed)
+                && !state.record(HealthCheckResult::Passed)
         );
-        assert!(verdict.record(HealthCheckResult::Passed) && verdict.is_healthy());
+        assert!(state.record(HealthCheckResult::Passed) && state.is_healthy());
     }
 
     #[test]
     fn one_refusal_is_unhealthy_but_a_slow_unchecked_application_is_not() {
-        let mut strict = verdict(true, (100, 1));
+        let mut strict = state(true, (100, 1));
         assert!(strict.record(HealthCheckResult::Refused) && !strict.is_healthy());
         assert!(
             !strict.record(HealthCheckResult::Refused) && strict.record(HealthCheckResult::Passed)
@@ -134,7 +134,7 @@ mod tests {
             signs in proptest::collection::vec(result(), 0..60), start: bool, down in 1u32..5,
             up in 1u32..5,
         ) {
-            let mut verdict = verdict(start, (down, up));
+            let mut state = state(start, (down, up));
             let mut run: (bool, u32) = (start, 0);
             let mut healthy = start;
             for result in signs {
@@ -146,8 +146,8 @@ mod tests {
                 } else if !healthy && good && run.1 >= up {
                     healthy = true;
                 }
-                prop_assert_eq!(verdict.record(result), before != healthy);
-                prop_assert_eq!(verdict.is_healthy(), healthy);
+                prop_assert_eq!(state.record(result), before != healthy);
+                prop_assert_eq!(state.is_healthy(), healthy);
             }
         }
     }

@@ -6,10 +6,10 @@ use super::InboundProxy;
 use super::end_user::{EndUser, RejectedToken};
 use super::refusal::{HEADER_TIMEOUT, StreamRefusal};
 use crate::access_log::{AccessLogEntry, HttpLogFields};
-use crate::local_response::LocalResponse;
+use crate::local_response::{ErrorFormat, LocalResponse};
 use crate::peer::PeerConnection;
 use crate::routing::{ClientLimitError, RateLimitExceeded};
-use causeway_http::{IDENTITY, MessageReader, RequestHead, is_grpc};
+use causeway_http::{IDENTITY, MessageReader, RequestHead};
 use causeway_model::{PortKey, ServiceName};
 use causeway_policy::route::{DEADLINE_HEADER, set_deadline, set_time_left, time_left};
 use causeway_policy::{AccessOutcome, AccessRequest, Claims, InboundPolicy, Operation};
@@ -126,17 +126,9 @@ pub(super) enum RequestRejection {
     /// The peer is not allowed to make it.
     Refused(StreamRefusal),
     /// The end user's token is invalid.
-    BadToken {
-        why: RejectedToken,
-        /// It is a gRPC call.
-        grpc: bool,
-    },
+    BadToken { why: RejectedToken, format: ErrorFormat },
     /// A route generates the response.
-    Local {
-        response: LocalResponse,
-        /// It is a gRPC call.
-        grpc: bool,
-    },
+    Local { response: LocalResponse, format: ErrorFormat },
 }
 
 impl From<StreamRefusal> for RequestRejection {
@@ -215,8 +207,10 @@ pub(super) async fn authorize_request(
     let target = head.target().map_err(|error| violation(&error))?;
     let began = unix_now();
     let user = inbound.end_users.authenticate(&inbound.policy, service, &head.headers, began).await;
-    let user =
-        user.map_err(|why| RequestRejection::BadToken { why, grpc: is_grpc(&head.headers) })?;
+    let user = user.map_err(|why| RequestRejection::BadToken {
+        why,
+        format: ErrorFormat::for_request(&head.headers),
+    })?;
     let mut admitted = AdmittedRequest { head, target, user, began, deadline };
     let operation = admitted.operation(port, admitted.user.as_deref());
     let path = authorize_path(inbound, peer, service, &operation, access)?;
@@ -247,7 +241,7 @@ fn apply_client_limit(
     let Some(limits) = inbound.clients.for_port(&header.service, header.port) else {
         return Ok(());
     };
-    let grpc = is_grpc(&head.headers);
+    let format = ErrorFormat::for_request(&head.headers);
     let (mut parts, ()) = head.request(()).map_err(|error| violation(&error))?.into_parts();
     let original_uri = parts.uri.clone();
     limits.admit(&mut parts, &peer.identity).map_err(|error| {
@@ -258,7 +252,7 @@ fn apply_client_limit(
                 LocalResponse::rate_limited(left)
             }
         };
-        RequestRejection::Local { response, grpc }
+        RequestRejection::Local { response, format }
     })?;
     if parts.uri != original_uri {
         head.set_path(parts.uri.path()).map_err(|error| violation(&error))?;

@@ -7,6 +7,7 @@ use super::authorization::{AdmittedRequest, RequestRejection, authorize_request}
 use super::refusal::{StreamRefusal, denial_text};
 use super::{InboundProxy, dial_application};
 use crate::access_log::AccessLogEntry;
+use crate::local_response::ErrorFormat;
 use crate::peer::PeerConnection;
 use crate::quic_stream::StreamHalves;
 use crate::relay::{MeshBody, TunnelSource, relay_tunnel};
@@ -74,13 +75,13 @@ pub(super) async fn serve_request(
             }
         }
         Err(RequestRejection::Refused(refused)) => Some(refused),
-        Err(RequestRejection::Local { response, grpc }) => {
-            responder.respond(response, grpc, access).await;
+        Err(RequestRejection::Local { response, format }) => {
+            responder.respond(response, format, access).await;
             None
         }
-        Err(RequestRejection::BadToken { why, grpc }) => {
+        Err(RequestRejection::BadToken { why, format }) => {
             let (reason, text) = why.client_error();
-            responder.respond_locally(reason, &text, grpc, access).await;
+            responder.respond_locally(reason, &text, format, access).await;
             access.record_failure(reason, &why.detail);
             None
         }
@@ -93,10 +94,10 @@ pub(super) async fn serve_request(
                 Some(decision) => {
                     let (reason, text) =
                         (refused.code.reason(), denial_text(inbound, peer, header, decision));
-                    responder.respond_locally(reason, &text, false, access).await;
+                    responder.respond_locally(reason, &text, ErrorFormat::Http, access).await;
                     access.record_failure(reason, &refused.detail);
                 }
-                None => responder.refuse(&refused, peer, false, access).await,
+                None => responder.refuse(&refused, peer, ErrorFormat::Http, access).await,
             }
             responder.writer.wait_for_ack().await;
         }
@@ -119,14 +120,20 @@ async fn forward_request(
     access: &mut AccessLogEntry,
 ) {
     let Ok(_permit) = Arc::clone(&inbound.streams).try_acquire_owned() else {
-        return responder.refuse(&CloseCode::Overloaded.into(), peer, false, access).await;
+        return responder
+            .refuse(&CloseCode::Overloaded.into(), peer, ErrorFormat::Http, access)
+            .await;
     };
     let Some(addr) = inbound.app.addr(&header.service, header.port) else {
-        return responder.refuse(&CloseCode::PortUnknown.into(), peer, false, access).await;
+        return responder
+            .refuse(&CloseCode::PortUnknown.into(), peer, ErrorFormat::Http, access)
+            .await;
     };
     // over HTTP/2, tunneled bytes are an ordinary body
-    let (grpc, tunnels) =
-        (is_grpc(&head.headers), head.may_tunnel() && head.version != Version::HTTP_2);
+    let (format, tunnels) = (
+        ErrorFormat::for_request(&head.headers),
+        head.may_tunnel() && head.version != Version::HTTP_2,
+    );
     let incoming = reader.body(&head.headers, head.empty);
     let (body, tunnel_source) = match tunnels {
         true if head.body_first => {
@@ -154,11 +161,11 @@ async fn forward_request(
             }
         }
         Err(UpstreamRequestError::Refused(refused)) => {
-            responder.refuse(&refused, peer, grpc, access).await
+            responder.refuse(&refused, peer, format, access).await
         }
-        Err(UpstreamRequestError::Reset(code)) => responder.reset(code, peer, grpc, access).await,
+        Err(UpstreamRequestError::Reset(code)) => responder.reset(code, peer, format, access).await,
         Err(UpstreamRequestError::NoResponse { reason, text, detail }) => {
-            responder.respond_locally(reason, text, grpc, access).await;
+            responder.respond_locally(reason, text, format, access).await;
             access.record_failure(reason, &detail);
         }
     }
@@ -182,7 +189,7 @@ async fn send_response(
         Err(error) => {
             let (reason, text) =
                 ("upstream-invalid", "cannot forward the head of the application's response");
-            responder.respond_locally(reason, text, false, access).await;
+            responder.respond_locally(reason, text, ErrorFormat::Http, access).await;
             return access.record_failure(reason, &error);
         }
     }
@@ -190,7 +197,9 @@ async fn send_response(
     match responder.writer.write_body(before, response.body_mut(), on_sent).await {
         Ok(()) => access.set_reason(CloseCode::Done.reason()),
         Err(error) if reset_code(&error).is_some() => {
-            responder.reset(reset_code(&error).unwrap_or_default(), peer, false, access).await;
+            responder
+                .reset(reset_code(&error).unwrap_or_default(), peer, ErrorFormat::Http, access)
+                .await;
         }
         Err(error) => {
             access.record_failure(error.reason(), &error);

@@ -92,10 +92,10 @@ impl CandidateSelector {
 
     /// Whether any candidate in `offer` is healthy.
     pub(crate) fn offer_has_healthy(offer: &Offer, port: PortKey) -> bool {
-        let takes = offer.endpoints.iter().any(|endpoint| endpoint.health == Health::Healthy);
+        let has_healthy = offer.endpoints.iter().any(|endpoint| endpoint.health == Health::Healthy);
         offer.ports.protocol(port).is_some()
             && !offer.identities.is_empty()
-            && (takes || offer.handle.is_some() && offer.healthy > 0)
+            && (has_healthy || offer.handle.is_some() && offer.healthy > 0)
     }
 
     fn offer_candidates<'a>(
@@ -104,9 +104,9 @@ impl CandidateSelector {
         path: u8,
     ) -> impl Iterator<Item = OfferCandidate<'a>> {
         let cluster = offer.cluster.id;
-        let tier = move |place: &Locality| LocalityTier {
+        let tier = move |locality: &Locality| LocalityTier {
             stale: offer.stale_for.is_some(),
-            ..LocalityTier::new(&self.locality, place, path)
+            ..LocalityTier::new(&self.locality, locality, path)
         };
         let known = !offer.endpoints.is_empty();
         let all = offer.healthy.saturating_mul(DEFAULT_WEIGHT);
@@ -118,8 +118,9 @@ impl CandidateSelector {
             tier: LocalityTier { last_resort: known, ..tier(&offer.cluster.locality) },
             healthy: true,
         });
-        let there = offer.endpoints.iter().filter(|endpoint| endpoint.health != Health::Draining);
-        let endpoints = there.map(move |endpoint| OfferCandidate {
+        let not_draining =
+            offer.endpoints.iter().filter(|endpoint| endpoint.health != Health::Draining);
+        let endpoints = not_draining.map(move |endpoint| OfferCandidate {
             target: PeerTarget::Endpoint(cluster, endpoint.instance),
             offer,
             destination: OverlayDestination::Workload(endpoint.cid),

@@ -20,14 +20,12 @@ pub(crate) use connection::serve_http;
 use super::error::OutboundError;
 use super::{OutboundAdmission, OutboundProxy};
 use crate::access_log::{AccessLogEntry, HttpLogFields};
-use crate::local_response::LocalResponse;
+use crate::local_response::{ErrorFormat, LocalResponse};
 use crate::metrics::TrafficDirection;
 use crate::relay::relay_tunnel;
 use crate::routing::{OutboundRoute, RoutedRequest};
 use bytes::Bytes;
-use causeway_http::{
-    AppBody, PendingUpgrade, RefusingHop, RequestHead, ResponseHead, is_denied, is_grpc,
-};
+use causeway_http::{AppBody, PendingUpgrade, RefusingHop, RequestHead, ResponseHead, is_denied};
 use causeway_policy::route::{Deadline, time_left};
 use causeway_runtime::clock::since_epoch;
 use causeway_wire::CloseCode;
@@ -81,7 +79,7 @@ impl OutboundProxy {
     ) -> Response<ProxyResponseBody> {
         let mut access = self.request_log_entry(&route);
         (access.src_addr, access.http) = (from, Some(HttpLogFields::from_request(&request)));
-        let grpc = is_grpc(request.headers());
+        let format = ErrorFormat::for_request(request.headers());
         let caller_timeout = time_left(request.headers(), since_epoch());
 
         let mut routed = None;
@@ -96,7 +94,7 @@ impl OutboundProxy {
             .await
             {
                 Ok((edited, rule)) => (request, routed) = (edited, Some(rule)),
-                Err(local) => return local.into_response(grpc, &mut access),
+                Err(local) => return local.into_response(format, &mut access),
             }
         }
         let routed = routed.as_ref();
@@ -110,7 +108,7 @@ impl OutboundProxy {
             half_close,
         ) {
             Ok(prepared) => prepared,
-            Err(local) => return local.into_response(grpc, &mut access),
+            Err(local) => return local.into_response(format, &mut access),
         };
 
         // each of these picks an endpoint, connects and opens a stream with `open_with_retries`
@@ -137,7 +135,13 @@ impl OutboundProxy {
             Ok(received) if is_denied(&received.head.headers) => {
                 access.record_response(received.head.status);
                 let text = Box::pin(read_denial_text(received)).await;
-                refuse_request(CloseCode::Denied.reason(), text, RefusingHop::Server, grpc, access)
+                refuse_request(
+                    CloseCode::Denied.reason(),
+                    text,
+                    RefusingHop::Server,
+                    format,
+                    access,
+                )
             }
             Ok(received) if version != Version::HTTP_2 && received.head.is_tunnel(&method) => {
                 self.tunnel(received, upgrade, access)
@@ -152,12 +156,12 @@ impl OutboundProxy {
                     "upstream-invalid",
                     text.to_owned(),
                     RefusingHop::Server,
-                    grpc,
+                    format,
                     access,
                 )
             }
             Ok(received) => relay_response(received, routed, access),
-            Err(failure) => failure_response(&failure, grpc, access),
+            Err(failure) => failure_response(&failure, format, access),
         }
     }
 

@@ -3,6 +3,8 @@
 use super::*;
 use proptest::prelude::*;
 use rustix::event::{PollFd, PollFlags, Timespec, poll};
+use std::task::{Context, Waker};
+use tokio::io::AsyncWriteExt;
 use tokio::net::TcpListener;
 
 #[tokio::test]
@@ -47,4 +49,39 @@ proptest! {
         advance(&mut parts, count);
         prop_assert_eq!(parts.concat(), &all[count..]);
     }
+}
+
+fn is_readable(tcp: &TcpStream) -> bool {
+    pin!(tcp.readable()).poll(&mut Context::from_waker(Waker::noop())).is_ready()
+}
+
+#[tokio::test]
+async fn a_short_read_clears_readiness_and_later_data_is_noticed() {
+    let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+    let mut far = TcpStream::connect(listener.local_addr().unwrap()).await.unwrap();
+    let (near, _) = listener.accept().await.unwrap();
+    for text in [b"one", b"two"] {
+        far.write_all(text).await.unwrap();
+        near.readable().await.unwrap();
+        let got = loop {
+            match try_read_slab(&near, usize::MAX) {
+                // an accepted connection is taken for readable until the first event
+                Err(error) if error.kind() == ErrorKind::WouldBlock => {
+                    near.readable().await.unwrap()
+                }
+                got => break got.unwrap(),
+            }
+        };
+        assert_eq!(got, &text[..]);
+        assert!(!is_readable(&near));
+    }
+    // a read that was bounded may have left something
+    far.write_all(b"three").await.unwrap();
+    near.readable().await.unwrap();
+    assert_eq!(try_read_slab(&near, 2).unwrap(), &b"th"[..]);
+    assert!(is_readable(&near));
+    assert_eq!(try_read_slab(&near, 10).unwrap(), &b"ree"[..]);
+    drop(far);
+    near.readable().await.unwrap();
+    assert!(try_read_slab(&near, 10).unwrap().is_empty());
 }

@@ -91,7 +91,7 @@ impl CaptureSockets {
                 let served =
                     config.serve.iter().map(|serve| (serve.upstream, serve.port.key().transport));
                 let application = ApplicationPorts::new(served.collect());
-                VipSockets::new(sockets.inherit(), sockets.offers(), application)
+                VipSockets::new(sockets.inherit(), sockets.handover_set(), application)
             }
             CaptureMode::Redirect | CaptureMode::Listen => VipSockets::default(),
         };

@@ -97,7 +97,7 @@ impl DataPathBuilder<'_> {
         self.tasks.spawn("assigned listeners", listeners.run());
 
         capture.serve(&self.config.capture, discovery, outbound, runtime);
-        let assigning = AssignmentFollower {
+        let follower = AssignmentFollower {
             config: self.config.clone(),
             control: self.control.clone(),
             app,
@@ -107,7 +107,7 @@ impl DataPathBuilder<'_> {
             tasks: self.tasks.clone(),
             readiness: self.readiness.clone(),
         };
-        self.tasks.spawn("assigned services", assigning.run());
+        self.tasks.spawn("assigned services", follower.run());
         InboundQuiescence::new(&self.admission.metrics)
     }
 

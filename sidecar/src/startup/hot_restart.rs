@@ -13,7 +13,7 @@ const LOG_TARGET: &str = "causeway_sidecar::start::succession";
 pub(super) struct SidecarHotRestart {
     predecessor: Option<Predecessor>,
     inherited: Option<InheritedVipSockets>,
-    offers: Option<HandoverSet>,
+    handover_set: Option<HandoverSet>,
     dir: Option<PathBuf>,
     ownership: SocketOwnership,
 }
@@ -25,8 +25,8 @@ impl SidecarHotRestart {
         dir: Option<PathBuf>,
         ownership: SocketOwnership,
     ) -> Self {
-        let (predecessor, inherited, offers) = sockets.into_parts();
-        Self { predecessor, inherited, offers, dir, ownership }
+        let (predecessor, inherited, handover_set) = sockets.into_parts();
+        Self { predecessor, inherited, handover_set, dir, ownership }
     }
 
     /// Takes ownership once this process is ready, then offers a handover until the drain begins.
@@ -45,8 +45,8 @@ impl SidecarHotRestart {
             inherited.complete(late);
         }
         self.ownership.acquire();
-        let (Some(offers), Some(dir)) = (&self.offers, &self.dir) else { return };
-        if let Err(error) = offers.lock().write_pid() {
+        let (Some(handover_set), Some(dir)) = (&self.handover_set, &self.dir) else { return };
+        if let Err(error) = handover_set.lock().write_pid() {
             tracing::warn!(
                 target: LOG_TARGET, %error, reason = error.reason(),
                 "the lock of the state directory names another process"
@@ -67,7 +67,7 @@ impl SidecarHotRestart {
                 self.close();
                 listener.remove();
             }
-            successor = listener.hand_over(offers) => {
+            successor = listener.hand_over(handover_set) => {
                 tracing::info!(
                     target: LOG_TARGET, pid = successor.pid,
                     "another process has taken over; draining and exiting"
@@ -81,6 +81,6 @@ impl SidecarHotRestart {
     /// Closes the handover duplicates, so that connections are refused instead of queuing
     /// unaccepted.
     fn close(&self) {
-        self.offers.iter().for_each(HandoverSet::clear);
+        self.handover_set.iter().for_each(HandoverSet::clear);
     }
 }

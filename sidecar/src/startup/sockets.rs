@@ -17,7 +17,7 @@ const LOG_TARGET: &str = "causeway_sidecar::start::sockets";
 #[derive(Debug, Default)]
 pub(super) struct StartupSockets {
     predecessor: Option<Predecessor>,
-    offers: Option<HandoverSet>,
+    handover_set: Option<HandoverSet>,
     lock: Option<Arc<DirLock>>,
     /// Inherited virtual address sockets, if needed.
     inherited: Option<InheritedVipSockets>,
@@ -37,8 +37,8 @@ impl StartupSockets {
             Some(process) => process.lock(dir)?,
             None => lock_dir(dir)?,
         });
-        let offers = config.handover.then(|| HandoverSet::new(Arc::clone(&lock)));
-        Ok(Self { predecessor, offers, lock: Some(lock), inherited: None })
+        let handover_set = config.handover.then(|| HandoverSet::new(Arc::clone(&lock)));
+        Ok(Self { predecessor, handover_set, lock: Some(lock), inherited: None })
     }
 
     /// Whether this process is taking over from another.
@@ -65,11 +65,11 @@ impl StartupSockets {
     ) -> Result<TcpListener, SidecarError> {
         let taken = self.predecessor.as_mut().and_then(|process| process.tcp(&name, addr));
         let listener = taken.map_or_else(|| bind_tcp(what, flag, addr), Ok)?;
-        if let Some(offers) = &self.offers {
+        if let Some(handover_set) = &self.handover_set {
             let shared = listener
                 .try_clone()
                 .map_err(system_error(format!("cannot share the listener on {addr}")))?;
-            offers.add(name, HandoverSocket::Tcp(shared))?;
+            handover_set.add(name, HandoverSocket::Tcp(shared))?;
         }
         Ok(listener)
     }
@@ -86,8 +86,10 @@ impl StartupSockets {
     ) -> io::Result<UdpSocket> {
         let taken = self.predecessor.as_mut().and_then(|process| process.udp(&name, addr));
         let socket = taken.map_or_else(bind, Ok)?;
-        if let Some(offers) = &self.offers {
-            offers.add(name, HandoverSocket::Udp(socket.try_clone()?)).map_err(io::Error::other)?;
+        if let Some(handover_set) = &self.handover_set {
+            handover_set
+                .add(name, HandoverSocket::Udp(socket.try_clone()?))
+                .map_err(io::Error::other)?;
         }
         Ok(socket)
     }
@@ -102,25 +104,25 @@ impl StartupSockets {
 
     fn take_vip_sockets(&mut self) -> Vec<(SocketAddr, HandoverSocket)> {
         let Some(process) = &mut self.predecessor else { return Vec::new() };
-        let there = process.remaining().filter(|(name, _)| name.starts_with(VIP_SOCKET_PREFIX));
-        let there: Vec<_> = there.map(|(name, addr)| (name.to_owned(), addr)).collect();
+        let remaining = process.remaining().filter(|(name, _)| name.starts_with(VIP_SOCKET_PREFIX));
+        let remaining: Vec<_> = remaining.map(|(name, addr)| (name.to_owned(), addr)).collect();
         let mut take = |name: &str, addr| {
             let tcp = process.tcp(name, addr).map(HandoverSocket::Tcp);
             tcp.or_else(|| process.udp(name, addr).map(HandoverSocket::Udp))
         };
-        there.iter().filter_map(|(name, addr)| Some((*addr, take(name, *addr)?))).collect()
+        remaining.iter().filter_map(|(name, addr)| Some((*addr, take(name, *addr)?))).collect()
     }
 
     /// Where to register sockets bound later; `None` if handover is disabled.
-    pub(super) fn offers(&self) -> Option<HandoverSet> {
-        self.offers.clone()
+    pub(super) fn handover_set(&self) -> Option<HandoverSet> {
+        self.handover_set.clone()
     }
 
     /// Returns the previous process, the inherited sockets and the offers to the next process.
     pub(super) fn into_parts(
         self,
     ) -> (Option<Predecessor>, Option<InheritedVipSockets>, Option<HandoverSet>) {
-        (self.predecessor, self.inherited, self.offers)
+        (self.predecessor, self.inherited, self.handover_set)
     }
 }
 

@@ -108,9 +108,9 @@ impl FlowSink {
 
     /// Resolves when the application is down: after one refusal if it never replied, otherwise
     /// after several in a row.
-    pub(crate) async fn gone(&self, ever_answered: impl Fn() -> bool) {
+    pub(crate) async fn gone(&self, has_replied: impl Fn() -> bool) {
         loop {
-            let least = if ever_answered() { MAX_REFUSALS } else { 1 };
+            let least = if has_replied() { MAX_REFUSALS } else { 1 };
             if self.refusals.load(Relaxed) >= least {
                 return;
             }

@@ -166,16 +166,17 @@ impl TrustedIssuer {
 
 impl TrustedIssuerKeys {
     fn of(issuer: &TokenIssuer, published: &BTreeMap<JwksUri, Arc<JwksSubscription>>) -> Self {
-        let unread = |why: &dyn std::fmt::Display| {
+        let unusable = |why: &dyn std::fmt::Display| {
             format!("cannot verify any token of {}: {why}", issuer.issuer)
         };
-        let read =
-            |set: &KeySet| Jwks::parse(set.as_str()).map(Arc::new).map_err(|error| unread(&error));
+        let read = |set: &KeySet| {
+            Jwks::parse(set.as_str()).map(Arc::new).map_err(|error| unusable(&error))
+        };
         match &issuer.keys {
             IssuerKeys::Written(set) => Self::Inline(read(set)),
             IssuerKeys::Published(uri) => match published.get(uri) {
                 Some(keys) => Self::Published(Arc::clone(keys)),
-                None => Self::Inline(Err(unread(&"its keys are not being fetched"))),
+                None => Self::Inline(Err(unusable(&"its keys are not being fetched"))),
             },
         }
     }

@@ -2,12 +2,10 @@
 
 use crate::access_log::AccessLogEntry;
 use crate::inbound::refusal::StreamRefusal;
-use crate::local_response::LocalResponse;
+use crate::local_response::{ErrorFormat, LocalResponse};
 use crate::peer::PeerConnection;
 use bytes::Bytes;
-use causeway_http::{
-    MessageWriter, RefusingHop, RequestHead, ResponseHead, encode_reset, frame, is_grpc,
-};
+use causeway_http::{MessageWriter, RefusingHop, RequestHead, ResponseHead, encode_reset, frame};
 use causeway_transport::SendStream;
 use causeway_wire::data::{DataMessage, StreamAnswer};
 use causeway_wire::{CloseCode, Message};
@@ -50,7 +48,7 @@ impl PeerResponder {
         &mut self,
         refused: &StreamRefusal,
         peer: &PeerConnection,
-        grpc: bool,
+        format: ErrorFormat,
         access: &mut AccessLogEntry,
     ) {
         if self.accepted
@@ -63,7 +61,8 @@ impl PeerResponder {
             return self.writer.abort(refused.code);
         }
         if self.accepted {
-            self.respond_locally(refused.code.reason(), refused.code.meaning(), grpc, access).await;
+            self.respond_locally(refused.code.reason(), refused.code.meaning(), format, access)
+                .await;
             return access.record_failure(refused.code.reason(), &refused.detail);
         }
         access.record_failure(refused.code.reason(), &refused.detail);
@@ -87,7 +86,7 @@ impl PeerResponder {
             access.record_failure(reason, &text);
             return self.writer.abort(CloseCode::DeadlineExceeded);
         }
-        self.respond_locally(reason, text, is_grpc(&head.headers), access).await;
+        self.respond_locally(reason, text, ErrorFormat::for_request(&head.headers), access).await;
     }
 
     /// Forwards the application's HTTP/2 reset `code`. Older peers see a closed connection instead.
@@ -95,7 +94,7 @@ impl PeerResponder {
         &mut self,
         code: u32,
         peer: &PeerConnection,
-        grpc: bool,
+        format: ErrorFormat,
         access: &mut AccessLogEntry,
     ) {
         let (reason, text) = ("upstream-closed", "the application reset the request");
@@ -109,7 +108,7 @@ impl PeerResponder {
         } else if self.responded {
             self.writer.abort(CloseCode::TcpReset);
         } else {
-            self.respond_locally(reason, text, grpc, access).await;
+            self.respond_locally(reason, text, format, access).await;
         }
     }
 
@@ -119,20 +118,21 @@ impl PeerResponder {
         &mut self,
         reason: &'static str,
         text: &str,
-        grpc: bool,
+        format: ErrorFormat,
         access: &mut AccessLogEntry,
     ) {
-        self.respond(LocalResponse::new(reason, &text), grpc, access).await;
+        self.respond(LocalResponse::new(reason, &text), format, access).await;
     }
 
     /// Like [`respond_locally`](Self::respond_locally), with additional headers.
     pub(super) async fn respond(
         &mut self,
         LocalResponse { refusal, headers: more, .. }: LocalResponse,
-        grpc: bool,
+        format: ErrorFormat,
         access: &mut AccessLogEntry,
     ) {
-        let (status, mut headers, text) = refusal.to_response(RefusingHop::Server, grpc);
+        let (status, mut headers, text) =
+            refusal.to_response(RefusingHop::Server, format == ErrorFormat::Grpc);
         for (name, value) in more {
             headers.insert(name, value);
         }

@@ -86,9 +86,9 @@ impl OutboundProxy {
         mut route: OutboundRoute,
         mut access: AccessLogEntry,
     ) -> Option<HedgeResponse> {
-        let reached = Box::pin(self.open_with_retries(&mut copy, &mut route, &mut access)).await;
+        let opened = Box::pin(self.open_with_retries(&mut copy, &mut route, &mut access)).await;
         let mut accepted =
-            reached.inspect_err(|failure| access.record_failure(failure.reason(), failure)).ok()?;
+            opened.inspect_err(|failure| access.record_failure(failure.reason(), failure)).ok()?;
         access.mark_connected();
         let head = read_final_head(&mut accepted.reader, &InterimForwarder::default()).await;
         let head = head.inspect_err(|error| access.record_failure(error.reason(), error)).ok()?;

@@ -15,7 +15,7 @@ use causeway_model::Protocol;
 use causeway_policy::route::{Deadline, set_time_left};
 use causeway_transport::{RecvStream, VarInt};
 use causeway_wire::CloseCode;
-use causeway_wire::data::{DataMessage, MAX_STREAM_HEADER, StreamHeader};
+use causeway_wire::data::{MAX_STREAM_HEADER, StreamHeader};
 use http::header::EXPECT;
 use http::{HeaderMap, Version};
 use http_body_util::BodyExt;
@@ -354,7 +354,8 @@ impl StreamOpener for BufferedRequest {
         // a peer that stopped reading still sends a reply with the reason
         let _ = writer.write_all(all).await;
         writer.finish();
-        check_reply(peer, read_frame::<DataMessage>(&mut recv, MAX_STREAM_HEADER).await, false)?;
+        let (reply, retryable) = (read_frame(&mut recv, MAX_STREAM_HEADER).await, false);
+        check_reply(peer, reply, retryable)?;
         Ok(AcceptedRequest { writer, reader: MessageReader::new(recv), lease, rest: Vec::new() })
     }
 }

@@ -3,7 +3,7 @@
 use super::interim::InterimForwarder;
 use super::request::{AcceptedRequest, RequestOpener};
 use crate::access_log::AccessLogEntry;
-use crate::local_response::{LocalResponse, denial_prefix};
+use crate::local_response::{ErrorFormat, LocalResponse, denial_prefix};
 use crate::outbound::error::OutboundError;
 use crate::peer::StreamLease;
 use crate::quic_stream::RelayEnd;
@@ -67,7 +67,7 @@ struct InFlightRequest {
 /// The response to a request that no endpoint responded to.
 pub(super) fn failure_response(
     failure: &OutboundError,
-    grpc: bool,
+    format: ErrorFormat,
     access: AccessLogEntry,
 ) -> Response<ProxyResponseBody> {
     let hop = match failure {
@@ -76,7 +76,7 @@ pub(super) fn failure_response(
         | OutboundError::ResetStream { .. } => RefusingHop::Server,
         _ => RefusingHop::Client,
     };
-    let mut response = refuse_request(failure.reason(), failure.to_string(), hop, grpc, access);
+    let mut response = refuse_request(failure.reason(), failure.to_string(), hop, format, access);
     if let OutboundError::ResetStream { code, .. } = failure {
         response.extensions_mut().insert(ResetStream(*code));
     }
@@ -88,21 +88,21 @@ pub(super) fn refuse_request(
     reason: &'static str,
     text: String,
     hop: RefusingHop,
-    grpc: bool,
+    format: ErrorFormat,
     mut access: AccessLogEntry,
 ) -> Response<ProxyResponseBody> {
     let refusal = HttpRefusal { reason, text };
     access.record_refusal(&refusal, hop);
-    refusal_response(&refusal, hop, grpc)
+    refusal_response(&refusal, hop, format)
 }
 
 /// Builds the local response for `refusal`.
 pub(super) fn refusal_response(
     refusal: &HttpRefusal,
     hop: RefusingHop,
-    grpc: bool,
+    format: ErrorFormat,
 ) -> Response<ProxyResponseBody> {
-    let (status, headers, text) = refusal.to_response(hop, grpc);
+    let (status, headers, text) = refusal.to_response(hop, format == ErrorFormat::Grpc);
     let mut response = Response::new(ProxyResponseBody::Local(Full::new(text)));
     (*response.status_mut(), *response.headers_mut()) = (status, headers);
     response
@@ -241,13 +241,15 @@ impl LocalResponse {
     /// Builds the response and records it in `access`.
     pub(super) fn into_response(
         self,
-        grpc: bool,
+        format: ErrorFormat,
         access: &mut AccessLogEntry,
     ) -> Response<ProxyResponseBody> {
         access.record_refusal(&self.refusal, RefusingHop::Client);
-        let mut response = refusal_response(&self.refusal, RefusingHop::Client, grpc);
+        let mut response = refusal_response(&self.refusal, RefusingHop::Client, format);
         // gRPC responses always use status 200
-        if let Some(status) = self.status.filter(|status| !grpc || status.is_redirection()) {
+        if let Some(status) =
+            self.status.filter(|status| format == ErrorFormat::Http || status.is_redirection())
+        {
             *response.status_mut() = status;
             access.set_status(status);
         }

@@ -37,10 +37,10 @@ impl OutboundProxy {
     ) -> Result<ReceivedResponse, OutboundError> {
         routed.record_request();
         opener.set_session(routed.session);
-        let mut before = 0;
+        let mut prior_attempts = 0;
         loop {
-            let entered = async { routed.acquire().await.map_err(OutboundError::from) };
-            let mut permit = with_deadline(routed.deadline.at(), entered).await?;
+            let acquired = async { routed.acquire().await.map_err(OutboundError::from) };
+            let mut permit = with_deadline(routed.deadline.at(), acquired).await?;
             let began = Instant::now();
             let until = routed.deadline.for_response_head(began);
             access.dst = None;
@@ -63,12 +63,14 @@ impl OutboundProxy {
             if let Some((permit, end)) = permit.as_mut().zip(end) {
                 permit.record(end);
             }
-            if before == 0 && !routed.mirrors.is_empty() {
-                opener.buffered().iter().for_each(|copied| self.mirror(copied, &routed.mirrors));
+            if prior_attempts == 0 && !routed.mirrors.is_empty() {
+                opener.buffered().iter().for_each(|request| self.mirror(request, &routed.mirrors));
             }
             let pause = match routed.retry() {
-                Some(_) => routed.retry_delay(method, &causes, before, opener.is_replayable()),
-                None => self.default_retry_delay(&attempt, &opener, before),
+                Some(_) => {
+                    routed.retry_delay(method, &causes, prior_attempts, opener.is_replayable())
+                }
+                None => self.default_retry_delay(&attempt, &opener, prior_attempts),
             };
             let Some(pause) = pause else {
                 let response = finish(opener, attempt?, until, access).await;
@@ -100,7 +102,7 @@ impl OutboundProxy {
             opener.avoid(access.endpoint());
             drop((attempt, permit));
             sleep(pause).await;
-            before += 1;
+            prior_attempts += 1;
         }
     }
 
@@ -110,14 +112,14 @@ impl OutboundProxy {
         &self,
         attempt: &Result<RequestAttempt, OutboundError>,
         opener: &RequestOpener,
-        before: u32,
+        prior_attempts: u32,
     ) -> Option<Duration> {
         let gone = match attempt {
             Err(OutboundError::Connection { .. }) => opener.may_repeat(),
             Err(OutboundError::Undelivered { .. }) => opener.is_replayable(),
             _ => false,
         };
-        (gone && before + 1 < self.balancers.config.attempts).then_some(Duration::ZERO)
+        (gone && prior_attempts + 1 < self.balancers.config.attempts).then_some(Duration::ZERO)
     }
 
     /// Makes one attempt: opens a stream and sends the replayable part of the body while awaiting
@@ -133,8 +135,8 @@ impl OutboundProxy {
         access.mark_connected();
         let received = {
             let AcceptedRequest { writer, reader, rest, .. } = &mut accepted;
-            let early = opener.interim.clone();
-            let mut head = pin!(read_final_head(reader, &early));
+            let interim = opener.interim.clone();
+            let mut head = pin!(read_final_head(reader, &interim));
             let all = tokio::select! {
                 biased;
                 head = &mut head => Err(head),

@@ -163,8 +163,8 @@ async fn relay_flow(
     drop(slot);
     record_flow_end(end, access, lease.peer());
     let FlowEnd::Relay(RelayEnd::Stream(code)) = end else { return None };
-    let answered = flow.sink.counts.has_reply();
-    match (is_retryable_refusal(code), answered) {
+    let has_replied = flow.sink.counts.has_reply();
+    match (is_retryable_refusal(code), has_replied) {
         (false, _) => Some(REFUSAL_PERIOD),
         (true, true) => None,
         (true, false) => {
@@ -230,8 +230,9 @@ impl StreamOpener for FlowOpener<'_> {
                 attempt = wait_suspect(may_abandon.then_some(peer)) => return Err(attempt),
             }
         };
-        // always retryable: UDP tolerates duplicate payloads
-        check_reply(peer, reply, true)?;
+        // UDP tolerates duplicate payloads
+        let retryable = true;
+        check_reply(peer, reply, retryable)?;
         flow.accept(FlowUplink::new(&peer.connection, slot.id));
         Ok(OpenedFlow { stream, writer, lease, slot })
     }

@@ -70,31 +70,32 @@ impl InheritedVipSockets {
 #[derive(Debug, Default)]
 pub(crate) struct VipSockets {
     inherited: InheritedVipSockets,
-    offers: Option<HandoverSet>,
+    handover_set: Option<HandoverSet>,
     application: ApplicationPorts,
 }
 
 /// A socket duplicate held for the next process. Dropping this closes it.
 #[derive(Debug)]
 pub(super) struct HandoverRegistration {
-    offers: HandoverSet,
+    handover_set: HandoverSet,
     name: String,
 }
 
 impl Drop for HandoverRegistration {
     fn drop(&mut self) {
-        self.offers.remove(&self.name);
+        self.handover_set.remove(&self.name);
     }
 }
 
 impl VipSockets {
-    /// All sockets are added to `offers`. Ports reserved for the `application` are never bound.
+    /// All sockets are added to `handover_set`. Ports reserved for the `application` are never
+    /// bound.
     pub(crate) fn new(
         inherited: InheritedVipSockets,
-        offers: Option<HandoverSet>,
+        handover_set: Option<HandoverSet>,
         application: ApplicationPorts,
     ) -> Self {
-        Self { inherited, offers, application }
+        Self { inherited, handover_set, application }
     }
 
     /// Calls `bind` unless the port is reserved.
@@ -120,7 +121,7 @@ impl VipSockets {
 
     /// Descriptors per port: the listener, a reply socket for UDP, and the duplicate for handover.
     pub(super) fn descriptors(&self, transport: Transport) -> u32 {
-        1 + u32::from(transport == Transport::Udp) + u32::from(self.offers.is_some())
+        1 + u32::from(transport == Transport::Udp) + u32::from(self.handover_set.is_some())
     }
 
     /// A TCP listener on `addr`. `requested` is whether its name was queried since startup.
@@ -162,9 +163,9 @@ impl VipSockets {
         name: String,
         socket: impl FnOnce() -> io::Result<HandoverSocket>,
     ) -> io::Result<Option<HandoverRegistration>> {
-        let Some(offers) = self.offers.clone() else { return Ok(None) };
-        offers.add(name.clone(), socket()?).map_err(io::Error::other)?;
-        Ok(Some(HandoverRegistration { offers, name }))
+        let Some(handover_set) = self.handover_set.clone() else { return Ok(None) };
+        handover_set.add(name.clone(), socket()?).map_err(io::Error::other)?;
+        Ok(Some(HandoverRegistration { handover_set, name }))
     }
 }
 
@@ -177,7 +178,7 @@ mod tests {
     #[test]
     fn inherited_sockets_are_used_first_and_handed_over() {
         let dir = tempfile::tempdir().unwrap();
-        let offers = HandoverSet::new(Arc::new(lock_dir(dir.path()).unwrap()));
+        let handover_set = HandoverSet::new(Arc::new(lock_dir(dir.path()).unwrap()));
         let of_before = TcpListener::bind("127.0.0.1:0").unwrap();
         let (addr, other) =
             (of_before.local_addr().unwrap(), TcpListener::bind("127.0.0.1:0").unwrap());
@@ -185,8 +186,11 @@ mod tests {
         // as if another process still had it
         let still = of_before.try_clone().unwrap();
         let inherited = InheritedVipSockets::new(vec![(addr, HandoverSocket::Tcp(of_before))]);
-        let sockets =
-            VipSockets::new(inherited.clone(), Some(offers.clone()), ApplicationPorts::default());
+        let sockets = VipSockets::new(
+            inherited.clone(),
+            Some(handover_set.clone()),
+            ApplicationPorts::default(),
+        );
         // it came last, with one of something else
         let dns = HandoverSocket::Tcp(TcpListener::bind("127.0.0.1:0").unwrap());
         inherited.complete(vec![
