@@ -1,5 +1,7 @@
 //! Golden tests for the API's JSON, which scripts and dashboards rely on.
 
+#![expect(clippy::unwrap_used, reason = "a failed unwrap fails the test")]
+
 use causeway_api::*;
 use causeway_model::StalePolicy;
 use serde::Serialize;
