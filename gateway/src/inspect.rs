@@ -263,9 +263,9 @@ mod tests {
         let whole = std::fs::read(&file).unwrap();
         let damages = [
             (&b""[..], "the file is empty"),
-            (&whole[1..], "is damaged, in its pages"),
-            (&whole[..whole.len() / 2], "is damaged, in its pages"),
-            (b"not a registry", "is damaged, in its pages"),
+            (&whole[1..], "is damaged in its pages"),
+            (&whole[..whole.len() / 2], "is damaged in its pages"),
+            (b"not a registry", "is damaged in its pages"),
         ];
         for (damage, words) in damages {
             std::fs::write(&file, damage).unwrap();
