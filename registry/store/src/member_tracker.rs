@@ -106,6 +106,13 @@ impl MemberTracker {
             .is_some_and(|known| known.contains(&number))
     }
 
+    /// Whether `node` has announced its commands, and `number` is not among them.
+    pub(crate) fn lacks_command(&self, node: NodeId, number: u16) -> bool {
+        let nodes = self.nodes();
+        let announced = nodes.get(&node).and_then(|member| member.commands.as_ref());
+        announced.is_some_and(|known| !known.contains(&number))
+    }
+
     /// Removes a node that left the group.
     pub(crate) fn remove(&self, node: NodeId) {
         self.nodes().remove(&node);

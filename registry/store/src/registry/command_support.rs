@@ -25,11 +25,24 @@ impl Registry {
         let old = others.find(|&node| {
             node != self.inner.node && !self.inner.tracker.supports_command(node, number)
         });
-        match old {
-            None => Ok(()),
-            Some(node) => {
-                Err(ProposeError::MemberTooOld { node, command: command.name().to_owned(), number })
-            }
-        }
+        old.map_or(Ok(()), |node| Err(too_old(node, command)))
     }
+
+    /// Checks a command before it is forwarded. An older leader could not even decode it.
+    pub(super) fn check_leader_supports(
+        &self,
+        leader: NodeId,
+        command: &CommandBody,
+    ) -> Result<(), ProposeError> {
+        let number = command.required_number();
+        if number > self.inner.known_to_all && self.inner.tracker.lacks_command(leader, number) {
+            return Err(too_old(leader, command));
+        }
+        Ok(())
+    }
+}
+
+fn too_old(node: NodeId, command: &CommandBody) -> ProposeError {
+    let number = command.required_number();
+    ProposeError::MemberTooOld { node, command: command.name().to_owned(), number }
 }

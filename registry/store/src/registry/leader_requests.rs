@@ -148,6 +148,9 @@ impl Registry {
         request: &LeaderRequest,
         deadline: Instant,
     ) -> Result<LeaderReply, LeaderError> {
+        if let LeaderRequest::Propose(command) = request {
+            self.check_leader_supports(leader, &command.body)?;
+        }
         // ping an unresponsive leader first, because a lost request would leave the outcome unknown
         let unresponsive = !self.leader_seen_recently(leader);
         if unresponsive && !ping(&*self.inner.peers, leader, PING_TIMEOUT).await {

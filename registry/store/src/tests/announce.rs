@@ -38,6 +38,9 @@ async fn a_command_waits_until_every_member_knows_it() {
 
     one.announce(NodeId(2), CommandBody::KNOWN.to_vec());
     two.propose(later_command()).await.unwrap();
+    two.announce(NodeId(1), vec![1]);
+    let error = two.propose(later_command()).await.unwrap_err();
+    assert_eq!(error.reason(), "member-too-old", "it is not forwarded to an older leader");
     one.announce(NodeId(2), vec![1]);
     assert_eq!(
         one.propose(later_command()).await.unwrap_err().reason(),
