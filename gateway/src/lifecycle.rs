@@ -2,7 +2,7 @@
 
 use crate::error::GatewayError;
 use crate::{cluster_peers, membership, operator_access, server, svid_renewal};
-use causeway_catalog::{Command, InitCluster, NameGateway, UpdateGateway};
+use causeway_catalog::{Command, InitCluster, UpdateGateway};
 use causeway_forwarder::{BoundForwarder, ForwarderCollector, ForwarderConfig, SourceLimits};
 use causeway_gateway_links as links;
 use causeway_gateway_state::config::GatewayConfig;
@@ -345,35 +345,16 @@ async fn publish_facts(state: GatewayState, peers: ClusterPeers) {
     }
 }
 
-/// Records this gateway's name in the registry. Succeeds once every gateway runs a release that
-/// supports names.
+/// Sends this gateway's name to siblings as they connect.
 async fn publish_name(state: GatewayState, peers: ClusterPeers) {
-    let stop = state.tasks.token();
     let Some(name) = state.node.name() else { return };
-    let node = state.node.id();
-    while state.catalog().gateway_name(node) != Some(name) {
-        let outcome = match state.node.role() {
-            GatewayRole::Gateway => {
-                let command = NameGateway { node, name: name.clone() };
-                state
-                    .propose(&format!("gateway {node}"), command)
-                    .await
-                    .map(drop)
-                    .map_err(|error| error.to_string())
-            }
-            GatewayRole::Forwarder => peers.publish_name(name).await,
-        };
-        if let Err(cause) = outcome {
-            tracing::debug!(
-                target: LOG_TARGET, cause,
-                "the registry does not have this gateway's name yet"
-            );
+    let publish = async {
+        loop {
+            peers.publish_name(name).await;
+            tokio::time::sleep(NAME_RETRY_INTERVAL).await;
         }
-        tokio::select! {
-            () = tokio::time::sleep(NAME_RETRY_INTERVAL) => {}
-            () = stop.cancelled() => return,
-        }
-    }
+    };
+    state.tasks.token().run_until_cancelled(publish).await;
 }
 
 /// Stops the process if the registry fails (full disk, corruption), so that it never serves wrong

@@ -71,7 +71,7 @@ pub(crate) async fn run(State(state): State<GatewayState>) -> Json<Vec<CheckResu
         occupant.map(|occupant| advertised_address::check(state.node.cluster(), &occupant)),
     );
     checks.extend(packet_drops::check(&state.forwarder.totals()));
-    gateway_names::add_to_checks(&state.catalog(), &mut checks);
+    gateway_names::add_to_checks(&state, &mut checks);
     Json(checks)
 }
 

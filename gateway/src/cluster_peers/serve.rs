@@ -1,6 +1,6 @@
 //! Handles requests and presence from the other gateways of this cluster.
 
-use causeway_catalog::{AddGateway, NameGateway, TokenKind, TokenUser, UpdateGateway};
+use causeway_catalog::{AddGateway, TokenKind, TokenUser, UpdateGateway};
 use causeway_gateway_links as links;
 use causeway_gateway_sessions::{PresentedToken, redeem_token, verify_token_proof};
 use causeway_gateway_state::{ClusterPeers, GatewayState, RequestError, refusal};
@@ -254,7 +254,7 @@ async fn reply(
                 Err(error) => error.into_refusal(0).into(),
             }
         }
-        PeerMessage::TellName(request) => match record_name(&state, caller, request.name).await {
+        PeerMessage::TellName(request) => match record_name(&state, caller, request.name) {
             Ok(()) => FactsUpdated {}.into(),
             Err(error) => error.into_refusal(0).into(),
         },
@@ -286,7 +286,7 @@ async fn record_facts(
 }
 
 /// Records the caller's display name.
-async fn record_name(
+fn record_name(
     state: &GatewayState,
     SiblingIdentity { node, role }: SiblingIdentity,
     name: GatewayName,
@@ -294,7 +294,7 @@ async fn record_name(
     if state.role_of(node) != Some(role) {
         return Err(RequestError::new("wrong-role", format!("the registry has no {role} {node}")));
     }
-    state.propose(&format!("gateway {node}"), NameGateway { node, name }).await?;
+    state.set_gateway_name(node, name);
     Ok(())
 }
 

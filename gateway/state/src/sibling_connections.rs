@@ -8,6 +8,7 @@ use causeway_transport::{Connection, FrameReader, FrameWriter, close, close_reas
 use causeway_wire::CloseCode;
 use causeway_wire::peer::{Call, PeerMessage, RegistryMethod, TellName, UpdateFacts};
 use std::collections::BTreeMap;
+use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 use tokio::sync::{Notify, mpsc, watch};
@@ -20,6 +21,8 @@ struct SiblingConnection {
     incarnation: Option<Incarnation>,
     /// Signaled when the connection may be dead.
     suspect: Arc<Notify>,
+    /// Whether the sibling has confirmed this gateway's name.
+    has_name: Arc<AtomicBool>,
 }
 
 #[derive(Default)]
@@ -55,7 +58,13 @@ impl ClusterPeers {
         let suspect = Arc::<Notify>::default();
         self.connections().insert(
             node,
-            SiblingConnection { connection, presence, incarnation: None, suspect: suspect.clone() },
+            SiblingConnection {
+                connection,
+                presence,
+                incarnation: None,
+                suspect: suspect.clone(),
+                has_name: Arc::default(),
+            },
         );
         self.0.changed.send_modify(|count| *count += 1);
         suspect
@@ -115,19 +124,23 @@ impl ClusterPeers {
         }
     }
 
-    /// Asks a connected gateway to record this forwarder's facts.
+    /// Sends this gateway's name to each sibling that has not confirmed it on its connection.
+    pub async fn publish_name(&self, name: &GatewayName) {
+        let pending: Vec<_> = (self.connections().values())
+            .filter(|sibling| !sibling.has_name.load(Relaxed))
+            .map(|sibling| (sibling.connection.clone(), sibling.has_name.clone()))
+            .collect();
+        for (connection, has_name) in pending {
+            let request = exchange(&connection, TellName { name: name.clone() }.into());
+            let reply = tokio::time::timeout(Duration::from_secs(1), request).await;
+            has_name.store(matches!(reply, Ok(Ok(PeerMessage::FactsUpdated(_)))), Relaxed);
+        }
+    }
+
+    /// Asks a connected gateway to record this forwarder's facts, because forwarders may not write
+    /// to the registry.
     pub async fn publish_facts(&self, facts: &GatewayFacts) -> Result<(), String> {
-        self.request_update(UpdateFacts { facts: facts.clone() }.into()).await
-    }
-
-    /// Asks a connected gateway to record this forwarder's name.
-    pub async fn publish_name(&self, name: &GatewayName) -> Result<(), String> {
-        self.request_update(TellName { name: name.clone() }.into()).await
-    }
-
-    /// Sends an update through a connected gateway, because forwarders may not write to the
-    /// registry.
-    async fn request_update(&self, message: PeerMessage) -> Result<(), String> {
+        let message: PeerMessage = UpdateFacts { facts: facts.clone() }.into();
         let mut cause = "no gateway of the cluster is connected".to_owned();
         for node in self.connected() {
             match self.request(node, message.clone(), Duration::from_secs(5)).await {

@@ -15,6 +15,7 @@ mod descriptions;
 mod endpoint_subset;
 mod exposed;
 mod forwarding_tables;
+mod gateway_names;
 mod lost_workloads;
 mod metrics;
 mod offered_ports;
@@ -195,6 +196,7 @@ pub struct Inner {
     pub pair_reports: PairReportBus,
     /// Observed addresses of other gateways.
     addresses: addresses::ObservedAddrs,
+    sibling_names: gateway_names::SiblingNames,
     /// Names waiting for a virtual address.
     vips: vips::VipQueue,
     /// Routes to clusters through other clusters.
@@ -278,6 +280,7 @@ impl GatewayState {
             tables_work: Notify::new(),
             pair_reports: PairReportBus::default(),
             addresses: addresses::ObservedAddrs::default(),
+            sibling_names: gateway_names::SiblingNames::default(),
             vips: vips::VipQueue::default(),
             transit,
             attestors: AttestorCache::new(publishers),

@@ -178,7 +178,7 @@ pub struct UpdateFacts {
     pub facts: GatewayFacts,
 }
 
-/// A forwarder's display name, which the receiving gateway records.
+/// The caller's display name, which the receiving gateway keeps in memory.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub struct TellName {
     /// The caller's name.

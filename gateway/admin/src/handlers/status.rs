@@ -26,7 +26,7 @@ pub(super) async fn show(State(state): State<GatewayState>) -> Json<StatusRespon
         cluster_id: cluster.id.get(),
         trust_domain: cluster.trust_domain.to_string(),
         node: node.id().to_string(),
-        names: gateway_names(&catalog),
+        names: gateway_names(&state, &catalog),
         role: node.role().to_string(),
         release: VersionInfo::current().release,
         region: node.locality().region.clone(),
@@ -46,10 +46,9 @@ pub(super) async fn show(State(state): State<GatewayState>) -> Json<StatusRespon
     })
 }
 
-fn gateway_names(catalog: &Catalog) -> BTreeMap<String, String> {
-    let named = catalog
-        .gateways()
-        .filter_map(|facts| Some((facts.node, catalog.gateway_name(facts.node)?)));
+fn gateway_names(state: &GatewayState, catalog: &Catalog) -> BTreeMap<String, String> {
+    let named =
+        catalog.gateways().filter_map(|facts| Some((facts.node, state.gateway_name(facts.node)?)));
     named.map(|(node, name)| (node.to_string(), name.to_string())).collect()
 }
 

@@ -1,13 +1,13 @@
 //! Adds gateway display names next to the node IDs in check results.
 
 use causeway_api::CheckResult;
-use causeway_catalog::Catalog;
+use causeway_gateway_state::GatewayState;
 
 /// Rewrites each `gateway NODE` in `text` as `gateway NAME (NODE)`.
-fn with_gateway_names(catalog: &Catalog, mut text: String) -> String {
-    for facts in catalog.gateways() {
+fn with_gateway_names(state: &GatewayState, mut text: String) -> String {
+    for facts in state.catalog().gateways() {
         let node = facts.node;
-        if let Some(name) = catalog.gateway_name(node) {
+        if let Some(name) = state.gateway_name(node) {
             text = text.replace(&format!("gateway {node}"), &format!("gateway {name} ({node})"));
         }
     }
@@ -16,13 +16,13 @@ fn with_gateway_names(catalog: &Catalog, mut text: String) -> String {
 
 /// Adds gateway names to `checks`. Suggested fixes keep bare node IDs, because names need not be
 /// unique.
-pub(super) fn add_to_checks(catalog: &Catalog, checks: &mut [CheckResult]) {
+pub(super) fn add_to_checks(state: &GatewayState, checks: &mut [CheckResult]) {
     for check in checks {
         for text in [Some(&mut check.name), Some(&mut check.seen), check.cause.as_mut()]
             .into_iter()
             .flatten()
         {
-            *text = with_gateway_names(catalog, std::mem::take(text));
+            *text = with_gateway_names(state, std::mem::take(text));
         }
     }
 }
@@ -47,7 +47,7 @@ mod tests {
             cause: None,
             fix: Some(format!("`causeway gateways remove {node}`")),
         }];
-        add_to_checks(&fixture.state.catalog(), &mut checks);
+        add_to_checks(&fixture.state, &mut checks);
         let [check] = checks;
         assert_eq!(check.name, format!("gateway iad-1 ({node})"));
         assert_eq!(check.seen, format!("no status report from gateway iad-1 ({node}) for 3 s"));

@@ -1,0 +1,36 @@
+//! The display names of this cluster's gateways.
+//!
+//! Each gateway sends its name to its siblings. Names are not written to the registry, because the
+//! first release could not read that log entry: it could then neither join nor be rolled back to.
+
+use super::GatewayState;
+use causeway_model::{GatewayName, NodeId};
+use std::collections::BTreeMap;
+use std::sync::{Mutex, MutexGuard, PoisonError};
+
+/// The names that siblings reported.
+#[derive(Default)]
+pub(super) struct SiblingNames(Mutex<BTreeMap<NodeId, GatewayName>>);
+
+impl SiblingNames {
+    fn lock(&self) -> MutexGuard<'_, BTreeMap<NodeId, GatewayName>> {
+        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+impl GatewayState {
+    /// Records the name that `node` reported, and forgets those of removed gateways.
+    pub fn set_gateway_name(&self, node: NodeId, name: GatewayName) {
+        let (catalog, mut names) = (self.catalog(), self.sibling_names.lock());
+        names.retain(|node, _| catalog.gateway(*node).is_some());
+        names.insert(node, name);
+    }
+
+    /// The name of `node`: the one that it reported last, or else one that the registry has.
+    pub fn gateway_name(&self, node: NodeId) -> Option<GatewayName> {
+        let own = self.node.name().filter(|_| node == self.node.id());
+        own.cloned()
+            .or_else(|| self.sibling_names.lock().get(&node).cloned())
+            .or_else(|| self.catalog().gateway_name(node).cloned())
+    }
+}
