@@ -1,4 +1,4 @@
-//! The little of systemd's unit syntax that is needed to check the units under `deploy/`.
+//! A minimal parser for the systemd units in `deploy/`.
 
 use std::collections::BTreeMap;
 

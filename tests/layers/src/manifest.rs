@@ -1,4 +1,4 @@
-//! Reading the manifests of a workspace: its members and what each of them depends on.
+//! Reads the workspace's members and their dependencies from the manifests.
 
 use std::path::{Path, PathBuf};
 use std::{fs, io};

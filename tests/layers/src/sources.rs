@@ -1,4 +1,5 @@
-//! What a manifest cannot tell: the standard library has clocks, sockets, files and threads too.
+//! Finds uses of the standard library's clocks, sockets, files and threads, which manifests do not
+//! show.
 
 use std::path::{Path, PathBuf};
 use std::{fs, io};

@@ -2,12 +2,16 @@
 
 use causeway_test_layers::Unit;
 use std::fs;
+use std::io::{Write, stderr};
 use std::path::{Path, PathBuf};
-use std::process::Command;
+use std::process::{Command, Output};
 
 const UNITS: [&str; 2] = ["causeway-gateway.service", "causeway-sidecar@.service"];
 
-/// What every unit sets, to exactly this.
+/// The highest score of `systemd-analyze security`, from 0 (locked down) to 100 (unconfined).
+const MAX_EXPOSURE: u32 = 15;
+
+/// The settings that every unit must have.
 const HARDENING: &[(&str, &str)] = &[
     ("CapabilityBoundingSet", ""),
     ("AmbientCapabilities", ""),
@@ -56,7 +60,7 @@ fn every_example_is_toml() {
         let table = text
             .parse::<toml::Table>()
             .unwrap_or_else(|error| panic!("{}: {error}", path.display()));
-        assert!(!table.is_empty(), "{} says nothing", path.display());
+        assert!(!table.is_empty(), "{} is empty", path.display());
         names.push(path.file_name().unwrap().to_string_lossy().into_owned());
     }
     assert!(
@@ -131,7 +135,7 @@ fn made() -> Vec<String> {
     lines.filter_map(|line| line.split_whitespace().nth(1).map(str::to_owned)).collect()
 }
 
-/// The example's drain must end before systemd loses patience.
+/// The example's drain must end before systemd kills the process.
 #[test]
 fn the_drain_of_the_examples_fits_into_the_stop_timeout() {
     for (name, example) in UNITS.into_iter().zip(["gateway.toml", "sidecar.toml"]) {
@@ -143,25 +147,40 @@ fn the_drain_of_the_examples_fits_into_the_stop_timeout() {
     }
 }
 
-/// systemd's own opinion, where it is installed. It wants to see the binary, so one that exists
-/// stands in for it.
+/// Runs `systemd-analyze ARGS UNIT`, or returns `None` if it is not installed. It requires that the
+/// binary exists, so `/bin/true` replaces it.
+#[cfg(test)]
+fn analyze(name: &str, args: &[&str]) -> Option<Output> {
+    let directory = tempfile::tempdir().unwrap();
+    let text = read(&format!("systemd/{name}")).unwrap();
+    assert!(text.contains("/usr/bin/causeway "), "{name} starts another binary");
+    let path = directory.path().join(name.replace("@.", "@web."));
+    fs::write(&path, text.replace("/usr/bin/causeway ", "/bin/true ")).unwrap();
+    let output = Command::new("systemd-analyze").args(args).arg(&path).output().ok();
+    if output.is_none() {
+        writeln!(stderr(), "SKIPPED {name}: systemd-analyze is not installed").unwrap();
+    }
+    output
+}
+
 #[test]
-fn systemd_finds_nothing_to_say() {
-    let folder = tempfile::tempdir().unwrap();
+fn systemd_verifies_the_units_without_warnings() {
     for name in UNITS {
-        let text = read(&format!("systemd/{name}")).unwrap();
-        assert!(text.contains("/usr/bin/causeway "), "{name} starts another binary");
-        let path = folder.path().join(name.replace("@.", "@web."));
-        fs::write(&path, text.replace("/usr/bin/causeway ", "/bin/true ")).unwrap();
-        let Ok(output) =
-            Command::new("systemd-analyze").args(["verify", "--man=no"]).arg(&path).output()
-        else {
+        let Some(output) = analyze(name, &["verify", "--man=no"]) else { return };
+        let warnings = String::from_utf8_lossy(&output.stderr);
+        let prefix = name.split(['@', '.']).next().unwrap();
+        assert!(output.status.success() && !warnings.contains(prefix), "{warnings}");
+    }
+}
+
+#[test]
+fn systemd_rates_the_exposure_of_the_units_as_low() {
+    let threshold = format!("--threshold={MAX_EXPOSURE}");
+    for name in UNITS {
+        let Some(output) = analyze(name, &["security", "--offline=yes", &threshold]) else {
             return;
         };
-        let said = String::from_utf8_lossy(&output.stderr).into_owned();
-        assert!(
-            output.status.success() && !said.contains(name.split(['@', '.']).next().unwrap()),
-            "{said}"
-        );
+        let report = [output.stdout, output.stderr].concat();
+        assert!(output.status.success(), "{}", String::from_utf8_lossy(&report));
     }
 }

@@ -1,4 +1,4 @@
-//! The manifests and sources of this workspace against the layer table.
+//! Checks the workspace's manifests and sources against the layer table.
 
 use causeway_test_layers::{CRATES, Workspace, impure_calls, rust_files, violations};
 use std::path::{Path, PathBuf};
