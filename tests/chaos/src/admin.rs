@@ -1,5 +1,5 @@
-//! A client of one gateway's admin API that says what is known of a request's outcome. Every
-//! request has a connection of its own, so that none fails for what happened to an earlier one.
+//! An admin API client that classifies each outcome as done, refused or unknown. Every request uses
+//! a new connection, so an earlier failure cannot affect it.
 
 use rustls_pki_types::CertificateDer;
 use rustls_pki_types::pem::PemObject;

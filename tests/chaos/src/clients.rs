@@ -1,4 +1,4 @@
-//! Concurrent clients that read and write exports through any gateway, recorded.
+//! Concurrent clients that read and write exports through any gateway and record the history.
 
 use crate::admin::{Admin, Answer};
 use crate::exports::{Export, To, Withdrawn};

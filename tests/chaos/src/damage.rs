@@ -1,4 +1,4 @@
-//! What happens to a registry's file while its gateway is away.
+//! Corrupts the registry file of a stopped gateway.
 
 use rand::RngExt;
 use rand::rngs::StdRng;

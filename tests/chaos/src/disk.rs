@@ -1,5 +1,4 @@
-//! A small disk of its own for one gateway: a file system in memory that can be filled. It needs
-//! the right to mount.
+//! A small in-memory file system that a test can fill. Needs permission to mount.
 
 use std::fs::{self, File};
 use std::io::{self, Write};

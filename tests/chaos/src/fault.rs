@@ -1,4 +1,4 @@
-//! The kinds of faults, and which comes next.
+//! Fault kinds and the seeded schedule.
 
 use rand::RngExt;
 use rand::SeedableRng;

@@ -1,4 +1,4 @@
-//! A cluster whose gateways are there to be broken.
+//! A cluster whose gateways can be killed, paused and partitioned.
 
 use crate::admin::{Admin, Answer};
 use crate::disk::SmallDisk;

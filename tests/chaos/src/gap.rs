@@ -1,4 +1,4 @@
-//! How long nothing succeeded.
+//! Measures the intervals in which no request succeeded.
 
 use std::sync::Mutex;
 use std::time::{Duration, Instant};

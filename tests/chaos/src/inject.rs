@@ -1,6 +1,6 @@
-//! Two linked clusters under load, into which faults are injected.
+//! Injects faults into two linked clusters under load.
 
-mod checked;
+mod findings;
 mod gateways;
 mod outcome;
 mod paths;
@@ -12,7 +12,7 @@ use crate::fault::{Kind, Planned};
 use crate::fleet::Fleet;
 use crate::relays::Lossy;
 use crate::requests::Requests;
-use crate::side::Side;
+use crate::restartable_sidecar::RestartableSidecar;
 use crate::summary::Summary;
 use crate::watcher::Watcher;
 use crate::writes::Writes;
@@ -33,8 +33,8 @@ const DISK: u64 = 32 << 20;
 #[derive(Debug)]
 pub struct Injector {
     fleets: [Fleet; 2],
-    server: Side,
-    client: Side,
+    server: RestartableSidecar,
+    client: RestartableSidecar,
     _service: Service,
     writes: [Writes; 2],
     requests: Requests,
@@ -59,8 +59,8 @@ impl Injector {
         let service = Service::http("payments");
         let port = format!("{ASKED}:80");
         let [iad, phx] = &mut fleets;
-        let server = Side::builder(phx, "pay").serve(&port, service.addr()).start();
-        let client = Side::builder(iad, "web").listen(&port).start();
+        let server = RestartableSidecar::builder(phx, "pay").serve(&port, service.addr()).start();
+        let client = RestartableSidecar::builder(iad, "web").listen(&port).start();
         phx.ask("an export", |admin| admin.put(&format!("/v1/exports/{ASKED}"), &json!({})));
         for fleet in [iad, phx] {
             let churned: Vec<String> =

@@ -1,12 +1,9 @@
-//! What the registry promises, held against real processes that are killed, stopped, cut off and
-//! damaged.
+//! Fault injection tools for testing the registry's guarantees on real processes.
 //!
-//! This crate owns the tools: clusters whose gateways can be broken ([`Fleet`], [`Injector`]),
-//! loads that keep a ledger of what they were promised ([`Writes`], [`Requests`], [`Watcher`]), the
-//! recorder of concurrent histories with the specification that they are checked against
-//! ([`history`], [`exports`]), and the comparison of what the gateways answer ([`View`]). What is
-//! expected is in `tests/`. The checker of linearizability is the crate `todc-utils`, an
-//! implementation of the algorithm of Wing, Gong and Lowe with memoization.
+//! [`Fleet`] and [`Injector`] break gateways. [`Writes`], [`Requests`] and [`Watcher`] generate
+//! load and record what was acknowledged. [`history`] and [`exports`] record concurrent histories
+//! and specify the valid ones, and [`View`] compares gateways. The tests are in `tests/`.
+//! `todc-utils` checks linearizability, with the algorithm of Wing, Gong and Lowe.
 
 #![allow(
     clippy::unwrap_used,
@@ -28,7 +25,7 @@ mod inject;
 mod member;
 mod relays;
 mod requests;
-mod side;
+mod restartable_sidecar;
 mod summary;
 mod view;
 mod watcher;
@@ -44,8 +41,8 @@ pub use gap::{Gap, Gaps};
 pub use inject::Injector;
 pub use member::Member;
 pub use relays::Lossy;
-pub use requests::{Requests, RequestsTold};
-pub use side::{Side, SideBuilder};
+pub use requests::{RequestReport, Requests};
+pub use restartable_sidecar::{RestartableSidecar, RestartableSidecarBuilder};
 pub use summary::Summary;
 pub use view::{View, wait_equal};
 pub use watcher::{Watched, Watcher};

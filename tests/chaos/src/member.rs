@@ -1,4 +1,4 @@
-//! One gateway of a fleet: its process, its admin API, the relays that others reach it through.
+//! One gateway of a fleet: its process, admin API and inbound relays.
 
 use crate::admin::Admin;
 use crate::disk::SmallDisk;
@@ -81,7 +81,7 @@ impl Member {
     }
 
     /// SIGCONT.
-    pub fn go_on(&self) {
+    pub fn wait_progress(&self) {
         self.process.signal(Signal::CONT);
     }
 

@@ -1,4 +1,4 @@
-//! The relays that packets to a gateway pass, and what is lost in them.
+//! Lossy relays in front of a gateway.
 
 use causeway_test_mesh::loopback;
 use causeway_wan::{Direction, Impairment, Relay};

@@ -1,4 +1,4 @@
-//! Requests of an application to a service, one after the other, with what failed and when.
+//! Sequential requests to a service, with a record of the failures.
 
 use crate::gap::{Gap, Gaps};
 use causeway_test_mesh::get;
@@ -40,7 +40,7 @@ struct State {
 
 /// What became of the requests.
 #[derive(Clone, Debug)]
-pub struct RequestsTold {
+pub struct RequestReport {
     /// Those that were answered.
     pub done: u64,
     /// Those that failed while there was no path, or shortly after.
@@ -82,13 +82,13 @@ impl Requests {
     }
 
     /// Stops the clients.
-    pub fn end(&mut self) -> RequestsTold {
+    pub fn end(&mut self) -> RequestReport {
         self.shared.stop.store(true, Ordering::Relaxed);
         for thread in self.threads.drain(..) {
             thread.join().expect("a client ends well");
         }
         let state = self.shared.state.lock().unwrap();
-        RequestsTold {
+        RequestReport {
             done: self.shared.done.load(Ordering::Relaxed),
             excused: state.excused,
             failures: state.failures.clone(),

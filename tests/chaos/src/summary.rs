@@ -1,8 +1,8 @@
-//! What a run of faults came to, for whoever reads it.
+//! The printed summary of a fault run.
 
 use crate::fault::Kind;
 use crate::gap::Gap;
-use crate::requests::RequestsTold;
+use crate::requests::RequestReport;
 use crate::watcher::Watched;
 use crate::writes::Verdict;
 use std::collections::{BTreeMap, BTreeSet};
@@ -35,7 +35,7 @@ pub struct Summary {
     /// By kind.
     pub kinds: BTreeMap<Kind, OfKind>,
     /// What became of requests.
-    pub requests: Option<RequestsTold>,
+    pub requests: Option<RequestReport>,
     /// What became of writes.
     pub writes: Verdict,
     /// The longest time without an acknowledged write, by cluster.

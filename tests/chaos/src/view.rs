@@ -1,4 +1,4 @@
-//! What one gateway answers about its cluster, without what may differ between gateways that agree.
+//! A gateway's view of its cluster, without the fields that differ between gateways.
 
 use crate::admin::{Admin, Answer};
 use serde_json::{Value, json};

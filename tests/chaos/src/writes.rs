@@ -1,9 +1,8 @@
-//! Writers that keep a ledger of what they were promised: what was acknowledged is there, what was
-//! withdrawn is not.
+//! Writers that record acknowledged changes, to verify later that none was lost.
 //!
-//! Each writer owns one service and exports it to clusters that do not exist, a new one with each
-//! write, and withdraws the oldest, so that nothing grows. What it was told is the truth of that
-//! service, for nobody else writes it.
+//! Each writer owns one service. Every write exports it to a new, nonexistent cluster and withdraws
+//! the oldest export, so the state does not grow. Nobody else writes that service, so the writer's
+//! record is authoritative.
 
 use crate::admin::{Admin, Answer};
 use crate::fleet::Fleet;
@@ -24,7 +23,7 @@ const PAUSE: Duration = Duration::from_millis(20);
 
 /// What is known of a value that was written.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Fate {
+enum WriteOutcome {
     /// Writing it was acknowledged.
     There,
     /// Withdrawing it was acknowledged.
@@ -36,7 +35,7 @@ enum Fate {
 /// What one writer was promised.
 #[derive(Clone, Debug, Default)]
 pub struct Ledger {
-    fates: BTreeMap<String, Fate>,
+    fates: BTreeMap<String, WriteOutcome>,
     acknowledged: u64,
     unknown: u64,
     refused: BTreeMap<String, u64>,
@@ -62,9 +61,9 @@ pub struct Verdict {
 impl Ledger {
     fn added(&mut self, value: String, answer: &Answer) {
         let fate = match answer {
-            Answer::Done(_) => Fate::There,
-            Answer::Refused { .. } => Fate::Gone,
-            Answer::Unknown(_) => Fate::Maybe,
+            Answer::Done(_) => WriteOutcome::There,
+            Answer::Refused { .. } => WriteOutcome::Gone,
+            Answer::Unknown(_) => WriteOutcome::Maybe,
         };
         self.count(answer);
         self.fates.insert(value, fate);
@@ -74,14 +73,14 @@ impl Ledger {
         self.count(answer);
         let Some(fate) = self.fates.get_mut(value) else { return };
         *fate = match (answer, *fate) {
-            (Answer::Done(_), _) => Fate::Gone,
-            (Answer::Unknown(_), _) => Fate::Maybe,
+            (Answer::Done(_), _) => WriteOutcome::Gone,
+            (Answer::Unknown(_), _) => WriteOutcome::Maybe,
             (Answer::Refused { reason, .. }, before) if reason == "not-exported" => {
-                if before == Fate::There {
+                if before == WriteOutcome::There {
                     self.lost.insert(value.to_owned());
                 }
                 // a write whose outcome is unknown may still take effect
-                if before == Fate::Maybe { Fate::Maybe } else { Fate::Gone }
+                if before == WriteOutcome::Maybe { WriteOutcome::Maybe } else { WriteOutcome::Gone }
             }
             (Answer::Refused { .. }, before) => before,
         };
@@ -97,8 +96,8 @@ impl Ledger {
 
     /// Compares the promises with what is there.
     pub fn judge(&self, there: &BTreeSet<String>) -> Verdict {
-        let values = |fate: Fate, is_there: bool| {
-            let fits = move |(value, of): &(&String, &Fate)| {
+        let values = |fate: WriteOutcome, is_there: bool| {
+            let fits = move |(value, of): &(&String, &WriteOutcome)| {
                 **of == fate && there.contains(*value) == is_there
             };
             self.fates.iter().filter(fits).map(|(value, _)| value.clone())
@@ -107,8 +106,8 @@ impl Ledger {
             acknowledged: self.acknowledged,
             unknown: self.unknown,
             refused: self.refused.clone(),
-            lost: values(Fate::There, false).chain(self.lost.iter().cloned()).collect(),
-            ghosts: values(Fate::Gone, true).collect(),
+            lost: values(WriteOutcome::There, false).chain(self.lost.iter().cloned()).collect(),
+            ghosts: values(WriteOutcome::Gone, true).collect(),
         }
     }
 }

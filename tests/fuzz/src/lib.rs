@@ -1,5 +1,4 @@
-//! What several targets need: inputs that are sequences, and values that must survive their own
-//! encoding.
+//! Shared by the fuzz targets: input splitting and round-trip checks.
 
 use causeway_wire::codec;
 use serde::Serialize;

@@ -1,5 +1,4 @@
-//! Commands of members, which may be broken or stolen: nothing panics, replicas stay equal, and
-//! what is stored reads back.
+//! Arbitrary catalog commands: no panic, replicas stay equal, and stored state reads back.
 #![no_main]
 
 use causeway_catalog::{Catalog, Command};

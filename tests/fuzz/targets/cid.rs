@@ -1,4 +1,4 @@
-//! Any 20 bytes are a connection ID, and what is made of its parts is taken apart to the same.
+//! Any 20 bytes parse as a connection ID, and its parts round-trip.
 #![no_main]
 
 use causeway_model::{ClusterId, Epoch, NodeId, ServiceHandle, WorkloadId};

@@ -1,5 +1,4 @@
-//! Payloads come out of a flow's stream however it arrives, and what came out is written and read
-//! the same.
+//! Payloads of a UDP flow's stream decode the same for any chunking, and round-trip.
 #![no_main]
 
 use bytes::{Bytes, BytesMut};

@@ -1,5 +1,4 @@
-//! An envelope is read or it is not, whatever the datagram; what was read is written the same, and
-//! holds a packet and nothing else.
+//! Arbitrary datagrams as envelopes: what parses round-trips and contains exactly one packet.
 #![no_main]
 
 use causeway_wire::Envelope;

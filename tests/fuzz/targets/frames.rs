@@ -1,5 +1,4 @@
-//! A stream of bytes is cut into the same frames however it arrives, and every protocol reads every
-//! frame without harm.
+//! A byte stream yields the same frames for any chunking, and no protocol panics on any frame.
 #![no_main]
 
 use causeway_wire::codec::MAX_FRAME;

@@ -1,5 +1,5 @@
-//! What two siblings say of liveness, true or not: nothing panics, and what this gateway says in
-//! turn keeps to the bounds.
+//! Arbitrary presence messages from two siblings: no panic, and outgoing messages stay within
+//! limits.
 #![no_main]
 
 use causeway_fuzz::{parts, survives};

@@ -1,5 +1,4 @@
-//! A datagram is a probe, an answer or neither; what was read is written as something that reads as
-//! the same.
+//! Arbitrary datagrams as probes and replies: what parses round-trips.
 #![no_main]
 
 use causeway_wire::packet::Datagram;

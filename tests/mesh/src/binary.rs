@@ -1,4 +1,4 @@
-//! Where the binary under test is, and that it is as new as its sources.
+//! Locates the binary under test, and rebuilds it if it is out of date.
 
 use std::fs::{self, File};
 use std::path::{Path, PathBuf};

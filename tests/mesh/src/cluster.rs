@@ -1,7 +1,7 @@
-//! A cluster: its gateways as processes.
+//! A cluster of gateway processes.
 
 use crate::mesh::Mesh;
-use crate::{Process, SOON, Scrape, Stolen, get, loopback, wait_for, wait_until};
+use crate::{Process, SOON, Scrape, StoredIdentity, get, loopback, wait_for, wait_until};
 use std::net::{Ipv4Addr, SocketAddr};
 use std::path::{Path, PathBuf};
 
@@ -74,6 +74,11 @@ impl Cluster {
     /// Its name, which is also that of the CLI context of its first gateway.
     pub fn name(&self) -> &str {
         &self.name
+    }
+
+    /// Selects the binary of the gateways that are added from now on.
+    pub fn set_binary(&mut self, binary: &Path) {
+        self.mesh = self.mesh.with_binary(binary);
     }
 
     /// Adds a gateway at an address, with flags of its own: the cluster's first one, or one that
@@ -204,7 +209,7 @@ impl Gateway {
     /// Its node id.
     #[track_caller]
     pub fn node(&self) -> String {
-        let id = Stolen::from_gateway(&self.data_dir).svid.current().id().to_string();
+        let id = StoredIdentity::from_gateway(&self.data_dir).svid.current().id().to_string();
         id.rsplit('/').next().expect("a path").to_owned()
     }
 
@@ -227,6 +232,11 @@ impl Gateway {
     #[track_caller]
     pub fn scrape(&self) -> Scrape {
         Scrape::of(self.telemetry())
+    }
+
+    /// Selects the binary of its next start.
+    pub fn set_binary(&mut self, binary: &Path) {
+        self.mesh = self.mesh.with_binary(binary);
     }
 
     /// Starts it again with the same arguments, after it was killed.

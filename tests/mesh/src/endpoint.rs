@@ -1,5 +1,4 @@
-//! Several endpoints of one service: applications whose mood a test changes while they run, behind
-//! a sidecar each.
+//! Service endpoints whose application behavior a test can change at run time.
 
 use crate::{Cluster, Mesh, Sidecar, SidecarBuilder, loopback, reset};
 use std::io::{self, BufRead, BufReader, Read, Write};
@@ -17,11 +16,11 @@ const LINE: u64 = 8192;
 
 /// What an application does with connections.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Mood {
+pub enum Behavior {
     /// It answers an HTTP request with its name, after so long.
     Answers(Duration),
     /// It answers an HTTP request with this status.
-    Says(u16),
+    Status(u16),
     /// It does not listen.
     Refuses,
     /// It accepts nobody, and the system's queue of those who wait for that is full. To be set
@@ -35,15 +34,15 @@ pub enum Mood {
     Closes,
 }
 
-impl Mood {
+impl Behavior {
     /// It answers at once.
-    pub const WELL: Self = Self::Answers(Duration::ZERO);
+    pub const HEALTHY: Self = Self::Answers(Duration::ZERO);
 }
 
 #[derive(Debug)]
 struct Shared {
     name: String,
-    mood: Mutex<Mood>,
+    behavior: Mutex<Behavior>,
     taken: AtomicU64,
     stop: AtomicBool,
 }
@@ -63,7 +62,7 @@ impl Application {
     pub fn new(name: &str) -> Self {
         let shared = Arc::new(Shared {
             name: name.to_owned(),
-            mood: Mutex::new(Mood::WELL),
+            behavior: Mutex::new(Behavior::HEALTHY),
             taken: AtomicU64::new(0),
             stop: AtomicBool::new(false),
         });
@@ -84,17 +83,17 @@ impl Application {
     }
 
     /// What it does with connections from now on.
-    pub fn is(&mut self, mood: Mood) {
-        *self.shared.mood.lock().unwrap_or_else(PoisonError::into_inner) = mood;
+    pub fn is(&mut self, behavior: Behavior) {
+        *self.shared.behavior.lock().unwrap_or_else(PoisonError::into_inner) = behavior;
         if let Some((listener, _)) = self.hung.take() {
             stop(&listener);
         }
-        match (mood, &self.listening) {
-            (Mood::Refuses | Mood::Hangs, Some(_)) => self.close(),
-            (Mood::Refuses | Mood::Hangs, None) | (_, Some(_)) => {}
+        match (behavior, &self.listening) {
+            (Behavior::Refuses | Behavior::Hangs, Some(_)) => self.close(),
+            (Behavior::Refuses | Behavior::Hangs, None) | (_, Some(_)) => {}
             (_, None) => self.listen(),
         }
-        if mood == Mood::Hangs {
+        if behavior == Behavior::Hangs {
             self.hung = Some(hang(self.addr));
         }
     }
@@ -113,7 +112,7 @@ impl Application {
                 shared.taken.fetch_add(1, Ordering::Relaxed);
                 let shared = Arc::clone(&shared);
                 // what a peer does to its connection is judged where it is seen: at the client
-                std::thread::spawn(move || drop(treat(stream, &shared)));
+                std::thread::spawn(move || drop(serve(stream, &shared)));
             }
         });
         self.listening = Some((own, thread));
@@ -149,9 +148,9 @@ fn hang(addr: SocketAddr) -> (TcpListener, TcpStream) {
     (listener, first)
 }
 
-fn treat(mut stream: TcpStream, shared: &Shared) -> io::Result<()> {
-    let mood = *shared.mood.lock().unwrap_or_else(PoisonError::into_inner);
-    if mood == Mood::Closes {
+fn serve(mut stream: TcpStream, shared: &Shared) -> io::Result<()> {
+    let behavior = *shared.behavior.lock().unwrap_or_else(PoisonError::into_inner);
+    if behavior == Behavior::Closes {
         return Ok(());
     }
     let mut reader = BufReader::new(stream.try_clone()?);
@@ -164,17 +163,17 @@ fn treat(mut stream: TcpStream, shared: &Shared) -> io::Result<()> {
             break;
         }
     }
-    let status = match mood {
-        Mood::Answers(after) => {
+    let status = match behavior {
+        Behavior::Answers(after) => {
             std::thread::sleep(after);
             200
         }
-        Mood::Says(status) => status,
-        Mood::Resets => {
+        Behavior::Status(status) => status,
+        Behavior::Resets => {
             reset(stream);
             return Ok(());
         }
-        Mood::HangsUp | Mood::Closes | Mood::Refuses | Mood::Hangs => return Ok(()),
+        Behavior::HangsUp | Behavior::Closes | Behavior::Refuses | Behavior::Hangs => return Ok(()),
     };
     let Shared { name, .. } = shared;
     let head = format!("HTTP/1.1 {status} Told\r\nContent-Length: {}\r\n\r\n", name.len());

@@ -1,12 +1,10 @@
-//! Real causeway processes on loopback: the mesh from outside.
+//! A harness that runs real Causeway processes on loopback.
 //!
-//! This crate owns the harness: it finds the binary, gives each process an address of its own,
-//! starts and kills processes, asks them as an operator would, and speaks the mesh's protocols with
-//! keys taken from a process' disk. What is expected of them is in `tests/`. It needs no root, but
-//! for [`Hosts`], and no network, every wait has a deadline, and nothing is tried again to hide a
-//! failure.
+//! It finds the binary, gives each process its own address, starts and kills processes, and runs
+//! CLI commands. The tests are in `tests/`. Only [`Hosts`] needs root, and nothing needs a network.
+//! Every wait has a deadline, and nothing is retried to hide a failure.
 //!
-//! `CAUSEWAY_BIN` names another binary to test, for example a release build.
+//! `CAUSEWAY_BIN` selects another binary to test, for example a release build.
 
 #![allow(
     clippy::unwrap_used,
@@ -17,36 +15,36 @@
 
 mod address;
 mod binary;
+mod child_lifetime;
 mod cluster;
 mod endpoint;
+mod hosts_file;
 mod http;
-mod intruder;
-mod leash;
-mod measured;
 mod mesh;
 mod metrics;
-mod names;
 mod netns;
 mod process;
+mod protocol_client;
 mod service;
 mod sidecar;
 mod skip;
+mod strict_timing;
 mod wait;
 
 pub use address::loopback;
 pub use binary::binary;
 pub use cluster::{Cluster, ClusterBuilder, Gateway};
-pub use endpoint::{Application, Endpoint, Mood};
+pub use endpoint::{Application, Behavior, Endpoint};
 pub use http::{Response, get};
-pub use intruder::{Intruder, Stolen};
-pub use measured::{is_measured, within};
-pub use mesh::{Mesh, Ran};
+pub use mesh::{CommandOutput, Mesh};
 pub use metrics::Scrape;
 pub use netns::Hosts;
 pub use process::Process;
+pub use protocol_client::{ProtocolClient, StoredIdentity};
 pub use service::{Service, reset};
 pub use sidecar::{Sidecar, SidecarBuilder};
 pub use skip::skip;
+pub use strict_timing::{is_measured, within};
 pub use wait::{wait_for, wait_until};
 
 use std::time::Duration;

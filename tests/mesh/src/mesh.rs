@@ -1,8 +1,8 @@
-//! A mesh of its own for one test: a folder, CLI contexts, and the operator's commands.
+//! The environment of one test: a directory, CLI contexts and CLI commands.
 
-use crate::names::Names;
+use crate::hosts_file::HostsFile;
 use crate::process::{Process, command};
-use crate::{Cluster, ClusterBuilder, SOON, SidecarBuilder, wait_for};
+use crate::{Cluster, ClusterBuilder, SOON, SidecarBuilder, binary, wait_for};
 use serde_json::Value;
 use std::fs::{self, File};
 use std::net::Ipv4Addr;
@@ -17,7 +17,7 @@ const COMMAND: Duration = Duration::from_secs(60);
 
 /// What a command said and how it ended.
 #[derive(Clone, Debug)]
-pub struct Ran {
+pub struct CommandOutput {
     /// The command line.
     pub line: String,
     /// Its exit code; `None` if a signal ended it.
@@ -28,7 +28,7 @@ pub struct Ran {
     pub stderr: String,
 }
 
-impl Ran {
+impl CommandOutput {
     /// Its standard output without the last line end; panics if it failed.
     #[track_caller]
     pub fn ok(self) -> String {
@@ -67,7 +67,9 @@ impl Ran {
 pub struct Mesh {
     dir: Arc<TempDir>,
     commands: Arc<AtomicU32>,
-    names: Option<Arc<Names>>,
+    names: Option<Arc<HostsFile>>,
+    /// Replaces the binary under test.
+    binary: Option<PathBuf>,
 }
 
 impl Mesh {
@@ -77,7 +79,7 @@ impl Mesh {
             .prefix(&format!("causeway-{name}-"))
             .tempdir()
             .expect("a temporary folder");
-        Self { dir: Arc::new(dir), commands: Arc::default(), names: None }
+        Self { dir: Arc::new(dir), commands: Arc::default(), names: None, binary: None }
     }
 
     /// The same, whose gateways advertise names and no addresses; or why there can be none.
@@ -86,8 +88,19 @@ impl Mesh {
     /// What the machine lacks.
     pub fn with_names(name: &str) -> Result<Self, String> {
         let mut mesh = Self::new(name);
-        mesh.names = Some(Arc::new(Names::new(mesh.dir())?));
+        mesh.names = Some(Arc::new(HostsFile::new(mesh.dir())?));
         Ok(mesh)
+    }
+
+    /// A handle to the same mesh that runs commands and processes with another binary.
+    #[must_use]
+    pub fn with_binary(&self, binary: &Path) -> Self {
+        assert!(self.names.is_none(), "a mesh with host names runs only the binary under test");
+        Self { binary: Some(binary.to_owned()), ..self.clone() }
+    }
+
+    fn binary(&self) -> &Path {
+        self.binary.as_deref().unwrap_or_else(|| binary())
     }
 
     /// The flags by which the gateway `name` at `ip` advertises its name, if it has one.
@@ -111,14 +124,14 @@ impl Mesh {
 
     /// Runs `causeway ARGS` to its end; panics when that takes longer than a minute.
     #[track_caller]
-    pub fn run(&self, args: &[&str]) -> Ran {
+    pub fn run(&self, args: &[&str]) -> CommandOutput {
         let args: Vec<String> = args.iter().map(ToString::to_string).collect();
         let line = format!("causeway {}", args.join(" "));
         let number = self.commands.fetch_add(1, Ordering::Relaxed);
         let paths = ["out", "err"].map(|kind| self.path(&format!("command-{number}.{kind}")));
         let [stdout, stderr] =
             paths.each_ref().map(|path| File::create(path).expect("a file for output"));
-        let mut child = command(self.dir(), &args)
+        let mut child = command(self.binary(), self.dir(), &args)
             .stdout(stdout)
             .stderr(stderr)
             .spawn()
@@ -138,7 +151,7 @@ impl Mesh {
             std::thread::sleep(Duration::from_millis(5));
         };
         let [stdout, stderr] = paths.map(|path| fs::read_to_string(path).expect("output is text"));
-        Ran { line, code: status.code(), stdout, stderr }
+        CommandOutput { line, code: status.code(), stdout, stderr }
     }
 
     /// Runs `causeway ARGS`, which must succeed, and returns its standard output.
@@ -247,7 +260,7 @@ impl Mesh {
     pub fn process(&self, name: &str, args: &[String]) -> Process {
         match &self.names {
             Some(names) => Process::start_with_names(self.dir(), name, names.file(), args),
-            None => Process::start(self.dir(), name, args),
+            None => Process::spawn(self.dir(), name, command(self.binary(), self.dir(), args)),
         }
     }
 }

@@ -1,4 +1,4 @@
-//! Metrics as a process shows them.
+//! Scrapes the metrics of a process.
 
 use crate::get;
 use std::net::SocketAddr;

@@ -1,5 +1,4 @@
-//! Network namespaces: hosts that reach each other only where a cable joins them. They need root
-//! and the `ip` command.
+//! Network namespaces connected by veth pairs. Needs root and the `ip` command.
 
 use rustix::fs::{Mode, OFlags, open};
 use rustix::thread::{LinkNameSpaceType, move_into_link_name_space};

@@ -1,7 +1,7 @@
-//! One process under test: started, signalled, watched by its log, killed at the end.
+//! A process under test, with its log. It is killed on drop.
 
-use crate::leash::leash;
-use crate::names::ENTER;
+use crate::child_lifetime::kill_with_parent;
+use crate::hosts_file::ENTER;
 use crate::{SOON, binary, wait_for};
 use rustix::process::{Pid, Signal, kill_process_group};
 use serde_json::Value;
@@ -23,9 +23,9 @@ pub struct Process {
     exited: Option<ExitStatus>,
 }
 
-/// The command `causeway ARGS` with an environment of its own, below `home`.
-pub(crate) fn command(home: &Path, args: &[String]) -> Command {
-    own_environment(Command::new(binary()), home, args)
+/// The command `PROGRAM ARGS` with an isolated environment below `home`.
+pub(crate) fn command(program: &Path, home: &Path, args: &[String]) -> Command {
+    own_environment(Command::new(program), home, args)
 }
 
 fn own_environment(mut command: Command, home: &Path, args: &[String]) -> Command {
@@ -36,14 +36,14 @@ fn own_environment(mut command: Command, home: &Path, args: &[String]) -> Comman
         .env("CAUSEWAY_CONTEXT_DIR", home.join("contexts"))
         .env("RUST_BACKTRACE", "1")
         .stdin(Stdio::null());
-    leash(&mut command);
+    kill_with_parent(&mut command);
     command
 }
 
 impl Process {
     /// Starts `causeway ARGS`; what it says is appended to `NAME.log` in `home`.
     pub fn start(home: &Path, name: &str, args: &[String]) -> Self {
-        Self::spawn(home, name, command(home, args))
+        Self::spawn(home, name, command(binary(), home, args))
     }
 
     /// Starts `causeway ARGS` under a limit on descriptors, as the shell's `ulimit` takes it: `-Sn
@@ -78,11 +78,11 @@ impl Process {
             .env("CAUSEWAY_CONTEXT_DIR", home.join("contexts"))
             .env("PATH", path.expect("folders without a colon"))
             .stdin(Stdio::null());
-        leash(&mut command);
+        kill_with_parent(&mut command);
         Self::spawn(home, name, command)
     }
 
-    fn spawn(home: &Path, name: &str, mut command: Command) -> Self {
+    pub(crate) fn spawn(home: &Path, name: &str, mut command: Command) -> Self {
         let log = home.join(format!("{name}.log"));
         let file = OpenOptions::new().append(true).create(true).open(&log).expect("a log file");
         command.stdout(file.try_clone().expect("a second handle")).stderr(file);

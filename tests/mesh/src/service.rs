@@ -1,4 +1,4 @@
-//! Applications of a test: TCP services in this process, a thread for each connection.
+//! In-process TCP test servers, with one thread per connection.
 
 use rustix::net::sockopt::set_socket_linger;
 use std::io::{self, BufRead, BufReader, Read, Write};

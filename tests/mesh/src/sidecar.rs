@@ -1,4 +1,4 @@
-//! A sidecar as a process, with the addresses by which its application calls services.
+//! A sidecar process and its listen addresses.
 
 use crate::address::free_port;
 use crate::mesh::Mesh;
@@ -209,6 +209,11 @@ impl Sidecar {
         Scrape::of(self.telemetry())
     }
 
+    /// Selects the binary of its next start.
+    pub fn set_binary(&mut self, binary: &Path) {
+        self.mesh = self.mesh.with_binary(binary);
+    }
+
     /// Starts it again with the same arguments, after it was killed.
     pub fn restart(&mut self) {
         let name = self.process.name().to_owned();
@@ -224,7 +229,7 @@ impl Sidecar {
     /// Replaces it by another process that takes its listeners over, waits until that has done so,
     /// and returns the old one, which drains.
     #[track_caller]
-    pub fn succeed(&mut self) -> Process {
+    pub fn hot_restart(&mut self) -> Process {
         let said = "took over; the previous process drains";
         // both say what they say in one log
         let before = self.process.log().matches(said).count();

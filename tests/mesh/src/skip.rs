@@ -1,4 +1,4 @@
-//! Tests that a machine cannot run say so by name.
+//! Reports tests that this machine cannot run.
 
 use std::fs::OpenOptions;
 use std::io::Write;

@@ -1,5 +1,4 @@
-//! A server that says something twenty times a second, for as long as it is listened to
-//! (server-sent events, HTML standard section 9.2).
+//! A server that sends 20 server-sent events per second (HTML standard, section 9.2).
 
 use std::io::{self, BufRead as _, BufReader, Write as _};
 use std::net::{TcpListener, TcpStream};

@@ -63,12 +63,12 @@ impl Decoder for Text {
     }
 }
 
-struct Speaker;
+struct WordsService;
 
 type Answers = Pin<Box<dyn Stream<Item = Result<String, Status>> + Send>>;
 
 #[tonic::async_trait]
-impl Words for Speaker {
+impl Words for WordsService {
     type CountStream = Answers;
     type EchoStream = Answers;
 
@@ -100,7 +100,7 @@ impl Words for Speaker {
 /// Serves for ever.
 pub(crate) fn serve(addr: &str) -> io::Result<()> {
     let addr: SocketAddr = addr.parse().map_err(io::Error::other)?;
-    run(async { Server::builder().serve(addr, WordsServer::new(Speaker)).await })
+    run(async { Server::builder().serve(addr, WordsServer::new(WordsService)).await })
 }
 
 /// Calls every method at `addr`, and says how many messages went to and fro.

@@ -1,5 +1,4 @@
-//! A WebSocket client that says things of several sizes, and a server that says them again (RFC
-//! 6455).
+//! A WebSocket client that sends messages of several sizes, and an echo server (RFC 6455).
 
 use std::io;
 use std::net::{SocketAddr, TcpListener, TcpStream};

@@ -1,4 +1,4 @@
-//! Why a relay did not start.
+//! Relay startup errors.
 
 use std::io;
 use std::net::SocketAddr;

@@ -1,4 +1,4 @@
-//! The upstream sockets: one for each source address heard, as NAT has it.
+//! Upstream sockets, one per source address, as in a NAT.
 
 use crate::batch;
 use std::collections::HashMap;

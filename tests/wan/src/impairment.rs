@@ -1,4 +1,4 @@
-//! What a direction does to the datagrams that pass it.
+//! Delay, loss and rate settings of one direction.
 
 use std::num::NonZeroU64;
 use std::time::Duration;

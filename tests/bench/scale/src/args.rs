@@ -1,4 +1,4 @@
-//! The command line.
+//! Command-line arguments.
 
 use clap::{Parser, ValueEnum};
 use std::path::{Path, PathBuf};

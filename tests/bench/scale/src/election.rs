@@ -1,8 +1,8 @@
-//! The leader of three real gateways is killed again and again, while others write.
+//! Leader election: kills the leader of three gateways repeatedly while clients write.
 
 use crate::args::Args;
-use crate::figures::Figures;
-use crate::times::Times;
+use crate::latencies::Latencies;
+use crate::results::Figures;
 use causeway_test_chaos::{Fleet, Writes, wait_equal};
 use causeway_test_mesh::{Mesh, SOON, wait_until};
 
@@ -16,7 +16,7 @@ pub(crate) fn run(args: &Args, figures: &mut Figures) {
     let mesh = Mesh::new("scale-election");
     let mut fleet = Fleet::builder(&mesh, "iad").start();
     let mut writes = Writes::start(&mut fleet, WRITERS);
-    let mut gaps = Times::default();
+    let mut gaps = Latencies::default();
     for _ in 0..args.kills {
         acknowledged(&writes, 100);
         let leader = fleet.wait_leader();

@@ -1,10 +1,9 @@
-//! The core that believes linked clusters: every frame is encoded, cut out of a stream, decoded and
-//! believed.
+//! The federation importer: encodes, frames, decodes and applies every update.
 
 use crate::args::Args;
-use crate::figures::Figures;
+use crate::latencies::millis;
+use crate::results::Figures;
 use crate::services::{all, encoded, exporter, facts, summary};
-use crate::times::millis;
 use crate::{memory, process};
 use causeway_federation::{DigestAction, Exporter, ImportRules, PeerImports, SnapshotFetch};
 use causeway_model::NodeId;

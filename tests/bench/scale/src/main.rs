@@ -1,11 +1,9 @@
-//! The registry at scale: what a service, a workload and a session cost, how fast clusters learn of
-//! each other, how long a change takes to whom it concerns, and how fast the registry writes and
-//! elects.
+//! Registry scale benchmarks: the cost of services, workloads and sessions, sync time, propagation
+//! delay and write throughput.
 //!
-//! This program owns the loads and the figures. Each scenario runs in a process of its own, so that
-//! none measures what another left behind; the gateways and sidecars in it are the real binary,
-//! started by `causeway-test-mesh`. What there are thousands of (the gateways of linked clusters,
-//! sidecars) is played here, with the real protocols over the real transport.
+//! Each scenario runs in its own process, so it does not measure what another left behind. Gateways
+//! and sidecars are the real binary, started by `causeway-test-mesh`. Peers that are needed by the
+//! thousand are simulated here, with the real protocols and transport.
 
 #![allow(
     clippy::unwrap_used,
@@ -16,25 +14,25 @@
 
 mod args;
 mod election;
-mod figures;
+mod fake_cluster;
+mod fake_sidecar;
 mod imports;
+mod latencies;
 mod memory;
 mod mesh;
 mod operator;
-mod peer;
-mod played;
 mod probes;
 mod process;
+mod results;
 mod services;
 mod subscribers;
-mod times;
 mod visibility;
 mod workloads;
 mod writes;
 
 use args::{Args, Scenario};
 use clap::Parser;
-use figures::Figures;
+use results::Figures;
 use std::process::{Command, ExitCode};
 
 fn main() -> ExitCode {

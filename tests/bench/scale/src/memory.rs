@@ -1,4 +1,4 @@
-//! The bytes that this process has in use: the system's allocator, counting.
+//! A counting allocator that reports the heap usage of this process.
 
 #![allow(unsafe_code, reason = "an allocator cannot be written without")]
 

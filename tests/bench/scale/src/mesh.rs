@@ -1,9 +1,9 @@
-//! A real gateway with as many links, and a real sidecar at it that uses a few of the services.
+//! A real gateway with many links, and a real sidecar that uses a few of the imported services.
 
 use crate::args::Args;
-use crate::figures::Figures;
+use crate::fake_cluster::{Counts, Peer};
 use crate::imports::{COLD_SYNC_S, SERVICE_BYTES};
-use crate::peer::{Counts, Peer};
+use crate::results::Figures;
 use crate::{process, services};
 use causeway_test_chaos::{Admin, Answer};
 use causeway_test_mesh::{Cluster, Mesh, wait_until};
@@ -88,7 +88,7 @@ fn one(args: &Args, tellers: u64, figures: &mut Figures) {
     }
     figures.note(format!("{of}: gateway, resident"), process::resident(pid) / 1e6, "MB");
     figures.note(format!("{of}: gateway at rest, of a core"), rest * 1e2, "%");
-    sidecar(args, (&mesh, &cluster), &counts, &of, figures);
+    sidecar(args, &mesh, &cluster, &counts, &of, figures);
 }
 
 /// The played clusters, each with a link.
@@ -105,7 +105,7 @@ fn link(
         let made = admin.post("/v1/links/invite", &json!({})).done();
         let token: LinkToken =
             made["token"].as_str().expect("a token").parse().expect("a link token");
-        let linking = Peer::link(number, args.services, tellers, (gateway, &token), counts.clone());
+        let linking = Peer::link(number, args.services, tellers, gateway, &token, counts.clone());
         Arc::new(runtime.block_on(linking))
     };
     (0..args.clusters).map(one).collect()
@@ -140,7 +140,8 @@ fn imports(admin: &Admin) -> u64 {
 /// A sidecar with endpoints of every service that it uses.
 fn sidecar(
     args: &Args,
-    (mesh, cluster): (&Mesh, &Cluster),
+    mesh: &Mesh,
+    cluster: &Cluster,
     counts: &Counts,
     of: &str,
     figures: &mut Figures,

@@ -1,4 +1,4 @@
-//! A client of the admin API that keeps its connection, as a controller does.
+//! An admin API client with a persistent connection, like a controller's.
 
 use rustls_pki_types::CertificateDer;
 use rustls_pki_types::pem::PemObject;

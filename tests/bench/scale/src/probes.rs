@@ -1,5 +1,4 @@
-//! The probes of many played sidecars: each from a socket of its own, as often as its gateway lets
-//! it.
+//! Probes of simulated sidecars, each from its own socket, at the rate that the gateway allows.
 
 use causeway_model::{ClusterId, WorkloadId};
 use causeway_wire::probe::{PROBE_LEN, Probe, ProbeReply, ProbeScope};

@@ -1,4 +1,4 @@
-//! What the kernel says of a process.
+//! Memory and CPU usage of a process, from `/proc`.
 
 use std::fs;
 use std::time::Duration;

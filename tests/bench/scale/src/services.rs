@@ -1,4 +1,4 @@
-//! The services of linked clusters, as their gateways tell of them.
+//! Generated service offers of linked clusters.
 
 use bytes::{Bytes, BytesMut};
 use causeway_federation::Exporter;

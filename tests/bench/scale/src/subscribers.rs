@@ -1,9 +1,9 @@
-//! Control sessions of many sidecars with one real gateway, and a change that all of them are told.
+//! Fan-out: one real gateway sends a change to many sidecar sessions.
 
 use crate::args::Args;
-use crate::figures::Figures;
-use crate::played::{Identity, Session, Told, User};
-use crate::times::Times;
+use crate::fake_sidecar::{Identity, Session, Update, User};
+use crate::latencies::Latencies;
+use crate::results::Figures;
 use crate::{probes, process};
 use causeway_model::{Health, ServiceName};
 use causeway_test_chaos::{Admin, Answer};
@@ -82,7 +82,8 @@ pub(crate) fn run(args: &Args, figures: &mut Figures) {
     let (resident, worked, begun) = (process::resident(pid), process::worked(pid), Instant::now());
     let using = token(&admin, &[], "web");
     let ((sender, told), lost) = (channel(), Arc::new(AtomicU64::new(0)));
-    attach(args.sidecars, &runtime, gateway, &using, &services, (&probing, &sender, &lost));
+    let sinks = Sinks { probing: &probing, sender: &sender, lost: &lost };
+    attach(args.sidecars, &runtime, gateway, &using, &services, sinks);
     wait_until(Duration::from_secs(120), "every sidecar is attached", || {
         match admin.get("/v1/status") {
             Answer::Done(status) => {
@@ -121,18 +122,42 @@ pub(crate) fn run(args: &Args, figures: &mut Figures) {
     );
     let each = (process::resident(pid) - resident) / f64::from(args.sidecars);
     figures.note(format!("{of}: gateway, resident for each"), each / 1e3, "kB");
-    fan_out(args, &runtime, &mut changing[1], (&services[0], pid, rest), &told, figures);
+    fan_out(
+        args,
+        &runtime,
+        &mut changing[1],
+        &services[0],
+        MeasuredGateway { pid, rest },
+        &told,
+        figures,
+    );
     figures.note(format!("{of}: connections lost later"), lost.load(Relaxed) as f64, "");
 }
 
-/// Attaches the sidecars; each passes on what it is told.
+/// Where simulated sidecars report.
+#[derive(Clone, Copy)]
+struct Sinks<'a> {
+    probing: &'a Sender<probes::Probed>,
+    sender: &'a Sender<Update>,
+    lost: &'a Arc<AtomicU64>,
+}
+
+/// The gateway process whose CPU time is measured.
+#[derive(Clone, Copy)]
+struct MeasuredGateway {
+    pid: u32,
+    /// Its CPU usage while nothing changes.
+    rest: f64,
+}
+
+/// Attaches the sidecars. Each one forwards the updates that it receives.
 fn attach(
     sidecars: u32,
     runtime: &Runtime,
     gateway: SocketAddr,
     token: &JoinToken,
     services: &[ServiceName],
-    (probing, sender, lost): (&Sender<probes::Probed>, &Sender<Told>, &Arc<AtomicU64>),
+    Sinks { probing, sender, lost }: Sinks<'_>,
 ) {
     let attaching = async {
         let endpoints: Vec<_> = (0..=sidecars / SHARE).map(|number| endpoint(1 + number)).collect();
@@ -162,7 +187,7 @@ fn attach(
     });
 }
 
-fn drain(told: &Receiver<Told>) {
+fn drain(told: &Receiver<Update>) {
     while told.recv_timeout(Duration::from_millis(500)).is_ok() {}
 }
 
@@ -175,11 +200,12 @@ fn fan_out(
     args: &Args,
     runtime: &Runtime,
     session: &mut Session,
-    (service, pid, rest): (&ServiceName, u32, f64),
-    told: &Receiver<Told>,
+    service: &ServiceName,
+    MeasuredGateway { pid, rest }: MeasuredGateway,
+    told: &Receiver<Update>,
     figures: &mut Figures,
 ) {
-    let (mut delays, mut lasts, mut work) = (Times::default(), Times::default(), 0.0);
+    let (mut delays, mut lasts, mut work) = (Latencies::default(), Latencies::default(), 0.0);
     let rounds = (args.changes / 10).max(2);
     for round in 0..rounds {
         let (health, want) =

@@ -1,11 +1,11 @@
-//! How long a change in one cluster takes to a sidecar of another one, through two real gateways.
+//! Propagation delay from one cluster to a sidecar of another, through two real gateways.
 
 use crate::args::Args;
-use crate::figures::Figures;
-use crate::played::{Identity, Session, Told, User};
+use crate::fake_sidecar::{Identity, Session, Update, User};
+use crate::latencies::Latencies;
 use crate::probes;
+use crate::results::Figures;
 use crate::subscribers::{endpoint, token};
-use crate::times::Times;
 use causeway_model::{Health, ServiceName};
 use causeway_test_chaos::Admin;
 use causeway_test_mesh::{Cluster, Mesh, loopback};
@@ -56,7 +56,7 @@ fn one(args: &Args, delay: Duration, of: &str, figures: &mut Figures) {
     mesh.link(&iad, &phx);
     let [near, far] =
         ["iad", "phx"].map(|name| Admin::of(name, &mesh.path(&format!("contexts/{name}.toml"))));
-    let mut world = World::start(&runtime, (&iad, &near), (&phx, &far));
+    let mut world = World::start(&runtime, &iad, &near, &phx, &far);
     world.health(args, &runtime).note(figures, &format!("{of}: health of a workload"), Some(GOAL));
     let (exports, withdrawals) = world.exports(args, &near);
     exports.note(figures, &format!("{of}: a new export"), Some(GOAL));
@@ -70,17 +70,13 @@ struct World {
     coming: ServiceName,
     /// Two workloads serve everything; the second one's health changes.
     serving: Vec<Session>,
-    told: Receiver<Told>,
+    told: Receiver<Update>,
     known: BTreeMap<ServiceName, ServiceView>,
     _probing: std::sync::mpsc::Sender<probes::Probed>,
 }
 
 impl World {
-    fn start(
-        runtime: &Runtime,
-        (iad, near): (&Cluster, &Admin),
-        (phx, far): (&Cluster, &Admin),
-    ) -> Self {
+    fn start(runtime: &Runtime, iad: &Cluster, near: &Admin, phx: &Cluster, far: &Admin) -> Self {
         let services: Vec<ServiceName> =
             (0..SERVICES).map(|number| format!("pay{number}.shop").parse().unwrap()).collect();
         let coming: ServiceName = "coming.shop".parse().unwrap();
@@ -140,8 +136,8 @@ impl World {
     }
 
     /// A workload's health changes: the offer and the endpoint that the sidecar has are to say so.
-    fn health(&mut self, args: &Args, runtime: &Runtime) -> Times {
-        let mut times = Times::default();
+    fn health(&mut self, args: &Args, runtime: &Runtime) -> Latencies {
+        let mut times = Latencies::default();
         for round in 0..args.changes as usize {
             let service = self.services[round % SERVICES].clone();
             let is_even = (round / SERVICES).is_multiple_of(2);
@@ -156,8 +152,8 @@ impl World {
     }
 
     /// A service is exported, and withdrawn.
-    fn exports(&mut self, args: &Args, near: &Admin) -> (Times, Times) {
-        let (mut exports, mut withdrawals) = (Times::default(), Times::default());
+    fn exports(&mut self, args: &Args, near: &Admin) -> (Latencies, Latencies) {
+        let (mut exports, mut withdrawals) = (Latencies::default(), Latencies::default());
         let (service, path) = (self.coming.clone(), format!("/v1/exports/{}", self.coming));
         for _ in 0..args.changes.div_ceil(2) {
             pause();

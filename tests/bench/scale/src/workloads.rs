@@ -1,8 +1,7 @@
-//! The core that knows who is alive: a gateway with many workloads, and another one that learns of
-//! them.
+//! The presence core: a gateway with many workloads, and a second one that syncs them.
 
 use crate::args::Args;
-use crate::figures::Figures;
+use crate::results::Figures;
 use crate::{memory, process};
 use causeway_model::{Health, Locality, NodeId, PortSet, Protocol, ServicePort, WorkloadId};
 use causeway_presence::{

@@ -1,10 +1,9 @@
-//! Changes of the registry of three real gateways: acknowledged ones in a second, each on two disks
-//! before it is acknowledged.
+//! Write throughput of three real gateways. Each write is on two disks before it is acknowledged.
 
 use crate::args::Args;
-use crate::figures::Figures;
+use crate::latencies::Latencies;
 use crate::operator::Operator;
-use crate::times::Times;
+use crate::results::Figures;
 use causeway_test_chaos::Fleet;
 use causeway_test_mesh::Mesh;
 use serde_json::json;
@@ -53,12 +52,15 @@ fn service(writer: usize) -> String {
 }
 
 /// Clients that each export a service to more and more clusters, and take the oldest back.
-fn load(context: &Path, clients: usize, lasts: Duration) -> (Times, Duration) {
+fn load(context: &Path, clients: usize, lasts: Duration) -> (Latencies, Duration) {
     let begun = Instant::now();
     let write = |client: usize, path: PathBuf| {
         move || {
-            let (operator, path, mut times) =
-                (Operator::of(&path), format!("/v1/exports/{}", service(client)), Times::default());
+            let (operator, path, mut times) = (
+                Operator::of(&path),
+                format!("/v1/exports/{}", service(client)),
+                Latencies::default(),
+            );
             // names of its own in every load: an export that stands already would be no change
             let value = |number: u64| format!("c{}-{number}", begun.elapsed().as_nanos());
             let mut standing = std::collections::VecDeque::new();
@@ -83,7 +85,7 @@ fn load(context: &Path, clients: usize, lasts: Duration) -> (Times, Duration) {
     };
     let threads: Vec<_> =
         (0..clients).map(|client| std::thread::spawn(write(client, context.to_owned()))).collect();
-    let mut all = Times::default();
+    let mut all = Latencies::default();
     threads.into_iter().for_each(|thread| all.extend(thread.join().expect("a client ends well")));
     (all, begun.elapsed())
 }
@@ -91,7 +93,7 @@ fn load(context: &Path, clients: usize, lasts: Duration) -> (Times, Duration) {
 /// What the disk takes to keep 4 KiB: no write can be faster.
 fn disk(folder: &Path, figures: &mut Figures) {
     let file = File::create(folder.join("disk")).expect("a file");
-    let mut times = Times::default();
+    let mut times = Latencies::default();
     for _ in 0..200 {
         let begun = Instant::now();
         file.write_all_at(&[1; 4096], 0).expect("a write");

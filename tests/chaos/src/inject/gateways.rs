@@ -48,7 +48,7 @@ impl Injector {
         self.fleets[planned.cluster].members[index].stop();
         self.hold(planned);
         let member = &mut self.fleets[planned.cluster].members[index];
-        member.go_on();
+        member.wait_progress();
         member.wait_ready();
     }
 

@@ -1,4 +1,4 @@
-//! What a run came to: whether everybody agrees, and what is not as it should be.
+//! Evaluates a run: whether the gateways converged, and which guarantees were violated.
 
 use super::{ASKED, Injector};
 use crate::admin::Admin;

@@ -1,4 +1,4 @@
-//! Faults of what is between gateways, and of the sidecar at the end of a path.
+//! Faults of network paths and of sidecars.
 
 use super::Injector;
 use crate::fault::{Kind, Planned};

@@ -1,5 +1,4 @@
-//! A gateway whose disk fails it stops taking part and says why; the others go on, and another one
-//! takes its place.
+//! A gateway with a failed disk leaves the Raft group and reports why. Another one replaces it.
 
 use causeway_test_chaos::{Damage, Fleet, SmallDisk, View, Writes, wait_equal};
 use causeway_test_mesh::{Mesh, SOON, skip, wait_until};

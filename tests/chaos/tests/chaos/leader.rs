@@ -1,4 +1,4 @@
-//! The gateway that leads the registry is lost, and another one leads.
+//! Leader failover.
 
 use causeway_test_chaos::{Fleet, View, Writes, wait_equal};
 use causeway_test_mesh::{Mesh, SOON, wait_until, within};
@@ -77,7 +77,7 @@ fn a_stopped_leader_is_replaced_and_follows_when_it_wakes() {
     for index in 0..fleet.members.len() {
         let member = &mut fleet.members[index];
         if !member.runs() {
-            member.go_on();
+            member.wait_progress();
             let woke = Instant::now();
             member.wait_ready();
             let gaps = writes.gaps_of(index);

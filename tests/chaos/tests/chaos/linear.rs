@@ -1,4 +1,4 @@
-//! Reads and writes through any gateway are linearizable, whoever leads.
+//! Reads and writes through any gateway are linearizable, across leader changes.
 
 use causeway_test_chaos::exports::{Export, ExportSpec, Withdrawn};
 use causeway_test_chaos::history::Calls;
@@ -60,7 +60,7 @@ fn reads_and_writes_through_any_gateway_are_linearizable() {
     fleet.members[leader].stop();
     std::thread::sleep(Duration::from_millis(1_500));
     go_on(100);
-    fleet.members[leader].go_on();
+    fleet.members[leader].wait_progress();
     go_on(300);
     let histories = clients.end();
     assert_linearizable(&histories);

@@ -1,5 +1,5 @@
-//! What the registry promises, held against real processes. One executable, so that its tests share
-//! the cores.
+//! The registry's guarantees, tested on real processes. One executable, so the tests share the
+//! cores.
 
 #![allow(
     clippy::unwrap_used,

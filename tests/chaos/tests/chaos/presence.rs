@@ -1,6 +1,6 @@
-//! Who is alive is known everywhere, and the death of a gateway is nobody's death but its own.
+//! Presence reaches every gateway, and workloads survive the loss of their gateway.
 
-use causeway_test_chaos::{Admin, Answer, Fleet, Side, View};
+use causeway_test_chaos::{Admin, Answer, Fleet, RestartableSidecar, View};
 use causeway_test_mesh::{Mesh, SOON, Service, wait_until, within};
 use std::collections::BTreeSet;
 use std::time::{Duration, Instant};
@@ -13,12 +13,13 @@ const WATCHED: Duration = Duration::from_secs(9);
 const SERVICE: &str = "payments.shop";
 
 /// Three gateways and a workload that they all know.
-fn setting(name: &str) -> (Mesh, Fleet, Service, Side) {
+fn setting(name: &str) -> (Mesh, Fleet, Service, RestartableSidecar) {
     let mesh = Mesh::new(name);
     let mut fleet = Fleet::builder(&mesh, "iad").start();
     let service = Service::http("payments");
-    let side =
-        Side::builder(&mut fleet, "pay").serve(&format!("{SERVICE}:80"), service.addr()).start();
+    let side = RestartableSidecar::builder(&mut fleet, "pay")
+        .serve(&format!("{SERVICE}:80"), service.addr())
+        .start();
     for admin in fleet.admins() {
         wait_until(SOON, &format!("{} knows the workload", admin.name()), || {
             is_found(&admin) == Some(true)

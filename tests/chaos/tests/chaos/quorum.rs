@@ -1,6 +1,6 @@
-//! Without a majority nothing changes, and nothing that runs is lost.
+//! Without a quorum, changes are refused and traffic continues.
 
-use causeway_test_chaos::{Admin, Answer, Fleet, Side, View, wait_equal};
+use causeway_test_chaos::{Admin, Answer, Fleet, RestartableSidecar, View, wait_equal};
 use causeway_test_mesh::{Mesh, SOON, Service, wait_until, within};
 use serde_json::{Value, json};
 use std::time::{Duration, Instant};
@@ -30,9 +30,12 @@ fn loss_of_quorum_refuses_changes_and_forgets_nothing() {
     let mesh = Mesh::new("quorum");
     let mut fleet = Fleet::builder(&mesh, "iad").start();
     let service = Service::http("payments");
-    let _pay = Side::builder(&mut fleet, "pay").serve("payments.shop:80", service.addr()).start();
-    let mut orders =
-        Side::builder(&mut fleet, "orders").serve("orders.shop:80", service.addr()).start();
+    let _pay = RestartableSidecar::builder(&mut fleet, "pay")
+        .serve("payments.shop:80", service.addr())
+        .start();
+    let mut orders = RestartableSidecar::builder(&mut fleet, "orders")
+        .serve("orders.shop:80", service.addr())
+        .start();
     fleet.ask("an export", |admin| admin.put("/v1/exports/payments.shop", &json!({"to": ["phx"]})));
     for admin in fleet.admins() {
         wait_until(SOON, "both services are found", || {

@@ -1,5 +1,4 @@
-//! Access policies: who may call is decided at the service's sidecar, and again whenever a policy
-//! changes.
+//! Access policies are enforced by the server's sidecar, and re-evaluated when they change.
 
 use crate::traffic::{echo, echoes, echoing, ended};
 use causeway_test_mesh::{Mesh, SOON, Service, reset, wait_until};

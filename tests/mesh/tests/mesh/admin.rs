@@ -1,21 +1,22 @@
-//! The admin API as a controller of a platform uses it.
+//! Sends requests to the admin API with `curl`.
 
 use causeway_test_mesh::{Cluster, Mesh};
 use serde_json::Value;
 use std::process::{Command, Stdio};
 
-/// Whether there is `curl`, which asks.
-pub(crate) fn can_ask() -> bool {
+/// Whether `curl` is installed.
+pub(crate) fn has_curl() -> bool {
     Command::new("curl").arg("--version").stdout(Stdio::null()).status().is_ok()
 }
 
-/// Sends `method path` with `body` to the first gateway of `cluster`, which is called `name`; the
-/// status and the answer.
-pub(crate) fn ask(
+/// Sends a request to the first gateway of `cluster`, with the credential of the context `name`.
+/// Returns the status and the body.
+pub(crate) fn admin_request(
     mesh: &Mesh,
     name: &str,
     cluster: &Cluster,
-    (method, path): (&str, &str),
+    method: &str,
+    path: &str,
     body: &Value,
 ) -> (String, String) {
     let context =
@@ -38,7 +39,7 @@ pub(crate) fn ask(
         curl.args(["--data", &body.to_string()]);
     }
     let out = curl.stderr(Stdio::inherit()).output().unwrap();
-    let text = String::from_utf8(out.stdout).unwrap();
+    let text = String::from_utf8_lossy(&out.stdout);
     let (answer, status) = text.rsplit_once('\n').unwrap_or_default();
     (status.to_owned(), answer.to_owned())
 }

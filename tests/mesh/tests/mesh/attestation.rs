@@ -1,4 +1,4 @@
-//! Workloads that join by the word of their platform, and those that it does not help.
+//! Workloads join with Kubernetes service account tokens.
 
 use crate::kubernetes::{ISSUER, Kubernetes, claims};
 use crate::traffic::echoes;
@@ -12,7 +12,7 @@ pub(crate) fn now() -> u64 {
 }
 
 /// Believes what `kubernetes` says of the namespace `shop`.
-pub(crate) fn believe(mesh: &Mesh, kubernetes: &Kubernetes) {
+pub(crate) fn apply_attestor(mesh: &Mesh, kubernetes: &Kubernetes) {
     // as an operator writes it, with what kubectl prints in its place
     let text = format!(
         "apiVersion: causeway/v1\nkind: Attestor\nmetadata: {{ name: oke }}\nspec:\n  \
@@ -37,7 +37,7 @@ fn a_workload_joins_by_its_service_account_and_nobody_else_does() {
     let mesh = Mesh::new("attestation");
     let iad = mesh.cluster("iad").start();
     let kubernetes = Kubernetes::new("one");
-    believe(&mesh, &kubernetes);
+    apply_attestor(&mesh, &kubernetes);
     let account = |name: &str| kubernetes.sign(&claims("shop", name, "iad", now()));
     let (pay, web) = (mount(&mesh, "pay", &account("pay")), mount(&mesh, "web", &account("web")));
 

@@ -1,4 +1,4 @@
-//! `causeway check` names what is wrong, in a mesh in which one thing after the other goes wrong.
+//! `causeway check` reports each of a series of faults.
 
 use causeway_test_mesh::{Mesh, SOON, Service, loopback, wait_for, wait_until};
 use rustix::process::Signal;
@@ -19,7 +19,7 @@ fn check(mesh: &Mesh, args: &[&str]) -> (Vec<Value>, bool) {
 /// Waits until a check at one of `contexts` has a finding of this name and state whose words
 /// contain `words`.
 #[track_caller]
-fn named(mesh: &Mesh, contexts: &[&str], (name, state): (&str, &str), words: &str) -> Value {
+fn wait_finding(mesh: &Mesh, contexts: &[&str], name: &str, state: &str, words: &str) -> Value {
     let what = format!("{name} is {state} with {words:?} at {contexts:?}");
     let is = |check: &Value| {
         let said = [&check["seen"], &check["cause"]].map(|said| said.as_str().unwrap_or_default());
@@ -50,14 +50,19 @@ fn each_fault_is_named_by_check() {
     let service = Service::http("orders");
     let mut web = mesh.sidecar(&iad, "web").serve("orders.shop:80", service.addr()).start();
     let _pay = mesh.sidecar(&phx, "pay").serve("orders.shop:80/opaque", service.addr()).start();
-    named(&mesh, &["iad"], ("link phx", "ok"), "up");
-    named(&mesh, &["iad"], ("clock", "ok"), "of the clocks of 3 other gateways");
+    wait_finding(&mesh, &["iad"], "link phx", "ok", "up");
+    wait_finding(&mesh, &["iad"], "clock", "ok", "of the clocks of 3 other gateways");
 
     // definitions that contradict each other
     mesh.ok(&["link", "set", "phx", "--merge", "shop", "--context", "iad"]);
     mesh.ok(&["export", "orders.shop", "--context", "phx"]);
-    let collision =
-        named(&mesh, &["iad"], ("service definitions", "warning"), "its port 80 speaks opaque");
+    let collision = wait_finding(
+        &mesh,
+        &["iad"],
+        "service definitions",
+        "warning",
+        "its port 80 speaks opaque",
+    );
     assert!(
         collision["seen"].as_str().unwrap().contains("orders.shop of phx conflicts with iad"),
         "{collision}"
@@ -65,24 +70,25 @@ fn each_fault_is_named_by_check() {
 
     // a link that is paused, and one whose peer hangs
     mesh.ok(&["link", "pause", "phx", "--context", "iad"]);
-    named(&mesh, &["iad"], ("link phx", "warning"), "paused here");
-    named(&mesh, &["phx"], ("link iad", "warning"), "paused by iad");
+    wait_finding(&mesh, &["iad"], "link phx", "warning", "paused here");
+    wait_finding(&mesh, &["phx"], "link iad", "warning", "paused by iad");
     mesh.ok(&["link", "resume", "phx", "--context", "iad"]);
-    named(&mesh, &["iad"], ("link phx", "ok"), "up");
+    wait_finding(&mesh, &["iad"], "link phx", "ok", "up");
     phx.gateways[0].process.signal(Signal::STOP);
-    named(&mesh, &["iad"], ("link phx", "failed"), "unresponsive for");
+    wait_finding(&mesh, &["iad"], "link phx", "failed", "unresponsive for");
     phx.gateways[0].process.signal(Signal::CONT);
-    named(&mesh, &["iad"], ("link phx", "ok"), "up");
+    wait_finding(&mesh, &["iad"], "link phx", "ok", "up");
 
     // a sidecar that is lost: only the gateways that it was attached to know
     web.process.kill();
     let contexts: Vec<String> =
         iad.gateways.iter().map(|gateway| gateway.context.clone()).collect();
     let contexts: Vec<&str> = contexts.iter().map(String::as_str).collect();
-    named(
+    wait_finding(
         &mesh,
         &contexts,
-        ("lost sidecars", "warning"),
+        "lost sidecars",
+        "warning",
         "orders.shop has no healthy endpoint left",
     );
 
@@ -95,17 +101,17 @@ fn each_fault_is_named_by_check() {
         listed.iter().find(|row| row["node"] == node.as_str()).and_then(|row| row["name"].as_str());
     let name = called.map_or(format!("gateway {node}"), |name| format!("gateway {name} ({node})"));
     iad.gateways[other].process.signal(Signal::STOP);
-    named(&mesh, &[at], (&name, "failed"), "is hung (SIGSTOP");
-    named(&mesh, &[at], ("registry voters", "warning"), "one more failure stops changes");
+    wait_finding(&mesh, &[at], &name, "failed", "is hung (SIGSTOP");
+    wait_finding(&mesh, &[at], "registry voters", "warning", "one more failure stops changes");
     iad.gateways[other].process.signal(Signal::CONT);
-    named(&mesh, &[at], (&name, "ok"), "responds on");
+    wait_finding(&mesh, &[at], &name, "ok", "responds on");
     let running = registry_file(&mesh, &iad.gateways[other].data_dir);
     assert!(
         running["state"] == "ok" && running["seen"].as_str().unwrap().contains("in use by"),
         "{running}"
     );
     iad.gateways[other].process.kill();
-    named(&mesh, &[at], (&name, "failed"), "it was killed");
+    wait_finding(&mesh, &[at], &name, "failed", "it was killed");
 
     // its registry is looked into, and then damaged
     let data_dir = &iad.gateways[other].data_dir;
@@ -134,8 +140,8 @@ fn each_fault_is_named_by_check() {
 
     // the quorum is lost
     iad.gateways[last].process.kill();
-    named(&mesh, &[at], ("registry", "failed"), "no quorum: 1 of 3 voters respond");
-    named(&mesh, &[at], ("registry voters", "failed"), "changes are refused");
+    wait_finding(&mesh, &[at], "registry", "failed", "no quorum: 1 of 3 voters respond");
+    wait_finding(&mesh, &[at], "registry voters", "failed", "changes are refused");
 }
 
 #[test]
@@ -146,11 +152,21 @@ fn an_application_that_is_gone_is_found_in_both_clusters() {
     let upstream = (loopback(), 9999).into();
     let _inv = mesh.sidecar(&phx, "inv").serve("inv.shop:80", upstream).start();
     mesh.ok(&["export", "inv.shop", "--context", phx.name()]);
-    let own =
-        named(&mesh, &[phx.name()], ("services", "warning"), "inv.shop: 0 of 1 endpoints healthy");
+    let own = wait_finding(
+        &mesh,
+        &[phx.name()],
+        "services",
+        "warning",
+        "inv.shop: 0 of 1 endpoints healthy",
+    );
     assert!(own["cause"].as_str().unwrap().contains("does not accept connections"), "{own}");
-    let imported = ("imported services", "warning");
-    named(&mesh, &[iad.name()], imported, "inv.shop of phx: 0 of 1 endpoints healthy");
+    wait_finding(
+        &mesh,
+        &[iad.name()],
+        "imported services",
+        "warning",
+        "inv.shop of phx: 0 of 1 endpoints healthy",
+    );
 }
 
 #[test]
@@ -168,6 +184,6 @@ fn a_service_that_is_reached_around_its_policy_is_found() {
     {
         fs::write(&policy, text.replace("MODE", mode)).unwrap();
         mesh.ok(&["apply", "-f", policy.to_str().unwrap(), "--context", iad.name()]);
-        named(&mesh, &[iad.name()], ("access policies", state), words);
+        wait_finding(&mesh, &[iad.name()], "access policies", state, words);
     }
 }

@@ -1,12 +1,12 @@
-//! What platforms tell each other of exported services.
+//! Platforms exchange descriptions of exported services.
 
-use crate::admin::{ask, can_ask};
+use crate::admin::{admin_request, has_curl};
 use causeway_test_mesh::{Mesh, SOON, Service, skip, wait_until};
 use serde_json::{Value, json};
 
 #[test]
 fn a_platform_describes_its_exports_to_the_clusters_that_they_are_for() {
-    if !can_ask() {
+    if !has_curl() {
         return skip("descriptions", "there is no curl");
     }
     let mesh = Mesh::new("descriptions");
@@ -21,11 +21,12 @@ fn a_platform_describes_its_exports_to_the_clusters_that_they_are_for() {
     mesh.ok(&["export", "web.shop", "--context", "phx"]);
     let describe = |revision: u64, services: Value| {
         let body = json!({ "revision": revision, "services": services });
-        let (status, answer) = ask(&mesh, "phx", &phx, ("PUT", "/v1/descriptions"), &body);
+        let (status, answer) = admin_request(&mesh, "phx", &phx, "PUT", "/v1/descriptions", &body);
         assert_eq!(status, "200", "{answer}");
     };
     let known = || -> Value {
-        let (status, answer) = ask(&mesh, "iad", &iad, ("GET", "/v1/descriptions"), &Value::Null);
+        let (status, answer) =
+            admin_request(&mesh, "iad", &iad, "GET", "/v1/descriptions", &Value::Null);
         assert_eq!(status, "200", "{answer}");
         serde_json::from_str(&answer).unwrap()
     };
@@ -42,6 +43,6 @@ fn a_platform_describes_its_exports_to_the_clusters_that_they_are_for() {
         known() == json!({ "phx": { "web.shop": { "type": "c" } } })
     });
     let long = json!({ "revision": 3, "services": { "web.shop": "x".repeat(9000) } });
-    let (status, answer) = ask(&mesh, "phx", &phx, ("PUT", "/v1/descriptions"), &long);
+    let (status, answer) = admin_request(&mesh, "phx", &phx, "PUT", "/v1/descriptions", &long);
     assert!(status == "400" && answer.contains("the limit is 8192"), "{status}: {answer}");
 }

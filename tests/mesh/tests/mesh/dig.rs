@@ -1,7 +1,6 @@
-//! A sidecar's DNS server as `dig` sees it, an independent reader of what it writes (package
-//! bind9-dnsutils).
+//! Tests the sidecar's DNS server with `dig`, an independent client (package bind9-dnsutils).
 
-use crate::upstream::{self, Upstream};
+use crate::upstream_resolver::{self, Upstream};
 use causeway_test_mesh::{
     Cluster, Mesh, SOON, Service, Sidecar, loopback, skip, wait_until, within,
 };
@@ -364,7 +363,7 @@ fn dig_gets_other_names_from_the_upstream_and_from_memory() {
         // too long for a datagram: fetched over TCP, cut for the asker, whole over TCP
         let long = world.dig("long.example TXT");
         assert!(long.over_tcp(), "{}", long.text);
-        assert_eq!(long.data().len(), upstream::LONG, "{}", long.text);
+        assert_eq!(long.data().len(), upstream_resolver::LONG, "{}", long.text);
         let cut = world.dig("long.example TXT +ignore");
         assert!(cut.flags().contains("tc"), "{}", cut.text);
         // a failure of the upstream is passed on, and not kept

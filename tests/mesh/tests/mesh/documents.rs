@@ -1,5 +1,4 @@
-//! Many documents at once: how many are taken, how long that takes, and what a gateway keeps of the
-//! memory that they need for a moment.
+//! Applying many documents at once: limit, duration and retained memory.
 
 use causeway_test_mesh::{Mesh, SOON, is_measured, skip, wait_until, within};
 use std::time::{Duration, Instant};

@@ -1,4 +1,4 @@
-//! Sidecars that are told to stop, and sidecars that are started before what they need.
+//! Sidecars that drain, and sidecars that start before their dependencies.
 
 use crate::traffic::{echo, echoes, echoing, ended};
 use causeway_test_mesh::{Mesh, SOON, Service, Sidecar, get, wait_for, wait_until, within};

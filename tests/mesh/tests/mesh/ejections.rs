@@ -1,9 +1,8 @@
-//! An endpoint that fails in one way or another is left alone, and only that one; well again, it
-//! gets its share back.
+//! A failing endpoint is ejected, and regains its share when it recovers.
 
-use crate::arrivals::{Arrivals, Call, between, counts, failures};
-use crate::shares::Ten;
-use causeway_test_mesh::{Mood, SOON, is_measured, skip, wait_until};
+use crate::load_shares::TenEndpoints;
+use crate::open_loop::{Call, OpenLoopLoad, between, counts, failures};
+use causeway_test_mesh::{Behavior, SOON, is_measured, skip, wait_until};
 use std::collections::BTreeSet;
 use std::time::{Duration, Instant};
 
@@ -37,7 +36,7 @@ fn ejected(log: &str) -> BTreeSet<String> {
 
 /// Lets one of ten endpoints fail with `mood`, and returns the connections that failed.
 #[track_caller]
-fn fails(ten: &mut Ten, at: usize, mood: Mood) -> Vec<String> {
+fn fails(ten: &mut TenEndpoints, at: usize, mood: Behavior) -> Vec<String> {
     let name = format!("phx-{at}");
     let metrics = || ten.client.scrape();
     let count = |of: &str| metrics().sum(of, "");
@@ -46,7 +45,7 @@ fn fails(ten: &mut Ten, at: usize, mood: Mood) -> Vec<String> {
         count("causeway_sidecar_balance_retries_total"),
     );
     let said = ten.client.process.log().len();
-    let arrivals = Arrivals::start(&[ten.client.addr(crate::shares::PORT)], EVERY);
+    let arrivals = OpenLoopLoad::start(&[ten.client.addr(crate::load_shares::PORT)], EVERY);
     wait_until(SOON, "connections go on", || arrivals.so_far().len() >= 100);
 
     let failing = Instant::now();
@@ -56,7 +55,7 @@ fn fails(ten: &mut Ten, at: usize, mood: Mood) -> Vec<String> {
     std::thread::sleep(WATCHED);
     let tried = ten.endpoints[at].application.taken() - before;
     let recovered = Instant::now();
-    ten.endpoints[at].application.is(Mood::WELL);
+    ten.endpoints[at].application.is(Behavior::HEALTHY);
     let share_is_back = |calls: &[Call]| {
         let last: Vec<&Call> = calls.iter().rev().take(100).collect();
         last.len() == 100
@@ -101,12 +100,12 @@ fn a_failing_endpoint_is_out_within_a_second_and_back_when_it_is_well() {
         let name = "ejections::a_failing_endpoint_is_out_within_a_second_and_back_when_it_is_well";
         return skip(name, "it measures: set CAUSEWAY_SLOW=1");
     }
-    let mut ten = Ten::start("ejections", LOG);
+    let mut ten = TenEndpoints::start("ejections", LOG);
     // where nobody listens, another endpoint gets the connection
-    let failed = fails(&mut ten, 1, Mood::Refuses);
+    let failed = fails(&mut ten, 1, Behavior::Refuses);
     assert_eq!(failed, Vec::<String>::new());
     // what an application has heard is not said again to another one
-    for (at, mood) in [(2, Mood::Resets), (3, Mood::HangsUp), (4, Mood::Closes)] {
+    for (at, mood) in [(2, Behavior::Resets), (3, Behavior::HangsUp), (4, Behavior::Closes)] {
         let failed = fails(&mut ten, at, mood);
         assert!(failed.len() <= BREAKS + usize::try_from(TRIALS).unwrap(), "{mood:?}: {failed:?}");
     }

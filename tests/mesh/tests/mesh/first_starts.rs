@@ -1,4 +1,4 @@
-//! First starts of gateways: what they write and say, and when one is refused.
+//! The first start of a gateway: what it writes and logs, and when it is refused.
 
 use causeway_test_mesh::{Mesh, SOON, loopback, wait_until};
 use std::fs;

@@ -1,4 +1,4 @@
-//! A forwarder carries traffic, holds no key that signs, and its cluster knows it as what it is.
+//! A forwarder relays traffic, holds no signing key, and is listed with its role.
 
 use causeway_test_mesh::{Cluster, Mesh, SOON, Service, wait_until};
 use serde_json::Value;

@@ -1,7 +1,7 @@
-//! Checks of applications over HTTP: who is left alone, and what happens when nobody is well.
+//! HTTP health checks, including the case where every endpoint is unhealthy.
 
-use crate::arrivals::{failures, in_turn};
-use causeway_test_mesh::{Endpoint, Mesh, Mood, SOON, get, wait_until};
+use crate::open_loop::{failures, in_turn};
+use causeway_test_mesh::{Behavior, Endpoint, Mesh, SOON, get, wait_until};
 use std::fs;
 use std::time::Instant;
 
@@ -34,20 +34,20 @@ fn an_endpoint_whose_checks_fail_is_left_alone_while_there_is_another() {
     };
 
     assert!(checks(&endpoints[0], "passed") >= 2.0, "it takes two to be healthy");
-    endpoints[0].application.is(Mood::Says(503));
+    endpoints[0].application.is(Behavior::Status(503));
     mesh.wait_offer("iad", SERVICE, "iad", 1);
     assert!(checks(&endpoints[0], "failed") >= 3.0, "it takes three to be unhealthy");
     wait_until(SOON, "the client has heard of it", || failed(10).is_empty());
     assert_eq!(failed(100), Vec::<String>::new());
 
-    endpoints[1].application.is(Mood::Says(503));
+    endpoints[1].application.is(Behavior::Status(503));
     mesh.wait_offer("iad", SERVICE, "iad", 0);
     for _ in 0..20 {
         let answer = get(addr, "/").expect("an unhealthy endpoint is better than none");
         assert_eq!(answer.status, 503);
     }
 
-    endpoints.iter_mut().for_each(|endpoint| endpoint.application.is(Mood::WELL));
+    endpoints.iter_mut().for_each(|endpoint| endpoint.application.is(Behavior::HEALTHY));
     mesh.wait_offer("iad", SERVICE, "iad", 2);
     assert_eq!(failed(20), Vec::<String>::new());
 }

@@ -1,8 +1,8 @@
 //! Objects of Istio, converted and applied: requests get the responses that Istio's documentation
 //! describes.
 
+use crate::http_fixtures::{Answer, Client, Web};
 use crate::kubernetes::{ISSUER, Kubernetes, claims};
-use crate::web::{Answer, Client, Web};
 use causeway_test_mesh::{Cluster, Mesh, SOON, Sidecar, wait_until};
 use std::path::Path;
 use std::time::{SystemTime, UNIX_EPOCH};

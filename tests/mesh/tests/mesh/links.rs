@@ -1,4 +1,4 @@
-//! Links that must not be made, and links that are removed.
+//! Links that must be refused, and link removal.
 
 use crate::traffic::{echo, echoes, echoing};
 use causeway_test_mesh::{Mesh, SOON, Service, get, loopback, wait_until, within};

@@ -1,8 +1,9 @@
-//! Endpoints in two zones of a cluster, and more of them than a sidecar is told of: who gets which
-//! connections.
+//! Load balancing across zones, and endpoint subsets.
 
-use crate::arrivals::{counts, failures, in_turn};
-use causeway_test_mesh::{Cluster, Endpoint, Mesh, Mood, SOON, Sidecar, is_measured, wait_until};
+use crate::open_loop::{counts, failures, in_turn};
+use causeway_test_mesh::{
+    Behavior, Cluster, Endpoint, Mesh, SOON, Sidecar, is_measured, wait_until,
+};
 use std::cell::Cell;
 use std::collections::BTreeSet;
 use std::fs;
@@ -79,17 +80,17 @@ fn the_own_zone_goes_first_and_what_it_cannot_take_goes_to_the_next() {
     let mut zones = Zones::start("zones", "return-time = \"1s\"");
     assert!(zones.near(100).eq(&1.0));
     // half of it is less than the usual healthy-share of 70 %: 5/7 stay
-    zones.endpoints[0].application.is(Mood::Refuses);
+    zones.endpoints[0].application.is(Behavior::Refuses);
     assert!(zones.near(20) > 0.0);
     zones.mesh.wait_offer("iad", SERVICE, "iad", 2 * IN_ZONE as u64 - 1);
     let near = zones.near(400);
     println!("with half of its endpoints the own zone gets {near:.3}");
     assert!((0.55..=0.85).contains(&near), "{near:.3}");
-    zones.endpoints[1].application.is(Mood::Refuses);
+    zones.endpoints[1].application.is(Behavior::Refuses);
     zones.near(20);
     zones.mesh.wait_offer("iad", SERVICE, "iad", 2 * IN_ZONE as u64 - 2);
     wait_until(SOON, "the client has heard of it", || zones.near(20).eq(&0.0));
-    zones.endpoints.iter_mut().for_each(|endpoint| endpoint.application.is(Mood::WELL));
+    zones.endpoints.iter_mut().for_each(|endpoint| endpoint.application.is(Behavior::HEALTHY));
     let took = wait_until(SOON, "the own zone has all again", || zones.near(50).eq(&1.0));
     println!("the own zone had all again after {took:?}");
 }

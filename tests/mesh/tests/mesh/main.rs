@@ -1,5 +1,4 @@
-//! What a mesh of real processes must do, and what it must survive. One executable, so that its
-//! tests share the cores.
+//! End-to-end tests with real processes. One executable, so the tests share the cores.
 
 #![allow(
     clippy::unwrap_used,
@@ -10,65 +9,66 @@
 
 mod access;
 mod admin;
-mod arrivals;
-mod assigned;
+mod assignments;
 mod attestation;
 mod backups;
-mod bounds;
-mod breaking;
-mod callers;
-mod calls;
+mod ca_rotation;
 mod checks;
+mod cloud_attestation;
 #[path = "../../../../gateway/sessions/src/tests/clouds.rs"]
 mod clouds;
-mod damage;
-mod declared;
+mod compatibility;
+mod confidentiality;
+mod connection_limits;
+mod credentials;
+mod cross_cluster_calls;
+mod damaged_directories;
 mod descriptions;
 mod dig;
+mod dns_names;
 mod docs;
 mod documents;
 mod drains;
 mod ejections;
-mod end_users;
+mod end_user_tokens;
+mod failure_modes;
 mod first_starts;
 mod forwarders;
-mod gateways;
-mod hangs;
+mod gateway_failover;
+mod gateway_outages;
+mod gateway_paths;
 mod health;
-mod hostile;
-mod idle;
-mod instances;
+mod hot_restart;
+mod http_fixtures;
+mod hung_applications;
+mod idle_connections;
 mod istio;
 #[path = "../../../../gateway/sessions/src/tests/kubernetes.rs"]
 mod kubernetes;
+mod link_pause;
 mod links;
+mod load_balancing;
+mod load_shares;
 mod localities;
-mod members;
-mod misspelled;
-mod names;
-mod operators;
-mod outages;
-mod pairs;
-mod parting;
-mod protocol;
+mod malformed_input;
+mod membership;
+mod misspellings;
+mod open_loop;
+mod protocol_violations;
 mod recovery;
-mod regions;
-mod requests;
+mod region_failover;
+mod request_authorization;
 mod revocations;
 mod roles;
-mod rolling;
-mod rotation;
+mod rolling_restart;
+mod route_callers;
 mod routes;
-mod secrecy;
-mod shares;
-mod spread;
-mod starts;
+mod service_declarations;
+mod startup_errors;
 mod streams;
-mod succession;
 mod tokens;
 mod traffic;
 mod transit;
-mod upstream;
+mod upstream_resolver;
 mod vips;
 mod wan;
-mod web;

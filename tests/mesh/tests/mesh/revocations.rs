@@ -1,7 +1,9 @@
-//! Certificates that are refused before they expire.
+//! Certificate revocation.
 
 use crate::traffic::{echoes, echoing, ended};
-use causeway_test_mesh::{Intruder, Mesh, SOON, Service, Sidecar, Stolen, reset, wait_until};
+use causeway_test_mesh::{
+    Mesh, ProtocolClient, SOON, Service, Sidecar, StoredIdentity, reset, wait_until,
+};
 use causeway_transport::close_reason_text;
 use causeway_wire::alpn;
 use std::io;
@@ -29,11 +31,11 @@ fn mourning() -> (Service, Receiver<Instant>) {
 }
 
 /// What a gateway at `addr` says to whoever has the key and SVID of `stolen`.
-fn verdict(addr: SocketAddr, stolen: &Stolen) -> String {
+fn verdict(addr: SocketAddr, stolen: &StoredIdentity) -> String {
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap();
     runtime.block_on(async {
         close_reason_text(
-            &Intruder::new().verdict(addr, stolen, Some(&stolen.svid), alpn::CTL).await,
+            &ProtocolClient::new().verdict(addr, stolen, Some(&stolen.svid), alpn::CTL).await,
         )
     })
 }
@@ -80,8 +82,10 @@ fn a_revoked_workload_and_a_revoked_identity_are_cut_off_in_both_clusters() {
     mesh.ok(&["export", "payments.shop", "--context", "phx"]);
     mesh.wait_offer("iad", "payments.shop", "phx", 1);
     let addr = web.addr("payments.shop:80");
-    let (caller, server) =
-        (Stolen::from_sidecar(&web.state_dir), Stolen::from_sidecar(&pay.state_dir));
+    let (caller, server) = (
+        StoredIdentity::from_sidecar(&web.state_dir),
+        StoredIdentity::from_sidecar(&pay.state_dir),
+    );
 
     // one workload, by its key: its token is good for a new certificate, which it asks for by
     // itself
@@ -154,9 +158,9 @@ fn a_workload_that_renewed_is_revoked_with_all_that_it_has() {
     wait_until(SOON, "the client calls", || echoes(addr));
     told.recv_timeout(SOON).unwrap();
     let open = echoing(addr);
-    let first = Stolen::from_sidecar(&pay.state_dir);
+    let first = StoredIdentity::from_sidecar(&pay.state_dir);
     mesh.ok(&["ca", "rotate", "--keep", "1h", "--context", "iad"]);
-    let renewed = || Stolen::from_sidecar(&pay.state_dir);
+    let renewed = || StoredIdentity::from_sidecar(&pay.state_dir);
     wait_until(SOON * 2, "it has renewed, and knows the new root on disk, too", || {
         let now = renewed();
         now.svid.current().key_hash() != first.svid.current().key_hash()

@@ -1,6 +1,6 @@
-//! Who may speak which protocol to a gateway: every identity on every ALPN, on a real process.
+//! Which role may use which protocol: every identity on every ALPN, against a real gateway.
 
-use causeway_test_mesh::{Intruder, Mesh, Stolen};
+use causeway_test_mesh::{Mesh, ProtocolClient, StoredIdentity};
 use causeway_transport::{Connection, FrameReader, FrameWriter, close_reason, close_reason_text};
 use causeway_wire::alpn;
 use causeway_wire::peer::{Call, PeerMessage, RegistryMethod};
@@ -15,15 +15,15 @@ fn runtime() -> tokio::runtime::Runtime {
 fn a_wrong_role_is_refused_on_every_protocol() {
     let mesh = Mesh::new("roles");
     let (mut iad, mut phx) = mesh.pair(1);
-    let [forwarder, linked_forwarder] =
-        [&mut iad, &mut phx].map(|cluster| Stolen::from_gateway(&cluster.add_forwarder().data_dir));
+    let [forwarder, linked_forwarder] = [&mut iad, &mut phx]
+        .map(|cluster| StoredIdentity::from_gateway(&cluster.add_forwarder().data_dir));
     let fra = mesh.cluster("fra").start();
     let [ours, theirs] = [&iad, &phx].map(|cluster| {
         let sidecar = mesh.sidecar(cluster, "client").listen("a.b:80").start();
-        Stolen::from_sidecar(&sidecar.state_dir)
+        StoredIdentity::from_sidecar(&sidecar.state_dir)
     });
-    let [own, linked, unlinked] =
-        [&iad, &phx, &fra].map(|cluster| Stolen::from_gateway(&cluster.gateways[0].data_dir));
+    let [own, linked, unlinked] = [&iad, &phx, &fra]
+        .map(|cluster| StoredIdentity::from_gateway(&cluster.gateways[0].data_dir));
     let addr = iad.gateways[0].overlay();
 
     // the combinations that are missing are those that are right
@@ -50,7 +50,7 @@ fn a_wrong_role_is_refused_on_every_protocol() {
         (alpn::DATA, "our workload", &ours, "tls-failed"),
     ];
     runtime().block_on(async {
-        let intruder = Intruder::new();
+        let intruder = ProtocolClient::new();
         for (protocol, who, stolen, expected) in cases {
             let protocol_name = String::from_utf8_lossy(protocol);
             let end = intruder.verdict(addr, &own, Some(&stolen.svid), protocol).await;
@@ -93,11 +93,11 @@ fn a_forwarder_has_no_say_in_the_registry_and_serves_no_sidecar() {
     let mut iad = mesh.cluster("iad").start();
     let place = iad.add_forwarder().overlay();
     let [gateway, forwarder] =
-        [0, 1].map(|index: usize| Stolen::from_gateway(&iad.gateways[index].data_dir));
+        [0, 1].map(|index: usize| StoredIdentity::from_gateway(&iad.gateways[index].data_dir));
     let id = forwarder.svid.current().id().to_string();
     assert!(id.starts_with("spiffe://") && id.contains("/causeway/forwarder/"), "{id}");
     runtime().block_on(async {
-        let intruder = Intruder::new();
+        let intruder = ProtocolClient::new();
         let addr = iad.gateways[0].overlay();
         let connection =
             intruder.dial(addr, &gateway, Some(&forwarder.svid), alpn::RAFT).await.unwrap();

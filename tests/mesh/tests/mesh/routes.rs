@@ -1,7 +1,6 @@
-//! Routes over two clusters: each kind of rule does what it says to the requests that it is for,
-//! and nothing to others.
+//! Each kind of route rule affects the requests that it matches, and no others.
 
-use crate::web::{Answer, Client, SLOW, Web};
+use crate::http_fixtures::{Answer, Client, SLOW, Web};
 use causeway_test_mesh::{Cluster, Mesh, SOON, Sidecar, is_measured, skip, wait_until};
 use serde_json::{Value, json};
 use std::collections::BTreeSet;
@@ -220,7 +219,10 @@ fn rows() -> Vec<(&'static str, Value, Check, Check)> {
             json!([
                 {
                     "filters": [{
-                        "cors": { "allowOrigins": ["https://*.shop.example"], "allowMethods": ["PUT"] }
+                        "cors": {
+                            "allowOrigins": ["https://*.shop.example"],
+                            "allowMethods": ["PUT"]
+                        }
                     }]
                 }
             ]),
@@ -302,7 +304,10 @@ fn rows() -> Vec<(&'static str, Value, Check, Check)> {
             json!([
                 {
                     "filters": [{
-                        "faultInjection": { "abort": { "statusCode": 418 }, "headers": [{ "name": "x-chaos", "value": "1" }] }
+                        "faultInjection": {
+                            "abort": { "statusCode": 418 },
+                            "headers": [{ "name": "x-chaos", "value": "1" }]
+                        }
                     }]
                 }
             ]),

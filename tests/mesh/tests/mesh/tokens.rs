@@ -1,8 +1,8 @@
-//! Tokens that must not work: each is refused with what is wrong and what to do.
+//! Invalid tokens are refused with a cause and a remedy.
 
 use causeway_model::GatewayRole;
-use causeway_test_mesh::{Cluster, Mesh, Ran, Service, loopback, wait_until};
-use causeway_test_mesh::{SOON, Stolen};
+use causeway_test_mesh::{Cluster, CommandOutput, Mesh, Service, loopback, wait_until};
+use causeway_test_mesh::{SOON, StoredIdentity};
 use causeway_wire::join_token::{JoinScope, JoinToken};
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
@@ -16,7 +16,7 @@ fn id(token: &str) -> String {
 }
 
 /// Runs a sidecar that is expected to end by itself.
-fn sidecar(mesh: &Mesh, token: &str, flags: &[&str]) -> Ran {
+fn sidecar(mesh: &Mesh, token: &str, flags: &[&str]) -> CommandOutput {
     let overlay = format!("{}:0", loopback());
     let args: Vec<&str> =
         ["sidecar", "--token", token, "--overlay", &overlay].iter().chain(flags).copied().collect();
@@ -134,7 +134,7 @@ fn foreign(mesh: &Mesh, iad: &Cluster, fra: &Cluster, good: &str) {
     sidecar(mesh, &other, &flags).refused(&["iad", "fra", "--state-dir"]);
     // a token of iad that leads to fra's gateway, and calls it by fra's id
     let mut crossed: JoinToken = good.parse().unwrap();
-    let fra_facts = Stolen::from_gateway(&fra.gateways[0].data_dir).cluster;
+    let fra_facts = StoredIdentity::from_gateway(&fra.gateways[0].data_dir).cluster;
     crossed.core.gateways = vec![fra.gateways[0].overlay().into()];
     crossed.core.cluster_id = fra_facts.id;
     sidecar(mesh, &crossed.to_string(), &LISTEN).refused(&["root certificate"]);

@@ -1,4 +1,4 @@
-//! Requests and connections that go on while something else happens.
+//! Background load generators.
 
 use causeway_test_mesh::{SOON, get, is_measured, wait_until};
 use std::io::{self, Read, Write};
@@ -69,7 +69,7 @@ impl Traffic {
 
     /// Waits until `count` more requests are done.
     #[track_caller]
-    pub(crate) fn go_on(&self, count: u64) {
+    pub(crate) fn wait_progress(&self, count: u64) {
         let goal = self.done() + count;
         wait_until(SOON, "requests go on", || self.done() >= goal);
     }
@@ -82,34 +82,34 @@ impl Traffic {
 
     /// Ends it; panics if a request failed.
     #[track_caller]
-    pub(crate) fn end_well(self) {
+    pub(crate) fn assert_no_failures(self) {
         let failures = self.end();
         assert!(failures.is_empty(), "{} failures: {failures:?}", failures.len());
     }
 }
 
 /// Connections, one after another, each with an echo.
-pub(crate) struct Connecting {
+pub(crate) struct ConnectionLoad {
     stop: Arc<AtomicBool>,
     done: Arc<AtomicU64>,
-    threads: Vec<JoinHandle<Made>>,
+    threads: Vec<JoinHandle<ConnectionResults>>,
 }
 
 /// What became of the connections of one thread.
 #[derive(Default)]
-struct Made {
+struct ConnectionResults {
     failed: Vec<String>,
     slowest: Duration,
 }
 
-impl Connecting {
+impl ConnectionLoad {
     pub(crate) fn start(addr: SocketAddr, threads: usize) -> Self {
         let (stop, done) = (Arc::new(AtomicBool::new(false)), Arc::new(AtomicU64::new(0)));
         let pause = Duration::from_millis(if is_measured() { 2 } else { 20 });
         let thread = |_| {
             let (stop, done) = (stop.clone(), done.clone());
             std::thread::spawn(move || {
-                let mut made = Made::default();
+                let mut made = ConnectionResults::default();
                 while !stop.load(Ordering::Relaxed) {
                     let began = Instant::now();
                     if let Err(error) = try_echo(addr) {
@@ -128,7 +128,7 @@ impl Connecting {
 
     /// Waits until `count` more were made.
     #[track_caller]
-    pub(crate) fn go_on(&self, count: u64) {
+    pub(crate) fn wait_progress(&self, count: u64) {
         let goal = self.done.load(Ordering::Relaxed) + count;
         wait_until(SOON, "connections are made", || self.done.load(Ordering::Relaxed) >= goal);
     }
@@ -136,9 +136,9 @@ impl Connecting {
     /// Ends it, and says how many were made and how long the slowest one took; panics if one
     /// failed.
     #[track_caller]
-    pub(crate) fn end_well(self) -> (u64, Duration) {
+    pub(crate) fn assert_no_failures(self) -> (u64, Duration) {
         self.stop.store(true, Ordering::Relaxed);
-        let made: Vec<Made> =
+        let made: Vec<ConnectionResults> =
             self.threads.into_iter().map(|thread| thread.join().unwrap()).collect();
         let failed: Vec<&String> = made.iter().flat_map(|made| &made.failed).collect();
         let done = self.done.load(Ordering::Relaxed);
@@ -148,13 +148,13 @@ impl Connecting {
 }
 
 /// A connection to an echo that is told something every 20 ms. It ends when this is dropped.
-pub(crate) struct Talk {
+pub(crate) struct EchoStream {
     stream: TcpStream,
     /// When the last answer came.
     answered: Arc<Mutex<Instant>>,
 }
 
-impl Talk {
+impl EchoStream {
     /// Talks to an echo at `addr`.
     #[track_caller]
     pub(crate) fn start(addr: SocketAddr) -> Self {
@@ -178,13 +178,13 @@ impl Talk {
 
     /// Waits for an answer from now on, and says how long that took.
     #[track_caller]
-    pub(crate) fn go_on(&self) -> Duration {
+    pub(crate) fn wait_progress(&self) -> Duration {
         let now = Instant::now();
         wait_until(SOON, "answers come", || *self.answered.lock().unwrap() > now)
     }
 }
 
-impl Drop for Talk {
+impl Drop for EchoStream {
     fn drop(&mut self) {
         // both threads end by that; a connection that has ended already needs no end
         let _ = self.stream.shutdown(Shutdown::Both);

@@ -1,4 +1,4 @@
-//! Two clusters without a network between them, and a third one that both reach.
+//! Two clusters without direct connectivity communicate through a third.
 
 use causeway_test_mesh::{
     Cluster, Hosts, Mesh, SOON, Scrape, Service, get, skip, wait_until, within,

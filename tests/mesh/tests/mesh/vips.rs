@@ -1,7 +1,6 @@
-//! Virtual addresses that applications remember, over restarts of the sidecar that listens on them.
-//! It needs root.
+//! Virtual addresses stay valid across sidecar restarts. Needs root.
 
-use crate::traffic::{Connecting, echo, echoes, echoing};
+use crate::traffic::{ConnectionLoad, echo, echoes, echoing};
 use causeway_test_mesh::{Hosts, Mesh, SOON, Service, skip, wait_for, wait_until};
 use rustix::process::Signal;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr, TcpListener, UdpSocket};
@@ -84,20 +83,24 @@ fn virtual_addresses_that_are_remembered_work_across_restarts() {
     flows.iter().for_each(|addr| assert!(returns(*addr), "{addr}"));
 
     // from here on nobody asks for the name: handed over
-    let (open, connecting) = (echoing(v4), Connecting::start(v4, 2));
-    let over_v6 = Connecting::start(v6, 1);
-    connecting.go_on(50);
-    let mut old = web.succeed();
-    connecting.go_on(50);
-    over_v6.go_on(20);
+    let (open, connecting) = (echoing(v4), ConnectionLoad::start(v4, 2));
+    let over_v6 = ConnectionLoad::start(v6, 1);
+    connecting.wait_progress(50);
+    let mut old = web.hot_restart();
+    connecting.wait_progress(50);
+    over_v6.wait_progress(20);
     for addr in flows {
         wait_until(SOON, "a flow of the next process", || returns(addr));
     }
     echo(&open).unwrap();
     drop(open);
     assert_eq!(old.wait_exit(SOON).code(), Some(0), "{}", old.tail());
-    connecting.go_on(50);
-    println!("handed over: {:?}, {:?}", connecting.end_well(), over_v6.end_well());
+    connecting.wait_progress(50);
+    println!(
+        "handed over: {:?}, {:?}",
+        connecting.assert_no_failures(),
+        over_v6.assert_no_failures()
+    );
     assert!(
         !web.process.log().contains("cannot listen on a virtual address"),
         "{}",
@@ -219,11 +222,11 @@ fn a_name_that_comes_into_use_while_the_next_process_starts_works_there() {
     let addr = wait_for(SOON, "the name has an address", || resolve("orders.shop.mesh", A)).0;
     let addr = SocketAddr::new(addr, 8000);
     wait_until(SOON, "the first connection", || echoes(addr));
-    let connecting = Connecting::start(addr, 2);
-    connecting.go_on(20);
+    let connecting = ConnectionLoad::start(addr, 2);
+    connecting.wait_progress(20);
     next.signal(Signal::CONT);
     next.wait_log("took over; the previous process drains");
     assert_eq!(web.process.wait_exit(SOON).code(), Some(0), "{}", web.process.tail());
-    connecting.go_on(50);
-    connecting.end_well();
+    connecting.wait_progress(50);
+    connecting.assert_no_failures();
 }

@@ -1,7 +1,6 @@
-//! Programs run in a namespace as somebody: the sidecar as a user of its own, applications as
-//! another one.
+//! Runs programs in a namespace, with separate users for the sidecar and applications.
 
-use causeway_test_mesh::{Ran, skip};
+use causeway_test_mesh::{CommandOutput, skip};
 use std::process::Command;
 
 /// How long a program may take, in seconds.
@@ -45,7 +44,7 @@ impl Account {
 
 /// Runs the shell's command `line` in namespace `name` to its end, which is near.
 #[track_caller]
-pub(crate) fn run(name: &str, account: Account, line: &str) -> Ran {
+pub(crate) fn run(name: &str, account: Account, line: &str) -> CommandOutput {
     let prefix = account.prefix(name);
     let output = Command::new("timeout")
         .args(["--kill-after=1", LIMIT])
@@ -55,7 +54,7 @@ pub(crate) fn run(name: &str, account: Account, line: &str) -> Ran {
         .expect("timeout is there, as sh is");
     let text = |bytes: Vec<u8>| String::from_utf8_lossy(&bytes).into_owned();
     let (stdout, stderr) = (text(output.stdout), text(output.stderr));
-    Ran { line: line.to_owned(), code: output.status.code(), stdout, stderr }
+    CommandOutput { line: line.to_owned(), code: output.status.code(), stdout, stderr }
 }
 
 /// Whether a program is there; one that is not skips the part `part` of the tests.

@@ -1,8 +1,8 @@
-//! What each client does, and that it gets what it should.
+//! The calls that each client makes, and their expected results.
 
 use crate::mesh::Clusters;
-use crate::plain::{Family, address, application};
 use crate::servers::{PASSWORD, Program, Servers, key};
+use crate::system_resolver::{Family, address, application};
 use serde_json::Value;
 use std::time::Instant;
 

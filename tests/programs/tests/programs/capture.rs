@@ -1,4 +1,4 @@
-//! The privileged step before a sidecar: installed twice, looked at, and removed without a trace.
+//! `sidecar init` and `cleanup`: installed twice, checked, and removed completely.
 
 use crate::accounts::Account;
 use crate::mesh::Clusters;

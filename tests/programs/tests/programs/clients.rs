@@ -11,7 +11,7 @@ use crate::accounts::{APPLICATION, Account, SIDECAR};
 use crate::capture::Capture;
 use crate::mesh::{Clusters, Sidecar};
 use crate::network;
-use causeway_test_mesh::{Process, Ran, SOON, is_measured, skip, wait_for, wait_until};
+use causeway_test_mesh::{CommandOutput, Process, SOON, is_measured, skip, wait_for, wait_until};
 use outcome::{difference, outcome};
 use servers::Servers;
 use std::collections::BTreeSet;
@@ -55,7 +55,7 @@ impl Bench {
 
     /// Runs `command` as the application of `host`, where `$at` is `server` by its name in the
     /// mesh.
-    fn run(&self, host: &str, server: &Server, kind: &str, command: &str) -> Ran {
+    fn run(&self, host: &str, server: &Server, kind: &str, command: &str) -> CommandOutput {
         let home = self.clusters.folder(host, APPLICATION);
         let (name, port) = (server.name_of(kind), server.port);
         let line = format!(
@@ -64,7 +64,7 @@ impl Bench {
             home = home.display(),
             paths = self.servers.paths(),
         );
-        Ran {
+        CommandOutput {
             line: command.to_owned(),
             ..self.clusters.run(host, Account::User(APPLICATION), &line)
         }

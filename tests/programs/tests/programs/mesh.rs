@@ -1,9 +1,10 @@
-//! Two linked clusters on their hosts, and a sidecar beside an application on each side: the
-//! server's offers services, the client's knows only what names lead to.
+//! Two linked clusters, with a server sidecar in one and a capturing client sidecar in the other.
 
 use crate::accounts::{Account, SIDECAR, run};
 use crate::network::{CLIENT, IAD, Network, PHX, SERVER};
-use causeway_test_mesh::{Cluster, Mesh, Process, Ran, SOON, Scrape, binary, get, wait_until};
+use causeway_test_mesh::{
+    Cluster, CommandOutput, Mesh, Process, SOON, Scrape, binary, get, wait_until,
+};
 use serde_json::Value;
 use std::fs::{self, Permissions};
 use std::net::{Ipv4Addr, SocketAddr};
@@ -108,13 +109,13 @@ impl Clusters {
 
     /// Runs `causeway ARGS` on `host` as the privileged step.
     #[track_caller]
-    pub(crate) fn root(&self, host: &str, args: &str) -> Ran {
+    pub(crate) fn root(&self, host: &str, args: &str) -> CommandOutput {
         self.run(host, Account::Root, &format!("{} {args}", self.causeway.display()))
     }
 
     /// Runs a command line on `host` as somebody, to its end.
     #[track_caller]
-    pub(crate) fn run(&self, host: &str, account: Account, line: &str) -> Ran {
+    pub(crate) fn run(&self, host: &str, account: Account, line: &str) -> CommandOutput {
         run(&self.network.hosts.name(host), account, line)
     }
 

@@ -1,9 +1,9 @@
-//! What `dig` is told, by whatever resolver the host names.
+//! DNS lookups with `dig`, through the host's configured resolver.
 
 use crate::accounts::has;
 use crate::mesh::Clusters;
 use crate::network::{PLAIN, WORLD, WORLD_V6};
-use crate::plain::application;
+use crate::system_resolver::application;
 use std::time::Instant;
 
 /// Asks for everything that there is.

@@ -1,11 +1,10 @@
-//! Traffic that is not the mesh's, on a host whose traffic is captured: passed or refused as the
-//! operator says, and what is excluded is left alone.
+//! Captured traffic to destinations outside the mesh is passed, refused or excluded as configured.
 
 use crate::accounts::{APPLICATION, Account, EXCLUDED, SIDECAR};
 use crate::capture::Capture;
 use crate::mesh::{Clusters, Sidecar};
 use crate::network::{self, PLAIN, SERVER_OUTSIDE, WORLD, WORLD_V6};
-use causeway_test_mesh::{Ran, Service};
+use causeway_test_mesh::{CommandOutput, Service};
 use std::net::Ipv6Addr;
 
 const INIT: &str = "--capture redirect --uid 64999 --unprivileged-ports";
@@ -15,7 +14,7 @@ const REFUSED: [Option<i32>; 3] = [Some(7), Some(52), Some(56)];
 struct Client<'a>(&'a Clusters);
 
 impl Client<'_> {
-    fn curl(&self, uid: u32, url: &str) -> Ran {
+    fn curl(&self, uid: u32, url: &str) -> CommandOutput {
         let line = format!("curl --silent --show-error --max-time 10 --globoff {url}");
         self.0.run("client", Account::User(uid), &line)
     }

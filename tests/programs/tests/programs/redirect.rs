@@ -1,11 +1,11 @@
-//! `--capture redirect`: the application's resolver is the world's, and everything it sends is led
-//! to the sidecar by rules.
+//! `--capture redirect`: nftables rules send the application's traffic and DNS queries to the
+//! sidecar.
 
 use crate::accounts::{Account, SIDECAR};
 use crate::capture::Capture;
 use crate::mesh::Clusters;
-use crate::plain::Family;
 use crate::servers::Servers;
+use crate::system_resolver::Family;
 use crate::{calls, names, network};
 
 #[test]

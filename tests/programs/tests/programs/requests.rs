@@ -3,7 +3,7 @@
 
 use crate::accounts::has;
 use causeway_test_mesh::{
-    Cluster, Mesh, Process, Ran, SOON, Sidecar, is_measured, loopback, wait_until,
+    Cluster, CommandOutput, Mesh, Process, SOON, Sidecar, is_measured, loopback, wait_until,
 };
 use std::fs;
 use std::net::{Ipv4Addr, SocketAddr, TcpStream};
@@ -46,12 +46,12 @@ impl Regions {
 
     /// Runs a program of a user to its end.
     #[track_caller]
-    fn run(&self, line: &str) -> Ran {
+    fn run(&self, line: &str) -> CommandOutput {
         let output =
             Command::new("sh").args(["-c", line]).current_dir(self.mesh.dir()).output().unwrap();
         let text = |bytes: Vec<u8>| String::from_utf8_lossy(&bytes).into_owned();
         let (stdout, stderr) = (text(output.stdout), text(output.stderr));
-        Ran { line: line.to_owned(), code: output.status.code(), stdout, stderr }
+        CommandOutput { line: line.to_owned(), code: output.status.code(), stdout, stderr }
     }
 }
 

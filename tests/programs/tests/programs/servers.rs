@@ -1,5 +1,4 @@
-//! The servers of the host `server`, as they come from their packages: they listen on loopback, and
-//! nothing tells them of a mesh.
+//! Unmodified packaged servers on the loopback interface of the host `server`.
 
 use crate::accounts::{APPLICATION, Account, has};
 use crate::mesh::{Clusters, lend};

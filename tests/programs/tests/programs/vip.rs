@@ -4,8 +4,8 @@
 use crate::accounts::{Account, SIDECAR};
 use crate::capture::Capture;
 use crate::mesh::Clusters;
-use crate::plain::Family;
 use crate::servers::Servers;
+use crate::system_resolver::Family;
 use crate::{calls, names, network};
 use std::fs;
 

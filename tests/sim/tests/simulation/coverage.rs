@@ -1,4 +1,4 @@
-//! Which interesting states a run has reached: a simulation that never gets there proves nothing.
+//! Records which interesting states a run reached. A run that reaches none proves nothing.
 
 use std::collections::BTreeMap;
 

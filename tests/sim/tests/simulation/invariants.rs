@@ -1,9 +1,9 @@
-//! What must hold in every run, one promise a file.
+//! The invariants of every run, one per file.
 
 pub(crate) mod acknowledged;
-pub(crate) mod bounds;
 pub(crate) mod convergence;
-pub(crate) mod ghosts;
+pub(crate) mod import_limits;
+pub(crate) mod no_stale_state;
 pub(crate) mod reattached;
 pub(crate) mod replicas;
 pub(crate) mod revisions;
@@ -18,7 +18,7 @@ pub(crate) enum Invariant {
     WatchesSeeEachChangeOnce,
     EqualRevisionsAreEqual,
     LinksConverge,
-    NoGhosts,
+    NoStaleState,
     RevisionsNeverGoBack,
     ImportsAreBounded,
     NobodyIsGoneTooEarly,

@@ -17,12 +17,12 @@ mod coverage;
 mod invariants;
 mod oracle;
 mod rng;
-mod sabotage;
+mod seeded_bugs;
 mod seeds;
 mod world;
 
 use coverage::Coverage;
-use sabotage::Sabotage;
+use seeded_bugs::SeededBug;
 use world::World;
 
 #[test]
@@ -42,19 +42,19 @@ fn every_promise_holds_in_every_seed() {
 
 #[test]
 fn every_sabotage_is_caught_by_its_invariant() {
-    for (sabotage, invariant) in Sabotage::ALL {
+    for (seeded_bug, invariant) in SeededBug::ALL {
         let caught = (0..100).find_map(|seed| {
-            let violation = World::new(seed, *sabotage, false).live().err()?;
+            let violation = World::new(seed, *seeded_bug, false).live().err()?;
             (violation.invariant == *invariant).then_some(seed)
         });
-        assert!(caught.is_some(), "{invariant:?} does not notice {sabotage:?} in 100 seeds");
+        assert!(caught.is_some(), "{invariant:?} does not notice {seeded_bug:?} in 100 seeds");
     }
 }
 
 #[test]
 fn the_same_seed_gives_the_same_run() {
     let run = |seed| {
-        let mut world = World::new(seed, Sabotage::None, false);
+        let mut world = World::new(seed, SeededBug::None, false);
         let verdict = world.live();
         (verdict, world.fingerprint())
     };

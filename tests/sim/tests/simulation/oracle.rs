@@ -1,5 +1,4 @@
-//! What the clients of a cluster know: what they asked for, what was acknowledged, and the one
-//! history that follows.
+//! The client's view of a cluster: its requests, the acknowledgments, and the resulting history.
 //!
 //! A write that failed or timed out is unknown: it may take effect at any later time, or never.
 

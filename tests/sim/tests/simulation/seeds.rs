@@ -1,7 +1,7 @@
-//! Which seeds are run, and what is said of one that fails.
+//! Selects the seeds, and reports a failing one.
 
 use crate::coverage::Coverage;
-use crate::sabotage::Sabotage;
+use crate::seeded_bugs::SeededBug;
 use crate::world::World;
 
 /// How many seeds run if nobody says otherwise.
@@ -43,7 +43,7 @@ impl Drop for Named {
 /// Runs a seed; what it has reached.
 pub(crate) fn must_hold(seed: u64) -> Coverage {
     let named = Named(seed);
-    let mut world = World::new(seed, Sabotage::None, only().is_some());
+    let mut world = World::new(seed, SeededBug::None, only().is_some());
     if let Err(violation) = world.live() {
         panic!("{violation}");
     }

@@ -7,7 +7,7 @@
 pub(crate) mod chaos;
 pub(crate) mod clients;
 pub(crate) mod clock;
-pub(crate) mod conns;
+pub(crate) mod connections;
 pub(crate) mod exports;
 pub(crate) mod facts;
 pub(crate) mod gateway;
@@ -26,10 +26,10 @@ use crate::coverage::Coverage;
 use crate::invariants::{self, Verdict, Violation};
 use crate::oracle::{Oracle, WriteId};
 use crate::rng::Rng;
-use crate::sabotage::Sabotage;
+use crate::seeded_bugs::SeededBug;
 use causeway_catalog::{AppliedCommand, CommandRefusal};
 use causeway_model::{ClusterFacts, Revision, WorkloadId};
-use conns::Conn;
+use connections::Conn;
 use net::Net;
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
@@ -54,7 +54,7 @@ pub(crate) enum Arrival {
 }
 
 pub(crate) struct World {
-    pub(crate) sabotage: Sabotage,
+    pub(crate) seeded_bug: SeededBug,
     pub(crate) rng: Rng,
     pub(crate) now: Instant,
     start: Instant,
@@ -84,7 +84,7 @@ pub(crate) struct World {
 }
 
 impl World {
-    pub(crate) fn new(seed: u64, sabotage: Sabotage, tracing: bool) -> Self {
+    pub(crate) fn new(seed: u64, seeded_bug: SeededBug, tracing: bool) -> Self {
         let mut rng = Rng::new(seed);
         let count = 2 + rng.index(3);
         let now = Instant::now();
@@ -92,7 +92,7 @@ impl World {
         let slow_disks = rng.percent(25);
         let capped = rng.percent(40).then_some((0, 1));
         let mut world = Self {
-            sabotage,
+            seeded_bug,
             now,
             start: now,
             clusters: (0..count).map(facts::cluster).collect(),
@@ -175,7 +175,7 @@ impl World {
     /// What must hold at any time.
     fn check(&self) -> Verdict {
         invariants::replicas::check(self)?;
-        invariants::bounds::check(self)?;
+        invariants::import_limits::check(self)?;
         invariants::acknowledged::check(self)
     }
 
@@ -183,7 +183,7 @@ impl World {
     pub(crate) fn check_healed(&self) -> Verdict {
         self.check()?;
         invariants::watches::check_settled(self)?;
-        invariants::ghosts::check(self)?;
+        invariants::no_stale_state::check(self)?;
         invariants::convergence::check(self)
     }
 

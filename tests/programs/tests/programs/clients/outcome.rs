@@ -1,7 +1,6 @@
-//! What a user sees of a program, without what differs from run to run and what the documentation
-//! says of the mesh.
+//! Normalizes a program's output: removes what varies between runs, and documented mesh effects.
 
-use causeway_test_mesh::Ran;
+use causeway_test_mesh::CommandOutput;
 use regex::Regex;
 
 /// Fields that are for one connection, and the one that the mesh adds: `deploy/README.md`, HTTP and
@@ -16,7 +15,7 @@ const OWN: [&str; 6] = [
 ];
 
 /// Exit code and output, as they are compared.
-pub(crate) fn outcome(ran: &Ran) -> String {
+pub(crate) fn outcome(ran: &CommandOutput) -> String {
     let said =
         format!("exit code {:?}\n{}\n-- standard error\n{}", ran.code, ran.stdout, ran.stderr);
     let field = Regex::new(r"^([ <*]*:?)([A-Za-z0-9_-]+): (.*)$").expect("a pattern");

@@ -1,4 +1,4 @@
-//! Which programs this machine has; what is no package is built by its own command.
+//! Finds installed programs, and builds those that have no package.
 
 use super::table::tools;
 use std::collections::BTreeSet;

@@ -18,7 +18,7 @@ pub(crate) fn check(world: &World) -> Verdict {
             // longer time
             if truth.len() <= world.cap(gateway.cluster, *cluster) && !peer.imports.is_over_cap() {
                 check_content(peer, &truth, &whom)?;
-                check_digests(world, (gateway.cluster, *cluster), peer, &whom)?;
+                check_digests(world, gateway.cluster, *cluster, peer, &whom)?;
             }
         }
     }
@@ -37,7 +37,7 @@ fn check_content(
     Err(broken(format!("{whom}: imported {held:#?}, exported {truth:#?}")))
 }
 
-fn check_digests(world: &World, (here, there): (usize, usize), peer: &Peer, whom: &str) -> Verdict {
+fn check_digests(world: &World, here: usize, there: usize, peer: &Peer, whom: &str) -> Verdict {
     let verdicts: Vec<_> = peer.verdicts.values().collect();
     if verdicts.len() != PER_CLUSTER
         || verdicts.iter().any(|verdict| **verdict != DigestAction::InSync)

@@ -1,4 +1,4 @@
-//! What a client reads never goes back, whichever replica it reads from.
+//! The revisions that a client reads never decrease, on any replica.
 
 use super::{Invariant, Verdict, Violation};
 use causeway_model::Revision;

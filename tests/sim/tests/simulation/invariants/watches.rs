@@ -10,7 +10,8 @@ use causeway_model::Revision;
 pub(crate) fn check_deltas(
     watcher: usize,
     history: &History,
-    (from, to): (Revision, Revision),
+    from: Revision,
+    to: Revision,
     told: &[(Revision, CatalogEvent)],
 ) -> Verdict {
     let after = Revision(from.0 + 1);

@@ -1,4 +1,4 @@
-//! What goes wrong.
+//! Fault injection.
 
 use super::{Addr, World};
 use causeway_model::WorkloadId;

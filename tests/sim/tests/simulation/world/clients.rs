@@ -1,4 +1,4 @@
-//! Clients who write: whatever operators and sidecars ask of a registry.
+//! Clients that write to the registry, as operators and sidecars do.
 
 use super::{Addr, Arrival, World, facts};
 use crate::coverage::Sometimes;

@@ -1,7 +1,7 @@
-//! What a cluster exports to another: as its gateways sum it up, and as it is in truth.
+//! A cluster's exports, as its gateways summarize them and as they really are.
 
 use super::{Addr, World};
-use crate::sabotage::Sabotage;
+use crate::seeded_bugs::SeededBug;
 use causeway_catalog::{Catalog, ServiceRecord};
 use causeway_model::{ClusterName, Health, Locality, ServiceHandle};
 use causeway_presence::{PresenceTracker, WorkloadRow};
@@ -34,7 +34,7 @@ impl World {
     }
 
     fn refresh_exports(&mut self, at: Addr) {
-        let keep = self.sabotage == Sabotage::DropDelete;
+        let keep = self.seeded_bug == SeededBug::DropDelete;
         let names: Vec<ClusterName> =
             self.clusters.iter().map(|cluster| cluster.name.clone()).collect();
         let process = self.process(at);

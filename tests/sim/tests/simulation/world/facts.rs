@@ -1,4 +1,4 @@
-//! The names of things, and the first commands of every cluster.
+//! Names, and the initial commands of every cluster.
 
 use super::{Addr, PER_CLUSTER, World};
 use crate::oracle::History;

@@ -5,7 +5,7 @@ use super::group::{Disk, Member};
 use super::{Addr, PER_CLUSTER, World, facts};
 use crate::coverage::Sometimes;
 use crate::invariants::reattached;
-use crate::sabotage::Sabotage;
+use crate::seeded_bugs::SeededBug;
 use causeway_catalog::{Catalog, EventLog};
 use causeway_federation::{DigestAction, Exporter, ImportChange, PeerImports};
 use causeway_model::{Epoch, NodeId, Revision};
@@ -96,7 +96,7 @@ impl World {
         // the last one is on its disk: the clock may have been set back
         let incarnation = wall.max(gateway.last_incarnation + 1);
         gateway.last_incarnation = incarnation;
-        let config = presence_config(self.sabotage, at);
+        let config = presence_config(self.seeded_bug, at);
         let process = Process {
             id,
             member: Member::new(now),
@@ -265,10 +265,10 @@ impl Peer {
     }
 }
 
-fn presence_config(sabotage: Sabotage, at: Addr) -> PresenceConfig {
+fn presence_config(seeded_bug: SeededBug, at: Addr) -> PresenceConfig {
     let config =
         PresenceConfig { max_rows_per_message: 4, max_tombstones: 6, ..PresenceConfig::default() };
-    if sabotage == Sabotage::EagerDeath && at.is_multiple_of(PER_CLUSTER) {
+    if seeded_bug == SeededBug::EagerDeath && at.is_multiple_of(PER_CLUSTER) {
         return PresenceConfig { dead_gateway_grace: Duration::ZERO, ..config };
     }
     config

@@ -12,7 +12,7 @@ mod replicate;
 use super::{Addr, World};
 use crate::coverage::Sometimes;
 use crate::oracle::WriteId;
-use crate::sabotage::Sabotage;
+use crate::seeded_bugs::SeededBug;
 use causeway_catalog::{Catalog, Command, CommandBody};
 use causeway_model::Revision;
 use std::collections::BTreeMap;
@@ -163,7 +163,7 @@ impl World {
         let index = self.append(at, Some(command.clone()));
         let term = self.gateways[at].disk.term;
         self.process(at).member.waiting.insert(index, (term, write));
-        if self.sabotage == Sabotage::AckBeforeMajority {
+        if self.seeded_bug == SeededBug::AckBeforeMajority {
             let revision = Revision(index as u64);
             let applied = self.process(at).catalog.clone().apply(revision, &command);
             self.answer(at, write, revision, &applied);
@@ -224,7 +224,7 @@ impl World {
                 self.settle(checked);
                 continue;
             };
-            let applied = if self.sabotage == Sabotage::LocalClock && at % 3 == 1 {
+            let applied = if self.seeded_bug == SeededBug::LocalClock && at % 3 == 1 {
                 process.catalog.apply(revision, &Command { at: clock, ..Command::clone(&command) })
             } else {
                 process.catalog.apply(revision, &command)

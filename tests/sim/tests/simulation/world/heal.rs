@@ -1,4 +1,4 @@
-//! A run: disturbance, then peace, then the account.
+//! The phases of a run: faults, healing, and the final checks.
 
 use super::World;
 use super::facts;

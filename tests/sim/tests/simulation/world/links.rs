@@ -1,9 +1,9 @@
-//! Connections between the gateways of linked clusters: what each side exports.
+//! Sessions between gateways of linked clusters, which exchange exports.
 
-use super::conns::Frame;
+use super::connections::Frame;
 use super::{Addr, Peer, World};
 use crate::coverage::Sometimes;
-use crate::sabotage::Sabotage;
+use crate::seeded_bugs::SeededBug;
 use causeway_federation::{
     DIGEST_INTERVAL, DigestAction, ExportCursor, ImportRules, SnapshotFetch,
 };
@@ -37,10 +37,10 @@ impl World {
     pub(crate) fn import_rules(&self, here: usize, there: usize) -> ImportRules {
         let mut rules = ImportRules::new(self.clusters[there].clone());
         rules.withdraw_after = WITHDRAW_AFTER;
-        if self.sabotage == Sabotage::TrustAnyone {
+        if self.seeded_bug == SeededBug::TrustAnyone {
             rules.peer.trust_domain = super::chaos::FOREIGN.parse().unwrap();
         }
-        if self.sabotage != Sabotage::RaiseCap {
+        if self.seeded_bug != SeededBug::RaiseCap {
             rules.max_imports = self.cap(here, there);
         }
         rules
@@ -133,7 +133,7 @@ impl World {
     }
 
     fn heard_digest(&mut self, conn: usize, side: usize, digest: &ExportsDigest) {
-        if self.sabotage == Sabotage::ForgetDigest {
+        if self.seeded_bug == SeededBug::ForgetDigest {
             return;
         }
         let (now, (at, node, cluster)) = (self.now, self.ends(conn, side));
@@ -158,7 +158,7 @@ impl World {
     }
 
     fn ask(&mut self, conn: usize, side: usize) {
-        if self.sabotage != Sabotage::ForgetSnapshot {
+        if self.seeded_bug != SeededBug::ForgetSnapshot {
             self.send(conn, side, Frame::SendSnapshot);
         }
     }

@@ -1,4 +1,4 @@
-//! The network: which directions are dead, and how long everything takes.
+//! The network: blocked directions and latency.
 
 use super::{Addr, PER_CLUSTER};
 use crate::rng::Rng;

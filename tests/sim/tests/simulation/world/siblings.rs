@@ -1,6 +1,6 @@
-//! Connections between the gateways of a cluster: who is alive there.
+//! Sessions between the gateways of a cluster, which exchange presence.
 
-use super::conns::Frame;
+use super::connections::Frame;
 use super::{Addr, World};
 use crate::coverage::Sometimes;
 use causeway_presence::PresenceMessage;

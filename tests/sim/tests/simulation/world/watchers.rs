@@ -4,7 +4,7 @@
 use super::{Addr, Arrival, World};
 use crate::coverage::Sometimes;
 use crate::invariants::{revisions, watches};
-use crate::sabotage::Sabotage;
+use crate::seeded_bugs::SeededBug;
 use causeway_catalog::{CatalogEvent, EventReplay};
 use causeway_model::{Revision, ServiceName};
 use std::collections::BTreeSet;
@@ -71,22 +71,22 @@ impl World {
         let moves = self.now + self.rng.ms(300, 5000);
         let Some(at) = self.rng.pick(&works) else { return };
         let (latest, process) = (self.process(at).events.latest(), self.process_id(at).unwrap());
-        let (now, sabotage) = (self.now, self.sabotage);
+        let (now, seeded_bug) = (self.now, self.seeded_bug);
         let watcher = &mut self.watchers[number];
         let mut sent = watcher.revision;
         if latest < sent {
             self.seen.note(Sometimes::WatcherAhead);
         }
-        if sabotage == Sabotage::TurnBack {
+        if seeded_bug == SeededBug::TurnBack {
             sent = sent.min(latest);
         }
-        if sabotage == Sabotage::RepeatWatchEvent {
+        if seeded_bug == SeededBug::RepeatWatchEvent {
             sent = Revision(sent.0.saturating_sub(1));
         }
         watcher.moves = moves;
         watcher.sessions += 1;
         watcher.session = Some(Session { at, process, sent, last: now, fresh: true });
-        if sabotage == Sabotage::TurnBack && sent < watcher.revision {
+        if seeded_bug == SeededBug::TurnBack && sent < watcher.revision {
             let session = watcher.sessions;
             self.watched(number, session, Delivery::Deltas { upto: sent, events: Vec::new() });
         }
@@ -135,7 +135,7 @@ impl World {
                 if resumed {
                     self.seen.note(Sometimes::WatchResumedByDeltas);
                 }
-                if self.sabotage == Sabotage::SkipWatchEvent && self.rng.percent(5) {
+                if self.seeded_bug == SeededBug::SkipWatchEvent && self.rng.percent(5) {
                     events.pop();
                 }
                 Delivery::Deltas { upto: latest, events }
@@ -163,7 +163,7 @@ impl World {
         watcher.revision = now;
         let history = &self.oracle.clusters[watcher.cluster];
         let checked = revisions::check_step(number, before, now).and_then(|()| match told {
-            Some(told) => watches::check_deltas(number, history, (before, now), &told),
+            Some(told) => watches::check_deltas(number, history, before, now, &told),
             None => Ok(()),
         });
         self.settle(checked);

@@ -5,7 +5,7 @@ use super::gateway::Gateway;
 use super::{Addr, World, facts};
 use crate::coverage::Sometimes;
 use crate::invariants::reattached::{CALM, GRACE};
-use crate::sabotage::Sabotage;
+use crate::seeded_bugs::SeededBug;
 use causeway_model::{Health, Locality, WorkloadId};
 use causeway_presence::{WorkloadRow, WorkloadService};
 use std::collections::{BTreeMap, BTreeSet};
@@ -167,7 +167,7 @@ impl World {
         self.trace(|| format!("workload {id} dies"));
         let now = self.now;
         for (at, home) in workload.homes {
-            if self.sabotage == Sabotage::ImmortalLease {
+            if self.seeded_bug == SeededBug::ImmortalLease {
                 self.undead.push((at, id));
             }
             if goodbye && self.gateways[at].runs() && self.process_id(at) == Some(home.process) {

@@ -1,4 +1,4 @@
-//! Who leads.
+//! Leader election.
 
 use super::Follower;
 use crate::coverage::Sometimes;

@@ -1,8 +1,8 @@
-//! How the log gets from the leader to the others.
+//! Log replication.
 
 use super::{Entry, Message};
 use crate::coverage::Sometimes;
-use crate::sabotage::Sabotage;
+use crate::seeded_bugs::SeededBug;
 use crate::world::{Addr, Arrival, PER_CLUSTER, World};
 use causeway_catalog::Catalog;
 use std::sync::Arc;
@@ -53,7 +53,7 @@ impl World {
         match message {
             Message::Append { term, before, before_term, entries, commit } => {
                 if self.follow(at, from, term) {
-                    self.take(at, from, (before, before_term), entries, commit);
+                    self.take(at, from, before, before_term, entries, commit);
                 }
             }
             Message::Install { term, log, catalog } => {
@@ -92,7 +92,8 @@ impl World {
         &mut self,
         at: Addr,
         leader: Addr,
-        (before, before_term): (usize, u64),
+        before: usize,
+        before_term: u64,
         entries: Vec<Entry>,
         commit: usize,
     ) {
@@ -124,7 +125,7 @@ impl World {
         if grown {
             self.sync(at);
         }
-        if self.sabotage == Sabotage::AckBeforeSync {
+        if self.seeded_bug == SeededBug::AckBeforeSync {
             let term = self.gateways[at].disk.term;
             self.tell(at, leader, Message::Appended { term, matched: upto });
         } else if !grown {

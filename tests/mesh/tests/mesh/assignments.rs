@@ -1,0 +1,82 @@
+//! Workloads serve the services that a platform controller assigns to them.
+
+use crate::admin;
+use crate::attestation::{apply_attestor, mount, now};
+use crate::kubernetes::{Kubernetes, claims};
+use causeway_test_mesh::{Cluster, Mesh, SOON, Service, get, skip, wait_until};
+use serde_json::{Value, json};
+
+/// Sends `assignments` to the gateway of `cluster` as a controller does; the status and the answer.
+fn assign(mesh: &Mesh, cluster: &Cluster, method: &str, assignments: &Value) -> (String, String) {
+    admin::admin_request(mesh, "iad", cluster, method, "/v1/assignments", assignments)
+}
+
+#[test]
+fn a_workload_serves_what_a_controller_assigns_to_it() {
+    if !admin::has_curl() {
+        return skip(
+            "assignments::a_workload_serves_what_a_controller_assigns_to_it",
+            "there is no curl",
+        );
+    }
+    let mesh = Mesh::new("assigned");
+    let mut iad = mesh.cluster("iad").start();
+    let kubernetes = Kubernetes::new("one");
+    apply_attestor(&mesh, &kubernetes);
+    let account = |name: &str| kubernetes.sign(&claims("shop", name, "iad", now()));
+    let (pay, web) = (mount(&mesh, "pay", &account("pay")), mount(&mesh, "web", &account("web")));
+    let pod = mesh.sidecar(&iad, "pay").service_account(&pay).flag("--instance", "pod-1").start();
+    let client = mesh.sidecar(&iad, "web").service_account(&web).listen("payments.shop:80").start();
+    let addr = client.addr("payments.shop:80");
+    let says = |text: &str| get(addr, "/").is_ok_and(|answer| answer.text() == text);
+
+    let (old, new) = (Service::http("old"), Service::http_at("[::1]:0".parse().unwrap(), "new"));
+    let serves = |revision: u64, name: &str, target: u16, health: &str| {
+        let service = json!({
+            "service": name, "ports": [{ "port": "80/http", "target": target }], "health": health
+        });
+        json!({ "revision": revision, "instances": { "pod-1": [service] } })
+    };
+    let payments = |revision, target, health| serves(revision, "payments.shop", target, health);
+    let send = |iad: &Cluster, method: &str, assignments: &Value| {
+        let (status, answer) = assign(&mesh, iad, method, assignments);
+        assert_eq!(status, "200", "{answer}");
+    };
+    let (status, answer) = assign(&mesh, &iad, "PATCH", &payments(1, old.addr().port(), "healthy"));
+    assert!(status == "409" && answer.contains("assignments-unknown"), "{status}: {answer}");
+    send(&iad, "PUT", &payments(1, old.addr().port(), "healthy"));
+    wait_until(SOON, "the assigned service answers", || says("old"));
+
+    send(&iad, "PATCH", &payments(2, new.addr().port(), "healthy"));
+    wait_until(SOON, "the other port answers", || says("new"));
+    let health = || mesh.json(&["workloads", "--context", "iad"]).to_string();
+    send(&iad, "PATCH", &payments(3, new.addr().port(), "unhealthy"));
+    wait_until(SOON, "the platform's word counts", || health().contains("unhealthy"));
+    send(&iad, "PATCH", &payments(4, new.addr().port(), "healthy"));
+    wait_until(SOON, "it counts again", || !health().contains("unhealthy"));
+
+    // the attestor lets nobody serve what is of another namespace
+    send(&iad, "PATCH", &serves(5, "vault.bank", old.addr().port(), "healthy"));
+    pod.process
+        .wait_log("vault.bank is assigned to this workload, but it is not allowed to serve it");
+    send(&iad, "PATCH", &payments(6, new.addr().port(), "healthy"));
+    wait_until(SOON, "the service answers again", || says("new"));
+
+    // as a proxy it takes connections for services of others
+    let port = std::net::TcpListener::bind("127.0.0.1:0").unwrap().local_addr().unwrap().port();
+    let listener = json!({ "listen": port, "service": "payments.shop", "port": 80 });
+    let mut proxy = payments(7, new.addr().port(), "healthy");
+    proxy["listeners"] = json!({ "pod-1": [listener] });
+    send(&iad, "PATCH", &proxy);
+    let at_port =
+        || get(([127, 0, 0, 1], port).into(), "/").is_ok_and(|answer| answer.text() == "new");
+    wait_until(SOON, "the service answers at the port of a proxy", at_port);
+    send(&iad, "PATCH", &payments(8, new.addr().port(), "healthy"));
+    wait_until(SOON, "the port is closed", || get(([127, 0, 0, 1], port).into(), "/").is_err());
+
+    // without a controller everything stays as it was last
+    iad.gateways[0].process.terminate(SOON);
+    iad.gateways[0].restart();
+    iad.gateways[0].wait_ready();
+    wait_until(SOON, "the service answers after a restart of the gateway", || says("new"));
+}

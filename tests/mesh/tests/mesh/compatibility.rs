@@ -1,0 +1,44 @@
+//! Compatibility with the previous release: mixed clusters, upgrades, stored data and the user
+//! interface.
+//!
+//! `CAUSEWAY_PREVIOUS_RELEASE` names the binary of that release, and `.ci/slow releases` builds it.
+//! Without it, only the comparison with the recorded interface runs.
+
+mod fixture;
+mod interface;
+mod mixed;
+mod stored_data;
+mod upgrade;
+
+use causeway_test_mesh::{Mesh, binary, skip};
+use std::path::PathBuf;
+
+/// One of the two binaries, and a handle that runs it in the test's mesh.
+struct Release {
+    /// `old` or `new`.
+    name: &'static str,
+    binary: PathBuf,
+    mesh: Mesh,
+}
+
+/// The previous release and the binary under test, in one mesh.
+struct Releases {
+    old: Release,
+    new: Release,
+}
+
+impl Releases {
+    /// Reports `test` as skipped if the previous release is not available.
+    fn find(test: &str) -> Option<Self> {
+        let previous = std::env::var_os("CAUSEWAY_PREVIOUS_RELEASE");
+        let Some(previous) = previous.filter(|path| !path.is_empty()) else {
+            let why = "set CAUSEWAY_PREVIOUS_RELEASE, or run `.ci/slow releases`";
+            skip(&format!("compatibility::{test}"), why);
+            return None;
+        };
+        let mesh = Mesh::new("releases");
+        let release =
+            |name, binary: PathBuf| Release { name, mesh: mesh.with_binary(&binary), binary };
+        Some(Self { old: release("old", previous.into()), new: release("new", binary().into()) })
+    }
+}

@@ -1,0 +1,249 @@
+//! DNS names and virtual addresses: equal within a cluster, stable across restarts, and fast.
+
+use crate::upstream_resolver::Upstream;
+use causeway_test_mesh::{
+    Gateway, Mesh, SOON, Service, Sidecar, SidecarBuilder, is_measured, loopback, wait_for,
+    wait_until,
+};
+use hickory_proto::op::{Message, MessageType, OpCode, Query, ResponseCode};
+use hickory_proto::rr::{Name, RData, RecordType};
+use std::collections::BTreeSet;
+use std::io;
+use std::net::{IpAddr, SocketAddr, UdpSocket};
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::time::{Duration, Instant};
+
+/// How many services there are.
+const SERVICES: usize = 12;
+/// An answer for a known name takes less.
+const KNOWN: Duration = Duration::from_millis(1);
+
+/// A sidecar that is asked for names.
+pub(crate) struct DnsSidecar {
+    pub(crate) sidecar: Sidecar,
+    socket: UdpSocket,
+    _upstream: Upstream,
+}
+
+impl DnsSidecar {
+    #[track_caller]
+    pub(crate) fn start(builder: SidecarBuilder) -> Self {
+        let (server, upstream) = (SocketAddr::from((loopback(), 5300)), Upstream::start());
+        let sidecar = builder.names(server, upstream.addr()).start();
+        let socket = UdpSocket::bind("127.0.0.1:0").unwrap();
+        socket.connect(server).unwrap();
+        socket.set_read_timeout(Some(SOON)).unwrap();
+        Self { sidecar, socket, _upstream: upstream }
+    }
+
+    /// Asks, as soon as it listens.
+    #[track_caller]
+    fn ask(&self, name: &str, kind: RecordType) -> (ResponseCode, Vec<IpAddr>) {
+        // while nobody listens, an error says so
+        wait_for(SOON, "the server listens", || ask(&self.socket, name, kind).ok()).0
+    }
+
+    /// Its addresses, which must come at the first question.
+    #[track_caller]
+    pub(crate) fn vip(&self, name: &str) -> [IpAddr; 2] {
+        [RecordType::A, RecordType::AAAA].map(|kind| {
+            let (code, found) = self.ask(name, kind);
+            let [ip] = found[..] else { panic!("{}: {name}: {code}", self.sidecar.process.name()) };
+            ip
+        })
+    }
+
+    /// The addresses of all services, asked for in an order that begins at `first`.
+    #[track_caller]
+    fn vips(&self, first: usize) -> Vec<[IpAddr; 2]> {
+        let mut vips: Vec<_> = (0..SERVICES)
+            .map(|n| (first + n) % SERVICES)
+            .map(|n| (n, self.vip(&format!("s{n}.shop.mesh."))))
+            .collect();
+        vips.sort_by_key(|&(n, _)| n);
+        vips.into_iter().map(|(_, vip)| vip).collect()
+    }
+
+    /// The connections to peers that it has begun and that are open.
+    fn peers(&self) -> f64 {
+        self.sidecar.scrape().sum("causeway_sidecar_peers_open", "direction=\"outbound\"")
+    }
+}
+
+/// Asks once; the answer's code and addresses.
+fn ask(
+    socket: &UdpSocket,
+    name: &str,
+    kind: RecordType,
+) -> io::Result<(ResponseCode, Vec<IpAddr>)> {
+    let mut question = Message::new(7, MessageType::Query, OpCode::Query);
+    question.add_query(Query::query(Name::from_ascii(name).unwrap(), kind));
+    socket.send(&question.to_vec().unwrap())?;
+    let mut packet = [0; 1500];
+    let len = socket.recv(&mut packet)?;
+    let answer = Message::from_vec(&packet[..len]).unwrap();
+    let address = |data: &RData| match data {
+        RData::A(a) => Some(IpAddr::from(a.0)),
+        RData::AAAA(aaaa) => Some(IpAddr::from(aaaa.0)),
+        _ => None,
+    };
+    let found = answer.answers.iter().filter_map(|record| address(&record.data));
+    Ok((answer.response_code, found.collect()))
+}
+
+#[test]
+fn a_service_of_another_region_has_one_address_whoever_asks_and_whatever_restarts() {
+    let mesh = Mesh::new("names");
+    let mut iad = mesh.cluster("iad").gateways(2).start();
+    let phx = mesh.cluster("phx").start();
+    mesh.link(&iad, &phx);
+    let service = Service::echo();
+    let serve = (0..SERVICES).fold(mesh.sidecar(&phx, "shop"), |serve, n| {
+        serve.serve(&format!("s{n}.shop:80"), service.addr())
+    });
+    let mut shop = serve.spawn();
+    let [mut one, two] = ["one", "two"].map(|name| DnsSidecar::start(mesh.sidecar(&iad, name)));
+    shop.wait_ready();
+    for n in 0..SERVICES {
+        mesh.ok(&["export", &format!("s{n}.shop"), "--context", "phx"]);
+    }
+    mesh.wait_offer("iad", &format!("s{}.shop", SERVICES - 1), "phx", 1);
+
+    // the first question begins the connection to the endpoint, before any application does
+    assert_eq!(one.peers(), 0.0);
+    let (s0, _) = wait_for(SOON, "s0.shop has a name", || {
+        one.ask("s0.shop.mesh.", RecordType::A).1.first().copied()
+    });
+    wait_until(SOON, "the connection is made", || one.peers() > 0.0);
+    let connected = shop.scrape().sum("causeway_sidecar_peers_open", "direction=\"inbound\"");
+    assert!(connected > 0.0 && shop.scrape().sum("causeway_sidecar_connections_total", "") == 0.0);
+
+    // both sidecars ask at the same time, in different orders
+    let (first, second) = std::thread::scope(|scope| {
+        let other = scope.spawn(|| two.vips(SERVICES / 2));
+        (one.vips(0), other.join().unwrap())
+    });
+    assert_eq!(first, second);
+    assert_eq!(
+        (first[0][0], first.iter().flatten().collect::<BTreeSet<_>>().len()),
+        (s0, 2 * SERVICES)
+    );
+    // a name that pins the cluster has an address of its own, and the own cluster does not have the
+    // service
+    let pinned = two.vip("s0.shop.at.phx.mesh.");
+    assert!(!first.contains(&pinned));
+    for name in ["s0.shop.at.iad.mesh.", "s0.shop.at.fra.mesh.", "nobody.shop.mesh."] {
+        assert_eq!(one.ask(name, RecordType::A), (ResponseCode::NXDomain, Vec::new()), "{name}");
+    }
+    assert_eq!(one.vip("s0.shop.at.phx.mesh."), pinned);
+
+    // a restart of the sidecar, and of all gateways
+    one.sidecar.restart();
+    one.sidecar.wait_ready();
+    assert_eq!(one.vips(3), first);
+    iad.gateways.iter_mut().for_each(|gateway| gateway.process.kill());
+    assert_eq!(two.vips(5), first, "what is in use is answered without gateways");
+
+    // without any gateway a sidecar cannot join: names outside the mesh are answered, and the
+    // mesh's are a failure and not absent
+    one.sidecar.restart();
+    assert_eq!(
+        one.ask("a.example.", RecordType::A),
+        (ResponseCode::NoError, vec!["192.0.2.1".parse().unwrap()])
+    );
+    assert_eq!(one.ask("s0.shop.mesh.", RecordType::A), (ResponseCode::ServFail, Vec::new()));
+    iad.gateways.iter_mut().for_each(Gateway::restart);
+    iad.gateways.iter_mut().for_each(|gateway| gateway.wait_ready());
+    one.sidecar.wait_ready();
+    let three = DnsSidecar::start(mesh.sidecar(&iad, "three"));
+    // the name of an address that others have asked for
+    let [IpAddr::V4(known), _] = first[4] else { panic!("{:?}", first[4]) };
+    let [a, b, c, d] = known.octets();
+    for (name, code) in [(d, ResponseCode::NoError), (255, ResponseCode::NXDomain)]
+        .map(|(d, code)| (format!("{d}.{c}.{b}.{a}.in-addr.arpa."), code))
+    {
+        assert_eq!(three.ask(&name, RecordType::PTR).0, code, "{name}");
+    }
+    for asked in [&one, &two, &three] {
+        let what = "the clusters have met again";
+        wait_until(SOON, what, || {
+            asked.ask("s11.shop.mesh.", RecordType::A).0 == ResponseCode::NoError
+        });
+        assert_eq!((asked.vips(9), asked.vip("s0.shop.at.phx.mesh.")), (first.clone(), pinned));
+    }
+}
+
+#[test]
+fn a_known_name_is_answered_in_less_than_a_millisecond() {
+    let mesh = Mesh::new("known-names");
+    let iad = mesh.cluster("iad").start();
+    let service = Service::echo();
+    let pay = mesh.sidecar(&iad, "pay").serve("pay.shop:80", service.addr()).start();
+    let web = DnsSidecar::start(mesh.sidecar(&iad, "web"));
+    wait_until(SOON, "pay.shop has a name", || {
+        !web.ask("pay.shop.mesh.", RecordType::A).1.is_empty()
+    });
+    let mut times: Vec<Duration> = (0..1_000)
+        .map(|_| {
+            let began = Instant::now();
+            assert_eq!(web.ask("pay.shop.mesh.", RecordType::A).1.len(), 1);
+            began.elapsed()
+        })
+        .collect();
+    times.sort();
+    // other tests have the cores for longer at times
+    println!("p50 {:?}, p99 {:?}", times[500], times[990]);
+    assert!(times[500] < if is_measured() { KNOWN } else { 10 * KNOWN }, "{:?}", times[500]);
+    let seconds = web.sidecar.scrape();
+    let count = seconds.sum("causeway_dns_seconds_count", "zone=\"mesh\"");
+    let quick = seconds.sum("causeway_dns_seconds_bucket", "zone=\"mesh\",le=\"0.001024\"");
+    assert!(
+        !is_measured()
+            || quick.max(seconds.sum("causeway_dns_seconds_bucket", "le=\"0.001024\""))
+                > 0.99 * (count - 1.0),
+        "{}",
+        seconds.text()
+    );
+    drop(pay);
+}
+
+#[test]
+fn a_sidecar_is_replaced_and_no_question_is_lost() {
+    let mesh = Mesh::new("names-succession");
+    let iad = mesh.cluster("iad").start();
+    let service = Service::echo();
+    let mut pay = mesh.sidecar(&iad, "pay");
+    for name in ["pay.shop:80", "late.shop:80"] {
+        pay = pay.serve(name, service.addr());
+    }
+    let pay = pay.start();
+    let mut web = DnsSidecar::start(mesh.sidecar(&iad, "web"));
+    let name = ["pay.shop.mesh.", "a.example."];
+    wait_until(SOON, "pay.shop has a name", || !web.ask(name[0], RecordType::A).1.is_empty());
+    let asking = AtomicBool::new(true);
+    let server = web.socket.peer_addr().unwrap();
+    std::thread::scope(|scope| {
+        let asker = scope.spawn(|| {
+            let socket = UdpSocket::bind("127.0.0.1:0").unwrap();
+            socket.connect(server).unwrap();
+            socket.set_read_timeout(Some(SOON)).unwrap();
+            let (mut count, mut slowest) = (0, Duration::ZERO);
+            while asking.load(Ordering::Relaxed) {
+                let began = Instant::now();
+                let (code, found) = ask(&socket, name[count % 2], RecordType::A).unwrap();
+                assert_eq!((code, found.len()), (ResponseCode::NoError, 1), "question {count}");
+                slowest = slowest.max(began.elapsed());
+                count += 1;
+            }
+            println!("{count} questions, the slowest took {slowest:?}");
+        });
+        let mut old = web.sidecar.hot_restart();
+        // a name that only the new process can have brought into use
+        web.vip("late.shop.mesh.");
+        assert_eq!(old.wait_exit(SOON).code(), Some(0), "{}", old.tail());
+        asking.store(false, Ordering::Relaxed);
+        asker.join().unwrap();
+    });
+    assert!(web.sidecar.scrape().sum("causeway_dns_questions_total", "") > 0.0);
+    drop(pay);
+}

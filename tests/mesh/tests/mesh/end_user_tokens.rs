@@ -1,0 +1,80 @@
+//! Policies accept JWTs of trusted issuers, whose keys the sidecar fetches.
+
+use crate::http_fixtures::{Client, Web};
+use crate::kubernetes::{ISSUER, Kubernetes, claims};
+use causeway_identity::{ClusterCa, KeyPair, certificate_pem, web_server_config};
+use causeway_test_mesh::{Mesh, SOON, Service, wait_until};
+use rustls::{ServerConnection, StreamOwned};
+use std::io::{self, Read, Write};
+use std::path::PathBuf;
+use std::sync::Arc;
+use std::time::{Duration, SystemTime, UNIX_EPOCH};
+
+/// Publishes the keys of `signer` over HTTPS. The certificate of the server's CA is in the file
+/// that is returned.
+fn publish(mesh: &Mesh, signer: &Kubernetes) -> (Service, PathBuf) {
+    let now = SystemTime::now();
+    let ca = ClusterCa::create(&"login.example".parse().unwrap(), now).unwrap();
+    let (key, names) = (KeyPair::generate().unwrap(), ["localhost".to_owned()]);
+    let chain = ca.sign_web(&key.csr().unwrap(), &names, now, Duration::from_secs(3600)).unwrap();
+    let config = web_server_config(chain, &key).unwrap();
+    let keys = signer.jwks().to_string();
+    let answer = format!("HTTP/1.1 200 OK\r\nContent-Length: {}\r\n\r\n{keys}", keys.len());
+    let server = Service::tcp(move |tcp| {
+        let session = ServerConnection::new(Arc::clone(&config)).map_err(io::Error::other)?;
+        let mut stream = StreamOwned::new(session, tcp);
+        if stream.read(&mut [0; 4096])? > 0 {
+            stream.write_all(answer.as_bytes())?;
+        }
+        // whoever has read it hangs up
+        stream.read(&mut [0]).map(drop)
+    });
+    let file = mesh.path("login-ca.pem");
+    std::fs::write(&file, certificate_pem(ca.root_der())).unwrap();
+    (server, file)
+}
+
+/// Lets the end user `ann` call `orders.shop`, by the word of the issuer with keys at `port`.
+fn let_ann(mesh: &Mesh, port: u16) {
+    let text = format!(
+        "apiVersion: causeway/v1\n\
+         kind: AccessPolicy\n\
+         metadata: {{ name: users.shop }}\n\
+         spec:\n  service: orders.shop\n  jwt:\n    - issuer: {ISSUER}\n      jwksUri: \
+         https://localhost:{port}/keys\n  rules:\n    - action: allow\n      when:\n        \
+         claims:\n          kubernetes.io[serviceaccount][name]: [ann]\n"
+    );
+    let file = mesh.path("users.yaml");
+    std::fs::write(&file, text).unwrap();
+    mesh.ok(&["apply", "-f", file.to_str().unwrap(), "--context", "iad"]);
+}
+
+#[test]
+fn the_keys_of_end_users_come_from_their_issuer() {
+    let mesh = Mesh::new("end-users");
+    let iad = mesh.cluster("iad").start();
+    let login = Kubernetes::new("one");
+    let (server, ca_file) = publish(&mesh, &login);
+    let config = mesh.path("orders.toml");
+    std::fs::write(&config, format!("issuer-ca-file = \"{}\"\n", ca_file.display())).unwrap();
+
+    let app = Web::start("orders");
+    let orders = mesh.sidecar(&iad, "orders").serve("orders.shop:80/http", app.addr());
+    let _orders = orders.flag("--config", config.to_str().unwrap()).start();
+    let web = mesh.sidecar(&iad, "web").listen("orders.shop:80").start();
+    let addr = web.addr("orders.shop:80");
+    let status = |fields: &[(&str, &str)]| Client::new(addr).ask("GET /", fields).status;
+    wait_until(SOON, "the service answers", || status(&[]) == 200);
+    let_ann(&mesh, server.addr().port());
+    wait_until(SOON, "who is nobody may not", || status(&[]) == 403);
+
+    let now = SystemTime::now().duration_since(UNIX_EPOCH).unwrap().as_secs();
+    let asks = |signer: &Kubernetes, name: &str, now: u64| {
+        let token = signer.sign(&claims("shop", name, "orders", now));
+        status(&[("Authorization", &format!("Bearer {token}"))])
+    };
+    wait_until(SOON, "the keys are there", || asks(&login, "ann", now) == 200);
+    assert_eq!(asks(&login, "bob", now), 403);
+    assert_eq!(asks(&login, "ann", now - 7200), 401, "it expired an hour ago");
+    assert_eq!(asks(&Kubernetes::new("one"), "ann", now), 401, "it is forged");
+}
