@@ -147,7 +147,7 @@ impl<'h> GatewayInfoBuilder<'h> {
         let alive = own || self.state.soft().siblings.dead_for(now, node).is_none();
         GatewayDetail {
             node: node.to_string(),
-            name: self.hub.gateway_name(node).map(|name| name.to_string()),
+            name: self.state.gateway_name(node).map(|name| name.to_string()),
             role: facts.role.to_string(),
             registry: registry_role(node, &self.status).to_owned(),
             draining: self.catalog.is_draining(node),
