@@ -18,7 +18,7 @@ pub fn parts(mut input: &[u8]) -> impl Iterator<Item = &[u8]> {
 
 /// Checks that `value`, which was read, is written as something that reads as the same. It need not
 /// be written as it was read: there are several ways to write a number or an address.
-pub fn survives<T: Serialize + DeserializeOwned + PartialEq + Debug>(value: &T) {
+pub fn assert_round_trips<T: Serialize + DeserializeOwned + PartialEq + Debug>(value: &T) {
     let written = codec::to_vec_unlimited(value).expect("what was read can be written");
     let read: T = codec::from_slice_unlimited(&written).expect("what was written can be read");
     assert_eq!(&read, value);

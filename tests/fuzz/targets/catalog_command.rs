@@ -2,7 +2,7 @@
 #![no_main]
 
 use causeway_catalog::{Catalog, Command};
-use causeway_fuzz::{parts, survives};
+use causeway_fuzz::{assert_round_trips, parts};
 use causeway_model::Revision;
 use causeway_wire::codec;
 use data_encoding::HEXLOWER;
@@ -24,14 +24,14 @@ fuzz_target!(|input: &[u8]| {
     let mut two = INITIALISED.clone();
     for (part, revision) in parts(input).zip(2..) {
         let Ok(command) = codec::from_slice::<Command>(part) else { continue };
-        survives(&command);
+        assert_round_trips(&command);
         let applied = one.apply(Revision(revision), &command);
         if let Err(refusal) = &applied.outcome {
             assert!(!refusal.to_string().is_empty());
         }
-        survives(&applied);
+        assert_round_trips(&applied);
         assert_eq!(two.apply(Revision(revision), &command), applied);
     }
     assert_eq!(one, two);
-    survives(&one);
+    assert_round_trips(&one);
 });

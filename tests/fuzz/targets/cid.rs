@@ -24,9 +24,9 @@ fuzz_target!(|input: &[u8]| {
     let mut secret = [7; 16];
     secret.iter_mut().zip(key).for_each(|(to, from)| *to = *from);
     let keys = CidKeys::new(cluster, [(epoch, secret)]);
-    let minted = keys.mint(WorkloadId(head), tail).expect("there is a key");
-    assert_eq!(keys.open(&minted), Some(WorkloadId(head)));
-    assert_eq!((minted.kind(), minted.cluster()), (Some(CidKind::Workload), Some(cluster)));
+    let encoded = keys.encode(WorkloadId(head), tail).expect("there is a key");
+    assert_eq!(keys.decode(&encoded), Some(WorkloadId(head)));
+    assert_eq!((encoded.kind(), encoded.cluster()), (Some(CidKind::Workload), Some(cluster)));
     let ours = cid.kind() == Some(CidKind::Workload) && cid.cluster() == Some(cluster);
-    assert_eq!(keys.open(&cid).is_some(), ours);
+    assert_eq!(keys.decode(&cid).is_some(), ours);
 });

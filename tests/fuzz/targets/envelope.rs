@@ -3,14 +3,14 @@
 
 use causeway_wire::Envelope;
 use causeway_wire::envelope::MAX_HOPS;
-use causeway_wire::packet::{Datagram, Header};
+use causeway_wire::packet::{DatagramKind, PacketHeader};
 use libfuzzer_sys::fuzz_target;
 
 fuzz_target!(|datagram: &[u8]| {
     let Ok((envelope, header, packet)) = Envelope::parse(datagram) else { return };
-    assert_eq!(Datagram::classify(datagram[0]), Datagram::Envelope);
+    assert_eq!(DatagramKind::classify(datagram[0]), DatagramKind::Envelope);
     assert!(envelope.hops <= MAX_HOPS);
     assert_eq!([&envelope.encode()[..], packet].concat(), datagram);
-    assert_eq!(Datagram::classify(packet[0]), Datagram::Quic);
-    assert_eq!(Header::parse(packet), Ok(header));
+    assert_eq!(DatagramKind::classify(packet[0]), DatagramKind::Quic);
+    assert_eq!(PacketHeader::parse(packet), Ok(header));
 });

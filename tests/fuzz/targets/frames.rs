@@ -2,7 +2,7 @@
 #![no_main]
 
 use causeway_wire::codec::MAX_FRAME;
-use causeway_wire::ctl::{ToGateway, ToSidecar};
+use causeway_wire::control::{ToGateway, ToSidecar};
 use causeway_wire::data::DataMessage;
 use causeway_wire::link::LinkMessage;
 use causeway_wire::peer::PeerMessage;

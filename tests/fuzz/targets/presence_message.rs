@@ -2,9 +2,11 @@
 //! limits.
 #![no_main]
 
-use causeway_fuzz::{parts, survives};
+use causeway_fuzz::{assert_round_trips, parts};
 use causeway_model::NodeId;
-use causeway_presence::{Incarnation, Message, Presence, PresenceConfig, Row};
+use causeway_presence::{
+    Incarnation, PresenceConfig, PresenceMessage, PresenceTracker, WorkloadRow,
+};
 use causeway_wire::codec;
 use libfuzzer_sys::fuzz_target;
 use std::sync::LazyLock;
@@ -15,11 +17,12 @@ const SIBLINGS: [NodeId; 2] = [NodeId(2), NodeId(3)];
 
 fuzz_target!(|input: &[u8]| {
     let mut now = *START;
-    let mut presence = Presence::new(NodeId(1), Incarnation(1), PresenceConfig::default(), now);
+    let mut presence =
+        PresenceTracker::new(NodeId(1), Incarnation(1), PresenceConfig::default(), now);
     SIBLINGS.iter().for_each(|&node| presence.handle_peer_up(now, node));
     for (part, &from) in parts(input).zip(SIBLINGS.iter().cycle()) {
-        let Ok(message) = codec::from_slice::<Message>(part) else { continue };
-        survives(&message);
+        let Ok(message) = codec::from_slice::<PresenceMessage>(part) else { continue };
+        assert_round_trips(&message);
         adopt(&mut presence, now, &message);
         let bounded = message.check().is_ok();
         assert!(presence.handle_message(now, from, message).is_ok() <= bounded);
@@ -33,14 +36,14 @@ fuzz_target!(|input: &[u8]| {
 });
 
 /// Some rows become this gateway's own, so that there is something to tell.
-fn adopt(presence: &mut Presence, now: Instant, message: &Message) {
-    let Message::Snapshot { rows, part: 0, .. } = message else { return };
+fn adopt(presence: &mut PresenceTracker, now: Instant, message: &PresenceMessage) {
+    let PresenceMessage::Snapshot { rows, part: 0, .. } = message else { return };
     for row in rows {
-        let _ = presence.handle_attach(now, Row::clone(row));
+        let _ = presence.handle_attach(now, WorkloadRow::clone(row));
     }
 }
 
-fn drain(presence: &mut Presence) {
+fn drain(presence: &mut PresenceTracker) {
     while let Some((to, message)) = presence.poll_transmit() {
         assert!(SIBLINGS.contains(&to));
         message.check().expect("what this gateway says keeps to the bounds");

@@ -1,7 +1,7 @@
 //! Tokens as text, and as content with a checksum that is right.
 #![no_main]
 
-use causeway_wire::token::{ClusterPin, JoinToken, LinkToken, TokenError};
+use causeway_wire::join_token::{ClusterPin, JoinToken, LinkToken, TokenError};
 use data_encoding::BASE64URL_NOPAD;
 use libfuzzer_sys::fuzz_target;
 use sha2::{Digest, Sha256};

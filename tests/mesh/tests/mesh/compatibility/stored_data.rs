@@ -26,11 +26,12 @@ const CATALOG: [&str; 11] = [
 ];
 
 /// Fields that describe running processes, not stored data.
-const VOLATILE: [&str; 12] = [
+const VOLATILE: [&str; 13] = [
     "alive",
     "attached",
     "gateways",
     "heard_ms_ago",
+    "in_use",
     "lag",
     "packets_per_second",
     "registry",
@@ -93,7 +94,7 @@ impl Populated {
         wait_until(SOON, "the new root signs", || {
             let ca = cli_json(mesh, "iad", "ca show");
             let roots = ca["roots"].as_array().unwrap();
-            roots.len() == 2 && roots.iter().all(|root| root["state"] != "staged")
+            roots.iter().any(|root| root["state"] == "kept")
         });
         Self { iad, phx, backend, server, client, vip, unused_token, unused_invitation }
     }
