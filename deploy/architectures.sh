@@ -1,6 +1,6 @@
 # shellcheck shell=bash disable=SC2154
-# What deploy/image and deploy/packages share: programs for amd64 and arm64, whichever this machine has. They set $own, the architecture of
-# this machine, and $target, and have a function `fail`.
+# Builds for amd64 and arm64 on either architecture. Sourced by deploy/image and deploy/packages,
+# which set $own (the architecture of this machine) and $target, and define `fail`.
 
 install() { # PACKAGE...
     local missing=() package
@@ -8,21 +8,22 @@ install() { # PACKAGE...
     [ ${#missing[@]} -gt 0 ] || return 0
     [ "$(id -u)" -eq 0 ] || fail "install ${missing[*]}"
     apt-get update -qq
-    DEBIAN_FRONTEND=noninteractive apt-get install -y -qq --no-install-recommends "${missing[@]}" >/dev/null
+    DEBIAN_FRONTEND=noninteractive apt-get install -y -qq --no-install-recommends \
+        "${missing[@]}" >/dev/null
 }
 
-known() { # ARCH
-    [[ $1 == amd64 || $1 == arm64 ]] || fail "$1 is none of amd64 and arm64"
+check_arch() { # ARCH
+    [[ $1 == amd64 || $1 == arm64 ]] || fail "unsupported architecture $1: use amd64 or arm64"
 }
 
-gnu() { # ARCH: as the GNU tools call it
+gnu() { # ARCH: prints its GNU triple
     case $1 in
         amd64) echo x86_64-linux-gnu ;;
         arm64) echo aarch64-linux-gnu ;;
     esac
 }
 
-build() { # ARCH PROFILE CRATE...: prints the folder of the programs
+build() { # ARCH PROFILE CRATE...: prints the directory with the binaries
     local arch=$1 profile=$2 triple flags crates=() crate
     shift 2
     for crate; do crates+=(-p "$crate"); done
@@ -33,9 +34,11 @@ build() { # ARCH PROFILE CRATE...: prints the folder of the programs
         rustup target add "$triple" >&2
         export "CARGO_TARGET_$(tr a-z- A-Z_ <<<"$triple")_LINKER=$(gnu "$arch")-gcc"
     fi
-    # the folders of this machine would be in the program
-    flags="--remap-path-prefix=$PWD=/causeway"$'\x1f'"--remap-path-prefix=${CARGO_HOME:-$HOME/.cargo}=/cargo"
-    CARGO_ENCODED_RUSTFLAGS=$flags cargo build --locked --profile "$profile" --target "$triple" "${crates[@]}" >&2
+    # Keep the paths of this machine out of the binary.
+    flags="--remap-path-prefix=$PWD=/causeway"$'\x1f'
+    flags+="--remap-path-prefix=${CARGO_HOME:-$HOME/.cargo}=/cargo"
+    CARGO_ENCODED_RUSTFLAGS=$flags cargo build --locked --profile "$profile" --target "$triple" \
+        "${crates[@]}" >&2
     echo "$target/$triple/$profile"
 }
 

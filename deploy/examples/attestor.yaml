@@ -1,4 +1,5 @@
-# Lets the pods of a Kubernetes cluster join by their service accounts, without tokens: see "Kubernetes" in deploy/README.md.
+# Lets the pods of a Kubernetes cluster join with their service accounts instead of join tokens. See
+# docs/kubernetes.md.
 apiVersion: causeway/v1
 kind: Attestor
 metadata:
@@ -7,18 +8,21 @@ spec:
   kubernetes:
     # kubectl get --raw /.well-known/openid-configuration | jq -r .issuer
     issuer: https://kubernetes.default.svc.cluster.local
-    # As the pods' volumes say it.
+    # The audience of the pods' projected token volumes.
     audience: causeway
-    # Where the cluster publishes its keys. Without it, `issuer` is asked for that, which then has to be an address that gateways reach.
+    # The URL of the signing keys. If omitted, it is discovered from `issuer`, which gateways must
+    # then be able to reach.
     jwksUri: https://10.0.0.1:6443/openid/v1/jwks
-    # Its CA: kubectl get configmap kube-root-ca.crt -o jsonpath='{.data.ca\.crt}'. Leave it out where the gateways' machines trust the server.
+    # The CA of that URL. Omit it if the gateways' hosts already trust the server. To print it:
+    #   kubectl get configmap kube-root-ca.crt -o jsonpath='{.data.ca\.crt}'
     # certificateAuthority: |
     #   -----BEGIN CERTIFICATE-----
     #   ...
-    # Where gateways cannot reach it: what kubectl get --raw /openid/v1/jwks prints, in place of jwksUri.
+    # If gateways cannot reach the URL, replace jwksUri with the output of `kubectl get --raw
+    # /openid/v1/jwks`.
     # jwks: {"keys":[...]}
-  # Who may join, and what it may serve. Without `services` it is every service of its own namespace, and without `allow` that holds for
-  # every service account.
+  # Which service accounts may join, and which services they may serve. `services` defaults to all
+  # services of the same namespace. Without `allow`, that applies to every service account.
   allow:
     - { namespace: shop, serviceAccount: payments, services: [payments.shop] }
     - { namespace: tools }

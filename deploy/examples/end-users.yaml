@@ -1,5 +1,6 @@
-# Who may do what with orders.shop in the name of which end user: `causeway apply -f end-users.yaml`. The tokens are those of a Keycloak here;
-# of any other issuer take `issuer` and `jwks_uri` from https://ISSUER/.well-known/openid-configuration.
+# Authorizes requests to orders.shop by end-user token: `causeway apply -f end-users.yaml`. This
+# example uses Keycloak. For another issuer, take `issuer` and `jwks_uri` from
+# https://ISSUER/.well-known/openid-configuration.
 apiVersion: causeway/v1
 kind: AccessPolicy
 metadata:
@@ -11,11 +12,11 @@ spec:
       audiences: [orders]
       jwksUri: https://login.example.org/realms/shop/protocol/openid-connect/certs
   rules:
-    # everybody who has signed in sees the catalogue
+    # Every signed-in user may read the catalog.
     - action: allow
       to: [{ methods: [GET], paths: [/catalogue/*] }]
       when: { claims: { sub: ["*"] } }
-    # a claim inside of another: {"realm_access": {"roles": ["support", ...]}}
+    # A nested claim: {"realm_access": {"roles": ["support", ...]}}
     - action: allow
       when:
         claims:

@@ -1,17 +1,18 @@
-# Lets instances of clouds join by the identity that their cloud signed, without tokens: see "Virtual machines" in deploy/README.md.
-# Keep the documents for the clouds that you use.
+# Lets cloud instances join with their signed instance identity instead of join tokens. See
+# docs/install.md. Keep only the documents for the clouds that you use.
 apiVersion: causeway/v1
 kind: Attestor
 metadata:
   name: oci
 spec:
   oci:
-    # The roots of the regions in which the instances are.
+    # The root certificates of the instances' regions.
     certificateAuthority: |
       -----BEGIN CERTIFICATE-----
       MII...
       -----END CERTIFICATE-----
-  # Which instances may join, as whom (NAMESPACE/ACCOUNT), and what they may serve. Without `services` it is every service of that namespace.
+  # Which instances may join, their identity (NAMESPACE/ACCOUNT), and which services they may serve.
+  # `services` defaults to all services of that namespace.
   allow:
     - tenancy: ocid1.tenancy.oc1..aaaa
       compartment: ocid1.compartment.oc1..bbbb
@@ -24,7 +25,7 @@ metadata:
   name: aws
 spec:
   aws:
-    # Those of the regions in which the instances are, for the "base64-encoded signature" (RSA).
+    # The certificates of the instances' regions for the "base64-encoded signature" (RSA).
     certificates: |
       -----BEGIN CERTIFICATE-----
       MII...
@@ -32,7 +33,10 @@ spec:
     # How long after its start an instance may join.
     maxAge: 1h
   allow:
-    - { account: "123456789012", region: eu-central-1, identity: shop/payments, services: [payments.shop] }
+    - account: "123456789012"
+      region: eu-central-1
+      identity: shop/payments
+      services: [payments.shop]
 ---
 apiVersion: causeway/v1
 kind: Attestor
@@ -52,7 +56,7 @@ metadata:
   name: azure
 spec:
   azure:
-    # With the id of the tenant.
+    # Contains the tenant id.
     issuer: https://sts.windows.net/00000000-0000-0000-0000-000000000000/
     # The URI of an application that is registered in the tenant.
     audience: api://causeway

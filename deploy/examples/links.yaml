@@ -1,25 +1,27 @@
-# How the services of linked clusters are used. A field that is left out has its default.
+# How the services of linked clusters are used. Omitted fields have their defaults.
 
 apiVersion: causeway/v1
 kind: Link
 metadata:
   name: phx
 spec:
-  # Where both clusters have a service of the same name, it is one service in these namespaces only; "*" is all, [] is none.
+  # Services of the same name in both clusters are merged only in these namespaces. "*" means all,
+  # [] means none.
   mergeNamespaces: [shop]
-  # When the link falls silent, what phx offers is used last for 30 s, and then not at all.
+  # While the link is unresponsive, the services of phx are a last resort for 30 s and are then
+  # ejected.
   stale:
     ejectAfter: 30s
-  # A link that does not stand yet is made with what `causeway link invite --for iad` prints in phx. Afterwards the token is
-  # not looked at and may go; until it is used it is a secret.
+  # To create the link, add the output of `causeway link invite --for iad` from phx. The token is a
+  # secret until it is used. After that it is ignored and can be removed.
   # token: cwl1_...
 ---
-# Nothing is shared with lhr for now; what flows already goes on.
+# Stops sharing services with lhr. Open connections continue.
 apiVersion: causeway/v1
 kind: Link
 metadata:
   name: lhr
 spec:
   paused: true
-  # Nothing of lhr is used from the moment it falls silent.
+  # Stop using the services of lhr as soon as the link is unresponsive.
   stale: fence

@@ -1,7 +1,11 @@
-# What a cluster shares, as documents: `causeway apply -f mesh.yaml` makes it so, `causeway diff -f mesh.yaml` says what is
-# different, `causeway get all -o yaml` prints what stands in this form. `causeway explain KIND` tells every field.
+# A service, its access policy and its export.
+#   causeway apply -f mesh.yaml   applies this file
+#   causeway diff -f mesh.yaml    shows what would change
+#   causeway get all -o yaml      prints the current state in this format
+#   causeway explain KIND         describes every field
 
-# The ports of a service. A token makes the service and says who may serve it: causeway token create --service orders.shop
+# The ports of a service. A token creates the service and authorizes a workload to serve it:
+# `causeway token create --service orders.shop`.
 apiVersion: causeway/v1
 kind: Service
 metadata:
@@ -9,8 +13,8 @@ metadata:
 spec:
   ports: [80/http, 9090/grpc]
 ---
-# Who may call it: the shop of this cluster on every port, and web of phx to look orders up. Nobody else may, once this is applied; with
-# `mode: dry-run` nothing changes yet.
+# Allows namespace shop of this cluster on every port, and shop/web of phx to look up orders. All
+# other clients are denied. With `mode: dry-run`, denials are only reported.
 apiVersion: causeway/v1
 kind: AccessPolicy
 metadata:
@@ -25,7 +29,8 @@ spec:
       from: [{ cluster: phx, namespace: shop, serviceAccount: web }]
       to: [{ ports: [9090], grpc: [shop.Orders/Get, shop.Orders/List] }]
 ---
-# Offered to two clusters, linked or not yet. Without `to` it is every linked one, now and later.
+# Exports the service to two clusters, which need not be linked yet. Without `to`, it is exported to
+# all current and future links.
 apiVersion: causeway/v1
 kind: Export
 metadata:

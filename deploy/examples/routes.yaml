@@ -1,8 +1,8 @@
-# What becomes of the requests for orders.shop: `causeway apply -f routes.yaml` in each cluster that calls it. The fields are those of the
-# Gateway API's HTTPRoute, and a few more; `causeway explain route` tells each.
+# Routes for orders.shop. Run `causeway apply -f routes.yaml` in each cluster that has clients of
+# it. The fields extend the Gateway API's HTTPRoute; `causeway explain route` describes them.
 
-# A tenth of the orders go to a new version. What may be repeated is tried again elsewhere, up to a fifth of the load, and nobody waits for
-# longer than two seconds.
+# Sends 10% of the requests to a new version. Idempotent requests are retried on another endpoint,
+# with a budget of 20% of the load. Requests time out after two seconds.
 apiVersion: causeway/v1
 kind: Route
 metadata:
@@ -10,7 +10,7 @@ metadata:
 spec:
   parentRefs: [{ name: orders.shop, port: 80 }]
   rules:
-    # testers ask for the new version
+    # Testers select the new version with a header.
     - matches: [{ headers: [{ name: x-orders, value: v2 }] }]
       backendRefs: [{ name: orders-v2.shop }]
     - name: all
@@ -22,7 +22,7 @@ spec:
       hedge: { after: 200ms, budget: { percent: 5 } }
       circuitBreaker: { consecutiveErrors: 20, openFor: 5s }
 ---
-# Paths that have moved, limits for expensive ones, and trouble for those who ask for it.
+# Rewrites and redirects for moved paths, rate limits for expensive ones, and opt-in faults.
 apiVersion: causeway/v1
 kind: Route
 metadata:
@@ -36,13 +36,15 @@ spec:
         - requestHeaderModifier: { set: [{ name: x-version, value: "1" }] }
     - matches: [{ path: { type: PathPrefix, value: /reports } }]
       rateLimit: { requestsPerSecond: 5, burst: 10 }
-    # whatever the number of its replicas, a client may ask each endpoint for 20 a second; apply it in the clusters where orders.shop runs
+    # Each client may send 20 requests per second to each endpoint, however many replicas the client
+    # has. Apply this rule in the clusters where orders.shop runs.
     - matches: [{ path: { type: PathPrefix, value: /search } }]
       rateLimit: { requestsPerSecond: 20, per: client }
     - matches: [{ path: { type: Exact, value: /shop } }]
       filters:
         - requestRedirect: { scheme: https, hostname: shop.example.com, statusCode: 301 }
-    - matches: [{ path: { type: PathPrefix, value: / }, headers: [{ name: x-chaos, type: Present }] }]
+    - matches:
+        - { path: { type: PathPrefix, value: / }, headers: [{ name: x-chaos, type: Present }] }
       filters:
         - faultInjection:
             delay: { percent: 50, duration: 300ms }

@@ -1,5 +1,6 @@
-# A Deployment and its Service, without a sidecar: `causeway inject` adds it. It takes an attestor (deploy/examples/attestor.yaml), and the pin of the
-# mesh cluster: kubectl -n shop create configmap causeway --from-literal=pin="$(causeway ca pin)"
+# A Deployment and its Service, as input for `causeway inject`. The sidecar needs an attestor
+# (deploy/examples/attestor.yaml) and the pin of the mesh cluster:
+#   kubectl -n shop create configmap causeway --from-literal=pin="$(causeway ca pin)"
 apiVersion: v1
 kind: Service
 metadata:
@@ -23,7 +24,7 @@ spec:
     metadata:
       labels: { app: payments }
     spec:
-      # Who it is in the mesh: spiffe://TRUST-DOMAIN/ns/shop/sa/payments.
+      # Determines the mesh identity: spiffe://TRUST-DOMAIN/ns/shop/sa/payments.
       serviceAccountName: payments
       containers:
         - name: payments

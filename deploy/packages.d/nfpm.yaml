@@ -1,4 +1,4 @@
-# What `deploy/packages` puts into the packages.
+# The contents of the packages that deploy/packages builds.
 name: causeway
 arch: ${ARCH}
 version: ${VERSION}
@@ -14,16 +14,35 @@ overrides:
   rpm: { depends: [glibc >= 2.34, systemd] }
 contents:
   - { src: "${STAGED}/causeway", dst: /usr/bin/causeway, file_info: { mode: 0755 }, expand: true }
-  - { src: "${STAGED}/bash", dst: /usr/share/bash-completion/completions/causeway, file_info: { mode: 0644 }, expand: true }
-  - { src: "${STAGED}/zsh", dst: /usr/share/zsh/vendor-completions/_causeway, packager: deb, file_info: { mode: 0644 }, expand: true }
-  - { src: "${STAGED}/zsh", dst: /usr/share/zsh/site-functions/_causeway, packager: rpm, file_info: { mode: 0644 }, expand: true }
-  - { src: "${STAGED}/fish", dst: /usr/share/fish/vendor_completions.d/causeway.fish, file_info: { mode: 0644 }, expand: true }
+  - src: "${STAGED}/bash"
+    dst: /usr/share/bash-completion/completions/causeway
+    file_info: { mode: 0644 }
+    expand: true
+  - src: "${STAGED}/zsh"
+    dst: /usr/share/zsh/vendor-completions/_causeway
+    packager: deb
+    file_info: { mode: 0644 }
+    expand: true
+  - src: "${STAGED}/zsh"
+    dst: /usr/share/zsh/site-functions/_causeway
+    packager: rpm
+    file_info: { mode: 0644 }
+    expand: true
+  - src: "${STAGED}/fish"
+    dst: /usr/share/fish/vendor_completions.d/causeway.fish
+    file_info: { mode: 0644 }
+    expand: true
+  - src: "${STAGED}/man/*.1.gz"
+    dst: /usr/share/man/man1/
+    file_info: { mode: 0644 }
+    expand: true
   - { src: "deploy/systemd/*.service", dst: /usr/lib/systemd/system/ }
   - { src: deploy/sysusers.d/causeway.conf, dst: /usr/lib/sysusers.d/causeway.conf }
   - { src: deploy/tmpfiles.d/causeway.conf, dst: /usr/lib/tmpfiles.d/causeway.conf }
   - { src: deploy/sysctl.d/60-causeway.conf, dst: /usr/lib/sysctl.d/60-causeway.conf }
   - { src: "deploy/examples/*", dst: /usr/share/doc/causeway/examples/ }
-  - { src: deploy/README.md, dst: /usr/share/doc/causeway/README.md }
+  - { src: README.md, dst: /usr/share/doc/causeway/README.md }
+  - { src: "docs/*.md", dst: /usr/share/doc/causeway/docs/ }
   - { dst: /etc/causeway, type: dir, file_info: { mode: 0755 } }
 scripts:
   postinstall: deploy/packages.d/installed

@@ -1,20 +1,20 @@
 # The name of this cluster in the mesh, a DNS label such as phx. It cannot be changed later.
 cluster: ""
-# The region of the gateways. Empty: that of the label topology.kubernetes.io/region of their nodes.
+# The region of the gateways. Empty: their nodes' label topology.kubernetes.io/region.
 region: ""
 # The SPIFFE trust domain. Empty: generated at the first start. It cannot be changed later.
 trustDomain: ""
-# The DNS domain of the Kubernetes cluster, such as cluster.local. Empty: detected by the controller.
+# The DNS domain of the Kubernetes cluster, such as cluster.local. Empty: detected.
 clusterDomain: ""
 
-# Replaces "causeway" in the names of objects, which begin with the name of the release.
+# Replaces "causeway" in object names, which start with the release name.
 nameOverride: ""
-# Replaces the whole beginning of the names of objects.
+# Replaces the whole prefix of object names.
 fullnameOverride: ""
 
 # The image of all containers, and of sidecars.
 image:
-  # Where it is pulled from. deploy/publish writes its registry here.
+  # deploy/publish sets this to its registry.
   repository: causeway
   # Empty: the appVersion of the chart.
   tag: ""
@@ -22,46 +22,50 @@ image:
   digest: ""
   # Always, IfNotPresent or Never.
   pullPolicy: IfNotPresent
-# Secrets with credentials for the registry, such as [{ name: registry }]. Pods with sidecars need them in their own namespaces, too.
+# Pull Secrets, such as [{ name: registry }]. Pods with sidecars also need them in their own
+# namespaces.
 imagePullSecrets: []
 
 gateway:
-  # Three gateways keep working without one of them, five without two.
+  # Three gateways tolerate one failure, five tolerate two.
   replicas: 3
-  # How gateways of other clusters reach these. Each gateway has an address of its own.
+  # How other clusters reach the gateways. Each gateway has its own address.
   exposure:
     # NodePort, HostPort, LoadBalancer or None.
     type: NodePort
-    # The UDP port of load balancers, and with HostPort that of the nodes.
+    # The UDP port of the load balancers, or of the nodes with HostPort.
     port: 7443
-    # The UDP ports of the nodes for NodePort and LoadBalancer, one for each gateway. Empty: Kubernetes chooses them.
+    # The UDP node ports for NodePort and LoadBalancer, one per gateway. Empty: chosen by
+    # Kubernetes.
     nodePorts: []
-    # Which addresses of nodes are advertised: ExternalIP or InternalIP. Empty: ExternalIP where a node has one, or else InternalIP.
+    # The node addresses to advertise: ExternalIP or InternalIP. Empty: ExternalIP if the node has
+    # one, else InternalIP.
     nodeAddress: ""
     # Annotations of the Services, for example for the cloud provider.
     annotations: {}
-    # The class of load balancers. Empty: that of the cloud provider.
+    # The load balancer class. Empty: the cloud provider's default.
     loadBalancerClass: ""
     # The IP ranges that load balancers accept packets from. Empty: all.
     loadBalancerSourceRanges: []
-    # Local or Cluster. With Local, packets are not sent by way of another node, and keep their source address.
+    # Local or Cluster. Local avoids an extra hop and preserves source addresses.
     externalTrafficPolicy: Local
     # SingleStack, PreferDualStack or RequireDualStack. Empty: PreferDualStack for NodePort, and the
     # default of the Kubernetes cluster for LoadBalancer.
     ipFamilyPolicy: ""
   storage:
-    # The size of a volume for each gateway, such as 1Gi. Empty: the registry is kept in a Secret, which holds at most 1 MiB.
+    # The size of each gateway's volume, such as 1Gi. Empty: the registry is backed up to a Secret,
+    # which holds at most 1 MiB.
     size: ""
     # Empty: the default class of the Kubernetes cluster.
     storageClass: ""
   resources:
     requests: { cpu: 50m, memory: 64Mi }
     limits: { memory: 512Mi }
-  # What gateways, controllers and agents log: error, warn, info, debug or trace.
+  # The log level of gateways, controllers and agents: error, warn, info, debug or trace.
   log: info
   # text or json.
   logFormat: text
-  # More flags of `causeway gateway`.
+  # Additional flags for `causeway gateway`.
   extraArgs: []
   # Annotations of the StatefulSet.
   annotations: {}
@@ -85,20 +89,21 @@ controller:
 
 # Adds sidecars to new pods.
 injector:
-  # Ignore: pods start without a sidecar while no controller answers. Fail: they wait.
+  # While no controller responds, pods start without a sidecar (Ignore) or wait (Fail).
   failurePolicy: Ignore
-  # What each sidecar requests. Annotations of a pod override it.
+  # The resource requests of each sidecar. Pod annotations override them.
   cpu: 10m
   memory: 32Mi
-  # The most processor time that a sidecar gets, such as 500m. Empty: no limit.
+  # The CPU limit of a sidecar, such as 500m. Empty: no limit.
   cpuLimit: ""
-  # The most memory that a sidecar gets, such as 128Mi. Empty: no limit.
+  # The memory limit of a sidecar, such as 128Mi. Empty: no limit.
   memoryLimit: ""
-  # What sidecars and proxies log.
+  # The log level of sidecars and proxies.
   log: info
 
-# Installs the capture rules of new pods. It runs on each node, as root. Without it each pod has an init container with NET_ADMIN, which
-# namespaces of the Pod Security levels baseline and restricted do not allow, and which takes a second or two.
+# Installs the capture rules of new pods. Runs as root on each node. Without it, each pod needs an
+# init container with NET_ADMIN, which adds a second or two to startup and is forbidden by the Pod
+# Security levels baseline and restricted.
 agent:
   enabled: true
   resources:
@@ -109,14 +114,15 @@ agent:
   # Annotations and labels of the pods.
   podAnnotations: {}
   podLabels: {}
-  # Where the pods run. A node without one cannot start pods with sidecars.
+  # Where the pods run. Pods with sidecars cannot start on a node without an agent.
   nodeSelector: { kubernetes.io/os: linux }
   tolerations: [{ operator: Exists }]
   affinity: {}
-  # The priority of the pods. The chart allows classes that begin with system- in this namespace, by a ResourceQuota.
+  # The priority of the pods. For a system- class, the chart adds the ResourceQuota that allows it.
   priorityClassName: system-node-critical
 
-# Connects pods without sidecars: offers their exported Services to other clusters, and leads them to those of other clusters.
+# Connects pods without sidecars to the mesh: serves their exported Services to other clusters, and
+# forwards their traffic to imported services.
 proxy:
   # 0: no proxies.
   replicas: 2
@@ -144,17 +150,18 @@ networkPolicy:
 # Metrics for the Prometheus Operator.
 podMonitor:
   enabled: false
-  # Whether the sidecars of all namespaces are scraped, too.
+  # Whether to also scrape the sidecars in all namespaces.
   sidecars: true
-  # More labels of the PodMonitors, by which Prometheus selects them.
+  # Additional labels by which Prometheus selects the PodMonitors.
   labels: {}
-  # The time between two scrapes.
+  # The scrape interval.
   interval: 30s
 
 # Routes may use backends of another namespace only if a ReferenceGrant there allows it.
 requireReferenceGrants: false
 
-# Installs the definitions of AccessPolicy, Route, Export, Link and Attestor (causeway.mesh).
+# Installs the CRDs for AccessPolicy, Route, Export, Link and Attestor (causeway.mesh).
 definitions: true
-# Installs those of ServiceExport and ServiceImport (multicluster.x-k8s.io). Turn it off where another product has installed them.
+# Installs the CRDs for ServiceExport and ServiceImport (multicluster.x-k8s.io). Disable this if
+# another product has installed them.
 multiclusterDefinitions: true

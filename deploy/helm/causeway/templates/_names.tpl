@@ -1,4 +1,4 @@
-{{/* The beginning of all names. It is short because names of pods are values of labels, too, which have at most 63 characters. */}}
+{{/* The prefix of all names. Kept short, because pod names are label values (63 characters). */}}
 {{- define "causeway.prefix" -}}
 {{- $name := .Values.nameOverride | default .Chart.Name -}}
 {{- if .Values.fullnameOverride -}}
@@ -10,7 +10,7 @@
 {{- end -}}
 {{- end -}}
 
-{{/* The name of objects without a namespace: two installations in one cluster do not share them. */}}
+{{/* The name of cluster-scoped objects, unique for each installation in a cluster. */}}
 {{- define "causeway.clusterwide" -}}
 {{- include "causeway.prefix" . }}-{{ .Release.Namespace -}}
 {{- end -}}

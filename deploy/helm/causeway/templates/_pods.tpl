@@ -1,9 +1,9 @@
 {{/*
-What the pods of gateways, proxies and agents have in common. Each template takes a list: the root context, and the name of the component, whose
-values have the same name.
+Templates shared by the pods of gateways, proxies and agents. Each takes a list of the root context
+and the component's name, which is also the key of its values.
 */}}
 
-{{/* The labels that select the pods of a component. They cannot be changed by an upgrade. */}}
+{{/* The labels that select the pods of a component. An upgrade cannot change them. */}}
 {{- define "causeway.selector" -}}
 app.kubernetes.io/name: {{ include "causeway.prefix" (first .) }}-{{ last . }}
 {{- end -}}
@@ -18,7 +18,7 @@ app.kubernetes.io/component: {{ last . }}
 {{- end }}
 {{- end -}}
 
-{{/* On which nodes the pods run. Zones and nodes get the same number of them, unless the values say otherwise; agents are on each node anyway. */}}
+{{/* Pod placement. By default, pods other than agents are spread evenly over zones and nodes. */}}
 {{- define "causeway.scheduling" -}}
 {{- $values := index (first .).Values (last .) -}}
 {{- with $values.priorityClassName }}
@@ -41,7 +41,7 @@ topologySpreadConstraints:
 {{- end }}
 {{- end -}}
 
-{{/* Nodes are drained one pod of the component at a time. */}}
+{{/* Node drains evict one pod of the component at a time. */}}
 {{- define "causeway.disruptionBudget" -}}
 apiVersion: policy/v1
 kind: PodDisruptionBudget

@@ -18,28 +18,44 @@ rules:
   - { apiGroups: [discovery.k8s.io], resources: [endpointslices], verbs: [get, list, watch] }
   - { apiGroups: [multicluster.x-k8s.io], resources: [serviceexports], verbs: [get, list, watch] }
   - { apiGroups: [multicluster.x-k8s.io], resources: [serviceexports/status], verbs: [patch] }
-  # services of other clusters, for pods without sidecars
-  - { apiGroups: [multicluster.x-k8s.io], resources: [serviceimports], verbs: [get, list, watch, create, patch, delete] }
+  # Imported services for pods without sidecars.
+  - apiGroups: [multicluster.x-k8s.io]
+    resources: [serviceimports]
+    verbs: [get, list, watch, create, patch, delete]
   - { apiGroups: [multicluster.x-k8s.io], resources: [serviceimports/status], verbs: [patch] }
   - { apiGroups: [""], resources: [services], verbs: [create, patch, delete] }
-  - { apiGroups: [discovery.k8s.io], resources: [endpointslices], verbs: [create, patch, delete, deletecollection] }
-  - { apiGroups: [rbac.authorization.k8s.io], resources: [clusterroles], resourceNames: [{{ $clusterwide }}], verbs: [get] }
+  - apiGroups: [discovery.k8s.io]
+    resources: [endpointslices]
+    verbs: [create, patch, delete, deletecollection]
+  - apiGroups: [rbac.authorization.k8s.io]
+    resources: [clusterroles]
+    resourceNames: [{{ $clusterwide }}]
+    verbs: [get]
   - apiGroups: [causeway.mesh]
     resources: [accesspolicies, routes, exports, links, attestors]
     verbs: [get, list, watch]
   - apiGroups: [causeway.mesh]
-    resources: [accesspolicies/status, routes/status, exports/status, links/status, attestors/status]
+    resources:
+      - accesspolicies/status
+      - routes/status
+      - exports/status
+      - links/status
+      - attestors/status
     verbs: [patch]
-  - { apiGroups: [gateway.networking.k8s.io], resources: [httproutes, grpcroutes], verbs: [get, list, watch] }
-  - { apiGroups: [gateway.networking.k8s.io], resources: [httproutes/status, grpcroutes/status], verbs: [patch] }
+  - apiGroups: [gateway.networking.k8s.io]
+    resources: [httproutes, grpcroutes]
+    verbs: [get, list, watch]
+  - apiGroups: [gateway.networking.k8s.io]
+    resources: [httproutes/status, grpcroutes/status]
+    verbs: [patch]
   {{- if .Values.requireReferenceGrants }}
   - { apiGroups: [gateway.networking.k8s.io], resources: [referencegrants], verbs: [list, watch] }
   {{- end }}
   - { apiGroups: [""], resources: [events], verbs: [create] }
-  # pods that were made while the webhook was being installed are replaced once
+  # Pods created while the webhook was being installed are evicted once.
   - { apiGroups: [""], resources: [pods/eviction], verbs: [create] }
   - { apiGroups: [authentication.k8s.io], resources: [tokenreviews], verbs: [create] }
-  # ports that the API server calls stay open in pods that refuse plain traffic
+  # Webhook ports stay open in pods that refuse plaintext traffic.
   - apiGroups: [admissionregistration.k8s.io]
     resources: [mutatingwebhookconfigurations, validatingwebhookconfigurations]
     verbs: [list]
@@ -67,14 +83,28 @@ metadata:
 rules:
   - apiGroups: [""]
     resources: [secrets]
-    resourceNames: [{{ $prefix }}-webhook, {{ $prefix }}-state, {{ $prefix }}-viewer, {{ $prefix }}-operator, {{ $prefix }}-admin]
+    resourceNames:
+      - {{ $prefix }}-webhook
+      - {{ $prefix }}-state
+      - {{ $prefix }}-viewer
+      - {{ $prefix }}-operator
+      - {{ $prefix }}-admin
     verbs: [update]
-  # a Link names the Secret with its invitation, which is in this namespace
+  # A Link refers to a Secret in this namespace that holds its invitation.
   - { apiGroups: [""], resources: [secrets], verbs: [get] }
-  - { apiGroups: [""], resources: [configmaps], resourceNames: [{{ $prefix }}-documents, {{ $prefix }}-pin], verbs: [get, patch] }
-  - { apiGroups: [""], resources: [serviceaccounts], resourceNames: [{{ $prefix }}-gateway], verbs: [get] }
-  - { apiGroups: [coordination.k8s.io], resources: [leases], resourceNames: [{{ $prefix }}-controller], verbs: [get, update] }
-  # the names of new objects cannot be restricted
+  - apiGroups: [""]
+    resources: [configmaps]
+    resourceNames: [{{ $prefix }}-documents, {{ $prefix }}-pin]
+    verbs: [get, patch]
+  - apiGroups: [""]
+    resources: [serviceaccounts]
+    resourceNames: [{{ $prefix }}-gateway]
+    verbs: [get]
+  - apiGroups: [coordination.k8s.io]
+    resources: [leases]
+    resourceNames: [{{ $prefix }}-controller]
+    verbs: [get, update]
+  # RBAC cannot restrict create by name.
   - { apiGroups: [""], resources: [secrets, configmaps], verbs: [create] }
   - { apiGroups: [coordination.k8s.io], resources: [leases], verbs: [create] }
 ---
@@ -89,7 +119,7 @@ subjects:
   - { kind: ServiceAccount, name: {{ $prefix }}-gateway, namespace: {{ .Release.Namespace }} }
 {{- range list "viewer" "operator" "admin" }}
 ---
-# For people: who has this role may use `causeway --kube-context` as {{ . }}.
+# For users: this role allows `causeway --kube-context` as {{ . }}.
 apiVersion: rbac.authorization.k8s.io/v1
 kind: Role
 metadata:
@@ -101,7 +131,8 @@ rules:
   - { apiGroups: [""], resources: [configmaps], resourceNames: [{{ $prefix }}-pin], verbs: [get] }
   - { apiGroups: [""], resources: [pods], verbs: [get, list] }
   - { apiGroups: [apps], resources: [statefulsets], verbs: [get, list] }
-  # gateways only: a port of an agent's pod is one of its node. kubectl needs get for WebSockets, and create for SPDY
+  # Only gateway pods, because an agent's ports are those of its node. kubectl needs get for
+  # WebSockets and create for SPDY.
   - apiGroups: [""]
     resources: [pods/portforward]
     resourceNames:
@@ -111,8 +142,8 @@ rules:
     verbs: [get, create]
 {{- end }}
 ---
-# Who may view, edit or administrate a namespace may do the same with the objects there that configure the mesh. Links and attestors are for the whole
-# cluster, so they are not among them.
+# Extends the view, edit and admin roles to the mesh objects of a namespace. Links and attestors are
+# cluster-scoped, so they are not included.
 apiVersion: rbac.authorization.k8s.io/v1
 kind: ClusterRole
 metadata:
@@ -123,8 +154,12 @@ metadata:
     rbac.authorization.k8s.io/aggregate-to-{{ . }}: "true"
     {{- end }}
 rules:
-  - { apiGroups: [causeway.mesh], resources: [accesspolicies, routes, exports], verbs: [get, list, watch] }
-  - { apiGroups: [multicluster.x-k8s.io], resources: [serviceexports, serviceimports], verbs: [get, list, watch] }
+  - apiGroups: [causeway.mesh]
+    resources: [accesspolicies, routes, exports]
+    verbs: [get, list, watch]
+  - apiGroups: [multicluster.x-k8s.io]
+    resources: [serviceexports, serviceimports]
+    verbs: [get, list, watch]
 ---
 apiVersion: rbac.authorization.k8s.io/v1
 kind: ClusterRole

@@ -25,7 +25,7 @@ spec:
       {{- with .Values.imagePullSecrets }}
       imagePullSecrets: {{- toYaml . | nindent 8 }}
       {{- end }}
-      # it enters the networks of this node's pods
+      # The agent enters the network namespaces of this node's pods.
       hostNetwork: true
       hostPID: true
       containers:
@@ -33,7 +33,9 @@ spec:
           image: {{ include "causeway.image" . | quote }}
           imagePullPolicy: {{ .Values.image.pullPolicy }}
           command: [/usr/bin/causeway-controller, agent]
-          args: [{{ printf "--log=%s" .Values.gateway.log | quote }}, --log-format={{ .Values.gateway.logFormat }}]
+          args:
+            - {{ printf "--log=%s" .Values.gateway.log | quote }}
+            - --log-format={{ .Values.gateway.logFormat }}
           env:
             - { name: HOST_IP, valueFrom: { fieldRef: { fieldPath: status.hostIP } } }
           ports: [{ name: capture, containerPort: 7449, hostPort: 7449 }]

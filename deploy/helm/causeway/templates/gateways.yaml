@@ -1,10 +1,13 @@
 {{- $prefix := include "causeway.prefix" . }}
 {{- $gateway := list . "gateway" }}
-{{- $common := list (printf "--prefix=%s" $prefix) (printf "--exposure=%s" (include "causeway.exposure" .)) (printf "--host-port=%v" .Values.gateway.exposure.port) }}
+{{- $common := list (printf "--prefix=%s" $prefix) }}
+{{- $common = append $common (printf "--exposure=%s" (include "causeway.exposure" .)) }}
+{{- $common = append $common (printf "--host-port=%v" .Values.gateway.exposure.port) }}
 {{- with .Values.gateway.exposure.nodeAddress }}
 {{- $common = append $common (printf "--node-address=%s" (trimSuffix "IP" . | lower)) }}
 {{- end }}
-{{- $common = concat $common (list (printf "--log=%s" .Values.gateway.log) (printf "--log-format=%s" .Values.gateway.logFormat)) }}
+{{- $common = append $common (printf "--log=%s" .Values.gateway.log) }}
+{{- $common = append $common (printf "--log-format=%s" .Values.gateway.logFormat) }}
 apiVersion: apps/v1
 kind: StatefulSet
 metadata:
@@ -17,7 +20,7 @@ metadata:
 spec:
   serviceName: {{ $prefix }}-gateway
   replicas: {{ .Values.gateway.replicas }}
-  # a new replica needs one that works, not all of those before it
+  # A new replica needs any working gateway, not all of its predecessors.
   podManagementPolicy: Parallel
   selector:
     matchLabels: {{- include "causeway.selector" $gateway | nindent 6 }}
@@ -41,7 +44,7 @@ spec:
         fsGroup: 65532
         seccompProfile: { type: RuntimeDefault }
       initContainers:
-        # joins the cluster, makes it, or goes on with what is there
+        # Decides whether the gateway joins the cluster, creates it or resumes.
         - name: prepare
           image: {{ include "causeway.image" . | quote }}
           imagePullPolicy: {{ .Values.image.pullPolicy }}
@@ -59,7 +62,7 @@ spec:
             {{- with .Values.region }}
             - {{ printf "--region=%s" . | quote }}
             {{- end }}
-          env: &place
+          env: &podInfo
             - { name: POD_NAME, valueFrom: { fieldRef: { fieldPath: metadata.name } } }
             - { name: POD_NAMESPACE, valueFrom: { fieldRef: { fieldPath: metadata.namespace } } }
             - { name: POD_IPS, valueFrom: { fieldRef: { fieldPath: status.podIPs } } }
@@ -72,7 +75,9 @@ spec:
           volumeMounts:
             - { name: run, mountPath: /run/causeway }
             - { name: data, mountPath: /var/lib/causeway }
-            - { name: kubernetes, mountPath: /var/run/secrets/kubernetes.io/serviceaccount, readOnly: true }
+            - name: kubernetes
+              mountPath: /var/run/secrets/kubernetes.io/serviceaccount
+              readOnly: true
             - { name: join, mountPath: /var/run/secrets/causeway, readOnly: true }
       containers:
         - name: gateway
@@ -86,7 +91,7 @@ spec:
             - {{ printf "--trust-domain=%s" . | quote }}
             {{- end }}
             - --data-dir=/var/lib/causeway/data
-            # for this pod alone: operators come through the API server
+            # Loopback only: operators connect with a port forward.
             - --admin=127.0.0.1:7444
             - --context=local
             - {{ printf "--log=%s" .Values.gateway.log | quote }}
@@ -104,7 +109,10 @@ spec:
               hostPort: {{ .Values.gateway.exposure.port }}
               {{- end }}
             - { name: metrics, containerPort: 7445 }
-          startupProbe: { httpGet: { path: /ready, port: metrics }, periodSeconds: 1, failureThreshold: 120 }
+          startupProbe:
+            httpGet: { path: /ready, port: metrics }
+            periodSeconds: 1
+            failureThreshold: 120
           readinessProbe: { httpGet: { path: /ready, port: metrics }, periodSeconds: 2 }
           livenessProbe: { httpGet: { path: /live, port: metrics }, periodSeconds: 10 }
           securityContext: *confined
@@ -147,19 +155,24 @@ spec:
             {{- if .Values.requireReferenceGrants }}
             - --reference-grants=require
             {{- end }}
-          env: *place
+          env: *podInfo
           ports:
             - { name: webhook, containerPort: 7450 }
             - { name: ctl-metrics, containerPort: 7447 }
             - { name: dns, containerPort: 7453, protocol: UDP }
             - { name: dns-tcp, containerPort: 7453 }
-          readinessProbe: { httpGet: { path: /ready, port: ctl-metrics }, periodSeconds: 1, failureThreshold: 3 }
+          readinessProbe:
+            httpGet: { path: /ready, port: ctl-metrics }
+            periodSeconds: 1
+            failureThreshold: 3
           livenessProbe: { httpGet: { path: /live, port: ctl-metrics }, periodSeconds: 10 }
           securityContext: *confined
           resources: {{- toYaml .Values.controller.resources | nindent 12 }}
           volumeMounts:
             - { name: run, mountPath: /run/causeway, readOnly: true }
-            - { name: kubernetes, mountPath: /var/run/secrets/kubernetes.io/serviceaccount, readOnly: true }
+            - name: kubernetes
+              mountPath: /var/run/secrets/kubernetes.io/serviceaccount
+              readOnly: true
       volumes:
         - name: run
           emptyDir: { medium: Memory, sizeLimit: 32Mi }
@@ -167,17 +180,21 @@ spec:
         - name: data
           emptyDir: {}
         {{- end }}
-        # what a pod usually has, but not for the gateway itself
+        # The usual service-account volume. The gateway container does not mount it.
         - name: kubernetes
           projected:
             sources:
               - serviceAccountToken: { path: token, expirationSeconds: 3607 }
               - configMap: { name: kube-root-ca.crt, items: [{ key: ca.crt, path: ca.crt }] }
-              - downwardAPI: { items: [{ path: namespace, fieldRef: { fieldPath: metadata.namespace } }] }
+              - downwardAPI:
+                  items: [{ path: namespace, fieldRef: { fieldPath: metadata.namespace } }]
         - name: join
           projected:
             sources:
-              - serviceAccountToken: { path: token, audience: causeway-gateway, expirationSeconds: 3600 }
+              - serviceAccountToken:
+                  path: token
+                  audience: causeway-gateway
+                  expirationSeconds: 3600
       {{- include "causeway.scheduling" $gateway | trim | nindent 6 }}
   {{- if .Values.gateway.storage.size }}
   volumeClaimTemplates:
@@ -206,10 +223,10 @@ spec:
     matchLabels: {{- include "causeway.selector" $gateway | nindent 6 }}
   policyTypes: [Ingress]
   ingress:
-    # the overlay: sidecars, other gateways, other clusters
+    # The overlay, for sidecars, other gateways and other clusters.
     - ports: [{ port: 7443, protocol: UDP }, { port: 7443, protocol: TCP }]
-    # the webhook, which the API server calls; metrics
+    # The webhook and metrics.
     - ports: [{ port: 7450 }, { port: 7445 }, { port: 7447 }]
-    # names of the cluster set
+    # DNS for the cluster set.
     - ports: [{ port: 7453, protocol: UDP }, { port: 7453, protocol: TCP }]
 {{- end }}

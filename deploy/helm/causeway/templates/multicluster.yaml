@@ -10,7 +10,12 @@ metadata:
 spec:
   group: multicluster.x-k8s.io
   scope: Namespaced
-  names: { kind: ServiceExport, listKind: ServiceExportList, plural: serviceexports, singular: serviceexport, shortNames: [svcex] }
+  names:
+    kind: ServiceExport
+    listKind: ServiceExportList
+    plural: serviceexports
+    singular: serviceexport
+    shortNames: [svcex]
   versions:
     {{- range $version := list "v1alpha1" "v1beta1" }}
     - name: {{ $version }}
@@ -19,7 +24,9 @@ spec:
       subresources: { status: {} }
       additionalPrinterColumns:
         - { name: Ready, type: string, jsonPath: '.status.conditions[?(@.type=="Ready")].status' }
-        - { name: Conflict, type: string, jsonPath: '.status.conditions[?(@.type=="Conflict")].status' }
+        - name: Conflict
+          type: string
+          jsonPath: '.status.conditions[?(@.type=="Conflict")].status'
         - { name: Age, type: date, jsonPath: .metadata.creationTimestamp }
       schema:
         openAPIV3Schema:
@@ -32,8 +39,14 @@ spec:
             spec:
               type: object
               properties:
-                exportedLabels: { type: object, additionalProperties: { type: string }, description: Labels of the ServiceImport in each cluster. }
-                exportedAnnotations: { type: object, additionalProperties: { type: string }, description: Its annotations. }
+                exportedLabels:
+                  type: object
+                  additionalProperties: { type: string }
+                  description: Labels of the ServiceImport in each cluster.
+                exportedAnnotations:
+                  type: object
+                  additionalProperties: { type: string }
+                  description: Annotations of the ServiceImport in each cluster.
             status:
               type: object
               properties:
@@ -51,7 +64,12 @@ metadata:
 spec:
   group: multicluster.x-k8s.io
   scope: Namespaced
-  names: { kind: ServiceImport, listKind: ServiceImportList, plural: serviceimports, singular: serviceimport, shortNames: [svcim] }
+  names:
+    kind: ServiceImport
+    listKind: ServiceImportList
+    plural: serviceimports
+    singular: serviceimport
+    shortNames: [svcim]
   versions:
     {{- range $version := list "v1alpha1" "v1beta1" }}
     - name: {{ $version }}
@@ -65,7 +83,7 @@ spec:
         - { name: Age, type: date, jsonPath: .metadata.creationTimestamp }
       schema:
         openAPIV3Schema:
-          description: A service of the cluster set. The controller makes it.
+          description: A service of the cluster set. Created by the controller.
           type: object
           properties:
             apiVersion: { type: string }

@@ -25,7 +25,7 @@ spec:
   template:
     metadata:
       labels:
-        # by this the controller knows it
+        # Identifies proxies to the controller.
         causeway.mesh/sidecar: proxy
         {{- include "causeway.podLabels" $proxy | nindent 8 }}
       {{- with .Values.proxy.podAnnotations }}
@@ -56,21 +56,29 @@ spec:
             - {{ printf "--log=%s" .Values.injector.log | quote }}
           env:
             - { name: POD_UID, valueFrom: { fieldRef: { fieldPath: metadata.uid } } }
-            # the controller writes it
-            - { name: CAUSEWAY_PIN, valueFrom: { configMapKeyRef: { name: {{ $prefix }}-pin, key: pin } } }
+            # Written by the controller.
+            - name: CAUSEWAY_PIN
+              valueFrom: { configMapKeyRef: { name: {{ $prefix }}-pin, key: pin } }
           ports: [{ name: metrics, containerPort: 7446 }]
-          # callers without sidecars are sent here until Kubernetes has told all nodes that this pod stops
-          lifecycle: { preStop: { exec: { command: [/usr/bin/causeway-controller, pause, --seconds=5] } } }
+          # Clients without sidecars are routed here until all nodes learn that this pod is
+          # stopping.
+          lifecycle:
+            preStop: { exec: { command: [/usr/bin/causeway-controller, pause, --seconds=5] } }
           readinessProbe: { httpGet: { path: /ready, port: metrics }, periodSeconds: 2 }
           livenessProbe: { httpGet: { path: /live, port: metrics }, periodSeconds: 10 }
-          securityContext: { allowPrivilegeEscalation: false, readOnlyRootFilesystem: true, capabilities: { drop: [ALL] } }
+          securityContext:
+            allowPrivilegeEscalation: false
+            readOnlyRootFilesystem: true
+            capabilities: { drop: [ALL] }
           resources: {{- toYaml .Values.proxy.resources | nindent 12 }}
           volumeMounts:
             - { name: token, mountPath: /var/run/secrets/tokens, readOnly: true }
             - { name: state, mountPath: /var/lib/causeway }
       volumes:
         - name: token
-          projected: { sources: [{ serviceAccountToken: { path: causeway, audience: causeway, expirationSeconds: 3600 } }] }
+          projected:
+            sources:
+              - serviceAccountToken: { path: causeway, audience: causeway, expirationSeconds: 3600 }
         - name: state
           emptyDir: { medium: Memory, sizeLimit: 64Mi }
       {{- include "causeway.scheduling" $proxy | trim | nindent 6 }}
@@ -78,7 +86,7 @@ spec:
 {{ include "causeway.disruptionBudget" $proxy }}
 {{- if .Values.networkPolicy.enabled }}
 ---
-# Proxies listen on ports that depend on the Services. A policy that denies everything in the namespace does not block them thanks to this one.
+# Proxy ports depend on the Services. This keeps them open under a namespace's default-deny policy.
 apiVersion: networking.k8s.io/v1
 kind: NetworkPolicy
 metadata:

@@ -1,4 +1,5 @@
-{{- /* Some providers, such as GKE, allow priority classes of the system only in kube-system and where a ResourceQuota names them. */}}
+{{- /* Some providers, such as GKE, allow system priority classes outside kube-system only if a
+ResourceQuota names them. */}}
 {{- $values := list .Values.gateway }}
 {{- if .Values.proxy.replicas }}{{ $values = append $values .Values.proxy }}{{ end }}
 {{- if .Values.agent.enabled }}{{ $values = append $values .Values.agent }}{{ end }}
@@ -14,7 +15,7 @@ metadata:
   namespace: {{ $.Release.Namespace }}
   labels: {{- include "causeway.labels" $ | nindent 4 }}
 spec:
-  # more than there can be: nothing is limited by it
+  # Effectively unlimited.
   hard: { pods: 1G }
   scopeSelector:
     matchExpressions:

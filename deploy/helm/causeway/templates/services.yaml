@@ -9,7 +9,7 @@ metadata:
   labels: {{- include "causeway.labels" . | nindent 4 }}
 spec:
   clusterIP: None
-  # gateways find each other before they are ready
+  # Gateways must find each other before they are ready.
   publishNotReadyAddresses: true
   selector: {{- include "causeway.selector" $gateway | nindent 4 }}
   ports:
@@ -22,13 +22,13 @@ metadata:
   namespace: {{ .Release.Namespace }}
   labels: {{- include "causeway.labels" . | nindent 4 }}
 spec:
-  # by its addresses sidecars know those of Services
+  # Sidecars recognize Service addresses by the addresses of this one.
   ipFamilyPolicy: PreferDualStack
   selector: {{- include "causeway.selector" $gateway | nindent 4 }}
   ports:
     - { name: https, port: 443, targetPort: webhook }
 ---
-# Names of the cluster set, for pods without sidecars: the DNS server of the Kubernetes cluster forwards clusterset.local here.
+# DNS for pods without sidecars. The cluster DNS forwards clusterset.local here.
 apiVersion: v1
 kind: Service
 metadata:
@@ -43,14 +43,16 @@ spec:
     - { name: dns-tcp, port: 53, targetPort: 7453, protocol: TCP }
 {{- if has $exposure.type (list "NodePort" "LoadBalancer") }}
 {{- if and $exposure.nodePorts (lt (len $exposure.nodePorts) (int .Values.gateway.replicas)) }}
-{{- fail (printf "gateway.exposure.nodePorts has %d ports, but gateway.replicas is %d: give one port for each gateway, or none" (len $exposure.nodePorts) (int .Values.gateway.replicas)) }}
+{{- $found := printf "gateway.exposure.nodePorts has %d ports" (len $exposure.nodePorts) }}
+{{- $wanted := printf "gateway.replicas is %d" (int .Values.gateway.replicas) }}
+{{- fail (printf "%s, but %s: give one port for each gateway, or none" $found $wanted) }}
 {{- end }}
 {{- range $replica := until (int .Values.gateway.replicas) }}
 ---
 apiVersion: v1
 kind: Service
 metadata:
-  # called as the pod that it leads to
+  # Named after the pod that it selects.
   name: {{ $prefix }}-gateway-{{ $replica }}
   namespace: {{ $.Release.Namespace }}
   labels: {{- include "causeway.labels" $ | nindent 4 }}

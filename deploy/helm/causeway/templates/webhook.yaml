@@ -12,15 +12,27 @@ webhooks:
     reinvocationPolicy: IfNeeded
     failurePolicy: {{ $.Values.injector.failurePolicy }}
     timeoutSeconds: 5
-    # the controller writes caBundle
+    # The controller sets caBundle.
     clientConfig:
-      service: { name: {{ $prefix }}-controller, namespace: {{ $.Release.Namespace }}, path: /inject, port: 443 }
+      service:
+        name: {{ $prefix }}-controller
+        namespace: {{ $.Release.Namespace }}
+        path: /inject
+        port: 443
     rules:
-      - { apiGroups: [""], apiVersions: [v1], operations: [CREATE], resources: [pods], scope: Namespaced }
+      - apiGroups: [""]
+        apiVersions: [v1]
+        operations: [CREATE]
+        resources: [pods]
+        scope: Namespaced
     namespaceSelector:
       matchExpressions:
-        - { key: kubernetes.io/metadata.name, operator: NotIn, values: [kube-system, {{ $.Release.Namespace }}] }
-        - { key: causeway.mesh/inject, operator: {{ if eq $which "namespace" }}In{{ else }}NotIn{{ end }}, values: [enabled] }
+        - key: kubernetes.io/metadata.name
+          operator: NotIn
+          values: [kube-system, {{ $.Release.Namespace }}]
+        - key: causeway.mesh/inject
+          operator: {{ if eq $which "namespace" }}In{{ else }}NotIn{{ end }}
+          values: [enabled]
     objectSelector:
       matchExpressions:
         {{- if eq $which "namespace" }}
@@ -30,7 +42,7 @@ webhooks:
         {{- end }}
   {{- end }}
 ---
-# says at once what is wrong with one of our objects; without an answer, its status says it
+# Rejects invalid objects immediately. If the webhook is down, their status shows the error.
 apiVersion: admissionregistration.k8s.io/v1
 kind: ValidatingWebhookConfiguration
 metadata:
@@ -43,7 +55,11 @@ webhooks:
     failurePolicy: Ignore
     timeoutSeconds: 5
     clientConfig:
-      service: { name: {{ $prefix }}-controller, namespace: {{ .Release.Namespace }}, path: /validate, port: 443 }
+      service:
+        name: {{ $prefix }}-controller
+        namespace: {{ .Release.Namespace }}
+        path: /validate
+        port: 443
     rules:
       - apiGroups: [causeway.mesh]
         apiVersions: [v1]

@@ -18,7 +18,10 @@ output "gateways" {
 }
 
 output "kubeconfig" {
-  description = "With platform = \"oke\": a kubeconfig with a context for each cluster. It has no credentials: the OCI CLI gets them."
+  description = <<-EOT
+    With platform = "oke": a kubeconfig with a context for each cluster. It has no credentials: the
+    OCI CLI gets them.
+  EOT
   value = var.platform != "oke" ? null : yamlencode({
     apiVersion      = "v1"
     kind            = "Config"

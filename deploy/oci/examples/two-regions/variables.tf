@@ -38,25 +38,36 @@ variable "interconnect" {
 }
 
 variable "operators" {
-  description = "The IPv4 ranges that may connect over SSH, or to the API servers of Kubernetes, such as [\"198.51.100.7/32\"]."
+  description = <<-EOT
+    The IPv4 ranges that may connect over SSH, or to the API servers of Kubernetes, such as
+    ["198.51.100.7/32"].
+  EOT
   type        = list(string)
 }
 
 variable "package" {
-  description = "For platform = \"instances\": where the Debian package comes from. See the instances module."
+  description = <<-EOT
+    For platform = "instances": where the Debian package comes from. See the instances module.
+  EOT
   type        = object({ url = optional(string, ""), sha256 = optional(string, ""), repository = optional(string, "") })
   default     = null
   sensitive   = true
 }
 
 variable "instances" {
-  description = "For platform = \"instances\": settings of the instances, such as { ssh_public_key = \"ssh-ed25519 ...\" }. See the region module."
+  description = <<-EOT
+    For platform = "instances": settings of the instances, such as { ssh_public_key = "ssh-ed25519
+    ..." }. See the region module.
+  EOT
   type        = any
   default     = null
 }
 
 variable "oke" {
-  description = "For platform = \"oke\": settings of the Kubernetes clusters, such as { kubernetes_version = \"v1.34.1\", chart = { repository = \"oci://...\" } }. See the region module."
+  description = <<-EOT
+    For platform = "oke": settings of the Kubernetes clusters, such as { kubernetes_version =
+    "v1.34.1", chart = { repository = "oci://..." } }. See the region module.
+  EOT
   type        = any
   default     = null
 }

@@ -1,4 +1,5 @@
-# These gateways and no other instances of the compartment. IAM resources are created in the home region.
+# Matches only these gateways, not other instances of the compartment. IAM resources are created in
+# the home region.
 resource "oci_identity_dynamic_group" "gateways" {
   provider = oci.home
 
@@ -23,9 +24,9 @@ resource "oci_identity_policy" "gateways" {
   statements = [
     "${local.subject} read secret-bundles ${local.scope} any {target.secret.id = '${local.seal_key_secret_id}', target.secret.id = '${oci_vault_secret.credential.id}'}",
     "${local.subject} use secrets ${local.scope} target.secret.id = '${oci_vault_secret.credential.id}'",
-    # they can neither overwrite nor delete backups
+    # Gateways can neither overwrite nor delete backups.
     "${local.subject} manage objects ${local.scope} all {target.bucket.name = '${oci_objectstorage_bucket.backups.name}', any {request.permission = 'OBJECT_CREATE', request.permission = 'OBJECT_INSPECT', request.permission = 'OBJECT_READ'}}",
-    # to find their own public address
+    # Lets a gateway look up its public address.
     "${local.subject} read virtual-network-family in compartment id ${var.compartment_id}",
   ]
 }

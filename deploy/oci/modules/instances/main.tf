@@ -1,7 +1,8 @@
 locals {
   zones = sort(keys(var.subnets))
 
-  # One availability domain after the other, then the next fault domain. A region with one availability domain has only fault domains.
+  # Spread gateways over availability domains first, then over fault domains. In a region with one
+  # availability domain, the fault domains are the zones.
   gateways = {
     for index in range(var.gateways) : "${var.name}-${index + 1}" => {
       index        = index
@@ -10,7 +11,7 @@ locals {
       zone         = length(local.zones) > 1 ? local.zones[index % length(local.zones)] : "FD-${index % 3 + 1}"
     }
   }
-  # known in advance, so that a gateway keeps its address when it is replaced
+  # Fixed addresses, so that a replaced gateway keeps its address.
   addresses = { for name, gateway in local.gateways : name => cidrhost(gateway.subnet.cidr, 10 + floor(gateway.index / length(local.zones))) }
 }
 
@@ -61,7 +62,7 @@ resource "oci_core_instance" "gateway" {
   }
 
   lifecycle {
-    # a new image or package must not replace all gateways at once
+    # A new image or package must not replace all gateways at once.
     ignore_changes = [metadata, source_details]
   }
 }

@@ -9,6 +9,8 @@ output "backups_bucket" {
 }
 
 output "seal_key_secret_id" {
-  description = "The OCID of the secret that the seal key comes from. Without it backups cannot be restored."
+  description = <<-EOT
+    The OCID of the secret that the seal key comes from. Without it backups cannot be restored.
+  EOT
   value       = local.seal_key_secret_id
 }

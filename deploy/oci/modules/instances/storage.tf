@@ -23,12 +23,12 @@ resource "oci_kms_key" "this" {
 locals {
   vault = var.vault == null ? { id = one(oci_kms_vault.this[*].id), key_id = one(oci_kms_key.this[*].id) } : var.vault
 
-  # a deleted secret keeps its name until OCI has removed it
+  # A deleted secret's name stays reserved until OCI purges it.
   suffix             = substr(var.vcn_id, -8, 8)
   seal_key_secret_id = var.seal_key_secret_id == null ? one(oci_vault_secret.seal_key[*].id) : var.seal_key_secret_id
 }
 
-# Vault generates the content, so it is not in the state of Terraform.
+# Vault generates the content, so it is not in the Terraform state.
 resource "oci_vault_secret" "seal_key" {
   count = var.seal_key_secret_id == null ? 1 : 0
 

@@ -14,7 +14,9 @@ variable "name" {
 }
 
 variable "trust_domain" {
-  description = "The SPIFFE trust domain of the cluster. null: generated. It cannot be changed later."
+  description = <<-EOT
+    The SPIFFE trust domain of the cluster. null: generated. It cannot be changed later.
+  EOT
   type        = string
   default     = null
 }
@@ -40,23 +42,26 @@ variable "nsg_id" {
 }
 
 variable "public_addresses" {
-  description = "Whether gateways have reserved public addresses. Otherwise other clusters reach them at their private ones."
+  description = <<-EOT
+    Whether gateways have reserved public addresses. Otherwise other clusters reach them at their
+    private ones.
+  EOT
   type        = bool
 }
 
 variable "gateways" {
-  description = "The number of gateways. Three keep the registry writable without one of them, five without two."
+  description = "The number of gateways. Three tolerate one failure, five tolerate two."
   type        = number
   default     = 3
 
   validation {
     condition     = var.gateways >= 2 && var.gateways <= 9 && floor(var.gateways) == var.gateways
-    error_message = "Give a number from 2 to 9."
+    error_message = "Expected a number from 2 to 9."
   }
 }
 
 variable "shape" {
-  description = "The shape of the instances. Its architecture has to be that of the package."
+  description = "The shape of the instances. Its architecture must match the package."
   type        = string
   default     = "VM.Standard.E5.Flex"
 }
@@ -74,13 +79,19 @@ variable "memory_in_gbs" {
 }
 
 variable "image_id" {
-  description = "The OCID of an Ubuntu image. null: the newest Ubuntu 24.04 of Oracle for the shape."
+  description = <<-EOT
+    The OCID of an Ubuntu image. null: the newest Ubuntu 24.04 of Oracle for the shape.
+  EOT
   type        = string
   default     = null
 }
 
 variable "package" {
-  description = "Where the Debian package comes from: either its URL (a pre-authenticated request of Object Storage, for example) and its SHA-256, or an APT repository as a line of sources.list, such as \"deb [trusted=yes] http://10.0.0.5/apt ./\"."
+  description = <<-EOT
+    Where the Debian package comes from: either its URL (a pre-authenticated request of Object
+    Storage, for example) and its SHA-256, or an APT repository as a line of sources.list, such as
+    "deb [trusted=yes] http://10.0.0.5/apt ./".
+  EOT
   type        = object({ url = optional(string, ""), sha256 = optional(string, ""), repository = optional(string, "") })
   sensitive   = true
 
@@ -89,7 +100,7 @@ variable "package" {
       var.package.repository == "" ? can(regex("^https?://[^'[:space:]]+$", var.package.url)) && can(regex("^[0-9a-f]{64}$", var.package.sha256))
       : var.package.url == "" && can(regex("^deb [^'\n]+$", var.package.repository))
     )
-    error_message = "Give url and sha256, or repository alone."
+    error_message = "Expected url and sha256, or repository alone."
   }
 }
 
@@ -105,18 +116,23 @@ variable "operators" {
 
   validation {
     condition     = alltrue([for range in var.operators : can(cidrhost(range, 0))])
-    error_message = "Give ranges such as 198.51.100.0/24."
+    error_message = "Expected ranges such as 198.51.100.0/24."
   }
 }
 
 variable "vault" {
-  description = "An existing vault and the master key to encrypt secrets with. null: they are created. OCI keeps a deleted vault for at least seven days, and counts it against the limit."
+  description = <<-EOT
+    An existing vault and the master key to encrypt secrets with. null: they are created. OCI keeps
+    a deleted vault for at least seven days, and counts it against the limit.
+  EOT
   type        = object({ id = string, key_id = string })
   default     = null
 }
 
 variable "seal_key_secret_id" {
-  description = "The OCID of a secret with the seal key, 64 hexadecimal digits. null: Vault generates it."
+  description = <<-EOT
+    The OCID of a secret with the seal key, 64 hexadecimal digits. null: Vault generates it.
+  EOT
   type        = string
   default     = null
 }

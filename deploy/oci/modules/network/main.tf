@@ -103,11 +103,12 @@ resource "oci_core_route_table" "this" {
     }
   }
 
-  # a route to a DRG needs the attachment
+  # A route to a DRG needs the attachment.
   depends_on = [oci_core_drg_attachment.this]
 }
 
-# Network security groups open ports. This list replaces the default one of the VCN, which opens SSH to everybody.
+# Ports are opened by network security groups. This list replaces the VCN's default one, which opens
+# SSH to everyone.
 resource "oci_core_security_list" "this" {
   compartment_id = var.compartment_id
   vcn_id         = oci_core_vcn.this.id

@@ -9,7 +9,8 @@ locals {
   overlay_peers = merge({ vcn = var.cidr }, var.overlay_peers)
 }
 
-# Stateless: a busy gateway has more flows than OCI tracks. Connections that a gateway itself begins are few, and the security list allows them.
+# Stateless, because a busy gateway has more flows than OCI can track. The security list allows the
+# few connections that a gateway opens itself.
 resource "oci_core_network_security_group_security_rule" "overlay_requests" {
   for_each = local.overlay_peers
 

@@ -9,39 +9,52 @@ variable "name" {
 }
 
 variable "cidr" {
-  description = "The IPv4 range of the VCN, /16 to /20. Regions that are connected by a DRG need ranges that do not overlap."
+  description = <<-EOT
+    The IPv4 range of the VCN, /16 to /20. Regions that are connected by a DRG need ranges that do
+    not overlap.
+  EOT
   type        = string
 
   validation {
     condition     = can(cidrhost(var.cidr, 0)) && try(tonumber(split("/", var.cidr)[1]) >= 16 && tonumber(split("/", var.cidr)[1]) <= 20, false)
-    error_message = "Give an IPv4 range of /16 to /20, such as 10.1.0.0/16."
+    error_message = "Expected an IPv4 range of /16 to /20, such as 10.1.0.0/16."
   }
 }
 
 variable "interconnect" {
-  description = "How gateways reach other regions: \"internet\" (the subnets are public), or \"drg\" (the subnets are private, and the VCN has a dynamic routing gateway)."
+  description = <<-EOT
+    How gateways reach other regions: "internet" (the subnets are public), or "drg" (the subnets are
+    private, and the VCN has a dynamic routing gateway).
+  EOT
   type        = string
 
   validation {
     condition     = contains(["internet", "drg"], var.interconnect)
-    error_message = "Give \"internet\" or \"drg\"."
+    error_message = "Expected \"internet\" or \"drg\"."
   }
 }
 
 variable "overlay_peers" {
-  description = "Who may reach the overlay port from outside the VCN: a name for each range, such as { phx-1 = \"203.0.113.7/32\" }. Names have to be known when Terraform plans, ranges do not."
+  description = <<-EOT
+    The ranges that may reach the overlay port from outside the VCN: a name for each range, such as
+    { phx-1 = "203.0.113.7/32" }. Names must be known at plan time; ranges need not be.
+  EOT
   type        = map(string)
   default     = {}
 }
 
 variable "overlay_protocols" {
-  description = "The protocols to open port 7443 for. UDP is required, because it carries the overlay. TCP is for gateways that also accept the overlay over TCP, for networks that block UDP: see \"Ports\" in ARCHITECTURE.md."
+  description = <<-EOT
+    The protocols to open port 7443 for. UDP is required, because it carries the overlay. TCP is for
+    gateways that also accept the overlay over TCP, for networks that block UDP: see
+    docs/firewall.md.
+  EOT
   type        = set(string)
   default     = ["udp", "tcp"]
 
   validation {
     condition     = contains(var.overlay_protocols, "udp") && length(setsubtract(var.overlay_protocols, ["udp", "tcp"])) == 0
-    error_message = "Give [\"udp\"] or [\"udp\", \"tcp\"]."
+    error_message = "Expected [\"udp\"] or [\"udp\", \"tcp\"]."
   }
 }
 

@@ -32,7 +32,8 @@ data "oci_containerengine_node_pool_option" "this" {
 }
 
 locals {
-  # such as Oracle-Linux-8.10-2025.05.19-0-OKE-1.34.1-904; names of images for GPUs and for Arm have one word more
+  # For example Oracle-Linux-8.10-2025.05.19-0-OKE-1.34.1-904. GPU and Arm images have an extra word
+  # in their names.
   images = {
     for source in data.oci_containerengine_node_pool_option.this.sources : source.source_name => source.image_id
     if can(regex("^Oracle-Linux-8[.0-9]*-[0-9.]+-[0-9]+-OKE-${trimprefix(var.kubernetes_version, "v")}-", source.source_name))
@@ -60,7 +61,7 @@ resource "oci_containerengine_node_pool" "this" {
     size    = var.nodes
     nsg_ids = [var.nsg_id, oci_core_network_security_group.nodes.id]
 
-    # OKE distributes the nodes over these, and in each over the fault domains
+    # OKE spreads the nodes over these availability domains and their fault domains.
     dynamic "placement_configs" {
       for_each = var.subnets
 

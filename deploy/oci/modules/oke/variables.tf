@@ -9,7 +9,9 @@ variable "name" {
 }
 
 variable "trust_domain" {
-  description = "The SPIFFE trust domain of the cluster. null: generated. It cannot be changed later."
+  description = <<-EOT
+    The SPIFFE trust domain of the cluster. null: generated. It cannot be changed later.
+  EOT
   type        = string
   default     = null
 }
@@ -20,7 +22,10 @@ variable "region" {
 }
 
 variable "vcn" {
-  description = "The VCN, an unused IPv4 range in it for the API server, and the route table and the security list of its subnets."
+  description = <<-EOT
+    The VCN, an unused IPv4 range in it for the API server, and the route table and the security
+    list of its subnets.
+  EOT
   type        = object({ id = string, endpoint_cidr = string, route_table_id = string, security_list_id = string })
 }
 
@@ -35,33 +40,39 @@ variable "nsg_id" {
 }
 
 variable "public_addresses" {
-  description = "Whether the API server and the nodes have public addresses. OCI chooses those of nodes, so they are not reserved."
+  description = <<-EOT
+    Whether the API server and the nodes have public addresses. OCI chooses those of nodes, so they
+    are not reserved.
+  EOT
   type        = bool
 }
 
 variable "kubernetes_version" {
-  description = "The version of Kubernetes, such as v1.34.1. `oci ce cluster-options get --cluster-option-id all` lists those that OKE offers."
+  description = <<-EOT
+    The version of Kubernetes, such as v1.34.1. `oci ce cluster-options get --cluster-option-id all`
+    lists those that OKE offers.
+  EOT
   type        = string
 
   validation {
     condition     = can(regex("^v1\\.(29|[3-9][0-9])\\.[0-9]+$", var.kubernetes_version))
-    error_message = "Give a version from v1.29 on, such as v1.34.1."
+    error_message = "Expected v1.29 or later, such as v1.34.1."
   }
 }
 
 variable "gateways" {
-  description = "The number of gateways. Each needs a node of its own."
+  description = "The number of gateways. Each needs its own node."
   type        = number
   default     = 3
 
   validation {
     condition     = var.gateways >= 2 && var.gateways <= 9 && floor(var.gateways) == var.gateways
-    error_message = "Give a number from 2 to 9."
+    error_message = "Expected a number from 2 to 9."
   }
 }
 
 variable "nodes" {
-  description = "The number of nodes, at least that of the gateways."
+  description = "The number of nodes, at least one per gateway."
   type        = number
   default     = 3
 
@@ -72,7 +83,7 @@ variable "nodes" {
 }
 
 variable "shape" {
-  description = "The shape of the nodes, of an x86-64 processor."
+  description = "The shape of the nodes. It must be x86-64."
   type        = string
   default     = "VM.Standard.E5.Flex"
 }
@@ -90,11 +101,18 @@ variable "memory_in_gbs" {
 }
 
 variable "operators" {
-  description = "The IPv4 ranges that may connect to the API server. Terraform needs access, too, to install the chart."
+  description = <<-EOT
+    The IPv4 ranges that may connect to the API server. Terraform needs access, too, to install the
+    chart.
+  EOT
   type        = list(string)
 }
 
 variable "chart" {
-  description = "Where deploy/publish has pushed the Helm chart, such as { repository = \"oci://iad.ocir.io/NAMESPACE/mesh\" }; its version, by default the newest one; and more values as YAML documents."
+  description = <<-EOT
+    Where deploy/publish has pushed the Helm chart, such as { repository =
+    "oci://iad.ocir.io/NAMESPACE/mesh" }; its version, by default the newest one; and more values as
+    YAML documents.
+  EOT
   type        = object({ repository = string, version = optional(string), values = optional(list(string), []) })
 }

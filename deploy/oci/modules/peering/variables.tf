@@ -4,11 +4,16 @@ variable "compartment_id" {
 }
 
 variable "requestor" {
-  description = "The DRG of the region that creates the connection, and the name of the cluster there."
+  description = <<-EOT
+    The DRG of the region that creates the connection, and the name of the cluster there.
+  EOT
   type        = object({ name = string, drg_id = string })
 }
 
 variable "acceptor" {
-  description = "The DRG of the other region, the name of the cluster there, and the region, such as us-phoenix-1."
+  description = <<-EOT
+    The DRG of the other region, the name of the cluster there, and the region, such as
+    us-phoenix-1.
+  EOT
   type        = object({ name = string, drg_id = string, region = string })
 }

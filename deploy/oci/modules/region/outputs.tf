@@ -1,5 +1,9 @@
 output "gateways" {
-  description = "The IPv4 ranges from which the gateways of this region call others, by name: what the other regions need as `peers`. The public addresses of OKE nodes change with the nodes, so there it is the whole internet."
+  description = <<-EOT
+    The IPv4 ranges from which the gateways of this region connect, by name. Pass them to the other
+    regions as `peers`. The public addresses of OKE nodes change with the nodes, so for OKE this is
+    0.0.0.0/0.
+  EOT
   value = (
     var.platform == "instances" ? { for name, address in module.instances[0].addresses : name => "${address}/32" }
     : local.is_public ? { (var.cluster) = "0.0.0.0/0" }
@@ -33,6 +37,8 @@ output "subnets" {
 }
 
 output "drg_id" {
-  description = "With interconnect = \"drg\": the OCID of the dynamic routing gateway, for the peering module."
+  description = <<-EOT
+    With interconnect = "drg": the OCID of the dynamic routing gateway, for the peering module.
+  EOT
   value       = module.network.drg_id
 }

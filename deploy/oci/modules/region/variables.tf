@@ -14,18 +14,20 @@ variable "cluster" {
 
   validation {
     condition     = can(regex("^[a-z]([-a-z0-9]{0,30}[a-z0-9])?$", var.cluster))
-    error_message = "Give a name of at most 32 lower-case letters, digits and hyphens that begins with a letter, such as iad."
+    error_message = "Expected a name of at most 32 lower-case letters, digits and hyphens that begins with a letter, such as iad."
   }
 }
 
 variable "trust_domain" {
-  description = "The SPIFFE trust domain of the cluster. null: generated. It cannot be changed later."
+  description = <<-EOT
+    The SPIFFE trust domain of the cluster. null: generated. It cannot be changed later.
+  EOT
   type        = string
   default     = null
 
   validation {
     condition     = var.trust_domain == null ? true : can(regex("^[a-z0-9._-]{1,255}$", var.trust_domain))
-    error_message = "Give a name such as iad.example.org."
+    error_message = "Expected a name such as iad.example.org."
   }
 }
 
@@ -35,34 +37,45 @@ variable "region" {
 
   validation {
     condition     = can(regex("^[a-z]+(-[a-z]+)+-[0-9]+$", var.region))
-    error_message = "Give the identifier of a region, such as us-ashburn-1."
+    error_message = "Expected the identifier of a region, such as us-ashburn-1."
   }
 }
 
 variable "platform" {
-  description = "Where gateways run: \"instances\", or \"oke\" (a Kubernetes cluster with the Causeway chart)."
+  description = <<-EOT
+    Where gateways run: "instances", or "oke" (a Kubernetes cluster with the Causeway chart).
+  EOT
   type        = string
   default     = "instances"
 
   validation {
     condition     = contains(["instances", "oke"], var.platform)
-    error_message = "Give \"instances\" or \"oke\"."
+    error_message = "Expected \"instances\" or \"oke\"."
   }
 }
 
 variable "interconnect" {
-  description = "How gateways reach those of other regions: \"internet\" (over public addresses), or \"drg\" (over private ones, with the peering module)."
+  description = <<-EOT
+    How gateways reach those of other regions: "internet" (over public addresses), or "drg" (over
+    private ones, with the peering module).
+  EOT
   type        = string
   default     = "internet"
 }
 
 variable "cidr" {
-  description = "The IPv4 range of the VCN, /16 to /20. Regions that are connected by a DRG need ranges that do not overlap."
+  description = <<-EOT
+    The IPv4 range of the VCN, /16 to /20. Regions that are connected by a DRG need ranges that do
+    not overlap.
+  EOT
   type        = string
 }
 
 variable "peers" {
-  description = "Who may reach the overlay port from outside the VCN: the outputs `gateways` of the other regions, merged."
+  description = <<-EOT
+    The ranges that may reach the overlay port from outside the VCN: the outputs `gateways` of the
+    other regions, merged.
+  EOT
   type        = map(string)
   default     = {}
 }
@@ -74,26 +87,33 @@ variable "peer_vcns" {
 }
 
 variable "operators" {
-  description = "The IPv4 ranges that may connect to the gateways over SSH, or to the API server of Kubernetes."
+  description = <<-EOT
+    The IPv4 ranges that may connect to the gateways over SSH, or to the API server of Kubernetes.
+  EOT
   type        = list(string)
   default     = []
 }
 
 variable "gateways" {
-  description = "The number of gateways. Three keep the registry writable without one of them, five without two."
+  description = "The number of gateways. Three tolerate one failure, five tolerate two."
   type        = number
   default     = 3
 }
 
 variable "package" {
-  description = "For platform = \"instances\": where the Debian package comes from. See the instances module."
+  description = <<-EOT
+    For platform = "instances": where the Debian package comes from. See the instances module.
+  EOT
   type        = object({ url = optional(string, ""), sha256 = optional(string, ""), repository = optional(string, "") })
   default     = null
   sensitive   = true
 }
 
 variable "instances" {
-  description = "For platform = \"instances\": the variables of that module with these names. Only ssh_public_key is required."
+  description = <<-EOT
+    For platform = "instances": the variables of that module with these names. Only ssh_public_key
+    is required.
+  EOT
   type = object({
     ssh_public_key     = string
     shape              = optional(string, "VM.Standard.E5.Flex")
@@ -112,7 +132,10 @@ variable "instances" {
 }
 
 variable "oke" {
-  description = "For platform = \"oke\": the variables of that module with these names. Only kubernetes_version and chart are required."
+  description = <<-EOT
+    For platform = "oke": the variables of that module with these names. Only kubernetes_version and
+    chart are required.
+  EOT
   type = object({
     kubernetes_version = string
     chart              = object({ repository = string, version = optional(string), values = optional(list(string), []) })
