@@ -1,6 +1,7 @@
 //! Client for the admin API of the gateway in this pod. It uses the context file that the gateway
 //! writes.
 
+use crate::error_chain::with_causes;
 use bytes::Bytes;
 use causeway_api::ApiProblem;
 use causeway_api::context::ContextFile;
@@ -163,13 +164,7 @@ impl GatewayAdminApi {
     /// Also drops the client, because a restarted gateway may have a new context.
     fn unreachable(&self, error: &dyn std::error::Error) -> GatewayAdminError {
         self.reset_client();
-        let mut text = error.to_string();
-        let mut source = error.source();
-        while let Some(cause) = source {
-            text = format!("{text}: {cause}");
-            source = cause.source();
-        }
-        GatewayAdminError::Unreachable(text)
+        GatewayAdminError::Unreachable(with_causes(error))
     }
 
     fn reset_client(&self) {
@@ -198,4 +193,27 @@ fn connect(path: &Path) -> Result<Client, GatewayAdminError> {
     config.headers = vec![(AUTHORIZATION, credential)];
     config.default_retry = false;
     Client::try_from(config).map_err(|error| unusable(error.to_string()))
+}
+
+#[cfg(test)]
+pub(crate) mod tests {
+    use causeway_api::GatewayDetail;
+    use serde_json::json;
+
+    pub(crate) fn gateway(
+        node: &str,
+        name: &str,
+        alive: Option<bool>,
+        silent: u64,
+    ) -> GatewayDetail {
+        serde_json::from_value(json!({
+            "node": node, "name": name, "role": "gateway", "registry": "voter", "region": "r",
+            "zone": "z",
+            "cluster_addrs": [], "link_addrs": [], "alive": alive, "rtt_us": null,
+            "draining": false, "lag": null,
+            "attached": null, "packets_per_second": null, "release": null, "up_seconds": null,
+            "heard_ms_ago": silent,
+        }))
+        .unwrap()
+    }
 }

@@ -1,7 +1,6 @@
 //! Finds the ports of a pod that serve an admission webhook. The API server has no sidecar, so
 //! these stay open when the pod refuses plain traffic.
 
-use anyhow::Result;
 use causeway_inject::ServiceManifest as SelectingService;
 use k8s_openapi::api::admissionregistration::v1::{
     MutatingWebhookConfiguration, ServiceReference, ValidatingWebhookConfiguration,
@@ -17,7 +16,7 @@ pub(crate) async fn webhook_ports(
     client: &Client,
     pod: &Value,
     namespace: &str,
-) -> Result<Vec<u16>> {
+) -> kube::Result<Vec<u16>> {
     let all = ListParams::default();
     let mutating = Api::<MutatingWebhookConfiguration>::all(client.clone()).list(&all).await?;
     let validating = Api::<ValidatingWebhookConfiguration>::all(client.clone()).list(&all).await?;
@@ -33,7 +32,7 @@ pub(crate) async fn webhook_ports(
     let mut ports = BTreeSet::new();
     for name in service_names(references, namespace) {
         let Some(service) = services.get_opt(&name).await? else { continue };
-        let mut manifest = serde_json::to_value(service)?;
+        let mut manifest = serde_json::to_value(service).map_err(kube::Error::SerdeError)?;
         // The API server may omit these fields.
         manifest["kind"] = "Service".into();
         manifest["apiVersion"] = "v1".into();

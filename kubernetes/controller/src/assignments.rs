@@ -1,9 +1,12 @@
 //! Watches which services each pod serves and sends the assignments to the gateway in this pod.
 
 use crate::admin::{GatewayAdminApi, GatewayAdminError};
-use crate::clusterset::{ExportMetadata, ExportedServices};
-use crate::pods::{DeclaredServices, ObjectKey, PodServices, SERVICE_NAME};
-use crate::resources::{EXPORT, SERVICE_EXPORT, SourceKind};
+use crate::clusterset::{ExportMetadata, ExportedSnapshot};
+use crate::kinds::{EXPORT, SERVICE_EXPORT, SourceKind};
+use crate::labels::SERVICE_NAME;
+use crate::list_tracker::{CacheChange, ListTracker, WatchResult};
+use crate::object_key::ObjectKey;
+use crate::pods::{DeclaredSnapshot, PodServices};
 use causeway_api::{AssignmentsRequest, DescriptionsRequest, WorkloadInfo};
 use causeway_runtime::ReadyGuard;
 use futures_util::{Stream, StreamExt};
@@ -14,7 +17,6 @@ use kube::core::{DynamicObject, PartialObjectMeta};
 use kube::runtime::watcher::{Config, Event};
 use kube::runtime::{WatchStreamExt, watcher};
 use kube::{Api, Client};
-use std::collections::HashSet;
 use std::hash::Hash;
 use std::pin::pin;
 use std::sync::Arc;
@@ -37,7 +39,7 @@ const DESCRIPTIONS_PATH: &str = "/v1/descriptions";
 
 /// A watched kind of object.
 trait WatchedObject {
-    type Key: Eq + Hash;
+    type Key: Clone + Eq + Hash;
     fn key(&self) -> Self::Key;
     fn set(&self, pods: &mut PodServices);
     fn remove(key: &Self::Key, pods: &mut PodServices);
@@ -151,103 +153,68 @@ impl<const STANDARD: bool> WatchedObject for ExportObject<STANDARD> {
     }
 }
 
-/// State of the watch on one kind.
-struct WatchedList<T: WatchedObject> {
-    /// Known objects that the relist in progress has not returned yet.
-    missing: HashSet<T::Key>,
-    is_complete: bool,
-}
-
-impl<T: WatchedObject> WatchedList<T> {
-    fn new() -> Self {
-        Self { missing: HashSet::new(), is_complete: false }
-    }
-
-    fn handle_event(
-        &mut self,
-        event: Option<Result<Event<T>, watcher::Error>>,
-        pods: &mut PodServices,
-    ) {
-        match event {
-            Some(Ok(Event::Init)) => self.missing = T::keys(pods).into_iter().collect(),
-            Some(Ok(Event::InitApply(object) | Event::Apply(object))) => {
-                self.missing.remove(&object.key());
-                object.set(pods);
-            }
-            Some(Ok(Event::Delete(object))) => T::remove(&object.key(), pods),
-            Some(Ok(Event::InitDone)) => {
-                self.missing.drain().for_each(|key| T::remove(&key, pods));
-                self.is_complete = true;
-            }
-            Some(Err(error)) => {
-                tracing::warn!(
-                    target: LOG_TARGET, %error,
-                    "watching the API server failed, retrying"
-                )
-            }
-            None => {}
+/// Applies an event of the watch on one kind to `pods`.
+fn handle_event<T: WatchedObject>(
+    list: &mut ListTracker<T::Key>,
+    event: Option<WatchResult<T>>,
+    pods: &mut PodServices,
+) {
+    let change = match event {
+        Some(Ok(event)) => list.change(event, T::key),
+        Some(Err(error)) => {
+            tracing::warn!(target: LOG_TARGET, %error, "watching the API server failed, retrying");
+            None
         }
+        None => None,
+    };
+    match change {
+        Some(CacheChange::Set(_, object)) => object.set(pods),
+        Some(CacheChange::Remove(key)) => T::remove(&key, pods),
+        Some(CacheChange::Retain(keys)) => {
+            let gone = T::keys(pods).into_iter().filter(|key| !keys.contains(key));
+            gone.for_each(|key| T::remove(&key, pods));
+        }
+        None => {}
     }
 }
-
-/// The Services to declare in the registry; `None` until the first list is complete.
-pub(crate) type DeclaredSnapshot = Option<Arc<DeclaredServices>>;
-/// Descriptions of the exported Services, for linked clusters.
-pub(crate) type ExportedSnapshot = Arc<ExportedServices>;
 
 /// Watches Services and pods and publishes the Services on `declared`. Drops `ready` once the
 /// gateway has all assignments.
 pub(crate) async fn run(
     client: Client,
     admin: GatewayAdminApi,
-    (declared, exported): (watch::Sender<DeclaredSnapshot>, watch::Sender<ExportedSnapshot>),
+    declared: watch::Sender<DeclaredSnapshot>,
+    exported: watch::Sender<ExportedSnapshot>,
     ready: ReadyGuard,
 ) {
     let of_services = Config::default().labels(SERVICE_NAME);
     let with_sidecars = Config::default().labels(causeway_inject::SIDECAR);
-    let services =
-        watcher(Api::<Service>::all(client.clone()), Config::default()).default_backoff();
-    let slices = watcher(Api::<EndpointSlice>::all(client.clone()), of_services).default_backoff();
-    let exports = (
-        pin!(ExportObject::<false>::watch(client.clone())),
-        pin!(ExportObject::<true>::watch(client.clone())),
-    );
-    let sidecars =
-        watcher(Api::<PartialObjectMeta<Pod>>::all(client), with_sidecars).default_backoff();
-    let gateway = GatewaySync { admin, is_synced: false, ready: Some(ready), declared, exported };
-    watch_loop((pin!(services), pin!(slices), pin!(sidecars)), exports, gateway).await;
-}
-
-type WatchResult<T> = Result<Event<T>, watcher::Error>;
-
-async fn watch_loop(
-    (mut services, mut slices, mut sidecars): (
-        impl Stream<Item = WatchResult<Service>> + Unpin,
-        impl Stream<Item = WatchResult<EndpointSlice>> + Unpin,
-        impl Stream<Item = WatchResult<PartialObjectMeta<Pod>>> + Unpin,
-    ),
-    (mut exports, mut service_exports): (
-        impl Stream<Item = WatchResult<ExportObject<false>>> + Unpin,
-        impl Stream<Item = WatchResult<ExportObject<true>>> + Unpin,
-    ),
-    mut gateway: GatewaySync,
-) {
+    let services = watcher(Api::<Service>::all(client.clone()), Config::default());
+    let slices = watcher(Api::<EndpointSlice>::all(client.clone()), of_services);
+    let sidecars = watcher(Api::<PartialObjectMeta<Pod>>::all(client.clone()), with_sidecars);
+    let mut services = pin!(services.default_backoff());
+    let mut slices = pin!(slices.default_backoff());
+    let mut sidecars = pin!(sidecars.default_backoff());
+    let mut exports = pin!(ExportObject::<false>::watch(client.clone()));
+    let mut service_exports = pin!(ExportObject::<true>::watch(client));
+    let mut gateway =
+        GatewaySync { admin, is_synced: false, ready: Some(ready), declared, exported };
     let mut pods = PodServices::default();
     let (mut all_services, mut all_slices, mut all_sidecars) =
-        (WatchedList::new(), WatchedList::new(), WatchedList::new());
+        (ListTracker::default(), ListTracker::default(), ListTracker::default());
     // Nothing waits for these lists, because their CRDs may be missing.
-    let (mut all_exports, mut all_service_exports) = (WatchedList::new(), WatchedList::new());
+    let (mut all_exports, mut all_mcs_exports) = (ListTracker::default(), ListTracker::default());
     let mut next = Instant::now();
     let mut handed_over: Option<Instant> = None;
     loop {
         let is_complete =
             all_services.is_complete && all_slices.is_complete && all_sidecars.is_complete;
         tokio::select! {
-            event = services.next() => all_services.handle_event(event, &mut pods),
-            event = slices.next() => all_slices.handle_event(event, &mut pods),
-            event = sidecars.next() => all_sidecars.handle_event(event, &mut pods),
-            event = exports.next() => all_exports.handle_event(event, &mut pods),
-            event = service_exports.next() => all_service_exports.handle_event(event, &mut pods),
+            event = services.next() => handle_event(&mut all_services, event, &mut pods),
+            event = slices.next() => handle_event(&mut all_slices, event, &mut pods),
+            event = sidecars.next() => handle_event(&mut all_sidecars, event, &mut pods),
+            event = exports.next() => handle_event(&mut all_exports, event, &mut pods),
+            event = service_exports.next() => handle_event(&mut all_mcs_exports, event, &mut pods),
             () = sleep_until(next), if is_complete => {
                 next = Instant::now() + gateway.sync(&mut pods).await;
                 if pods.is_handing_over() {

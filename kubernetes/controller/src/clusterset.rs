@@ -5,14 +5,13 @@
 
 mod dns;
 mod exported;
+mod listeners;
 mod merged;
 
 pub(crate) use dns::serve;
 pub(crate) use exported::{
-    ExportMetadata, ExportedEndpoint, ExportedPort, ExportedService, ExportedServices, endpoints,
+    ExportMetadata, ExportedEndpoint, ExportedPort, ExportedService, ExportedServices,
+    ExportedSnapshot, endpoints,
 };
-pub(crate) use merged::{ClusterSetService, merge_by_export_age};
-
-/// EndpointSlice labels for a cluster set service: its name and the source cluster.
-pub(crate) const SERVICE_NAME: &str = "multicluster.kubernetes.io/service-name";
-pub(crate) const SOURCE_CLUSTER: &str = "multicluster.kubernetes.io/source-cluster";
+pub(crate) use listeners::{SERVICE_ANNOTATION, proxy_listeners};
+pub(crate) use merged::{ClusterSetService, ExportConflicts, merge_by_export_age};

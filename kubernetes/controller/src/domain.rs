@@ -23,7 +23,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_domain_is_that_of_the_names_of_services() {
+    fn the_domain_comes_from_the_search_list() {
         let text = "nameserver 10.0.0.10\nsearch mesh.svc.corp.example. svc.corp.example. \
             corp.example.\noptions ndots:5\n";
         assert_eq!(domain_from_search_list(text), Some("corp.example"));

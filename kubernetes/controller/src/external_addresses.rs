@@ -1,8 +1,8 @@
 //! Finds the addresses at which linked clusters reach the gateway in this pod.
 
-use crate::admin::{GatewayAdminApi, GatewayAdminError};
+use crate::admin::GatewayAdminApi;
+use crate::error_chain::with_causes;
 use crate::install_scope::InstallScope;
-use anyhow::{Context, Result};
 use causeway_api::AdvertiseRequest;
 use http::Method;
 use k8s_openapi::api::core::v1::{Node, Service};
@@ -37,6 +37,15 @@ pub enum NodeAddressType {
     Internal,
 }
 
+/// Why the external addresses are unknown.
+#[derive(Debug, thiserror::Error)]
+pub(crate) enum ExternalAddressError {
+    #[error("reading {kind} {name}")]
+    Read { kind: &'static str, name: String, source: kube::Error },
+    #[error("the Service {0} has no node port yet")]
+    NoNodePort(String),
+}
+
 /// Looks up the gateway's external addresses.
 #[derive(Clone)]
 pub(crate) struct ExternalAddresses {
@@ -53,7 +62,7 @@ pub(crate) struct ExternalAddresses {
 
 impl ExternalAddresses {
     /// Returns each address as `HOST:PORT`. Empty until one is assigned.
-    pub(crate) async fn addresses(&self) -> Result<Vec<String>> {
+    pub(crate) async fn addresses(&self) -> Result<Vec<String>, ExternalAddressError> {
         match self.exposure {
             GatewayExposure::None => Ok(Vec::new()),
             GatewayExposure::HostPort => {
@@ -65,9 +74,8 @@ impl ExternalAddresses {
             GatewayExposure::NodePort => {
                 let service = self.service().await?;
                 let port = overlay(&service).and_then(|port| u16::try_from(port.node_port?).ok());
-                let port = port.with_context(|| {
-                    format!("the Service {} has no node port yet", self.install.pod)
-                })?;
+                let port =
+                    port.ok_or_else(|| ExternalAddressError::NoNodePort(self.install.pod.clone()))?;
                 let node = self.node().await?;
                 let served = node_addresses(&node, self.node_address)
                     .filter(|host| supports_family(&service, host));
@@ -77,15 +85,23 @@ impl ExternalAddresses {
         }
     }
 
-    async fn node(&self) -> Result<Node> {
+    async fn node(&self) -> Result<Node, ExternalAddressError> {
         let node = Api::<Node>::all(self.client.clone()).get(&self.node).await;
-        node.with_context(|| format!("reading node {}", self.node))
+        node.map_err(|source| ExternalAddressError::Read {
+            kind: "node",
+            name: self.node.clone(),
+            source,
+        })
     }
 
     /// Each gateway has a Service with the name of its pod.
-    async fn service(&self) -> Result<Service> {
+    async fn service(&self) -> Result<Service, ExternalAddressError> {
         let service = self.install.api::<Service>(&self.client).get(&self.install.pod).await;
-        service.with_context(|| format!("reading Service {}", self.install.pod))
+        service.map_err(|source| ExternalAddressError::Read {
+            kind: "Service",
+            name: self.install.pod.clone(),
+            source,
+        })
     }
 
     /// Keeps the gateway's advertised addresses up to date.
@@ -95,39 +111,33 @@ impl ExternalAddresses {
         }
         let (mut is_missing, mut failed) = (false, false);
         loop {
-            let update = async {
-                let link = self.addresses().await?;
-                let advertised = AdvertiseRequest { link };
-                admin.call::<Value>(Method::PUT, "/v1/advertised", &advertised).await?;
-                anyhow::Ok(advertised.link.is_empty())
-            };
-            match update.await {
-                Ok(is_empty) => {
-                    failed = false;
-                    if is_empty && !std::mem::replace(&mut is_missing, is_empty) {
-                        let at = self.install.pod.as_str();
-                        tracing::warn!(
+            match self.addresses().await {
+                Ok(link) => {
+                    let is_empty = link.is_empty();
+                    let request = AdvertiseRequest { link };
+                    match admin.call::<Value>(Method::PUT, "/v1/advertised", &request).await {
+                        Ok(_) => {
+                            if is_empty && !is_missing {
+                                tracing::warn!(
+                                    target: LOG_TARGET, at = self.install.pod.as_str(),
+                                    "this gateway has no external address yet: other clusters \
+                                     cannot reach it"
+                                );
+                            }
+                            (is_missing, failed) = (is_empty, false);
+                        }
+                        // A starting gateway has no context yet.
+                        Err(error) => tracing::debug!(
                             target: LOG_TARGET,
-                            at,
-                            "this gateway has no external address yet: other clusters cannot reach \
-                             it"
-                        );
+                            "cannot send the external addresses to the gateway: {error}"
+                        ),
                     }
-                    is_missing = is_empty;
                 }
-                // A starting gateway has no context yet.
-                Err(error) if error.downcast_ref::<GatewayAdminError>().is_some() => {
-                    tracing::debug!(
-                        target: LOG_TARGET,
-                        "cannot send the external addresses to the gateway: {error:#}"
-                    );
-                }
-                Err(error) if !std::mem::replace(&mut failed, true) => {
-                    tracing::warn!(
-                        target: LOG_TARGET,
-                        "cannot determine this gateway's external addresses, retrying: {error:#}"
-                    );
-                }
+                Err(error) if !std::mem::replace(&mut failed, true) => tracing::warn!(
+                    target: LOG_TARGET,
+                    "cannot determine this gateway's external addresses, retrying: {}",
+                    with_causes(&error)
+                ),
                 Err(_) => {}
             }
             tokio::time::sleep(CHECK_INTERVAL).await;

@@ -41,7 +41,8 @@ pub(crate) async fn token(
     client: &Client,
     install: &InstallScope,
     admin: &GatewayAdminApi,
-    (rate, bearer): (&JoinRateLimit, &str),
+    rate: &JoinRateLimit,
+    bearer: &str,
 ) -> Result<String, (StatusCode, String)> {
     let Some(slot) = rate.reserve(Instant::now()) else {
         return Err((
@@ -50,7 +51,7 @@ pub(crate) async fn token(
         ));
     };
     sleep_until(slot).await;
-    let user = result(client, bearer).await?;
+    let user = authenticate(client, bearer).await?;
     let expected =
         format!("system:serviceaccount:{}:{}", install.namespace, install.service_account());
     if user != expected {
@@ -78,7 +79,7 @@ pub(crate) async fn token(
 }
 
 /// Authenticates a token with the API server and returns the user name.
-async fn result(client: &Client, bearer: &str) -> Result<String, (StatusCode, String)> {
+async fn authenticate(client: &Client, bearer: &str) -> Result<String, (StatusCode, String)> {
     let spec = TokenReviewSpec {
         audiences: Some(vec![AUDIENCE.to_owned()]),
         token: Some(bearer.to_owned()),
@@ -110,7 +111,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_api_server_is_not_asked_more_often_than_it_may_be() {
+    fn token_reviews_are_rate_limited() {
         let (rate, now) = (JoinRateLimit::default(), Instant::now());
         let most = MAX_WAIT.as_millis() / REVIEW_INTERVAL.as_millis();
         for n in 0..=u32::try_from(most).unwrap() {

@@ -2,22 +2,15 @@
 //! gateways, restores the registry backup or creates the cluster, and writes the
 //! Kubernetes-specific configuration.
 
+mod join_request;
+
+use crate::error_chain::with_causes;
 use crate::external_addresses::ExternalAddresses;
-use crate::gateway_join::AUDIENCE;
 use crate::install_scope::InstallScope;
-use crate::registry_backup::{REGISTRY, SEAL_KEY, SECRET};
-use crate::secrets::SecretStore;
-use crate::webhook_certificate;
-use anyhow::{Context, Result, bail, ensure};
-use http::header::{AUTHORIZATION, HOST};
-use http::{HeaderValue, Request};
-use http_body_util::BodyExt;
+use crate::secrets::{REGISTRY_BACKUP, SEAL_KEY, STATE_SECRET, SecretStore};
 use k8s_openapi::api::core::v1::{ContainerStatus, Node, Pod};
 use kube::api::ListParams;
-use kube::client::Body;
-use kube::{Api, Client, Config, ResourceExt};
-use rustls_pki_types::CertificateDer;
-use rustls_pki_types::pem::PemObject;
+use kube::{Api, Client, ResourceExt};
 use std::io::Write;
 use std::net::{IpAddr, SocketAddr};
 use std::os::unix::fs::OpenOptionsExt;
@@ -28,8 +21,6 @@ const LOG_TARGET: &str = "causeway_controller::prepare";
 
 /// Delay between join attempts.
 const RETRY_DELAY: Duration = Duration::from_secs(1);
-/// Timeout of one attempt.
-const JOIN_TIMEOUT: Duration = Duration::from_secs(20);
 /// The topology labels of a node.
 const REGION_LABEL: &str = "topology.kubernetes.io/region";
 const ZONE_LABEL: &str = "topology.kubernetes.io/zone";
@@ -52,6 +43,36 @@ pub struct PrepareConfig {
     pub persistent: bool,
 }
 
+/// Why the gateway's configuration was not written.
+#[derive(Debug, thiserror::Error)]
+pub enum GatewayPrepareError {
+    /// A request to the API server failed.
+    #[error(transparent)]
+    Kubernetes(#[from] kube::Error),
+    /// The seal key in the Secret is not text.
+    #[error(transparent)]
+    SealKey(#[from] std::string::FromUtf8Error),
+    /// No pod address was given.
+    #[error("this pod has no address")]
+    NoAddress,
+    /// Neither the flags nor the node's labels name the region.
+    #[error(
+        "no region: install the chart with --set region=NAME, or label nodes with {REGION_LABEL}"
+    )]
+    NoRegion,
+    /// `causeway restore` cannot be started.
+    #[error("running causeway restore")]
+    Spawn(#[source] std::io::Error),
+    /// `causeway restore` failed.
+    #[error(
+        "cannot restore the cluster from the registry backup in the Secret: see the output above"
+    )]
+    Restore,
+    /// A file cannot be written.
+    #[error("writing {}", .0.display())]
+    Write(PathBuf, #[source] std::io::Error),
+}
+
 /// The ports for the overlay and for metrics and readiness.
 const OVERLAY_PORT: u16 = 7443;
 const TELEMETRY_PORT: u16 = 7445;
@@ -68,19 +89,22 @@ enum GatewayStartMode {
 }
 
 /// Writes the gateway's configuration. Waits indefinitely until the gateway can start.
-pub(crate) async fn run(prepare: &PrepareConfig, external: &ExternalAddresses) -> Result<()> {
+pub(crate) async fn run(
+    prepare: &PrepareConfig,
+    external: &ExternalAddresses,
+) -> Result<(), GatewayPrepareError> {
     let (client, install) = (&external.client, &external.install);
     let secrets = SecretStore::new(client, install);
     let seal_key = seal_key(&secrets).await?;
     let seal_file = prepare.run_dir.join(SEAL_KEY);
     write_private(&seal_file, seal_key.as_bytes())?;
-    let start = start(prepare, client, install, &secrets, &seal_file).await?;
-    let locality = locality(client, &external.node, prepare.region.as_deref()).await?;
+    let start = start_mode(prepare, client, install, &secrets, &seal_file).await?;
+    let (region, zone) = locality(client, &external.node, prepare.region.as_deref()).await?;
     // A load balancer may take minutes. The controller sends its address later.
     let link = external.addresses().await.unwrap_or_else(|error| {
         tracing::info!(
             target: LOG_TARGET,
-            "other clusters cannot reach this gateway yet: {error:#}"
+            "other clusters cannot reach this gateway yet: {}", with_causes(&error)
         );
         Vec::new()
     });
@@ -90,7 +114,7 @@ pub(crate) async fn run(prepare: &PrepareConfig, external: &ExternalAddresses) -
     }
     let listen: Vec<String> =
         prepare.pod_ips.iter().map(|ip| SocketAddr::new(*ip, OVERLAY_PORT).to_string()).collect();
-    let telemetry = prepare.pod_ips.first().context("this pod has no address")?;
+    let telemetry = prepare.pod_ips.first().ok_or(GatewayPrepareError::NoAddress)?;
     // The DNS name survives pod replacement.
     let name = format!(
         "{}.{}.{}.svc:{OVERLAY_PORT}",
@@ -103,8 +127,8 @@ pub(crate) async fn run(prepare: &PrepareConfig, external: &ExternalAddresses) -
     advertise.extend(link.iter().map(|address| format!("link={address}")));
     let mut table = toml::Table::new();
     let mut put = |key: &str, value: toml::Value| drop(table.insert(key.to_owned(), value));
-    put("region", locality.0.into());
-    put("zone", locality.1.into());
+    put("region", region.into());
+    put("zone", zone.into());
     put("listen", listen.into());
     put("telemetry", SocketAddr::new(*telemetry, TELEMETRY_PORT).to_string().into());
     put("advertise", advertise.into());
@@ -112,31 +136,37 @@ pub(crate) async fn run(prepare: &PrepareConfig, external: &ExternalAddresses) -
     if matches!(start, GatewayStartMode::Join(_)) {
         put("join-file", join_file.display().to_string().into());
     }
-    write_private(&prepare.run_dir.join("gateway.toml"), toml::to_string(&table)?.as_bytes())
+    write_private(&prepare.run_dir.join("gateway.toml"), table.to_string().as_bytes())
 }
 
-async fn start(
+async fn start_mode(
     prepare: &PrepareConfig,
     client: &Client,
     install: &InstallScope,
     secrets: &SecretStore,
     seal_file: &Path,
-) -> Result<GatewayStartMode> {
+) -> Result<GatewayStartMode, GatewayPrepareError> {
     let mut last_logged = String::new();
     loop {
         if prepare.data_dir.join("node.json").exists() {
             return Ok(GatewayStartMode::Resume);
         }
-        let join_error = match request_join_token(prepare, install, secrets).await {
-            Ok(token) => {
-                tracing::info!(target: LOG_TARGET, "joining the existing cluster");
-                return Ok(GatewayStartMode::Join(token));
-            }
-            Err(error) => format!("{error:#}"),
-        };
-        let stored = secrets.get(SECRET).await?;
-        let backup = stored.as_ref().and_then(|stored| stored.get(REGISTRY));
-        let others = others(client, install, prepare.persistent && backup.is_some()).await?;
+        let join_error =
+            match join_request::request_token(&prepare.token_file, install, secrets).await {
+                Ok(token) => {
+                    tracing::info!(target: LOG_TARGET, "joining the existing cluster");
+                    return Ok(GatewayStartMode::Join(token));
+                }
+                Err(error) => with_causes(&error),
+            };
+        let stored = secrets.get(STATE_SECRET).await?;
+        let backup = stored.as_ref().and_then(|stored| stored.get(REGISTRY_BACKUP));
+        // With persistent volumes, a pod that has not run yet may still have a registry.
+        let any_may_have_registry = prepare.persistent && backup.is_some();
+        let others = other_gateways(client, install).await?;
+        let others = others.iter().filter(|pod| any_may_have_registry || has_run(pod));
+        let others: Vec<String> = others.map(ResourceExt::name_any).collect();
+        // Restoring while another gateway has the registry would create two conflicting ones.
         if others.is_empty() && install.pod.ends_with("-0") {
             let Some(backup) = backup else {
                 tracing::info!(target: LOG_TARGET, "no cluster exists yet: creating it");
@@ -155,51 +185,11 @@ async fn start(
     }
 }
 
-/// Requests a join token from a controller with a working gateway.
-async fn request_join_token(
-    prepare: &PrepareConfig,
-    install: &InstallScope,
-    secrets: &SecretStore,
-) -> Result<String> {
-    let trusted =
-        webhook_certificate::trusted(secrets).await?.context("there is no other gateway yet")?;
-    let roots: Result<Vec<Vec<u8>>, _> = CertificateDer::pem_slice_iter(trusted.as_bytes())
-        .map(|root| root.map(|root| root.to_vec()))
-        .collect();
-    let token = std::fs::read_to_string(&prepare.token_file).with_context(|| {
-        format!(
-            "reading the service-account token for {AUDIENCE} from {}",
-            prepare.token_file.display()
-        )
-    })?;
-    let service = format!("{}.{}.svc", install.object_name("controller"), install.namespace);
-    let mut config = Config::new(format!("https://{service}").parse()?);
-    config.root_cert = Some(roots?);
-    config.connect_timeout = Some(Duration::from_secs(3));
-    config.default_retry = false;
-    let mut credential = HeaderValue::try_from(format!("Bearer {}", token.trim()))?;
-    credential.set_sensitive(true);
-    let request = Request::post("/join").header(HOST, service).header(AUTHORIZATION, credential);
-    let client = Client::try_from(config)?;
-    let exchange = async {
-        let response = client.send(request.body(Body::empty())?).await?;
-        let status = response.status();
-        let body = response.into_body().collect().await?.to_bytes();
-        let text = String::from_utf8_lossy(&body).into_owned();
-        ensure!(status.is_success(), "{text}");
-        anyhow::Ok(text)
-    };
-    tokio::time::timeout(JOIN_TIMEOUT, exchange).await.context("the join request timed out")?
-}
-
-/// The other gateway pods that may hold the registry, or all of them if `all`. The backup is not
-/// restored while there is one, because that would create two conflicting registries.
-async fn others(client: &Client, install: &InstallScope, all: bool) -> Result<Vec<String>> {
+/// The pods of the other gateways.
+async fn other_gateways(client: &Client, install: &InstallScope) -> kube::Result<Vec<Pod>> {
     let selector = format!("app.kubernetes.io/name={}", install.object_name("gateway"));
     let pods = install.api::<Pod>(client).list(&ListParams::default().labels(&selector)).await?;
-    let others =
-        pods.items.iter().filter(|pod| pod.name_any() != install.pod && (all || has_run(pod)));
-    Ok(others.map(ResourceExt::name_any).collect())
+    Ok(pods.into_iter().filter(|pod| pod.name_any() != install.pod).collect())
 }
 
 /// Whether this pod's gateway has ever run. After a node restart the pod is prepared again but
@@ -220,8 +210,12 @@ fn has_run(pod: &Pod) -> bool {
 }
 
 /// Restores the data directory from the registry backup.
-async fn restore(prepare: &PrepareConfig, backup: &[u8], seal_file: &Path) -> Result<()> {
-    let file = prepare.run_dir.join(REGISTRY);
+async fn restore(
+    prepare: &PrepareConfig,
+    backup: &[u8],
+    seal_file: &Path,
+) -> Result<(), GatewayPrepareError> {
+    let file = prepare.run_dir.join(REGISTRY_BACKUP);
     write_private(&file, backup)?;
     let mut command = tokio::process::Command::new("causeway");
     command.arg("restore").arg(&file).arg("--data-dir").arg(&prepare.data_dir);
@@ -230,12 +224,9 @@ async fn restore(prepare: &PrepareConfig, backup: &[u8], seal_file: &Path) -> Re
         .arg(seal_file)
         .status()
         .await
-        .context("running causeway restore")?;
+        .map_err(GatewayPrepareError::Spawn)?;
     if !status.success() {
-        bail!(
-            "cannot restore the cluster from the registry backup in the Secret: see the output \
-             above"
-        );
+        return Err(GatewayPrepareError::Restore);
     }
     tracing::warn!(
         target: LOG_TARGET,
@@ -245,41 +236,40 @@ async fn restore(prepare: &PrepareConfig, backup: &[u8], seal_file: &Path) -> Re
 }
 
 /// Loads the key that seals the CA key. The first gateway creates it.
-async fn seal_key(secrets: &SecretStore) -> Result<String> {
+async fn seal_key(secrets: &SecretStore) -> Result<String, GatewayPrepareError> {
     loop {
         if let Some(key) =
-            secrets.get(SECRET).await?.as_ref().and_then(|stored| stored.get(SEAL_KEY))
+            secrets.get(STATE_SECRET).await?.as_ref().and_then(|stored| stored.get(SEAL_KEY))
         {
             return Ok(String::from_utf8(key.to_vec())?);
         }
         let key = data_encoding::HEXLOWER.encode(&rand::random::<[u8; 32]>());
         let data = [(SEAL_KEY.to_owned(), key.clone().into_bytes())].into();
-        if secrets.put(SECRET, None, data).await? {
+        if secrets.put(STATE_SECRET, None, data).await? {
             return Ok(key);
         }
     }
 }
 
 /// Region and zone of a node.
-async fn locality(client: &Client, node: &str, region: Option<&str>) -> Result<(String, String)> {
+async fn locality(
+    client: &Client,
+    node: &str,
+    region: Option<&str>,
+) -> Result<(String, String), GatewayPrepareError> {
     let node = Api::<Node>::all(client.clone()).get_metadata(node).await?;
     let label = |name: &str| node.labels().get(name).cloned();
     let region = region.map(str::to_owned).or_else(|| label(REGION_LABEL));
-    let region = region.with_context(|| {
-        format!(
-            "no region: install the chart with --set region=NAME, or label nodes with \
-             {REGION_LABEL}"
-        )
-    })?;
+    let region = region.ok_or(GatewayPrepareError::NoRegion)?;
     Ok((region, label(ZONE_LABEL).unwrap_or_else(|| DEFAULT_ZONE.to_owned())))
 }
 
 /// Writes a file that only the current user can read.
-fn write_private(path: &Path, bytes: &[u8]) -> Result<()> {
+fn write_private(path: &Path, bytes: &[u8]) -> Result<(), GatewayPrepareError> {
     let mut options = std::fs::OpenOptions::new();
     let file = options.write(true).create(true).truncate(true).mode(0o600).open(path);
     file.and_then(|mut file| file.write_all(bytes))
-        .with_context(|| format!("writing {}", path.display()))
+        .map_err(|source| GatewayPrepareError::Write(path.to_owned(), source))
 }
 
 #[cfg(test)]

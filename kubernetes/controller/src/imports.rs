@@ -7,15 +7,15 @@
 
 mod objects;
 
-pub(crate) use objects::listeners;
-
 use crate::admin::GatewayAdminApi;
-use crate::assignments::ExportedSnapshot;
-use crate::clusterset::{ExportedService, SERVICE_NAME, merge_by_export_age};
+use crate::clusterset::{
+    ExportConflicts, ExportedService, ExportedSnapshot, merge_by_export_age, proxy_listeners,
+};
 use crate::events::EventRecorder;
 use crate::install_scope::{FIELD_MANAGER, InstallScope};
-use crate::leader::{LeaderContext, Reconcile};
-use anyhow::Result;
+use crate::labels::IMPORT_NAME;
+use crate::object_key::ObjectKey;
+use crate::reconcile::{LeaderContext, Reconcile, ReconcileError};
 use causeway_api::{PeerDescriptions, ServicePage, StatusResponse};
 use k8s_openapi::api::core::v1::{Namespace, Pod, Service};
 use k8s_openapi::api::discovery::v1::EndpointSlice;
@@ -38,9 +38,6 @@ const PAGE_SIZE: usize = 1000;
 /// How long a proxy must be ready before it gets traffic, so that it can open its ports.
 const MIN_READY_SECONDS: i64 = 2;
 
-/// Conflict reasons for this cluster's exports that differ from those of other clusters.
-pub(crate) type ExportConflicts = BTreeMap<String, Vec<&'static str>>;
-
 pub(crate) struct ImportReconciler {
     exported: watch::Receiver<ExportedSnapshot>,
     conflicts: watch::Sender<ExportConflicts>,
@@ -54,7 +51,7 @@ pub(crate) struct ImportReconciler {
     /// The last applied state of each import.
     applied: BTreeMap<String, Value>,
     /// Namespace and name of existing Services that this controller did not create.
-    taken: BTreeSet<(String, String)>,
+    taken: BTreeSet<ObjectKey>,
 }
 
 pub(crate) fn resource() -> ApiResource {
@@ -82,7 +79,7 @@ impl ImportReconciler {
     }
 
     /// The services of the cluster set.
-    async fn services(&self) -> Result<BTreeMap<String, ClusterSetImport>> {
+    async fn services(&self) -> Result<BTreeMap<String, ClusterSetImport>, ReconcileError> {
         let status: StatusResponse = self.admin.get("/v1/status").await?;
         let mut exports: BTreeMap<String, BTreeMap<String, ExportedService>> = BTreeMap::new();
         let mut add = |service: &str, cluster: &str, exported| {
@@ -129,7 +126,7 @@ impl ImportReconciler {
     }
 
     /// The addresses of the ready proxies.
-    async fn proxies(&self) -> Result<Vec<IpAddr>> {
+    async fn proxies(&self) -> Result<Vec<IpAddr>, ReconcileError> {
         let label = format!("app.kubernetes.io/name={}", self.install.object_name("proxy"));
         let pods = self
             .install
@@ -159,7 +156,7 @@ impl ImportReconciler {
         import: &ClusterSetImport,
         proxies: &[IpAddr],
         wanted: Option<&str>,
-    ) -> Result<()> {
+    ) -> Result<(), ReconcileError> {
         let (Some(ports), Some(owner)) = (&mut self.ports, &self.owner) else { return Ok(()) };
         let name = import.service_name(wanted);
         let state = json!([import.fingerprint(), proxies, name]);
@@ -179,7 +176,7 @@ impl ImportReconciler {
                 import.service
             );
             self.events.warn(import.reference(), "NameTaken", &message);
-            self.taken.insert((import.namespace.clone(), name.clone()));
+            self.taken.insert(ObjectKey::new(&import.namespace, &name));
         } else if import.has_service() {
             let service =
                 apply_object(&services, &name, &import.derived_service(&name, owner)).await?;
@@ -194,7 +191,7 @@ impl ImportReconciler {
             apply_object(&api, &slice.name_any(), slice).await?;
         }
         let ours = ListParams::default()
-            .labels(&format!("{IMPORTED_LABEL},{SERVICE_NAME}={}", import.name));
+            .labels(&format!("{IMPORTED_LABEL},{IMPORT_NAME}={}", import.name));
         for current in api.list_metadata(&ours).await? {
             let name = current.name_any();
             if !slices.iter().any(|slice| slice.name_any() == name) {
@@ -211,7 +208,7 @@ impl ImportReconciler {
             .patch(
                 &import.name,
                 &patch,
-                &Patch::Apply(import.service_import((&ips, &families), owner)),
+                &Patch::Apply(import.service_import(&ips, &families, owner)),
             )
             .await?;
         imports
@@ -222,12 +219,12 @@ impl ImportReconciler {
     }
 
     /// Whether a foreign Service still has this name.
-    async fn is_taken(&mut self, service: &(String, String)) -> Result<bool> {
+    async fn is_taken(&mut self, service: &ObjectKey) -> Result<bool, ReconcileError> {
         if !self.taken.contains(service) {
             return Ok(false);
         }
-        let services = Api::<Service>::namespaced(self.client.clone(), &service.0);
-        let is_taken = services.get_opt(&service.1).await?.is_some();
+        let services = Api::<Service>::namespaced(self.client.clone(), &service.namespace);
+        let is_taken = services.get_opt(&service.name).await?.is_some();
         if !is_taken {
             self.taken.remove(service);
         }
@@ -235,13 +232,10 @@ impl ImportReconciler {
     }
 
     /// Namespace and name of the Services created for imports.
-    async fn derived_services(&self) -> Result<BTreeSet<(String, String)>> {
+    async fn derived_services(&self) -> Result<BTreeSet<ObjectKey>, ReconcileError> {
         let ours = ListParams::default().labels(IMPORTED_LABEL);
         let services = Api::<Service>::all(self.client.clone()).list_metadata(&ours).await?;
-        Ok(services
-            .iter()
-            .map(|service| (service.namespace().unwrap_or_default(), service.name_any()))
-            .collect())
+        Ok(services.iter().map(|service| ObjectKey::of(&service.metadata)).collect())
     }
 }
 
@@ -253,7 +247,7 @@ where
 }
 
 impl Reconcile for ImportReconciler {
-    async fn reconcile(&mut self) -> Result<()> {
+    async fn reconcile(&mut self) -> Result<(), ReconcileError> {
         let imports = Api::<DynamicObject>::all_with(self.client.clone(), &resource());
         let existing = match imports.list(&ListParams::default()).await {
             Ok(existing) => existing,
@@ -268,7 +262,7 @@ impl Reconcile for ImportReconciler {
             let ours = ListParams::default().labels(IMPORTED_LABEL);
             let slices = Api::<EndpointSlice>::all(self.client.clone()).list(&ours).await?;
             self.ports = Some(ProxyPorts::from_listeners(
-                slices.items.iter().filter_map(listeners).flatten(),
+                slices.items.iter().filter_map(proxy_listeners).flatten(),
             ));
         }
         let namespaces = Api::<Namespace>::all(self.client.clone())
@@ -296,7 +290,7 @@ impl Reconcile for ImportReconciler {
             let wanted = current
                 .and_then(|current| current.annotations().get(NAME_ANNOTATION))
                 .map(String::as_str);
-            let service = (import.namespace.clone(), import.service_name(wanted));
+            let service = ObjectKey::new(&import.namespace, &import.service_name(wanted));
             let has_service = derived.remove(&service)
                 || !import.has_service()
                 || self.is_taken(&service).await?;
@@ -306,7 +300,10 @@ impl Reconcile for ImportReconciler {
             }
             // One failure (in a terminating namespace, for example) must not block other imports.
             if let Err(error) = self.apply(import, &proxies, wanted).await {
-                failed = Some(error.context(format!("importing {}", import.service)));
+                failed = Some(ReconcileError::Import {
+                    service: import.service.clone(),
+                    source: Box::new(error),
+                });
             }
         }
         for gone in &existing {
@@ -321,16 +318,17 @@ impl Reconcile for ImportReconciler {
                 );
                 imports.delete(&name, &DeleteParams::default()).await?;
                 let slices = Api::<EndpointSlice>::namespaced(self.client.clone(), &namespace);
-                let of_import = ListParams::default()
-                    .labels(&format!("{IMPORTED_LABEL},{SERVICE_NAME}={name}"));
+                let of_import =
+                    ListParams::default().labels(&format!("{IMPORTED_LABEL},{IMPORT_NAME}={name}"));
                 slices.delete_collection(&DeleteParams::default(), &of_import).await?;
                 self.applied.remove(&service);
             }
         }
         // The remaining Services belong to imports that were removed or renamed.
-        for (namespace, name) in derived {
-            let services = Api::<Service>::namespaced(self.client.clone(), &namespace);
-            services.delete(&name, &DeleteParams::default()).await?;
+        for key in derived {
+            let (namespace, name) = (&*key.namespace, &*key.name);
+            let services = Api::<Service>::namespaced(self.client.clone(), namespace);
+            services.delete(name, &DeleteParams::default()).await?;
             tracing::info!(namespace, name, "deleted the Service of a removed import");
         }
         failed.map_or(Ok(()), Err)

@@ -12,6 +12,10 @@ use std::fmt::Debug;
 /// The field manager name for server-side apply.
 pub(crate) const FIELD_MANAGER: &str = "causeway-controller";
 
+/// Registry names of the attestors for pods and for proxies.
+pub(crate) const POD_ATTESTOR: &str = "kubernetes";
+pub(crate) const PROXY_ATTESTOR: &str = "kubernetes-proxy";
+
 /// The namespace and the names of one installation.
 #[derive(Clone, Debug)]
 pub(crate) struct InstallScope {

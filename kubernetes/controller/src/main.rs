@@ -3,8 +3,8 @@
 #![forbid(unsafe_code)]
 
 use causeway_controller::{
-    ControllerConfig, GatewayExposure, GrantPolicy, Installation, NodeAddressType, PrepareConfig,
-    cluster_domain,
+    ControllerConfig, ControllerError, GatewayExposure, GrantPolicy, Installation, NodeAddressType,
+    PrepareConfig, cluster_domain,
 };
 use causeway_inject::InjectionSettings;
 use causeway_runtime::LogFormat;
@@ -183,13 +183,13 @@ fn main() -> ExitCode {
     match done {
         Ok(()) => ExitCode::SUCCESS,
         Err(error) => {
-            eprintln!("error: {error:#}");
+            eprintln!("error: {:#}", anyhow::Error::new(error));
             ExitCode::FAILURE
         }
     }
 }
 
-fn run(args: ControllerRunArgs) -> anyhow::Result<()> {
+fn run(args: ControllerRunArgs) -> Result<(), ControllerError> {
     let sidecar = InjectionSettings {
         image: args.sidecar_image,
         pull_policy: args.sidecar_pull_policy,
@@ -213,7 +213,7 @@ fn run(args: ControllerRunArgs) -> anyhow::Result<()> {
     causeway_controller::run(&args.common.installation(), config)
 }
 
-fn prepare(args: PrepareArgs) -> anyhow::Result<()> {
+fn prepare(args: PrepareArgs) -> Result<(), ControllerError> {
     let prepare = PrepareConfig {
         data_dir: args.data_dir,
         run_dir: args.run_dir,

@@ -3,16 +3,18 @@
 //! Each sidecar calls it before starting (`causeway sidecar init --agent`). The request's source
 //! address selects the network namespace, so a pod can only change its own.
 
-use anyhow::{Context, Result, bail, ensure};
+use crate::error_chain::with_causes;
 use axum::extract::{ConnectInfo, State};
 use axum::http::StatusCode;
 use axum::routing::post;
 use axum::{Json, Router};
-use causeway_runtime::{Tasks, bind_tcp};
+use causeway_inject::AGENT_PORT;
+use causeway_runtime::{BindError, Tasks, bind_tcp};
 use rustix::thread::{LinkNameSpaceType, move_into_link_name_space};
 use std::collections::HashSet;
 use std::fs::File;
-use std::net::{IpAddr, Ipv6Addr, SocketAddr};
+use std::io;
+use std::net::{IpAddr, Ipv6Addr, SocketAddr, TcpListener};
 use std::os::fd::AsFd;
 use std::path::{Path, PathBuf};
 use std::process::Command;
@@ -21,8 +23,6 @@ use tokio::sync::Semaphore;
 
 const LOG_TARGET: &str = "causeway_controller::agent";
 
-/// The port that the agent listens on.
-pub(crate) const PORT: u16 = 7449;
 /// Maximum number of pods set up concurrently.
 const MAX_CONCURRENT_INSTALLS: usize = 8;
 /// Maximum number of flags in a request.
@@ -38,16 +38,44 @@ const ALLOWED_FLAGS: [&str; 7] = [
     "--served-port=",
 ];
 
-/// Serves the pods of this node at `ip` until `tasks` are canceled.
-pub(crate) async fn serve(ip: IpAddr, tasks: &Tasks) -> Result<()> {
-    let listener = bind_tcp("agent", "--pod-ips", SocketAddr::new(ip, PORT))?;
+/// Why the capture rules of a pod were not installed.
+#[derive(Debug, thiserror::Error)]
+enum NodeAgentError {
+    #[error("too many flags: {0}, the limit is {MAX_FLAGS}")]
+    TooManyFlags(usize),
+    #[error(
+        "the agent does not accept {0:?}: allowed flags are {flags}",
+        flags = ALLOWED_FLAGS.join(", ")
+    )]
+    ForbiddenFlag(String),
+    #[error("no pod on this node has the address {0}")]
+    UnknownPod(IpAddr),
+    #[error("opening {}", path.display())]
+    Open { path: PathBuf, source: io::Error },
+    #[error("entering the pod's network namespace")]
+    EnterNamespace(#[source] rustix::io::Errno),
+    #[error("running causeway")]
+    Spawn(#[source] io::Error),
+    #[error("the thread in the pod's network namespace panicked")]
+    Panicked,
+    /// The output of `causeway sidecar init`.
+    #[error("{0}")]
+    InitFailed(String),
+}
+
+/// Binds the agent's port at the node's address.
+pub(crate) fn bind(ip: IpAddr) -> Result<TcpListener, BindError> {
+    bind_tcp("agent", "--pod-ips", SocketAddr::new(ip, AGENT_PORT))
+}
+
+/// Serves the pods of this node until `tasks` are canceled.
+pub(crate) async fn serve(listener: TcpListener, tasks: &Tasks) -> io::Result<()> {
     let router = Router::new()
         .route("/capture", post(capture))
         .with_state(Arc::new(Semaphore::new(MAX_CONCURRENT_INSTALLS)));
     let listener = tokio::net::TcpListener::from_std(listener)?;
     let service = router.into_make_service_with_connect_info::<SocketAddr>();
-    axum::serve(listener, service).with_graceful_shutdown(tasks.cancelled()).await?;
-    Ok(())
+    axum::serve(listener, service).with_graceful_shutdown(tasks.cancelled()).await
 }
 
 async fn capture(
@@ -55,71 +83,75 @@ async fn capture(
     ConnectInfo(peer): ConnectInfo<SocketAddr>,
     Json(flags): Json<Vec<String>>,
 ) -> Result<String, (StatusCode, String)> {
-    let failed = |status, error: anyhow::Error| (status, format!("{error:#}"));
+    let failed = |status, error: NodeAgentError| (status, with_causes(&error));
     validate_flags(&flags).map_err(|error| failed(StatusCode::BAD_REQUEST, error))?;
     let _permit = permits.acquire().await;
     let pod = peer.ip().to_canonical();
     let installed = tokio::task::spawn_blocking(move || install(pod, &flags)).await;
     let installed =
-        installed.map_err(|error| failed(StatusCode::INTERNAL_SERVER_ERROR, error.into()))?;
+        installed.map_err(|error| (StatusCode::INTERNAL_SERVER_ERROR, with_causes(&error)))?;
     match &installed {
         Ok(_) => tracing::info!(target: LOG_TARGET, %pod, "capture rules installed"),
         Err(error) => {
-            tracing::warn!(target: LOG_TARGET, %pod, "cannot install the capture rules: {error:#}")
+            tracing::warn!(
+                target: LOG_TARGET, %pod,
+                "cannot install the capture rules: {}", with_causes(error)
+            )
         }
     }
     installed.map_err(|error| failed(StatusCode::INTERNAL_SERVER_ERROR, error))
 }
 
-fn validate_flags(flags: &[String]) -> Result<()> {
-    ensure!(flags.len() <= MAX_FLAGS, "too many flags: {}, the limit is {MAX_FLAGS}", flags.len());
+fn validate_flags(flags: &[String]) -> Result<(), NodeAgentError> {
+    if flags.len() > MAX_FLAGS {
+        return Err(NodeAgentError::TooManyFlags(flags.len()));
+    }
     for flag in flags {
-        let is_known = ALLOWED_FLAGS.iter().any(|known| {
+        let is_allowed = ALLOWED_FLAGS.iter().any(|known| {
             if known.ends_with('=') { flag.starts_with(known) } else { flag == known }
         });
-        ensure!(
-            is_known,
-            "the agent does not accept {flag:?}: allowed flags are {}",
-            ALLOWED_FLAGS.join(", ")
-        );
+        if !is_allowed {
+            return Err(NodeAgentError::ForbiddenFlag(flag.clone()));
+        }
     }
     Ok(())
 }
 
 /// Runs `causeway sidecar init` in the network namespace of the pod with this address.
-fn install(pod: IpAddr, flags: &[String]) -> Result<String> {
+fn install(pod: IpAddr, flags: &[String]) -> Result<String, NodeAgentError> {
     let network = find_network_namespace(Path::new("/proc"), pod)?;
-    let network = File::open(&network).with_context(|| format!("opening {}", network.display()))?;
+    let network =
+        File::open(&network).map_err(|source| NodeAgentError::Open { path: network, source })?;
     let flags = flags.to_vec();
     // Use a dedicated thread: after changing its namespace it must not return to the pool.
     let run = std::thread::spawn(move || {
         move_into_link_name_space(network.as_fd(), Some(LinkNameSpaceType::Network))
-            .context("entering the pod's network namespace")?;
+            .map_err(NodeAgentError::EnterNamespace)?;
         Command::new("causeway")
             .args(["sidecar", "init"])
             .args(flags)
             .output()
-            .context("running causeway")
+            .map_err(NodeAgentError::Spawn)
     });
-    let done = run
-        .join()
-        .map_err(|_| anyhow::anyhow!("the thread in the pod's network namespace panicked"))??;
+    let done = run.join().map_err(|_| NodeAgentError::Panicked)??;
     let output = format!(
         "{}{}",
         String::from_utf8_lossy(&done.stdout),
         String::from_utf8_lossy(&done.stderr)
     );
     if !done.status.success() {
-        bail!("{}", output.trim());
+        return Err(NodeAgentError::InitFailed(output.trim().to_owned()));
     }
     Ok(output)
 }
 
 /// Finds the network namespace with this address by scanning the processes under `proc`.
-fn find_network_namespace(proc: &Path, ip: IpAddr) -> Result<PathBuf> {
+fn find_network_namespace(proc: &Path, ip: IpAddr) -> Result<PathBuf, NodeAgentError> {
     let own = std::fs::read_link(proc.join("self/ns/net")).ok();
     let mut seen = HashSet::new();
-    for process in std::fs::read_dir(proc)?.flatten() {
+    let processes = std::fs::read_dir(proc)
+        .map_err(|source| NodeAgentError::Open { path: proc.to_owned(), source })?;
+    for process in processes.flatten() {
         let path = process.path();
         let is_process = process
             .file_name()
@@ -133,7 +165,7 @@ fn find_network_namespace(proc: &Path, ip: IpAddr) -> Result<PathBuf> {
             return Ok(path.join("ns/net"));
         }
     }
-    bail!("no pod on this node has the address {ip}")
+    Err(NodeAgentError::UnknownPod(ip))
 }
 
 /// Whether the network namespace with the files under `net` (proc_net(5)) has this address.
@@ -170,7 +202,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn only_what_concerns_the_pod_can_be_asked_for() {
+    fn only_flags_that_affect_the_pod_are_accepted() {
         let flags = |flags: &[&str]| {
             validate_flags(&flags.iter().map(ToString::to_string).collect::<Vec<_>>())
         };

@@ -8,10 +8,10 @@ mod proxies;
 
 #[cfg(test)]
 pub(crate) use declared::DeclaredService;
-pub(crate) use declared::DeclaredServices;
+pub(crate) use declared::{DeclaredServices, DeclaredSnapshot};
 
-use crate::clusterset::{ExportMetadata, ExportedServices};
-use crate::imports;
+use crate::clusterset::{ExportMetadata, ExportedServices, proxy_listeners};
+use crate::object_key::ObjectKey;
 use causeway_api::{AssignmentsRequest, ListenerAssignment, PortAssignment, ServiceAssignment};
 use causeway_wire::control::{MAX_LISTENERS, MAX_SERVED};
 use k8s_openapi::api::core::v1::Service;
@@ -21,28 +21,6 @@ use objects::{EndpointReadiness, KubeService, SliceInfo};
 use proxies::ProxyShares;
 use std::collections::{BTreeMap, BTreeSet, HashMap, HashSet};
 use std::sync::Arc;
-
-/// The label of an EndpointSlice with the name of its Service.
-pub(crate) const SERVICE_NAME: &str = "kubernetes.io/service-name";
-
-/// The namespace and name of an object.
-#[derive(Clone, Debug, PartialEq, Eq, Hash, PartialOrd, Ord)]
-pub(crate) struct ObjectKey {
-    pub(crate) namespace: Arc<str>,
-    pub(crate) name: Arc<str>,
-}
-
-impl ObjectKey {
-    pub(crate) fn of(metadata: &ObjectMeta) -> Self {
-        let text = |text: &Option<String>| Arc::from(text.as_deref().unwrap_or_default());
-        Self { namespace: text(&metadata.namespace), name: text(&metadata.name) }
-    }
-
-    /// The mesh name of a Service: `NAME.NAMESPACE`.
-    pub(crate) fn service_name(&self) -> String {
-        format!("{}.{}", self.name, self.namespace)
-    }
-}
 
 /// The UID of a pod.
 type PodUid = Arc<str>;
@@ -94,11 +72,7 @@ pub(crate) struct PodServices {
 impl PodServices {
     /// Marks these services (`SERVICE.NAMESPACE`) as already in the mesh.
     pub(crate) fn mark_meshed<'a>(&mut self, names: impl Iterator<Item = &'a str>) {
-        let key = |name: &str| {
-            let (service, namespace) = name.split_once('.')?;
-            Some(ObjectKey { namespace: namespace.into(), name: service.into() })
-        };
-        self.meshed.extend(names.filter_map(key));
+        self.meshed.extend(names.filter_map(ObjectKey::from_service_name));
     }
 
     /// Adds or updates a Service.
@@ -123,7 +97,7 @@ impl PodServices {
         self.observe_revision(&slice.metadata);
         let key = ObjectKey::of(&slice.metadata);
         // The endpoints of an import's slice are the proxies themselves.
-        if let Some(listeners) = imports::listeners(slice) {
+        if let Some(listeners) = proxy_listeners(slice) {
             if self.imported.get(&key) != Some(&listeners) {
                 self.imported.insert(key, listeners);
                 self.touch_proxies();
@@ -284,7 +258,7 @@ impl PodServices {
         let has_proxies = changed.iter().any(|pod| self.proxies.contains(pod));
         let shares = if has_proxies { self.shares() } else { ProxyShares::default() };
         for pod in changed {
-            let work = match () {
+            let assignment = match () {
                 () if self.proxies.contains(&pod) => {
                     // Slices of several clusters and address families list the same ports.
                     let by_port: BTreeMap<u16, &ListenerAssignment> = self
@@ -305,17 +279,17 @@ impl PodServices {
                 }
                 () => PodAssignment::default(),
             };
-            let known = if work == PodAssignment::default() {
+            let known = if assignment == PodAssignment::default() {
                 self.sent.remove(&pod)
             } else {
-                self.sent.insert(pod.clone(), work.clone())
+                self.sent.insert(pod.clone(), assignment.clone())
             };
-            if known.unwrap_or_default() == work {
+            if known.unwrap_or_default() == assignment {
                 continue;
             }
-            assignments.instances.insert(pod.to_string(), work.services);
-            if !work.listeners.is_empty() {
-                assignments.listeners.insert(pod.to_string(), work.listeners);
+            assignments.instances.insert(pod.to_string(), assignment.services);
+            if !assignment.listeners.is_empty() {
+                assignments.listeners.insert(pod.to_string(), assignment.listeners);
             }
         }
         (!assignments.instances.is_empty()).then_some(assignments)

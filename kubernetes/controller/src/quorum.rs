@@ -48,7 +48,7 @@ fn has_all_voters(gateways: &[GatewayDetail]) -> bool {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::gateway_removal::tests::gateway;
+    use crate::admin::tests::gateway;
 
     #[test]
     fn a_pod_is_ready_once_no_vote_is_missing() {

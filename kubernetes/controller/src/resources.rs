@@ -3,7 +3,7 @@
 //!
 //! Services in the mesh are synced too, with their Kubernetes ports.
 //!
-//! `sources.rs` lists the kinds, `translate.rs` and `gateway_api.rs` convert objects to documents,
+//! `translate.rs` and `gateway_api.rs` convert objects to documents,
 //! `apply.rs` applies them, `conditions.rs` builds the status, and `ownership.rs` records which
 //! documents to delete with their object.
 
@@ -12,26 +12,26 @@ mod conditions;
 mod gateway_api;
 mod grants;
 mod ownership;
+mod proxy_admission;
 mod references;
+mod route_spec;
 mod routes;
 mod services;
-mod sources;
 mod translate;
 
 pub(crate) use apply::rejected;
-pub use grants::GrantPolicy;
-pub(crate) use sources::{EXPORT, SERVICE_EXPORT, SourceKind};
 pub(crate) use translate::{document, document_id, spec};
 
 use crate::admin::{GatewayAdminApi, GatewayAdminError};
-use crate::assignments::DeclaredSnapshot;
+use crate::clusterset::ExportConflicts;
+use crate::error_chain::with_causes;
 use crate::events::EventRecorder;
-use crate::imports::ExportConflicts;
 use crate::install_scope::InstallScope;
-use crate::leader::LeaderContext;
-use crate::pods::ObjectKey;
-use crate::proxy_admission::ProxyAdmission;
-use anyhow::Result;
+use crate::kinds::{EXPORT, SERVICE, SERVICE_EXPORT, SOURCES, SourceForm, SourceKind};
+use crate::list_tracker::{CacheChange, ListTracker};
+use crate::object_key::ObjectKey;
+use crate::pods::DeclaredSnapshot;
+use crate::reconcile::{LeaderContext, ReconcileError};
 use causeway_api::LinkInfo;
 use conditions::{ObjectOutcome, status};
 use futures_util::StreamExt;
@@ -46,9 +46,9 @@ use kube::runtime::watcher::{Config, Event};
 use kube::runtime::{WatchStreamExt, watcher};
 use kube::{Api, Client, Resource, ResourceExt};
 use ownership::{DocumentOrigins, OwnershipRecord};
+use proxy_admission::ProxyAdmission;
 use references::ResolvedRoute;
 use serde_json::{Map, Value, json};
-use sources::{SERVICE, SOURCES, SourceForm};
 use std::borrow::Cow;
 use std::collections::{BTreeMap, BTreeSet};
 use std::hash::{DefaultHasher, Hash, Hasher};
@@ -122,14 +122,21 @@ impl TrackedObject {
     }
 }
 
+/// A document to apply, and the object that it comes from.
+struct PendingDocument {
+    object: KubeObjectId,
+    id: DocumentId,
+    spec: Map<String, Value>,
+}
+
 struct ResourceReconciler {
     client: Client,
     install: InstallScope,
     admin: GatewayAdminApi,
     events: EventRecorder,
     objects: BTreeMap<KubeObjectId, TrackedObject>,
-    /// Known objects that the relist in progress has not returned yet.
-    missing: BTreeSet<KubeObjectId>,
+    /// The state of the watch on each kind.
+    lists: BTreeMap<usize, ListTracker>,
     /// The kinds whose initial list is complete.
     complete: BTreeSet<usize>,
     /// Whether objects were added, changed or deleted.
@@ -202,7 +209,8 @@ pub(crate) async fn run(leader: &LeaderContext, mut conflicting: watch::Receiver
                     }
                     Err(error) if !std::mem::replace(&mut failed, true) => {
                         tracing::warn!(
-                            "cannot apply Kubernetes objects to the registry, retrying: {error:#}"
+                            "cannot apply Kubernetes objects to the registry, retrying: {}",
+                            with_causes(&error)
                         );
                     }
                     Err(_) => {}
@@ -220,7 +228,7 @@ impl ResourceReconciler {
         Self {
             events: leader.events.clone(),
             objects: BTreeMap::new(),
-            missing: BTreeSet::new(),
+            lists: BTreeMap::new(),
             complete: BTreeSet::new(),
             is_changed: false,
             exported: BTreeSet::new(),
@@ -237,46 +245,32 @@ impl ResourceReconciler {
     }
 
     fn handle_event(&mut self, source: usize, event: Event<DynamicObject>) {
-        let id = |object: &DynamicObject| (source, ObjectKey::of(&object.metadata));
-        match event {
-            Event::Init => {
-                self.missing.extend(self.objects.keys().filter(|id| id.0 == source).cloned());
-            }
-            Event::InitApply(object) | Event::Apply(object) => {
-                let id = id(&object);
-                self.missing.remove(&id);
+        let list = self.lists.entry(source).or_default();
+        match list.change(event, |object| ObjectKey::of(&object.metadata)) {
+            Some(CacheChange::Set(key, object)) => {
+                let id = (source, key);
                 let version = |object: &DynamicObject| (object.uid(), object.metadata.generation);
-                match self.objects.get_mut(&id) {
+                if let Some(stored) = self.objects.get_mut(&id)
+                    && version(&stored.object) == version(&object)
+                {
                     // The generation is unchanged, so only status or metadata changed.
-                    Some(stored) if version(&stored.object) == version(&object) => {
-                        stored.object = object
-                    }
-                    _ => {
-                        self.objects.insert(id, TrackedObject::new(object));
-                        self.is_changed = true;
-                    }
+                    stored.object = object;
+                    return;
                 }
+                self.objects.insert(id, TrackedObject::new(object));
             }
-            Event::InitDone => {
-                let is_gone = |id: &KubeObjectId| id.0 == source;
-                let gone: Vec<KubeObjectId> =
-                    self.missing.iter().filter(|id| is_gone(id)).cloned().collect();
-                for id in gone {
-                    self.missing.remove(&id);
-                    self.objects.remove(&id);
-                }
+            Some(CacheChange::Remove(key)) => drop(self.objects.remove(&(source, key))),
+            Some(CacheChange::Retain(keys)) => {
+                self.objects.retain(|(kind, key), _| *kind != source || keys.contains(key));
                 self.complete.insert(source);
-                self.is_changed = true;
             }
-            Event::Delete(object) => {
-                self.objects.remove(&id(&object));
-                self.is_changed = true;
-            }
+            None => return,
         }
+        self.is_changed = true;
     }
 
     /// Applies pending changes to the registry.
-    async fn reconcile(&mut self) -> Result<()> {
+    async fn reconcile(&mut self) -> Result<(), ReconcileError> {
         if self.is_changed {
             self.resolve_routes();
         }
@@ -290,7 +284,7 @@ impl ResourceReconciler {
 
     /// Authorizes proxies for the exported services once these are listed. Until then the previous
     /// leader's authorization stays.
-    async fn admit_proxies(&mut self) -> Result<()> {
+    async fn admit_proxies(&mut self) -> Result<(), ReconcileError> {
         let is_known = |source: &SourceKind| {
             let index = SOURCES.iter().position(|other| other.kind == source.kind);
             index.is_some_and(|index| self.complete.contains(&index))
@@ -303,16 +297,16 @@ impl ResourceReconciler {
         Ok(())
     }
 
-    async fn apply_objects(&mut self) -> Result<()> {
+    async fn apply_objects(&mut self) -> Result<(), ReconcileError> {
         let mut claims: BTreeMap<DocumentId, KubeObjectId> = BTreeMap::new();
         let (mut documents, mut outcomes) = (Vec::new(), Vec::new());
         let now = Instant::now();
         for (id, stored) in &self.objects {
             let source = &SOURCES[id.0];
-            let (about, is_due) = (document_id(source, &stored.object), stored.due <= now);
+            let (document, is_due) = (document_id(source, &stored.object), stored.due <= now);
             let Some(object) = stored.resolved(source) else {
                 // Keep what the previous leader applied until the route is resolved.
-                claims.entry(about).or_insert_with(|| id.clone());
+                claims.entry(document).or_insert_with(|| id.clone());
                 continue;
             };
             let spec = match spec(source, &object) {
@@ -324,12 +318,18 @@ impl ResourceReconciler {
                 Ok(Some(spec)) => Ok(spec),
                 Err(rejection) => Err(rejection),
             };
-            let spec = match claims.get(&about) {
+            let spec = match claims.get(&document) {
                 None => self.check_exportable(id).and(spec),
-                Some(first) => Err(conflict(&about, first)),
+                Some(first) => Err(conflict(&document, first)),
             };
             match spec {
-                Ok(spec) if is_due => documents.push((id.clone(), about.clone(), spec)),
+                Ok(spec) if is_due => {
+                    documents.push(PendingDocument {
+                        object: id.clone(),
+                        id: document.clone(),
+                        spec,
+                    });
+                }
                 Err(rejection) if is_due => {
                     outcomes.push((
                         id.clone(),
@@ -339,7 +339,7 @@ impl ResourceReconciler {
                 _ => {}
             }
             // The last accepted version stays until the object is fixed or deleted.
-            claims.entry(about).or_insert_with(|| id.clone());
+            claims.entry(document).or_insert_with(|| id.clone());
         }
         let gone = self.claim(&claims).await?;
         self.exported =
@@ -367,7 +367,7 @@ impl ResourceReconciler {
     async fn claim(
         &mut self,
         claims: &BTreeMap<DocumentId, KubeObjectId>,
-    ) -> Result<Vec<DocumentId>> {
+    ) -> Result<Vec<DocumentId>, ReconcileError> {
         let mut origins = self.record.read().await?;
         let is_gone = |(id, origin): &(&DocumentId, &String)| {
             let source = SOURCES.iter().position(|source| source.plural == origin.as_str());
@@ -385,43 +385,45 @@ impl ResourceReconciler {
 
     async fn apply(
         &self,
-        mut documents: Vec<(KubeObjectId, DocumentId, Map<String, Value>)>,
-    ) -> Result<Vec<(KubeObjectId, ObjectOutcome)>> {
-        for (id, about, spec) in &mut documents {
-            if about.kind == "Link"
-                && let Some(stored) = self.objects.get(id)
+        mut documents: Vec<PendingDocument>,
+    ) -> Result<Vec<(KubeObjectId, ObjectOutcome)>, ReconcileError> {
+        for PendingDocument { object, id, spec } in &mut documents {
+            if id.kind == "Link"
+                && let Some(stored) = self.objects.get(object)
                 && let Some(token) = self.invitation(&stored.object).await?
             {
                 spec.insert("token".to_owned(), token.into());
             }
         }
-        let texts: Vec<Value> =
-            documents.iter().map(|(_, about, spec)| document(about, spec)).collect();
-        let mut outcomes = apply::apply(&self.admin, &texts).await?;
-        for ((_, about, _), outcome) in documents.iter().zip(&mut outcomes) {
-            if about.kind == "Link" && outcome.rejection.is_none() {
-                outcome.pending =
-                    match self.admin.get::<LinkInfo>(&format!("/v1/links/{}", about.name)).await {
-                        Ok(link) => {
-                            (link.state != "up").then(|| format!("the link is {}", link.state))
-                        }
-                        Err(GatewayAdminError::Refused { message, .. }) => Some(message),
-                        Err(error) => return Err(error.into()),
-                    };
+        let values: Vec<Value> =
+            documents.iter().map(|pending| document(&pending.id, &pending.spec)).collect();
+        let mut outcomes = apply::apply(&self.admin, &values).await?;
+        for (PendingDocument { object: (source, key), id, .. }, outcome) in
+            documents.iter().zip(&mut outcomes)
+        {
+            if id.kind == "Link" && outcome.rejection.is_none() {
+                outcome.pending = self.link_pending(&id.name).await?;
             }
-        }
-        for ((id, ..), outcome) in documents.iter().zip(&mut outcomes) {
-            if SOURCES[id.0].form == SourceForm::ServiceExport {
-                outcome.pending = self.unavailable_reason(&id.1);
+            if SOURCES[*source].form == SourceForm::ServiceExport {
+                outcome.pending = self.unavailable_reason(key);
                 outcome.conflicts =
-                    self.conflicts.get(&id.1.service_name()).cloned().unwrap_or_default();
+                    self.conflicts.get(&key.service_name()).cloned().unwrap_or_default();
             }
         }
-        Ok(documents.into_iter().map(|(id, ..)| id).zip(outcomes).collect())
+        Ok(documents.into_iter().map(|pending| pending.object).zip(outcomes).collect())
+    }
+
+    /// Why a link is not up, if it is not.
+    async fn link_pending(&self, cluster: &str) -> Result<Option<String>, GatewayAdminError> {
+        match self.admin.get::<LinkInfo>(&format!("/v1/links/{cluster}")).await {
+            Ok(link) => Ok((link.state != "up").then(|| format!("the link is {}", link.state))),
+            Err(GatewayAdminError::Refused { message, .. }) => Ok(Some(message)),
+            Err(error) => Err(error),
+        }
     }
 
     /// Reads the token from a Link's Secret. It is not needed once the link exists.
-    async fn invitation(&self, link: &DynamicObject) -> Result<Option<String>> {
+    async fn invitation(&self, link: &DynamicObject) -> Result<Option<String>, ReconcileError> {
         let text = |field: &str| {
             link.data.pointer(&format!("/spec/invitation/{field}")).and_then(Value::as_str)
         };
@@ -434,7 +436,11 @@ impl ResourceReconciler {
 
     /// Writes the outcome to the object's status and records events for problems. Returns false if
     /// the object has changed in the meantime.
-    async fn update_status(&self, id: &KubeObjectId, outcome: &ObjectOutcome) -> Result<bool> {
+    async fn update_status(
+        &self,
+        id: &KubeObjectId,
+        outcome: &ObjectOutcome,
+    ) -> Result<bool, ReconcileError> {
         let Some(TrackedObject { object, .. }) = self.objects.get(id) else { return Ok(true) };
         let source = &SOURCES[id.0];
         if source.form == SourceForm::Service {
@@ -489,7 +495,7 @@ impl ResourceReconciler {
     }
 
     /// Deletes documents whose objects are gone.
-    async fn remove(&mut self, gone: Vec<DocumentId>) -> Result<()> {
+    async fn remove(&mut self, gone: Vec<DocumentId>) -> Result<(), ReconcileError> {
         if gone.is_empty() {
             return Ok(());
         }
@@ -519,16 +525,16 @@ impl ResourceReconciler {
         left.retain(|id, _| {
             !gone.contains(id) || (id.kind == SERVICE.kind && kept.contains(&id.name))
         });
-        self.record.write(left).await
+        Ok(self.record.write(left).await?)
     }
 }
 
 /// Rejects an object because `first` already claims the same document.
-fn conflict(about: &DocumentId, first: &KubeObjectId) -> ObjectRejection {
+fn conflict(document: &DocumentId, first: &KubeObjectId) -> ObjectRejection {
     let (kind, ObjectKey { namespace, name }) = (SOURCES[first.0].kind, &first.1);
     let message = format!(
         "{kind} {namespace}/{name} already defines {} {}: delete one of them",
-        about.kind, about.name
+        document.kind, document.name
     );
     ObjectRejection::new("conflict", message)
 }

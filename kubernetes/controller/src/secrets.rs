@@ -7,6 +7,12 @@ use kube::api::PostParams;
 use kube::{Api, Client};
 use std::collections::BTreeMap;
 
+/// The Secret with the state of the gateways, and its keys for the registry backup and the seal
+/// key.
+pub(crate) const STATE_SECRET: &str = "state";
+pub(crate) const REGISTRY_BACKUP: &str = "registry";
+pub(crate) const SEAL_KEY: &str = "seal.key";
+
 /// The data of a Secret.
 pub(crate) type SecretData = BTreeMap<String, Vec<u8>>;
 

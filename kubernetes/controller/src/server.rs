@@ -2,6 +2,7 @@
 
 use crate::admin::GatewayAdminApi;
 use crate::admission_ports;
+use crate::error_chain::with_causes;
 use crate::events::EventRecorder;
 use crate::gateway_join::{self, AUDIENCE, JoinRateLimit};
 use crate::injection_webhook::{self, AdmissionReview};
@@ -13,7 +14,7 @@ use axum::http::{HeaderMap, StatusCode};
 use axum::routing::post;
 use axum::{Json, Router};
 use causeway_api::CaInfo;
-use causeway_inject::{CaptureInstaller, InjectionSettings, PinSource};
+use causeway_inject::{AGENT_PORT, CaptureInstaller, InjectionSettings, PinSource};
 use causeway_runtime::ReadyGuard;
 use kube::Client;
 use serde_json::Value;
@@ -63,7 +64,7 @@ async fn inject(
     ))?;
     let mut settings = InjectionSettings { pin: PinSource::Text(pin), ..state.sidecar.clone() };
     if state.agents {
-        settings.capture = CaptureInstaller::Agent(crate::node_agent::PORT);
+        settings.capture = CaptureInstaller::Agent(AGENT_PORT);
     }
     let (pod, namespace) = (&review.request.object, &review.request.namespace);
     if causeway_inject::refuses_plain_traffic(pod) {
@@ -72,7 +73,8 @@ async fn inject(
             Err(error) => {
                 tracing::warn!(
                     namespace,
-                    "cannot determine whether a pod serves an admission webhook: {error:#}"
+                    "cannot determine whether a pod serves an admission webhook: {}",
+                    with_causes(&error)
                 );
             }
         }
@@ -101,7 +103,7 @@ async fn join(
         );
         return Err((StatusCode::UNAUTHORIZED, message));
     };
-    gateway_join::token(&state.client, &state.install, &state.admin, (&state.rate, bearer)).await
+    gateway_join::token(&state.client, &state.install, &state.admin, &state.rate, bearer).await
 }
 
 /// Polls the pin and drops `ready` once there is one.

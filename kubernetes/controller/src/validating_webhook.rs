@@ -5,7 +5,8 @@
 
 use crate::admin::{GatewayAdminApi, GatewayAdminError};
 use crate::injection_webhook::{AdmissionReview, review_response};
-use crate::resources::{SourceKind, document, document_id, rejected, spec};
+use crate::kinds::SourceKind;
+use crate::resources::{document, document_id, rejected, spec};
 use causeway_api::{ApplyProblem, ApplyResponse, DocumentError};
 use causeway_documents::check_documents;
 use http::Method;
@@ -83,7 +84,7 @@ mod tests {
     }
 
     #[test]
-    fn only_what_can_never_count_is_refused() {
+    fn only_objects_that_can_never_be_valid_are_refused() {
         let good = validate_object(policy(&json!({ "service": "payments" }))).unwrap().unwrap();
         assert_eq!(good["spec"]["service"], "payments.shop");
         let message =

@@ -1,11 +1,11 @@
 //! The webhook's certificate and its CA. The CA is in a shared Secret, which the first controller
 //! creates.
 
+use crate::error_chain::with_causes;
 use crate::install_scope::InstallScope;
 use crate::secrets::{SecretData, SecretStore};
-use anyhow::{Context, Result};
-use causeway_identity::{ClusterCa, KeyPair, web_server_config};
-use causeway_model::TrustDomain;
+use causeway_identity::{ClusterCa, IdentityError, KeyPair, web_server_config};
+use causeway_model::{ParseError, TrustDomain};
 use k8s_openapi::ClusterResourceScope;
 use k8s_openapi::api::admissionregistration::v1::{
     MutatingWebhookConfiguration, ValidatingWebhookConfiguration, WebhookClientConfig,
@@ -40,6 +40,23 @@ const CHECK_INTERVAL: Duration = Duration::from_secs(30);
 /// The current TLS configuration of the webhook server.
 pub(crate) type WebhookTls = watch::Receiver<Arc<rustls::ServerConfig>>;
 
+/// Why the webhook's certificate cannot be loaded, issued or published.
+#[derive(Debug, thiserror::Error)]
+pub(crate) enum WebhookCertificateError {
+    #[error("{0} is missing")]
+    MissingKey(&'static str),
+    #[error(transparent)]
+    Encoding(#[from] std::string::FromUtf8Error),
+    #[error(transparent)]
+    Pem(#[from] rustls_pki_types::pem::Error),
+    #[error(transparent)]
+    Domain(#[from] ParseError),
+    #[error(transparent)]
+    Identity(#[from] IdentityError),
+    #[error(transparent)]
+    Kubernetes(#[from] kube::Error),
+}
+
 /// The signing CA and the bundle that clients trust.
 struct WebhookCa {
     ca: ClusterCa,
@@ -48,15 +65,16 @@ struct WebhookCa {
 }
 
 impl WebhookCa {
-    fn read(data: impl Fn(&str) -> Option<Vec<u8>>) -> Result<Self> {
-        let trusted = String::from_utf8(data(CERTIFICATES).context("ca.crt is missing")?)?;
+    fn read(data: impl Fn(&str) -> Option<Vec<u8>>) -> Result<Self, WebhookCertificateError> {
+        let required = |key| data(key).ok_or(WebhookCertificateError::MissingKey(key));
+        let trusted = String::from_utf8(required(CERTIFICATES)?)?;
         let root = CertificateDer::from_pem_slice(trusted.as_bytes())?;
-        let ca = ClusterCa::from_parts(&root, &data(KEY).context("ca.key is missing")?)?;
+        let ca = ClusterCa::from_parts(&root, &required(KEY)?)?;
         Ok(Self { ca, trusted })
     }
 
     /// Creates a CA. The previous one, `before`, stays in the bundle.
-    fn create(before: Option<&Self>) -> Result<Self> {
+    fn create(before: Option<&Self>) -> Result<Self, WebhookCertificateError> {
         let ca = ClusterCa::create(&DOMAIN.parse::<TrustDomain>()?, SystemTime::now())?;
         let own = causeway_identity::certificate_pem(ca.root_der());
         let before = before.map(|before| causeway_identity::certificate_pem(before.ca.root_der()));
@@ -78,7 +96,10 @@ impl WebhookCa {
             .collect()
     }
 
-    fn server_config(&self, names: &[String]) -> Result<Arc<rustls::ServerConfig>> {
+    fn server_config(
+        &self,
+        names: &[String],
+    ) -> Result<Arc<rustls::ServerConfig>, WebhookCertificateError> {
         let key = KeyPair::generate()?;
         let chain = self.ca.sign_web(&key.csr()?, names, SystemTime::now(), TTL)?;
         Ok(web_server_config(chain, &key)?)
@@ -86,7 +107,7 @@ impl WebhookCa {
 }
 
 /// Loads the shared CA, creating or replacing it if necessary.
-async fn authority(secrets: &SecretStore) -> Result<WebhookCa> {
+async fn authority(secrets: &SecretStore) -> Result<WebhookCa, WebhookCertificateError> {
     loop {
         let stored = secrets.get(SECRET).await?;
         let known = match &stored {
@@ -95,7 +116,8 @@ async fn authority(secrets: &SecretStore) -> Result<WebhookCa> {
                 Err(error) => {
                     tracing::warn!(
                         target: LOG_TARGET,
-                        "replacing the webhook's unreadable certificate authority: {error:#}"
+                        "replacing the webhook's unreadable certificate authority: {}",
+                        with_causes(&error)
                     );
                     None
                 }
@@ -114,7 +136,9 @@ async fn authority(secrets: &SecretStore) -> Result<WebhookCa> {
 }
 
 /// The CA bundle in PEM; `None` until the first controller has created it.
-pub(crate) async fn trusted(secrets: &SecretStore) -> Result<Option<String>> {
+pub(crate) async fn trusted(
+    secrets: &SecretStore,
+) -> Result<Option<String>, WebhookCertificateError> {
     let Some(stored) = secrets.get(SECRET).await? else { return Ok(None) };
     Ok(Some(WebhookCa::read(|key| stored.get(key).map(<[u8]>::to_vec))?.trusted))
 }
@@ -132,14 +156,16 @@ pub(crate) struct CertificateManager {
 
 impl CertificateManager {
     /// Issues a server certificate for the Service `PREFIX-controller`.
-    pub(crate) async fn start(client: &Client, place: &InstallScope) -> Result<(Self, WebhookTls)> {
-        let secrets = SecretStore::new(client, place);
-        let service = format!("{}.{}.svc", place.object_name("controller"), place.namespace);
+    pub(crate) async fn start(
+        client: &Client,
+        install: &InstallScope,
+    ) -> Result<(Self, WebhookTls), WebhookCertificateError> {
+        let secrets = SecretStore::new(client, install);
+        let service = format!("{}.{}.svc", install.object_name("controller"), install.namespace);
         let names = vec![service];
-        let authority =
-            authority(&secrets).await.context("loading the webhook's certificate authority")?;
+        let authority = authority(&secrets).await?;
         let (tls, server) = watch::channel(authority.server_config(&names)?);
-        let webhook = format!("{}-{}", place.prefix, place.namespace);
+        let webhook = format!("{}-{}", install.prefix, install.namespace);
         let signed_at = SystemTime::now();
         Ok((
             Self { client: client.clone(), secrets, names, webhook, authority, signed_at, tls },
@@ -153,14 +179,14 @@ impl CertificateManager {
             if let Err(error) = self.reconcile().await {
                 tracing::warn!(
                     target: LOG_TARGET,
-                    "cannot check the webhook's certificate, retrying: {error:#}"
+                    "cannot check the webhook's certificate, retrying: {}", with_causes(&error)
                 );
             }
             tokio::time::sleep(CHECK_INTERVAL).await;
         }
     }
 
-    async fn reconcile(&mut self) -> Result<()> {
+    async fn reconcile(&mut self) -> Result<(), WebhookCertificateError> {
         let authority = authority(&self.secrets).await?;
         let is_new = authority.trusted != self.authority.trusted;
         if is_new || self.signed_at.elapsed().is_ok_and(|age| age > TTL - RENEW_BEFORE) {
@@ -219,7 +245,7 @@ async fn set_ca_bundle<C: WebhookConfiguration>(
     client: &Client,
     name: &str,
     certificates: &str,
-) -> Result<()> {
+) -> Result<(), WebhookCertificateError> {
     let api = Api::<C>::all(client.clone());
     let Some(configuration) = api.get_opt(name).await? else { return Ok(()) };
     let webhooks = configuration.bundles();
@@ -243,7 +269,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn an_authority_is_read_back_and_its_successor_leaves_it_trusted() {
+    fn a_ca_round_trips_and_stays_trusted_after_rotation() {
         let first = WebhookCa::create(None).unwrap();
         assert!(!first.expires_soon());
         let read = WebhookCa::read(|key| first.data().remove(key)).unwrap();

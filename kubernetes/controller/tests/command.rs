@@ -10,7 +10,7 @@ fn run(arguments: &[&str]) -> io::Result<Output> {
 }
 
 #[test]
-fn outside_of_kubernetes_it_says_what_is_missing() {
+fn outside_kubernetes_the_missing_configuration_is_reported() {
     let place = ["--namespace", "n", "--pod", "p", "--node", "n", "--pod-ips", "127.0.0.1"];
     let files =
         ["--data-dir", "/nonexistent", "--run-dir", "/nonexistent", "--token-file", "/nonexistent"];

@@ -23,6 +23,12 @@ pub const INJECT: &str = "causeway.mesh/inject";
 /// Label on pods that have a sidecar.
 pub const SIDECAR: &str = "causeway.mesh/sidecar";
 
+/// Annotation on the webhook configuration: the time since which all new pods are injected.
+pub const INJECTS_SINCE: &str = "causeway.mesh/injects-since";
+
+/// The TCP port of the node agent.
+pub const AGENT_PORT: u16 = 7449;
+
 /// Where a sidecar gets the pin that identifies its mesh cluster.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum PinSource {

@@ -345,7 +345,7 @@ mod tests {
     }
 
     #[test]
-    fn what_cannot_have_one_is_left_alone_or_refused() {
+    fn unsuitable_pods_are_skipped_or_refused() {
         assert_eq!(
             add_to(pod(&json!({ "hostNetwork": true }))).0,
             Ok(Err(SkipReason::HostNetwork))

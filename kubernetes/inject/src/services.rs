@@ -176,7 +176,7 @@ mod tests {
     }
 
     #[test]
-    fn a_service_is_of_the_pods_of_its_namespace_that_it_selects() {
+    fn a_service_selects_pods_only_in_its_namespace() {
         let manifest = |selector: Value| {
             json!({
                 "apiVersion": "v1", "kind": "Service",

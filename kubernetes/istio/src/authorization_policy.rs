@@ -85,7 +85,7 @@ pub(crate) fn convert(
     invert(&mut policies, &mut found);
     let mut documents = Vec::new();
     for (policy, mut own) in policies.iter().zip(found) {
-        let converted = policy.documents((&policies, &issuers), context, &mut own);
+        let converted = policy.documents(&policies, &issuers, context, &mut own);
         for document in &converted {
             if let Some(mistake) = validation_error::<AccessPolicy>(&document.spec) {
                 own.refuse(
@@ -183,11 +183,23 @@ fn invert(policies: &mut [IstioPolicy<'_>], findings: &mut [ObjectFindings<'_>])
     }
 }
 
+/// What one access policy applies to.
+struct PolicySubject<'a> {
+    /// `SERVICE.NAMESPACE` or `*.NAMESPACE`.
+    name: String,
+    /// The service, unless it is a whole namespace.
+    service: Option<&'a ServiceName>,
+    target: &'a IstioPolicyTarget,
+    /// Whether the policy allows every client that it does not deny.
+    allows_others: bool,
+}
+
 impl IstioPolicy<'_> {
     /// Converts this policy, taking `all` other policies into account.
     fn documents(
         &self,
-        (all, issuers): (&[IstioPolicy<'_>], &[IstioIssuer<'_>]),
+        all: &[IstioPolicy<'_>],
+        issuers: &[IstioIssuer<'_>],
         context: &ConversionContext<'_>,
         findings: &mut ObjectFindings<'_>,
     ) -> Vec<ConvertedDocument> {
@@ -210,14 +222,15 @@ impl IstioPolicy<'_> {
             IstioPolicyTarget::Services(services) => {
                 let document = |service: &ServiceName| {
                     let target = IstioPolicyTarget::Services(vec![service.clone()]);
-                    let open = self.denies
+                    let allows_others = self.denies
                         && !self.allow_policies(all).any(|other| other.target.covers(service));
-                    let spec = self.spec(
-                        (service.to_string(), Some(service), &target),
-                        (issuers, open),
-                        context,
-                        findings,
-                    );
+                    let subject = PolicySubject {
+                        name: service.to_string(),
+                        service: Some(service),
+                        target: &target,
+                        allows_others,
+                    };
+                    let spec = self.spec(&subject, issuers, context, findings);
                     if services.len() > 1 || service.namespace().as_str() != self.object.namespace {
                         ConvertedDocument::for_service("AccessPolicy", name, service, spec)
                     } else {
@@ -232,7 +245,7 @@ impl IstioPolicy<'_> {
                 services.iter().map(document).collect()
             }
             IstioPolicyTarget::Namespace(namespace) => {
-                self.namespace_documents(namespace, (all, issuers), context, findings)
+                self.namespace_documents(namespace, all, issuers, context, findings)
             }
         }
     }
@@ -242,7 +255,8 @@ impl IstioPolicy<'_> {
     fn namespace_documents(
         &self,
         namespace: &str,
-        (all, issuers): (&[IstioPolicy<'_>], &[IstioIssuer<'_>]),
+        all: &[IstioPolicy<'_>],
+        issuers: &[IstioIssuer<'_>],
         context: &ConversionContext<'_>,
         findings: &mut ObjectFindings<'_>,
     ) -> Vec<ConvertedDocument> {
@@ -254,13 +268,13 @@ impl IstioPolicy<'_> {
             .any(|other| other.target == self.target || other.target == IstioPolicyTarget::Mesh);
         let somewhere =
             self.allow_policies(all).any(|other| other.target.may_cover_namespace(namespace));
-        let open = self.denies && !somewhere;
-        let spec = self.spec(
-            (format!("*.{namespace}"), None, &self.target),
-            (issuers, open),
-            context,
-            findings,
-        );
+        let subject = PolicySubject {
+            name: format!("*.{namespace}"),
+            service: None,
+            target: &self.target,
+            allows_others: self.denies && !somewhere,
+        };
+        let spec = self.spec(&subject, issuers, context, findings);
         let mut documents =
             vec![ConvertedDocument::new("AccessPolicy", self.object.name, namespace, spec)];
         if !self.denies || !somewhere || everywhere {
@@ -305,15 +319,15 @@ impl IstioPolicy<'_> {
         unclear.is_some()
     }
 
-    /// Builds the access policy spec for `service`. With `open`, it allows every client that it
-    /// does not deny.
+    /// Builds the `spec` of an access policy.
     fn spec(
         &self,
-        (name, service, target): (String, Option<&ServiceName>, &IstioPolicyTarget),
-        (issuers, open): (&[IstioIssuer<'_>], bool),
+        subject: &PolicySubject<'_>,
+        issuers: &[IstioIssuer<'_>],
         context: &ConversionContext<'_>,
         findings: &mut ObjectFindings<'_>,
     ) -> Value {
+        let &PolicySubject { ref name, service, target, allows_others } = subject;
         let issuers: Vec<&IstioIssuer<'_>> =
             issuers.iter().filter(|issuer| issuer.applies_to(target)).collect();
         let names: Vec<&str> = issuers.iter().map(|issuer| issuer.name.as_str()).collect();
@@ -337,13 +351,13 @@ impl IstioPolicy<'_> {
                 applies to these services: add it";
             findings.refuse("spec.rules", &Value::Null, advice);
         }
-        if open {
+        if allows_others {
             rules.push(json!({ "action": "allow" }));
             findings.note("spec.action", &json!("DENY"), ALLOW_OTHERS_NOTE);
         }
         let jwt: Vec<Value> =
             issuers.iter().filter(|_| needs_claims).map(|issuer| issuer.value.clone()).collect();
-        self.wrap(&name, &jwt, rules.into())
+        self.wrap(name, &jwt, rules.into())
     }
 
     fn wrap(&self, service: &str, jwt: &[Value], rules: Value) -> Value {

@@ -294,7 +294,7 @@ mod tests {
     use crate::finding::FindingEffect;
     use crate::{IstioSettings, convert};
 
-    /// The rule that a DestinationRule with this policy becomes, and what is said of it.
+    /// The rule that a DestinationRule with this policy becomes, and its findings.
     fn converted(policy: &Value) -> (Value, Vec<(String, FindingEffect)>) {
         let object = json!({
             "apiVersion": "networking.istio.io/v1", "kind": "DestinationRule",
@@ -303,12 +303,12 @@ mod tests {
         });
         let conversion = convert(&[object], &IstioSettings::default());
         let rule = conversion.documents.first().map(|document| document.spec["rules"][0].clone());
-        let said = conversion.findings.into_iter().map(|finding| (finding.path, finding.effect));
-        (rule.unwrap_or_default(), said.collect())
+        let printed = conversion.findings.into_iter().map(|finding| (finding.path, finding.effect));
+        (rule.unwrap_or_default(), printed.collect())
     }
 
     #[test]
-    fn limits_of_connections_are_those_of_requests() {
+    fn connection_limits_become_request_limits() {
         let rows = [
             (
                 json!({ "tcp": { "maxConnections": 1 }, "http": { "http1MaxPendingRequests": 2 } }),
@@ -327,8 +327,8 @@ mod tests {
             (json!({ "http": { "http2MaxRequests": 10 } }), json!({ "maxRequests": 10 })),
         ];
         for (pool, expected) in rows {
-            let (rule, said) = converted(&json!({ "connectionPool": pool }));
-            assert_eq!((&rule["circuitBreaker"], said.len()), (&expected, 0), "{pool}");
+            let (rule, printed) = converted(&json!({ "connectionPool": pool }));
+            assert_eq!((&rule["circuitBreaker"], printed.len()), (&expected, 0), "{pool}");
             assert_eq!(validation_error::<RouteRule>(&rule), None);
         }
         assert_eq!(
@@ -346,14 +346,14 @@ mod tests {
             json!({ "header": "x-user" })
         );
         assert_eq!(session(json!({ "useSourceIp": true })).0["sessionAffinity"], "source");
-        let (rule, said) = session(json!({ "httpCookie": { "name": "user", "ttl": "0s" } }));
+        let (rule, printed) = session(json!({ "httpCookie": { "name": "user", "ttl": "0s" } }));
         assert_eq!(rule["sessionAffinity"], json!({ "cookie": "user" }));
         let ttl = "spec.trafficPolicy.loadBalancer.consistentHash.httpCookie.ttl".to_owned();
-        assert_eq!(said, [(ttl, FindingEffect::LeftOut)]);
+        assert_eq!(printed, [(ttl, FindingEffect::LeftOut)]);
     }
 
     #[test]
-    fn what_has_no_counterpart_is_told() {
+    fn unsupported_fields_are_reported() {
         let policy = json!({
             "tls": { "mode": "ISTIO_MUTUAL" },
             "loadBalancer": { "simple": "LEAST_REQUEST" },

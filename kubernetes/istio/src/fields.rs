@@ -40,7 +40,8 @@ impl<'a> UnreadFields<'a> {
     fn read<T>(
         &mut self,
         name: &str,
-        (what, read): (&str, impl FnOnce(&'a Value) -> Option<T>),
+        what: &str,
+        read: impl FnOnce(&'a Value) -> Option<T>,
         findings: &mut ObjectFindings<'_>,
     ) -> Option<T> {
         let value = self.take(name)?;
@@ -56,15 +57,15 @@ impl<'a> UnreadFields<'a> {
         name: &str,
         findings: &mut ObjectFindings<'_>,
     ) -> Option<&'a str> {
-        self.read(name, ("text", Value::as_str), findings)
+        self.read(name, "text", Value::as_str, findings)
     }
 
     pub(crate) fn number(&mut self, name: &str, findings: &mut ObjectFindings<'_>) -> Option<u64> {
-        self.read(name, ("a number", Value::as_u64), findings)
+        self.read(name, "a number", Value::as_u64, findings)
     }
 
     pub(crate) fn flag(&mut self, name: &str, findings: &mut ObjectFindings<'_>) -> bool {
-        self.read(name, ("true or false", Value::as_bool), findings).unwrap_or_default()
+        self.read(name, "true or false", Value::as_bool, findings).unwrap_or_default()
     }
 
     /// Reads a list of strings. An empty list counts as absent.
@@ -74,7 +75,7 @@ impl<'a> UnreadFields<'a> {
         findings: &mut ObjectFindings<'_>,
     ) -> Option<Vec<&'a str>> {
         let texts = |value: &'a Value| value.as_array()?.iter().map(Value::as_str).collect();
-        self.read(name, ("a list of strings", texts), findings)
+        self.read(name, "a list of strings", texts, findings)
             .filter(|texts: &Vec<&str>| !texts.is_empty())
     }
 
@@ -85,7 +86,7 @@ impl<'a> UnreadFields<'a> {
         findings: &mut ObjectFindings<'_>,
     ) -> Vec<(String, &'a Value)> {
         let path = self.path_of(name);
-        let items = self.read(name, ("a list", Value::as_array), findings).into_iter().flatten();
+        let items = self.read(name, "a list", Value::as_array, findings).into_iter().flatten();
         items.enumerate().map(|(index, item)| (format!("{path}[{index}]"), item)).collect()
     }
 

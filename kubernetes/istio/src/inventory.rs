@@ -290,7 +290,7 @@ mod tests {
     }
 
     #[test]
-    fn selectors_tell_which_pods_are_meant() {
+    fn selectors_are_resolved_to_services() {
         let manifests = manifests();
         let inventory = ManifestInventory::new(&objects(&manifests, "default"));
         let share = |service: &str, labels: Value| {
@@ -299,7 +299,7 @@ mod tests {
         };
         assert_eq!(share("orders.shop", json!({ "app": "orders" })), LabelCoverage::All);
         assert_eq!(share("orders.shop", json!({ "app": "pay" })), LabelCoverage::None);
-        // the pods of the Deployment say so
+        // Known from the Deployment's pod template.
         assert_eq!(share("orders.shop", json!({ "version": "v1" })), LabelCoverage::All);
         assert_eq!(share("orders.shop", json!({ "version": "v2" })), LabelCoverage::None);
         assert_eq!(share("pay.shop", json!({ "version": "v1" })), LabelCoverage::Unclear);
@@ -320,7 +320,7 @@ mod tests {
         assert_eq!(ports("orders.shop", 8080), Some(vec![80, 82]));
         assert_eq!(ports("orders.shop", 80), Some(vec![]));
         assert_eq!(ports("db.shop", 5432), Some(vec![5432]));
-        // nobody says where it leads
+        // The target port is unknown.
         assert_eq!(ports("pay.shop", 8080), None);
         assert_eq!(ports("unknown.shop", 80), None);
         let http2 = |service: &str| inventory.services[&service.parse().unwrap()].is_http2;

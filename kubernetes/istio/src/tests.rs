@@ -1,4 +1,4 @@
-//! Manifests as a whole: what is converted, what is told, and what documents are called.
+//! Manifests as a whole: conversion, findings and document names.
 
 use super::*;
 use serde_json::json;
@@ -51,7 +51,7 @@ fn a_list_is_its_items() {
 }
 
 #[test]
-fn every_object_of_istio_is_converted_or_told() {
+fn every_istio_object_is_converted_or_reported() {
     for kind in [
         "PeerAuthentication",
         "Gateway",
@@ -82,9 +82,9 @@ fn every_object_of_istio_is_converted_or_told() {
                 "spec": spec
             });
             let conversion = convert(&[object], &IstioSettings::default());
-            let told =
+            let reported =
                 !conversion.findings.is_empty() || kind != "VirtualService" && spec.is_null();
-            assert!(told, "{kind} {spec}: {conversion:?}");
+            assert!(reported, "{kind} {spec}: {conversion:?}");
         }
     }
 }

@@ -5,6 +5,7 @@
 
 mod backend;
 mod condition;
+mod destination;
 mod filters;
 mod order;
 mod paths;
@@ -19,7 +20,7 @@ use crate::object::ManifestObject;
 use backend::backends;
 use causeway_model::route::Route;
 use causeway_model::{Label, ServiceName};
-use condition::{ConvertedMatch, MatchCondition, conditions};
+use condition::{ConvertedMatch, MatchCondition, PrefixUse, conditions};
 use filters::{FilterBuilder, abort_filter};
 use order::arrange;
 use serde_json::{Map, Value, json};
@@ -51,22 +52,22 @@ pub(crate) fn convert(
     routed: &mut BTreeSet<ServiceName>,
     findings: &mut ObjectFindings<'_>,
 ) -> Vec<ConvertedDocument> {
-    let origin = (object.namespace, context);
+    let namespace = object.namespace;
     let mut spec = UnreadFields::new(object.spec(), "spec", findings);
     gateways(&mut spec, findings);
     if findings.is_refused() {
         return Vec::new();
     }
-    let parents = parents(&mut spec, origin, routed, findings);
-    let http = spec
+    let parents = parents(&mut spec, namespace, context, routed, findings);
+    let http: Vec<_> = spec
         .items("http", findings)
         .into_iter()
-        .map(|(path, value)| rule(value, &path, origin, findings))
+        .map(|(path, value)| rule(value, &path, namespace, context, findings))
         .collect();
     let tcp = spec.items("tcp", findings);
-    let tcp = tcp
+    let tcp: Vec<_> = tcp
         .into_iter()
-        .flat_map(|(path, value)| tcp_rules(value, &path, origin, findings))
+        .flat_map(|(path, value)| tcp_rules(value, &path, namespace, context, findings))
         .collect();
     for (name, path, value) in spec.rest() {
         match name {
@@ -81,8 +82,8 @@ pub(crate) fn convert(
             ),
         }
     }
-    let scopes = scopes((http, tcp), (&parents, context), findings);
-    let documents = documents(object.name, &scopes, (&parents, context));
+    let scopes = scopes(&http, &tcp, &parents, context, findings);
+    let documents = documents(object.name, &scopes, &parents, context);
     for document in &documents {
         if findings.is_refused() {
             return Vec::new();
@@ -121,7 +122,8 @@ fn gateways(spec: &mut UnreadFields<'_>, findings: &mut ObjectFindings<'_>) {
 /// Resolves `hosts` to services.
 fn parents(
     spec: &mut UnreadFields<'_>,
-    (namespace, context): (&str, &ConversionContext<'_>),
+    namespace: &str,
+    context: &ConversionContext<'_>,
     routed: &BTreeSet<ServiceName>,
     findings: &mut ObjectFindings<'_>,
 ) -> BTreeSet<ServiceName> {
@@ -154,16 +156,20 @@ fn parents(
 fn rule(
     value: &Value,
     path: &str,
-    origin: (&str, &ConversionContext<'_>),
+    namespace: &str,
+    context: &ConversionContext<'_>,
     findings: &mut ObjectFindings<'_>,
 ) -> IstioHttpRule {
     let mut fields = UnreadFields::new(value, path, findings);
-    let rewrites = value.pointer("/rewrite/uri").is_some();
+    let prefixes = match value.pointer("/rewrite/uri") {
+        Some(_) => PrefixUse::Rewrite,
+        None => PrefixUse::Match,
+    };
     let alternatives = fields.items("match", findings);
     let all = alternatives.is_empty().then(MatchCondition::default);
     let given = alternatives
         .into_iter()
-        .flat_map(|(path, value)| conditions(value, &path, rewrites, findings));
+        .flat_map(|(path, value)| conditions(value, &path, prefixes, findings));
     let conditions: Vec<MatchCondition> = given.chain(all).collect();
 
     let (mut action, mut filters) = (Map::new(), FilterBuilder::default());
@@ -176,7 +182,7 @@ fn rule(
     if let Some(value) = fields.take("headers") {
         filters.headers(value, &headers, findings);
     }
-    let backends = backends(&mut fields, origin, findings);
+    let backends = backends(&mut fields, namespace, context, findings);
     if let Some((path, value)) = &backends.headers {
         filters.headers(value, path, findings);
     }
@@ -185,7 +191,7 @@ fn rule(
     filters.direct_response(&mut fields, findings);
     filters.cors(&mut fields, findings);
     filters.fault(&mut fields, findings);
-    filters.mirrors(&mut fields, origin, findings);
+    filters.mirrors(&mut fields, namespace, context, findings);
     retry::limits(&mut fields, &mut action, findings);
     for (name, path, value) in fields.rest() {
         match name {
@@ -216,7 +222,8 @@ fn rule(
 fn tcp_rules(
     value: &Value,
     path: &str,
-    origin: (&str, &ConversionContext<'_>),
+    namespace: &str,
+    context: &ConversionContext<'_>,
     findings: &mut ObjectFindings<'_>,
 ) -> Vec<IstioTcpRule> {
     let mut fields = UnreadFields::new(value, path, findings);
@@ -229,7 +236,7 @@ fn tcp_rules(
     if ports.is_empty() {
         ports.push(None);
     }
-    let backends = backends(&mut fields, origin, findings);
+    let backends = backends(&mut fields, namespace, context, findings);
     fields.refuse_rest("unknown field", findings);
     let mut action = backends.policy;
     action.insert("backendRefs".to_owned(), backends.refs.into());
@@ -238,8 +245,10 @@ fn tcp_rules(
 
 /// Groups the rules by matched port, with one more group for all other ports.
 fn scopes(
-    (http, tcp): (Vec<IstioHttpRule>, Vec<IstioTcpRule>),
-    (parents, context): (&BTreeSet<ServiceName>, &ConversionContext<'_>),
+    http: &[IstioHttpRule],
+    tcp: &[IstioTcpRule],
+    parents: &BTreeSet<ServiceName>,
+    context: &ConversionContext<'_>,
     findings: &mut ObjectFindings<'_>,
 ) -> Vec<PortRules> {
     let conditions = || http.iter().flat_map(|rule| &rule.conditions);
@@ -251,7 +260,7 @@ fn scopes(
     for port in &named {
         let rules = match tcp.iter().find(|one| one.port == Some(*port)) {
             Some(one) => vec![Value::Object(one.action.clone())],
-            None => rules(&http, Some(*port), findings),
+            None => rules(http, Some(*port), findings),
         };
         scopes.push((BTreeSet::from([*port]), rules));
     }
@@ -267,10 +276,8 @@ fn scopes(
     if all.is_none() && !has_others {
         return scopes;
     }
-    let rules = all.map_or_else(
-        || rules(&http, None, findings),
-        |one| vec![Value::Object(one.action.clone())],
-    );
+    let rules = all
+        .map_or_else(|| rules(http, None, findings), |one| vec![Value::Object(one.action.clone())]);
     if named.is_empty() {
         return vec![(BTreeSet::new(), rules)];
     }
@@ -349,7 +356,8 @@ fn rules(
 fn documents(
     name: &str,
     scopes: &[PortRules],
-    (parents, context): (&BTreeSet<ServiceName>, &ConversionContext<'_>),
+    parents: &BTreeSet<ServiceName>,
+    context: &ConversionContext<'_>,
 ) -> Vec<ConvertedDocument> {
     let namespaces: BTreeSet<&str> =
         parents.iter().map(|parent| parent.namespace().as_str()).collect();

@@ -3,9 +3,9 @@
 //!
 //! Records come from `ServiceImport` objects and from the EndpointSlices of headless imports.
 
-use super::{SERVICE_NAME, SOURCE_CLUSTER};
-use crate::pods::ObjectKey;
-use anyhow::Result;
+use crate::labels::{IMPORT_NAME, SOURCE_CLUSTER};
+use crate::list_tracker::{ListTracker, WatchResult};
+use crate::object_key::ObjectKey;
 use causeway_runtime::Tasks;
 use futures_util::{Stream, StreamExt};
 use hickory_server::net::runtime::Time;
@@ -16,7 +16,7 @@ use hickory_server::server::{Request, RequestHandler, ResponseHandler, ResponseI
 use hickory_server::zone_handler::MessageResponseBuilder;
 use k8s_openapi::api::discovery::v1::EndpointSlice;
 use kube::core::{ApiResource, DynamicObject};
-use kube::runtime::watcher::{Config, Event};
+use kube::runtime::watcher::Config;
 use kube::runtime::{WatchStreamExt, watcher};
 use kube::{Api, Client, ResourceExt};
 use serde_json::Value;
@@ -95,7 +95,7 @@ impl ImportObjects {
                 .slices
                 .values()
                 .filter(|slice| slice.namespace().as_deref() == Some(&*key.namespace));
-            for slice in own.filter(|slice| label(slice, SERVICE_NAME) == *key.name) {
+            for slice in own.filter(|slice| label(slice, IMPORT_NAME) == *key.name) {
                 let cluster = label(&slice, SOURCE_CLUSTER);
                 for endpoint in &slice.endpoints {
                     let ips: Vec<IpAddr> =
@@ -210,7 +210,7 @@ pub(crate) async fn serve(
     kind: ApiResource,
     listen: Vec<SocketAddr>,
     tasks: Tasks,
-) -> Result<()> {
+) -> std::io::Result<()> {
     let zone = ClusterSetZone::default();
     let mut server = Server::new(zone.clone());
     for addr in listen {
@@ -229,18 +229,16 @@ pub(crate) async fn serve(
         () = watch_loop(imports, slices, &zone) => {}
         () = tasks.cancelled() => {}
     }
-    server.shutdown_gracefully().await?;
-    Ok(())
+    server.shutdown_gracefully().await.map_err(std::io::Error::other)
 }
 
-type ImportWatchResult<T> = Result<Event<T>, watcher::Error>;
-
 async fn watch_loop(
-    mut imports: impl Stream<Item = ImportWatchResult<DynamicObject>> + Unpin,
-    mut slices: impl Stream<Item = ImportWatchResult<EndpointSlice>> + Unpin,
+    mut imports: impl Stream<Item = WatchResult<DynamicObject>> + Unpin,
+    mut slices: impl Stream<Item = WatchResult<EndpointSlice>> + Unpin,
     zone: &ClusterSetZone,
 ) {
-    let mut known = ImportObjects::default();
+    let mut cache = ImportObjects::default();
+    let (mut import_list, mut slice_list) = (ListTracker::default(), ListTracker::default());
     let mut is_changed = false;
     loop {
         // Batch changes that arrive together.
@@ -249,36 +247,20 @@ async fn watch_loop(
             // An error usually means that the CRD is missing. The stream retries with backoff.
             event = imports.next() => if let Some(Ok(event)) = event {
                 let spec = |object: DynamicObject| object.data["spec"].clone();
-                is_changed |= apply_event(event, &mut known.imports, spec);
+                import_list.update(&mut cache.imports, event, spec);
+                is_changed = true;
             },
             event = slices.next() => if let Some(Ok(event)) = event {
-                is_changed |= apply_event(event, &mut known.slices, |slice| slice);
+                slice_list.update(&mut cache.slices, event, |slice| slice);
+                is_changed = true;
             },
             () = tokio::time::sleep(pause) => {
                 if std::mem::take(&mut is_changed) {
-                    zone.set(known.names());
+                    zone.set(cache.names());
                 }
             }
         }
     }
-}
-
-/// Applies a watch event. Returns whether the records need rebuilding.
-fn apply_event<K: ResourceExt, V>(
-    event: Event<K>,
-    known: &mut BTreeMap<ObjectKey, V>,
-    value: impl Fn(K) -> V,
-) -> bool {
-    match event {
-        // A relist starts.
-        Event::Init => known.clear(),
-        Event::InitApply(object) | Event::Apply(object) => {
-            known.insert(ObjectKey::of(object.meta()), value(object));
-        }
-        Event::Delete(object) => drop(known.remove(&ObjectKey::of(object.meta()))),
-        Event::InitDone => {}
-    }
-    true
 }
 
 #[cfg(test)]
@@ -294,7 +276,7 @@ mod tests {
         ]);
         let slice = json!({
             "metadata": {
-                "namespace": "shop", "labels": { SERVICE_NAME: "db", SOURCE_CLUSTER: "phx" }
+                "namespace": "shop", "labels": { IMPORT_NAME: "db", SOURCE_CLUSTER: "phx" }
             },
             "addressType": "IPv4",
             "endpoints": [
@@ -345,7 +327,7 @@ mod tests {
     }
 
     #[test]
-    fn other_names_are_told_apart() {
+    fn unknown_and_foreign_names_get_their_error_codes() {
         assert_eq!(
             ask("web.shop.svc.clusterset.local.", RecordType::A),
             Err(ResponseCode::NXDomain)

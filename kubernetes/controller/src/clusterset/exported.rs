@@ -7,9 +7,12 @@ use serde::{Deserialize, Serialize};
 use serde_json::Value;
 use std::collections::BTreeMap;
 use std::net::IpAddr;
+use std::sync::Arc;
 
 /// A cluster's exported Services, by `SERVICE.NAMESPACE`.
 pub(crate) type ExportedServices = BTreeMap<String, ExportedService>;
+/// The same, shared between tasks.
+pub(crate) type ExportedSnapshot = Arc<ExportedServices>;
 
 /// Maximum number of endpoints described for a headless Service, to bound the size.
 const MAX_ENDPOINTS: usize = 64;
@@ -153,7 +156,7 @@ mod tests {
     use serde_json::json;
 
     #[test]
-    fn what_is_told_is_read_back() {
+    fn a_description_round_trips() {
         let spec = json!({
             "clusterIP": "None", "sessionAffinity": "ClientIP",
             "sessionAffinityConfig": { "clientIP": { "timeoutSeconds": 10 } },
@@ -177,16 +180,19 @@ mod tests {
             ],
         }))
         .unwrap();
-        let told =
+        let reported =
             ExportedService::of(&service).with_export(&export, endpoints(&slice).into_iter());
-        assert_eq!((told.since, told.headless, told.endpoints.len()), (86_400, true, 1));
-        let text = serde_json::to_value(&told).unwrap();
+        assert_eq!(
+            (reported.since, reported.headless, reported.endpoints.len()),
+            (86_400, true, 1)
+        );
+        let text = serde_json::to_value(&reported).unwrap();
         assert_eq!(
             text["ports"][0],
             json!({ "name": "db", "protocol": "TCP", "appProtocol": "postgres", "port": 5432 })
         );
-        assert_eq!(serde_json::from_value::<ExportedService>(text).unwrap(), told);
-        // a later release may say more, and an earlier one less
+        assert_eq!(serde_json::from_value::<ExportedService>(text).unwrap(), reported);
+        // Other releases may send more or fewer fields.
         let other =
             serde_json::from_value::<ExportedService>(json!({ "since": 7, "colour": "blue" }))
                 .unwrap();

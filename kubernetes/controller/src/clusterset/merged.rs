@@ -5,6 +5,9 @@
 use super::{ExportedPort, ExportedService};
 use std::collections::{BTreeMap, BTreeSet};
 
+/// Conflict reasons for this cluster's exports that differ from those of other clusters.
+pub(crate) type ExportConflicts = BTreeMap<String, Vec<&'static str>>;
+
 /// A service of the cluster set.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct ClusterSetService {

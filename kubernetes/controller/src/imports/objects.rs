@@ -1,17 +1,13 @@
 //! Builds the Kubernetes objects for an import.
 
-use crate::clusterset::{
-    ClusterSetService, ExportedPort, ExportedService, SERVICE_NAME as CLUSTERSET_NAME,
-    SOURCE_CLUSTER,
-};
+use crate::clusterset::{ClusterSetService, ExportedPort, ExportedService, SERVICE_ANNOTATION};
 use crate::install_scope::FIELD_MANAGER;
-use crate::pods::SERVICE_NAME;
+use crate::labels::{IMPORT_NAME, SERVICE_NAME, SOURCE_CLUSTER};
 use causeway_api::{ListenerAssignment, OfferInfo};
 use k8s_openapi::api::core::v1::{ObjectReference, Service, ServicePort, ServiceSpec};
 use k8s_openapi::api::discovery::v1::{Endpoint, EndpointConditions, EndpointPort, EndpointSlice};
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::{ObjectMeta, OwnerReference};
 use k8s_openapi::apimachinery::pkg::util::intstr::IntOrString;
-use kube::ResourceExt;
 use serde_json::{Value, json};
 use std::collections::BTreeMap;
 use std::net::IpAddr;
@@ -19,8 +15,6 @@ use std::ops::RangeInclusive;
 
 /// Label on every object created for an import.
 pub(super) const IMPORTED_LABEL: &str = "causeway.mesh/imported";
-/// EndpointSlice annotation with the name of the imported service.
-const SERVICE_ANNOTATION: &str = "causeway.mesh/service";
 /// `ServiceImport` annotation that sets the name of the derived Service.
 pub(super) const NAME_ANNOTATION: &str = "causeway.mesh/service-name";
 /// Default suffix of the derived Service's name.
@@ -49,9 +43,7 @@ impl ProxyPorts {
     pub(super) fn from_listeners(listeners: impl Iterator<Item = ListenerAssignment>) -> Self {
         Self(
             listeners
-                .map(|from_listeners| {
-                    ((from_listeners.service, from_listeners.port), from_listeners.listen)
-                })
+                .map(|listener| ((listener.service, listener.port), listener.listen))
                 .collect(),
         )
     }
@@ -59,26 +51,14 @@ impl ProxyPorts {
     /// Returns or allocates the proxy port for a service port; `None` if all are taken.
     fn allocate(&mut self, service: &str, port: u16) -> Option<u16> {
         let key = (service.to_owned(), port);
-        if let Some(from_listeners) = self.0.get(&key) {
-            return Some(*from_listeners);
+        if let Some(allocated) = self.0.get(&key) {
+            return Some(*allocated);
         }
         let taken: std::collections::BTreeSet<u16> = self.0.values().copied().collect();
         let free = PORTS.into_iter().find(|port| !taken.contains(port))?;
         self.0.insert(key, free);
         Some(free)
     }
-}
-
-/// The proxy listeners that an EndpointSlice requires; `None` if it does not belong to an import.
-pub(crate) fn listeners(slice: &EndpointSlice) -> Option<Vec<ListenerAssignment>> {
-    let service = slice.annotations().get(SERVICE_ANNOTATION)?;
-    let listener = |port: &EndpointPort| {
-        // The name ends in the service port, as in `http-80`.
-        let number = port.name.as_deref()?.rsplit('-').next()?.parse().ok()?;
-        let listen = u16::try_from(port.port?).ok()?;
-        Some(ListenerAssignment { listen, service: service.clone(), port: number })
-    };
-    Some(slice.ports.iter().flatten().filter_map(listener).collect())
 }
 
 /// Describes a service from its offer, for clusters that send no description.
@@ -99,7 +79,7 @@ pub(super) fn from_offer(offer: &OfferInfo) -> ExportedService {
     ExportedService { since: i64::MAX, ports, ..ExportedService::default() }
 }
 
-/// The port name in the derived Service. `listeners` parses the number from it.
+/// The port name in the derived Service. `proxy_listeners` parses the number from it.
 fn port_name(port: &ExportedPort) -> String {
     let name: String = port.name.chars().take(MAX_PORT_NAME).collect();
     match name.trim_end_matches('-') {
@@ -196,7 +176,7 @@ impl ClusterSetImport {
                 "endpointslice.kubernetes.io/managed-by".to_owned(),
                 FIELD_MANAGER.to_owned(),
             );
-            labels.insert(CLUSTERSET_NAME.to_owned(), self.name.clone());
+            labels.insert(IMPORT_NAME.to_owned(), self.name.clone());
             labels.insert(SOURCE_CLUSTER.to_owned(), cluster.clone());
             if exported.headless {
                 return pods(metadata, exported, family);
@@ -246,7 +226,8 @@ impl ClusterSetImport {
 
     pub(super) fn service_import(
         &self,
-        (ips, families): (&[String], &[String]),
+        ips: &[String],
+        families: &[String],
         owner: &OwnerReference,
     ) -> Value {
         let service = &self.merged.service;
@@ -349,6 +330,8 @@ fn pods(metadata: ObjectMeta, exported: &ExportedService, family: SliceFamily) -
 mod tests {
     use super::*;
     use crate::clusterset::merge_by_export_age;
+    use crate::clusterset::proxy_listeners;
+    use kube::ResourceExt;
 
     fn import() -> ClusterSetImport {
         let offer = json!({
@@ -364,7 +347,7 @@ mod tests {
     }
 
     #[test]
-    fn an_endpoint_slice_says_where_proxies_listen() {
+    fn an_endpoint_slice_records_the_proxy_ports() {
         let (import, mut ports) = (import(), ProxyPorts::default());
         let proxies = ["10.0.0.7".parse().unwrap()];
         let slices = import.endpoint_slices(
@@ -374,17 +357,17 @@ mod tests {
             &mut ports,
         );
         assert_eq!(slices[0].name_any(), "orders-clusterset-phx");
-        let told = listeners(&slices[0]).unwrap();
+        let reported = proxy_listeners(&slices[0]).unwrap();
         let listener =
             |listen, port| ListenerAssignment { listen, service: "orders.shop".to_owned(), port };
-        assert_eq!(told, [listener(20_000, 80), listener(20_001, 5432)]);
-        // whoever leads next goes on with these ports
-        let mut next = ProxyPorts::from_listeners(told.into_iter());
+        assert_eq!(reported, [listener(20_000, 80), listener(20_001, 5432)]);
+        // The next leader keeps these ports.
+        let mut next = ProxyPorts::from_listeners(reported.into_iter());
         assert_eq!(
             (next.allocate("orders.shop", 5432), next.allocate("web.shop", 80)),
             (Some(20_001), Some(20_002))
         );
-        assert_eq!(listeners(&EndpointSlice::default()), None);
+        assert_eq!(proxy_listeners(&EndpointSlice::default()), None);
     }
 
     #[test]
@@ -417,7 +400,7 @@ mod tests {
         assert_eq!(of(&import(), &["10.0.0.7", "fd00::7", "fd00::8"]), both);
         assert_eq!(of(&import(), &["fd00::7"]), ["x-phx.ipv6 IPv6 fd00::7"]);
         assert_eq!(of(&import(), &[]), ["x-phx IPv4 "]);
-        // the slices of a headless Service say where each pod is in one family
+        // Each slice of a headless Service lists the pods' addresses of one family.
         let endpoint = |ip: &str| crate::clusterset::ExportedEndpoint {
             hostname: None,
             addresses: proxies(&[ip]),
@@ -433,7 +416,7 @@ mod tests {
     }
 
     #[test]
-    fn the_service_for_other_pods_has_a_name_of_its_own_unless_one_is_wanted() {
+    fn the_derived_service_has_a_default_name_that_can_be_overridden() {
         let import = import();
         assert_eq!(import.service_name(None), "orders-clusterset");
         assert_eq!(import.service_name(Some("orders")), "orders");
@@ -465,8 +448,8 @@ mod tests {
             &mut ProxyPorts::default(),
         );
         assert_eq!(slices[0].endpoints[0].hostname.as_deref(), Some("db-0"));
-        assert_eq!(listeners(&slices[0]), None);
-        let object = import.service_import((&[], &[]), &OwnerReference::default());
+        assert_eq!(proxy_listeners(&slices[0]), None);
+        let object = import.service_import(&[], &[], &OwnerReference::default());
         assert_eq!(
             (&object["spec"]["type"], &object["spec"]["ips"]),
             (&json!("Headless"), &json!([]))

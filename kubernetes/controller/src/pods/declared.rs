@@ -3,6 +3,7 @@
 use super::{EndpointReadiness, ObjectKey, PodServices};
 use crate::clusterset::{ExportMetadata, ExportedServices};
 use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
 
 /// A Service, and whether it is reachable through the mesh.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -19,6 +20,8 @@ pub(crate) struct DeclaredService {
 
 /// All Services, including those outside the mesh.
 pub(crate) type DeclaredServices = BTreeMap<ObjectKey, DeclaredService>;
+/// The Services to declare in the registry; `None` until the first list is complete.
+pub(crate) type DeclaredSnapshot = Option<Arc<DeclaredServices>>;
 
 impl PodServices {
     /// Returns all Services if any changed since the last call.

@@ -1,7 +1,9 @@
 //! The parts of Services and EndpointSlices that determine assignments.
 
-use super::{ObjectKey, PodUid, SERVICE_NAME};
+use super::PodUid;
 use crate::clusterset::{ExportedEndpoint, ExportedService, endpoints};
+use crate::labels::SERVICE_NAME;
+use crate::object_key::ObjectKey;
 use causeway_inject::port_protocol;
 use causeway_model::{PortSet, ServiceName};
 use k8s_openapi::api::core::v1::{Service, ServicePort};

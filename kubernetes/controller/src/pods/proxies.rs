@@ -88,7 +88,7 @@ mod tests {
         let served: usize = many.values().map(Vec::len).sum();
         assert_eq!(served, PROXIES_PER_SERVICE * (MAX_SERVED + 10));
         assert!(many.values().all(|share| share.len() <= MAX_SERVED));
-        // one that goes leaves most of what the others serve as it was
+        // Removing a proxy changes few assignments of the others.
         let fewer = shares(MAX_SERVED + 10, 3);
         let kept =
             fewer.iter().flat_map(|(proxy, share)| share.iter().map(move |key| (proxy, key)));

@@ -1,4 +1,5 @@
 use super::*;
+use crate::labels::SERVICE_NAME;
 use serde_json::{Value, json};
 
 fn service(name: &str, version: u32, ports: &Value) -> Service {
@@ -56,7 +57,7 @@ fn ready(is_ready: bool) -> Value {
 }
 
 #[test]
-fn pods_serve_what_their_services_lead_to() {
+fn pods_serve_the_services_that_select_them() {
     let mut pods = PodServices::default();
     let ports = json!([
         { "name": "http", "port": 80, "targetPort": "web" },
@@ -128,7 +129,7 @@ fn changed(service: &Service, changes: &Value) -> Service {
 }
 
 #[test]
-fn what_stands_for_no_pods_is_left_alone() {
+fn services_without_pods_are_ignored() {
     let mut pods = PodServices::default();
     sidecar(&mut pods, "a");
     pods.set_slice(&slice("web-1", "web", WEB, &[("a", ready(true))]));
@@ -231,7 +232,7 @@ fn the_registry_has_the_ports_of_services_that_can_be_called() {
 }
 
 #[test]
-fn addresses_that_somebody_wrote_down_are_exported_by_proxies() {
+fn manual_endpoints_are_exported_by_proxies() {
     let mut pods = PodServices::default();
     pods.set_service(&service("legacy", 1, &json!([{ "name": "http", "port": 80 }])));
     let mut written = slice("legacy-1", "legacy", WEB, &[("x", ready(true))]);

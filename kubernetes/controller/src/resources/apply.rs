@@ -110,7 +110,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_is_wrong_is_left_out_and_the_rest_is_tried_again() {
+    fn invalid_documents_are_skipped_and_the_rest_retried() {
         let mistake = DocumentError {
             document: 1,
             kind: None,

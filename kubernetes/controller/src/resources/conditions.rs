@@ -2,8 +2,8 @@
 
 use super::gateway_api::is_parent;
 use super::references::UnresolvedRefs;
-use super::sources::SourceForm;
 use super::translate::ObjectRejection;
+use crate::kinds::SourceForm;
 use causeway_api::ApiWarning;
 use serde_json::{Value, json};
 
@@ -231,7 +231,7 @@ mod tests {
     }
 
     #[test]
-    fn a_status_is_written_once_and_keeps_when_something_became_so() {
+    fn a_status_is_written_once_and_keeps_transition_times() {
         let spec = json!({});
         let good = ObjectOutcome::default();
         let first =
@@ -254,7 +254,7 @@ mod tests {
     }
 
     #[test]
-    fn the_status_of_a_route_is_beside_that_of_others() {
+    fn route_status_keeps_the_entries_of_other_controllers() {
         let service = json!({ "group": "", "kind": "Service", "name": "orders" });
         let gateway =
             json!({ "group": "gateway.networking.k8s.io", "kind": "Gateway", "name": "public" });
@@ -284,7 +284,7 @@ mod tests {
             ),
             None
         );
-        // each parent is told of what concerns it
+        // Each parent gets only its own warnings.
         let missing = json!({ "group": "", "kind": "Service", "name": "ordres" });
         let both = json!({ "parentRefs": [service, gateway, missing] });
         let warning = |path: &str| ApiWarning {
@@ -297,12 +297,12 @@ mod tests {
         let warnings =
             vec![warning("spec.parentRefs[1].name"), warning("spec.rules[0].backendRefs[0].name")];
         let outcome = ObjectOutcome { warnings, ..ObjectOutcome::default() };
-        let told =
+        let reported =
             status(SourceForm::GatewayRoute, &both, &Value::Null, &outcome, Some(1), "monday")
                 .unwrap();
         let reasons = |at: usize| {
             ["Accepted", "ResolvedRefs"]
-                .map(|name| find(&told["parents"][at], name)["reason"].clone())
+                .map(|name| find(&reported["parents"][at], name)["reason"].clone())
         };
         assert_eq!(reasons(0), ["Accepted", "BackendNotFound"]);
         assert_eq!(reasons(1), ["NoMatchingParent", "BackendNotFound"]);
@@ -310,12 +310,12 @@ mod tests {
         let mut outcome = outcome;
         outcome.unresolved.parents.insert(0, "no such port".to_owned());
         let three = json!({ "parentRefs": [service, service, missing] });
-        let told =
+        let reported =
             status(SourceForm::GatewayRoute, &three, &Value::Null, &outcome, None, "").unwrap();
         let messages =
-            [0, 1, 2].map(|at| find(&told["parents"][at], "Accepted")["message"].clone());
+            [0, 1, 2].map(|at| find(&reported["parents"][at], "Accepted")["message"].clone());
         assert_eq!(messages, ["no such port", "", "spec.parentRefs[1].name"]);
-        // a parent that is not one any more loses its status
+        // A removed parent loses its status.
         let spec = json!({ "parentRefs": [gateway] });
         let last = status(
             SourceForm::GatewayRoute,

@@ -4,7 +4,7 @@
 //! a Service in another namespace applies only to clients in the route's namespace. `references.rs`
 //! has already removed unusable references.
 
-use super::translate::{callers, items, label};
+use super::route_spec::{callers, items, label};
 use serde_json::{Map, Value, json};
 
 /// The API group of `ServiceImport`, which refers to the service in all clusters.
@@ -99,10 +99,10 @@ fn translate_reference(reference: &Value, namespace: &str) -> Map<String, Value>
 
 #[cfg(test)]
 mod tests {
-    use super::super::sources::SourceKind;
     use super::super::translate::tests::object;
     use super::super::translate::{document, document_id, spec};
     use super::*;
+    use crate::kinds::SourceKind;
     use causeway_documents::check_documents;
 
     fn translated(kind: &str, given: &Value) -> Value {
@@ -230,7 +230,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_for_gateways_is_left_to_them() {
+    fn routes_for_gateways_are_ignored() {
         let of = |value: Value| value.as_object().cloned().unwrap();
         let gateway = of(json!({ "parentRefs": [{ "name": "public" }], "rules": [] }));
         assert_eq!(route(&gateway, "shop"), None);

@@ -1,25 +1,16 @@
 //! `ReferenceGrant` objects (GEP-709): which routes may use the backends of another namespace.
 
-use super::sources::{GATEWAY_API, SourceKind};
-use crate::pods::ObjectKey;
+use crate::config::GrantPolicy;
+use crate::kinds::{GATEWAY_API, SourceKind};
+use crate::list_tracker::{ListTracker, WatchResult};
+use crate::object_key::ObjectKey;
 use futures_util::stream::{BoxStream, StreamExt, pending};
 use kube::core::{ApiResource, DynamicObject, GroupVersionKind};
-use kube::runtime::watcher::{Config, Error, Event};
+use kube::runtime::watcher::{Config, Error};
 use kube::runtime::{WatchStreamExt, watcher};
 use kube::{Api, Client};
 use serde_json::Value;
 use std::collections::BTreeMap;
-use std::sync::Arc;
-
-/// Whether a backend outside its route's namespace needs a grant.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, clap::ValueEnum)]
-pub enum GrantPolicy {
-    /// No grant is needed, as the Gateway API specifies for meshes (GEP-1294).
-    #[default]
-    Ignore,
-    /// A grant in the namespace of the backend must allow the route.
-    Require,
-}
 
 /// A backend as a grant identifies it.
 pub(super) struct GrantTarget<'a> {
@@ -29,18 +20,13 @@ pub(super) struct GrantTarget<'a> {
     pub(super) name: &'a str,
 }
 
-/// The `spec` of each grant, by namespace and name.
-type GrantSpecs = BTreeMap<Arc<str>, BTreeMap<Arc<str>, Value>>;
-type GrantEvent = Result<Event<DynamicObject>, Error>;
-
 /// The grants of the Kubernetes cluster.
 #[derive(Default)]
 pub(super) struct ReferenceGrants {
     policy: GrantPolicy,
-    /// `None` until the first list is complete.
-    current: Option<GrantSpecs>,
-    /// A list in progress. It replaces `current` as a whole, so no grant is missing meanwhile.
-    listing: GrantSpecs,
+    /// The `spec` of each grant.
+    specs: BTreeMap<ObjectKey, Value>,
+    list: ListTracker,
 }
 
 impl ReferenceGrants {
@@ -49,7 +35,7 @@ impl ReferenceGrants {
     }
 
     /// The events for [`update`](Self::update); none if grants are ignored.
-    pub(super) fn watch(&self, client: Client) -> BoxStream<'static, GrantEvent> {
+    pub(super) fn watch(&self, client: Client) -> BoxStream<'static, WatchResult<DynamicObject>> {
         if self.policy == GrantPolicy::Ignore {
             return pending().boxed();
         }
@@ -59,16 +45,15 @@ impl ReferenceGrants {
         watcher(api, Config::default()).default_backoff().boxed()
     }
 
-    pub(super) fn update(&mut self, event: GrantEvent) {
+    pub(super) fn update(&mut self, event: WatchResult<DynamicObject>) {
         match event {
-            Ok(Event::Init) => self.listing.clear(),
-            Ok(Event::InitApply(grant)) => insert(&mut self.listing, &grant),
-            Ok(Event::InitDone) => self.current = Some(std::mem::take(&mut self.listing)),
-            Ok(Event::Apply(grant)) => insert(self.current.get_or_insert_default(), &grant),
-            Ok(Event::Delete(grant)) => remove(self.current.get_or_insert_default(), &grant),
+            Ok(event) => {
+                self.list.update(&mut self.specs, event, |grant| grant.data["spec"].clone())
+            }
             // Without the CRD there are no grants.
             Err(Error::InitialListFailed(kube::Error::Api(status))) if status.code == 404 => {
-                self.current = Some(GrantSpecs::new());
+                self.specs.clear();
+                self.list.is_complete = true;
             }
             Err(error) => tracing::warn!(%error, "cannot watch ReferenceGrants, retrying"),
         }
@@ -96,21 +81,8 @@ impl ReferenceGrants {
             let entries = |field: &str| spec[field].as_array().into_iter().flatten();
             entries("from").any(is_route) && entries("to").any(is_backend)
         };
-        let grants = self.current.as_ref()?.get(to.namespace);
-        Some(grants.is_some_and(|grants| grants.values().any(allows)))
-    }
-}
-
-fn insert(specs: &mut GrantSpecs, grant: &DynamicObject) {
-    let ObjectKey { namespace, name } = ObjectKey::of(&grant.metadata);
-    specs.entry(namespace).or_default().insert(name, grant.data["spec"].clone());
-}
-
-fn remove(specs: &mut GrantSpecs, grant: &DynamicObject) {
-    let ObjectKey { namespace, name } = ObjectKey::of(&grant.metadata);
-    let Some(grants) = specs.get_mut(&namespace) else { return };
-    grants.remove(&name);
-    if grants.is_empty() {
-        specs.remove(&namespace);
+        let from_namespace = self.specs.range(ObjectKey::new(to.namespace, "")..);
+        let mut grants = from_namespace.take_while(|(key, _)| *key.namespace == *to.namespace);
+        self.list.is_complete.then(|| grants.any(|(_, spec)| allows(spec)))
     }
 }

@@ -3,7 +3,6 @@
 
 use super::translate::DocumentId;
 use crate::install_scope::{FIELD_MANAGER, InstallScope};
-use anyhow::Result;
 use k8s_openapi::api::core::v1::ConfigMap;
 use kube::Client;
 use kube::api::{Patch, PatchParams};
@@ -27,7 +26,7 @@ impl OwnershipRecord {
         Self { client, install, cached: None }
     }
 
-    pub(super) async fn read(&mut self) -> Result<DocumentOrigins> {
+    pub(super) async fn read(&mut self) -> kube::Result<DocumentOrigins> {
         if let Some(cached) = &self.cached {
             return Ok(cached.clone());
         }
@@ -41,7 +40,7 @@ impl OwnershipRecord {
     }
 
     /// Writes the record if it has changed.
-    pub(super) async fn write(&mut self, origins: DocumentOrigins) -> Result<()> {
+    pub(super) async fn write(&mut self, origins: DocumentOrigins) -> kube::Result<()> {
         if self.cached.as_ref() == Some(&origins) {
             return Ok(());
         }
@@ -75,7 +74,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_is_written_is_read_back() {
+    fn the_record_round_trips() {
         let id =
             |kind: &str, name: &str| DocumentId { kind: kind.to_owned(), name: name.to_owned() };
         let origins = DocumentOrigins::from([

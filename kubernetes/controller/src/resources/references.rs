@@ -9,9 +9,11 @@ mod tests;
 
 use super::gateway_api::{MULTICLUSTER, is_parent, percent};
 use super::grants::{GrantTarget, ReferenceGrants};
-use super::sources::{SourceForm, SourceKind};
-use super::translate::{ObjectRejection, items};
-use crate::pods::{DeclaredServices, ObjectKey};
+use super::route_spec::items;
+use super::translate::ObjectRejection;
+use crate::kinds::{SourceForm, SourceKind};
+use crate::object_key::ObjectKey;
+use crate::pods::DeclaredServices;
 use serde_json::{Value, json};
 use std::collections::BTreeMap;
 
@@ -51,12 +53,12 @@ impl RouteResolver<'_> {
     pub(super) fn resolve(&self, spec: &Value) -> Result<ResolvedRoute, NotListedError> {
         let (mut spec, mut unresolved) = (spec.clone(), UnresolvedRefs::default());
         if self.source.form == SourceForm::GatewayRoute
-            && let Some(Value::Array(resolve_parents)) = spec.get_mut("parentRefs")
+            && let Some(Value::Array(parents)) = spec.get_mut("parentRefs")
         {
-            unresolved.parents = self.resolve_parents(resolve_parents)?;
+            unresolved.parents = self.resolve_parents(parents)?;
         }
-        for resolve_rule in items(spec.get_mut("rules")) {
-            self.resolve_rule(resolve_rule, &mut unresolved.backend)?;
+        for rule in items(spec.get_mut("rules")) {
+            self.resolve_rule(rule, &mut unresolved.backend)?;
         }
         Ok(ResolvedRoute { spec, unresolved })
     }
@@ -64,10 +66,10 @@ impl RouteResolver<'_> {
     /// Replaces port names by numbers, and removes the parents that have no such port.
     fn resolve_parents(
         &self,
-        resolve_parents: &mut Vec<Value>,
+        parents: &mut Vec<Value>,
     ) -> Result<BTreeMap<usize, String>, NotListedError> {
         let mut unresolved = BTreeMap::new();
-        let services = std::mem::take(resolve_parents).into_iter().filter(is_parent);
+        let services = std::mem::take(parents).into_iter().filter(is_parent);
         for (index, mut parent) in services.enumerate() {
             if let Some(name) = parent["sectionName"].as_str() {
                 match self.named_port(&parent, name, self.services.ok_or(NotListedError)?) {
@@ -78,7 +80,7 @@ impl RouteResolver<'_> {
                     }
                 }
             }
-            resolve_parents.push(parent);
+            parents.push(parent);
         }
         Ok(unresolved)
     }
@@ -90,7 +92,7 @@ impl RouteResolver<'_> {
         all: &DeclaredServices,
     ) -> Result<u16, String> {
         let GrantTarget { namespace, name, .. } = self.target(parent);
-        let key = ObjectKey { namespace: namespace.into(), name: name.into() };
+        let key = ObjectKey::new(namespace, name);
         let service = format!("Service {namespace}/{name}");
         let Some(ports) = all.get(&key).map(|service| &service.port_names) else {
             return Err(format!("sectionName {port}: this cluster has no {service}; use port"));
@@ -114,11 +116,11 @@ impl RouteResolver<'_> {
     /// Removes unusable backends and fails their share of the requests.
     fn resolve_rule(
         &self,
-        resolve_rule: &mut Value,
+        rule: &mut Value,
         problem: &mut FirstProblem,
     ) -> Result<(), NotListedError> {
-        let mut failing = if self.resolve_filters(resolve_rule, problem)? { 0.0 } else { 100.0 };
-        if let Some(Value::Array(backends)) = resolve_rule.get_mut("backendRefs") {
+        let mut failing = if self.resolve_filters(rule, problem)? { 0.0 } else { 100.0 };
+        if let Some(Value::Array(backends)) = rule.get_mut("backendRefs") {
             let (count, total) = (backends.len(), weight(backends));
             for mut backend in std::mem::take(backends) {
                 if self.is_usable(&backend, problem)?
@@ -140,7 +142,7 @@ impl RouteResolver<'_> {
             }
         }
         if failing > 0.0 {
-            self.fail(resolve_rule, failing);
+            self.fail(rule, failing);
         }
         Ok(())
     }
@@ -151,9 +153,9 @@ impl RouteResolver<'_> {
         owner: &mut Value,
         problem: &mut FirstProblem,
     ) -> Result<bool, NotListedError> {
-        let Some(Value::Array(resolve_filters)) = owner.get_mut("filters") else { return Ok(true) };
+        let Some(Value::Array(filters)) = owner.get_mut("filters") else { return Ok(true) };
         let mut may_pass = true;
-        for filter in std::mem::take(resolve_filters) {
+        for filter in std::mem::take(filters) {
             if let Some(kind @ ("ExtensionRef" | "ExternalAuth")) = filter["type"].as_str() {
                 let message = format!("{kind} filters are not supported: remove the filter");
                 problem.get_or_insert(ObjectRejection::new("invalid-kind", message));
@@ -162,7 +164,7 @@ impl RouteResolver<'_> {
             }
             let mirror = filter.pointer("/requestMirror/backendRef");
             if mirror.map_or(Ok(true), |backend| self.is_usable(backend, problem))? {
-                resolve_filters.push(filter);
+                filters.push(filter);
             }
         }
         Ok(may_pass)
@@ -206,18 +208,16 @@ impl RouteResolver<'_> {
     }
 
     /// Fails `percent` of the requests of a rule.
-    fn fail(&self, resolve_rule: &mut Value, percent: f64) {
+    fn fail(&self, rule: &mut Value, percent: f64) {
         let abort = match self.source.kind {
             "GRPCRoute" => json!({ "percent": percent, "grpcStatus": "unavailable" }),
             _ => json!({ "percent": percent, "statusCode": 500 }),
         };
-        let Some(resolve_rule) = resolve_rule.as_object_mut() else { return };
-        if let Value::Array(resolve_filters) =
-            resolve_rule.entry("filters").or_insert_with(|| json!([]))
-        {
+        let Some(rule) = rule.as_object_mut() else { return };
+        if let Value::Array(filters) = rule.entry("filters").or_insert_with(|| json!([])) {
             // A rule can have only one such filter.
-            resolve_filters.retain(|filter| filter.get("faultInjection").is_none());
-            resolve_filters.push(json!({ "faultInjection": { "abort": abort } }));
+            filters.retain(|filter| filter.get("faultInjection").is_none());
+            filters.push(json!({ "faultInjection": { "abort": abort } }));
         }
     }
 }

@@ -1,11 +1,11 @@
 //! Syncs Kubernetes Services and their ports to the registry.
 
-use super::sources::SourceForm;
 use super::translate::{DocumentId, ObjectRejection};
 use super::{KubeObjectId, ResourceReconciler, SERVICE, SOURCES, TrackedObject};
-use crate::assignments::DeclaredSnapshot;
-use crate::imports::ExportConflicts;
-use crate::pods::{DeclaredServices, ObjectKey};
+use crate::clusterset::ExportConflicts;
+use crate::kinds::SourceForm;
+use crate::object_key::ObjectKey;
+use crate::pods::{DeclaredServices, DeclaredSnapshot};
 use kube::core::DynamicObject;
 use serde_json::json;
 use tokio::time::Instant;
@@ -44,10 +44,7 @@ impl ResourceReconciler {
 
     /// Whether a document belongs to an existing Service, in the mesh or not.
     pub(super) fn is_known_service(&self, id: &DocumentId) -> bool {
-        let key = id
-            .name
-            .split_once('.')
-            .map(|(name, namespace)| ObjectKey { namespace: namespace.into(), name: name.into() });
+        let key = ObjectKey::from_service_name(&id.name);
         let services = self.services.as_ref().filter(|_| id.kind == SERVICE.kind);
         services.zip(key).is_some_and(|(services, key)| services.contains_key(&key))
     }

@@ -4,14 +4,13 @@
 //! control over others.
 
 use super::gateway_api;
-use super::sources::{SourceForm, SourceKind};
-use crate::attestor;
+use super::route_spec::{callers, items, label};
+use crate::install_scope::{POD_ATTESTOR, PROXY_ATTESTOR};
+use crate::kinds::{SourceForm, SourceKind};
 use causeway_api::API_VERSION;
 use kube::ResourceExt;
 use kube::core::DynamicObject;
 use serde_json::{Map, Value, json};
-use sha2::{Digest, Sha256};
-use std::borrow::Cow;
 
 /// A document of the registry, by kind and name.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -53,19 +52,6 @@ pub(crate) fn document_id(source: &SourceKind, object: &DynamicObject) -> Docume
         (_, Some(namespace)) => format!("{name}.{namespace}"),
     };
     DocumentId { kind: kind.to_owned(), name }
-}
-
-/// Shortens a route or rule name to one DNS label, leaving room for a suffix. Kubernetes names may
-/// have dots and 253 characters.
-pub(super) fn label(name: &str) -> Cow<'_, str> {
-    const MAX_LENGTH: usize = 58;
-    if name.len() <= MAX_LENGTH && !name.contains('.') {
-        return name.into();
-    }
-    let digest = Sha256::digest(name.as_bytes());
-    let digest = data_encoding::HEXLOWER.encode(digest.get(..5).unwrap_or_default());
-    let start: String = name.chars().take(MAX_LENGTH - digest.len() - 1).collect();
-    format!("{}-{digest}", start.replace('.', "-")).into()
 }
 
 /// The document's `spec`; `None` if the object is meant for another controller.
@@ -119,7 +105,7 @@ fn causeway_spec(
         }
         // The Secret is read when the link is applied.
         "Link" => drop(spec.remove("invitation")),
-        "Attestor" if name == attestor::POD_ATTESTOR || name == attestor::PROXY_ATTESTOR => {
+        "Attestor" if name == POD_ATTESTOR || name == PROXY_ATTESTOR => {
             let message =
                 format!("the attestor name {name} is reserved by Causeway: choose another name");
             return Err(ObjectRejection::new("name-reserved", message));
@@ -136,10 +122,6 @@ enum AllowedNamespaces {
     Own,
     /// Those in any namespace.
     Any,
-}
-
-pub(super) fn items(list: Option<&mut Value>) -> impl Iterator<Item = &mut Value> {
-    list.and_then(Value::as_array_mut).into_iter().flatten()
 }
 
 /// Qualifies the mirror backends in the filters of a rule or backend.
@@ -169,11 +151,6 @@ fn restrict_to_own_callers(parent: &mut Value, namespace: &str) -> Result<(), Ob
         return Err(ObjectRejection::new("other-namespace", message));
     }
     Ok(())
-}
-
-/// The `from` value for all clients in a namespace.
-pub(super) fn callers(namespace: &str) -> Value {
-    json!([{ "namespace": namespace }])
 }
 
 fn qualify_reference(
@@ -238,7 +215,7 @@ pub(crate) mod tests {
     }
 
     #[test]
-    fn names_of_services_are_those_of_the_namespace() {
+    fn service_names_are_qualified_with_the_namespace() {
         for service in ["payments", "payments.shop"] {
             let policy =
                 translated("AccessPolicy", Some("shop"), "callers", &json!({ "service": service }))
@@ -259,7 +236,7 @@ pub(crate) mod tests {
     }
 
     #[test]
-    fn a_route_may_lead_to_other_namespaces_but_not_be_for_their_services() {
+    fn a_route_for_another_namespace_applies_only_to_its_own_clients() {
         let mirror = json!({
             "type": "RequestMirror", "requestMirror": { "backendRef": { "name": "copy" } }
         });
@@ -327,8 +304,8 @@ pub(crate) mod tests {
             (&link["metadata"]["name"], &link["spec"]),
             (&json!("iad"), &json!({ "paused": true }))
         );
-        let causeway_spec = translated("Attestor", None, "kubernetes", &json!({})).unwrap_err();
-        assert_eq!(causeway_spec.reason, "name-reserved");
+        let rejection = translated("Attestor", None, "kubernetes", &json!({})).unwrap_err();
+        assert_eq!(rejection.reason, "name-reserved");
         let export = translated("ServiceExport", Some("shop"), "orders", &Value::Null).unwrap();
         assert_eq!(
             (&export["kind"], &export["metadata"]["name"], &export["spec"]),

@@ -171,7 +171,7 @@ mod tests {
     }
 
     #[test]
-    fn callers_can_be_of_two_at_once() {
+    fn client_matches_can_be_intersected() {
         let caller = |text: &str| principal(text, &IstioSettings::default()).unwrap();
         let (shop, web) = (caller("cluster.local/ns/shop/*"), caller("*/sa/web"));
         assert_eq!(intersect(&shop, &web), Ok(Some(caller("cluster.local/ns/shop/sa/web"))));

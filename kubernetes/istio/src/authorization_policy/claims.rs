@@ -72,7 +72,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn values_of_one_name_hold_together() {
+    fn conditions_on_one_claim_are_combined() {
         let mut all = RequiredValues::new();
         assert!(
             add(&mut all, "iss", &["*"])
@@ -103,7 +103,7 @@ mod tests {
     }
 
     #[test]
-    fn claims_inside_of_others_have_brackets() {
+    fn nested_claims_use_brackets() {
         let rows = [
             ("[iss]", Some("iss")),
             ("[a][b]", Some("a[b]")),

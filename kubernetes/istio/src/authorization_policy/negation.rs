@@ -33,7 +33,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn one_negation_has_a_remainder() {
+    fn a_single_negation_can_be_inverted() {
         let of = |rules: &[Value]| {
             let rules: Vec<(String, Value)> =
                 rules.iter().map(|rule| (String::new(), rule.clone())).collect();

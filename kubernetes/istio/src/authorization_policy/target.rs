@@ -157,7 +157,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn targets_meet_where_a_service_can_be_in_both() {
+    fn targets_overlap_if_a_service_can_match_both() {
         let services = |names: &[&str]| {
             IstioPolicyTarget::Services(names.iter().map(|name| name.parse().unwrap()).collect())
         };

@@ -60,7 +60,7 @@ fn an_empty_policy_allows_nothing_and_an_empty_rule_everything() {
 }
 
 #[test]
-fn rules_say_who_what_and_when() {
+fn from_to_and_when_are_converted() {
     let source = |source: Value| json!([{ "from": [{ "source": source }] }]);
     let operation = |operation: Value| json!([{ "to": [{ "operation": operation }] }]);
     let rows = [
@@ -124,7 +124,7 @@ fn rules_say_who_what_and_when() {
 }
 
 #[test]
-fn a_prefix_of_letters_is_allowed_less_and_never_denied_less() {
+fn a_partial_segment_prefix_never_widens_access() {
     let spec = |action: &str| {
         json!({
             "action": action, "rules": [{ "to": [{ "operation": { "paths": ["/info*"] } }] }]
@@ -141,7 +141,7 @@ fn a_prefix_of_letters_is_allowed_less_and_never_denied_less() {
 }
 
 #[test]
-fn who_is_not_denied_may_call_unless_another_policy_says_who_may() {
+fn deny_policies_allow_others_unless_an_allow_policy_exists() {
     let deny = json!({
         "action": "DENY", "rules": [{ "from": [{ "source": { "namespaces": ["dev"] } }] }]
     });
@@ -175,7 +175,7 @@ fn who_is_not_denied_may_call_unless_another_policy_says_who_may() {
     // for others
     let others = [policy("a", &of("pay", allow.clone())), policy("d", &of("orders", deny.clone()))];
     assert_eq!(shown(&converted(&others))[1], json!(["d", "orders.shop", open]));
-    // what allows cannot be converted: nothing is opened for that
+    // The allow policy cannot be converted, so nothing is opened.
     let unclear = [policy("a", &of("unknown", allow)), policy("d", &deny)];
     assert_eq!(shown(&converted(&unclear)), [json!(null); 0]);
 }
@@ -194,7 +194,7 @@ fn denying_all_but_some_is_allowing_those() {
 }
 
 #[test]
-fn tokens_count_whose_issuer_is_known() {
+fn claims_need_a_known_issuer() {
     let rule = json!({
         "from": [
             { "source": { "requestPrincipals": ["https://a.org/ann"] } },
@@ -222,7 +222,7 @@ fn tokens_count_whose_issuer_is_known() {
 }
 
 #[test]
-fn what_no_access_policy_can_say_is_refused_as_a_whole() {
+fn an_unconvertible_policy_is_refused_as_a_whole() {
     let good = json!({ "from": [{ "source": { "namespaces": ["web"] } }] });
     let rows = [
         (
@@ -288,7 +288,7 @@ fn policies_of_the_root_namespace_are_for_all() {
 }
 
 #[test]
-fn a_cluster_is_only_that_of_callers_who_are_allowed() {
+fn the_cluster_setting_restricts_only_allow_rules() {
     let rules = json!([{ "from": [{ "source": { "namespaces": ["web"] } }] }]);
     let policies = [
         policy("a", &json!({ "rules": rules })),
@@ -318,7 +318,7 @@ fn a_policy_for_a_gateway_of_the_mesh_opens_nothing() {
 }
 
 #[test]
-fn a_dry_run_stays_one() {
+fn dry_run_mode_is_kept() {
     let mut tried = policy("a", &json!({}));
     tried["metadata"]["annotations"] = json!({ "istio.io/dry-run": "true" });
     assert_eq!(converted(&[tried]).documents[0].spec["mode"], "dry-run");

@@ -63,6 +63,14 @@ pub(super) struct MatchCondition {
     pub(super) exceptions: Vec<MatchException>,
 }
 
+/// What a rule does with a path prefix.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum PrefixUse {
+    Match,
+    /// It also replaces the prefix, which must then match whole segments.
+    Rewrite,
+}
+
 /// An Istio `StringMatch`.
 #[derive(Clone, Copy, Debug, PartialEq)]
 enum IstioStringMatch<'a> {
@@ -73,11 +81,11 @@ enum IstioStringMatch<'a> {
 }
 
 /// Converts the match at `path`. It may need several conditions, or none if it applies only to
-/// ingress gateways. If the rule `rewrites` the path, prefixes match whole segments.
+/// ingress gateways.
 pub(super) fn conditions(
     value: &Value,
     path: &str,
-    rewrites: bool,
+    prefixes: PrefixUse,
     findings: &mut ObjectFindings<'_>,
 ) -> Vec<MatchCondition> {
     let mut fields = UnreadFields::new(value, path, findings);
@@ -96,7 +104,7 @@ pub(super) fn conditions(
     let without = self::headers(&mut fields, "withoutHeaders", findings);
     let query = query(&mut fields, findings);
     let methods = methods(&mut fields, findings);
-    let paths = paths(&mut fields, rewrites, findings);
+    let paths = paths(&mut fields, prefixes, findings);
     for (name, path, value) in fields.rest() {
         match name {
             "name" | "statPrefix" => {
@@ -127,14 +135,14 @@ type PathAlternative = (Option<PathSet>, Option<AbsolutePath>);
 
 fn paths(
     fields: &mut UnreadFields<'_>,
-    rewrites: bool,
+    prefixes: PrefixUse,
     findings: &mut ObjectFindings<'_>,
 ) -> Vec<PathAlternative> {
     let (path, ignore_case) = (fields.path_of("uri"), fields.flag("ignoreUriCase", findings));
     let Some(value) = fields.take("uri") else { return vec![(None, None)] };
     let text = text(value, &path, findings);
     if let IstioStringMatch::Prefix(prefix) = text
-        && rewrites
+        && prefixes == PrefixUse::Rewrite
         && !prefix.ends_with('/')
     {
         let text = format!(
@@ -143,7 +151,7 @@ fn paths(
         );
         findings.note(&path, value, text);
     }
-    alternatives(text, ignore_case, rewrites).unwrap_or_else(|mistake| {
+    alternatives(text, ignore_case, prefixes).unwrap_or_else(|mistake| {
         findings.refuse(&path, value, mistake);
         Vec::new()
     })
@@ -153,8 +161,9 @@ fn paths(
 fn alternatives(
     text: IstioStringMatch<'_>,
     ignore_case: bool,
-    rewrites: bool,
+    prefixes: PrefixUse,
 ) -> Result<Vec<PathAlternative>, String> {
+    let rewrites = prefixes == PrefixUse::Rewrite;
     let case = if ignore_case { "(?i)" } else { "" };
     let one = |paths| Ok(vec![(Some(paths), None)]);
     match text {

@@ -1,7 +1,7 @@
 //! Converts a rule's request and response actions to route filters.
 
-use super::backend::backend;
 use super::condition::{MatchCondition, MatchException};
+use super::destination::to_backend;
 use super::paths::PathSet;
 use super::retry::span;
 use crate::ConversionContext;
@@ -47,7 +47,11 @@ impl FilterBuilder {
                 let pairs = given.fields(action, findings).into_iter().flat_map(UnreadFields::rest);
                 modifier.push((
                     action,
-                    pairs.filter_map(|pair| self.header(side, pair, findings)).collect(),
+                    pairs
+                        .filter_map(|(name, path, value)| {
+                            self.header(side, name, &path, value, findings)
+                        })
+                        .collect(),
                 ));
             }
             given.refuse_rest("unknown field", findings);
@@ -61,7 +65,7 @@ impl FilterBuilder {
                      header that you set or add",
                 );
             }
-            self.modify(filter, (&path, value), modifier, findings);
+            self.modify(filter, &path, value, modifier, findings);
         }
         fields.refuse_rest("unknown field", findings);
     }
@@ -70,7 +74,8 @@ impl FilterBuilder {
     fn modify(
         &mut self,
         filter: &'static str,
-        (path, value): (&str, &Value),
+        path: &str,
+        value: &Value,
         modifier: Vec<(&str, Vec<Value>)>,
         findings: &mut ObjectFindings<'_>,
     ) {
@@ -90,13 +95,15 @@ impl FilterBuilder {
     fn header(
         &mut self,
         side: &str,
-        (name, path, value): (&str, String, &Value),
+        name: &str,
+        path: &str,
+        value: &Value,
         findings: &mut ObjectFindings<'_>,
     ) -> Option<Value> {
         let text = value.as_str().unwrap_or_default();
         if text.contains('%') {
             findings.refuse(
-                &path,
+                path,
                 value,
                 "routes can only set fixed values: let the application set this header",
             );
@@ -295,7 +302,8 @@ impl FilterBuilder {
     pub(super) fn mirrors(
         &mut self,
         fields: &mut UnreadFields<'_>,
-        origin: (&str, &ConversionContext<'_>),
+        namespace: &str,
+        context: &ConversionContext<'_>,
         findings: &mut ObjectFindings<'_>,
     ) {
         let mut mirrors = Vec::new();
@@ -318,7 +326,7 @@ impl FilterBuilder {
             item.refuse_rest("unknown field", findings);
         }
         for (path, value, share) in mirrors {
-            if let Some((mirror, _)) = backend(value, &path, origin, findings) {
+            if let Some((mirror, _)) = to_backend(value, &path, namespace, context, findings) {
                 let percent = share.unwrap_or_else(|| json!(100));
                 let filter =
                     json!({ "requestMirror": { "backendRef": mirror, "percent": percent } });

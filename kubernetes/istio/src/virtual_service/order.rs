@@ -202,8 +202,8 @@ mod tests {
     use proptest::prelude::*;
     use serde_json::{Value, json};
 
-    /// What `arrange` makes of `conditions`, as a route. Each rule redirects to a host that tells
-    /// its place.
+    /// What `arrange` makes of `conditions`, as a route. Each rule redirects to a host named
+    /// after its index.
     fn compiled(conditions: &[(usize, MatchCondition)]) -> Option<RouteTable> {
         let groups = arrange(conditions)?;
         let rule = |group: &MatchGroup| {
@@ -220,7 +220,7 @@ mod tests {
         Some(RouteTable::compile(&service, 80, &[source]).unwrap())
     }
 
-    /// The place of the rule that a request gets.
+    /// The index of the rule that matches a request.
     fn chosen(routes: &RouteTable, parts: &Parts) -> Option<usize> {
         let redirect = routes.match_request(parts)?.redirect(parts).unwrap().unwrap();
         let location = redirect.location.to_str().unwrap().to_owned();

@@ -126,7 +126,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_two_sets_share_is_known() {
+    fn path_sets_are_intersected() {
         let path = |text: &str| text.parse().unwrap();
         let (below, longer) =
             (|text| PathSet::Below(path(text)), |text| PathSet::Longer(path(text)));

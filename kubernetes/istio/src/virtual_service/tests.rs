@@ -94,7 +94,7 @@ fn requests_without_a_header_are_those_that_no_earlier_rule_takes() {
     let expected =
         [json!(["new", new, null]), json!(["old", null, null]), json!([null, null, null])];
     assert_eq!(named(rules(&json!([guarded, led(json!({ "name": "new" }))]))), expected);
-    // and where no rule follows, nobody takes the others
+    // Without a later rule, the other requests match nothing.
     let nobody = json!([{ "faultInjection": { "abort": { "statusCode": 404 } } }]);
     assert_eq!(
         named(rules(&json!([guarded]))),
@@ -173,7 +173,7 @@ fn actions_are_filters() {
 }
 
 #[test]
-fn limits_of_time_and_tries() {
+fn timeouts_and_retries_are_converted() {
     let rows = [
         (json!({ "timeout": "1.5s" }), json!({ "request": "1s500ms" }), json!(null)),
         (json!({ "timeout": "0s" }), json!(null), json!(null)),
@@ -294,7 +294,7 @@ fn rules_for_one_port_are_a_route_for_it() {
 }
 
 #[test]
-fn what_would_send_requests_elsewhere_is_refused() {
+fn unsupported_fields_that_change_routing_are_refused() {
     let rows = [
         (led(json!({ "match": [{ "sourceLabels": { "app": "web" } }] })), "match[0].sourceLabels"),
         (led(json!({ "match": [{ "authority": { "exact": "a" } }] })), "match[0].authority"),
@@ -331,7 +331,7 @@ fn what_would_send_requests_elsewhere_is_refused() {
 }
 
 #[test]
-fn what_changes_nothing_else_is_left_out() {
+fn harmless_unsupported_fields_are_left_out() {
     let cors =
         json!({ "allowOrigins": [{ "regex": ".*" }, { "exact": "https://a.b" }], "maxAge": "24h" });
     let conversion = converted(&json!([led(json!({ "corsPolicy": cors }))]));

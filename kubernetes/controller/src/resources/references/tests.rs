@@ -1,7 +1,7 @@
-use super::super::grants::GrantPolicy;
 use super::super::translate::tests::object;
 use super::super::translate::{document, document_id, spec};
 use super::*;
+use crate::config::GrantPolicy;
 use crate::pods::DeclaredService;
 use causeway_documents::check_documents;
 use kube::core::DynamicObject;

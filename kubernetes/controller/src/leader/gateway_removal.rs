@@ -3,8 +3,7 @@
 
 use crate::admin::GatewayAdminApi;
 use crate::install_scope::InstallScope;
-use crate::leader::{LeaderContext, Reconcile};
-use anyhow::Result;
+use crate::reconcile::{LeaderContext, Reconcile, ReconcileError};
 use causeway_api::GatewayDetail;
 use http::Method;
 use k8s_openapi::api::core::v1::Pod;
@@ -15,7 +14,7 @@ use std::collections::BTreeSet;
 const LOG_TARGET: &str = "causeway_controller::members";
 
 /// How long a gateway without a pod must be unresponsive before it is removed.
-const MIN_SILENCE_MS: u64 = 10_000;
+const MIN_UNRESPONSIVE_MS: u64 = 10_000;
 
 pub(crate) struct GatewayRemovalReconciler {
     client: Client,
@@ -34,14 +33,15 @@ impl GatewayRemovalReconciler {
 
 /// The `gateways` that will not return, given the existing `pods`. With persistent storage, a
 /// gateway without a pod may still return.
-fn old<'a>(
+fn gone_gateways<'a>(
     gateways: &'a [GatewayDetail],
     pods: &BTreeSet<String>,
     persistent: bool,
 ) -> Vec<&'a str> {
     let is_dead = |gateway: &GatewayDetail| gateway.alive == Some(false);
-    let is_silent =
-        |gateway: &GatewayDetail| gateway.heard_ms_ago.is_none_or(|silent| silent > MIN_SILENCE_MS);
+    let is_unresponsive = |gateway: &GatewayDetail| {
+        gateway.heard_ms_ago.is_none_or(|silent| silent > MIN_UNRESPONSIVE_MS)
+    };
     let is_replaced = |old: &GatewayDetail| {
         let same = |other: &&GatewayDetail| {
             other.name == old.name && other.node != old.node && other.alive != Some(false)
@@ -54,13 +54,14 @@ fn old<'a>(
     // While its vote is missing, one more failure could cost the quorum.
     let is_gone = |gateway: &&GatewayDetail| {
         is_dead(gateway)
-            && (is_replaced(gateway) || (!persistent && has_no_pod(gateway) && is_silent(gateway)))
+            && (is_replaced(gateway)
+                || (!persistent && has_no_pod(gateway) && is_unresponsive(gateway)))
     };
     gateways.iter().filter(is_gone).map(|gateway| gateway.node.as_str()).collect()
 }
 
 impl Reconcile for GatewayRemovalReconciler {
-    async fn reconcile(&mut self) -> Result<()> {
+    async fn reconcile(&mut self) -> Result<(), ReconcileError> {
         let gateways: Vec<GatewayDetail> = self.admin.get("/v1/gateways").await?;
         if gateways.iter().all(|gateway| gateway.alive != Some(false)) {
             return Ok(());
@@ -68,7 +69,7 @@ impl Reconcile for GatewayRemovalReconciler {
         let pods =
             self.install.api::<Pod>(&self.client).list_metadata(&ListParams::default()).await?;
         let pods = pods.items.iter().map(ResourceExt::name_any).collect();
-        for node in old(&gateways, &pods, self.persistent) {
+        for node in gone_gateways(&gateways, &pods, self.persistent) {
             self.admin.send(Method::DELETE, &format!("/v1/gateways/{node}"), Vec::new()).await?;
             tracing::info!(
                 target: LOG_TARGET,
@@ -81,29 +82,12 @@ impl Reconcile for GatewayRemovalReconciler {
 }
 
 #[cfg(test)]
-pub(crate) mod tests {
+mod tests {
     use super::*;
-    use serde_json::json;
-
-    pub(crate) fn gateway(
-        node: &str,
-        name: &str,
-        alive: Option<bool>,
-        silent: u64,
-    ) -> GatewayDetail {
-        serde_json::from_value(json!({
-            "node": node, "name": name, "role": "gateway", "registry": "voter", "region": "r",
-            "zone": "z",
-            "cluster_addrs": [], "link_addrs": [], "alive": alive, "rtt_us": null,
-            "draining": false, "lag": null,
-            "attached": null, "packets_per_second": null, "release": null, "up_seconds": null,
-            "heard_ms_ago": silent,
-        }))
-        .unwrap()
-    }
+    use crate::admin::tests::gateway;
 
     #[test]
-    fn only_who_cannot_come_back_is_removed() {
+    fn only_gateways_that_cannot_return_are_removed() {
         let gateways = [
             gateway("1", "gw-0", None, 0),
             gateway("2", "gw-1", Some(false), 60_000),
@@ -114,10 +98,10 @@ pub(crate) mod tests {
         ];
         let pods = ["gw-0", "gw-1", "gw-2"].map(str::to_owned).into();
         assert_eq!(
-            old(&gateways, &pods, false),
+            gone_gateways(&gateways, &pods, false),
             ["2", "5"],
             "gw-2 has a pod, which may be starting"
         );
-        assert_eq!(old(&gateways, &pods, true), ["2"]);
+        assert_eq!(gone_gateways(&gateways, &pods, true), ["2"]);
     }
 }

@@ -1,10 +1,8 @@
 //! Authorizes the proxies to serve exported Services on behalf of pods without sidecars.
 
 use crate::admin::GatewayAdminApi;
-use crate::attestor::{POD_ATTESTOR, PROXY_ATTESTOR};
-use crate::install_scope::InstallScope;
-use crate::leader::LeaderContext;
-use anyhow::Result;
+use crate::install_scope::{InstallScope, POD_ATTESTOR, PROXY_ATTESTOR};
+use crate::reconcile::{LeaderContext, ReconcileError};
 use causeway_api::{API_VERSION, ApplyResponse, ResourceDocument};
 use http::Method;
 use serde_json::{Value, json};
@@ -37,7 +35,10 @@ impl ProxyAdmission {
     }
 
     /// Allows the proxies to serve exactly these `services`.
-    pub(crate) async fn admit(&mut self, services: &BTreeSet<String>) -> Result<()> {
+    pub(crate) async fn admit(
+        &mut self,
+        services: &BTreeSet<String>,
+    ) -> Result<(), ReconcileError> {
         if self
             .admitted
             .as_ref()

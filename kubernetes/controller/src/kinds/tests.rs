@@ -3,7 +3,7 @@
 //! They are committed in `deploy/helm/causeway/definitions.yaml`. After a schema change, regenerate
 //! the file: `UPDATE_GOLDEN=1 cargo test -p causeway-controller definitions`.
 
-use crate::resources::SourceKind;
+use super::SourceKind;
 use causeway_api::KindInfo;
 use causeway_documents::kinds;
 use serde_json::{Map, Value, json};
@@ -179,7 +179,7 @@ fn definition(info: &KindInfo) -> Value {
 }
 
 #[test]
-fn definitions_are_as_documents_are() {
+fn definitions_match_the_document_schemas() {
     // Services use the Kubernetes kind.
     let infos = kinds().into_iter().filter(|info| info.name != "Service");
     let made: Vec<Value> = infos.map(|info| definition(&info)).collect();

@@ -27,7 +27,7 @@ pub(crate) enum SourceForm {
 
 /// The API group of Causeway's own kinds.
 const GROUP: &str = "causeway.mesh";
-pub(super) const GATEWAY_API: &str = "gateway.networking.k8s.io";
+pub(crate) const GATEWAY_API: &str = "gateway.networking.k8s.io";
 
 /// Exports the Service of the same name to some clusters, or to all.
 pub(crate) const EXPORT: SourceKind = causeway_kind("Export", "exports");
@@ -88,3 +88,6 @@ impl SourceKind {
         ApiResource::from_gvk_with_plural(&kind, self.plural)
     }
 }
+
+#[cfg(test)]
+mod tests;

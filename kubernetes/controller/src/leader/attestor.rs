@@ -2,16 +2,14 @@
 //! current signing keys.
 
 use crate::admin::GatewayAdminApi;
-use crate::leader::{LeaderContext, Reconcile};
-use anyhow::{Context, Result};
+use crate::install_scope::POD_ATTESTOR;
+use crate::reconcile::{LeaderContext, Reconcile, ReconcileError};
 use causeway_api::{API_VERSION, ApplyResponse};
-use http::{Method, Request};
+use http::{Method, Request, Uri};
 use kube::Client;
 use serde_json::{Value, json};
 
-/// Registry names of the attestors for pods and for proxies.
-pub(crate) const POD_ATTESTOR: &str = "kubernetes";
-pub(crate) const PROXY_ATTESTOR: &str = "kubernetes-proxy";
+const LOG_TARGET: &str = "causeway_controller::attestor";
 
 pub(crate) struct AttestorReconciler {
     client: Client,
@@ -30,21 +28,17 @@ impl AttestorReconciler {
         }
     }
 
-    async fn fetch_json(&self, path: &str) -> Result<Value> {
-        let request = Request::get(path).body(Vec::new())?;
-        self.client
-            .request(request)
-            .await
-            .with_context(|| format!("fetching {path} from the API server"))
+    async fn fetch_json(&self, path: &'static str) -> Result<Value, ReconcileError> {
+        let mut request = Request::new(Vec::new());
+        *request.uri_mut() = Uri::from_static(path);
+        self.client.request(request).await.map_err(|source| ReconcileError::Fetch { path, source })
     }
 }
 
 impl Reconcile for AttestorReconciler {
-    async fn reconcile(&mut self) -> Result<()> {
+    async fn reconcile(&mut self) -> Result<(), ReconcileError> {
         let discovery = self.fetch_json("/.well-known/openid-configuration").await?;
-        let issuer = discovery["issuer"]
-            .as_str()
-            .context("the API server's OIDC discovery document has no issuer")?;
+        let issuer = discovery["issuer"].as_str().ok_or(ReconcileError::NoIssuer)?;
         let keys = self.fetch_json("/openid/v1/jwks").await?;
         let document = json!({
             "apiVersion": API_VERSION,
@@ -57,7 +51,10 @@ impl Reconcile for AttestorReconciler {
         }
         let _: ApplyResponse =
             self.admin.call(Method::POST, "/v1/apply", &json!({ "documents": [document] })).await?;
-        tracing::info!(issuer, "updated the service-account signing keys in the attestor");
+        tracing::info!(
+            target: LOG_TARGET, issuer,
+            "updated the service-account signing keys in the attestor"
+        );
         self.applied = Some(document);
         Ok(())
     }

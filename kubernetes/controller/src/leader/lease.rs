@@ -9,6 +9,8 @@ use kube::{Api, Client};
 use std::time::Duration;
 use tokio::time::{Instant, sleep, timeout};
 
+const LOG_TARGET: &str = "causeway_controller::lease";
+
 /// After this time without a renewal another controller takes over.
 const LEASE_DURATION: Duration = Duration::from_secs(15);
 /// How often the holder renews the Lease and the others poll it.
@@ -42,7 +44,9 @@ impl LeaderLease {
             match self.try_hold().await {
                 Ok(true) => return,
                 Ok(false) => {}
-                Err(error) => tracing::debug!(%error, "cannot acquire the Lease"),
+                Err(error) => {
+                    tracing::debug!(target: LOG_TARGET, %error, "cannot acquire the Lease")
+                }
             }
             sleep(RENEW_INTERVAL).await;
         }
@@ -56,8 +60,10 @@ impl LeaderLease {
             match timeout(RENEW_INTERVAL, self.try_hold()).await {
                 Ok(Ok(true)) => renewed = Instant::now(),
                 Ok(Ok(false)) => return,
-                Ok(Err(error)) => tracing::debug!(%error, "cannot renew the Lease"),
-                Err(_) => tracing::debug!("renewing the Lease timed out"),
+                Ok(Err(error)) => {
+                    tracing::debug!(target: LOG_TARGET, %error, "cannot renew the Lease")
+                }
+                Err(_) => tracing::debug!(target: LOG_TARGET, "renewing the Lease timed out"),
             }
         }
     }

@@ -3,8 +3,7 @@
 
 use crate::admin::GatewayAdminApi;
 use crate::install_scope::{FIELD_MANAGER, InstallScope};
-use crate::leader::{LeaderContext, Reconcile};
-use anyhow::{Context, Result};
+use crate::reconcile::{LeaderContext, Reconcile, ReconcileError};
 use causeway_api::CaInfo;
 use k8s_openapi::api::core::v1::ConfigMap;
 use kube::Client;
@@ -26,9 +25,9 @@ impl PinReconciler {
 }
 
 impl Reconcile for PinReconciler {
-    async fn reconcile(&mut self) -> Result<()> {
+    async fn reconcile(&mut self) -> Result<(), ReconcileError> {
         let ca: CaInfo = self.admin.get("/v1/ca").await?;
-        let pin = ca.pin.context("no gateway advertises an address")?;
+        let pin = ca.pin.ok_or(ReconcileError::NoPin)?;
         if self.written.as_ref() == Some(&pin) {
             return Ok(());
         }

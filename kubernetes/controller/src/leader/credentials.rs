@@ -2,9 +2,8 @@
 //! mesh cluster (`causeway --kube-context`).
 
 use crate::admin::GatewayAdminApi;
-use crate::leader::{LeaderContext, Reconcile};
+use crate::reconcile::{LeaderContext, Reconcile, ReconcileError};
 use crate::secrets::SecretStore;
-use anyhow::Result;
 use causeway_api::context::ContextFile;
 use causeway_api::{CaInfo, CreateCredentialRequest, CreatedCredential, CredentialInfo};
 use http::Method;
@@ -38,7 +37,7 @@ impl CredentialReconciler {
         name: &str,
         known: Option<&CredentialInfo>,
         ca: &str,
-    ) -> Result<()> {
+    ) -> Result<(), ReconcileError> {
         if known.is_some() {
             self.admin.send(Method::DELETE, &format!("/v1/credentials/{name}"), Vec::new()).await?;
         }
@@ -62,7 +61,7 @@ impl CredentialReconciler {
 }
 
 impl Reconcile for CredentialReconciler {
-    async fn reconcile(&mut self) -> Result<()> {
+    async fn reconcile(&mut self) -> Result<(), ReconcileError> {
         let ca: CaInfo = self.admin.get("/v1/ca").await?;
         let ca: String = ca.roots.into_iter().map(|root| root.pem).collect();
         let credentials: Vec<CredentialInfo> = self.admin.get("/v1/credentials").await?;

@@ -2,9 +2,8 @@
 //! wait for the webhook, so pods in a namespace labeled right afterwards would have no sidecar.
 
 use crate::install_scope::InstallScope;
-use crate::leader::{LeaderContext, Reconcile};
-use anyhow::{Context, Result};
-use causeway_inject::{INJECT, InjectionSettings, SIDECAR, inject_pod};
+use crate::reconcile::{LeaderContext, Reconcile, ReconcileError};
+use causeway_inject::{INJECT, INJECTS_SINCE, InjectionSettings, SIDECAR, inject_pod};
 use k8s_openapi::api::admissionregistration::v1::MutatingWebhookConfiguration;
 use k8s_openapi::api::core::v1::{Namespace, Pod};
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
@@ -17,8 +16,6 @@ use tokio::time::Instant;
 
 const LOG_TARGET: &str = "causeway_controller::missed";
 
-/// Annotation on the webhook configuration: the time since which all pods are injected.
-const SINCE_ANNOTATION: &str = "causeway.mesh/injects-since";
 /// How long the API server may take to start calling the webhook once it has the CA bundle.
 const WEBHOOK_STARTUP_DELAY: Duration = Duration::from_secs(15);
 /// How long to retry evictions that a PodDisruptionBudget blocks.
@@ -42,7 +39,7 @@ impl MissedInjectionReconciler {
     }
 
     /// Pods that should have a sidecar but do not.
-    async fn without_sidecar(&self) -> Result<Vec<Pod>> {
+    async fn without_sidecar(&self) -> Result<Vec<Pod>, ReconcileError> {
         let none = format!("!{SIDECAR},{INJECT}!=disabled");
         let wanted = ListParams::default().labels(&format!("{INJECT}=enabled"));
         let mut pods = Vec::new();
@@ -70,14 +67,14 @@ fn is_missed(pod: &Pod, installed: &Time, sidecar: &InjectionSettings) -> bool {
 }
 
 impl Reconcile for MissedInjectionReconciler {
-    async fn reconcile(&mut self) -> Result<()> {
+    async fn reconcile(&mut self) -> Result<(), ReconcileError> {
         if self.is_done {
             return Ok(());
         }
         let name = format!("{}-{}", self.install.prefix, self.install.namespace);
         let api = Api::<MutatingWebhookConfiguration>::all(self.client.clone());
         let Some(configuration) = api.get_opt(&name).await? else { return Ok(()) };
-        if configuration.annotations().contains_key(SINCE_ANNOTATION) {
+        if configuration.annotations().contains_key(INJECTS_SINCE) {
             self.is_done = true;
             return Ok(());
         }
@@ -86,9 +83,7 @@ impl Reconcile for MissedInjectionReconciler {
             return Ok(());
         }
         let trusted = *self.trusted.get_or_insert_with(Instant::now);
-        let installed = configuration
-            .creation_timestamp()
-            .context("the webhook configuration has no creation timestamp")?;
+        let installed = configuration.creation_timestamp().ok_or(ReconcileError::NoCreationTime)?;
         let mut is_refused = false;
         for pod in self
             .without_sidecar()
@@ -115,7 +110,7 @@ impl Reconcile for MissedInjectionReconciler {
         }
         if trusted.elapsed() > if is_refused { EVICTION_TIMEOUT } else { WEBHOOK_STARTUP_DELAY } {
             let since = json!({
-                "metadata": { "annotations": { SINCE_ANNOTATION: Timestamp::now().to_string() } }
+                "metadata": { "annotations": { INJECTS_SINCE: Timestamp::now().to_string() } }
             });
             api.patch(&name, &PatchParams::default(), &Patch::Merge(since)).await?;
             self.is_done = true;

@@ -1,0 +1,247 @@
+//! Starts the tasks of the `run`, `prepare` and `agent` commands.
+
+use crate::admin::GatewayAdminApi;
+use crate::config::{ControllerConfig, Installation};
+use crate::error_chain::with_causes;
+use crate::events::EventRecorder;
+use crate::external_addresses::ExternalAddresses;
+use crate::gateway_startup::{self, GatewayPrepareError, PrepareConfig};
+use crate::install_scope::InstallScope;
+use crate::reconcile::LeaderContext;
+use crate::webhook_certificate::CertificateManager;
+use crate::{assignments, clusterset, gateway_join, imports, leader, node_agent, quorum, server};
+use causeway_runtime::{
+    BindError, LogError, LogFormat, Metrics, Readiness, TaskFailure, Tasks, TelemetryServer,
+    all_addresses, bind_tcp, control_runtime, init_logs, serve_https, shutdown_signal,
+};
+use k8s_openapi::api::core::v1::Service;
+use kube::Client;
+use std::net::{IpAddr, SocketAddr};
+use std::time::Duration;
+use tokio::sync::watch;
+
+const LOG_TARGET: &str = "causeway_controller";
+
+/// The ports for the webhook and for metrics and readiness.
+const WEBHOOK_PORT: u16 = 7450;
+const TELEMETRY_PORT: u16 = 7447;
+/// The DNS port for `clusterset.local`.
+const DNS_PORT: u16 = 7453;
+/// How long tasks get to finish at shutdown.
+const SHUTDOWN_TIMEOUT: Duration = Duration::from_secs(5);
+/// Delay between attempts to reach the API server at startup.
+const RETRY_DELAY: Duration = Duration::from_secs(1);
+
+/// Why a command failed.
+#[derive(Debug, thiserror::Error)]
+pub enum ControllerError {
+    /// The log filter is invalid.
+    #[error(transparent)]
+    Logs(#[from] LogError),
+    /// The async runtime cannot be started.
+    #[error("starting the runtime")]
+    Runtime(#[source] std::io::Error),
+    /// There is neither an in-cluster configuration nor a kubeconfig.
+    #[error("configuring the Kubernetes client")]
+    Client(#[source] Box<kube::Error>),
+    /// An address cannot be bound.
+    #[error(transparent)]
+    Bind(#[from] BindError),
+    /// Signal handling or a listener failed.
+    #[error(transparent)]
+    Io(#[from] std::io::Error),
+    /// The gateway's configuration was not written.
+    #[error(transparent)]
+    Prepare(#[from] GatewayPrepareError),
+    /// A critical task failed.
+    #[error(transparent)]
+    Task(#[from] TaskFailure),
+    /// These tasks were still running after the shutdown timeout.
+    #[error("tasks did not stop: {}", .0.join(", "))]
+    Shutdown(Vec<String>),
+}
+
+impl Installation {
+    async fn external_addresses(&self) -> Result<ExternalAddresses, ControllerError> {
+        let install = InstallScope {
+            namespace: self.namespace.clone(),
+            prefix: self.prefix.clone(),
+            pod: self.pod.clone(),
+        };
+        let client = Client::try_default()
+            .await
+            .map_err(|error| ControllerError::Client(Box::new(error)))?;
+        let (exposure, host_port) = (self.exposure, self.host_port);
+        let (node, node_address) = (self.node.clone(), self.node_address);
+        Ok(ExternalAddresses { client, install, exposure, node, host_port, node_address })
+    }
+
+    fn init_runtime(&self) -> Result<tokio::runtime::Runtime, ControllerError> {
+        // kube logs retried failures as errors. Its callers log the ones that matter.
+        let filter = format!("{},kube_client=off", self.log.as_deref().unwrap_or("info"));
+        init_logs(Some(&filter), self.log_format)?;
+        control_runtime(1).map_err(ControllerError::Runtime)
+    }
+}
+
+/// Writes the configuration of the gateway in this pod.
+///
+/// # Errors
+/// A request to the API server or a file operation fails.
+pub fn prepare(
+    installation: &Installation,
+    prepare: &PrepareConfig,
+) -> Result<(), ControllerError> {
+    installation.init_runtime()?.block_on(async {
+        let external = installation.external_addresses().await?;
+        Ok(gateway_startup::run(prepare, &external).await?)
+    })
+}
+
+/// Runs the node agent until a shutdown signal.
+///
+/// # Errors
+/// The address cannot be bound.
+pub fn agent(ip: IpAddr, log: Option<&str>, log_format: LogFormat) -> Result<(), ControllerError> {
+    init_logs(log, log_format)?;
+    let signal = shutdown_signal()?;
+    control_runtime(1).map_err(ControllerError::Runtime)?.block_on(async {
+        let (listener, tasks) = (node_agent::bind(ip)?, Tasks::new());
+        tokio::select! {
+            served = node_agent::serve(listener, &tasks) => Ok(served?),
+            name = signal => {
+                tracing::info!(target: LOG_TARGET, signal = name, "stopping");
+                Ok(())
+            }
+        }
+    })
+}
+
+/// Runs a controller until a shutdown signal.
+///
+/// # Errors
+/// An address cannot be bound, or a task failed.
+pub fn run(installation: &Installation, config: ControllerConfig) -> Result<(), ControllerError> {
+    let signal = shutdown_signal()?;
+    installation.init_runtime()?.block_on(async {
+        let (tasks, readiness) = (Tasks::new(), Readiness::new());
+        let telemetry = TelemetryServer::bind(
+            all_addresses(TELEMETRY_PORT),
+            Metrics::new(),
+            readiness.clone(),
+        )?;
+        tasks.spawn_critical("telemetry", telemetry.serve(tasks.token()));
+        let external = installation.external_addresses().await?;
+        tasks.spawn_critical("controller", start(external, config, tasks.clone(), readiness));
+        tokio::select! {
+            name = signal => tracing::info!(target: LOG_TARGET, signal = name, "stopping"),
+            () = tasks.cancelled() => {}
+        }
+        let failure = tasks.failure();
+        let ended = tasks.shutdown(SHUTDOWN_TIMEOUT).await;
+        match failure {
+            Some(failure) => Err(failure.into()),
+            None => ended.map_err(ControllerError::Shutdown),
+        }
+    })
+}
+
+/// One ClusterIP for each address family of the cluster.
+async fn service_ips(client: &Client, install: &InstallScope) -> kube::Result<Vec<IpAddr>> {
+    let service = install.api::<Service>(client).get(&install.object_name("controller")).await?;
+    let ips = service.spec.and_then(|spec| spec.cluster_ips).unwrap_or_default();
+    Ok(ips.iter().filter_map(|ip| ip.parse().ok()).collect())
+}
+
+/// Starts all tasks once the API server responds, and runs until shutdown.
+async fn start(
+    external: ExternalAddresses,
+    config: ControllerConfig,
+    tasks: Tasks,
+    readiness: Readiness,
+) -> Result<(), ControllerError> {
+    let admin = GatewayAdminApi::new(config.context);
+    let (assigned, pinned) =
+        (readiness.block("service assignments"), readiness.block("the gateway's address"));
+    let certified = readiness.block("the webhook's certificate");
+    let settled = readiness.block("the registry's voters");
+    let (client, install) = (external.client.clone(), external.install.clone());
+    let sidecar = config.sidecar.clone();
+    let stop = tasks.token();
+    let (manager, tls) = loop {
+        match CertificateManager::start(&client, &install).await {
+            Ok(started) => break started,
+            Err(error) => {
+                tracing::warn!(
+                    target: LOG_TARGET,
+                    "cannot get a certificate for the webhook, retrying: {}", with_causes(&error)
+                )
+            }
+        }
+        tokio::select! {
+            () = tokio::time::sleep(RETRY_DELAY) => {}
+            () = stop.cancelled() => return Ok(()),
+        }
+    };
+    drop(certified);
+    let service_ips = service_ips(&client, &install).await.unwrap_or_else(|error| {
+        tracing::warn!(
+            target: LOG_TARGET, "cannot read the addresses of the Service {}: {}",
+            install.object_name("controller"),
+            with_causes(&error)
+        );
+        Vec::new()
+    });
+    let (events, sending) = EventRecorder::new(client.clone());
+    let (pin, pins) = watch::channel(None);
+    let served = server::WebhookState {
+        rate: gateway_join::JoinRateLimit::default(),
+        client: client.clone(),
+        install: install.clone(),
+        admin: admin.clone(),
+        sidecar: causeway_inject::InjectionSettings { service_ips, ..config.sidecar },
+        agents: config.agents,
+        events: events.clone(),
+        pin: pins,
+    };
+    let listener = bind_tcp("webhook (HTTPS)", "--pod-ips", all_addresses(WEBHOOK_PORT))?;
+    tasks.spawn_critical(
+        "webhook",
+        serve_https(listener, tls, server::router(served), stop.clone()),
+    );
+    let until_stopped = |task: std::pin::Pin<Box<dyn Future<Output = ()> + Send>>| {
+        let stop = stop.clone();
+        async move {
+            tokio::select! {
+                () = task => {}
+                () = stop.cancelled() => {}
+            }
+        }
+    };
+    tasks.spawn("events", until_stopped(Box::pin(sending)));
+    tasks.spawn("certificate", until_stopped(Box::pin(manager.run())));
+    tasks.spawn("pin", until_stopped(Box::pin(server::watch_pin(admin.clone(), pin, pinned))));
+    tasks.spawn("votes", until_stopped(Box::pin(quorum::wait(admin.clone(), settled))));
+    let (declared, services) = watch::channel(None);
+    let (exports, exported) = watch::channel(clusterset::ExportedSnapshot::default());
+    let assignments = assignments::run(client.clone(), admin.clone(), declared, exports, assigned);
+    tasks.spawn("assignments", until_stopped(Box::pin(assignments)));
+    // Bind each pod address, because an answer must come from the address that was queried.
+    let listen = config.ips.into_iter().map(|ip| SocketAddr::new(ip, DNS_PORT)).collect();
+    let zone = clusterset::serve(client.clone(), imports::resource(), listen, tasks.clone());
+    tasks.spawn_critical("cluster set DNS", zone);
+    tasks.spawn("addresses", until_stopped(Box::pin(external.advertise(admin.clone()))));
+    let leader = LeaderContext {
+        client,
+        install,
+        admin,
+        events,
+        services,
+        exported,
+        sidecar,
+        persistent: config.persistent,
+        reference_grants: config.reference_grants,
+    };
+    Box::pin(leader::run(&leader, tasks.cancelled())).await;
+    Ok(())
+}
