@@ -17,7 +17,7 @@ pub(crate) use roots::roots;
 pub(crate) use watch::{WatchStream, watch_ended};
 
 use crate::context::{AdminContext, ClusterArgs};
-use crate::failure::CliError;
+use crate::error::CliError;
 use anyhow::Result;
 use causeway_api::ApiProblem;
 use serde::Serialize;

@@ -1,35 +1,50 @@
-//! Operator commands. Most call the admin API and print the response.
+//! One module per command. `gateway` and `sidecar` run a process; most others call the admin API
+//! and print the response.
 
 pub(crate) mod apply;
 pub(crate) mod audit;
 pub(crate) mod backup;
 pub(crate) mod ca;
 pub(crate) mod check;
+pub(crate) mod completions;
 pub(crate) mod credential;
 pub(crate) mod delete;
 pub(crate) mod diff;
 pub(crate) mod explain;
 pub(crate) mod export;
+pub(crate) mod gateway;
 pub(crate) mod gateways;
 pub(crate) mod get;
 pub(crate) mod import_config;
 pub(crate) mod inject;
 pub(crate) mod link;
+pub(crate) mod man;
 pub(crate) mod policy;
 pub(crate) mod resolve;
 pub(crate) mod revoke;
 pub(crate) mod services;
+pub(crate) mod sidecar;
 pub(crate) mod status;
 pub(crate) mod token;
 pub(crate) mod workloads;
 
 mod documents;
 mod listing;
+mod process_config;
 mod spec;
 
+use causeway_runtime::ConfigDuration;
 use clap::error::ErrorKind;
 
 /// A usage error for flag combinations that clap cannot check.
 fn usage_error(message: impl std::fmt::Display) -> anyhow::Error {
     clap::Command::new("causeway").error(ErrorKind::ArgumentConflict, message).into()
+}
+
+/// Converts the value of `flag` to whole seconds for the admin API. Rejects less than 1 s.
+fn whole_seconds(flag: &str, duration: ConfigDuration) -> anyhow::Result<u64> {
+    match duration.as_secs() {
+        0 => Err(usage_error(format!("{flag} {duration} is too short: use at least 1s"))),
+        seconds => Ok(seconds),
+    }
 }

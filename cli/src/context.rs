@@ -2,7 +2,7 @@
 //!
 //! This module defines the flags and lookup order. The gateway defines the context file format.
 
-use crate::failure::CliError;
+use crate::error::CliError;
 use crate::kube::{self, KubeClusterArgs, PortForward};
 use anyhow::{Context, Result};
 use causeway_api::context::{ContextFile, context_dir, context_names, context_path};
@@ -55,7 +55,7 @@ impl ClusterSelector<'_> {
             Self::Context(name) => {
                 load_named_context(&context_dir(|name| std::env::var_os(name))?, name)
             }
-            Self::Kube { context, namespace } => kube::connect(context, namespace),
+            Self::Kube { context, namespace } => connect_through_kubectl(context, namespace),
         }
     }
 }
@@ -70,14 +70,14 @@ pub(crate) struct AdminContext {
     /// Address, credential and roots.
     pub(crate) file: ContextFile,
     /// Keeps the port forward open while the address is in use.
-    pub(crate) _forward: Option<Arc<PortForward>>,
+    pub(crate) forward: Option<Arc<PortForward>>,
 }
 
 impl AdminContext {
     /// Whether the gateway is reached through a port forward. If so, there is no context file and
     /// the gateway may not be directly reachable.
     pub(crate) fn is_forwarded(&self) -> bool {
-        self._forward.is_some()
+        self.forward.is_some()
     }
 }
 
@@ -88,7 +88,7 @@ impl ClusterArgs {
         variable: impl Fn(&str) -> Option<OsString>,
     ) -> Result<AdminContext> {
         if let Some(context) = &self.kube.kube_context {
-            return kube::connect(context, &self.kube.kube_namespace);
+            return connect_through_kubectl(context, &self.kube.kube_namespace);
         }
         if let Some(path) = &self.credential {
             return self.resolve_credential_file(path);
@@ -137,9 +137,15 @@ impl ClusterArgs {
             origin: format!("file {}", path.display()),
             path: path.to_owned(),
             file,
-            _forward: None,
+            forward: None,
         })
     }
+}
+
+fn connect_through_kubectl(context: &str, namespace: &str) -> Result<AdminContext> {
+    let (file, forward) = kube::connect(context, namespace)?;
+    let origin = format!("Kubernetes context {context}");
+    Ok(AdminContext { origin, path: PathBuf::new(), file, forward: Some(Arc::new(forward)) })
 }
 
 /// Reads a file that contains only a credential. Returns `None` for any other file.
@@ -167,7 +173,7 @@ fn load_named_context(dir: &Path, name: &str) -> Result<AdminContext> {
     let path = context_path(dir, name)?;
     match ContextFile::read(&path) {
         Ok(file) => {
-            Ok(AdminContext { origin: format!("context {name}"), path, file, _forward: None })
+            Ok(AdminContext { origin: format!("context {name}"), path, file, forward: None })
         }
         Err(error) if error.is_missing() => {
             let names = context_names(dir)?;

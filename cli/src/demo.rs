@@ -21,7 +21,7 @@ mod topology;
 mod tour;
 mod wait;
 
-use crate::failure::CliError;
+use crate::error::CliError;
 use crate::output;
 use crate::value_parsers::integer_in;
 use anyhow::{Context, Result};

@@ -14,11 +14,8 @@ pub(crate) use kubectl::{Kubectl, KubectlError, KubectlProcess};
 pub(crate) use object::{condition, container_statuses, items, label, text, timestamp};
 pub(crate) use port_forward::PortForward;
 
-use crate::context::AdminContext;
 use anyhow::Result;
 use causeway_api::context::ContextFile;
-use std::path::PathBuf;
-use std::sync::Arc;
 
 /// Flags that select a cluster on Kubernetes.
 #[derive(Clone, Debug, Default, clap::Args)]
@@ -34,7 +31,7 @@ pub(crate) struct KubeClusterArgs {
 }
 
 /// Reads a credential and opens a port forward to a gateway in the kubeconfig context.
-pub(crate) fn connect(context: &str, namespace: &str) -> Result<AdminContext> {
+pub(crate) fn connect(context: &str, namespace: &str) -> Result<(ContextFile, PortForward)> {
     let kubectl = Kubectl { context, namespace };
     let gateway = KubectlGatewayPod::find(kubectl)?;
     // Both steps are slow, so start the port forward before reading the credential.
@@ -42,6 +39,5 @@ pub(crate) fn connect(context: &str, namespace: &str) -> Result<AdminContext> {
     let file = credential::read(kubectl, &gateway.prefix)?;
     let (forward, port) = forwarding.wait_open(kubectl)?;
     let file = ContextFile { admin: format!("https://127.0.0.1:{port}"), also: Vec::new(), ..file };
-    let origin = format!("Kubernetes context {context}");
-    Ok(AdminContext { origin, path: PathBuf::new(), file, _forward: Some(Arc::new(forward)) })
+    Ok((file, forward))
 }

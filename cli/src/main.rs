@@ -3,22 +3,20 @@
 //! This crate owns the command line, help and output. The processes are implemented in
 //! `causeway-gateway` and `causeway-sidecar`, and the operator commands call the gateway's admin
 //! API.
+//!
+//! `args.rs` dispatches to one file per command in `commands/`, or to `demo/`. They share
+//! `context.rs` (which cluster), `api/` and `kube/` (how to reach it), `output/` and `error.rs`.
 
 #![forbid(unsafe_code)]
 
 mod api;
 mod args;
-#[cfg(test)]
-mod arguments;
 mod commands;
-mod completions;
 mod context;
 mod demo;
-mod error_report;
-mod failure;
+mod error;
 mod kube;
 mod output;
-mod process;
 mod value_parsers;
 
 use clap::Parser;
@@ -27,6 +25,6 @@ use std::process::ExitCode;
 fn main() -> ExitCode {
     match args::CausewayCli::parse().run() {
         Ok(code) => code,
-        Err(error) => error_report::report(&error),
+        Err(error) => output::report_error(&error),
     }
 }

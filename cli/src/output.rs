@@ -1,8 +1,10 @@
 //! Terminal output: results go to standard output in the requested format, notes to standard error.
 
+mod error_report;
 mod table;
 mod units;
 
+pub(crate) use error_report::report_error;
 pub(crate) use table::TextTable;
 pub(crate) use units::{duration, instant, list, or_dash, relative, rtt, seconds, yes_no};
 
@@ -115,4 +117,10 @@ pub(crate) fn warn(text: &str) {
 /// terminal escapes.
 pub(crate) fn printable(text: &str) -> String {
     text.chars().map(|c| if c.is_control() && c != '\n' { '?' } else { c }).collect()
+}
+
+/// Prefixes `text` with `label` and indents continuation lines to match.
+pub(crate) fn labeled(label: &str, text: &str) -> String {
+    let indent = format!("\n{:width$}", "", width = label.len());
+    format!("{label}{}", printable(text.trim_end()).replace('\n', &indent))
 }

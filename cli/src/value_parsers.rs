@@ -5,6 +5,19 @@ use std::net::SocketAddr;
 use std::ops::RangeInclusive;
 use std::str::FromStr;
 
+/// The value of an `ON|OFF` flag.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, clap::ValueEnum)]
+pub(crate) enum Switch {
+    On,
+    Off,
+}
+
+impl Switch {
+    pub(crate) fn is_on(self) -> bool {
+        self == Self::On
+    }
+}
+
 /// A parser for integers in `allowed`.
 pub(crate) fn integer_in<T>(
     allowed: RangeInclusive<T>,

@@ -1,7 +1,6 @@
-//! The binary as a shell sees it: exit codes, which stream says what, and that it needs nothing but
-//! its arguments.
+//! Runs the binary with an empty environment and checks exit codes and output streams.
 
-#![expect(clippy::unwrap_used, reason = "a test that cannot go on should say where")]
+#![expect(clippy::unwrap_used, reason = "a failed unwrap shows where the test stopped")]
 
 use std::process::{Command, Output};
 
@@ -44,26 +43,26 @@ fn a_wrong_command_line_exits_2_and_a_failure_1() {
     }
     let output = causeway(&["status"], dir.path());
     assert_eq!(output.status.code(), Some(1));
-    let told = text(&output.stderr);
+    let reported = text(&output.stderr);
     assert!(
-        told.starts_with("error: no cluster configured\ncause: no context found in "),
-        "{told}"
+        reported.starts_with("error: no cluster configured\ncause: no context found in "),
+        "{reported}"
     );
-    assert!(told.contains("\ntry: "), "{told}");
-    assert!(!told.contains("stack backtrace"), "{told}");
+    assert!(reported.contains("\ntry: "), "{reported}");
+    assert!(!reported.contains("stack backtrace"), "{reported}");
 }
 
 #[test]
-fn every_mistake_of_a_configuration_is_told_and_nothing_starts() {
+fn all_configuration_errors_are_reported_and_nothing_starts() {
     let dir = tempfile::tempdir().unwrap();
     let file = dir.path().join("gateway.toml");
     std::fs::write(&file, "cluster = \"IAD\"\nregoin = \"r\"\nzone = \"z\"\ndrain = \"soon\"\n")
         .unwrap();
     let output = causeway(&["gateway", "--config", file.to_str().unwrap(), "--check"], dir.path());
     assert_eq!(output.status.code(), Some(1), "{output:?}");
-    let told = text(&output.stderr);
+    let reported = text(&output.stderr);
     for part in ["cluster", "regoin", "drain"] {
-        assert!(told.contains(&format!(": {part}")), "{part} is not in {told}");
+        assert!(reported.contains(&format!(": {part}")), "{part} is not in {reported}");
     }
 }
 
@@ -88,9 +87,9 @@ fn a_check_prints_what_would_run() {
     }
 }
 
-/// What can be asked of `init` and `cleanup` without privilege.
+/// The parts of `init` and `cleanup` that need no privileges.
 #[test]
-fn capture_is_printed_and_its_mistakes_are_told() {
+fn capture_rules_are_printed_and_errors_reported() {
     let dir = tempfile::tempdir().unwrap();
     let init = |words: &str| {
         let args: Vec<_> = ["sidecar", "init"].into_iter().chain(words.split(' ')).collect();
@@ -106,9 +105,9 @@ fn capture_is_printed_and_its_mistakes_are_told() {
     assert!(shown.starts_with("nothing to install"), "{shown}");
     let output = init("--capture vip --uid 1337 --dns 127.0.0.1:53");
     assert_eq!(output.status.code(), Some(2), "{output:?}");
-    let told = text(&output.stderr);
+    let reported = text(&output.stderr);
     for part in ["--uid: ", "--dns 127.0.0.1:53: ", "--resolv-conf: "] {
-        assert!(told.contains(part), "{part} is not in {told}");
+        assert!(reported.contains(part), "{part} is not in {reported}");
     }
     let output = causeway(&["sidecar", "cleanup", "--print"], dir.path());
     assert!(text(&output.stdout).contains("delete table inet causeway"), "{output:?}");
@@ -141,7 +140,7 @@ fn every_example_configuration_is_right() {
         let process = if name.starts_with("sidecar") { "sidecar" } else { "gateway" };
         let mut args = vec![process, "--check", "--config", path.to_str().unwrap()];
         if process == "sidecar" {
-            // that of the example is where it is installed
+            // The example refers to an installed path.
             let output = causeway(&args, dir.path());
             assert!(text(&output.stderr).contains("token-file"), "{output:?}");
             std::fs::write(dir.path().join("identity.pem"), "").unwrap();
@@ -156,7 +155,7 @@ fn every_example_configuration_is_right() {
     assert_eq!(checked, ["gateway", "sidecar"]);
 }
 
-/// Every example of documents is one that a gateway would take, and so is every example of a kind.
+/// The example documents are valid, and so are those that `explain` prints.
 #[test]
 fn every_example_document_is_right() {
     let dir = tempfile::tempdir().unwrap();
@@ -223,7 +222,7 @@ fn the_sidecar_of_an_injected_pod_is_right() {
 }
 
 #[test]
-fn every_mistake_of_documents_is_told_with_its_line() {
+fn every_document_error_is_reported_with_its_line() {
     let dir = tempfile::tempdir().unwrap();
     let file = dir.path().join("mesh.yaml");
     let documents = "apiVersion: causeway/v1\nkind: Export\nmetadata: { name: a.b }\nspec:\n  \
@@ -231,7 +230,7 @@ fn every_mistake_of_documents_is_told_with_its_line() {
     std::fs::write(&file, documents).unwrap();
     let output = causeway(&["apply", "--check", "-f", file.to_str().unwrap()], dir.path());
     assert_eq!(output.status.code(), Some(1), "{output:?}");
-    let told = text(&output.stderr);
+    let reported = text(&output.stderr);
     for part in [
         "mesh.yaml:6: export/a.b: spec.to[0] \"PHX\"",
         "mesh.yaml:7: ",
@@ -239,10 +238,40 @@ fn every_mistake_of_documents_is_told_with_its_line() {
         "mesh.yaml:9: ",
         "did you mean \"Link\"?",
     ] {
-        assert!(told.contains(part), "{part} is not in {told}");
+        assert!(reported.contains(part), "{part} is not in {reported}");
     }
-    assert_eq!(told.matches("cause: ").count(), 4, "{told}");
+    assert_eq!(reported.matches("cause: ").count(), 4, "{reported}");
     // `diff` has a code of its own for failures
     let output = causeway(&["diff", "-f", file.to_str().unwrap()], dir.path());
     assert_eq!(output.status.code(), Some(2), "{output:?}");
+}
+
+/// The agent identifies a pod by its source address, so the request must not go through a proxy.
+#[test]
+fn the_request_to_the_node_agent_ignores_http_proxy() {
+    use std::io::ErrorKind;
+    use std::net::TcpListener;
+    use std::time::{Duration, Instant};
+
+    let [agent, proxy] = [(); 2].map(|()| TcpListener::bind("127.0.0.1:0").unwrap());
+    let mut init = binary()
+        .args(["sidecar", "init", "--capture=redirect"])
+        .arg(format!("--agent={}", agent.local_addr().unwrap()))
+        .env_clear()
+        .env("HTTP_PROXY", format!("http://{}", proxy.local_addr().unwrap()))
+        .spawn()
+        .unwrap();
+    let was_called = |listener: &TcpListener| {
+        listener.set_nonblocking(true).unwrap();
+        !listener.accept().is_err_and(|error| error.kind() == ErrorKind::WouldBlock)
+    };
+    let (deadline, mut called) = (Instant::now() + Duration::from_secs(30), None);
+    while called.is_none() && Instant::now() < deadline {
+        let mut listeners = [("agent", &agent), ("proxy", &proxy)].into_iter();
+        called = listeners.find(|(_, listener)| was_called(listener)).map(|(name, _)| name);
+        std::thread::sleep(Duration::from_millis(10));
+    }
+    init.kill().unwrap();
+    init.wait().unwrap();
+    assert_eq!(called, Some("agent"));
 }

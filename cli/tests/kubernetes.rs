@@ -1,15 +1,23 @@
-//! `--kube-context` with a `kubectl` that has its answers from the test.
+//! `--kube-context` with a `kubectl` that is mocked.
 
-#![expect(clippy::unwrap_used, reason = "a test that cannot go on should say where")]
+#![expect(clippy::unwrap_used, reason = "a failed unwrap shows where the test stopped")]
 
 use serde_json::{Value, json};
 use std::fmt::Write as _;
+use std::io::{BufRead, BufReader};
 use std::path::Path;
-use std::process::{Command, Output};
+use std::process::{Command, Output, Stdio};
+use std::time::Duration;
 
 const GATEWAYS: &str = "app.kubernetes.io/component=gateway";
 
-/// Runs the binary under test. An answer is for command lines of `kubectl` with the text before it.
+/// The binary under test: `$CAUSEWAY_BIN`, else the one that was built with this test.
+fn binary() -> Command {
+    let named = std::env::var_os("CAUSEWAY_BIN").filter(|path| !path.is_empty());
+    Command::new(named.unwrap_or_else(|| env!("CARGO_BIN_EXE_causeway").into()))
+}
+
+/// Runs the binary. Each answer is the output of `kubectl` commands that contain its text.
 fn causeway(args: &[&str], answers: &[(&str, Value)]) -> Output {
     let dir = tempfile::tempdir().unwrap();
     let file = dir.path().join("answers");
@@ -18,8 +26,7 @@ fn causeway(args: &[&str], answers: &[(&str, Value)]) -> Output {
         writeln!(lines, "{part}\t{answer}").unwrap();
     }
     std::fs::write(&file, lines).unwrap();
-    let named = std::env::var_os("CAUSEWAY_BIN").filter(|path| !path.is_empty());
-    Command::new(named.unwrap_or_else(|| env!("CARGO_BIN_EXE_causeway").into()))
+    binary()
         .args(args)
         .env_clear()
         .env("PATH", concat!(env!("CARGO_MANIFEST_DIR"), "/tests/bin:/usr/bin:/bin"))
@@ -54,7 +61,7 @@ fn stdout(output: &Output) -> &str {
     std::str::from_utf8(&output.stdout).unwrap()
 }
 
-/// What `causeway check` finds, as `STATE NAME`, but for the gateway, which nothing leads to here.
+/// What `causeway check` finds, as `STATE NAME`, except for the gateway, which is unreachable here.
 fn findings(answers: &[(&str, Value)]) -> Vec<String> {
     let output = causeway(&["check", "--kube-context", "phx", "-o", "json"], answers);
     let found: Vec<Value> = serde_json::from_slice(&output.stdout).unwrap_or_default();
@@ -64,7 +71,7 @@ fn findings(answers: &[(&str, Value)]) -> Vec<String> {
 }
 
 #[test]
-fn a_sidecar_is_what_the_installation_says() {
+fn inject_uses_the_settings_of_the_installation() {
     let workload = Path::new(env!("CARGO_MANIFEST_DIR")).join("../deploy/kubernetes/workload.yaml");
     let pin =
         json!({ "metadata": { "name": "mesh-causeway-pin" }, "data": { "pin": "cwp1_of_phx" } });
@@ -75,18 +82,18 @@ fn a_sidecar_is_what_the_installation_says() {
     for part in ["causeway:7", "cwp1_of_phx", "--agent=$(HOST_IP):7449", "cpu: 30m"] {
         assert!(stdout(&output).contains(part), "{part}: {}", stdout(&output));
     }
-    assert!(!stdout(&output).contains("--serve="), "the controller says what it serves");
+    assert!(!stdout(&output).contains("--serve="), "the controller assigns the services");
 }
 
 #[test]
-fn who_may_see_the_installation_only_is_told_what_is_left_out() {
+fn check_warns_if_it_cannot_list_all_namespaces() {
     let answers = [("app.kubernetes.io/part-of=causeway", list(&[gateway()]))];
     // the webhook's configuration has the same label, but is not in a namespace
     assert_eq!(findings(&answers), ["ok pods of Causeway", "warning all namespaces"]);
 }
 
 #[test]
-fn a_webhook_that_is_not_called_is_told_from_older_pods() {
+fn check_distinguishes_a_broken_webhook_from_older_pods() {
     let pod = json!({
         "metadata": {
             "name": "web-0", "namespace": "shop", "creationTimestamp": "2026-01-01T00:00:00Z"
@@ -108,4 +115,64 @@ fn a_webhook_that_is_not_called_is_told_from_older_pods() {
         let all = ["ok pods of Causeway", "ok sidecars", &expected, "ok ports of Services"];
         assert_eq!(findings(&answers), all);
     }
+}
+
+/// The first warning of a real sidecar whose gateway never responds.
+fn warning_without_a_gateway() -> String {
+    let gateway = std::net::UdpSocket::bind("127.0.0.1:0").unwrap();
+    let pin = causeway_wire::join_token::ClusterPin {
+        cluster: "iad".parse().unwrap(),
+        cluster_id: causeway_model::ClusterId::new(1).unwrap(),
+        trust_domain: "iad.mesh".parse().unwrap(),
+        roots: vec![[1; 32]],
+        gateways: vec![gateway.local_addr().unwrap().to_string().parse().unwrap()],
+    };
+    let token = tempfile::NamedTempFile::new().unwrap();
+    std::fs::write(token.path(), "a.b.c").unwrap();
+    let mut sidecar = binary()
+        .args(["sidecar", "--overlay=127.0.0.1:0", &format!("--pin={pin}")])
+        .arg(format!("--join-with=kubernetes:{}", token.path().display()))
+        .env_clear()
+        .stderr(Stdio::piped())
+        .spawn()
+        .unwrap();
+    let log = BufReader::new(sidecar.stderr.take().unwrap());
+    let (sender, receiver) = std::sync::mpsc::channel();
+    let is_failure = |line: &String| line.contains(" WARN ") && line.contains("cause=");
+    std::thread::spawn(move || sender.send(log.lines().map_while(Result::ok).find(is_failure)));
+    let warning = receiver.recv_timeout(Duration::from_secs(60));
+    sidecar.kill().unwrap();
+    sidecar.wait().unwrap();
+    warning.unwrap().unwrap()
+}
+
+/// The fix is chosen by the wording of the sidecar's log.
+#[test]
+fn check_suggests_allowing_udp_if_a_sidecar_reaches_no_gateway() {
+    let since = "2020-01-01T00:00:00Z";
+    let pod = json!({
+        "metadata": {
+            "name": "web-0", "namespace": "shop", "creationTimestamp": since,
+            "labels": { "causeway.mesh/sidecar": "true" },
+        },
+        "spec": { "nodeName": "n1" },
+        "status": {
+            "phase": "Pending",
+            "conditions": [
+                { "type": "ContainersReady", "status": "False", "lastTransitionTime": since },
+            ],
+            "initContainerStatuses": [{
+                "name": "causeway", "ready": false, "state": { "running": { "startedAt": since } },
+            }],
+        },
+    });
+    let answers = [
+        ("logs ", json!(warning_without_a_gateway())),
+        ("get pods --all-namespaces", list(&[pod])),
+        ("get services --all-namespaces", list(&[])),
+        ("get namespaces", list(&[])),
+        ("get pods", list(&[gateway()])),
+    ];
+    let output = causeway(&["check", "--kube-context", "phx", "-o", "json"], &answers);
+    assert!(stdout(&output).contains("allow UDP in both directions"), "{}", stdout(&output));
 }

@@ -1,6 +1,6 @@
 //! Parsing of a context's root certificates.
 
-use crate::failure::CliError;
+use crate::error::CliError;
 use rustls::RootCertStore;
 use rustls::pki_types::CertificateDer;
 use rustls::pki_types::pem::PemObject;

@@ -1,9 +1,8 @@
-//! The client against a server that has the admin API's certificates and a router of the test's
-//! own.
+//! Tests the client against a mock server with the admin API's certificates.
 
 use super::{AdminClient, AdminRequest};
 use crate::context::AdminContext;
-use crate::failure::CliError;
+use crate::error::CliError;
 use axum::body::Body;
 use axum::extract::{Path, RawQuery};
 use axum::http::{HeaderMap, StatusCode};
@@ -35,7 +34,7 @@ impl Server {
         Self::start_with("127.0.0.1", SystemTime::now())
     }
 
-    /// A server whose certificate is for `name` and was made at `made`, for an hour.
+    /// A server whose certificate is for `name` and is valid for an hour from `made`.
     fn start_with(name: &str, made: SystemTime) -> Self {
         let ca = ca("iad.mesh", made);
         let key = KeyPair::generate().unwrap();
@@ -88,7 +87,7 @@ fn api_with_more(admin: &str, also: &[&str], credential: &str, ca: &str) -> Admi
         origin: "context iad".into(),
         path: PathBuf::new(),
         file,
-        _forward: None,
+        forward: None,
     })
     .unwrap()
 }
@@ -102,7 +101,7 @@ fn router() -> Router {
         .route("/v1/slow", get(async || std::future::pending::<()>().await))
 }
 
-/// What came in, and whether the credential was right.
+/// Echoes the request, and whether its credential was valid.
 async fn echo(
     Path(name): Path<String>,
     RawQuery(query): RawQuery,
@@ -134,7 +133,7 @@ async fn create(Json(asked): Json<CreateTokenRequest>) -> Response {
     .into_response()
 }
 
-/// Two events in pieces that do not end where lines do, an empty line between them.
+/// Two events and an empty line, in chunks that do not end at line boundaries.
 async fn watch() -> Body {
     let removed =
         |name: &str| serde_json::to_string(&ServiceEvent::Removed { name: name.into() }).unwrap();
@@ -166,7 +165,7 @@ fn a_request_carries_credential_query_and_body() {
 }
 
 #[test]
-fn a_problem_keeps_its_reason_and_words() {
+fn an_api_error_keeps_its_reason_and_message() {
     let server = Server::start();
     let refused =
         failure(server.api().post::<CreatedToken>("/v1/tokens", &CreateTokenRequest::default()));
@@ -179,7 +178,7 @@ fn a_problem_keeps_its_reason_and_words() {
 }
 
 #[test]
-fn what_is_no_admin_api_is_told_apart() {
+fn a_server_that_is_not_an_admin_api_is_recognized() {
     let server = Server::start();
     let no_such_path = failure(server.api().get::<Value>("/v2/status"));
     assert_eq!(no_such_path.reason, "not_a_gateway");
@@ -214,7 +213,7 @@ fn a_certificate_for_another_name_is_refused() {
 }
 
 #[test]
-fn nobody_there_and_nobody_with_tls() {
+fn a_closed_port_and_a_server_without_tls_are_reported() {
     let ca = pem(&ca("iad.mesh", SystemTime::now()));
     let listener = TcpListener::bind("127.0.0.1:0").unwrap();
     let url = format!("https://{}", listener.local_addr().unwrap());
@@ -257,7 +256,7 @@ fn another_gateway_of_the_context_answers_when_the_first_cannot_be_reached() {
 }
 
 #[test]
-fn an_answer_that_does_not_come_is_given_up() {
+fn a_request_without_a_response_times_out() {
     let server = Server::start();
     let request = AdminRequest::get("/v1/slow").timeout(Duration::from_millis(200));
     assert_eq!(failure(server.api().send::<Value>(&request)).reason, "timeout");

@@ -1,6 +1,6 @@
 //! Converts transport errors into messages with a cause and a suggested fix.
 
-use crate::failure::CliError;
+use crate::error::CliError;
 use rustls::{CertificateError, Error as TlsError};
 use std::io::{self, ErrorKind};
 use ureq::{Error, Timeout};

@@ -50,7 +50,8 @@ mod tests {
 
     #[test]
     fn warnings_of_an_answer_and_of_a_list_are_found() {
-        let warning = r#"{"reason":"name-unknown","path":"to","name":"phz","closest":"phx","message":"no phz"}"#;
+        let warning = r#"{"reason":"name-unknown","path":"to","name":"phz",
+            "closest":"phx","message":"no phz"}"#;
         let one = format!(r#"{{"service":"a.b","warnings":[{warning}]}}"#);
         assert_eq!(warnings(one.as_bytes()), ["no phz".to_owned()].into());
         assert_eq!(warnings(format!("[{one},{one}]").as_bytes()), ["no phz".to_owned()].into());

@@ -1,6 +1,6 @@
 //! Streaming responses with one JSON object per line.
 
-use crate::failure::CliError;
+use crate::error::CliError;
 use anyhow::Result;
 use serde::de::DeserializeOwned;
 use std::io::{BufRead, BufReader, Read};

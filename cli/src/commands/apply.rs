@@ -1,6 +1,6 @@
 //! `causeway apply`: creates or updates resources from files.
 
-use super::documents::{self, FileArgs, resource_label};
+use super::documents::{self, ApplyMode, FileArgs, resource_label};
 use super::usage_error;
 use crate::api::AdminClient;
 use crate::context::ClusterArgs;
@@ -57,7 +57,8 @@ impl Args {
                 Ok(())
             }
         };
-        let documents = documents::apply(&api, &sources, self.dry_run, print)?;
+        let mode = if self.dry_run { ApplyMode::DryRun } else { ApplyMode::Commit };
+        let documents = documents::apply(&api, &sources, mode, print)?;
         self.output.show(&ApplyResponse { documents }, |applied| {
             applied.documents.iter().map(line).collect::<Vec<_>>().join("\n")
         })
@@ -80,7 +81,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_document_is_a_line() {
+    fn each_document_is_printed_as_one_line() {
         let mut document = AppliedDocument {
             kind: "Export".into(),
             name: "orders.shop".into(),

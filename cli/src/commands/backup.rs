@@ -2,7 +2,7 @@
 
 use crate::api::{AdminClient, AdminRequest};
 use crate::context::ClusterArgs;
-use crate::failure::CliError;
+use crate::error::CliError;
 use crate::output::{self, instant};
 use anyhow::{Context, Result};
 use causeway_api::text::pluralize;
@@ -35,12 +35,7 @@ impl BackupArgs {
     pub(crate) fn run(&self) -> Result<()> {
         let api = AdminClient::for_target(&self.target)?;
         let mut response = api.send_raw(&AdminRequest::get("/v1/backup"))?;
-        let mut bytes = Vec::new();
-        response
-            .body_mut()
-            .as_reader()
-            .take(MAX_BACKUP_BYTES)
-            .read_to_end(&mut bytes)
+        let bytes = read_backup(response.body_mut().as_reader(), MAX_BACKUP_BYTES)
             .context("cannot read the backup")?;
         match &self.file {
             Some(path) => {
@@ -56,6 +51,15 @@ impl BackupArgs {
             None => Ok(std::io::stdout().write_all(&bytes)?),
         }
     }
+}
+
+/// Reads all of `input`. Fails if it exceeds `limit` bytes, because a truncated backup is useless.
+fn read_backup(input: impl Read, limit: u64) -> std::io::Result<Vec<u8>> {
+    let mut bytes = Vec::new();
+    if input.take(limit + 1).read_to_end(&mut bytes)? as u64 > limit {
+        return Err(std::io::Error::other(format!("it exceeds the limit of {limit} bytes")));
+    }
+    Ok(bytes)
 }
 
 /// Replaces the file atomically. A truncated backup would only be noticed when it is needed.
@@ -100,11 +104,8 @@ pub(crate) struct RestoreArgs {
 
 impl RestoreArgs {
     pub(crate) fn run(&self) -> Result<()> {
-        let file = std::fs::File::open(&self.file)
-            .with_context(|| format!("cannot read {}", self.file.display()))?;
-        let mut bytes = Vec::new();
-        file.take(MAX_BACKUP_BYTES)
-            .read_to_end(&mut bytes)
+        let bytes = std::fs::File::open(&self.file)
+            .and_then(|file| read_backup(file, MAX_BACKUP_BYTES))
             .with_context(|| format!("cannot read {}", self.file.display()))?;
         let restored = restore(&bytes, &self.file, &self.data_dir, &self.seal_key_file)
             .map_err(|error| failure(&error))?;
@@ -130,4 +131,16 @@ impl RestoreArgs {
 
 fn failure(error: &RestoreError) -> CliError {
     CliError::new(error.reason(), error.to_string())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_backup_over_the_limit_is_an_error_and_not_truncated() {
+        assert_eq!(read_backup(&b"1234"[..], 4).unwrap(), b"1234");
+        let error = read_backup(&b"12345"[..], 4).unwrap_err();
+        assert_eq!(error.to_string(), "it exceeds the limit of 4 bytes");
+    }
 }

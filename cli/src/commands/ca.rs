@@ -2,7 +2,7 @@
 
 use crate::api::{AdminClient, AdminRequest};
 use crate::context::ClusterArgs;
-use crate::failure::CliError;
+use crate::error::CliError;
 use crate::output::{self, OutputArgs, TextTable, instant, yes_no};
 use anyhow::{Context, Result};
 use causeway_api::{CaInfo, RotateRequest, RotateResponse};
@@ -98,7 +98,7 @@ const PIN_HELP: &str = "A sidecar that joins by platform attestation (--join-wit
     so it uses the pin to find and verify the cluster. The pin is not secret, and is valid as long \
     as the roots it names. During a rotation it names both the old and the new root: print it \
     again when a rotation starts and when it completes.\n\nExamples:\n  causeway ca pin\n  kubectl \
-    -n shop create configmap causeway --from-literal=pin=\"$(causeway ca pin)\"";
+    -n shop create configmap causeway \\\n      --from-literal=pin=\"$(causeway ca pin)\"";
 
 #[derive(Debug, clap::Args)]
 #[command(after_help = PIN_HELP)]

@@ -136,7 +136,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn cause_and_fix_stand_below_what_is_wrong() {
+    fn cause_and_fix_are_printed_below_the_problem() {
         let checks = [
             CheckBuilder::new("context").ok("iad.toml, mode 0600"),
             CheckBuilder::new("clock").failed("1h behind", "no NTP", "start chronyd"),

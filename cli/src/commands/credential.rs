@@ -1,7 +1,7 @@
 //! `causeway credential`: manages admin API credentials and their roles.
 
 use super::listing::ListingArgs;
-use super::token::whole_seconds;
+use super::whole_seconds;
 use crate::api::AdminClient;
 use crate::context::ClusterArgs;
 use crate::output::{self, TextTable, relative};
@@ -81,7 +81,7 @@ impl CredentialCreateArgs {
             .to_possible_value()
             .map(|role| role.get_name().to_owned())
             .unwrap_or_default();
-        let ttl_seconds = Some(whole_seconds(self.ttl)?);
+        let ttl_seconds = Some(whole_seconds("--ttl", self.ttl)?);
         let body = CreateCredentialRequest { name: self.name.to_string(), role, ttl_seconds };
         let api = AdminClient::for_target(&self.target)?;
         let created: CreatedCredential = api.post("/v1/credentials", &body)?;

@@ -5,7 +5,7 @@ use super::get::{ResourceArg, UrlSegment, resource_name};
 use super::usage_error;
 use crate::api::AdminClient;
 use crate::context::ClusterArgs;
-use crate::failure::CliError;
+use crate::error::CliError;
 use crate::output;
 use anyhow::Result;
 use causeway_documents::kinds;
@@ -131,7 +131,7 @@ mod tests {
     }
 
     #[test]
-    fn what_others_build_on_is_deleted_last() {
+    fn dependencies_are_deleted_last() {
         let text = "\
 { kind: Service, metadata: { name: a.b } }
 ---
@@ -150,7 +150,7 @@ mod tests {
     }
 
     #[test]
-    fn a_document_without_a_name_is_told_with_its_line() {
+    fn a_document_without_a_name_is_reported_with_its_line() {
         let error = subjects(&found("kind: Link\n---\n\nkind: Export\nmetadata: { name: ../x }\n"))
             .unwrap_err();
         let failure = error.downcast::<CliError>().unwrap();
@@ -162,7 +162,7 @@ mod tests {
     }
 
     #[test]
-    fn one_that_fails_says_why_and_several_are_counted() {
+    fn one_failure_shows_its_cause_and_several_are_counted() {
         let failure = || CliError::new("service-exported", "it is exported");
         let one = outcome(vec![("service/a.b".into(), failure())], 1).unwrap_err();
         assert_eq!(one.downcast::<CliError>().unwrap(), failure());

@@ -4,8 +4,7 @@ use super::documents::{self, FileArgs, SourceDocument, resource_label};
 use super::usage_error;
 use crate::api::AdminClient;
 use crate::context::ClusterArgs;
-use crate::error_report::report;
-use crate::output::{self, OutputClosed};
+use crate::output::{self, OutputClosed, report_error};
 use anyhow::{Context, Result};
 use causeway_api::{API_VERSION, AppliedDocument, ApplyAction, ResourceDocument, ResourceMetadata};
 use serde_json::{Map, Value};
@@ -40,7 +39,7 @@ impl Args {
             Ok(true) => ExitCode::from(EXIT_DIFFERS),
             Err(error) if error.is::<OutputClosed>() => ExitCode::from(EXIT_DIFFERS),
             Err(error) => {
-                report(&error);
+                report_error(&error);
                 ExitCode::from(EXIT_FAILED)
             }
         }
@@ -54,8 +53,12 @@ impl Args {
             ));
         }
         let found = self.files.read_to_send()?;
-        let planned =
-            documents::apply(&AdminClient::for_target(&self.target)?, &found, true, |_| Ok(()))?;
+        let planned = documents::apply(
+            &AdminClient::for_target(&self.target)?,
+            &found,
+            documents::ApplyMode::DryRun,
+            |_| Ok(()),
+        )?;
         let mut differs = false;
         for (document, found) in planned.iter().zip(&found) {
             if document.action != ApplyAction::Unchanged {
@@ -137,24 +140,27 @@ mod tests {
     #[test]
     fn a_difference_is_unified() {
         let head = "--- export/orders.shop (cluster)\n+++ export/orders.shop (mesh.yaml:2)\n";
-        let told = unified_diff(&planned(Some(json!({ "to": ["lhr", "phx"] }))), &found()).unwrap();
-        assert!(told.starts_with(head), "{told}");
-        let lines: Vec<&str> =
-            told.lines().filter(|line| line.starts_with('-') && !line.starts_with("---")).collect();
-        assert_eq!(lines.len(), 1, "{told}");
+        let reported =
+            unified_diff(&planned(Some(json!({ "to": ["lhr", "phx"] }))), &found()).unwrap();
+        assert!(reported.starts_with(head), "{reported}");
+        let lines: Vec<&str> = reported
+            .lines()
+            .filter(|line| line.starts_with('-') && !line.starts_with("---"))
+            .collect();
+        assert_eq!(lines.len(), 1, "{reported}");
         assert!(
-            lines[0].trim_start_matches(['-', ' ']) == "lhr" && !told.contains("\n+ "),
-            "{told}"
+            lines[0].trim_start_matches(['-', ' ']) == "lhr" && !reported.contains("\n+ "),
+            "{reported}"
         );
     }
 
     #[test]
-    fn what_is_new_stands_against_nothing() {
-        let told = unified_diff(&planned(None), &found()).unwrap();
+    fn a_new_document_is_compared_with_an_empty_one() {
+        let reported = unified_diff(&planned(None), &found()).unwrap();
         assert!(
-            told.starts_with("--- /dev/null\n+++ export/orders.shop (mesh.yaml:2)\n"),
-            "{told}"
+            reported.starts_with("--- /dev/null\n+++ export/orders.shop (mesh.yaml:2)\n"),
+            "{reported}"
         );
-        assert!(told.contains("\n+kind: Export\n") && !told.contains("\n-"), "{told}");
+        assert!(reported.contains("\n+kind: Export\n") && !reported.contains("\n-"), "{reported}");
     }
 }

@@ -7,7 +7,7 @@ mod whitespace;
 mod yaml_tree;
 
 pub(super) use files::FileArgs;
-pub(super) use send::{apply, check};
+pub(super) use send::{ApplyMode, apply, check};
 
 use causeway_api::ResourceDocument;
 use serde_json::Value;

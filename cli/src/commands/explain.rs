@@ -1,6 +1,6 @@
 //! `causeway explain`: describes document fields from their schemas, without contacting a gateway.
 
-use crate::failure::CliError;
+use crate::error::CliError;
 use crate::output::{OutputArgs, TextTable};
 use anyhow::Result;
 use causeway_api::KindInfo;

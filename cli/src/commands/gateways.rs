@@ -5,7 +5,7 @@ mod recover;
 use super::listing::ListingArgs;
 use crate::api::{AdminClient, AdminRequest};
 use crate::context::ClusterArgs;
-use crate::failure::CliError;
+use crate::error::CliError;
 use crate::output::{self, TextTable, list, rtt, yes_no};
 use anyhow::Result;
 use causeway_api::text::pluralize;
@@ -298,15 +298,19 @@ mod tests {
             gateway("03", "none", Some(false)),
         ];
         let expected = "\
-NODE  NAME    ROLE     REGISTRY  STATE     ZONE  ALIVE  RTT    LAG  SIDECARS  PACKETS/S  CLUSTER-ADDRS  LINK-ADDRS
-01    iad-01  gateway  leader    in use    z     -      -      -    -         -          10.0.0.1:7443  -
-02    iad-02  gateway  learner   draining  z     yes    0.2ms  0    7         -          10.0.0.1:7443  -
-03    iad-03  gateway  none      in use    z     no     -      -    -         -          10.0.0.1:7443  -";
+NODE  NAME    ROLE     REGISTRY  STATE     ZONE  ALIVE  RTT    LAG  SIDECARS  \
+    PACKETS/S  CLUSTER-ADDRS  LINK-ADDRS
+01    iad-01  gateway  leader    in use    z     -      -      -    -         \
+    -          10.0.0.1:7443  -
+02    iad-02  gateway  learner   draining  z     yes    0.2ms  0    7         \
+    -          10.0.0.1:7443  -
+03    iad-03  gateway  none      in use    z     no     -      -    -         \
+    -          10.0.0.1:7443  -";
         assert_eq!(table(&gateways), expected);
     }
 
     #[test]
-    fn a_drained_gateway_lives_as_long_as_it_is_heard() {
+    fn a_drained_gateway_is_alive_while_it_sends_heartbeats() {
         let drained = GatewayDetail {
             attached: Some(0),
             heard_ms_ago: Some(300),
@@ -328,7 +332,7 @@ NODE  NAME    ROLE     REGISTRY  STATE     ZONE  ALIVE  RTT    LAG  SIDECARS  PA
         ];
         assert_eq!(match_gateway(&gateways, "iad-01cd").unwrap(), "01cd");
         assert_eq!(match_gateway(&gateways, "iad-0").unwrap_err().reason, "gateway-unknown");
-        // a name goes before an id that begins with it
+        // A name takes precedence over an id prefix.
         gateways[0].name = Some("02".into());
         assert_eq!(match_gateway(&gateways, "02").unwrap(), "01ab");
         gateways[1].name = Some("02".into());

@@ -3,7 +3,7 @@
 
 use super::documents::{FileArgs, SourceDocument};
 use super::usage_error;
-use crate::failure::CliError;
+use crate::error::CliError;
 use crate::output;
 use anyhow::{Context, Result};
 use causeway_istio::{Conversion, ConvertedDocument, FindingEffect, IstioSettings, convert};
@@ -34,8 +34,9 @@ const ISTIO_HELP: &str = "VirtualServices and DestinationRules become routes, an
     informational. A converted access policy never allows more than its source, but a service \
     without a policy accepts all clients. The exit code is 1 if anything was left out or not \
     converted.\n\nExamples:\n  causeway import-config istio -f istio.yaml | causeway apply -f - \
-    --dry-run\n  kubectl -n shop get vs,dr,authorizationpolicy,requestauthentication,svc,deploy \
-    \\\n      -o yaml | causeway import-config istio -f - -o kubernetes > shop.yaml";
+    --dry-run\n  kubectl -n shop get -o yaml \\\n      \
+    vs,dr,authorizationpolicy,requestauthentication,svc,deploy |\n      \
+    causeway import-config istio -f - -o kubernetes > shop.yaml";
 
 /// Suggested fix when the input has no objects.
 const INPUT_HINT: &str = "pass the output of `kubectl get \
@@ -79,13 +80,7 @@ impl IstioImportArgs {
         if self.files.is_empty() {
             return Err(usage_error("no objects given: use -f FILE, or -f - for standard input"));
         }
-        let found = self.files.read().map_err(|error| match error.downcast::<CliError>() {
-            Ok(failure) if failure.reason == "no-documents" => {
-                CliError { fixes: vec![INPUT_HINT.to_owned()], ..failure }.into()
-            }
-            Ok(failure) => failure.into(),
-            Err(error) => error,
-        })?;
+        let found = self.files.read_with_hint(INPUT_HINT)?;
         let conversion = self.convert(&found);
         if conversion.objects == 0 && conversion.findings.is_empty() {
             let failure = CliError::new("no-documents", "no Istio objects found in these files");
@@ -154,19 +149,20 @@ mod tests {
     use std::path::{Path, PathBuf};
 
     #[derive(Parser)]
-    struct Only {
+    struct TestCli {
         #[command(flatten)]
         args: IstioImportArgs,
     }
 
     fn parse(flags: &[&str]) -> IstioImportArgs {
-        Only::parse_from(["x"].iter().chain(flags)).args
+        TestCli::parse_from(["x"].iter().chain(flags)).args
     }
 
     /// The manifests that are converted here and, by real processes, in `tests/mesh`.
     fn examples() -> Vec<PathBuf> {
-        let folder = Path::new(env!("CARGO_MANIFEST_DIR")).join("../kubernetes/istio/examples");
-        let files = std::fs::read_dir(folder).unwrap().map(|entry| entry.unwrap().path());
+        let examples_dir =
+            Path::new(env!("CARGO_MANIFEST_DIR")).join("../kubernetes/istio/examples");
+        let files = std::fs::read_dir(examples_dir).unwrap().map(|entry| entry.unwrap().path());
         let mut inputs: Vec<PathBuf> = files.filter(|path| !path.ends_with("expected")).collect();
         inputs.sort();
         inputs
@@ -193,7 +189,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_not_converted_is_told_with_its_line() {
+    fn unconverted_fields_are_reported_with_their_line() {
         let file = tempfile::NamedTempFile::new().unwrap();
         let text = "\
 apiVersion: security.istio.io/v1
@@ -220,7 +216,7 @@ spec:
     }
 
     #[test]
-    fn objects_of_kubernetes_have_their_namespace_apart() {
+    fn kubernetes_objects_have_a_separate_namespace_field() {
         let document = ConvertedDocument {
             kind: "Route",
             name: "a".to_owned(),

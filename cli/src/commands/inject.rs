@@ -3,7 +3,7 @@
 mod installation;
 
 use super::documents::FileArgs;
-use crate::failure::CliError;
+use crate::error::CliError;
 use crate::kube::Kubectl;
 use crate::output;
 use anyhow::Result;
@@ -61,15 +61,9 @@ impl Args {
                 "no manifests given: use -f FILE, or -f - for standard input",
             ));
         }
-        let found = self.files.read().map_err(|error| match error.downcast::<CliError>() {
-            Ok(failure) if failure.reason == "no-documents" => {
-                let fix = "pass Kubernetes manifests, such as the output of `kubectl get \
-                    deploy,svc -o yaml`";
-                CliError { fixes: vec![fix.to_owned()], ..failure }.into()
-            }
-            Ok(failure) => failure.into(),
-            Err(error) => error,
-        })?;
+        let found = self.files.read_with_hint(
+            "pass Kubernetes manifests, such as the output of `kubectl get deploy,svc -o yaml`",
+        )?;
         let mut manifests: Vec<Value> =
             found.iter().map(super::documents::SourceDocument::value).collect();
         let settings = self.settings()?;
@@ -142,20 +136,20 @@ mod tests {
     use serde_json::json;
 
     #[derive(Parser)]
-    struct Only {
+    struct TestCli {
         #[command(flatten)]
         args: Args,
     }
 
     fn parse(line: &str) -> Result<Args, clap::Error> {
-        Only::try_parse_from(std::iter::once("x").chain(line.split(' '))).map(|only| only.args)
+        TestCli::try_parse_from(std::iter::once("x").chain(line.split(' '))).map(|only| only.args)
     }
 
     #[test]
-    fn who_gives_no_manifest_is_told_where_to_get_some() {
+    fn empty_input_suggests_where_to_get_manifests() {
         let file = tempfile::NamedTempFile::new().unwrap();
         let line = ["x", "--image", "causeway:1", "-f", file.path().to_str().unwrap()];
-        let error = Only::parse_from(line).args.run().unwrap_err();
+        let error = TestCli::parse_from(line).args.run().unwrap_err();
         let fixes = error.downcast::<CliError>().unwrap().fixes;
         assert!(fixes[0].contains("kubectl get"), "{fixes:?}");
     }
@@ -177,7 +171,7 @@ mod tests {
     }
 
     #[test]
-    fn with_a_controller_the_services_beside_a_pod_say_nothing() {
+    fn with_a_controller_services_in_the_input_are_ignored() {
         let pod = json!({
             "kind": "Pod", "apiVersion": "v1",
             "metadata": { "name": "a", "labels": { "app": "a" } },

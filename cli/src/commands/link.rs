@@ -3,11 +3,12 @@
 mod create;
 
 use super::listing::ListingArgs;
-use super::token::whole_seconds;
+use super::whole_seconds;
 use crate::api::{AdminClient, AdminRequest};
 use crate::context::ClusterArgs;
-use crate::failure::CliError;
+use crate::error::CliError;
 use crate::output::{self, OutputArgs, TextTable, instant, list, relative, rtt, seconds, yes_no};
+use crate::value_parsers::Switch;
 use anyhow::{Context, Result};
 use causeway_api::text::pluralize;
 use causeway_api::{AcceptInviteRequest, CreatedToken, InviteRequest, LinkInfo, LinkPolicyRequest};
@@ -87,7 +88,8 @@ pub(crate) struct LinkInviteArgs {
 impl LinkInviteArgs {
     fn run(&self) -> Result<()> {
         let for_cluster = self.for_cluster.as_ref().map(ToString::to_string);
-        let body = InviteRequest { for_cluster, ttl_seconds: Some(whole_seconds(self.ttl)?) };
+        let body =
+            InviteRequest { for_cluster, ttl_seconds: Some(whole_seconds("--ttl", self.ttl)?) };
         let created: CreatedToken =
             AdminClient::for_target(&self.target)?.post("/v1/links/invite", &body)?;
         let invitee = body.for_cluster.as_deref().unwrap_or("any cluster");
@@ -392,7 +394,7 @@ pub(crate) struct LinkSetArgs {
     merge: Vec<String>,
     /// Whether this cluster relays packets between it and other clusters, and may use it as a relay
     #[arg(long, value_enum, value_name = "ON|OFF")]
-    transit: Option<TransitSwitch>,
+    transit: Option<Switch>,
     #[command(flatten)]
     output: OutputArgs,
     #[command(flatten)]
@@ -409,14 +411,6 @@ enum StalePolicyArg {
     Fence,
 }
 
-#[derive(Clone, Copy, Debug, PartialEq, Eq, clap::ValueEnum)]
-enum TransitSwitch {
-    /// Allow transit
-    On,
-    /// Do not allow transit
-    Off,
-}
-
 impl LinkSetArgs {
     fn run(&self) -> Result<()> {
         let path = format!("/v1/links/{}/policy", self.cluster);
@@ -428,8 +422,8 @@ impl LinkSetArgs {
     fn policy(&self) -> Result<LinkPolicyRequest> {
         let stale = match (self.stale, self.eject_after) {
             (Some(StalePolicyArg::Eject), after) => {
-                let seconds =
-                    after.map(whole_seconds).transpose()?.map(u32::try_from).transpose()?;
+                let seconds = after.map(|after| whole_seconds("--eject-after", after));
+                let seconds = seconds.transpose()?.map(u32::try_from).transpose()?;
                 let seconds = seconds.unwrap_or(StalePolicy::DEFAULT_EJECT_SECS);
                 Some(StalePolicy::EjectAfter { seconds })
             }
@@ -443,7 +437,7 @@ impl LinkSetArgs {
             [none] if none == "none" => Some(Vec::new()),
             some => Some(some.to_vec()),
         };
-        let transit = self.transit.map(|switch| switch == TransitSwitch::On);
+        let transit = self.transit.map(Switch::is_on);
         if stale.is_none() && merge_namespaces.is_none() && transit.is_none() {
             return Err(super::usage_error(
                 "nothing to change: pass --stale, --merge or --transit",
@@ -479,6 +473,16 @@ impl LinkRemoveArgs {
 mod tests {
     use super::*;
     use causeway_api::LinkGatewayInfo;
+
+    #[test]
+    fn a_duration_below_one_second_names_its_flag() {
+        let command = <LinkSetArgs as clap::Args>::augment_args(clap::Command::new("set"));
+        let matches =
+            command.get_matches_from(["set", "phx", "--stale=eject", "--eject-after=5ms"]);
+        let args = <LinkSetArgs as clap::FromArgMatches>::from_arg_matches(&matches).unwrap();
+        let error = args.policy().unwrap_err().to_string();
+        assert!(error.contains("--eject-after 5ms is too short"), "{error}");
+    }
 
     fn link() -> LinkInfo {
         let gateway = |node: &str, ports, rtt_us: Option<u32>| LinkGatewayInfo {

@@ -116,18 +116,21 @@ fn table(response: &AccessTestResponse) -> String {
     let mut table = TextTable::without_header();
     table.field("from", response.from.clone());
     table.field("to", response.to.clone());
-    ruling(&mut table, "answer", &response.ruling);
+    add_decision(&mut table, "answer", &response.ruling);
     if let Some(dry_run) = &response.dry_run {
-        ruling(&mut table, "dry run", dry_run);
+        add_decision(&mut table, "dry run", dry_run);
     }
     table.to_string()
 }
 
-fn ruling(table: &mut TextTable, name: &str, ruling: &AccessTestDecision) {
-    // Messages from access policies already start with the outcome.
-    let has_outcome = ruling.message.starts_with("allowed") || ruling.message.starts_with("denied");
-    let text =
-        if has_outcome { ruling.message.clone() } else { format!("denied: {}", ruling.message) };
+fn add_decision(table: &mut TextTable, name: &str, decision: &AccessTestDecision) {
+    // These are the reasons of access policies, whose messages include the outcome.
+    let has_outcome = matches!(decision.reason.as_str(), "allowed" | "denied");
+    let text = if has_outcome {
+        decision.message.clone()
+    } else {
+        format!("denied: {}", decision.message)
+    };
     table.field(name, text);
 }
 
@@ -137,18 +140,18 @@ mod tests {
     use clap::Parser;
 
     #[derive(Parser)]
-    struct Line {
+    struct TestCli {
         #[command(flatten)]
         test: PolicyTestArgs,
     }
 
     fn query(flags: &str) -> Result<AccessTestRequest> {
         let line = format!("x --from shop/web --to pay.shop:80 {flags}");
-        Line::try_parse_from(line.split_whitespace()).unwrap().test.query()
+        TestCli::try_parse_from(line.split_whitespace()).unwrap().test.query()
     }
 
     #[test]
-    fn it_is_about_a_request_if_anything_of_one_is_said() {
+    fn any_http_flag_makes_it_a_request_test() {
         assert_eq!(query("").unwrap().request, None);
         assert_eq!(query("--method GET").unwrap().request, Some(HttpTestRequest::default()));
         let request =
@@ -162,10 +165,10 @@ mod tests {
     }
 
     #[test]
-    fn the_answer_says_why_and_what_a_dry_run_would() {
-        let ruling = |allowed, message: &str| AccessTestDecision {
-            allowed,
-            reason: String::new(),
+    fn the_table_shows_the_decision_and_the_dry_run() {
+        let ruling = |reason: &str, message: &str| AccessTestDecision {
+            allowed: reason == "allowed",
+            reason: reason.to_owned(),
             message: message.to_owned(),
             rule: None,
         };
@@ -173,8 +176,8 @@ mod tests {
             revision: 7,
             from: "spiffe://iad.mesh/ns/shop/sa/web".into(),
             to: "pay.shop:80".into(),
-            ruling: ruling(false, "service pay.shop has no port 80"),
-            dry_run: Some(ruling(true, "allowed by access policy a.b rule 0 (allow)")),
+            ruling: ruling("no-port", "service pay.shop has no port 80"),
+            dry_run: Some(ruling("allowed", "allowed by access policy a.b rule 0 (allow)")),
             warnings: vec![],
         };
         let expected = "\

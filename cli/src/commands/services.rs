@@ -258,13 +258,13 @@ pub(super) mod tests {
     }
 
     #[derive(Debug, Parser)]
-    struct Line {
+    struct TestCli {
         #[command(flatten)]
         args: Args,
     }
 
     fn parse(line: &str) -> Result<Args, clap::Error> {
-        Line::try_parse_from(format!("services {line}").split_whitespace()).map(|line| line.args)
+        TestCli::try_parse_from(format!("services {line}").split_whitespace()).map(|line| line.args)
     }
 
     #[test]
@@ -273,21 +273,21 @@ pub(super) mod tests {
             "--name pay*.shop --namespace shop --region r --zone AD-1 --cluster phx --health none \
              --stale --origin imported --port 80/http",
         );
-        let expected = "/v1/services?name=pay%2A.shop&namespace=shop&region=r&zone=AD-1&cluster=phx&health=n\
-            one&stale=true&origin=imported&port=80%2Fhttp";
+        let expected = "/v1/services?name=pay%2A.shop&namespace=shop&region=r&zone=AD-1&cluster=phx\
+            &health=none&stale=true&origin=imported&port=80%2Fhttp";
         assert_eq!(args.unwrap().which.request().path(), expected);
         assert_eq!(parse("a.b").unwrap().which.request().path(), "/v1/services?name=a.b");
         assert_eq!(parse("").unwrap().which.request().path(), "/v1/services");
     }
 
     #[test]
-    fn show_is_a_verb_and_not_a_name() {
+    fn show_is_a_subcommand_and_not_a_name() {
         assert!(matches!(parse("show a.b").unwrap().command, Some(Command::Show(_))));
         assert!(parse("show a.b").unwrap().which.name.is_none());
     }
 
     #[test]
-    fn what_does_not_go_together_is_refused() {
+    fn conflicting_flags_are_refused() {
         for line in [
             "a.b --name c.d",
             "--all --limit 5",

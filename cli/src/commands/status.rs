@@ -121,7 +121,7 @@ mod tests {
     use std::time::{Duration, UNIX_EPOCH};
 
     #[test]
-    fn a_status_is_told_at_a_glance() {
+    fn the_status_is_summarized() {
         let registry = RegistryInfo {
             role: "leader".into(),
             leader: None,

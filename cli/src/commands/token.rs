@@ -3,6 +3,7 @@
 use super::listing::ListingArgs;
 use super::spec::{ServiceArg, TokenIdArg, merge};
 use super::usage_error;
+use super::whole_seconds;
 use crate::api::AdminClient;
 use crate::context::ClusterArgs;
 use crate::output::{self, OutputArgs, TextTable, list, relative};
@@ -114,7 +115,7 @@ impl TokenCreateArgs {
             namespace: self.namespace.as_ref().map(ToString::to_string),
             account: self.account.as_ref().map(ToString::to_string),
             uses: Some(self.uses),
-            ttl_seconds: Some(whole_seconds(self.ttl)?),
+            ttl_seconds: Some(whole_seconds("--ttl", self.ttl)?),
         })
     }
 
@@ -136,14 +137,6 @@ impl TokenCreateArgs {
             }
         });
         self.output.show(&created, |created| created.token.clone())
-    }
-}
-
-/// Converts a duration to whole seconds for the admin API. Rejects less than 1 s.
-pub(super) fn whole_seconds(duration: ConfigDuration) -> Result<u64> {
-    match duration.as_secs() {
-        0 => Err(usage_error(format!("--ttl {duration} is too short: use at least 1s"))),
-        seconds => Ok(seconds),
     }
 }
 
@@ -212,11 +205,11 @@ mod tests {
 
     fn create(flags: &str) -> TokenCreateArgs {
         #[derive(Parser)]
-        struct Only {
+        struct TestCli {
             #[command(flatten)]
             create: TokenCreateArgs,
         }
-        Only::parse_from(std::iter::once("x").chain(flags.split_whitespace())).create
+        TestCli::parse_from(std::iter::once("x").chain(flags.split_whitespace())).create
     }
 
     #[test]
@@ -259,9 +252,12 @@ mod tests {
             TokenInfo { role: "gateway".into(), identity: None, services: vec![], ..token.clone() };
         let now = UNIX_EPOCH + Duration::from_secs(1_700_000_000);
         let expected = "\
-ID                ROLE      STATE  USES-LEFT  EXPIRES                       IDENTITY                               SERVICES
-1f2e3d4c5b6a7988  workload  valid  1          2023-11-14T23:13:20Z (in 1h)  spiffe://iad.mesh/ns/shop/sa/payments  payments.shop:80/tcp
-1f2e3d4c5b6a7988  gateway   valid  1          2023-11-14T23:13:20Z (in 1h)  -                                      -";
+ID                ROLE      STATE  USES-LEFT  EXPIRES                       \
+    IDENTITY                               SERVICES
+1f2e3d4c5b6a7988  workload  valid  1          2023-11-14T23:13:20Z (in 1h)  \
+    spiffe://iad.mesh/ns/shop/sa/payments  payments.shop:80/tcp
+1f2e3d4c5b6a7988  gateway   valid  1          2023-11-14T23:13:20Z (in 1h)  \
+    -                                      -";
         assert_eq!(table(&[token, gateway], now), expected);
     }
 }

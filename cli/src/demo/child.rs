@@ -98,14 +98,7 @@ impl DemoProcess {
             if let Some(status) = self.poll_exit() {
                 return Err(wait::UnmetCondition::Impossible(format!("{name} exited: {status}")));
             }
-            let response = http_client::get(telemetry, "/ready")
-                .await
-                .map_err(|error| format!("{error:#}"))?;
-            if response.status == 200 {
-                Ok(())
-            } else {
-                Err(format!("HTTP {}", response.status).into())
-            }
+            Ok(http_client::text(telemetry, "/ready").await.map(drop)?)
         })
         .await?;
         Ok(took)
@@ -183,7 +176,7 @@ mod tests {
     }
 
     #[test]
-    fn the_callers_cluster_is_not_the_demos() {
+    fn the_demo_ignores_the_users_context() {
         let place = DemoEnvironment { exe: "/bin/causeway".into(), dir: "/d".into() };
         let command = place.command();
         let envs: Vec<_> = command.get_envs().collect();

@@ -83,7 +83,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_call_across_comes_first_and_five_are_told() {
+    fn five_commands_are_suggested_starting_with_curl() {
         let victim = DemoGateway { cluster: DemoCluster::Iad, number: 2 };
         let text = format_suggestions("/bin", "/d/contexts", Some((victim, 42)));
         let lines: Vec<_> = text.lines().collect();

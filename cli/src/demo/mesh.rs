@@ -53,8 +53,8 @@ impl DemoMesh {
     /// Starts all processes, links the clusters and exports both services. Returns once requests
     /// work in both directions.
     pub(super) async fn bring_up(&mut self) -> Result<()> {
-        self.start_gateways(DemoGateway::is_voter, false).await?;
-        self.start_gateways(|plan| !plan.is_voter(), true).await?;
+        self.start_gateways(DemoGateway::is_voter).await?;
+        self.start_gateways(|plan| !plan.is_voter()).await?;
         for cluster in DemoCluster::BOTH {
             self.start_sidecars(cluster).await?;
         }
@@ -84,15 +84,16 @@ impl DemoMesh {
         Ok(())
     }
 
-    /// Starts the selected gateways, with a token if `join` is set, and waits until they are ready.
+    /// Starts the selected gateways and waits until they are ready.
     pub(super) async fn start_gateways(
         &mut self,
         which: impl Fn(DemoGateway) -> bool,
-        join: bool,
     ) -> Result<()> {
         for (plan, child) in self.gateways.iter_mut().filter(|(plan, _)| which(*plan)) {
             let create = ["token", "create", "--role", "gateway", "--context", plan.cluster.name()];
-            let token = if join { Some(self.env.run_ok(&create).await?) } else { None };
+            // A gateway that has a data directory needs no token.
+            let joins = !plan.is_voter() && !self.env.dir.join(plan.name()).exists();
+            let token = if joins { Some(self.env.run_ok(&create).await?) } else { None };
             let mut command = self.env.command();
             command.args(plan.args(&self.env.dir, token.as_deref()));
             child.start(command)?;
@@ -232,16 +233,16 @@ impl DemoMesh {
 
     /// A gateway's process.
     pub(super) fn gateway(&mut self, wanted: DemoGateway) -> Result<&mut DemoProcess> {
-        let wait_for_endpoints = self.gateways.iter_mut().find(|(plan, _)| *plan == wanted);
-        wait_for_endpoints
+        let found = self.gateways.iter_mut().find(|(plan, _)| *plan == wanted);
+        found
             .map(|(_, child)| child)
             .with_context(|| format!("there is no gateway {}", wanted.name()))
     }
 
     /// A sidecar's process.
     pub(super) fn sidecar(&mut self, wanted: DemoSidecar) -> Result<&mut DemoProcess> {
-        let wait_for_endpoints = self.sidecars.iter_mut().find(|(plan, _)| *plan == wanted);
-        wait_for_endpoints
+        let found = self.sidecars.iter_mut().find(|(plan, _)| *plan == wanted);
+        found
             .map(|(_, child)| child)
             .with_context(|| format!("there is no sidecar {}", wanted.name()))
     }

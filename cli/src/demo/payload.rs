@@ -19,18 +19,14 @@ pub(super) fn fill(offset: u64, out: &mut [u8]) {
 /// Returns the offset of the first byte of `got` that differs from the payload starting at
 /// `offset`.
 pub(super) fn first_mismatch(offset: u64, got: &[u8]) -> Option<u64> {
-    let mut at = offset;
-    let mut rest = got;
-    while !rest.is_empty() {
-        let (bytes, from) = word_at(at);
-        let len = (WORD_BYTES - from).min(rest.len());
-        let expected = &bytes[from..from + len];
-        if let Some(index) = (0..len).find(|&index| rest[index] != expected[index]) {
-            return Some(at + index as u64);
-        }
-        (rest, at) = (&rest[len..], at + len as u64);
+    let mut expected = vec![0; got.len()];
+    fill(offset, &mut expected);
+    // Comparing whole slices is much faster than searching byte by byte.
+    if got == expected {
+        return None;
     }
-    None
+    let index = got.iter().zip(&expected).position(|(got, expected)| got != expected)?;
+    Some(offset + index as u64)
 }
 
 /// Returns the word that contains byte `at`, and the byte's index in it.

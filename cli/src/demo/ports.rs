@@ -2,7 +2,7 @@
 //! demo.
 
 use super::topology::{DemoGateway, DemoSidecar};
-use crate::failure::CliError;
+use crate::error::CliError;
 use std::net::{SocketAddr, TcpListener, UdpSocket};
 
 /// # Errors

@@ -90,13 +90,13 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_was_not_taken_back_remains() {
+    fn only_registered_processes_remain() {
         let input = "+12\n+13\n-12\n+14\n-99\nnonsense\n+0\n+1\n+-5\n";
         assert_eq!(registered_pids(input.as_bytes()), BTreeSet::from([13, 14]));
     }
 
     #[test]
-    fn it_ends_a_process() {
+    fn a_registered_process_is_killed() {
         let mut sleeper = Command::new("sleep").arg("600").spawn().unwrap();
         run(format!("+{}\n", sleeper.id()).as_bytes());
         assert!(!sleeper.wait().unwrap().success());

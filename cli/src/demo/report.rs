@@ -2,7 +2,7 @@
 
 use super::load::DemoLoadOutcome;
 use super::stall::{FailoverStall, median};
-use crate::output;
+use crate::output::labeled;
 use anyhow::Result;
 use std::time::{Duration, Instant};
 
@@ -59,39 +59,39 @@ impl TourReport {
 
     /// Prints an observation.
     pub(super) fn log(&self, seen: &str) -> Result<()> {
-        (self.print)(&indented("    ", seen))
+        (self.print)(&labeled("    ", seen))
     }
 
     /// Prints and records a failure.
     pub(super) fn fail(&mut self, failure: impl Into<String>) -> Result<()> {
         let failure = failure.into();
-        (self.print)(&indented("    FAILED: ", &failure))?;
+        (self.print)(&labeled("    FAILED: ", &failure))?;
         self.failures.push(failure);
         Ok(())
     }
 
     /// Prints and records the results of a load.
-    pub(super) fn record_outcome(&mut self, record_outcome: &DemoLoadOutcome) -> Result<()> {
-        let tally = &record_outcome.stats;
-        let (requests, failed) = (tally.requests(), tally.failures());
+    pub(super) fn record_outcome(&mut self, outcome: &DemoLoadOutcome) -> Result<()> {
+        let stats = &outcome.stats;
+        let (requests, failed) = (stats.requests(), stats.failures());
         self.requests += requests;
         self.failed_requests += failed;
         self.log(&format!(
             "{requests} requests, {failed} failed, the slowest took {}",
-            ms(tally.slowest())
+            ms(stats.slowest())
         ))?;
         if failed > 0 {
-            self.fail(format!("{failed} of {requests} requests failed: {}", tally.errors()))?;
+            self.fail(format!("{failed} of {requests} requests failed: {}", stats.errors()))?;
         }
         self.downloads += 1;
-        if let Err(error) = &record_outcome.download {
+        if let Err(error) = &outcome.download {
             self.broken_downloads += 1;
             self.fail(format!("the download failed: {error:#}"))?;
         } else {
             self.log("the download completed and every byte is correct")?;
         }
-        self.streams += record_outcome.ticks.len();
-        for error in record_outcome.ticks.iter().filter_map(|ticks| ticks.as_ref().err()) {
+        self.streams += outcome.ticks.len();
+        for error in outcome.ticks.iter().filter_map(|ticks| ticks.as_ref().err()) {
             self.broken_streams += 1;
             self.fail(format!("a stream failed: {error:#}"))?;
         }
@@ -99,23 +99,23 @@ impl TourReport {
     }
 
     /// Prints and records the stall caused by a kill.
-    pub(super) fn record_stall(&mut self, record_stall: FailoverStall) -> Result<()> {
+    pub(super) fn record_stall(&mut self, stall: FailoverStall) -> Result<()> {
         self.log(&format!(
             "SIGKILL of {}: stall {} (ticks {}, download {}; baseline in the second before {})",
-            record_stall.killed,
-            ms(record_stall.worst()),
-            ms(record_stall.ticks),
-            ms(record_stall.download),
-            ms(record_stall.baseline)
+            stall.killed,
+            ms(stall.worst()),
+            ms(stall.ticks),
+            ms(stall.download),
+            ms(stall.baseline)
         ))?;
-        if record_stall.worst() >= MAX_SINGLE_STALL {
+        if stall.worst() >= MAX_SINGLE_STALL {
             self.fail(format!(
                 "the stall of {} is not under {}",
-                ms(record_stall.worst()),
+                ms(stall.worst()),
                 ms(MAX_SINGLE_STALL)
             ))?;
         }
-        self.stalls.push(record_stall);
+        self.stalls.push(stall);
         Ok(())
     }
 
@@ -130,9 +130,11 @@ impl TourReport {
             format!("{} broken downloads (of {})", self.broken_downloads, self.downloads),
             format!("{} broken streams (of {})", self.broken_streams, self.streams),
         ];
-        lines.extend(self.stalls.iter().map(|record_stall| {
-            format!("stall {} after killing {}", ms(record_stall.worst()), record_stall.killed)
-        }));
+        lines.extend(
+            self.stalls
+                .iter()
+                .map(|stall| format!("stall {} after killing {}", ms(stall.worst()), stall.killed)),
+        );
         if let (Some(median), Some(worst)) =
             (median(&self.stalls), self.stalls.iter().map(FailoverStall::worst).max())
         {
@@ -143,9 +145,9 @@ impl TourReport {
                 ms(STALL_LIMIT)
             ));
         }
-        lines.extend(self.failures.iter().map(|failure| indented("FAILED: ", failure)));
-        let verdict = if self.has_passed() { "everything is fine" } else { "the tour FAILED" };
-        lines.push(format!("{verdict}, {:.1} s", self.started_at.elapsed().as_secs_f64()));
+        lines.extend(self.failures.iter().map(|failure| labeled("FAILED: ", failure)));
+        let result = if self.has_passed() { "everything is fine" } else { "the tour FAILED" };
+        lines.push(format!("{result}, {:.1} s", self.started_at.elapsed().as_secs_f64()));
         lines.join("\n")
     }
 }
@@ -153,12 +155,6 @@ impl TourReport {
 /// Formats a duration in milliseconds.
 pub(super) fn ms(duration: Duration) -> String {
     format!("{} ms", duration.as_millis())
-}
-
-/// Prefixes `text` with `label` and indents continuation lines to match.
-fn indented(label: &str, text: &str) -> String {
-    let indent = format!("\n{:width$}", "", width = label.len());
-    format!("{label}{}", output::printable(text.trim_end()).replace('\n', &indent))
 }
 
 #[cfg(test)]
@@ -174,7 +170,7 @@ mod tests {
     }
 
     #[test]
-    fn a_fine_tour_is_told_in_numbers() {
+    fn a_passing_tour_is_summarized() {
         let mut report = TourReport::new(|_| Ok(()));
         let outcome = DemoLoadOutcome {
             stats: DemoRequestStats::default().into(),

@@ -13,7 +13,6 @@ const COMMAND_TIMEOUT: Duration = Duration::from_secs(40);
 /// Exit status and output of a command.
 #[derive(Debug)]
 pub(super) struct DemoCommandOutput {
-    pub(super) success: bool,
     pub(super) code: Option<i32>,
     pub(super) stdout: String,
     pub(super) stderr: String,
@@ -33,7 +32,6 @@ impl DemoEnvironment {
         };
         let text = |bytes: &[u8]| String::from_utf8_lossy(bytes).trim().to_owned();
         Ok(DemoCommandOutput {
-            success: output.status.success(),
             code: output.status.code(),
             stdout: text(&output.stdout),
             stderr: text(&output.stderr),
@@ -44,7 +42,7 @@ impl DemoEnvironment {
     /// Runs a command that must succeed and returns its standard output.
     pub(super) async fn run_ok(&self, args: &[&str]) -> Result<String> {
         let output = self.run(args).await?;
-        if !output.success {
+        if output.code != Some(0) {
             // Keep tokens out of the error message.
             let shown: Vec<_> = args.iter().filter(|arg| !arg.starts_with("cw")).copied().collect();
             bail!("`causeway {}` failed:\n{}", shown.join(" "), output.stderr);
@@ -53,8 +51,8 @@ impl DemoEnvironment {
     }
 
     async fn run_json<T: DeserializeOwned>(&self, args: &[&str]) -> Result<T> {
-        let run_ok = self.run_ok(args).await?;
-        serde_json::from_str(&run_ok).with_context(|| {
+        let stdout = self.run_ok(args).await?;
+        serde_json::from_str(&stdout).with_context(|| {
             format!("cannot parse the JSON output of `causeway {}`", args.join(" "))
         })
     }
@@ -102,10 +100,11 @@ mod tests {
     use super::*;
 
     fn services() -> Vec<ServiceInfo> {
-        let run_json = r#"[{"name": "payments.shop", "offers": [{"cluster": "phx", "region": "us-phoenix-1", "zones": ["AD-1"],
-            "ports": ["80/tcp"], "healthy": 2, "total": 2, "origin": "imported", "exported_to": [], "identities": [],
+        let json = r#"[{"name": "payments.shop", "offers": [{
+            "cluster": "phx", "region": "us-phoenix-1", "zones": ["AD-1"], "ports": ["80/tcp"],
+            "healthy": 2, "total": 2, "origin": "imported", "exported_to": [], "identities": [],
             "stale_for": null, "endpoints": []}]}]"#;
-        serde_json::from_str(run_json).unwrap()
+        serde_json::from_str(json).unwrap()
     }
 
     #[test]
@@ -122,14 +121,14 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_verb_that_fails_is_told_with_its_error() {
-        let place = DemoEnvironment { exe: "/bin/sh".into(), dir: "/nonexistent".into() };
-        let output = place.run(&["-c", "echo out; echo why >&2; exit 3"]).await.unwrap();
+    async fn a_failed_command_is_reported_with_its_error() {
+        let env = DemoEnvironment { exe: "/bin/sh".into(), dir: "/nonexistent".into() };
+        let output = env.run(&["-c", "echo out; echo why >&2; exit 3"]).await.unwrap();
         assert_eq!(
-            (output.success, output.code, output.stdout.as_str(), output.stderr.as_str()),
-            (false, Some(3), "out", "why")
+            (output.code, output.stdout.as_str(), output.stderr.as_str()),
+            (Some(3), "out", "why")
         );
-        let error = place.run_ok(&["-c", "echo why >&2; exit 1"]).await.unwrap_err().to_string();
+        let error = env.run_ok(&["-c", "echo why >&2; exit 1"]).await.unwrap_err().to_string();
         assert!(error.ends_with("failed:\nwhy"), "{error}");
     }
 }

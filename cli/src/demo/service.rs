@@ -193,16 +193,16 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_service_says_who_it_is() {
+    async fn a_service_identifies_itself() {
         let (_services, addr) = services();
-        let said = http_client::text(addr, "/some/path").await.unwrap();
+        let printed = http_client::text(addr, "/some/path").await.unwrap();
         assert!(
-            said.starts_with("hello from payments.shop in phx (us-phoenix-1, AD-1)\n"),
-            "{said}"
+            printed.starts_with("hello from payments.shop in phx (us-phoenix-1, AD-1)\n"),
+            "{printed}"
         );
         assert!(
-            said.contains("endpoint payments-2, path /some/path, called from 127.0.0.1:"),
-            "{said}"
+            printed.contains("endpoint payments-2, path /some/path, called from 127.0.0.1:"),
+            "{printed}"
         );
         assert_eq!(http_client::text(addr, "/wait/3").await.unwrap(), "3");
     }
@@ -230,7 +230,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_download_that_never_waits_holds_up_nobody() {
+    async fn an_unlimited_download_does_not_starve_other_requests() {
         use std::io::{Read, Write};
         use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 
@@ -257,7 +257,7 @@ mod tests {
     }
 
     #[test]
-    fn a_pace_is_kept() {
+    fn the_rate_limit_is_applied() {
         assert_eq!(due(50_000_000, 25_000_000), Duration::from_secs(2));
         assert_eq!(due(10, 0), Duration::from_secs(10));
     }

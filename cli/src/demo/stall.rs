@@ -108,13 +108,13 @@ mod tests {
     }
 
     #[test]
-    fn a_stream_that_says_nothing_more_stands_still_until_the_end() {
+    fn a_stream_without_further_data_stalls_until_the_end() {
         assert_eq!(reads(&[0, 10]).longest_gap(ms(5), ms(1000)), Some(ms(990)));
         assert_eq!(reads(&[0, 10]).longest_gap(ms(500), ms(1000)), Some(ms(990)));
     }
 
     #[test]
-    fn what_began_later_has_no_gap() {
+    fn a_stream_that_started_later_has_no_gap() {
         assert_eq!(reads(&[]).longest_gap(ms(0), ms(10)), None);
         assert_eq!(reads(&[20, 30]).longest_gap(ms(0), ms(10)), None);
         assert_eq!(reads(&[20, 30]).longest_gap(ms(0), ms(30)), Some(ms(10)));

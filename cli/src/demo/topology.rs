@@ -259,7 +259,7 @@ mod tests {
     }
 
     #[test]
-    fn the_first_gateway_founds_and_the_others_join() {
+    fn the_first_gateway_creates_the_cluster_and_the_others_join() {
         let dir = Path::new("/d");
         let first = DemoGateway { cluster: DemoCluster::Iad, number: 1 }.args(dir, None).join(" ");
         assert_eq!(
@@ -291,7 +291,7 @@ mod tests {
     }
 
     #[test]
-    fn the_command_line_takes_what_is_planned() {
+    fn the_generated_command_lines_parse() {
         let dir = Path::new("/d");
         let lines = gateways(5).into_iter().map(|gateway| gateway.args(dir, Some("cwj1_x")));
         let upstream: SocketAddr = "127.0.0.1:9000".parse().unwrap();

@@ -131,7 +131,7 @@ impl Tour<'_> {
 
     async fn kill_under_load(&mut self, number: u8) -> Result<()> {
         let load = DemoLoad::start().await?;
-        let mut kill_under_load = Vec::new();
+        let mut kills = Vec::new();
         sleep(BEFORE_KILL).await;
         for cluster in DemoCluster::BOTH {
             let gateway = DemoGateway { cluster, number };
@@ -139,7 +139,7 @@ impl Tour<'_> {
                 self.report
                     .fail(format!("the download finished before {} was killed", gateway.name()))?;
             }
-            kill_under_load.push((gateway.name(), load.elapsed()));
+            kills.push((gateway.name(), load.elapsed()));
             self.mesh.gateway(gateway)?.kill()?;
             sleep(BETWEEN_KILLS).await;
         }
@@ -147,7 +147,7 @@ impl Tour<'_> {
         self.report.record_outcome(&outcome)?;
         let ticks: Vec<_> = outcome.ticks.into_iter().filter_map(Result::ok).collect();
         let download = outcome.download.unwrap_or_default();
-        for (name, at) in kill_under_load {
+        for (name, at) in kills {
             self.report.record_stall(FailoverStall::measure(name, at, &ticks, &download))?;
         }
         Ok(())
@@ -238,7 +238,7 @@ impl Tour<'_> {
     /// Restarts the gateways with this number from their data directories.
     async fn restart(&mut self, number: u8) -> Result<()> {
         let start = Instant::now();
-        self.mesh.start_gateways(|plan| plan.number == number, false).await?;
+        self.mesh.start_gateways(|plan| plan.number == number).await?;
         self.report.log(&format!("ready after {}", ms(start.elapsed())))?;
         let (_, last) = self.mesh.wait_converged().await?;
         self.report.log(&format!(
@@ -258,7 +258,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_end_of_a_command_is_told_in_words() {
+    fn the_exit_status_is_described() {
         assert_eq!(describe_exit(Some(1)), "exit code 1");
         assert_eq!(describe_exit(None), "killed by a signal");
     }

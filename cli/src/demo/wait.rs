@@ -68,7 +68,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn it_says_what_was_seen_instead() {
+    async fn a_timeout_reports_the_last_state() {
         let limit = Duration::from_millis(50);
         let late = until::<()>("rain", limit, async || Err(UnmetCondition::Pending("sun".into())))
             .await

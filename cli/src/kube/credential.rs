@@ -2,7 +2,7 @@
 
 use super::kubectl::Kubectl;
 use super::object::{items, text};
-use crate::failure::CliError;
+use crate::error::CliError;
 use anyhow::{Context, Result};
 use causeway_api::context::ContextFile;
 use serde_json::Value;

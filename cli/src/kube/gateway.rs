@@ -2,7 +2,7 @@
 
 use super::kubectl::Kubectl;
 use super::object::{container_statuses, items, text};
-use crate::failure::CliError;
+use crate::error::CliError;
 use anyhow::Result;
 use serde_json::Value;
 
@@ -134,7 +134,7 @@ mod tests {
     }
 
     #[test]
-    fn one_that_ends_is_the_last_choice_and_one_that_does_not_run_none() {
+    fn terminating_pods_come_last_and_stopped_ones_are_skipped() {
         let mut ending = pod("causeway-gateway-0", true);
         ending["metadata"]["deletionTimestamp"] = json!("2026-01-01T00:01:00Z");
         let mut waiting = pod("causeway-gateway-1", false);

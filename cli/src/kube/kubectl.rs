@@ -1,6 +1,6 @@
 //! Runs `kubectl` and interprets its output and errors.
 
-use crate::failure::CliError;
+use crate::error::CliError;
 use serde_json::Value;
 use std::fmt;
 use std::io::{ErrorKind, Write as _};
@@ -168,7 +168,7 @@ mod tests {
     }
 
     #[test]
-    fn what_kubectl_says_becomes_a_failure_with_a_remedy() {
+    fn kubectl_errors_get_a_suggested_fix() {
         let kubectl = Kubectl { context: "phx", namespace: "causeway-system" };
         let fix = |error: &KubectlError| kubectl.explain(error, "x").fixes.join("; ");
         let failed = |stderr: &str| KubectlError::Failed(stderr.to_owned());

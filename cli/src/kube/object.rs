@@ -43,7 +43,7 @@ mod tests {
     use serde_json::json;
 
     #[test]
-    fn what_is_not_there_is_empty() {
+    fn missing_fields_are_empty() {
         for object in [json!(null), json!({ "metadata": 1, "status": [] }), json!([])] {
             assert_eq!((text(&object, "/metadata/name"), label(&object, "app")), ("", ""));
             assert!(

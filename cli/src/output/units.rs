@@ -69,7 +69,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn times_are_told_twice() {
+    fn times_are_shown_absolute_and_relative() {
         let now = UNIX_EPOCH + Duration::from_secs(1_700_000_000);
         assert_eq!(relative(1_700_003_600, now), "2023-11-14T23:13:20Z (in 1h)");
         assert_eq!(relative(1_699_999_940, now), "2023-11-14T22:12:20Z (1m ago)");
@@ -96,7 +96,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_unknown_is_empty() {
+    fn unknown_values_are_empty() {
         assert_eq!((seconds(None), rtt(None)), (String::new(), String::new()));
         assert_eq!((seconds(Some(90)), rtt(Some(1234))), ("1m 30s".into(), "1.2ms".into()));
     }

@@ -1,6 +1,6 @@
 //! Builder for check results.
 
-use crate::failure::CliError;
+use crate::error::CliError;
 use causeway_api::CheckResult;
 
 /// Number of names listed before the rest are only counted.
@@ -86,7 +86,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_few_names_stand_for_all() {
+    fn long_lists_are_abbreviated() {
         assert_eq!(abbreviate_list(&["a", "b", "c"]), "a, b, c");
         assert_eq!(abbreviate_list(&["a", "b", "c", "d", "e"]), "a, b, c and 2 more");
     }

@@ -11,13 +11,10 @@ mod sidecars;
 use super::finding::CheckBuilder;
 use crate::kube::{INSTALLATION_SELECTOR, Kubectl, KubectlError};
 use causeway_api::CheckResult;
+use causeway_inject::INJECT;
 use serde_json::Value;
 use time::OffsetDateTime;
 
-/// Label that enables or disables injection for a pod or namespace.
-const INJECT_LABEL: &str = "causeway.mesh/inject";
-/// Label on pods that have a sidecar.
-const SIDECAR_LABEL: &str = "causeway.mesh/sidecar";
 /// Maximum number of results per check.
 const MAX_RESULTS: usize = 5;
 
@@ -69,7 +66,7 @@ type ListingFailure = (&'static str, KubectlError);
 impl ListedObjects {
     fn list(kubectl: Kubectl<'_>) -> (Self, Vec<ListingFailure>) {
         const ALL: &str = "--all-namespaces";
-        let enabled = format!("--selector={INJECT_LABEL}=enabled");
+        let enabled = format!("--selector={INJECT}=enabled");
         let pods = kubectl.list(&[
             "pods",
             ALL,
@@ -124,14 +121,14 @@ mod tests {
     use super::*;
 
     #[test]
-    fn who_may_not_see_all_namespaces_is_told_what_is_left_out() {
+    fn missing_permissions_are_reported_with_the_skipped_checks() {
         let kubectl = Kubectl { context: "phx", namespace: "causeway-system" };
         let forbidden = |kind: &'static str| {
-            let said = format!(
+            let printed = format!(
                 "Error from server (Forbidden): {kind} is forbidden: User \"ana\" cannot list \
                  resource \"{kind}\" in API group \"\" at the cluster scope"
             );
-            (kind, KubectlError::Failed(said))
+            (kind, KubectlError::Failed(printed))
         };
         let all = skipped_checks(
             kubectl,

@@ -117,7 +117,7 @@ mod tests {
     }
 
     #[test]
-    fn silence_is_a_warning_with_the_addresses() {
+    fn unresponsive_addresses_are_listed_in_a_warning() {
         let judged = |probed: &[LinkAddressProbe]| evaluate(CheckBuilder::new("x"), probed);
         let one = judged(&[advertised(0, None), advertised(1, Some("no answer in 3 s"))]);
         assert_eq!(one.state, "warning");

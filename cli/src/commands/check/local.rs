@@ -87,7 +87,7 @@ mod tests {
             ca: String::new(),
             also: Vec::new(),
         };
-        (dir, AdminContext { origin: "context iad".into(), path, file, _forward: None })
+        (dir, AdminContext { origin: "context iad".into(), path, file, forward: None })
     }
 
     #[test]

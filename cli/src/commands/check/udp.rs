@@ -266,7 +266,7 @@ mod tests {
     }
 
     #[test]
-    fn every_address_means_one_that_is_advertised() {
+    fn a_wildcard_address_is_replaced_by_an_advertised_one() {
         let advertised = ["10.0.0.1:7443", "192.0.2.1:9443"];
         let found = |admin: &str| found(&["[::]:7443"], &advertised, admin).unwrap();
         assert_eq!(found("https://10.0.0.1:7444"), ["10.0.0.1:7443"]);
@@ -275,7 +275,7 @@ mod tests {
     }
 
     #[test]
-    fn every_address_means_the_admin_apis_host_where_none_is_advertised() {
+    fn a_wildcard_address_falls_back_to_the_admin_host() {
         let found = |listen: &[&str], admin: &str| found(listen, &[], admin);
         let admin = "https://10.0.0.1:7444";
         assert_eq!(found(&["[::]:7443"], admin).unwrap(), ["10.0.0.1:7443"]);
@@ -294,7 +294,7 @@ mod tests {
     }
 
     #[test]
-    fn results_are_judged() {
+    fn results_are_evaluated() {
         let addr = "10.0.0.1:7443".parse().unwrap();
         let states = |probe| {
             evaluate(addr, probe).iter().map(|check| check.state.clone()).collect::<Vec<_>>()

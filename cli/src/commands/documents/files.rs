@@ -2,7 +2,7 @@
 
 use super::yaml_tree::read;
 use super::{SourceDocument, limit};
-use crate::failure::CliError;
+use crate::error::CliError;
 use anyhow::{Context, Result};
 use std::fs;
 use std::io::Read;
@@ -35,6 +35,18 @@ impl FileArgs {
     /// with invalid YAML together.
     pub(crate) fn read(&self) -> Result<Vec<SourceDocument>> {
         parse_documents(&self.texts()?)
+    }
+
+    /// Like [`Self::read`], but suggests `fix` if the files have no documents.
+    pub(crate) fn read_with_hint(&self, fix: &str) -> Result<Vec<SourceDocument>> {
+        self.read().map_err(|mut error| {
+            if let Some(failure) = error.downcast_mut::<CliError>()
+                && failure.reason == "no-documents"
+            {
+                failure.fixes = vec![fix.to_owned()];
+            }
+            error
+        })
     }
 
     /// Like [`Self::read`], but enforces the gateway's limit on the number of documents.
@@ -176,7 +188,7 @@ mod tests {
     }
 
     #[test]
-    fn folders_are_read_in_the_order_of_names() {
+    fn directories_are_read_in_name_order() {
         let dir = tempfile::tempdir().unwrap();
         for name in ["b.yaml", "a/z.yml", "a/a.json", "c.txt", ".hidden.yaml", ".git/x.yaml"] {
             write(dir.path(), name, &format!("{{ \"kind\": \"{name}\" }}"));
@@ -189,7 +201,7 @@ mod tests {
     }
 
     #[test]
-    fn every_file_that_is_wrong_is_told() {
+    fn every_invalid_file_is_reported() {
         let dir = tempfile::tempdir().unwrap();
         for name in ["a.yaml", "b.yaml", "c.yaml"] {
             write(dir.path(), name, if name == "b.yaml" { "kind: B" } else { "kind: [\n" });
@@ -211,7 +223,7 @@ mod tests {
     }
 
     #[test]
-    fn nothing_and_too_much_are_refused() {
+    fn empty_and_oversized_input_is_refused() {
         let dir = tempfile::tempdir().unwrap();
         let reason = |files: &FileArgs| {
             files.read().unwrap_err().downcast::<CliError>().map(|failure| failure.reason)

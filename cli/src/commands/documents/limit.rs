@@ -1,7 +1,7 @@
 //! Enforces the gateway's limit on documents per request. They are counted before parsing, which is
 //! much slower.
 
-use crate::failure::CliError;
+use crate::error::CliError;
 use anyhow::Result;
 use causeway_api::MAX_DOCUMENTS;
 

@@ -2,7 +2,7 @@
 
 use super::{SourceDocument, resource_label};
 use crate::api::{AdminClient, AdminRequest};
-use crate::failure::CliError;
+use crate::error::CliError;
 use crate::output;
 use anyhow::Result;
 use causeway_api::{
@@ -21,14 +21,22 @@ const MAX_CAUSES: usize = 50;
 /// Maximum number of warnings to print.
 const MAX_WARNINGS: usize = 50;
 
+/// Whether documents change the registry.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum ApplyMode {
+    Commit,
+    DryRun,
+}
+
 /// Applies `documents`, or plans them in a dry run. On failure, calls `done` for each document that
 /// was already applied.
 pub(crate) fn apply(
     api: &AdminClient,
     documents: &[SourceDocument],
-    dry_run: bool,
+    mode: ApplyMode,
     mut done: impl FnMut(&AppliedDocument) -> Result<()>,
 ) -> Result<Vec<AppliedDocument>> {
+    let dry_run = mode == ApplyMode::DryRun;
     let body = ApplyRequest { documents: documents.iter().map(without_status).collect(), dry_run };
     let request = AdminRequest::post("/v1/apply", &body)?.timeout(APPLY_TIMEOUT);
     match api.send_with_error_body::<ApplyResponse, ApplyProblem>(&request)? {
@@ -144,7 +152,7 @@ mod tests {
     }
 
     #[test]
-    fn a_mistake_is_told_with_its_line() {
+    fn an_error_is_reported_with_its_line() {
         let documents = found("kind: A\n---\nkind: Export\nspec:\n  to:\n    - PHX\n");
         let mistake = DocumentError {
             document: 1,
@@ -172,7 +180,7 @@ mod tests {
     }
 
     #[test]
-    fn a_warning_is_told_with_its_line() {
+    fn a_warning_is_reported_with_its_line() {
         let documents = found("kind: Export\nspec:\n  to:\n    - phz\nstatus: { x: 1 }\n");
         assert_eq!(
             without_status(&documents[0]),
@@ -210,7 +218,7 @@ mod tests {
     }
 
     #[test]
-    fn what_was_left_is_told() {
+    fn unapplied_documents_are_listed() {
         let document = |name: &str, state| AppliedDocument {
             kind: "Link".into(),
             name: name.into(),

@@ -55,7 +55,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_space_that_is_none_is_told_with_its_line() {
+    fn unusual_whitespace_is_reported_with_its_line() {
         for (text, line) in [
             ("kind:\u{a0}Export\n", Some(1)),
             ("spec:\n\u{a0}\u{a0}to: [a]\n", Some(2)),

@@ -250,7 +250,7 @@ spec:
     }
 
     #[test]
-    fn what_is_no_yaml_is_refused_with_its_line() {
+    fn invalid_yaml_is_refused_with_its_line() {
         for (text, line) in [("a: 1\nb: [\n", 2), ("a: 1\na: 2\n", 2), ("a:\n\t- b\n", 2)] {
             let error = read(text).unwrap_err();
             assert!(error.line.is_some_and(|found| found >= line), "{text:?}: {error:?}");
@@ -275,7 +275,7 @@ spec:
 
     proptest! {
         #[test]
-        fn whatever_a_file_holds_is_read_or_refused(
+        fn arbitrary_input_never_panics(
             text in "[-a-c:\\[\\]{}&*#'\"|> \n\t0-9.,!?%@`]{0,200}"
         ) {
             if let Ok(nodes) = read(&text) {

@@ -1,6 +1,6 @@
 //! `causeway gateways recover`: recovers a cluster that has permanently lost quorum.
 
-use crate::failure::CliError;
+use crate::error::CliError;
 use crate::output;
 use anyhow::Result;
 use causeway_api::text::pluralize;
@@ -13,12 +13,12 @@ use std::path::PathBuf;
 #[command(
     after_help = "Use this when the registry has \"no quorum\" and cannot regain it, because too \
         many voters were lost along with their disks. If they can be restarted, do that instead: \
-        it loses nothing.\n\n  1. Stop all gateways of the cluster. One that keeps running has a \
-        separate registry, and changes made there are lost.\n  2. Run this on the host of the \
+        it loses nothing.\n\n\n1. Stop all gateways of the cluster. One that keeps running has a \
+        separate registry, and changes made there are lost.\n\n2. Run this on the host of the \
         gateway with the highest revision (see `causeway check --data-dir DIR`), as the gateway's \
-        user. Changes that only the lost gateways had are lost.\n  3. Start that gateway as \
+        user. Changes that only the lost gateways had are lost.\n\n3. Start that gateway as \
         before. It has a new node id; services, exports, links, tokens and certificates are \
-        unchanged.\n  4. Start each other gateway with an empty --data-dir and a new token \
+        unchanged.\n\n4. Start each other gateway with an empty --data-dir and a new token \
         (`causeway token create --role gateway`). Their old nodes are removed from the cluster.\n\n\
         The replaced files are kept in the data directory, under `replaced-NODE`.\n\nExamples:\n  \
         causeway gateways recover --data-dir /var/lib/causeway --yes"

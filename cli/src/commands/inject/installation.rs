@@ -1,14 +1,12 @@
 //! Reads an installation's injection settings from its controller's arguments.
 
-use crate::failure::CliError;
+use crate::error::CliError;
 use crate::kube::{Kubectl, KubectlGatewayPod, text};
 use anyhow::Result;
-use causeway_inject::{CaptureInstaller, InjectionSettings, PinSource};
+use causeway_inject::{AGENT_PORT, CaptureInstaller, InjectionSettings, PinSource};
 
 /// The container in a gateway pod that runs the webhook.
 const CONTROLLER_CONTAINER: &str = "controller";
-/// The port of the node agent.
-const AGENT_PORT: u16 = 7449;
 
 /// Fetches the settings of the installation in the namespace of `kubectl`.
 pub(super) fn settings(kubectl: Kubectl<'_>) -> Result<InjectionSettings> {

@@ -115,14 +115,17 @@ mod tests {
             ..denied.clone()
         };
         let expected = "\
-SERVICE   POLICY        RULE  CALLER                            COUNT  LAST SEEN             ASKED FOR
-pay.shop  callers.shop  1     spiffe://iad.mesh/ns/shop/sa/job  17     2027-01-15T08:00:00Z  GET /refunds
-pay.shop  a.b,c.d       -     spiffe://iad.mesh/ns/shop/sa/job  1      2027-01-15T08:00:00Z  port 5432";
+SERVICE   POLICY        RULE  CALLER                            COUNT  \
+    LAST SEEN             ASKED FOR
+pay.shop  callers.shop  1     spiffe://iad.mesh/ns/shop/sa/job  17     \
+    2027-01-15T08:00:00Z  GET /refunds
+pay.shop  a.b,c.d       -     spiffe://iad.mesh/ns/shop/sa/job  1      \
+    2027-01-15T08:00:00Z  port 5432";
         assert_eq!(table(&report(&[1], vec![denied, closed])), expected);
     }
 
     #[test]
-    fn an_empty_report_says_since_when_and_how_much_it_knows() {
+    fn an_empty_report_shows_its_start_and_coverage() {
         assert_eq!(table(&report(&[], Vec::new())), "no access policy is in dry-run mode");
         let mut nothing = report(&[5, 1_800_000_000, 7], Vec::new());
         let since = "since 2027-01-15T08:00:00Z";

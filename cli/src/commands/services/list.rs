@@ -3,7 +3,7 @@
 use super::rows::ServiceRows;
 use super::{SortOrderArg, table_width, value_name};
 use crate::api::{AdminClient, AdminRequest};
-use crate::failure::CliError;
+use crate::error::CliError;
 use crate::output::{self, ListFormat, OutputArgs};
 use anyhow::Result;
 use causeway_api::{ServiceInfo, ServiceOrder, ServicePage};
@@ -245,7 +245,7 @@ mod tests {
     }
 
     #[test]
-    fn a_page_with_room_and_a_next_one_is_filled_up() {
+    fn a_short_page_is_filled_from_the_next() {
         assert_eq!(remaining(&page(3, Some("x.y")), 5), Some((2, "x.y".into())));
         assert_eq!(
             (remaining(&page(5, Some("x.y")), 5), remaining(&page(3, None), 5)),
@@ -254,7 +254,7 @@ mod tests {
     }
 
     #[test]
-    fn pages_lead_on_in_the_order_of_namespaces() {
+    fn pages_continue_in_namespace_order() {
         assert!(advances("z.a", "a.b") && advances("a.b", "b.b"));
         for next in ["a.b", "z.a", "nonsense"] {
             assert!(!advances("a.b", next), "{next}");
@@ -262,7 +262,7 @@ mod tests {
     }
 
     #[test]
-    fn the_gateways_time_is_told() {
+    fn the_gateways_time_is_reported() {
         assert_eq!(timing_note(&page(0, None)), "# gateway 01 at revision 7: 1.2 ms, 101 scanned");
     }
 }

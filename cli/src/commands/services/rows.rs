@@ -156,7 +156,7 @@ idle.shop      -        -         -          -        0/0      -         -";
     }
 
     #[test]
-    fn a_wide_table_says_who_and_to_whom() {
+    fn a_wide_table_shows_identities_and_exports() {
         let mut service = service("a.b");
         service.offers[0].exported_to = vec!["*".into()];
         service.offers[0].identities = vec!["spiffe://iad.mesh/ns/shop/sa/a".into()];

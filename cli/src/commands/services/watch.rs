@@ -5,7 +5,7 @@ mod printer;
 mod tracker;
 
 use crate::api::{AdminClient, AdminRequest, WatchStream, watch_ended};
-use crate::failure::CliError;
+use crate::error::CliError;
 use crate::output::{self, ListFormat, OutputClosed};
 use anyhow::{Error, Result};
 use causeway_api::ServiceEvent;
@@ -137,7 +137,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn tries_become_rarer_and_end() {
+    fn retries_back_off_and_end() {
         let mut backoff = WatchBackoff::new(Duration::from_secs(3600));
         let pauses: Vec<u128> =
             std::iter::from_fn(|| backoff.delay()).take(7).map(|delay| delay.as_millis()).collect();
@@ -148,7 +148,7 @@ mod tests {
     }
 
     #[test]
-    fn a_refusal_that_stays_ends_the_watch() {
+    fn a_permanent_refusal_ends_the_watch() {
         assert!(is_permanent(&CliError::new("unauthorized", "no").into()));
         assert!(
             !is_permanent(&CliError::new("behind", "wait").into())

@@ -71,16 +71,16 @@ mod tests {
 
     #[test]
     fn requests_are_counted_and_errors_kept_once() {
-        let tally = DemoRequestStats::default();
-        tally.done(Duration::from_millis(7));
-        tally.done(Duration::from_millis(3));
+        let stats = DemoRequestStats::default();
+        stats.done(Duration::from_millis(7));
+        stats.done(Duration::from_millis(3));
         for error in ["a", "b", "a", "c", "d"] {
-            tally.failed(error.into());
+            stats.failed(error.into());
         }
         assert_eq!(
-            (tally.requests(), tally.failures(), tally.slowest()),
+            (stats.requests(), stats.failures(), stats.slowest()),
             (7, 5, Duration::from_millis(7))
         );
-        assert_eq!(tally.errors(), "a; b; c");
+        assert_eq!(stats.errors(), "a; b; c");
     }
 }

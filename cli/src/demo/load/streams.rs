@@ -1,18 +1,18 @@
 //! Long-lived streams of the load. They verify received data and record when it arrived.
 
-use super::super::http_client::{DemoConnection, DemoResponseHead};
+use super::super::http_client::DemoConnection;
 use super::super::payload;
 use super::super::stall::ReadTimeline;
 use super::{DOWNLOAD_BYTES, DOWNLOAD_RATE};
-use anyhow::{Context, Result, bail};
+use anyhow::{Context, Result, bail, ensure};
+use http_body_util::BodyExt;
+use hyper::body::{Bytes, Incoming};
 use std::net::SocketAddr;
 use std::time::{Duration, Instant};
 use tokio::task::yield_now;
 use tokio::time::timeout;
 use tokio_util::sync::CancellationToken;
 
-/// Read buffer size for the download.
-const DOWNLOAD_BUFFER_BYTES: usize = 256 * 1024;
 /// Number of ticks requested: enough to outlast any load.
 const TICK_COUNT: u64 = 10_000_000;
 /// A stream that delivers nothing for this long counts as broken.
@@ -20,29 +20,15 @@ const READ_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// Runs the download and verifies every byte.
 pub(super) async fn download(from: SocketAddr, started_at: Instant) -> Result<ReadTimeline> {
-    let mut connection = DemoConnection::open_with_buffer(from, DOWNLOAD_BUFFER_BYTES).await?;
-    expect_ok(
-        timeout(
-            READ_TIMEOUT,
-            connection.start_get(&format!("/bytes/{DOWNLOAD_BYTES}?rate={DOWNLOAD_RATE}")),
-        )
-        .await??,
-    )?;
+    let mut body = open(from, &format!("/bytes/{DOWNLOAD_BYTES}?rate={DOWNLOAD_RATE}")).await?;
     let (mut reads, mut received) = (ReadTimeline::default(), 0);
     while received < DOWNLOAD_BYTES {
-        let chunk = timeout(READ_TIMEOUT, connection.chunk(DOWNLOAD_BYTES - received)).await;
-        let chunk = chunk
-            .with_context(|| format!("no data for {READ_TIMEOUT:?} after {received} bytes"))?;
-        let chunk = chunk.with_context(|| format!("failed after {received} bytes"))?;
-        if chunk.is_empty() {
-            bail!("ended after {received} of {DOWNLOAD_BYTES} bytes");
-        }
-        if let Some(wrong) = payload::first_mismatch(received, chunk) {
+        let chunk = next_chunk(&mut body).await;
+        let chunk = chunk.with_context(|| format!("after {received} of {DOWNLOAD_BYTES} bytes"))?;
+        if let Some(wrong) = payload::first_mismatch(received, &chunk) {
             bail!("byte {wrong} is corrupt");
         }
-        let len = chunk.len();
-        connection.consume(len);
-        received += len as u64;
+        received += chunk.len() as u64;
         reads.record(started_at.elapsed());
         // Verification is CPU-bound. Yield so that it does not delay the tick streams.
         yield_now().await;
@@ -56,32 +42,28 @@ pub(super) async fn ticks(
     started_at: Instant,
     stop: CancellationToken,
 ) -> Result<ReadTimeline> {
-    let mut connection = DemoConnection::open(from).await?;
-    expect_ok(
-        timeout(READ_TIMEOUT, connection.start_get(&format!("/ticks/{TICK_COUNT}"))).await??,
-    )?;
+    let mut body = open(from, &format!("/ticks/{TICK_COUNT}")).await?;
     let (mut reads, mut checker) = (ReadTimeline::default(), TickChecker::default());
-    loop {
-        let chunk = tokio::select! {
-            () = stop.cancelled() => return Ok(reads),
-            chunk = timeout(READ_TIMEOUT, connection.chunk(u64::MAX)) => chunk,
-        };
-        let chunk = chunk.with_context(|| {
-            format!("no data for {READ_TIMEOUT:?} after {} ticks", checker.count)
-        })?;
-        let chunk = chunk.with_context(|| format!("failed after {} ticks", checker.count))?;
-        if chunk.is_empty() {
-            bail!("ended after {} ticks", checker.count);
-        }
-        checker.feed(chunk)?;
-        let len = chunk.len();
-        connection.consume(len);
+    while let Some(chunk) = stop.run_until_cancelled(next_chunk(&mut body)).await {
+        checker.feed(&chunk.with_context(|| format!("after {} ticks", checker.count))?)?;
         reads.record(started_at.elapsed());
     }
+    Ok(reads)
 }
 
-fn expect_ok(head: DemoResponseHead) -> Result<()> {
-    if head.status == 200 { Ok(()) } else { bail!("HTTP {}", head.status) }
+/// Requests `path` on a new connection and returns the response body.
+async fn open(from: SocketAddr, path: &str) -> Result<Incoming> {
+    let mut connection = DemoConnection::open(from).await?;
+    let response = timeout(READ_TIMEOUT, connection.start_get(path)).await??;
+    ensure!(response.status() == 200, "HTTP {}", response.status());
+    Ok(response.into_body())
+}
+
+/// The next chunk of a body that must not end yet.
+async fn next_chunk(body: &mut Incoming) -> Result<Bytes> {
+    let frame = timeout(READ_TIMEOUT, body.frame()).await;
+    let frame = frame.with_context(|| format!("no data for {READ_TIMEOUT:?}"))?;
+    Ok(frame.context("the body ended")??.into_data().unwrap_or_default())
 }
 
 /// Reassembles ticks from arbitrary chunks and checks their sequence.

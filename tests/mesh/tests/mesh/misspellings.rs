@@ -1,6 +1,6 @@
 //! Commands suggest the closest match for a misspelled name, on standard error and in JSON.
 
-#[path = "../../../../cli/src/arguments.rs"]
+#[path = "../../../../cli/tests/support/name_arguments.rs"]
 mod arguments;
 
 use arguments::{ARGUMENTS, Argument};

@@ -38,7 +38,7 @@ mod tests {
     use serde_json::json;
 
     #[test]
-    fn the_cause_is_what_the_container_said_last() {
+    fn the_cause_is_the_containers_last_message() {
         let last = json!({
             "terminated": { "exitCode": 1, "reason": "Error", "message": "error: no nf_tables\n" }
         });

@@ -1,7 +1,7 @@
 //! Tests sidecar injection by creating a pod with a server-side dry run.
 
-use super::SIDECAR_LABEL;
 use crate::kube::{Kubectl, KubectlError, KubectlProcess, label};
+use causeway_inject::SIDECAR;
 use serde_json::{Value, json};
 
 /// The result of the dry run.
@@ -65,7 +65,7 @@ impl InjectionDryRun {
     /// Interprets the output of the dry run.
     pub(super) fn from_result(created: Result<Value, KubectlError>) -> Self {
         let error = match created {
-            Ok(pod) if label(&pod, SIDECAR_LABEL).is_empty() => return Self::NotInjected,
+            Ok(pod) if label(&pod, SIDECAR).is_empty() => return Self::NotInjected,
             Ok(_) => return Self::Injected,
             Err(error) => error,
         };
@@ -91,10 +91,10 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_answer_tells_whether_the_webhook_works() {
+    fn the_response_shows_whether_the_webhook_works() {
         let pod = |labels: Value| json!({ "kind": "Pod", "metadata": { "labels": labels } });
         assert_eq!(
-            InjectionDryRun::from_result(Ok(pod(json!({ "app": "web", SIDECAR_LABEL: "true" })))),
+            InjectionDryRun::from_result(Ok(pod(json!({ "app": "web", SIDECAR: "true" })))),
             InjectionDryRun::Injected
         );
         assert_eq!(
@@ -140,7 +140,7 @@ mod tests {
     }
 
     #[test]
-    fn the_pod_is_like_one_that_runs() {
+    fn the_test_pod_is_modeled_on_a_running_pod() {
         let pod = json!({
             "metadata": {
                 "name": "web-7d4b9-x2x", "resourceVersion": "7", "uid": "1d2e",

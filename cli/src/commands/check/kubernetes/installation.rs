@@ -73,7 +73,7 @@ mod tests {
     }
 
     #[test]
-    fn a_pod_that_is_not_ready_is_told_with_its_cause() {
+    fn an_unready_pod_is_reported_with_its_cause() {
         let running = json!({ "name": "gateway", "state": { "running": {} } });
         assert_eq!(judged(&[pod("True", &running)]).seen, "all 1 are ready");
         let check = judged(&[pod("True", &running), pod("False", &running)]);

@@ -4,17 +4,16 @@
 mod owner;
 
 use super::super::finding::{CheckBuilder, abbreviate_list};
+use super::MAX_RESULTS;
 use super::dry_run::{self, InjectionDryRun};
-use super::{INJECT_LABEL, MAX_RESULTS, SIDECAR_LABEL};
 use crate::kube::{Kubectl, KubectlProcess, items, label, text, timestamp};
 use causeway_api::CheckResult;
+use causeway_inject::{INJECT, INJECTS_SINCE, SIDECAR};
 use owner::recreate_hint;
 use serde_json::Value;
 use std::collections::BTreeMap;
 use time::OffsetDateTime;
 
-/// Annotation on the webhook configuration in which the controller records when injection started.
-const INJECTS_SINCE_ANNOTATION: &str = "causeway.mesh/injects-since";
 /// The webhook skips this namespace as well as the installation's own.
 const SYSTEM_NAMESPACE: &str = "kube-system";
 
@@ -39,7 +38,7 @@ pub(super) fn check(
     let finding = CheckBuilder::new("pods without a sidecar");
     let all = find(kubectl.namespace, pods, enabled, webhooks.unwrap_or_default());
     if all.is_empty() {
-        let count = pods.iter().filter(|pod| label(pod, SIDECAR_LABEL) == "true").count();
+        let count = pods.iter().filter(|pod| label(pod, SIDECAR) == "true").count();
         let none = finding.ok(format!("none; {count} pods have one"));
         return std::iter::once(none).chain(check_webhook(kubectl, enabled, webhooks)).collect();
     }
@@ -70,8 +69,8 @@ fn find<'a>(
     let mut missing: BTreeMap<(&str, bool), Vec<&Value>> = BTreeMap::new();
     for pod in pods {
         let namespace = text(pod, "/metadata/namespace");
-        let annotation = pod["metadata"]["annotations"][INJECT_LABEL].as_str().unwrap_or_default();
-        let is_labelled = match label(pod, INJECT_LABEL) {
+        let annotation = pod["metadata"]["annotations"][INJECT].as_str().unwrap_or_default();
+        let is_labelled = match label(pod, INJECT) {
             "enabled" => true,
             "disabled" => continue,
             _ => enabled.contains_key(namespace),
@@ -80,7 +79,7 @@ fn find<'a>(
         let can_have_one =
             pod["spec"]["hostNetwork"] != true && ![own, SYSTEM_NAMESPACE].contains(&namespace);
         let is_terminating = !text(pod, "/metadata/deletionTimestamp").is_empty();
-        if is_wanted && can_have_one && !is_terminating && label(pod, SIDECAR_LABEL).is_empty() {
+        if is_wanted && can_have_one && !is_terminating && label(pod, SIDECAR).is_empty() {
             missing.entry((namespace, !is_labelled)).or_default().push(pod);
         }
     }
@@ -93,7 +92,7 @@ fn find<'a>(
 
 /// When a namespace was labeled, according to its managed fields.
 fn labeled_at(namespace: &Value) -> Option<OffsetDateTime> {
-    let label = format!("f:{INJECT_LABEL}");
+    let label = format!("f:{INJECT}");
     let set = |entry: &&Value| entry["fieldsV1"]["f:metadata"]["f:labels"][&label].is_object();
     items(namespace, "/metadata/managedFields")
         .filter(set)
@@ -103,7 +102,7 @@ fn labeled_at(namespace: &Value) -> Option<OffsetDateTime> {
 
 /// When a webhook started injecting, according to its configuration.
 fn injecting_since(webhook: &Value) -> Option<OffsetDateTime> {
-    let noted = webhook["metadata"]["annotations"].get(INJECTS_SINCE_ANNOTATION);
+    let noted = webhook["metadata"]["annotations"].get(INJECTS_SINCE);
     noted
         .and_then(|since| timestamp(since, ""))
         .or_else(|| timestamp(webhook, "/metadata/creationTimestamp"))
@@ -130,12 +129,10 @@ impl UninjectedPods<'_> {
             None => (
                 false,
                 format!(
-                    "they have {INJECT_LABEL}=enabled as an annotation, but the webhook only reads \
+                    "they have {INJECT}=enabled as an annotation, but the webhook only reads \
                      labels"
                 ),
-                format!(
-                    "set it as a label in the workload's pod template: {INJECT_LABEL}: enabled"
-                ),
+                format!("set it as a label in the workload's pod template: {INJECT}: enabled"),
             ),
             Some(InjectionDryRun::Injected) => (false, self.likely_cause().to_owned(), recreate),
             Some(InjectionDryRun::Inconclusive(why)) => (

@@ -1,9 +1,9 @@
 //! Checks that Services target ports that their meshed pods declare.
 
 use super::super::finding::{CheckBuilder, abbreviate_list};
-use super::SIDECAR_LABEL;
 use crate::kube::{items, label, text};
 use causeway_api::CheckResult;
+use causeway_inject::SIDECAR;
 use serde_json::Value;
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -67,7 +67,7 @@ pub(super) fn check(services: &[Value], pods: &[Value]) -> Vec<CheckResult> {
 
 fn mismatches(services: &[Value], pods: &[Value]) -> Vec<PortMismatch> {
     let mut by_namespace: BTreeMap<&str, Vec<&Value>> = BTreeMap::new();
-    for pod in pods.iter().filter(|pod| label(pod, SIDECAR_LABEL) == "true") {
+    for pod in pods.iter().filter(|pod| label(pod, SIDECAR) == "true") {
         by_namespace.entry(text(pod, "/metadata/namespace")).or_default().push(pod);
     }
     let mut found = Vec::new();
@@ -173,7 +173,7 @@ mod tests {
         json!({
             "metadata": {
                 "name": "orders-0", "namespace": "shop",
-                "labels": { "app": "orders", SIDECAR_LABEL: "true" },
+                "labels": { "app": "orders", SIDECAR: "true" },
             },
             "spec": {
                 "initContainers": [{

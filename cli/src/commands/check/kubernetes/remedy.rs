@@ -1,6 +1,9 @@
 //! Suggests a fix for a failing sidecar based on its error message.
+//!
+//! The sidecar may be of an older release, so keep a phrase when its message is reworded.
 
 use crate::kube::{Kubectl, text};
+use causeway_inject::AGENT_PORT;
 use serde_json::Value;
 
 /// Returns the fix for a sidecar that exited or is not ready because of `cause`. `kubectl` is bound
@@ -13,20 +16,21 @@ pub(super) fn remedy(cause: &str, pod: &Value, container: &str, kubectl: Kubectl
              >/etc/modules-load.d/causeway.conf"
         );
     }
-    let says = |parts: &[&str]| parts.iter().any(|part| cause.contains(part));
-    if says(&["the clocks differ", "by this machine's clock"]) {
+    let mentions = |parts: &[&str]| parts.iter().any(|part| cause.contains(part));
+    if mentions(&["the clocks differ", "by this machine's clock"]) {
         return format!(
             "synchronize the clocks with NTP: `timedatectl` on node {node} shows whether it is \
              enabled"
         );
     }
-    if says(&["waiting for the agent of this node"]) {
+    if mentions(&["waiting for the agent of this node"]) {
         return format!(
-            "check that the agent is running on that node, and that pods can reach TCP port 7449 \
-             on their node: {kubectl} get pods --output=wide --field-selector=spec.nodeName={node}"
+            "check that the agent is running on that node, and that pods can reach TCP port \
+             {AGENT_PORT} on their node: {kubectl} get pods --output=wide \
+             --field-selector=spec.nodeName={node}"
         );
     }
-    if says(&["no answer within", "did not answer in time"]) {
+    if mentions(&["no answer within", "did not answer in time"]) {
         return format!(
             "allow UDP in both directions between pods on node {node} and port 7443 of the gateway \
              pods: check the CNI, NetworkPolicies, and firewalls between nodes"
@@ -49,10 +53,15 @@ fn missing_module(cause: &str) -> Option<&str> {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::commands::sidecar::node_agent::waiting_note;
     use causeway_capture::CaptureError;
+    use causeway_control::BootstrapError;
+    use causeway_identity::VerifyError;
+    use causeway_transport::{ConnectionError, close_reason_text};
     use serde_json::json;
+    use std::time::UNIX_EPOCH;
 
-    fn told(cause: &str) -> String {
+    fn fix_for(cause: &str) -> String {
         let pod = json!({
             "metadata": { "name": "web-0", "namespace": "shop" }, "spec": { "nodeName": "n1" }
         });
@@ -65,25 +74,49 @@ mod tests {
         let feature = "connection tracking zones (CONFIG_NF_CONNTRACK_ZONES)";
         let error = CaptureError::MissingKernelFeature { feature, module: "nft_ct", stderr };
         assert!(
-            told(&format!("error: {error}")).starts_with("as root on node n1: modprobe nft_ct &&")
+            fix_for(&format!("error: {error}"))
+                .starts_with("as root on node n1: modprobe nft_ct &&")
         );
-        let end = "\t\t^^^^^^^^\nreason: kernel_lacks";
-        assert!(told(end).contains("modprobe nf_tables"));
+        let end = format!("\t\t^^^^^^^^\nreason: {}", error.reason());
+        assert!(fix_for(&end).contains("modprobe nf_tables"));
+    }
+
+    /// `cli/tests/kubernetes.rs` covers the log of a sidecar whose gateway does not respond.
+    #[test]
+    fn the_current_messages_are_recognized() {
+        let skew = BootstrapError::ClockSkew { peer: "10.0.0.7:7443".into(), ours: 620, theirs: 0 };
+        let token = BootstrapError::TokenExpired {
+            token: "1f".into(),
+            cluster: "iad".parse().unwrap(),
+            expired_at: 0,
+            now: 1,
+        };
+        let id = "spiffe://iad.mesh/ns/shop/sa/web".parse().unwrap();
+        let expired = VerifyError::Expired { id, not_after: UNIX_EPOCH, now: UNIX_EPOCH };
+        let agent = waiting_note("10.0.0.1:7449".parse().unwrap(), &ureq::Error::ConnectionFailed);
+        for (cause, part) in [
+            (skew.to_string(), "NTP"),
+            (token.to_string(), "NTP"),
+            (expired.to_string(), "NTP"),
+            (close_reason_text(&ConnectionError::TimedOut), "allow UDP"),
+            (agent, "spec.nodeName=n1"),
+        ] {
+            assert!(fix_for(&cause).contains(part), "{cause}: {}", fix_for(&cause));
+        }
     }
 
     #[test]
-    fn other_causes_have_their_remedies() {
+    fn the_messages_of_the_first_release_are_recognized() {
         for (cause, part) in [
-            ("the clocks differ by 620 s: this machine has 2026-01-01T00:00:00Z", "NTP"),
+            ("the clocks differ by 620 s: this machine's says 2026-01-01T00:00:00Z", "NTP"),
             (
-                "cannot attach to a gateway yet, retrying cause=\"10.0.0.7:7443: no answer within \
-                 4s\"",
+                "no gateway takes this sidecar yet cause=\"10.0.0.7:7443: no answer within 4s\"",
                 "allow UDP",
             ),
             ("# waiting for the agent of this node at 10.0.0.1:7449: refused", "spec.nodeName=n1"),
             ("something else", "kubectl --context phx -n shop logs web-0 -c causeway"),
         ] {
-            assert!(told(cause).contains(part), "{cause}: {}", told(cause));
+            assert!(fix_for(cause).contains(part), "{cause}: {}", fix_for(cause));
         }
     }
 }

@@ -2,12 +2,13 @@
 //! reported once.
 
 use super::super::finding::{CheckBuilder, abbreviate_list};
+use super::MAX_RESULTS;
 use super::container::StoppedContainer;
 use super::remedy::remedy;
-use super::{MAX_RESULTS, SIDECAR_LABEL};
 use crate::kube::{Kubectl, KubectlProcess, condition, container_statuses, label, text, timestamp};
 use crate::output;
 use causeway_api::CheckResult;
+use causeway_inject::SIDECAR;
 use serde_json::Value;
 use std::collections::BTreeMap;
 use time::{Duration, OffsetDateTime};
@@ -116,7 +117,7 @@ fn unready_since(pod: &Value, status: &Value, now: OffsetDateTime) -> Option<Off
 fn groups(pods: &[Value], now: OffsetDateTime) -> Vec<FailingSidecarGroup<'_>> {
     let mut nodes: BTreeMap<&str, (usize, Vec<FailingSidecar<'_>>)> = BTreeMap::new();
     let is_ending = |pod: &Value| !text(pod, "/metadata/deletionTimestamp").is_empty();
-    for pod in pods.iter().filter(|pod| label(pod, SIDECAR_LABEL) == "true" && !is_ending(pod)) {
+    for pod in pods.iter().filter(|pod| label(pod, SIDECAR) == "true" && !is_ending(pod)) {
         let (count, broken) = nodes.entry(text(pod, "/spec/nodeName")).or_default();
         *count += 1;
         broken.extend(FailingSidecar::from_pod(pod, now));
@@ -206,7 +207,7 @@ mod tests {
         json!({
             "metadata": {
                 "name": name, "namespace": "shop", "creationTimestamp": "2026-01-01T00:00:00Z",
-                "labels": { "app": "web", SIDECAR_LABEL: "true" },
+                "labels": { "app": "web", SIDECAR: "true" },
             },
             "spec": { "nodeName": node },
             "status": {
@@ -232,7 +233,7 @@ mod tests {
     }
 
     #[test]
-    fn one_that_runs_and_is_not_ready_is_found_after_a_while() {
+    fn a_running_but_unready_sidecar_is_reported_after_a_delay() {
         let running = |started: &str| json!({ "state": { "running": { "startedAt": started } } });
         let pods = [
             pod("a", "n1", &running(STARTED)),
@@ -253,7 +254,7 @@ mod tests {
     }
 
     #[test]
-    fn a_node_whose_sidecars_all_fail_is_told_once() {
+    fn a_node_whose_sidecars_all_fail_is_reported_once() {
         let last = json!({
             "terminated": { "exitCode": 1, "message": "error: the clocks differ by 620 s" }
         });
@@ -278,7 +279,7 @@ mod tests {
     }
 
     #[test]
-    fn the_log_tells_the_cause() {
+    fn the_cause_is_extracted_from_the_log() {
         let warning = "2026-01-01T00:00:11.5Z  WARN causeway_control::bootstrap: cannot attach to \
             a gateway yet, retrying cause=\"10.0.0.7:7443: no answer within 4s\"";
         let info = "2026-01-01T00:00:10.1Z  INFO causeway_sidecar: capture is on";

@@ -120,13 +120,16 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_exists_is_one_table_and_changes_are_rows_below_it() {
+    fn the_snapshot_is_a_table_and_changes_are_appended_rows() {
         let mut screen = WatchPrinter::new(ListFormat::Table);
         assert_eq!(screen.text(WatchUpdate::Set(service("payments.shop"))), "");
         let expected = "\
-EVENT    SERVICE                   CLUSTER   REGION          ZONES       PORTS       HEALTHY  ORIGIN    STALE
-now      payments.shop             iad       us-iad-1        AD-1,AD-2   80/http     2/3      local     -
-now      payments.shop             phx       us-phx-1        AD-1,AD-2   80/http     2/3      imported  1m 5s";
+EVENT    SERVICE                   CLUSTER   REGION          ZONES       \
+    PORTS       HEALTHY  ORIGIN    STALE
+now      payments.shop             iad       us-iad-1        AD-1,AD-2   \
+    80/http     2/3      local     -
+now      payments.shop             phx       us-phx-1        AD-1,AD-2   \
+    80/http     2/3      imported  1m 5s";
         assert_eq!(screen.text(WatchUpdate::Synced(7)), expected);
         let changed = screen.text(WatchUpdate::Set(service("c.d")));
         assert!(
@@ -148,7 +151,7 @@ now      payments.shop             phx       us-phx-1        AD-1,AD-2   80/http
     }
 
     #[test]
-    fn what_is_shown_alike_is_one_state_and_ages_are_none() {
+    fn invisible_changes_and_ages_print_nothing() {
         let (mut stale, mut other) = (service("a.b"), service("a.b"));
         stale.offers[1].stale_for = Some(66);
         other.offers[0].identities = vec!["spiffe://iad.mesh/ns/shop/sa/a".into()];

@@ -118,7 +118,7 @@ mod tests {
     use crate::output::ListFormat;
     use proptest::prelude::*;
 
-    /// A gateway: what there is, and which of it changed lately.
+    /// A simulated gateway: its services and recent changes.
     #[derive(Clone, Default)]
     struct Server {
         services: BTreeMap<String, u32>,
@@ -147,7 +147,7 @@ mod tests {
             events.push(ServiceEvent::Cursor { revision: 1, cursor: at.to_string() });
         }
 
-        /// What a connection is told at its beginning.
+        /// The events at the start of a connection.
         fn connect(&self, cursor: Option<usize>) -> Vec<ServiceEvent> {
             let node = || "01".to_owned();
             let mut events = Vec::new();
@@ -169,7 +169,7 @@ mod tests {
             events
         }
 
-        /// What a connection is told of the changes after the first `seen`.
+        /// The events for the changes after the first `seen`.
         fn follow(&self, seen: usize) -> Vec<ServiceEvent> {
             let names: BTreeSet<&String> = self.changed[seen..].iter().collect();
             let mut events: Vec<ServiceEvent> =
@@ -188,7 +188,7 @@ mod tests {
     #[derive(Clone, Debug)]
     enum Step {
         Change(u8, Option<u32>),
-        /// The gateway forgets older changes, as one does that restarts or is another.
+        /// The gateway forgets older changes, as after a restart or failover.
         Forget,
         /// What the gateway has to tell arrives up to so many events; a cut ends the connection
         /// there.
@@ -208,7 +208,7 @@ mod tests {
         ]
     }
 
-    /// The watch under test, and what its screen came to.
+    /// The watch under test and its output.
     struct Client {
         known: WatchTracker,
         screen: BTreeMap<String, u32>,
@@ -266,7 +266,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn what_was_shown_is_what_there_is_and_nothing_is_shown_twice(
+        fn the_output_converges_without_duplicates(
             steps in proptest::collection::vec(step(), 0..60),
             format in prop_oneof![Just(ListFormat::Table), Just(ListFormat::Json)],
         ) {
@@ -325,7 +325,7 @@ mod tests {
     }
 
     #[test]
-    fn a_snapshot_that_was_cut_off_is_asked_for_again() {
+    fn an_interrupted_snapshot_is_requested_again() {
         let mut known = WatchTracker::new(fingerprint_for(ListFormat::Table));
         for event in Server::default().connect(None) {
             known.apply(event);

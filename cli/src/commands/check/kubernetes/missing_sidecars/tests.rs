@@ -15,8 +15,8 @@ fn pod(namespace: &str, name: &str, labels: &Value) -> Value {
 
 /// A namespace as `kubectl label` leaves it.
 fn namespace(name: &str, labelled: &str) -> Value {
-    let field = format!("f:{INJECT_LABEL}");
-    json!({ "metadata": { "name": name, "labels": { INJECT_LABEL: "enabled" }, "managedFields": [
+    let field = format!("f:{INJECT}");
+    json!({ "metadata": { "name": name, "labels": { INJECT: "enabled" }, "managedFields": [
         { "manager": "kubectl-create", "operation": "Update", "time": "2025-01-01T00:00:00Z",
         "fieldsV1": {
             "f:metadata": { "f:labels": { ".": {}, "f:kubernetes.io/metadata.name": {} } } } },
@@ -35,7 +35,7 @@ fn webhook(root: Option<&str>) -> Value {
     json!({
         "metadata": {
             "name": "causeway-causeway-system", "creationTimestamp": "2025-01-01T00:00:00Z",
-            "annotations": { INJECTS_SINCE_ANNOTATION: "2025-01-01T00:01:00.5Z" },
+            "annotations": { INJECTS_SINCE: "2025-01-01T00:01:00.5Z" },
         },
         "webhooks": [{ "name": "namespace.inject.causeway.mesh", "clientConfig": client }],
     })
@@ -52,18 +52,18 @@ fn pods_that_should_have_a_sidecar_are_found() {
     let mut host = pod("shop", "host", &json!({}));
     host["spec"]["hostNetwork"] = true.into();
     let mut annotated = pod("other", "annotated", &json!({}));
-    annotated["metadata"]["annotations"] = json!({ INJECT_LABEL: "enabled" });
+    annotated["metadata"]["annotations"] = json!({ INJECT: "enabled" });
     let mut ending = pod("shop", "ending", &json!({}));
     ending["metadata"]["deletionTimestamp"] = "2026-01-01T00:01:00Z".into();
     let pods = [
-        pod("shop", "a", &json!({ SIDECAR_LABEL: "true" })),
-        pod("shop", "b", &json!({ INJECT_LABEL: "disabled" })),
+        pod("shop", "a", &json!({ SIDECAR: "true" })),
+        pod("shop", "b", &json!({ INJECT: "disabled" })),
         pod("other", "c", &json!({})),
-        pod("causeway-system", "own", &json!({ INJECT_LABEL: "enabled" })),
+        pod("causeway-system", "own", &json!({ INJECT: "enabled" })),
         host,
         ending,
         pod("shop", "d", &json!({})),
-        pod("other", "e", &json!({ INJECT_LABEL: "enabled" })),
+        pod("other", "e", &json!({ INJECT: "enabled" })),
         annotated,
     ];
     let enabled = [namespace("shop", "2026-01-01T00:00:00Z")];
@@ -78,7 +78,7 @@ fn pods_that_should_have_a_sidecar_are_found() {
 }
 
 #[test]
-fn older_pods_are_told_from_those_that_the_webhook_missed() {
+fn older_pods_are_distinguished_from_missed_ones() {
     let pods = ["d", "e", "f", "g"].map(|name| pod("shop", name, &json!({})));
     let older = judged(&pods, "2026-01-01T00:05:00Z", InjectionDryRun::Injected);
     assert_eq!(
@@ -93,7 +93,7 @@ fn older_pods_are_told_from_those_that_the_webhook_missed() {
 }
 
 #[test]
-fn a_webhook_that_does_not_work_is_told_before_a_restart() {
+fn a_broken_webhook_is_reported_before_suggesting_a_restart() {
     let pods = [pod("shop", "d", &json!({}))];
     let check = |trial| judged(&pods, "2026-01-01T00:00:00Z", trial);
     let silent = check(InjectionDryRun::NotInjected);
@@ -113,7 +113,7 @@ fn a_webhook_that_does_not_work_is_told_before_a_restart() {
 }
 
 #[test]
-fn why_the_webhook_is_passed_over_is_in_its_configuration() {
+fn the_webhook_configuration_explains_why_it_is_skipped() {
     let cause = |webhooks: Option<&[Value]>| diagnose_webhook(webhooks, KUBECTL).0;
     assert!(cause(Some(&[])).starts_with("the MutatingWebhookConfiguration is missing"));
     assert!(cause(Some(&[webhook(None)])).contains("certificate"));

@@ -1,16 +1,12 @@
-//! Commands that run a long-lived process: they turn flags into a configuration and start it.
+//! Prints the configuration of `causeway gateway` and `causeway sidecar`, or its errors.
 //!
-//! Keys, defaults and bounds belong to the process crates. This module defines the flags and prints
-//! configurations.
+//! Keys, defaults and bounds belong to the crates of these processes.
 
-pub(crate) mod gateway;
-pub(crate) mod sidecar;
-
-use crate::failure::CliError;
+use crate::error::CliError;
 use causeway_runtime::ConfigErrors;
 
 /// Builds an error that lists every configuration problem.
-fn config_error(command: &str, errors: &ConfigErrors) -> CliError {
+pub(super) fn config_error(command: &str, errors: &ConfigErrors) -> CliError {
     let count = errors.errors.len();
     let what = if count == 1 { "an error".to_owned() } else { format!("{count} errors") };
     let mut failure = CliError::new(errors.reason(), format!("the configuration has {what}"));
@@ -24,7 +20,7 @@ fn config_error(command: &str, errors: &ConfigErrors) -> CliError {
 }
 
 /// Serializes a configuration as TOML, with hyphenated keys as in the configuration file.
-fn to_toml(table: toml::Table) -> Result<String, toml::ser::Error> {
+pub(super) fn to_toml(table: toml::Table) -> Result<String, toml::ser::Error> {
     toml::to_string(&hyphenated(table))
 }
 
@@ -44,7 +40,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn every_mistake_is_told() {
+    fn every_error_is_reported() {
         let path = std::path::Path::new("gw.toml");
         let file = causeway_runtime::ConfigReader::parse(path, "a = 1\nb = 2").unwrap();
         let failure = config_error("gateway", &file.finish().unwrap_err());

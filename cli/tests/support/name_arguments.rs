@@ -1,20 +1,19 @@
-//! Which arguments of commands take a name, and of what. Tests walk through the commands, so that
-//! none is missed: here to see that each has a row, in `tests/mesh` to see that a misspelled name
-//! is told with the one that was meant.
+//! The arguments that take the name of something in a mesh. `cli/src/args/tests.rs` checks that
+//! none is missing, and `tests/mesh` that each suggests the right name for a misspelled one.
 
 use Argument::{Existing, New};
 
 /// An argument that takes a name.
 #[derive(Clone, Copy, Debug)]
 pub(crate) enum Argument {
-    /// Of something that exists.
+    /// The name of something that must exist.
     Existing {
         /// A command line with a misspelled name in its place.
         misspelled: &'static str,
         /// What its output suggests.
         meant: &'static str,
     },
-    /// Of something that comes into being, or that need not exist.
+    /// The name of something that is created or need not exist.
     New,
 }
 

@@ -1,6 +1,6 @@
 //! Client for the Kubernetes node agent, which installs capture rules for unprivileged pods.
 
-use crate::failure::CliError;
+use crate::error::CliError;
 use crate::output;
 use anyhow::Result;
 use causeway_model::Vip;
@@ -65,14 +65,28 @@ fn has_route() -> bool {
 
 /// The value of `--state-dir`.
 fn state_dir(flags: &[OsString]) -> Option<PathBuf> {
-    let mut flags = flags.iter().filter_map(|flag| flag.to_str());
-    flags.find_map(|flag| flag.strip_prefix("--state-dir=")).map(PathBuf::from)
+    let mut flags = flags.iter();
+    while let Some(flag) = flags.next() {
+        match flag.to_str().and_then(|flag| flag.strip_prefix("--state-dir")) {
+            Some("") => return flags.next().map(PathBuf::from),
+            Some(rest) if rest.starts_with('=') => return Some(rest[1..].into()),
+            _ => {}
+        }
+    }
+    None
+}
+
+/// The note that is printed while the agent is unreachable. `causeway check` looks for it in logs.
+pub(in crate::commands) fn waiting_note(addr: SocketAddr, error: &ureq::Error) -> String {
+    format!("# waiting for the agent of this node at {addr}: {error}")
 }
 
 fn request_install(addr: SocketAddr, flags: &[String]) -> Result<()> {
     let agent = ureq::Agent::config_builder()
         .timeout_global(Some(REQUEST_TIMEOUT))
         .http_status_as_error(false)
+        // The agent identifies the pod by its source address, so ignore HTTP_PROXY.
+        .proxy(None)
         .build()
         .new_agent();
     let mut logged = false;
@@ -88,9 +102,7 @@ fn request_install(addr: SocketAddr, flags: &[String]) -> Result<()> {
             }
             Err(error) => {
                 if !std::mem::replace(&mut logged, true) {
-                    output::note(&format!(
-                        "# waiting for the agent of this node at {addr}: {error}"
-                    ));
+                    output::note(&waiting_note(addr, &error));
                 }
                 std::thread::sleep(RETRY_INTERVAL);
             }
@@ -114,13 +126,19 @@ mod tests {
     }
 
     #[test]
-    fn rules_count_only_where_their_route_is() {
+    fn recorded_rules_are_reused_only_if_their_route_exists() {
         let dir = tempfile::tempdir().unwrap();
         let record = dir.path().join(INSTALLED_RULES_FILE);
         std::fs::write(&record, "--capture=redirect").unwrap();
         assert_eq!(is_installed(&record, "--capture=redirect"), has_route());
         assert!(!is_installed(&record, "--capture=redirect\n--uid=1"));
-        let flags = ["--join-with=kubernetes", "--state-dir=/state"].map(OsString::from);
-        assert_eq!(state_dir(&flags), Some("/state".into()));
+    }
+
+    #[test]
+    fn the_state_directory_is_found_in_both_spellings() {
+        let find = |line: &str| state_dir(&line.split(' ').map(OsString::from).collect::<Vec<_>>());
+        assert_eq!(find("--join-with=kubernetes --state-dir=/state"), Some("/state".into()));
+        assert_eq!(find("--state-dir /state --join-with kubernetes"), Some("/state".into()));
+        assert_eq!(find("--join-with kubernetes --state-dir"), None);
     }
 }

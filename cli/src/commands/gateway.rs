@@ -1,6 +1,6 @@
 //! `causeway gateway`.
 
-use super::{config_error, to_toml};
+use super::process_config::{config_error, to_toml};
 use crate::output;
 use anyhow::Result;
 use causeway_gateway::config::{
@@ -227,13 +227,13 @@ mod tests {
     use clap::Parser;
 
     #[derive(Parser)]
-    struct Only {
+    struct TestCli {
         #[command(flatten)]
         args: Args,
     }
 
     fn args(line: &str) -> Args {
-        Only::parse_from(std::iter::once("x").chain(line.split_whitespace())).args
+        TestCli::parse_from(std::iter::once("x").chain(line.split_whitespace())).args
     }
 
     const FLAGS: &str = "--cluster iad --name iad-1 --region us-ashburn-1 --zone AD-1 --data-dir \

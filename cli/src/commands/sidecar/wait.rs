@@ -1,6 +1,6 @@
 //! `causeway sidecar wait`: delays an application's start until its sidecar is listening.
 
-use crate::failure::CliError;
+use crate::error::CliError;
 use anyhow::Result;
 use causeway_runtime::config::ConfigDuration;
 use std::net::{SocketAddr, TcpStream};

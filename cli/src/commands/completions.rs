@@ -1,9 +1,7 @@
 //! Shell completion scripts.
 
-use crate::args::CausewayCli;
 use crate::output;
 use anyhow::Result;
-use clap::CommandFactory;
 use clap_complete::{Shell, generate};
 
 const AFTER_HELP: &str = "\
@@ -21,26 +19,27 @@ pub(crate) struct Args {
 }
 
 impl Args {
-    pub(crate) fn run(&self) -> Result<()> {
-        output::print(&script(self.shell))
+    pub(crate) fn run(&self, command: clap::Command) -> Result<()> {
+        output::print(&script(self.shell, command))
     }
 }
 
-fn script(shell: Shell) -> String {
+fn script(shell: Shell, mut command: clap::Command) -> String {
     let mut script = Vec::new();
-    generate(shell, &mut CausewayCli::command(), "causeway", &mut script);
+    generate(shell, &mut command, "causeway", &mut script);
     String::from_utf8_lossy(&script).into_owned()
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
-    use clap::ValueEnum;
+    use crate::args::CausewayCli;
+    use clap::{CommandFactory, ValueEnum};
 
     #[test]
     fn every_shell_completes_the_commands() {
         for &shell in Shell::value_variants() {
-            let script = script(shell);
+            let script = script(shell, CausewayCli::command());
             for word in ["gateway", "invite", "completions"] {
                 assert!(script.contains(word), "{shell}: {word}");
             }

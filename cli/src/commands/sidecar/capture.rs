@@ -3,8 +3,9 @@
 //! `causeway-capture` interprets the flags and installs the rules.
 
 use super::node_agent;
-use crate::failure::CliError;
+use crate::error::CliError;
 use crate::output::{self, TextTable};
+use crate::value_parsers::Switch;
 use anyhow::Result;
 use causeway_capture::config::CaptureMethod;
 use causeway_capture::{
@@ -19,12 +20,13 @@ use std::os::unix::process::CommandExt;
 use std::path::PathBuf;
 use std::process::{Command, ExitCode};
 
-const INIT_HELP: &str = "redirect   nftables rules redirect TCP, DNS and UDP to virtual addresses \
-    to\n           the sidecar's loopback ports, transparently to the application.\n           \
-    Traffic from the sidecar's own user or group is exempt, so run it\n           under a \
-    dedicated one.\nvip        virtual addresses (240.0.0.0/8, fd9c:43a6:77c1::/48) become \
-    local\n           addresses on which the sidecar listens; the application needs a\n           \
-    resolver that returns them.\nlisten     no setup is needed.\n\nThis command changes the \
+const INIT_HELP: &str = "With --capture redirect, nftables rules redirect TCP, DNS and UDP to \
+    virtual addresses to the sidecar's loopback ports, transparently to the application. Traffic \
+    from the sidecar's own user or group is exempt, so run it under a dedicated one.\n\nWith \
+    --capture vip, virtual addresses (240.0.0.0/8, fd9c:43a6:77c1::/48) become local addresses on \
+    which the sidecar listens. The application needs a resolver that returns them.\n\nWith \
+    --capture listen, no setup is needed.\n\n\
+    This command changes the \
     current network namespace and needs CAP_NET_ADMIN there. It is safe to run again, also with \
     different flags: anything no longer needed is removed. Virtual addresses are always captured \
     regardless of exclusions, since they are not routable elsewhere. Established connections are \
@@ -64,10 +66,10 @@ pub(super) struct SidecarInitArgs {
     unprivileged_ports: bool,
     /// Whether IPv4 is captured [default: on]
     #[arg(long, value_enum, value_name = "ON|OFF")]
-    ipv4: Option<IpFamilySwitch>,
+    ipv4: Option<Switch>,
     /// Whether IPv6 is captured [default: on if loopback has IPv6]
     #[arg(long, value_enum, value_name = "ON|OFF")]
-    ipv6: Option<IpFamilySwitch>,
+    ipv6: Option<Switch>,
     #[command(flatten)]
     redirect: RedirectFlags,
     #[command(flatten)]
@@ -132,14 +134,6 @@ struct VipFlags {
     /// The address on which the sidecar serves DNS, on port 53
     #[arg(long, value_name = "IP")]
     dns: Option<String>,
-}
-
-#[derive(Clone, Copy, Debug, PartialEq, Eq, clap::ValueEnum)]
-enum IpFamilySwitch {
-    /// Capture it
-    On,
-    /// Do not capture it
-    Off,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, clap::ValueEnum)]
@@ -210,8 +204,8 @@ impl SidecarInitArgs {
             }),
             inbound_from: redirect.inbound_from,
             served_port: redirect.served_port,
-            ipv4: self.ipv4.map(|switch| switch == IpFamilySwitch::On),
-            ipv6: self.ipv6.map(|switch| switch == IpFamilySwitch::On),
+            ipv4: self.ipv4.map(Switch::is_on),
+            ipv6: self.ipv6.map(Switch::is_on),
             unprivileged_ports: self.unprivileged_ports,
             resolv_conf: vip.resolv_conf,
             dns: vip.dns,
@@ -314,13 +308,13 @@ mod tests {
     use clap::Parser;
 
     #[derive(Parser)]
-    struct Only {
+    struct TestCli {
         #[command(flatten)]
         init: SidecarInitArgs,
     }
 
     fn options(line: &str) -> CaptureOptions {
-        let parsed = Only::try_parse_from(std::iter::once("x").chain(line.split_whitespace()));
+        let parsed = TestCli::try_parse_from(std::iter::once("x").chain(line.split_whitespace()));
         parsed.unwrap_or_else(|error| panic!("{line}: {error}")).init.options()
     }
 
@@ -363,10 +357,11 @@ mod tests {
         let error = usage_error(&errors);
         let usage = error.downcast_ref::<clap::Error>().unwrap();
         assert_eq!(usage.exit_code(), 2);
-        let told = usage.to_string();
+        let reported = usage.to_string();
         assert!(
-            told.contains("--outbound-port 0: ") && told.contains("\n  --include-cidr nowhere: "),
-            "{told}"
+            reported.contains("--outbound-port 0: ")
+                && reported.contains("\n  --include-cidr nowhere: "),
+            "{reported}"
         );
     }
 }

@@ -1,11 +1,11 @@
 //! `causeway sidecar`.
 
 mod capture;
-mod node_agent;
+pub(super) mod node_agent;
 mod settings;
 mod wait;
 
-use super::{config_error, to_toml};
+use super::process_config::{config_error, to_toml};
 use crate::output;
 use crate::value_parsers::{socket_addr, with_hint};
 use anyhow::Result;
@@ -33,13 +33,16 @@ const AFTER_HELP: &str = "Every flag is also a key in the configuration file, wi
     before it expires). SIGTERM or Ctrl-C drains the sidecar: open connections may finish, new \
     ones are refused. For a hot restart, start the new process while the old one runs, with the \
     same state directory and user. It takes over the listeners, and once it is ready the old \
-    process drains and exits.\n\nExamples:\n  causeway sidecar --token-file web.token --state-dir \
-    /var/lib/causeway-sidecar/web \\\n      --overlay 10.0.1.20:0 --serve \
-    payments.shop:80=127.0.0.1:9000 \\\n      --listen 127.0.0.1:8080=orders.shop:80\n  causeway \
-    token create | causeway sidecar --token-file /dev/stdin \\\n      --listen \
-    127.0.0.1:8080=orders.shop:80\n  causeway sidecar --join-with kubernetes --pin \"$PIN\" \
-    --serve payments.shop:80=127.0.0.1:9000\n  causeway sidecar --config \
-    /etc/causeway/sidecar-web.toml --check";
+    process drains and exits.\n\nExamples:\n\
+    \x20 causeway sidecar --token-file web.token --overlay 10.0.1.20:0 \\\n\
+    \x20     --state-dir /var/lib/causeway-sidecar/web \\\n\
+    \x20     --serve payments.shop:80=127.0.0.1:9000 \\\n\
+    \x20     --listen 127.0.0.1:8080=orders.shop:80\n\
+    \x20 causeway token create | causeway sidecar --token-file /dev/stdin \\\n\
+    \x20     --listen 127.0.0.1:8080=orders.shop:80\n\
+    \x20 causeway sidecar --join-with kubernetes --pin \"$PIN\" \\\n\
+    \x20     --serve payments.shop:80=127.0.0.1:9000\n\
+    \x20 causeway sidecar --config /etc/causeway/sidecar-web.toml --check";
 
 #[derive(Debug, clap::Args)]
 #[command(
@@ -48,7 +51,7 @@ const AFTER_HELP: &str = "Every flag is also a key in the configuration file, wi
 )]
 pub(crate) struct Args {
     #[command(subcommand)]
-    verb: Option<Command>,
+    command: Option<Command>,
 
     /// A TOML configuration file with the same keys as the flags
     #[arg(long, value_name = "FILE")]
@@ -179,7 +182,7 @@ enum Command {
 
 impl Args {
     pub(crate) fn run(mut self) -> Result<ExitCode> {
-        match self.verb.take() {
+        match self.command.take() {
             Some(Command::Init(init)) => return init.run(),
             Some(Command::Wait(wait)) => return wait.run(),
             Some(Command::Cleanup(cleanup)) => return cleanup.run(),
@@ -238,13 +241,13 @@ mod tests {
     use clap::Parser;
 
     #[derive(Parser)]
-    struct Only {
+    struct TestCli {
         #[command(flatten)]
         args: Args,
     }
 
     fn args(line: &str) -> Result<Args, clap::Error> {
-        Only::try_parse_from(std::iter::once("x").chain(line.split_whitespace()))
+        TestCli::try_parse_from(std::iter::once("x").chain(line.split_whitespace()))
             .map(|only| only.args)
     }
 
@@ -263,7 +266,7 @@ mod tests {
     #[test]
     fn every_key_of_the_file_has_a_flag() {
         use clap::CommandFactory;
-        let command = Only::command();
+        let command = TestCli::command();
         let flags: Vec<&str> = command.get_arguments().filter_map(clap::Arg::get_long).collect();
         let missing: Vec<String> = SidecarConfig::keys()
             .into_iter()

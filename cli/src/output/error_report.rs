@@ -1,13 +1,13 @@
 //! Prints errors as `error:`, `cause:` and `try:` lines on standard error and selects the exit
 //! code.
 
-use crate::failure::CliError;
-use crate::output::{self, OutputClosed};
+use crate::error::CliError;
+use crate::output::{self, OutputClosed, labeled};
 use anyhow::Error;
 use std::process::ExitCode;
 
 /// Prints the error and returns the exit code: 2 for a usage error, otherwise 1.
-pub(crate) fn report(error: &Error) -> ExitCode {
+pub(crate) fn report_error(error: &Error) -> ExitCode {
     let (text, code) = message_and_code(error);
     output::note(&text);
     ExitCode::from(code)
@@ -33,23 +33,17 @@ fn describe(error: &Error) -> String {
         let text = link.to_string();
         // Many errors repeat their source's text in their own.
         if !printed.contains(&text) {
-            lines.push(line(if lines.is_empty() { "error" } else { "cause" }, &text));
+            lines.push(labeled(if lines.is_empty() { "error: " } else { "cause: " }, &text));
             printed.push_str(&text);
         }
         if let Some(failure) = link.downcast_ref::<CliError>() {
-            lines.extend(failure.causes.iter().map(|cause| line("cause", cause)));
-            lines.push(line("reason", &failure.reason));
-            fixes.extend(failure.fixes.iter().map(|fix| line("try", fix)));
+            lines.extend(failure.causes.iter().map(|cause| labeled("cause: ", cause)));
+            lines.push(labeled("reason: ", &failure.reason));
+            fixes.extend(failure.fixes.iter().map(|fix| labeled("try: ", fix)));
         }
     }
     lines.append(&mut fixes);
     lines.join("\n")
-}
-
-/// Formats `label: text`, indenting continuation lines to match.
-fn line(label: &str, text: &str) -> String {
-    let indent = format!("\n{:width$}", "", width = label.len() + 2);
-    format!("{label}: {}", output::printable(text.trim_end()).replace('\n', &indent))
 }
 
 #[cfg(test)]
@@ -58,7 +52,7 @@ mod tests {
     use anyhow::anyhow;
 
     #[test]
-    fn a_failure_says_why_and_what_to_try() {
+    fn an_error_shows_causes_and_fixes() {
         let failure = CliError::new("refused", "cannot reach https://h:1")
             .cause("nothing listens")
             .fix("start it");
@@ -69,7 +63,7 @@ mod tests {
     }
 
     #[test]
-    fn a_cause_that_was_said_is_not_repeated() {
+    fn a_cause_is_not_printed_twice() {
         let source = std::io::Error::other("disk on fire");
         let text = describe(&Error::new(source).context("cannot write x: disk on fire"));
         assert_eq!(text, "error: cannot write x: disk on fire");
