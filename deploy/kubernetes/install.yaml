@@ -1,14 +1,16 @@
-# Causeway for clusters without Helm. Fill in the name of the cluster, its region, and the registry that deploy/publish has pushed the image to:
+# Installs Causeway without Helm. Fill in the cluster name, its region, and the registry to which
+# deploy/publish pushed the image:
 #
-#   sed 's/MY-CLUSTER/phx/; s/MY-REGION/us-phoenix-1/; s|MY-REGISTRY|registry.example|' install.yaml | kubectl apply --server-side -f -
+#   sed 's/MY-CLUSTER/phx/; s/MY-REGION/us-phoenix-1/; s|MY-REGISTRY|registry.example|' \
+#       install.yaml | kubectl apply --server-side -f -
 #
-# deploy/kubernetes/render writes this file from the chart.
+# Generated from the chart by deploy/kubernetes/render. Do not edit.
 apiVersion: v1
 kind: Namespace
 metadata:
   name: causeway-system
   labels:
-    # the agents are privileged
+    # The node agents are privileged.
     pod-security.kubernetes.io/enforce: privileged
     pod-security.kubernetes.io/audit: privileged
     pod-security.kubernetes.io/warn: privileged
@@ -30,16 +32,16 @@ spec:
       app.kubernetes.io/name: causeway-gateway
   policyTypes: [Ingress]
   ingress:
-    # the overlay: sidecars, other gateways, other clusters
+    # The overlay, for sidecars, other gateways and other clusters.
     - ports: [{ port: 7443, protocol: UDP }, { port: 7443, protocol: TCP }]
-    # the webhook, which the API server calls; metrics
+    # The webhook and metrics.
     - ports: [{ port: 7450 }, { port: 7445 }, { port: 7447 }]
-    # names of the cluster set
+    # DNS for the cluster set.
     - ports: [{ port: 7453, protocol: UDP }, { port: 7453, protocol: TCP }]
 
 ---
 # Source: causeway/templates/proxy.yaml
-# Proxies listen on ports that depend on the Services. A policy that denies everything in the namespace does not block them thanks to this one.
+# Proxy ports depend on the Services. This keeps them open under a namespace's default-deny policy.
 apiVersion: networking.k8s.io/v1
 kind: NetworkPolicy
 metadata:
@@ -70,7 +72,7 @@ metadata:
     app.kubernetes.io/version: "0.1.0"
     helm.sh/chart: causeway-0.1.0
 spec:
-  # more than there can be: nothing is limited by it
+  # Effectively unlimited.
   hard: { pods: 1G }
   scopeSelector:
     matchExpressions:
@@ -1738,7 +1740,12 @@ metadata:
 spec:
   group: multicluster.x-k8s.io
   scope: Namespaced
-  names: { kind: ServiceExport, listKind: ServiceExportList, plural: serviceexports, singular: serviceexport, shortNames: [svcex] }
+  names:
+    kind: ServiceExport
+    listKind: ServiceExportList
+    plural: serviceexports
+    singular: serviceexport
+    shortNames: [svcex]
   versions:
     - name: v1alpha1
       served: true
@@ -1746,7 +1753,9 @@ spec:
       subresources: { status: {} }
       additionalPrinterColumns:
         - { name: Ready, type: string, jsonPath: '.status.conditions[?(@.type=="Ready")].status' }
-        - { name: Conflict, type: string, jsonPath: '.status.conditions[?(@.type=="Conflict")].status' }
+        - name: Conflict
+          type: string
+          jsonPath: '.status.conditions[?(@.type=="Conflict")].status'
         - { name: Age, type: date, jsonPath: .metadata.creationTimestamp }
       schema:
         openAPIV3Schema:
@@ -1759,8 +1768,14 @@ spec:
             spec:
               type: object
               properties:
-                exportedLabels: { type: object, additionalProperties: { type: string }, description: Labels of the ServiceImport in each cluster. }
-                exportedAnnotations: { type: object, additionalProperties: { type: string }, description: Its annotations. }
+                exportedLabels:
+                  type: object
+                  additionalProperties: { type: string }
+                  description: Labels of the ServiceImport in each cluster.
+                exportedAnnotations:
+                  type: object
+                  additionalProperties: { type: string }
+                  description: Annotations of the ServiceImport in each cluster.
             status:
               type: object
               properties:
@@ -1785,7 +1800,9 @@ spec:
       subresources: { status: {} }
       additionalPrinterColumns:
         - { name: Ready, type: string, jsonPath: '.status.conditions[?(@.type=="Ready")].status' }
-        - { name: Conflict, type: string, jsonPath: '.status.conditions[?(@.type=="Conflict")].status' }
+        - name: Conflict
+          type: string
+          jsonPath: '.status.conditions[?(@.type=="Conflict")].status'
         - { name: Age, type: date, jsonPath: .metadata.creationTimestamp }
       schema:
         openAPIV3Schema:
@@ -1798,8 +1815,14 @@ spec:
             spec:
               type: object
               properties:
-                exportedLabels: { type: object, additionalProperties: { type: string }, description: Labels of the ServiceImport in each cluster. }
-                exportedAnnotations: { type: object, additionalProperties: { type: string }, description: Its annotations. }
+                exportedLabels:
+                  type: object
+                  additionalProperties: { type: string }
+                  description: Labels of the ServiceImport in each cluster.
+                exportedAnnotations:
+                  type: object
+                  additionalProperties: { type: string }
+                  description: Annotations of the ServiceImport in each cluster.
             status:
               type: object
               properties:
@@ -1835,7 +1858,12 @@ metadata:
 spec:
   group: multicluster.x-k8s.io
   scope: Namespaced
-  names: { kind: ServiceImport, listKind: ServiceImportList, plural: serviceimports, singular: serviceimport, shortNames: [svcim] }
+  names:
+    kind: ServiceImport
+    listKind: ServiceImportList
+    plural: serviceimports
+    singular: serviceimport
+    shortNames: [svcim]
   versions:
     - name: v1alpha1
       served: true
@@ -1848,7 +1876,7 @@ spec:
         - { name: Age, type: date, jsonPath: .metadata.creationTimestamp }
       schema:
         openAPIV3Schema:
-          description: A service of the cluster set. The controller makes it.
+          description: A service of the cluster set. Created by the controller.
           type: object
           properties:
             apiVersion: { type: string }
@@ -1914,7 +1942,7 @@ spec:
         - { name: Age, type: date, jsonPath: .metadata.creationTimestamp }
       schema:
         openAPIV3Schema:
-          description: A service of the cluster set. The controller makes it.
+          description: A service of the cluster set. Created by the controller.
           type: object
           properties:
             apiVersion: { type: string }
@@ -1986,25 +2014,41 @@ rules:
   - { apiGroups: [discovery.k8s.io], resources: [endpointslices], verbs: [get, list, watch] }
   - { apiGroups: [multicluster.x-k8s.io], resources: [serviceexports], verbs: [get, list, watch] }
   - { apiGroups: [multicluster.x-k8s.io], resources: [serviceexports/status], verbs: [patch] }
-  # services of other clusters, for pods without sidecars
-  - { apiGroups: [multicluster.x-k8s.io], resources: [serviceimports], verbs: [get, list, watch, create, patch, delete] }
+  # Imported services for pods without sidecars.
+  - apiGroups: [multicluster.x-k8s.io]
+    resources: [serviceimports]
+    verbs: [get, list, watch, create, patch, delete]
   - { apiGroups: [multicluster.x-k8s.io], resources: [serviceimports/status], verbs: [patch] }
   - { apiGroups: [""], resources: [services], verbs: [create, patch, delete] }
-  - { apiGroups: [discovery.k8s.io], resources: [endpointslices], verbs: [create, patch, delete, deletecollection] }
-  - { apiGroups: [rbac.authorization.k8s.io], resources: [clusterroles], resourceNames: [causeway-causeway-system], verbs: [get] }
+  - apiGroups: [discovery.k8s.io]
+    resources: [endpointslices]
+    verbs: [create, patch, delete, deletecollection]
+  - apiGroups: [rbac.authorization.k8s.io]
+    resources: [clusterroles]
+    resourceNames: [causeway-causeway-system]
+    verbs: [get]
   - apiGroups: [causeway.mesh]
     resources: [accesspolicies, routes, exports, links, attestors]
     verbs: [get, list, watch]
   - apiGroups: [causeway.mesh]
-    resources: [accesspolicies/status, routes/status, exports/status, links/status, attestors/status]
+    resources:
+      - accesspolicies/status
+      - routes/status
+      - exports/status
+      - links/status
+      - attestors/status
     verbs: [patch]
-  - { apiGroups: [gateway.networking.k8s.io], resources: [httproutes, grpcroutes], verbs: [get, list, watch] }
-  - { apiGroups: [gateway.networking.k8s.io], resources: [httproutes/status, grpcroutes/status], verbs: [patch] }
+  - apiGroups: [gateway.networking.k8s.io]
+    resources: [httproutes, grpcroutes]
+    verbs: [get, list, watch]
+  - apiGroups: [gateway.networking.k8s.io]
+    resources: [httproutes/status, grpcroutes/status]
+    verbs: [patch]
   - { apiGroups: [""], resources: [events], verbs: [create] }
-  # pods that were made while the webhook was being installed are replaced once
+  # Pods created while the webhook was being installed are evicted once.
   - { apiGroups: [""], resources: [pods/eviction], verbs: [create] }
   - { apiGroups: [authentication.k8s.io], resources: [tokenreviews], verbs: [create] }
-  # ports that the API server calls stay open in pods that refuse plain traffic
+  # Webhook ports stay open in pods that refuse plaintext traffic.
   - apiGroups: [admissionregistration.k8s.io]
     resources: [mutatingwebhookconfigurations, validatingwebhookconfigurations]
     verbs: [list]
@@ -2015,8 +2059,8 @@ rules:
   - { nonResourceURLs: [/openid/v1/jwks, /.well-known/openid-configuration], verbs: [get] }
 ---
 # Source: causeway/templates/access.yaml
-# Who may view, edit or administrate a namespace may do the same with the objects there that configure the mesh. Links and attestors are for the whole
-# cluster, so they are not among them.
+# Extends the view, edit and admin roles to the mesh objects of a namespace. Links and attestors are
+# cluster-scoped, so they are not included.
 apiVersion: rbac.authorization.k8s.io/v1
 kind: ClusterRole
 metadata:
@@ -2030,8 +2074,12 @@ metadata:
     rbac.authorization.k8s.io/aggregate-to-edit: "true"
     rbac.authorization.k8s.io/aggregate-to-admin: "true"
 rules:
-  - { apiGroups: [causeway.mesh], resources: [accesspolicies, routes, exports], verbs: [get, list, watch] }
-  - { apiGroups: [multicluster.x-k8s.io], resources: [serviceexports, serviceimports], verbs: [get, list, watch] }
+  - apiGroups: [causeway.mesh]
+    resources: [accesspolicies, routes, exports]
+    verbs: [get, list, watch]
+  - apiGroups: [multicluster.x-k8s.io]
+    resources: [serviceexports, serviceimports]
+    verbs: [get, list, watch]
 ---
 # Source: causeway/templates/access.yaml
 apiVersion: rbac.authorization.k8s.io/v1
@@ -2082,19 +2130,33 @@ metadata:
 rules:
   - apiGroups: [""]
     resources: [secrets]
-    resourceNames: [causeway-webhook, causeway-state, causeway-viewer, causeway-operator, causeway-admin]
+    resourceNames:
+      - causeway-webhook
+      - causeway-state
+      - causeway-viewer
+      - causeway-operator
+      - causeway-admin
     verbs: [update]
-  # a Link names the Secret with its invitation, which is in this namespace
+  # A Link refers to a Secret in this namespace that holds its invitation.
   - { apiGroups: [""], resources: [secrets], verbs: [get] }
-  - { apiGroups: [""], resources: [configmaps], resourceNames: [causeway-documents, causeway-pin], verbs: [get, patch] }
-  - { apiGroups: [""], resources: [serviceaccounts], resourceNames: [causeway-gateway], verbs: [get] }
-  - { apiGroups: [coordination.k8s.io], resources: [leases], resourceNames: [causeway-controller], verbs: [get, update] }
-  # the names of new objects cannot be restricted
+  - apiGroups: [""]
+    resources: [configmaps]
+    resourceNames: [causeway-documents, causeway-pin]
+    verbs: [get, patch]
+  - apiGroups: [""]
+    resources: [serviceaccounts]
+    resourceNames: [causeway-gateway]
+    verbs: [get]
+  - apiGroups: [coordination.k8s.io]
+    resources: [leases]
+    resourceNames: [causeway-controller]
+    verbs: [get, update]
+  # RBAC cannot restrict create by name.
   - { apiGroups: [""], resources: [secrets, configmaps], verbs: [create] }
   - { apiGroups: [coordination.k8s.io], resources: [leases], verbs: [create] }
 ---
 # Source: causeway/templates/access.yaml
-# For people: who has this role may use `causeway --kube-context` as viewer.
+# For users: this role allows `causeway --kube-context` as viewer.
 apiVersion: rbac.authorization.k8s.io/v1
 kind: Role
 metadata:
@@ -2110,7 +2172,8 @@ rules:
   - { apiGroups: [""], resources: [configmaps], resourceNames: [causeway-pin], verbs: [get] }
   - { apiGroups: [""], resources: [pods], verbs: [get, list] }
   - { apiGroups: [apps], resources: [statefulsets], verbs: [get, list] }
-  # gateways only: a port of an agent's pod is one of its node. kubectl needs get for WebSockets, and create for SPDY
+  # Only gateway pods, because an agent's ports are those of its node. kubectl needs get for
+  # WebSockets and create for SPDY.
   - apiGroups: [""]
     resources: [pods/portforward]
     resourceNames:
@@ -2120,7 +2183,7 @@ rules:
     verbs: [get, create]
 ---
 # Source: causeway/templates/access.yaml
-# For people: who has this role may use `causeway --kube-context` as operator.
+# For users: this role allows `causeway --kube-context` as operator.
 apiVersion: rbac.authorization.k8s.io/v1
 kind: Role
 metadata:
@@ -2136,7 +2199,8 @@ rules:
   - { apiGroups: [""], resources: [configmaps], resourceNames: [causeway-pin], verbs: [get] }
   - { apiGroups: [""], resources: [pods], verbs: [get, list] }
   - { apiGroups: [apps], resources: [statefulsets], verbs: [get, list] }
-  # gateways only: a port of an agent's pod is one of its node. kubectl needs get for WebSockets, and create for SPDY
+  # Only gateway pods, because an agent's ports are those of its node. kubectl needs get for
+  # WebSockets and create for SPDY.
   - apiGroups: [""]
     resources: [pods/portforward]
     resourceNames:
@@ -2146,7 +2210,7 @@ rules:
     verbs: [get, create]
 ---
 # Source: causeway/templates/access.yaml
-# For people: who has this role may use `causeway --kube-context` as admin.
+# For users: this role allows `causeway --kube-context` as admin.
 apiVersion: rbac.authorization.k8s.io/v1
 kind: Role
 metadata:
@@ -2162,7 +2226,8 @@ rules:
   - { apiGroups: [""], resources: [configmaps], resourceNames: [causeway-pin], verbs: [get] }
   - { apiGroups: [""], resources: [pods], verbs: [get, list] }
   - { apiGroups: [apps], resources: [statefulsets], verbs: [get, list] }
-  # gateways only: a port of an agent's pod is one of its node. kubectl needs get for WebSockets, and create for SPDY
+  # Only gateway pods, because an agent's ports are those of its node. kubectl needs get for
+  # WebSockets and create for SPDY.
   - apiGroups: [""]
     resources: [pods/portforward]
     resourceNames:
@@ -2199,7 +2264,7 @@ metadata:
     helm.sh/chart: causeway-0.1.0
 spec:
   clusterIP: None
-  # gateways find each other before they are ready
+  # Gateways must find each other before they are ready.
   publishNotReadyAddresses: true
   selector:
     app.kubernetes.io/name: causeway-gateway
@@ -2218,7 +2283,7 @@ metadata:
     app.kubernetes.io/version: "0.1.0"
     helm.sh/chart: causeway-0.1.0
 spec:
-  # by its addresses sidecars know those of Services
+  # Sidecars recognize Service addresses by the addresses of this one.
   ipFamilyPolicy: PreferDualStack
   selector:
     app.kubernetes.io/name: causeway-gateway
@@ -2226,7 +2291,7 @@ spec:
     - { name: https, port: 443, targetPort: webhook }
 ---
 # Source: causeway/templates/services.yaml
-# Names of the cluster set, for pods without sidecars: the DNS server of the Kubernetes cluster forwards clusterset.local here.
+# DNS for pods without sidecars. The cluster DNS forwards clusterset.local here.
 apiVersion: v1
 kind: Service
 metadata:
@@ -2249,7 +2314,7 @@ spec:
 apiVersion: v1
 kind: Service
 metadata:
-  # called as the pod that it leads to
+  # Named after the pod that it selects.
   name: causeway-gateway-0
   namespace: causeway-system
   labels:
@@ -2274,7 +2339,7 @@ spec:
 apiVersion: v1
 kind: Service
 metadata:
-  # called as the pod that it leads to
+  # Named after the pod that it selects.
   name: causeway-gateway-1
   namespace: causeway-system
   labels:
@@ -2299,7 +2364,7 @@ spec:
 apiVersion: v1
 kind: Service
 metadata:
-  # called as the pod that it leads to
+  # Named after the pod that it selects.
   name: causeway-gateway-2
   namespace: causeway-system
   labels:
@@ -2348,7 +2413,7 @@ spec:
         helm.sh/chart: causeway-0.1.0
     spec:
       automountServiceAccountToken: false
-      # it enters the networks of this node's pods
+      # The agent enters the network namespaces of this node's pods.
       hostNetwork: true
       hostPID: true
       containers:
@@ -2356,7 +2421,9 @@ spec:
           image: "MY-REGISTRY/causeway-image:0.1.0"
           imagePullPolicy: IfNotPresent
           command: [/usr/bin/causeway-controller, agent]
-          args: ["--log=info", --log-format=text]
+          args:
+            - "--log=info"
+            - --log-format=text
           env:
             - { name: HOST_IP, valueFrom: { fieldRef: { fieldPath: status.hostIP } } }
           ports: [{ name: capture, containerPort: 7449, hostPort: 7449 }]
@@ -2394,7 +2461,7 @@ spec:
   template:
     metadata:
       labels:
-        # by this the controller knows it
+        # Identifies proxies to the controller.
         causeway.mesh/sidecar: proxy
         app.kubernetes.io/name: causeway-proxy
         app.kubernetes.io/component: proxy
@@ -2424,14 +2491,20 @@ spec:
             - "--log=info"
           env:
             - { name: POD_UID, valueFrom: { fieldRef: { fieldPath: metadata.uid } } }
-            # the controller writes it
-            - { name: CAUSEWAY_PIN, valueFrom: { configMapKeyRef: { name: causeway-pin, key: pin } } }
+            # Written by the controller.
+            - name: CAUSEWAY_PIN
+              valueFrom: { configMapKeyRef: { name: causeway-pin, key: pin } }
           ports: [{ name: metrics, containerPort: 7446 }]
-          # callers without sidecars are sent here until Kubernetes has told all nodes that this pod stops
-          lifecycle: { preStop: { exec: { command: [/usr/bin/causeway-controller, pause, --seconds=5] } } }
+          # Clients without sidecars are routed here until all nodes learn that this pod is
+          # stopping.
+          lifecycle:
+            preStop: { exec: { command: [/usr/bin/causeway-controller, pause, --seconds=5] } }
           readinessProbe: { httpGet: { path: /ready, port: metrics }, periodSeconds: 2 }
           livenessProbe: { httpGet: { path: /live, port: metrics }, periodSeconds: 10 }
-          securityContext: { allowPrivilegeEscalation: false, readOnlyRootFilesystem: true, capabilities: { drop: [ALL] } }
+          securityContext:
+            allowPrivilegeEscalation: false
+            readOnlyRootFilesystem: true
+            capabilities: { drop: [ALL] }
           resources:
             limits:
               memory: 256Mi
@@ -2443,7 +2516,9 @@ spec:
             - { name: state, mountPath: /var/lib/causeway }
       volumes:
         - name: token
-          projected: { sources: [{ serviceAccountToken: { path: causeway, audience: causeway, expirationSeconds: 3600 } }] }
+          projected:
+            sources:
+              - serviceAccountToken: { path: causeway, audience: causeway, expirationSeconds: 3600 }
         - name: state
           emptyDir: { medium: Memory, sizeLimit: 64Mi }
       nodeSelector:
@@ -2476,7 +2551,7 @@ metadata:
 spec:
   serviceName: causeway-gateway
   replicas: 3
-  # a new replica needs one that works, not all of those before it
+  # A new replica needs any working gateway, not all of its predecessors.
   podManagementPolicy: Parallel
   selector:
     matchLabels:
@@ -2503,7 +2578,7 @@ spec:
         fsGroup: 65532
         seccompProfile: { type: RuntimeDefault }
       initContainers:
-        # joins the cluster, makes it, or goes on with what is there
+        # Decides whether the gateway joins the cluster, creates it or resumes.
         - name: prepare
           image: "MY-REGISTRY/causeway-image:0.1.0"
           imagePullPolicy: IfNotPresent
@@ -2518,7 +2593,7 @@ spec:
             - --run-dir=/run/causeway
             - --token-file=/var/run/secrets/causeway/token
             - "--region=MY-REGION"
-          env: &place
+          env: &podInfo
             - { name: POD_NAME, valueFrom: { fieldRef: { fieldPath: metadata.name } } }
             - { name: POD_NAMESPACE, valueFrom: { fieldRef: { fieldPath: metadata.namespace } } }
             - { name: POD_IPS, valueFrom: { fieldRef: { fieldPath: status.podIPs } } }
@@ -2536,7 +2611,9 @@ spec:
           volumeMounts:
             - { name: run, mountPath: /run/causeway }
             - { name: data, mountPath: /var/lib/causeway }
-            - { name: kubernetes, mountPath: /var/run/secrets/kubernetes.io/serviceaccount, readOnly: true }
+            - name: kubernetes
+              mountPath: /var/run/secrets/kubernetes.io/serviceaccount
+              readOnly: true
             - { name: join, mountPath: /var/run/secrets/causeway, readOnly: true }
       containers:
         - name: gateway
@@ -2547,7 +2624,7 @@ spec:
             - --config=/run/causeway/gateway.toml
             - "--cluster=MY-CLUSTER"
             - --data-dir=/var/lib/causeway/data
-            # for this pod alone: operators come through the API server
+            # Loopback only: operators connect with a port forward.
             - --admin=127.0.0.1:7444
             - --context=local
             - "--log=info"
@@ -2559,7 +2636,10 @@ spec:
               containerPort: 7443
               protocol: UDP
             - { name: metrics, containerPort: 7445 }
-          startupProbe: { httpGet: { path: /ready, port: metrics }, periodSeconds: 1, failureThreshold: 120 }
+          startupProbe:
+            httpGet: { path: /ready, port: metrics }
+            periodSeconds: 1
+            failureThreshold: 120
           readinessProbe: { httpGet: { path: /ready, port: metrics }, periodSeconds: 2 }
           livenessProbe: { httpGet: { path: /live, port: metrics }, periodSeconds: 10 }
           securityContext: *confined
@@ -2589,13 +2669,16 @@ spec:
             - "--sidecar-memory=32Mi"
             - "--sidecar-log=info"
             - --agents
-          env: *place
+          env: *podInfo
           ports:
             - { name: webhook, containerPort: 7450 }
             - { name: ctl-metrics, containerPort: 7447 }
             - { name: dns, containerPort: 7453, protocol: UDP }
             - { name: dns-tcp, containerPort: 7453 }
-          readinessProbe: { httpGet: { path: /ready, port: ctl-metrics }, periodSeconds: 1, failureThreshold: 3 }
+          readinessProbe:
+            httpGet: { path: /ready, port: ctl-metrics }
+            periodSeconds: 1
+            failureThreshold: 3
           livenessProbe: { httpGet: { path: /live, port: ctl-metrics }, periodSeconds: 10 }
           securityContext: *confined
           resources:
@@ -2606,23 +2689,29 @@ spec:
               memory: 48Mi
           volumeMounts:
             - { name: run, mountPath: /run/causeway, readOnly: true }
-            - { name: kubernetes, mountPath: /var/run/secrets/kubernetes.io/serviceaccount, readOnly: true }
+            - name: kubernetes
+              mountPath: /var/run/secrets/kubernetes.io/serviceaccount
+              readOnly: true
       volumes:
         - name: run
           emptyDir: { medium: Memory, sizeLimit: 32Mi }
         - name: data
           emptyDir: {}
-        # what a pod usually has, but not for the gateway itself
+        # The usual service-account volume. The gateway container does not mount it.
         - name: kubernetes
           projected:
             sources:
               - serviceAccountToken: { path: token, expirationSeconds: 3607 }
               - configMap: { name: kube-root-ca.crt, items: [{ key: ca.crt, path: ca.crt }] }
-              - downwardAPI: { items: [{ path: namespace, fieldRef: { fieldPath: metadata.namespace } }] }
+              - downwardAPI:
+                  items: [{ path: namespace, fieldRef: { fieldPath: metadata.namespace } }]
         - name: join
           projected:
             sources:
-              - serviceAccountToken: { path: token, audience: causeway-gateway, expirationSeconds: 3600 }
+              - serviceAccountToken:
+                  path: token
+                  audience: causeway-gateway
+                  expirationSeconds: 3600
       nodeSelector:
         kubernetes.io/os: linux
       topologySpreadConstraints:
@@ -2656,15 +2745,27 @@ webhooks:
     reinvocationPolicy: IfNeeded
     failurePolicy: Ignore
     timeoutSeconds: 5
-    # the controller writes caBundle
+    # The controller sets caBundle.
     clientConfig:
-      service: { name: causeway-controller, namespace: causeway-system, path: /inject, port: 443 }
+      service:
+        name: causeway-controller
+        namespace: causeway-system
+        path: /inject
+        port: 443
     rules:
-      - { apiGroups: [""], apiVersions: [v1], operations: [CREATE], resources: [pods], scope: Namespaced }
+      - apiGroups: [""]
+        apiVersions: [v1]
+        operations: [CREATE]
+        resources: [pods]
+        scope: Namespaced
     namespaceSelector:
       matchExpressions:
-        - { key: kubernetes.io/metadata.name, operator: NotIn, values: [kube-system, causeway-system] }
-        - { key: causeway.mesh/inject, operator: In, values: [enabled] }
+        - key: kubernetes.io/metadata.name
+          operator: NotIn
+          values: [kube-system, causeway-system]
+        - key: causeway.mesh/inject
+          operator: In
+          values: [enabled]
     objectSelector:
       matchExpressions:
         - { key: causeway.mesh/inject, operator: NotIn, values: [disabled] }
@@ -2674,21 +2775,33 @@ webhooks:
     reinvocationPolicy: IfNeeded
     failurePolicy: Ignore
     timeoutSeconds: 5
-    # the controller writes caBundle
+    # The controller sets caBundle.
     clientConfig:
-      service: { name: causeway-controller, namespace: causeway-system, path: /inject, port: 443 }
+      service:
+        name: causeway-controller
+        namespace: causeway-system
+        path: /inject
+        port: 443
     rules:
-      - { apiGroups: [""], apiVersions: [v1], operations: [CREATE], resources: [pods], scope: Namespaced }
+      - apiGroups: [""]
+        apiVersions: [v1]
+        operations: [CREATE]
+        resources: [pods]
+        scope: Namespaced
     namespaceSelector:
       matchExpressions:
-        - { key: kubernetes.io/metadata.name, operator: NotIn, values: [kube-system, causeway-system] }
-        - { key: causeway.mesh/inject, operator: NotIn, values: [enabled] }
+        - key: kubernetes.io/metadata.name
+          operator: NotIn
+          values: [kube-system, causeway-system]
+        - key: causeway.mesh/inject
+          operator: NotIn
+          values: [enabled]
     objectSelector:
       matchExpressions:
         - { key: causeway.mesh/inject, operator: In, values: [enabled] }
 ---
 # Source: causeway/templates/webhook.yaml
-# says at once what is wrong with one of our objects; without an answer, its status says it
+# Rejects invalid objects immediately. If the webhook is down, their status shows the error.
 apiVersion: admissionregistration.k8s.io/v1
 kind: ValidatingWebhookConfiguration
 metadata:
@@ -2705,7 +2818,11 @@ webhooks:
     failurePolicy: Ignore
     timeoutSeconds: 5
     clientConfig:
-      service: { name: causeway-controller, namespace: causeway-system, path: /validate, port: 443 }
+      service:
+        name: causeway-controller
+        namespace: causeway-system
+        path: /validate
+        port: 443
     rules:
       - apiGroups: [causeway.mesh]
         apiVersions: [v1]

@@ -167,7 +167,8 @@ mod tests {
     fn every_kind_is_explained_with_types_defaults_limits_and_an_example() {
         for kind in kinds() {
             let text = explain(&kind);
-            assert!(!text.contains("anything"), "{text}");
+            // Outside the description, this word is the type of a field without a schema.
+            assert!(!text.replace(&kind.about, "").contains("anything"), "{text}");
             assert!(text.contains("\nExample:\n  apiVersion: causeway/v1\n"), "{text}");
             assert!(text.lines().all(|line| line.chars().count() <= 140), "{text}");
         }

@@ -13,7 +13,7 @@ use std::path::PathBuf;
 #[command(
     after_help = "Use this when the registry has \"no quorum\" and cannot regain it, because too \
         many voters were lost along with their disks. If they can be restarted, do that instead: \
-        it loses nothing.\n\n\n1. Stop all gateways of the cluster. One that keeps running has a \
+        it loses nothing.\n\n1. Stop all gateways of the cluster. One that keeps running has a \
         separate registry, and changes made there are lost.\n\n2. Run this on the host of the \
         gateway with the highest revision (see `causeway check --data-dir DIR`), as the gateway's \
         user. Changes that only the lost gateways had are lost.\n\n3. Start that gateway as \
