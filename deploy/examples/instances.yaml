@@ -1,5 +1,5 @@
 # Lets cloud instances join with their signed instance identity instead of join tokens. See
-# docs/install.md. Keep only the documents for the clouds that you use.
+# docs/virtual-machines.md. Keep only the documents for the clouds that you use.
 apiVersion: causeway/v1
 kind: Attestor
 metadata:
