@@ -183,7 +183,7 @@ fn systemd_resolved_finds_services() {
         99
     );
     drop(resolved);
-    // as deploy/README.md has it
+    // the settings from docs/capture-and-dns.md
     let mut resolved = start("DNS=127.0.0.1:15053\nDomains=~mesh ~clusterset.local");
     wait_until(SOON, "systemd-resolved knows a service by its name under .local", || {
         resolved.assert_running();

@@ -1,5 +1,5 @@
 //! Real programs in network namespaces, none of them configured for the mesh: they are given a
-//! name, and find it by DNS. Capture is set up as `deploy/README.md` tells operators. It needs
+//! name, and find it by DNS. Capture is set up as in docs/capture-and-dns.md. It needs
 //! root, `ip` and `nft`; a program that is missing is skipped by its name.
 
 #![expect(

@@ -3,8 +3,7 @@
 use causeway_test_mesh::CommandOutput;
 use regex::Regex;
 
-/// Fields that are for one connection, and the one that the mesh adds: `deploy/README.md`, HTTP and
-/// gRPC.
+/// Hop-by-hop headers, and the one that the mesh adds: see docs/http.md.
 const OWN: [&str; 6] = [
     "connection",
     "http2-settings",
