@@ -1,5 +1,6 @@
 //! Checks that apply to all commands: help texts, examples and flags.
 
+mod docs;
 #[path = "../../tests/support/name_arguments.rs"]
 mod name_arguments;
 
@@ -144,9 +145,8 @@ fn no_example_shows_a_token_on_a_command_line() {
         let text = of.render_long_help().to_string();
         (path, text)
     });
-    let readme = ("README.md".to_owned(), include_str!("../../../README.md").to_owned());
     let secret = ["--token \"$(", "--join \"$(", "\"$(causeway link invite", "cwj1_", "cwl1_"];
-    for (from, text) in help.chain([readme]) {
+    for (from, text) in help.chain(docs::pages()) {
         for part in secret {
             assert!(!text.contains(part), "{from} has {part}");
         }
